@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from typing import NoReturn
 
 
-EXIT_INTERNAL_ERROR = 70
+INTERNAL_ERROR_EXIT_CODE = 70
 """The exit code of an internal failure, ``Exit.SOFTWARE``. Python's default exit code of 1 is not
 used, because ``gorilla`` exits with 1 when a lock is held."""
 
@@ -38,7 +38,7 @@ def main() -> "NoReturn":
         except Exception:  # reporting may fail too, for lack of memory
             os.write(2, b"gorilla: Internal error.\n")
         finally:
-            os._exit(EXIT_INTERNAL_ERROR)  # even if nobody reads stderr, or no memory is left
+            os._exit(INTERNAL_ERROR_EXIT_CODE)  # even if nobody reads stderr, or no memory is left
 
 
 def _run_app() -> "NoReturn":

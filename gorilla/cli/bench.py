@@ -52,7 +52,7 @@ _BUCKET_GROWTH: Final = 1.01
 
 _LAST_BUCKET_S: Final = 1_000.0
 _BUCKET_COUNT: Final = math.ceil(math.log(_LAST_BUCKET_S / _FIRST_BUCKET_S, _BUCKET_GROWTH)) + 1
-_INVERSE_LOG_GROWTH: Final = 1 / math.log(_BUCKET_GROWTH)
+_INVERSE_LOG_OF_BUCKET_GROWTH: Final = 1 / math.log(_BUCKET_GROWTH)
 
 QUANTILES: Final = (0.5, 0.9, 0.99, 0.999)
 
@@ -81,11 +81,11 @@ class LatencyHistogram:
         self.total_s += other.total_s
         self.max_s = max(self.max_s, other.max_s)
 
-    def quantile(self, part: float) -> float:
-        """Return the quantile ``part`` (0 to 1) of the durations, or 0 if there are none."""
+    def quantile(self, fraction: float) -> float:
+        """Return the quantile ``fraction`` (0 to 1) of the durations, or 0 if there are none."""
         if not self.count:
             return 0.0
-        wanted = max(1, math.ceil(part * self.count))
+        wanted = max(1, math.ceil(fraction * self.count))
         for index, so_far in enumerate(accumulate(self.buckets)):
             if so_far >= wanted:
                 return min(_bucket_upper_bound_s(index), self.max_s)
@@ -96,7 +96,8 @@ def _bucket_index(seconds: float) -> int:
     if seconds <= _FIRST_BUCKET_S:
         return 0
     return min(
-        _BUCKET_COUNT - 1, math.ceil(math.log(seconds / _FIRST_BUCKET_S) * _INVERSE_LOG_GROWTH)
+        _BUCKET_COUNT - 1,
+        math.ceil(math.log(seconds / _FIRST_BUCKET_S) * _INVERSE_LOG_OF_BUCKET_GROWTH),
     )
 
 
@@ -169,7 +170,7 @@ LOCK_TIMEOUT_S: Final = 10
 """Timeout in seconds of the benchmark's locks and sessions. If the benchmark is killed, they expire
 after this time."""
 
-CONTENDED_WAIT_S: Final = 5
+CONTENDED_LOCK_WAIT_S: Final = 5
 
 T = TypeVar("T")
 
@@ -218,7 +219,7 @@ class ContendedWorkload(Workload):
 
     @override
     async def run_operation(self, requester: Requester) -> None:
-        body = AcquireBody(owner=self.owner, timeout=LOCK_TIMEOUT_S, wait=CONTENDED_WAIT_S)
+        body = AcquireBody(owner=self.owner, timeout=LOCK_TIMEOUT_S, wait=CONTENDED_LOCK_WAIT_S)
         await self._acquire(requester, body)
         await self.finish(requester)
 
@@ -285,10 +286,10 @@ async def _send_without_idempotency_key(requester: Requester, call: Call[T]) -> 
 
 WARM_UP_S: Final = 0.5
 PROGRESS_INTERVAL_S: Final = 0.5
-DEADLINE_S_MAX: Final = 5.0
+OPERATION_DEADLINE_S_MAX: Final = 5.0
 """Seconds after which an operation counts as failed."""
 
-DRAIN_S_MAX: Final = 7.0
+IN_FLIGHT_DRAIN_TIMEOUT_S: Final = 7.0
 """Seconds allowed for in-flight operations to finish after the end of a run."""
 
 PAUSE_AFTER_FAILURE_S: Final = 0.05
@@ -334,14 +335,14 @@ class _BenchRun:
         kind = WORKLOADS[load.workload]
         self.clients = [kind(name, number) for number in range(load.connections)]
 
-    def requester(self, io: Io) -> Requester:
+    def new_requester(self, io: Io) -> Requester:
         """Return a requester for one client, starting at a random endpoint to spread the load."""
         rng = random.Random(os.urandom(16))  # noqa: S311 - no secret
         return Requester(io, Endpoints(self._settings.endpoints, rng), self._settings)
 
-    async def client(self, client: Workload, io: Io) -> None:
+    async def run_client(self, client: Workload, io: Io) -> None:
         """Repeat one client's operation until the run is over, then release its lock or session."""
-        requester = self.requester(io)
+        requester = self.new_requester(io)
         try:
             while not self.is_over:
                 started_s = time.perf_counter()
@@ -371,7 +372,7 @@ class _BenchRun:
         with self._thread_lock:
             self._tally.record_failure(kind)
 
-    def iter_pauses(self) -> Iterator[float]:
+    def iter_progress_sleeps(self) -> Iterator[float]:
         """Drive the run from warm-up to end, yielding the seconds to sleep between steps."""
         yield WARM_UP_S
         self._begins_s = time.perf_counter()
@@ -390,7 +391,7 @@ class _BenchRun:
             self._ends_s = time.perf_counter()
             self.is_over = True
 
-    def record_abandoned(self, count: int) -> None:
+    def record_unfinished_operations(self, count: int) -> None:
         """Record ``count`` failures for operations that were still in flight after the run."""
         for _ in range(count):
             self._record_failure("unanswered")
@@ -411,15 +412,15 @@ def run_load(settings: ClientSettings, load: LoadSpec, progress: ProgressCallbac
         BenchInterrupted: Ctrl-C or SIGTERM interrupted the run.
 
     """
-    settings = replace(settings, deadline_s=min(settings.deadline_s, DEADLINE_S_MAX))
-    running = _BenchRun(settings, load, progress)
+    settings = replace(settings, deadline_s=min(settings.deadline_s, OPERATION_DEADLINE_S_MAX))
+    bench_run = _BenchRun(settings, load, progress)
     if uses_asyncio():
-        asyncio.run(_run_in_tasks(running, settings))
+        asyncio.run(_run_in_tasks(bench_run, settings))
     else:
-        _run_in_threads(running, settings)
-    if running.ended_by:
-        raise BenchInterrupted(running.ended_by, running.build_result())
-    return running.build_result()
+        _run_in_threads(bench_run, settings)
+    if bench_run.ended_by:
+        raise BenchInterrupted(bench_run.ended_by, bench_run.build_result())
+    return bench_run.build_result()
 
 
 def uses_asyncio() -> bool:
@@ -427,7 +428,7 @@ def uses_asyncio() -> bool:
     return find_spec("aiohttp") is not None
 
 
-async def _run_in_tasks(running: _BenchRun, settings: ClientSettings) -> None:
+async def _run_in_tasks(bench_run: _BenchRun, settings: ClientSettings) -> None:
 
     from gorilla.client.transports.aiohttp import AsyncIo  # noqa: PLC0415 - may not be installed
 
@@ -436,21 +437,24 @@ async def _run_in_tasks(running: _BenchRun, settings: ClientSettings) -> None:
     loop = asyncio.get_running_loop()
 
     def end(number: int) -> None:
-        running.ended_by = number
+        bench_run.ended_by = number
         wakeup.set()
 
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, end, number)
     authorized = with_tokens(io, settings)
-    tasks = [asyncio.create_task(running.client(client, authorized)) for client in running.clients]
+    tasks = [
+        asyncio.create_task(bench_run.run_client(client, authorized))
+        for client in bench_run.clients
+    ]
     try:
-        for pause_s in running.iter_pauses():
+        for pause_s in bench_run.iter_progress_sleeps():
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await wakeup.wait()
-        running.end()
-        _, late = await asyncio.wait(tasks, timeout=DRAIN_S_MAX)
-        running.record_abandoned(len(late))
+        bench_run.end()
+        _, late = await asyncio.wait(tasks, timeout=IN_FLIGHT_DRAIN_TIMEOUT_S)
+        bench_run.record_unfinished_operations(len(late))
         for task in late:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -462,35 +466,36 @@ async def _run_in_tasks(running: _BenchRun, settings: ClientSettings) -> None:
         await io.close()
 
 
-def _run_in_threads(running: _BenchRun, settings: ClientSettings) -> None:
+def _run_in_threads(bench_run: _BenchRun, settings: ClientSettings) -> None:
     io = BlockingIo(settings)
     authorized = with_tokens(io, settings)
     threads = [
         threading.Thread(
-            target=lambda client=client: run_now(running.client(client, authorized)), daemon=True
+            target=lambda client=client: run_now(bench_run.run_client(client, authorized)),
+            daemon=True,
         )
-        for client in running.clients
+        for client in bench_run.clients
     ]
     # Not a threading.Event: a signal handler may run while the main thread holds the event's lock.
     wakeup = queue.SimpleQueue[None]()
-    with _handle_stop_signals(running, wakeup):
+    with _handle_stop_signals(bench_run, wakeup):
         for thread in threads:
             thread.start()
-        for pause_s in running.iter_pauses():
+        for pause_s in bench_run.iter_progress_sleeps():
             with suppress(queue.Empty):
                 wakeup.get(timeout=pause_s)
-        running.end()
-        until_s = time.monotonic() + DRAIN_S_MAX
+        bench_run.end()
+        until_s = time.monotonic() + IN_FLIGHT_DRAIN_TIMEOUT_S
         for thread in threads:
             thread.join(max(0.0, until_s - time.monotonic()))
-        running.record_abandoned(sum(thread.is_alive() for thread in threads))
+        bench_run.record_unfinished_operations(sum(thread.is_alive() for thread in threads))
     io.close()
 
 
 @contextmanager
-def _handle_stop_signals(running: _BenchRun, wakeup: queue.SimpleQueue[None]) -> Iterator[None]:
+def _handle_stop_signals(bench_run: _BenchRun, wakeup: queue.SimpleQueue[None]) -> Iterator[None]:
     def end(number: int, _frame: object) -> None:
-        running.ended_by = number
+        bench_run.ended_by = number
         wakeup.put(None)
 
     before = {number: signal.signal(number, end) for number in _STOP_SIGNALS}
@@ -504,8 +509,8 @@ def _handle_stop_signals(running: _BenchRun, wakeup: queue.SimpleQueue[None]) ->
 # -- the command
 
 CONNECTIONS_MAX: Final = 1_000
-SECONDS_DEFAULT: Final = 5
-SECONDS_MAX: Final = 3_600
+RUN_DURATION_S_DEFAULT: Final = 5
+RUN_DURATION_S_MAX: Final = 3_600
 
 
 def _parse_connection_counts(
@@ -521,8 +526,8 @@ def _parse_connection_counts(
 
 
 def _validate_run_seconds(_ctx: click.Context, _param: click.Parameter, value: float) -> float:
-    if value > SECONDS_MAX:
-        raise click.BadParameter(f"must be {SECONDS_MAX} seconds at most")
+    if value > RUN_DURATION_S_MAX:
+        raise click.BadParameter(f"must be {RUN_DURATION_S_MAX} seconds at most")
     return value
 
 
@@ -545,7 +550,7 @@ def _validate_run_seconds(_ctx: click.Context, _param: click.Parameter, value: f
     "--seconds SECONDS",
     "Length of each run.",
     Seconds(least=0.5),
-    default=SECONDS_DEFAULT,
+    default=RUN_DURATION_S_DEFAULT,
     callback=_validate_run_seconds,
 )
 @option(

@@ -42,12 +42,12 @@ from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.names import composed
 from gorilla.wire.problems import ProblemCode
 
-LIMIT_DEFAULT: Final = 100
+LIST_LIMIT_DEFAULT: Final = 100
 INPUT_BYTES_MAX: Final = 64 * 1024
 """Maximum size of the VALUE argument or of stdin. It exceeds the checkpoint limit, because white
 space in JSON does not count towards that limit."""
 
-_COMPLETE_CHECKPOINT_LOCKS: Final = make_lock_completer(
+_CHECKPOINT_NAME_COMPLETER: Final = make_lock_completer(
     lambda client, start: client.checkpoints.list(start or None)
 )
 
@@ -80,7 +80,7 @@ class _SaveCommand(Verb):
                 wants_help |= word in ctx.help_option_names
             elif not (word.startswith("--") and word.partition("=")[0] in with_value):
                 values.append(at)
-        is_job = len(args) > 1 or checkpoint_socket.default_lock() is not None
+        is_job = len(args) > 1 or checkpoint_socket.default_checkpoint_lock() is not None
         if wants_help and is_job and not ctx.resilient_parsing:
             # A job may have meant -h as its value, so the exit code must not report a successful
             # save.
@@ -175,10 +175,10 @@ def save(
         raise CommandError(f"{str(error).rstrip('.')}.") from error
 
 
-def _resolve_lock_name(given: str | None, how: str) -> str:
-    name = checkpoint_socket.default_lock() if given is None else given
+def _resolve_lock_name(given: str | None, usage_hint: str) -> str:
+    name = checkpoint_socket.default_checkpoint_lock() if given is None else given
     if not name:
-        raise CommandError(f"This is not under gorilla run, so name the lock: {how}.")
+        raise CommandError(f"This is not under gorilla run, so name the lock: {usage_hint}.")
     return name
 
 
@@ -227,7 +227,7 @@ def _read_value_from_stdin() -> str:
 @checkpoint.command(
     "show", examples=["gorilla checkpoint show reindex", "last=$(gorilla checkpoint show --quiet)"]
 )
-@click.argument("resource", required=False, shell_complete=_COMPLETE_CHECKPOINT_LOCKS)
+@click.argument("resource", required=False, shell_complete=_CHECKPOINT_NAME_COMPLETER)
 @flag("-q, --quiet", "Print only the value, and a text without its quotes.")
 @click.pass_obj
 def show(cli: Cli, /, resource: str | None, *, quiet: bool) -> None:
@@ -251,7 +251,7 @@ def show(cli: Cli, /, resource: str | None, *, quiet: bool) -> None:
 
 @checkpoint.command("list", examples=["gorilla checkpoint list --prefix import/"])
 @PREFIX_OPTION
-@limit_option(LIMIT_DEFAULT)
+@limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all checkpoints, however many there are.", to="everything")
 @click.pass_obj
 def list_(cli: Cli, /, prefix: str | None, limit: int, *, everything: bool) -> None:
@@ -267,7 +267,7 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, everything: bool) -> N
 
 
 @checkpoint.command("delete", examples=["gorilla checkpoint delete reindex --reason 'start over'"])
-@click.argument("resource", required=False, shell_complete=_COMPLETE_CHECKPOINT_LOCKS)
+@click.argument("resource", required=False, shell_complete=_CHECKPOINT_NAME_COMPLETER)
 @PREFIX_OPTION
 @option("--reason TEXT", "The reason; recorded in the events.")
 @option("--by NAME", "Who performs this action. [you]")

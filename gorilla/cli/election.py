@@ -6,8 +6,13 @@ from typing import Final
 import click
 
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.commands import LIMIT_DEFAULT, page_size
-from gorilla.cli.lock.views import format_lock_state, format_time_left, held_s, or_none
+from gorilla.cli.lock.commands import LIST_LIMIT_DEFAULT, page_size
+from gorilla.cli.lock.views import (
+    format_lock_state,
+    format_time_left,
+    hold_duration_s,
+    unset_to_none,
+)
 from gorilla.cli.options import STALE_OPTION, Noun, complete_lock_names, limit_option
 from gorilla.cli.terminal.tables import Column
 from gorilla.text.quantities import duration
@@ -33,7 +38,7 @@ def election() -> None:
 
 
 @election.command("list", examples=["gorilla election list"])
-@limit_option(LIMIT_DEFAULT)
+@limit_option(LIST_LIMIT_DEFAULT)
 @STALE_OPTION
 @click.pass_obj
 def list_(cli: Cli, /, *, limit: int, stale: bool) -> None:
@@ -46,9 +51,9 @@ def list_(cli: Cli, /, *, limit: int, stale: bool) -> None:
             one.resource.removeprefix(ELECTIONS),
             one.owner,
             one.fencing_token,
-            duration(held_s(one)),
+            duration(hold_duration_s(one)),
             format_time_left(one.timeout),
-            or_none(one.waiting) or "",
+            unset_to_none(one.waiting) or "",
         ],
     )
     if not count:

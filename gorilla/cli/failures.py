@@ -176,7 +176,7 @@ def _explain_client_error(error: BaseException) -> Failure | None:
         (errors.OutcomeUnknown, Exit.UNKNOWN, _describe_unknown_outcome),
         (outer_holds.HeldOutside, Exit.USAGE, _describe_plain_error),
         (errors.AlreadyHeld, Exit.CONFLICT, _describe_plain_error),
-        (errors.AlreadyDone, Exit.CONFLICT, _describe_already_done),
+        (errors.AlreadyDone, Exit.CONFLICT, _describe_already_done_error),
         (errors.InvalidRequest, Exit.USAGE, _describe_invalid_request),
         (errors.Unauthenticated, Exit.DENIED, _describe_unauthenticated),
         (errors.Forbidden, Exit.DENIED, _describe_refusal),
@@ -206,7 +206,7 @@ def describe_label(label: str) -> str:
     return f"the run due {found[1]} {found[2]}{found[3] and ' UTC'}" if found else repr(label)
 
 
-def _describe_already_done(error: "AlreadyDone") -> str:
+def _describe_already_done_error(error: "AlreadyDone") -> str:
     done = error.done
     if done is None or describe_label(done.label) == repr(done.label):
         return _describe_plain_error(error)

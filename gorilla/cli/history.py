@@ -11,7 +11,12 @@ from msgspec import UNSET
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.horizon import horizon_warning
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import WAIT_END_TEXTS, format_outcome, or_none, owner_with_identity
+from gorilla.cli.lock.views import (
+    WAIT_END_REASON_TEXTS,
+    format_outcome,
+    owner_with_identity,
+    unset_to_none,
+)
 from gorilla.cli.options import (
     PREFIX_OPTION,
     Verb,
@@ -20,7 +25,7 @@ from gorilla.cli.options import (
     limit_option,
     option,
 )
-from gorilla.cli.terminal.instants import INSTANT, Moment, format_instant
+from gorilla.cli.terminal.instants import INSTANT_TYPE, Moment, format_instant
 from gorilla.cli.terminal.tables import Cell, Column, Styled, join_nonempty
 from gorilla.cli.terminal.times import format_timestamp, wire_time
 from gorilla.text.quantities import duration
@@ -29,15 +34,15 @@ from gorilla.wire.incidents import IncidentBody, IncidentsBody
 from gorilla.wire.lock_requests import SHARED
 from gorilla.wire.results import FAILED, SUCCEEDED
 
-LIMIT_DEFAULT: Final = 50
-PAGE_MAX: Final = 1_000
+LIST_LIMIT_DEFAULT: Final = 50
+PAGE_SIZE_MAX: Final = 1_000
 
-ENDED_CHOICES: Final = ("no", "yes", "released", "expired", "forced", "session", "unknown")
+ENDED_OPTION_CHOICES: Final = ("no", "yes", "released", "expired", "forced", "session", "unknown")
 
 _T = TypeVar("_T")
 _P = TypeVar("_P", HistoryBody, IncidentsBody)
 
-_TIME_OPTION_WORDS: Final = {"at": "at", "since": "from", "until": "up to"}
+_TIME_OPTION_PREPOSITIONS: Final = {"at": "at", "since": "from", "until": "up to"}
 """The preposition that messages use for each time option."""
 
 
@@ -57,13 +62,13 @@ _TIME_OPTION_WORDS: Final = {"at": "at", "since": "from", "until": "up to"}
 @click.argument("resource", required=False, shell_complete=complete_lock_names)
 @option("--owner NAME", "Only entries of this owner.")
 @PREFIX_OPTION
-@option("--since TIME", "Only entries that had not ended before this time.", INSTANT)
-@option("--until TIME", "Only entries that had begun by this time.", INSTANT)
-@option("--at TIME", "Only entries in progress at this time, or on this day.", INSTANT)
+@option("--since TIME", "Only entries that had not ended before this time.", INSTANT_TYPE)
+@option("--until TIME", "Only entries that had begun by this time.", INSTANT_TYPE)
+@option("--at TIME", "Only entries in progress at this time, or on this day.", INSTANT_TYPE)
 @option(
     "--ended HOW",
-    f"How it ended, or whether it did: {', '.join(ENDED_CHOICES)}.",
-    click.Choice(ENDED_CHOICES),
+    f"How it ended, or whether it did: {', '.join(ENDED_OPTION_CHOICES)}.",
+    click.Choice(ENDED_OPTION_CHOICES),
 )
 @option("--outcome", "Only holds with this outcome.", click.Choice([SUCCEEDED, FAILED]))
 @flag("--waits", "Show waits that ended without the lock, instead of holds.")
@@ -71,7 +76,7 @@ _TIME_OPTION_WORDS: Final = {"at": "at", "since": "from", "until": "up to"}
     "--cluster",
     "Show elections, lost members and refused deadlocks, not holds; with --at, who led.",
 )
-@limit_option(LIMIT_DEFAULT)
+@limit_option(LIST_LIMIT_DEFAULT)
 @click.pass_obj
 def history(
     cli: Cli,
@@ -120,7 +125,7 @@ def _fetch_pages(
     query = {name: value for name, value in query.items() if value is not None}
     cursor = None
     while limit > 0:
-        page = request(limit=min(limit, PAGE_MAX), cursor=cursor, **query)
+        page = request(limit=min(limit, PAGE_SIZE_MAX), cursor=cursor, **query)
         yield page
         limit, cursor = limit - size(page), page.cursor
         if cursor is None:
@@ -169,12 +174,12 @@ _END_TIME_COLUMN_INDEX: Final = 1
 """Index of the end-time column, which is omitted on a narrow terminal because it follows from the
 start time and the duration."""
 
-_WIDE_TERMINAL_CELLS: Final = 100
+_WIDE_TERMINAL_COLUMNS_MIN: Final = 100
 _GAPS_SHOWN_MAX: Final = 5
-_LAG_EVENTS_MAX: Final = 1_000
+_HISTORY_LAG_EVENTS_MAX: Final = 1_000
 """The history is reported as behind if more than this many recent events are missing from it."""
 
-_END_CAUSE_CELLS: Final = {
+_STYLED_END_CAUSES: Final = {
     "released": Styled("released", ""),
     "expired": Styled("expired", "warn"),
     "forced": Styled("forced", "bad"),
@@ -197,7 +202,7 @@ def _show_entries(
                 raise CommandError("This node does not know --outcome: upgrade it.", Exit.REFUSED)
             yield from page.entries
 
-    is_narrow = (cli.out.table_width or _WIDE_TERMINAL_CELLS) < _WIDE_TERMINAL_CELLS
+    is_narrow = (cli.out.table_width or _WIDE_TERMINAL_COLUMNS_MIN) < _WIDE_TERMINAL_COLUMNS_MIN
 
     def fitted(cells: Sequence[_T]) -> Sequence[_T]:
         return (
@@ -224,7 +229,9 @@ def _show_entries(
         # A program that reads JSON or YAML may also capture stderr, and needs no echo of its own
         # query.
         say = cli.out.say if cli.out.form == "table" else cli.out.remark
-        period = (f"{_TIME_OPTION_WORDS[name]} {format_instant(times[name])}" for name in times)
+        period = (
+            f"{_TIME_OPTION_PREPOSITIONS[name]} {format_instant(times[name])}" for name in times
+        )
         say(f"Looked {' '.join(period)}.")
     if last.cursor is not None:
         cli.out.say(f"These are the latest {count}; --limit N shows more.")
@@ -238,7 +245,7 @@ def _format_hold_row(entry: HoldEntryBody) -> Sequence[Cell]:
     return (
         format_timestamp(entry.granted_at),
         Styled("still", "good") if entry.ended_at is None else format_timestamp(entry.ended_at),
-        Styled("still", "good") if (held := or_none(entry.held)) is None else duration(held),
+        Styled("still", "good") if (held := unset_to_none(entry.held)) is None else duration(held),
         entry.resource,
         owner_with_identity(entry),
         entry.fencing_token,
@@ -253,15 +260,23 @@ def _format_wait_row(entry: WaitEntryBody) -> Sequence[Cell]:
         duration(entry.waited),
         entry.resource,
         entry.owner,
-        WAIT_END_TEXTS[entry.why],
+        WAIT_END_REASON_TEXTS[entry.why],
     )
 
 
 def _format_hold_end(entry: HoldEntryBody) -> Cell:
-    style = "" if entry.ended_by is None else _END_CAUSE_CELLS[entry.ended_by].style
-    by, why, limit = or_none(entry.forced_by), or_none(entry.end_reason), or_none(entry.limit)
-    seen, waited, reason = or_none(entry.last_seen_at), or_none(entry.waited), or_none(entry.reason)
-    label, saved = or_none(entry.once_for), or_none(entry.checkpoint_saved_at)
+    style = "" if entry.ended_by is None else _STYLED_END_CAUSES[entry.ended_by].style
+    by, why, limit = (
+        unset_to_none(entry.forced_by),
+        unset_to_none(entry.end_reason),
+        unset_to_none(entry.limit),
+    )
+    seen, waited, reason = (
+        unset_to_none(entry.last_seen_at),
+        unset_to_none(entry.waited),
+        unset_to_none(entry.reason),
+    )
+    label, saved = unset_to_none(entry.once_for), unset_to_none(entry.checkpoint_saved_at)
     parts = [
         entry.ended_by or "",
         format_outcome(entry),
@@ -270,9 +285,9 @@ def _format_hold_end(entry: HoldEntryBody) -> Cell:
         f"by {by}" if by else "",
         why or "",
         f"certainly held until {format_timestamp(seen)}" if seen else "",
-        "unknown whether it was held then" if or_none(entry.uncertain) else "",
-        "its grant is not in the history" if or_none(entry.grant_missed) else "",
-        "shared" if or_none(entry.mode) == SHARED else "",
+        "unknown whether it was held then" if unset_to_none(entry.uncertain) else "",
+        "its grant is not in the history" if unset_to_none(entry.grant_missed) else "",
+        "shared" if unset_to_none(entry.mode) == SHARED else "",
         f"limit {limit}" if limit else "",
         f"waited {duration(waited)}" if waited else "",
         f"for: {reason}" if reason else "",
@@ -286,7 +301,7 @@ def _gap_warnings(pages: Sequence[HistoryBody]) -> list[str]:
     complete = pages[0].complete_up_to
     if complete is None:
         remarks.append("Nothing has been written to the history yet.")
-    elif complete.behind > _LAG_EVENTS_MAX:
+    elif complete.behind > _HISTORY_LAG_EVENTS_MAX:
         remarks.append(
             f"The history is behind: events after {format_timestamp(complete.at)} UTC "
             "are not in it yet."
@@ -353,7 +368,7 @@ def _show_incidents(
     if at is None and last.cursor is not None:
         cli.out.say(f"These are the latest {count}; --limit N shows more.")
     if last.source == "node":
-        cli.out.say(f"One node answered with what it saw: {or_none(last.detail)}.", "warn")
+        cli.out.say(f"One node answered with what it saw: {unset_to_none(last.detail)}.", "warn")
     unknown = horizon_warning(
         "the record of incidents", last.complete_since, at or times.get("since")
     )
@@ -362,13 +377,18 @@ def _show_incidents(
 
 
 def _format_incident_row(incident: IncidentBody) -> Sequence[Cell]:
-    name = or_none(incident.leader) or or_none(incident.member) or or_none(incident.resource) or ""
-    before, holder = or_none(incident.previous_leader), or_none(incident.holder)
+    name = (
+        unset_to_none(incident.leader)
+        or unset_to_none(incident.member)
+        or unset_to_none(incident.resource)
+        or ""
+    )
+    before, holder = unset_to_none(incident.previous_leader), unset_to_none(incident.holder)
     leaderless_s = (incident.last_at_ms - incident.first_at_ms) / 1_000
     parts = [
         f"after {before}" if before else "",
         f"nobody led for {duration(leaderless_s)}" if incident.kind == "election" else "",
-        f"{or_none(incident.owner)} was not allowed to wait for {holder}" if holder else "",
+        f"{unset_to_none(incident.owner)} was not allowed to wait for {holder}" if holder else "",
         f"{incident.count} times" if incident.count > 1 else "",
     ]
     return (

@@ -7,7 +7,7 @@ from msgspec import UNSET, UnsetType
 
 from gorilla.cli.terminal.times import format_timestamp, parse_timestamp
 
-_HORIZON_UNKNOWN_WARNING: Final = (
+_PRUNING_UNKNOWN_WARNING: Final = (
     "This node's release does not report how far {what} was pruned: older entries may have been "
     "deleted."
 )
@@ -22,7 +22,7 @@ def horizon_warning(what: str, since: str | UnsetType | None, begins: datetime |
 
     """
     if since is UNSET:
-        return _HORIZON_UNKNOWN_WARNING.format(what=what)
+        return _PRUNING_UNKNOWN_WARNING.format(what=what)
     # Timestamps have whole seconds, so the complete records may start anywhere within that second.
     if since is None or (begins and begins.replace(microsecond=0) > parse_timestamp(since)):
         return ""

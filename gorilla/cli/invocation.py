@@ -95,7 +95,7 @@ class Cli:
             raise CommandError(f"{str(error).rstrip('.')}.") from error
 
     @staticmethod
-    def owner() -> str:
+    def new_owner_name() -> str:
         """Return a new, unique and human-readable owner name for this invocation."""
         return f"{current_user()}:{os.getpid()}-{os.urandom(3).hex()}"
 

@@ -16,7 +16,7 @@ from gorilla.cli.lock.views import (
     format_outcome,
     format_run,
     job_summary,
-    or_none,
+    unset_to_none,
 )
 from gorilla.cli.options import (
     PREFIX_OPTION,
@@ -34,10 +34,18 @@ from gorilla.text.quantities import HOUR_S, counted, duration
 from gorilla.text.shell import command
 from gorilla.wire.jobs import JobBody, JobListBody, JobRunBody, ScheduleBody
 
-LIMIT_DEFAULT: Final = 100
+LIST_LIMIT_DEFAULT: Final = 100
 PAGE_MAX: Final = 1_000
 
-_STATES: Final = ("problem", "missed", "failed", "running", "pending", "ok", "unscheduled")
+_JOB_STATE_CHOICES: Final = (
+    "problem",
+    "missed",
+    "failed",
+    "running",
+    "pending",
+    "ok",
+    "unscheduled",
+)
 _OUTCOME_STYLES: Final = {"succeeded": "good", "running": "", "unknown": "warn"}
 
 complete_job_names: Final = make_lock_completer(
@@ -73,11 +81,12 @@ def job() -> None:
 @PREFIX_OPTION
 @option(
     "--state STATE",
-    f"Only jobs in this state: {', '.join(_STATES[1:])}; or problem for missed, failed or overrun.",
-    click.Choice(_STATES),
+    f"Only jobs in this state: {', '.join(_JOB_STATE_CHOICES[1:])}; or problem for missed, "
+    "failed or overrun.",
+    click.Choice(_JOB_STATE_CHOICES),
 )
 @flag("--check", "Exit with code 1 if a job is missed or failed.")
-@limit_option(LIMIT_DEFAULT)
+@limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all jobs, however many there are.", to="everything")
 @click.pass_obj
 def list_(
@@ -128,7 +137,7 @@ def show(cli: Cli, /, resource: str) -> None:
     facts: list[tuple[str, Cell]] = [
         ("job", body.resource),
         ("state", format_job_state(body)),
-        ("last success", format_run(or_none(body.last_success)) or "none is remembered"),
+        ("last success", format_run(unset_to_none(body.last_success)) or "none is remembered"),
         ("waiting", body.waiting or None),
         ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
     ]
@@ -198,7 +207,7 @@ def retire(
 
 
 def _format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
-    success = or_none(body.last_success)
+    success = unset_to_none(body.last_success)
     return (
         format_job_state(body),
         body.resource,
@@ -227,7 +236,7 @@ def _format_schedule(schedule: ScheduleBody) -> Facts:
     facts: list[tuple[str, Cell]] = [
         ("schedule", f"{schedule.schedule}: {_describe_schedule(schedule)}")
     ]
-    if successor := or_none(schedule.replaced_by):
+    if successor := unset_to_none(schedule.replaced_by):
         return Facts([*facts, ("replaced by", f"{successor}, and not started since")])
     text, style = format_job_state(schedule)
     return Facts(
@@ -242,13 +251,13 @@ def _format_schedule(schedule: ScheduleBody) -> Facts:
 
 
 def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
-    took_s = or_none(run.duration)
+    took_s = unset_to_none(run.duration)
     return (
         run.label,
         Styled(format_outcome(run), _OUTCOME_STYLES.get(run.outcome, "bad")),
         "" if run.outcome in {"running", "missed"} else format_timestamp(run.at),
         "" if took_s is None else duration(took_s),
-        or_none(run.owner) or "",
+        unset_to_none(run.owner) or "",
     )
 
 

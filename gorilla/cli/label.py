@@ -10,7 +10,7 @@ import click
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli, current_user
 from gorilla.cli.job import complete_job_names
-from gorilla.cli.lock.views import format_run, format_run_outcome, job_summary, or_none
+from gorilla.cli.lock.views import format_run, format_run_outcome, job_summary, unset_to_none
 from gorilla.cli.options import PREFIX_OPTION, YES_OPTION, Noun, flag, limit_option, option
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
 from gorilla.cli.terminal.times import format_timestamp
@@ -19,7 +19,7 @@ from gorilla.text.shell import command
 from gorilla.wire.results import RunsBody
 from gorilla.wire.times import LAST_WALL_MS
 
-LIMIT_DEFAULT: Final = 100
+LIST_LIMIT_DEFAULT: Final = 100
 
 _RESOURCE_ARGUMENT: Final = click.argument("resource", shell_complete=complete_job_names)
 
@@ -31,7 +31,7 @@ _LOCK_COLUMNS: Final = (
     Column("OUTCOME", flexible=True),
     Column("RUNNING", flexible=True),
 )
-_DONE_COLUMNS: Final = (
+_DONE_LABEL_COLUMNS: Final = (
     Column("DONE", flexible=True),
     Column("AT (UTC)"),
     Column("OWNER", flexible=True),
@@ -52,7 +52,7 @@ def label() -> None:
 )
 @PREFIX_OPTION
 @flag("--failed", "Only locks whose last run did not succeed.")
-@limit_option(LIMIT_DEFAULT)
+@limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all locks, however many there are.", to="everything")
 @click.pass_obj
 def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everything: bool) -> None:
@@ -117,7 +117,7 @@ def forget(
 
 
 def _format_last_run_row(body: RunsBody) -> Sequence[Cell]:
-    last, running = or_none(body.last), or_none(body.running) or ""
+    last, running = unset_to_none(body.last), unset_to_none(body.running) or ""
     if last is None:
         return body.resource, "", "", "", "", running
     return (
@@ -135,8 +135,8 @@ def _format_labels(body: RunsBody) -> list[View]:
     facts = Facts(
         [
             ("resource", body.resource),
-            ("running", or_none(body.running)),
-            ("last run", format_run(or_none(body.last))),
+            ("running", unset_to_none(body.running)),
+            ("last run", format_run(unset_to_none(body.last))),
             (
                 "remembered until",
                 "it is retired" if is_scheduled else f"{format_timestamp(body.kept_until)} UTC",
@@ -145,6 +145,6 @@ def _format_labels(body: RunsBody) -> list[View]:
     )
     rows: list[list[Cell]] = [
         [one.label, format_timestamp(one.at), one.owner, one.fencing_token]
-        for one in or_none(body.done) or ()
+        for one in unset_to_none(body.done) or ()
     ]
-    return [facts, Table(_DONE_COLUMNS, rows) if rows else "No label is done."]
+    return [facts, Table(_DONE_LABEL_COLUMNS, rows) if rows else "No label is done."]

@@ -57,7 +57,7 @@ def _parse_period(ctx: click.Context, _option: click.Parameter, text: str | None
     return seconds
 
 
-def once_options(command: _F) -> _F:
+def add_run_once_options(command: _F) -> _F:
     """Declare the options that :func:`pop_once_options` reads."""
     for declare in (
         option(

@@ -53,19 +53,19 @@ _GLOBAL_OPTION_PREFIX: Final = "given_"
 """Prefix of the parameter names of global options. It avoids clashes with a command's own
 parameters, such as ``token``."""
 
-_DASHED_SECRET: Final = re.compile(r"-[A-Za-z0-9_.-]{15,}")
+_DASH_PREFIXED_SECRET_PATTERN: Final = re.compile(r"-[A-Za-z0-9_.-]{15,}")
 """Matches a secret that begins with a dash. No option is that long."""
 
 _MISREAD_AS_HELP_PATTERN: Final = re.compile(r"-[a-z]*h.*", re.DOTALL)
 
-LONG_DASHES: Final = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
+TYPOGRAPHIC_DASHES: Final = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
 """The dashes into which chat programs and word processors convert ``--``."""
 
 ARGUMENT_ESCAPE: Final = "\0"
 """A character that is prepended to an argument so that click does not parse the argument as
 options. No real argument can contain it."""
 
-_SECRET_PADDING_CHARS: Final = 5
+_SECRET_EXTRA_READ_CHARS: Final = 5
 """Extra characters to read with a secret, for a byte-order mark, quotes and the line ending."""
 
 
@@ -123,7 +123,7 @@ class IntegerRange(click.IntRange):
         return super().convert(number, param, ctx)
 
 
-class _Path(click.Path):
+class _PathType(click.Path):
     """A path option with shell completion. The path need not exist until it is opened."""
 
     def __init__(self, reader: Callable[[str], str]) -> None:
@@ -140,8 +140,8 @@ class _Path(click.Path):
             self.fail(str(error), param, ctx)
 
 
-FILE: Final = _Path(parse_secret_path)
-DIRECTORY: Final = _Path(parse_path)
+FILE: Final = _PathType(parse_secret_path)
+DIRECTORY: Final = _PathType(parse_path)
 
 
 class _LockSelectorType(_TextType):
@@ -166,11 +166,11 @@ class _LockSelectorType(_TextType):
         return text
 
 
-RULE_PREFIX: Final = _LockSelectorType("prefix", find_prefix_error, is_rule=True)
-RULE_OWNER: Final = _LockSelectorType("owner", find_owner_error, is_rule=True)
+STRICT_PREFIX_TYPE: Final = _LockSelectorType("prefix", find_prefix_error, is_rule=True)
+STRICT_OWNER_TYPE: Final = _LockSelectorType("owner", find_owner_error, is_rule=True)
 """Option types for the prefix and the owner of a policy or token; invalid values are rejected."""
 
-SEARCH_PREFIX: Final = _LockSelectorType("prefix", find_prefix_error, is_rule=False)
+SEARCH_PREFIX_TYPE: Final = _LockSelectorType("prefix", find_prefix_error, is_rule=False)
 """Option type for a search prefix. A suspicious prefix only causes a warning, since a lock may
 still match it."""
 
@@ -194,7 +194,7 @@ def split_choices(
     return split_items(*given)
 
 
-class _Secret(_TextType):
+class _SecretType(_TextType):
     name = "secret"
 
     @override
@@ -204,26 +204,28 @@ class _Secret(_TextType):
         return str(value).removeprefix(ARGUMENT_ESCAPE)
 
 
-SECRET: Final = _Secret()
+SECRET_TYPE: Final = _SecretType()
 """Argument type for a lock token or a session id. The command must be a :class:`SecretVerb`."""
 
 
-def read_secret(given: str | None, variable: str, what: str) -> str:
+def read_secret(given: str | None, variable: str, description: str) -> str:
     """Return a secret from the command line, from stdin (``-``), or else from ``variable``.
 
     Raises:
-        CommandError: The secret is missing or invalid; the message calls it ``what``.
+        CommandError: The secret is missing or invalid; the message calls it ``description``.
 
     """
     text = given if given is not None else os.environ.get(variable, "")
     if text == "-":
-        text = sys.stdin.readline(TOKEN_CHARS_MAX + _SECRET_PADDING_CHARS) if sys.stdin else ""
+        text = sys.stdin.readline(TOKEN_CHARS_MAX + _SECRET_EXTRA_READ_CHARS) if sys.stdin else ""
     if not trimmed(text):
-        raise CommandError(f"Give {what}: as an argument, on stdin (with `-`), or in {variable}.")
+        raise CommandError(
+            f"Give {description}: as an argument, on stdin (with `-`), or in {variable}."
+        )
     try:
         return parse_token(text)
     except ValueError as error:
-        raise CommandError(f"{what.capitalize()} {error}.") from None
+        raise CommandError(f"{description.capitalize()} {error}.") from None
 
 
 _JSON_DEPTH_MAX: Final = 500
@@ -341,7 +343,7 @@ RESOURCE_ARGUMENT: Final = click.argument("resource", shell_complete=complete_lo
 PREFIX_OPTION: Final = option(
     "--prefix TEXT",
     "Only locks whose names begin with this text.",
-    SEARCH_PREFIX,
+    SEARCH_PREFIX_TYPE,
     shell_complete=complete_lock_names,
 )
 HOLDER_LIMIT_OPTION: Final = option(
@@ -506,8 +508,8 @@ class Verb(_CommandWithGlobalOptions):
         own = list(itertools.takewhile("--".__ne__, () if ctx.resilient_parsing else args))
         _reject_missing_values(own, self.get_params(ctx), ctx)
         for before, arg in zip(["", *own], own, strict=False):
-            if arg.startswith(LONG_DASHES) and before != "--reason":
-                name = arg.lstrip("-" + "".join(LONG_DASHES)).partition("=")[0]
+            if arg.startswith(TYPOGRAPHIC_DASHES) and before != "--reason":
+                name = arg.lstrip("-" + "".join(TYPOGRAPHIC_DASHES)).partition("=")[0]
                 if any(f"--{name}" in parameter.opts for parameter in self.get_params(ctx)):
                     raise click.UsageError(f"{arg[0]}{name} has a long dash; write --{name}.", ctx)
         # click reads -host as -h -o st: it would print the help, and exit with 0.
@@ -528,7 +530,7 @@ class Verb(_CommandWithGlobalOptions):
 
 
 class SecretVerb(Verb):
-    """A command with an argument of the type ``SECRET``.
+    """A command with an argument of the type ``SECRET_TYPE``.
 
     A secret may begin with a dash and is still not read as an option.
     """
@@ -542,7 +544,9 @@ class SecretVerb(Verb):
         with_value = {name for one in options if not one.is_flag for name in one.opts}
         shielded = [
             f"{ARGUMENT_ESCAPE}{arg}"
-            if _DASHED_SECRET.fullmatch(arg) and arg not in known and before not in with_value
+            if _DASH_PREFIXED_SECRET_PATTERN.fullmatch(arg)
+            and arg not in known
+            and before not in with_value
             else arg
             for before, arg in zip(["", *args], args, strict=False)
         ]

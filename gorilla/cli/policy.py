@@ -10,8 +10,8 @@ from msgspec import UNSET, UnsetType
 from gorilla.cli.failures import CommandError, Exit, explain_error
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
-    RULE_OWNER,
-    RULE_PREFIX,
+    STRICT_OWNER_TYPE,
+    STRICT_PREFIX_TYPE,
     TIMEOUT,
     WAIT,
     IntegerRange,
@@ -63,7 +63,7 @@ def list_(cli: Cli, resource: str | None) -> None:
         "gorilla policy set deploy/free/ --no-rules   # exempt from the rules of deploy/",
     ],
 )
-@click.argument("prefix", type=RULE_PREFIX)
+@click.argument("prefix", type=STRICT_PREFIX_TYPE)
 @option("--max-timeout SECONDS", "Longer timeouts are reduced to this.", TIMEOUT)
 @option("--max-lifetime SECONDS", "No lock is held for longer than this.", TIMEOUT)
 @option("--max-wait SECONDS", "Longer waits are reduced to this.", WAIT)
@@ -85,7 +85,7 @@ def list_(cli: Cli, resource: str | None) -> None:
 @option(
     "--owner NAME",
     "Who may acquire the locks, as name or prefix*; repeat for several. Others are refused.",
-    RULE_OWNER,
+    STRICT_OWNER_TYPE,
     to="owners",
     multiple=True,
 )
@@ -122,17 +122,17 @@ def set_(
     made = cli.client().policies.set(prefix, **given)
     cli.out.show_all([made], _COLUMNS, _format_policy_row)
     if made.max_timeout or made.max_lifetime:
-        _warn_of_limited_holds(cli, made.prefix)
+        _try_warn_of_shortened_holds(cli, made.prefix)
 
 
-def _warn_of_limited_holds(cli: Cli, prefix: str) -> None:
+def _try_warn_of_shortened_holds(cli: Cli, prefix: str) -> None:
     try:
-        _list_limited_holds(cli, prefix)
+        _warn_of_shortened_holds(cli, prefix)
     except GorillaError as error:  # the policy has changed, so the command has succeeded
         cli.out.warn(f"The effect on current holds is unknown: {explain_error(error).sentence}")
 
 
-def _list_limited_holds(cli: Cli, prefix: str) -> None:
+def _warn_of_shortened_holds(cli: Cli, prefix: str) -> None:
     """Warn about current holds under ``prefix`` that the applicable policy will shorten."""
     client = cli.client()
     policies = client.policies.list().policies
@@ -161,16 +161,18 @@ def _list_limited_holds(cli: Cli, prefix: str) -> None:
         )
 
 
-def _describe_policy_effect(made: PolicyBody, held: HeldLockBody) -> str | None:
+def _describe_policy_effect(policy: PolicyBody, held: HeldLockBody) -> str | None:
     """Describe how a policy will shorten this hold; other holders of the lock may last longer."""
     # The list does not say whether a hold in a session has a timeout of its own.
     unless = ", unless it lasts as long as its session" if held.session else ""
-    if made.max_lifetime:
+    if policy.max_lifetime:
         age_s = seconds_between(held.created_at, held.expire_at) - held.timeout
-        return f"ends within {duration(max(held.timeout, made.max_lifetime - age_s))}{unless}"
+        return f"ends within {duration(max(held.timeout, policy.max_lifetime - age_s))}{unless}"
     timeout_s = seconds_between(held.updated_at, held.expire_at)
-    if made.max_timeout and (held.holders or timeout_s > made.max_timeout + 1):  # whole seconds
-        return f"is extended by at most {format_exact_duration(made.max_timeout)} at a time{unless}"
+    if policy.max_timeout and (held.holders or timeout_s > policy.max_timeout + 1):  # whole seconds
+        return (
+            f"is extended by at most {format_exact_duration(policy.max_timeout)} at a time{unless}"
+        )
     return None
 
 
@@ -188,7 +190,7 @@ def drop(cli: Cli, prefix: str) -> None:
     except NotFound as error:
         raise CommandError(f"There is no policy for {prefix!r}.", Exit.NOT_FOUND) from error
     cli.out.say(f"Dropped the policy for {prefix!r}.")
-    _warn_of_limited_holds(cli, prefix)
+    _try_warn_of_shortened_holds(cli, prefix)
 
 
 _COLUMNS: Final[Sequence[Column]] = (
@@ -203,27 +205,27 @@ _COLUMNS: Final[Sequence[Column]] = (
 )
 
 
-def _format_policy_row(one: PolicyBody) -> list[Cell]:
+def _format_policy_row(policy: PolicyBody) -> list[Cell]:
     owners: Cell = Styled("anybody", "dim")
-    if one.owners is not UNSET:
-        owners = ", ".join(one.owners)
-    if one.reuse is False:
-        owners = f"{'anybody' if one.owners is UNSET else owners} (no reuse)"
+    if policy.owners is not UNSET:
+        owners = ", ".join(policy.owners)
+    if policy.reuse is False:
+        owners = f"{'anybody' if policy.owners is UNSET else owners} (no reuse)"
     return [
-        one.prefix or Styled("all locks", "dim"),
-        _format_optional_duration(one.max_timeout),
-        _format_optional_duration(one.max_lifetime),
-        _format_optional_duration(one.max_wait),
-        None if one.max_holders is UNSET else one.max_holders,
-        _format_min_gap(one),
-        _format_optional_duration(one.lock_delay),
+        policy.prefix or Styled("all locks", "dim"),
+        _format_optional_duration(policy.max_timeout),
+        _format_optional_duration(policy.max_lifetime),
+        _format_optional_duration(policy.max_wait),
+        None if policy.max_holders is UNSET else policy.max_holders,
+        _format_min_gap(policy),
+        _format_optional_duration(policy.lock_delay),
         owners,
     ]
 
 
-def _format_min_gap(one: PolicyBody) -> str | None:
-    length = _format_optional_duration(one.min_gap)
-    return length if one.failed_runs_count is not False else f"{length} after success"
+def _format_min_gap(policy: PolicyBody) -> str | None:
+    length = _format_optional_duration(policy.min_gap)
+    return length if policy.failed_runs_count is not False else f"{length} after success"
 
 
 def _format_optional_duration(seconds: float | UnsetType) -> str | None:

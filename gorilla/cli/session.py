@@ -8,9 +8,9 @@ import click
 from gorilla.cli.failures import Exit, explain_error
 from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.keeper import HEARTBEATS_PER_TTL
-from gorilla.cli.lock.views import format_metadata, format_time_left, held_s, or_none
+from gorilla.cli.lock.views import format_metadata, format_time_left, hold_duration_s, unset_to_none
 from gorilla.cli.options import (
-    SECRET,
+    SECRET_TYPE,
     TIMEOUT,
     IntegerRange,
     Noun,
@@ -33,7 +33,7 @@ _ID_HELP: Final = (
     f"leave it out and set {SESSION_VARIABLE}."
 )
 
-_ID_ARGUMENT: Final = click.argument("session_id", metavar="[ID]", required=False, type=SECRET)
+_ID_ARGUMENT: Final = click.argument("session_id", metavar="[ID]", required=False, type=SECRET_TYPE)
 
 SESSIONS_LISTED_MAX: Final = 1_000
 """Maximum number of sessions that a node lists."""
@@ -69,7 +69,9 @@ def session() -> None:
 def open_(cli: Cli, /, ttl: float, owner: str | None, metadata: str | None, *, quiet: bool) -> None:
     """Open a session, and print its id, which is a secret."""
     value = None if metadata is None else json_or_text(metadata)
-    body = cli.client().sessions.open(ttl, cli.owner() if owner is None else owner, metadata=value)
+    body = cli.client().sessions.open(
+        ttl, cli.new_owner_name() if owner is None else owner, metadata=value
+    )
     if quiet:
         cli.out.show(body.id, body.id)
     else:
@@ -200,7 +202,12 @@ def _format_session_state(body: SessionStateBody) -> list[View]:
             Column("REASON", flexible=True),
         ]
         rows: list[list[Cell]] = [
-            [lock.resource, lock.fencing_token, duration(held_s(lock)), or_none(lock.reason) or ""]
+            [
+                lock.resource,
+                lock.fencing_token,
+                duration(hold_duration_s(lock)),
+                unset_to_none(lock.reason) or "",
+            ]
             for lock in body.locks
         ]
         views.append(Table(columns, rows))
@@ -213,10 +220,10 @@ def _format_session_state(body: SessionStateBody) -> list[View]:
         ]
         rows = [
             [
-                (" or " if or_none(wait.any_one) else ", ").join(wait.resources),
+                (" or " if unset_to_none(wait.any_one) else ", ").join(wait.resources),
                 wait.position,
                 format_timestamp(wait.since),
-                or_none(wait.reason) or "",
+                unset_to_none(wait.reason) or "",
             ]
             for wait in body.waits
         ]

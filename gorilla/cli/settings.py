@@ -172,12 +172,14 @@ def _parse_text_values(path: Path, name: str, table: object) -> object:
     return meant
 
 
-def _convert_table(path: Path, table: object, kind: type[_T], where: str) -> _T:
+def _convert_table(path: Path, table: object, kind: type[_T], key_prefix: str) -> _T:
     try:
         return msgspec.convert(table, kind)
     except msgspec.ValidationError as error:
         known = [field.name for field in msgspec.structs.fields(kind)]
-        raise CommandError(f"{path}: {where}{_describe_key_error(str(error), known)}") from error
+        raise CommandError(
+            f"{path}: {key_prefix}{_describe_key_error(str(error), known)}"
+        ) from error
 
 
 def _describe_key_error(message: str, known: list[str]) -> str:
@@ -189,11 +191,11 @@ def _describe_key_error(message: str, known: list[str]) -> str:
     return f"{unknown}: unknown key; {_suggest_name(unknown, known, 'keys')}"
 
 
-def _suggest_name(unknown: str, known: Sequence[str], what: str) -> str:
+def _suggest_name(unknown: str, known: Sequence[str], plural_noun: str) -> str:
     import difflib  # noqa: PLC0415 - only for a mistake
 
     near = difflib.get_close_matches(unknown, known, 1)
-    return f"did you mean {near[0]}?" if near else f"known {what}: {', '.join(known)}."
+    return f"did you mean {near[0]}?" if near else f"known {plural_noun}: {', '.join(known)}."
 
 
 def _validate_context(path: Path, name: str, context: Context) -> None:
@@ -306,38 +308,40 @@ def _are_context_endpoints(endpoints: SourcedValue, context: Context) -> bool:
     return set(map(api_base_url, endpoints.value)) <= set(map(api_base_url, context.endpoints))
 
 
-def _parse_file_setting(field: str, found: SourcedValue) -> SourcedValue:
-    if found.value is None:
-        return found
-    return found._replace(value=parse_file_path(str(found.value), f"{field} ({found.source})"))
+def _parse_file_setting(field: str, setting: SourcedValue) -> SourcedValue:
+    if setting.value is None:
+        return setting
+    return setting._replace(
+        value=parse_file_path(str(setting.value), f"{field} ({setting.source})")
+    )
 
 
-def _parse_token_setting(found: SourcedValue) -> SourcedValue:
+def _parse_token_setting(setting: SourcedValue) -> SourcedValue:
     try:
-        return found._replace(value=parse_token(str(found.value))) if found.value else found
+        return setting._replace(value=parse_token(str(setting.value))) if setting.value else setting
     except ValueError as error:
-        raise CommandError(f"The token ({found.source}) {error}.") from None
+        raise CommandError(f"The token ({setting.source}) {error}.") from None
 
 
-def _parse_output_setting(found: SourcedValue) -> SourcedValue:
-    form = str(found.value).lower()
+def _parse_output_setting(setting: SourcedValue) -> SourcedValue:
+    form = str(setting.value).lower()
     if form not in OUTPUT_FORMATS:
         raise CommandError(
-            f"{found.source}: {found.value!r}: must be one of {', '.join(OUTPUT_FORMATS)}."
+            f"{setting.source}: {setting.value!r}: must be one of {', '.join(OUTPUT_FORMATS)}."
         )
-    return SourcedValue(form, found.source)
+    return SourcedValue(form, setting.source)
 
 
-def _parse_deadline_setting(found: SourcedValue) -> SourcedValue:
-    if not isinstance(found.value, str):
-        return found
+def _parse_deadline_setting(setting: SourcedValue) -> SourcedValue:
+    if not isinstance(setting.value, str):
+        return setting
     try:
-        seconds = seconds_of(found.value)
+        seconds = seconds_of(setting.value)
     except ValueError as error:
-        raise CommandError(f"{found.source}: {error}.") from error
+        raise CommandError(f"{setting.source}: {error}.") from error
     if seconds <= 0:
-        raise CommandError(f"{found.source}: must be more than 0 seconds.")
-    return SourcedValue(seconds, found.source)
+        raise CommandError(f"{setting.source}: must be more than 0 seconds.")
+    return SourcedValue(seconds, setting.source)
 
 
 def _read_token_file(file: str) -> str:

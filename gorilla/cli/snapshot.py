@@ -34,7 +34,7 @@ from gorilla.text.quantities import counted
 from gorilla.wire.cluster import SnapshotBody
 from gorilla.wire.problems import ProblemCode
 
-LIMIT_DEFAULT: Final = 20
+LIST_LIMIT_DEFAULT: Final = 20
 LIMIT_MAX: Final = 1_000
 SERVER_PROGRAM: Final = "gorillad"
 
@@ -42,7 +42,7 @@ _SERVER_ONLY_PACKAGE: Final = "pysyncobj"
 """A package that only the server needs: ``gorillad`` can run only where it is installed."""
 
 _BYTE_UNIT_FACTOR: Final = 1_024
-_CLUSTER_ID_CHARS: Final = 8
+_CLUSTER_ID_CHARS_SHOWN: Final = 8
 
 
 @click.group(cls=Noun)
@@ -54,7 +54,7 @@ def snapshot() -> None:
 
 
 @snapshot.command("list", examples=["gorilla snapshot list", "gorilla snapshot list --limit 3"])
-@limit_option(LIMIT_DEFAULT, LIMIT_MAX)
+@limit_option(LIST_LIMIT_DEFAULT, LIMIT_MAX)
 @click.pass_obj
 def list_(cli: Cli, limit: int) -> None:
     """List the snapshots, newest first."""
@@ -102,16 +102,16 @@ _COLUMNS: Final[Sequence[Column]] = (
 )
 
 
-def _format_snapshot_row(one: SnapshotBody) -> list[Cell]:
+def _format_snapshot_row(snapshot: SnapshotBody) -> list[Cell]:
     return [
-        one.id,
-        format_timestamp(one.created_at),
-        one.node,
-        one.cluster_id[:_CLUSTER_ID_CHARS],
-        one.term,
-        one.applied_index,
-        one.lock_count,
-        _format_size(one.size_bytes),
+        snapshot.id,
+        format_timestamp(snapshot.created_at),
+        snapshot.node,
+        snapshot.cluster_id[:_CLUSTER_ID_CHARS_SHOWN],
+        snapshot.term,
+        snapshot.applied_index,
+        snapshot.lock_count,
+        _format_size(snapshot.size_bytes),
     ]
 
 

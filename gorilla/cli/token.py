@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import RULE_OWNER, RULE_PREFIX, TIMEOUT, WAIT, Noun, option
+from gorilla.cli.options import STRICT_OWNER_TYPE, STRICT_PREFIX_TYPE, TIMEOUT, WAIT, Noun, option
 from gorilla.cli.terminal.tables import Cell, Column, Styled
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.cli.token_audit import audit
@@ -50,14 +50,14 @@ def token() -> None:
     "--prefix TEXT",
     "Prefix of the lock names, for each --may without its own; repeat for several. "
     "Default: all locks.",
-    RULE_PREFIX,
+    STRICT_PREFIX_TYPE,
     to="prefixes",
     multiple=True,
 )
 @option(
     "--owner NAME",
     "Owner that the token may use, as name or prefix*; repeat for several. Default: any.",
-    RULE_OWNER,
+    STRICT_OWNER_TYPE,
     to="owners",
     multiple=True,
 )
@@ -168,7 +168,7 @@ def parse_grant_options(
             known = ", ".join(RIGHTS)
             raise click.UsageError(f"--may {text}: the rights are {known}, like lock:deploy/")
         try:
-            RULE_PREFIX.convert(prefix, None, None)
+            STRICT_PREFIX_TYPE.convert(prefix, None, None)
         except click.BadParameter as error:
             raise click.UsageError(f"--may {listed}: the prefix {error.message}") from error
         where = (prefix,) if colon else tuple(prefixes) or ("",)
@@ -202,23 +202,23 @@ def find_descendant_tokens(name: str, tokens: Iterable[TokenBody]) -> list[str]:
     return sorted(found)
 
 
-def _show_new_token(cli: Cli, made: TokenBody) -> None:
+def _show_new_token(cli: Cli, token: TokenBody) -> None:
     """Print a new token, with nothing else on stdout, so that a script can capture it."""
     until = (
-        "" if made.expire_at is UNSET else f", valid until {format_timestamp(made.expire_at)} UTC"
+        "" if token.expire_at is UNSET else f", valid until {format_timestamp(token.expire_at)} UTC"
     )
-    rights = _format_grants(made.grants)
-    cli.out.say(f"{made.name!r} may {rights}{until}. Its token is not shown again:")
-    cli.out.show(made, str(made.token))
-    _warn_of_configured_token(cli, made)
+    rights = _format_grants(token.grants)
+    cli.out.say(f"{token.name!r} may {rights}{until}. Its token is not shown again:")
+    cli.out.show(token, str(token.token))
+    _warn_of_configured_token(cli, token)
 
 
-def _warn_of_configured_token(cli: Cli, one: TokenBody) -> None:
+def _warn_of_configured_token(cli: Cli, token: TokenBody) -> None:
     """Warn if a node's config file defines a token of the same name, which remains valid."""
-    if one.configured_on is not UNSET:
+    if token.configured_on is not UNSET:
         cli.out.warn(
-            f"Another token {one.name!r} still works: that in the configuration of"
-            f" {one.configured_on}, and perhaps of other nodes. To end it, remove its"
+            f"Another token {token.name!r} still works: that in the configuration of"
+            f" {token.configured_on}, and perhaps of other nodes. To end it, remove its"
             " [[access.token]] on all nodes, and restart them one by one."
         )
 
@@ -247,14 +247,14 @@ _GRANT_COLUMNS: Final[Sequence[Column]] = (
 )
 
 
-def _format_token_row(one: TokenBody) -> list[Cell]:
+def _format_token_row(token: TokenBody) -> list[Cell]:
     return [
-        one.name,
-        _format_grants(one.grants),
-        Styled("never", "dim") if one.expire_at is UNSET else one.expire_at,
-        Styled("never", "dim") if one.used_at is UNSET else one.used_at,
-        one.created_at,
-        one.created_by,
+        token.name,
+        _format_grants(token.grants),
+        Styled("never", "dim") if token.expire_at is UNSET else token.expire_at,
+        Styled("never", "dim") if token.used_at is UNSET else token.used_at,
+        token.created_at,
+        token.created_by,
     ]
 
 

@@ -11,7 +11,7 @@ from gorilla.cli.cluster.probe import ClusterProbe, map_in_parallel, open_probe,
 from gorilla.cli.horizon import horizon_warning
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import IntegerRange, Verb, flag, option
-from gorilla.cli.terminal.instants import INSTANT, Moment
+from gorilla.cli.terminal.instants import INSTANT_TYPE, Moment
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
 from gorilla.cli.terminal.times import wire_time
 from gorilla.client.calls import access
@@ -25,14 +25,14 @@ from gorilla.wire.audit import AuditBody, AuditRecordBody
 PAGE_TIMEOUT_S: Final = 10.0
 """Timeout in seconds of the request for one page."""
 
-PAGE_MAX: Final = 1_000
-PAGES_MAX: Final = 20
+PAGE_SIZE_MAX: Final = 1_000
+PAGES_PER_NODE_MAX: Final = 20
 """Maximum number of pages that are read from a node for one query."""
 
-LIMIT_DEFAULT: Final = 50
+LIST_LIMIT_DEFAULT: Final = 50
 
 
-class _MemberPages(msgspec.Struct, kw_only=True):
+class _MemberAuditPages(msgspec.Struct, kw_only=True):
     """The audit pages that one member returned, or its error."""
 
     node: str
@@ -50,10 +50,12 @@ class _MemberPages(msgspec.Struct, kw_only=True):
         "gorilla token audit --acts --since 2h        # who force-released a lock, and why",
     ],
 )
-@option("--since TIME", "Only records from this time on.", INSTANT)
+@option("--since TIME", "Only records from this time on.", INSTANT_TYPE)
 @option("--identity NAME", "Only this identity; '' means unauthenticated callers.")
 @flag("--acts", "Show uses of the rights break and operate instead.")
-@option("--limit N", "Show at most N callers or actions.", IntegerRange(1), default=LIMIT_DEFAULT)
+@option(
+    "--limit N", "Show at most N callers or actions.", IntegerRange(1), default=LIST_LIMIT_DEFAULT
+)
 @click.pass_obj
 def audit(
     cli: Cli, /, since: Moment | None, identity: str | None, *, acts: bool, limit: int
@@ -80,8 +82,8 @@ def audit(
         cli.out.say(remark, "warn")
 
 
-def _show_refused_callers(cli: Cli, found: list[AuditRecordBody], limit: int) -> None:
-    callers = group_by_caller(found)[:limit]
+def _show_refused_callers(cli: Cli, records: list[AuditRecordBody], limit: int) -> None:
+    callers = group_by_caller(records)[:limit]
     if not callers:
         cli.out.show([])
         return
@@ -104,7 +106,7 @@ def _collect_records(
     if survey.best is None:
         raise survey.no_view_error()
     places = {member.name: [f"http://{member.http}"] for member in survey.best.members}
-    for address in survey.reached:
+    for address in survey.responding_addresses:
         # The address that the cluster has for a member may not be reachable from here.
         assert address.view is not None
         places.setdefault(address.view.node, []).insert(0, address.url)
@@ -138,9 +140,9 @@ def _collect_records(
 
 def _query_member(
     probe: ClusterProbe, query: AuditQuery, kinds: Sequence[str], node: str, urls: list[str]
-) -> _MemberPages:
+) -> _MemberAuditPages:
     """Query one member at the first of its addresses that responds."""
-    result = _MemberPages(node=node, pages=[])
+    result = _MemberAuditPages(node=node, pages=[])
     for url in urls:
         try:
             for kind in kinds:
@@ -156,11 +158,15 @@ def _query_member(
     return result
 
 
-def _read_pages(probe: ClusterProbe, query: AuditQuery, url: str, result: _MemberPages) -> None:
+def _read_pages(
+    probe: ClusterProbe, query: AuditQuery, url: str, result: _MemberAuditPages
+) -> None:
     """Add the pages of one query to ``result``."""
     cursor: str | None = None
-    for _ in range(PAGES_MAX):
-        page = probe.value(url, access.audit_page(query, PAGE_MAX, cursor), PAGE_TIMEOUT_S)
+    for _ in range(PAGES_PER_NODE_MAX):
+        page = probe.send_and_decode(
+            url, access.audit_page(query, PAGE_SIZE_MAX, cursor), PAGE_TIMEOUT_S
+        )
         result.pages.append(page)
         cursor = page.cursor
         if cursor is None:
@@ -329,8 +335,10 @@ def _drop_covered_prefixes(prefixes: Collection[str]) -> tuple[str, ...]:
     )
 
 
-def _suggest_create_command(lacks: Sequence[MissingRight]) -> str | None:
-    wanted = {lack.right: lack.prefixes or ("",) for lack in lacks if lack.right is not None}
+def _suggest_create_command(missing_rights: Sequence[MissingRight]) -> str | None:
+    wanted = {
+        lack.right: lack.prefixes or ("",) for lack in missing_rights if lack.right is not None
+    }
     if not wanted:
         return None
     # Every other right includes look.

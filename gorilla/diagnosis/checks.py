@@ -28,7 +28,7 @@ FREE_BYTES_MIN: Final = 256 * 1024 * 1024
 
 FREE_BYTES_LOW: Final = 1024 * 1024 * 1024
 
-SYNC_S_MAX: Final = 0.05
+FSYNC_MEAN_S_MAX: Final = 0.05
 """Average time of a durable write above which a disk is reported as slow (seconds)."""
 
 OPEN_FILES_FRACTION_MAX: Final = 0.8
@@ -45,7 +45,7 @@ HISTORY_BEHIND_MAX: Final = 8_192
 """Number of events by which the history may lag without a warning."""
 
 
-_TWO_MEMBERS: Final = 2
+_TWO_MEMBER_CLUSTER_SIZE: Final = 2
 
 
 STARTING_REMEDY: Final = (
@@ -175,8 +175,8 @@ def _not_ready_remedy(view: ClusterBody) -> str:
     return "Wait for it to catch up. If it does not, check its log."
 
 
-def _check_disk(about: str, figures: Mapping[str, float]) -> Iterator[Finding]:
-    free = figures.get("gorilla_data_free_bytes")
+def _check_disk(about: str, metrics: Mapping[str, float]) -> Iterator[Finding]:
+    free = metrics.get("gorilla_data_free_bytes")
     if free is not None and not math.isnan(free):
         text = f"{free / _BYTES_PER_MIB:,.0f} MiB are free on the disk with its data."
         remedy = "Make room outside the data directory (docs/operations/disk-trouble.md)."
@@ -186,9 +186,9 @@ def _check_disk(about: str, figures: Mapping[str, float]) -> Iterator[Finding]:
             yield warning_finding(Check.DISK, about, text, remedy)
         else:
             yield ok_finding(Check.DISK, about, text)
-    count = figures.get("gorilla_journal_sync_seconds_count", 0)
-    mean_s = figures.get("gorilla_journal_sync_seconds_sum", 0) / count if count else 0.0
-    if mean_s > SYNC_S_MAX:
+    count = metrics.get("gorilla_journal_sync_seconds_count", 0)
+    mean_s = metrics.get("gorilla_journal_sync_seconds_sum", 0) / count if count else 0.0
+    if mean_s > FSYNC_MEAN_S_MAX:
         yield warning_finding(
             Check.DISK,
             about,
@@ -197,8 +197,8 @@ def _check_disk(about: str, figures: Mapping[str, float]) -> Iterator[Finding]:
         )
 
 
-def _check_open_files(about: str, figures: Mapping[str, float]) -> Iterator[Finding]:
-    used, most = figures.get("process_open_fds"), figures.get("process_max_fds")
+def _check_open_files(about: str, metrics: Mapping[str, float]) -> Iterator[Finding]:
+    used, most = metrics.get("process_open_fds"), metrics.get("process_max_fds")
     if used is not None and most and used > OPEN_FILES_FRACTION_MAX * most:
         yield warning_finding(
             Check.RESOURCES,
@@ -301,24 +301,25 @@ def _check_caught_up(report: NodeReport) -> Iterator[Finding]:
         yield warning_finding(
             Check.LAG,
             report.about,
-            f"It {problems.NOT_CAUGHT_UP}{left}.",
+            f"It {problems.NOT_CAUGHT_UP_TEXT}{left}.",
             "Check again. If this does not improve, its disk or processor is too slow.",
         )
 
 
-def _check_member_lag(one: MemberBody, view: ClusterBody) -> Iterator[Finding]:
-    if lagging := problems.describe_lag(one):
+def _check_member_lag(member: MemberBody, view: ClusterBody) -> Iterator[Finding]:
+    if lagging := problems.describe_lag(member):
         yield warning_finding(
             Check.LAG,
-            one.name,
+            member.name,
             f"It {lagging} the leader.",
             "Check again. If this does not improve, its disk or network is too slow.",
         )
-    if not is_up(one):
+    if not is_up(member):
         yield warning_finding(
             Check.LAG,
-            one.name,
-            f"It is connected, but {view.node} has not heard from it for {one.heard or 0:.0f} s.",
+            member.name,
+            f"It is connected, but {view.node} has not heard from "
+            f"it for {member.heard or 0:.0f} s.",
             "Its process may be hanging: check its machine.",
         )
 
@@ -340,14 +341,15 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
         yield bad_finding(
             Check.QUORUM,
             about,
-            f"{problems.NO_QUORUM}, so all requests fail: {figures}, according to {view.node}.",
+            f"{problems.NO_QUORUM_TEXT}, so all requests fail: {figures}, "
+            f"according to {view.node}.",
             f"Start the members that are down. If their disks are lost, {problems.RESCUE_REMEDY}.",
         )
     elif view.leader is None:
         yield bad_finding(
             Check.QUORUM,
             about,
-            f"{problems.NO_LEADER}, though {figures}.",
+            f"{problems.NO_LEADER_TEXT}, though {figures}.",
             "Check again in a few seconds. If there is still none, check the logs of the members.",
         )
     else:
@@ -360,7 +362,7 @@ def _check_cluster_size(about: str, count: int) -> Iterator[Finding]:
     if count == 1:
         text = "It has one member, whose disk holds the only copy of the locks."
         yield warning_finding(Check.QUORUM, about, text, "Add two members (gorilla cluster add).")
-    elif count == _TWO_MEMBERS:
+    elif count == _TWO_MEMBER_CLUSTER_SIZE:
         text = "It has two members, and stops working if either of them fails."
         yield warning_finding(Check.QUORUM, about, text, "Add a third one (gorilla cluster add).")
     elif count % 2 == 0:
@@ -386,7 +388,8 @@ def _check_versions(view: ClusterBody) -> Iterator[Finding]:
             Check.VERSIONS,
             view.name,
             f"The cluster version is {view.cluster_version}, but every member supports {lowest}.",
-            f"When all is well, finalise the upgrade: {problems.how_to_finalise(lowest)}.",
+            "When all is well, finalise the upgrade: "
+            f"{problems.format_finalise_instruction(lowest)}.",
         )
 
 
@@ -397,7 +400,8 @@ def _check_disk_losses(view: ClusterBody) -> Iterator[Finding]:
             yield bad_finding(
                 Check.DISK,
                 member.name,
-                f"It {problems.RELEARNING} until a majority without it has confirmed everything.",
+                f"It {problems.RECOVERING_DATA_TEXT} until a majority "
+                "without it has confirmed everything.",
                 "Keep the other members up. If most report the same: gorilla snapshot restore.",
             )
         elif member.disk_losses:
@@ -405,7 +409,7 @@ def _check_disk_losses(view: ClusterBody) -> Iterator[Finding]:
             yield warning_finding(
                 Check.DISK,
                 member.name,
-                f"Its disk {problems.LOST_DATA} {times}. All of it has been recovered.",
+                f"Its disk {problems.LOST_DATA_TEXT} {times}. All of it has been recovered.",
                 "Check that disk for errors, and whether an old image of it was restored. To clear"
                 " this warning, start the node with an empty data directory, then:"
                 f" gorilla cluster replace {member.name}.",

@@ -27,11 +27,11 @@ FINALISE_COMMAND_LEVEL: Final = 4
 CERTIFICATE_DAYS_LOW: Final = 30
 DAY_S: Final = 24 * 3_600
 
-NO_QUORUM: Final = "There is no quorum"
-NO_LEADER: Final = "No leader is known"
-NOT_CAUGHT_UP: Final = "has not caught up"
-RELEARNING: Final = "is recovering data that its disk lost, and does not vote"
-LOST_DATA: Final = "has lost confirmed data"
+NO_QUORUM_TEXT: Final = "There is no quorum"
+NO_LEADER_TEXT: Final = "No leader is known"
+NOT_CAUGHT_UP_TEXT: Final = "has not caught up"
+RECOVERING_DATA_TEXT: Final = "is recovering data that its disk lost, and does not vote"
+LOST_DATA_TEXT: Final = "has lost confirmed data"
 RESCUE_REMEDY: Final = (
     "keep the data directory of a surviving member, and restore from it with gorillad restore"
     " --from (docs/operations/backup-and-restore.md)"
@@ -52,7 +52,7 @@ def can_vote(member: MemberBody) -> bool:
     return is_up(member) and not member.relearning
 
 
-def has_state(view: ClusterBody) -> bool:
+def has_loaded_state(view: ClusterBody) -> bool:
     """Return whether the reporting node has loaded the cluster's state and version."""
     return bool(view.cluster_id) and view.starting is None
 
@@ -100,10 +100,10 @@ def finalisable_level(view: ClusterBody) -> int | None:
     """Return the cluster version that all members support, if it is above the present one."""
     levels = [member.feature_level for member in view.members]
     lowest = min((level or 0 for level in levels), default=0)
-    return lowest if has_state(view) and lowest > view.cluster_version else None
+    return lowest if has_loaded_state(view) and lowest > view.cluster_version else None
 
 
-def how_to_finalise(level: int) -> str:
+def format_finalise_instruction(level: int) -> str:
     """Return the instruction for finalising an upgrade: a command, or a setting in old releases."""
     is_old = level < FINALISE_COMMAND_LEVEL
     return f"set cluster.finalise_level to {level}" if is_old else "gorilla cluster finalise"
@@ -111,7 +111,7 @@ def how_to_finalise(level: int) -> str:
 
 def access_health(view: ClusterBody) -> AccessHealthBody | None:
     """Return a node's access control status; None for an old node, or one that is starting."""
-    return None if view.access is UNSET or not has_state(view) else view.access
+    return None if view.access is UNSET or not has_loaded_state(view) else view.access
 
 
 # -- problems
@@ -166,39 +166,41 @@ def describe_open_access(node: str) -> str:
 
 
 def describe_health_problems(
-    view: ClusterBody, starts: Mapping[str, str] | None = None
+    view: ClusterBody, startup_progress: Mapping[str, str] | None = None
 ) -> Iterator[str]:
     """Yield the problems of the leader and the members.
 
-    ``starts`` has the progress of each member that is starting, by name.
+    ``startup_progress`` has the progress of each member that is starting, by name.
     """
-    others = {node: words for node, words in (starts or {}).items() if node != view.node}
+    others = {node: words for node, words in (startup_progress or {}).items() if node != view.node}
     progress = others | ({view.node: view.starting} if view.starting else {})
     if view.leader is None and not is_starting_without_leader(view):
-        yield NO_LEADER.lower()
+        yield NO_LEADER_TEXT.lower()
     for member in view.members:
-        problem = RELEARNING if member.relearning else describe_lag(member)
+        problem = RECOVERING_DATA_TEXT if member.relearning else describe_lag(member)
         if member.name not in progress and (problem or not is_up(member)):
             yield f"{member.name} {problem}" if is_up(member) else f"{member.name} can't be reached"
     yield from (f"{node} {describe_starting(progress[node])}" for node in sorted(progress))
     if view.starting is None and not view.caught_up:
-        yield f"{view.node} {NOT_CAUGHT_UP}"
+        yield f"{view.node} {NOT_CAUGHT_UP_TEXT}"
 
 
 def alarms(
-    view: ClusterBody, others: Iterable[ClusterBody] = (), starts: Mapping[str, str] | None = None
+    view: ClusterBody,
+    others: Iterable[ClusterBody] = (),
+    startup_progress: Mapping[str, str] | None = None,
 ) -> Iterator[str]:
     """Yield a sentence for each problem; ``others`` are the views of other nodes."""
     quorum = Quorum.of(view.members)
     if quorum.spare < 0 and not is_starting_without_leader(view):
-        yield f"{NO_QUORUM}: {quorum.up} up, {quorum.needed} needed. All requests fail."
-    for text in describe_health_problems(view, starts):
-        yield f"{NO_LEADER if text == NO_LEADER.lower() else text}."
+        yield f"{NO_QUORUM_TEXT}: {quorum.up} up, {quorum.needed} needed. All requests fail."
+    for text in describe_health_problems(view, startup_progress):
+        yield f"{NO_LEADER_TEXT if text == NO_LEADER_TEXT.lower() else text}."
     if view.hold_off:
         yield view.hold_off.sentence
     for member in view.members:
         if member.disk_losses and not member.relearning:
-            yield f"The disk of {member.name} {LOST_DATA}: run gorilla doctor."
+            yield f"The disk of {member.name} {LOST_DATA_TEXT}: run gorilla doctor."
     yield from (
         f"{text}."
         for text in (describe_snapshot_failure(view), describe_history_failure(view))

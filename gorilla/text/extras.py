@@ -26,7 +26,7 @@ def install_command(extra: str) -> str:
     # Without metadata, this is a checkout that was never installed.
     checkout = f"{Path(__file__).resolve().parents[2]}[{extra}]"
     wanted = list(dict.fromkeys(_find_requirements(declared, extra))) or [checkout]
-    return f"{_installer()} {command(*wanted)}"
+    return f"{_pip_install_command()} {command(*wanted)}"
 
 
 def _find_requirements(declared: Sequence[str], extra: str) -> Iterator[str]:
@@ -45,7 +45,7 @@ def _find_requirements(declared: Sequence[str], extra: str) -> Iterator[str]:
             yield requirement
 
 
-def _installer() -> str:
+def _pip_install_command() -> str:
     """Return the install command without its packages. Environments made by uv have no pip."""
     import importlib.util  # noqa: PLC0415 - as above
     import shutil  # noqa: PLC0415

@@ -4,7 +4,7 @@ import re
 from itertools import groupby
 from typing import Final
 
-_PLAIN: Final = r"(?a)[\w@+:,./-][\w@%+=:,./-]*"
+_UNQUOTED_WORD_PATTERN: Final = r"(?a)[\w@+:,./-][\w@%+=:,./-]*"
 _QUOTING_SEGMENT_PATTERN: Final = r"[^'\\]+|(['\\])"
 
 
@@ -15,7 +15,7 @@ def quoted(value: object) -> str:
     zsh expands a word that begins with ``=``.
     """
     text = str(value)
-    if re.fullmatch(_PLAIN, text):
+    if re.fullmatch(_UNQUOTED_WORD_PATTERN, text):
         return text
     # A newline is quoted literally, because a command substitution would drop it.
     runs = groupby(text, lambda one: one.isprintable() or one == "\n")

@@ -15,14 +15,14 @@ _ENCODINGS_BY_BOM: Final = (
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-_MARK: Final = "\ufeff"
+_BYTE_ORDER_MARK: Final = "\ufeff"
 _TRIMMED_CHARACTERS: Final = (
     "\t\n\v\f\r\x1c\x1d\x1e\x1f \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006"
-    f"\u2007\u2008\u2009\u200a\u2028\u2029\u202f\u205f\u3000{_MARK}\u200b\u2060"
+    f"\u2007\u2008\u2009\u200a\u2028\u2029\u202f\u205f\u3000{_BYTE_ORDER_MARK}\u200b\u2060"
 )
 """The characters to trim: all white space, and invisible characters copied from web pages."""
 
-_NOT_ASCII: Final = r"[^\x00-\x7e]"
+_NON_ASCII_PATTERN: Final = r"[^\x00-\x7e]"
 
 
 class TextError(ValueError):
@@ -56,7 +56,7 @@ def decoded(data: bytes) -> str:
         raise TextError("UTF-16 without a byte-order mark, or not text at all; save it as UTF-8")
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     # Concatenated files can have a byte-order mark at the start of a later line.
-    return text.lstrip(_MARK).replace(f"\n{_MARK}", "\n")
+    return text.lstrip(_BYTE_ORDER_MARK).replace(f"\n{_BYTE_ORDER_MARK}", "\n")
 
 
 def trimmed(value: str) -> str:
@@ -85,4 +85,4 @@ def visible_json(document: str, *, only_ascii: bool = False) -> str:
         units = found[0].encode("utf-16-be", "surrogatepass").hex(" ", 2)
         return "".join(f"\\u{unit}" for unit in units.split())
 
-    return re.sub(_NOT_ASCII, escaped, document)
+    return re.sub(_NON_ASCII_PATTERN, escaped, document)

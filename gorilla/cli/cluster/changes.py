@@ -64,15 +64,15 @@ def make_change(
         if error.reason == _NO_QUORUM_REASON:
             _print_plan(cli, compute_impact(view, change, None), None)
         raise
-    found = compute_impact(view, change, report)
+    impact = compute_impact(view, change, report)
     if dry_run:
-        cli.out.show(build_plan_document(found, report), *format_plan(found, report))
+        cli.out.show(build_plan_document(impact, report), *format_plan(impact, report))
         return
     if report.steps:
-        _print_plan(cli, found, report)
+        _print_plan(cli, impact, report)
         if options.get("force"):
             cli.out.say(_FORCE_WARNING, "bad")
-        cli.confirm(_confirmation_question(found), yes=yes)
+        cli.confirm(_confirmation_question(impact), yes=yes)
         cli.out.say(f"Making the change, for at most {options['timeout']:g} s…", "dim")
         try:
             report = request(dry_run=False, **options)
@@ -88,14 +88,14 @@ def make_change(
         wait_until_healthy(probe, cli.out)
 
 
-def _print_plan(cli: Cli, found: ChangeImpact, report: ChangeReportBody | None) -> None:
-    for view in format_plan(found, report, warnings=False):
+def _print_plan(cli: Cli, impact: ChangeImpact, report: ChangeReportBody | None) -> None:
+    for view in format_plan(impact, report, warnings=False):
         cli.out.say("\n".join([*render_view(view, terminal_width()), ""]))
-    for text in found.warnings:
+    for text in impact.warnings:
         cli.out.say("\n".join(render_view(f"! {text}", terminal_width())), "warn")
 
 
-def _confirmation_question(found: ChangeImpact) -> str:
-    if found.loses_quorum:
+def _confirmation_question(impact: ChangeImpact) -> str:
+    if impact.loses_quorum:
         return "The cluster will have NO QUORUM. Continue anyway?"
-    return "Fewer members may fail after this. Continue?" if found.tolerates_less else "Continue?"
+    return "Fewer members may fail after this. Continue?" if impact.tolerates_less else "Continue?"

@@ -55,7 +55,8 @@ def check_all(evidence: Evidence) -> Diagnosis:
         check_migrations,
     )
     is_reached = any(
-        address.samples or address.is_denied or address.starting for address in evidence.addresses
+        address.samples or address.is_denied or address.startup_progress
+        for address in evidence.addresses
     )
     found = [one for check in checks for one in check(evidence)]
     found += (msgspec.convert(one, Finding, from_attributes=True) for one in evidence.limits)
@@ -80,7 +81,7 @@ ROUND_TRIP_S_MAX: Final = 0.25
 """The doctor warns if the median time to acquire and release a free lock exceeds this many
 seconds."""
 
-WAIT_SLACK_S: Final = 0.5
+WAIT_DURATION_TOLERANCE_S: Final = 0.5
 """Seconds by which a wait may seem too short, because the client's and the node's clocks differ."""
 
 _LOOPBACK_URL_PREFIXES: Final = (
@@ -95,7 +96,7 @@ _WAIT_TIMEOUT_CODE: Final = "wait_timeout"
 def check_endpoints(evidence: Evidence) -> Iterator[Finding]:
     """Yield the findings about the client settings, load balancers, TLS and latency."""
     yield from _check_client_settings(evidence)
-    for address in evidence.reached:
+    for address in evidence.responding_addresses:
         if address.given and address.is_balancer:
             yield from _check_balancer(evidence, address)
         if address.waited is not None:
@@ -143,9 +144,8 @@ def _is_encrypted_or_local(url: str) -> bool:
 
 def _check_balancer(evidence: Evidence, address: AddressResult) -> Iterator[Finding]:
     nodes = sorted(set(address.nodes))
-    others = {address.node_name for address in evidence.reached if address.given} - {
-        address.node_name
-    }
+    others = {other.node_name for other in evidence.responding_addresses if other.given}
+    others.discard(address.node_name)
     serving = [member.name for member in evidence.members if is_up(member) and not member.draining]
     about, asked = address.host, len(address.nodes)
     if address.ready is False:
@@ -172,7 +172,10 @@ def _check_balancer(evidence: Evidence, address: AddressResult) -> Iterator[Find
 def _check_long_wait(address: AddressResult) -> Finding:
     waited = address.waited
     assert waited is not None
-    if waited.code == _WAIT_TIMEOUT_CODE and waited.took_s >= waited.requested_s - WAIT_SLACK_S:
+    if (
+        waited.code == _WAIT_TIMEOUT_CODE
+        and waited.took_s >= waited.requested_s - WAIT_DURATION_TOLERANCE_S
+    ):
         text = f"A wait of {waited.requested_s:g} s was not cut off."
         return ok_finding(Check.BALANCER, address.host, text)
     return bad_finding(
@@ -208,30 +211,30 @@ def _check_certificates(evidence: Evidence) -> Iterator[Finding]:
 
 
 def _check_server_certificate(
-    about: str, certificate: Certificate, now: datetime
+    subject: str, certificate: Certificate, now: datetime
 ) -> Iterator[Finding]:
     if why := certificate.strict_failure.rstrip("."):
         yield (bad_finding if certificate.failure else warning_finding)(
             Check.TLS,
-            about,
+            subject,
             f"Clients on Python 3.13 or later refuse its certificate: {why}.",
             "Issue the faulty certificate again (docs/operations/tls.md#strict-clients).",
         )
     if not (certificate.strict_failure and certificate.failure):
-        yield _check_certificate(about, certificate, now)
+        yield _check_certificate(subject, certificate, now)
 
 
-def _check_certificate(about: str, certificate: Certificate, now: datetime) -> Finding:
+def _check_certificate(subject: str, certificate: Certificate, now: datetime) -> Finding:
     if certificate.failure:
         text = f"Its certificate is not accepted: {certificate.failure.rstrip('.')}."
         return bad_finding(
-            Check.TLS, about, text, "Renew it, or name the CA that signed it: --ca-file."
+            Check.TLS, subject, text, "Renew it, or name the CA that signed it: --ca-file."
         )
     if certificate.ends is None:
         return warning_finding(
-            Check.TLS, about, "The expiry date of its certificate can't be read."
+            Check.TLS, subject, "The expiry date of its certificate can't be read."
         )
-    return check_expiry(about, certificate.ends, now)
+    return check_expiry(subject, certificate.ends, now)
 
 
 def _check_reported_certificate(address: AddressResult, now: datetime) -> Iterator[Finding]:
@@ -283,7 +286,7 @@ def check_cluster(evidence: Evidence) -> Iterator[Finding]:
         return
     yield from check_quorum(view)
     yield from check_view(view)
-    yield from _check_agreement(evidence)
+    yield from _check_nodes_agree(evidence)
     reports = [address.report for address in evidence.nodes]
     for report in reports:
         yield from check_ready(report)
@@ -292,46 +295,52 @@ def check_cluster(evidence: Evidence) -> Iterator[Finding]:
 
 def _check_reachability(evidence: Evidence) -> Iterator[Finding]:
     linked = {member.name for member in evidence.members if is_up(member)}
-    reached = {address.node_name for address in evidence.reached}
-    for one in evidence.addresses:
-        if one.samples:
+    reached = {address.node_name for address in evidence.responding_addresses}
+    for address in evidence.addresses:
+        if address.samples:
             yield ok_finding(
                 Check.REACHABLE,
-                one.label,
-                f"{one.url} answers in {_fastest_response_ms(one):.1f} ms.",
+                address.label,
+                f"{address.url} answers in {_fastest_response_ms(address):.1f} ms.",
             )
-        elif one.is_denied:
-            yield _access_denied_finding(one, is_accepted_elsewhere=bool(evidence.reached))
-        elif one.starting is not None:
+        elif address.is_denied:
+            yield _access_denied_finding(
+                address, is_accepted_elsewhere=bool(evidence.responding_addresses)
+            )
+        elif address.startup_progress is not None:
             yield bad_finding(
-                Check.READY, one.label, f"It {describe_starting(one.starting)}.", STARTING_REMEDY
+                Check.READY,
+                address.label,
+                f"It {describe_starting(address.startup_progress)}.",
+                STARTING_REMEDY,
             )
-        elif one.member is None:
+        elif address.member is None:
             is_default = evidence.settings.source.startswith("default")
             repair = "Start it, repair the network to it, or remove it from the endpoints."
             yield bad_finding(
                 Check.REACHABLE,
-                one.label,
-                f"No node answers at {one.url}: {one.failure}.",
+                address.label,
+                f"No node answers at {address.url}: {address.failure}.",
                 _unreachable_remedy(
-                    one, f"Start it. {DEFAULT_ENDPOINT_HINT}" if is_default else repair
+                    address, f"Start it. {DEFAULT_ENDPOINT_HINT}" if is_default else repair
                 ),
             )
-        elif one.member in linked:
-            if one.member in reached:
+        elif address.member in linked:
+            if address.member in reached:
                 continue  # the member responded at another address, which has its own finding
-            grade = bad_finding if one.given else warning_finding
+            grade = bad_finding if address.given else warning_finding
             yield grade(
                 Check.REACHABLE,
-                one.label,
-                f"{one.url} answers the other members, but not this machine: {one.failure}.",
+                address.label,
+                f"{address.url} answers the other members, but not this machine: "
+                f"{address.failure}.",
                 _unreachable_remedy(
-                    one,
+                    address,
                     "If clients need it, repair the network. If not, run the doctor closer to it.",
                 ),
             )
         else:
-            yield _member_down_finding(one, evidence.best)
+            yield _member_down_finding(address, evidence.best)
 
 
 def _fastest_response_ms(address: AddressResult) -> float:
@@ -358,14 +367,14 @@ def _member_down_finding(address: AddressResult, view: ClusterBody | None) -> Fi
     )
 
 
-def _unreachable_remedy(address: AddressResult, otherwise: str) -> str:
-    """Return advice to check the certificate if it was rejected, or else ``otherwise``."""
+def _unreachable_remedy(address: AddressResult, default_remedy: str) -> str:
+    """Return advice to check the certificate if it was rejected, or else ``default_remedy``."""
     if address.certificate is not None and address.certificate.failure:
         return "Something answers there: see the finding on its certificate."
-    return otherwise
+    return default_remedy
 
 
-def _check_agreement(evidence: Evidence) -> Iterator[Finding]:
+def _check_nodes_agree(evidence: Evidence) -> Iterator[Finding]:
     seen = (address.view for address in evidence.addresses)
     views = [view for view in seen if view is not None and view.cluster_id]
     if not views:
@@ -456,7 +465,7 @@ error."""
 UPTIME_RESOLUTION_S: Final = 0.001
 """Resolution in seconds of the uptime that a node reports."""
 
-DATE_UNCERTAINTY_S: Final = 2.0
+DATE_HEADER_UNCERTAINTY_S: Final = 2.0
 """Uncertainty in seconds of a ``Date`` header: it has whole seconds, and a node updates it about
 once a second."""
 
@@ -502,7 +511,7 @@ def estimate_wall_clock_offset(samples: tuple[Sample, ...]) -> Bounds | None:
     for sample in samples:
         if sample.date_s is not None:
             low = max(low, sample.date_s - sample.responded_at_s)
-            high = min(high, sample.date_s + DATE_UNCERTAINTY_S - sample.requested_at_s)
+            high = min(high, sample.date_s + DATE_HEADER_UNCERTAINTY_S - sample.requested_at_s)
     return None if low == -float("inf") else Bounds(low, high)
 
 

@@ -118,7 +118,7 @@ _peer_option: Final = partial(
 _http_option: Final = partial(option, "--http HOST:PORT", "Address of the node's REST API.")
 
 
-def _change_options(command: Callable[..., None]) -> Callable[..., None]:
+def _add_change_options(command: Callable[..., None]) -> Callable[..., None]:
     return _DRY_RUN_OPTION(_YES_OPTION(_WATCH_OPTION(_TIMEOUT_OPTION(command))))
 
 
@@ -132,7 +132,7 @@ def _change_options(command: Callable[..., None]) -> Callable[..., None]:
 @click.argument("name")
 @_peer_option(required=True)
 @_http_option(required=True)
-@_change_options
+@_add_change_options
 @_FORCE_OPTION
 @click.pass_obj
 def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:
@@ -156,7 +156,7 @@ def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:
 @option("--with NAME", "Name of the new node; by default the same.", to="name")
 @_peer_option()
 @_http_option()
-@_change_options
+@_add_change_options
 @_FORCE_OPTION
 @click.pass_obj
 def replace(
@@ -190,7 +190,7 @@ def replace(
     "remove", examples=["gorilla cluster remove n4", "gorilla cluster remove n4 --yes"]
 )
 @click.argument("member")
-@_change_options
+@_add_change_options
 @_FORCE_OPTION
 @click.pass_obj
 def remove(cli: Cli, /, member: str, **options: Any) -> None:
@@ -206,7 +206,7 @@ def remove(cli: Cli, /, member: str, **options: Any) -> None:
 @click.argument("member")
 @_peer_option()
 @_http_option()
-@_change_options
+@_add_change_options
 @click.pass_obj
 def move(cli: Cli, /, member: str, peer: str | None, http: str | None, **options: Any) -> None:
     """Change the addresses of a member.
@@ -221,7 +221,7 @@ def move(cli: Cli, /, member: str, peer: str | None, http: str | None, **options
 
 @cluster.command("transfer", examples=["gorilla cluster transfer", "gorilla cluster transfer n2"])
 @click.argument("member", required=False)
-@_change_options
+@_add_change_options
 @_FORCE_OPTION
 @click.pass_obj
 def transfer(cli: Cli, /, member: str | None, **options: Any) -> None:
@@ -237,7 +237,7 @@ def transfer(cli: Cli, /, member: str | None, **options: Any) -> None:
 
 @cluster.command("drain", examples=["gorilla cluster drain n2", "gorilla cluster drain n2 --yes"])
 @click.argument("member")
-@_change_options
+@_add_change_options
 @click.pass_obj
 def drain(cli: Cli, /, member: str, **options: Any) -> None:
     """Keep requests and leadership away from a member.
@@ -251,7 +251,7 @@ def drain(cli: Cli, /, member: str, **options: Any) -> None:
 
 @cluster.command("undrain", examples=["gorilla cluster undrain n2"])
 @click.argument("member")
-@_change_options
+@_add_change_options
 @click.pass_obj
 def undrain(cli: Cli, /, member: str, **options: Any) -> None:
     """Stop draining a member.

@@ -56,7 +56,7 @@ from gorilla.wire.jobs import JobListBody
 from gorilla.wire.lock_requests import AcquireBody
 from gorilla.wire.problems import ProblemCode
 
-CLOCK_COMPARISON_S: Final = 3
+CLOCK_COMPARISON_DURATION_S: Final = 3
 """Default number of seconds over which the nodes' clocks are compared."""
 
 JOBS_LISTED_MAX: Final = 10
@@ -77,7 +77,7 @@ _GRADE_STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": 
     "--seconds SECONDS",
     "How long to compare the nodes' clocks; longer is more accurate.",
     Seconds(least=0.5),
-    default=CLOCK_COMPARISON_S,
+    default=CLOCK_COMPARISON_DURATION_S,
 )
 @option(
     "--wait SECONDS",
@@ -105,27 +105,27 @@ def doctor(
     warning); 69 no node responded; 77 every node that responded refused your token.
     """
     evidence = _collect_evidence(cli, seconds, wait_s, no_lock=no_lock)
-    found = check_all(evidence)
+    diagnosis = check_all(evidence)
     shown = [
         finding
-        for finding in found.findings
+        for finding in diagnosis.findings
         if not bad_only or finding.grade in {Grade.BAD, Grade.WARNING}
     ]
-    found = msgspec.structs.replace(found, findings=tuple(shown))
-    cli.out.show(found, *_format_findings(found))
-    if evidence.denied and not evidence.reached:
+    diagnosis = msgspec.structs.replace(diagnosis, findings=tuple(shown))
+    cli.out.show(diagnosis, *_format_findings(diagnosis))
+    if evidence.denied_addresses and not evidence.responding_addresses:
         cli.out.say("The nodes refuse this client, so the cluster was not checked.")
         return Exit.DENIED
-    cli.out.say(_summarize_diagnosis(found))
-    return _exit_code(found, strict=strict)
+    cli.out.say(_summarize_diagnosis(diagnosis))
+    return _exit_code(diagnosis, strict=strict)
 
 
 def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evidence:
 
     client = cli.client()
-    examination = EvidenceCollector(open_probe(cli))
+    collector = EvidenceCollector(open_probe(cli))
     cli.out.remark(f"Asking {counted(len(client.settings.endpoints), 'endpoint')}…")
-    addresses = examination.sample_all()
+    addresses = collector.sample_all()
     responding = [address for address in addresses if address.samples]
     # After a restore, the cluster grants no locks for a while (the hold-off), so a round trip would
     # only time out. The hold-off is reported in its own finding.
@@ -137,10 +137,10 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
     if responding:
         cli.out.say(f"Comparing the clocks for {seconds:g} s…", "dim")
         time.sleep(seconds)
-        addresses = examination.resample(addresses)
+        addresses = collector.resample(addresses)
     if wait_s:
         addresses = [_add_wait_result(cli, address, wait_s) for address in addresses]
-    caller, tokens = examination.tokens(addresses)
+    caller, tokens = collector.fetch_tokens(addresses)
     return Evidence(
         settings=_collect_client_facts(cli, client),
         addresses=tuple(addresses),
@@ -149,8 +149,8 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
         caller=caller,
         tokens=tokens,
         jobs=_fetch_problem_jobs(cli, responding),
-        limits=examination.limits(addresses),
-        missing_migration=examination.missing_migration(addresses),
+        limits=collector.fetch_limit_findings(addresses),
+        missing_migration=collector.find_missing_migration(addresses),
     )
 
 
@@ -211,31 +211,31 @@ def _collect_client_facts(cli: Cli, client: Client) -> ClientFacts:
     )
 
 
-def _format_findings(found: Diagnosis) -> list[View]:
+def _format_findings(diagnosis: Diagnosis) -> list[View]:
     columns = [Column(""), Column("CHECK"), Column("OF", flexible=True)]
     columns.append(Column("FINDING", flexible=True))
     rows: list[list[Cell]] = []
-    for one, about in _merge_findings(found.findings):
-        grade = Styled(one.grade.value, _GRADE_STYLES[one.grade.value])
-        rows.append([grade, one.check.value, about, one.text])
-        if one.remedy:
-            rows.append(["", "", "", Styled(f"> {one.remedy}", "remedy")])
+    for finding, about in _merge_findings(diagnosis.findings):
+        grade = Styled(finding.grade.value, _GRADE_STYLES[finding.grade.value])
+        rows.append([grade, finding.check.value, about, finding.text])
+        if finding.remedy:
+            rows.append(["", "", "", Styled(f"> {finding.remedy}", "remedy")])
     return [Table(columns, rows)] if rows else []
 
 
-def _merge_findings(found: Iterable[Finding]) -> Iterator[tuple[Finding, str]]:
+def _merge_findings(findings: Iterable[Finding]) -> Iterator[tuple[Finding, str]]:
     """Merge findings with the same text; yield each with the names of all its subjects."""
     alike: dict[tuple[str, str, str], list[Finding]] = {}
-    for one in found:
-        alike.setdefault((one.check.value, one.text, one.remedy), []).append(one)
+    for finding in findings:
+        alike.setdefault((finding.check.value, finding.text, finding.remedy), []).append(finding)
     for same in alike.values():
-        yield same[0], ", ".join(dict.fromkeys(one.about for one in same))
+        yield same[0], ", ".join(dict.fromkeys(finding.about for finding in same))
 
 
-def _summarize_diagnosis(found: Diagnosis) -> str:
-    if found.verdict is Verdict.UNREACHABLE:
+def _summarize_diagnosis(diagnosis: Diagnosis) -> str:
+    if diagnosis.verdict is Verdict.UNREACHABLE:
         return "No node answers."
-    grades = Counter(finding.grade for finding in found.findings)
+    grades = Counter(finding.grade for finding in diagnosis.findings)
     bad, warnings, notes = grades[Grade.BAD], grades[Grade.WARNING], grades[Grade.NOTE]
     if not bad and not warnings:
         return f"All is well, with {counted(notes, 'note')}." if notes else "All is well."
@@ -243,13 +243,13 @@ def _summarize_diagnosis(found: Diagnosis) -> str:
     return f"{join_nonempty(parts, ', ')}."
 
 
-def _exit_code(found: Diagnosis, *, strict: bool) -> Exit:
+def _exit_code(diagnosis: Diagnosis, *, strict: bool) -> Exit:
     return {
         Verdict.HEALTHY: Exit.OK,
         Verdict.WARNINGS: Exit.REFUSED if strict else Exit.OK,
         Verdict.BAD: Exit.REFUSED,
         Verdict.UNREACHABLE: Exit.UNAVAILABLE,
-    }[found.verdict]
+    }[diagnosis.verdict]
 
 
 # -- querying each address separately, more than once
@@ -315,7 +315,7 @@ class EvidenceCollector:
         """Query the reachable addresses again, also for readiness, metrics and the nodes behind."""
         return map_in_parallel(addresses, self._resample_address)
 
-    def tokens(
+    def fetch_tokens(
         self, addresses: list[AddressResult]
     ) -> tuple[CallerBody | None, tuple[TokenBody, ...]]:
         """Return this client's identity and the tokens that it may list, if available."""
@@ -332,7 +332,7 @@ class EvidenceCollector:
         has_token = (settings.token, settings.token_file) != (None, None)
         return caller if has_token else None, () if listed is None else listed.tokens
 
-    def limits(self, addresses: Sequence[AddressResult]) -> tuple[FindingBody, ...]:
+    def fetch_limit_findings(self, addresses: Sequence[AddressResult]) -> tuple[FindingBody, ...]:
         """Return the findings on cluster-wide limits, as the first ready node reports them."""
         bodies = (
             self._try_request(address.url, findings()) for address in addresses if address.ready
@@ -340,13 +340,17 @@ class EvidenceCollector:
         found = next((body.findings for body in bodies if body is not None), ())
         return tuple(one for one in found if one.check == Check.LIMITS)
 
-    def missing_migration(self, addresses: Sequence[AddressResult]) -> str | GorillaError | None:
+    def find_missing_migration(
+        self, addresses: Sequence[AddressResult]
+    ) -> str | GorillaError | None:
         """Describe a missing database migration, or return the error of reading the history."""
         for address in (
             address for address in addresses if address.view and address.view.history.configured
         ):
             try:
-                page = self._probe.value(address.url, history.page({}, 1, None), REQUEST_TIMEOUT_S)
+                page = self._probe.send_and_decode(
+                    address.url, history.page({}, 1, None), REQUEST_TIMEOUT_S
+                )
             except RequestRefused as error:
                 return error if error.code == ProblemCode.ARCHIVE_UNAVAILABLE else None
             except (AttemptFailed, msgspec.MsgspecError):
@@ -358,7 +362,7 @@ class EvidenceCollector:
 
     def _try_request(self, url: str, call: Call[T]) -> T | None:
         try:
-            return self._probe.value(url, call, REQUEST_TIMEOUT_S)
+            return self._probe.send_and_decode(url, call, REQUEST_TIMEOUT_S)
         except (AttemptFailed, GorillaError, msgspec.MsgspecError):
             return None
 
@@ -374,7 +378,7 @@ class EvidenceCollector:
             self._sample(url)
             return msgspec.structs.replace(address, samples=(self._sample(url),))
         except _SAMPLING_ERRORS as error:
-            return _with_failure(address, error)
+            return _mark_address_failed(address, error)
 
     def _resample_address(self, address: AddressResult) -> AddressResult:
         if not address.samples:
@@ -382,7 +386,7 @@ class EvidenceCollector:
         try:
             samples = (*address.samples, self._sample(address.url))
         except _SAMPLING_ERRORS as error:
-            return _with_failure(address, error)
+            return _mark_address_failed(address, error)
         is_ready, unready = self._fetch_readiness(address.url)
         return msgspec.structs.replace(
             address,
@@ -461,7 +465,7 @@ def _detail_suffix(response: HttpResponse) -> str:
     return "" if detail.startswith("it answers") else f": {detail.rstrip('.')}"
 
 
-def _with_failure(address: AddressResult, error: Exception) -> AddressResult:
+def _mark_address_failed(address: AddressResult, error: Exception) -> AddressResult:
     if isinstance(error, RequestRefused):
         why = f"{error.status}: {error.detail.rstrip('.')}"
         return msgspec.structs.replace(address, samples=(), failure=why, error=error)
@@ -485,8 +489,10 @@ def _resolve_url(url: str) -> _SocketAddresses:
     return frozenset((name, port) for one in hosts for name in canonical_hosts(one))
 
 
-def _find_member_at(place: _SocketAddresses, members: Mapping[_SocketAddresses, T]) -> T | None:
-    return next((member for other, member in members.items() if place & other), None)
+def _find_member_at(
+    socket_addresses: _SocketAddresses, members: Mapping[_SocketAddresses, T]
+) -> T | None:
+    return next((member for other, member in members.items() if socket_addresses & other), None)
 
 
 # -- temporary locks, all of which expire within seconds

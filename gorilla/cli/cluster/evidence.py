@@ -93,7 +93,7 @@ class AddressResult(msgspec.Struct, frozen=True, kw_only=True):
         return isinstance(self.error, Unauthenticated | Forbidden)
 
     @property
-    def starting(self) -> str | None:
+    def startup_progress(self) -> str | None:
         """The node's startup progress if it is starting, from its status or its error response."""
         if isinstance(self.error, RequestRefused) and self.error.code == ProblemCode.STARTING:
             # The progress has no field of its own, so it is taken from the detail.
@@ -138,21 +138,23 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     addresses: tuple[AddressResult, ...]
 
     @property
-    def reached(self) -> tuple[AddressResult, ...]:
+    def responding_addresses(self) -> tuple[AddressResult, ...]:
         """The addresses that responded."""
         return tuple(address for address in self.addresses if address.samples)
 
     @property
-    def denied(self) -> tuple[AddressResult, ...]:
+    def denied_addresses(self) -> tuple[AddressResult, ...]:
         return tuple(address for address in self.addresses if address.is_denied)
 
     @property
     def nodes(self) -> tuple[AddressResult, ...]:
         """One address per responding node, preferably the address known to the cluster."""
         found: dict[str, AddressResult] = {}
-        for one in sorted(self.reached, key=lambda one: one.member is None):
-            if one.node_name is not None:
-                found.setdefault(one.node_name, one)
+        for address in sorted(
+            self.responding_addresses, key=lambda address: address.member is None
+        ):
+            if address.node_name is not None:
+                found.setdefault(address.node_name, address)
         return tuple(found.values())
 
     @property
@@ -173,11 +175,15 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
 
     def no_view_error(self) -> GorillaError:
         """Return the error to raise if no address returned a cluster view."""
-        for one in (*self.denied, *self.addresses):
-            if one.error is not None and one.starting is None:
-                return one.error
+        for address in (*self.denied_addresses, *self.addresses):
+            if address.error is not None and address.startup_progress is None:
+                return address.error
         details = "; ".join(f"{address.url}: {address.failure}" for address in self.addresses)
-        what = "can serve" if any(address.starting for address in self.addresses) else "answers"
+        what = (
+            "can serve"
+            if any(address.startup_progress for address in self.addresses)
+            else "answers"
+        )
         silences = (address.silence for address in self.addresses)
         return Unavailable(f"no node {what} ({details})", silences=silences)
 

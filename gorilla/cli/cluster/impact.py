@@ -10,10 +10,10 @@ from gorilla.diagnosis.problems import Quorum, is_up
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.membership import ChangeReportBody
 
-ID_CHARS: Final = 8
+ID_CHARS_SHOWN: Final = 8
 """Number of leading characters of a member or cluster id that are shown."""
 
-_TWO_MEMBERS: Final = 2
+_TWO_MEMBER_CLUSTER_SIZE: Final = 2
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,11 +71,13 @@ def compute_impact(
     return ChangeImpact(stages=stages, warnings=warnings)
 
 
-def _quorum_with_new_member(staying: Quorum, name: str, report: ChangeReportBody | None) -> Quorum:
-    if report is not None and len(report.members) == len(staying.members):
-        return staying  # the node is already a member, so nothing changes
+def _quorum_with_new_member(
+    remaining: Quorum, name: str, report: ChangeReportBody | None
+) -> Quorum:
+    if report is not None and len(report.members) == len(remaining.members):
+        return remaining  # the node is already a member, so nothing changes
     # A new member catches up before it joins the quorum, so it is counted as up.
-    return Quorum(members=tuple(sorted((*staying.members, name))), up=staying.up + 1)
+    return Quorum(members=tuple(sorted((*remaining.members, name))), up=remaining.up + 1)
 
 
 def _resolve_member_name(view: ClusterBody, key: str) -> str:
@@ -106,7 +108,7 @@ def _quorum_warnings(stages: tuple[Quorum, ...]) -> Iterator[str]:
 def _describe_required_members(stage: Quorum) -> str:
     return (
         " and ".join(stage.members)
-        if len(stage.members) <= _TWO_MEMBERS
+        if len(stage.members) <= _TWO_MEMBER_CLUSTER_SIZE
         else (f"{stage.needed} of {', '.join(stage.members)}")
     )
 
@@ -117,7 +119,7 @@ def _cluster_size_warnings(before: Quorum, after: Quorum) -> Iterator[str]:
         return
     if count == 1:
         yield "One member is left: its disk holds the only copy of the locks."
-    elif count == _TWO_MEMBERS:
+    elif count == _TWO_MEMBER_CLUSTER_SIZE:
         yield "Two members tolerate no loss: both must be up. Add a third one at once."
     elif count % 2 == 0:
         yield (
@@ -161,32 +163,32 @@ def _drain_warnings(view: ClusterBody, name: str) -> Iterator[str]:
 # -- views
 
 
-def build_plan_document(found: ChangeImpact, report: ChangeReportBody) -> dict[str, object]:
+def build_plan_document(impact: ChangeImpact, report: ChangeReportBody) -> dict[str, object]:
     """Return the document that ``--dry-run -o json`` prints."""
     stages = [
         {
             "when": when,
-            "members": one.members,
-            "up": one.up,
-            "quorum": one.needed,
-            "mayFail": one.spare,
+            "members": quorum.members,
+            "up": quorum.up,
+            "quorum": quorum.needed,
+            "mayFail": quorum.spare,
         }
-        for when, one in found.stages.items()
+        for when, quorum in impact.stages.items()
     ]
-    return {"steps": report.steps, "stages": stages, "warnings": found.warnings}
+    return {"steps": report.steps, "stages": stages, "warnings": impact.warnings}
 
 
 def format_plan(
-    found: ChangeImpact, report: ChangeReportBody | None, *, warnings: bool = True
+    impact: ChangeImpact, report: ChangeReportBody | None, *, warnings: bool = True
 ) -> list[View]:
     """Format the steps and quorum stages of a change, with or without its warnings."""
     views: list[View] = []
     if report is not None and report.steps:
         steps = [f"  {number}. {step}" for number, step in enumerate(report.steps, start=1)]
         views.append("\n".join(["Steps:", *steps]))
-    views.append(_stages_table(found.stages))
-    if warnings and found.warnings:
-        views.append("\n".join(f"! {text}" for text in found.warnings))
+    views.append(_stages_table(impact.stages))
+    if warnings and impact.warnings:
+        views.append("\n".join(f"! {text}" for text in impact.warnings))
     return views
 
 
@@ -224,7 +226,8 @@ def format_change_report(report: ChangeReportBody, leader: str | None = None) ->
         Column("ID"),
     ]
     rows: list[list[Cell]] = [
-        [member.name, member.http, member.peer, member.id[:ID_CHARS]] for member in report.members
+        [member.name, member.http, member.peer, member.id[:ID_CHARS_SHOWN]]
+        for member in report.members
     ]
     count = len(report.members)
     may = "none may be down" if not report.tolerates else f"{report.tolerates} may be down at once"

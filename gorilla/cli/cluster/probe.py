@@ -40,7 +40,7 @@ MEMBER_TIMEOUT_S: Final = 0.75
 """Timeout in seconds of the second round of requests, which go to the members that the endpoints
 reported."""
 
-WAIT_AFTER_LEADER_S: Final = 0.5
+WAIT_AFTER_LEADER_RESPONSE_S: Final = 0.5
 """Seconds to wait for the other nodes after the leader has responded."""
 
 REQUESTS_PER_ENDPOINT: Final = 6
@@ -116,7 +116,7 @@ class ClusterProbe:
             return self._members.send(url, call, timeout_s)
         return run_now(self._authorized.send(url, call, timeout_s))
 
-    def value(self, url: str, call: Call[T], timeout_s: float) -> T:
+    def send_and_decode(self, url: str, call: Call[T], timeout_s: float) -> T:
         """Send a single request, and return its decoded response.
 
         Raises:
@@ -207,7 +207,7 @@ def _query_all(
         queries.wait(min(left_s, PROGRESS_INTERVAL_S))
         if not is_led and any(one is not None and _is_leader(one) for one in queries.found):
             is_led = True
-            until_s = min(until_s, now_s() + WAIT_AFTER_LEADER_S)
+            until_s = min(until_s, now_s() + WAIT_AFTER_LEADER_RESPONSE_S)
         if queries.left and now_s() - began_s >= PROGRESS_INTERVAL_S:
             progress(f"Asking: {len(urls) - queries.left} of {len(urls)} answered…")
     late = f"no answer within {now_s() - began_s:.1f} s"
@@ -231,26 +231,26 @@ def _is_leader(address: AddressResult) -> bool:
     return address.view is not None and address.view.role == "leader"
 
 
-def _follow_up_urls(results: Sequence[AddressResult], seen: ClusterBody) -> Iterator[str]:
+def _follow_up_urls(results: Sequence[AddressResult], view: ClusterBody) -> Iterator[str]:
     """Yield more URLs to query: members that are not endpoints, and possible load balancers."""
     queried = {address.url for address in results}
     responding = {address.view.node for address in results if address.view is not None}
-    for member in seen.members:
+    for member in view.members:
         # This machine may be unable to reach the member's own address.
         url = f"http://{member.http}"
         if member.name not in responding and url not in queried:
             yield url
-    if seen.leader is not None:
+    if view.leader is not None:
         for address in results:
             if address.view is not None:
                 yield from [address.url] * REQUESTS_PER_ENDPOINT
 
 
-def _is_new_result(one: AddressResult, results: Sequence[AddressResult]) -> bool:
+def _is_new_result(result: AddressResult, results: Sequence[AddressResult]) -> bool:
     """Return whether a result is the first one from its address or its node."""
-    if one.view is None:
-        return one.url not in {other.url for other in results}
-    return one.view.node not in {other.view.node for other in results if other.view is not None}
+    if result.view is None:
+        return result.url not in {other.url for other in results}
+    return result.view.node not in {other.view.node for other in results if other.view is not None}
 
 
 def _deduplicate(results: Sequence[AddressResult]) -> Iterator[AddressResult]:
@@ -266,7 +266,7 @@ def _deduplicate(results: Sequence[AddressResult]) -> Iterator[AddressResult]:
 
 _HTTP_SCHEME: Final = "http://"
 _HTTPS_SCHEME: Final = "https://"
-_CREDENTIAL_WITHHELD_MESSAGE: Final = (
+_CREDENTIAL_NOT_SENT_MESSAGE: Final = (
     "it has no TLS, so your token was not sent there: turn on TLS, or give it as an endpoint"
 )
 
@@ -315,7 +315,7 @@ class _MemberTransport:
             return run_now(self._io.send(url, call, timeout_s))
         response = run_now(self._without_token.send(url, call, timeout_s))
         if response.status == HTTPStatus.UNAUTHORIZED:
-            raise NotSent(_CREDENTIAL_WITHHELD_MESSAGE)
+            raise NotSent(_CREDENTIAL_NOT_SENT_MESSAGE)
         return response
 
     def close(self) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from gorilla.cli.cluster.evidence import AddressResult, Survey
-from gorilla.cli.cluster.impact import ID_CHARS
+from gorilla.cli.cluster.impact import ID_CHARS_SHOWN
 from gorilla.cli.cluster.probe import ClusterProbe, query_members
 from gorilla.cli.failures import CommandError, Exit, explain_error
 from gorilla.cli.terminal.live import LiveDisplay, Poller
@@ -20,7 +20,7 @@ from gorilla.diagnosis.problems import (
     alarms,
     describe_health_problems,
     finalisable_level,
-    how_to_finalise,
+    format_finalise_instruction,
     is_starting_without_leader,
     is_up,
     members_by_version,
@@ -90,7 +90,7 @@ def build_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) -> 
     quorum = Quorum.of(view.members)
     names = {member.http: member.name for member in view.members}
     said = {
-        address.view.node if address.view else names.get(address.host): address.starting
+        address.view.node if address.view else names.get(address.host): address.startup_progress
         for address in addresses
     }
     starts = {node: words for node, words in said.items() if node and words}
@@ -132,7 +132,7 @@ def format_survey(survey: Survey) -> list[View]:
 def format_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) -> list[View]:
     """Format one node's view of the cluster as a summary and a table of members."""
     raised = build_status(view, addresses).alarms
-    cluster_id = view.cluster_id[:ID_CHARS] or f"unknown to {view.node}"
+    cluster_id = view.cluster_id[:ID_CHARS_SHOWN] or f"unknown to {view.node}"
     pairs: list[tuple[str, Cell]] = [
         ("Cluster", f"{view.name} ({cluster_id})"),
         ("Leader", _format_leader(view)),
@@ -149,7 +149,11 @@ def format_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) ->
         pairs.append(("Hold-off", Styled(unknown, "warn")))
     pairs += [("Alarm" if not at else "", Styled(text, "bad")) for at, text in enumerate(raised)]
     note = _follower_view_note(view)
-    return [Facts(pairs), member_table(view.members, places=False), *([note] if note else [])]
+    return [
+        Facts(pairs),
+        member_table(view.members, places=False),
+        *([note] if note else []),
+    ]
 
 
 def _format_leader(view: ClusterBody) -> Cell:
@@ -184,7 +188,11 @@ def _format_versions(view: ClusterBody) -> str:
         f"cluster version {view.cluster_version}"
     )
     level = finalisable_level(view)
-    return f"{text}, can be finalised to {level} ({how_to_finalise(level)})" if level else text
+    return (
+        f"{text}, can be finalised to {level} ({format_finalise_instruction(level)})"
+        if level
+        else text
+    )
 
 
 def _format_snapshot_health(view: ClusterBody) -> Cell:
@@ -217,7 +225,7 @@ def _follower_view_note(view: ClusterBody) -> str:
 
 
 def member_table(members: Sequence[MemberBody], *, places: bool) -> Table:
-    """Return a table of the members' health or, with ``places``, their addresses and ids."""
+    """Return a table of the members that shows either their health or their addresses and ids."""
     columns = [Column("MEMBER"), Column("ROLE"), Column("STATE")]
     if places:
         columns += [Column("HTTP", flexible=True), Column("PEER", flexible=True), Column("ID")]
@@ -238,7 +246,7 @@ def _format_member_row(member: MemberBody, *, places: bool) -> list[Cell]:
         _format_member_state(member),
     ]
     if places:
-        return [*row, member.http, member.peer, member.id[:ID_CHARS]]
+        return [*row, member.http, member.peer, member.id[:ID_CHARS_SHOWN]]
     heard = None if member.heard is None else f"{member.heard:.1f}s"
     return [*row, member.lag, heard, member.version, member.http]
 
@@ -265,10 +273,10 @@ def no_leader_remedy(survey: Survey) -> str:
     """Return advice on how to repair a cluster without a leader, or "" if it has a leader."""
     best = survey.best
     if best is None:
-        is_starting = any(address.starting for address in survey.addresses)
+        is_starting = any(address.startup_progress for address in survey.addresses)
         return (
             _ACCESS_DENIED_REMEDY
-            if survey.denied
+            if survey.denied_addresses
             else _STILL_STARTING_REMEDY
             if is_starting
             else _NO_RESPONSE_REMEDY
@@ -323,9 +331,9 @@ def responses_table(addresses: Sequence[AddressResult]) -> Table:
 
 def _format_response_row(address: AddressResult) -> list[Cell]:
     view = address.view
-    if address.starting is not None:
+    if address.startup_progress is not None:
         node = None if view is None else view.node
-        return [address.url, node, Styled(f"it is starting: {address.starting}", "warn")]
+        return [address.url, node, Styled(f"it is starting: {address.startup_progress}", "warn")]
     if view is None:
         what = "refused" if address.is_denied else "no answer"
         return [address.url, None, Styled(f"{what}: {address.failure.rstrip('.')}", "bad")]

@@ -16,13 +16,13 @@ from gorilla.cli.lock import views
 from gorilla.cli.lock.keeper import start_keeper
 from gorilla.cli.lock.top import top
 from gorilla.cli.lock.watch import watch
-from gorilla.cli.once import once_options, pop_once_options
+from gorilla.cli.once import add_run_once_options, pop_once_options
 from gorilla.cli.options import (
     HOLDER_LIMIT_OPTION,
     PREFIX_OPTION,
     REASON_OPTION,
     RESOURCE_ARGUMENT,
-    SECRET,
+    SECRET_TYPE,
     STALE_OPTION,
     TIMEOUT,
     WAIT,
@@ -39,7 +39,7 @@ from gorilla.cli.options import (
     read_secret,
     resolve_lock_mode,
 )
-from gorilla.cli.terminal.notices import WaitLog, refuse_endless_wait, warn_if_lowered
+from gorilla.cli.terminal.notices import WaitLog, refuse_endless_wait, warn_if_timeout_lowered
 from gorilla.cli.terminal.tables import Column, Table
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client import Client
@@ -70,19 +70,19 @@ _TOKEN_HELP: Final = (
     f"stdin, or leave it out and set {TOKEN_VARIABLE}."
 )
 
-LIMIT_DEFAULT: Final = 100
+LIST_LIMIT_DEFAULT: Final = 100
 
-PAGE_MAX: Final = 1_000
+PAGE_SIZE_MAX: Final = 1_000
 
 _PID_MAX: Final = (1 << 31) - 1
 
 _RETRY_PAUSE_S: Final = 0.5
 """Seconds between two retries during an outage."""
 
-_SINGLE_HOLD_RELEASE_VERSION: Final = 2
+_RELEASE_BY_FENCING_TOKEN_VERSION: Final = 2
 """The first cluster version that can force-release a single hold."""
 
-_TOKEN_ARGUMENT: Final = click.argument("token", required=False, type=SECRET)
+_TOKEN_ARGUMENT: Final = click.argument("token", required=False, type=SECRET_TYPE)
 _GROUP_OPTION: Final = option(
     "--group TOKEN", "Group token of several locks, instead of RESOURCE and TOKEN."
 )
@@ -136,7 +136,7 @@ def lock() -> None:
     "Keep it alive only while this process runs, such as a pipeline's runner: $PPID.",
     IntegerRange(1, _PID_MAX),
 )
-@once_options
+@add_run_once_options
 @option(
     "--wait SECONDS",
     "Longest time to wait for the lock, also through an outage. [0: don't wait]",
@@ -223,13 +223,15 @@ def acquire(
         return
     if options["session"] is not None or options["idempotency_key"] is not None:
         raise CommandError("--keep-alive can't be combined with --session or --idempotency-key.")
-    owner = options["owner"] or cli.owner()
+    owner = options["owner"] or cli.new_owner_name()
     options |= {"owner": owner, "timeout": None}
-    with start_keeper(cli, owner, timeout_s, for_s=keep_alive, while_pid=while_pid) as opener:
+    with start_keeper(
+        cli, owner, timeout_s, keep_alive_s=keep_alive, while_pid=while_pid
+    ) as opener:
         while True:
             session = _retry_during_outage(cli, opener, until_s)
             try:
-                granted = acquire_with(options | {"session": session.id}, is_kept=True)
+                granted = acquire_with(options | {"session": session.id}, is_kept_alive=True)
             except SessionNotFound:  # an outage has lasted longer than the session
                 if now_s() >= until_s:
                     raise
@@ -283,12 +285,12 @@ def _acquire_and_show(
     *,
     is_any: bool,
     quiet: bool,
-    is_kept: bool = False,
+    is_kept_alive: bool = False,
 ) -> LockBody | GroupBody:
     owner, session, reuse = options["owner"], options["session"], options["reuse"]
     is_new_owner = owner is None and session is None
     if is_new_owner:
-        owner = cli.owner()
+        owner = cli.new_owner_name()
     elif owner is None:
         owner = _retry_during_outage(
             cli, partial(cli.client().sessions.show, session), until_s
@@ -316,14 +318,16 @@ def _acquire_and_show(
         cli.out.flush()
     except (OutputClosed, CommandError):  # the token could not be printed
         # Another job with the same owner, session or key may share this grant, even if it is new.
-        if not (is_new_owner or is_kept or (reuse is False and not options["idempotency_key"])):
+        if not (
+            is_new_owner or is_kept_alive or (reuse is False and not options["idempotency_key"])
+        ):
             cli.out.warn(f"The lock is not released: another job of {owner!r} may be using it.")
         elif isinstance(granted, GroupBody):
             cli.client().release_group(granted.group)
         else:
             cli.client().release(granted.resource, granted.token)
         raise
-    warn_if_lowered(cli.client(), cli.out, options["timeout"], _first_to_expire(granted))
+    warn_if_timeout_lowered(cli.client(), cli.out, options["timeout"], _first_to_expire(granted))
     return granted
 
 
@@ -467,7 +471,7 @@ def extend(
         name, secret = _require_lock_and_token(resource, token)
         granted = cli.client().extend(name, secret, timeout, owner=owner)
     _show_granted(cli, granted, quiet=quiet)
-    warn_if_lowered(cli.client(), cli.out, timeout, _first_to_expire(granted))
+    warn_if_timeout_lowered(cli.client(), cli.out, timeout, _first_to_expire(granted))
 
 
 @lock.command(
@@ -509,7 +513,7 @@ def _read_group_token(token: str) -> str:
 )
 @PREFIX_OPTION
 @option("--owner NAME", "Only locks that this owner holds.")
-@limit_option(LIMIT_DEFAULT)
+@limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all locks, however many there are.", to="everything")
 @STALE_OPTION
 @click.pass_obj
@@ -528,7 +532,7 @@ def list_(
 
 def page_size(limit: int | None) -> int:
     """Return the page size for a listing: one more than the limit, to detect further locks."""
-    return PAGE_MAX if limit is None else min(limit + 1, PAGE_MAX)
+    return PAGE_SIZE_MAX if limit is None else min(limit + 1, PAGE_SIZE_MAX)
 
 
 @lock.command("show", examples=["gorilla lock show orders/42"])
@@ -618,7 +622,7 @@ def force_release(
         text = f"Take {resource} away from {', '.join(map(_describe_holder, holders))}?"
         if (
             fencing_token is None
-            and client.cluster.status().cluster_version < _SINGLE_HOLD_RELEASE_VERSION
+            and client.cluster.status().cluster_version < _RELEASE_BY_FENCING_TOKEN_VERSION
         ):
             # An older cluster would revoke the lock from a new holder too, so the question says so.
             return f"{text} (Until the upgrade is finalised, a newer holder would lose it too.)"
@@ -684,7 +688,7 @@ def _select_holders(state: LockStateBody, fencing_token: int | None) -> Sequence
 
 def _describe_holder(holder: HeldLockBody) -> str:
     """Describe a holder: owner, start time, reason and remaining time."""
-    reason = views.or_none(holder.reason)
+    reason = views.unset_to_none(holder.reason)
     why = f"for: {reason}, " if reason else ""
     return (
         f"{holder.owner} (since {format_timestamp(holder.created_at)} UTC, "

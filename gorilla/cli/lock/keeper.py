@@ -32,7 +32,7 @@ HEARTBEATS_PER_TTL: Final = 3
 HEARTBEAT_RETRY_S: Final = 1.0
 """Longest pause in seconds after a failed heartbeat."""
 
-_HANDOVER_MESSAGE: Final = b"!\n"
+_LOCK_ACQUIRED_MESSAGE: Final = b"!\n"
 
 
 class _SessionMessage(msgspec.Struct, frozen=True):
@@ -42,7 +42,7 @@ class _SessionMessage(msgspec.Struct, frozen=True):
 
 @contextlib.contextmanager
 def start_keeper(
-    cli: Cli, owner: str, ttl_s: float, *, for_s: float, while_pid: int | None
+    cli: Cli, owner: str, ttl_s: float, *, keep_alive_s: float, while_pid: int | None
 ) -> Iterator[Callable[[], "SessionBody"]]:
     """Fork the keeper process, and yield a function that opens a session for it to keep alive.
 
@@ -53,7 +53,7 @@ def start_keeper(
         cli: The invocation, whose settings the keeper uses.
         owner: The owner of the session.
         ttl_s: How long the session outlives the keeper.
-        for_s: The longest time for which the session is kept alive after the ``with`` block.
+        keep_alive_s: The longest time for which the session is kept alive after the ``with`` block.
         while_pid: If given, the keeper exits when the process with this id exits.
 
     Raises:
@@ -66,7 +66,7 @@ def start_keeper(
     read_end, write_end = os.pipe()
     if os.fork() == 0:
         os.close(write_end)
-        _run_keeper(cli, read_end, for_s, while_pid)
+        _run_keeper(cli, read_end, keep_alive_s, while_pid)
     os.close(read_end)
 
     def open_session() -> "SessionBody":
@@ -83,7 +83,7 @@ def start_keeper(
 
     with os.fdopen(write_end, "wb", buffering=0) as keeper:
         yield open_session
-        _send_to_keeper(keeper, _HANDOVER_MESSAGE)
+        _send_to_keeper(keeper, _LOCK_ACQUIRED_MESSAGE)
 
 
 def _send_to_keeper(keeper: BinaryIO, message: bytes) -> None:
@@ -112,7 +112,7 @@ def _make_liveness_check(pid: int) -> Callable[[], bool]:
     return exists
 
 
-def _run_keeper(cli: Cli, read_end: int, for_s: float, while_pid: int | None) -> NoReturn:
+def _run_keeper(cli: Cli, read_end: int, keep_alive_s: float, while_pid: int | None) -> NoReturn:
     try:
         from gorilla.cli.run.kernel import set_process_name  # noqa: PLC0415 - only in this process
 
@@ -121,12 +121,16 @@ def _run_keeper(cli: Cli, read_end: int, for_s: float, while_pid: int | None) ->
             signal.signal(number, signal.SIG_DFL)
         set_process_name(PROCESS_NAME)
         _close_inherited_files(read_end)
-        is_wanted = (lambda: True) if while_pid is None else _make_liveness_check(while_pid)
+        is_watched_pid_alive = (
+            (lambda: True) if while_pid is None else _make_liveness_check(while_pid)
+        )
         with os.fdopen(0, "rb", buffering=0) as command:
             line: bytes | None = command.readline()
             while line:
                 session = msgspec.json.decode(line, type=_SessionMessage)
-                line = _keep_session_alive(cli, session, command, for_s, is_wanted)
+                line = _keep_session_alive(
+                    cli, session, command, keep_alive_s, is_watched_pid_alive
+                )
     finally:
         os._exit(0)
 
@@ -147,8 +151,8 @@ def _keep_session_alive(
     cli: Cli,
     session: _SessionMessage,
     command: BinaryIO,
-    for_s: float,
-    is_wanted: Callable[[], bool],
+    keep_alive_s: float,
+    is_watched_pid_alive: Callable[[], bool],
 ) -> bytes | None:
     """Send heartbeats until the lock is released or lost, or the keep-alive period is over.
 
@@ -165,11 +169,11 @@ def _keep_session_alive(
             line = command.readline()
             if not line:
                 break
-            if line != _HANDOVER_MESSAGE:
+            if line != _LOCK_ACQUIRED_MESSAGE:
                 return line
-            until_s = now_s() + for_s
+            until_s = now_s() + keep_alive_s
             continue
-        if now_s() >= until_s or not is_wanted():
+        if now_s() >= until_s or not is_watched_pid_alive():
             return None
         next_s = now_s() + every_s
         try:
@@ -178,9 +182,9 @@ def _keep_session_alive(
                 break
         except SessionNotFound:
             # If the command is still waiting, it opens another session. If it already has the lock,
-            # it sends the handover message.
+            # it sends ``_LOCK_ACQUIRED_MESSAGE``.
             line = command.readline() if until_s == inf else b""
-            return None if line == _HANDOVER_MESSAGE else line
+            return None if line == _LOCK_ACQUIRED_MESSAGE else line
         except GorillaError:
             next_s = min(next_s, now_s() + HEARTBEAT_RETRY_S)
     cli.client().sessions.end(session.secret)

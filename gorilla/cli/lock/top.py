@@ -17,9 +17,9 @@ from gorilla.cli.lock.views import (
     describe_concern,
     describe_job_problem,
     format_time_left,
-    held_s,
+    hold_duration_s,
     job_summary,
-    or_none,
+    unset_to_none,
 )
 from gorilla.cli.options import (
     PREFIX_OPTION,
@@ -35,8 +35,8 @@ from gorilla.cli.terminal.tables import (
     Column,
     Styled,
     Table,
+    allocate_fair_shares,
     colorize,
-    fair_shares,
     render_view,
 )
 from gorilla.cli.terminal.times import parse_timestamp, wall_now, wire_time
@@ -138,13 +138,13 @@ class DurationSamples:
     def record_history_entry(self, entry: HoldEntryBody | WaitEntryBody) -> None:
         if isinstance(entry, WaitEntryBody):
             return
-        held, waited = or_none(entry.held), or_none(entry.waited)
+        held, waited = unset_to_none(entry.held), unset_to_none(entry.waited)
         if held is not None:
             _add_sample(self._holds, entry.fencing_token, entry.resource, held)
         if waited is not None:
             _add_sample(self._waits, entry.fencing_token, entry.resource, waited)
 
-    def lengths(self) -> tuple[DurationStats, ...]:
+    def compute_stats(self) -> tuple[DurationStats, ...]:
         """Return the statistics of each lock, longest total wait first."""
         holds, waits = _group_by_lock(self._holds), _group_by_lock(self._waits)
         found = [
@@ -184,7 +184,7 @@ def _median(values: Sequence[float]) -> float | None:
 
 def most_contended(locks: Iterable[HeldLockBody], count: int) -> list[str]:
     """Return the names of the locks with the most waiters."""
-    waiting = {lock.resource: or_none(lock.waiting) or 0 for lock in locks}
+    waiting = {lock.resource: unset_to_none(lock.waiting) or 0 for lock in locks}
     names = sorted(
         (name for name in waiting if waiting[name]), key=lambda one: (-waiting[one], one)
     )
@@ -209,7 +209,7 @@ def build_top_content(
             from the hold.
 
     """
-    states = list(_without_repeated_waits(states))
+    states = list(_drop_duplicate_waiters(states))
     waits = [one for state in states for one in _build_wait_entries(state, now)]
     return TopContent(
         cluster=cluster,
@@ -220,11 +220,11 @@ def build_top_content(
                 map(_build_hold_entry, locks), key=lambda one: (-one.held, one.resource, one.owner)
             )
         ),
-        lengths=samples.lengths(),
+        lengths=samples.compute_stats(),
     )
 
 
-def _without_repeated_waits(states: Iterable[LockStateBody]) -> Iterator[LockStateBody]:
+def _drop_duplicate_waiters(states: Iterable[LockStateBody]) -> Iterator[LockStateBody]:
     """Yield the lock states, keeping a waiter for several alternative locks in only one queue."""
     listed: set[object] = set()
     for state in states:
@@ -243,9 +243,9 @@ def _build_hold_entry(lock: HeldLockBody) -> HoldEntry:
     return HoldEntry(
         resource=lock.resource,
         owner=lock.owner,
-        held=round(held_s(lock), 3),
+        held=round(hold_duration_s(lock), 3),
         left=lock.timeout,
-        reason=or_none(lock.reason),
+        reason=unset_to_none(lock.reason),
     )
 
 
@@ -257,9 +257,9 @@ def _build_contended_lock(state: LockStateBody, now: datetime) -> ContendedLock:
         resource=state.resource,
         holder=None if ends_first is None else ends_first.owner,
         holders=len(state.holders),
-        waiting=len(state.waiters) + (or_none(state.more_waiters) or 0),
+        waiting=len(state.waiters) + (unset_to_none(state.more_waiters) or 0),
         longest_wait=max((one.waited for one in _build_wait_entries(state, now)), default=0.0),
-        held=0.0 if ends_first is None else round(held_s(ends_first), 3),
+        held=0.0 if ends_first is None else round(hold_duration_s(ends_first), 3),
         left=0.0 if ends_first is None else ends_first.timeout,
     )
 
@@ -307,7 +307,7 @@ _SECTION_HEADER_LINES: Final = 3
 """Number of lines that a section needs besides its rows: a blank line, a title and the column
 headers."""
 
-_NON_ROW_LINES: Final = 2 + _SECTION_HEADER_LINES * SECTION_COUNT + 1
+_PAGE_OVERHEAD_LINES: Final = 2 + _SECTION_HEADER_LINES * SECTION_COUNT + 1
 """Number of lines on a page that are not table rows: the header, the standard sections' titles and
 the cursor's line."""
 
@@ -318,7 +318,7 @@ _NAME_COLUMNS: Final = (Column("RESOURCE", flexible=True), Column("OWNER", flexi
 def render_page(content: TopContent, width: int | None, *, rows: int, color: bool) -> list[str]:
     """Render a page as lines, with at most ``rows`` table rows in all."""
     lines = _render_header(content, width)
-    concerns = _concerns_table(content)
+    concerns = _problem_locks_table(content)
     parts = [
         ("Need a look", concerns, ""),
         ("Most contended", _contended_table(content), "Nobody waits for a lock."),
@@ -331,7 +331,7 @@ def render_page(content: TopContent, width: int | None, *, rows: int, color: boo
         summary = render_view(job_summary(content.jobs.counts), width)
         lines += summary
         rows -= len(summary)
-    shares = fair_shares([len(table.rows) for _, table, _ in parts], rows)
+    shares = allocate_fair_shares([len(table.rows) for _, table, _ in parts], rows)
     for (title, table, nothing), share in zip(parts, shares, strict=True):
         if table.rows:
             lines += ["", colorize(title, "strong", color=color)]
@@ -356,7 +356,7 @@ def _render_header(content: TopContent, width: int | None) -> list[str]:
     return [*render_view(first, width), *render_view(second, width)]
 
 
-def _concerns_table(content: TopContent) -> Table:
+def _problem_locks_table(content: TopContent) -> Table:
     jobs = content.jobs.problems if content.jobs else ()
     # A job whose last run failed is both a problem job and a concern (a lock that needs attention);
     # the concern has more details of that run.
@@ -395,8 +395,8 @@ def _contended_table(content: TopContent) -> Table:
     return Table(columns, rows, cuts=True)
 
 
-def _format_awaited_locks(one: ContendedLock | WaitEntry) -> str:
-    return f"{one.resource} or {len(one.any_of) - 1} more" if one.any_of else one.resource
+def _format_awaited_locks(entry: ContendedLock | WaitEntry) -> str:
+    return f"{entry.resource} or {len(entry.any_of) - 1} more" if entry.any_of else entry.resource
 
 
 def _format_holder(name: str | None, count: int) -> Cell:
@@ -474,7 +474,7 @@ def _format_durations(*values: float | None) -> Sequence[Cell]:
 
 # -- the command
 
-REFRESH_S: Final = 2.0
+REFRESH_INTERVAL_S: Final = 2.0
 PAGE_TIMEOUT_S: Final = 3.0
 """Timeout in seconds of the requests for a page, after which an outage is reported."""
 
@@ -483,7 +483,7 @@ LOCKS_MAX: Final = 5_000
 """Maximum number of locks that are listed per refresh if the node's overview endpoint is
 unavailable."""
 
-HOLDS_MAX: Final = 100
+HOLDS_SHOWN_MAX: Final = 100
 """The largest number of holds on a page."""
 
 WAIT_QUEUES_MAX: Final = 20
@@ -491,7 +491,7 @@ WAIT_QUEUES_MAX: Final = 20
 
 HISTORY_ENTRIES_MAX: Final = 1_000
 HISTORY_WINDOW: Final = timedelta(minutes=15)
-HEIGHT_DEFAULT: Final = 24
+TERMINAL_HEIGHT_DEFAULT: Final = 24
 
 
 class TopCollector:
@@ -542,7 +542,7 @@ class TopCollector:
             content = build_top_content(cluster, holds, states, self._samples, wall_now())
         if overview is None:
             return content
-        concerns = or_none(overview.concerns) or ()
+        concerns = unset_to_none(overview.concerns) or ()
         return msgspec.structs.replace(content, concerns=concerns, jobs=overview.jobs)
 
     def _fetch_top_locks(
@@ -550,7 +550,7 @@ class TopCollector:
     ) -> tuple[Sequence[HeldLockBody], Sequence[HeldLockBody], OverviewBody | None]:
         """Return the most contended locks, the longest-held locks, and the overview, if any."""
         try:
-            found = self._client.overview(self._prefix, limit=HOLDS_MAX)
+            found = self._client.overview(self._prefix, limit=HOLDS_SHOWN_MAX)
         except (NotFound, Unavailable):
             # A node of 0.1.0 has no overview, and a busy node with a million locks may not build it
             # in time. Fall back to the first locks of the listing.
@@ -559,7 +559,7 @@ class TopCollector:
             return locks, locks, None
         # Alternative locks (``--or``) share their waiters. Keep only one such lock, to leave room
         # for other queues.
-        queued = {one.resource for one in or_none(found.queues) or found.most_waited}
+        queued = {one.resource for one in unset_to_none(found.queues) or found.most_waited}
         waited_for = [lock for lock in found.most_waited if lock.resource in queued]
         return waited_for, found.held_longest, found
 
@@ -571,7 +571,12 @@ class TopCollector:
 )
 @PREFIX_OPTION
 @flag("--once", "Show one page and exit.")
-@option("--interval SECONDS", "Time between two updates.", Seconds(least=0.2), default=REFRESH_S)
+@option(
+    "--interval SECONDS",
+    "Time between two updates.",
+    Seconds(least=0.2),
+    default=REFRESH_INTERVAL_S,
+)
 @click.pass_obj
 def top(cli: Cli, /, prefix: str | None, *, once: bool, interval: float) -> int:
     """Show the locks and jobs that need attention, and the longest waits and holds.
@@ -632,10 +637,10 @@ def _render_plain_page(content: TopContent, out: Output) -> str:
 
 
 def _render_screen(content: TopContent | None, failure: str, *, color: bool) -> str:
-    width, height = shutil.get_terminal_size((WIDTH_DEFAULT, HEIGHT_DEFAULT))
+    width, height = shutil.get_terminal_size((WIDTH_DEFAULT, TERMINAL_HEIGHT_DEFAULT))
     lines = render_view(failure, width) if failure else []
     if content is not None:
         lines += render_page(
-            content, width, rows=max(height - _NON_ROW_LINES, 2 * SECTION_COUNT), color=color
+            content, width, rows=max(height - _PAGE_OVERHEAD_LINES, 2 * SECTION_COUNT), color=color
         )
     return "\n".join(lines[: height - 1])

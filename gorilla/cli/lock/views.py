@@ -25,7 +25,7 @@ from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBo
 
 _T = TypeVar("_T")
 
-_EXPIRES_SOON_S: Final = 10
+_EXPIRY_HIGHLIGHT_THRESHOLD_S: Final = 10
 """A hold is highlighted if fewer than this many seconds remain."""
 
 _OUTCOME_TEXTS: Final = {"lost": "lost its lock", "unknown": "ended without an outcome"}
@@ -42,7 +42,7 @@ LIST_COLUMNS: Final = (
 )
 
 
-WAIT_END_TEXTS: Final = {
+WAIT_END_REASON_TEXTS: Final = {
     "timeout": "timed out",
     "hung_up": "hung up",
     "node_lost": "its node was lost",
@@ -54,7 +54,7 @@ WAIT_END_TEXTS: Final = {
 }
 
 
-def or_none(value: _T | UnsetType | None) -> _T | None:
+def unset_to_none(value: _T | UnsetType | None) -> _T | None:
     """Return the value of an optional response field, or None if it is unset."""
     return None if isinstance(value, UnsetType) else value
 
@@ -69,10 +69,10 @@ def format_own_lock(lock: LockBody, *, with_token: bool = True) -> Facts:
             ("fencing token", lock.fencing_token),
             ("left", _format_expiry(lock)),
             ("mode", _format_mode(lock)),
-            ("session", or_none(lock.session)),
-            ("waited", _format_optional_duration(or_none(lock.waited))),
-            ("label", or_none(lock.once_for)),
-            ("reason", or_none(lock.reason)),
+            ("session", unset_to_none(lock.session)),
+            ("waited", _format_optional_duration(unset_to_none(lock.waited))),
+            ("label", unset_to_none(lock.once_for)),
+            ("reason", unset_to_none(lock.reason)),
             ("metadata", format_metadata(lock.metadata)),
             ("release requested", _format_release_request(lock)),
             (
@@ -102,11 +102,11 @@ def format_lock_group(body: GroupBody) -> tuple[View, ...]:
 
 
 def owner_with_identity(
-    one: HeldLockBody | WaiterBody | ExplainedHolderBody | HoldEntryBody,
+    entry: HeldLockBody | WaiterBody | ExplainedHolderBody | HoldEntryBody,
 ) -> str:
     """Format an owner with its authenticated identity: ``deploy-7 (ci-shop)``."""
-    identity = or_none(one.identity)
-    return f"{one.owner} ({identity})" if identity else one.owner
+    identity = unset_to_none(entry.identity)
+    return f"{entry.owner} ({identity})" if identity else entry.owner
 
 
 def format_list_row(lock: HeldLockBody) -> Sequence[Cell]:
@@ -114,14 +114,14 @@ def format_list_row(lock: HeldLockBody) -> Sequence[Cell]:
         lock.resource,
         owner_with_identity(lock),
         lock.fencing_token,
-        duration(held_s(lock)),
+        duration(hold_duration_s(lock)),
         format_time_left(lock.timeout),
-        or_none(lock.waiting) or "",
+        unset_to_none(lock.waiting) or "",
         _format_holder_note(lock),
     )
 
 
-def held_s(lock: HeldLockBody | LockBody) -> float:
+def hold_duration_s(lock: HeldLockBody | LockBody) -> float:
     """Return for how many seconds a lock has been held, without using this machine's clock."""
     return max(seconds_between(lock.created_at, lock.expire_at) - lock.timeout, 0.0)
 
@@ -129,12 +129,16 @@ def held_s(lock: HeldLockBody | LockBody) -> float:
 def format_time_left(seconds: float) -> Cell:
     """Format the remaining time of a hold, highlighted if it is short."""
     text = duration(seconds)
-    return Styled(text, "warn") if seconds < _EXPIRES_SOON_S else text
+    return Styled(text, "warn") if seconds < _EXPIRY_HIGHLIGHT_THRESHOLD_S else text
 
 
-def format_outcome(one: RunBody | JobRunBody | HoldEntryBody | ReleasedEventBody) -> str:
+def format_outcome(record: RunBody | JobRunBody | HoldEntryBody | ReleasedEventBody) -> str:
     """Describe the outcome of work under a lock (``failed with exit code 3``), if reported."""
-    outcome, code, signal = or_none(one.outcome), or_none(one.exit_code), or_none(one.signal)
+    outcome, code, signal = (
+        unset_to_none(record.outcome),
+        unset_to_none(record.exit_code),
+        unset_to_none(record.signal),
+    )
     how = f" by {signal}" if signal else f" with exit code {code}" if code else ""
     return "" if outcome is None else _OUTCOME_TEXTS.get(outcome, outcome) + how
 
@@ -202,7 +206,7 @@ def _format_checkpoint(
 
 
 def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[View, ...]:
-    saved = or_none(body.checkpoint)
+    saved = unset_to_none(body.checkpoint)
     views: list[View] = [
         Facts(
             [
@@ -214,7 +218,7 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
                 ),
                 ("job", None if job is None else _format_job(job)),
                 ("largest fencing token", body.fencing_token or "none is remembered"),
-                ("last run", format_run(or_none(body.last_run))),
+                ("last run", format_run(unset_to_none(body.last_run))),
                 (
                     "checkpoint",
                     None
@@ -228,7 +232,7 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
         views.append(_holders_table(body.holders))
     if body.waiters:
         views.append(_waiters_table(body.waiters))
-    if more := or_none(body.more_waiters):
+    if more := unset_to_none(body.more_waiters):
         views.append(f"{more} more wait behind these.")
     return tuple(views)
 
@@ -240,16 +244,18 @@ def _format_job(job: JobBody) -> Styled:
 
 def describe_concern(concern: ConcernBody) -> str:
     """Describe why a lock needs attention."""
-    run, queue = or_none(concern.run), or_none(concern.queue)
+    run, queue = unset_to_none(concern.run), unset_to_none(concern.queue)
     if run is not None:
-        how = or_none(run.signal) or (f"exit code {run.exit_code}" if run.exit_code else "")
+        how = unset_to_none(run.signal) or (f"exit code {run.exit_code}" if run.exit_code else "")
         end = "lost its lock" if run.outcome == "lost" else f"failed ({how})" if how else "failed"
         return f"the run for {run.label} {end} at {format_timestamp(run.at)} UTC, on {run.owner}"
-    length = duration(or_none(concern.length) or 0)
+    length = duration(unset_to_none(concern.length) or 0)
     if concern.kind == "silent":
         text = f"no sign of life from {concern.owner} for {length}"
     else:
-        usual = (duration(or_none(one) or 0) for one in (concern.usual_min, concern.usual_max))
+        usual = (
+            duration(unset_to_none(one) or 0) for one in (concern.usual_min, concern.usual_max)
+        )
         text = (
             f"{concern.owner} has held it for {length}, usually {' to '.join(dict.fromkeys(usual))}"
         )
@@ -282,7 +288,7 @@ def _holders_table(holders: Sequence[HeldLockBody]) -> Table:
             [
                 owner_with_identity(holder),
                 holder.fencing_token,
-                duration(held_s(holder)),
+                duration(hold_duration_s(holder)),
                 format_time_left(holder.timeout),
                 format_timestamp(holder.expire_at),
                 _format_holder_note(holder, of_holder=True),
@@ -314,15 +320,19 @@ def _waiters_table(waiters: Sequence[WaiterBody]) -> Table:
 
 
 def _format_waiter_note(waiter: WaiterBody) -> str:
-    limit, mode, several = or_none(waiter.limit), or_none(waiter.mode), or_none(waiter.resources)
-    any_of = or_none(waiter.any_of)
+    limit, mode, several = (
+        unset_to_none(waiter.limit),
+        unset_to_none(waiter.mode),
+        unset_to_none(waiter.resources),
+    )
+    any_of = unset_to_none(waiter.any_of)
     parts = [
-        "its turn has come" if or_none(waiter.ready) else "",
+        "its turn has come" if unset_to_none(waiter.ready) else "",
         "wants to share" if mode == SHARED else "",
         f"limit {limit}" if limit else "",
         f"for {len(several)} locks at once: {', '.join(several)}" if several else "",
         f"for any one of {', '.join(any_of)}" if any_of else "",
-        f"session {waiter.session}" if or_none(waiter.session) else "",
+        f"session {waiter.session}" if unset_to_none(waiter.session) else "",
         waiter.reason or "",
     ]
     return join_nonempty(parts)
@@ -330,16 +340,16 @@ def _format_waiter_note(waiter: WaiterBody) -> str:
 
 def _format_holder_note(lock: HeldLockBody, *, of_holder: bool = False) -> Cell:
     holders, limit, request = (
-        or_none(lock.holders),
-        or_none(lock.limit),
-        or_none(lock.release_requested),
+        unset_to_none(lock.holders),
+        unset_to_none(lock.limit),
+        unset_to_none(lock.release_requested),
     )
     parts = [
-        "shared" if or_none(lock.mode) == SHARED else "",
+        "shared" if unset_to_none(lock.mode) == SHARED else "",
         f"limit {limit}" if limit and not of_holder else "",
         f"{holders} hold it" if holders else "",
-        f"session {lock.session}" if or_none(lock.session) else "",
-        or_none(lock.reason) or "",
+        f"session {lock.session}" if unset_to_none(lock.session) else "",
+        unset_to_none(lock.reason) or "",
         f"release requested by {request.by}" if request is not None else "",
     ]
     text = join_nonempty(parts)
@@ -347,15 +357,15 @@ def _format_holder_note(lock: HeldLockBody, *, of_holder: bool = False) -> Cell:
 
 
 def _format_expiry(lock: LockBody) -> Cell:
-    if or_none(lock.session) is not None and not lock.timeout:
+    if unset_to_none(lock.session) is not None and not lock.timeout:
         return None
     return f"{duration(lock.timeout)}, until {format_timestamp(lock.expire_at)} UTC"
 
 
 def _format_mode(lock: LockBody) -> str | None:
-    if or_none(lock.mode) == SHARED:
+    if unset_to_none(lock.mode) == SHARED:
         return SHARED
-    limit = or_none(lock.limit)
+    limit = unset_to_none(lock.limit)
     return f"one of {limit}" if limit else None
 
 
@@ -370,10 +380,10 @@ def format_metadata(metadata: msgspec.Raw) -> str | None:
 
 
 def _format_release_request(lock: LockBody) -> Cell:
-    request = or_none(lock.release_requested)
+    request = unset_to_none(lock.release_requested)
     if request is None:
         return None
-    reason = or_none(request.reason)
+    reason = unset_to_none(request.reason)
     return Styled(
         f"by {request.by}, {format_timestamp(request.at)} UTC" + (f": {reason}" if reason else ""),
         "warn",
@@ -384,7 +394,7 @@ def format_explanation_tree(body: ExplanationBody) -> str:
     """Draw a tree of the holders of a lock, and of the locks that each of them waits for."""
     branches: list[list[str]] = []
     for holder in body.holders:
-        reason = or_none(holder.reason)
+        reason = unset_to_none(holder.reason)
         left = duration(holder.remaining)
         held = (
             f"held by {owner_with_identity(holder)} "
@@ -397,11 +407,11 @@ def format_explanation_tree(body: ExplanationBody) -> str:
         branches.append(
             [
                 f"{body.ahead} ahead in the queue",
-                *_format_wait_chain(or_none(body.first_waits_for) or ()),
+                *_format_wait_chain(unset_to_none(body.first_waits_for) or ()),
             ]
         )
-    if cooling := or_none(body.cooling):
-        delay = or_none(body.lock_delay)
+    if cooling := unset_to_none(body.cooling):
+        delay = unset_to_none(body.lock_delay)
         why = "" if delay is None else f": {delay.owner} lost it, and may still be at work"
         branches.append([f"kept free by its policy for {duration(cooling)}{why}"])
     lines = [body.resource]

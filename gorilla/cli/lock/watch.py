@@ -9,7 +9,7 @@ from msgspec import UNSET, UnsetType
 
 from gorilla.cli.failures import Exit, explain_error
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import WAIT_END_TEXTS, format_outcome, or_none
+from gorilla.cli.lock.views import WAIT_END_REASON_TEXTS, format_outcome, unset_to_none
 from gorilla.cli.options import (
     PREFIX_OPTION,
     IntegerRange,
@@ -63,11 +63,11 @@ _EVENT_STYLES: Final = {
 }
 _EMPTY_CELL: Final = Styled("", "")
 _TIME_COLUMN_WIDTH: Final = len("10:11:12")
-_DAY_CHARS: Final = len("2025-05-04")
+_ISO_DATE_LENGTH: Final = len("2025-05-04")
 _TYPE_COLUMN_WIDTH: Final = max(map(len, _EVENT_STYLES))
 _TYPE_COLUMN_WIDTH_MIN: Final = len("requested")
-_WRAPPED_COLUMN_CELLS_MIN: Final = 8
-_WIDE_TERMINAL_CELLS: Final = 100
+_WRAPPED_COLUMN_WIDTH_MIN: Final = 8
+_WIDE_TERMINAL_COLUMNS_MIN: Final = 100
 """Terminal width in cells from which event types are not wrapped."""
 
 
@@ -143,7 +143,7 @@ def format_event(event: StreamBody, out: Output) -> str:
     """Format an event: in columns on a terminal, otherwise on one line with its date."""
     cells = _event_cells(event)
     if not out.on_terminal:
-        day = getattr(event, "at", "")[:_DAY_CHARS]
+        day = getattr(event, "at", "")[:_ISO_DATE_LENGTH]
         whole = COLUMN_GAP.join(cell.text for cell in map(sanitize_cell, cells) if cell.text)
         return f"{day} {whole}".lstrip()
     return "\n".join(render_row(cells, _column_widths(out.width), color=out.color))
@@ -171,9 +171,9 @@ def _event_cells(event: StreamBody) -> list[Styled]:
 
 def _column_widths(width: int) -> list[int]:
     """Divide the width of the terminal between time, type, and three columns that are wrapped."""
-    kind = _TYPE_COLUMN_WIDTH if width >= _WIDE_TERMINAL_CELLS else _TYPE_COLUMN_WIDTH_MIN
+    kind = _TYPE_COLUMN_WIDTH if width >= _WIDE_TERMINAL_COLUMNS_MIN else _TYPE_COLUMN_WIDTH_MIN
     left = max(
-        width - _TIME_COLUMN_WIDTH - kind - 4 * len(COLUMN_GAP), 3 * _WRAPPED_COLUMN_CELLS_MIN
+        width - _TIME_COLUMN_WIDTH - kind - 4 * len(COLUMN_GAP), 3 * _WRAPPED_COLUMN_WIDTH_MIN
     )
     resource, owner = left * 2 // 5, left // 4
     return [_TIME_COLUMN_WIDTH, kind, resource, owner, left - resource - owner]
@@ -190,12 +190,12 @@ def _format_event_detail(event: EventBody) -> str:
                 waited,
                 _format_mode(event),
                 _format_label(event),
-                or_none(event.reason),
+                unset_to_none(event.reason),
             ]
         case ExtendedEventBody():
             parts = [_format_fencing_token(event), _format_timeout(event.timeout)]
         case ReleasedEventBody() | ExpiredEventBody():
-            session = or_none(event.session)
+            session = unset_to_none(event.session)
             parts = [
                 _format_fencing_token(event),
                 f"held {duration(event.held)}",
@@ -209,10 +209,10 @@ def _format_event_detail(event: EventBody) -> str:
                 counted(event.size, "byte") if event.size else "removed",
             ]
         case CheckpointDeletedEventBody() | LabelForgottenEventBody():
-            by = or_none(event.by)
-            parts = [_format_label(event), f"by {by}" if by else None, or_none(event.reason)]
+            by = unset_to_none(event.by)
+            parts = [_format_label(event), f"by {by}" if by else None, unset_to_none(event.reason)]
         case ForcedEventBody():
-            by = or_none(event.by)
+            by = unset_to_none(event.by)
             parts = [
                 _format_fencing_token(event),
                 f"held {duration(event.held)}",
@@ -225,16 +225,20 @@ def _format_event_detail(event: EventBody) -> str:
                 f"place {event.position}",
                 f"for {duration(event.wait)} at most",
                 behind,
-                or_none(event.reason),
+                unset_to_none(event.reason),
             ]
         case LeftEventBody(already_done=True):
             parts = [f"after {duration(event.waited)}", "another holder did the run"]
         case LeftEventBody():
-            parts = [f"after {duration(event.waited)}", WAIT_END_TEXTS[event.why]]
+            parts = [f"after {duration(event.waited)}", WAIT_END_REASON_TEXTS[event.why]]
         case ReleaseRequestedEventBody():
-            parts = [_format_fencing_token(event), f"asked by {event.by}", or_none(event.reason)]
+            parts = [
+                _format_fencing_token(event),
+                f"asked by {event.by}",
+                unset_to_none(event.reason),
+            ]
         case _:
-            parts = [or_none(getattr(event, "reason", UNSET))]
+            parts = [unset_to_none(getattr(event, "reason", UNSET))]
     return join_nonempty(parts, ", ")
 
 
@@ -243,7 +247,7 @@ def _format_fencing_token(event: object) -> str:
 
 
 def _format_label(event: object) -> str | None:
-    label = or_none(getattr(event, "once_for", UNSET))
+    label = unset_to_none(getattr(event, "once_for", UNSET))
     return f"label {label}" if label else None
 
 

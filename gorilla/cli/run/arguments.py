@@ -9,7 +9,7 @@ from typing_extensions import override
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import PROGRAM, Cli
-from gorilla.cli.options import LONG_DASHES, Verb
+from gorilla.cli.options import TYPOGRAPHIC_DASHES, Verb
 from gorilla.text.shell import command
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ _MISPLACED_OPTIONS_KEY: Final = f"{__name__}.passed_on"
 _ORIGINAL_ARGS_KEY: Final = f"{__name__}.typed"
 
 
-class _Word(msgspec.Struct, frozen=True):
+class _ParsedArgument(msgspec.Struct, frozen=True):
     """One word of a command line, parsed as if options were allowed in any position.
 
     Attributes:
@@ -48,25 +48,27 @@ class _Word(msgspec.Struct, frozen=True):
     value: str | None = None
 
 
-def _parse_words(args: Sequence[str], options: Mapping[str, click.Option]) -> Iterator[_Word]:
+def _parse_words(
+    args: Sequence[str], options: Mapping[str, click.Option]
+) -> Iterator[_ParsedArgument]:
     """Yield the words up to ``--``, each option together with its value."""
     at = 0
     while at < len(args) and args[at] != END_OF_OPTIONS:
         word, begins = args[at], at
         at += 1
         if not word.startswith("-") or word == "-":
-            yield _Word(begins)
+            yield _ParsedArgument(begins)
             continue
         name, equals, value = word.partition("=")
         if name not in options and not name.startswith("--"):
             name, equals, value = word[:2], word[2:], word[2:]
         option = options.get(name)
         if option is None or option.is_flag:
-            yield _Word(begins, name, option)
+            yield _ParsedArgument(begins, name, option)
         elif equals:
-            yield _Word(begins, name, option, value)
+            yield _ParsedArgument(begins, name, option, value)
         else:
-            yield _Word(begins, name, option, args[at] if at < len(args) else None)
+            yield _ParsedArgument(begins, name, option, args[at] if at < len(args) else None)
             at += 1
 
 
@@ -123,15 +125,15 @@ class CommandVerb(Verb):
         """Return a hint on what the user may have meant, if the command does not exist."""
         options, words = self._options_by_name(ctx), ctx.params["command"]
         before = typed[: len(typed) - len(words) + 1]
-        if dashed := [word for word in before if word.startswith(LONG_DASHES)]:
-            meant = END_OF_OPTIONS + dashed[0].lstrip("".join(LONG_DASHES) + "-")
+        if dashed := [word for word in before if word.startswith(TYPOGRAPHIC_DASHES)]:
+            meant = END_OF_OPTIONS + dashed[0].lstrip("".join(TYPOGRAPHIC_DASHES) + "-")
             return f"{dashed[0]} has a long dash; write: {meant}"
         own = list(_parse_words(typed, options))
         names = [typed[word.at] for word in own if not word.name]
         if not names:
             return (
                 f"If the name before {END_OF_OPTIONS} is missing, "
-                f"write: {_usage_with_name(ctx, typed)}"
+                f"write: {_suggest_usage_with_lock_name(ctx, typed)}"
             )
         if len(names) > 1 and END_OF_OPTIONS in words and "--and" in options:
             names = [
@@ -166,12 +168,13 @@ def _reject_missing_arguments(
         and not any(word.value == END_OF_OPTIONS for word in words)
     ):
         message = (
-            f"The name before {END_OF_OPTIONS} is missing; write: {_usage_with_name(ctx, args)}"
+            f"The name before {END_OF_OPTIONS} is missing; write: "
+            f"{_suggest_usage_with_lock_name(ctx, args)}"
         )
         raise click.UsageError(message, ctx)
 
 
-def _usage_with_name(ctx: click.Context, typed: Sequence[str]) -> str:
+def _suggest_usage_with_lock_name(ctx: click.Context, typed: Sequence[str]) -> str:
     return f"{ctx.command_path} NAME {command(*typed[typed.index(END_OF_OPTIONS) :])}"
 
 

@@ -57,7 +57,7 @@ def socket_addresses(environment: Mapping[str, str] = os.environ) -> dict[str, s
         return {}  # the value is not one that gorilla run has set
 
 
-def default_lock() -> str | None:
+def default_checkpoint_lock() -> str | None:
     """Return the lock whose checkpoint this program uses, or None outside ``gorilla run``."""
     return os.environ.get(CHECKPOINT_LOCK_VARIABLE) or os.environ.get("GORILLA_LOCK_RESOURCE")
 

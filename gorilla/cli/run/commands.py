@@ -8,7 +8,7 @@ import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, explain_error
 from gorilla.cli.invocation import PROGRAM, Cli
-from gorilla.cli.once import once_options, pop_once_options
+from gorilla.cli.once import add_run_once_options, pop_once_options
 from gorilla.cli.options import (
     HOLDER_LIMIT_OPTION,
     REASON_OPTION,
@@ -86,7 +86,7 @@ _kill_after_option: Final = partial(
     multiple=True,
     shell_complete=complete_lock_names,
 )
-@once_options
+@add_run_once_options
 @option(
     "--wait SECONDS",
     "Longest time to wait for the lock, also through an outage. [no limit; without a schedule or "
@@ -237,7 +237,7 @@ def elect(
 
 
 def _build_job_options(cli: Cli, owner: str | None, **fields: Any) -> JobOptions:
-    options = JobOptions(owner=owner or cli.owner(), **fields)
+    options = JobOptions(owner=owner or cli.new_owner_name(), **fields)
     # Runs with the same owner need sessions to exclude each other: without one, the second request
     # would count as a retry of the first.
     session = options.session or options.pass_token or owner is not None
@@ -252,7 +252,7 @@ def _campaign(cli: Cli, job: Job, *, once: bool, restart: bool) -> int:
             began_s = now_s()
             outcome = _lead_one_term(cli, job)
             if outcome is not None:
-                must_end = job.wrapper.termination_signal is not None or job.wrapper.is_unguarded
+                must_end = job.wrapper.termination_signal is not None or job.wrapper.has_lost_guard
                 if must_end or (once if outcome.was_lost else not restart):
                     return outcome.code
             pause_s = CAMPAIGN_PAUSE_S_MIN if now_s() - began_s > CAMPAIGN_PAUSE_S_MAX else pause_s

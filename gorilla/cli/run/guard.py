@@ -36,7 +36,7 @@ from gorilla.cli.run.plan import (
     TerminationReason,
 )
 from gorilla.cli.run.processes import (
-    IGNORED_BY_GUARD,
+    SIGNALS_IGNORED_BY_GUARD,
     Command,
     CommandNotStarted,
     Process,
@@ -63,9 +63,9 @@ from gorilla.cli.run.protocol import (
 from gorilla.client.core.clock import now_s, own
 
 PROCESS_NAME: Final = "gorilla-guard"
-KILL_RETRY_S: Final = 0.02
+KILL_RETRY_INTERVAL_S: Final = 0.02
 """Seconds between two attempts to kill processes that are new, or slow to die."""
-STUCK_AFTER_S: Final = 0.5
+UNKILLABLE_REPORT_DELAY_S: Final = 0.5
 """Seconds after which a process that survives SIGKILL is reported."""
 STDERR_TIMEOUT_S: Final = 0.1
 """Timeout in seconds of a write to stderr, which may be a full pipe or a terminal stopped by
@@ -85,28 +85,30 @@ def start_guard(command: Command) -> GuardHandle:
     This process must have only one thread. From now on, it adopts the orphans of the command.
     """
     adopt_orphans()
-    ours, theirs = socket.socketpair()
+    wrapper_socket, guard_socket = socket.socketpair()
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.flush()
-    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, IGNORED_BY_GUARD)
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS_IGNORED_BY_GUARD)
     pid = os.fork()
     if pid == 0:
-        _run_guard(command, ours, theirs)
+        _run_guard(command, wrapper_socket, guard_socket)
     signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
-    theirs.close()
-    return GuardHandle(pid, Link(ours, FromGuard))
+    guard_socket.close()
+    return GuardHandle(pid, Link(wrapper_socket, FromGuard))
 
 
-def _run_guard(command: Command, ours: socket.socket, theirs: socket.socket) -> NoReturn:
+def _run_guard(
+    command: Command, wrapper_socket: socket.socket, guard_socket: socket.socket
+) -> NoReturn:
     code = 1
     try:
-        ours.close()
+        wrapper_socket.close()
         os.setpgid(0, 0)  # the guard must not get the terminal's signals to the foreground group
         gc.disable()
         adopt_orphans()
         set_process_name(PROCESS_NAME)
-        _GuardLoop(command, Link(theirs, ToGuard)).run()
+        _GuardLoop(command, Link(guard_socket, ToGuard)).run()
         code = 0
     except BaseException:  # the kernel and the wrapper now kill the command
         import traceback  # noqa: PLC0415 - only after a bug
@@ -120,7 +122,7 @@ class _WakeupPipe:
     """A pipe that becomes readable when a child exits. The guard ignores all other signals."""
 
     def __init__(self) -> None:
-        for number in IGNORED_BY_GUARD:
+        for number in SIGNALS_IGNORED_BY_GUARD:
             signal.signal(number, signal.SIG_IGN)
         self.file, write_end = os.pipe()
         for end in (self.file, write_end):
@@ -168,7 +170,7 @@ class _GuardLoop:
         if self._plan is None or self._tree is None:
             return inf
         if self._killing_since_s is not None:
-            return now_s() + KILL_RETRY_S
+            return now_s() + KILL_RETRY_INTERVAL_S
         wake_s = self._plan.wake_s()
         if self._tree.code is not None and not self._tree.is_listed:
             wake_s = min(wake_s, now_s() + POLL_INTERVAL_S)  # no signal announces an empty group
@@ -190,36 +192,36 @@ class _GuardLoop:
     def _handle(self, message: ToGuard) -> None:
         match message:
             case Start():
-                self._start(message)
+                self._start_command(message)
             case Extend(deadline) if self._plan is not None:
                 self._plan.extend(own(deadline))
             case End(why, at_once) if self._plan is not None:
                 (self._plan.kill if at_once else self._plan.end)(now_s(), why)
             case Forward() if self._tree is not None:
-                self._forward(message, self._tree)
+                self._forward_signal(message, self._tree)
             case _:
                 return  # the message is about a command that has exited meanwhile
 
-    def _forward(self, order: Forward, tree: ProcessTree) -> None:
+    def _forward_signal(self, message: Forward, tree: ProcessTree) -> None:
         """Forward a signal to the command or, after its exit, to its remaining descendants."""
         tree.poll_exits()
-        if order.number in TERMINATION_SIGNALS:
-            self._leftovers.signalled(now_s(), order.number)
-        if tree.code is not None and order.to_group:
-            (tree.signal_outside_group if order.has_group else tree.signal_all)(order.number)
-        elif not order.has_group:
-            (tree.signal_group if order.to_group else tree.signal_command)(order.number)
-        if order.number in TERMINATION_SIGNALS:
+        if message.number in TERMINATION_SIGNALS:
+            self._leftovers.signalled(now_s(), message.number)
+        if tree.code is not None and message.to_group:
+            (tree.signal_outside_group if message.has_group else tree.signal_all)(message.number)
+        elif not message.has_group:
+            (tree.signal_group if message.to_group else tree.signal_command)(message.number)
+        if message.number in TERMINATION_SIGNALS:
             tree.continue_stopped()
 
-    def _start(self, order: Start) -> None:
-        overdue_s = inf if order.max_runtime_s is None else now_s() + order.max_runtime_s
-        plan = TerminationPlan(order.timing, own(order.deadline), overdue_s)
+    def _start_command(self, message: Start) -> None:
+        overdue_s = inf if message.max_runtime_s is None else now_s() + message.max_runtime_s
+        plan = TerminationPlan(message.timing, own(message.deadline), overdue_s)
         if plan.due(now_s()) is not None:
             self._link.send(Ended(code=None, why=plan.why))
             return
         try:
-            environment = {**os.environ, **order.added}
+            environment = {**os.environ, **message.added}
             pid = start_command(self._command, environment, until_s=plan.wake_s())
         except CommandNotStarted as error:
             self._link.send(NotStarted(error.number))
@@ -230,7 +232,7 @@ class _GuardLoop:
         raise_priority(self._command.inherited.niceness)
         self._plan = plan
         self._tree = ProcessTree(pid, self._command.group)
-        self._leftovers = LeftoverTracker(waits_for_all=order.waits_for_all)
+        self._leftovers = LeftoverTracker(waits_for_all=message.waits_for_all)
         self._killing_since_s = None
         self._is_termination_reported = self._is_stuck_reported = False
         self._link.send(Started(pid))
@@ -240,7 +242,7 @@ class _GuardLoop:
     def _supervise(self, tree: ProcessTree) -> None:
         assert self._plan is not None
         tree.poll_exits()
-        if self._finish_if_over(tree):
+        if self._finish_if_all_exited(tree):
             return
         step = self._plan.due(now_s())
         if step is DueSignal.TERM:
@@ -252,7 +254,7 @@ class _GuardLoop:
         elif self._plan.why is None and self._leftovers.is_report_due(now_s()):
             self._link.send(LeftoversNotice(sample_descendants(os.getpid()), tree.code))
 
-    def _finish_if_over(self, tree: ProcessTree) -> bool:
+    def _finish_if_all_exited(self, tree: ProcessTree) -> bool:
         """If the command and all awaited descendants have exited, report it and return True."""
         assert self._plan is not None
         if tree.code is None:
@@ -262,7 +264,7 @@ class _GuardLoop:
         if tree.is_only_command_left() and tree.reap_command():
             rest: tuple[Process, ...] = ()
         elif self._plan.why is None and self._leftovers.stops_waiting(now_s()):
-            rest = tree.rest()
+            rest = tree.list_leftover_processes()
             tree.reap_command()
         else:
             return False
@@ -277,9 +279,12 @@ class _GuardLoop:
                 self._report_termination(plan)
         tree.signal_all(signal.SIGKILL)
         tree.poll_exits()
-        if now_s() - self._killing_since_s > STUCK_AFTER_S and not self._is_stuck_reported:
+        if (
+            now_s() - self._killing_since_s > UNKILLABLE_REPORT_DELAY_S
+            and not self._is_stuck_reported
+        ):
             self._is_stuck_reported = True
-            self._report_stuck(sample_descendants(os.getpid()))
+            self._report_unkillable_processes(sample_descendants(os.getpid()))
 
     def _report_termination(self, plan: TerminationPlan) -> None:
         assert plan.why is not None
@@ -289,14 +294,14 @@ class _GuardLoop:
         else:
             self._link.send(EndingNotice(plan.why))
 
-    def _report_stuck(self, who: tuple[Process, ...]) -> None:
+    def _report_unkillable_processes(self, processes: tuple[Process, ...]) -> None:
         if self._is_wrapper_gone:
             _print_message(
                 "still running after SIGKILL, and nothing more can be done: "
-                f"{format_processes(who)}"
+                f"{format_processes(processes)}"
             )
         else:
-            self._link.send(Stuck(who))
+            self._link.send(Stuck(processes))
 
 
 def _print_message(sentence: str) -> None:

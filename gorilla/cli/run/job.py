@@ -161,11 +161,11 @@ class Job:
             watcher.end()
         if watcher.message is not None:
             self.say(watcher.message)
-        trouble = lock.trouble
+        extension_error = lock.extension_error
         lost_later = self._release(lock, self._build_command_result(ended))
         if isinstance(ended, NotStarted):
             raise _build_exec_error(self._words[0], ended.number)
-        return self._report_outcome(ended, lock.held.resource, lost_later, trouble)
+        return self._report_outcome(ended, lock.held.resource, lost_later, extension_error)
 
     def _watch_revocation(self, lock: AcquiredLock) -> RevocationWatcher:
         """Watch for a forced release, unless frequent extensions would detect it as fast."""
@@ -193,12 +193,12 @@ class Job:
             lock.release(result)
         except LockLost as lost:
             return lost
-        except GorillaError as trouble:
+        except GorillaError as error:
             left_s = self.wrapper.deadline_s - now_s()
             if left_s > 0:
                 self.say(
                     f"the release of {lock.held.resource} is not confirmed, so it may stay "
-                    f"held for {duration(left_s)}: {explain_error(trouble).sentence.rstrip('.')}"
+                    f"held for {duration(left_s)}: {explain_error(error).sentence.rstrip('.')}"
                 )
             if label is not None and result.get("exit_code") == Exit.OK:
                 self.say(
@@ -211,7 +211,7 @@ class Job:
         return None
 
     def _report_outcome(
-        self, ended: Ended, name: str, lost: LockLost | None, trouble: Exception | None
+        self, ended: Ended, name: str, lost: LockLost | None, extension_error: Exception | None
     ) -> RunOutcome:
         if ended.rest:
             self.say(
@@ -222,8 +222,10 @@ class Job:
             what = f"{lost}" if lost is not None else f"{name!r} was about to expire"
             before = "was not started" if ended.code is None else "was ended"
             why = ""
-            if ended.why is TerminationReason.DEADLINE and isinstance(trouble, RequestRefused):
-                why = f". {explain_error(trouble).sentence.rstrip('.')}"
+            if ended.why is TerminationReason.DEADLINE and isinstance(
+                extension_error, RequestRefused
+            ):
+                why = f". {explain_error(extension_error).sentence.rstrip('.')}"
             self.say(f"{what}; the command {before}{why}")
             return RunOutcome(Exit.LOST, was_lost=True)
         code = _exit_code(ended)

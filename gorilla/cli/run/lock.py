@@ -10,7 +10,7 @@ from typing import Any, Final, TypedDict, cast
 import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, explain_error
-from gorilla.cli.run.checkpoint_socket import CHECKPOINT_LOCK_VARIABLE, default_lock
+from gorilla.cli.run.checkpoint_socket import CHECKPOINT_LOCK_VARIABLE, default_checkpoint_lock
 from gorilla.cli.run.plan import TerminationTiming, compute_timing
 from gorilla.cli.terminal.notices import (
     WaitLog,
@@ -133,7 +133,7 @@ class AcquiredLock(msgspec.Struct, frozen=True):
     timing: TerminationTiming
 
     @property
-    def trouble(self) -> Exception | None:
+    def extension_error(self) -> Exception | None:
         """The error of the latest failed extension, or None if extensions are succeeding."""
         return (self.session and self.session.trouble) or self.held.trouble
 
@@ -184,7 +184,7 @@ class AcquiredLock(msgspec.Struct, frozen=True):
                 # Other jobs share these locks, and this job's next attempt may get a different
                 # lock, so use the enclosing run's checkpoint.
                 variables |= {name: os.environ.get(name) for name in CHECKPOINT_VARIABLES}
-                variables[CHECKPOINT_LOCK_VARIABLE] = default_lock()
+                variables[CHECKPOINT_LOCK_VARIABLE] = default_checkpoint_lock()
         if options.pass_token:
             first = held.locks[0] if isinstance(held, HeldGroup) else held
             variables[TOKEN_VARIABLE] = first.token
@@ -327,7 +327,7 @@ class Acquirer:
         try:
             holds = _list_holds(held)
             timeout_s = self._refresh_lease(held)
-            timing = _timing_for_grant(timeout_s, options.kill_after)
+            timing = _compute_termination_timing(timeout_s, options.kill_after)
         except BaseException:
             with contextlib.suppress(GorillaError):  # the first error is the one that is reported
                 held.release(failed=True)
@@ -414,7 +414,7 @@ class Acquirer:
         ) | cast("LockOptions", options.once)
 
 
-def _timing_for_grant(timeout_s: float, kill_after_s: float | None) -> TerminationTiming:
+def _compute_termination_timing(timeout_s: float, kill_after_s: float | None) -> TerminationTiming:
     try:
         return compute_timing(timeout_s, kill_after_s)
     except ValueError as error:

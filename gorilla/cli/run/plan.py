@@ -226,7 +226,7 @@ class LeftoverTracker:
         self._is_reported = False
 
     @property
-    def _waits(self) -> bool:
+    def _waits_for_leftovers(self) -> bool:
         """Whether to wait for the processes that the command leaves running."""
         was_ended = self._code is not None and fatal_signal(self._code) is not None
         return self._waits_for_all or self._is_signalled or was_ended
@@ -250,7 +250,7 @@ class LeftoverTracker:
 
     def stops_waiting(self, now_s: float) -> bool:
         """Return whether to stop waiting for the processes that the command left running."""
-        return not self._waits and now_s >= self._ended_s + SETTLE_S
+        return not self._waits_for_leftovers and now_s >= self._ended_s + SETTLE_S
 
     def is_report_due(self, now_s: float) -> bool:
         """Return whether to list the remaining processes now; true at most twice per run."""
@@ -261,4 +261,6 @@ class LeftoverTracker:
 
     def wake_s(self) -> float:
         """Return when the tracker must be checked next, unless an event comes first."""
-        return min(self._report_at_s, inf if self._waits else self._ended_s + SETTLE_S)
+        return min(
+            self._report_at_s, inf if self._waits_for_leftovers else self._ended_s + SETTLE_S
+        )

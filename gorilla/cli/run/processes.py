@@ -17,13 +17,15 @@ from gorilla.cli.run.kernel import IS_LINUX, Selector, die_with_parent
 
 # -- starting the command, as if our caller had started it directly
 
-IGNORED_BY_GUARD: Final = frozenset({
+SIGNALS_IGNORED_BY_GUARD: Final = frozenset({
     signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2,
     signal.SIGALRM, signal.SIGPIPE, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
 })  # fmt: skip
-_IGNORED_BY_PYTHON: Final = frozenset({signal.SIGPIPE, signal.SIGXFSZ})
+_SIGNALS_IGNORED_BY_PYTHON: Final = frozenset({signal.SIGPIPE, signal.SIGXFSZ})
 """Signals that Python ignores; a command expects their default action."""
-_CHANGED_SIGNALS: Final = IGNORED_BY_GUARD | _IGNORED_BY_PYTHON | {signal.SIGCHLD}
+_SIGNALS_TO_RESTORE: Final = (
+    SIGNALS_IGNORED_BY_GUARD | _SIGNALS_IGNORED_BY_PYTHON | {signal.SIGCHLD}
+)
 """The signals that the guard process handles differently from its caller, and that must be reset
 for the command."""
 
@@ -55,7 +57,7 @@ class InheritedState(msgspec.Struct, frozen=True):
     @classmethod
     def now(cls) -> "InheritedState":
         """Return the current state, before anything is changed."""
-        numbers = _CHANGED_SIGNALS - _IGNORED_BY_PYTHON
+        numbers = _SIGNALS_TO_RESTORE - _SIGNALS_IGNORED_BY_PYTHON
         return cls(
             ignored=frozenset(n for n in numbers if signal.getsignal(n) is signal.SIG_IGN),
             blocked=frozenset(signal.pthread_sigmask(signal.SIG_BLOCK, ())),
@@ -78,7 +80,7 @@ class InheritedState(msgspec.Struct, frozen=True):
 
     def restore(self) -> None:
         """Restore the inherited state in a process that is about to become the command."""
-        for number in _CHANGED_SIGNALS:
+        for number in _SIGNALS_TO_RESTORE:
             signal.signal(number, signal.SIG_IGN if number in self.ignored else signal.SIG_DFL)
         with contextlib.suppress(OSError):
             os.setpriority(os.PRIO_PROCESS, 0, self.niceness)
@@ -213,12 +215,12 @@ class Process(msgspec.Struct, frozen=True):
     process can't be killed."""
 
 
-def format_processes(who: tuple[Process, ...]) -> str:
+def format_processes(processes: tuple[Process, ...]) -> str:
     """Format a list of processes for a message."""
-    if not who:
+    if not processes:
         return "something that /proc does not show"
-    more = " and others" if len(who) > PROCESSES_LISTED_MAX else ""
-    return ", ".join(_format_process(one) for one in who[:PROCESSES_LISTED_MAX]) + more
+    more = " and others" if len(processes) > PROCESSES_LISTED_MAX else ""
+    return ", ".join(_format_process(one) for one in processes[:PROCESSES_LISTED_MAX]) + more
 
 
 def _format_process(process: Process) -> str:
@@ -458,7 +460,7 @@ class ProcessTree:
         """Return whether the command has ended and nothing else seems to be left."""
         return self.code is not None and set(list_children(self._root)) <= {self.command}
 
-    def rest(self) -> tuple[Process, ...]:
+    def list_leftover_processes(self) -> tuple[Process, ...]:
         """Return the living processes other than the command, as many as a message can list."""
         living = iter_living_descendants(self._root)
         return tuple(

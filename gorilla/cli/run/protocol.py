@@ -101,17 +101,17 @@ class Ended(Message, frozen=True):
 
 ToGuard = Start | Extend | End | Forward
 FromGuard = Started | NotStarted | LeftoversNotice | EndingNotice | Stuck | Ended
-_Received = TypeVar("_Received", ToGuard, FromGuard)
+_ReceivedMessageT = TypeVar("_ReceivedMessageT", ToGuard, FromGuard)
 
 
-class Link(Generic[_Received]):
+class Link(Generic[_ReceivedMessageT]):
     """One end of the connection between wrapper and guard, which sends and receives messages."""
 
     def __init__(self, end: socket.socket, kind: object) -> None:
         """Use one end of a pair of stream sockets; ``kind`` is the type of received messages."""
         end.setblocking(False)  # noqa: FBT003 - its only argument
         self._end = end
-        self._decoder: msgspec.json.Decoder[_Received] = msgspec.json.Decoder(kind)
+        self._decoder: msgspec.json.Decoder[_ReceivedMessageT] = msgspec.json.Decoder(kind)
         self._rest = b""
         self._sending = threading.Lock()
 
@@ -128,7 +128,7 @@ class Link(Generic[_Received]):
             except OSError:
                 return False
 
-    def receive(self) -> list[_Received] | None:
+    def receive(self) -> list[_ReceivedMessageT] | None:
         """Return the new messages, or None if the other end is closed and no message is left."""
         try:
             data = self._end.recv(LINE_BYTES_MAX)

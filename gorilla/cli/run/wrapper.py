@@ -51,9 +51,9 @@ _T = TypeVar("_T")
 
 LEASE_CHECK_INTERVAL_S_MAX: Final = 0.5
 """Longest interval in seconds between two checks of the lease."""
-KILL_RETRY_S: Final = 0.02
+KILL_RETRY_INTERVAL_S: Final = 0.02
 """Seconds between two attempts to kill the remaining processes."""
-STUCK_AFTER_S: Final = 1.0
+UNKILLABLE_REPORT_DELAY_S: Final = 1.0
 """Seconds after which a process that survives SIGKILL is reported."""
 
 CTRL_C_PRESSES_TO_KILL: Final = 3
@@ -143,7 +143,7 @@ class Wrapper:
         self._presses_s: list[float] = []
 
     @property
-    def is_unguarded(self) -> bool:
+    def has_lost_guard(self) -> bool:
         """Whether the guard is dead, so that no further command can run."""
         return not self._is_guarded
 
@@ -178,10 +178,10 @@ class Wrapper:
         """Wait for a file descriptor or a deadline while no command runs."""
         while now_s() < until_s:
             ready = self._selector.wait_until(until_s)
-            for arrived in self._read_signals(ready):
-                if arrived.number in TERMINATION_SIGNALS:
-                    raise WaitAborted(arrived.number)
-                self._suspend_on_ctrl_z(arrived)
+            for received in self._read_signals(ready):
+                if received.number in TERMINATION_SIGNALS:
+                    raise WaitAborted(received.number)
+                self._suspend_on_ctrl_z(received)
             if self._guard.link.fileno() in ready and self._guard.link.receive() is None:
                 raise CommandError("The guard of the command was killed.", Exit.SOFTWARE)
             if file in ready:
@@ -225,17 +225,21 @@ class Wrapper:
         self._guard.link.send(start)
         self._overdue_s = inf if max_runtime_s is None else now_s() + max_runtime_s
         while (
-            end := self._step(remaining, min(LEASE_CHECK_INTERVAL_S_MAX, timeout_s / 20))
+            end := self._handle_next_event(
+                remaining, min(LEASE_CHECK_INTERVAL_S_MAX, timeout_s / 20)
+            )
         ) is None:
             continue
         return end
 
-    def _step(self, remaining: Callable[[], float], interval_s: float) -> Ended | NotStarted | None:
+    def _handle_next_event(
+        self, remaining: Callable[[], float], interval_s: float
+    ) -> Ended | NotStarted | None:
         """Wait for the next event and handle it; return the final message if the run is over."""
         self._check_lease(remaining)
         ready = self._selector.wait_until(min(now_s() + interval_s, self._takeover_time_s()))
-        for arrived in self._read_signals(ready):
-            self._forward(arrived)
+        for received in self._read_signals(ready):
+            self._forward_signal(received)
         if self._guard.link.fileno() in ready:
             self._receive()
         if self._end is None and now_s() >= self._takeover_time_s():
@@ -292,12 +296,12 @@ class Wrapper:
         # Print nothing before the kill: a write to a full pipe could block while the command is
         # still running.
         waiting, began_s, is_reported = Selector(), now_s(), False
-        for pause_s in kill_all_descendants(KILL_RETRY_S):
+        for pause_s in kill_all_descendants(KILL_RETRY_INTERVAL_S):
             waiting.wait_until(now_s() + pause_s)
-            if not is_reported and now_s() > began_s + STUCK_AFTER_S:
+            if not is_reported and now_s() > began_s + UNKILLABLE_REPORT_DELAY_S:
                 is_reported = True
                 self._say(_TAKEOVER_MESSAGES[why])
-                self._report_stuck(sample_descendants(os.getpid()))
+                self._report_unkillable_processes(sample_descendants(os.getpid()))
         waiting.close()
         if not is_reported:
             self._say(_TAKEOVER_MESSAGES[why])
@@ -329,18 +333,19 @@ class Wrapper:
                     f"and is killed after {kill_after_s:.3g} s at the latest"
                 )
             case Stuck(who):
-                self._report_stuck(who)
+                self._report_unkillable_processes(who)
             case LeftoversNotice(who, code):
-                self._report_leftovers(who, code)
+                self._report_leftover_processes(who, code)
             case Started(pid):
                 self._command = pid
 
-    def _report_stuck(self, who: tuple[Process, ...]) -> None:
+    def _report_unkillable_processes(self, processes: tuple[Process, ...]) -> None:
         self._say(
-            f"still running after SIGKILL, and nothing more can be done: {format_processes(who)}"
+            "still running after SIGKILL, and nothing more can be done: "
+            f"{format_processes(processes)}"
         )
 
-    def _report_leftovers(self, who: tuple[Process, ...], code: int | None) -> None:
+    def _report_leftover_processes(self, processes: tuple[Process, ...], code: int | None) -> None:
         number = None if code is None else fatal_signal(code)
         if code is None:
             what = "the command was asked to stop"
@@ -355,7 +360,8 @@ class Wrapper:
             else ""
         )
         self._say(
-            f"{what}, and the lock is held until these processes end: {format_processes(who)}{hint}"
+            f"{what}, and the lock is held until these processes end: "
+            f"{format_processes(processes)}{hint}"
         )
 
     # -- signals
@@ -363,21 +369,21 @@ class Wrapper:
     def _read_signals(self, ready: set[int]) -> list[ReceivedSignal]:
         return self._signals.read() if self._signals.fileno() in ready else []
 
-    def _forward(self, arrived: ReceivedSignal) -> None:
+    def _forward_signal(self, received: ReceivedSignal) -> None:
         """Forward a signal to the command, unless the terminal has sent it to the whole group."""
-        if arrived.number in TERMINATION_SIGNALS and (
-            arrived.number != signal.SIGHUP or self._is_terminal_gone()
+        if received.number in TERMINATION_SIGNALS and (
+            received.number != signal.SIGHUP or self._is_terminal_gone()
         ):
-            self.termination_signal = arrived
-        is_key = self._has_terminal and arrived.from_terminal
+            self.termination_signal = received
+        is_key = self._has_terminal and received.from_terminal
         has_group = is_key and self._command != 0
-        if not has_group or arrived.number in TERMINATION_SIGNALS:
+        if not has_group or received.number in TERMINATION_SIGNALS:
             self._guard.link.send(
-                Forward(arrived.number, arrived.number in GROUP_SIGNALS, has_group)
+                Forward(received.number, received.number in GROUP_SIGNALS, has_group)
             )
-        if is_key and arrived.number == signal.SIGINT:
+        if is_key and received.number == signal.SIGINT:
             self._count_ctrl_c()
-        self._suspend_on_ctrl_z(arrived)
+        self._suspend_on_ctrl_z(received)
 
     def _is_terminal_gone(self) -> bool:
         """Return whether SIGHUP means that the terminal is gone, and not a request to reload."""
@@ -392,14 +398,14 @@ class Wrapper:
         ):
             self._guard.link.send(End(TerminationReason.INTERRUPTED, at_once=True))
 
-    def _suspend_on_ctrl_z(self, arrived: ReceivedSignal) -> None:
+    def _suspend_on_ctrl_z(self, received: ReceivedSignal) -> None:
         """On Ctrl-Z, stop this process like the command, so that the shell regains control.
 
         The lease is not extended while this process is stopped, so the guard terminates the command
         in time unless this process is continued first. If there is no shell that could continue the
         job, Ctrl-Z is undone.
         """
-        if not self._has_terminal or arrived.number != signal.SIGTSTP:
+        if not self._has_terminal or received.number != signal.SIGTSTP:
             return
         if not has_job_control_shell():
             self._guard.link.send(Forward(signal.SIGCONT, to_group=True))

@@ -14,8 +14,8 @@ TIME_EXAMPLES: Final = "use 2025-05-04T03:12:00, 03:12, or 2h for two hours ago"
 
 _DAY: Final = timedelta(days=1)
 _SECOND: Final = timedelta(seconds=1)
-_NOON_H: Final = 12
-_RESOLUTION: Final = timedelta(milliseconds=1)
+_NOON_HOUR: Final = 12
+_API_TIME_RESOLUTION: Final = timedelta(milliseconds=1)
 """The time resolution of the API. The last instant of a day or second is this much earlier than the
 start of the next one."""
 
@@ -128,41 +128,41 @@ def _parse_normalized(typed: str, now: datetime) -> Moment:
     if found := _INSTANT_PATTERN.fullmatch(typed):
         begins = _build_instant(found, now).astimezone(UTC)
         is_second = found["second"] and not found["fraction"]
-        return Moment(begins, begins + (_SECOND - _RESOLUTION) if is_second else None)
+        return Moment(begins, begins + (_SECOND - _API_TIME_RESOLUTION) if is_second else None)
     if found := _WHOLE_DAY_PATTERN.fullmatch(typed):
         zone = _parse_zone(found["zone"])
         day = _parse_date(found["date"], now.astimezone(zone))
         begins = datetime(day.year, day.month, day.day, tzinfo=zone).astimezone(UTC)
-        return Moment(begins, begins + (_DAY - _RESOLUTION))
+        return Moment(begins, begins + (_DAY - _API_TIME_RESOLUTION))
     if found := _UNIX_TIME_PATTERN.fullmatch(typed):
         begins = datetime.fromtimestamp(int(found[1]), UTC)
         if found[2]:
-            return Moment(begins + int(found[2]) * _RESOLUTION)
-        return Moment(begins, begins + (_SECOND - _RESOLUTION))
+            return Moment(begins + int(found[2]) * _API_TIME_RESOLUTION)
+        return Moment(begins, begins + (_SECOND - _API_TIME_RESOLUTION))
     if found := _RELATIVE_TIME_PATTERN.fullmatch(typed):
         return Moment(now - timedelta(seconds=seconds_of(found[1] or found[2] or found[3])))
     raise ValueError(typed)
 
 
-def _build_instant(found: re.Match[str], now: datetime) -> datetime:
-    hour, minute, second = (int(found[name] or 0) for name in ("hour", "minute", "second"))
-    if half := found["half"]:
-        if not 1 <= hour <= _NOON_H:
+def _build_instant(match: re.Match[str], now: datetime) -> datetime:
+    hour, minute, second = (int(match[name] or 0) for name in ("hour", "minute", "second"))
+    if half := match["half"]:
+        if not 1 <= hour <= _NOON_HOUR:
             raise ValueError(hour)
-        hour = hour % _NOON_H + (_NOON_H if half in "pP" else 0)
-    there = now.astimezone(_parse_zone(found["zone"]))
-    day = _parse_date(found["date"] or "today", there)
-    moment = there.replace(
+        hour = hour % _NOON_HOUR + (_NOON_HOUR if half in "pP" else 0)
+    zoned_now = now.astimezone(_parse_zone(match["zone"]))
+    day = _parse_date(match["date"] or "today", zoned_now)
+    moment = zoned_now.replace(
         year=day.year, month=day.month, day=day.day, hour=hour, minute=minute, second=second,
-        microsecond=int((found["fraction"] or "")[:6].ljust(6, "0")),
+        microsecond=int((match["fraction"] or "")[:6].ljust(6, "0")),
     )  # fmt: skip
-    return moment if found["date"] or moment <= now else moment - _DAY
+    return moment if match["date"] or moment <= now else moment - _DAY
 
 
-def _parse_date(typed: str, there: datetime) -> date:
+def _parse_date(typed: str, zoned_now: datetime) -> date:
     if typed[0].isdigit():
         return date(*map(int, re.split(r"\D", typed)))
-    return there.date() - (_DAY if typed.lower() == "yesterday" else timedelta())
+    return zoned_now.date() - (_DAY if typed.lower() == "yesterday" else timedelta())
 
 
 def _parse_zone(typed: str | None) -> timezone:
@@ -228,5 +228,5 @@ class _InstantType(_MomentType):
             self.fail(str(error), param, ctx)
 
 
-INSTANT: Final = _InstantType()
+INSTANT_TYPE: Final = _InstantType()
 """The type of an option that is a point in time or a whole day."""

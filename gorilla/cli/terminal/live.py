@@ -10,7 +10,7 @@ from types import FrameType
 from typing import Final, Generic, NamedTuple, Self, TypeVar
 
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import cell_len
+from gorilla.cli.terminal.tables import display_width
 from gorilla.client.core.clock import now_s
 
 T = TypeVar("T")
@@ -63,7 +63,7 @@ class LiveDisplay:
 
     def _erase_rest_of_line(self, line: str) -> str:
         # After a full line the cursor is still on its last character, which would be erased.
-        is_full = cell_len(_STYLE_ESCAPE.sub("", line)) == self._out.width
+        is_full = display_width(_STYLE_ESCAPE.sub("", line)) == self._out.width
         return f"{line}\n" if is_full else f"{line}{_ERASE_LINE}\n"
 
 

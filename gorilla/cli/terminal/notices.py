@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 # -- waiting for a node
 
-NO_RESPONSE_NOTICE_S: Final = 1.0
+NO_RESPONSE_NOTICE_DELAY_S: Final = 1.0
 """Seconds without a response after which the notice appears."""
 
 
@@ -42,7 +42,7 @@ class AnnouncingClient(Client):
         super().__init__(*endpoints, **options)
         self._say = say
         self._requester.endpoints.warn = lambda message: say(f"gorilla: warning: {message}")
-        self._is_first_call_over = self.settings.deadline_s <= 2 * NO_RESPONSE_NOTICE_S
+        self._is_first_call_over = self.settings.deadline_s <= 2 * NO_RESPONSE_NOTICE_DELAY_S
 
     @override
     def _watch(self, wait_s: float) -> AbstractContextManager[object]:
@@ -51,7 +51,7 @@ class AnnouncingClient(Client):
 
     @contextmanager
     def _announce_if_slow(self) -> Iterator[None]:
-        timer = threading.Timer(NO_RESPONSE_NOTICE_S, self._announce)
+        timer = threading.Timer(NO_RESPONSE_NOTICE_DELAY_S, self._print_no_response_notice)
         timer.daemon = True
         timer.start()
         try:
@@ -60,7 +60,7 @@ class AnnouncingClient(Client):
             self._is_first_call_over = True
             timer.cancel()
 
-    def _announce(self) -> None:
+    def _print_no_response_notice(self) -> None:
         if not self._is_first_call_over:
             settings = self.settings
             silence = f"no answer yet from {', '.join(settings.endpoints)}; trying"
@@ -132,10 +132,10 @@ class WaitLog:
                 return  # on a terminal, the request only checked that a node responds
             holders = [holder.fencing_token for each in found for holder in each.holders]
             if why and not (self._only_changes and holders == before):
-                self._announce(why)
+                self._log_wait_reason(why)
             before = holders
 
-    def _announce(self, why: str) -> None:
+    def _log_wait_reason(self, why: str) -> None:
         waited_s = now_s() - self._began_s
         so_far = "" if waited_s < LOG_INTERVAL_S else f", {duration(waited_s)} so far"
         with self._thread_lock:
@@ -156,9 +156,13 @@ def _is_blocked(explanation: "ExplanationBody") -> bool:
     )
 
 
-def _describe_blocker(one: "ExplanationBody") -> str:
-    since = f"Held since {format_timestamp(one.holders[0].since)} UTC: " if one.holders else ""
-    return f"{since}{one.sentence}"
+def _describe_blocker(explanation: "ExplanationBody") -> str:
+    since = (
+        f"Held since {format_timestamp(explanation.holders[0].since)} UTC: "
+        if explanation.holders
+        else ""
+    )
+    return f"{since}{explanation.sentence}"
 
 
 # -- timeouts that were lowered
@@ -179,7 +183,9 @@ def is_timeout_lowered(requested_s: float, given_s: float) -> bool:
     )
 
 
-def warn_if_lowered(client: Client, out: Output, requested_s: float | None, lock: LockBody) -> None:
+def warn_if_timeout_lowered(
+    client: Client, out: Output, requested_s: float | None, lock: LockBody
+) -> None:
     """Warn if the timeout of a lock was lowered when it was acquired or extended."""
     if requested_s is None:
         return

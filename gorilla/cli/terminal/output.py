@@ -125,14 +125,14 @@ class Output:
         self,
         items: Iterable[Any],
         columns: Sequence[Column],
-        row_of: Callable[[Any], Sequence[Cell]],
+        format_row: Callable[[Any], Sequence[Cell]],
     ) -> int:
         """Show a possibly long list as its items arrive, and return the number of items.
 
         Args:
             items: The API response bodies to show.
             columns: The columns of ``-o table``.
-            row_of: Returns the cells of one item.
+            format_row: Returns the cells of one item.
 
         """
         if self.form == "json":
@@ -142,7 +142,7 @@ class Output:
         count = 0
         rows: list[Sequence[Cell]] = []
         for count, item in enumerate(items, start=1):
-            rows.append(row_of(item))
+            rows.append(format_row(item))
             if len(rows) == ROWS_PER_CHUNK:
                 self._write_rows(columns, rows, first=count == ROWS_PER_CHUNK)
                 rows = []

@@ -63,7 +63,7 @@ class Facts(NamedTuple):
 View = str | Table | Facts
 
 
-def cell_len(text: str) -> int:
+def display_width(text: str) -> int:
     """Return how many cells of a terminal a text takes."""
     if text.isascii() and text.isprintable():
         return len(text)
@@ -73,7 +73,7 @@ def cell_len(text: str) -> int:
     return max(width(text, control_codes="ignore"), width(f" {text}", control_codes="ignore") - 1)
 
 
-def with_visible_spaces(text: str) -> str:
+def escape_outer_spaces(text: str) -> str:
     """Return a printable text in which leading and trailing spaces are visible too."""
     return re.sub(_OUTER_SPACES_PATTERN, lambda found: "\\x20" * len(found[0]), visible(text))
 
@@ -111,8 +111,8 @@ def render_view(view: View, width: int | None, *, color: bool = False) -> list[s
 def sanitize_cell(cell: Cell) -> Styled:
     """Return the text of a cell without characters that would control the terminal."""
     if isinstance(cell, Styled):
-        return Styled(with_visible_spaces(cell.text), cell.style)
-    return Styled("-" if cell is None else with_visible_spaces(str(cell)), "")
+        return Styled(escape_outer_spaces(cell.text), cell.style)
+    return Styled("-" if cell is None else escape_outer_spaces(str(cell)), "")
 
 
 def _column_widths(
@@ -120,7 +120,7 @@ def _column_widths(
 ) -> list[int] | None:
     """Return the width of each column, or None if there is too little room for a table."""
     natural = [
-        max(cell_len(column.title), *(cell_len(row[place].text) for row in cells), 0)
+        max(display_width(column.title), *(display_width(row[place].text) for row in cells), 0)
         for place, column in enumerate(columns)
     ]
     gaps = len(COLUMN_GAP) * (len(columns) - 1)
@@ -130,7 +130,7 @@ def _column_widths(
     left = width - gaps - sum(natural) + sum(natural[place] for place in flexible)
     if not flexible:
         return None
-    shares = fair_shares([natural[place] for place in flexible], left)
+    shares = allocate_fair_shares([natural[place] for place in flexible], left)
     for place, share in zip(flexible, shares, strict=True):
         if share < min(natural[place], WRAPPED_COLUMN_WIDTH_MIN):
             return None
@@ -138,7 +138,7 @@ def _column_widths(
     return natural
 
 
-def fair_shares(wanted: Sequence[int], room: int) -> list[int]:
+def allocate_fair_shares(wanted: Sequence[int], room: int) -> list[int]:
     """Split ``room`` by max-min fairness: small demands are met, and large ones share the rest."""
     shares = [0] * len(wanted)
     order = sorted(range(len(wanted)), key=lambda place: wanted[place])
@@ -171,7 +171,7 @@ def render_row(
         parts = []
         for place, (cell, pieces) in enumerate(zip(row, wrapped, strict=True)):
             text = pieces[number] if number < len(pieces) else ""
-            space = " " * (widths[place] - cell_len(text))
+            space = " " * (widths[place] - display_width(text))
             painted_text = colorize(text, cell.style, color=color)
             parts.append(space + painted_text if place in right else painted_text + space)
         lines.append(COLUMN_GAP.join(parts).rstrip())
@@ -196,12 +196,12 @@ def _render_facts(
     pairs: Sequence[tuple[str, Cell]], width: int | None, *, color: bool
 ) -> list[str]:
     shown = [(name, sanitize_cell(cell)) for name, cell in pairs if cell is not None]
-    margin = max((cell_len(name) for name, _ in shown), default=0) + len(COLUMN_GAP)
+    margin = max((display_width(name) for name, _ in shown), default=0) + len(COLUMN_GAP)
     room = None if width is None else max(width - margin, 1)
     lines = []
     for name, cell in shown:
         pieces = _wrap_cell(cell, room)
-        first = colorize(name, "strong", color=color) + " " * (margin - cell_len(name))
+        first = colorize(name, "strong", color=color) + " " * (margin - display_width(name))
         for start, piece in zip([first, *[" " * margin] * len(pieces)], pieces, strict=False):
             lines.append((start + colorize(piece, cell.style, color=color)).rstrip())
     return lines
@@ -222,7 +222,7 @@ def _wrap_prose(text: str, width: int | None) -> list[str]:
     Pasted into a shell, each piece of a wrapped command would run by itself.
     """
     found = re.search(_COMMAND_START_PATTERN, text)
-    if found is None or width is None or cell_len(text) <= width:
+    if found is None or width is None or display_width(text) <= width:
         return wrap_text(text, width)
     start = text.rfind(" ", 0, found.start()) + 1
     before = text[:start].rstrip()
@@ -236,10 +236,10 @@ def colorize(text: str, style: str, *, color: bool) -> str:
 
 def wrap_text(text: str, width: int | None) -> list[str]:
     """Split a text into pieces of at most ``width`` cells, between words if possible."""
-    if width is None or cell_len(text) <= width:
+    if width is None or display_width(text) <= width:
         return [text]
     pieces = []
-    while cell_len(text) > width:
+    while display_width(text) > width:
         end = _find_break(text, _count_fitting_chars(text, width))
         pieces.append(text[:end].rstrip())
         text = text[end:].lstrip(" ")
@@ -259,24 +259,24 @@ def _find_break(text: str, end: int) -> int:
 
 def truncate_middle(text: str, width: int) -> str:
     """Shorten a text to ``width`` cells by replacing its middle with ``…``."""
-    if cell_len(text) <= width:
+    if display_width(text) <= width:
         return text
     head = text[: _count_fitting_chars(text, max((width - 1) // 2, 1))]
-    left = width - 1 - cell_len(head)
+    left = width - 1 - display_width(head)
     start = len(text)
-    while left > 0 and start > len(head) and cell_len(text[start - 1 :]) <= left:
+    while left > 0 and start > len(head) and display_width(text[start - 1 :]) <= left:
         start -= 1
-    while start < len(text) and not cell_len(text[start]):  # an accent without its letter
+    while start < len(text) and not display_width(text[start]):  # an accent without its letter
         start += 1
     tail = text[start:]
-    return f"{head}…{tail}" if cell_len(f"{head}…{tail}") <= width else "…"
+    return f"{head}…{tail}" if display_width(f"{head}…{tail}") <= width else "…"
 
 
 def _count_fitting_chars(text: str, width: int) -> int:
     """Return how many characters fit into ``width`` cells, at least one."""
     # Prefixes are measured, because a flag or an emoji is not as wide as the sum of its characters.
     for count in range(len(text)):
-        if cell_len(text[: count + 1]) > width:
+        if display_width(text[: count + 1]) > width:
             return max(count, 1)
     return len(text)
 
