@@ -64,15 +64,15 @@ _NUMERIC_OPTIONS: Final = {
 
 _SCHEME: Final = re.compile(r"postgres(?:ql)?(?:\+\w+)?://", re.IGNORECASE)
 _HOST: Final = r"(?:\[[^\]/?@]+\]|[^\[\]:,/?@]*)(?::\d*)?"
-_AFTER_CREDENTIALS: Final = (
+_URL_TAIL_PATTERN: Final = (
     rf"(?P<hosts>{_HOST}(?:,{_HOST})*)(?:/(?P<dbname>[^?@]*))?(?:\?(?P<options>.*))?"
 )
-_URL_FORMS: Final = (
+_URL_PATTERNS: Final = (
     re.compile(
-        rf"(?:(?P<user>[^:/?@]*)(?::(?P<password>[^/?@]*))?@)?{_AFTER_CREDENTIALS}", re.DOTALL
+        rf"(?:(?P<user>[^:/?@]*)(?::(?P<password>[^/?@]*))?@)?{_URL_TAIL_PATTERN}", re.DOTALL
     ),
     # This form accepts credentials that are not properly escaped, if they are unambiguous.
-    re.compile(rf"(?P<user>[^:/]*)(?::(?P<password>[^@]*))?@{_AFTER_CREDENTIALS}", re.DOTALL),
+    re.compile(rf"(?P<user>[^:/]*)(?::(?P<password>[^@]*))?@{_URL_TAIL_PATTERN}", re.DOTALL),
 )
 _STRICT_SSLMODE: Final = "verify-full"
 
@@ -95,7 +95,7 @@ def read_database_url(text: str) -> dict[str, str]:
     scheme = _SCHEME.match(text)
     if scheme is None:
         raise ValueError(f"the database URL is not a PostgreSQL URL: write {EXAMPLE_URL}")
-    for form in _URL_FORMS:
+    for form in _URL_PATTERNS:
         found = form.fullmatch(text, scheme.end())
         options = None if found is None else _parse_options(found["options"] or "")
         if found is not None and options is not None:

@@ -22,7 +22,7 @@ _AFTER_CLOSING_QUOTE: Final = r"[^\S\n]*(?:#[^\n]*)?(?=\n|\Z)"
 # On the value's first line, a quote ends it only if nothing but a comment follows, because a
 # password may contain a quote. A multi-line value ends at the first quote, so that it can't swallow
 # a later setting.
-_QUOTED: Final = {
+_QUOTED_VALUE_PATTERNS: Final = {
     quote: (
         re.compile(rf"{quote}((?:\\[^\n]|[^\\\n])*?){quote}{_AFTER_CLOSING_QUOTE}"),
         re.compile(rf"{quote}((?:\\.|[^\\{quote}])*){quote}{_AFTER_CLOSING_QUOTE}", re.DOTALL),
@@ -33,9 +33,9 @@ _QUOTED: Final = {
 _TYPOGRAPHIC_QUOTES: Final = "“”„‘’‚«»"  # noqa: RUF001 - they look like quotes, which is the trouble
 _COMMENT: Final = re.compile(r"\s#.*")
 _NAME_WITHOUT_VALUE: Final = re.compile(rf"\s*(?:export\s+)?{PREFIX}\w+\s*(?:#.*)?$")
-_INTENDED_ASSIGNMENT: Final = re.compile(rf"[^\w#=]*(?:\w+\s+)?({PREFIX}\w+)")
+_MALFORMED_ASSIGNMENT: Final = re.compile(rf"[^\w#=]*(?:\w+\s+)?({PREFIX}\w+)")
 # The syntax for a variable in PowerShell, and in a systemd unit.
-_FOREIGN_ASSIGNMENT: Final = re.compile(
+_POWERSHELL_OR_SYSTEMD_ASSIGNMENT: Final = re.compile(
     rf"[^\S\n]*(?:\$env:|Environment=[\"']?)({PREFIX}\w+)[^\S\n]*=", re.IGNORECASE
 )
 
@@ -118,12 +118,12 @@ class _EnvFileParser:
 
     def _parse_statement(self, offset: int) -> int:
         """Parse the statement that begins at ``offset``, and return where its last line ends."""
-        if elsewhere := _FOREIGN_ASSIGNMENT.match(self.text, offset):
+        if elsewhere := _POWERSHELL_OR_SYSTEMD_ASSIGNMENT.match(self.text, offset):
             raise _LineError(f"is not an assignment; write {elsewhere[1]}=value")
         begin = _ASSIGNMENT_START.match(self.text, offset)
         if begin is None:
             line = self.text[offset : self._line_end(offset)]
-            meant = _INTENDED_ASSIGNMENT.match(line)
+            meant = _MALFORMED_ASSIGNMENT.match(line)
             if meant and not _NAME_WITHOUT_VALUE.match(line):
                 raise _LineError(f"is not an assignment; write {meant[1]}=value")
             return self._line_end(offset)
@@ -140,7 +140,7 @@ class _EnvFileParser:
 
     def _parse_value(self, offset: int, *, spaced: bool) -> tuple[str, int]:
         quote = self.text[offset : offset + 1]
-        if quote in _QUOTED:
+        if quote in _QUOTED_VALUE_PATTERNS:
             return self._parse_quoted(offset, quote)
         if quote and quote in _TYPOGRAPHIC_QUOTES:
             raise _LineError(
@@ -152,7 +152,7 @@ class _EnvFileParser:
         return self._expand(value, _VARIABLE_REFERENCE), end
 
     def _parse_quoted(self, offset: int, quote: str) -> tuple[str, int]:
-        for pattern in _QUOTED[quote]:
+        for pattern in _QUOTED_VALUE_PATTERNS[quote]:
             if found := pattern.match(self.text, offset):
                 if quote == "'":
                     if "\\'" in found[1]:
@@ -167,8 +167,8 @@ class _EnvFileParser:
     def _expand(self, value: str, pattern: re.Pattern[str]) -> str:
         return pattern.sub(self._expand_match, value)
 
-    def _expand_match(self, found: re.Match[str]) -> str:
-        parts = found.groupdict()
+    def _expand_match(self, match: re.Match[str]) -> str:
+        parts = match.groupdict()
         if parts.get("escaped"):
             self.altered.add(self._name)
             return _ESCAPES.get(parts["escaped"], parts["escaped"])
@@ -183,17 +183,17 @@ class _EnvFileParser:
         known = self._lookup_variable(parts["plain"] or "")
         if known:
             self.altered.add(self._name)
-        return known or found[0]
+        return known or match[0]
 
-    def _expand_braced(self, name: str, how: str, word: str) -> str:
+    def _expand_braced(self, name: str, operator: str, operand: str) -> str:
         value = self._lookup_variable(name)
-        is_set = bool(value) if ":" in how else value is not None
-        if how.endswith("+"):
-            return self._expand(word, _VARIABLE_REFERENCE) if is_set else ""
+        is_set = bool(value) if ":" in operator else value is not None
+        if operator.endswith("+"):
+            return self._expand(operand, _VARIABLE_REFERENCE) if is_set else ""
         if is_set:
             return value or ""
-        if how.endswith("-"):
-            return self._expand(word, _VARIABLE_REFERENCE)
+        if operator.endswith("-"):
+            return self._expand(operand, _VARIABLE_REFERENCE)
         raise _LineError(
             f"{name} is not set; write ${{{name}:-}} if it may be empty, or put the value in "
             "single quotes to keep ${…} as it is"

@@ -58,7 +58,7 @@ _ACCESS_TABLE_TYPES: Final[dict[str, type[msgspec.Struct]]] = {
 """The keys of ``[access]`` that are lists of tables."""
 
 
-class Override(msgspec.Struct, frozen=True):
+class SettingOverride(msgspec.Struct, frozen=True):
     """A setting whose value is not the default."""
 
     key: str
@@ -71,7 +71,7 @@ class LoadedConfig(msgspec.Struct, frozen=True):
     """A configuration with the sources of its settings."""
 
     config: ClusterConfig
-    overrides: tuple[Override, ...]
+    overrides: tuple[SettingOverride, ...]
     """The settings that differ from their default, in the order of the example file."""
     ignored: tuple[str, ...]
     """Variables that begin with ``GORILLA_`` and are not settings of a node."""
@@ -126,7 +126,7 @@ def load_with_sources(
     return LoadedConfig(config, tuple(overrides), tuple(loader.ignored), notes)
 
 
-def _find_overrides(config: ClusterConfig, sources: Mapping[str, str]) -> Iterator[Override]:
+def _find_overrides(config: ClusterConfig, sources: Mapping[str, str]) -> Iterator[SettingOverride]:
     """Yield the settings that differ from their defaults, each with its entry in ``sources``."""
     for section in SECTIONS:
         yield from _find_section_overrides(section, getattr(config, section), sources)
@@ -143,7 +143,7 @@ def _find_overrides(config: ClusterConfig, sources: Mapping[str, str]) -> Iterat
 
 def _find_section_overrides(
     where: str, values: msgspec.Struct, sources: Mapping[str, str]
-) -> Iterator[Override]:
+) -> Iterator[SettingOverride]:
     for setting in list_settings(where, type(values)):
         value, key = getattr(values, setting.name), f"{where}.{setting.name}"
         # A table's name is already part of the key, and its rules are listed under their own keys.
@@ -152,7 +152,7 @@ def _find_section_overrides(
             and setting.name != "rule"
             and not key.endswith(f" {value}.name")
         ):
-            yield Override(key, value, sources[key])
+            yield SettingOverride(key, value, sources[key])
 
 
 def _read_toml(path: Path) -> dict[str, Any]:
@@ -409,7 +409,7 @@ _KUBERNETES_VARIABLE: Final = re.compile(
 _KUBERNETES_PORT_VALUE: Final = re.compile(r"(tcp|udp|sctp)://.*")
 
 _ADDRESS_WORDS: Final = frozenset({"ADDR", "ADDRESS", "BIND", "HOST", "LISTEN", "PORT"})
-_ADDRESS_QUALIFIERS: Final = frozenset(
+_ADDRESS_QUALIFIER_WORDS: Final = frozenset(
     {"API", "CLUSTER", "DASHBOARD", "HTTP", "HTTPS", "MEMBER", "NODE", "PAGE", "PEER", "RAFT"}
     | {"REST", "SERVER", "UI", "WEB"}
 )
@@ -420,7 +420,7 @@ _PEER_WORDS: Final = frozenset({"PEER", "RAFT"})
 _DATABASE_WORDS: Final = frozenset({"DATABASE", "DB", "PG", "POSTGRES", "POSTGRESQL"})
 _CONTAINER_IMAGE_WORDS: Final = frozenset({"HOME", "REVISION", "SHA256", "VERSION"})
 _SIMILARITY_MIN: Final = 0.6
-_FIXED_SUGGESTIONS: Final = {
+_SUGGESTION_OVERRIDES: Final = {
     "TLS_ENABLED": f"{PREFIX}TLS_CERT_FILE, which turns TLS on",
     "TLS_CA_FILE": f"{PREFIX}TLS_CLIENT_CA_FILE or {PREFIX}TLS_PEER_CA_FILE",
 }
@@ -475,7 +475,7 @@ def _suggest_setting(name: str, known: Collection[str]) -> str:
         return ""
     if _ADDRESS_WORDS.intersection(words):
         return _suggest_address_setting(set(words) - _ADDRESS_WORDS, known)
-    if suggestion := _FIXED_SUGGESTIONS.get(bare):
+    if suggestion := _SUGGESTION_OVERRIDES.get(bare):
         return suggestion
     settings = sorted(one.removeprefix(PREFIX) for one in known)
     near = difflib.get_close_matches(bare, settings, n=1, cutoff=_SIMILARITY_MIN)
@@ -498,5 +498,5 @@ def _suggest_address_setting(words: Collection[str], known: Collection[str]) -> 
         if one.startswith(begin) and one.endswith(end) and "_BIND_" not in one
     )
     named = [one for one in members if set(one.split("_")) <= set(words)]
-    others = set(words).difference(_ADDRESS_QUALIFIERS, *(one.split("_") for one in named))
+    others = set(words).difference(_ADDRESS_QUALIFIER_WORDS, *(one.split("_") for one in named))
     return "" if others or not members else f"{begin}{(named or members)[0]}{end}=host:port"

@@ -28,7 +28,7 @@ NAME_FORMAT_HINT: Final = "a name of 1 to 63 letters, digits, - and _"
 NESTED_CLAIM_SEPARATOR: Final = " > "
 """Separates a claim's name from that of a nested claim. A dot may be part of a name."""
 
-_UNITS_S: Final = {"s": 1, "ms": 0.001, "days": 86_400}
+_SECONDS_PER_UNIT: Final = {"s": 1, "ms": 0.001, "days": 86_400}
 
 
 @final
@@ -134,7 +134,7 @@ class Setting(msgspec.Struct, frozen=True):
     @property
     def unit_s(self) -> float | None:
         """The unit of a duration setting, in seconds; None for any other setting."""
-        units = (size for unit, size in _UNITS_S.items() if f"_{unit}_" in f"{self.name}_")
+        units = (size for unit, size in _SECONDS_PER_UNIT.items() if f"_{unit}_" in f"{self.name}_")
         return None if "_per_" in self.name else next(units, None)
 
     @property
@@ -217,13 +217,15 @@ def _normalise_list(setting: Setting, raw: object) -> object:
     return items
 
 
-def _flatten_table(table: Mapping[str, object], before: str = "") -> Iterator[tuple[str, object]]:
+def _flatten_table(
+    table: Mapping[str, object], key_prefix: str = ""
+) -> Iterator[tuple[str, object]]:
     """Flatten a table into paths and values: TOML parses an unquoted ``a.b`` as a nested table."""
     for key, value in table.items():
         if isinstance(value, dict) and value:
-            yield from _flatten_table(value, f"{before}{key}{NESTED_CLAIM_SEPARATOR}")
+            yield from _flatten_table(value, f"{key_prefix}{key}{NESTED_CLAIM_SEPARATOR}")
         else:
-            yield before + trimmed(key), trimmed(value) if isinstance(value, str) else value
+            yield key_prefix + trimmed(key), trimmed(value) if isinstance(value, str) else value
 
 
 def has_surrounding_whitespace(raw: object) -> bool:

@@ -12,16 +12,16 @@ from gorilla.domain import limits
 from gorilla.domain.structs import (
     DurationMs,
     Identity,
+    InclusiveBounds,
     Name,
     Operator,
     Prefix,
     Record,
-    Within,
 )
 
 DIGEST_BYTES: Final = 32
 
-TokenDigest = Annotated[bytes, Within(DIGEST_BYTES, DIGEST_BYTES)]
+TokenDigest = Annotated[bytes, InclusiveBounds(DIGEST_BYTES, DIGEST_BYTES)]
 
 
 class Right(IntFlag):
@@ -50,9 +50,9 @@ class AccessGrant(Record, frozen=True):
 
     rights: int
     """A bit mask of :class:`Right`."""
-    prefixes: Annotated[tuple[Prefix, ...], Within(1, limits.ACCESS_NAMES_MAX)]
+    prefixes: Annotated[tuple[Prefix, ...], InclusiveBounds(1, limits.NAMES_PER_GRANT_MAX)]
     """Prefixes of lock names; the empty prefix matches all locks."""
-    owners: Annotated[tuple[Name, ...], Within(0, limits.ACCESS_NAMES_MAX)] = ()
+    owners: Annotated[tuple[Name, ...], InclusiveBounds(0, limits.NAMES_PER_GRANT_MAX)] = ()
     """The owner names under which locks may be acquired: exact names, or prefixes that end in
     ``*``. If empty, any owner is allowed."""
 
@@ -93,7 +93,7 @@ class CreateAccessToken(Record, frozen=True, tag=22):
 
     name: Identity
     digest: TokenDigest
-    grants: Annotated[tuple[AccessGrant, ...], Within(1, limits.ACCESS_GRANTS_MAX)]
+    grants: Annotated[tuple[AccessGrant, ...], InclusiveBounds(1, limits.ACCESS_GRANTS_MAX)]
     by: Operator
     ttl_ms: DurationMs = 0
 

@@ -18,6 +18,7 @@ from gorilla.domain.access import (
 from gorilla.domain.structs import (
     DurationMs,
     Holder,
+    InclusiveBounds,
     Label,
     LockName,
     LockNameOrEmpty,
@@ -33,7 +34,6 @@ from gorilla.domain.structs import (
     Slots,
     TtlMs,
     WaitMs,
-    Within,
 )
 
 SHARED: Final = 0
@@ -131,7 +131,9 @@ class AcquireV3(Record, frozen=True, tag=50):
     is_group: bool = False
     """Whether all of the locks are requested, as in :class:`AcquireAll`, or only the first that is
     free."""
-    outer: Annotated[tuple[tuple[LockName, int, int], ...], Within(0, limits.OUTER_HOLDS_MAX)] = ()
+    outer: Annotated[
+        tuple[tuple[LockName, int, int], ...], InclusiveBounds(0, limits.OUTER_HOLDS_MAX)
+    ] = ()
     """The locks that the caller declares it already holds (its outer holds), each as (lock, fencing
     token, wall-clock time of the grant in seconds)."""
     once_for: Label = ""
@@ -148,13 +150,13 @@ class AcquireV3(Record, frozen=True, tag=50):
 class Due(Record, frozen=True):
     """The scheduled (cron) time that a job's start belongs to, computed by the proposing node."""
 
-    expression: Annotated[str, Within(1)]
+    expression: Annotated[str, InclusiveBounds(1)]
     """The cron expression, in its canonical form."""
-    zone: Annotated[str, Within(0, limits.LABEL_CHARS_MAX)]
+    zone: Annotated[str, InclusiveBounds(0, limits.LABEL_CHARS_MAX)]
     grace_ms: int
     """Grace period of the schedule, or 0 to use the default."""
-    started_wall_ms: Annotated[int, Within(1)]
-    wall_ms: Annotated[int, Within(1, limits.WALL_MS_MAX)]
+    started_wall_ms: Annotated[int, InclusiveBounds(1)]
+    wall_ms: Annotated[int, InclusiveBounds(1, limits.WALL_MS_MAX)]
     previous_wall_ms: int
     """The schedule's previous due time."""
 
@@ -279,11 +281,11 @@ class Policy(Record, frozen=True):
     """Maximum wait; a longer wait is reduced to this."""
     holders_max: Slots = 0
     """Maximum number of simultaneous holders of a shared or counted lock."""
-    gap_ms: Annotated[int, Within(-limits.TTL_MS_MAX, limits.TTL_MS_MAX)] = 0
+    gap_ms: Annotated[int, InclusiveBounds(-limits.TTL_MS_MAX, limits.TTL_MS_MAX)] = 0
     """Minimum time between two grants of a lock. A negative value means the same duration, but no
     gap follows a failed run. The sign serves as the flag so that an older release can still decode
     the whole snapshot, and then reject it because of its cluster version."""
-    owners: Annotated[tuple[Name, ...], Within(0, limits.POLICY_OWNERS_MAX)] = ()
+    owners: Annotated[tuple[Name, ...], InclusiveBounds(0, limits.POLICY_OWNERS_MAX)] = ()
     """The owners that may take the locks: names, or prefixes of names that end in ``*``."""
 
     @property
@@ -317,7 +319,7 @@ class PolicyV3(Policy, frozen=True, gc=False):
     """A policy with the rules of cluster version 3; a subclass, so ``Policy`` encodes as before."""
 
     reuse: bool = True
-    lock_delay_ms: Annotated[int, Within(0, limits.LOCK_DELAY_MS_MAX)] = 0
+    lock_delay_ms: Annotated[int, InclusiveBounds(0, limits.LOCK_DELAY_MS_MAX)] = 0
 
 
 class SetPolicyV3(SetPolicy, frozen=True, tag=40, gc=False):
@@ -340,7 +342,7 @@ class NoteMembers(Record, frozen=True, tag=16):
     index: int
     """Log index at which the membership was read; the command is ignored unless this is higher than
     the last recorded index."""
-    members: Annotated[tuple[Name, ...], Within(0, limits.RECORDED_MEMBERS_MAX)]
+    members: Annotated[tuple[Name, ...], InclusiveBounds(0, limits.RECORDED_MEMBERS_MAX)]
     """The members' names, sorted."""
 
 
@@ -398,8 +400,8 @@ class Ending(Record, frozen=True):
     """The outcome of the work done under a lock, as reported by its holder."""
 
     succeeded: bool
-    exit_code: Annotated[int, Within(0, limits.EXIT_CODE_MAX)] | None = None
-    signal: Annotated[str, Within(0, limits.SIGNAL_CHARS_MAX)] = ""
+    exit_code: Annotated[int, InclusiveBounds(0, limits.EXIT_CODE_MAX)] | None = None
+    signal: Annotated[str, InclusiveBounds(0, limits.SIGNAL_CHARS_MAX)] = ""
 
 
 class Finish(Record, frozen=True, tag=41):
@@ -420,7 +422,7 @@ class SaveCheckpoint(Record, frozen=True, tag=42):
 
     lock: LockName
     secret: Secret
-    value: Annotated[bytes, Within(0, limits.CHECKPOINT_BYTES_MAX)]
+    value: Annotated[bytes, InclusiveBounds(0, limits.CHECKPOINT_BYTES_MAX)]
     """The checkpoint as encoded JSON, or empty to remove the checkpoint."""
     sequence: int = 0
     """Sequence number of the save, or 0 to skip the check. The save is refused if the same lease
@@ -502,8 +504,8 @@ class Once(Record, frozen=True, tag=17):
     valid at every node, for the retention time in ``limits``.
     """
 
-    key: Annotated[str, Within(1, limits.KEY_CHARS_MAX)]
-    fingerprint: Annotated[bytes, Within(1, limits.FINGERPRINT_BYTES_MAX)]
+    key: Annotated[str, InclusiveBounds(1, limits.KEY_CHARS_MAX)]
+    fingerprint: Annotated[bytes, InclusiveBounds(1, limits.FINGERPRINT_BYTES_MAX)]
     """Digest of the request as the client sent it, to detect a key that is reused for a different
     request."""
     command: Plain
@@ -533,15 +535,15 @@ class Batch(Record, frozen=True, gc=True):
     (Ongaro, Raft dissertation 6.3).
     """
 
-    origin: Annotated[str, Within(1, limits.ORIGIN_CHARS_MAX)]
-    confirmed: Annotated[int, Within(0)]
+    origin: Annotated[str, InclusiveBounds(1, limits.ORIGIN_CHARS_MAX)]
+    confirmed: Annotated[int, InclusiveBounds(0)]
     """The origin has resolved all commands up to this number, so their outcomes may be
     discarded."""
     opens: bool
     """Whether this batch may register the origin; true only for an origin's first batches."""
     commands: Annotated[
-        tuple[tuple[Annotated[int, Within(1)], Command], ...],
-        Within(0, limits.COMMANDS_PER_BATCH_MAX),
+        tuple[tuple[Annotated[int, InclusiveBounds(1)], Command], ...],
+        InclusiveBounds(0, limits.COMMANDS_PER_BATCH_MAX),
     ]
 
     @override

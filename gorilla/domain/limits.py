@@ -184,7 +184,7 @@ FORMER_SECRETS_MAX: Final = 32
 ACCESS_GRANTS_MAX: Final = 16
 """Maximum number of grants in one access token."""
 
-ACCESS_NAMES_MAX: Final = 64
+NAMES_PER_GRANT_MAX: Final = 64
 """Maximum number of prefixes, and of owners, in one grant."""
 
 EVENTS_REMEMBERED_MAX: Final = 4_096

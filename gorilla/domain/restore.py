@@ -17,7 +17,7 @@ from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.snapshot_format import FrozenTable, StateScalars
 from gorilla.domain.table import LockTable, TableReader
 
-_CHAIN_BYTES: Final = 16
+_RUNNING_DIGEST_BYTES: Final = 16
 _SECRET_BYTES: Final = 12
 
 
@@ -116,7 +116,7 @@ def _restore_scalars(
         < fencing_floor
         < limits.FENCING_TOKEN_MAX
     ):
-        fencing_counter = _next_epoch(max(old.fencing_counter, fencing_floor))
+        fencing_counter = _next_fencing_epoch(max(old.fencing_counter, fencing_floor))
     return msgspec.structs.replace(
         old,
         term=0,  # The new cluster counts its terms from the start.
@@ -126,14 +126,14 @@ def _restore_scalars(
         event_counter=(
             fencing_counter
             if old.event_counter < fencing_counter
-            else _next_epoch(old.event_counter)
+            else _next_fencing_epoch(old.event_counter)
         ),
-        session_counter=_next_epoch(old.session_counter),
+        session_counter=_next_fencing_epoch(old.session_counter),
         members_index=0,
         members=(),
         hold_until_ms=old.now_ms + min(hold_ms, limits.CLUSTER_MS_MAX),
         chain=blake2b(
-            old.chain + fencing_counter.to_bytes(8, "big"), digest_size=_CHAIN_BYTES
+            old.chain + fencing_counter.to_bytes(8, "big"), digest_size=_RUNNING_DIGEST_BYTES
         ).digest(),
     )
 
@@ -156,7 +156,7 @@ def _revoke_secret(secret: str) -> str:
     return blake2b(secret.encode(), digest_size=_SECRET_BYTES).hexdigest()
 
 
-def _next_epoch(number: int) -> int:
+def _next_fencing_epoch(number: int) -> int:
     """Return the smallest multiple of ``FENCING_EPOCH`` above ``number``."""
     jumped = (number // limits.FENCING_EPOCH + 1) * limits.FENCING_EPOCH
     if jumped > limits.FENCING_TOKEN_MAX:

@@ -24,7 +24,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
         return None
 
 
-class Within(NamedTuple):
+class InclusiveBounds(NamedTuple):
     """In ``Annotated``: the inclusive bounds of a number or a length, checked before proposing.
 
     This is not ``msgspec.Meta``, because an entry that is already in the log must be decoded
@@ -35,21 +35,21 @@ class Within(NamedTuple):
     maximum: int | None = None
 
 
-LockName = Annotated[str, Within(1, limits.LOCK_NAME_CHARS_MAX)]
-LockNameOrEmpty = Annotated[str, Within(0, limits.LOCK_NAME_CHARS_MAX)]
-RequestedLocks = Annotated[tuple[LockName, ...], Within(1, limits.LOCKS_AT_ONCE_MAX)]
+LockName = Annotated[str, InclusiveBounds(1, limits.LOCK_NAME_CHARS_MAX)]
+LockNameOrEmpty = Annotated[str, InclusiveBounds(0, limits.LOCK_NAME_CHARS_MAX)]
+RequestedLocks = Annotated[tuple[LockName, ...], InclusiveBounds(1, limits.LOCKS_AT_ONCE_MAX)]
 Name = LockName
 """The name of an owner, a member or an access token in a list."""
 Prefix = LockNameOrEmpty
-Holder = Annotated[str, Within(1, limits.HOLDER_CHARS_MAX + 1 + INSTANCE_CHARS)]
-Operator = Annotated[str, Within(0, limits.HOLDER_CHARS_MAX)]
-Identity = Annotated[str, Within(1, limits.IDENTITY_CHARS_MAX)]
-Secret = Annotated[str, Within(1, limits.SECRET_CHARS_MAX)]
-SecretOrEmpty = Annotated[str, Within(0, limits.SECRET_CHARS_MAX)]
-Reason = Annotated[str, Within(0, limits.REASON_CHARS_MAX)]
-Label = Annotated[str, Within(0, limits.LABEL_CHARS_MAX)]
-Metadata = Annotated[bytes, Within(0, limits.METADATA_BYTES_MAX)]
-TtlMs = Annotated[int, Within(1, limits.TTL_MS_MAX)]
-DurationMs = Annotated[int, Within(0, limits.TTL_MS_MAX)]
-WaitMs = Annotated[int, Within(0, limits.WAIT_MS_MAX)]
-Slots = Annotated[int, Within(0, limits.SLOTS_MAX)]
+Holder = Annotated[str, InclusiveBounds(1, limits.HOLDER_CHARS_MAX + 1 + INSTANCE_CHARS)]
+Operator = Annotated[str, InclusiveBounds(0, limits.HOLDER_CHARS_MAX)]
+Identity = Annotated[str, InclusiveBounds(1, limits.IDENTITY_CHARS_MAX)]
+Secret = Annotated[str, InclusiveBounds(1, limits.SECRET_CHARS_MAX)]
+SecretOrEmpty = Annotated[str, InclusiveBounds(0, limits.SECRET_CHARS_MAX)]
+Reason = Annotated[str, InclusiveBounds(0, limits.REASON_CHARS_MAX)]
+Label = Annotated[str, InclusiveBounds(0, limits.LABEL_CHARS_MAX)]
+Metadata = Annotated[bytes, InclusiveBounds(0, limits.METADATA_BYTES_MAX)]
+TtlMs = Annotated[int, InclusiveBounds(1, limits.TTL_MS_MAX)]
+DurationMs = Annotated[int, InclusiveBounds(0, limits.TTL_MS_MAX)]
+WaitMs = Annotated[int, InclusiveBounds(0, limits.WAIT_MS_MAX)]
+Slots = Annotated[int, InclusiveBounds(0, limits.SLOTS_MAX)]

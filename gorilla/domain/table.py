@@ -186,7 +186,7 @@ class TableReader:
 
     def policy_of(self, lock: str) -> Policy:
         """Return the policy that applies to ``lock``; if none does, an empty one without prefix."""
-        return self._state.policies.of(lock)
+        return self._state.policies.for_lock(lock)
 
     def lease(self, lock: str) -> Lease | None:
         """Return the lease of ``lock`` that was granted first, or None when it is free."""
@@ -215,7 +215,7 @@ class TableReader:
 
     def knows_request(self, key: str, fingerprint: bytes) -> bool:
         """Return whether the request with this idempotency key and fingerprint was made before."""
-        return idempotency.is_known(self._state, key, fingerprint)
+        return idempotency.is_repeated_request(self._state, key, fingerprint)
 
     def group(self, secret: str) -> list[Lease]:
         """Return the leases of the group with this secret, in order of their fencing tokens."""
@@ -304,9 +304,9 @@ def _take_page(leases: Iterable[Lease], limit: int) -> list[Lease]:
     return page
 
 
-_CHAIN_BYTES: Final = 16
-_START: Final = StateScalars(0, 0, 0, 0, 0, 0, bytes(_CHAIN_BYTES))
-_EMPTY: Final = FrozenTable(marks=_START, records=[], fencing_tokens=[], origins=[])
+_RUNNING_DIGEST_BYTES: Final = 16
+_INITIAL_SCALARS: Final = StateScalars(0, 0, 0, 0, 0, 0, bytes(_RUNNING_DIGEST_BYTES))
+_EMPTY: Final = FrozenTable(marks=_INITIAL_SCALARS, records=[], fencing_tokens=[], origins=[])
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
@@ -406,7 +406,7 @@ class LockTable(TableReader):
             access=list(state.access),
             checkpoints=state.results.checkpoints.freeze(),
             runs=state.results.runs.freeze(),
-            work=state.results.copy_work(),
+            work=state.results.copy_runs_in_progress(),
         )
 
     def digest(self) -> str:
@@ -459,7 +459,7 @@ class LockTable(TableReader):
         # versions.
         raised = (self.cluster_version,) if entry.raises_to else ()
         caused = _encoder.encode((self.chain, state.term, state.now_ms, outcomes, events, *raised))
-        self.chain = blake2b(caused, digest_size=_CHAIN_BYTES).digest()
+        self.chain = blake2b(caused, digest_size=_RUNNING_DIGEST_BYTES).digest()
         return Applied(outcomes, events, state.take_turns() if state.turns else [])
 
     def _raise_cluster_version(self, cluster_version: int) -> None:
@@ -491,8 +491,8 @@ class LockTable(TableReader):
         most = self.bounds.entry_ends if self.cluster_version >= BOUNDED_LEVEL else None
         for origin in state.waiters.origins():
             if self._heartbeat_deadline_ms(origin) <= state.now_ms:
-                waiters = state.waiters.of_origin(origin, most)
-                for waiter in filter(state.may_leave, waiters):
+                waiters = state.waiters.origin_waits(origin, most)
+                for waiter in filter(state.reserve_wait_removal, waiters):
                     state.leave(waiter, WaitEndReason.NODE_LOST)
                 most = None if most is None else most - len(waiters)
         state.wake()
@@ -558,7 +558,7 @@ class LockTable(TableReader):
             case AcquireV3():
                 return acquire.acquire_v3(state, command, origin, request_key)
             case KeepSession():
-                return sessions.keep_session(state, command)
+                return sessions.keep_session_alive(state, command)
             case OpenSession():
                 return sessions.open_session(state, command)
             case EndSession():

@@ -1,6 +1,6 @@
 """Validation of commands before they enter the log.
 
-A command declares its limits in the types of its fields (``structs.Within``), and rules that
+A command declares its limits in its field types (``structs.InclusiveBounds``), and rules that
 involve several fields in ``find_inconsistency``. This module derives decoders that enforce the
 limits, which is many times faster than checking each field in Python.
 """
@@ -96,11 +96,11 @@ def _find_exceeded_limit(value: Command | Batch) -> str | None:
         decode(_encode(value))
     except (ValueError, OverflowError) as error:
         message, _, path = str(error).partition(" - at ")
-        return f"{_name_field(value, path)}: {message}"
+        return f"{_resolve_field_path(value, path)}: {message}"
     return None
 
 
-def _name_field(value: object, path: str) -> str:
+def _resolve_field_path(value: object, path: str) -> str:
     """Translate the positions in a decoder's error, such as ``$[3]``, to ``Acquire.ttl_ms``."""
     name = type(value).__name__
     for position in map(int, re.findall(r"\d+", path)):

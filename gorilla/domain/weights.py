@@ -25,7 +25,7 @@ from gorilla.domain.commands import (
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.table import TableReader
 
-_PLACES_PER_WEIGHT: Final = 128
+_SCANNED_PARTIES_PER_WEIGHT_UNIT: Final = 128
 """How many holders and waiters can be scanned in the time of one unit of weight (processing one
 lock)."""
 
@@ -38,10 +38,10 @@ def estimate_weight(table: TableReader, command: Command) -> int:
         case Acquire() | Renew():
             return 1
         case AcquireAll() | AcquireV3():
-            return _weight_in_queues(table, command) or 1
+            return _acquire_weight(table, command) or 1
         case Claim() | Leave():
             waiter = table.wait(command.ticket, command.secret)
-            return 1 if waiter is None else _weight_in_queues(table, waiter)
+            return 1 if waiter is None else _acquire_weight(table, waiter)
         case RenewAll():
             leases = table.group(command.secret)
             return sum(_holders_weight(table, lease.lock) for lease in leases) or 1
@@ -61,20 +61,22 @@ def _locks_freed_by(table: TableReader, command: Command) -> list[str]:
 def _wake_weight(table: TableReader, lock: str) -> int:
     """Return the weight of freeing ``lock``: waking the next waiter touches all of its locks."""
     first = next(iter(table.waiters.queue(lock).values()), None)
-    return _holders_weight(table, lock) if first is None else _weight_in_queues(table, first)
+    return _holders_weight(table, lock) if first is None else _acquire_weight(table, first)
 
 
 def _holders_weight(table: TableReader, lock: str) -> int:
     """Return the weight of changing one lease of ``lock``, which copies the list of its holders."""
-    return 1 + len(table.holders(lock)) // _PLACES_PER_WEIGHT
+    return 1 + len(table.holders(lock)) // _SCANNED_PARTIES_PER_WEIGHT_UNIT
 
 
-def _weight_in_queues(table: TableReader, request: AcquireAll | AcquireV3 | Waiter) -> int:
+def _acquire_weight(table: TableReader, request: AcquireAll | AcquireV3 | Waiter) -> int:
     """Return the weight of a request: its number of locks, more if they have many holders."""
     if request.slots == EXCLUSIVE or len(request.locks) <= 1:
         return len(request.locks)
     lines = (len(table.holders(lock)) + len(table.waiters.queue(lock)) for lock in request.locks)
-    return sum(1 + min(line, limits.SLOTS_MAX) // _PLACES_PER_WEIGHT for line in lines)
+    return sum(
+        1 + min(line, limits.SLOTS_MAX) // _SCANNED_PARTIES_PER_WEIGHT_UNIT for line in lines
+    )
 
 
 def split_by_weight(table: TableReader, batch: Batch) -> list[tuple[bytes, int]]:

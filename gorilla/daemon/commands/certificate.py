@@ -77,8 +77,8 @@ def print_ca_warnings(authorities: bytes) -> None:
     )
 
 
-def _parse_common_name(written: str) -> str:
-    name = trimmed(written)
+def _parse_common_name(text: str) -> str:
+    name = trimmed(text)
     if "=" in name:
         remedy = "write the name, then a space, then the hosts, like n1 10.0.0.1"
     elif re.search(r"/|\.\w+:[0-9]+\Z", name):
@@ -87,7 +87,7 @@ def _parse_common_name(written: str) -> str:
         remedy = f"write a name of 1 to {NAME_BYTES_MAX} printable characters; hosts may be longer"
     else:
         return name
-    raise CommandError(f"{redact_url(written)!r}: {remedy}", Exit.USAGE)
+    raise CommandError(f"{redact_url(text)!r}: {remedy}", Exit.USAGE)
 
 
 def _parse_days(text: str) -> int:

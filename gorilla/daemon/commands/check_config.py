@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from gorilla.config import ClusterConfig, ConfigError, Problem, Secret
-from gorilla.config.loader import Override
+from gorilla.config.loader import SettingOverride
 from gorilla.config.values import format_setting_value, is_url
 from gorilla.daemon.commands.arguments import add_output_option
 from gorilla.daemon.commands.settings import Settings, add_config_options
@@ -58,7 +58,7 @@ def check_config(arguments: argparse.Namespace) -> int:
     ]
     notes = [
         *_unusual_setting_notes(config),
-        *_stray_text_notes(settings.overrides),
+        *_pasted_text_warnings(settings.overrides),
         *settings.notes,
     ]
     if arguments.output == "json":
@@ -125,7 +125,7 @@ def _format_value(value: object) -> str:
     )
 
 
-def _mask_secrets(override: Override) -> object:
+def _mask_secrets(override: SettingOverride) -> object:
     """Return a setting's value with secrets masked; their length helps to spot paste errors."""
     if override.key.endswith(".sha256"):
         return f"{str(override.value)[:8]}…"
@@ -148,7 +148,7 @@ def _mask_database_url(url: Secret, stars: str) -> str:
     return stars if shown.count("@") > 1 or shown.count("/") > 1 else shown
 
 
-def _stray_text_notes(overrides: Sequence[Override]) -> Iterator[str]:
+def _pasted_text_warnings(overrides: Sequence[SettingOverride]) -> Iterator[str]:
     """Yield notes on values that seem to include a comment, quotes or a variable by mistake."""
     for override in overrides:
         text = (

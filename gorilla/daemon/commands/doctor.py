@@ -238,7 +238,7 @@ def _find_permission_problems(path: Path, owner: int) -> Iterator[tuple[str, str
 
 # -- the history: its state in the database, and the node's view if the node is running
 
-HISTORY: Final = "history"
+HISTORY_SUBJECT: Final = "history"
 
 DATABASE_TIMEOUT_S: Final = 15.0
 """Timeout for querying the database, about the same as a node uses."""
@@ -278,10 +278,10 @@ def _examine_history(
     config: ClusterConfig, member: MemberConfig, directory: Readable
 ) -> Iterator[DirectoryFinding]:
     url, why_none = _find_database_url(config)
-    switched_off = DirectoryFinding(Severity.NOTE, HISTORY, SWITCHED_OFF)
+    switched_off = DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, SWITCHED_OFF)
     if url is None:
         yield (
-            DirectoryFinding(Severity.NOTE, HISTORY, why_none)
+            DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, why_none)
             if config.history.enabled
             else switched_off
         )
@@ -291,16 +291,16 @@ def _examine_history(
         state, missing = asyncio.run(_fetch_history_state(url, cluster_id))
     except ForeignDatabaseError as error:
         problem, _, remedy = str(error).rpartition(": ")
-        yield DirectoryFinding(Severity.TROUBLE, HISTORY, problem, remedy)
+        yield DirectoryFinding(Severity.TROUBLE, HISTORY_SUBJECT, problem, remedy)
     except SchemaOutdatedError as error:
-        yield DirectoryFinding(Severity.TROUBLE, HISTORY, str(error), _MIGRATE_REMEDY)
+        yield DirectoryFinding(Severity.TROUBLE, HISTORY_SUBJECT, str(error), _MIGRATE_REMEDY)
     except (ArchiveError, TimeoutError) as error:
         text = str(error) or f"the database did not answer within {DATABASE_TIMEOUT_S:.0f} s"
-        failing = DirectoryFinding(Severity.TROUBLE, HISTORY, text, _UNREACHABLE_REMEDY)
+        failing = DirectoryFinding(Severity.TROUBLE, HISTORY_SUBJECT, text, _UNREACHABLE_REMEDY)
         yield failing if config.history.enabled else switched_off
     else:
         if missing:
-            yield DirectoryFinding(Severity.TROUBLE, HISTORY, missing, _MIGRATE_REMEDY)
+            yield DirectoryFinding(Severity.TROUBLE, HISTORY_SUBJECT, missing, _MIGRATE_REMEDY)
         if not config.history.enabled:
             yield switched_off
             return
@@ -348,7 +348,9 @@ def _history_findings(
     if state is None:
         which = f"cluster {cluster_id}" if cluster_id else "this node: it belongs to no cluster yet"
         yield DirectoryFinding(
-            Severity.NOTE, HISTORY, f"the database can be reached, but has no history of {which}"
+            Severity.NOTE,
+            HISTORY_SUBJECT,
+            f"the database can be reached, but has no history of {which}",
         )
         return
     at = datetime.fromtimestamp(state.at_ms / 1_000, UTC)
@@ -361,18 +363,23 @@ def _history_findings(
     )
     if behind is None:
         unknown = "only a running node can say how many events are missing"
-        yield DirectoryFinding(Severity.NOTE, HISTORY, f"{text}; {unknown}")
+        yield DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, f"{text}; {unknown}")
     else:
         is_lagging = behind > HISTORY_LAG_EVENTS_MAX
         grade = Severity.TROUBLE if is_lagging else Severity.OK
         yield DirectoryFinding(
-            grade, HISTORY, f"{text}; events behind: {behind}", _LAG_REMEDY if is_lagging else ""
+            grade,
+            HISTORY_SUBJECT,
+            f"{text}; events behind: {behind}",
+            _LAG_REMEDY if is_lagging else "",
         )
     if state.unsettled_ms is not None:
         yield DirectoryFinding(
-            Severity.NOTE, HISTORY, "current holds are being checked after a gap"
+            Severity.NOTE, HISTORY_SUBJECT, "current holds are being checked after a gap"
         )
     if response is not None and response.gaps:
         yield DirectoryFinding(
-            Severity.NOTE, HISTORY, f"number of gaps with missing events: {len(response.gaps)}"
+            Severity.NOTE,
+            HISTORY_SUBJECT,
+            f"number of gaps with missing events: {len(response.gaps)}",
         )

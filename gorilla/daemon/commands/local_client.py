@@ -30,7 +30,7 @@ class UnreachableError(Exception):
     """Nothing listens at the member's address."""
 
 
-class _Problem(msgspec.Struct, frozen=True):
+class _ErrorResponse(msgspec.Struct, frozen=True):
     detail: str
     code: str = ""
 
@@ -135,7 +135,7 @@ def _decode_response(content: bytes, response_type: type[ResponseT], *, ok: bool
     try:
         if ok:
             return msgspec.json.decode(content, type=response_type)
-        problem = msgspec.json.decode(content, type=_Problem)
+        problem = msgspec.json.decode(content, type=_ErrorResponse)
     except msgspec.DecodeError as error:
         raise CommandError(
             "the node's answer can't be read: does the node run another release?"

@@ -59,7 +59,7 @@ LINE_WIDTH: Final = 98
 
 _CANCELLED_MESSAGE: Final = "cancelled; nothing was changed"
 
-Result = TypeVar("Result")
+ResultT = TypeVar("ResultT")
 
 
 def declare_restore(command: argparse.ArgumentParser) -> None:
@@ -232,8 +232,8 @@ def _check_directory_empty(data_dir: Path) -> None:
 def _with_database(
     arguments: argparse.Namespace,
     settings: Settings,
-    work: Callable[["PostgresSnapshots | None"], Coroutine[None, None, Result]],
-) -> Result:
+    work: Callable[["PostgresSnapshots | None"], Coroutine[None, None, ResultT]],
+) -> ResultT:
     """Run ``work`` with the snapshot archive, or with None for ``--from`` without a database."""
     if arguments.survivor is None:
         return with_archive(settings, work)

@@ -28,7 +28,7 @@ TAKE_TIMEOUT_S: Final = 620.0
 
 HEADINGS: Final = ("ID", "TAKEN (UTC)", "CLUSTER", "TERM", "INDEX", "LOCKS", "SIZE")
 
-Result = TypeVar("Result")
+ResultT = TypeVar("ResultT")
 
 
 def declare_list(command: argparse.ArgumentParser) -> None:
@@ -80,12 +80,12 @@ def parse_snapshot_id(text: str) -> int | str:
 
 
 def with_archive(
-    settings: Settings, work: Callable[["PostgresSnapshots"], Awaitable[Result]]
-) -> Result:
+    settings: Settings, work: Callable[["PostgresSnapshots"], Awaitable[ResultT]]
+) -> ResultT:
     """Run ``work`` on the configured (or embedded) archive, and close it."""
     from gorilla.storage.snapshots import PostgresSnapshots  # noqa: PLC0415 - SQLAlchemy
 
-    async def run(url: str) -> Result:
+    async def run(url: str) -> ResultT:
         archive = PostgresSnapshots(url)
         try:
             return await work(archive)

@@ -21,7 +21,7 @@ from gorilla.domain.versions import FEATURE_LEVEL, require_support
 from gorilla.service.snapshots.archive import SURVIVOR_ID, StoredSnapshot
 from gorilla.service.snapshots.restore import VerifiedSnapshot, longest_ttl_ms
 
-_RESPONSE_DELAY_MS: Final = 1_000
+_AUDIT_TIMESTAMP_LAG_MS: Final = 1_000
 """Approximate upper bound on the delay between an audited action's log entry and its response. The
 audit trail records the time of the response."""
 
@@ -52,7 +52,7 @@ def read_survivor(directory: Path) -> VerifiedSnapshot:
         raise CommandError(f"{directory} can't be read: {problem}. {_ALTERNATIVES_HINT}") from error
     if table.is_new:
         raise CommandError(f"{identity.name} had not received any state yet. {_ALTERNATIVES_HINT}")
-    taken_ms = table.now_ms + table.wall_offset_ms + _RESPONSE_DELAY_MS
+    taken_ms = table.now_ms + table.wall_offset_ms + _AUDIT_TIMESTAMP_LAG_MS
     meta = StoredSnapshot(
         id=SURVIVOR_ID,
         cluster_id=identity.cluster_id,

@@ -72,7 +72,7 @@ class BackgroundErrorHandler:
             error = context["exception"]
             log.error("background work failed and is tried again: %s", work, exc_info=error)
 
-    def count_failing(self) -> int:
+    def count_failing_tasks(self) -> int:
         now_s = self._monotonic()
         return sum(now_s - failed_s < FAILING_WINDOW_S for failed_s in self._failed_s.values())
 
@@ -570,7 +570,7 @@ METRICS: Final = (
         "gauge",
         "background_failing",
         "Kinds of recurring work that failed in the last ten minutes (the alarm).",
-        lambda node: node.errors.count_failing(),
+        lambda node: node.errors.count_failing_tasks(),
     ),
     MetricDeclaration(
         "gauge",

@@ -55,9 +55,9 @@ from gorilla.daemon.node.services import Services, http_limits
 from gorilla.daemon.node.startup import (
     StartProgress,
     StartupAbortedError,
+    find_formation_objection,
     gc_paused_then_frozen,
     log_progress,
-    objection,
     open_journal,
     open_snapshots,
 )
@@ -172,14 +172,20 @@ class NodeProcess:
     async def _run_with_disk(self, disk: DirectoryDisk) -> None:
         identity = load_or_create(disk, self._member.name)
         journal: Journal | None = None
-        me = _member(self._member, identity.node_id)
+        me = _member_from_config(self._member, identity.node_id)
         gate, membership_gate = ConsensusGate(me), MembershipGate()
         reading = StartProgress(disk, self._stop.is_set)
         gate.read(identity.cluster_id or "", reading.percent)
         membership = MembershipService(membership_gate, asyncio.get_running_loop())
         operator = LocalOperatorVerifier(self._member.name, disk, self._clock.wall_ms)
         services = Services(
-            self._config, self._member.name, gate, self._clock, self._version, fail_stop, [operator]
+            self._config,
+            self._member.name,
+            gate,
+            self._clock,
+            self._version,
+            fail_stop,
+            [operator],
         )
         network = self._build_peer_network(me, identity)
         server = await self._start_http_server(services, membership)
@@ -250,7 +256,7 @@ class NodeProcess:
         return PeerNetwork(me, identity.cluster_id, secret, lambda: configured, options=options)
 
     def _configured_members(self) -> tuple[Member, ...]:
-        return tuple(_member(member, "") for member in self._config.members)
+        return tuple(_member_from_config(member, "") for member in self._config.members)
 
     async def _form_cluster(
         self,
@@ -262,7 +268,9 @@ class NodeProcess:
     ) -> DirectoryIdentity:
         options = FormationOptions(
             progress=lambda waiting: gate.explain(describe_waiting_publicly(waiting)),
-            objection=partial(objection, self._config, services.archive, disk, self._clock),
+            objection=partial(
+                find_formation_objection, self._config, services.archive, disk, self._clock
+            ),
         )
         forming = asyncio.ensure_future(
             form(identity, disk, self._configured_members(), network, options=options)
@@ -302,7 +310,9 @@ class NodeProcess:
             return Engine(
                 me=identity.node_id,
                 members=resolve_initial_members(identity, self._configured_members()),
-                joining=_member(self._member, identity.node_id) if identity.joining else None,
+                joining=_member_from_config(self._member, identity.node_id)
+                if identity.joining
+                else None,
                 cluster_id=identity.cluster_id,
                 settings=_engine_settings(self._config),
                 replica=services.replica,
@@ -361,9 +371,13 @@ class NodeProcess:
             )
         )
         bind = self._member.http_bind
-        server = api.server(None if services.spans is None else services.spans.traced(api))
+        server = api.server(None if services.spans is None else services.spans.wrap_handler(api))
         await server.listen(bind.host, bind.port, services.tls)
-        log.info("serving %s, as %s of the cluster", self._member.http, self._member.name)
+        log.info(
+            "serving %s, as %s of the cluster",
+            self._member.http,
+            self._member.name,
+        )
         warn_about_access(services.access, bind, services.cluster)
         return server
 
@@ -411,7 +425,7 @@ def _may_have_data(directory: Path) -> bool:
         return True
 
 
-def _member(member: MemberConfig, member_id: str) -> Member:
+def _member_from_config(member: MemberConfig, member_id: str) -> Member:
     return Member(id=member_id, name=member.name, peer=member.peer, http=member.http)
 
 

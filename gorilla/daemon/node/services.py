@@ -143,7 +143,7 @@ class Services:
         )
         self.locks = LockService(commands, reads)
         concerns = ConcernMonitor(
-            self.locks, consensus, loop, _concern_settings(config), self.history
+            self.locks, consensus, loop, _lock_concern_settings(config), self.history
         )
         self.overviews = OverviewService(self.locks, reads, self.events, loop, concerns)
         self.sessions = SessionService(commands, reads)
@@ -244,7 +244,7 @@ def _lock_settings(config: ClusterConfig) -> LockSettings:
     )
 
 
-def _concern_settings(config: ClusterConfig) -> ConcernSettings:
+def _lock_concern_settings(config: ClusterConfig) -> ConcernSettings:
     leaders = map(composed, split_items(config.locks.leader_prefixes))
     return ConcernSettings(
         after_ms=round(config.locks.concern_after_s * 1000), leader_prefixes=(ELECTIONS, *leaders)

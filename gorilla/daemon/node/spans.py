@@ -129,7 +129,7 @@ class NodeTracer:
             self, clock, resolve, refused, origin, expects_identities=expects_identities
         )
 
-    def traced(self, api: "Api") -> "Handler":
+    def wrap_handler(self, api: "Api") -> "Handler":
         """Return the request handler of ``api``, wrapped to create a span per request."""
         return partial(self._handle, api)
 

@@ -49,7 +49,7 @@ class StartProgress:
         )
 
     def __enter__(self) -> None:
-        self.disk.on_read = self._count
+        self.disk.on_read = self._count_bytes_read
 
     def __exit__(self, *_: object) -> None:
         self.disk.on_read = lambda _size: None
@@ -58,7 +58,7 @@ class StartProgress:
         """Return the percentage read so far, 99 at most."""
         return min(99, 100 * self._done // max(1, self._total))
 
-    def _count(self, size: int) -> None:
+    def _count_bytes_read(self, size: int) -> None:
         if self._is_stopped():
             raise StartupAbortedError
         self._done += size
@@ -139,7 +139,7 @@ def gc_paused_then_frozen() -> Iterator[None]:
         gc.enable()
 
 
-async def objection(
+async def find_formation_objection(
     config: ClusterConfig, archive: SnapshotArchive | None, disk: DirectoryDisk, clock: Clock
 ) -> AwaitedMember | None:
     """Return why the first member must not form an empty cluster, or None if it may.

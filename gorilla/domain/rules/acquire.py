@@ -58,7 +58,7 @@ from gorilla.domain.rules.held_locks import (
     extend_lease,
     extend_to_session,
     held_refusal,
-    is_beyond_extension,
+    is_too_late_to_extend,
 )
 from gorilla.domain.state.blockers import Blockers
 from gorilla.domain.state.deadlocks import SearchTooLargeError, StepBudget
@@ -72,7 +72,7 @@ RequestKey = tuple[str, bytes]
 
 NO_REQUEST_KEY: Final[RequestKey] = ("", b"")
 
-_BLOCKERS_SHOWN: Final = 10
+_BLOCKERS_SHOWN_MAX: Final = 10
 
 _BlockedRefusal = Held | Reserved | Cooling | Delayed
 
@@ -85,7 +85,7 @@ def acquire(
     plain = not (command.session or state.policies.by_prefix or state.gaps.current.due_ms)
     plain = plain and lock not in state.delays.ends.due_ms
     if plain and lock not in state.waiters.queues and lock not in state.records:
-        return state.grant_refusal() or grant_plain(state, command)
+        return state.grant_refusal() or grant_fast_path(state, command)
     return _handle_request(state, command, (lock,), origin, request_key)
 
 
@@ -120,7 +120,7 @@ def _handle_request(
         session = known.number
     wait_ms = max(0, min(command.wait_ms, limits.WAIT_MS_MAX))
     for lock in locks if state.policies.by_prefix else ():
-        wait_ms = apply_cap(wait_ms, state.policies.of(lock).wait_ms_max)
+        wait_ms = apply_cap(wait_ms, state.policies.for_lock(lock).wait_ms_max)
     request = Waiter(
         0,
         origin,
@@ -195,7 +195,7 @@ def _eligible_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
     usable = []
     for lock in request.locks:
         record = state.records.get(lock)
-        if record is not None and record.lease_of(*request.party) is not None:
+        if record is not None and record.find_holder_lease(*request.party) is not None:
             return (lock,)
         alone = replace(request, locks=(lock,))
         if not (policy_refusal(state, alone) or _find_slot_mismatch(state, alone)):
@@ -208,16 +208,19 @@ def _regrant_own_leases(state: WorkingState, request: Waiter) -> FreshOutcome | 
     own = []
     for lock in request.locks:
         record = state.records.get(lock)
-        lease = None if record is None else record.lease_of(*request.party)
+        lease = None if record is None else record.find_holder_lease(*request.party)
         if lease is not None:
             own.append(lease)
     if not own:
         return None
-    refusal = _reuse_refusal(state, request, own) or _find_own_mismatch(state, request, own)
+    refusal = _reuse_refusal(state, request, own) or _find_conflict_with_own_leases(
+        state, request, own
+    )
     if refusal is not None:
         return refusal
     leases = tuple(
-        _mark_known(state, _extend_if_shorter(state, lease, request.ttl_ms)) for lease in own
+        _mark_received_by_owner(state, _extend_if_shorter(state, lease, request.ttl_ms))
+        for lease in own
     )
     left_ms = min(map(state.remaining_ms, leases))
     if request.is_group:
@@ -229,12 +232,14 @@ def _reuse_refusal(state: WorkingState, request: Waiter, own: list[Lease]) -> He
     """Refuse a reacquire that a policy forbids, which the proposing node may not have known yet."""
     if state.policies.forbid_reuse and not instance_of(request.holder):
         for lease in own:
-            if not state.policies.of(lease.lock).reuse:
+            if not state.policies.for_lock(lease.lock).reuse:
                 return held_refusal(state, lease, lease.lock if request.is_group else "")
     return None
 
 
-def _find_own_mismatch(state: WorkingState, request: Waiter, own: list[Lease]) -> Mismatch | None:
+def _find_conflict_with_own_leases(
+    state: WorkingState, request: Waiter, own: list[Lease]
+) -> Mismatch | None:
     """Return how the request conflicts with the leases that the caller already holds, or None."""
     for lease in own:
         if lease.slots != request.slots:
@@ -272,16 +277,16 @@ def _extend_if_shorter(state: WorkingState, own: Lease, ttl_ms: int) -> Lease:
 
     A ttl of 0 means as long as the session, unless a policy limits the lifetime.
     """
-    if not ttl_ms and own.session and not state.policies.of(own.lock).lifetime_ms_max:
+    if not ttl_ms and own.session and not state.policies.for_lock(own.lock).lifetime_ms_max:
         return extend_to_session(state, own)
     if not ttl_ms or deadline_ms(state.now_ms, clamped_ttl(ttl_ms)) <= own.expires_at_ms:
         return own
-    if is_beyond_extension(state, own, ttl_ms):
+    if is_too_late_to_extend(state, own, ttl_ms):
         return own
     return extend_lease(state, own, own.secret, ttl_ms, restored=own.restored, group=own.group)
 
 
-def _mark_known(state: WorkingState, own: Lease) -> Lease:
+def _mark_received_by_owner(state: WorkingState, own: Lease) -> Lease:
     """Mark a lease as known to its owner, so that :class:`TakeBack` no longer ends it."""
     if own.is_known:
         return own
@@ -425,7 +430,7 @@ def _queue_request(state: WorkingState, request: Waiter) -> FreshOutcome:
         if state.waiters.get(waiter.ticket) is not None:
             state.dequeue(waiter)
         return Deadlock(cycle) if cycle else Full("deadlock_steps_max")
-    blockers = Blockers(state.graph, waiter, _BLOCKERS_SHOWN)
+    blockers = Blockers(state.graph, waiter, _BLOCKERS_SHOWN_MAX)
     for lock in waiter.locks:
         _record_queued(state, waiter, lock, blockers)
     # The new waiter is last in each queue.
@@ -545,7 +550,7 @@ def policy_refusal(state: WorkingState, request: Waiter) -> PolicyRefused | None
     if not state.policies.by_prefix:
         return None
     for lock in request.locks:
-        policy = state.policies.of(lock)
+        policy = state.policies.for_lock(lock)
         if not matches(policy.owners, owner_of(request.holder)):
             return PolicyRefused(policy.prefix, Rule.OWNERS)
         if policy.holders_max and request.slots > policy.holders_max:
@@ -566,7 +571,7 @@ def capacity_refusal(state: WorkingState, request: Waiter) -> Recovering | Full 
         if state.sessions.lease_count(request.session) > most:
             return Full("session_leases_max")
     if refusal is None and state.policies.by_prefix and state.cluster_version >= BOUNDED_GAPS_LEVEL:
-        begun = sum(bool(state.policies.of(lock).gap_ms) for lock in request.locks)
+        begun = sum(bool(state.policies.for_lock(lock).gap_ms) for lock in request.locks)
         if begun and state.is_full(lambda: len(state.gaps) + begun > state.bounds.gaps):
             return Full("gaps_max")
         return _delay_refusal(state, request)
@@ -574,7 +579,7 @@ def capacity_refusal(state: WorkingState, request: Waiter) -> Recovering | Full 
 
 
 def _delay_refusal(state: WorkingState, request: Waiter) -> Recovering | Full | None:
-    delay_ms = max(state.policies.of(lock).lock_delay_ms for lock in request.locks)
+    delay_ms = max(state.policies.for_lock(lock).lock_delay_ms for lock in request.locks)
     if not delay_ms:
         return None
     if state.hold_until_ms and state.now_ms < state.hold_until_ms + delay_ms:
@@ -585,7 +590,7 @@ def _delay_refusal(state: WorkingState, request: Waiter) -> Recovering | Full | 
     return None
 
 
-def grant_plain(state: WorkingState, command: Acquire) -> Granted:
+def grant_fast_path(state: WorkingState, command: Acquire) -> Granted:
     """Grant a free lock without a policy or session: the fast path of almost every request."""
     state.fencing_counter += 1
     ttl_ms, now_ms, wall_ms = command.ttl_ms, state.now_ms, state.wall_ms
@@ -649,7 +654,7 @@ def grant(state: WorkingState, request: Waiter) -> Granted | GrantedAll:
 
 
 def _grant_one(state: WorkingState, request: Waiter, lock: str, secret: str, group: str) -> Lease:
-    policy = state.policies.of(lock) if state.policies.by_prefix else NO_POLICY
+    policy = state.policies.for_lock(lock) if state.policies.by_prefix else NO_POLICY
     now_ms, wall_ms = state.now_ms, state.wall_ms
     ttl_ms = policy.lifetime_ms_max
     if request.ttl_ms or not request.session:

@@ -100,7 +100,7 @@ def create_token(state: WorkingState, command: CreateAccessToken) -> FreshOutcom
             state.wall_ms,
             command.ttl_ms,
             _expiry_wall_ms(state.wall_ms, command.ttl_ms),
-            former=() if known is None else _former_secrets(state, known, but=command.digest),
+            former=() if known is None else _former_secrets(state, known, excluded=command.digest),
         )
     )
     return Done()
@@ -126,7 +126,7 @@ def rotate_token(state: WorkingState, command: RotateAccessToken) -> FreshOutcom
             ends_wall_ms=_expiry_wall_ms(state.wall_ms, known.ttl_ms),
             old_digest=old_digest,
             old_ends_wall_ms=old_ends_ms if command.overlap_ms else 0,
-            former=_former_secrets(state, known, but=old_digest),
+            former=_former_secrets(state, known, excluded=old_digest),
         )
     )
     return Done()
@@ -148,9 +148,9 @@ def record_token_use(state: WorkingState, command: NoteAccessTokens) -> FreshOut
 
 
 def _former_secrets(
-    state: WorkingState, replaced: AccessToken, *, but: bytes
+    state: WorkingState, replaced: AccessToken, *, excluded: bytes
 ) -> tuple[tuple[bytes, int], ...]:
-    """Return a rotated token's old secrets that are in their grace period, minus ``but``."""
+    """Return a rotated token's old secrets that are in their grace period, minus ``excluded``."""
     if state.cluster_version < FORMER_SECRETS_LEVEL:
         return ()
     now_ms = state.wall_ms
@@ -162,7 +162,7 @@ def _former_secrets(
     return tuple(
         (digest, ended_ms)
         for digest, ended_ms in secrets
-        if digest not in {b"", but} and now_ms < ended_ms + TOKEN_GRACE_MS
+        if digest not in {b"", excluded} and now_ms < ended_ms + TOKEN_GRACE_MS
     )[-FORMER_SECRETS_MAX:]
 
 

@@ -43,11 +43,11 @@ def expire_due(state: WorkingState) -> None:
     if state.gaps.aside:
         gaps.adjust_pending_gaps(state)
     if state.results.unused.due_ms:
-        results.forget_unused(state)
+        results.remove_expired_runs(state)
     if state.keys.expires_incrementally:
         state.keys.remove_expired(state.now_ms, most)
     if was_due and is_bounded and is_any_due(state):
-        state.overdue = _Overdue(state)
+        state.overdue = _OverdueExpirer(state)
     if state.touched:
         state.wake()
 
@@ -99,14 +99,14 @@ def _end_next_timer(state: WorkingState) -> int:
         return 1
     key = state.timers.pop_due(state.now_ms)
     if key is None:
-        return _end_next_delay(state) if state.delays.ends.due_ms else 0
+        return _end_next_lock_delay(state) if state.delays.ends.due_ms else 0
     kind, what = key
     if kind == timers.SESSION:
         session = state.sessions.by_number(what)
         return 1 + state.end_session(session, WaitEndReason.SESSION_ENDED, expired=True)
     waiter = state.waiters.get(what)
     assert waiter is not None
-    if not state.may_leave(waiter):
+    if not state.reserve_wait_removal(waiter):
         state.timers.set(key, waiter.due_ms)
         return 0
     state.leave(waiter, _wait_end_reason(state, waiter))
@@ -123,7 +123,7 @@ def _end_next_gap(state: WorkingState) -> bool:
     return lock is not None
 
 
-def _end_next_delay(state: WorkingState) -> bool:
+def _end_next_lock_delay(state: WorkingState) -> bool:
     lock = state.delays.ends.pop_due(state.now_ms)
     if lock is not None:
         state.end_delay(lock)
@@ -142,7 +142,7 @@ def _wait_end_reason(state: WorkingState, waiter: Waiter) -> WaitEndReason:
     return WaitEndReason.UNCLAIMED if waiter.claim_by_ms else WaitEndReason.TIMEOUT
 
 
-class _Overdue:
+class _OverdueExpirer:
     """The due items that exceed one entry's limit; each ends as soon as a command touches it."""
 
     def __init__(self, state: WorkingState) -> None:
@@ -205,7 +205,7 @@ class _Overdue:
         sessions = {lease.session for lease in state.records.holders(lock)}
         queue = state.waiters.queue(lock)
         for waiter in [queue[ticket] for ticket in sorted(queue.keys() - self._examined)]:
-            if waiter.due_ms <= state.now_ms and state.may_leave(waiter):
+            if waiter.due_ms <= state.now_ms and state.reserve_wait_removal(waiter):
                 state.leave(waiter, _wait_end_reason(state, waiter))
             else:
                 sessions.add(waiter.session)

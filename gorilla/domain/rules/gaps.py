@@ -16,7 +16,7 @@ from gorilla.domain.versions import BOUNDED_GAPS_LEVEL, REPAIR_LEVEL
 
 def gap_length_ms(state: WorkingState, prefix: str) -> int:
     """Return the gap length for locks under ``prefix`` that have no more specific policy."""
-    return state.policies.of(prefix).least_gap_ms
+    return state.policies.for_lock(prefix).least_gap_ms
 
 
 def apply_policy_change(state: WorkingState, prefix: str, before_ms: int) -> None:
@@ -66,7 +66,7 @@ def shorten_legacy_gaps(state: WorkingState) -> None:
     The start of such a gap is unknown if the policy has changed since, so no gap is lengthened.
     """
     for lock, until_ms in sorted(state.gaps.current.due_ms.items()):
-        state.cool(lock, min(until_ms, state.now_ms + state.policies.of(lock).least_gap_ms))
+        state.cool(lock, min(until_ms, state.now_ms + state.policies.for_lock(lock).least_gap_ms))
 
 
 def lift_gap(state: WorkingState, command: LiftGap) -> FreshOutcome:
@@ -86,5 +86,5 @@ def lift_gap(state: WorkingState, command: LiftGap) -> FreshOutcome:
 def forgive_failed_run(state: WorkingState, lease: Lease) -> None:
     """Cancel the gap that followed the grant of ``lease``, if its policy exempts failed runs."""
     is_latest = state.records.largest_fencing_token(lease.lock) == lease.fencing_token
-    if is_latest and not state.policies.of(lease.lock).failures_count:
+    if is_latest and not state.policies.for_lock(lease.lock).failures_count:
         state.cool(lease.lock, state.now_ms)

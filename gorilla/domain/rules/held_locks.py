@@ -93,7 +93,7 @@ def renew(state: WorkingState, command: Renew) -> FreshOutcome:
     refusal = _renewal_refusal(state, lease, command.ttl_ms, command.holder)
     if refusal is not None:
         return refusal
-    if is_beyond_extension(state, lease, command.ttl_ms):
+    if is_too_late_to_extend(state, lease, command.ttl_ms):
         return _NOT_FOUND
     secret, group = command.new_secret, lease.group
     lease = extend_lease(state, lease, secret, command.ttl_ms, restored=False, group=group)
@@ -109,7 +109,7 @@ def renew_all(state: WorkingState, command: RenewAll) -> FreshOutcome:
         refusal = _renewal_refusal(state, lease, command.ttl_ms, command.holder)
         if refusal is not None:
             return refusal
-    leases = [lease for lease in leases if not is_beyond_extension(state, lease, command.ttl_ms)]
+    leases = [lease for lease in leases if not is_too_late_to_extend(state, lease, command.ttl_ms)]
     if not leases:
         return _NOT_FOUND
     group = command.new_secret
@@ -163,7 +163,7 @@ def ask_release(state: WorkingState, command: AskRelease) -> FreshOutcome:
     return ReleaseRequested(tuple(owner_of(lease.holder) for lease in leases))
 
 
-def is_beyond_extension(state: WorkingState, lease: Lease, ttl_ms: int) -> bool:
+def is_too_late_to_extend(state: WorkingState, lease: Lease, ttl_ms: int) -> bool:
     """Return whether a lease has expired for its holder and can't be extended at all.
 
     The cluster retains a lease a little longer than promised. During that time, a policy that
@@ -255,7 +255,7 @@ def _allowed_ttl(state: WorkingState, lease: Lease, ttl_ms: int) -> int:
     """Lower a ttl to what the lock's policy allows, counted from the lease's grant."""
     if not state.policies:
         return ttl_ms
-    policy = state.policies.of(lease.lock)
+    policy = state.policies.for_lock(lease.lock)
     ttl_ms = apply_cap(ttl_ms, policy.ttl_ms_max)
     if policy.lifetime_ms_max:
         last_ms = deadline_ms(lease.granted_ms, policy.lifetime_ms_max)

@@ -68,7 +68,7 @@ def execute_once(
     return outcome
 
 
-def is_known(state: WorkingState, key: str, fingerprint: bytes) -> bool:
+def is_repeated_request(state: WorkingState, key: str, fingerprint: bytes) -> bool:
     """Return whether this request was made before with this key, so that it is a repeat."""
     records = (
         state.keys.get(one, state.now_ms) for one in (key, _identity_scoped_key(key, fingerprint))

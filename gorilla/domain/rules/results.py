@@ -146,7 +146,7 @@ def _release(state: WorkingState, lease: Lease, ending: Ending | None) -> None:
         state.record_end(lease, expired=False)
         return
     end = RunEnd.SUCCEEDED if ending.succeeded else RunEnd.FAILED
-    label = state.end_work(lease, end, ending.exit_code, ending.signal)
+    label = state.record_run_end(lease, end, ending.exit_code, ending.signal)
     fields = (*state.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
     held_ms = state.now_ms - lease.granted_ms
     state.record(
@@ -155,16 +155,18 @@ def _release(state: WorkingState, lease: Lease, ending: Ending | None) -> None:
     if not ending.succeeded:
         gaps.forgive_failed_run(state, lease)
     elif label:
-        _dismiss_standbys(state, lease.lock, label)
+        _end_waits_for_done_label(state, lease.lock, label)
 
 
-def _dismiss_standbys(state: WorkingState, lock: str, label: str) -> None:
+def _end_waits_for_done_label(state: WorkingState, lock: str, label: str) -> None:
     """End the waits that request a run-once label whose work has just succeeded."""
     has_jobs = state.cluster_version >= JOBS_LEVEL
     for waiter in [one for one in state.waiters.queue(lock).values() if one.once_for == label]:
         is_done = state.results.find_successful_run(lock, label, waiter.period_s) is not None
         if is_done and lock in labelled_locks(state, waiter):
-            state.dismiss(waiter, WaitEndReason.ALREADY_DONE if has_jobs else WaitEndReason.REFUSED)
+            state.end_or_defer_wait(
+                waiter, WaitEndReason.ALREADY_DONE if has_jobs else WaitEndReason.REFUSED
+            )
 
 
 # Labels
@@ -294,7 +296,7 @@ def remove_runs(results: Results, command: ForgetRuns) -> list[Run | Schedule]:
     return gone
 
 
-def forget_unused(state: WorkingState) -> None:
+def remove_expired_runs(state: WorkingState) -> None:
     """Delete the recorded runs of a bounded number of locks whose retention time has passed."""
     results = state.results
     for _ in range(state.bounds.entry_ends):

@@ -46,7 +46,7 @@ def open_session(state: WorkingState, command: OpenSession) -> FreshOutcome:
     return SessionAlive(session, session.ttl_ms)
 
 
-def keep_session(state: WorkingState, command: KeepSession) -> FreshOutcome:
+def keep_session_alive(state: WorkingState, command: KeepSession) -> FreshOutcome:
     """Extend a session. Its leases are extended implicitly, without being modified."""
     old = state.sessions.get(command.session)
     if old is None or (state.hold_until_ms and hold_off.refuses_keepalive(state, old)):

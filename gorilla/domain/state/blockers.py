@@ -93,7 +93,10 @@ class Blockers:
         graph = self._graph
         if not self._waiter.locks[1:]:
             return chain(graph, blocker, lock)
-        key = (blocker, lock if any(map(graph.waiters.waits_inside, graph.holders(lock))) else "")
+        key = (
+            blocker,
+            lock if any(map(graph.waiters.waits_nested_in, graph.holders(lock))) else "",
+        )
         if key not in self._chains:
             self._chains[key] = chain(graph, blocker, lock)
         return self._chains[key]
@@ -130,7 +133,7 @@ def _waits_blocking_release(graph: WaitGraph, party: Party, lock: str) -> Iterat
     yield from graph.waiters.iter_party_waits(party)
     for lease in graph.holders(lock):
         if (lease.holder, lease.session) == party:
-            yield from graph.waiters.waits_inside(lease)
+            yield from graph.waiters.waits_nested_in(lease)
 
 
 def _first_blocker(graph: WaitGraph, party: Party, at: str) -> tuple[Party, Link] | None:

@@ -65,11 +65,11 @@ class WaitGraph(msgspec.Struct, frozen=True):
     holders: HoldersLookup
     most: HoldersMaxLookup
 
-    def retaining_parties(self, lock: str) -> Iterator[Party]:
+    def parties_delaying_release(self, lock: str) -> Iterator[Party]:
         """Yield the holders of ``lock``, and the parties whose waits are nested in those holds."""
         for lease in self.holders(lock):
             yield (lease.holder, lease.session)
-            for inner in self.waiters.waits_inside(lease):
+            for inner in self.waiters.waits_nested_in(lease):
                 yield inner.party
 
     def cycle(self, party: Party, steps: StepBudget) -> tuple[Link, ...] | None:
@@ -133,7 +133,7 @@ class _Search:
         return locks
 
     def _iter_lock_parties(self, lock: str) -> Iterator[Party]:
-        for party in self._graph.retaining_parties(lock):
+        for party in self._graph.parties_delaying_release(lock):
             self._step()
             yield party
         for waiter in self._graph.waiters.queue(lock).values():
@@ -179,7 +179,7 @@ class _Search:
         self, lease: Lease, stuck: Mapping[Party, None]
     ) -> list[_DeadlockedNode]:
         """Return the deadlocked parties and nested waits that prevent the release of ``lease``."""
-        party, inside = (lease.holder, lease.session), self._graph.waiters.waits_inside(lease)
+        party, inside = (lease.holder, lease.session), self._graph.waiters.waits_nested_in(lease)
         if not inside:
             return [party] if party in stuck else []
         self._step(len(inside))
@@ -265,7 +265,7 @@ class _Search:
         """
         for waiter in waits:
             for lock in waiter.locks if self._remains_blocking(waiter, stuck) else ():
-                line, most = self._stuck_line(lock, stuck), self._graph.most(lock)
+                line, most = self._stuck_holders_and_waiters(lock, stuck), self._graph.most(lock)
                 before = bisect_left(line, waiter.ticket, key=lambda place: place.ticket)
                 if not is_blocked(waiter.slots, before, most, before_alone=line[before].alone):
                     continue
@@ -281,7 +281,9 @@ class _Search:
                         )
                         yield from ((blocker, link) for blocker in other.kept_by)
 
-    def _stuck_line(self, lock: str, stuck: Mapping[Party, None]) -> list["_QueuePlace"]:
+    def _stuck_holders_and_waiters(
+        self, lock: str, stuck: Mapping[Party, None]
+    ) -> list["_QueuePlace"]:
         """Return the ``stuck`` holders of a lock and then its ``stuck`` waiters, in order."""
         line = self._lines.get(lock)
         if line is None:

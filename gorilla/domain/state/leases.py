@@ -141,7 +141,7 @@ class LockRecord(Record, frozen=True):
     holders: tuple[Lease, ...]
     """The leases in order of their grants; at most ``limits.SLOTS_MAX``."""
 
-    def lease_of(self, holder: str, session: int) -> Lease | None:
+    def find_holder_lease(self, holder: str, session: int) -> Lease | None:
         """Return the lease of ``holder`` in ``session`` (0 for no session), or None."""
         for lease in self.holders:
             if lease.holder == holder and lease.session == session:
@@ -207,10 +207,10 @@ class LockRecords:
         self._fencing_tokens = OrderedDict(fencing_tokens)
         self.held = 0
         for record in records:
-            self._writable_part(hash(record.lock) & _PARTITION_MASK)[record.lock] = record
+            self._writable_partition(hash(record.lock) & _PARTITION_MASK)[record.lock] = record
             self.held += len(record.holders)
 
-    def _writable_part(self, at: int) -> _Partition:
+    def _writable_partition(self, at: int) -> _Partition:
         """Return the partition at ``at`` for modification, copying it first if it is shared."""
         if not self._is_own[at]:
             self._is_own[at] = True
@@ -244,7 +244,7 @@ class LockRecords:
 
     def grant(self, lease: Lease) -> None:
         lock, at = lease.lock, hash(lease.lock) & _PARTITION_MASK
-        part = self._parts[at] if self._is_own[at] else self._writable_part(at)
+        part = self._parts[at] if self._is_own[at] else self._writable_partition(at)
         if lock in part:
             holders = (*part[lock].holders, lease)
         else:
@@ -256,7 +256,7 @@ class LockRecords:
 
     def replace(self, lease: Lease) -> None:
         """Replace the lease that has the same fencing token."""
-        part = self._writable_part(hash(lease.lock) & _PARTITION_MASK)
+        part = self._writable_partition(hash(lease.lock) & _PARTITION_MASK)
         record = part[lease.lock]
         token = lease.fencing_token
         holders = tuple([lease if old.fencing_token == token else old for old in record.holders])
@@ -265,7 +265,7 @@ class LockRecords:
     def end(self, lease: Lease) -> None:
         """Remove ``lease``; the fencing tokens of a bounded number of free locks are remembered."""
         lock, at = lease.lock, hash(lease.lock) & _PARTITION_MASK
-        part = self._parts[at] if self._is_own[at] else self._writable_part(at)
+        part = self._parts[at] if self._is_own[at] else self._writable_partition(at)
         record = part[lock]
         self.held -= 1
         if record.holders[1:]:

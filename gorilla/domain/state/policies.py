@@ -34,7 +34,7 @@ class Policies:
         """Return the policy of exactly this prefix, or None."""
         return self.by_prefix.get(prefix)
 
-    def of(self, lock: str) -> Policy:
+    def for_lock(self, lock: str) -> Policy:
         """Return the policy that applies to ``lock``."""
         for length in self._lengths:
             policy = self.by_prefix.get(lock[:length])

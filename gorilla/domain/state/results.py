@@ -200,7 +200,7 @@ class Results:
         self.checkpoint_bytes -= 0 if old is None else len(old.value)
         return old
 
-    def copy_work(self) -> list[Work]:
+    def copy_runs_in_progress(self) -> list[Work]:
         """Return the work records of current holds, in order of grant or first save."""
         return list(self.work.values())
 

@@ -47,7 +47,7 @@ from gorilla.domain.structs import Record
 SNAPSHOT_VERSION: Final = 4
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
-_THIRD_FORMAT_LEVEL: Final = 3
+_FORMAT_V3_FEATURE_LEVEL: Final = 3
 _OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int]]] = {
     Waiter: (17, 20),
     Checkpoint: (5, 5),
@@ -112,7 +112,7 @@ class _OriginItem(Record, frozen=True, gc=True):
 
 _FencingTokenItem = tuple[str, int]
 _OutcomeItem = tuple[int, Outcome]
-_CoolingItem = tuple[str, int]
+_GapItem = tuple[str, int]
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _preamble_decoder: Final = msgspec.msgpack.Decoder(_Preamble)
@@ -127,13 +127,13 @@ _keys_decoder: Final = msgspec.msgpack.Decoder(list[KeyRecord])
 _policies_decoder: Final = msgspec.msgpack.Decoder(list[Policy])
 _policies_v3_decoder: Final = msgspec.msgpack.Decoder(list[PolicyV3])
 _delays_decoder: Final = msgspec.msgpack.Decoder(list[LockDelay])
-_cooling_decoder: Final = msgspec.msgpack.Decoder(list[_CoolingItem])
+_gaps_decoder: Final = msgspec.msgpack.Decoder(list[_GapItem])
 _events_decoder: Final = msgspec.msgpack.Decoder(list[Event])
 _access_decoder: Final = msgspec.msgpack.Decoder(list[AccessToken])
 _gap_changes_decoder: Final = msgspec.msgpack.Decoder(list[tuple[GapChange, int]])
 _checkpoints_decoder: Final = msgspec.msgpack.Decoder(list[Checkpoint])
 _runs_decoder: Final = msgspec.msgpack.Decoder(list[Runs])
-_work_decoder: Final = msgspec.msgpack.Decoder(list[Work])
+_runs_in_progress_decoder: Final = msgspec.msgpack.Decoder(list[Work])
 _trailer_decoder: Final = msgspec.msgpack.Decoder(bytes)
 
 
@@ -166,7 +166,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def format_version(self) -> int:
         """The version of the format that this state is written in."""
-        if self.marks.cluster_version >= _THIRD_FORMAT_LEVEL:
+        if self.marks.cluster_version >= _FORMAT_V3_FEATURE_LEVEL:
             return min(self.marks.cluster_version, SNAPSHOT_VERSION)
         return 2 if self.access else 1
 
@@ -215,7 +215,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         }
         version = self.format_version
         return _encoder.encode(
-            (_MAGIC, version, self.marks, counts + added[min(version, _THIRD_FORMAT_LEVEL)])
+            (_MAGIC, version, self.marks, counts + added[min(version, _FORMAT_V3_FEATURE_LEVEL)])
         )
 
     def _sections(self) -> Iterator[Iterator[bytes | None]]:
@@ -226,14 +226,14 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             for name, origin in self.origins
         )
         yield _encode_items(item for _, origin in self.origins for item in origin.outcomes.items())
-        is_third = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
+        is_v3 = self.marks.cluster_version >= _FORMAT_V3_FEATURE_LEVEL
         yield self._encode_versioned_items(self.waiters)
         yield _encode_items(self.sessions)
         yield _encode_items(self.keys)
         yield _encode_items(policy for policy in self.policies if not isinstance(policy, PolicyV3))
         yield _encode_sorted_items(self.cooling)
         yield _encode_items(map(_to_stored_event, self.events))
-        yield _encode_items(self.access if is_third else (astuple(one)[:-1] for one in self.access))
+        yield _encode_items(self.access if is_v3 else (astuple(one)[:-1] for one in self.access))
         yield _encode_items((change, len(gaps)) for change, gaps in self.gap_changes)
         yield from (_encode_sorted_items(gaps) for _, gaps in self.gap_changes)
         yield _encode_items(policy for policy in self.policies if isinstance(policy, PolicyV3))
@@ -246,16 +246,16 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         """Like :func:`_encode_items`, but without the fields of later format versions."""
         if self.format_version == SNAPSHOT_VERSION:
             return _encode_items(items)
-        is_third = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
-        return _encode_items(_fields_for_older_format(item, is_third=is_third) for item in items)
+        is_v3 = self.marks.cluster_version >= _FORMAT_V3_FEATURE_LEVEL
+        return _encode_items(_fields_for_older_format(item, is_v3=is_v3) for item in items)
 
 
-def _fields_for_older_format(item: Record, *, is_third: bool) -> tuple[object, ...]:
-    fields = astuple(item)[: _OLDER_FIELD_COUNTS[type(item)][is_third]]
+def _fields_for_older_format(item: Record, *, is_v3: bool) -> tuple[object, ...]:
+    fields = astuple(item)[: _OLDER_FIELD_COUNTS[type(item)][is_v3]]
     if not isinstance(item, Runs):
         return fields
-    done = [_fields_for_older_format(run, is_third=is_third) for run in item.done]
-    return (*fields[:2], done, item.last and _fields_for_older_format(item.last, is_third=is_third))
+    done = [_fields_for_older_format(run, is_v3=is_v3) for run in item.done]
+    return (*fields[:2], done, item.last and _fields_for_older_format(item.last, is_v3=is_v3))
 
 
 def read(chunks: Iterable[bytes]) -> FrozenTable:
@@ -333,18 +333,18 @@ class _Reader:
         sessions = self._read_section(_sessions_decoder, next(counts))
         keys = self._read_section(_keys_decoder, next(counts))
         policies = self._read_section(_policies_decoder, next(counts))
-        cooling = self._read_section(_cooling_decoder, next(counts))
+        cooling = self._read_section(_gaps_decoder, next(counts))
         events = self._read_section(_events_decoder, next(counts))
         access = self._read_section(_access_decoder, next(counts))
         gap_changes: list[tuple[GapChange, GapEnds]] = [
-            (change, self._read_section(_cooling_decoder, count))
+            (change, self._read_section(_gaps_decoder, count))
             for change, count in self._read_section(_gap_changes_decoder, next(counts))
         ]
         policies_v3 = self._read_section(_policies_v3_decoder, next(counts))
         delays = self._read_section(_delays_decoder, next(counts))
         checkpoints = self._read_section(_checkpoints_decoder, next(counts))
         runs = self._read_section(_runs_decoder, next(counts))
-        work = self._read_section(_work_decoder, next(counts))
+        work = self._read_section(_runs_in_progress_decoder, next(counts))
         self._verify_trailer()
         by_lock: tuple[Iterable[LockRecord | Checkpoint | Runs], ...] = (records, checkpoints, runs)
         if not all(one.lock < then.lock for items in by_lock for one, then in pairwise(items)):

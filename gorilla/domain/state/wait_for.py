@@ -27,7 +27,7 @@ from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter
 QUICK_CHECK_WAITS_MAX: Final = 16
 """Maximum number of an owner's waits that the quick check examines, newest first."""
 
-QUICK_CHECK_PLACES_MAX: Final = 200
+QUICK_CHECK_PARTIES_MAX: Final = 200
 """Maximum number of holders and waiters that the quick check examines over all these waits."""
 
 
@@ -40,7 +40,7 @@ def _find_direct_link(graph: WaitGraph, party: Party, other: Party) -> Link | No
     fall into one of these cases.
     """
     for before, is_alone, lock, holds in islice(
-        _parties_ahead(graph, party), QUICK_CHECK_PLACES_MAX
+        _parties_ahead(graph, party), QUICK_CHECK_PARTIES_MAX
     ):
         if before == other and is_alone:
             return make_link(party[0], lock, other[0], holds)
@@ -118,7 +118,7 @@ class WaitForGraph:
         if self._graph.waiters.queue(lock):
             yield self._graph.waiters.last(lock).party
         else:
-            yield from self._graph.retaining_parties(lock)
+            yield from self._graph.parties_delaying_release(lock)
 
     def find_cycle(self, waiter: Waiter, before: Sequence[Edge]) -> tuple[Link, ...] | None:
         """Return a cycle that ``waiter`` would close, or None.
@@ -222,7 +222,7 @@ class WaitForGraph:
         if lock in self._walked:
             return
         queue = self._graph.waiters.queue(lock).values()
-        before = list(self._graph.retaining_parties(lock))
+        before = list(self._graph.parties_delaying_release(lock))
         self._steps.take(len(before) + len(queue))
         self._walked.add(lock)
         for waiter in queue:

@@ -45,7 +45,7 @@ class QueuePositionIndex:
         if not own:
             del self._of_holder[holder]
 
-    def ahead(self, ticket: int) -> int:
+    def count_ahead(self, ticket: int) -> int:
         """Return the number of tickets ahead of ``ticket``, which may itself have been removed."""
         return bisect_left(self._tickets, ticket)
 
@@ -160,7 +160,7 @@ class Waiters:
     def get(self, ticket: int) -> Waiter | None:
         return self._waiters.get(ticket)
 
-    def locks_of(self, ticket: int) -> tuple[str, ...]:
+    def requested_locks(self, ticket: int) -> tuple[str, ...]:
         return self._waiters[ticket].locks
 
     def queue(self, lock: str) -> Mapping[int, Waiter]:
@@ -198,12 +198,12 @@ class Waiters:
         """Return the waits in a session, of all holder instances, in order of tickets."""
         return [self._waiters[ticket] for ticket in self._of_session.get(number, ())]
 
-    def of_origin(self, origin: str, most: int | None = None) -> list[Waiter]:
+    def origin_waits(self, origin: str, most: int | None = None) -> list[Waiter]:
         """Return the waiters of a node process in order of tickets, or the first ``most``."""
         tickets = sorted(self._of_origin.get(origin, ()))[:most]
         return [self._waiters[ticket] for ticket in tickets]
 
-    def waits_inside(self, lease: Lease) -> list[Waiter]:
+    def waits_nested_in(self, lease: Lease) -> list[Waiter]:
         """Return the waits that declare ``lease`` as an outer hold, in order of tickets."""
         return [self._waiters[ticket] for ticket in self._inside.get(lease.fencing_token, ())]
 
@@ -222,7 +222,7 @@ class Waiters:
         for lock in waiter.locks:
             queue = self.queues.setdefault(lock, {})
             if queue:
-                self._adjust_ahead_count(self.last(lock), 1)
+                self._adjust_count_with_waiters_behind(self.last(lock), 1)
             queue[ticket] = waiter
             if lock in self._places:
                 self._places[lock].add(ticket, waiter.holder)
@@ -260,9 +260,9 @@ class Waiters:
                 if lock not in self.queues:
                     del self._places[lock]
             if not was_last:
-                self._adjust_ahead_count(waiter, -1)
+                self._adjust_count_with_waiters_behind(waiter, -1)
             elif lock in self.queues:
-                self._adjust_ahead_count(self.last(lock), -1)
+                self._adjust_count_with_waiters_behind(self.last(lock), -1)
         _remove_from_index(self._of_party, waiter.party, ticket)
         if waiter.session:
             _remove_from_index(self._of_session, waiter.session, ticket)
@@ -270,7 +270,7 @@ class Waiters:
         for _, token in waiter.outer:
             _remove_from_index(self._inside, token, ticket)
 
-    def is_ahead(self, party: Party) -> bool:
+    def has_waiter_behind(self, party: Party) -> bool:
         """Return whether anybody is behind ``party`` in any queue."""
         return party in self._ahead
 
@@ -279,7 +279,7 @@ class Waiters:
         queue = self.queues[lock]
         return queue[next(reversed(queue))]
 
-    def _adjust_ahead_count(self, waiter: Waiter, by: int) -> None:
+    def _adjust_count_with_waiters_behind(self, waiter: Waiter, by: int) -> None:
         party = waiter.party
         count = self._ahead.get(party, 0) + by
         if count:
@@ -291,7 +291,7 @@ class Waiters:
         """Return the position of ``ticket`` in the queue of ``lock``, starting at 1."""
         queue = self.queue(lock)
         if len(queue) > UNINDEXED_QUEUE_LENGTH_MAX:
-            return 1 + self._get_position_index(lock).ahead(ticket)
+            return 1 + self._get_position_index(lock).count_ahead(ticket)
         return 1 + sum(1 for each in queue if each < ticket)
 
     def place(self, ticket: int, locks: Iterable[str], *, is_group: bool) -> int:

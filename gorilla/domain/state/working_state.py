@@ -66,7 +66,7 @@ class Usage:
             del self._counts[key]
 
 
-class Overdue(Protocol):
+class OverdueExpirer(Protocol):
     """The due items that exceed one entry's limit; ``rules.expiry`` expires them on demand."""
 
     def expire_for_command(self, command: Command) -> None: ...
@@ -111,7 +111,7 @@ class WorkingState:
         """Appends an event, which must already be numbered."""
         self.recent_events: deque[Event] = deque(frozen.events, maxlen=bounds.events)
         self.turns: list[Turn] = []
-        self.overdue: Overdue | None = None
+        self.overdue: OverdueExpirer | None = None
         """The due items that the current entry could not expire within its limit, if any."""
         self._leaves_left = bounds.entry_leaves
         """The number of queue positions that this entry may still remove; negative once a wait's
@@ -156,7 +156,7 @@ class WorkingState:
         """Return the maximum number of holders of ``lock``, regardless of their slots."""
         if not self.policies.by_prefix:
             return self.bounds.slots
-        return self.policies.of(lock).holders_max or self.bounds.slots
+        return self.policies.for_lock(lock).holders_max or self.bounds.slots
 
     def is_cooling(self, lock: str) -> bool:
         """Return whether a gap between grants or a lock delay prevents a grant of ``lock``."""
@@ -175,7 +175,7 @@ class WorkingState:
 
     def _begin_lock_delay(self, lost: Lease) -> None:
         """Begin the policy's lock delay after a lost lease, whose holder may still be working."""
-        delay_ms = self.policies.of(lost.lock).lock_delay_ms
+        delay_ms = self.policies.for_lock(lost.lock).lock_delay_ms
         if delay_ms:
             self.delays.begin(lost.lock, self.now_ms + delay_ms, owner_of(lost.holder))
 
@@ -249,7 +249,7 @@ class WorkingState:
             self._adjust_contended_count(lease, -1)
             self.touched[lease.lock] = None
 
-    def end_work(
+    def record_run_end(
         self, lease: Lease, end: RunEnd, exit_code: int | None = None, signal: str = ""
     ) -> str:
         """Record the outcome of a lease's run if it has a run-once label, and return that label."""
@@ -308,7 +308,7 @@ class WorkingState:
 
     def is_waited_for(self, party: Party) -> bool:
         """Return whether anybody waits for ``party``; only then can its own wait close a cycle."""
-        return party in self._contended or self.waiters.is_ahead(party)
+        return party in self._contended or self.waiters.has_waiter_behind(party)
 
     def enqueue(self, waiter: Waiter) -> None:
         for lock in waiter.locks:
@@ -360,21 +360,21 @@ class WorkingState:
                 self.keys.forget_wait(waiter.key, waiter.ticket)
         self.turns.append(Turn(waiter.origin, waiter.ticket, waiter.secret, why))
 
-    def may_leave(self, waiter: Waiter) -> bool:
+    def reserve_wait_removal(self, waiter: Waiter) -> bool:
         """Count an ended wait against the entry's removal limit; return whether it fits."""
         if len(waiter.locks) == 1 or self.cluster_version < BOUNDED_LEAVES_LEVEL:
             return True
         self._leaves_left -= len(waiter.locks)
         return self._leaves_left >= 0
 
-    def dismiss(self, waiter: Waiter, why: WaitEndReason) -> None:
+    def end_or_defer_wait(self, waiter: Waiter, why: WaitEndReason) -> None:
         """End a wait now if the entry's removal limit allows, or else defer it to a later entry."""
-        if self.may_leave(waiter):
+        if self.reserve_wait_removal(waiter):
             self.leave(waiter, why)
         else:
             self.update(replace(waiter, until_ms=self.now_ms, claim_by_ms=0, turn_at=""))
 
-    def _is_leaving(self, waiter: Waiter) -> bool:
+    def _is_removal_deferred(self, waiter: Waiter) -> bool:
         """Return whether a wait has ended but its removal was deferred; it is granted nothing."""
         return len(waiter.locks) > 1 and waiter.due_ms <= self.now_ms
 
@@ -408,7 +408,7 @@ class WorkingState:
             and (not waiter.is_group or self._group_readiness_test()(waiter.ticket))
         ]
         for waiter in ready:
-            if self._leaves_left >= 0 or not self._is_leaving(waiter):
+            if self._leaves_left >= 0 or not self._is_removal_deferred(waiter):
                 self.give_turn(waiter)
 
     def _group_readiness_test(self) -> Callable[[int], bool]:
@@ -425,13 +425,15 @@ class WorkingState:
                 return set() if self.is_cooling(lock) else {waiter.ticket for waiter in line}
 
             self._is_next_group = cache(
-                lambda ticket: all(ticket in next_at(x) for x in self.waiters.locks_of(ticket))
+                lambda ticket: all(
+                    ticket in next_at(x) for x in self.waiters.requested_locks(ticket)
+                )
             )
         return self._is_next_group
 
     def is_next(self, waiter: Waiter) -> bool:
         """Return whether ``waiter`` can have its locks now."""
-        if self._leaves_left < 0 and self._is_leaving(waiter):
+        if self._leaves_left < 0 and self._is_removal_deferred(waiter):
             return False
         for lock in (waiter.turn_at,) if waiter.turn_at else waiter.locks:
             if not self._is_next_at(waiter, lock):
@@ -478,7 +480,7 @@ class WorkingState:
         """End ``session`` with its leases and waits; return the number of leases."""
         self.timers.discard((timers.SESSION, session.number))
         for waiter in self.waiters.of_session(session.number):
-            self.dismiss(waiter, left)
+            self.end_or_defer_wait(waiter, left)
         ended = 0
         for token, lock in self.sessions.leases(session.number):
             for lease in self.records.holders(lock):
@@ -513,7 +515,7 @@ class WorkingState:
         if expired:
             self._begin_lock_delay(lease)
         if lease.lock in self.results.work:
-            self.end_work(lease, RunEnd.LOST if expired else RunEnd.UNKNOWN)
+            self.record_run_end(lease, RunEnd.LOST if expired else RunEnd.UNKNOWN)
         self.event_counter += 1
         self.record(
             (Expired if expired else ReleasedEvent)(
@@ -529,7 +531,7 @@ class WorkingState:
         )
 
     def record_forced(self, lease: Lease, reason: str, by: str) -> None:
-        self.end_work(lease, RunEnd.LOST)
+        self.record_run_end(lease, RunEnd.LOST)
         fields = (*self.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
         self._begin_lock_delay(lease)
         self.record(Forced(*fields, self.now_ms - lease.granted_ms, reason, by))

@@ -321,7 +321,7 @@ def _restore_and_compare(
             # The last node received its state by replication from the first, as in a real cluster.
             locks = cluster.locks(cluster.names[-1])
             count = asyncio.run(compare_locks(snapshot.table, locks))
-        state = _compare_other_state(snapshot.table, cluster)
+        state = _compare_non_lock_state(snapshot.table, cluster)
     meta = snapshot.meta
     return Report(
         snapshot=SnapshotPart(
@@ -350,7 +350,7 @@ def _restore_and_compare(
     )
 
 
-def _compare_other_state(table: LockTable, cluster: ScratchCluster) -> FrozenTable:
+def _compare_non_lock_state(table: LockTable, cluster: ScratchCluster) -> FrozenTable:
     """Compare the snapshot's non-lock state with the last node's, and return the snapshot's.
 
     Raises:
@@ -378,7 +378,9 @@ async def compare_locks(table: LockTable, locks: AsyncIterable[HeldLockBody]) ->
     async for lock in locks:
         lease = next(expected, None)
         wanted = None if lease is None else held_lock_body(LeaseView(lease, 0, 0))
-        if wanted is None or _stable_fields(lock) != _stable_fields(wanted):
+        if wanted is None or _fields_preserved_by_restore(lock) != _fields_preserved_by_restore(
+            wanted
+        ):
             raise _lock_mismatch_error(lock.resource)
         count += 1
     lease = next(expected, None)
@@ -387,7 +389,7 @@ async def compare_locks(table: LockTable, locks: AsyncIterable[HeldLockBody]) ->
     return count
 
 
-def _stable_fields(lock: HeldLockBody) -> tuple[object, ...]:
+def _fields_preserved_by_restore(lock: HeldLockBody) -> tuple[object, ...]:
     """Return the fields that a restore must not change."""
     return (
         lock.resource,

@@ -109,7 +109,7 @@ def _report_paragraphs(report: Report) -> Iterator[str | list[str]]:
         f"{format_cluster_name(snapshot.cluster_id, snapshot.cluster_name)}. "
         f"It was taken at {_format_time(snapshot.taken_at)}, {duration(snapshot.age_seconds)} ago. "
         f"{_format_count(restore.nodes, 'scratch node')} started from it, and "
-        f"{_describe_compared(restore)} came back unchanged."
+        f"{_describe_compared_items(restore)} came back unchanged."
     )
     yield (
         f"A real restore would take about {duration(restore.total_seconds)} on this machine: "
@@ -119,7 +119,7 @@ def _report_paragraphs(report: Report) -> Iterator[str | list[str]]:
         "extended and released. New locks would be granted after another "
         f"{duration(restore.hold_seconds)}, or earlier with --hold."
     )
-    yield _describe_missing(snapshot, missing)
+    yield _describe_missing_locks(snapshot, missing)
     if missing.locks:
         shown = missing.locks[:TEXT_LOCKS_MAX]
         lines = [
@@ -136,7 +136,7 @@ def _report_paragraphs(report: Report) -> Iterator[str | list[str]]:
     )
 
 
-def _describe_compared(restore: RestorePart) -> str:
+def _describe_compared_items(restore: RestorePart) -> str:
     """Describe what was compared: the locks, and any sessions, policies and access tokens."""
     rest = (
         (restore.compared_sessions, "session", "sessions"),
@@ -150,7 +150,7 @@ def _describe_compared(restore: RestorePart) -> str:
     return f"{', '.join(first)} and {last}" if first else last
 
 
-def _describe_missing(snapshot: SnapshotPart, missing: MissingPart) -> str:
+def _describe_missing_locks(snapshot: SnapshotPart, missing: MissingPart) -> str:
     if missing.known_from is None:
         return (
             f"What happened in the last {duration(snapshot.age_seconds)} would be missing. Neither "

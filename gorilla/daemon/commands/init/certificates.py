@@ -95,7 +95,9 @@ def unfinished_rotation_error(directory: ClusterDirectory) -> CommandError:
     )
 
 
-def common_hosts(directory: ClusterDirectory, members: Sequence[MemberConfig]) -> list[str]:
+def common_certificate_hosts(
+    directory: ClusterDirectory, members: Sequence[MemberConfig]
+) -> list[str]:
     """Return the ``--host`` names that the certificates of all members have in common."""
     found = []
     for member in members:

@@ -23,7 +23,7 @@ from gorilla.daemon.commands.database import upgrade_tables
 from gorilla.daemon.commands.init.certificates import (
     NEW_CA_FILE,
     CertificateIssuer,
-    common_hosts,
+    common_certificate_hosts,
     unfinished_rotation_error,
 )
 from gorilla.daemon.commands.init.companions import render_proxy_and_monitoring_files
@@ -131,7 +131,10 @@ def init(arguments: argparse.Namespace) -> int:
     config = directory.read_config(directory.folders[0])
     hosts = list(
         dict.fromkeys(
-            [*common_hosts(directory, config.members), *parse_host_arguments(arguments.host)]
+            [
+                *common_certificate_hosts(directory, config.members),
+                *parse_host_arguments(arguments.host),
+            ]
         )
     )
     added, removed = _change_members(directory, config, arguments)

@@ -108,10 +108,10 @@ class ClusterDirectory:
         stored = {str(one.relative_to(path)): one.read_bytes() for one in found if one.is_file()}
         directory = cls(path, stored)
         if _DIGESTS_FILE not in stored:
-            directory._adopt_shared_files()
+            directory._move_shared_files_to_top()
         return directory
 
-    def _adopt_shared_files(self) -> None:
+    def _move_shared_files_to_top(self) -> None:
         """Move the shared files to the top level: up to 0.3.0, only the folders had copies."""
         for name, content in self._stored.items():
             folder, _, file = name.rpartition("/")

@@ -23,10 +23,10 @@ _MEMBER_TABLE_PATTERN: Final = re.compile(
 )
 
 
-def parse_name_argument(written: str, what: str) -> str:
-    name = trimmed(written)
+def parse_name_argument(text: str, argument_label: str) -> str:
+    name = trimmed(text)
     if not re.fullmatch(NAME_PATTERN, name):
-        raise CommandError(f"{what} {written!r}: write {NAME_FORMAT_HINT}", Exit.USAGE)
+        raise CommandError(f"{argument_label} {text!r}: write {NAME_FORMAT_HINT}", Exit.USAGE)
     return name
 
 

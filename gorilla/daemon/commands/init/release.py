@@ -42,9 +42,9 @@ def release_files(wheel: Path | None) -> dict[str, bytes]:
     return files | {name: content, _LOCK_FILE: _read_lock_file(wheel or root / name, content)}
 
 
-def refuse_downgrade(present: Path) -> None:
-    """Raise ``CommandError`` if the running release is older than the ``present`` wheel."""
-    version = present.name.split("-")[1]
+def refuse_downgrade(installed_wheel: Path) -> None:
+    """Raise ``CommandError`` if the running release is older than the ``installed_wheel`` wheel."""
+    version = installed_wheel.name.split("-")[1]
     ours, theirs = ([int(n) for n in re.findall(r"\d+", one)[:3]] for one in (__version__, version))
     if ours < theirs:
         raise CommandError(
