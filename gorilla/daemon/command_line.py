@@ -37,43 +37,52 @@ its cluster
 """
 
 COMMANDS: Final = {
-    "run": ("run:declare", "run one node until SIGTERM or Ctrl-C"),
-    "up": ("up:declare", "run all nodes on this machine, with a PostgreSQL if none is configured"),
+    "run": ("run:declare_command", "run one node until SIGTERM or Ctrl-C"),
+    "up": (
+        "up:declare_command",
+        "run all nodes on this machine, with a PostgreSQL if none is configured",
+    ),
     "init": (
-        "init.command:declare",
+        "init.command:declare_command",
         "write or update all files that install a cluster, one folder for each machine",
     ),
     "certificate": (
-        "certificate:declare",
+        "certificate:declare_command",
         "issue a certificate for a node or a client with a private CA",
     ),
-    "example-config": ("examples:declare", "print an example configuration"),
+    "example-config": ("examples:declare_command", "print an example configuration"),
     "check-config": (
-        "check_config:declare",
+        "check_config:declare_command",
         "check the configuration without starting a node, and show non-default settings",
     ),
-    "doctor": ("doctor:declare", "examine a data directory without changing it"),
-    "migrate": ("database:declare_migrate", "bring the tables of the database up to date"),
-    "version": ("version:declare", "print the version"),
+    "doctor": ("doctor:declare_command", "examine a data directory without changing it"),
+    "migrate": ("database:declare_migrate_command", "bring the tables of the database up to date"),
+    "version": ("version:declare_command", "print the version"),
     "snapshots": (None, "list, take, verify and test snapshots in PostgreSQL"),
-    "snapshots list": ("snapshots:declare_list", "list the snapshots, newest first"),
-    "snapshots take": ("snapshots:declare_take", "ask a running node to store a snapshot now"),
-    "snapshots verify": ("snapshots:declare_verify", "read a snapshot and verify its digest"),
+    "snapshots list": ("snapshots:declare_list_command", "list the snapshots, newest first"),
+    "snapshots take": (
+        "snapshots:declare_take_command",
+        "ask a running node to store a snapshot now",
+    ),
+    "snapshots verify": (
+        "snapshots:declare_verify_command",
+        "read a snapshot and verify its digest",
+    ),
     "snapshots drill": (
-        "drill.command:declare",
+        "drill.command:declare_command",
         "restore a snapshot into a scratch cluster on this machine, and compare it",
     ),
     "restore": (
-        "restore:declare_restore",
+        "restore:declare_restore_command",
         "prepare an empty node to form a new cluster from a snapshot or a survivor's data",
     ),
     "begin-anew": (
-        "restore:declare_begin_anew",
+        "restore:declare_begin_anew_command",
         "let empty nodes form a cluster without the locks of the one that was lost",
     ),
     "token": (None, "create the first access token of a cluster"),
     "token bootstrap": (
-        "token:declare",
+        "token:declare_command",
         "create a token with all permissions, on the machine of a running member",
     ),
 }

@@ -51,7 +51,7 @@ def to_path(text: str) -> Path:
     return path.absolute() if str(path).startswith("~") else path
 
 
-count: Final = argument_type(parse_count)
-seconds: Final = argument_type(seconds_of)
-file_path: Final = argument_type(lambda text: to_path(parse_secret_path(text)))
-directory_path: Final = argument_type(lambda text: to_path(parse_path(text)))
+count_type: Final = argument_type(parse_count)
+seconds_type: Final = argument_type(seconds_of)
+file_path_type: Final = argument_type(lambda text: to_path(parse_secret_path(text)))
+directory_path_type: Final = argument_type(lambda text: to_path(parse_path(text)))

@@ -7,7 +7,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from gorilla.daemon.commands.arguments import argument_type, directory_path, file_path, parse_count
+from gorilla.daemon.commands.arguments import (
+    argument_type,
+    directory_path_type,
+    file_path_type,
+    parse_count,
+)
 from gorilla.daemon.commands.private_files import write_private_files
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.service.time import SystemClock, wall_time
@@ -26,7 +31,7 @@ NAME_BYTES_MAX: Final = 64
 """Maximum length of a certificate's common name."""
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     command.add_argument("name", help="the certificate's name; for a node, the member's name")
     command.add_argument("host", nargs="*", help="an IP address or DNS name to include")
     command.add_argument(
@@ -38,7 +43,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument(
         "--directory",
-        type=directory_path,
+        type=directory_path_type,
         default=Path(),
         metavar="DIR",
         help="where to write NAME.pem and NAME.key (default: here)",
@@ -64,9 +69,15 @@ def certificate(arguments: argparse.Namespace) -> int:
 
 
 def add_ca_options(command: argparse.ArgumentParser, text: str, *, required: bool) -> None:
-    command.add_argument("--ca-cert", type=file_path, required=required, metavar="FILE", help=text)
     command.add_argument(
-        "--ca-key", type=file_path, required=required, metavar="FILE", help="the CA's private key"
+        "--ca-cert", type=file_path_type, required=required, metavar="FILE", help=text
+    )
+    command.add_argument(
+        "--ca-key",
+        type=file_path_type,
+        required=required,
+        metavar="FILE",
+        help="the CA's private key",
     )
 
 

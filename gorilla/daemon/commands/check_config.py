@@ -29,7 +29,7 @@ from gorilla.tls.strict import find_strictness_warnings_for_node
 from gorilla.values.secrets import redact_url
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     add_output_option(command)
     command.set_defaults(run=check_config)

@@ -36,7 +36,7 @@ def embedded_location_note(config: ClusterConfig) -> str | None:
 
 
 @contextlib.contextmanager
-def database_url(config: ClusterConfig, *, make: bool = False) -> Iterator[str]:
+def database_url(config: ClusterConfig, *, may_create: bool = False) -> Iterator[str]:
     """Provide the URL of the database for the duration of the block.
 
     If none is configured, this is the embedded database. It may be running under ``gorillad up``;
@@ -44,7 +44,7 @@ def database_url(config: ClusterConfig, *, make: bool = False) -> Iterator[str]:
 
     Args:
         config: The configuration, which may contain the database's URL.
-        make: Whether to create an embedded database if there is none yet.
+        may_create: Whether to create an embedded database if there is none yet.
 
     Raises:
         CommandError: There is no database.
@@ -58,7 +58,7 @@ def database_url(config: ClusterConfig, *, make: bool = False) -> Iterator[str]:
     from gorilla.storage.embedded_programs import EmbeddedPostgresInUseError  # noqa: PLC0415
 
     directory = embedded_directory(config)
-    if not make and not (directory / "data").exists():
+    if not may_create and not (directory / "data").exists():
         raise CommandError(NO_DATABASE_MESSAGE)
     server = EmbeddedPostgres(directory)
     try:
@@ -76,7 +76,7 @@ def database_url(config: ClusterConfig, *, make: bool = False) -> Iterator[str]:
         server.stop()
 
 
-def declare_migrate(command: argparse.ArgumentParser) -> None:
+def declare_migrate_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     command.epilog = "The only setting that it needs is GORILLA_DATABASE_URL."
     command.set_defaults(run=migrate)
@@ -87,7 +87,7 @@ def migrate(arguments: argparse.Namespace) -> int:
     if not settings.config.database.url:
         settings = Settings(arguments, needs_members=False, local=LocalFallback.IF_CREATED)
     settings.warn_about_altered_secrets()
-    with database_url(settings.config, make=settings.has_members) as url:
+    with database_url(settings.config, may_create=settings.has_members) as url:
         upgrade_tables(url)
     sys.stdout.write("the tables are up to date\n")
     return Exit.DONE

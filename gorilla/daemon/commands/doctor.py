@@ -20,7 +20,7 @@ from gorilla.consensus.identity import IDENTITY_FILE, IdentityError, load
 from gorilla.consensus.journal.records import FRAME_BYTES_MAX
 from gorilla.consensus.ports import Readable
 from gorilla.consensus.remedies import remedy_for
-from gorilla.daemon.commands.arguments import directory_path
+from gorilla.daemon.commands.arguments import directory_path_type
 from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.local_client import LocalClient
 from gorilla.daemon.commands.settings import (
@@ -68,12 +68,12 @@ class ReadOnlyDirectory:
             return file.read(size)
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     add_node_option(command, "member whose data directory is examined")
     command.add_argument(
         "directory",
-        type=directory_path,
+        type=directory_path_type,
         nargs="?",
         metavar="DIRECTORY",
         help="data directory to examine, instead of a member's",

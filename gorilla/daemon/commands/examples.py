@@ -19,7 +19,7 @@ EXAMPLES: Final = {
 """The path of each example file in the source tree; a wheel has them all in one directory."""
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "what",
         nargs="?",

@@ -14,7 +14,7 @@ from gorilla.config import MemberConfig
 from gorilla.consensus.disk import LOCK_NAME, PART_SUFFIX, DirectoryDisk, DiskInUseError, is_in_use
 from gorilla.consensus.identity import GENESIS_FILE, IDENTITY_FILE, IdentityError, load
 from gorilla.consensus.restored_state import write_genesis
-from gorilla.daemon.commands.arguments import count, directory_path, seconds
+from gorilla.daemon.commands.arguments import count_type, directory_path_type, seconds_type
 from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.ports import check_addresses_free
 from gorilla.daemon.commands.settings import (
@@ -62,7 +62,7 @@ _CANCELLED_MESSAGE: Final = "cancelled; nothing was changed"
 ResultT = TypeVar("ResultT")
 
 
-def declare_restore(command: argparse.ArgumentParser) -> None:
+def declare_restore_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     add_node_option(command, "member to prepare, on this machine")
     command.add_argument(
@@ -76,7 +76,7 @@ def declare_restore(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--from",
         dest="survivor",
-        type=directory_path,
+        type=directory_path_type,
         metavar="DIRECTORY",
         help="restore from the data directory of a stopped member instead of a snapshot; it is "
         "only read",
@@ -88,14 +88,14 @@ def declare_restore(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument(
         "--above",
-        type=count,
+        type=count_type,
         default=0,
         metavar="TOKEN",
         help="issue only fencing tokens above this one; needed only after a wrong clock",
     )
     command.add_argument(
         "--hold",
-        type=seconds,
+        type=seconds_type,
         metavar="SECONDS",
         help="grant no new locks for this long after the start; default: ask at a terminal, and "
         "with --yes the longest timeout that is possible (locks.max_timeout_s)",
@@ -133,12 +133,12 @@ def restore(arguments: argparse.Namespace) -> int:
     return Exit.DONE
 
 
-def declare_begin_anew(command: argparse.ArgumentParser) -> None:
+def declare_begin_anew_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     add_node_option(command, "member to prepare, on this machine")
     command.add_argument(
         "--hold",
-        type=seconds,
+        type=seconds_type,
         metavar="SECONDS",
         help="grant no locks for this long after the start; 0 if no earlier holder is running; "
         "default: the longest timeout of a lock (locks.max_timeout_s)",

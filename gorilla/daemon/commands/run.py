@@ -12,7 +12,7 @@ from gorilla.daemon.node.tracing import export_otel_variables
 from gorilla.logs import set_up_logging
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     add_node_option(command, "name of the member to run")
     # Used by the supervisor: when it dies, this node's stdin closes and the node stops.

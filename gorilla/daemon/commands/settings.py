@@ -11,7 +11,7 @@ from gorilla.config import ClusterConfig, ConfigError, MemberConfig, Problem, Se
 from gorilla.config.dotenv import EnvFile, read_env_file
 from gorilla.config.loader import load_with_sources
 from gorilla.config.sections import NodeSection
-from gorilla.daemon.commands.arguments import file_path, to_path
+from gorilla.daemon.commands.arguments import file_path_type, to_path
 from gorilla.daemon.commands.examples import EXAMPLES, find_example_file
 from gorilla.daemon.commands.notes import find_rule_warnings
 from gorilla.daemon.failures import CommandError, Exit
@@ -34,13 +34,13 @@ def add_config_options(command: argparse.ArgumentParser) -> None:
     """Add the options that :class:`Settings` reads."""
     command.add_argument(
         "--config",
-        type=file_path,
+        type=file_path_type,
         metavar="FILE",
         help="TOML configuration file (default $GORILLA_CONFIG, otherwise cluster.toml)",
     )
     command.add_argument(
         "--env-file",
-        type=file_path,
+        type=file_path_type,
         metavar="FILE",
         help="file with NAME=value lines, which are read like environment variables",
     )

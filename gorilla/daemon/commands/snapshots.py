@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 
 from gorilla.config import ClusterConfig, MemberConfig
-from gorilla.daemon.commands.arguments import count, parse_count
+from gorilla.daemon.commands.arguments import count_type, parse_count
 from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.local_client import LocalClient, RefusedError, UnreachableError
 from gorilla.daemon.commands.settings import LocalFallback, Settings, add_config_options
@@ -31,11 +31,11 @@ HEADINGS: Final = ("ID", "TAKEN (UTC)", "CLUSTER", "TERM", "INDEX", "LOCKS", "SI
 ResultT = TypeVar("ResultT")
 
 
-def declare_list(command: argparse.ArgumentParser) -> None:
+def declare_list_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     command.add_argument(
         "--limit",
-        type=count,
+        type=count_type,
         default=20,
         metavar="N",
         help="maximum number of snapshots to list (default 20)",
@@ -43,7 +43,7 @@ def declare_list(command: argparse.ArgumentParser) -> None:
     command.set_defaults(run=_list_snapshots)
 
 
-def declare_take(command: argparse.ArgumentParser) -> None:
+def declare_take_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     command.add_argument(
         "--node",
@@ -53,7 +53,7 @@ def declare_take(command: argparse.ArgumentParser) -> None:
     command.set_defaults(run=_take_snapshot)
 
 
-def declare_verify(command: argparse.ArgumentParser) -> None:
+def declare_verify_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     command.add_argument(
         "snapshot", type=parse_snapshot_id, metavar="ID", help="number of the snapshot, or latest"

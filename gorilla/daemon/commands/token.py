@@ -25,7 +25,7 @@ class _CreatedToken(msgspec.Struct, frozen=True):
     token: str
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     add_node_option(command, "the member that runs on this machine")
     command.add_argument(

@@ -62,7 +62,7 @@ MigrateFunction = Callable[[str], None]
 NodeCommand = Callable[[str], Sequence[str]]
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     command.epilog = EPILOG
     command.set_defaults(run=up)
@@ -78,8 +78,8 @@ def up(arguments: argparse.Namespace) -> int:
 
     supervisor = Supervisor(settings.config, settings.environment, node_command, upgrade_tables)
     source = BUILT_IN_CONFIG_NOTE if settings.is_local else settings.path or "the environment"
-    supervisor.say(f"configuration: {source}")
-    supervisor.say(f"data: {Path(settings.config.node.data_dir).absolute()}")
+    supervisor.print_status(f"configuration: {source}")
+    supervisor.print_status(f"data: {Path(settings.config.node.data_dir).absolute()}")
     return asyncio.run(supervisor.run())
 
 
@@ -131,17 +131,19 @@ class Supervisor:
                 await self._open_database(stack)
                 if not self._stop.is_set():
                     await self._run_nodes()
-        self.say("stopped")
+        self.print_status("stopped")
         return Exit.FAILED if self._failed or self._down else Exit.DONE
 
     async def _open_database(self, stack: contextlib.AsyncExitStack) -> None:
         """Open and migrate the configured or embedded database, if either is available."""
-        database = database_url(self._config, make=True)
+        database = database_url(self._config, may_create=True)
         try:
             url = await asyncio.to_thread(database.__enter__)
         except PostgresNotInstalledError as error:
-            self.say("database: none, so there are no snapshots and no history; locks need neither")
-            self.say(f"  {error}, then start again")
+            self.print_status(
+                "database: none, so there are no snapshots and no history; locks need neither"
+            )
+            self.print_status(f"  {error}, then start again")
             return
 
         async def close(*_: object) -> None:
@@ -149,18 +151,18 @@ class Supervisor:
 
         stack.push_async_exit(close)
         if self._config.database.url:
-            self.say("database: the configured one (database.url)")
+            self.print_status("database: the configured one (database.url)")
         else:
             directory = embedded_directory(self._config).absolute()
-            self.say(f"database: an embedded PostgreSQL in {directory}")
+            self.print_status(f"database: an embedded PostgreSQL in {directory}")
         if note := embedded_location_note(self._config):
-            self.say(note)
+            self.print_status(note)
         await asyncio.to_thread(self._migrate, url)
         self._environment[DATABASE_URL_VARIABLE] = url
 
     async def _run_nodes(self) -> None:
         watching = asyncio.create_task(
-            watch_cluster(self._config, self.say, self._stop, self._pids)
+            watch_cluster(self._config, self.print_status, self._stop, self._pids)
         )
         try:
             for member in self._config.members:
@@ -196,36 +198,36 @@ class Supervisor:
             if self._restart.is_set() and not self._stop.is_set():
                 await self._restart_nodes()
         if not self._children:
-            self.say("no node is running any more")
+            self.print_status("no node is running any more")
 
     def _report_exits(self) -> None:
         ended = [(child.name, task.result()) for task, child in self._pop_exited_children()]
         for name, code in ended:
             why = "; its log lines above say why" if code > 0 else ""
-            self.say(f"{name} {describe_exit(code)}{why}")
+            self.print_status(f"{name} {describe_exit(code)}{why}")
             if code == Exit.REMOVED:
                 self._failed = True
             else:
                 self._down.append(name)
         if ended and self._children:
             running = ", ".join(sorted(child.name for child in self._children.values()))
-            self.say(f"still running: {running}")
+            self.print_status(f"still running: {running}")
             if self._down:
                 down = " and ".join(sorted(self._down))
-                self.say(f"to start {down} again: kill -USR1 {os.getpid()}")
+                self.print_status(f"to start {down} again: kill -USR1 {os.getpid()}")
 
     async def _restart_nodes(self) -> None:
         self._restart.clear()
         if not self._down:
-            self.say("there is no node to start again")
+            self.print_status("there is no node to start again")
         while self._down:
             child = await self._start(self._down.pop(0))
-            self.say(f"{child.name} is starting again, pid {child.pid}")
+            self.print_status(f"{child.name} is starting again, pid {child.pid}")
 
     async def _stop_nodes(self) -> None:
         """Send SIGTERM to every node; kill those left at the deadline, or at a second Ctrl-C."""
         if self._children:
-            self.say("stopping the nodes (a second Ctrl-C kills them)")
+            self.print_status("stopping the nodes (a second Ctrl-C kills them)")
         for child in self._children.values():
             child.terminate()
         kill_now = asyncio.create_task(self._kill_now.wait())
@@ -246,12 +248,12 @@ class Supervisor:
         for task, child in self._pop_exited_children():
             # A node that is still importing its modules dies of SIGTERM, which is harmless.
             if task.result() not in {Exit.DONE, -signal.SIGTERM}:
-                self.say(f"{child.name} {describe_exit(task.result())}")
+                self.print_status(f"{child.name} {describe_exit(task.result())}")
                 self._failed = True
 
     async def _kill_nodes(self) -> None:
         for child in self._children.values():
-            self.say(f"{child.name} did not stop in time: it is killed")
+            self.print_status(f"{child.name} did not stop in time: it is killed")
             self._failed = True
             child.kill()
         if self._children:
@@ -285,7 +287,7 @@ class Supervisor:
             self._kill_now.set()
         self._stop.set()
 
-    def say(self, line: str) -> None:
+    def print_status(self, line: str) -> None:
         """Print a line under the supervisor's own name."""
         self._print(SUPERVISOR_NAME, line)
 
@@ -308,7 +310,7 @@ class _ClusterStatus(msgspec.Struct, frozen=True):
 
 async def watch_cluster(
     config: ClusterConfig,
-    say: Callable[[str], None],
+    print_status: Callable[[str], None],
     stop: asyncio.Event,
     pids: Callable[[], Mapping[str, int]] = dict,
 ) -> None:
@@ -322,13 +324,15 @@ async def watch_cluster(
         if seen is not None:
             leader_seen_s = loop.time()
             if known is None:
-                print_ready(config, seen, say, pids())
+                print_ready(config, seen, print_status, pids())
             elif seen != known:
-                say(f"{seen[0]} leads now (term {seen[1]})")
+                print_status(f"{seen[0]} leads now (term {seen[1]})")
             known = seen
         elif loop.time() - leader_seen_s > LEADERLESS_WARNING_S:
             leader_seen_s = loop.time()
-            say(f"no leader for {LEADERLESS_WARNING_S:.0f} s; the log lines of the nodes say why")
+            print_status(
+                f"no leader for {LEADERLESS_WARNING_S:.0f} s; the log lines of the nodes say why"
+            )
         await is_set_within(stop, LEADER_POLL_INTERVAL_S)
 
 
@@ -347,23 +351,23 @@ async def _find_leader(clients: Sequence[LocalClient]) -> tuple[str, int] | None
 def print_ready(
     config: ClusterConfig,
     leader: tuple[str, int],
-    say: Callable[[str], None],
+    print_status: Callable[[str], None],
     pids: Mapping[str, int] | None = None,
 ) -> None:
     """Print the first leader, each node's URL and pid, and an example request."""
     members = config.members
     urls = [member_url(config, member) for member in members]
-    say(f"ready: {leader[0]} leads {len(members)} nodes (term {leader[1]})")
+    print_status(f"ready: {leader[0]} leads {len(members)} nodes (term {leader[1]})")
     width = max(len(member.name) for member in members)
     for member, url in zip(members, urls, strict=True):
         process = f"   pid {pids[member.name]}" if pids and member.name in pids else ""
-        say(f"  {member.name:<{width}}   {url}/{process}")
+        print_status(f"  {member.name:<{width}}   {url}/{process}")
     # By default, clients use only the first node, because they can't know that the other local
     # nodes belong to the same cluster.
-    say(f"in other terminals: export GORILLA_ENDPOINTS={quoted(','.join(urls))}")
+    print_status(f"in other terminals: export GORILLA_ENDPOINTS={quoted(','.join(urls))}")
     if config.tls.required:
-        say("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
+        print_status("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
     demo = quoted(f"{urls[0]}/api/v1/locks/demo")
-    say(f"try: curl -X POST {demo} -H 'Content-Type: application/json' \\")
-    say("""       -d '{"owner": "me", "timeout": 60, "reuse": false}'""")
-    say("Ctrl-C stops everything; the locks are still there at the next start")
+    print_status(f"try: curl -X POST {demo} -H 'Content-Type: application/json' \\")
+    print_status("""       -d '{"owner": "me", "timeout": 60, "reuse": false}'""")
+    print_status("Ctrl-C stops everything; the locks are still there at the next start")

@@ -8,7 +8,7 @@ from gorilla.daemon.failures import Exit
 from gorilla.text.extras import DISTRIBUTION
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     command.set_defaults(run=lambda _arguments: print_version())
 
 

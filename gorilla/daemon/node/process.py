@@ -179,13 +179,7 @@ class NodeProcess:
         membership = MembershipService(membership_gate, asyncio.get_running_loop())
         operator = LocalOperatorVerifier(self._member.name, disk, self._clock.wall_ms)
         services = Services(
-            self._config,
-            self._member.name,
-            gate,
-            self._clock,
-            self._version,
-            fail_stop,
-            [operator],
+            self._config, self._member.name, gate, self._clock, self._version, fail_stop, [operator]
         )
         network = self._build_peer_network(me, identity)
         server = await self._start_http_server(services, membership)
@@ -373,11 +367,7 @@ class NodeProcess:
         bind = self._member.http_bind
         server = api.server(None if services.spans is None else services.spans.wrap_handler(api))
         await server.listen(bind.host, bind.port, services.tls)
-        log.info(
-            "serving %s, as %s of the cluster",
-            self._member.http,
-            self._member.name,
-        )
+        log.info("serving %s, as %s of the cluster", self._member.http, self._member.name)
         warn_about_access(services.access, bind, services.cluster)
         return server
 

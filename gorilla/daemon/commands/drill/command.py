@@ -20,7 +20,12 @@ import msgspec
 
 from gorilla.api.presentation import held_lock_body
 from gorilla.config import ClusterConfig
-from gorilla.daemon.commands.arguments import add_output_option, count, directory_path, seconds
+from gorilla.daemon.commands.arguments import (
+    add_output_option,
+    count_type,
+    directory_path_type,
+    seconds_type,
+)
 from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.drill.report import (
     JSON_LOCKS_MAX,
@@ -124,7 +129,7 @@ class _Backup(msgspec.Struct, frozen=True, kw_only=True):
         return max(0.0, (self.at - self.snapshot.meta.taken_at).total_seconds())
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     command.formatter_class = argparse.RawDescriptionHelpFormatter
     command.epilog = EPILOG
@@ -139,14 +144,14 @@ def declare(command: argparse.ArgumentParser) -> None:
     add_cluster_option(command)
     command.add_argument(
         "--max-age",
-        type=seconds,
+        type=seconds_type,
         metavar="SECONDS",
         help="fail if the snapshot is older, unless the cluster says that no lock was granted "
         "since; default: 24 hours for the latest, no limit for one that you name",
     )
     command.add_argument(
         "--nodes",
-        type=count,
+        type=count_type,
         choices=(1, 3, 5),
         default=3,
         metavar="N",
@@ -154,7 +159,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument(
         "--scratch",
-        type=directory_path,
+        type=directory_path_type,
         metavar="DIR",
         help="where the scratch cluster stores its data during the drill (default: the "
         "directory for temporary files)",
@@ -171,7 +176,7 @@ def declare(command: argparse.ArgumentParser) -> None:
 
 
 def _parse_timeout(text: str) -> float:
-    timeout_s = seconds(text)
+    timeout_s = seconds_type(text)
     if not 0 < timeout_s <= TIMEOUT_S_MAX:
         raise argparse.ArgumentTypeError("must be more than 0, and at most a day")
     return timeout_s

@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 from gorilla.config import Address, ClusterConfig, MemberConfig
 from gorilla.config.database_url import read_database_url
-from gorilla.daemon.commands.arguments import directory_path, file_path
+from gorilla.daemon.commands.arguments import directory_path_type, file_path_type
 from gorilla.daemon.commands.certificate import (
     add_ca_options,
     parse_host_arguments,
@@ -52,7 +52,7 @@ _LOCAL_DATABASE_WARNING: Final = (
 )
 
 
-def declare(command: argparse.ArgumentParser) -> None:
+def declare_command(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "member",
         nargs="*",
@@ -62,7 +62,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     command.add_argument("--name", default="gorilla", help="name of the cluster (default gorilla)")
     command.add_argument(
         "--directory",
-        type=directory_path,
+        type=directory_path_type,
         metavar="DIR",
         help="the directory for the files (default gorilla-NAME)",
     )
@@ -82,7 +82,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     )
     database.add_argument(
         "--database-url-file",
-        type=file_path,
+        type=file_path_type,
         metavar="FILE",
         help="a file with that URL, which keeps its password off the command line",
     )
@@ -93,7 +93,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument(
         "--wheel",
-        type=file_path,
+        type=file_path_type,
         metavar="FILE",
         help="the release for the machines (default: the one that runs this command)",
     )
