@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from gorilla.api.calls import Call
 from gorilla.api.fingerprints import CACHED_BODIES_MAX, CACHED_BODY_BYTES_MAX
-from gorilla.api.parameters import PERIOD
+from gorilla.api.parameters import PERIOD_HEADER_PARAMETER
 from gorilla.domain.commands import Due
 from gorilla.service.jobs.calendar import JobStart, ScheduleError
 from gorilla.service.replication.heavy_requests import HeavyRequests
@@ -52,10 +52,10 @@ class AcquireReader:
         """Parsed single-lock requests, by their raw body."""
         self._schedule_lock = asyncio.Lock()
 
-    async def complete_label(self, call: Call, parsed: ParsedAcquire, wall_ms: int) -> None:
+    async def add_period_or_due_time(self, call: Call, parsed: ParsedAcquire, wall_ms: int) -> None:
         """Add the period header or the schedule's due time to an acquire for run-once work."""
         if parsed.start is None:
-            parsed.period_s = call.header(PERIOD.name, parse_period_header, 0)
+            parsed.period_s = call.header(PERIOD_HEADER_PARAMETER.name, parse_period_header, 0)
             return
         # Evaluating a rare schedule takes milliseconds, so a batch of them must not share one
         # iteration of the event loop.
@@ -72,10 +72,14 @@ class AcquireReader:
             weight = _estimate_resources_cost(body)
             wait_ms = await self._heavy.admit(weight, _peek_wait_ms(body), call.request.hung_up)
             return replace(_parse_acquire(call, body, ()), wait_ms=wait_ms)
-        locks = (call.path_value("resource"),)
+        locks = (call.parse_path_parameter("resource"),)
         # The cache is bypassed if there is a query, which can make the same body invalid.
         if call.buffered_body in self._parsed_bodies and not call.query_text:
-            return replace(self._parsed_bodies[call.buffered_body], locks=locks, key=call.key())
+            return replace(
+                self._parsed_bodies[call.buffered_body],
+                locks=locks,
+                key=call.parse_idempotency_key(),
+            )
         body = await call.body()
         parsed = _parse_acquire(call, body, locks)
         if not (call.errors or body.untaken) and len(body.content) <= CACHED_BODY_BYTES_MAX:
@@ -128,7 +132,7 @@ def _parse_acquire(call: Call, body: Body, locks: tuple[str, ...]) -> ParsedAcqu
         wait_ms=body.optional("wait", rules["wait"], 0),
         keep_ms=body.optional("keepPlace", rules["keepPlace"], 0),
         reason=body.optional("reason", rules["reason"], ""),
-        key=call.key(),
+        key=call.parse_idempotency_key(),
         reuse=body.optional("reuse", rules["reuse"], None),
     )
     if not is_any:

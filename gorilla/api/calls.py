@@ -27,9 +27,9 @@ _REPLAYED_HEADERS: Final = ((REPLAYED_HEADER, "true"),)
 _NO_CONTENT_RESPONSE: Final = Response(204)
 
 # Looking up an enum member costs as much as a function call.
-_PATH: Final = ArgumentSource.PATH
-_QUERY: Final = ArgumentSource.QUERY
-_KEY: Final = ArgumentSource.KEY
+_SOURCE_PATH: Final = ArgumentSource.PATH
+_SOURCE_QUERY: Final = ArgumentSource.QUERY
+_SOURCE_IDEMPOTENCY_KEY: Final = ArgumentSource.KEY
 
 
 class Call:
@@ -123,17 +123,17 @@ class Call:
             value: object
             if argument.read is not None:
                 value = await argument.read(self)
-            elif source is _PATH:
-                value = self.path_value(name)
-            elif source is _QUERY:
+            elif source is _SOURCE_PATH:
+                value = self.parse_path_parameter(name)
+            elif source is _SOURCE_QUERY:
                 value = self.parameter(name)
             else:
                 if self._query is not None:
                     self.finish_query()
                 if route.body is not None and self._body is None:
                     await self.body()  # the key's fingerprint needs the body, too
-                if source is _KEY:
-                    value = self.key()
+                if source is _SOURCE_IDEMPOTENCY_KEY:
+                    value = self.parse_idempotency_key()
                 else:
                     value = self.field(name, argument.default, is_required=argument.is_required)
             values.append(value)
@@ -147,8 +147,11 @@ class Call:
 
     # Methods for argument readers
 
-    def path_value(self, name: str) -> str:
-        parameter, segment = PATH_PARAMETERS[name], self.segments[self.route.path_places[name]]
+    def parse_path_parameter(self, name: str) -> str:
+        parameter, segment = (
+            PATH_PARAMETERS[name],
+            self.segments[self.route.path_parameter_indexes[name]],
+        )
         try:
             return parameter.rule(decode_percent(segment) if self._is_escaped else segment)
         except FieldRuleError as error:
@@ -216,7 +219,7 @@ class Call:
         value = self._body.required(name, rule)
         return default if value is None else value
 
-    def key(self) -> IdempotencyKey | None:
+    def parse_idempotency_key(self) -> IdempotencyKey | None:
         """Return the idempotency key and request fingerprint, or None; read the body first."""
         key = (
             self.header(HEADER, validate_idempotency_key, None) if HEADER in self.headers else None
@@ -246,23 +249,23 @@ class Call:
         """
         self.request.admit(waits=waits)
 
-    def unwrap(self, outcome: object) -> object:
+    def unwrap_replayed(self, outcome: object) -> object:
         """Strip the ``Replayed`` wrapper from an outcome, and mark the response as replayed."""
         if type(outcome) is Replayed:
             self.replayed = True
             return outcome.outcome
         return outcome
 
-    def expect(self, outcome: object, kind: type[T]) -> T:
+    def expect_outcome(self, outcome: object, kind: type[T]) -> T:
         """Return a command's outcome if it has the type ``kind``, or else raise it as a problem."""
         if isinstance(outcome, kind):
             return outcome
-        outcome = self.unwrap(outcome)
+        outcome = self.unwrap_replayed(outcome)
         if isinstance(outcome, kind):
             return outcome
         raise refusal_problem(outcome)
 
-    def report_age(self, age_ms: int | None, *, stale: bool) -> None:
+    def set_age_header(self, age_ms: int | None, *, stale: bool) -> None:
         if stale:
             self._response_headers = ((AGE_HEADER, str(age_ms or 0)),)
 

@@ -59,7 +59,7 @@ WRITE_PROBLEMS: Final = (*READ_PROBLEMS, Code.OUTCOME_UNKNOWN)
 BODY_PROBLEMS: Final = (Code.INVALID_JSON, Code.BODY_TOO_LARGE, Code.UNSUPPORTED_MEDIA_TYPE)
 """Problem codes from reading a request body; a declared ``body`` implies them."""
 
-_UNIT_SUFFIX: Final = re.compile(r"_(ms|s|)$")
+_UNIT_SUFFIX_REGEX: Final = re.compile(r"_(ms|s|)$")
 
 
 class Scope(StrEnum):
@@ -162,7 +162,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     handler: Handler
     arguments: tuple[Argument, ...]
     path_names: tuple[str, ...]
-    path_places: Mapping[str, int]
+    path_parameter_indexes: Mapping[str, int]
     """The index of each path parameter in ``path_names``, by name."""
     query: Mapping[str, Parameter]
     headers: tuple[Parameter, ...]
@@ -308,7 +308,7 @@ def route(
             handler=handler,
             arguments=arguments,
             path_names=path_names,
-            path_places={name: place for place, name in enumerate(path_names)},
+            path_parameter_indexes={name: place for place, name in enumerate(path_names)},
             query={parameter.name: parameter for parameter in query},
             headers=headers,
             strict_query=strict_query,
@@ -364,49 +364,55 @@ def _find_declaration_error(declared: Route) -> str | None:
 
 
 def _resolve_argument(
-    given: inspect.Parameter,
+    handler_parameter: inspect.Parameter,
     path_names: tuple[str, ...],
     query: tuple[Parameter, ...],
     body: type[msgspec.Struct] | None,
 ) -> Argument:
-    for marker in get_args(given.annotation):
+    for marker in get_args(handler_parameter.annotation):
         if isinstance(marker, Reader):
             return Argument(ArgumentSource.READER, read=marker.read)
-    name = _UNIT_SUFFIX.sub("", given.name)
+    name = _UNIT_SUFFIX_REGEX.sub("", handler_parameter.name)
     if name == "key":
         return Argument(ArgumentSource.KEY)
     if name in path_names:
         return Argument(ArgumentSource.PATH, name)
     for parameter in query:
         if name == (parameter.argument or parameter.name):
-            if given.default is not given.empty:
-                raise DeclarationError(f"the default of {given.name} belongs in its Parameter")
+            if handler_parameter.default is not handler_parameter.empty:
+                raise DeclarationError(
+                    f"the default of {handler_parameter.name} belongs in its Parameter"
+                )
             return Argument(ArgumentSource.QUERY, parameter.name)
     for field in () if body is None else fields(body):
         if name == field.name:
             if not field.required and field.default is not msgspec.UNSET:
                 raise DeclarationError(f"the default of {name} belongs at the handler's argument")
-            default = None if given.default is given.empty else given.default
+            default = (
+                None
+                if handler_parameter.default is handler_parameter.empty
+                else handler_parameter.default
+            )
             return Argument(ArgumentSource.BODY, field.encode_name, field.required, default)
-    raise DeclarationError(f"the argument {given.name} is not declared")
+    raise DeclarationError(f"the argument {handler_parameter.name} is not declared")
 
 
 def _collect_field_rules(
-    body: type[msgspec.Struct], given: Mapping[str, FieldRule]
+    body: type[msgspec.Struct], overrides: Mapping[str, FieldRule]
 ) -> dict[str, FieldRule]:
     rules = {}
     for field in fields(body):
-        rule = given.get(field.encode_name) or _find_rule(field.type)
+        rule = overrides.get(field.encode_name) or _find_field_rule(field.type)
         if rule is None:
             raise DeclarationError(f"{body.__name__}.{field.name} has no rule")
         rules[field.encode_name] = rule
     return rules
 
 
-def _find_rule(annotation: object) -> FieldRule | None:
+def _find_field_rule(annotation: object) -> FieldRule | None:
     if isinstance(annotation, ReadBy):
         return annotation.rule
-    return next(filter(None, map(_find_rule, reversed(get_args(annotation)))), None)
+    return next(filter(None, map(_find_field_rule, reversed(get_args(annotation)))), None)
 
 
 def _split_docstring(handler: Handler) -> tuple[str, str, str]:

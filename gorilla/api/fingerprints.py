@@ -15,7 +15,7 @@ CACHED_BODIES_MAX: Final = 1_024
 
 _FINGERPRINT_BYTES: Final = 16
 
-_encode_sorted = msgspec.json.Encoder(order="sorted").encode
+_encode_json_sorted = msgspec.json.Encoder(order="sorted").encode
 
 
 def fingerprint_request(
@@ -38,7 +38,7 @@ def fingerprint_request(
 
     """
     what = [method, list(path), {name: list(values) for name, values in query.items()}]
-    digest = blake2b(_encode_sorted(what), digest_size=_FINGERPRINT_BYTES)
+    digest = blake2b(_encode_json_sorted(what), digest_size=_FINGERPRINT_BYTES)
     digest.update(
         _canonicalise_json(body)
         if len(body) > CACHED_BODY_BYTES_MAX
@@ -52,7 +52,7 @@ def fingerprint_request(
 def _canonicalise_json(body: bytes) -> bytes:
     """Return JSON in a canonical form; invalid JSON is returned unchanged."""
     try:
-        return _encode_sorted(
+        return _encode_json_sorted(
             json.loads(body, parse_int=_preserve_number, parse_float=_preserve_number)
         )
     except (ValueError, RecursionError):

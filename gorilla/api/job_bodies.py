@@ -13,14 +13,14 @@ from gorilla.service.jobs.watch import JobCounts, JobView
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import seconds, timestamp
 
-REPLACED_SCHEDULE_LISTED_MS: Final = 30 * 24 * 3600 * 1000
+REPLACED_SCHEDULE_VISIBILITY_MS: Final = 30 * 24 * 3600 * 1000
 """How long job lists still show a schedule that another has replaced. It is shown because it may
 really be a second cron entry that has stopped running."""
 
 
 def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
     status, now_ms = view.status, view.now_wall_ms
-    since_ms = 0 if with_replaced else now_ms - REPLACED_SCHEDULE_LISTED_MS
+    since_ms = 0 if with_replaced else now_ms - REPLACED_SCHEDULE_VISIBILITY_MS
     schedules = (x for x in status.schedules if x.replaced_by is None or x.due_wall_ms >= since_ms)
     return JobBody(
         resource=status.runs.lock,
@@ -33,7 +33,7 @@ def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
     )
 
 
-def counts_body(counts: JobCounts) -> JobCountsBody:
+def job_counts_body(counts: JobCounts) -> JobCountsBody:
     return JobCountsBody(
         **{state.value: counts.states[state] for state in JobState},
         overrun=counts.overrun,

@@ -148,21 +148,21 @@ def cursor_parameter(description: str) -> Parameter:
     )
 
 
-def limit_parameter(description: str, most: int, default: int | None) -> Parameter:
-    schema = {"type": "integer", "minimum": 1, "maximum": most}
+def limit_parameter(description: str, maximum: int, default: int | None) -> Parameter:
+    schema = {"type": "integer", "minimum": 1, "maximum": maximum}
     shown = {} if default is None else {"default": default}
-    return Parameter("limit", description, bounded_int(1, most), {**schema, **shown}, default)
+    return Parameter("limit", description, bounded_int(1, maximum), {**schema, **shown}, default)
 
 
-def page_size_parameter(what: str) -> Parameter:
+def page_size_parameter(item_name: str) -> Parameter:
     return limit_parameter(
-        f"The maximum number of {what} to return.", PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT
+        f"The maximum number of {item_name} to return.", PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT
     )
 
 
-PREFIX: Final = prefix_parameter("prefix", "Only locks whose names begin with this.")
+PREFIX_PARAMETER: Final = prefix_parameter("prefix", "Only locks whose names begin with this.")
 
-PERIOD: Final = Parameter(
+PERIOD_HEADER_PARAMETER: Final = Parameter(
     schedules.PERIOD_HEADER,
     "With onceFor: the length in seconds of the period that the label names. Runs for different "
     "periods don't count for each other, although a day and a week may have the same label. It is "
@@ -192,15 +192,15 @@ OUTER_HOLDS: Final = Parameter(
 
 AGE_HEADER: Final = "X-Gorilla-Age-Ms"
 
-_CONSISTENCIES: Final = ("linearizable", "stale")
-_validate_consistency = one_of(*_CONSISTENCIES)
+_CONSISTENCY_LEVELS: Final = ("linearizable", "stale")
+_validate_consistency = one_of(*_CONSISTENCY_LEVELS)
 
-CONSISTENCY: Final = Parameter(
+CONSISTENCY_PARAMETER: Final = Parameter(
     "consistency",
     "linearizable: the current state, confirmed by a majority. stale: an immediate read of the "
     f"node's local state; the header {AGE_HEADER} gives its approximate age.",
     lambda text: _validate_consistency(text) == "stale",
-    {"type": "string", "enum": list(_CONSISTENCIES), "default": "linearizable"},
+    {"type": "string", "enum": list(_CONSISTENCY_LEVELS), "default": "linearizable"},
     default=False,
     argument="stale",
 )

@@ -58,7 +58,7 @@ log = logging.getLogger("gorilla.api.problem_answers")  # log lines have always 
 
 _BEARER_CHALLENGE: Final = (("WWW-Authenticate", 'Bearer realm="gorilla"'),)
 
-_NOT_SERVED_CODES: Final[tuple[tuple[type[NotServedError], ProblemCode], ...]] = (
+_CODES_BY_NOT_SERVED_ERROR: Final[tuple[tuple[type[NotServedError], ProblemCode], ...]] = (
     (NoLeaderError, ProblemCode.NO_QUORUM),
     (StartingError, ProblemCode.STARTING),
     (DrainingError, ProblemCode.DRAINING),
@@ -70,16 +70,16 @@ LIMIT_RETRY_AFTER_S: Final = 5.0
 """The Retry-After value when a cluster-wide limit is reached, or while grants are suspended after a
 restore."""
 
-_OVERLOAD_BOUNDS: Final = {"locks_max", "fencing_token_max"}
+_LIMITS_REPORTED_AS_OVERLOAD: Final = {"locks_max", "fencing_token_max"}
 """The cluster-wide limits on leases that are reported with status 503, as the API promises."""
 
-_PER_ITEM_BOUNDS: Final = {"waiters_per_lock_max", "session_leases_max", "deadlock_steps_max"}
+_PER_ITEM_LIMIT_NAMES: Final = {"waiters_per_lock_max", "session_leases_max", "deadlock_steps_max"}
 """The limits that apply per lock, session or request; all other limits are cluster-wide."""
 
 _DELETE_CHECKPOINTS_HINT: Final = (
     " Delete checkpoints that are no longer needed (DELETE /api/v1/checkpoints/NAME)."
 )
-_REMEDIES: Final = {
+_REMEDY_BY_LIMIT_NAME: Final = {
     "checkpoints_max": _DELETE_CHECKPOINTS_HINT,
     "checkpoints_bytes_max": _DELETE_CHECKPOINTS_HINT,
     "labelled_locks_max": " Retire the jobs that are no longer used: gorilla job retire --prefix "
@@ -123,12 +123,14 @@ def problem_for_error(error: Exception, request_id: str) -> ProblemError:
         case ProblemError():
             return error
         case NotServedError():
-            code = next(code for kind, code in _NOT_SERVED_CODES if isinstance(error, kind))
+            code = next(
+                code for kind, code in _CODES_BY_NOT_SERVED_ERROR if isinstance(error, kind)
+            )
             return ProblemError(code, str(error), retry_after_s=error.retry_after_s)
         case AccessError() | LimitReachedError():
             return _access_problem(error)
         case MemberNotFoundError() | ChangeRefusedError() | UpgradeUnfinishedError():
-            return _change_problem(error)
+            return _cluster_change_problem(error)
         case OutcomeUnknownError() | ArchiveError():
             return _unknown_outcome_or_archive_problem(error)
         case _:
@@ -150,7 +152,7 @@ def _access_problem(error: AccessError | LimitReachedError) -> ProblemError:
     return ProblemError(ProblemCode.FORBIDDEN, str(error), extra={"missing": given})
 
 
-def _change_problem(
+def _cluster_change_problem(
     error: MemberNotFoundError | ChangeRefusedError | UpgradeUnfinishedError,
 ) -> ProblemError:
     if isinstance(error, MemberNotFoundError):
@@ -203,7 +205,7 @@ def holder_changed_problem(outcome: Held, token: int | None) -> ProblemError:
 
 
 @refusal_problem.register
-def _held_problem(outcome: Held) -> ProblemError:
+def _lock_held_problem(outcome: Held) -> ProblemError:
     extra: dict[str, object] = {
         "holder": HolderBody(
             owner=outcome.holder,
@@ -222,7 +224,7 @@ def _held_problem(outcome: Held) -> ProblemError:
 
 
 @refusal_problem.register
-def _reserved_problem(outcome: Reserved) -> ProblemError:
+def _lock_reserved_problem(outcome: Reserved) -> ProblemError:
     return ProblemError(
         ProblemCode.LOCK_HELD,
         f"{outcome.holder!r} queued for {outcome.lock!r} earlier and comes first: queue too "
@@ -254,13 +256,13 @@ def _timeout_too_short_problem(outcome: TtlTooShort) -> ProblemError:
 
 @refusal_problem.register
 def _limit_reached_problem(outcome: Full) -> ProblemError:
-    shared = "" if outcome.bound in _PER_ITEM_BOUNDS else "; all callers share it"
+    shared = "" if outcome.bound in _PER_ITEM_LIMIT_NAMES else "; all callers share it"
     detail = f"The cluster's limit {outcome.bound} is reached{shared}."
-    if outcome.bound in _OVERLOAD_BOUNDS:
+    if outcome.bound in _LIMITS_REPORTED_AS_OVERLOAD:
         return ProblemError(ProblemCode.OVERLOADED, detail)
     return ProblemError(
         ProblemCode.QUOTA_EXCEEDED,
-        f"{detail} Nothing was done.{_REMEDIES.get(outcome.bound, '')}",
+        f"{detail} Nothing was done.{_REMEDY_BY_LIMIT_NAME.get(outcome.bound, '')}",
         extra={"bound": outcome.bound},
         retry_after_s=LIMIT_RETRY_AFTER_S,
     )

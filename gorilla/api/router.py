@@ -38,7 +38,7 @@ _DOUBLED_PREFIX_HINT: Final = (
 )
 _MISSING_PREFIX_HINT: Final = "The paths of the API begin with /api/v1/."
 _RESOURCE_PLACEHOLDER: Final = "{resource}"
-_BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_INVALID_PERCENT_ESCAPE_REGEX: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 
 
 Segments = Sequence[str]
@@ -122,8 +122,12 @@ def _group_templates(templates: dict[str, dict[str, Route]]) -> dict[int, list[_
     for template, methods in templates.items():
         segments = template.split("/")
         form = tuple(segment.startswith("{") for segment in segments)
-        literals = _make_selector([at for at, is_parameter in enumerate(form) if not is_parameter])
-        parameters = _make_selector([at for at, is_parameter in enumerate(form) if is_parameter])
+        literals = _make_segment_selector(
+            [at for at, is_parameter in enumerate(form) if not is_parameter]
+        )
+        parameters = _make_segment_selector(
+            [at for at, is_parameter in enumerate(form) if is_parameter]
+        )
         shape = shapes.setdefault(form, _TemplateShape(literals, parameters, {}))
         shape.templates[literals(segments)] = methods
     by_length: dict[int, list[_TemplateShape]] = {}
@@ -133,11 +137,11 @@ def _group_templates(templates: dict[str, dict[str, Route]]) -> dict[int, list[_
     return by_length
 
 
-def _make_selector(places: list[int]) -> _SegmentSelector:
-    """Return a function that selects the path segments at the indexes ``places``."""
-    if len(places) > 1:
-        return itemgetter(*places)
-    return itemgetter(slice(places[0], places[0] + 1) if places else slice(0))
+def _make_segment_selector(indexes: list[int]) -> _SegmentSelector:
+    """Return a function that selects the path segments at the indexes ``indexes``."""
+    if len(indexes) > 1:
+        return itemgetter(*indexes)
+    return itemgetter(slice(indexes[0], indexes[0] + 1) if indexes else slice(0))
 
 
 def split_target(target: str) -> tuple[str, str]:
@@ -177,7 +181,7 @@ def decode_percent(text: str) -> str:
     """
     if text.isascii() and "%" not in text:
         return text
-    if _BAD_PERCENT.search(text):
+    if _INVALID_PERCENT_ESCAPE_REGEX.search(text):
         raise FieldRuleError("has an invalid percent sequence")
     try:
         # aiohttp passes bytes that are not UTF-8 as lone surrogates; here they are detected.

@@ -8,13 +8,13 @@ PAUSE_FACTOR: Final = 50
 """The pause after computing a response, as a multiple of the computation time. With it, a hundred
 viewers of the same page cost little more than one."""
 
-PAUSE_S_MAX: Final = 0.25
+RECOMPUTE_PAUSE_S_MAX: Final = 0.25
 
 TRACKED_KEYS_MAX: Final = 64
 """Maximum number of request keys whose pauses are tracked."""
 
 
-class _Pause:
+class _RecomputePause:
     """The pause before a response may be recomputed, and the task that will then recompute it."""
 
     __slots__ = ("next_response", "until_s")
@@ -31,10 +31,12 @@ class SharedResponses:
     waits, and shares a fresh response with the other waiting requests.
     """
 
-    def __init__(self, pause: int = PAUSE_FACTOR, pause_s_max: float = PAUSE_S_MAX) -> None:
+    def __init__(
+        self, pause: int = PAUSE_FACTOR, pause_s_max: float = RECOMPUTE_PAUSE_S_MAX
+    ) -> None:
         self._pause = pause
         self._pause_s_max = pause_s_max
-        self._pauses: dict[Hashable, _Pause] = {}
+        self._pauses: dict[Hashable, _RecomputePause] = {}
 
     async def get_or_compute(self, key: Hashable, compute: Callable[[], Awaitable[bytes]]) -> bytes:
         """Return the result of ``compute``, immediately or after the current pause.
@@ -50,13 +52,15 @@ class SharedResponses:
             return await self._compute_and_pause(key, compute)
         if pause.next_response is None:
             pause.next_response = loop.create_task(self._compute_after_pause(key, pause, compute))
-            pause.next_response.add_done_callback(_retrieve_error)  # even if no caller is left
+            pause.next_response.add_done_callback(
+                _mark_exception_retrieved
+            )  # even if no caller is left
         next_response = pause.next_response
         await asyncio.wait((next_response,))  # unlike the task itself, this may be cancelled
         return next_response.result()
 
     async def _compute_after_pause(
-        self, key: Hashable, pause: _Pause, compute: Callable[[], Awaitable[bytes]]
+        self, key: Hashable, pause: _RecomputePause, compute: Callable[[], Awaitable[bytes]]
     ) -> bytes:
         loop = asyncio.get_running_loop()
         over = loop.create_future()
@@ -78,10 +82,10 @@ class SharedResponses:
             if len(self._pauses) >= TRACKED_KEYS_MAX:
                 self._pauses.clear()
             until_s = ended_s + min(self._pause_s_max, self._pause * (ended_s - began_s))
-            self._pauses[key] = _Pause(until_s)
+            self._pauses[key] = _RecomputePause(until_s)
 
 
-def _retrieve_error(task: "asyncio.Task[bytes]") -> None:
+def _mark_exception_retrieved(task: "asyncio.Task[bytes]") -> None:
     """Prevent asyncio from logging a failure: it is raised to the waiting callers."""
     if not task.cancelled():
         task.exception()

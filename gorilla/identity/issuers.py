@@ -40,7 +40,7 @@ _JWT_PREFIX: Final = "ey"
 """The prefix of a base64url-encoded JSON object, and therefore of a JWT."""
 
 _JWT_DOT_COUNT: Final = 2
-_SHOWN_CHARS: Final = 100
+_SHOWN_VALUE_CHARS_MAX: Final = 100
 
 
 def _build_identity(issuer: str, subject: str) -> str:
@@ -75,11 +75,11 @@ class TrustedIssuer:
             claims, is_expired = self._decode_claims(token, key, may_be_expired=True), True
         config = self._config
         if not claims["sub"].isprintable():
-            raise self._refusal("its sub must have printable characters")
+            raise self._token_rejected_error("its sub must have printable characters")
         identity = _build_identity(config.name, claims["sub"])
         grants = grants_for(config.rule, claims)
         if not grants:
-            raise self._refusal(
+            raise self._token_rejected_error(
                 f"no rule matches it; it has {_format_claims(config.rule, claims)}. An operator can"
                 " add a rule to [[access.issuer]]"
             )
@@ -108,7 +108,7 @@ class TrustedIssuer:
                     f" keys are read again in {math.ceil(due_s)} s.",
                     due_s,
                 )
-            raise self._refusal(
+            raise self._token_rejected_error(
                 f"the issuer has no key {sought[0]!r:.100} for the algorithm {sought[1]!r:.100}"
             )
         return key
@@ -133,14 +133,14 @@ class TrustedIssuer:
         except jwt.ExpiredSignatureError:
             raise
         except jwt.InvalidAudienceError as error:
-            raise self._refusal(
+            raise self._token_rejected_error(
                 f"it is for another audience than {self._config.audience!r}. Clients that fetch"
                 " tokens ask for the one in GORILLA_TOKEN_AUDIENCE"
             ) from error
         except jwt.PyJWTError as error:
-            raise self._refusal(str(error)) from error
+            raise self._token_rejected_error(str(error)) from error
 
-    def _refusal(self, why: str) -> UnauthenticatedError:
+    def _token_rejected_error(self, why: str) -> UnauthenticatedError:
         return UnauthenticatedError(
             f"The token of issuer {self._config.name} is not accepted: {why.rstrip('.')}."
         )
@@ -164,8 +164,8 @@ class TrustedIssuers(CredentialVerifier):
             issuer.keys.on_retired = on_retired
 
     @override
-    def accepts(self, proof: str) -> bool:
-        return proof.startswith(_JWT_PREFIX) and proof.count(".") == _JWT_DOT_COUNT
+    def accepts(self, credential: str) -> bool:
+        return credential.startswith(_JWT_PREFIX) and credential.count(".") == _JWT_DOT_COUNT
 
     @override
     async def verify(self, credential: str) -> VerifiedCredential:
@@ -186,8 +186,11 @@ class TrustedIssuers(CredentialVerifier):
             credential, unverified["header"], unverified["payload"].get("iat")
         )
 
-    def _advise_on_unknown_issuer(self, named: object) -> str:
-        if any(one.rstrip("/").lower() == str(named).rstrip("/").lower() for one in self._issuers):
+    def _advise_on_unknown_issuer(self, issuer_claim: object) -> str:
+        if any(
+            trusted.rstrip("/").lower() == str(issuer_claim).rstrip("/").lower()
+            for trusted in self._issuers
+        ):
             return (
                 "A trusted issuer differs only in case or a trailing /: an operator must"
                 " write it in [[access.issuer]] exactly as the token has it."
@@ -198,8 +201,10 @@ class TrustedIssuers(CredentialVerifier):
         """Load the issuers' keys now and refresh them periodically, until ``stop`` is set."""
         caches = [issuer.keys for issuer in self._issuers.values()]
         while caches and not stop.is_set():
-            await asyncio.gather(*(keys.read() for keys in caches if keys.due_in_s <= 0))
-            due_s = min(keys.due_in_s for keys in caches)
+            await asyncio.gather(
+                *(keys.read() for keys in caches if keys.seconds_until_refresh <= 0)
+            )
+            due_s = min(keys.seconds_until_refresh for keys in caches)
             await is_set_within(stop, min(max(REFRESH_CHECK_S_MIN, due_s), REFRESH_CHECK_S_MAX))
 
 
@@ -249,6 +254,6 @@ def _format_claims(rules: Sequence[IssuerRule], claims: Mapping[str, Any]) -> st
     return ", ".join(
         f"no {name}"
         if (value := _find_claim(claims, name)) is None
-        else f"{name} = {value!r:.{_SHOWN_CHARS}}"
+        else f"{name} = {value!r:.{_SHOWN_VALUE_CHARS_MAX}}"
         for name in names
     )

@@ -29,7 +29,7 @@ ALGORITHMS: Final = frozenset({
 })  # fmt: skip
 """Accepted algorithms. All are asymmetric: with a symmetric one, any verifier could also sign."""
 
-KEYS_MAX: Final = 100
+KEYS_PER_ISSUER_MAX: Final = 100
 """Maximum number of keys loaded per issuer."""
 
 _PUBLIC_JWK_FIELDS: Final = ("kty", "alg", "kid", "crv", "n", "e", "x", "y")
@@ -47,7 +47,7 @@ class IssuerKeys:
     def __iter__(self) -> Iterator[PyJWK]:
         return iter(self._keys)
 
-    def reuse_unchanged(self, earlier: "IssuerKeys") -> "IssuerKeys":
+    def reuse_unchanged_keys(self, earlier: "IssuerKeys") -> "IssuerKeys":
         """Return this key set, reusing the key objects of ``earlier`` for unchanged keys."""
         return IssuerKeys(
             next((one for one in earlier if _is_same_key(one, key)), key) for key in self._keys
@@ -78,18 +78,18 @@ def parse_key_set(content: bytes) -> IssuerKeys:
     listed = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(listed, list):
         raise ValueError('it is not a JWK set: {"keys": […]}')  # noqa: TRY004  a fault in a document
-    keys = IssuerKeys(filter(None, map(_parse_key, listed[:KEYS_MAX])))
+    keys = IssuerKeys(filter(None, map(_parse_key, listed[:KEYS_PER_ISSUER_MAX])))
     if not keys:
         raise ValueError("it has no public key that verifies signatures")
     return keys
 
 
-def _parse_key(listed: object) -> PyJWK | None:
-    if not isinstance(listed, dict) or listed.get("use", "sig") != "sig":
+def _parse_key(jwk: object) -> PyJWK | None:
+    if not isinstance(jwk, dict) or jwk.get("use", "sig") != "sig":
         return None
-    if "alg" in listed and str(listed["alg"]) not in ALGORITHMS:
+    if "alg" in jwk and str(jwk["alg"]) not in ALGORITHMS:
         return None
-    public: dict[str, Any] = {name: listed[name] for name in _PUBLIC_JWK_FIELDS if name in listed}
+    public: dict[str, Any] = {name: jwk[name] for name in _PUBLIC_JWK_FIELDS if name in jwk}
     try:
         key = PyJWK(public)
     except (PyJWTError, UnsupportedAlgorithm, LookupError, TypeError, ValueError, AttributeError):
@@ -98,11 +98,11 @@ def _parse_key(listed: object) -> PyJWK | None:
     return key if key.algorithm_name in ALGORITHMS else None
 
 
-def _is_same_key(one: PyJWK, other: PyJWK) -> bool:
+def _is_same_key(first: PyJWK, second: PyJWK) -> bool:
     return (
-        one.key_id == other.key_id
-        and one.algorithm_name == other.algorithm_name
-        and bool(one.key == other.key)
+        first.key_id == second.key_id
+        and first.algorithm_name == second.algorithm_name
+        and bool(first.key == second.key)
     )
 
 
@@ -236,7 +236,7 @@ async def _fetch(url: str) -> bytes:
 
 # -- the cache
 
-RETRY_S: Final = 30.0
+REFRESH_RETRY_S: Final = 30.0
 """Delay before the background refresh retries a failed load of the keys (seconds)."""
 
 FIRST_RETRY_S: Final = 5.0
@@ -290,11 +290,11 @@ class KeyCache:
         return bool(self._keys) and self.fault is None and self._reading is None
 
     @property
-    def due_in_s(self) -> float:
+    def seconds_until_refresh(self) -> float:
         """Time until the next scheduled refresh (seconds)."""
         now_s = self._clock.monotonic()
         due_s = self._read_s + self._source.refresh_s
-        return max(due_s, self._tried_s + RETRY_S) - now_s
+        return max(due_s, self._tried_s + REFRESH_RETRY_S) - now_s
 
     def retry_after_for_token(self, issued_s: object) -> float:
         """Return the seconds to wait before retrying a token whose signing key is unknown.
@@ -332,11 +332,15 @@ class KeyCache:
         try:
             keys = parse_key_set(await self._source.read())
         except (KeysUnavailableError, ValueError) as error:
-            self._fail(str(error))
+            self._record_load_failure(str(error))
         else:
             if self.fault is not None or not self._keys:
                 log.info("the keys of issuer %s are here: %d", self.name, len(keys))
-            earlier, self._keys, self.fault = self._keys, keys.reuse_unchanged(self._keys), None
+            earlier, self._keys, self.fault = (
+                self._keys,
+                keys.reuse_unchanged_keys(self._keys),
+                None,
+            )
             self._read_s, self._logged_s = self._clock.monotonic(), float("-inf")
             self._read_wall_ms = began_wall_ms
             for retired in set(earlier) - set(self._keys):
@@ -344,7 +348,7 @@ class KeyCache:
         finally:
             self._reading = None
 
-    def _fail(self, why: str) -> None:
+    def _record_load_failure(self, why: str) -> None:
         self.fault = why
         now_s = self._clock.monotonic()
         if now_s - self._logged_s < OUTAGE_LOG_INTERVAL_S:

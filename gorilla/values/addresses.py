@@ -19,8 +19,8 @@ HOST_CHARS_MAX: Final = 253
 ANY_HOST: Final = "*"
 """Every address of the machine, IPv4 and IPv6; ``0.0.0.0`` and ``::`` each mean only one family."""
 
-_INVALID_IPV4: Final = "an IPv4 address consists of four numbers from 0 to 255"
-_INVALID_HOST: Final = (
+_INVALID_IPV4_MESSAGE: Final = "an IPv4 address consists of four numbers from 0 to 255"
+_INVALID_HOST_MESSAGE: Final = (
     "this is not a valid host name; write letters, digits and - with dots between"
 )
 
@@ -109,7 +109,7 @@ def parse_configured_address(text: str) -> Address:
 
     """
     text = trimmed(text)
-    _check_form(text, "host:port")
+    _reject_url_or_whitespace(text, "host:port")
     address = parse_address(text)
     if address.host == ANY_HOST:
         return address
@@ -152,7 +152,7 @@ def parse_host(written: str, *, may_be_pattern: bool = False) -> str:
 
     """
     text = trimmed(written)
-    _check_form(text, "only the name or the IP address")
+    _reject_url_or_whitespace(text, "only the name or the IP address")
     if _parse_ip(inner := text.removeprefix("[").removesuffix("]")) is not None:
         return inner
     if found := re.fullmatch(r"(\[.*\]|[^:]+):[0-9]+", text):
@@ -161,17 +161,17 @@ def parse_host(written: str, *, may_be_pattern: bool = False) -> str:
     host = text.removeprefix(star).removesuffix(".")
     _check_host(host)
     if host.replace(".", "").isdigit() and _parse_ip(host) is None:
-        raise ValueError(_INVALID_IPV4)
+        raise ValueError(_INVALID_IPV4_MESSAGE)
     return star + host.encode("idna").decode()
 
 
-def _check_form(text: str, wanted: str) -> None:
+def _reject_url_or_whitespace(text: str, expected_form: str) -> None:
     if scheme := re.match(r"[A-Za-z][A-Za-z0-9+.-]*://", text):
-        raise ValueError(f"leave out {scheme[0]}; write {wanted}")
+        raise ValueError(f"leave out {scheme[0]}; write {expected_form}")
     if "/" in text:
-        raise ValueError(f"leave out the / and everything after it; write {wanted}")
+        raise ValueError(f"leave out the / and everything after it; write {expected_form}")
     if re.search(r"\s", text):
-        raise ValueError(f"must not contain a space; write {wanted}")
+        raise ValueError(f"must not contain a space; write {expected_form}")
 
 
 def _check_host(host: str) -> None:
@@ -183,14 +183,14 @@ def _check_host(host: str) -> None:
         try:
             socket.inet_aton(host)
         except OSError:
-            raise ValueError(_INVALID_IPV4) from None
+            raise ValueError(_INVALID_IPV4_MESSAGE) from None
         return
     try:
         host.encode("idna")
     except UnicodeError:
-        raise ValueError(_INVALID_HOST) from None
+        raise ValueError(_INVALID_HOST_MESSAGE) from None
     if len(host) > HOST_CHARS_MAX or not re.fullmatch(r"[\w.-]+", host):
-        raise ValueError(_INVALID_HOST)
+        raise ValueError(_INVALID_HOST_MESSAGE)
 
 
 def _parse_ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

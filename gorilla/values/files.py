@@ -16,13 +16,13 @@ NOT_A_FILE_NAME_MESSAGE: Final = (
     " because it may be a secret"
 )
 
-_WORD: Final = r"(?:[A-Z]{1,15}|[A-Za-z]\d?[a-z]|[a-z]{0,15}(?:[A-Z][a-z]{2,14})*)\d{0,4}"
-_FILE_NAME: Final = rf"""(?x)
+_WORD_PATTERN: Final = r"(?:[A-Z]{1,15}|[A-Za-z]\d?[a-z]|[a-z]{0,15}(?:[A-Z][a-z]{2,14})*)\d{0,4}"
+_PLAUSIBLE_FILE_NAME_PATTERN: Final = rf"""(?x)
       .{{0,15}}                             # too short for a secret
     | .*\.\w{{1,8}}["']?                    # has an extension
     | ["']?(?:\.+|~[\w-]*|\w:|\\)[/\\].*    # begins like a path
     | ["']?/(?:[a-z]{{3,}}/|.*[-_. ]).*     # so does base64, but it hardly goes on like this
-    | ["']?{_WORD}(?:[-_/+=.@]{_WORD})*["']?"""
+    | ["']?{_WORD_PATTERN}(?:[-_/+=.@]{_WORD_PATTERN})*["']?"""
 
 
 class FileError(ValueError):
@@ -95,7 +95,7 @@ def looks_like_secret(name: str | os.PathLike[str]) -> bool:
     text = trimmed(os.fspath(name))
     if os.path.lexists(name) or os.path.lexists(text):
         return False
-    return "-----BEGIN" in text or re.fullmatch(_FILE_NAME, text) is None
+    return "-----BEGIN" in text or re.fullmatch(_PLAUSIBLE_FILE_NAME_PATTERN, text) is None
 
 
 def read_small_file(name: str | Path) -> bytes:

@@ -10,26 +10,28 @@ from typing import Final
 from gorilla.text.unicode import trimmed
 
 # The patterns are compiled on use: most programs have no label.
-_UNEXPANDED_VARIABLE: Final = (
+_UNEXPANDED_VARIABLE_PATTERN: Final = (
     r"\$[({]|(?<!\w)\$[A-Za-z_]|`.+`|\{\{|%Y|%F(?![0-9A-Fa-f])|\A%[A-Z_]{3,}%"
 )
-_PERIOD: Final = (
+_PERIOD_PATTERN: Final = (
     # Allow only a few digits and a unit, so that the commit id 123456d is not taken for a period.
     r"(?i)(?:[1-9][0-9]{0,2} ?(?:[smhdw]|(?:sec|second|min|minute|hour|day|week|month)s?))"
     r"|@?(?:hour|dai|night|week|month|year)ly|hour|day|today|week|month"
     r"|(?=.*\*)(?:[0-9*][0-9*/,-]* +){2}\S+(?: +\S+){2,3}"
 )
-_PATTERN: Final = r"\*\Z|(?:\A|/)\*|(?<![${])\{[^{}\"':]*(?:\.\.|,)[^{}\"':]*\}|\[\w-\w\]"
+_SHELL_GLOB_PATTERN: Final = (
+    r"\*\Z|(?:\A|/)\*|(?<![${])\{[^{}\"':]*(?:\.\.|,)[^{}\"':]*\}|\[\w-\w\]"
+)
 
 
 def find_label_warning(text: str) -> str | None:
     """Return a warning, with the remedy, if a label is probably a mistake; otherwise None."""
-    if re.search(_UNEXPANDED_VARIABLE, text):
+    if re.search(_UNEXPANDED_VARIABLE_PATTERN, text):
         return (
             f"the label {text!r} has a variable or a command that nothing has expanded, so it is "
             "the same each time, and the work runs only once. Pass its value, or state a schedule"
         )
-    if re.fullmatch(_PERIOD, text):
+    if re.fullmatch(_PERIOD_PATTERN, text):
         return (
             f"the label {text!r} looks like a period, but a label is done for good, so the work "
             "runs only once. To repeat the work, state a schedule or a period instead"
@@ -50,12 +52,12 @@ def _is_invisible(character: str) -> bool:
 
 def is_pattern(text: str) -> bool:
     """Return whether a lock name is written like a shell's pattern: ``gpu/*``, ``gpu/{1..3}``."""
-    return re.search(_PATTERN, text) is not None
+    return re.search(_SHELL_GLOB_PATTERN, text) is not None
 
 
 def find_lock_name_warning(text: str) -> str | None:
     """Return a warning, with the remedy, if a name in a list of locks is probably a mistake."""
-    if re.search(_UNEXPANDED_VARIABLE, text):
+    if re.search(_UNEXPANDED_VARIABLE_PATTERN, text):
         return (
             f"the lock name {text!r} has a variable or a command that nothing has expanded. Pass "
             "its value"

@@ -17,21 +17,23 @@ _UNIT_NAMES_BY_SECONDS: Final = {
     "86400": "d day days",
     "604800": "w wk wks week weeks",
 }
-_UNITS: Final = {
+_SECONDS_BY_UNIT_NAME: Final = {
     word: Decimal(size) for size, words in _UNIT_NAMES_BY_SECONDS.items() for word in words.split()
 }
 
-_DASHES: Final = dict.fromkeys(map(ord, "\u2010\u2011\u2012\u2013\u2014\u2212"), "-")
+_DASH_TRANSLATION: Final = dict.fromkeys(map(ord, "\u2010\u2011\u2012\u2013\u2014\u2212"), "-")
 """The characters that word processors and web pages substitute for a minus sign."""
 
 # The patterns are compiled on use: every command parses a duration, mostly of the simple form.
-_SIMPLE_FORM: Final = r"([0-9]+(?:\.[0-9]+)?)([smhd]?)"
-_FLAGS: Final = re.ASCII | re.IGNORECASE
-_NUMBER: Final = r"[0-9]+(?:[.,][0-9]+)?"
-_PART: Final = rf"({_NUMBER}) ?([a-z]+)"
-_PARTS: Final = rf"{_PART}(?:(?:,| and)? ?{_PART})*"
-_ISO_8601: Final = rf"P((?:{_NUMBER}[DW])*)(?:T((?:{_NUMBER}[HMS])+))?"
-_CLOCK: Final = r"([0-9]+):([0-5][0-9]):([0-5][0-9](?:\.[0-9]+)?)"
+_SIMPLE_DURATION_PATTERN: Final = r"([0-9]+(?:\.[0-9]+)?)([smhd]?)"
+_REGEX_FLAGS: Final = re.ASCII | re.IGNORECASE
+_NUMBER_PATTERN: Final = r"[0-9]+(?:[.,][0-9]+)?"
+_NUMBER_WITH_UNIT_PATTERN: Final = rf"({_NUMBER_PATTERN}) ?([a-z]+)"
+_COMPOUND_DURATION_PATTERN: Final = (
+    rf"{_NUMBER_WITH_UNIT_PATTERN}(?:(?:,| and)? ?{_NUMBER_WITH_UNIT_PATTERN})*"
+)
+_ISO_8601_PATTERN: Final = rf"P((?:{_NUMBER_PATTERN}[DW])*)(?:T((?:{_NUMBER_PATTERN}[HMS])+))?"
+_HH_MM_SS_PATTERN: Final = r"([0-9]+):([0-5][0-9]):([0-5][0-9](?:\.[0-9]+)?)"
 
 _AMBIGUOUS_FORMS: Final = (
     (r"-.*", "it is negative"),
@@ -51,7 +53,7 @@ _AMBIGUOUS_FORMS: Final = (
 
 def plain(text: str) -> str:
     """Return ``text`` trimmed, with single spaces and plain minus signs."""
-    return " ".join(trimmed(text).translate(_DASHES).split())
+    return " ".join(trimmed(text).translate(_DASH_TRANSLATION).split())
 
 
 def seconds_of(text: str) -> float:
@@ -61,41 +63,43 @@ def seconds_of(text: str) -> float:
         ValueError: The text is not a duration, or is ambiguous.
 
     """
-    typed = plain(text)
-    if usual := re.fullmatch(_SIMPLE_FORM, typed):
-        seconds = float(Decimal(usual[1]) * _UNITS[usual[2] or "s"])
-    elif remedy := doubt_in(typed):
+    normalized = plain(text)
+    if usual := re.fullmatch(_SIMPLE_DURATION_PATTERN, normalized):
+        seconds = float(Decimal(usual[1]) * _SECONDS_BY_UNIT_NAME[usual[2] or "s"])
+    elif remedy := doubt_in(normalized):
         raise ValueError(f"{text!r} is not a length of time: {remedy}")
     else:
-        seconds = _parse_seconds(_with_unit_suffixes(typed))
+        seconds = _parse_seconds(_with_unit_suffixes(normalized))
     if not math.isfinite(seconds):
         raise ValueError(f"{text!r} is not a length of time; {EXAMPLES}")
     return seconds
 
 
-def doubt_in(typed: str) -> str:
-    """Return a hint if ``typed`` is an ambiguous or negative duration; otherwise return ""."""
-    return next((remedy for doubt, remedy in _AMBIGUOUS_FORMS if re.fullmatch(doubt, typed)), "")
+def doubt_in(text: str) -> str:
+    """Return a hint if ``text`` is an ambiguous or negative duration; otherwise return ""."""
+    return next((remedy for doubt, remedy in _AMBIGUOUS_FORMS if re.fullmatch(doubt, text)), "")
 
 
-def _with_unit_suffixes(typed: str) -> str:
+def _with_unit_suffixes(text: str) -> str:
     """Rewrite ``PT5M`` or ``1:30:00`` with unit suffixes; return any other text unchanged."""
-    if found := re.fullmatch(_ISO_8601, typed, _FLAGS):
+    if found := re.fullmatch(_ISO_8601_PATTERN, text, _REGEX_FLAGS):
         return "".join(part or "" for part in found.groups()).lower()
-    if found := re.fullmatch(_CLOCK, typed):
+    if found := re.fullmatch(_HH_MM_SS_PATTERN, text):
         return "{}h{}m{}s".format(*found.groups())
-    return typed
+    return text
 
 
-def _parse_seconds(typed: str) -> float:
+def _parse_seconds(text: str) -> float:
     """Return the duration in seconds; NaN or infinity if the text is not a valid duration."""
-    if re.fullmatch(_PARTS, typed, _FLAGS):
-        found = re.findall(_PART, typed, _FLAGS)
+    if re.fullmatch(_COMPOUND_DURATION_PATTERN, text, _REGEX_FLAGS):
+        found = re.findall(_NUMBER_WITH_UNIT_PATTERN, text, _REGEX_FLAGS)
         parts = [(number.replace(",", "."), unit.lower()) for number, unit in found]
-        if all(unit in _UNITS for _, unit in parts):
-            return float(sum(Decimal(number) * _UNITS[unit] for number, unit in parts))
+        if all(unit in _SECONDS_BY_UNIT_NAME for _, unit in parts):
+            return float(
+                sum(Decimal(number) * _SECONDS_BY_UNIT_NAME[unit] for number, unit in parts)
+            )
         return math.nan
     try:
-        return float(typed.replace(",", "."))
+        return float(text.replace(",", "."))
     except ValueError:
         return math.nan

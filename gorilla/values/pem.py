@@ -21,24 +21,24 @@ from gorilla.text.unicode import TextError, decoded
 from gorilla.values.files import FileError, read_small_file
 
 _PEM_BOUNDARY_PATTERN: Final = r"-----(BEGIN|END) ([A-Z0-9 ]+)-----"
-_CERTIFICATE: Final = r"(?:X509 |TRUSTED )?CERTIFICATE"
-_KEY: Final = r"(?:[A-Z0-9]+ )?PRIVATE KEY"
+_CERTIFICATE_LABEL_PATTERN: Final = r"(?:X509 |TRUSTED )?CERTIFICATE"
+_KEY_LABEL_PATTERN: Final = r"(?:[A-Z0-9]+ )?PRIVATE KEY"
 
-_PLAIN: Final = rb"""(?msx) (?: ^ | \A\xef\xbb\xbf ) (?:
+_WELL_FORMED_BLOCK_PATTERN: Final = rb"""(?msx) (?: ^ | \A\xef\xbb\xbf ) (?:
     -----BEGIN\ [A-Z0-9 ]+-----[^\S\n]*\n .*? (?: -----END\ [A-Z0-9 ]+----- | \Z )
     [^\S\n]* (?: \n?\xef\xbb\xbf )?
 )+"""
 """Matches a PEM block whose first line OpenSSL accepts, plus any blocks concatenated directly after
 it."""
 
-_SEQUENCE: Final = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"
+_DER_SEQUENCE_HEADER_PATTERN: Final = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"
 _DER_SIGNATURES: Final = {
-    "CERTIFICATE": _SEQUENCE * 2 + rb"(?:\xa0\x03|\x02(?!\x01\x00\x30))",
-    "PKCS7": _SEQUENCE + rb"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02",
-    "PKCS12": _SEQUENCE + rb"\x02\x01\x03",
-    "PRIVATE KEY": _SEQUENCE + rb"\x02\x01\x00\x30",
-    "RSA PRIVATE KEY": _SEQUENCE + rb"\x02\x01\x00\x02",
-    "EC PRIVATE KEY": _SEQUENCE + rb"\x02\x01\x01\x04",
+    "CERTIFICATE": _DER_SEQUENCE_HEADER_PATTERN * 2 + rb"(?:\xa0\x03|\x02(?!\x01\x00\x30))",
+    "PKCS7": _DER_SEQUENCE_HEADER_PATTERN + rb"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02",
+    "PKCS12": _DER_SEQUENCE_HEADER_PATTERN + rb"\x02\x01\x03",
+    "PRIVATE KEY": _DER_SEQUENCE_HEADER_PATTERN + rb"\x02\x01\x00\x30",
+    "RSA PRIVATE KEY": _DER_SEQUENCE_HEADER_PATTERN + rb"\x02\x01\x00\x02",
+    "EC PRIVATE KEY": _DER_SEQUENCE_HEADER_PATTERN + rb"\x02\x01\x01\x04",
 }
 """Maps each PEM label to the leading bytes that identify the same content in a DER file."""
 
@@ -47,8 +47,8 @@ _WRONG_CONTENT_HINTS: Final = {
     "PKCS12": "is PKCS#12 (.pfx, .p12); convert it: openssl pkcs12 -nodes -in FILE",
     "(?:NEW )?CERTIFICATE REQUEST": "is a request for one; let your authority sign it",
     "OPENSSH PRIVATE KEY": "is a key for SSH",
-    _KEY: "has a private key; are certificate and key swapped?",
-    _CERTIFICATE: "has a certificate; name the file of its key",
+    _KEY_LABEL_PATTERN: "has a private key; are certificate and key swapped?",
+    _CERTIFICATE_LABEL_PATTERN: "has a certificate; name the file of its key",
     ".*PUBLIC KEY": "has only a public key",
 }
 
@@ -64,7 +64,7 @@ def read_der_certificates(name: str | Path) -> list[bytes]:
         FileError: The file can't be read, has no certificate, or has a damaged one.
 
     """
-    return [der for _, der in _read_blocks(name, _CERTIFICATE, "certificate")]
+    return [der for _, der in _read_blocks(name, _CERTIFICATE_LABEL_PATTERN, "certificate")]
 
 
 def read_pem_certificates(name: str | Path, *, skips: bool = True) -> bytes:
@@ -73,7 +73,7 @@ def read_pem_certificates(name: str | Path, *, skips: bool = True) -> bytes:
     If ``skips`` is false, the result includes the certificates that
     :func:`describe_skipped_certificates` reports.
     """
-    blocks = _read_blocks(name, _CERTIFICATE, "certificate", skips=skips)
+    blocks = _read_blocks(name, _CERTIFICATE_LABEL_PATTERN, "certificate", skips=skips)
     return b"".join(_encode_block(*block) for block in blocks)
 
 
@@ -82,10 +82,13 @@ def describe_skipped_certificates(*names: str) -> Iterator[str]:
     for name in filter(None, dict.fromkeys(names)):
         with contextlib.suppress(FileError):  # reported when the file is loaded
             data = read_small_file(name)
-            there = _count_blocks(_CERTIFICATE, _decode_uncommented(data))
+            there = _count_blocks(_CERTIFICATE_LABEL_PATTERN, _decode_without_comments(data))
             if (
                 skipped := there
-                - _count_blocks(_CERTIFICATE, _select_usable_text(data, _CERTIFICATE))
+                - _count_blocks(
+                    _CERTIFICATE_LABEL_PATTERN,
+                    _select_usable_text(data, _CERTIFICATE_LABEL_PATTERN),
+                )
             ) > 0:
                 yield (
                     f"{name}: {skipped} of {there} certificates {'is' if skipped == 1 else 'are'} "
@@ -101,7 +104,7 @@ def read_pem_key(name: str | Path) -> bytes:
         FileError: The file can't be read, has no key, or has a damaged or encrypted one.
 
     """
-    return _encode_block(*_read_blocks(name, f"(?!OPENSSH){_KEY}", "private key")[0])
+    return _encode_block(*_read_blocks(name, f"(?!OPENSSH){_KEY_LABEL_PATTERN}", "private key")[0])
 
 
 @contextlib.contextmanager
@@ -168,23 +171,23 @@ def load_certificate_and_key(
 
 
 def _read_blocks(
-    name: str | Path, wanted: str, what: str, *, skips: bool = True
+    name: str | Path, label_pattern: str, description: str, *, skips: bool = True
 ) -> list[tuple[str, bytes]]:
-    """Return the label and DER bytes of each PEM block matching ``wanted``; raise if none does."""
+    """Return the label and DER bytes of each matching PEM block; raise if there is none."""
     data = read_small_file(name)
-    text = _select_usable_text(data, wanted) if skips else _decode_uncommented(data)
+    text = _select_usable_text(data, label_pattern) if skips else _decode_without_comments(data)
     markers = list(re.finditer(_PEM_BOUNDARY_PATTERN, text))
     found = [
-        (begin[2], _decode_block(name, what, text, begin, end))
+        (begin[2], _decode_block(name, description, text, begin, end))
         for begin, end in pairwise([*markers, None])
-        if begin and begin[1] == "BEGIN" and re.fullmatch(wanted, begin[2])
+        if begin and begin[1] == "BEGIN" and re.fullmatch(label_pattern, begin[2])
     ]
     labels = [marker[2] for marker in markers]
     if not labels:
         labels = [
             label for label, start in _DER_SIGNATURES.items() if re.match(start, data, re.DOTALL)
         ]
-        found = [(label, data) for label in labels if re.fullmatch(wanted, label)]
+        found = [(label, data) for label in labels if re.fullmatch(label_pattern, label)]
     if found:
         return found
     known = (
@@ -192,21 +195,21 @@ def _read_blocks(
         for kind, hint in _WRONG_CONTENT_HINTS.items()
         if any(re.fullmatch(kind, one) for one in labels)
     )
-    instead = next(known, f"lacks the line -----BEGIN {what.upper()}-----")
-    raise FileError(name, f"has no {what} in PEM form: it {instead}")
+    instead = next(known, f"lacks the line -----BEGIN {description.upper()}-----")
+    raise FileError(name, f"has no {description} in PEM form: it {instead}")
 
 
-def _select_usable_text(data: bytes, wanted: str) -> str:
-    """Return the well-formed PEM blocks if any matches ``wanted``, or else the whole text."""
-    plain = _decode_uncommented(b"\n".join(re.findall(_PLAIN, data)))
-    return plain if _count_blocks(wanted, plain) else _decode_uncommented(data)
+def _select_usable_text(data: bytes, label_pattern: str) -> str:
+    """Return the well-formed PEM blocks if any has a matching label, or else the whole text."""
+    plain = _decode_without_comments(b"\n".join(re.findall(_WELL_FORMED_BLOCK_PATTERN, data)))
+    return plain if _count_blocks(label_pattern, plain) else _decode_without_comments(data)
 
 
-def _count_blocks(wanted: str, text: str) -> int:
-    return len(re.findall(f"-----BEGIN {wanted}-----", text))
+def _count_blocks(label_pattern: str, text: str) -> int:
+    return len(re.findall(f"-----BEGIN {label_pattern}-----", text))
 
 
-def _decode_uncommented(data: bytes) -> str:
+def _decode_without_comments(data: bytes) -> str:
     try:
         text = decoded(data)
     except TextError:
@@ -219,10 +222,10 @@ def _decode_uncommented(data: bytes) -> str:
 
 
 def _decode_block(
-    name: str | Path, what: str, text: str, begin: re.Match[str], end: re.Match[str] | None
+    name: str | Path, description: str, text: str, begin: re.Match[str], end: re.Match[str] | None
 ) -> bytes:
     if end is None or end.groups() != ("END", begin[2]):
-        raise FileError(name, f"has a {what} without its line -----END; copy it again")
+        raise FileError(name, f"has a {description} without its line -----END; copy it again")
     body = text[begin.end() : end.start()]
     if "ENCRYPTED" in begin[2] or "4,ENCRYPTED" in body:
         fault = "is encrypted with a password; store the key without one: openssl pkey -in FILE"
@@ -230,7 +233,7 @@ def _decode_block(
     try:
         return base64.b64decode(re.sub(r"\\[nr]|\\(?=/)|\s", "", body), validate=True)
     except ValueError:
-        raise FileError(name, f"has a damaged {what}; copy it again") from None
+        raise FileError(name, f"has a damaged {description}; copy it again") from None
 
 
 def _encode_block(label: str, der: bytes) -> bytes:

@@ -10,7 +10,7 @@ from typing import Final
 
 from gorilla.text.unicode import trimmed
 
-_QUOTED: Final = r"([\"']).*\1|[“„‘‚«].*[”“’‘»]"  # noqa: RUF001 - quotes of word processors
+_QUOTED_TEXT_PATTERN: Final = r"([\"']).*\1|[“„‘‚«].*[”“’‘»]"  # noqa: RUF001 - quotes of word processors
 _LIST_HINT: Final = "a comma or semicolon separates nothing here; give only one {} at a time"
 
 
@@ -33,13 +33,17 @@ def find_owner_error(owner: str) -> str | None:
     return _find_padding_or_quotes(owner)
 
 
-def find_list_warning(text: str, what: str) -> str | None:
+def find_list_warning(text: str, value_kind: str) -> str | None:
     """Return a warning if ``text`` looks like a list where a single value is expected, or None."""
     # The parts of a distinguished name, cn=a,dc=b, belong together.
-    return _LIST_HINT.format(what) if re.search("[,;]", text) and "=" not in text else None
+    return _LIST_HINT.format(value_kind) if re.search("[,;]", text) and "=" not in text else None
 
 
 def _find_padding_or_quotes(text: str) -> str | None:
     if text != trimmed(text):
         return "leave out the white space or invisible character at its beginning or end"
-    return "leave out the quotes: they are part of it" if re.fullmatch(_QUOTED, text) else None
+    return (
+        "leave out the quotes: they are part of it"
+        if re.fullmatch(_QUOTED_TEXT_PATTERN, text)
+        else None
+    )

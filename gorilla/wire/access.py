@@ -36,13 +36,13 @@ EXPIRY_WARNING_S: Final = 7 * 86_400
 
 RIGHTS: Final = ("look", "lock", "break", "operate")
 
-_TOKEN_NAME: Final = re.compile(TOKEN_NAME_PATTERN)
-_DIGEST: Final = re.compile(DIGEST_PATTERN)
+_TOKEN_NAME_REGEX: Final = re.compile(TOKEN_NAME_PATTERN)
+_DIGEST_REGEX: Final = re.compile(DIGEST_PATTERN)
 
 
 def validate_token_name(text: str) -> str:
     """Validate an access token's name."""
-    if not _TOKEN_NAME.fullmatch(text):
+    if not _TOKEN_NAME_REGEX.fullmatch(text):
         raise FieldRuleError(
             "must have 1 to 100 letters, digits, or . _ @ / + -, and begin with a letter or digit"
         )
@@ -57,7 +57,7 @@ def parse_token_name(raw: bytes) -> str:
 def parse_token_digest(raw: bytes) -> bytes:
     """Parse a token's SHA-256 digest from a hexadecimal JSON string."""
     text = parse_json_string(raw).lower()
-    if not _DIGEST.fullmatch(text):
+    if not _DIGEST_REGEX.fullmatch(text):
         raise FieldRuleError("must be a SHA-256 in hex: 64 characters of 0-9 and a-f")
     return bytes.fromhex(text)
 

@@ -47,15 +47,15 @@ _NUMBER_CHARS_MAX: Final = 400
 _ERRORS_MAX: Final = 32
 _FIELD_NAME_CHARS_MAX: Final = 64
 
-_ROUND_UP: Final = Context(rounding=ROUND_CEILING)
+_ROUND_UP_CONTEXT: Final = Context(rounding=ROUND_CEILING)
 _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
-_WHOLE_SECONDS: Final = re.compile(rb"[1-9][0-9]{0,7}")
+_WHOLE_SECONDS_REGEX: Final = re.compile(rb"[1-9][0-9]{0,7}")
 """Matches a small whole number of seconds: the common case, which needs no rounding or capping."""
 _JSON_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
-_NON_BRACKETS: Final = re.compile(rb'"(?:[^"\\]|\\.)*"|[^][{}"]+')
+_NON_BRACKET_BYTES: Final = re.compile(rb'"(?:[^"\\]|\\.)*"|[^][{}"]+')
 _DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
-_NULL: Final = msgspec.Raw(b"null")
+_JSON_NULL: Final = msgspec.Raw(b"null")
 
 _decode_object = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _decode_value = msgspec.json.Decoder().decode
@@ -146,7 +146,7 @@ def parse_keep_place_ms(raw: bytes) -> int:
 
 
 def _parse_seconds_as_ms(raw: bytes, *, allow_zero: bool) -> int:
-    if _WHOLE_SECONDS.fullmatch(raw):
+    if _WHOLE_SECONDS_REGEX.fullmatch(raw):
         return int(raw) * 1_000
     quoted = raw.startswith(b'"')
     text = parse_json_string(raw) if quoted else raw.decode()
@@ -160,7 +160,10 @@ def _parse_seconds_as_ms(raw: bytes, *, allow_zero: bool) -> int:
     if not 0 < value < math.inf:
         least = "0 or more" if allow_zero else "more than 0"
         raise FieldRuleError(f"must be {least} and a finite number")
-    return min(math.ceil(_ROUND_UP.multiply(_ROUND_UP.create_decimal(text), 1_000)), TIMEOUT_MS_MAX)
+    return min(
+        math.ceil(_ROUND_UP_CONTEXT.multiply(_ROUND_UP_CONTEXT.create_decimal(text), 1_000)),
+        TIMEOUT_MS_MAX,
+    )
 
 
 def parse_owner_field(raw: bytes) -> str:
@@ -201,7 +204,7 @@ def exceeds_depth(json: bytes, levels: int) -> bool:
     """Return whether valid JSON is nested deeper than ``levels``, without decoding it."""
     if json.count(b"[") + json.count(b"{") <= levels:
         return False
-    steps = (1 if bracket in b"[{" else -1 for bracket in _NON_BRACKETS.sub(b"", json))
+    steps = (1 if bracket in b"[{" else -1 for bracket in _NON_BRACKET_BYTES.sub(b"", json))
     return max(accumulate(steps), default=0) > levels
 
 
@@ -244,17 +247,17 @@ class Body:
     @property
     def is_empty(self) -> bool:
         """Whether every non-null field has been consumed."""
-        return all(raw == _NULL for raw in self.untaken.values())
+        return all(raw == _JSON_NULL for raw in self.untaken.values())
 
     def has(self, field: str) -> bool:
         """Return whether a field is present, not null, and not consumed yet."""
-        return field in self.untaken and self.untaken[field] != _NULL
+        return field in self.untaken and self.untaken[field] != _JSON_NULL
 
     def required(self, field: str, rule: Callable[[bytes], T]) -> T | None:
         """Consume a required field; if it is missing or invalid, record that and return None."""
         raw = self.untaken.pop(field, None)
         value = None if raw is None else self._apply_rule(field, rule, raw)
-        if value is None and raw in (None, _NULL):
+        if value is None and raw in (None, _JSON_NULL):
             self._errors.add(field, "is required")
         return value
 
@@ -275,7 +278,7 @@ class Body:
         try:
             return rule(bytes(raw))
         except FieldRuleError as error:
-            if raw != _NULL:
+            if raw != _JSON_NULL:
                 self._errors.add(field, str(error))
             return None
 

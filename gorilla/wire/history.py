@@ -28,20 +28,21 @@ from gorilla.wire.bodies import (
 )
 from gorilla.wire.fields import FieldRuleError
 
-_YEAR: Final = "[1-9][0-9]{3}"
-_DAY: Final = (
-    f"(?:{_YEAR}-(?:(?:0[13578]|1[02])-(?:0[1-9]|[12][0-9]|3[01])"
+_YEAR_PATTERN: Final = "[1-9][0-9]{3}"
+_DATE_PATTERN: Final = (
+    f"(?:{_YEAR_PATTERN}-(?:(?:0[13578]|1[02])-(?:0[1-9]|[12][0-9]|3[01])"
     "|(?:0[469]|11)-(?:0[1-9]|[12][0-9]|30)|02-(?:0[1-9]|1[0-9]|2[0-8]))"
     "|(?:[1-9][0-9](?:0[48]|[2468][048]|[13579][26])|(?:[2468][048]|[13579][26])00)-02-29)"
 )
-_HOUR_MINUTE: Final = "(?:[01][0-9]|2[0-3]):[0-5][0-9]"
+_HOUR_MINUTE_PATTERN: Final = "(?:[01][0-9]|2[0-3]):[0-5][0-9]"
 TIME_PATTERN: Final = (
-    rf"^{_DAY}T{_HOUR_MINUTE}:[0-5][0-9](?:\.[0-9]{{1,9}})?(?:Z|[+-]{_HOUR_MINUTE})?$"
+    rf"^{_DATE_PATTERN}T{_HOUR_MINUTE_PATTERN}:[0-5][0-9](?:\.[0-9]{{1,9}})?"
+    rf"(?:Z|[+-]{_HOUR_MINUTE_PATTERN})?$"
 )
 PLACE_PATTERN: Final = r"^[0-9]{1,15}\.[0-9]{1,16}$"
 
-_TIME: Final = re.compile(TIME_PATTERN, re.ASCII)
-_CURSOR: Final = re.compile(PLACE_PATTERN, re.ASCII)
+_TIME_REGEX: Final = re.compile(TIME_PATTERN, re.ASCII)
+_CURSOR_REGEX: Final = re.compile(PLACE_PATTERN, re.ASCII)
 _WHOLE_SECOND_TIMESTAMP_CHARS: Final = 19
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -188,7 +189,7 @@ def parse_timestamp_ms(text: str) -> int:
     """Parse a timestamp as milliseconds since 1970; without an offset, it is in UTC."""
     # A plus sign that was not percent-encoded arrives as a space.
     text = f"{text[:-6]}+{text[-5:]}" if text[-6:-5] == " " else text
-    if not _TIME.fullmatch(text):
+    if not _TIME_REGEX.fullmatch(text):
         raise FieldRuleError(
             "must be a time like 2025-05-04T10:11:12, 2025-05-04T10:11:12.345Z or "
             "2025-05-04T12:11:12+02:00"
@@ -211,7 +212,7 @@ def _parse_utc_offset_ms(rest: str) -> int:
 
 def parse_history_cursor(text: str) -> tuple[int, int]:
     """Parse a page cursor into its time (milliseconds) and entry number."""
-    if not _CURSOR.fullmatch(text):
+    if not _CURSOR_REGEX.fullmatch(text):
         raise FieldRuleError("must be the cursor of a page, unchanged")
     at_ms, _, number = text.partition(".")
     return int(at_ms), int(number)

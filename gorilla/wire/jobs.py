@@ -29,7 +29,7 @@ State = Annotated[
     ),
 ]
 Overrun = Annotated[bool, Meta(description="true: a run is still going at the next due time.")]
-_Count = Annotated[int, Meta(ge=0)]
+_JobCount = Annotated[int, Meta(ge=0)]
 
 
 class ScheduleBody(WireBody, frozen=True, kw_only=True):
@@ -89,24 +89,24 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     runs: tuple[JobRunBody, ...]
     """The job's recent runs, newest first: up to 10 in lists, and 50 otherwise."""
     last_success: RunBody | UnsetType = UNSET
-    waiting: _Count
+    waiting: _JobCount
     """The number of requests that wait for the lock."""
 
 
 class JobCountsBody(WireBody, frozen=True, kw_only=True):
     """The number of jobs in each state."""
 
-    missed: _Count
-    failed: _Count
-    running: _Count
-    pending: _Count
-    ok: _Count
-    unscheduled: _Count
-    overrun: _Count
+    missed: _JobCount
+    failed: _JobCount
+    running: _JobCount
+    pending: _JobCount
+    ok: _JobCount
+    unscheduled: _JobCount
+    overrun: _JobCount
     """The number of jobs that are still running after their next due time."""
-    scheduled: _Count
+    scheduled: _JobCount
     """The number of jobs that have a schedule, in any state."""
-    on_time: _Count
+    on_time: _JobCount
     """The number of scheduled jobs that are ok, or that are running and not yet past their next due
     time."""
 

@@ -50,13 +50,17 @@ RESOURCES_MAX: Final = 64
 SHARED: Final = "shared"
 EXCLUSIVE: Final = "exclusive"
 
-_POSITIVE_NUMBER: Final = r"^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([eE][+-]?[0-9]{1,2})?$"
+_POSITIVE_NUMBER_PATTERN: Final = (
+    r"^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([eE][+-]?[0-9]{1,2})?$"
+)
 """The pattern of the numeric strings that the API document allows; each is finite and above 0."""
 
-_KEEP_PLACE_NUMBER: Final = rf"^([0-{KEPT_PLACE_S_MAX - 1}](\.[0-9]+)?|{KEPT_PLACE_S_MAX}(\.0+)?)$"
+_KEEP_PLACE_SECONDS_PATTERN: Final = (
+    rf"^([0-{KEPT_PLACE_S_MAX - 1}](\.[0-9]+)?|{KEPT_PLACE_S_MAX}(\.0+)?)$"
+)
 """Numeric strings that the API document allows for ``keepPlace``, up to its maximum."""
 
-_NUMBER: Final = r"^(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]{1,2})?$"
+_NUMBER_PATTERN: Final = r"^(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]{1,2})?$"
 
 parse_holder_limit = json_int_rule(1, HOLDERS_MAX)
 parse_fencing_token = json_int_rule(1, (1 << 53) - 1)
@@ -110,7 +114,7 @@ def compute_slots(mode: str, limit: int, errors: Errors) -> int:
 AskedSeconds = Annotated[
     Annotated[int, Meta(ge=1)]
     | Annotated[float, Meta(gt=0)]
-    | Annotated[str, Meta(pattern=_POSITIVE_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
+    | Annotated[str, Meta(pattern=_POSITIVE_NUMBER_PATTERN, max_length=NUMBER_STRING_CHARS_MAX)],
     Meta(
         description="Seconds, more than 0; lowered to the cluster's maximum.",
         examples=[30, 1.5, "30"],
@@ -120,7 +124,7 @@ AskedSeconds = Annotated[
 Wait = Annotated[
     Annotated[int, Meta(ge=0)]
     | Annotated[float, Meta(ge=0)]
-    | Annotated[str, Meta(pattern=_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
+    | Annotated[str, Meta(pattern=_NUMBER_PATTERN, max_length=NUMBER_STRING_CHARS_MAX)],
     Meta(
         description="Seconds to queue for the lock, first come, first served; 0: do not queue. "
         "Lowered to the cluster's maximum. A client that disconnects leaves the queue.",
@@ -131,7 +135,7 @@ Wait = Annotated[
 KeepPlace = Annotated[
     Annotated[int, Meta(ge=0, le=KEPT_PLACE_S_MAX)]
     | Annotated[float, Meta(ge=0, le=KEPT_PLACE_S_MAX)]
-    | Annotated[str, Meta(pattern=_KEEP_PLACE_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
+    | Annotated[str, Meta(pattern=_KEEP_PLACE_SECONDS_PATTERN, max_length=NUMBER_STRING_CHARS_MAX)],
     Meta(
         description="Seconds for which the place in the queue is kept after a wait_timeout, so "
         "that the same owner can retry, at any node; 0: the place is given up. Only with wait.",

@@ -24,24 +24,24 @@ CHANGE_S_MAX: Final = 300.0
 
 MEMBER_NAME_PATTERN: Final = r"^[A-Za-z0-9]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?$"
 
-_PORT: Final = (
+_PORT_PATTERN: Final = (
     r"([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])"
 )
 _IPV4_OCTET: Final = r"([1-9]?[0-9]|1[0-9]{2}|2[0-4][0-9]|25[0-5])"
 _IPV4: Final = rf"([1-9][0-9]?|1[0-9]{{2}}|2[0-4][0-9]|25[0-5])(\.{_IPV4_OCTET}){{3}}"
 _DNS_LABEL: Final = r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}"
 _LAST_DNS_LABEL: Final = r"([A-Za-z][A-Za-z0-9_-]{0,62}|[0-9]{1,31}[A-Za-z][A-Za-z0-9_-]{0,31})"
-_HOST: Final = rf"({_DNS_LABEL}\.)*{_LAST_DNS_LABEL}|{_IPV4}"
+_HOST_PATTERN: Final = rf"({_DNS_LABEL}\.)*{_LAST_DNS_LABEL}|{_IPV4}"
 _IPV6_GROUP: Final = r"[1-9A-Fa-f][0-9A-Fa-f]{0,3}"
 _IPV6: Final = rf"\[({_IPV6_GROUP}:){{7}}{_IPV6_GROUP}\]"
 _SHORT_IPV6: Final = rf"\[({_IPV6_GROUP}:){{1,6}}:({_IPV6_GROUP})?\]"
-_ADDRESS_PATTERN: Final = rf"^({_HOST}|{_IPV6}|{_SHORT_IPV6}):{_PORT}$"
+_ADDRESS_PATTERN: Final = rf"^({_HOST_PATTERN}|{_IPV6}|{_SHORT_IPV6}):{_PORT_PATTERN}$"
 _ADDRESS_CHARS_MAX: Final = 255
 """The maximum length of an address in the API document. The document allows only clearly valid
 addresses, while nodes accept every address that is valid in a configuration."""
 
-_MEMBER_NAME: Final = re.compile(MEMBER_NAME_PATTERN)
-_SECONDS: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,20})?")
+_MEMBER_NAME_REGEX: Final = re.compile(MEMBER_NAME_PATTERN)
+_SECONDS_REGEX: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,20})?")
 
 _validate_true_or_false = one_of("true", "false")
 
@@ -49,7 +49,7 @@ _validate_true_or_false = one_of("true", "false")
 def parse_member_name(raw: bytes) -> str:
     """Parse the name of a new member."""
     text = parse_json_string(raw)
-    if not _MEMBER_NAME.fullmatch(text):
+    if not _MEMBER_NAME_REGEX.fullmatch(text):
         raise FieldRuleError(
             "must be 1 to 63 letters, digits, - and _, with a letter or digit first and last"
         )
@@ -70,7 +70,7 @@ def seconds_rule(low: float, high: float) -> Callable[[str], float]:
     """Return a rule that parses a number of seconds from ``low`` to ``high``, inclusive."""
 
     def rule(text: str) -> float:
-        if _SECONDS.fullmatch(text) and low <= float(text) <= high:
+        if _SECONDS_REGEX.fullmatch(text) and low <= float(text) <= high:
             return float(text)
         raise FieldRuleError(f"must be a number of seconds from {low:g} to {high:g}")
 

@@ -23,7 +23,9 @@ NamedHold = tuple[str, int, str]
 """Identifies a hold by its ``resource``, ``fencingToken`` and ``createdAt``. The time distinguishes
 it from a hold with the same fencing token in another cluster."""
 
-_HOLD: Final = re.compile(r"([!-:<-~]+);([1-9]\d{0,15});(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)", re.ASCII)
+_HOLD_ITEM_REGEX: Final = re.compile(
+    r"([!-:<-~]+);([1-9]\d{0,15});(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)", re.ASCII
+)
 
 _FORMAT_MESSAGE: Final = (
     "must be a list of RESOURCE;FENCING_TOKEN;CREATED_AT, separated by commas, with each resource "
@@ -48,7 +50,7 @@ def parse_outer_holds(text: str) -> tuple[tuple[str, int, int], ...]:
 
 
 def _parse_hold(item: str) -> tuple[str, int, int]:
-    found = _HOLD.fullmatch(item)
+    found = _HOLD_ITEM_REGEX.fullmatch(item)
     if found is None:
         raise FieldRuleError(_FORMAT_MESSAGE)
     try:

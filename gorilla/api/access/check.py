@@ -54,7 +54,7 @@ class AccessCheck:
         """
         permission, control = call.route.permission, self._control
         if permission.in_every_mode:
-            await self._admit_in_every_mode(call)
+            await self._admit_with_forced_enforcement(call)
             return
         if permission.right is None:
             return
@@ -67,7 +67,7 @@ class AccessCheck:
         record = partial(self._record_refusal, call, is_enforced=is_enforced, why=why)
         limits = quotas if is_enforced and quotas.has_usage_limits else None
         call.caller = Caller(identity, record, is_enforced=is_enforced, quotas=limits)
-        _require_right(call)
+        _require_access_right(call)
         if is_enforced and permission.stores_identity:
             control.require_identities()
 
@@ -81,7 +81,7 @@ class AccessCheck:
         identity = call.caller.holder_identity
         if identity and permission.rate_limited:
             self._control.quotas.require_within_rate(identity)
-        _require_right(call)
+        _require_access_right(call)
         if identity and permission.stores_identity:
             self._control.require_identities()
 
@@ -95,7 +95,7 @@ class AccessCheck:
         if not call.route.permission.in_grace:
             call.caller.check_valid()
 
-    async def _admit_in_every_mode(self, call: Call) -> None:
+    async def _admit_with_forced_enforcement(self, call: Call) -> None:
         credential = read_unique_credential(call)
         if call.route.permission.right is None:
             call.errors = Errors()  # here a duplicate header counts as a missing credential
@@ -105,7 +105,7 @@ class AccessCheck:
         call.caller = Caller(
             identity, partial(self._record_refusal, call, is_enforced=True), is_enforced=True
         )
-        _require_right(call)
+        _require_access_right(call)
 
     async def _authenticate(
         self, call: Call, credential: Credential | None, *, is_enforced: bool
@@ -147,7 +147,7 @@ class AccessCheck:
         )
 
 
-def _require_right(call: Call) -> None:
+def _require_access_right(call: Call) -> None:
     """Check that the caller has the route's access right: on the named lock, any lock, or all.
 
     Raises:
@@ -202,10 +202,10 @@ def _read_client_certificate(
 
 
 @lru_cache(maxsize=256)
-def parse_bearer_token(given: str) -> str | None:
+def parse_bearer_token(header_value: str) -> str | None:
     """Return the bearer token of an Authorization header, or None for another scheme.
 
     The result is cached: a client sends the same header, of up to some kilobytes, each time.
     """
-    scheme, _, token = given.partition(" ")
+    scheme, _, token = header_value.partition(" ")
     return token.strip() if scheme.lower() == "bearer" and token else None

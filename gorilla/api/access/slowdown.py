@@ -12,7 +12,7 @@ from gorilla.service.access.quotas import RateExceededError
 UNDELAYED_FAILURES_MAX: Final = 10
 """Number of invalid tokens per address that are refused without delay."""
 
-RESET_AFTER_S: Final = 60.0
+FAILURE_COUNT_RESET_S: Final = 60.0
 """Time without an invalid token after which an address's count is reset."""
 
 DELAY_STEP_S: Final = 0.05
@@ -20,7 +20,7 @@ DELAY_S_MAX: Final = 2.0
 DELAYED_REFUSALS_MAX: Final = 256
 """Maximum number of refusals delayed at once; further requests get a 429 immediately."""
 
-ADDRESSES_MAX: Final = 4_096
+TRACKED_ADDRESSES_MAX: Final = 4_096
 """Maximum number of tracked addresses; beyond it, all counts are reset."""
 
 
@@ -41,8 +41,8 @@ class FailedAuthSlowdown:
         """
         now_s = self._loop.time()
         count, last_s = self._failed.get(address, (0, now_s))
-        count = 1 if now_s - last_s > RESET_AFTER_S else count + 1
-        if len(self._failed) >= ADDRESSES_MAX and address not in self._failed:
+        count = 1 if now_s - last_s > FAILURE_COUNT_RESET_S else count + 1
+        if len(self._failed) >= TRACKED_ADDRESSES_MAX and address not in self._failed:
             self._failed.clear()
         self._failed[address] = (count, now_s)
         if count <= UNDELAYED_FAILURES_MAX:
@@ -51,17 +51,17 @@ class FailedAuthSlowdown:
             raise RateExceededError("Too many wrong tokens; nothing was done.", "", DELAY_S_MAX)
         self._waiting += 1
         try:
-            over = self._loop.create_future()
+            future = self._loop.create_future()
             delay_s = min(DELAY_S_MAX, DELAY_STEP_S * (count - UNDELAYED_FAILURES_MAX))
-            timer = self._loop.call_later(delay_s, _resolve_if_pending, over)
+            timer = self._loop.call_later(delay_s, _resolve_future_if_pending, future)
             try:
-                await over
+                await future
             finally:
                 timer.cancel()
         finally:
             self._waiting -= 1
 
 
-def _resolve_if_pending(over: asyncio.Future[None]) -> None:
-    if not over.done():
-        over.set_result(None)
+def _resolve_future_if_pending(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

@@ -14,7 +14,7 @@ from gorilla.wire.lock_views import (
 )
 from gorilla.wire.problems import PROBLEMS, ProblemCode
 
-_GRANTED: Final = LockBody(
+_GRANTED_LOCK_EXAMPLE: Final = LockBody(
     id=41,
     owner="worker-1",
     resource="example/report",
@@ -29,14 +29,18 @@ _GRANTED: Final = LockBody(
     expire_at_ms=1746353472000,
     fencing_token=41,
 )
-_HELD: Final = HeldLockBody(
-    **{k: v for k, v in asdict(_GRANTED).items() if k in HeldLockBody.__struct_fields__}
+_HELD_LOCK_EXAMPLE: Final = HeldLockBody(
+    **{
+        k: v
+        for k, v in asdict(_GRANTED_LOCK_EXAMPLE).items()
+        if k in HeldLockBody.__struct_fields__
+    }
 )
 
-_RESPONSES: Final[dict[str, msgspec.Struct]] = {
-    "acquireLock": replace(_GRANTED, repeated=False),
+_RESPONSE_EXAMPLES: Final[dict[str, msgspec.Struct]] = {
+    "acquireLock": replace(_GRANTED_LOCK_EXAMPLE, repeated=False),
     "extendLock": replace(
-        _GRANTED,
+        _GRANTED_LOCK_EXAMPLE,
         token="Zk4Rw8Lc2mHs7Tq0Ua5XdB3e",  # noqa: S106 - an example
         timeout=60,
         updated_at="2025-05-04T10:10:52",
@@ -45,16 +49,16 @@ _RESPONSES: Final[dict[str, msgspec.Struct]] = {
         expire_at_ms=1746353512000,
     ),
     "showLock": LockStateBody(
-        resource=_HELD.resource,
+        resource=_HELD_LOCK_EXAMPLE.resource,
         held=True,
         mode="exclusive",
         limit=1,
-        holders=(_HELD,),
+        holders=(_HELD_LOCK_EXAMPLE,),
         waiters=(),
-        fencing_token=_HELD.fencing_token,
+        fencing_token=_HELD_LOCK_EXAMPLE.fencing_token,
     ),
     "explainLock": ExplanationBody(
-        resource=_HELD.resource,
+        resource=_HELD_LOCK_EXAMPLE.resource,
         owner=None,
         held=True,
         position=None,
@@ -62,30 +66,34 @@ _RESPONSES: Final[dict[str, msgspec.Struct]] = {
         ahead=0,
         holders=(
             ExplainedHolderBody(
-                owner=_HELD.owner,
-                since=_HELD.created_at,
-                since_ms=_HELD.created_at_ms,
-                until=_HELD.expire_at,
-                until_ms=_HELD.expire_at_ms,
-                remaining=_HELD.timeout,
-                fencing_token=_HELD.fencing_token,
+                owner=_HELD_LOCK_EXAMPLE.owner,
+                since=_HELD_LOCK_EXAMPLE.created_at,
+                since_ms=_HELD_LOCK_EXAMPLE.created_at_ms,
+                until=_HELD_LOCK_EXAMPLE.expire_at,
+                until_ms=_HELD_LOCK_EXAMPLE.expire_at_ms,
+                remaining=_HELD_LOCK_EXAMPLE.timeout,
+                fencing_token=_HELD_LOCK_EXAMPLE.fencing_token,
                 waits_for=(),
             ),
         ),
         estimate=None,
         sentence="'worker-1' holds 'example/report' for at most 30s more, unless it is extended.",
     ),
-    "listLocks": LockListBody(locks=(_HELD,), cursor=None),
+    "listLocks": LockListBody(locks=(_HELD_LOCK_EXAMPLE,), cursor=None),
     "forceRelease": ForcedBody(
-        resource=_HELD.resource,
-        released=(ReleasedHoldBody(owner=_HELD.owner, fencing_token=_HELD.fencing_token),),
+        resource=_HELD_LOCK_EXAMPLE.resource,
+        released=(
+            ReleasedHoldBody(
+                owner=_HELD_LOCK_EXAMPLE.owner, fencing_token=_HELD_LOCK_EXAMPLE.fencing_token
+            ),
+        ),
     ),
 }
 
 
 def response_example(operation_id: str) -> object:
     """Return an operation's example response as JSON values, or None if it has none."""
-    return msgspec.json.decode(msgspec.json.encode(_RESPONSES.get(operation_id)))
+    return msgspec.json.decode(msgspec.json.encode(_RESPONSE_EXAMPLES.get(operation_id)))
 
 
 def problem_example(code: ProblemCode) -> dict[str, object]:
@@ -98,11 +106,11 @@ def problem_example(code: ProblemCode) -> dict[str, object]:
         "code": code.value,
         "errorMessage": kind.detail,
         "requestId": "0f3a5c7e9b1d-2a",
-        **_EXAMPLE_MEMBERS.get(code, {}),
+        **_PROBLEM_EXAMPLE_FIELDS.get(code, {}),
     }
 
 
-_EXAMPLE_MEMBERS: Final[dict[ProblemCode, dict[str, object]]] = {
+_PROBLEM_EXAMPLE_FIELDS: Final[dict[ProblemCode, dict[str, object]]] = {
     ProblemCode.INVALID_REQUEST: {
         "errors": [{"field": "timeout", "message": "must be more than 0 and a finite number"}]
     },

@@ -15,7 +15,7 @@ from gorilla.api.document.schemas import (
     extract_shared_schemas,
     simplify_schema,
 )
-from gorilla.api.parameters import AGE_HEADER, CONSISTENCY, PATH_PARAMETERS, Parameter
+from gorilla.api.parameters import AGE_HEADER, CONSISTENCY_PARAMETER, PATH_PARAMETERS, Parameter
 from gorilla.wire.bodies import WireBody
 from gorilla.wire.idempotency import HEADER, KEY_CHARS_MAX, KEY_PATTERN, REPLAYED_HEADER
 from gorilla.wire.problem_body import ProblemBody
@@ -24,7 +24,7 @@ from gorilla.wire.problems import PROBLEMS, ProblemCode
 _PROBLEM_MEDIA_TYPE: Final = "application/problem+json"
 _STREAM_SCHEMA_NAME: Final = "StreamBody"
 
-_TAGS: Final = (
+_TAG_DESCRIPTIONS: Final = (
     ("locks", "Acquire, extend, release and inspect locks."),
     ("sessions", "Keep any number of locks alive with one request; they end with the session."),
     ("batches", "Send many of these calls in one request."),
@@ -60,7 +60,7 @@ _ACCESS_TOKEN_SCHEME: Final = {
     "a lock, which goes into the path.",
 }
 
-_DESCRIPTION: Final = (
+_API_DESCRIPTION: Final = (
     "Gorilla is a distributed lock service. A lock is a name that one owner holds at a time, for a "
     "timeout. You never create a lock: you acquire it, extend it while you work, and release it. "
     "If your program dies, the lock expires.\n\n"
@@ -75,7 +75,7 @@ _DESCRIPTION: Final = (
     "with Ms at the end."
 )
 
-_KEY_PARAMETER: Final[dict[str, object]] = {
+_IDEMPOTENCY_KEY_PARAMETER: Final[dict[str, object]] = {
     "name": HEADER,
     "in": "header",
     "required": False,
@@ -103,11 +103,11 @@ def build_openapi_document(routes: Sequence[Route], version: str) -> dict[str, A
         "info": {
             "title": "Gorilla",
             "version": version,
-            "description": _DESCRIPTION,
+            "description": _API_DESCRIPTION,
             "license": {"name": "MIT", "identifier": "MIT"},
         },
         "servers": [{"url": "/", "description": "Any node, or a load balancer in front of them."}],
-        "tags": [{"name": name, "description": text} for name, text in _TAGS],
+        "tags": [{"name": name, "description": text} for name, text in _TAG_DESCRIPTIONS],
         "security": [{"accessToken": []}, {}],  # {}: access may be open
         "paths": _build_paths(routes),
         "components": {
@@ -199,7 +199,7 @@ def _build_operation(route: Route, in_batch: str) -> dict[str, Any]:
         *map(_query_parameter, (*route.query.values(), *route.headers)),
     ]
     if route.takes_key:
-        parameters.append(_KEY_PARAMETER)
+        parameters.append(_IDEMPOTENCY_KEY_PARAMETER)
     if parameters:
         operation["parameters"] = parameters
     if route.body is not None:
@@ -236,7 +236,7 @@ def _query_parameter(parameter: Parameter) -> dict[str, object]:
 def _build_responses(route: Route) -> dict[str, Any]:
     success = route.success
     replayed = (_REPLAYED_HEADER_DOC,) if route.takes_key else ()
-    age = (_AGE_HEADER_DOC,) if CONSISTENCY.name in route.query else ()
+    age = (_AGE_HEADER_DOC,) if CONSISTENCY_PARAMETER.name in route.query else ()
     responses: dict[str, Any] = {
         str(success.status): {
             "description": success.description,
@@ -286,11 +286,13 @@ def _problem_response(status: int, codes: list[ProblemCode]) -> dict[str, Any]:
     }
 
 
-def _build_headers(more: Iterable[tuple[str, str]], *, required: bool = False) -> dict[str, Any]:
+def _build_headers(
+    extra_headers: Iterable[tuple[str, str]], *, required: bool = False
+) -> dict[str, Any]:
     common = {name: {"$ref": f"#/components/headers/{name}"} for name in _COMMON_HEADERS}
     own = {
         name: {"description": text, "required": required, "schema": {"type": "string"}}
-        for name, text in more
+        for name, text in extra_headers
     }
     return {**common, **own}
 

@@ -10,7 +10,7 @@ import msgspec
 
 from gorilla.text.shell import quoted
 
-_STYLE: Final = """
+_PAGE_CSS: Final = """
 h1{font-size:20px;line-height:28px}
 h2{font-size:17px;margin:36px 0 8px}h3{font-size:14px;margin:20px 0 4px}
 p{margin:8px 0;max-width:48rem}
@@ -33,7 +33,7 @@ th{border:0}th+th{display:none}
 td{display:inline-block;border:0;padding:0 12px 0 0}td:last-child{display:block}}
 """
 
-_SCRIPT: Final = """
+_PAGE_JAVASCRIPT: Final = """
 document.querySelector("#address").textContent = new URL(".", location).href.replace(/\\/$/, "");
 for (const button of document.querySelectorAll(".command button")) {
   button.addEventListener("click", () => {
@@ -53,7 +53,11 @@ addEventListener("load", open);
 browser has it), implements the copy buttons (``navigator.clipboard`` is missing over plain HTTP),
 and stores the expanded call in the URL fragment."""
 
-_SECRET_VARIABLES: Final = {"token": "TOKEN", "group": "GROUP", "session": "SESSION"}
+_SHELL_VARIABLES_BY_PATH_PARAMETER: Final = {
+    "token": "TOKEN",
+    "group": "GROUP",
+    "session": "SESSION",
+}
 """Path parameters that come from an earlier response, and their shell variables."""
 
 _QUERY_EXAMPLES: Final = {"reason": "it hangs", "prefix": "deploy/", "q": "shop"}
@@ -77,7 +81,7 @@ _TUTORIAL_STEPS: Final = {
     "releaseLock": ("Release it", "Use the latest token. The response is 204, without a body."),
 }
 
-_CODE: Final = re.compile(r"`([^`]+)`")
+_CODE_SPAN_PATTERN: Final = re.compile(r"`([^`]+)`")
 _BOLD_PATTERN: Final = re.compile(r"\*\*([^*]+)\*\*")
 _PROBLEM_SEPARATOR: Final = re.compile(r" (?=`\w+`: )")
 
@@ -91,7 +95,7 @@ def render_docs_page(document: dict[str, Any], first: Sequence[str], frame_style
         frame_style: The colours and the header of the page at ``/``, as CSS.
 
     """
-    info, style = document["info"], frame_style + _STYLE
+    info, style = document["info"], frame_style + _PAGE_CSS
     introduction, *rules = info["description"].split("\n\n")
     calls = {call[2]["operationId"]: call for call in _iter_operations(document)}
     parts = [
@@ -128,7 +132,7 @@ def render_docs_page(document: dict[str, Any], first: Sequence[str], frame_style
     parts += ["<h2>For all calls</h2>", *(f"<p>{escape(rule)}</p>" for rule in rules)]
     parts += [
         _render_problem_codes(document["x-problems"]),
-        f"</main><script>{_SCRIPT}</script></body></html>",
+        f"</main><script>{_PAGE_JAVASCRIPT}</script></body></html>",
     ]
     return "".join(parts).encode()
 
@@ -202,7 +206,9 @@ def _render_table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 def _render_prose(text: str) -> str:
     """Escape text as HTML, and convert Markdown code spans and bold text to tags."""
-    return _BOLD_PATTERN.sub(r"<strong>\1</strong>", _CODE.sub(r"<code>\1</code>", escape(text)))
+    return _BOLD_PATTERN.sub(
+        r"<strong>\1</strong>", _CODE_SPAN_PATTERN.sub(r"<code>\1</code>", escape(text))
+    )
 
 
 def _build_curl_command(method: str, path: str, operation: dict[str, Any]) -> str:
@@ -214,7 +220,9 @@ def _build_curl_command(method: str, path: str, operation: dict[str, Any]) -> st
             example = quote(str(parameter["example"]), safe="")
             path = path.replace(
                 f"{{{name}}}",
-                f"${_SECRET_VARIABLES[name]}" if name in _SECRET_VARIABLES else example,
+                f"${_SHELL_VARIABLES_BY_PATH_PARAMETER[name]}"
+                if name in _SHELL_VARIABLES_BY_PATH_PARAMETER
+                else example,
             )
         elif parameter["in"] == "query" and parameter["required"]:
             query[name] = _QUERY_EXAMPLES.get(name, "…")
@@ -227,9 +235,11 @@ def _build_curl_command(method: str, path: str, operation: dict[str, Any]) -> st
         body = quoted(msgspec.json.encode(example).decode())
         words += ["-H 'Content-Type: application/json'", f"\\\n    -d {body}"]
     for link in _success_response(operation).get("links", {}).values():
-        for name in _SECRET_VARIABLES.keys() & link["parameters"]:
+        for name in _SHELL_VARIABLES_BY_PATH_PARAMETER.keys() & link["parameters"]:
             field = link["parameters"][name].rpartition("/")[2]
-            return f"{_SECRET_VARIABLES[name]}=$({' '.join(words)} | field {field})"
+            return (
+                f"{_SHELL_VARIABLES_BY_PATH_PARAMETER[name]}=$({' '.join(words)} | field {field})"
+            )
     return " ".join(words)
 
 

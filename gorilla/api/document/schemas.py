@@ -27,7 +27,7 @@ _JSON_TYPES: Final[dict[type, str]] = {str: "string", bool: "boolean", int: "int
 
 def simplify_schema(schema: Schema) -> Schema:
     """Return an equivalent schema in the form that code generators handle best."""
-    simplified = {name: _simplify_member(name, value) for name, value in schema.items()}
+    simplified = {name: _simplify_keyword_value(name, value) for name, value in schema.items()}
     if simplified.get("type") == "array":
         simplified.setdefault("items", {})
     for change in (_merge_number_types, _use_one_of_if_tagged, _add_enum_type, _add_number_format):
@@ -41,7 +41,7 @@ def extract_shared_schemas(schemas: Mapping[str, Schema]) -> dict[str, Schema]:
     return {**found, **{name: dict(schema) for name, schema in _SHARED_SCHEMAS.items()}}
 
 
-def _simplify_member(name: str, value: object) -> object:
+def _simplify_keyword_value(name: str, value: object) -> object:
     if name == "properties" and isinstance(value, dict):
         return {each: simplify_schema(schema) for each, schema in value.items()}
     if name in {"items", "not", "if", "then"} and isinstance(value, dict):
@@ -94,15 +94,15 @@ def _reference_shared_schemas(schema: Schema) -> Schema:
     """Replace inline copies of the shared schemas by references."""
     about = {name: value for name, value in schema.items() if name in _ANNOTATION_KEYWORDS}
     rest = {name: value for name, value in schema.items() if name not in _ANNOTATION_KEYWORDS}
-    for name, shape in _SHARED_SHAPES.items():
+    for name, shape in _UNANNOTATED_SHARED_SCHEMAS.items():
         if rest == shape:
             return {"$ref": REFERENCE_TEMPLATE.format(name=name), **about}
-    return {name: _reference_shared_in_member(value) for name, value in schema.items()}
+    return {name: _reference_shared_schemas_in_value(value) for name, value in schema.items()}
 
 
-def _reference_shared_in_member(value: object) -> object:
+def _reference_shared_schemas_in_value(value: object) -> object:
     if isinstance(value, list):
-        return [_reference_shared_in_member(each) for each in value]
+        return [_reference_shared_schemas_in_value(each) for each in value]
     return _reference_shared_schemas(value) if isinstance(value, dict) else value
 
 
@@ -120,7 +120,7 @@ _SHARED_SCHEMAS: Final[dict[str, Schema]] = {
         "Mode": Mode,
     }.items()
 }
-_SHARED_SHAPES: Final[dict[str, Schema]] = {
+_UNANNOTATED_SHARED_SCHEMAS: Final[dict[str, Schema]] = {
     name: {
         key: value for key, value in schema.items() if key not in {"title", *_ANNOTATION_KEYWORDS}
     }

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from gorilla.api.events.frames import (
-    HEARTBEAT,
+    HEARTBEAT_FRAME,
     EventFilter,
     FrameEncoder,
     history_gap_frame,
@@ -30,7 +30,7 @@ from gorilla.service.events import EventService, StreamStart
 ITERATION_BUDGET_S: Final = 0.002
 """Time budget for writing to watchers in one iteration of the event loop."""
 
-PAUSE_S_MAX: Final = 0.1
+ROUND_PAUSE_S_MAX: Final = 0.1
 """Longest pause between two rounds of sending events to the watchers."""
 
 CHUNK_EVENTS_MAX: Final = 256
@@ -40,9 +40,9 @@ CACHED_CHUNKS_MAX: Final = 64
 """Maximum number of encoded event chunks cached during one round of sending, for reuse by other
 watchers at the same position."""
 
-RETRY_MS_MIN: Final = 1_000
-RETRY_MS_STEP: Final = 373
-RETRY_MS_SPREAD: Final = 1_000
+RECONNECT_DELAY_MS_MIN: Final = 1_000
+RECONNECT_DELAY_STEP_MS: Final = 373
+RECONNECT_DELAY_SPREAD_MS: Final = 1_000
 """The range over which the watchers' reconnection delays are spread, so that the clients of a
 stopped node don't all reconnect at once."""
 
@@ -110,13 +110,17 @@ class EventFeed:
         self._is_round_scheduled = False
         self._round_s = 0.0
         self._next_round_s = 0.0
-        self._seen = 0
+        self._last_round_event_number = 0
         self._unready_since_s: float | None = None
         self._round_task = RecurringTimer(
-            self._loop, "event feed", self._continue_round, 0, lambda: self._is_round_running
+            self._loop, "event feed", self._continue_send_round, 0, lambda: self._is_round_running
         )
         self._sweeping = RecurringTimer(
-            self._loop, "sweep of watchers", self._sweep, limits.sweep_s, lambda: self._watchers
+            self._loop,
+            "sweep of watchers",
+            self._sweep_watchers,
+            limits.sweep_s,
+            lambda: self._watchers,
         )
 
     @property
@@ -163,7 +167,10 @@ class EventFeed:
         """
         watcher = self._watchers[stream] = Watcher(stream, event_filter, position)
         self.counts.opened += 1
-        retry_ms = RETRY_MS_MIN + self.counts.opened * RETRY_MS_STEP % RETRY_MS_SPREAD
+        retry_ms = (
+            RECONNECT_DELAY_MS_MIN
+            + self.counts.opened * RECONNECT_DELAY_STEP_MS % RECONNECT_DELAY_SPREAD_MS
+        )
         self._write(watcher, b"retry: %d\n\n%b" % (retry_ms, first))
         stream.on_writable(partial(self._schedule_watcher, watcher))
         self._schedule_watcher(watcher)
@@ -187,28 +194,28 @@ class EventFeed:
     def _schedule_watcher(self, watcher: Watcher) -> None:
         self._enqueue_watcher(watcher)
         if not self._is_round_running:
-            self._start_feeding()
+            self._start_sending()
 
     def _enqueue_watcher(self, watcher: Watcher) -> None:
         if not watcher.is_due:
             watcher.is_due = True
             self._due.append(watcher)
 
-    def _start_feeding(self) -> None:
+    def _start_sending(self) -> None:
         self._is_round_running = True
         self._round_s = self._loop.time()
-        self._seen = self._source.last_number
+        self._last_round_event_number = self._source.last_number
         self._round_task.start()
 
-    def _begin_round(self) -> None:
+    def _begin_send_round(self) -> None:
         """Start a round, which sends every watcher its pending events."""
         self._is_round_scheduled = False
         for watcher in self._watchers.values():
             self._enqueue_watcher(watcher)
         if not self._is_round_running:
-            self._start_feeding()
+            self._start_sending()
 
-    def _continue_round(self) -> None:
+    def _continue_send_round(self) -> None:
         until_s = self._loop.time() + ITERATION_BUDGET_S
         while self._due:
             watcher = self._due.popleft()
@@ -220,21 +227,21 @@ class EventFeed:
         self._is_round_running = False
         self._chunks.clear()
         now_s = self._loop.time()
-        self._next_round_s = now_s + min(PAUSE_S_MAX, now_s - self._round_s)
+        self._next_round_s = now_s + min(ROUND_PAUSE_S_MAX, now_s - self._round_s)
         self._schedule_round()
 
     def _schedule_round(self) -> None:
         """Schedule the next round of sending: soon if events are pending, else on a new event."""
         if self._is_round_scheduled or not self._watchers:
             return
-        if self._source.last_number > self._seen:
-            self._loop.call_at(self._next_round_s, self._begin_round)
+        if self._source.last_number > self._last_round_event_number:
+            self._loop.call_at(self._next_round_s, self._begin_send_round)
         else:
             self._source.wakeup().add_done_callback(self._on_event)
         self._is_round_scheduled = True
 
     def _on_event(self, _wakeup: asyncio.Future[None]) -> None:
-        self._loop.call_at(self._next_round_s, self._begin_round)
+        self._loop.call_at(self._next_round_s, self._begin_send_round)
 
     def _feed(self, watcher: Watcher) -> None:
         if watcher.stream.is_full:
@@ -272,9 +279,9 @@ class EventFeed:
         watcher.heartbeat_due = False
         if watcher.last_sent < watcher.position:
             watcher.last_sent = watcher.position
-            self._write(watcher, HEARTBEAT + position_frame(watcher.position))
+            self._write(watcher, HEARTBEAT_FRAME + position_frame(watcher.position))
         else:
-            self._write(watcher, HEARTBEAT)
+            self._write(watcher, HEARTBEAT_FRAME)
 
     def _write(self, watcher: Watcher, data: bytes) -> None:
         watcher.stream.send(data)
@@ -284,7 +291,7 @@ class EventFeed:
 
     # The sweep
 
-    def _sweep(self) -> None:
+    def _sweep_watchers(self) -> None:
         """Drop slow watchers, schedule heartbeats, and close all streams if unready too long."""
         now_s = self._loop.time()
         if self._is_unready_too_long(now_s):
@@ -293,7 +300,7 @@ class EventFeed:
         for watcher in self._watchers.values():
             self._check_watcher(watcher, now_s)
         if self._due and not self._is_round_running:
-            self._start_feeding()
+            self._start_sending()
 
     def _check_watcher(self, watcher: Watcher, now_s: float) -> None:
         if not watcher.stream.is_full:

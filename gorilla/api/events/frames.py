@@ -56,7 +56,7 @@ from gorilla.wire.times import seconds, timestamp
 FRAME_CACHE_SIZE: Final = 8_192
 """Number of cached event frames; older events are encoded again for watchers that need them."""
 
-HEARTBEAT: Final = b": still here\n\n"
+HEARTBEAT_FRAME: Final = b": still here\n\n"
 
 EVENT_TYPE_NAMES: Final[dict[type[msgspec.Struct], str]] = {
     Acquired: "acquired",
@@ -97,13 +97,15 @@ class EventFilter(msgspec.Struct, frozen=True):
     owner: str = ""
     types: frozenset[str] | None = None
     """The event types to send, or None to send all types."""
-    seen: tuple[str, ...] | None = None
+    visible_prefixes: tuple[str, ...] | None = None
     """The prefixes of the locks that the watcher may see, or None if it may see all locks."""
 
     @property
     def matches_all(self) -> bool:
         """Whether every event passes the filter."""
-        return not (self.prefix or self.owner) and self.types is None and self.seen is None
+        return (
+            not (self.prefix or self.owner) and self.types is None and self.visible_prefixes is None
+        )
 
     def matches(self, event: Event) -> bool:
         """Return whether ``event`` passes the filter."""
@@ -111,7 +113,7 @@ class EventFilter(msgspec.Struct, frozen=True):
             return False
         if isinstance(event, MembersChanged):
             return not self.prefix and not self.owner
-        if self.seen is not None and not event.lock.startswith(self.seen):
+        if self.visible_prefixes is not None and not event.lock.startswith(self.visible_prefixes):
             return False
         is_owner = not self.owner or owner_of(event.holder) == self.owner
         return is_owner and event.lock.startswith(self.prefix)
@@ -145,17 +147,19 @@ class FrameEncoder:
         )
         if not chosen:
             return b"", 0
-        return b"".join([self._encode_visible(event, event_filter) for event in chosen]), chosen[
-            -1
-        ].number
+        return b"".join(
+            [self._encode_without_hidden_locks(event, event_filter) for event in chosen]
+        ), chosen[-1].number
 
-    def _encode_visible(self, event: Event, event_filter: EventFilter) -> bytes:
-        seen = event_filter.seen
+    def _encode_without_hidden_locks(self, event: Event, event_filter: EventFilter) -> bytes:
+        visible_prefixes = event_filter.visible_prefixes
         # Only a queued event with a wait chain names other locks, and so needs filtering. All other
         # frames are shared between watchers.
-        if seen is None or not (isinstance(event, QueuedEvent) and event.chain):
+        if visible_prefixes is None or not (isinstance(event, QueuedEvent) and event.chain):
             return self.encode_event(event)
-        body = hide_invisible_locks(event_body(event), lambda lock: lock.startswith(seen))
+        body = hide_invisible_locks(
+            event_body(event), lambda lock: lock.startswith(visible_prefixes)
+        )
         return encode_event_frame(event.number, EVENT_TYPE_NAMES[type(event)], body)
 
 
@@ -197,16 +201,18 @@ def event_body(event: Event) -> EventBody:
             members=event.members,
         )
     if isinstance(event, QueuedEvent | LeftEvent):
-        return _wait_body(event)
+        return _wait_event_body(event)
     if isinstance(event, GapLifted):
         common = {**_common_fields(event), "owner": truncate_requester(event.holder)}
         return GapLiftedEventBody(**common, reason=event.reason)
     if isinstance(event, CheckpointSaved | CheckpointDeleted | LabelForgotten):
-        return _result_body(event)
-    return _hold_body(event)
+        return _checkpoint_or_label_event_body(event)
+    return _hold_event_body(event)
 
 
-def _result_body(event: CheckpointSaved | CheckpointDeleted | LabelForgotten) -> EventBody:
+def _checkpoint_or_label_event_body(
+    event: CheckpointSaved | CheckpointDeleted | LabelForgotten,
+) -> EventBody:
     common = _common_fields(event)
     if isinstance(event, CheckpointSaved):
         token = event.fencing_token
@@ -217,7 +223,7 @@ def _result_body(event: CheckpointSaved | CheckpointDeleted | LabelForgotten) ->
     return LabelForgottenEventBody(**common, once_for=event.label or UNSET)
 
 
-def _wait_body(event: QueuedEvent | LeftEvent) -> EventBody:
+def _wait_event_body(event: QueuedEvent | LeftEvent) -> EventBody:
     if isinstance(event, LeftEvent):
         # Earlier clients don't know the reason already_done, so it is reported as refused.
         is_done = event.why is WaitEndReason.ALREADY_DONE
@@ -238,12 +244,12 @@ def _wait_body(event: QueuedEvent | LeftEvent) -> EventBody:
         wait=seconds(event.wait_ms),
         blocked_by=event.blocked_by,
         reason=event.reason or UNSET,
-        held=UNSET if event.held is None else _held_body(event.held),
+        held=UNSET if event.held is None else _blocking_hold_body(event.held),
         chain=tuple(map(link_body, event.chain)) or UNSET,
     )
 
 
-def _held_body(hold: HoldRecord) -> HeldBody:
+def _blocking_hold_body(hold: HoldRecord) -> HeldBody:
     return HeldBody(
         owner=hold.holder,
         since=timestamp(hold.since_wall_ms),
@@ -254,7 +260,7 @@ def _held_body(hold: HoldRecord) -> HeldBody:
     )
 
 
-def _hold_body(
+def _hold_event_body(
     event: Acquired | Extended | ReleasedEvent | Expired | Forced | ReleaseAsked,
 ) -> EventBody:
     common = {**_common_fields(event), "fencing_token": event.fencing_token}

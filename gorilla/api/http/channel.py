@@ -93,7 +93,7 @@ class Channel(asyncio.Protocol):
         if self.on_writable is not None:
             self.on_writable()
 
-    def is_gone(self) -> bool:
+    def is_disconnected(self) -> bool:
         """Return whether the connection is lost or closing."""
         return self.transport is None or self.transport.is_closing()
 
@@ -105,7 +105,7 @@ class Channel(asyncio.Protocol):
         """
         if self._hung_up is None:
             self._hung_up = self.loop.create_future()
-            if self.is_gone():
+            if self.is_disconnected():
                 self._hung_up.set_result(None)
         return self._hung_up
 
@@ -120,7 +120,7 @@ class Channel(asyncio.Protocol):
         await self._wait()
 
     def pause_reading(self) -> None:
-        if not self._is_reading_paused and not self.is_gone():
+        if not self._is_reading_paused and not self.is_disconnected():
             assert self.transport is not None
             self._is_reading_paused = True
             self.transport.pause_reading()
@@ -151,7 +151,7 @@ class Channel(asyncio.Protocol):
         try:
             async with asyncio.timeout(self.limits.reader_s_max):
                 while unsent or self.is_full:
-                    if self.is_full or self.is_gone():
+                    if self.is_full or self.is_disconnected():
                         await self._wait()
                     else:
                         self.write(unsent[:WRITE_CHUNK_BYTES])
@@ -173,13 +173,13 @@ class Channel(asyncio.Protocol):
             self.transport.abort()
 
     async def _wait(self) -> None:
-        if self.is_gone():
+        if self.is_disconnected():
             raise ConnectionResetError("the client is gone")
         self._waiter = self.loop.create_future()
         await self._waiter
 
     def _resume_reading(self) -> None:
-        if self._is_reading_paused and not self.is_gone():
+        if self._is_reading_paused and not self.is_disconnected():
             assert self.transport is not None
             self._is_reading_paused = False
             self.transport.resume_reading()

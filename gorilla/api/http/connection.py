@@ -64,7 +64,7 @@ class Connections:
         """Connections that are being refused, with the time at which each was opened."""
         self._loop = asyncio.get_running_loop()
         self._sweeping = RecurringTimer(
-            self._loop, "sweep of connections", self._sweep, limits.sweep_s
+            self._loop, "sweep of connections", self._check_deadlines, limits.sweep_s
         )
 
     @property
@@ -102,11 +102,11 @@ class Connections:
 
     def _respond_over_limit(self, request: bytes) -> bytes:
         if request.startswith(b"GET /_health "):
-            return self.shedding.health(CLOSE_HEADER)
+            return self.shedding.encode_health_response(CLOSE_HEADER)
         detail = "this node has reached its limit of connections"
-        return self.headers.refusal(ProblemError(ProblemCode.OVERLOADED, detail))
+        return self.headers.encode_refusal(ProblemError(ProblemCode.OVERLOADED, detail))
 
-    def _sweep(self) -> None:
+    def _check_deadlines(self) -> None:
         now_s = self._loop.time()
         for connection in [one for one in self.open if one.deadline_s <= now_s]:
             connection.expire()
@@ -181,7 +181,7 @@ class Connection(Channel):
 
     def expire(self) -> None:
         """Handle the deadline: close an idle connection, or start a request whose body is late."""
-        if self._is_waiting_for_body and not self.is_gone():
+        if self._is_waiting_for_body and not self.is_disconnected():
             self._is_waiting_for_body = False
             self._task = self.loop.create_task(self._serve(read_plain_head(self.buffer)))
         elif self._task is None and self.is_closed:
@@ -230,7 +230,7 @@ class Connection(Channel):
         # Reserving for a request that is not an acquire is harmless: the reservation ends when the
         # handler starts.
         self._is_reserved = shedding.reserve()
-        refusal = None if self._is_reserved else shedding.refusal(self.buffer)
+        refusal = None if self._is_reserved else shedding.encode_overload_response(self.buffer)
         if refusal is None:
             return False
         self.buffer.clear()
@@ -273,7 +273,7 @@ class Connection(Channel):
             else:
                 response = problem_response(BrokenRequestError(head.error), request_id)
                 shared.metrics.observe(UNKNOWN_ROUTE, head.method, response.status, 0.0)
-            common = shared.headers.lines(request_id)
+            common = shared.headers.format_lines(request_id)
             if isinstance(response, StreamResponse):
                 await response.run(self, head, common)
             elif (rest := self._send(response, head, common)) or self.is_full:
@@ -282,7 +282,7 @@ class Connection(Channel):
             is_read = reader is None or await reader.discard()
             is_reusable = is_read and head.keep_alive and not response.is_last
         except BrokenRequestError as error:
-            self.write(shared.headers.refusal(error))
+            self.write(shared.headers.encode_refusal(error))
         except ConnectionError:
             is_reusable = False  # the client disconnected, which is not a server error
         finally:
@@ -296,9 +296,9 @@ class Connection(Channel):
     def _send(self, response: Response, head: Head, common: str) -> bytes:
         """Write a response. A long body is returned instead, to be sent with flow control."""
         if self._is_last or response.is_last or not head.keep_alive:
-            data = response.head(common, CLOSE_HEADER)
+            data = response.encode_head(common, CLOSE_HEADER)
         else:
-            data = response.head(common, KEEP_ALIVE_HEADER if head.is_http_1_0 else "")
+            data = response.encode_head(common, KEEP_ALIVE_HEADER if head.is_http_1_0 else "")
         content = b"" if head.method == "HEAD" else response.content
         if content and len(content) > WRITE_CHUNK_BYTES:
             self.write(data)

@@ -38,7 +38,7 @@ ACCEPTS_PER_ITERATION_MAX: Final = 1_024
 OPENS_PER_ITERATION_MAX: Final = 128
 """Maximum number of connections opened in one iteration; more would block the loop too long."""
 
-OPEN_OLDEST_EVERY: Final = 4
+OPEN_OLDEST_EVERY_NTH: Final = 4
 """Every Nth pending connection to be opened is the oldest one, so that none starves; otherwise the
 newest is opened first."""
 
@@ -73,7 +73,11 @@ class Listener:
         self._parked: set[_ParkedSocket] = set()
         self._opening: set[asyncio.Task[None]] = set()
         self._dispatching = RecurringTimer(
-            self._loop, "opening connections", self._open_accepted, 0, lambda: self._accepted
+            self._loop,
+            "opening connections",
+            self._open_accepted_sockets,
+            0,
+            lambda: self._accepted,
         )
         self._sweeping = RecurringTimer(
             self._loop,
@@ -102,7 +106,7 @@ class Listener:
         """Close the accepted sockets that have not become connections yet."""
         self._sweeping.stop()
         for parked in list(self._parked):
-            self._close_parked(parked)
+            self._close_parked_socket(parked)
         if self._tls is not None:
             self._tls.close()
         while self._accepted:
@@ -132,7 +136,7 @@ class Listener:
         if listening in self._sockets:
             self._loop.add_reader(listening, self._accept, listening)
 
-    def _open_accepted(self) -> None:
+    def _open_accepted_sockets(self) -> None:
         """Open the newest connections first, as their clients are furthest from timing out.
 
         Some of the oldest are opened in between, so that none starves.
@@ -141,7 +145,7 @@ class Listener:
         is_burst = len(accepted) > DISCONNECT_CHECK_THRESHOLD
         while accepted and opened < OPENS_PER_ITERATION_MAX:
             taken += 1
-            connected = accepted.pop() if taken % OPEN_OLDEST_EVERY else accepted.popleft()
+            connected = accepted.pop() if taken % OPEN_OLDEST_EVERY_NTH else accepted.popleft()
             if is_burst and has_hung_up(connected.fileno()):
                 connected.close()
                 gone += 1
@@ -160,7 +164,7 @@ class Listener:
         if not (has_room and self._shedding.admission.is_limiting):
             self._open(connected)
             return True
-        parked = _ParkedSocket(connected, self._loop.time(), self._close_parked)
+        parked = _ParkedSocket(connected, self._loop.time(), self._close_parked_socket)
         self._parked.add(parked)
         connections.unopened.add(connected)
         self._sweeping.start()
@@ -195,33 +199,33 @@ class Listener:
         if not data:
             if parked.delayed is not None:
                 shedding.admission.record_hang_up(self._loop.time())
-            self._close_parked(parked)
+            self._close_parked_socket(parked)
         elif parked.delayed is not None:
             # The client pipelined another request, and responses must stay in order.
             parked.write(parked.delayed)
-            self._open_parked(parked)
+            self._open_parked_socket(parked)
         elif shedding.is_health_probe(data):
             parked.consume(data)
-            parked.write(shedding.health())
+            parked.write(shedding.encode_health_response())
         elif shedding.reserve():
-            self._open_parked(parked, is_reserved=True)
-        elif (refusal := shedding.refusal(data)) is not None:
+            self._open_parked_socket(parked, is_reserved=True)
+        elif (refusal := shedding.encode_overload_response(data)) is not None:
             parked.consume(data)
             shedding.refuse(parked, refusal)
         else:
-            self._open_parked(parked)
+            self._open_parked_socket(parked)
 
     def _open_idle_sockets(self) -> None:
         idle_since_s = self._loop.time() - PARKED_IDLE_S_MAX
         for parked in list(self._parked):
             if parked.delayed is None and max(parked.since_s, parked.refused_s) < idle_since_s:
-                self._open_parked(parked)
+                self._open_parked_socket(parked)
 
-    def _open_parked(self, parked: "_ParkedSocket", *, is_reserved: bool = False) -> None:
+    def _open_parked_socket(self, parked: "_ParkedSocket", *, is_reserved: bool = False) -> None:
         if self._untrack_parked_socket(parked):
             self._open(parked.socket, is_reserved=is_reserved)
 
-    def _close_parked(self, parked: "_ParkedSocket") -> None:
+    def _close_parked_socket(self, parked: "_ParkedSocket") -> None:
         if self._untrack_parked_socket(parked):
             parked.socket.close()
 

@@ -13,20 +13,34 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 from prometheus_client.registry import Collector
 from typing_extensions import override
 
-BUCKETS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+LATENCY_BUCKETS_S: Final = (
+    0.001,
+    0.0025,
+    0.005,
+    0.01,
+    0.025,
+    0.05,
+    0.1,
+    0.25,
+    0.5,
+    1.0,
+    2.5,
+    5.0,
+    10.0,
+)
 """Upper bounds of the latency histogram (seconds)."""
 
 UNKNOWN_ROUTE: Final = "unknown"
 """Label of requests without a route, so that made-up paths create no new series."""
 
-_METHODS: Final = frozenset({"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS"})
+_KNOWN_METHODS: Final = frozenset({"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS"})
 _OTHER_METHOD: Final = "other"
 """Label of all other methods, so that made-up methods create no new series."""
 
-_BUCKET_LABELS: Final = (*(str(bound) for bound in BUCKETS_S), "+Inf")
+_BUCKET_LABELS: Final = (*(str(bound) for bound in LATENCY_BUCKETS_S), "+Inf")
 
 
-class _Series:
+class _LatencyHistogram:
     __slots__ = ("buckets", "total_s")
 
     def __init__(self) -> None:
@@ -39,16 +53,16 @@ class RequestMetrics(Collector):
 
     def __init__(self) -> None:
         """Start empty; the first request creates each series (routes and methods are few)."""
-        self._series: dict[tuple[str, str, int], _Series] = {}
+        self._series: dict[tuple[str, str, int], _LatencyHistogram] = {}
 
     def observe(self, route: str, method: str, status: int, took_s: float) -> None:
         """Count one completed request and its latency."""
         try:
             series = self._series[route, method, status]
         except KeyError:
-            known = method if method in _METHODS else _OTHER_METHOD
-            series = self._series.setdefault((route, known, status), _Series())
-        series.buckets[bisect_left(BUCKETS_S, took_s)] += 1
+            known = method if method in _KNOWN_METHODS else _OTHER_METHOD
+            series = self._series.setdefault((route, known, status), _LatencyHistogram())
+        series.buckets[bisect_left(LATENCY_BUCKETS_S, took_s)] += 1
         series.total_s += took_s
 
     @override

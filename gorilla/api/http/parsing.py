@@ -64,14 +64,14 @@ class Head(msgspec.Struct, gc=False):
 
 # Plain heads.
 
-_PLAIN_HEAD: Final = re.compile(
+_FAST_PATH_HEAD_REGEX: Final = re.compile(
     rb"(GET|POST|PUT|DELETE) "
     rb"(/(?:api/v1/(?:locks|sessions|batch|cluster)|_health|_ready)[!-~]*) HTTP/1\.1"
     rb"((?:\r\n[^\r]+)+)\r\n\r\n"
 )
-_PLAIN_HEADERS: Final = re.compile(rb"(?:\r\n[\w!#$%&'*+.^`|~-]+:[\t -~]*)+")
-_HEADER: Final = re.compile(r"\r\n([^:]+):[ \t]*((?:[^\r]*[!-~])?)")
-_UNUSUAL_HEADERS: Final = {
+_FAST_PATH_HEADERS_REGEX: Final = re.compile(rb"(?:\r\n[\w!#$%&'*+.^`|~-]+:[\t -~]*)+")
+_HEADER_LINE_REGEX: Final = re.compile(r"\r\n([^:]+):[ \t]*((?:[^\r]*[!-~])?)")
+_SLOW_PATH_HEADERS: Final = {
     "transfer-encoding",
     "content-encoding",
     "expect",
@@ -79,19 +79,19 @@ _UNUSUAL_HEADERS: Final = {
     "te",
     "trailer",
 }
-_MEDIA_TYPES: Final = {"application/json", "application/json; charset=utf-8"}
-_METHODS: Final = {method.encode(): method for method in ("GET", "POST", "PUT", "DELETE")}
+_FAST_PATH_MEDIA_TYPES: Final = {"application/json", "application/json; charset=utf-8"}
+_FAST_PATH_METHODS: Final = {method.encode(): method for method in ("GET", "POST", "PUT", "DELETE")}
 
 
 def read_plain_head(buffer: bytes | bytearray) -> Head | None:
     """Parse a simple request head at the start of ``buffer``; return None if it needs aiohttp."""
-    found = _PLAIN_HEAD.match(buffer, 0, PLAIN_REQUEST_BYTES_MAX)
+    found = _FAST_PATH_HEAD_REGEX.match(buffer, 0, PLAIN_REQUEST_BYTES_MAX)
     plain = None if found is None else _parse_plain_headers(found[3])
     if found is None or plain is None:
         return None
     headers, body_size, request_id = plain
     target = found[2].decode()
-    return Head(_METHODS[found[1]], target, headers, found.end(), body_size, request_id)
+    return Head(_FAST_PATH_METHODS[found[1]], target, headers, found.end(), body_size, request_id)
 
 
 @lru_cache(maxsize=1_024)
@@ -100,9 +100,9 @@ def _parse_plain_headers(lines: bytes) -> tuple[Headers, int, str | None] | None
 
     The result is cached, as most requests of a client have the same headers.
     """
-    if not _PLAIN_HEADERS.fullmatch(lines):
+    if not _FAST_PATH_HEADERS_REGEX.fullmatch(lines):
         return None
-    pairs = _HEADER.findall(lines.decode())
+    pairs = _HEADER_LINE_REGEX.findall(lines.decode())
     headers = CIMultiDict(pairs)
     names = set(map(str.lower, headers))
     length = headers.get("Content-Length", "0")
@@ -111,9 +111,9 @@ def _parse_plain_headers(lines: bytes) -> tuple[Headers, int, str | None] | None
         and int(length) <= BODY_BYTES_MAX
         and "host" in names
         and len(pairs) == len(names) <= HEADERS_MAX
-        and names.isdisjoint(_UNUSUAL_HEADERS)
+        and names.isdisjoint(_SLOW_PATH_HEADERS)
         and headers.get("Connection", "keep-alive").lower() == "keep-alive"
-        and headers.get("Content-Type", "application/json").lower() in _MEDIA_TYPES
+        and headers.get("Content-Type", "application/json").lower() in _FAST_PATH_MEDIA_TYPES
     )
     return (
         (CIMultiDictProxy(headers), int(length), extract_request_id(headers)) if is_plain else None
@@ -321,7 +321,7 @@ _aiohttp_log.addFilter(_is_server_error)
 
 _REQUEST_ID_CHARS_MAX: Final = 128
 
-_TRACE_PARENT: Final = re.compile(
+_TRACEPARENT_REGEX: Final = re.compile(
     r"(?!ff|00.{53}.)"  # the invalid version ff, and version 00 with extra fields
     r"[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f]{2}(?:-.*)?"
 )
@@ -332,5 +332,7 @@ def extract_request_id(headers: Mapping[str, str]) -> str | None:
     given = headers.get("X-Request-Id")
     if given and len(given) <= _REQUEST_ID_CHARS_MAX and given.isascii() and given.isprintable():
         return given
-    found = _TRACE_PARENT.fullmatch(headers["traceparent"]) if "traceparent" in headers else None
+    found = (
+        _TRACEPARENT_REGEX.fullmatch(headers["traceparent"]) if "traceparent" in headers else None
+    )
     return None if found is None else f"{found[1]}-{found[2]}"

@@ -15,9 +15,9 @@ from gorilla.api.http.shedding import LoadShedder
 from gorilla.wire.fields import BODY_BYTES_MAX
 from gorilla.wire.problems import ProblemCode, ProblemError
 
-_CHUNK_SIZE: Final = re.compile(rb"([0-9A-Fa-f]+)(?:;[^\r\n]*)?\r\n")
-_CHUNK_END: Final = re.compile(rb"\r\n")
-_TRAILER: Final = re.compile(rb"([^\r\n]*)\r\n")
+_CHUNK_SIZE_LINE_REGEX: Final = re.compile(rb"([0-9A-Fa-f]+)(?:;[^\r\n]*)?\r\n")
+_CHUNK_END_REGEX: Final = re.compile(rb"\r\n")
+_TRAILER_LINE_REGEX: Final = re.compile(rb"([^\r\n]*)\r\n")
 
 
 class Request(msgspec.Struct):
@@ -64,7 +64,7 @@ class Request(msgspec.Struct):
         """
         return self._channel.hung_up()
 
-    def is_gone(self) -> bool:
+    def is_disconnected(self) -> bool:
         """Return whether the client's connection is already lost."""
         transport = self._channel.transport
         return transport is None or transport.is_closing()
@@ -98,7 +98,7 @@ class BodyReader:
         self._parser = parser
         self._left = head.body_size or 0
         """Remaining bytes of the body, or of the current chunk."""
-        self._next_line = _CHUNK_SIZE if head.body_size is None else None
+        self._next_line = _CHUNK_SIZE_LINE_REGEX if head.body_size is None else None
         """The pattern of the next framing line of a chunked body; None at the end of the body."""
         self._undecoded = bytearray()
         """Chunk framing lines that are held back until body content follows them."""
@@ -195,11 +195,11 @@ class BodyReader:
             if line is None:
                 raise BrokenRequestError(INVALID_CODING_MESSAGE)
             size = end
-            if self._next_line is _CHUNK_SIZE:
+            if self._next_line is _CHUNK_SIZE_LINE_REGEX:
                 self._left = int(line[1], 16)
-                self._next_line = _CHUNK_END if self._left else _TRAILER
-            elif self._next_line is _CHUNK_END:
-                self._next_line = _CHUNK_SIZE
+                self._next_line = _CHUNK_END_REGEX if self._left else _TRAILER_LINE_REGEX
+            elif self._next_line is _CHUNK_END_REGEX:
+                self._next_line = _CHUNK_SIZE_LINE_REGEX
             elif not line[1]:
                 self._next_line = None
 

@@ -15,8 +15,8 @@ import msgspec
 
 from gorilla.wire.problems import PROBLEMS, ProblemCode, ProblemError
 
-JSON: Final = "application/json"
-PROBLEM_JSON: Final = "application/problem+json"
+JSON_MEDIA_TYPE: Final = "application/json"
+PROBLEM_MEDIA_TYPE: Final = "application/problem+json"
 
 CLOSE_HEADER: Final = "Connection: close\r\n"
 KEEP_ALIVE_HEADER: Final = "Connection: keep-alive\r\n"
@@ -30,7 +30,7 @@ _CONNECTION_CLOSING_PROBLEMS: Final = frozenset(
 node: some load balancers choose a node per connection. ``overloaded`` is not among them, because
 new connections would add to the load."""
 
-_NO_CONTENT: Final = HTTPStatus.NO_CONTENT.value
+_NO_CONTENT_STATUS: Final = HTTPStatus.NO_CONTENT.value
 _STATUS_LINES: Final = {
     status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus
 }
@@ -56,7 +56,7 @@ class Response:
         self,
         status: int = 200,
         body: bytes = b"",
-        media_type: str = JSON,
+        media_type: str = JSON_MEDIA_TYPE,
         *,
         headers: tuple[tuple[str, str], ...] = (),
         close: bool = False,
@@ -77,16 +77,16 @@ class Response:
         self.more_headers = headers
         self.is_last = close
 
-    def head(self, common: str, connection: str = "") -> bytes:
+    def encode_head(self, common: str, connection: str = "") -> bytes:
         """Serialise the status line and the headers.
 
         Args:
-            common: The header lines of every response, from :meth:`CommonHeaders.lines`.
+            common: The header lines of every response, from :meth:`CommonHeaders.format_lines`.
             connection: The line of the Connection header, if there is one.
 
         """
         own = ""
-        if self.status != _NO_CONTENT:
+        if self.status != _NO_CONTENT_STATUS:
             own = f"Content-Type: {self.media_type}\r\nContent-Length: {len(self.content)}\r\n"
         for name, value in self.more_headers:
             own += f"{name}: {value}\r\n"
@@ -114,7 +114,9 @@ def problem_response(problem: ProblemError, request_id: str) -> Response:
     is_last = problem.code in _CONNECTION_CLOSING_PROBLEMS or isinstance(
         problem, BrokenRequestError
     )
-    return Response(kind.status, encode_json(body), PROBLEM_JSON, headers=headers, close=is_last)
+    return Response(
+        kind.status, encode_json(body), PROBLEM_MEDIA_TYPE, headers=headers, close=is_last
+    )
 
 
 class CommonHeaders:
@@ -141,7 +143,7 @@ class CommonHeaders:
         self._id_number += 1
         return f"{self._id_prefix}-{self._id_number:x}"
 
-    def lines(self, request_id: str) -> str:
+    def format_lines(self, request_id: str) -> str:
         now_s = time.monotonic()
         if now_s >= self._date_ends_s:
             self._date_ends_s = now_s // 1 + 1
@@ -152,8 +154,8 @@ class CommonHeaders:
         """Add ``Connection: close`` to every response from now on."""
         self._constant += CLOSE_HEADER
 
-    def refusal(self, problem: ProblemError) -> bytes:
+    def encode_refusal(self, problem: ProblemError) -> bytes:
         """Serialise an error response, with ``Connection: close``, for an unread request."""
         request_id = self.new_request_id()
         response = problem_response(problem, request_id)
-        return response.head(self.lines(request_id), CLOSE_HEADER) + response.content
+        return response.encode_head(self.format_lines(request_id), CLOSE_HEADER) + response.content

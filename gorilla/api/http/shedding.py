@@ -32,7 +32,7 @@ from gorilla.service.replication.proposals import Proposals
 from gorilla.wire.cluster import HealthBody
 from gorilla.wire.problems import ProblemCode, ProblemError
 
-STALE_ACQUIRE_S: Final = 0.25
+STALE_ACQUIRE_AGE_S: Final = 0.25
 """While clients are timing out, an acquire that has already waited longer than this is refused,
 because its client is likely to time out too."""
 
@@ -44,7 +44,7 @@ DELAY_S_MAX: Final = 0.2
 """Longest delay of a 503 response. With a longer one, clients with short timeouts would reconnect,
 which costs more than responding."""
 
-DELAY_TICK_S: Final = 0.01
+REFUSAL_BATCH_WINDOW_S: Final = 0.01
 """Delayed 503 responses that are due within this interval are sent together."""
 
 _OVERLOADED_MESSAGE: Final = "this node is overloaded and can't answer in time; nothing was done"
@@ -53,7 +53,7 @@ _POLL_HALF_CLOSED: Final = getattr(select, "POLLRDHUP", 0)
 """The poll flag for a half-closed connection; a full close is always reported."""
 
 _REQUEST_ID_PATTERN: Final = rb"[\w.:+=/-]{1,128}"
-_PLAIN_ACQUIRE: Final = re.compile(
+_SIMPLE_ACQUIRE_REGEX: Final = re.compile(
     rb"POST (/api/v1/locks(?:/[^/ ?]+)?) HTTP/1\.1\r\n"
     # A request that needs more than a plain response is left to the parser.
     rb"(?!(?:[^\r\n]+\r\n)*?(?:expect|transfer-encoding|connection(?!: ?keep-alive\r)"
@@ -62,19 +62,19 @@ _PLAIN_ACQUIRE: Final = re.compile(
     rb"(?:(?!content-length)[^\r\n]+\r\n)*\r\n",
     re.IGNORECASE,
 )
-_HEALTH_PROBE: Final = re.compile(
+_HEALTH_PROBE_REGEX: Final = re.compile(
     rb"GET /_health HTTP/1\.1\r\n"
     rb"(?:(?!expect|transfer-encoding|content-length|connection(?!: ?keep-alive\r)|x-request-id)"
     rb"[^\r\n]+\r\n)*\r\n",
     re.IGNORECASE,
 )
-_REQUEST_ID: Final = re.compile(
+_REQUEST_ID_HEADER_REGEX: Final = re.compile(
     rb"\r\nx-request-id: ?(" + _REQUEST_ID_PATTERN + rb")\r", re.IGNORECASE
 )
 _REQUEST_ID_PLACEHOLDER: Final = "@request-id@"
 
 
-class RefusableClient(Protocol):
+class SheddableConnection(Protocol):
     """A connection or raw socket to which the load shedder can send a 503 response.
 
     Attributes:
@@ -105,10 +105,14 @@ class LoadShedder:
         )
         self._body_around_request_id = self._refusal.content.split(_REQUEST_ID_PLACEHOLDER.encode())
         self._health = Response(200, encode_json(HealthBody()))
-        self._delayed: deque[tuple[float, RefusableClient, bytes]] = deque()
+        self._delayed: deque[tuple[float, SheddableConnection, bytes]] = deque()
         self._due_s = float("-inf")
         self._sending = RecurringTimer(
-            self._loop, "delayed refusals", self._send_due, DELAY_TICK_S, lambda: self._delayed
+            self._loop,
+            "delayed refusals",
+            self._send_due_refusals,
+            REFUSAL_BATCH_WINDOW_S,
+            lambda: self._delayed,
         )
 
     def reserve(self) -> bool:
@@ -143,10 +147,10 @@ class LoadShedder:
                 or has_hung_up(transport.get_extra_info("socket").fileno())
             ):
                 raise OverloadedError("the caller has gone; nothing was done")
-            if now_s - channel.read_s > STALE_ACQUIRE_S and not waits:
+            if now_s - channel.read_s > STALE_ACQUIRE_AGE_S and not waits:
                 raise OverloadedError(_OVERLOADED_MESSAGE)
 
-    def refusal(self, data: bytes | bytearray) -> bytes | None:
+    def encode_overload_response(self, data: bytes | bytearray) -> bytes | None:
         """Serialise the 503 response for the request in ``data``, and count it in the metrics.
 
         Returns:
@@ -154,7 +158,7 @@ class LoadShedder:
             if the acquire has ``wait``, since such a client can tolerate a delay.
 
         """
-        found = _PLAIN_ACQUIRE.match(data) if len(data) <= PLAIN_REQUEST_BYTES_MAX else None
+        found = _SIMPLE_ACQUIRE_REGEX.match(data) if len(data) <= PLAIN_REQUEST_BYTES_MAX else None
         if found is None or len(data) != found.end() + int(found[2]):
             return None
         if data.find(b'"wait"', found.end()) >= 0:
@@ -162,25 +166,25 @@ class LoadShedder:
         is_one = found[1].startswith(b"/api/v1/locks/")
         template = "/api/v1/locks/{resource}" if is_one else "/api/v1/locks"
         self._metrics.observe(template, "POST", 503, 0.0)
-        given = _REQUEST_ID.search(data, 0, found.end())
+        given = _REQUEST_ID_HEADER_REGEX.search(data, 0, found.end())
         request_id = self._headers.new_request_id() if given is None else given[1].decode()
         response = self._refusal
         response.content = request_id.encode().join(self._body_around_request_id)
-        return response.head(self._headers.lines(request_id)) + response.content
+        return response.encode_head(self._headers.format_lines(request_id)) + response.content
 
     def is_health_probe(self, data: bytes) -> bool:
         """Return whether ``data`` is a plain ``GET /_health`` request, and count it if so."""
-        if not data.startswith(b"GET /_h") or _HEALTH_PROBE.fullmatch(data) is None:
+        if not data.startswith(b"GET /_h") or _HEALTH_PROBE_REGEX.fullmatch(data) is None:
             return False
         self._metrics.observe("/_health", "GET", 200, 0.0)
         return True
 
-    def health(self, connection: str = "") -> bytes:
+    def encode_health_response(self, connection: str = "") -> bytes:
         """Serialise the ``GET /_health`` response, so that monitors don't restart a busy node."""
-        common = self._headers.lines(self._headers.new_request_id())
-        return self._health.head(common, connection) + self._health.content
+        common = self._headers.format_lines(self._headers.new_request_id())
+        return self._health.encode_head(common, connection) + self._health.content
 
-    def refuse(self, client: RefusableClient, refusal: bytes) -> None:
+    def refuse(self, client: SheddableConnection, refusal: bytes) -> None:
         """Send a refusal: at once, or with a delay if the client retried too early."""
         now_s = self._loop.time()
         is_early = now_s - client.refused_s < RETRY_AFTER_S_DEFAULT
@@ -201,8 +205,8 @@ class LoadShedder:
                 client.delayed = None
                 client.write(refusal)
 
-    def _send_due(self) -> None:
-        self.send_delayed(self._loop.time() + DELAY_TICK_S)
+    def _send_due_refusals(self) -> None:
+        self.send_delayed(self._loop.time() + REFUSAL_BATCH_WINDOW_S)
 
 
 def has_hung_up(descriptor: int) -> bool:

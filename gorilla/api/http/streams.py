@@ -11,7 +11,7 @@ from gorilla.api.http.limits import UNREAD_BYTES_MAX
 from gorilla.api.http.parsing import Head
 from gorilla.api.http.responses import CLOSE_HEADER, Response
 
-EVENT_STREAM: Final = "text/event-stream"
+EVENT_STREAM_MEDIA_TYPE: Final = "text/event-stream"
 
 UNACKNOWLEDGED_S_MAX: Final = 30
 """How long sent data may stay unacknowledged by TCP. This detects machines that vanish without
@@ -99,7 +99,7 @@ class StreamResponse(Response):
         more = "".join(f"{name}: {value}\r\n" for name, value in self.more_headers)
         own = f"Content-Type: {self.media_type}\r\n{coding}{more}"
         channel.write(f"HTTP/1.1 200 OK\r\n{common}{own}{CLOSE_HEADER}\r\n".encode())
-        if request.method == "HEAD" or channel.transport is None or channel.is_gone():
+        if request.method == "HEAD" or channel.transport is None or channel.is_disconnected():
             return
         _limit_buffers(channel.transport)
         self._channel = channel

@@ -35,10 +35,12 @@ SHUTDOWN_S_MAX: Final = 2.0
 HANDSHAKES_PER_ITERATION_MAX: Final = 4
 """Maximum number of handshakes started in one iteration of the event loop."""
 
-LOG_EVERY_S: Final = 60.0
+FAILURE_LOG_INTERVAL_S: Final = 60.0
 """Interval between two log lines about failed handshakes."""
 
-_HOST: Final = re.compile(rb"\r\nhost:[ \t]*([\w.:\[\]-]{1,255})[ \t]*\r\n", re.IGNORECASE)
+_HOST_HEADER_REGEX: Final = re.compile(
+    rb"\r\nhost:[ \t]*([\w.:\[\]-]{1,255})[ \t]*\r\n", re.IGNORECASE
+)
 
 
 class TlsCounts(msgspec.Struct):
@@ -123,7 +125,7 @@ class TlsAcceptor:
         first = _peek_first_byte(connected)
         if first is None:
             readable = self._loop.create_future()
-            self._loop.add_reader(connected, _resolve_if_pending, readable)
+            self._loop.add_reader(connected, _resolve_future_if_pending, readable)
             try:
                 await asyncio.wait((readable,), timeout=self._connections.limits.head_s_max)
             finally:
@@ -155,20 +157,20 @@ class TlsAcceptor:
 
     def _start_handshakes(self) -> None:
         for _ in range(min(HANDSHAKES_PER_ITERATION_MAX, len(self._queue))):
-            _resolve_if_pending(self._queue.popleft())
+            _resolve_future_if_pending(self._queue.popleft())
 
     def _tls_required_response(self, request: bytes) -> bytes:
-        host = _HOST.search(request)
+        host = _HOST_HEADER_REGEX.search(request)
         address = "" if host is None else host[1].decode("ascii")
         error = BrokenRequestError(f"This port needs TLS: use https://{address}")
-        return self._connections.headers.refusal(error)
+        return self._connections.headers.encode_refusal(error)
 
     def _log_failure(self, address: str, error: OSError) -> None:
         """Count a failed handshake, and log at most one a minute: a client may retry for ever."""
         counts = self._tls.counts
         counts.failed += 1
         now_s = self._loop.time()
-        if now_s - self._logged_s < LOG_EVERY_S:
+        if now_s - self._logged_s < FAILURE_LOG_INTERVAL_S:
             return
         more = counts.failed - self._logged_count - 1
         self._logged_s, self._logged_count = now_s, counts.failed
@@ -205,9 +207,9 @@ def _peek_first_byte(connected: socket.socket) -> bytes | None:
         return b""
 
 
-def _resolve_if_pending(waiting: "asyncio.Future[None]") -> None:
-    if not waiting.done():
-        waiting.set_result(None)
+def _resolve_future_if_pending(future: "asyncio.Future[None]") -> None:
+    if not future.done():
+        future.set_result(None)
 
 
 def _peer_address(connected: socket.socket) -> str:

@@ -44,7 +44,7 @@ _TIME_RANGE_PARAMETERS: Final = (
     ),
     time_parameter("to", "Only what had begun by this time."),
 )
-_CURSOR: Final = cursor_parameter("The cursor of the previous page, unchanged.")
+_CURSOR_PARAMETER: Final = cursor_parameter("The cursor of the previous page, unchanged.")
 
 
 def _kind_parameter(description: str, kinds: tuple[AuditKind, ...]) -> Parameter:
@@ -83,7 +83,7 @@ class AuditRoutes(Routes):
                 "identity", "The caller's identity; empty: unauthenticated requests.", default=None
             ),
             _kind_parameter("Records of one kind.", TRAIL_KINDS),
-            _CURSOR,
+            _CURSOR_PARAMETER,
             page_size_parameter("records"),
         ),
         problems=READ_PROBLEMS,
@@ -135,7 +135,7 @@ class IncidentRoutes(Routes):
             prefix_parameter(
                 "prefix", "Limits the deadlocks to those about locks with this prefix."
             ),
-            _CURSOR,
+            _CURSOR_PARAMETER,
             page_size_parameter("incidents"),
         ),
     )

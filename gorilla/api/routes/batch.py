@@ -118,7 +118,7 @@ class BatchRoutes(Routes):
             template = call.route.template
             if self._access is not None:
                 self._access.admit_operation(call)
-            response = await (call.respond() if call.route.in_batch else _reject_unbatchable())
+            response = await (call.respond() if call.route.in_batch else _reject_unbatchable_call())
         except Exception as error:
             request_id = batch.request.request_id
             response = problem_response(problem_for_error(error, request_id), request_id)
@@ -127,7 +127,7 @@ class BatchRoutes(Routes):
         return response
 
 
-async def _reject_unbatchable() -> Response:
+async def _reject_unbatchable_call() -> Response:
     detail = "This call can't be part of a batch: send it as a single request."
     raise ProblemError(ProblemCode.INVALID_REQUEST, detail)
 

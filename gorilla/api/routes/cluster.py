@@ -24,7 +24,7 @@ from gorilla.wire.times import datetime_to_ms, datetime_to_timestamp
 TAKE_SNAPSHOT_S_MAX: Final = 120.0
 """How long a request waits for its snapshot to be stored (seconds)."""
 
-_CHECKED_METRICS: Final = (
+_HEALTH_CHECK_METRICS: Final = (
     "gorilla_background_failing",
     "gorilla_data_free_bytes",
     "gorilla_journal_sync_seconds_count",
@@ -137,7 +137,7 @@ class ClusterRoutes(Routes):
         return replace(view, access=health)
 
     def _metric_values(self) -> Iterator[tuple[str, float]]:
-        for metric in self._registry.restricted_registry(_CHECKED_METRICS).collect():
+        for metric in self._registry.restricted_registry(_HEALTH_CHECK_METRICS).collect():
             yield from ((one.name, one.value) for one in metric.samples if not one.labels)
 
     def _find_nearly_reached_limits(self, seen: tuple[str, ...] | None) -> Iterator[LimitUsage]:

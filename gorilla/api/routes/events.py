@@ -7,9 +7,9 @@ from gorilla.api.declaration import LOOK, READ_PROBLEMS, Reader, Routes, route
 from gorilla.api.events.feed import EventFeed
 from gorilla.api.events.frames import EventFilter
 from gorilla.api.http.responses import Response
-from gorilla.api.http.streams import EVENT_STREAM, StreamEndReason, StreamResponse
+from gorilla.api.http.streams import EVENT_STREAM_MEDIA_TYPE, StreamEndReason, StreamResponse
 from gorilla.api.parameters import (
-    PREFIX,
+    PREFIX_PARAMETER,
     Parameter,
     name_parameter,
 )
@@ -53,7 +53,7 @@ class EventRoutes(Routes):
         "watchEvents",
         LOOK,
         query=(
-            PREFIX,
+            PREFIX_PARAMETER,
             name_parameter("owner", "Only holds and waits of this owner."),
             Parameter(
                 "types",
@@ -77,7 +77,7 @@ class EventRoutes(Routes):
                 place="header",
             ),
         ),
-        media_type=EVENT_STREAM,
+        media_type=EVENT_STREAM_MEDIA_TYPE,
         events=tuple(STREAM_BODIES.values()),
         problems=READ_PROBLEMS,
     )
@@ -105,7 +105,7 @@ class EventRoutes(Routes):
             prefix=spellings(prefix) if prefix else "",
             owner=owner or "",
             types=types,
-            seen=call.caller.seen,
+            visible_prefixes=call.caller.seen,
         )
         self._feed.require_capacity()
         start = await self._feed.events.start(after)
@@ -121,7 +121,7 @@ class EventRoutes(Routes):
             self._feed.remove(stream, why)
 
         return StreamResponse(
-            EVENT_STREAM,
+            EVENT_STREAM_MEDIA_TYPE,
             opened=opened,
             closed=closed,
         )

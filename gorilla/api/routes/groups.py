@@ -51,9 +51,9 @@ class GroupRoutes(Routes):
         """
         await self._authorise_group(call.caller, group)
         outcome = await self._locks.renew_all(
-            group, ttl_ms=timeout_ms, holder=owner, key=key, is_gone=call.request.is_gone
+            group, ttl_ms=timeout_ms, holder=owner, key=key, is_gone=call.request.is_disconnected
         )
-        renewed = call.expect(_require_group_found(call, outcome), RenewedAll)
+        renewed = call.expect_outcome(_require_group_found(call, outcome), RenewedAll)
         return group_body(renewed.leases, renewed.remaining_ms, may_be_over=call.replayed)
 
     @route(
@@ -84,7 +84,7 @@ class GroupRoutes(Routes):
             outcome = await self._locks.release_all(group, key=key)
         else:
             outcome = await self._locks.finish("", group, ending, key=key)
-        call.expect(_require_group_found(call, outcome), ReleasedAll)
+        call.expect_outcome(_require_group_found(call, outcome), ReleasedAll)
 
     async def _authorise_group(self, caller: Caller, group: str) -> None:
         """Check that the caller has the ``lock`` right for every lock still in the group."""
@@ -93,7 +93,7 @@ class GroupRoutes(Routes):
 
 
 def _require_group_found(call: Call, outcome: object) -> object:
-    if isinstance(call.unwrap(outcome), NotFound):
+    if isinstance(call.unwrap_replayed(outcome), NotFound):
         detail = "The group does not belong to any lock that is still held."
         raise ProblemError(Code.LOCK_NOT_FOUND, detail)
     return outcome

@@ -8,7 +8,7 @@ from gorilla.api.calls import Call
 from gorilla.api.declaration import LOOK, READ_PROBLEMS, Reader, Routes, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.parameters import (
-    PREFIX,
+    PREFIX_PARAMETER,
     choice_parameter,
     cursor_parameter,
     name_parameter,
@@ -38,10 +38,10 @@ from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.results import FAILED, SUCCEEDED
 from gorilla.wire.times import seconds, timestamp
 
-_NO: Final = "no"
-_YES: Final = "yes"
-_ENDED_CHOICES: Final = (_NO, _YES, *(way.value for way in EndedBy))
-_KINDS: Final = tuple(kind.value for kind in EntryKind)
+_ENDED_NO: Final = "no"
+_ENDED_YES: Final = "yes"
+_ENDED_FILTER_CHOICES: Final = (_ENDED_NO, _ENDED_YES, *(way.value for way in EndedBy))
+_ENTRY_KINDS: Final = tuple(kind.value for kind in EntryKind)
 
 
 async def _parse_history_query(call: Call) -> HistoryQuery:
@@ -55,8 +55,8 @@ async def _parse_history_query(call: Call) -> HistoryQuery:
         from_ms=from_ms,
         to_ms=to_ms,
         at_ms=call.parameter("at"),
-        is_ended=None if ended is None else ended != _NO,
-        ended_by=None if ended in {None, _NO, _YES} else EndedBy(ended),
+        is_ended=None if ended is None else ended != _ENDED_NO,
+        ended_by=None if ended in {None, _ENDED_NO, _ENDED_YES} else EndedBy(ended),
         outcome=call.parameter("outcome"),
         limit=call.parameter("limit"),
         before=call.parameter("cursor"),
@@ -80,7 +80,7 @@ class HistoryRoutes(Routes):
         query=(
             name_parameter("resource", "The lock's name."),
             name_parameter("owner", "Who held the lock, or waited for it."),
-            PREFIX,
+            PREFIX_PARAMETER,
             time_parameter(
                 "at", "Only what was going on at this time. UTC, unless the time has an offset."
             ),
@@ -90,7 +90,7 @@ class HistoryRoutes(Routes):
                 "ended",
                 "no: what has not ended. yes: what has ended. Any other value: what ended in this "
                 "way.",
-                _ENDED_CHOICES,
+                _ENDED_FILTER_CHOICES,
             ),
             choice_parameter(
                 "outcome", "Only holds that were released with this outcome.", (SUCCEEDED, FAILED)
@@ -98,7 +98,7 @@ class HistoryRoutes(Routes):
             choice_parameter(
                 "kind",
                 "hold: holds of locks. wait: waits that ended without the lock.",
-                _KINDS,
+                _ENTRY_KINDS,
                 EntryKind.HOLD.value,
             ),
             cursor_parameter("The cursor of the previous page, unchanged."),

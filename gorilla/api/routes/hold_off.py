@@ -46,7 +46,9 @@ class HoldOffRoutes(Routes):
         """
         # This node may not have applied the finalisation that another node has just confirmed.
         await self._reads.confirmed_ms()
-        done = call.expect(await self._commands.submit_if_supported(EndHoldOff(), key), Done)
+        done = call.expect_outcome(
+            await self._commands.submit_if_supported(EndHoldOff(), key), Done
+        )
         if done.changed and not call.replayed:
             log.warning("%r ended the hold-off early: %r", call.caller.format_actor(owner), reason)
         left = describe_hold_off(self._commands.replica)

@@ -17,10 +17,10 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.job_bodies import counts_body, job_body
+from gorilla.api.job_bodies import job_body, job_counts_body
 from gorilla.api.parameters import (
-    CONSISTENCY,
-    PREFIX,
+    CONSISTENCY_PARAMETER,
+    PREFIX_PARAMETER,
     Parameter,
     choice_parameter,
     page_size_parameter,
@@ -43,7 +43,7 @@ from gorilla.wire.times import timestamp
 
 _JOBS_PATH: Final = "/api/v1/jobs"
 _JOB_PATH: Final = f"{_JOBS_PATH}/{{resource}}"
-_PROBLEM_FILTER: Final = "problem"
+_PROBLEM_STATE_FILTER: Final = "problem"
 _CURSOR_PATTERN: Final = r"^([0-9]{1,2}):([^\u0000-\u001f\u007f-\u009f]{1,255})$"
 
 
@@ -59,7 +59,7 @@ def _parse_schedule_parameter(text: str) -> str:
     return canonical_expression(validate_name_text(text))[:NAME_CHARS_MAX] or text
 
 
-_CURSOR: Final = Parameter(
+_CURSOR_PARAMETER: Final = Parameter(
     "cursor",
     "The cursor of the previous page, unchanged. A job whose state changes between two pages may "
     "be in both, or in neither.",
@@ -67,7 +67,7 @@ _CURSOR: Final = Parameter(
     {"type": "string", "pattern": _CURSOR_PATTERN},
     default=(0, ""),
 )
-_SCHEDULE: Final = replace(
+_SCHEDULE_PARAMETER: Final = replace(
     text_parameter("schedule", "Retire only this schedule, and keep the runs."),
     rule=_parse_schedule_parameter,
 )
@@ -87,15 +87,15 @@ class JobRoutes(Routes):
         "listJobs",
         LOOK,
         query=(
-            PREFIX,
+            PREFIX_PARAMETER,
             choice_parameter(
                 "state",
                 "Only jobs in this state; problem: those that are missed, failed or overrun.",
-                (*map(str, JobState), _PROBLEM_FILTER),
+                (*map(str, JobState), _PROBLEM_STATE_FILTER),
             ),
             page_size_parameter("jobs"),
-            _CURSOR,
-            CONSISTENCY,
+            _CURSOR_PARAMETER,
+            CONSISTENCY_PARAMETER,
         ),
         problems=READ_PROBLEMS,
     )
@@ -118,10 +118,14 @@ class JobRoutes(Routes):
         """
 
         def is_wanted(status: JobStatus) -> bool:
-            return status.is_problem if state == _PROBLEM_FILTER else state in {None, status.state}
+            return (
+                status.is_problem
+                if state == _PROBLEM_STATE_FILTER
+                else state in {None, status.state}
+            )
 
         now_ms, age_ms = await self._jobs.read_time(stale=stale)
-        call.report_age(age_ms, stale=stale)
+        call.set_age_header(age_ms, stale=stale)
         seen = call.caller.seen
         page = await self._jobs.page(
             now_ms, prefix=prefix, limit=limit, seen=seen, is_wanted=is_wanted, after=cursor
@@ -129,7 +133,7 @@ class JobRoutes(Routes):
         last = page.jobs[-1].status if page.has_more else None
         return JobListBody(
             jobs=await self._jobs.present(page, job_body),
-            counts=counts_body(page.counts),
+            counts=job_counts_body(page.counts),
             as_of=timestamp(now_ms),
             as_of_ms=now_ms,
             cursor=None if last is None else f"{last.rank}:{last.runs.lock}",
@@ -140,7 +144,7 @@ class JobRoutes(Routes):
         _JOB_PATH,
         "showJob",
         LOOK_AT_LOCK,
-        query=(CONSISTENCY,),
+        query=(CONSISTENCY_PARAMETER,),
         problems=(Code.NOT_FOUND, *READ_PROBLEMS),
     )
     async def show_job(self, call: Call, resource: str, stale: bool) -> JobBody:
@@ -152,7 +156,7 @@ class JobRoutes(Routes):
             The job.
         """
         now_ms, age_ms = await self._jobs.read_time(stale=stale)
-        call.report_age(age_ms, stale=stale)
+        call.set_age_header(age_ms, stale=stale)
         view = self._jobs.show(stored_name(self._replica.table, resource), now_ms)
         if view is None:
             raise ProblemError(Code.NOT_FOUND, f"{resource!r} has no schedule and no label.")
@@ -163,7 +167,7 @@ class JobRoutes(Routes):
         _JOB_PATH,
         "retireJob",
         RequiredPermission(Right.BREAK, Scope.LOCK),
-        query=(_SCHEDULE, *AUDIT_PARAMETERS),
+        query=(_SCHEDULE_PARAMETER, *AUDIT_PARAMETERS),
         problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
     async def retire_job(
@@ -190,8 +194,8 @@ class JobRoutes(Routes):
         kind = RetireJob if schedule or has_jobs else ForgetRuns
         lock = stored_name(self._replica.table, resource)
         command = kind(lock, schedule, call.caller.format_actor(by), reason)
-        outcome = call.unwrap(await self._commands.submit_if_supported(command, key))
+        outcome = call.unwrap_replayed(await self._commands.submit_if_supported(command, key))
         if isinstance(outcome, NotFound):
             what = f"schedule {schedule!r}" if schedule else "schedule and no run that has ended"
             raise ProblemError(Code.NOT_FOUND, f"{resource!r} has no {what}.")
-        call.expect(outcome, Done)
+        call.expect_outcome(outcome, Done)

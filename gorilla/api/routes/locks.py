@@ -29,10 +29,10 @@ from gorilla.api.declaration import (
 )
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.parameters import (
-    CONSISTENCY,
+    CONSISTENCY_PARAMETER,
     OUTER_HOLDS,
-    PERIOD,
-    PREFIX,
+    PERIOD_HEADER_PARAMETER,
+    PREFIX_PARAMETER,
     name_parameter,
     page_size_parameter,
 )
@@ -118,7 +118,7 @@ _ACQUIRE_PROBLEMS: Final = (
     *WRITE_PROBLEMS,
 )
 
-_NONE_FREE_PROBLEMS: Final = (Code.LOCK_HELD, Code.COOLING_DOWN)
+_NO_FREE_LOCK_PROBLEMS: Final = (Code.LOCK_HELD, Code.COOLING_DOWN)
 
 
 class LockRoutes(Routes):
@@ -137,7 +137,7 @@ class LockRoutes(Routes):
         if parsed.wait_ms:
             parsed.outer = call.header(OUTER_HOLDS.name, parse_outer_holds, ())
         if parsed.once_for or parsed.start:
-            await self._reader.complete_label(call, parsed, self._locks.replica.wall_ms())
+            await self._reader.add_period_or_due_time(call, parsed, self._locks.replica.wall_ms())
         if parsed.reuse is False or not self._locks.allows_reuse(locks):
             parsed.holder = await self._locks.owner_instance(owner, parsed.key)
             if parsed.key is None:
@@ -159,7 +159,7 @@ class LockRoutes(Routes):
         _LOCK_PATH,
         "acquireLock",
         RequiredPermission(Right.LOCK, Scope.LOCK, stores_identity=True),
-        headers=(OUTER_HOLDS, PERIOD),
+        headers=(OUTER_HOLDS, PERIOD_HEADER_PARAMETER),
         body=AcquireBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={"owner": "worker-1", "timeout": 30, "reuse": False, "metadata": ["build", 7]},
@@ -221,14 +221,14 @@ class LockRoutes(Routes):
         Returns:
             The lock is extended and has a new token.
         """
-        outcome = call.unwrap(
+        outcome = call.unwrap_replayed(
             await self._locks.renew(
                 resource,
                 token,
                 ttl_ms=timeout_ms,
                 holder=owner,
                 key=key,
-                is_gone=call.request.is_gone,
+                is_gone=call.request.is_disconnected,
             )
         )
         if not isinstance(outcome, Renewed):
@@ -240,7 +240,7 @@ class LockRoutes(Routes):
         _LOCKS_PATH,
         "acquireLocks",
         RequiredPermission(Right.LOCK, stores_identity=True),
-        headers=(OUTER_HOLDS, PERIOD),
+        headers=(OUTER_HOLDS, PERIOD_HEADER_PARAMETER),
         body=AcquireAllBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={
@@ -337,9 +337,11 @@ class LockRoutes(Routes):
             The lock is released.
         """
         if ending is None:
-            outcome = call.unwrap(await self._locks.release(resource, token, key=key))
+            outcome = call.unwrap_replayed(await self._locks.release(resource, token, key=key))
         else:
-            outcome = call.unwrap(await self._locks.finish(resource, token, ending, key=key))
+            outcome = call.unwrap_replayed(
+                await self._locks.finish(resource, token, ending, key=key)
+            )
         if not isinstance(outcome, Released):
             raise token_refusal_problem(outcome, token)
 
@@ -373,11 +375,11 @@ class LockRoutes(Routes):
         "listLocks",
         LOOK,
         query=(
-            PREFIX,
+            PREFIX_PARAMETER,
             name_parameter("owner", "Only locks of this owner."),
             page_size_parameter("locks"),
             name_parameter("cursor", "The cursor of the previous page, unchanged."),
-            CONSISTENCY,
+            CONSISTENCY_PARAMETER,
         ),
         problems=READ_PROBLEMS,
         common_rank=6,
@@ -402,7 +404,7 @@ class LockRoutes(Routes):
         page = await self._locks.list(
             prefix=prefix, holder=owner, after=cursor, limit=limit, stale=stale, seen=seen
         )
-        call.report_age(page.age_ms, stale=stale)
+        call.set_age_header(page.age_ms, stale=stale)
         return LockListBody(locks=tuple(map(held_lock_body, page.leases)), cursor=page.cursor)
 
     @route(
@@ -410,7 +412,7 @@ class LockRoutes(Routes):
         _LOCK_PATH,
         "showLock",
         LOOK_AT_LOCK,
-        query=(CONSISTENCY,),
+        query=(CONSISTENCY_PARAMETER,),
         problems=READ_PROBLEMS,
         common_rank=4,
     )
@@ -424,7 +426,7 @@ class LockRoutes(Routes):
             The lock's state.
         """
         view = await self._locks.show(resource, stale=stale)
-        call.report_age(view.age_ms, stale=stale)
+        call.set_age_header(view.age_ms, stale=stale)
         return lock_state_body(view, self._concerns.concern_for(view.lock))
 
     @route(
@@ -432,7 +434,10 @@ class LockRoutes(Routes):
         f"{_LOCK_PATH}/explain",
         "explainLock",
         LOOK_AT_LOCK,
-        query=(name_parameter("owner", "The waiting owner; default: a new one."), CONSISTENCY),
+        query=(
+            name_parameter("owner", "The waiting owner; default: a new one."),
+            CONSISTENCY_PARAMETER,
+        ),
         problems=READ_PROBLEMS,
         common_rank=5,
     )
@@ -451,7 +456,7 @@ class LockRoutes(Routes):
         found, age_ms = await self._locks.explain(
             resource, owner, identity=caller.holder_identity, stale=stale, may_see=caller.may_see
         )
-        call.report_age(age_ms, stale=stale)
+        call.set_age_header(age_ms, stale=stale)
         return self._explanation_body(found)
 
     async def _acquire_or_raise(self, call: Call, parsed: ParsedAcquire, kind: type[G]) -> G:
@@ -478,7 +483,7 @@ class LockRoutes(Routes):
             key=parsed.key,
             # Only waiting requests are watched for a disconnect.
             hung_up=caller.resolve_when_invalid(request.hung_up()) if parsed.wait_ms else None,
-            is_gone=request.is_gone,
+            is_gone=request.is_disconnected,
         )
         if caller is UNRESTRICTED_CALLER:
             outcome: object = await acquiring
@@ -487,7 +492,7 @@ class LockRoutes(Routes):
             if caller.is_over:
                 await self._locks.take_back(outcome, parsed.key)
                 caller.check_valid()
-        outcome = call.unwrap(outcome)
+        outcome = call.unwrap_replayed(outcome)
         if isinstance(outcome, kind):
             return outcome
         raise self._acquire_problem(call, parsed, outcome)
@@ -542,7 +547,7 @@ class LockRoutes(Routes):
             assert hold_off is not None
             problem.args, problem.extra["holdOff"] = (hold_off.sentence,), hold_off
         if isinstance(outcome, Held | Reserved):
-            problem = _clarify_same_owner(problem, outcome, parsed.holder)
+            problem = _clarify_same_owner_conflict(problem, outcome, parsed.holder)
         if isinstance(outcome, Held) and parsed.slots == SHARED and not replayed:
             problem = self._mention_slots_limit(problem, outcome.lock or parsed.locks[0])
         is_gone = isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP
@@ -550,7 +555,7 @@ class LockRoutes(Routes):
             named = "" if isinstance(outcome, WaitEnded) else outcome.lock
             found = self._explain_first_blocked((named,) if named else parsed.locks, parsed, caller)
             _attach_explanation(problem, self._explanation_body(found))
-        if len(parsed.locks) > 1 and parsed.is_any and problem.code in _NONE_FREE_PROBLEMS:
+        if len(parsed.locks) > 1 and parsed.is_any and problem.code in _NO_FREE_LOCK_PROBLEMS:
             problem.args = (f"None of the {len(parsed.locks)} locks is free. {problem}",)
         return problem
 
@@ -598,7 +603,7 @@ def _repeated_field(granted: Granted | GrantedAll, parsed: ParsedAcquire) -> boo
     return False if understands_field else UNSET
 
 
-def _clarify_same_owner(
+def _clarify_same_owner_conflict(
     problem: ProblemError, outcome: Held | Reserved, holder: str
 ) -> ProblemError:
     """Reword the error message if the lock is blocked by an owner with the caller's own name."""

@@ -35,7 +35,7 @@ _MEMBERS_PATH: Final = "/api/v1/cluster/members"
 _MEMBER_PATH: Final = f"{_MEMBERS_PATH}/{{id}}"
 _DRAIN_PATH: Final = f"{_MEMBER_PATH}/drain"
 
-_PROBLEMS: Final = (Code.CHANGE_REFUSED, Code.MEMBER_NOT_FOUND, *WRITE_PROBLEMS)
+_MEMBERSHIP_CHANGE_PROBLEMS: Final = (Code.CHANGE_REFUSED, Code.MEMBER_NOT_FOUND, *WRITE_PROBLEMS)
 
 _CHANGE_PARAMETERS: Final = (
     flag_parameter(
@@ -107,7 +107,7 @@ class MembershipRoutes(Routes):
         body=AddMemberBody,
         rules=_ADDRESS_RULES,
         example={"name": "n4", "peer": "10.0.0.7:4100", "http": "10.0.0.7:4000"},
-        problems=_PROBLEMS,
+        problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def add(
         self,
@@ -135,7 +135,7 @@ class MembershipRoutes(Routes):
         "removeMember",
         OPERATE,
         query=_CHANGE_PARAMETERS,
-        problems=_PROBLEMS,
+        problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def remove(self, _call: Call, id_: str, options: _ChangeOptions) -> ChangeReportBody:
         """Remove a member.
@@ -158,7 +158,7 @@ class MembershipRoutes(Routes):
         body_schema={"minProperties": 1},
         rules=_ADDRESS_RULES,
         example={"peer": "10.0.0.8:4100"},
-        problems=_PROBLEMS,
+        problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def move(
         self,
@@ -186,7 +186,7 @@ class MembershipRoutes(Routes):
         body=TransferBody,
         body_required=False,
         example={"to": "n2"},
-        problems=_PROBLEMS,
+        problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def transfer(
         self, _call: Call, options: _ChangeOptions, to: str | None
@@ -202,7 +202,12 @@ class MembershipRoutes(Routes):
         return await self._apply_change(TransferLeadership(to=to), options)
 
     @route(
-        "POST", _DRAIN_PATH, "drainMember", OPERATE, query=_CHANGE_PARAMETERS, problems=_PROBLEMS
+        "POST",
+        _DRAIN_PATH,
+        "drainMember",
+        OPERATE,
+        query=_CHANGE_PARAMETERS,
+        problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def drain(self, _call: Call, id_: str, options: _ChangeOptions) -> ChangeReportBody:
         """Drain a member.
@@ -221,7 +226,7 @@ class MembershipRoutes(Routes):
         "undrainMember",
         OPERATE,
         query=_CHANGE_PARAMETERS,
-        problems=_PROBLEMS,
+        problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def undrain(self, _call: Call, id_: str, options: _ChangeOptions) -> ChangeReportBody:
         """Stop draining a member.

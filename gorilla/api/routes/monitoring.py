@@ -14,13 +14,13 @@ from gorilla.service.cluster import ClusterService
 from gorilla.wire.cluster import CheckBody, HealthBody, ReadyBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 
-METRICS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+METRICS_MEDIA_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 PAUSE_FACTOR: Final = 10
 """Pause after collecting metrics, as a multiple of the time that the collection took. The route
 needs no token and blocks the event loop, so without a pause one client could keep the node busy."""
 
-PAUSE_S_MAX: Final = 0.5
+RECOMPUTE_PAUSE_S_MAX: Final = 0.5
 
 
 class MonitoringRoutes(Routes):
@@ -29,7 +29,7 @@ class MonitoringRoutes(Routes):
     def __init__(self, cluster: ClusterService, registry: CollectorRegistry) -> None:
         self._cluster = cluster
         self._registry = registry
-        self._shared = SharedResponses(PAUSE_FACTOR, PAUSE_S_MAX)
+        self._shared = SharedResponses(PAUSE_FACTOR, RECOMPUTE_PAUSE_S_MAX)
 
     @route("GET", "/_health", "getHealth", PUBLIC, while_starting=True)
     async def health(self, _call: Call) -> HealthBody:
@@ -71,7 +71,9 @@ class MonitoringRoutes(Routes):
         checks = UNSET if verbose is None else readiness.checks
         return ReadyBody(ready=True, leader=readiness.is_leader, checks=checks)
 
-    @route("GET", "/metrics", "getMetrics", PUBLIC, while_starting=True, media_type=METRICS_TYPE)
+    @route(
+        "GET", "/metrics", "getMetrics", PUBLIC, while_starting=True, media_type=METRICS_MEDIA_TYPE
+    )
     async def metrics(self, _call: Call) -> Response:
         """Metrics.
 
@@ -80,7 +82,9 @@ class MonitoringRoutes(Routes):
         Returns:
             Metrics.
         """
-        return Response(200, await self._shared.get_or_compute(None, self._collect), METRICS_TYPE)
+        return Response(
+            200, await self._shared.get_or_compute(None, self._collect), METRICS_MEDIA_TYPE
+        )
 
     async def _collect(self) -> bytes:
         return generate_latest(self._registry)

@@ -11,9 +11,9 @@ from gorilla.api.declaration import LOOK, Routes, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.events.frames import event_body
 from gorilla.api.http.responses import Response, encode_json
-from gorilla.api.job_bodies import counts_body, job_body
+from gorilla.api.job_bodies import job_body, job_counts_body
 from gorilla.api.parameters import (
-    PREFIX,
+    PREFIX_PARAMETER,
     choice_parameter,
     limit_parameter,
     name_parameter,
@@ -55,7 +55,7 @@ class OverviewRoutes(Routes):
         "getOverview",
         LOOK,
         query=(
-            PREFIX,
+            PREFIX_PARAMETER,
             limit_parameter(
                 "The maximum length of each list.", RANKING_LIMIT_MAX, RANKING_LIMIT_DEFAULT
             ),
@@ -93,7 +93,7 @@ class OverviewRoutes(Routes):
         "listPrefixes",
         LOOK,
         query=(
-            PREFIX,
+            PREFIX_PARAMETER,
             limit_parameter(
                 "The maximum number of prefixes to return.",
                 RANKING_LIMIT_MAX,
@@ -126,7 +126,7 @@ class OverviewRoutes(Routes):
         "listFreeLocks",
         LOOK,
         query=(
-            PREFIX,
+            PREFIX_PARAMETER,
             limit_parameter(
                 "The maximum length of each list.", RANKING_LIMIT_MAX, RANKING_LIMIT_DEFAULT
             ),
@@ -170,7 +170,10 @@ class OverviewRoutes(Routes):
             The matching locks and jobs.
         """
         found = await self._overviews.search(
-            trimmed(q) or q, limit=limit, seen=call.caller.seen, is_gone=call.request.is_gone
+            trimmed(q) or q,
+            limit=limit,
+            seen=call.caller.seen,
+            is_gone=call.request.is_disconnected,
         )
         locks = tuple(map(held_lock_body, found.leases))
         jobs = await self._overviews.jobs.search(trimmed(q) or q, limit, call.caller.seen)
@@ -206,7 +209,7 @@ class OverviewRoutes(Routes):
         if page is None:
             return UNSET
         problems = await self._overviews.jobs.present(page, job_body)
-        return JobSummaryBody(counts=counts_body(page.counts), problems=problems)
+        return JobSummaryBody(counts=job_counts_body(page.counts), problems=problems)
 
     async def _encode_overview(
         self, prefix: str, limit: int, seen: tuple[str, ...] | None, *, with_leaders: bool

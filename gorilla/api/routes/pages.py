@@ -12,11 +12,11 @@ from gorilla.api.declaration import PUBLIC, Route, Routes, route
 from gorilla.api.dependencies import Page
 from gorilla.api.document.openapi import build_openapi_document
 from gorilla.api.document.page import render_docs_page
-from gorilla.api.http.responses import JSON, Response, encode_json
+from gorilla.api.http.responses import JSON_MEDIA_TYPE, Response, encode_json
 
-_HTML: Final = "text/html; charset=utf-8"
-_INLINE_BLOCK: Final = re.compile(rb"<(style|script)>(.*?)</\1>", re.DOTALL)
-_ACCEPTS_GZIP: Final = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
+_HTML_MEDIA_TYPE: Final = "text/html; charset=utf-8"
+_INLINE_STYLE_OR_SCRIPT_REGEX: Final = re.compile(rb"<(style|script)>(.*?)</\1>", re.DOTALL)
+_ACCEPTS_GZIP_REGEX: Final = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 
 
 class _WebPage:
@@ -32,16 +32,17 @@ class _WebPage:
         )
 
     def respond(self, call: Call) -> Response:
-        if not _ACCEPTS_GZIP.search(call.header("Accept-Encoding", str, "")):
-            return Response(200, self._html, _HTML, headers=self._headers)
+        if not _ACCEPTS_GZIP_REGEX.search(call.header("Accept-Encoding", str, "")):
+            return Response(200, self._html, _HTML_MEDIA_TYPE, headers=self._headers)
         headers = (*self._headers, ("Content-Encoding", "gzip"))
-        return Response(200, self._compressed, _HTML, headers=headers)
+        return Response(200, self._compressed, _HTML_MEDIA_TYPE, headers=headers)
 
 
 def _security_policy(html: bytes, allowed: Sequence[str]) -> str:
     """Build a Content-Security-Policy for the page's inline script and style, plus ``allowed``."""
     inline = {
-        tag.decode(): hashlib.sha256(text).digest() for tag, text in _INLINE_BLOCK.findall(html)
+        tag.decode(): hashlib.sha256(text).digest()
+        for tag, text in _INLINE_STYLE_OR_SCRIPT_REGEX.findall(html)
     }
     own = [f"{tag}-src 'sha256-{base64.b64encode(inline[tag]).decode()}'" for tag in sorted(inline)]
     never = ("base-uri 'none'", "form-action 'none'", "frame-ancestors 'none'")
@@ -69,7 +70,7 @@ class DocumentRoutes(Routes):
         "getApiDocument",
         PUBLIC,
         while_starting=True,
-        media_type=JSON,
+        media_type=JSON_MEDIA_TYPE,
         tag="machines",
     )
     async def openapi(self, _call: Call) -> Response:
@@ -82,7 +83,7 @@ class DocumentRoutes(Routes):
         """
         return Response(200, self._openapi)
 
-    @route("GET", "/docs", "getDocsPage", PUBLIC, while_starting=True, media_type=_HTML)
+    @route("GET", "/docs", "getDocsPage", PUBLIC, while_starting=True, media_type=_HTML_MEDIA_TYPE)
     async def docs(self, call: Call) -> Response:
         """This document as a page.
 
@@ -100,7 +101,7 @@ class DashboardRoutes(Routes):
     def __init__(self, page: Page) -> None:
         self._page = _WebPage(page.html, "connect-src 'self'", "img-src data:")
 
-    @route("GET", "/", "getDashboard", PUBLIC, while_starting=True, media_type=_HTML)
+    @route("GET", "/", "getDashboard", PUBLIC, while_starting=True, media_type=_HTML_MEDIA_TYPE)
     async def dashboard(self, call: Call) -> Response:
         """Dashboard.
 

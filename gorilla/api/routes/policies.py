@@ -15,7 +15,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.parameters import CONSISTENCY, name_parameter, prefix_parameter
+from gorilla.api.parameters import CONSISTENCY_PARAMETER, name_parameter, prefix_parameter
 from gorilla.api.presentation import policy_body
 from gorilla.domain.access import Right
 from gorilla.domain.commands import DropPolicy, Policy, PolicyV3, SetPolicy, SetPolicyV3
@@ -30,7 +30,7 @@ from gorilla.wire.problems import ProblemCode as Code, ProblemError
 
 _POLICIES_PATH: Final = "/api/v1/policies"
 
-_PREFIX: Final = prefix_parameter(
+_POLICY_PREFIX_PARAMETER: Final = prefix_parameter(
     "prefix", "The prefix of the locks' names; empty (prefix=): all locks.", required=True
 )
 
@@ -53,7 +53,7 @@ class PolicyRoutes(Routes):
                 "resource",
                 "Only the policy that applies to the lock of this name, if there is one.",
             ),
-            CONSISTENCY,
+            CONSISTENCY_PARAMETER,
         ),
         problems=READ_PROBLEMS,
     )
@@ -67,7 +67,7 @@ class PolicyRoutes(Routes):
             Policies.
         """
         _, age_ms = await self._reads.read_time(stale=stale)
-        call.report_age(age_ms, stale=stale)
+        call.set_age_header(age_ms, stale=stale)
         table, seen = self._replica.table, call.caller.seen
         policies = [one for one in table.policies if intersect_prefixes([one.prefix], seen)]
         if resource is not None:
@@ -110,7 +110,7 @@ class PolicyRoutes(Routes):
         _POLICIES_PATH,
         "setPolicy",
         RequiredPermission(Right.OPERATE),
-        query=(_PREFIX,),
+        query=(_POLICY_PREFIX_PARAMETER,),
         body=SetPolicyBody,
         body_schema={"dependentRequired": {"failedRunsCount": ["minGap"]}},
         example={"maxTimeout": 3600, "maxWait": 60, "owners": ["deploy-*", "anna"]},
@@ -135,7 +135,7 @@ class PolicyRoutes(Routes):
         """
         call.caller.require(Right.OPERATE, policy.prefix)
         command = SetPolicyV3(policy) if isinstance(policy, PolicyV3) else SetPolicy(policy)
-        call.expect(await self._commands.submit_if_supported(command, key), Done)
+        call.expect_outcome(await self._commands.submit_if_supported(command, key), Done)
         return policy_body(policy)
 
     @route(
@@ -143,7 +143,7 @@ class PolicyRoutes(Routes):
         _POLICIES_PATH,
         "dropPolicy",
         RequiredPermission(Right.OPERATE),
-        query=(_PREFIX,),
+        query=(_POLICY_PREFIX_PARAMETER,),
         problems=(Code.NOT_FOUND, *WRITE_PROBLEMS),
     )
     async def drop_policy(self, call: Call, prefix: str, key: IdempotencyKey | None) -> None:
@@ -157,7 +157,9 @@ class PolicyRoutes(Routes):
         """
         prefix = stored_prefix(self._replica.table, prefix)
         call.caller.require(Right.OPERATE, prefix)
-        outcome = call.unwrap(await self._commands.submit_if_supported(DropPolicy(prefix), key))
+        outcome = call.unwrap_replayed(
+            await self._commands.submit_if_supported(DropPolicy(prefix), key)
+        )
         if isinstance(outcome, NotFound):
             raise ProblemError(Code.NOT_FOUND, f"No policy has exactly the prefix {prefix!r}.")
-        call.expect(outcome, Done)
+        call.expect_outcome(outcome, Done)

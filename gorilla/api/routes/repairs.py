@@ -18,7 +18,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.parameters import CONSISTENCY, Parameter, text_parameter
+from gorilla.api.parameters import CONSISTENCY_PARAMETER, Parameter, text_parameter
 from gorilla.api.problems import holder_changed_problem
 from gorilla.domain.access import Right
 from gorilla.domain.commands import AskRelease, Force, ForceOne, LiftGap
@@ -128,12 +128,12 @@ class RepairRoutes(Routes):
             The holds that were released.
         """
         reason, by, token = parameters
-        lock, by = self._stored_name(resource), call.caller.format_actor(by)
+        lock, by = self._resolve_stored_lock_name(resource), call.caller.format_actor(by)
         command = Force(lock, reason, by) if token is None else ForceOne(lock, token, reason, by)
-        outcome = call.unwrap(await self._commands.submit_if_supported(command, key))
+        outcome = call.unwrap_replayed(await self._commands.submit_if_supported(command, key))
         if isinstance(outcome, Held):
             raise holder_changed_problem(outcome, token)
-        revoked = call.expect(outcome, Revoked)
+        revoked = call.expect_outcome(outcome, Revoked)
         if not revoked.holders:
             raise ProblemError(Code.LOCK_NOT_FOUND, _NOT_HELD_MESSAGE)
         released = tuple(
@@ -166,12 +166,14 @@ class RepairRoutes(Routes):
         Returns:
             The lock can be granted again.
         """
-        command = LiftGap(self._stored_name(resource), call.caller.format_actor(owner), reason)
-        outcome = call.unwrap(await self._commands.submit_if_supported(command, key))
+        command = LiftGap(
+            self._resolve_stored_lock_name(resource), call.caller.format_actor(owner), reason
+        )
+        outcome = call.unwrap_replayed(await self._commands.submit_if_supported(command, key))
         if isinstance(outcome, NotFound):
             detail = f"No policy delays the next grant of {resource!r} at the moment."
             raise ProblemError(Code.NOT_FOUND, detail)
-        call.expect(outcome, Done)
+        call.expect_outcome(outcome, Done)
 
     @route(
         "POST",
@@ -198,9 +200,11 @@ class RepairRoutes(Routes):
         Returns:
             The holders that were asked.
         """
-        command = AskRelease(self._stored_name(resource), call.caller.format_actor(owner), reason)
+        command = AskRelease(
+            self._resolve_stored_lock_name(resource), call.caller.format_actor(owner), reason
+        )
         outcome = await self._commands.submit_if_supported(command, key)
-        holders = call.expect(outcome, ReleaseRequested).holders
+        holders = call.expect_outcome(outcome, ReleaseRequested).holders
         if not holders:
             raise ProblemError(Code.LOCK_NOT_FOUND, _NOT_HELD_MESSAGE)
         return AskedHoldersBody(holders=holders)
@@ -211,7 +215,7 @@ class RepairRoutes(Routes):
         "checkFencingToken",
         LOOK_AT_LOCK,
         only_reads=True,
-        query=(CONSISTENCY,),
+        query=(CONSISTENCY_PARAMETER,),
         body=CheckFencingBody,
         example={"fencingToken": 41},
         problems=READ_PROBLEMS,
@@ -229,7 +233,7 @@ class RepairRoutes(Routes):
             What is known about the fencing token.
         """
         found = await self._locks.check_fencing_token(resource, fencing_token, stale=stale)
-        call.report_age(found.age_ms, stale=stale)
+        call.set_age_header(found.age_ms, stale=stale)
         return FencingBody(
             resource=resource,
             fencing_token=fencing_token,
@@ -238,5 +242,5 @@ class RepairRoutes(Routes):
             largest=found.largest,
         )
 
-    def _stored_name(self, resource: str) -> str:
+    def _resolve_stored_lock_name(self, resource: str) -> str:
         return stored_name(self._commands.replica.table, resource)

@@ -21,8 +21,8 @@ from gorilla.api.declaration import (
 )
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.parameters import (
-    CONSISTENCY,
-    PREFIX,
+    CONSISTENCY_PARAMETER,
+    PREFIX_PARAMETER,
     flag_parameter,
     name_parameter,
     page_size_parameter,
@@ -52,17 +52,17 @@ _RUNS_PATH: Final = "/api/v1/runs"
 
 _BREAK_PERMISSION: Final = RequiredPermission(Right.BREAK, Scope.LOCK)
 
-_CURSOR: Final = name_parameter("cursor", "The cursor of the previous page, unchanged.")
+_CURSOR_PARAMETER: Final = name_parameter("cursor", "The cursor of the previous page, unchanged.")
 AUDIT_PARAMETERS: Final = (
     text_parameter("by", "Who makes the request, for the record."),
     text_parameter("reason", "The reason, for the record."),
 )
-_LABEL: Final = msgspec.structs.replace(
+_LABEL_PARAMETER: Final = msgspec.structs.replace(
     text_parameter("label", "The label to forget; default: all labels of the lock."),
     rule=validate_label,
 )
 
-_NULL: Final = b"null"
+_JSON_NULL: Final = b"null"
 
 
 class ResultRoutes(Routes):
@@ -117,8 +117,8 @@ class ResultRoutes(Routes):
         if ending is not None and not release:
             call.errors.add("release", "must be true if the query says how the work ended")
             call.errors.raise_if_any()
-        value = b"" if checkpoint == _NULL else checkpoint
-        lock = self._stored_name(resource)
+        value = b"" if checkpoint == _JSON_NULL else checkpoint
+        lock = self._resolve_stored_lock_name(resource)
 
         def count_new_checkpoints() -> int:
             return int(bool(value) and lock not in self._replica.table.results.checkpoints.items)
@@ -126,7 +126,7 @@ class ResultRoutes(Routes):
         command = SaveCheckpoint(resource, token, value, sequence, release, ending)
         saving = self._locks.save_checkpoint(command, key)
         is_repeat = partial(self._locks.is_repeat, key)
-        outcome = call.unwrap(
+        outcome = call.unwrap_replayed(
             await call.caller.within_quota(
                 UsageKind.CHECKPOINTS, count_new_checkpoints, saving, is_repeat
             )
@@ -150,7 +150,12 @@ class ResultRoutes(Routes):
         _CHECKPOINTS_PATH,
         "listCheckpoints",
         LOOK,
-        query=(PREFIX, page_size_parameter("checkpoints"), _CURSOR, CONSISTENCY),
+        query=(
+            PREFIX_PARAMETER,
+            page_size_parameter("checkpoints"),
+            _CURSOR_PARAMETER,
+            CONSISTENCY_PARAMETER,
+        ),
         problems=READ_PROBLEMS,
     )
     async def list_checkpoints(
@@ -163,7 +168,7 @@ class ResultRoutes(Routes):
         Returns:
             A page of checkpoints.
         """
-        await self._await_read_point(call, stale=stale)
+        await self._await_read_barrier(call, stale=stale)
         checkpoints = self._replica.table.results.checkpoints
         locks, cursor = _page_visible_names(call, checkpoints.names, prefix, limit, cursor)
         bodies = tuple(checkpoint_body(checkpoints.items[lock]) for lock in locks)
@@ -174,7 +179,7 @@ class ResultRoutes(Routes):
         f"{_CHECKPOINTS_PATH}/{{resource}}",
         "showCheckpoint",
         LOOK_AT_LOCK,
-        query=(CONSISTENCY,),
+        query=(CONSISTENCY_PARAMETER,),
         problems=(Code.CHECKPOINT_NOT_FOUND, *READ_PROBLEMS),
     )
     async def show_checkpoint(self, call: Call, resource: str, stale: bool) -> CheckpointBody:
@@ -185,8 +190,10 @@ class ResultRoutes(Routes):
         Returns:
             The checkpoint.
         """
-        await self._await_read_point(call, stale=stale)
-        found = self._replica.table.results.checkpoints.items.get(self._stored_name(resource))
+        await self._await_read_barrier(call, stale=stale)
+        found = self._replica.table.results.checkpoints.items.get(
+            self._resolve_stored_lock_name(resource)
+        )
         if found is None:
             raise ProblemError(Code.CHECKPOINT_NOT_FOUND)
         return checkpoint_body(found)
@@ -211,12 +218,12 @@ class ResultRoutes(Routes):
             The checkpoint is deleted.
         """
         command = DeleteCheckpoint(
-            self._stored_name(resource), call.caller.format_actor(by), reason
+            self._resolve_stored_lock_name(resource), call.caller.format_actor(by), reason
         )
-        outcome = call.unwrap(await self._commands.submit_if_supported(command, key))
+        outcome = call.unwrap_replayed(await self._commands.submit_if_supported(command, key))
         if isinstance(outcome, NotFound):
             raise ProblemError(Code.CHECKPOINT_NOT_FOUND)
-        call.expect(outcome, Done)
+        call.expect_outcome(outcome, Done)
 
     @route(
         "GET",
@@ -224,11 +231,11 @@ class ResultRoutes(Routes):
         "listRuns",
         LOOK,
         query=(
-            PREFIX,
+            PREFIX_PARAMETER,
             flag_parameter("failed", "true: only locks whose last run failed or was lost."),
             page_size_parameter("locks"),
-            _CURSOR,
-            CONSISTENCY,
+            _CURSOR_PARAMETER,
+            CONSISTENCY_PARAMETER,
         ),
         problems=READ_PROBLEMS,
     )
@@ -242,7 +249,7 @@ class ResultRoutes(Routes):
         Returns:
             A page of locks.
         """
-        await self._await_read_point(call, stale=stale)
+        await self._await_read_barrier(call, stale=stale)
         results = self._replica.table.results
         names = results.failed if failed else results.runs.names
         locks, cursor = _page_visible_names(call, names, prefix, limit, cursor)
@@ -254,7 +261,7 @@ class ResultRoutes(Routes):
         f"{_RUNS_PATH}/{{resource}}",
         "showRuns",
         LOOK_AT_LOCK,
-        query=(CONSISTENCY,),
+        query=(CONSISTENCY_PARAMETER,),
         problems=(Code.NOT_FOUND, *READ_PROBLEMS),
     )
     async def show_runs(self, call: Call, resource: str, stale: bool) -> RunsBody:
@@ -265,8 +272,8 @@ class ResultRoutes(Routes):
         Returns:
             The recorded runs of the lock.
         """
-        await self._await_read_point(call, stale=stale)
-        runs = self._replica.table.results.runs.items.get(self._stored_name(resource))
+        await self._await_read_barrier(call, stale=stale)
+        runs = self._replica.table.results.runs.items.get(self._resolve_stored_lock_name(resource))
         if runs is None:
             raise ProblemError(Code.NOT_FOUND, f"{resource!r} remembers no label.")
         done = tuple(map(run_body, reversed(runs.done)))
@@ -277,7 +284,7 @@ class ResultRoutes(Routes):
         f"{_RUNS_PATH}/{{resource}}",
         "forgetRuns",
         _BREAK_PERMISSION,
-        query=(_LABEL, *AUDIT_PARAMETERS),
+        query=(_LABEL_PARAMETER, *AUDIT_PARAMETERS),
         problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
     async def forget_runs(
@@ -298,19 +305,19 @@ class ResultRoutes(Routes):
             The labels are forgotten.
         """
         command = ForgetRuns(
-            self._stored_name(resource), label, call.caller.format_actor(by), reason
+            self._resolve_stored_lock_name(resource), label, call.caller.format_actor(by), reason
         )
-        outcome = call.unwrap(await self._commands.submit_if_supported(command, key))
+        outcome = call.unwrap_replayed(await self._commands.submit_if_supported(command, key))
         if isinstance(outcome, NotFound):
             which = f" for {label!r}" if label else ""
             raise ProblemError(Code.NOT_FOUND, f"{resource!r} remembers no run{which}.")
-        call.expect(outcome, Done)
+        call.expect_outcome(outcome, Done)
 
-    async def _await_read_point(self, call: Call, *, stale: bool) -> None:
+    async def _await_read_barrier(self, call: Call, *, stale: bool) -> None:
         _, age_ms = await self._reads.read_time(stale=stale)
-        call.report_age(age_ms, stale=stale)
+        call.set_age_header(age_ms, stale=stale)
 
-    def _stored_name(self, resource: str) -> str:
+    def _resolve_stored_lock_name(self, resource: str) -> str:
         return stored_name(self._replica.table, resource)
 
     def _runs_body(self, runs: Runs) -> RunsBody:

@@ -37,7 +37,7 @@ _SESSION_PATH: Final = f"{_SESSIONS_PATH}/{{session}}"
 
 _HOLDER_PERMISSION: Final = RequiredPermission(Right.LOCK, in_grace=True, rate_limited=False)
 
-_LINKS: Final = Links(
+_SESSION_LINKS: Final = Links(
     ("keepSession", "showSession", "endSession"), {"session": "$response.body#/id"}
 )
 
@@ -58,7 +58,7 @@ class SessionRoutes(Routes):
         example={"owner": "worker-1", "ttl": 15, "metadata": ["host-a"]},
         in_batch=True,
         status=201,
-        links=_LINKS,
+        links=_SESSION_LINKS,
         problems=(Code.QUOTA_EXCEEDED, *WRITE_PROBLEMS),
     )
     async def open_session(
@@ -84,11 +84,11 @@ class SessionRoutes(Routes):
             ttl_ms=ttl_ms,
             metadata=metadata,
             key=key,
-            is_gone=call.request.is_gone,
+            is_gone=call.request.is_disconnected,
         )
         is_repeat = partial(self._locks.is_repeat, key)
         outcome = await caller.within_quota(UsageKind.SESSIONS, lambda: 1, opening, is_repeat)
-        alive = call.expect(outcome, SessionAlive)
+        alive = call.expect_outcome(outcome, SessionAlive)
         return session_body(alive.session, alive.remaining_ms, may_be_over=call.replayed)
 
     @route(
@@ -100,7 +100,7 @@ class SessionRoutes(Routes):
         body_required=False,
         example={},
         in_batch=True,
-        links=_LINKS,
+        links=_SESSION_LINKS,
         problems=(Code.SESSION_NOT_FOUND, *WRITE_PROBLEMS),
     )
     async def keep_alive(self, call: Call, session: str, key: IdempotencyKey | None) -> SessionBody:
@@ -112,7 +112,7 @@ class SessionRoutes(Routes):
             The session is extended.
         """
         await self._authorise_session(call.caller, session)
-        alive = call.expect(await self._sessions.keep(session, key=key), SessionAlive)
+        alive = call.expect_outcome(await self._sessions.keep(session, key=key), SessionAlive)
         return session_body(alive.session, alive.remaining_ms, may_be_over=call.replayed)
 
     @route(
@@ -152,7 +152,9 @@ class SessionRoutes(Routes):
             The session is alive.
         """
         await self._authorise_session(call.caller, session)
-        return session_state_body(call.expect(await self._sessions.show(session), SessionView))
+        return session_state_body(
+            call.expect_outcome(await self._sessions.show(session), SessionView)
+        )
 
     @route(
         "DELETE",
@@ -171,7 +173,7 @@ class SessionRoutes(Routes):
             The session has ended.
         """
         await self._authorise_session(call.caller, session)
-        call.expect(await self._sessions.end(session, key=key), SessionEnded)
+        call.expect_outcome(await self._sessions.end(session, key=key), SessionEnded)
 
     async def _authorise_session(self, caller: Caller, session: str) -> None:
         if caller is not UNRESTRICTED_CALLER:

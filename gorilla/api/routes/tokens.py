@@ -54,8 +54,8 @@ _ACCESS_PATH: Final = "/api/v1/access"
 _TOKENS_PATH: Final = f"{_ACCESS_PATH}/tokens"
 _TOKEN_PATH: Final = f"{_TOKENS_PATH}/{{name}}"
 
-_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
-_INNER_STAR: Final = re.compile(r"\*(?!\Z)")
+_CONTROL_CHARACTER_REGEX: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_NON_TRAILING_STAR_REGEX: Final = re.compile(r"\*(?!\Z)")
 _REPLACEMENT_CHARACTER: Final = "\N{REPLACEMENT CHARACTER}"
 
 _OPERATOR_PERMISSION: Final = RequiredPermission(Right.OPERATE, in_every_mode=True)
@@ -75,7 +75,7 @@ class TokenRoutes(Routes):
 
     async def _read_manageable_token(self, call: Call) -> AccessToken:
         """Return the token that the path names, if the caller may see and revoke it."""
-        name = call.path_value("name")
+        name = call.parse_path_parameter("name")
         call.errors.raise_if_any()
         token = await self._tokens.find(name)
         if token is None:
@@ -150,7 +150,9 @@ class TokenRoutes(Routes):
         """
         can_manage_token = call.caller.identity.permissions.can_manage_token
         shown, has_more = await self._tokens.page(
-            lambda token: self._present_token(token) if can_manage_token(token.grants) else None,
+            lambda token: (
+                self._build_token_response(token) if can_manage_token(token.grants) else None
+            ),
             cursor,
             limit or ACCESS_TOKENS_MAX,
         )
@@ -233,7 +235,7 @@ class TokenRoutes(Routes):
         Returns:
             The token.
         """
-        return self._present_token(token)
+        return self._build_token_response(token)
 
     @route(
         "POST",
@@ -294,7 +296,7 @@ class TokenRoutes(Routes):
         outcome = await self._tokens.revoke(token.name)
         if isinstance(outcome, NotFound):
             raise self._token_not_found_problem(token.name)
-        call.expect(outcome, Done)
+        call.expect_outcome(outcome, Done)
 
     def _configured_grants(self, name: str) -> tuple[AccessGrant, ...]:
         """Return the grants of the configured token ``name``; empty if there is no such token."""
@@ -303,7 +305,7 @@ class TokenRoutes(Routes):
 
     def _new_token_body(self, outcome: object, name: str) -> TokenBody:
         if isinstance(outcome, NewToken):
-            return self._present_token(outcome.record, outcome.token)
+            return self._build_token_response(outcome.record, outcome.token)
         raise (
             self._token_not_found_problem(name)
             if isinstance(outcome, NotFound)
@@ -320,7 +322,7 @@ class TokenRoutes(Routes):
         )
         return ProblemError(Code.NOT_FOUND, detail)
 
-    def _present_token(self, token: AccessToken, secret: str = "") -> TokenBody:
+    def _build_token_response(self, token: AccessToken, secret: str = "") -> TokenBody:
         is_configured = bool(self._configured_grants(token.name))
         return _token_body(token, secret, self._node if is_configured else "")
 
@@ -346,7 +348,8 @@ def _grant_body(grant: AccessGrant) -> GrantBody:
     may = tuple(str(right.name).lower() for right in Right if grant.rights & right)
     prefixes = tuple(map(_sanitise_pattern, grant.prefixes))
     owners = tuple(
-        _INNER_STAR.sub(_REPLACEMENT_CHARACTER, _sanitise_pattern(one)) or _REPLACEMENT_CHARACTER
+        _NON_TRAILING_STAR_REGEX.sub(_REPLACEMENT_CHARACTER, _sanitise_pattern(one))
+        or _REPLACEMENT_CHARACTER
         for one in grant.owners
     )
     return GrantBody(may=may, prefixes=prefixes, owners=owners or UNSET)  # type: ignore[arg-type]  # the names of the rights
@@ -356,7 +359,7 @@ def _sanitise_pattern(text: str) -> str:
     """Make a grant's prefix or owner conform to the API schema; settings accept any text."""
     if len(text) > NAME_CHARS_MAX:
         text = text[: NAME_CHARS_MAX - 1] + _REPLACEMENT_CHARACTER
-    return _CONTROL_CHARACTER.sub(_REPLACEMENT_CHARACTER, text)
+    return _CONTROL_CHARACTER_REGEX.sub(_REPLACEMENT_CHARACTER, text)
 
 
 def _rule_body(rule: ConfiguredRule) -> ConfiguredRuleBody:
