@@ -12,17 +12,17 @@ from pysyncobj.node import Node
 
 from gorilla.service.ports import Member
 
-REGULAR: Final = 0
+REGULAR_ENTRY_TYPE: Final = 0
 NO_OP: Final = 1
 MEMBERSHIP: Final = 2
-KNOWN_TYPES: Final = frozenset((REGULAR, NO_OP, MEMBERSHIP))
+KNOWN_ENTRY_TYPES: Final = frozenset((REGULAR_ENTRY_TYPE, NO_OP, MEMBERSHIP))
 
-PAYLOAD_PREFIX: Final = bytes((REGULAR,)) + b"P"
+PAYLOAD_PREFIX: Final = bytes((REGULAR_ENTRY_TYPE,)) + b"P"
 """The prefix of the payload in a regular entry."""
 
 _MEMBERSHIP_PREFIX: Final = bytes((MEMBERSHIP,))
 _MEMBERSHIP_TAG: Final = b"R"
-_FORMAT: Final = 1
+_FORMAT_VERSION: Final = 1
 CHANGE_KINDS: Final = ("add", "rem", "set")
 
 LogEntry = tuple[bytes, int, int]
@@ -75,7 +75,7 @@ class LogCodec:
         match value:
             case [str() as kind, str(), MemberNode() as node]:
                 return _MEMBERSHIP_TAG + _encoder.encode(
-                    MembershipChange(_FORMAT, kind, node.member)
+                    MembershipChange(_FORMAT_VERSION, kind, node.member)
                 )
             case _:
                 raise UnreadableEntryError(
@@ -96,7 +96,7 @@ def _decode_change(data: bytes) -> MembershipChange:
         change = _decoder.decode(data)
     except msgspec.MsgspecError as error:
         raise UnreadableEntryError(f"unreadable membership change: {error}") from error
-    if change.format != _FORMAT or change.kind not in CHANGE_KINDS:
+    if change.format != _FORMAT_VERSION or change.kind not in CHANGE_KINDS:
         raise UnreadableEntryError(
             f"membership change {change.kind!r} has format {change.format}, which a later version "
             "wrote"
@@ -118,8 +118,8 @@ def check_command(command: bytes) -> None:
         UnreadableEntryError: The command must not enter this node's log (hazards H19, H30).
 
     """
-    if not command or command[0] not in KNOWN_TYPES:
+    if not command or command[0] not in KNOWN_ENTRY_TYPES:
         raise UnreadableEntryError(f"unknown log command type {command[:1]!r}")
-    if command[0] == REGULAR and command[:2] != PAYLOAD_PREFIX:
+    if command[0] == REGULAR_ENTRY_TYPE and command[:2] != PAYLOAD_PREFIX:
         raise UnreadableEntryError(f"unknown kind of log entry {command[1:2]!r}")
     decode_membership_change(command)

@@ -15,12 +15,12 @@ LOCK_NAME: Final = "lock"
 PART_SUFFIX: Final = ".part"
 """Suffix of a file that is still being written, or that a crash left unfinished."""
 
-_READ_BYTES: Final = 1024 * 1024
+_READ_CHUNK_BYTES: Final = 1024 * 1024
 
 _FLUSH_UNSUPPORTED_ERRNOS: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 """Errors from a file system that can't flush a drive cache, such as a network file system."""
 
-Sync = Callable[[int], object]
+SyncFunction = Callable[[int], object]
 
 
 class AtomicFile:
@@ -54,10 +54,10 @@ def write_atomically(disk: Disk, name: str, pieces: Iterable[bytes]) -> None:
 
 
 def with_drive_flush(
-    sync: Sync,
+    sync: SyncFunction,
     flush: int | None = getattr(fcntl, "F_FULLFSYNC", None),
     call_fcntl: Callable[[int, int], object] = fcntl.fcntl,
-) -> Sync:
+) -> SyncFunction:
     """Wrap ``sync`` so that it also flushes the drive's cache where the platform needs that.
 
     On macOS, ``sync`` only reaches the drive's cache, which a power loss empties.
@@ -173,7 +173,7 @@ class DirectoryDisk:
         """Called in the reading thread with the size of each chunk read (bytes)."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if beside_node:
-            self._lock_fd = _lock_beside_node(directory)
+            self._lock_fd = _lock_while_node_runs(directory)
             return
         self._lock_fd = _lock_directory(directory)
         self._drop_page_cache()
@@ -249,7 +249,7 @@ class DirectoryDisk:
         left = left if size < 0 else min(size, left)
         while left > 0:
             with _errors_with_context(path, f"reading at byte {offset}"):
-                piece = os.pread(fd, min(left, _READ_BYTES), offset)
+                piece = os.pread(fd, min(left, _READ_CHUNK_BYTES), offset)
             if not piece:
                 return
             self.on_read(len(piece))
@@ -325,7 +325,7 @@ def _lock_directory(directory: Path) -> int:
     return fd
 
 
-def _lock_beside_node(directory: Path) -> int:
+def _lock_while_node_runs(directory: Path) -> int:
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -36,7 +36,7 @@ chunk of the log.
 TIMER_S_MIN: Final = 0.001
 """Shortest delay of the timer (seconds): event loops count whole milliseconds."""
 
-Condition = tuple[Callable[[], bool], "asyncio.Future[None]"]
+AwaitedCondition = tuple[Callable[[], bool], "asyncio.Future[None]"]
 
 
 class Driver:
@@ -75,7 +75,7 @@ class Driver:
         self._view: ConsensusView | None = None
         self._is_stopped = False
         self._offloaded: set[asyncio.Future[None]] = set()
-        self._conditions: list[Condition] = []
+        self._conditions: list[AwaitedCondition] = []
         self._on_linked: Callable[[str], None] = lambda _: None
         self._on_unlinked: Callable[[str], None] = lambda _: None
         self._on_removed: Callable[[], None] = lambda: None
@@ -173,8 +173,8 @@ class Driver:
             self._reported_leadership, self._has_changed = seen, False
             self._on_change()
 
-    def _log_leader(self, seen: tuple[int, str | None]) -> None:
-        term, leader_id = seen
+    def _log_leader(self, leadership: tuple[int, str | None]) -> None:
+        term, leader_id = leadership
         leader = self.view().leader
         if leader is None:
             if self._reported_leadership[1] is not None:
@@ -214,7 +214,7 @@ class Driver:
             return
         self.wake()
 
-    async def until(self, predicate: Callable[[], bool], deadline_s: float) -> bool:
+    async def wait_until(self, predicate: Callable[[], bool], deadline_s: float) -> bool:
         """Wait until ``predicate()`` is true after an iteration, up to ``deadline_s`` (loop time).
 
         Returns:
@@ -240,7 +240,7 @@ class Driver:
             return
         self.wake()
         # Stepping down is not enough: the successor may still need this node's vote.
-        if self._is_stopped or not await self.until(
+        if self._is_stopped or not await self.wait_until(
             lambda: self.view().leader not in (None, view.me), deadline_s
         ):
             log.warning("leadership could not be handed over in time")

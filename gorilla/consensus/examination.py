@@ -28,7 +28,7 @@ from gorilla.consensus.journal.log import Log
 from gorilla.consensus.journal.losses import (
     LOSSES_FILE,
     MARKS_FILE,
-    Losses,
+    DataLossRecord,
     count_missing_frames,
     is_missing_data,
     load_losses,
@@ -48,9 +48,9 @@ from gorilla.consensus.snapshots.format import CorruptSnapshotError, Reader, Sna
 from gorilla.consensus.snapshots.store import read_state_chunks, undecodable_snapshot_error
 from gorilla.domain.codec import FormatError
 
-_SNAPSHOT_NAME: Final = re.compile(r"snapshot-\d{16}\.snap")
-_SEGMENT_NAME: Final = re.compile(r"journal-\d{16}\.log")
-_READ_BYTES: Final = 1024 * 1024
+_SNAPSHOT_NAME_PATTERN: Final = re.compile(r"snapshot-\d{16}\.snap")
+_SEGMENT_NAME_PATTERN: Final = re.compile(r"journal-\d{16}\.log")
+_READ_CHUNK_BYTES: Final = 1024 * 1024
 
 
 class Severity(StrEnum):
@@ -111,7 +111,7 @@ class DirectoryExamination:
         if recovered is not None and not isinstance(newest, DirectoryFinding):
             self._check_log_matches_snapshot(recovered.log, newest)
         self._check_genesis(names, identity, has_snapshot=newest is not None)
-        self._report_leftovers(names)
+        self._report_leftover_files(names)
         return self.findings
 
     def _add_finding(
@@ -156,7 +156,7 @@ class DirectoryExamination:
         held = [
             name
             for name in names
-            if _SEGMENT_NAME.fullmatch(name) or _SNAPSHOT_NAME.fullmatch(name)
+            if _SEGMENT_NAME_PATTERN.fullmatch(name) or _SNAPSHOT_NAME_PATTERN.fullmatch(name)
         ]
         if held:
             self._add_finding(
@@ -199,7 +199,7 @@ class DirectoryExamination:
         self._report_losses(losses, count_missing_frames(losses, mark, found.sequence))
         return found
 
-    def _report_losses(self, losses: Losses, missing: int) -> None:
+    def _report_losses(self, losses: DataLossRecord, missing: int) -> None:
         """Report synced journal frames that are missing now or were lost earlier."""
         if missing:
             text = (
@@ -212,11 +212,11 @@ class DirectoryExamination:
             text = f"the disk lost confirmed data {losses.count}x; the node {state}"
             self._add_finding(Severity.NOTE, LOSSES_FILE, text, CHECK_DISK_ADVICE)
 
-    def _report_journal(self, found: RecoveredJournal) -> None:
-        for segment in found.found:
+    def _report_journal(self, recovered: RecoveredJournal) -> None:
+        for segment in recovered.found:
             text = f"{segment.entries} entries in {segment.frames} frames, {segment.size} bytes"
             self._add_finding(Severity.OK, segment.name, text)
-        state = found.log
+        state = recovered.log
         if state.first_index:
             kept = f"entries {state.first_index} to {state.last_index}"
         else:
@@ -232,12 +232,12 @@ class DirectoryExamination:
             if self._in_use
             else "a crash cut it off; none of it was acknowledged, and the next start removes it"
         )
-        for cut in found.cuts:
+        for cut in recovered.cuts:
             place = f"{cut.name} at byte {cut.at}"
             self._add_finding(
                 Severity.NOTE, place, f"an unfinished frame of {cut.size} bytes at the end: {why}"
             )
-        for name in found.leftovers:
+        for name in recovered.leftovers:
             self._add_finding(
                 Severity.NOTE, name, "unfinished, or no longer needed: the next start removes it"
             )
@@ -249,7 +249,7 @@ class DirectoryExamination:
     ) -> SnapshotMeta | DirectoryFinding | None:
         """Check every snapshot; return the newest one's metadata, or a finding if it is invalid."""
         newest: SnapshotMeta | DirectoryFinding | None = None
-        for name in sorted(filter(_SNAPSHOT_NAME.fullmatch, names)):
+        for name in sorted(filter(_SNAPSHOT_NAME_PATTERN.fullmatch, names)):
             newest = self._check_snapshot(name, identity)
         if newest is None:
             self._add_finding(Severity.OK, "snapshot", "none yet: the journal contains everything")
@@ -260,7 +260,7 @@ class DirectoryExamination:
     ) -> SnapshotMeta | DirectoryFinding:
         try:
             meta, size = self._open_snapshot(name).verify_all()
-            self._try_to_decode(name, meta)
+            self._check_snapshot_decodes(name, meta)
         except CorruptSnapshotError as error:
             place = f"{name} at byte {error.offset}"
             return self._add_finding(Severity.TROUBLE, place, error.problem, error.remedy)
@@ -278,7 +278,7 @@ class DirectoryExamination:
     def _open_snapshot(self, name: str) -> Reader:
         return Reader(name, lambda offset, size: self._disk.read(name, offset, size))
 
-    def _try_to_decode(self, name: str, meta: SnapshotMeta) -> None:
+    def _check_snapshot_decodes(self, name: str, meta: SnapshotMeta) -> None:
         if self._decode is None:
             return
         try:
@@ -335,12 +335,12 @@ class DirectoryExamination:
 
     def _digest_file(self, name: str) -> tuple[int, str]:
         digest, size = hashlib.sha256(), 0
-        while piece := self._disk.read(name, size, _READ_BYTES):
+        while piece := self._disk.read(name, size, _READ_CHUNK_BYTES):
             digest.update(piece)
             size += len(piece)
         return size, digest.hexdigest()
 
-    def _report_leftovers(self, names: list[str]) -> None:
+    def _report_leftover_files(self, names: list[str]) -> None:
         for name in names:
             if name.endswith(PART_SUFFIX):
                 why = (
@@ -355,7 +355,7 @@ class DirectoryExamination:
 
 def _is_gorilla_file(name: str) -> bool:
     return name in {LOSSES_FILE, MARKS_FILE, OPERATOR_KEY_FILE} or bool(
-        _SEGMENT_NAME.fullmatch(name) or _SNAPSHOT_NAME.fullmatch(name)
+        _SEGMENT_NAME_PATTERN.fullmatch(name) or _SNAPSHOT_NAME_PATTERN.fullmatch(name)
     )
 
 

@@ -106,7 +106,7 @@ def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> Dir
     names = disk.names()
     if IDENTITY_FILE in names:
         identity = load(disk)
-        _require_name(identity, name)
+        _require_matching_node_name(identity, name)
         return identity
     others = sorted(set(names) - _FILES_ALLOWED_WITHOUT_IDENTITY - set(harmless))
     if others:
@@ -161,7 +161,7 @@ def save(disk: Disk, identity: DirectoryIdentity) -> None:
     write_atomically(disk, IDENTITY_FILE, [msgspec.json.encode(file) + b"\n"])
 
 
-def _require_name(identity: DirectoryIdentity, name: str) -> None:
+def _require_matching_node_name(identity: DirectoryIdentity, name: str) -> None:
     if identity.name != name:
         raise IdentityError(
             f"this data directory belongs to node {identity.name}, but this node is configured as "

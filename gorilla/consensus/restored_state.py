@@ -28,7 +28,7 @@ from gorilla.service.snapshots.packing import FORMAT_VERSION, PackingError, pack
 
 GENESIS_INDEX: Final = 3
 _MAGIC: Final = b"gorilla genesis 1\n"
-_READ_BYTES: Final = 1024 * 1024
+_READ_CHUNK_BYTES: Final = 1024 * 1024
 
 
 def write_genesis(data_dir: Path, name: str, chunks: Iterable[bytes]) -> None:
@@ -90,7 +90,7 @@ def seed_snapshot(disk: Disk, store: SnapshotStore, identity: DirectoryIdentity)
     assert identity.cluster_id is not None
     if identity.genesis is None or store.latest() is not None:
         return False
-    writer = store.begin(_genesis_meta(identity))
+    writer = store.begin(_build_genesis_metadata(identity))
     try:
         for chunk in _read_chunks(disk):
             writer.write(chunk)
@@ -105,7 +105,7 @@ def seed_snapshot(disk: Disk, store: SnapshotStore, identity: DirectoryIdentity)
     return True
 
 
-def _genesis_meta(identity: DirectoryIdentity) -> SnapshotMeta:
+def _build_genesis_metadata(identity: DirectoryIdentity) -> SnapshotMeta:
     no_op = bytes((NO_OP,))
     previous: LogEntry = (no_op, GENESIS_INDEX - 1, 0)
     last: LogEntry = (no_op, GENESIS_INDEX, 0)
@@ -127,6 +127,6 @@ def _read_chunks(disk: Disk) -> Iterable[bytes]:
 
 def _read_raw_chunks(disk: Disk) -> Iterable[bytes]:
     offset = len(_MAGIC)
-    while piece := disk.read(GENESIS_FILE, offset, _READ_BYTES):
+    while piece := disk.read(GENESIS_FILE, offset, _READ_CHUNK_BYTES):
         offset += len(piece)
         yield piece

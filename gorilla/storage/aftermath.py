@@ -20,10 +20,10 @@ from gorilla.service.snapshots.archive import (
     TokenOperation,
 )
 from gorilla.storage.database import has_table
-from gorilla.storage.history_horizon import KEEP_ROWS, horizon_ms
+from gorilla.storage.history_horizon import DEFAULT_KEEP_ROWS, read_pruning_horizon_ms
 from gorilla.storage.history_search import COLUMN_REVISIONS, hold_columns
-from gorilla.storage.revisions import OUTCOMES_REVISION, REVISION
-from gorilla.storage.rows import as_datetime, as_ms, as_record, unescape_for_encoding
+from gorilla.storage.revisions import OUTCOMES_REVISION, SCHEMA_REVISION_SQL
+from gorilla.storage.rows import as_datetime, datetime_to_ms, row_to_record, unescape_for_encoding
 from gorilla.storage.tables import (
     clusters,
     history_audit as audit,
@@ -55,23 +55,25 @@ async def read_token_changes(
     """
     if not await has_table(connection, audit):
         return None
-    ids = await _read_successor_ids(connection, cluster_id)
-    acts = await _read_actions(
+    ids = await _read_restored_cluster_ids(connection, cluster_id)
+    acts = await _read_audited_actions(
         connection, [cluster_id, *ids], from_ms, [act.value for act in TokenOperation]
     )
-    changes = [TokenChange(TokenOperation(x.operation), x.target, as_ms(x.first_at)) for x in acts]
+    changes = [
+        TokenChange(TokenOperation(x.operation), x.target, datetime_to_ms(x.first_at)) for x in acts
+    ]
     return changes if changes or ids else None
 
 
-async def read_aftermath(
+async def read_post_snapshot_history(
     connection: AsyncConnection, snapshot: StoredSnapshot, last_event: int, tokens: Collection[int]
 ) -> PostSnapshotHistory | None:
     """Read the job runs, and their removals, recorded after ``snapshot``; None if unavailable."""
-    revision = (await connection.execute(select(REVISION))).scalar_one()
-    connection.info[REVISION.name] = revision
+    revision = (await connection.execute(select(SCHEMA_REVISION_SQL))).scalar_one()
+    connection.info[SCHEMA_REVISION_SQL.name] = revision
     if revision < OUTCOMES_REVISION:
         return None
-    ids = await _read_successor_ids(connection, snapshot.cluster_id)
+    ids = await _read_restored_cluster_ids(connection, snapshot.cluster_id)
     if not ids:
         return None
     # Ignore runs in a restored copy with another name: they did not do this cluster's work.
@@ -80,9 +82,9 @@ async def read_aftermath(
     own = names.get(snapshot.cluster_id)
     ids = [one for one in ids if own is None or names.get(one, own) == own]
     encoding = str(await connection.scalar(select(func.current_setting("server_encoding"))))
-    runs = await _read_runs(connection, ids, revision, snapshot.fencing_counter, tokens)
+    runs = await _read_job_runs(connection, ids, revision, snapshot.fencing_counter, tokens)
     from_ms = snapshot.taken_ms - CLOCK_SKEW_MS
-    acts = await _read_actions(
+    acts = await _read_audited_actions(
         connection, ids, from_ms, (FORGET_RUNS, RETIRE_JOB), REPLAYED_ROWS_MAX
     )
     states = (await connection.execute(select(cursors).where(cursors.c.cluster_id.in_(ids)))).all()
@@ -90,11 +92,11 @@ async def read_aftermath(
     state = next(one for one in states if one.cluster_id == snapshot.cluster_id)
     has_gap = state.began_number > last_event + 1 or await connection.scalar(select(gap.exists()))
     has_gap = has_gap or await _is_pruned_since(connection, states, snapshot.taken_ms)
-    hold_count, longest_ms = await _read_longest_timeout(connection, ids, revision)
+    hold_count, longest_ms = await _read_longest_lease_timeout(connection, ids, revision)
     # A hold that was restored has a row in each cluster; the one with an outcome comes last.
-    records = (as_record(Hold, row, encoding) for row in reversed(runs))
+    records = (row_to_record(Hold, row, encoding) for row in reversed(runs))
     return PostSnapshotHistory(
-        until_ms=max(as_ms(one.at) for one in states),
+        until_ms=max(datetime_to_ms(one.at) for one in states),
         is_complete=not has_gap and max(len(runs), len(acts)) < REPLAYED_ROWS_MAX,
         runs=list({hold.fencing_token: hold for hold in records}.values()),
         run_removals=[
@@ -102,13 +104,15 @@ async def read_aftermath(
                 lock=unescape_for_encoding(act.target, encoding),
                 retires=act.operation == RETIRE_JOB,
                 reason=unescape_for_encoding(act.reason, encoding),
-                at_ms=as_ms(act.first_at),
+                at_ms=datetime_to_ms(act.first_at),
             )
             for act in acts
         ],
         hold_count=hold_count,
         longest_timeout_ms=longest_ms,
-        now_ms=as_ms((await connection.execute(select(func.clock_timestamp()))).scalar_one()),
+        now_ms=datetime_to_ms(
+            (await connection.execute(select(func.clock_timestamp()))).scalar_one()
+        ),
     )
 
 
@@ -117,14 +121,16 @@ async def _is_pruned_since(
 ) -> bool:
     """Return whether holds or audit records that ended after ``since_ms`` may have been pruned."""
     horizons_ms = [
-        await horizon_ms(connection, row.cluster_id, as_record(HistoryState, row), KEEP_ROWS, kinds)
+        await read_pruning_horizon_ms(
+            connection, row.cluster_id, row_to_record(HistoryState, row), DEFAULT_KEEP_ROWS, kinds
+        )
         for row in states
         for kinds in ((), (AuditKind.ACT,))
     ]
     return max(horizons_ms) > since_ms
 
 
-async def _read_successor_ids(connection: AsyncConnection, cluster_id: str) -> list[str]:
+async def _read_restored_cluster_ids(connection: AsyncConnection, cluster_id: str) -> list[str]:
     """Return the ids of a cluster and all clusters restored from it; empty if it has no history."""
     line = select(cursors.c.cluster_id).where(cursors.c.cluster_id == cluster_id)
     later = line.cte(recursive=True)
@@ -134,7 +140,7 @@ async def _read_successor_ids(connection: AsyncConnection, cluster_id: str) -> l
     return list(await connection.scalars(select(later.c.cluster_id)))
 
 
-async def _read_actions(
+async def _read_audited_actions(
     connection: AsyncConnection,
     ids: Sequence[str],
     from_ms: int,
@@ -158,7 +164,7 @@ async def _read_actions(
     return (await connection.execute(wanted)).all()[::-1]
 
 
-async def _read_runs(
+async def _read_job_runs(
     connection: AsyncConnection,
     ids: Sequence[str],
     revision: int,
@@ -180,7 +186,7 @@ async def _read_runs(
     return (await connection.execute(wanted)).all()
 
 
-async def _read_longest_timeout(
+async def _read_longest_lease_timeout(
     connection: AsyncConnection, ids: Sequence[str], revision: int
 ) -> tuple[int, int]:
     """Return how many holds were searched, and their longest timeout (milliseconds)."""

@@ -20,16 +20,16 @@ from gorilla.storage.history import (
 from gorilla.storage.rows import (
     JsonRowSource,
     as_datetime,
-    as_json,
-    as_record,
     escape_for_encoding,
+    records_to_json,
+    row_to_record,
 )
 from gorilla.storage.tables import history_audit as audit
 from gorilla.wire.names import spellings
 
-_BULK_ROWS: Final = JsonRowSource(audit.c)
+_AUDIT_ROW_SOURCE: Final = JsonRowSource(audit.c)
 _UPSERT_RECORDS: Final = text(
-    f"INSERT INTO history_audit {_BULK_ROWS.select()} FROM {_BULK_ROWS.source}"
+    f"INSERT INTO history_audit {_AUDIT_ROW_SOURCE.select()} FROM {_AUDIT_ROW_SOURCE.source}"
     " ON CONFLICT (cluster_id, id) DO UPDATE SET"
     " times = GREATEST(history_audit.times, EXCLUDED.times),"
     " last_at = GREATEST(history_audit.last_at, EXCLUDED.last_at)"
@@ -51,7 +51,7 @@ class PostgresAudit:
         # Rows are changed in the same order everywhere, so two nodes never wait for each other.
         ordered = sorted(records, key=attrgetter("id"))
         async with self._history.transaction(WRITE_TIMEOUT_MS) as connection:
-            sent = as_json(ordered, server_encoding(connection))
+            sent = records_to_json(ordered, server_encoding(connection))
             await connection.execute(_UPSERT_RECORDS, {"cluster": cluster_id, "rows": sent})
 
     async def find(self, cluster_id: str, query: AuditQuery) -> AuditPage:
@@ -73,7 +73,7 @@ class PostgresAudit:
                 connection, parts, self._history.keep_rows, query.kinds
             )
         rows.sort(key=attrgetter("first_at", "id"), reverse=True)
-        found = tuple(as_record(AuditRecord, row, encoding) for row in rows[: query.limit])
+        found = tuple(row_to_record(AuditRecord, row, encoding) for row in rows[: query.limit])
         return AuditPage(found, len(rows) > query.limit, since_ms)
 
 

@@ -32,7 +32,7 @@ MAJOR_VERSION_MIN: Final = 13
 _REQUIRED_PROGRAMS: Final = ("postgres", "initdb", "pg_ctl")
 
 # No beta versions: no later version reads their data.
-_RELEASE: Final = re.compile(r"postgres \(PostgreSQL\) (\d+)\.\d")
+_RELEASE_VERSION_PATTERN: Final = re.compile(r"postgres \(PostgreSQL\) (\d+)\.\d")
 
 COPY_DIRECTORY: Final = "programs"
 
@@ -111,12 +111,12 @@ def find_inaccessible_directory(paths: Iterable[Path], account: pwd.struct_passw
     """Return the first directory in or above ``paths`` that ``account`` can't enter, or None."""
     for path in paths:
         for step in (*reversed(path.parents), path):
-            if not _may_enter(step.stat(), account):
+            if not _can_enter_directory(step.stat(), account):
                 return step
     return None
 
 
-def _may_enter(status: os.stat_result, account: pwd.struct_passwd) -> bool:
+def _can_enter_directory(status: os.stat_result, account: pwd.struct_passwd) -> bool:
     if status.st_uid == account.pw_uid:
         return bool(status.st_mode & stat.S_IXUSR)
     if status.st_gid == account.pw_gid:
@@ -169,7 +169,7 @@ def _candidate_directories() -> Iterator[Path]:
 def _directories_by_version(places: Iterable[Path]) -> dict[int, Path]:
     found: dict[int, Path] = {}
     for candidate in places:
-        release = _RELEASE.match(_read_output(candidate / "postgres", "--version"))
+        release = _RELEASE_VERSION_PATTERN.match(_read_output(candidate / "postgres", "--version"))
         if release and int(release[1]) >= MAJOR_VERSION_MIN:
             found.setdefault(int(release[1]), candidate)
     return found

@@ -25,21 +25,21 @@ from gorilla.service.history.records import (
 )
 from gorilla.storage import history_pruning, history_search
 from gorilla.storage.database import LOCK_TIMEOUT_MS, Database, transaction_settings
-from gorilla.storage.history_horizon import KEEP_ROWS
+from gorilla.storage.history_horizon import DEFAULT_KEEP_ROWS
 from gorilla.storage.history_search import read_state
 from gorilla.storage.revisions import (
     AUDIT_REVISION,
     HORIZONS_REVISION,
-    REVISION,
+    SCHEMA_REVISION_SQL,
     missing_migration,
     schema_revision,
 )
 from gorilla.storage.rows import (
     JsonRowSource,
     as_datetime,
-    as_json,
-    as_ms,
-    as_record,
+    datetime_to_ms,
+    records_to_json,
+    row_to_record,
     unescape_for_encoding,
 )
 from gorilla.storage.tables import (
@@ -60,7 +60,7 @@ IDLE_TIMEOUT_MS: Final = 10_000
 transaction."""
 
 _CALL_TIMEOUT_S: Final = 30.0
-_ENCODING: Final = "gorilla_encoding"
+_ENCODING_INFO_KEY: Final = "gorilla_encoding"
 
 
 _GRANTED_AT_SQL: Final = (
@@ -68,7 +68,7 @@ _GRANTED_AT_SQL: Final = (
     " ELSE LEAST(h.granted_at, to_timestamp(r.granted_ms / 1000.0)) END"
 )
 
-_CLOSE_LOST_HOLDS: Final = text(
+_CLOSE_LOST_HOLDS_SQL: Final = text(
     "UPDATE history_holds SET ended_at = GREATEST(granted_at, :now, :since), ended_by = 'unknown',"
     " last_seen_at = GREATEST(granted_at, :since), extensions = NULL"
     " WHERE cluster_id = :cluster AND fencing_token = ANY(CAST(:tokens AS bigint[]))"
@@ -78,7 +78,7 @@ _CLOSE_LOST_HOLDS: Final = text(
 ``unknown``. A later end event overwrites that reason."""
 
 # Statements are built once, because building one takes as long as running it.
-_MOVE_CURSOR: Final = (
+_UPDATE_CURSOR_SQL: Final = (
     update(cursors)
     .where(cursors.c.cluster_id == bindparam("cluster"))
     .values(
@@ -94,9 +94,9 @@ _SELECT_CURSOR_IF_UNLOCKED: Final = (
     .with_for_update(read=True, key_share=True, skip_locked=True)
 )
 
-_WAIT_ROWS: Final = JsonRowSource(history_waits.c)
-_ADD_WAITS: Final = text(
-    f"WITH added AS (INSERT INTO history_waits {_WAIT_ROWS.select()} FROM {_WAIT_ROWS.source}"  # noqa: S608
+_WAITS_JSON: Final = JsonRowSource(history_waits.c)
+_INSERT_WAITS_SQL: Final = text(
+    f"WITH added AS (INSERT INTO history_waits {_WAITS_JSON.select()} FROM {_WAITS_JSON.source}"  # noqa: S608
     " RETURNING 1) SELECT count(*) FROM added"
 )
 
@@ -175,7 +175,7 @@ class PostgresHistory(Database):
     each sees the previous writes.
     """
 
-    def __init__(self, url: str, keep_rows: int = KEEP_ROWS) -> None:
+    def __init__(self, url: str, keep_rows: int = DEFAULT_KEEP_ROWS) -> None:
         """Use the database at ``url``; ``keep_rows`` is the configured limit on history rows."""
         super().__init__(url)
         self.keep_rows = keep_rows
@@ -185,7 +185,7 @@ class PostgresHistory(Database):
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
             state = await read_state(connection, cluster_id)
             if state is not None:
-                busy_ms = await _time_if_being_written(connection, cluster_id)
+                busy_ms = await _read_time_if_write_in_progress(connection, cluster_id)
                 if busy_ms is not None:
                     return msgspec.structs.replace(state, written_ms=busy_ms)
             return state
@@ -212,7 +212,9 @@ class PostgresHistory(Database):
             }
             adding = postgresql.insert(cursors).values(values).on_conflict_do_nothing()
             if (await connection.execute(adding)).rowcount:
-                await history_pruning.adopt_old_rows(connection, writer.cluster_id, start.number)
+                await history_pruning.reconcile_orphaned_rows(
+                    connection, writer.cluster_id, start.number
+                )
             return await _lock_cursor(connection, writer)
 
     async def append(self, writer: WriterTerm, after: int, changes: HistoryChanges) -> HistoryState:
@@ -220,8 +222,8 @@ class PostgresHistory(Database):
             state = await _lock_cursor(connection, writer)
             if state.number != after or state.term > writer.term:
                 return state
-            holds = await _apply_holds(connection, writer, state, changes.holds)
-            waits = await _execute_bulk(connection, _ADD_WAITS, writer, changes.waits)
+            holds = await _write_hold_changes(connection, writer, state, changes.holds)
+            waits = await _execute_bulk(connection, _INSERT_WAITS_SQL, writer, changes.waits)
             return await _move_cursor(
                 connection,
                 writer,
@@ -295,7 +297,7 @@ class PostgresHistory(Database):
                     "now": as_datetime(now_ms),
                     "since": as_datetime(state.unsettled_ms),
                 }
-                await connection.execute(_CLOSE_LOST_HOLDS, values)
+                await connection.execute(_CLOSE_LOST_HOLDS_SQL, values)
             done = {"unsettled_since": None} if is_done else {}
             return await _move_cursor(connection, writer, holds=added, **done)
 
@@ -342,8 +344,8 @@ class PostgresHistory(Database):
         async with self.connect(_CALL_TIMEOUT_S) as connection:
             first = _transaction_setup(statement_ms, LOCK_TIMEOUT_MS, IDLE_TIMEOUT_MS)
             begun = (await connection.execute(first)).one()
-            connection.info[_ENCODING] = begun.encoding
-            connection.info[REVISION.name] = begun.gorilla_revision
+            connection.info[_ENCODING_INFO_KEY] = begun.encoding
+            connection.info[SCHEMA_REVISION_SQL.name] = begun.gorilla_revision
             yield connection
 
 
@@ -356,12 +358,12 @@ def _transaction_setup(statement_ms: int, lock_ms: int, idle_ms: int) -> "Select
         idle_in_transaction_session_timeout=idle_ms,
         jit="off",  # compiling a condition on many prefixes takes longer than the query
     )
-    return limits.add_columns(REVISION)
+    return limits.add_columns(SCHEMA_REVISION_SQL)
 
 
 def server_encoding(connection: AsyncConnection) -> str:
     """Return PostgreSQL's name of the server's encoding."""
-    return str(connection.info[_ENCODING])
+    return str(connection.info[_ENCODING_INFO_KEY])
 
 
 async def _lock_cursor(connection: AsyncConnection, writer: WriterTerm) -> HistoryState:
@@ -378,10 +380,10 @@ async def _move_cursor(
 ) -> HistoryState:
     """Update the history's cursor row; ``holds`` and ``waits`` are added to its row counts."""
     given = {"cluster": writer.cluster_id, "term": writer.term, "holds": 0, "waits": 0, **values}
-    return as_record(HistoryState, (await connection.execute(_MOVE_CURSOR, given)).one())
+    return row_to_record(HistoryState, (await connection.execute(_UPDATE_CURSOR_SQL, given)).one())
 
 
-async def _apply_holds(
+async def _write_hold_changes(
     connection: AsyncConnection, writer: WriterTerm, state: HistoryState, holds: Sequence[Hold]
 ) -> int:
     """Write new and changed lock holds; return the number of rows inserted."""
@@ -407,17 +409,19 @@ async def _execute_bulk(
         return 0
     values = {
         "cluster": writer.cluster_id,
-        "rows": as_json(rows, server_encoding(connection)),
+        "rows": records_to_json(rows, server_encoding(connection)),
         **more,
     }
     added: int = (await connection.execute(statement, values)).scalar_one()
     return added
 
 
-async def _time_if_being_written(connection: AsyncConnection, cluster_id: str) -> int | None:
+async def _read_time_if_write_in_progress(
+    connection: AsyncConnection, cluster_id: str
+) -> int | None:
     """Return the database's time if the cluster's history is being written right now, else None."""
     if (
         await connection.execute(_SELECT_CURSOR_IF_UNLOCKED, {"cluster": cluster_id})
     ).one_or_none() is not None:
         return None
-    return as_ms((await connection.execute(select(func.now()))).scalar_one())
+    return datetime_to_ms((await connection.execute(select(func.now()))).scalar_one())

@@ -13,29 +13,29 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from gorilla.config.sections import HistorySection
 from gorilla.service.audit.records import INCIDENT_KINDS, TRAIL_KINDS, AuditKind
 from gorilla.service.history.records import HistoryState
-from gorilla.storage.history_pruning import AUDIT_ROWS_MAX, pruning_order
+from gorilla.storage.history_pruning import AUDIT_ROWS_MAX, pruning_order_column
 from gorilla.storage.revisions import HORIZONS_REVISION, schema_revision
-from gorilla.storage.rows import as_ms
+from gorilla.storage.rows import datetime_to_ms
 from gorilla.storage.tables import (
     history_audit as audit,
     history_holds as holds,
     history_horizons as horizons,
 )
 
-KEEP_ROWS: Final = HistorySection().keep_rows
+DEFAULT_KEEP_ROWS: Final = HistorySection().keep_rows
 """The limit on history rows to assume when the nodes' configuration is not available."""
 
-_ENTRIES_SUBJECT: Final = "entries"
-_UNRECORDED_SUBJECT: Final = "unrecorded"
+_HISTORY_ROWS_HORIZON_KEY: Final = "entries"
+_UNTRACKED_PRUNING_HORIZON_KEY: Final = "unrecorded"
 
-_FULL_FRACTION: Final = 0.9
+_AT_ROW_LIMIT_FRACTION: Final = 0.9
 """Fraction of the row limit above which a table is assumed to have been pruned to that limit."""
 
-_SAMPLE_SIZE: Final = 20
+_OLDEST_HOLDS_SAMPLE_SIZE: Final = 20
 """Number of the oldest remaining holds used to estimate how far the history was pruned."""
 
 
-async def horizon_ms(
+async def read_pruning_horizon_ms(
     connection: AsyncConnection,
     cluster_id: str,
     state: HistoryState,
@@ -49,12 +49,15 @@ async def horizon_ms(
         kinds: The kinds of audit records to consider; if empty, holds and waits are considered.
 
     """
-    known = {_UNRECORDED_SUBJECT: max(state.at_ms, state.written_ms) + 1}
+    known = {_UNTRACKED_PRUNING_HORIZON_KEY: max(state.at_ms, state.written_ms) + 1}
     if schema_revision(connection) >= HORIZONS_REVISION:
         wanted = select(horizons).where(horizons.c.cluster_id == cluster_id)
-        known = {row.subject: as_ms(row.until_at) + 1 for row in await connection.execute(wanted)}
-    recorded_ms = max(known.get(subject, 0) for subject in kinds or (_ENTRIES_SUBJECT,))
-    unrecorded_ms = known.get(_UNRECORDED_SUBJECT, 0)
+        known = {
+            row.subject: datetime_to_ms(row.until_at) + 1
+            for row in await connection.execute(wanted)
+        }
+    recorded_ms = max(known.get(subject, 0) for subject in kinds or (_HISTORY_ROWS_HORIZON_KEY,))
+    unrecorded_ms = known.get(_UNTRACKED_PRUNING_HORIZON_KEY, 0)
     if unrecorded_ms <= recorded_ms:
         return recorded_ms
     # At the row limit, earlier releases delete what began first, even if it has only just ended.
@@ -64,10 +67,10 @@ async def horizon_ms(
     oldest = (
         select(holds.c.ended_at)
         .where(holds.c.cluster_id == cluster_id, holds.c.ended_at.is_not(None))
-        .order_by(pruning_order(connection, holds))
-        .limit(_SAMPLE_SIZE)
+        .order_by(pruning_order_column(connection, holds))
+        .limit(_OLDEST_HOLDS_SAMPLE_SIZE)
     )
-    first_ms = min(map(as_ms, await connection.scalars(oldest)), default=unrecorded_ms)
+    first_ms = min(map(datetime_to_ms, await connection.scalars(oldest)), default=unrecorded_ms)
     return max(recorded_ms, min(first_ms, unrecorded_ms))
 
 
@@ -79,10 +82,10 @@ async def _is_at_row_limit(
     kinds: Sequence[AuditKind],
 ) -> bool:
     if not kinds:
-        return state.hold_count + state.wait_count >= _FULL_FRACTION * keep_rows
+        return state.hold_count + state.wait_count >= _AT_ROW_LIMIT_FRACTION * keep_rows
     sharing_limit = TRAIL_KINDS if kinds[0] in TRAIL_KINDS else INCIDENT_KINDS
     counting = select(func.count()).where(
         audit.c.cluster_id == cluster_id, audit.c.kind.in_(sharing_limit)
     )
     count = (await connection.execute(counting)).scalar_one()
-    return count >= _FULL_FRACTION * min(keep_rows, AUDIT_ROWS_MAX)
+    return count >= _AT_ROW_LIMIT_FRACTION * min(keep_rows, AUDIT_ROWS_MAX)

@@ -51,7 +51,7 @@ async def prune(
     """
     oldest = days_ago(keep.days)
     holds_too_old, waits_too_old = (
-        and_(table.c.ended_at < oldest, pruning_order(connection, table) < oldest)
+        and_(table.c.ended_at < oldest, pruning_order_column(connection, table) < oldest)
         for table in (holds, waits)
     )
     old_holds = await _delete(connection, holds, cluster_id, holds_too_old, rows_max)
@@ -70,7 +70,7 @@ async def prune(
     return old_holds + more_holds, old_waits + more_waits
 
 
-def pruning_order(connection: AsyncConnection, table: Table) -> "ColumnElement[Any]":
+def pruning_order_column(connection: AsyncConnection, table: Table) -> "ColumnElement[Any]":
     """Return the column that orders rows for pruning: their end time, if it is indexed.
 
     Ordered by start time, a long hold would be deleted as soon as it ends, making the history
@@ -84,7 +84,10 @@ def pruning_order(connection: AsyncConnection, table: Table) -> "ColumnElement[A
 async def _count_waits_among_oldest(connection: AsyncConnection, cluster_id: str, rows: int) -> int:
     """Count the waits among the ``rows`` oldest finished holds and waits, to prune both evenly."""
     of_each = (
-        select(pruning_order(connection, table).label("at"), literal(table is waits).label("wait"))
+        select(
+            pruning_order_column(connection, table).label("at"),
+            literal(table is waits).label("wait"),
+        )
         .where(table.c.cluster_id == cluster_id, table.c.ended_at.is_not(None))
         .order_by("at")
         .limit(rows)
@@ -125,11 +128,11 @@ async def prune_audit(
     """Delete up to ``rows_max`` audit records beyond the retention limits; return the count."""
     gone = 0
     for kinds in (TRAIL_KINDS, INCIDENT_KINDS):
-        gone += await _prune_kinds(connection, cluster_id, keep, rows_max - gone, kinds)
+        gone += await _prune_audit_kinds(connection, cluster_id, keep, rows_max - gone, kinds)
     return gone
 
 
-async def _prune_kinds(
+async def _prune_audit_kinds(
     connection: AsyncConnection,
     cluster_id: str,
     keep: Retention,
@@ -195,7 +198,9 @@ async def _mark_partly_deleted(
     await connection.execute(changing)
 
 
-async def adopt_old_rows(connection: AsyncConnection, cluster_id: str, number: int) -> None:
+async def reconcile_orphaned_rows(
+    connection: AsyncConnection, cluster_id: str, number: int
+) -> None:
     """Make a new history cursor account for rows left behind when the previous one was deleted.
 
     The history will be rewritten after event ``number``.
@@ -215,7 +220,7 @@ async def _delete(
     connection: AsyncConnection,
     table: Table,
     cluster_id: str,
-    which: "ColumnElement[bool] | None",
+    condition: "ColumnElement[bool] | None",
     rows_max: int,
 ) -> int:
     """Delete up to ``rows_max`` rows, the oldest first."""
@@ -223,9 +228,9 @@ async def _delete(
         return 0
     number = table.c.fencing_token if table is holds else table.c.number
     chosen = select(number).where(table.c.cluster_id == cluster_id)
-    if which is not None:
-        chosen = chosen.where(which)
-    oldest = chosen.order_by(pruning_order(connection, table)).limit(rows_max)
+    if condition is not None:
+        chosen = chosen.where(condition)
+    oldest = chosen.order_by(pruning_order_column(connection, table)).limit(rows_max)
     # With IN, PostgreSQL may join the chosen rows with the whole table.
     is_chosen = number == any_(func.array(oldest.scalar_subquery()))
     gone = await connection.execute(

@@ -47,7 +47,7 @@ from gorilla.service.history.records import (
     HistoryState,
     Hold,
 )
-from gorilla.storage.history_horizon import horizon_ms
+from gorilla.storage.history_horizon import read_pruning_horizon_ms
 from gorilla.storage.revisions import (
     AUDIT_REVISION,
     HORIZONS_REVISION,
@@ -55,10 +55,15 @@ from gorilla.storage.revisions import (
     missing_migration,
     schema_revision,
 )
-from gorilla.storage.rows import UNRESTRICTED_ENCODINGS, as_datetime, as_record, escape_for_encoding
+from gorilla.storage.rows import (
+    UNRESTRICTED_ENCODINGS,
+    as_datetime,
+    escape_for_encoding,
+    row_to_record,
+)
 from gorilla.storage.tables import (
-    DURATION_CLASSES_S,
-    duration_class_sql,
+    DURATION_BUCKET_BOUNDS_S,
+    duration_bucket_sql,
     history_cursors as cursors,
     history_gaps,
     history_holds as holds,
@@ -86,10 +91,10 @@ COLUMN_REVISIONS: Final = {
 """The schema revision that added each column of the holds table. Writes to an older schema omit the
 column."""
 
-_SURROGATES: Final = range(0xD800, 0xE000)
+_SURROGATE_CODE_POINTS: Final = range(0xD800, 0xE000)
 
 
-class _LineageMember(msgspec.Struct, frozen=True):
+class _ClusterInRestoreChain(msgspec.Struct, frozen=True):
     cluster_id: str
     state: HistoryState
     until_ms: int
@@ -102,17 +107,17 @@ def hold_columns(revision: int) -> "list[Column[Any]]":
     return [one for one in holds.c if COLUMN_REVISIONS.get(one.name, 0) <= revision]
 
 
-_STATE: Final = select(cursors).where(cursors.c.cluster_id == bindparam("cluster"))
-_SELECT_STATE_FOR_UPDATE: Final = _STATE.with_for_update()
+_SELECT_STATE: Final = select(cursors).where(cursors.c.cluster_id == bindparam("cluster"))
+_SELECT_STATE_FOR_UPDATE: Final = _SELECT_STATE.with_for_update()
 
 
 async def read_state(
     connection: AsyncConnection, cluster_id: str, *, is_locked: bool = False
 ) -> HistoryState | None:
     """Read the state of a cluster's history; with ``is_locked``, lock it against other writers."""
-    wanted = _SELECT_STATE_FOR_UPDATE if is_locked else _STATE
+    wanted = _SELECT_STATE_FOR_UPDATE if is_locked else _SELECT_STATE
     row = (await connection.execute(wanted, {"cluster": cluster_id})).one_or_none()
-    return None if row is None else as_record(HistoryState, row)
+    return None if row is None else row_to_record(HistoryState, row)
 
 
 async def find(
@@ -124,7 +129,7 @@ async def find(
 ) -> HistoryPage:
     """Run a history query; ``keep_rows`` is the row limit configured on the nodes."""
     revision = schema_revision(connection)
-    lineage = await _lineage(connection, cluster_id)
+    lineage = await _read_restore_chain(connection, cluster_id)
     if not lineage:
         return HistoryPage(
             state=None,
@@ -140,12 +145,12 @@ async def find(
         rows, entries = (), ()
     elif query.kind is EntryKind.WAIT:
         rows = await _read_rows(connection, waits, lineage, query, encoding, waits.c)
-        entries = tuple(as_record(EndedWait, row, encoding) for row in rows[: query.limit])
+        entries = tuple(row_to_record(EndedWait, row, encoding) for row in rows[: query.limit])
     else:
         columns = hold_columns(revision)
         rows = await _read_rows(connection, holds, lineage, query, encoding, columns)
         parts = {part.cluster_id: part for part in lineage}
-        found = (as_record(Hold, row, encoding) for row in rows[: query.limit])
+        found = (row_to_record(Hold, row, encoding) for row in rows[: query.limit])
         entries = tuple(_end_hold_if_cluster_lost(hold, parts[hold.cluster_id]) for hold in found)
     return HistoryPage(
         state=lineage[0].state,
@@ -159,33 +164,35 @@ async def find(
 
 async def complete_since_ms(
     connection: AsyncConnection,
-    lineage: Sequence[_LineageMember],
+    lineage: Sequence[_ClusterInRestoreChain],
     keep_rows: int,
     kinds: Sequence[AuditKind] = (),
 ) -> int | None:
     """Return the time since which the history is complete, or None if nothing is missing.
 
     Call this after reading the rows, so that it covers what was deleted in the meantime. The last
-    two arguments are those of :func:`horizon_ms`.
+    two arguments are those of :func:`read_pruning_horizon_ms`.
     """
     if not lineage:
         return None
     first = lineage[-1].state
     # If the first one has a predecessor, the history of that predecessor is gone.
-    since_ms = _began_ms(first) if first.predecessor else first.began_ms or 0
+    since_ms = _history_start_ms(first) if first.predecessor else first.began_ms or 0
     for part in lineage:
-        pruned_ms = await horizon_ms(connection, part.cluster_id, part.state, keep_rows, kinds)
+        pruned_ms = await read_pruning_horizon_ms(
+            connection, part.cluster_id, part.state, keep_rows, kinds
+        )
         since_ms = max(since_ms, min(pruned_ms, part.until_ms or pruned_ms))
     return since_ms or None
 
 
 async def read_lineage(
     connection: AsyncConnection, cluster_id: str, fencing_counter: int
-) -> list[_LineageMember]:
+) -> list[_ClusterInRestoreChain]:
     """Return a cluster, unless it has no history yet, and the clusters it was restored from."""
-    lineage = await _lineage(connection, cluster_id)
+    lineage = await _read_restore_chain(connection, cluster_id)
     lost = None if lineage else await predecessor(connection, cluster_id, fencing_counter)
-    return lineage if lost is None else await _lineage(connection, lost)
+    return lineage if lost is None else await _read_restore_chain(connection, lost)
 
 
 async def predecessor(
@@ -211,21 +218,23 @@ async def predecessor(
     return None if await connection.scalar(select(taken)) else str(row.cluster_id)
 
 
-async def _lineage(connection: AsyncConnection, cluster_id: str) -> list[_LineageMember]:
+async def _read_restore_chain(
+    connection: AsyncConnection, cluster_id: str
+) -> list[_ClusterInRestoreChain]:
     """Return a cluster and the clusters it was restored from, the newest first."""
-    lineage: list[_LineageMember] = []
+    lineage: list[_ClusterInRestoreChain] = []
     wanted: str | None = cluster_id
     until_ms = 0
     while wanted is not None and len(lineage) <= ANCESTORS_MAX:
         state = await read_state(connection, wanted)
         if state is None or any(part.cluster_id == wanted for part in lineage):
             break
-        lineage.append(_LineageMember(wanted, state, until_ms))
-        wanted, until_ms = state.predecessor, _began_ms(state)
+        lineage.append(_ClusterInRestoreChain(wanted, state, until_ms))
+        wanted, until_ms = state.predecessor, _history_start_ms(state)
     return lineage
 
 
-def _began_ms(state: HistoryState) -> int:
+def _history_start_ms(state: HistoryState) -> int:
     """Return the wall time at which a cluster's history began or, if unknown, of its last event."""
     return state.at_ms if state.began_ms is None else state.began_ms
 
@@ -233,7 +242,7 @@ def _began_ms(state: HistoryState) -> int:
 async def _read_rows(
     connection: AsyncConnection,
     table: Table,
-    lineage: Sequence[_LineageMember],
+    lineage: Sequence[_ClusterInRestoreChain],
     query: HistoryQuery,
     encoding: str,
     columns: "Iterable[ColumnElement[Any]]",
@@ -268,7 +277,7 @@ async def _read_rows(
             rows += await connection.execute(ordered)
             continue
         # Only long rows can have begun before this time and still have been in progress.
-        recent = began >= as_datetime(from_ms - DURATION_CLASSES_S[0] * 1_000)
+        recent = began >= as_datetime(from_ms - DURATION_BUCKET_BOUNDS_S[0] * 1_000)
         found = (await connection.execute(ordered.where(recent))).all()
         rows += found
         if len(found) <= query.limit:
@@ -281,11 +290,11 @@ async def _read_rows(
 def _select_long_lasting_rows(wanted: "Select[Any]", table: Table, at_ms: int) -> "Select[Any]":
     """Return a query for long holds or waits, with a separate time range per duration bucket."""
     began, number = _sort_key(table)
-    earliest = [as_datetime(at_ms - length_s * 1_000) for length_s in DURATION_CLASSES_S[1:]]
+    earliest = [as_datetime(at_ms - length_s * 1_000) for length_s in DURATION_BUCKET_BOUNDS_S[1:]]
     classes = values(
         column("class", Integer), column("earliest", DateTime(timezone=True)), name="classes"
     ).data(list(enumerate([*earliest, as_datetime(0)], 1)))
-    own_class = literal_column(duration_class_sql(began.name), Integer)
+    own_class = literal_column(duration_bucket_sql(began.name), Integer)
     found = wanted.where(
         own_class > 0, own_class == classes.c["class"], began >= classes.c.earliest
     ).lateral()
@@ -300,7 +309,7 @@ def _sort_key(table: Table) -> "tuple[ColumnElement[Any], ColumnElement[Any]]":
 
 
 def _cluster_conditions(
-    table: Table, part: _LineageMember, after: Sequence[_LineageMember]
+    table: Table, part: _ClusterInRestoreChain, after: Sequence[_ClusterInRestoreChain]
 ) -> "list[ColumnElement[bool]]":
     """Return SQL conditions for a cluster's rows, excluding rows continued after a restore."""
     conditions = [table.c.cluster_id == part.cluster_id]
@@ -319,7 +328,7 @@ def _cluster_conditions(
 
 
 def _time_conditions(
-    table: Table, part: _LineageMember, query: HistoryQuery
+    table: Table, part: _ClusterInRestoreChain, query: HistoryQuery
 ) -> "list[ColumnElement[bool]]":
     """Return conditions for the query's time range and its ``is_ended`` filter."""
     began, _ = _sort_key(table)
@@ -375,7 +384,7 @@ def _prefix_conditions(
 
 
 async def _read_gaps(
-    connection: AsyncConnection, lineage: Sequence[_LineageMember], query: HistoryQuery
+    connection: AsyncConnection, lineage: Sequence[_ClusterInRestoreChain], query: HistoryQuery
 ) -> tuple[HistoryGap, ...]:
     """Return the gaps in the requested time, including those between two clusters."""
     low_ms, high_ms = query.from_ms, query.to_ms
@@ -389,7 +398,7 @@ async def _read_gaps(
         wanted = wanted.where(history_gaps.c.from_at <= as_datetime(high_ms))
     ordered = wanted.order_by(history_gaps.c.from_at.desc(), history_gaps.c.first_number.desc())
     rows = (await connection.execute(ordered.limit(GAPS_MAX))).all()
-    found = [as_record(HistoryGap, row) for row in rows]
+    found = [row_to_record(HistoryGap, row) for row in rows]
     found += [
         gap
         for gap in map(_gap_before_restore, lineage, lineage[1:])
@@ -399,7 +408,9 @@ async def _read_gaps(
     return tuple(found[:GAPS_MAX])
 
 
-def _gap_before_restore(later: _LineageMember, earlier: _LineageMember) -> HistoryGap:
+def _gap_before_restore(
+    later: _ClusterInRestoreChain, earlier: _ClusterInRestoreChain
+) -> HistoryGap:
     """Return the gap between the last recorded event of a lost cluster and the restore."""
     began_ms = earlier.until_ms
     return HistoryGap(
@@ -410,7 +421,7 @@ def _gap_before_restore(later: _LineageMember, earlier: _LineageMember) -> Histo
     )
 
 
-def _end_hold_if_cluster_lost(hold: Hold, part: _LineageMember) -> Hold:
+def _end_hold_if_cluster_lost(hold: Hold, part: _ClusterInRestoreChain) -> Hold:
     """Return ``hold``, marked as ended if it was still open when its cluster was lost."""
     if hold.ended_ms is None and part.until_ms:
         hold.ended_ms, hold.ended_by = max(part.until_ms, hold.granted_ms), EndedBy.UNKNOWN
@@ -469,4 +480,6 @@ def _prefix_upper_bound(prefix: str) -> str:
     if not stem:
         return ""
     following = ord(stem[-1]) + 1
-    return stem[:-1] + chr(_SURROGATES.stop if following in _SURROGATES else following)
+    return stem[:-1] + chr(
+        _SURROGATE_CODE_POINTS.stop if following in _SURROGATE_CODE_POINTS else following
+    )

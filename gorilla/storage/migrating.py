@@ -58,7 +58,7 @@ def upgrade(url: str, revision: str = "head") -> None:
                 "migrate"
             )
         if now != head():
-            _require_suitable(connection, parse_url(url), is_new=now is None)
+            _require_suitable_database(connection, parse_url(url), is_new=now is None)
         _run(lambda config: command.upgrade(config, revision), connection)
 
 
@@ -96,7 +96,7 @@ def is_current(url: str) -> bool:
 
 def head() -> str:
     """Return the schema revision of this release."""
-    found = _scripts().get_current_head()
+    found = _load_migration_scripts().get_current_head()
     assert found is not None, "a release has at least one migration"
     return found
 
@@ -112,7 +112,7 @@ def migrations_directory() -> Path:
     )
 
 
-def configuration(connection: Connection | None = None) -> Config:
+def build_alembic_config(connection: Connection | None = None) -> Config:
     """Return Alembic's configuration, which replaces an alembic.ini."""
     config = Config()
     config.set_main_option("script_location", str(migrations_directory()).replace("%", "%%"))
@@ -135,7 +135,7 @@ def _migration_connection(url: str) -> Iterator[Connection]:
 
 def _run(action: Callable[[Config], None], connection: Connection) -> None:
     try:
-        action(configuration(connection))
+        action(build_alembic_config(connection))
     except CommandError as error:
         raise ArchiveError(f"migration failed: {str(error).splitlines()[0]}") from error
 
@@ -147,15 +147,15 @@ def _read_revision(connection: Connection) -> str | None:
 def _is_from_later_release(connection: Connection) -> bool:
     revision = _read_revision(connection)
     return revision is not None and revision not in {
-        script.revision for script in _scripts().walk_revisions()
+        script.revision for script in _load_migration_scripts().walk_revisions()
     }
 
 
-def _scripts() -> ScriptDirectory:
-    return ScriptDirectory.from_config(configuration())
+def _load_migration_scripts() -> ScriptDirectory:
+    return ScriptDirectory.from_config(build_alembic_config())
 
 
-def _require_suitable(connection: Connection, url: URL, *, is_new: bool) -> None:
+def _require_suitable_database(connection: Connection, url: URL, *, is_new: bool) -> None:
     """Check that the user can create tables, and that a new database can store any lock name."""
     found = connection.execute(_SUITABILITY_QUERY).one()
     if is_new and found.encoding not in UNRESTRICTED_ENCODINGS:

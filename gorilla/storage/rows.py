@@ -30,7 +30,7 @@ _FIELD_BY_COLUMN: Final = {
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
-_LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
+_DATETIME_MS_MAX: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
 
 UNRESTRICTED_ENCODINGS: Final = frozenset({"UTF8", "SQL_ASCII"})
 """Database encodings that can store any lock name. With SQL_ASCII, the server accepts any bytes."""
@@ -71,17 +71,17 @@ class JsonRowSource:
         return f"(cluster_id, {', '.join(self.names)}) SELECT :cluster, {values}"
 
 
-def as_json(records: Sequence[msgspec.Struct], encoding: str) -> str:
+def records_to_json(records: Sequence[msgspec.Struct], encoding: str) -> str:
     """Encode records as the JSON parameter ``:rows`` of a bulk insert."""
     return escape_for_encoding(msgspec.json.encode(records).decode(), encoding, backslash=r"\\")
 
 
-def as_record(kind: type[R], row: "Row[Any]", encoding: str = "UTF8") -> R:
+def row_to_record(kind: type[R], row: "Row[Any]", encoding: str = "UTF8") -> R:
     """Convert a row to a record of type ``kind``, ignoring columns without a field."""
     fields: dict[str, object] = {}
     for name, value in row._asdict().items():
         if isinstance(value, datetime):
-            fields[_field_name(name)] = as_ms(value)
+            fields[_field_name(name)] = datetime_to_ms(value)
         else:
             fields[_field_name(name)] = (
                 unescape_for_encoding(value, encoding) if isinstance(value, str) else value
@@ -96,10 +96,10 @@ def _field_name(column: str) -> str:
 
 def as_datetime(wall_ms: int) -> datetime:
     """Convert milliseconds since 1970 to a datetime, clamped to the supported range."""
-    return _EPOCH + min(max(0, wall_ms), _LAST_MS) * _MILLISECOND
+    return _EPOCH + min(max(0, wall_ms), _DATETIME_MS_MAX) * _MILLISECOND
 
 
-def as_ms(at: datetime) -> int:
+def datetime_to_ms(at: datetime) -> int:
     return (at - _EPOCH) // _MILLISECOND
 
 

@@ -28,7 +28,7 @@ from gorilla.service.snapshots.archive import (
 )
 from gorilla.service.snapshots.floors import fencing_floor
 from gorilla.service.snapshots.packing import PIECE_BYTES_MAX
-from gorilla.storage.aftermath import read_aftermath, read_token_changes
+from gorilla.storage.aftermath import read_post_snapshot_history, read_token_changes
 from gorilla.storage.database import (
     LOCK_TIMEOUT_MS,
     STATEMENT_TIMEOUT_MS,
@@ -37,7 +37,7 @@ from gorilla.storage.database import (
     has_table,
     transaction_settings,
 )
-from gorilla.storage.rows import as_ms
+from gorilla.storage.rows import datetime_to_ms
 from gorilla.storage.tables import (
     clusters,
     history_cursors as cursors,
@@ -132,7 +132,7 @@ class PostgresSnapshots(Database):
         self, snapshot: StoredSnapshot, last_event: int, tokens: Collection[int]
     ) -> PostSnapshotHistory | None:
         async with self._transaction(_BULK_TIMEOUT_S) as connection:
-            return await read_aftermath(connection, snapshot, last_event, tokens)
+            return await read_post_snapshot_history(connection, snapshot, last_event, tokens)
 
     async def load(self, snapshot_id: int) -> LoadedSnapshot:
         async with self._transaction(_BULK_TIMEOUT_S) as connection:
@@ -190,9 +190,11 @@ class PostgresSnapshots(Database):
             meta = None
             if snapshot_id is not None and snapshot_id != SURVIVOR_ID:
                 meta = await _read_metadata(connection, snapshot_id)
-            known = [(counter, as_ms(at)) for counter, at in await connection.execute(counters)]
+            known = [
+                (counter, datetime_to_ms(at)) for counter, at in await connection.execute(counters)
+            ]
             now = (await connection.execute(select(func.clock_timestamp()))).scalar_one()
-            floor = fencing_floor(known, as_ms(now), at_least, below)
+            floor = fencing_floor(known, datetime_to_ms(now), at_least, below)
             values = {
                 "snapshot_id": snapshot_id or 0,
                 "cluster_id": given_up if meta is None else meta.cluster_id,

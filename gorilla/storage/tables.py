@@ -33,26 +33,30 @@ _BYTEWISE_INDEX_OPS = {"resource": "text_pattern_ops"}
 """The operator class that indexes lock names bytewise, so that names with the same prefix are
 adjacent under any collation."""
 
-DURATION_CLASSES_S = (1, 10, 100, 1_000, 10_000, 100_000, 1_000_000)
+DURATION_BUCKET_BOUNDS_S = (1, 10, 100, 1_000, 10_000, 100_000, 1_000_000)
 """Boundaries of the duration buckets by which holds and waits are indexed (seconds). Bucket 0 is
 below the first boundary; the last bucket has no upper bound, and includes open holds."""
 
 
-def duration_class_sql(began: str) -> str:
+def duration_bucket_sql(start_column: str) -> str:
     """Return SQL for the duration bucket of a row whose start time is in the given column."""
-    lengths = f"'{{{','.join(map(str, DURATION_CLASSES_S))}}}'::double precision[]"
-    length = f"date_part('epoch', ended_at - {began})"
-    return f"COALESCE(width_bucket({length}, {lengths}), {len(DURATION_CLASSES_S)})"
+    lengths = f"'{{{','.join(map(str, DURATION_BUCKET_BOUNDS_S))}}}'::double precision[]"
+    length = f"date_part('epoch', ended_at - {start_column})"
+    return f"COALESCE(width_bucket({length}, {lengths}), {len(DURATION_BUCKET_BOUNDS_S)})"
 
 
 def _partial_index(name: str, where: str, *columns: str) -> Index:
     return Index(name, "cluster_id", *map(text, columns), postgresql_where=text(where))
 
 
-def _duration_class_index(name: str, began: str, number: str) -> Index:
+def _build_duration_bucket_index(name: str, start_column: str, id_column: str) -> Index:
     """Build the index, by duration bucket, that finds long holds or waits active at some time."""
     return _partial_index(
-        name, f"{duration_class_sql(began)} > 0", duration_class_sql(began), began, number
+        name,
+        f"{duration_bucket_sql(start_column)} > 0",
+        duration_bucket_sql(start_column),
+        start_column,
+        id_column,
     )
 
 
@@ -193,7 +197,7 @@ history_holds = Table(
     Index(None, "cluster_id", "owner", "granted_at", "fencing_token"),
     Index(None, "cluster_id", "granted_at", "fencing_token"),
     Index("history_holds_ended_idx", "cluster_id", "ended_at"),
-    _duration_class_index("history_holds_long_idx", "granted_at", "fencing_token"),
+    _build_duration_bucket_index("history_holds_long_idx", "granted_at", "fencing_token"),
     _partial_index(
         "history_holds_abnormal_idx",
         "ended_by <> 'released'",
@@ -223,7 +227,7 @@ history_waits = Table(
     Index(None, "cluster_id", "owner", "began_at", "number"),
     Index(None, "cluster_id", "began_at", "number"),
     Index("history_waits_ended_idx", "cluster_id", "ended_at"),
-    _duration_class_index("history_waits_long_idx", "began_at", "number"),
+    _build_duration_bucket_index("history_waits_long_idx", "began_at", "number"),
 )
 """One row per wait that ended without a grant; ``number`` is the number of its end event."""
 

@@ -21,7 +21,7 @@ CA_DAYS: Final = 3_650
 CERTIFICATE_DAYS: Final = 825
 """The longest certificate lifetime that all TLS libraries accept (days)."""
 
-_BACKDATING: Final = timedelta(hours=1)
+_BACKDATING_PERIOD: Final = timedelta(hours=1)
 """How far certificates are backdated, to allow for machines whose clocks are behind."""
 
 
@@ -48,7 +48,7 @@ class CertificateAuthority:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _build_subject(name)
         certificate = (
-            _start_certificate(subject, subject, key.public_key(), now, days)
+            _create_certificate_builder(subject, subject, key.public_key(), now, days)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_build_key_usage(signs=True), critical=True)
             .sign(key, hashes.SHA256())
@@ -119,7 +119,7 @@ class CertificateAuthority:
         key = ec.generate_private_key(ec.SECP256R1())
         days = (self.ends_at(now, days) - now).days
         builder = (
-            _start_certificate(
+            _create_certificate_builder(
                 _build_subject(name), self._certificate.subject, key.public_key(), now, days
             )
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -217,7 +217,7 @@ def _encode_public_key(key: CertificatePublicKeyTypes) -> bytes:
     )
 
 
-def _start_certificate(
+def _create_certificate_builder(
     subject: x509.Name,
     issuer: x509.Name,
     key: ec.EllipticCurvePublicKey,
@@ -230,7 +230,7 @@ def _start_certificate(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now.astimezone(UTC) - _BACKDATING)
+        .not_valid_before(now.astimezone(UTC) - _BACKDATING_PERIOD)
         .not_valid_after(now.astimezone(UTC) + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )

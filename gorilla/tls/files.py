@@ -139,10 +139,10 @@ class CertificateFiles:
             self._accept(certificate)
         return [certificate], read_certificates(self._ca_file) if self._ca_file else []
 
-    def _check_validity_period(self, found: tuple[Certificates, Certificates]) -> None:
+    def _check_validity_period(self, certificates: tuple[Certificates, Certificates]) -> None:
         """Reject new certificates outside their validity period if those in use are valid."""
         now, names = self._now(), (self._cert_file, self._ca_file)
-        for name, new, used in zip(names, found, self._used, strict=True):
+        for name, new, used in zip(names, certificates, self._used, strict=True):
             fault = find_validity_error(name, new, now)
             if fault is not None and find_validity_error(name, used, now) is None:
                 raise ValidityPeriodError(fault)

@@ -29,7 +29,7 @@ def find_strictness_warnings_for_node(cert_file: str, *ca_files: str) -> Iterato
     others += [one for name in ca_files if name for one in read_certificates(name)]
     yield from describe_skipped_certificates(cert_file, *ca_files)
     chain = [own]
-    while above := next((one for one in others if _has_issued(one, chain)), None):
+    while above := next((one for one in others if _is_next_issuer_in_chain(one, chain)), None):
         chain.append(above)
     yield from _format_warnings([own], is_authority=False)
     yield from _format_warnings(chain[1:], is_authority=True)
@@ -40,7 +40,9 @@ def find_strictness_warnings_for_cas(pem: bytes) -> Iterator[str]:
     return _format_warnings(x509.load_pem_x509_certificates(pem), is_authority=True)
 
 
-def _has_issued(authority: x509.Certificate, chain: Sequence[x509.Certificate]) -> bool:
+def _is_next_issuer_in_chain(
+    authority: x509.Certificate, chain: Sequence[x509.Certificate]
+) -> bool:
     """Return whether ``authority`` extends ``chain``. Checks signatures, as names may be reused."""
     try:
         chain[-1].verify_directly_issued_by(authority)

@@ -12,13 +12,15 @@ from gorilla.service.ports import Member
 CHUNK_BYTES: Final = 256 * 1024
 MEMBERS_MAX: Final = 64
 
-Names = Annotated[tuple[Annotated[str, Meta(max_length=255)], ...], Meta(max_length=MEMBERS_MAX)]
+MemberNameList = Annotated[
+    tuple[Annotated[str, Meta(max_length=255)], ...], Meta(max_length=MEMBERS_MAX)
+]
 
 
 class State(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="formation.state"):
     """A node's bootstrap state: its configured members, and the coordinator it is promised to."""
 
-    names: Names
+    names: MemberNameList
     promised_to: str | None
     has_genesis: bool = False
     """Whether a snapshot was restored on the sender, which makes it the coordinator."""
@@ -27,7 +29,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="
 class PromiseRequest(msgspec.Struct, frozen=True, kw_only=True, tag="formation.ask"):
     """Asks the receiver to promise that it will form a cluster only with this coordinator."""
 
-    names: Names
+    names: MemberNameList
 
 
 class Promise(msgspec.Struct, frozen=True, tag="formation.promise"):

@@ -34,7 +34,7 @@ from gorilla.service.ports import Member
 
 logger = logging.getLogger(__name__)
 
-PROGRESS_INTERVAL_S = 1.0
+PROGRESS_CHECK_INTERVAL_S = 1.0
 
 
 class FormationError(Exception):
@@ -149,7 +149,7 @@ async def _report_until_joined(
 ) -> DirectoryIdentity:
     shown: tuple[AwaitedMember, ...] = ()
     while not run.joined.done():
-        await run.wait_for_progress(PROGRESS_INTERVAL_S)
+        await run.wait_for_progress(PROGRESS_CHECK_INTERVAL_S)
         why = None
         if run.awaits_approval and options.objection is not None:
             why = None if GENESIS_FILE in disk.names() else await options.objection()

@@ -76,7 +76,7 @@ class FormationPeer:
 
     info: PeerInfo
     state: State | None = None
-    asked: bool = False
+    is_promise_requested: bool = False
     promised: bool = False
     objection: str | None = None
     offer: Formed | None = None
@@ -157,18 +157,18 @@ class Formation:
     def approve(self, genesis: GenesisRef | None) -> list[Action]:
         """Allow the cluster to be formed, with the snapshot ``genesis`` as its initial state."""
         self._is_held, self._genesis = False, genesis
-        return self._advance()
+        return self._advance_formation()
 
     def start(self) -> list[Action]:
         """Return the initial actions; a single-node cluster forms immediately."""
-        return self._advance()
+        return self._advance_formation()
 
     def linked(self, info: PeerInfo) -> list[Action]:
         """Handle a new link to a peer, where at least one side belongs to no cluster yet."""
         self._links[info.id] = FormationPeer(info)
         self._connection_errors.pop(info.name, None)
         if self.identity.formed:
-            return [self._announce_to(info.id)]
+            return [self._announce_cluster_to(info.id)]
         state = State(
             names=self._names,
             promised_to=self.identity.promised_to,
@@ -181,7 +181,7 @@ class Formation:
         if link is not None:
             self.record_connection_error(link.info.name, "connection lost")
         if self._fetching is None or self._fetching.source != peer:
-            return self._advance()
+            return self._advance_formation()
         self._fetching = None
         return self._adopt_or_fetch_genesis()
 
@@ -219,7 +219,7 @@ class Formation:
             for name in self._other_member_names()
             if (reason := self._explain_missing_promise(name)) is not None
         ]
-        if self._has_promised_elsewhere():
+        if self._has_promised_other_coordinator():
             waiting.insert(
                 0,
                 AwaitedMember(
@@ -233,32 +233,32 @@ class Formation:
         match body:
             case State():
                 link.state = body
-                actions = self._advance()
+                actions = self._advance_formation()
             case PromiseRequest():
                 actions = self._handle_promise_request(link, body)
             case Promise():
-                link.promised = link.asked
-                actions = self._advance()
+                link.promised = link.is_promise_requested
+                actions = self._advance_formation()
             case Objection():
                 link.objection = body.text
                 actions = (
                     [InvitationOutcome(link.info.id, body.text)] if self.identity.formed else []
                 )
             case Invite() | Accepted():
-                actions = self._dispatch_joining(link, body)
+                actions = self._dispatch_join_message(link, body)
             case Formed():
                 actions = self._handle_formed(link, body)
             case Fetch() | Chunk():
-                actions = self._dispatch_genesis(link, body)
+                actions = self._dispatch_genesis_message(link, body)
         return actions
 
-    def _dispatch_joining(self, link: FormationPeer, body: Invite | Accepted) -> list[Action]:
+    def _dispatch_join_message(self, link: FormationPeer, body: Invite | Accepted) -> list[Action]:
         if isinstance(body, Invite):
             return self._handle_invitation(link, body)
         # The peer will reconnect as a member.
         return [InvitationOutcome(link.info.id, None), Close(link.info.id)]
 
-    def _dispatch_genesis(self, link: FormationPeer, body: Fetch | Chunk) -> list[Action]:
+    def _dispatch_genesis_message(self, link: FormationPeer, body: Fetch | Chunk) -> list[Action]:
         return (
             self._handle_fetch(link, body)
             if isinstance(body, Fetch)
@@ -268,19 +268,26 @@ class Formation:
     # The coordinator: waits for all members, collects their promises, forms the cluster.
 
     def _can_request_promises(self) -> bool:
-        if self.identity.formed or not self.is_coordinator or self._has_promised_elsewhere():
+        if (
+            self.identity.formed
+            or not self.is_coordinator
+            or self._has_promised_other_coordinator()
+        ):
             return False
-        return all(self._find_promise_obstacle(name) is None for name in self._other_member_names())
+        return all(
+            self._explain_why_member_is_not_ready(name) is None
+            for name in self._other_member_names()
+        )
 
-    def _advance(self) -> list[Action]:
+    def _advance_formation(self) -> list[Action]:
         if self._is_held or not self._can_request_promises():
             return []
-        links = [self._links_named(name)[0] for name in self._other_member_names()]
+        links = [self._find_links_by_name(name)[0] for name in self._other_member_names()]
         if all(link.promised for link in links):
             return self._form_cluster(links)
-        asks = [link for link in links if not link.asked]
+        asks = [link for link in links if not link.is_promise_requested]
         for link in asks:
-            link.asked = True
+            link.is_promise_requested = True
         return [Send(link.info.id, encode(PromiseRequest(names=self._names))) for link in asks]
 
     def _form_cluster(self, links: Sequence[FormationPeer]) -> list[Action]:
@@ -297,11 +304,15 @@ class Formation:
             genesis=self._genesis,
             level=min([FEATURE_LEVEL, *(link.info.level for link in links)]),
         )
-        return [Save(self.identity), *map(self._announce_to, self._links), Join(self.identity)]
+        return [
+            Save(self.identity),
+            *map(self._announce_cluster_to, self._links),
+            Join(self.identity),
+        ]
 
-    def _find_promise_obstacle(self, name: str) -> str | None:
+    def _explain_why_member_is_not_ready(self, name: str) -> str | None:
         """Return why the coordinator can't ask this member to join the new cluster yet, or None."""
-        links = self._links_named(name)
+        links = self._find_links_by_name(name)
         if not links:
             return self._connection_errors.get(name, "not heard from yet")
         if len(links) > 1:
@@ -320,25 +331,25 @@ class Formation:
         return explain_restored_twice(link.info.name) if link.state.has_genesis else None
 
     def _explain_missing_promise(self, name: str) -> str | None:
-        absent = self._find_promise_obstacle(name)
+        absent = self._explain_why_member_is_not_ready(name)
         if absent is not None:
             return absent
-        [link] = self._links_named(name)
+        [link] = self._find_links_by_name(name)
         if link.promised:
             return None
         return link.objection or "it is connected, but has not agreed yet"
 
-    def _has_promised_elsewhere(self) -> bool:
+    def _has_promised_other_coordinator(self) -> bool:
         return self.identity.promised_to not in (None, self.identity.node_id)
 
     # The other members: promise, learn of the cluster, fetch its genesis, adopt it.
 
-    def _handle_promise_request(self, link: FormationPeer, ask: PromiseRequest) -> list[Action]:
+    def _handle_promise_request(self, link: FormationPeer, request: PromiseRequest) -> list[Action]:
         peer = link.info.id
         if self.identity.formed:
-            return [self._announce_to(peer)]
-        if link.info.name != self._coordinator() or ask.names != self._names:
-            text = explain_member_list_mismatch(self._names, ask.names)
+            return [self._announce_cluster_to(peer)]
+        if link.info.name != self._coordinator() or request.names != self._names:
+            text = explain_member_list_mismatch(self._names, request.names)
             return [Send(peer, encode(Objection(text)))]
         promise = Send(peer, encode(Promise()))
         if self.identity.promised_to == peer:
@@ -353,7 +364,7 @@ class Formation:
         link.formed = True
         if self.identity.formed:
             return [Close(link.info.id)]  # the peer will reconnect as a member
-        if formed.joined or self._took_no_part_in(formed):
+        if formed.joined or self._was_formed_without_this_node(formed):
             link.elsewhere = formed
             return []
         problem = self._find_adoption_error(formed)
@@ -362,7 +373,7 @@ class Formation:
         link.offer = formed
         return self._adopt_or_fetch_genesis()
 
-    def _took_no_part_in(self, formed: Formed) -> bool:
+    def _was_formed_without_this_node(self, formed: Formed) -> bool:
         """Return whether the announced cluster was formed without this node."""
         ids = {member.id for member in formed.members}
         return self.identity.promised_to is None and self.identity.node_id not in ids
@@ -418,11 +429,11 @@ class Formation:
         )
         return [Save(self.identity), *self._announce_cluster(), Join(self.identity)]
 
-    def _announce_cluster(self, but: str | None = None) -> Iterable[Action]:
+    def _announce_cluster(self, excluded_peer: str | None = None) -> Iterable[Action]:
         """Announce the cluster to peers that have none; make the others reconnect as members."""
         for peer, link in self._links.items():
-            if peer != but:
-                yield Close(peer) if link.formed else self._announce_to(peer)
+            if peer != excluded_peer:
+                yield Close(peer) if link.formed else self._announce_cluster_to(peer)
 
     # Joining: a member invites, a newcomer accepts.
 
@@ -446,13 +457,13 @@ class Formation:
         return [
             Save(self.identity),
             accepted,
-            *self._announce_cluster(but=peer),
+            *self._announce_cluster(excluded_peer=peer),
             Join(self.identity),
         ]
 
     def _explain_waiting_for_coordinator(self) -> str:
         coordinator = self._coordinator()
-        links = self._links_named(coordinator)
+        links = self._find_links_by_name(coordinator)
         if self._fetching is not None:
             genesis = self._fetching.genesis
             return f"receiving its first state: {self._fetching.offset} of {genesis.size} bytes"
@@ -467,7 +478,7 @@ class Formation:
 
     # A formed node: describes its cluster to peers.
 
-    def _announce_to(self, peer: str) -> Action:
+    def _announce_cluster_to(self, peer: str) -> Action:
         assert self.identity.cluster_id is not None
         me = self.identity
         formed = Formed(self.identity.cluster_id, me.members, me.genesis, me.joining, me.level)
@@ -482,5 +493,5 @@ class Formation:
     def _other_member_names(self) -> list[str]:
         return [name for name in self._names if name != self.identity.name]
 
-    def _links_named(self, name: str) -> list[FormationPeer]:
+    def _find_links_by_name(self, name: str) -> list[FormationPeer]:
         return [link for link in self._links.values() if link.info.name == name]

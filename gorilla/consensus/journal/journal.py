@@ -142,10 +142,10 @@ class Journal(LibraryJournal):
 
     def clear(self) -> None:
         """Drop all entries, because a snapshot replaces them."""
-        self._run_before_forget_hook()
+        self._run_before_compaction_hook()
         self.log.reset()
         self._durable_index = 0
-        self._record(Reset())
+        self._queue_record(Reset())
         self._commit_written = self.log.commit  # on replay, a reset clears the commit index too
 
     def deleteEntriesFrom(self, position: int) -> None:
@@ -157,7 +157,7 @@ class Journal(LibraryJournal):
         first = self._entries[position][1]
         self.log.truncate(first)
         self._durable_index = min(self._durable_index, first - 1)
-        self._record(Truncate(first))
+        self._queue_record(Truncate(first))
         self._commit_written = min(self._commit_written, first - 1)
 
     def deleteEntriesTo(self, position: int) -> None:
@@ -166,8 +166,8 @@ class Journal(LibraryJournal):
             raise JournalInvariantError(f"position {position} is beyond the log")
         keep_from = self._find_first_retained(position)
         if keep_from > 0:
-            self._run_before_forget_hook()
-            self._forget_below(self._entries[keep_from][1])
+            self._run_before_compaction_hook()
+            self._drop_entries_below(self._entries[keep_from][1])
 
     @overload
     def __getitem__(self, item: int) -> JournalEntry: ...
@@ -215,7 +215,7 @@ class Journal(LibraryJournal):
             JournalInvariantError: The term would decrease, or its vote would change.
         """
         if self._usable_log.set_term(term, vote):
-            self._record(SetTerm(term, vote))
+            self._queue_record(SetTerm(term, vote))
 
     def getCurrentTerm(self) -> int:
         """Return the current term, or 0 before the first election."""
@@ -228,7 +228,7 @@ class Journal(LibraryJournal):
     def onOneSecondTimer(self) -> None:
         """Queue a changed commit index for the next sync, to speed up catch-up after a restart."""
         self._check_usable()
-        self._record_commit()
+        self._queue_commit_record()
 
     # -- called by Gorilla
 
@@ -296,7 +296,7 @@ class Journal(LibraryJournal):
             self._raise_unusable()
         if not self._pending:
             return
-        self._record_commit()
+        self._queue_commit_record()
         segments, log = self._segments, self.log
         try:
             segments.append(self._pending)
@@ -327,8 +327,8 @@ class Journal(LibraryJournal):
         position = prev[1] - self.first_index
         if self.log.holds(prev, last):
             if position > 0:
-                self._run_before_forget_hook()
-                self._forget_below(prev[1])
+                self._run_before_compaction_hook()
+                self._drop_entries_below(prev[1])
         else:
             self.clear()
             self.add(*prev)
@@ -368,24 +368,24 @@ class Journal(LibraryJournal):
     ) -> None:
         problem = self._usable_log.find_snapshot_mismatch(snapshot)
         if problem is not None:
-            raise CorruptJournalError(self._segments.oldest, 0, problem)
+            raise CorruptJournalError(self._segments.oldest_file_name, 0, problem)
 
-    def _record(self, record: Record) -> None:
+    def _queue_record(self, record: Record) -> None:
         self._pending += encode_record(record)
 
-    def _record_commit(self) -> None:
+    def _queue_commit_record(self) -> None:
         if self.log.commit != self._commit_written:
             self._commit_written = self.log.commit
             self._pending += encode_commit(self._commit_written)
 
-    def _run_before_forget_hook(self) -> None:
+    def _run_before_compaction_hook(self) -> None:
         self._check_usable()
         if self.before_forget is not None:
             self.before_forget()
 
-    def _forget_below(self, first: int) -> None:
+    def _drop_entries_below(self, first: int) -> None:
         self.log.forget(first)
-        self._record(Forget(first))
+        self._queue_record(Forget(first))
 
     def _find_first_retained(self, position: int) -> int:
         """Return the position of the first entry to retain before ``position``."""

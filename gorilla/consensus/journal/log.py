@@ -21,7 +21,7 @@ from gorilla.consensus.journal.records import (
 )
 
 
-class Entries(list[JournalEntry]):
+class EntryList(list[JournalEntry]):
     """The list of log entries that PySyncObj reads; a subclass, so that methods can be attached."""
 
 
@@ -34,7 +34,7 @@ class Log:
     """
 
     def __init__(self) -> None:
-        self.entries: Final = Entries()
+        self.entries: Final = EntryList()
         self.first_index = 0
         self.last_index = 0
         """Index of the last entry, or 0 if the log is empty."""

@@ -31,14 +31,14 @@ MARKS_FILE: Final = "synced.marks"
 FORMAT: Final = 1
 
 _INCARNATION_SHIFT: Final = 48
-"""Bit position of the journal's incarnation (``Losses.life``) in a stamp. The frame number fills
+"""Bit offset in a stamp of the incarnation (``DataLossRecord.life``). The frame number fills
 the lower bits, so a stamp only ever grows."""
 
-_MARK: Final = struct.Struct("<QI")
-_MARKS_BYTES_MAX: Final = 64 * 1024
+_SYNC_MARK_STRUCT: Final = struct.Struct("<QI")
+_MARKS_FILE_BYTES_MAX: Final = 64 * 1024
 
 
-class Losses(msgspec.Struct, frozen=True, kw_only=True):
+class DataLossRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The stored record of how often this node's disk has lost synced journal data."""
 
     format: int = FORMAT
@@ -56,7 +56,7 @@ class Losses(msgspec.Struct, frozen=True, kw_only=True):
         return (self.life + 1) // 2
 
 
-def load_losses(disk: Readable) -> Losses:
+def load_losses(disk: Readable) -> DataLossRecord:
     """Read the record of how often ``disk`` has lost synced journal data.
 
     Raises:
@@ -65,9 +65,9 @@ def load_losses(disk: Readable) -> Losses:
 
     """
     if LOSSES_FILE not in disk.names():
-        return Losses()
+        return DataLossRecord()
     try:
-        losses = msgspec.json.decode(disk.read(LOSSES_FILE), type=Losses)
+        losses = msgspec.json.decode(disk.read(LOSSES_FILE), type=DataLossRecord)
     except (msgspec.MsgspecError, ValueError) as error:
         raise CorruptJournalError(LOSSES_FILE, 0, str(error)) from error
     if losses.format != FORMAT:
@@ -76,12 +76,12 @@ def load_losses(disk: Readable) -> Losses:
     return losses
 
 
-def is_missing_data(life: int) -> bool:
+def is_missing_data(incarnation: int) -> bool:
     """Return whether a journal with this incarnation number has lost data and not yet recovered."""
-    return life % 2 == 1
+    return incarnation % 2 == 1
 
 
-def life_of(stamp: int) -> int:
+def extract_incarnation(stamp: int) -> int:
     """Return the journal's incarnation number, the upper bits of a synced position (stamp)."""
     return stamp >> _INCARNATION_SHIFT
 
@@ -91,12 +91,12 @@ def read_last_mark(disk: Readable, node: str) -> int:
     if MARKS_FILE not in disk.names():
         return 0
     data, seed = disk.read(MARKS_FILE), _checksum_seed(node)
-    whole = len(data) - len(data) % _MARK.size
-    found = _MARK.iter_unpack(data[:whole])
+    whole = len(data) - len(data) % _SYNC_MARK_STRUCT.size
+    found = _SYNC_MARK_STRUCT.iter_unpack(data[:whole])
     return max((stamp for stamp, check in found if check == _mark_checksum(stamp, seed)), default=0)
 
 
-def count_missing_frames(losses: Losses, mark: int, frame: int) -> int:
+def count_missing_frames(losses: DataLossRecord, mark: int, frame: int) -> int:
     """Return how many frames were synced after ``frame``, according to the position ``mark``."""
     return max(0, mark - (losses.life << _INCARNATION_SHIFT | frame))
 
@@ -120,7 +120,7 @@ class SyncedFrames:
         self._marks_disk = disk
         """The disk for the marks file; None if there is no disk or writing a mark has failed."""
         self._others: dict[str, int] = {}
-        self.losses = Losses() if disk is None else load_losses(disk)
+        self.losses = DataLossRecord() if disk is None else load_losses(disk)
         self.frame = 0
         """Number of the last synced frame of this member's journal."""
         self.stamp = self.losses.life << _INCARNATION_SHIFT
@@ -153,14 +153,14 @@ class SyncedFrames:
             return
         self._marked = self.frame
         try:
-            if self._marks is None or self._marks.size() >= _MARKS_BYTES_MAX:
+            if self._marks is None or self._marks.size() >= _MARKS_FILE_BYTES_MAX:
                 self._marks = self._start_marks_file(self._marks_disk)
             self._marks.write(
-                _MARK.pack(self.stamp, _mark_checksum(self.stamp, self._checksum_seed))
+                _SYNC_MARK_STRUCT.pack(self.stamp, _mark_checksum(self.stamp, self._checksum_seed))
             )
         except OSError as error:
             self._marks_disk = None
-            self._close_marks()
+            self._close_marks_file()
             log.warning(
                 "%s can't be written, and this is not tried again before the next start: %s",
                 MARKS_FILE,
@@ -176,11 +176,11 @@ class SyncedFrames:
 
     def count_losses(self, member: str) -> int:
         """Return how often another member's disk is known to have lost synced journal data."""
-        return (self.life_of(member) + 1) // 2
+        return (self.known_incarnation(member) + 1) // 2
 
-    def life_of(self, member: str) -> int:
+    def known_incarnation(self, member: str) -> int:
         """Return the latest known incarnation number of another member's journal."""
-        return life_of(self._others.get(member, 0))
+        return extract_incarnation(self._others.get(member, 0))
 
     def stamps(self) -> dict[str, int]:
         """Return the latest known synced journal position (stamp) of every member, by id."""
@@ -218,8 +218,8 @@ class SyncedFrames:
         """Durably record a data loss if the position ``stamp`` is beyond this journal's end."""
         if stamp <= self.stamp:
             return
-        life, had = life_of(stamp), stamp & ((1 << _INCARNATION_SHIFT) - 1)
-        self._save(Losses(life=life + 1 + life % 2, had=had, kept=self.frame))
+        life, had = extract_incarnation(stamp), stamp & ((1 << _INCARNATION_SHIFT) - 1)
+        self._save(DataLossRecord(life=life + 1 + life % 2, had=had, kept=self.frame))
         log.error(
             "the disk has lost data that it had confirmed: the journal of this member once ended "
             "with frame %d, but now ends with frame %d. The member gets the missing data from the "
@@ -229,7 +229,7 @@ class SyncedFrames:
             self.frame,
         )
 
-    def _save(self, losses: Losses) -> None:
+    def _save(self, losses: DataLossRecord) -> None:
         self.losses = losses
         self.synced(self.frame)
         disk = self._disk
@@ -238,7 +238,7 @@ class SyncedFrames:
         write_atomically(disk, LOSSES_FILE, [msgspec.json.encode(losses) + b"\n"])
 
     def _start_marks_file(self, disk: Disk) -> AppendFile:
-        self._close_marks()
+        self._close_marks_file()
         if MARKS_FILE in disk.names():
             disk.remove(MARKS_FILE)
         return disk.append(MARKS_FILE)
@@ -247,9 +247,9 @@ class SyncedFrames:
         """If the marks file is open, append the last synced position to it and close it."""
         if self._marks is not None:
             self.mark()
-        self._close_marks()
+        self._close_marks_file()
 
-    def _close_marks(self) -> None:
+    def _close_marks_file(self) -> None:
         marks, self._marks = self._marks, None
         if marks is not None:
             marks.close()

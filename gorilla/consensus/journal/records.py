@@ -31,14 +31,14 @@ FRAME_MAGIC: Final = b"\xf7gjf"
 
 FRAME: Final = struct.Struct("<4sQII")
 _CHECKSUMMED_FIELDS: Final = struct.Struct("<QI")
-_CRC: Final = struct.Struct("<I")
-_HEADER: Final = struct.Struct("<HQQQQQ?HH")
-_RECORD: Final = struct.Struct("<IB")
-_ENTRY_HEAD: Final = struct.Struct("<IBQQ")
-_COMMIT: Final = struct.Struct("<IBQ")
+_CRC_STRUCT: Final = struct.Struct("<I")
+_SEGMENT_HEADER_STRUCT: Final = struct.Struct("<HQQQQQ?HH")
+_RECORD_HEADER_STRUCT: Final = struct.Struct("<IB")
+_ENTRY_HEADER_STRUCT: Final = struct.Struct("<IBQQ")
+_COMMIT_RECORD_STRUCT: Final = struct.Struct("<IBQ")
 _TWO_U64: Final = struct.Struct("<QQ")
 _ONE_U64: Final = struct.Struct("<Q")
-_TERM: Final = struct.Struct("<Q?")
+_TERM_RECORD_STRUCT: Final = struct.Struct("<Q?")
 
 _KIND_ENTRY: Final = 1
 _KIND_TRUNCATE: Final = 2
@@ -137,7 +137,7 @@ def frame_seed(node: str) -> int:
 
 def encode_frame(magic: bytes, sequence: int, payload: bytes | bytearray, seed: int = 0) -> bytes:
     checked = _CHECKSUMMED_FIELDS.pack(sequence, len(payload))
-    return magic + checked + _CRC.pack(zlib.crc32(checked + payload, seed)) + payload
+    return magic + checked + _CRC_STRUCT.pack(zlib.crc32(checked + payload, seed)) + payload
 
 
 def decode_frame(magic: bytes, data: bytes, offset: int, seed: int = 0) -> Frame | None:
@@ -168,9 +168,11 @@ def encode_header(header: Header) -> bytes:
     state = header.log_state
     vote = (state.vote or "").encode()
     node = header.node.encode()
-    assert FRAME.size + _HEADER.size + len(vote) + len(node) <= HEADER_BYTES_MAX, "ids too long"
+    assert FRAME.size + _SEGMENT_HEADER_STRUCT.size + len(vote) + len(node) <= HEADER_BYTES_MAX, (
+        "ids too long"
+    )
     return (
-        _HEADER.pack(
+        _SEGMENT_HEADER_STRUCT.pack(
             header.version,
             header.segment,
             state.first,
@@ -193,10 +195,10 @@ def decode_header(payload: bytes) -> Header:
         MalformedRecordError: The payload is too short, or its text is not UTF-8.
     """
     try:
-        version, segment, first, last, term, commit, voted, votes, nodes = _HEADER.unpack_from(
-            payload
+        version, segment, first, last, term, commit, voted, votes, nodes = (
+            _SEGMENT_HEADER_STRUCT.unpack_from(payload)
         )
-        text = payload[_HEADER.size : _HEADER.size + votes + nodes]
+        text = payload[_SEGMENT_HEADER_STRUCT.size : _SEGMENT_HEADER_STRUCT.size + votes + nodes]
         vote, node = text[:votes].decode(), text[votes:].decode()
     except (struct.error, UnicodeDecodeError) as error:
         raise MalformedRecordError(f"the header can't be read ({error})") from error
@@ -206,11 +208,13 @@ def decode_header(payload: bytes) -> Header:
 
 def encode_entry(command: bytes, index: int, term: int) -> bytes:
     """Encode a log entry's record without building an ``Append``, as a fast path."""
-    return _ENTRY_HEAD.pack(len(command) + _TWO_U64.size, _KIND_ENTRY, index, term) + command
+    return (
+        _ENTRY_HEADER_STRUCT.pack(len(command) + _TWO_U64.size, _KIND_ENTRY, index, term) + command
+    )
 
 
 def encode_commit(index: int) -> bytes:
-    return _COMMIT.pack(_ONE_U64.size, _KIND_COMMIT, index)
+    return _COMMIT_RECORD_STRUCT.pack(_ONE_U64.size, _KIND_COMMIT, index)
 
 
 def encode_record(record: Record) -> bytes:
@@ -222,12 +226,15 @@ def encode_record(record: Record) -> bytes:
         case Truncate(first):
             kind, body = _KIND_TRUNCATE, _ONE_U64.pack(first)
         case SetTerm(term, vote):
-            kind, body = _KIND_TERM, _TERM.pack(term, vote is not None) + (vote or "").encode()
+            kind, body = (
+                _KIND_TERM,
+                _TERM_RECORD_STRUCT.pack(term, vote is not None) + (vote or "").encode(),
+            )
         case Forget(first):
             kind, body = _KIND_FORGET, _ONE_U64.pack(first)
         case _:
             kind, body = _KIND_RESET if isinstance(record, Reset) else _KIND_CLOSE, b""
-    return _RECORD.pack(len(body), kind) + body
+    return _RECORD_HEADER_STRUCT.pack(len(body), kind) + body
 
 
 def _decode_append(body: bytes) -> Record:
@@ -236,8 +243,8 @@ def _decode_append(body: bytes) -> Record:
 
 
 def _decode_term(body: bytes) -> Record:
-    term, voted = _TERM.unpack_from(body)
-    return SetTerm(term, body[_TERM.size :].decode() if voted else None)
+    term, voted = _TERM_RECORD_STRUCT.unpack_from(body)
+    return SetTerm(term, body[_TERM_RECORD_STRUCT.size :].decode() if voted else None)
 
 
 _DECODERS: Final[dict[int, Callable[[bytes], Record]]] = {
@@ -260,8 +267,8 @@ def decode_records(payload: bytes) -> Iterator[Record]:
     offset = 0
     while offset < len(payload):
         try:
-            length, kind = _RECORD.unpack_from(payload, offset)
-            start = offset + _RECORD.size
+            length, kind = _RECORD_HEADER_STRUCT.unpack_from(payload, offset)
+            start = offset + _RECORD_HEADER_STRUCT.size
             offset = start + length
             if offset > len(payload):
                 raise MalformedRecordError("a record reaches beyond its frame")

@@ -135,7 +135,7 @@ def read_journal(disk: Readable, node: str, *, must_exist: bool) -> RecoveredJou
         CorruptJournalError: The journal can't be trusted.
         OSError: A file can't be read.
     """
-    numbers, stale = _split_newest_run(segment_numbers(disk))
+    numbers, stale = _split_off_stale_segments(segment_numbers(disk))
     scans, unfinished = _scan_segments(disk, node, numbers)
     if not scans and (must_exist or numbers[:1] > [1]):
         raise CorruptJournalError(
@@ -155,7 +155,7 @@ def read_journal(disk: Readable, node: str, *, must_exist: bool) -> RecoveredJou
     return result
 
 
-def _split_newest_run(numbers: list[int]) -> tuple[list[int], list[str]]:
+def _split_off_stale_segments(numbers: list[int]) -> tuple[list[int], list[str]]:
     """Return the newest consecutively numbered segments, and the file names of the older ones.
 
     Segments before a gap are leftovers of a removal that a power loss partly undid. If they are in
@@ -264,7 +264,7 @@ def _replay(scans: list[_ScannedSegment]) -> RecoveredJournal:
         if position == 0:
             result.log.restart(scan.header.log_state)
         else:
-            _check_succession(scans[position - 1], scan, result)
+            _check_segment_follows(scans[position - 1], scan, result)
         for offset, _, records in scan.frames:
             _replay_frame(result.log, scan.name, offset, records)
         result.number = scan.header.segment
@@ -287,7 +287,7 @@ def _summarize_segment(scan: _ScannedSegment) -> SegmentSummary:
     return SegmentSummary(scan.name, scan.size, len(scan.frames), entries)
 
 
-def _check_succession(
+def _check_segment_follows(
     before: _ScannedSegment, scan: _ScannedSegment, result: RecoveredJournal
 ) -> None:
     """Check that segment ``scan`` continues ``before``, and record ``before`` as closed."""

@@ -30,7 +30,7 @@ from gorilla.consensus.journal.records import (
 )
 from gorilla.consensus.ports import AppendFile, Disk, Readable
 
-_NAME: Final = re.compile(r"journal-(\d{16})\.log")
+_FILE_NAME_PATTERN: Final = re.compile(r"journal-(\d{16})\.log")
 
 
 def segment_name(number: int) -> str:
@@ -39,7 +39,7 @@ def segment_name(number: int) -> str:
 
 def segment_numbers(disk: Readable) -> list[int]:
     """Return the numbers of the segments in a directory, ascending."""
-    matches = (_NAME.fullmatch(name) for name in disk.names())
+    matches = (_FILE_NAME_PATTERN.fullmatch(name) for name in disk.names())
     return sorted(int(match[1]) for match in matches if match)
 
 
@@ -112,11 +112,13 @@ class Segments:
         self._active.sync()
         self._disk.sync_directory()
         if close_sequence is not None:
-            self._write_close(self._disk.append(segment_name(closed[-1].number)), close_sequence)
+            self._write_closing_frame(
+                self._disk.append(segment_name(closed[-1].number)), close_sequence
+            )
         self.frames.opened(sequence)
 
     @property
-    def oldest(self) -> str:
+    def oldest_file_name(self) -> str:
         """Name of the oldest segment file."""
         return segment_name(self.closed[0].number if self.closed else self._number)
 
@@ -146,7 +148,7 @@ class Segments:
         """Close the active segment and start the next from the durable state ``log_state``."""
         old, old_number, sequence = self._file, self._number, self._sequence + 1
         self._start_segment(old_number + 1, sequence, log_state)
-        size = self._write_close(old, sequence)
+        size = self._write_closing_frame(old, sequence)
         self.closed.append(ClosedSegment(old_number, log_state.last, size))
 
     def remove_below(self, first_index: int) -> None:
@@ -174,7 +176,7 @@ class Segments:
         self._disk.sync_directory()
         self._active, self._number, self._sequence = active, number, sequence
 
-    def _write_close(self, file: AppendFile, sequence: int) -> int:
+    def _write_closing_frame(self, file: AppendFile, sequence: int) -> int:
         """Write a segment's closing frame, sync and close the file, and return its size."""
         file.write(encode_frame(FRAME_MAGIC, sequence, encode_record(Close()), self._seed))
         file.sync()

@@ -7,7 +7,7 @@ process, so no node refuses to work because of a command that was given a month 
 import logging
 from collections.abc import Callable
 
-from gorilla.consensus.membership.messages import DRAIN, DRAINING
+from gorilla.consensus.membership.messages import DRAIN_REQUEST, DRAIN_STATE_REPORT
 from gorilla.consensus.ports import Message
 
 log = logging.getLogger(__name__)
@@ -48,7 +48,7 @@ class Draining:
 
     def send_request(self, peer: str, *, draining: bool) -> None:
         """Send a member a request to start or stop draining."""
-        self._send(peer, {"type": DRAIN, "on": draining})
+        self._send(peer, {"type": DRAIN_REQUEST, "on": draining})
 
     def connected(self, peer: str) -> None:
         """Register a new link, and notify the peer if this node is draining."""
@@ -70,4 +70,4 @@ class Draining:
         (self.others.add if message["on"] else self.others.discard)(peer)
 
     def _send_state(self, peer: str) -> None:
-        self._send(peer, {"type": DRAINING, "on": self.is_draining})
+        self._send(peer, {"type": DRAIN_STATE_REPORT, "on": self.is_draining})

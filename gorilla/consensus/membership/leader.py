@@ -17,7 +17,7 @@ from gorilla.consensus.membership.messages import (
     ChangeResponse,
     LeadershipMoved,
     NotFound,
-    NotLeading,
+    NotLeader,
     OutcomeUnknown,
 )
 from gorilla.consensus.membership.plan import (
@@ -52,10 +52,10 @@ log = logging.getLogger(__name__)
 NEW_NODE_WAIT_S_MAX: Final = 3.0
 """How long to wait for a new node to connect before reporting it missing (seconds)."""
 
-HAND_OVER_S_MAX: Final = 3.0
+LEADERSHIP_TRANSFER_TIMEOUT_S: Final = 3.0
 """Timeout of a leadership transfer (seconds); no commands are accepted during it."""
 
-SILENT_S_MAX: Final = 1.5
+UNREACHABLE_AFTER_SILENCE_S: Final = 1.5
 """Time without a message after which a member counts as unreachable (seconds)."""
 
 
@@ -83,7 +83,7 @@ class ChangeExecutor:
     async def execute(self, request: ChangeRequest) -> ChangeResponse:
         """Execute a change and return its result. It continues if the caller is cancelled."""
         if not self._engine.membership.leads:
-            return NotLeading()
+            return NotLeader()
         if self._current is not None:
             change, task = self._current
             if request.resumed and change == request.change:
@@ -114,7 +114,9 @@ class ChangeExecutor:
             best = min(fit, key=lambda one: (one.behind, one.member.name))
             change = TransferLeadership(to=best.member.id)
             response = await self.execute(
-                ChangeRequest(change=change, force=False, dry_run=False, left_s=HAND_OVER_S_MAX)
+                ChangeRequest(
+                    change=change, force=False, dry_run=False, left_s=LEADERSHIP_TRANSFER_TIMEOUT_S
+                )
             )
             if isinstance(response, ChangeRefused):
                 log.warning(
@@ -126,7 +128,9 @@ class ChangeExecutor:
         deadline_s = self._loop.time() + request.left_s
         try:
             if isinstance(request.change, FinaliseUpgrade):
-                return await self._finalise(request.change, deadline_s, dry_run=request.dry_run)
+                return await self._finalise_upgrade(
+                    request.change, deadline_s, dry_run=request.dry_run
+                )
             return await self._plan_and_execute(request, deadline_s)
         except ChangeRefusedError as error:
             return ChangeRefused(error.reason, str(error))
@@ -135,7 +139,7 @@ class ChangeExecutor:
 
     async def _plan_and_execute(self, request: ChangeRequest, deadline_s: float) -> ChangeResponse:
         change = request.change
-        with self._dialing(change):
+        with self._keep_dialing_new_node(change):
             cluster, done = (
                 self._leader_view(await self._wait_for_new_node(change, deadline_s)),
                 tuple[str, ...](),
@@ -155,12 +159,12 @@ class ChangeExecutor:
                 return ChangeDone(plan_.report(done=False))
             return await self._execute_plan(plan_, deadline_s, done)
 
-    async def _finalise(
+    async def _finalise_upgrade(
         self, change: FinaliseUpgrade, deadline_s: float, *, dry_run: bool
     ) -> ChangeResponse:
         upgrade, level = self._upgrade, change.level
         if not upgrade.is_active_leader:
-            return NotLeading()
+            return NotLeader()
         report = plan(self._leader_view(None), change, force=False).report(done=not dry_run)
         if upgrade.cluster_version >= level:
             return ChangeDone(report)
@@ -181,7 +185,7 @@ class ChangeExecutor:
     # -- inspecting the cluster
 
     @contextmanager
-    def _dialing(self, change: Change) -> Iterator[None]:
+    def _keep_dialing_new_node(self, change: Change) -> Iterator[None]:
         """Keep dialing the node that ``change`` adds, if any, until the block exits."""
         if not isinstance(change, AddMember):
             yield
@@ -198,7 +202,9 @@ class ChangeExecutor:
             return None
         limit_s = min(deadline_s, self._loop.time() + NEW_NODE_WAIT_S_MAX)
         name = change.name
-        await self._driver.until(lambda: self._access.find_non_member(name) is not None, limit_s)
+        await self._driver.wait_until(
+            lambda: self._access.find_non_member(name) is not None, limit_s
+        )
         info = self._access.find_non_member(name)
         return None if info is None else info.id
 
@@ -207,7 +213,9 @@ class ChangeExecutor:
         others = (
             MemberState(
                 one.member,
-                reachable=one.connected and one.heard_s is not None and one.heard_s < SILENT_S_MAX,
+                reachable=one.connected
+                and one.heard_s is not None
+                and one.heard_s < UNREACHABLE_AFTER_SILENCE_S,
                 behind=view.last_index - (one.match_index or 0),
                 draining=one.member.id in self._draining.others,
                 has_vote=not one.relearning,
@@ -242,7 +250,7 @@ class ChangeExecutor:
                 return (
                     OutcomeUnknown()
                     if number > 1 or not isinstance(step, AddLearner)
-                    else NotLeading()
+                    else NotLeader()
                 )
             done += (str(step),)
             if isinstance(step, HandOver) and number < len(plan_.steps):
@@ -257,7 +265,7 @@ class ChangeExecutor:
             case Propose(kind=kind, member=member):
                 return await self._propose(kind, member, deadline_s)
             case HandOver(to=to):
-                return await self._hand_over(to, deadline_s)
+                return await self._transfer_leadership(to, deadline_s)
             case SetDraining(member=member, draining=draining):
                 return await self._set_draining(member, deadline_s, draining=draining)
 
@@ -298,14 +306,14 @@ class ChangeExecutor:
             lambda: membership.is_in_force(kind, member), deadline_s
         )
 
-    async def _hand_over(self, to: Member, deadline_s: float) -> bool:
+    async def _transfer_leadership(self, to: Member, deadline_s: float) -> bool:
         """Transfer leadership to ``to``; return whether that member became the leader."""
         membership = self._engine.membership
-        limit_s = min(deadline_s, self._loop.time() + HAND_OVER_S_MAX)
+        limit_s = min(deadline_s, self._loop.time() + LEADERSHIP_TRANSFER_TIMEOUT_S)
         membership.transfer(to.id)
         self._driver.wake()
         try:
-            await self._driver.until(
+            await self._driver.wait_until(
                 lambda: not membership.leads or not membership.is_linked(to.id), limit_s
             )
         finally:
@@ -316,7 +324,7 @@ class ChangeExecutor:
                 f"{to.name} did not take over in time: check its log for the reason, or name "
                 "another member",
             )
-        await self._driver.until(lambda: self._driver.view().leader is not None, limit_s)
+        await self._driver.wait_until(lambda: self._driver.view().leader is not None, limit_s)
         leader = self._driver.view().leader
         return leader is not None and leader.id == to.id
 
@@ -327,13 +335,13 @@ class ChangeExecutor:
         self._draining.send_request(member.id, draining=draining)
         self._driver.wake()
         others = self._draining.others
-        return await self._driver.until(lambda: (member.id in others) == draining, deadline_s)
+        return await self._driver.wait_until(lambda: (member.id in others) == draining, deadline_s)
 
-    async def _wait_while_leader(self, holds: Callable[[], bool], deadline_s: float) -> bool:
+    async def _wait_while_leader(self, condition: Callable[[], bool], deadline_s: float) -> bool:
         """Wait until a condition is true or leadership is lost; return the condition's value."""
         membership = self._engine.membership
-        await self._driver.until(lambda: holds() or not membership.leads, deadline_s)
-        return holds()
+        await self._driver.wait_until(lambda: condition() or not membership.leads, deadline_s)
+        return condition()
 
 
 def _has_leader_changed(request: ChangeRequest, cluster: LeaderView) -> bool:

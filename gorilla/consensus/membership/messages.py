@@ -8,8 +8,8 @@ from gorilla.service.ports import Change, ChangeReport
 
 CHANGE_REQUEST: Final = "change"
 CHANGE_RESPONSE: Final = "changed"
-DRAIN: Final = "drain"
-DRAINING: Final = "draining"
+DRAIN_REQUEST: Final = "drain"
+DRAIN_STATE_REPORT: Final = "draining"
 
 
 class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,7 +47,7 @@ class NotFound(msgspec.Struct, frozen=True, tag="not_found"):
     message: str
 
 
-class NotLeading(msgspec.Struct, frozen=True, tag="not_leading"):
+class NotLeader(msgspec.Struct, frozen=True, tag="not_leading"):
     """Response: the node is not the leader, and nothing was changed."""
 
 
@@ -56,7 +56,7 @@ class OutcomeUnknown(msgspec.Struct, frozen=True, tag="unsure"):
 
 
 ChangeResponse = (
-    ChangeDone | LeadershipMoved | ChangeRefused | NotFound | NotLeading | OutcomeUnknown
+    ChangeDone | LeadershipMoved | ChangeRefused | NotFound | NotLeader | OutcomeUnknown
 )
 
 _encode = msgspec.msgpack.Encoder().encode

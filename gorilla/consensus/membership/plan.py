@@ -147,7 +147,7 @@ def plan(cluster: LeaderView, change: Change, *, force: bool) -> Plan:
         case RemoveMember(member=key):
             return _plan_remove(cluster, find_member(cluster, key), force=force)
         case MoveMember():
-            return _plan_move(cluster, change)
+            return _plan_address_change(cluster, change)
         case TransferLeadership(to=to):
             return _plan_transfer(cluster, to, force=force)
         case DrainMember(member=key, draining=draining):
@@ -278,7 +278,7 @@ def _plan_remove(cluster: LeaderView, leaving: MemberState, *, force: bool) -> P
     return Plan(steps, tuple(state.member for state in staying))
 
 
-def _plan_move(cluster: LeaderView, change: MoveMember) -> Plan:
+def _plan_address_change(cluster: LeaderView, change: MoveMember) -> Plan:
     moving = find_member(cluster, change.member).member
     peer, http = change.peer or moving.peer, change.http or moving.http
     others = tuple(state for state in cluster.members if state.member is not moving)

@@ -14,15 +14,15 @@ from gorilla.consensus.membership.leader import ChangeExecutor, append_completed
 from gorilla.consensus.membership.messages import (
     CHANGE_REQUEST,
     CHANGE_RESPONSE,
-    DRAIN,
-    DRAINING,
+    DRAIN_REQUEST,
+    DRAIN_STATE_REPORT,
     ChangeDone,
     ChangeRefused,
     ChangeRequest,
     ChangeResponse,
     LeadershipMoved,
     NotFound,
-    NotLeading,
+    NotLeader,
     decode_request,
     decode_response,
     encode,
@@ -90,8 +90,8 @@ class ClusterChanges:
             {
                 CHANGE_REQUEST: self._receive_request,
                 CHANGE_RESPONSE: self._receive_response,
-                DRAIN: self.draining.receive_request,
-                DRAINING: self.draining.receive_state,
+                DRAIN_REQUEST: self.draining.receive_request,
+                DRAIN_STATE_REPORT: self.draining.receive_state,
             },
             on_linked=self.draining.connected,
             on_unlinked=self._on_unlinked,
@@ -128,7 +128,7 @@ class ClusterChanges:
                 return report
             if isinstance(response, LeadershipMoved):
                 steps += response.steps
-            if not isinstance(response, NotLeading):
+            if not isinstance(response, NotLeader):
                 request = msgspec.structs.replace(request, resumed=not dry_run)
             await self._pause(deadline_s)
         if request.resumed:
@@ -139,13 +139,13 @@ class ClusterChanges:
         """Wait until a leader is known and return its id, or None at the deadline."""
         if self._loop.time() >= deadline_s:
             return None
-        await self._driver.until(lambda: self._driver.view().leader is not None, deadline_s)
+        await self._driver.wait_until(lambda: self._driver.view().leader is not None, deadline_s)
         leader = self._driver.view().leader
         return None if leader is None else leader.id
 
     async def _pause(self, deadline_s: float) -> None:
         limit_s = min(deadline_s, self._loop.time() + RETRY_DELAY_S)
-        await self._driver.until(lambda: False, limit_s)
+        await self._driver.wait_until(lambda: False, limit_s)
 
     async def _request_change(
         self, leader: str, request: ChangeRequest, deadline_s: float
@@ -191,11 +191,11 @@ class ClusterChanges:
                 peer, number, ChangeRefused(Why.UNDER_WAY, "too many changes are waiting")
             )
             return
-        task = self._loop.create_task(self._serve(peer, number, request))
+        task = self._loop.create_task(self._serve_change_request(peer, number, request))
         self._serving.add(task)
         task.add_done_callback(self._serving.discard)
 
-    async def _serve(self, peer: str, number: int, request: ChangeRequest) -> None:
+    async def _serve_change_request(self, peer: str, number: int, request: ChangeRequest) -> None:
         self._send_response(peer, number, await self._leading.execute(request))
 
     def _send_response(self, peer: str, number: int, response: ChangeResponse) -> None:

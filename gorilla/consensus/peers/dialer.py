@@ -81,7 +81,7 @@ class Dialer:
             while True:
                 await self._wait_for_link_loss()
                 self._changed.clear()
-                await self._attempt()
+                await self._attempt_connection()
                 if not self._is_linked() and not self._retries_at_once():
                     await self._pause()
         finally:
@@ -112,7 +112,7 @@ class Dialer:
             async with asyncio.timeout(pause_s):
                 await self._changed.wait()
 
-    async def _attempt(self) -> None:
+    async def _attempt_connection(self) -> None:
         try:
             address = self._address()
             if address is None:

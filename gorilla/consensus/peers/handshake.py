@@ -48,7 +48,7 @@ _NO_SECRET: Final = Secret()
 
 _T = TypeVar("_T")
 
-Label = Annotated[str, Meta(pattern=r"\A[!-~]{1,255}\Z")]
+BoundedString = Annotated[str, Meta(pattern=r"\A[!-~]{1,255}\Z")]
 Nonce = Annotated[bytes, Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 Proof = Annotated[bytes, Meta(min_length=32, max_length=32)]
 
@@ -68,7 +68,7 @@ class Reason(StrEnum):
     TLS_REQUIRED = "tls_required"
 
 
-_UNSIGNED_REASONS: Final = frozenset({Reason.AUTHENTICATION_FAILED, Reason.PROTOCOL})
+_UNSIGNED_REFUSAL_REASONS: Final = frozenset({Reason.AUTHENTICATION_FAILED, Reason.PROTOCOL})
 
 AUTHENTICATION_FAILED_TEXT: Final = "authentication failed"
 
@@ -80,11 +80,11 @@ class HandshakeError(Exception):
 class NodeDescription(msgspec.Struct, frozen=True, kw_only=True):
     """A node's description of itself. Unknown fields of later versions are ignored."""
 
-    name: Label
-    id: Label
-    version: Label
+    name: BoundedString
+    id: BoundedString
+    version: BoundedString
     """The node's software version."""
-    cluster_id: Label | None = None
+    cluster_id: BoundedString | None = None
     """Id of the node's cluster, or None before the cluster is formed."""
     protocol_min: Annotated[int, Meta(ge=1)] = PROTOCOL_MIN
     protocol_max: Annotated[int, Meta(ge=1)] = PROTOCOL_MAX
@@ -133,7 +133,7 @@ class LinkRefused:
     peer_name: str | None
 
 
-Admit = Callable[[PeerInfo], Refusal | None]
+AdmissionCheck = Callable[[PeerInfo], Refusal | None]
 """Returns the reason to refuse an authenticated peer, or None to admit it."""
 
 
@@ -165,7 +165,7 @@ class Handshake(ABC):
     _other_role: ClassVar[str]
 
     def __init__(
-        self, me: NodeDescription, secret: Secret, admit: Admit, other: Secret = _NO_SECRET
+        self, me: NodeDescription, secret: Secret, admit: AdmissionCheck, other: Secret = _NO_SECRET
     ) -> None:
         self.outcome: Established | LinkRefused | None = None
         """The result of the handshake, or None while it is in progress. No messages follow those
@@ -194,10 +194,10 @@ class Handshake(ABC):
             return ()
         if kind != self._awaited:
             raise HandshakeError(f"expected {self._awaited!r}, got {str(kind)[:40]!r}")
-        return self._handle_expected(message)
+        return self._handle_expected_message(message)
 
     @abstractmethod
-    def _handle_expected(self, message: Message) -> Sequence[Message]: ...
+    def _handle_expected_message(self, message: Message) -> Sequence[Message]: ...
 
     def _build_greeting(self, kind: str, **more: int) -> Message:
         message: Message = {
@@ -230,7 +230,7 @@ class Handshake(ABC):
         name = self._peer.name if self._peer else None
         self.outcome = LinkRefused(Refusal(reason, text), by_peer=False, peer_name=name)
         message: Message = {"type": "refused", "reason": str(reason), "text": text}
-        if reason not in _UNSIGNED_REASONS:
+        if reason not in _UNSIGNED_REFUSAL_REASONS:
             message["proof"] = self._sign_transcript(f"{self._role} refuses", str(reason), text)
         return (message,)
 
@@ -260,7 +260,7 @@ class DialerHandshake(Handshake):
     _other_role = "acceptor"
 
     def __init__(
-        self, me: NodeDescription, secret: Secret, admit: Admit, other: Secret = _NO_SECRET
+        self, me: NodeDescription, secret: Secret, admit: AdmissionCheck, other: Secret = _NO_SECRET
     ) -> None:
         """Set up the handshake; :meth:`start` returns the first message.
 
@@ -275,7 +275,7 @@ class DialerHandshake(Handshake):
         return self._build_greeting("hello")
 
     @override
-    def _handle_expected(self, message: Message) -> Sequence[Message]:
+    def _handle_expected_message(self, message: Message) -> Sequence[Message]:
         if self._awaited == "challenge":
             return self._handle_challenge(message)
         return self._handle_welcome(message)
@@ -296,7 +296,7 @@ class DialerHandshake(Handshake):
         assert self._peer is not None
         if not self._verify_signature(_convert(message, _Proof).proof, self._other_role):
             return self._refuse_unauthenticated()
-        info = _info(self._peer, self._protocol)
+        info = _build_peer_info(self._peer, self._protocol)
         refusal = self._admit(info)
         if refusal is not None:
             return self._refuse(refusal.reason, refusal.text)
@@ -311,7 +311,7 @@ class AcceptorHandshake(Handshake):
     _other_role = "dialer"
 
     def __init__(
-        self, me: NodeDescription, secret: Secret, admit: Admit, other: Secret = _NO_SECRET
+        self, me: NodeDescription, secret: Secret, admit: AdmissionCheck, other: Secret = _NO_SECRET
     ) -> None:
         """Prepare for the dialer's hello. Takes the same arguments as :class:`DialerHandshake`."""
         super().__init__(me, secret, admit, other)
@@ -319,7 +319,7 @@ class AcceptorHandshake(Handshake):
         self._info: PeerInfo | None = None
 
     @override
-    def _handle_expected(self, message: Message) -> Sequence[Message]:
+    def _handle_expected_message(self, message: Message) -> Sequence[Message]:
         if self._awaited == "hello":
             return self._handle_hello(message)
         if self._awaited == "proof":
@@ -336,7 +336,7 @@ class AcceptorHandshake(Handshake):
         if protocol < max(hello.protocol_min, self.me.protocol_min):
             return self._refuse(Reason.PROTOCOL, _explain_no_common_protocol(self.me, hello))
         self._awaited = "proof"
-        self._info = _info(hello, protocol)
+        self._info = _build_peer_info(hello, protocol)
         return (self._build_greeting("challenge", protocol=protocol),)
 
     def _handle_proof(self, message: Message) -> Sequence[Message]:
@@ -367,7 +367,7 @@ def require_secret_unless_loopback(secret: Secret, bind_host: str) -> None:
         )
 
 
-def _info(peer: _Hello, protocol: int) -> PeerInfo:
+def _build_peer_info(peer: _Hello, protocol: int) -> PeerInfo:
     return PeerInfo(
         name=peer.name,
         id=peer.id,

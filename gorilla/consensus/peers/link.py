@@ -32,7 +32,7 @@ UNAUTHENTICATED_FRAME_BYTES_MAX: Final = 4 * 1024
 FRAME_BYTES_MAX: Final = 16 * 1024 * 1024
 """Maximum size of any frame body."""
 
-_HEADER: Final = struct.Struct(">II")
+_FRAME_HEADER_STRUCT: Final = struct.Struct(">II")
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(dict[str, Any])
@@ -53,7 +53,7 @@ def encode_frame(message: Message) -> bytes:
     length = len(body)
     if length > FRAME_BYTES_MAX:
         raise FrameError(f"a message of {length} bytes exceeds the {FRAME_BYTES_MAX} of a frame")
-    return _HEADER.pack(length, zlib.crc32(body)) + body
+    return _FRAME_HEADER_STRUCT.pack(length, zlib.crc32(body)) + body
 
 
 class FrameDecoder:
@@ -87,14 +87,14 @@ class FrameDecoder:
         buffer = self._buffer
         buffer += data
         start, size = 0, len(buffer)
-        while size - start >= _HEADER.size:
-            length, checksum = _HEADER.unpack_from(buffer, start)
+        while size - start >= _FRAME_HEADER_STRUCT.size:
+            length, checksum = _FRAME_HEADER_STRUCT.unpack_from(buffer, start)
             if length > self.bytes_max:
                 raise FrameError(f"a frame of {length} bytes exceeds the bound of {self.bytes_max}")
-            end = start + _HEADER.size + length
+            end = start + _FRAME_HEADER_STRUCT.size + length
             if size < end:
                 break
-            body, start = buffer[start + _HEADER.size : end], end
+            body, start = buffer[start + _FRAME_HEADER_STRUCT.size : end], end
             if zlib.crc32(body) != checksum:
                 raise FrameError("a frame is damaged: its checksum does not match")
             try:
@@ -228,7 +228,7 @@ class Link(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Close the link, unless this side has already closed it."""
         self.close(f"connection lost: {exc}" if exc else "closed by the other side")
-        _resolve(self.gone)
+        _resolve_future(self.gone)
 
     # The owner's side.
 
@@ -292,7 +292,7 @@ class Link(asyncio.Protocol):
         if self._transport is not None:
             _close_transport(self._transport, abort=abort)
             self._owner.closed(self, why)
-        _resolve(self.settled)
+        _resolve_future(self.settled)
 
     # Internals.
 
@@ -306,7 +306,7 @@ class Link(asyncio.Protocol):
             self.info = outcome.info
             self.formation = None in (self._handshake.me.cluster_id, outcome.info.cluster_id)
             self._owner.established(self)
-            _resolve(self.settled)
+            _resolve_future(self.settled)
         elif outcome is not None:
             self.refuse(outcome)
 
@@ -324,7 +324,7 @@ class Link(asyncio.Protocol):
             self._deadline = None
 
 
-def _resolve(future: asyncio.Future[None]) -> None:
+def _resolve_future(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)
 

@@ -36,11 +36,11 @@ logger = logging.getLogger("gorilla.consensus.peers.registry")
 UNAUTHENTICATED_LINKS_MAX: Final = 32
 """Maximum number of unauthenticated connections. Beyond this limit, the oldest is closed."""
 
-DROPPED: Final = "dropped"
+DROPPED_LINK_REASON: Final = "dropped"
 """The reason for closing a link that the cluster bootstrap no longer needs."""
 
 _REFUSAL_LOG_INTERVAL_S: Final = 30.0
-_UNSIGNED_REASONS: Final = frozenset({Reason.AUTHENTICATION_FAILED, Reason.PROTOCOL})
+_UNSIGNED_REFUSAL_REASONS: Final = frozenset({Reason.AUTHENTICATION_FAILED, Reason.PROTOCOL})
 _LISTEN_BACKLOG: Final = 64
 
 LINK_LOST: Final = "the link was lost before it answered"
@@ -360,7 +360,7 @@ class PeerNetwork:
         """Close the link to this peer, if any. Data that was already flushed is still sent."""
         link = self._current.get(peer)
         if link is not None:
-            link.close(DROPPED)
+            link.close(DROPPED_LINK_REASON)
 
     # Status of the others.
 
@@ -432,11 +432,11 @@ class PeerNetwork:
     # New connections.
 
     def _accept(self) -> asyncio.Protocol:
-        link = self._link(AcceptorHandshake, None)
+        link = self._create_link(AcceptorHandshake, None)
         tls = self._options.tls
         return link if tls is None else tls.protocol_for_accepted(link)
 
-    def _link(
+    def _create_link(
         self, handshake: type[AcceptorHandshake | DialerHandshake], dialled: str | None
     ) -> Link:
         me = NodeDescription(
@@ -451,9 +451,11 @@ class PeerNetwork:
         def admit(info: PeerInfo) -> Refusal | None:
             tls = self._options.tls
             objection = tls and tls.find_refusal(me.name, info, link.certificate_names)
-            return objection or self._admit(info, dialled, said_unformed=me.cluster_id is None)
+            return objection or self._check_admission(
+                info, dialled, claimed_no_cluster=me.cluster_id is None
+            )
 
-        secret, other = self._secrets(dialled)
+        secret, other = self._order_secrets(dialled)
         link = Link(
             self,
             handshake(me, secret, admit, other),
@@ -463,7 +465,7 @@ class PeerNetwork:
         )
         return link
 
-    def _secrets(self, dialled: str | None) -> tuple[Secret, Secret]:
+    def _order_secrets(self, dialled: str | None) -> tuple[Secret, Secret]:
         """Return both cluster secrets in the order to offer; old releases check only the first.
 
         A member is assumed to still use the previous secret until it rejects that secret.
@@ -474,7 +476,7 @@ class PeerNetwork:
         return self._secret, previous
 
     async def _connect(self, name: str, host: str, port: int) -> Link:
-        link = self._link(DialerHandshake, name)
+        link = self._create_link(DialerHandshake, name)
         tls = self._options.tls
         protocol = link if tls is None else tls.protocol_for_dialled(link, name)
         if self._options.previous_secret:
@@ -490,13 +492,15 @@ class PeerNetwork:
         if refused and refused.by_peer and refused.refusal.reason == Reason.AUTHENTICATION_FAILED:
             self._changed_secret ^= {name}
 
-    def _admit(self, info: PeerInfo, dialled: str | None, *, said_unformed: bool) -> Refusal | None:
+    def _check_admission(
+        self, info: PeerInfo, dialled: str | None, *, claimed_no_cluster: bool
+    ) -> Refusal | None:
         """Return the reason to refuse an authenticated peer, or None to admit it.
 
         Args:
             info: The peer's authenticated identity.
             dialled: Name of the member that this node dialled; None for an accepted connection.
-            said_unformed: Whether this node said, in this handshake, that it had no cluster.
+            claimed_no_cluster: Whether this node said, in this handshake, that it had no cluster.
 
         """
         if dialled is not None and info.name != dialled and info.id != self._me.id:
@@ -507,7 +511,7 @@ class PeerNetwork:
         refusal = find_refusal(self._me, self._cluster_id, self._members(), info, self._removed)
         if refusal is not None:
             return refusal
-        for_formation = said_unformed or info.cluster_id is None
+        for_formation = claimed_no_cluster or info.cluster_id is None
         if (self._formation if for_formation else self._handler) is None:
             return Refusal(Reason.STARTING, f"{self._me.name} is starting")
         return None
@@ -543,7 +547,7 @@ class PeerNetwork:
         logger.info(
             "linked with %s (%s, Gorilla %s%s)", link.info.name, peer, link.info.version, encrypted
         )
-        self._wake(link.info.name)
+        self._wake_dialer(link.info.name)
         if link.formation:
             assert self._formation is not None
             self._formation.linked(link.info)
@@ -568,9 +572,9 @@ class PeerNetwork:
         if not refused.by_peer:
             self._log_refusal(link, name, refusal)
             self._report_connection_error(name, f"this node refuses it: {refusal.text}")
-        elif self._member_named(name) is None or self._is_closing:
+        elif self._find_member_by_name(name) is None or self._is_closing:
             logger.debug("refused by %s: %s", link.remote, refusal.text)
-        elif link.dialled is not None or refusal.reason not in _UNSIGNED_REASONS:
+        elif link.dialled is not None or refusal.reason not in _UNSIGNED_REFUSAL_REASONS:
             # An inbound peer can claim any name until it has authenticated.
             self._report_refusal(name, refusal)
 
@@ -585,7 +589,7 @@ class PeerNetwork:
         del self._current[peer]
         level = logging.DEBUG if self._closed_after_formation(link, why) else logging.INFO
         logger.log(level, "link with %s lost: %s", link.info.name, why)
-        self._wake(link.info.name)
+        self._wake_dialer(link.info.name)
         if self._is_closing:
             return
         if link.formation:
@@ -601,7 +605,7 @@ class PeerNetwork:
         if not link.formation:
             return False
         members = () if self._cluster_id is None else self._members()
-        return why == DROPPED or link.info.id in {member.id for member in members}
+        return why == DROPPED_LINK_REASON or link.info.id in {member.id for member in members}
 
     def _report_refusal(self, name: str, refusal: Refusal) -> None:
         self._report_connection_error(name, refusal.text)
@@ -672,7 +676,7 @@ class PeerNetwork:
         )
         return dialer, task
 
-    def _wake(self, name: str) -> None:
+    def _wake_dialer(self, name: str) -> None:
         if name in self._dialers:
             self._dialers[name][0].wake()
 
@@ -680,13 +684,13 @@ class PeerNetwork:
         for dialer, _ in self._dialers.values():
             dialer.wake()
 
-    def _member_named(self, name: str) -> Member | None:
+    def _find_member_by_name(self, name: str) -> Member | None:
         """Return the node with this name, preferring a learner, which may be replacing a member."""
         known = (*self._learners, *self._members())
         return next((member for member in known if member.name == name), None)
 
     def _find_address(self, name: str) -> Address | None:
-        member = self._member_named(name)
+        member = self._find_member_by_name(name)
         return None if member is None else parse_address(member.peer)
 
     def _is_linked(self, name: str) -> bool:
@@ -694,7 +698,7 @@ class PeerNetwork:
 
     def _dial_failed(self, name: str, error: OSError | ValueError) -> None:
         self._report_connection_error(name, describe_dial_error(error))
-        member = self._member_named(name)
+        member = self._find_member_by_name(name)
         if (
             isinstance(error, ConnectionRefusedError)
             and self._handler is not None

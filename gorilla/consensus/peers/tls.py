@@ -28,7 +28,7 @@ RELOAD_INTERVAL_S: Final = 5.0
 
 TLS_SETTING_NAMES: Final = "tls.cert_file, tls.key_file and tls.peer_ca_file"
 
-_RECORD_BYTES: Final = 16 * 1024
+_TLS_RECORD_BYTES_MAX: Final = 16 * 1024
 """Maximum payload size of one TLS record."""
 
 _ERROR_TEXT_CHARS_MAX: Final = 255
@@ -169,7 +169,7 @@ class _TlsDetector(asyncio.Protocol):
         protocol: asyncio.Protocol = self._link
         if data[0] == TLS_FIRST_BYTE:
             stream = self._secure()
-            stream.take_over(self._transport)
+            stream.wrap_connection(self._transport)
             protocol = stream
         self._transport.set_protocol(protocol)
         protocol.data_received(data)
@@ -218,7 +218,7 @@ class SecureStream(asyncio.Transport, asyncio.Protocol):
         self._heard = False
         self._waiting: list[bytes] = []
 
-    def take_over(self, connection: asyncio.Transport) -> None:
+    def wrap_connection(self, connection: asyncio.Transport) -> None:
         """Start TLS on an open connection whose link is already registered."""
         self._connection = connection
         self._link.write_to(self)
@@ -264,13 +264,13 @@ class SecureStream(asyncio.Transport, asyncio.Protocol):
         if not self._is_ready:
             self._waiting.append(bytes(data))
             return
-        if len(data) <= _RECORD_BYTES:
+        if len(data) <= _TLS_RECORD_BYTES_MAX:
             self._tls.write(data)
             self._send()
             return
         rest = memoryview(data)
-        for start in range(0, len(rest), _RECORD_BYTES):  # small buffers are faster than large ones
-            self._tls.write(rest[start : start + _RECORD_BYTES])
+        for start in range(0, len(rest), _TLS_RECORD_BYTES_MAX):  # small buffers are faster
+            self._tls.write(rest[start : start + _TLS_RECORD_BYTES_MAX])
             self._send()
 
     @override
@@ -321,7 +321,7 @@ class SecureStream(asyncio.Transport, asyncio.Protocol):
         link = self._link
         try:
             while self._received.pending or self._tls.pending():
-                data = self._tls.read(_RECORD_BYTES)
+                data = self._tls.read(_TLS_RECORD_BYTES_MAX)
                 if not data:
                     break  # close_notify; the connection will close next
                 link.data_received(data)

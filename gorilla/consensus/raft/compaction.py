@@ -43,7 +43,7 @@ SYNC_BYTES: Final = 1024 * 1024
 sync of a whole large snapshot would delay the journal's syncs, and so all requests, by tenths of a
 second."""
 
-RETRY_AFTER_S: Final = 10.0
+DISK_FULL_RETRY_DELAY_S: Final = 10.0
 """Delay before retrying a snapshot that failed because the disk was full (seconds)."""
 
 
@@ -91,7 +91,7 @@ def read_local_snapshot(
 
 
 def load_local_snapshot(
-    found: LocalState | None, replica: Replica, journal: Journal, membership: MembershipLog
+    snapshot: LocalState | None, replica: Replica, journal: Journal, membership: MembershipLog
 ) -> SnapshotPosition | None:
     """Load the result of :func:`read_local_snapshot` into replica, journal and membership.
 
@@ -100,14 +100,14 @@ def load_local_snapshot(
             (H2, H22).
 
     """
-    if found is None:
+    if snapshot is None:
         journal.expect_no_snapshot()
         return None
-    meta = found.meta
-    replica.adopt(meta.index, found.state)
+    meta = snapshot.meta
+    replica.adopt(meta.index, snapshot.state)
     journal.align(meta.previous, meta.last)
-    membership.replace(found.membership, meta.index)
-    return SnapshotPosition(meta.last, meta.previous, found.membership.members)
+    membership.replace(snapshot.membership, meta.index)
+    return SnapshotPosition(meta.last, meta.previous, snapshot.membership.members)
 
 
 class _SnapshotJob:
@@ -252,7 +252,7 @@ class Compactor:
             raise _snapshot_failed_error(index, error) from error
         log.warning("no snapshot could be taken of entry %d: %s", index, describe_disk_error(error))
         self.failures += 1
-        self._not_before = self._monotonic() + RETRY_AFTER_S
+        self._not_before = self._monotonic() + DISK_FULL_RETRY_DELAY_S
 
     # -- called by PySyncObj
 

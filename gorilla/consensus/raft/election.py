@@ -20,7 +20,7 @@ from gorilla.consensus.raft.guards import LogView, is_majority, is_up_to_date
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.settings import EngineSettings
 
-SUSPECT_DELAY_S: Final = (0.02, 0.15)
+LEADER_LOST_PRE_VOTE_DELAY_S: Final = (0.02, 0.15)
 """Delay from the loss of the leader's connection to the pre-vote: minimum, maximum (seconds)."""
 
 BACKLOG_ELECTION_DELAY_S: Final = 1.5
@@ -76,12 +76,12 @@ class Election:
         self._acked_at[peer] = now
         self._acked_at_real_time[peer] = now + self._clock.missed
 
-    def lost_link(self, peer: str, now: float) -> None:
+    def handle_disconnect(self, peer: str, now: float) -> None:
         """Handle a broken connection: if the peer is the leader, schedule an early pre-vote."""
         if peer != self._core.leader_id or self._core.leads:
             return
         self._leader_lost = True
-        soon = now + self._rng.uniform(*SUSPECT_DELAY_S)
+        soon = now + self._rng.uniform(*LEADER_LOST_PRE_VOTE_DELAY_S)
         self._core.election_deadline = min(self._core.election_deadline, soon)
 
     # -- who leads
@@ -93,10 +93,14 @@ class Election:
         heard from a majority again.
         """
         really = now + self._clock.missed
-        return self._is_majority_since(self._acked_at_real_time, peers, really - self._timeout_s)
+        return self._has_heard_majority_since(
+            self._acked_at_real_time, peers, really - self._timeout_s
+        )
 
     @staticmethod
-    def _is_majority_since(heard: Mapping[str, float], peers: Sequence[str], since: float) -> bool:
+    def _has_heard_majority_since(
+        heard: Mapping[str, float], peers: Sequence[str], since: float
+    ) -> bool:
         ahead = 1  # members heard from, including this node, minus the others
         for peer in peers:
             ahead += 1 if peer in heard and heard[peer] > since else -1
@@ -105,7 +109,7 @@ class Election:
     def is_leader_alive(self, now: float, peers: Sequence[str]) -> bool:
         """Return whether a leader is known to be alive, in which case votes are denied."""
         if self._core.leads:
-            return self._is_majority_since(self._acked_at, peers, now - self._timeout_s)
+            return self._has_heard_majority_since(self._acked_at, peers, now - self._timeout_s)
         return not self._leader_lost and now - self._leader_heard_at < self._timeout_s
 
     def became_leader(self, now: float, peers: Sequence[str]) -> None:
@@ -118,7 +122,7 @@ class Election:
     # -- pre-vote
 
     @property
-    def due(self) -> float:
+    def next_pre_vote_at(self) -> float:
         """The time of the next pre-vote if no leader makes contact (this node's clock, seconds)."""
         extra_delay_s = self.extra_delay_s + BACKLOG_ELECTION_DELAY_S * self._core.is_behind
         return min(self._core.election_deadline, self._retry_at) + extra_delay_s
@@ -146,7 +150,7 @@ class Election:
             self._schedule_retry(now)
             core.election_deadline = 0.0
             core.may_campaign = True
-        elif self.due < now:
+        elif self.next_pre_vote_at < now:
             self._request_pre_votes(now, peers)
 
     def _request_pre_votes(self, now: float, peers: Sequence[str]) -> None:

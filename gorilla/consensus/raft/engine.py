@@ -109,7 +109,9 @@ class Engine:
         self._previewed_entry: object = None
         self._seen: tuple[int, str | None] = (-1, None)
         self._role_seen: tuple[Role, int] = (Role.FOLLOWER, -1)
-        self._membership_log = MembershipLog(Membership.of(members), 0, lambda: journal[:])
+        self._membership_log = MembershipLog(
+            Membership.from_members(members), 0, lambda: journal[:]
+        )
         self._compactor = Compactor(
             snapshots,
             offload,
@@ -143,11 +145,11 @@ class Engine:
             rng=self._rng,
             on_apply=self._apply,
             on_membership_change=self._apply_membership_change,
-            on_change=self._membership_log.touch,
+            on_change=self._membership_log.mark_changed,
         )
         if position is not None:
             self._compactor.prepare(SnapshotPosition(position.last, position.previous, others))
-            self._core.load_at_start()
+            self._core.load_initial_snapshot()
         if not others and self._voters.is_voter:
             self._core.election_deadline = 0.0  # a sole voter campaigns immediately
 
@@ -210,31 +212,31 @@ class Engine:
     def connected(self, peer: str, version: str | None = None, level: int = 1) -> None:
         """Record a new connection to ``peer``, with its version and feature level."""
         self.request_housekeeping()
-        self._links.up(peer, version, level)
-        self._outbox.resend_stamps(peer)
-        self._leading.regained_link(peer)
+        self._links.add_connection(peer, version, level)
+        self._outbox.resend_sync_positions(peer)
+        self._leading.handle_reconnect(peer)
         self._transport.linked(self._voters.get_node(peer))
 
     def disconnected(self, peer: str) -> None:
         self.request_housekeeping()
-        self._links.down(peer)
-        self._leading.lost_link(peer)
+        self._links.remove_connection(peer)
+        self._leading.handle_disconnect(peer)
         self._transport.unlinked(self._voters.get_node(peer))
         if peer == self._core.leader_id:
             self._following.abort_install()
             self._following.forget_leader()
-        self._election.lost_link(peer, self._now())
+        self._election.handle_disconnect(peer, self._now())
 
     def unreachable(self, peer: str) -> None:
         """Record that ``peer`` refused a TCP connection, which means that its process is dead."""
         self.request_housekeeping()
-        self._election.lost_link(peer, self._now())
+        self._election.handle_disconnect(peer, self._now())
 
     def received(self, peer: str, message: Message) -> bool:
         """Handle a message from an authenticated peer; return whether an iteration is needed."""
         core, kind = self._core, message["type"]
         now = core.freeze_clock(self._now)
-        self._links.touch(peer, now + self.now.missed)
+        self._links.record_contact(peer, now + self.now.missed)
         self._inbox.handle(self._voters.get_node(peer), message)
         # An idle follower does its housekeeping on each heartbeat, and needs no other iteration.
         is_heartbeat = kind == "append_entries" and not (message["entries"] or "quiet" in message)
@@ -334,7 +336,7 @@ class Engine:
             term = core.raftCurrentTerm
             if not leading.is_open and core.log.term_at(core.raftLastApplied) == term:
                 leading.open(term)
-            leading.schedule_pulse(now)
+            leading.schedule_expiry_pulse(now)
         # A snapshot is due, or entries that reads were waiting for have been applied.
         if applies and (self._compactor.is_due(core.raftLastApplied) or leading.rounds.waiting):
             self.request_housekeeping()
@@ -364,12 +366,12 @@ class Engine:
     def _handle_role_change(self) -> None:
         core, term = self._core, self._core.raftCurrentTerm
         if self._voters.is_stale or core.peer_ids() != self._voters.members.keys():
-            self.membership.follow(leads=core.leads)
+            self.membership.apply_latest_membership(is_leader=core.leads)
         is_leader = core.leads
         if self._was_leader and (not is_leader or term != self._leading.ledger.term):
             self._was_leader = False
             self._leading.end(self._voters.get_node)
-            self.membership.follow(leads=False)
+            self.membership.apply_latest_membership(is_leader=False)
         if is_leader and not self._was_leader:
             self._was_leader = True
             self._leading.begin(term, self._now(), self._voters.ids, self._voters.get_node)
@@ -406,7 +408,7 @@ class Engine:
             leading.hand_over(self._voters.ids, self._links, self._voters.get_node)
             due_s = core.next_append_at()
         else:
-            due_s = self._election.due if self._voters.is_voter else math.inf
+            due_s = self._election.next_pre_vote_at if self._voters.is_voter else math.inf
         pause_s = settings.heartbeat_s / 4 if self._reads.any else settings.iteration_interval_s
         self._housekeeping_due_s = min(due_s, now + pause_s, now + settings.iteration_interval_s)
         self.leadership = (core.raftCurrentTerm, self.known_leader(now))
@@ -427,7 +429,7 @@ class Engine:
                 self._leading.rounds.add_read(lambda point: reads.answered(number, point))
             elif leader is not None and leader in self._links and leader != self.me.id:
                 self._send(leader, {"type": "read", "id": reads.mark_sent(now)})
-        self._leading.open_round()
+        self._leading.start_read_round()
 
     def _complete_reads(self, now: float) -> None:
         if self._leading.rounds.running:
@@ -444,7 +446,7 @@ class Engine:
         if kind == "append_entries":
             stamped = self._leading.prepare_append(peer, message)
         elif kind == "next_node_idx":
-            stamped = self._following.stamp_ack(message)
+            stamped = self._following.prepare_ack(message)
         elif kind == "request_vote":
             stamped = message | {"forced": self._election.forced}
         elif kind in ("response_vote", "timeout_now"):
@@ -505,22 +507,22 @@ class Engine:
             last_index=self.journal.last_index,
             snapshot_index=self._compactor.snapshot_index,
             caught_up=self._leading.is_open or self._following.caught_up,
-            progress=tuple(map(self._progress, self._voters.members.values())),
+            progress=tuple(map(self._build_member_progress, self._voters.members.values())),
             disk_losses=frames.losses.count,
             relearning=frames.is_missing_data,
         )
 
-    def _progress(self, member: Member) -> MemberProgress:
+    def _build_member_progress(self, member: Member) -> MemberProgress:
         core, ledger, frames = self._core, self._leading.ledger, self.journal.frames
         match = (core.match_index(member.id) or ledger.match(member.id)) if core.leads else None
         return MemberProgress(
             member=member,
             connected=member.id in self._links,
             match_index=match,
-            heard_s=self._links.heard_s(member.id),
+            heard_s=self._links.seconds_since_contact(member.id),
             version=self._links.versions.get(member.id),
             level=self._links.levels.get(member.id),
             draining=member.id in self._links.drained,
             disk_losses=frames.count_losses(member.id),
-            relearning=is_missing_data(frames.life_of(member.id)),
+            relearning=is_missing_data(frames.known_incarnation(member.id)),
         )

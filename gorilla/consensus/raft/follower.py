@@ -29,7 +29,7 @@ from gorilla.service.ports import Replica
 
 log = logging.getLogger("gorilla.consensus.follower")
 
-ToLibrary = Callable[[MemberNode, Message], None]
+DeliverToLibrary = Callable[[MemberNode, Message], None]
 
 
 class FollowerSide:
@@ -46,7 +46,7 @@ class FollowerSide:
         *,
         membership: MembershipLog,
         send: SendMessage,
-        to_library: ToLibrary,
+        to_library: DeliverToLibrary,
     ) -> None:
         self._core = core
         self._log = journal.log
@@ -65,7 +65,7 @@ class FollowerSide:
         self._catch_up_to: int | None = None
 
     @property
-    def committed(self) -> int:
+    def commit_index(self) -> int:
         """The highest log index that this node knows to be committed."""
         committed, applied = self._core.raftCommitIndex, self._core.raftLastApplied
         return max(applied, committed)
@@ -79,18 +79,18 @@ class FollowerSide:
         if message["chain"][1] is not None:
             self._leader_chain = message["chain"]
         self._echo = message["seq"]
-        plan = rewrite_append(message, self._log, self.committed)
+        plan = rewrite_append(message, self._log, self.commit_index)
         if isinstance(plan, Conflict):
             raise FailStopError(
                 f"leader {peer.id} contradicts entry {plan.index}, which is committed here"
-                f" (commit index {self.committed}): the data of one of the two is damaged"
+                f" (commit index {self.commit_index}): the data of one of the two is damaged"
             )
         for command, _, _ in plan.message["entries"]:
             if command[:2] != PAYLOAD_PREFIX:
-                self._check_non_payload(command)
+                self._check_control_entry(command)
         previous = plan.message["prevLogIdx"]
         if previous is not None and previous < self._log.last_index:
-            self._membership.touch()  # the log may lose a membership change
+            self._membership.mark_changed()  # the log may lose a membership change
         self._ack_cap, self._is_gap = plan.ack_cap, plan.is_gap
         self._is_quiet = "quiet" in message
         try:
@@ -98,16 +98,16 @@ class FollowerSide:
         finally:
             self._echo, self._ack_cap, self._is_gap, self._is_quiet = 0, None, False, False
 
-    def _check_non_payload(self, command: bytes) -> None:
+    def _check_control_entry(self, command: bytes) -> None:
         """Check a control entry: stop the node if its kind is unknown; note membership changes."""
         try:
             check_command(command)
         except UnreadableEntryError as error:
             raise FailStopError(f"the leader sent {error}: upgrade this node first") from error
         if command[0] == MEMBERSHIP:
-            self._membership.touch()
+            self._membership.mark_changed()
 
-    def stamp_ack(self, message: Message) -> Message | None:
+    def prepare_ack(self, message: Message) -> Message | None:
         """Add the term and the append's sequence number to an ack, and cap its index (H6).
 
         Returns None for a successful append that asked for no acknowledgement.
@@ -121,7 +121,7 @@ class FollowerSide:
                 message["next_node_idx"] = min(message["next_node_idx"], self._ack_cap)
         elif message["reset"] and not self._is_gap:
             message["next_node_idx"] = find_conflict_start(
-                self._log, message["next_node_idx"], self.committed
+                self._log, message["next_node_idx"], self.commit_index
             )
         return message
 
@@ -153,12 +153,12 @@ class FollowerSide:
     def install(self, peer: MemberNode, message: Message) -> None:
         """Handle a snapshot chunk from the leader; it also counts as a heartbeat (H1)."""
         self._to_library(peer, heartbeat_only(message))
-        if message["index"] <= self.committed:
-            self._send_position(peer.id, self.committed)
+        if message["index"] <= self.commit_index:
+            self._send_match_index(peer.id, self.commit_index)
         else:
             self._installer.receive(peer.id, message)
 
-    def _send_position(self, peer: str, index: int) -> None:
+    def _send_match_index(self, peer: str, index: int) -> None:
         """Tell the leader the index up to which both logs are known to match (H11)."""
         self._send(
             peer,
@@ -175,7 +175,7 @@ class FollowerSide:
     def _install(self, meta: SnapshotMeta, receiver: SnapshotReceiver, state: object) -> None:
         """Install a decoded snapshot, unless the log has meanwhile caught up with it."""
         is_known = self._log.term_at(meta.index) == meta.term
-        if meta.index <= self.committed or is_known:
+        if meta.index <= self.commit_index or is_known:
             receiver.abort()
         else:
             self._compactor.cancel()
@@ -191,7 +191,7 @@ class FollowerSide:
         leader = self._core.leader_id
         if leader is not None:
             # If index and term of an entry match, all entries before it are equal too.
-            self._send_position(leader, max(meta.index, self.committed))
+            self._send_match_index(leader, max(meta.index, self.commit_index))
 
     def abort_install(self) -> None:
         """Discard a partly received snapshot, because its sender has disconnected."""

@@ -52,7 +52,7 @@ class Conflict(msgspec.Struct, frozen=True):
     index: int
 
 
-_EMPTY: Final[Sequence[LogEntry]] = ()
+_NO_ENTRIES: Final[Sequence[LogEntry]] = ()
 
 
 def rewrite_append(message: Message, log: LogView, committed: int) -> Append | Conflict:
@@ -110,17 +110,17 @@ def _strip_matching_entries(
     )
 
 
-def _build_empty_append(message: Message, log: LogView, proven: int) -> Append:
-    """Make an empty append at the end of the log; ``proven`` is the last index known to match."""
+def _build_empty_append(message: Message, log: LogView, matched: int) -> Append:
+    """Make an empty append at the end of the log; ``matched`` is the last index known to match."""
     return Append(
         message
         | {
             "prevLogIdx": log.last_index,
             "prevLogTerm": log.last_term,
-            "entries": list(_EMPTY),
-            "commit_index": min(message["commit_index"], proven),
+            "entries": list(_NO_ENTRIES),
+            "commit_index": min(message["commit_index"], matched),
         },
-        ack_cap=proven + 1,
+        ack_cap=matched + 1,
     )
 
 

@@ -19,7 +19,7 @@ from gorilla.service.ports import Member, ReadPoint
 
 log = logging.getLogger("gorilla.consensus.inbox")
 
-ToLibrary = Callable[[MemberNode, Message], None]
+DeliverToLibrary = Callable[[MemberNode, Message], None]
 Handler = Callable[[MemberNode, Message], None]
 
 
@@ -38,7 +38,7 @@ class Inbox:
         learners: Mapping[str, Member],
         others: Mapping[str, Callable[[str, Message], None]],
         send: SendMessage,
-        to_library: ToLibrary,
+        to_library: DeliverToLibrary,
         on_refused: Callable[[int], None],
     ) -> None:
         """Replies go to ``send``; messages that pass the guards go to ``to_library``."""
@@ -77,7 +77,7 @@ class Inbox:
 
     def handle(self, peer: MemberNode, message: Message) -> None:
         if "stamps" in message:
-            self._merge_stamps(message)
+            self._merge_synced_positions(message)
         kind = message["type"]
         if kind in self._handlers:
             self._handlers[kind](peer, message)
@@ -86,7 +86,7 @@ class Inbox:
         else:
             log.warning("%s sent a message of unknown type %r", peer.id, kind)
 
-    def _merge_stamps(self, message: Message) -> None:
+    def _merge_synced_positions(self, message: Message) -> None:
         """Record the synced journal positions in a message; they may reveal local data loss."""
         self._frames.merge_stamps(message["stamps"], self._voters.members)
         if self._frames.is_missing_data and self._core.leads:
@@ -160,12 +160,12 @@ class Inbox:
             self._process_ack(peer, message)
 
     def _process_ack(self, peer: MemberNode, message: Message) -> None:
-        life = self._loss_recovery.life(peer, message)
-        if life is None:
+        incarnation = self._loss_recovery.record_incarnation(peer, message)
+        if incarnation is None:
             return
-        lacks = is_missing_data(life)
+        lacks = is_missing_data(incarnation)
         if lacks:
-            self._loss_recovery.begin(peer, life)
+            self._loss_recovery.begin(peer, incarnation)
         counts = peer.id in self._voters.members and not lacks
         ack = self._leading.judge_ack(peer, message, self._core.now, counts=counts, lacks=lacks)
         if ack is not None and lacks:
@@ -174,12 +174,14 @@ class Inbox:
             self._core.take_ack(peer, ack)
 
     def _on_snapshot_progress(self, peer: MemberNode, message: Message) -> None:
-        life = self._loss_recovery.life(peer, message)
-        if life is not None and self._replicates_to(peer.id):
-            counts = not is_missing_data(life)
-            sign = self._leading.installing(peer.id, message, self._core.now, counts=counts)
-            if sign is not None:
-                self._to_library(peer, sign)
+        incarnation = self._loss_recovery.record_incarnation(peer, message)
+        if incarnation is not None and self._replicates_to(peer.id):
+            counts = not is_missing_data(incarnation)
+            keepalive = self._leading.handle_snapshot_progress(
+                peer.id, message, self._core.now, counts=counts
+            )
+            if keepalive is not None:
+                self._to_library(peer, keepalive)
 
     def _on_offer(self, peer: MemberNode, message: Message) -> None:
         offer = Offer(peer.id, message["id"], message["batch"])

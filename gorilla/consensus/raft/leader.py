@@ -28,7 +28,7 @@ COMMIT_NOTIFICATION_DELAY_S_MAX: Final = 0.005
 """Maximum delay of a commit notification to a follower with no waiting callers (seconds)."""
 
 
-class _Follower(msgspec.Struct):
+class _FollowerNotificationState(msgspec.Struct):
     """Per-follower state: the commit index last sent, and the entries that its clients wait for."""
 
     awaited: deque[int] = msgspec.field(default_factory=deque)
@@ -53,7 +53,9 @@ class CommitNotifier:
     def __init__(self, heartbeat_s: float) -> None:
         """Request an acknowledgement from each idle follower once or twice per ``heartbeat_s``."""
         self._answer_s = heartbeat_s / 2
-        self._followers: defaultdict[str, _Follower] = defaultdict(_Follower)
+        self._followers: defaultdict[str, _FollowerNotificationState] = defaultdict(
+            _FollowerNotificationState
+        )
         self._urgent = 0
         self.due_s = NEVER
         """When the next deferred notification is due (the leader's clock)."""
@@ -80,11 +82,11 @@ class CommitNotifier:
         self._postpone(follower, now)
         return True
 
-    def is_awaited(self, peer: str) -> bool:
+    def has_waiters(self, peer: str) -> bool:
         """Return whether clients of ``peer`` are waiting for an entry to commit."""
         return bool(self._followers[peer].awaited)
 
-    def vouched(self, peer: str, index: int) -> None:
+    def record_self_commit(self, peer: str, index: int) -> None:
         """Record that ``peer`` will commit up to ``index`` by itself and needs no notification."""
         follower = self._followers[peer]
         follower.awaited.clear()
@@ -121,7 +123,7 @@ class CommitNotifier:
             self._update_due_time()
         return True
 
-    def _postpone(self, follower: _Follower, now: float) -> None:
+    def _postpone(self, follower: _FollowerNotificationState, now: float) -> None:
         if follower.deferred_until_s == NEVER:
             follower.deferred_until_s = now + COMMIT_NOTIFICATION_DELAY_S_MAX
             self.due_s = min(self.due_s, follower.deferred_until_s)
@@ -295,9 +297,9 @@ class LeaderSide:
         for peer in voters:
             # When a lock passes to a waiter, the next waiter's node should send its early claim at
             # once.
-            if (is_urgent or self.notes.is_awaited(peer.id)) and core.isNodeConnected(peer):
+            if (is_urgent or self.notes.has_waiters(peer.id)) and core.isNodeConnected(peer):
                 self._vouched = index
-                self.notes.vouched(peer.id, index)
+                self.notes.record_self_commit(peer.id, index)
                 self.sent += 1
                 self._send(peer.id, build_vouching_append(core.raftCurrentTerm, index, self.sent))
 
@@ -366,7 +368,7 @@ class LeaderSide:
             self._parked.discard(peer.id)
             self._transport.linked(peer)
 
-    def lost_link(self, peer: str) -> None:
+    def handle_disconnect(self, peer: str) -> None:
         """Drop the state of a disconnected peer; the engine notifies PySyncObj separately."""
         self.shipper.drop(peer)
         self.notes.forget(peer)
@@ -377,7 +379,7 @@ class LeaderSide:
         self._dropped[peer] = [held.offer for held in self._held if held.offer.source == peer]
         self._held = [held for held in self._held if held.offer.source != peer]
 
-    def regained_link(self, peer: str) -> None:
+    def handle_reconnect(self, peer: str) -> None:
         """Reject the batches dropped when the peer last disconnected, so that it resends them."""
         for offer in self._dropped.pop(peer, ()):
             self.refuse(offer)
@@ -414,7 +416,7 @@ class LeaderSide:
         if judged is None:
             return None
         if judged["reset"] and not self.ledger.match(peer.id):
-            self._core.forget_match(peer)
+            self._core.reset_match_index(peer)
         if not lacks:
             self._election.record_ack(peer.id, now)
         if counts and self.rounds.running:
@@ -432,7 +434,7 @@ class LeaderSide:
         self.shipper.restart_if_outdated(peer.id, ack["next_node_idx"] - 1)
         return build_keepalive_ack()
 
-    def installing(
+    def handle_snapshot_progress(
         self, peer: str, message: Message, now: float, *, counts: bool = True
     ) -> Message | None:
         """Record a follower's snapshot progress; return a keepalive for PySyncObj, or None."""
@@ -440,7 +442,7 @@ class LeaderSide:
             return None
         if counts:
             self._election.record_ack(peer, now)
-        self.shipper.acked(peer, message)
+        self.shipper.handle_ack(peer, message)
         return build_keepalive_ack()
 
     # -- offers
@@ -514,7 +516,7 @@ class LeaderSide:
         """
         return len(self.offers) - self.offers.deferrable > 1 and now < self._batch_due_s()
 
-    def schedule_pulse(self, now: float) -> None:
+    def schedule_expiry_pulse(self, now: float) -> None:
         """Recompute when the next pulse (an entry that lets leases expire) is due."""
         pulse_in_s = self._replica.next_pulse_in_s()
         self._pulse_s = NEVER if pulse_in_s is None else now + pulse_in_s
@@ -559,7 +561,7 @@ class LeaderSide:
             self.may_vouch = self._replica.allows_fast_paths
             self._core.write(payload)
         if now >= self._pulse_s:
-            self.schedule_pulse(now)
+            self.schedule_expiry_pulse(now)
 
     def hand_over(self, peers: Sequence[str], linked: Container[str], get_node: NodeLookup) -> None:
         """Tell the successor to campaign, once no batch is queued and every entry is committed.
@@ -581,7 +583,7 @@ class LeaderSide:
 
     # -- reads
 
-    def open_round(self) -> None:
+    def start_read_round(self) -> None:
         """Start a ReadIndex round for the waiting reads; its appends go out with the next tick.
 
         A round starts only when no pulse is due, so that the state reflects every due expiry. Its
@@ -592,7 +594,7 @@ class LeaderSide:
             self._resume()
             index = max(self._core.raftCommitIndex, self._vouched)
             self.rounds.open(self.ledger.term, self.sent, index)
-            self._core.append_soon()
+            self._core.send_appends_next_tick()
 
 
 def build_vouching_append(term: int, index: int, number: int) -> Message:

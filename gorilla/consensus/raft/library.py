@@ -30,13 +30,13 @@ from gorilla.consensus.codec import (
     decode_membership_change,
 )
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.journal.log import Entries
+from gorilla.consensus.journal.log import EntryList
 from gorilla.consensus.ports import Message
 from gorilla.service.ports import Member
 
 NEVER: Final = 1 << 60
-_CANDIDATE: Final = 1
-_LEADER: Final = 2
+_CANDIDATE_STATE: Final = 1
+_LEADER_STATE: Final = 2
 
 
 class Timing(NamedTuple):
@@ -157,7 +157,7 @@ _JOURNAL_METHODS: Final = (
 )
 
 
-def _adapt_journal(journal: Journal) -> Entries:
+def _adapt_journal(journal: Journal) -> EntryList:
     """Return the journal's entry list, with the methods that PySyncObj calls attached to it.
 
     PySyncObj reads its log about forty times per entry; reading a list runs no Python code.
@@ -257,7 +257,7 @@ class RaftCore(SyncObj):
         self._SyncObj__needLoadDumpFile = False
 
     def _on_raft_state_change(self, _before: int, state: int) -> None:
-        self.leads = state == _LEADER
+        self.leads = state == _LEADER_STATE
 
     def tick(self) -> None:
         """Run PySyncObj's tick: it campaigns, commits, sends heartbeats and compacts."""
@@ -332,7 +332,7 @@ class RaftCore(SyncObj):
         """Append a no-op entry in this leader's term."""
         self._applyCommand(b"", None, NO_OP)
 
-    def forget_match(self, node: MemberNode) -> None:
+    def reset_match_index(self, node: MemberNode) -> None:
         """Reset the leader's match index for ``node`` to 0."""
         self._SyncObj__raftMatchIndex[node] = 0
 
@@ -406,7 +406,7 @@ class RaftCore(SyncObj):
 
     @property
     def is_candidate(self) -> bool:
-        return self._SyncObj__raftState == _CANDIDATE
+        return self._SyncObj__raftState == _CANDIDATE_STATE
 
     @property
     def leader_id(self) -> str | None:
@@ -426,11 +426,11 @@ class RaftCore(SyncObj):
         """Return when the next heartbeat is due (this node's clock, seconds)."""
         return self._SyncObj__newAppendEntriesTime
 
-    def append_soon(self) -> None:
+    def send_appends_next_tick(self) -> None:
         """Send AppendEntries messages at the next tick, even if they are not due."""
         self._SyncObj__newAppendEntriesTime = 0
 
-    def load_at_start(self) -> None:
+    def load_initial_snapshot(self) -> None:
         """At start-up, load the snapshot's log position; the journal must already be aligned."""
         self._load(clear=False)
 

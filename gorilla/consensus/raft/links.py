@@ -15,21 +15,21 @@ class Links:
         self.drained: set[str] = set()
         """Members that report that an operator drained them."""
 
-    def up(self, peer: str, version: str | None, level: int) -> None:
+    def add_connection(self, peer: str, version: str | None, level: int) -> None:
         self._heard[peer] = self._clock()
         self.levels[peer] = level
         if version is not None:
             self.versions[peer] = version
 
-    def down(self, peer: str) -> None:
+    def remove_connection(self, peer: str) -> None:
         self._heard.pop(peer, None)
         self.drained.discard(peer)
 
-    def touch(self, peer: str, now: float) -> None:
+    def record_contact(self, peer: str, now: float) -> None:
         if peer in self._heard:
             self._heard[peer] = now
 
-    def heard_s(self, peer: str) -> float | None:
+    def seconds_since_contact(self, peer: str) -> float | None:
         """Return the seconds since the last message from ``peer``, or None if not connected."""
         heard = self._heard.get(peer)
         return None if heard is None else self._clock() - heard

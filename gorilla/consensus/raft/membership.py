@@ -28,7 +28,7 @@ class Membership(msgspec.Struct, frozen=True):
     """Ids of removed members, the oldest removal first."""
 
     @staticmethod
-    def of(members: Iterable[Member]) -> "Membership":
+    def from_members(members: Iterable[Member]) -> "Membership":
         """Create a membership with these members and no removed ids."""
         return Membership(_sorted(members))
 
@@ -115,7 +115,7 @@ class MembershipLog:
             self._membership, self._entries(), since=self.index, until=until
         )
 
-    def touch(self) -> None:
+    def mark_changed(self) -> None:
         """Record that a membership change was appended to the log or truncated from it."""
         self.version += 1
 
@@ -127,7 +127,7 @@ class MembershipLog:
     def replace(self, membership: Membership, index: int) -> None:
         """Make the membership of an installed snapshot the base of the history."""
         self._membership, self.index = membership, index
-        self.touch()
+        self.mark_changed()
 
 
 CHANGE_IN_PROGRESS_MESSAGE: Final = (

@@ -101,7 +101,7 @@ class MembershipManager:
         """Remove a learner, and stop replicating to it unless it has become a member."""
         member = self.learners.pop(peer, None)
         if member is not None and peer not in self._voters.members:
-            self._leading.lost_link(peer)
+            self._leading.handle_disconnect(peer)
             self._core.drop_learner(member, is_linked=peer in self._links)
 
     def transfer(self, to: str) -> None:
@@ -174,14 +174,14 @@ class MembershipManager:
             return False
         return peer in self._membership.at(self._core.raftCommitIndex).removed
 
-    def follow(self, *, leads: bool) -> None:
+    def apply_latest_membership(self, *, is_leader: bool) -> None:
         """Adopt the latest membership, and drop the state of former members and learners."""
         before = self._voters.members
         self._voters.refresh()
         for peer in before.keys() - self._voters.members.keys():
             self._leading.forget(self._voters.get_node(peer))
         for peer in list(self.learners):
-            if not leads or peer in self._voters.members:
+            if not is_leader or peer in self._voters.members:
                 self.drop_learner(peer)
 
     def committed(self, index: int, change: MembershipChange) -> None:

@@ -5,19 +5,21 @@ from typing import Final
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.ports import Message, Wire
 
-SENT_AFTER_SYNC: Final = frozenset(("next_node_idx", "request_vote", "response_vote", "installing"))
+TYPES_SENT_AFTER_SYNC: Final = frozenset(
+    ("next_node_idx", "request_vote", "response_vote", "installing")
+)
 """Message types that depend on this node's log, term or vote, and are sent only after a sync."""
 
-CARRY_OWN_STAMP: Final = frozenset(("next_node_idx", "installing"))
+TYPES_WITH_OWN_SYNC_POSITION: Final = frozenset(("next_node_idx", "installing"))
 """Message types that carry this node's last synced journal position (see ``journal.losses``)."""
 
-CARRY_ALL_STAMPS: Final = frozenset(
+TYPES_WITH_ALL_SYNC_POSITIONS: Final = frozenset(
     ("request_vote", "response_vote", "prevote", "prevoted", "install")
 )
 """Message types that carry the last synced journal positions of all members, so that a member whose
 disk lost data detects the loss before it votes."""
 
-APPENDS_BETWEEN_STAMPS: Final = 7
+APPENDS_BETWEEN_SYNC_POSITIONS: Final = 7
 """Number of appends sent between two appends that carry the members' synced journal positions."""
 
 
@@ -30,7 +32,7 @@ class Outbox:
         self.messages: list[tuple[str, Message]] = []
         self._until_stamps: dict[str, int] = {}
 
-    def resend_stamps(self, peer: str) -> None:
+    def resend_sync_positions(self, peer: str) -> None:
         """Include the synced journal positions in the next append to a reconnected ``peer``."""
         self._until_stamps.pop(peer, None)
 
@@ -46,7 +48,7 @@ class Outbox:
         promises: list[tuple[str, Message]] = []
         others: list[tuple[str, Message]] = []
         for one in self.messages:
-            (promises if one[1]["type"] in SENT_AFTER_SYNC else others).append(one)
+            (promises if one[1]["type"] in TYPES_SENT_AFTER_SYNC else others).append(one)
         self.messages = []
         if others:
             self._send(others)
@@ -59,14 +61,14 @@ class Outbox:
         frames = self._journal.frames
         for peer, message in messages:
             kind = message["type"]
-            if kind in CARRY_OWN_STAMP:
+            if kind in TYPES_WITH_OWN_SYNC_POSITION:
                 message["stamp"] = frames.stamp
             elif kind == "append_entries":
                 left = self._until_stamps.get(peer, 0)
-                self._until_stamps[peer] = left - 1 if left else APPENDS_BETWEEN_STAMPS
+                self._until_stamps[peer] = left - 1 if left else APPENDS_BETWEEN_SYNC_POSITIONS
                 if not left:
                     message["stamps"] = frames.stamps()
-            elif kind in CARRY_ALL_STAMPS:
+            elif kind in TYPES_WITH_ALL_SYNC_POSITIONS:
                 message["stamps"] = frames.stamps()
             self._wire.send(peer, message)
         self._wire.flush()

@@ -14,15 +14,17 @@ from gorilla.consensus.raft.guards import is_majority
 from gorilla.service.ports import ReadPoint
 
 OnReadPoint = Callable[[ReadPoint | None], None]
-Confirm = Callable[[ReadPoint | None], None]
+ConfirmReadCallback = Callable[[ReadPoint | None], None]
 
 READ_RESEND_S = 0.5
 """Timeout after which an unanswered read request is sent to the leader again (seconds)."""
 PENDING_READS_MAX = 100_000
 
 
-class _Round:
-    def __init__(self, term: int, sent: int, index: int, confirms: list[Confirm]) -> None:
+class _ReadRound:
+    def __init__(
+        self, term: int, sent: int, index: int, confirms: list[ConfirmReadCallback]
+    ) -> None:
         self.term = term
         self.sent = sent
         self.index = index
@@ -34,12 +36,12 @@ class ReadIndexRounds:
     """The leader's side of ReadIndex: groups reads into rounds, each confirmed by a majority."""
 
     def __init__(self) -> None:
-        self.waiting: list[Confirm] = []
+        self.waiting: list[ConfirmReadCallback] = []
         """The reads that wait for a round."""
-        self.running: list[_Round] = []
+        self.running: list[_ReadRound] = []
         """The rounds that wait for acknowledgements."""
 
-    def add_read(self, confirm: Confirm) -> None:
+    def add_read(self, confirm: ConfirmReadCallback) -> None:
         """Add a read to the next ReadIndex round.
 
         ``confirm`` gets the read point, or None when leadership is lost or too many reads wait.
@@ -51,7 +53,7 @@ class ReadIndexRounds:
 
     def open(self, term: int, sent: int, index: int) -> None:
         """Start a ReadIndex round; ``sent`` is the sequence number of the latest append sent."""
-        self.running.append(_Round(term, sent, index, self.waiting))
+        self.running.append(_ReadRound(term, sent, index, self.waiting))
         self.waiting = []
 
     def acked(self, peer: str, term: int, echo: int) -> None:

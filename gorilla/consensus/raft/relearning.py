@@ -30,21 +30,21 @@ class LossRecovery:
         self._begun: dict[str, tuple[int, int, int]] = {}
         """By member: the term, journal incarnation and last log index when its recovery began."""
 
-    def life(self, peer: MemberNode, message: Message) -> int | None:
+    def record_incarnation(self, peer: MemberNode, message: Message) -> int | None:
         """Record the sender's synced position; return its journal's incarnation, None if stale.
 
         A release that sends no stamp is assumed never to have lost data.
         """
         return self._frames.record_stamp(peer.id, message["stamp"]) if "stamp" in message else 0
 
-    def begin(self, peer: MemberNode, life: int) -> None:
+    def begin(self, peer: MemberNode, incarnation: int) -> None:
         """Start a peer's recovery: discard its acknowledgements and write a no-op entry."""
         term = self._leading.ledger.term
-        if self._begun.get(peer.id, (0, 0, 0))[:2] == (term, life):
+        if self._begun.get(peer.id, (0, 0, 0))[:2] == (term, incarnation):
             return
-        self._begun[peer.id] = (term, life, self._core.log.last_index)
+        self._begun[peer.id] = (term, incarnation, self._core.log.last_index)
         self._leading.ledger.forget(peer.id)
-        self._core.forget_match(peer)
+        self._core.reset_match_index(peer)
         self._core.write_no_op()
         log.warning(
             "%s reports that its disk lost confirmed data: it does not count for a majority until "
@@ -61,7 +61,7 @@ class LossRecovery:
         return ack | {"success": False}
 
     def _finish_if_recovered(self, peer: MemberNode) -> None:
-        term, life, since = self._begun[peer.id]
+        term, incarnation, since = self._begun[peer.id]
         core = self._core
         if min(core.raftCommitIndex, self._leading.ledger.match(peer.id)) > since:
-            self._send(peer.id, {"type": "relearned", "term": term, "life": life})
+            self._send(peer.id, {"type": "relearned", "term": term, "life": incarnation})

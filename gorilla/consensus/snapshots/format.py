@@ -30,17 +30,17 @@ KIND_CHUNK: Final = 2
 KIND_END: Final = 3
 
 _MAGIC: Final = b"\xf7gorsnap"
-_START: Final = struct.Struct("<8sH")
-_SECTION: Final = struct.Struct("<BIII")
+_FILE_HEADER_STRUCT: Final = struct.Struct("<8sH")
+_SECTION_HEADER_STRUCT: Final = struct.Struct("<BIII")
 _CHECKSUMMED_FIELDS: Final = struct.Struct("<BII")
-_END: Final = struct.Struct("<QQ32s")
+_END_SECTION_STRUCT: Final = struct.Struct("<QQ32s")
 _COMPRESSION_LEVEL: Final = 1
-_READ_BYTES: Final = 1024 * 1024
+_READ_CHUNK_BYTES: Final = 1024 * 1024
 
 BoundaryEntry = tuple[bytes, int, int]
 """A log entry: command, index, term."""
 
-Read = Callable[[int, int], bytes]
+ReadFunction = Callable[[int, int], bytes]
 """A function that takes an offset and a size, and reads up to that many bytes."""
 
 
@@ -120,7 +120,7 @@ class Encoder:
         if len(meta) > META_BYTES_MAX:
             raise ValueError(f"the meta data of a snapshot is too large ({len(meta)} bytes)")
         section = _encode_section(KIND_META, len(meta), meta)
-        return self._add_to_digest(_START.pack(_MAGIC, FORMAT_VERSION) + section)
+        return self._add_to_digest(_FILE_HEADER_STRUCT.pack(_MAGIC, FORMAT_VERSION) + section)
 
     def chunk(self, raw: bytes) -> bytes:
         """Compress a chunk of state, and return its encoded section.
@@ -137,7 +137,7 @@ class Encoder:
 
     def end(self) -> bytes:
         """Return the final section of the file, with the totals and the SHA-256 digest."""
-        body = _END.pack(self._chunks, self._raw_bytes, self._digest.digest())
+        body = _END_SECTION_STRUCT.pack(self._chunks, self._raw_bytes, self._digest.digest())
         return _encode_section(KIND_END, len(body), body)
 
     def _add_to_digest(self, data: bytes) -> bytes:
@@ -148,7 +148,7 @@ class Encoder:
 class Reader:
     """Reads a snapshot file section by section, raising CorruptSnapshotError on any damage."""
 
-    def __init__(self, name: str, read: Read) -> None:
+    def __init__(self, name: str, read: ReadFunction) -> None:
         self._name = name
         self._read = read
         self._buffer = b""
@@ -186,7 +186,7 @@ class Reader:
     def sections(self) -> Iterator[Section]:
         """Yield the META, CHUNK and END sections. END is yielded only if all checksums match."""
         self._check_start()
-        section = self._read_section(_START.size)
+        section = self._read_section(_FILE_HEADER_STRUCT.size)
         if section.kind != KIND_META:
             self._raise_corrupt(section.offset, "the meta data is missing")
         yield section
@@ -218,8 +218,8 @@ class Reader:
         return raw
 
     def _check_start(self) -> None:
-        start = self._read_exactly(0, _START.size)
-        magic, version = _START.unpack(start)
+        start = self._read_exactly(0, _FILE_HEADER_STRUCT.size)
+        magic, version = _FILE_HEADER_STRUCT.unpack(start)
         if magic != _MAGIC:
             self._raise_corrupt(0, "it is not a snapshot file")
         if version > FORMAT_VERSION:
@@ -233,7 +233,7 @@ class Reader:
         self._digest.update(start)
 
     def _check_end(self, section: Section) -> None:
-        expected = _END.pack(self._chunks, self._raw_bytes, self._digest.digest())
+        expected = _END_SECTION_STRUCT.pack(self._chunks, self._raw_bytes, self._digest.digest())
         if section.stored != expected:
             self._raise_corrupt(section.offset, "the digest of the whole file differs")
 
@@ -247,11 +247,11 @@ class Reader:
         return meta
 
     def _read_section(self, offset: int) -> Section:
-        head = self._read_exactly(offset, _SECTION.size)
-        kind, raw_length, stored_length, crc = _SECTION.unpack(head)
+        head = self._read_exactly(offset, _SECTION_HEADER_STRUCT.size)
+        kind, raw_length, stored_length, crc = _SECTION_HEADER_STRUCT.unpack(head)
         if stored_length > META_BYTES_MAX:
             self._raise_corrupt(offset, "a section is damaged")
-        body_at = offset + _SECTION.size
+        body_at = offset + _SECTION_HEADER_STRUCT.size
         stored = self._read_exactly(body_at, stored_length)
         if _checksum(kind, raw_length, stored) != crc:
             self._raise_corrupt(offset, "a section is damaged")
@@ -264,7 +264,7 @@ class Reader:
         """Read exactly ``size`` bytes at ``offset``. Offsets must not decrease between calls."""
         at = offset - self._start
         if at + size > len(self._buffer):
-            self._buffer = self._read(offset, max(size, _READ_BYTES))
+            self._buffer = self._read(offset, max(size, _READ_CHUNK_BYTES))
             self._start, at = offset, 0
             if len(self._buffer) < size:
                 self._raise_corrupt(offset, "the file ends too early")
@@ -276,7 +276,7 @@ class Reader:
 
 def _encode_section(kind: int, raw_length: int, stored: bytes) -> bytes:
     crc = _checksum(kind, raw_length, stored)
-    return _SECTION.pack(kind, raw_length, len(stored), crc) + stored
+    return _SECTION_HEADER_STRUCT.pack(kind, raw_length, len(stored), crc) + stored
 
 
 def _checksum(kind: int, raw_length: int, stored: bytes) -> int:

@@ -108,7 +108,7 @@ class SnapshotSender:
             },
         )
 
-    def acked(self, peer: str, message: Message) -> None:
+    def handle_ack(self, peer: str, message: Message) -> None:
         """Record a follower's transfer progress, or rewind to the offset that it requests."""
         transfer = self._transfers.get(peer)
         if transfer is None or message["index"] != transfer.snapshot.meta.index:

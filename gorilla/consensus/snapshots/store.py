@@ -52,7 +52,7 @@ log = logging.getLogger("gorilla.consensus.snapshots")
 SNAPSHOT_BYTES_MAX: Final = 8 * 1024 * 1024 * 1024
 """Default size limit of a snapshot file."""
 
-_NAME: Final = re.compile(r"snapshot-(\d{16})\.snap")
+_FILE_NAME_PATTERN: Final = re.compile(r"snapshot-(\d{16})\.snap")
 
 
 class SnapshotTooLargeError(SnapshotError):
@@ -213,7 +213,7 @@ class SnapshotStore:
         return Snapshot(self._disk, name, meta, size)
 
     def _names(self) -> list[str]:
-        return [name for name in self._disk.names() if _NAME.fullmatch(name)]
+        return [name for name in self._disk.names() if _FILE_NAME_PATTERN.fullmatch(name)]
 
     def _remove(self, names: list[str]) -> None:
         for name in names:
