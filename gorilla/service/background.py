@@ -208,7 +208,7 @@ class FailureAlarm:
             self._is_logged = True
             self._log.warning("%s: %s", self._begins, self.last_error)
 
-    def note_response(self) -> None:
+    def record_database_response(self) -> None:
         """Record that the database responded; the alarm stays active until it is cleared."""
         self.last_failed = False
 

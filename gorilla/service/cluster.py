@@ -23,8 +23,8 @@ from gorilla.wire.cluster import (
 )
 from gorilla.wire.times import datetime_to_ms, datetime_to_timestamp
 
-_NO_ARCHIVE: Final = SnapshotHealth(configured=False)
-_NO_HISTORY: Final = HistoryHealth(configured=False)
+_SNAPSHOTS_NOT_CONFIGURED: Final = SnapshotHealth(configured=False)
+_HISTORY_NOT_CONFIGURED: Final = HistoryHealth(configured=False)
 
 
 class CertificateHealth(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,8 +57,8 @@ class ClusterService:
         version: str,
         *,
         name: str = "gorilla",
-        snapshots: Callable[[], SnapshotHealth] = lambda: _NO_ARCHIVE,
-        history: Callable[[], HistoryHealth] = lambda: _NO_HISTORY,
+        snapshots: Callable[[], SnapshotHealth] = lambda: _SNAPSHOTS_NOT_CONFIGURED,
+        history: Callable[[], HistoryHealth] = lambda: _HISTORY_NOT_CONFIGURED,
         certificate: Callable[[], CertificateHealth | None] = lambda: None,
     ) -> None:
         self._consensus = consensus
@@ -96,7 +96,7 @@ class ClusterService:
             last_index=view.last_index,
             snapshot_index=view.snapshot_index,
             caught_up=view.caught_up,
-            starting=self._startup_blocker(),
+            starting=self._describe_startup_delay(),
             draining=self._stopping or self._drained,
             held=table.held,
             waiting=len(table.waiters),
@@ -131,8 +131,8 @@ class ClusterService:
             return Readiness(
                 ready=False, is_leader=False, checks=(still, self._check_not_draining())
             )
-        relearning = (_RELEARNING_CHECK,) if view.relearning else ()
-        caught_up = _FOUNDING_CHECK if self._replica.is_founding else _check_caught_up(view)
+        relearning = (_DISK_RECOVERY_CHECK,) if view.relearning else ()
+        caught_up = _NO_FIRST_ENTRY_CHECK if self._replica.is_founding else _check_caught_up(view)
         checks = (_check_leader_known(view), caught_up, self._check_not_draining(), *relearning)
         ready = all(check.ok for check in checks)
         is_leader = view.role is Role.LEADER and view.leader is not None
@@ -165,7 +165,7 @@ class ClusterService:
             StartingError: Nothing was done.
 
         """
-        starting = self._startup_blocker()
+        starting = self._describe_startup_delay()
         if starting is not None:
             raise StartingError(f"this node is starting: {starting}")
         return not self._has_started
@@ -196,7 +196,7 @@ class ClusterService:
             relearning=view.relearning,
         )
 
-    def _startup_blocker(self) -> str | None:
+    def _describe_startup_delay(self) -> str | None:
         """Describe what delays startup (loading data, or joining a cluster), or return None."""
         return self.starting() or self._consensus.view().unformed
 
@@ -211,11 +211,11 @@ class ClusterService:
         )
 
 
-_FOUNDING_CHECK: Final = CheckBody(
+_NO_FIRST_ENTRY_CHECK: Final = CheckBody(
     name="caught_up", ok=False, detail="the new cluster has no first entry yet"
 )
 
-_RELEARNING_CHECK: Final = CheckBody(
+_DISK_RECOVERY_CHECK: Final = CheckBody(
     name="disk_whole",
     ok=False,
     detail="this node's disk lost confirmed data: the node is recovering it, and does not vote "

@@ -36,7 +36,7 @@ _EVENT_OVERHEAD_BYTES: Final = 600
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
-CONFIRM_TIMEOUT_S: Final = 5.0
+READ_BARRIER_TIMEOUT_S: Final = 5.0
 """Timeout for catching up with the leader when a watcher asks for an unknown event id."""
 
 MEMBERS_CHECK_INTERVAL_S: Final = 1.0
@@ -181,7 +181,9 @@ class EventService:
         if after is None:
             return StreamStart(self.source.last_number)
         if after > self.source.last_number:
-            await self._consensus.read_point(asyncio.get_running_loop().time() + CONFIRM_TIMEOUT_S)
+            await self._consensus.read_point(
+                asyncio.get_running_loop().time() + READ_BARRIER_TIMEOUT_S
+            )
         last = self.source.last_number
         return StreamStart(after) if after <= last else StreamStart(last, unknown=after)
 

@@ -104,11 +104,11 @@ class ScanScheduler:
         return steps
 
     async def _pause(self) -> None:
-        over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._loop.call_at(self._loop.time() + STEP_PAUSE_S, partial(_resolve_future, over))
-        await over
+        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._loop.call_at(self._loop.time() + STEP_PAUSE_S, partial(_resolve_future, future))
+        await future
 
 
-def _resolve_future(over: asyncio.Future[None]) -> None:
-    if not over.done():
-        over.set_result(None)
+def _resolve_future(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

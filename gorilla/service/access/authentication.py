@@ -38,7 +38,7 @@ CACHED_IDENTITIES_MAX: Final = 20_000
 """Maximum number of identities in the cache of verified credentials."""
 
 EXPIRY_SWEEP_INTERVAL_S: Final = 1.0
-RECORD_USES_INTERVAL_S: Final = 60.0
+RECORD_TOKEN_USE_INTERVAL_S: Final = 60.0
 LAST_USE_RESOLUTION_MS: Final = 3_600_000
 """Accuracy of the recorded time of a token's last use (milliseconds)."""
 
@@ -71,9 +71,9 @@ Credential = str | ClientCertificate
 """A bearer token, or the connection's client certificate. The client chooses a token's text, so the
 two are distinguished by type."""
 
-PREFIX: Final = f"{CERTIFICATE_IDENTITY_PREFIX}:"
+_CERTIFICATE_NAME_PREFIX: Final = f"{CERTIFICATE_IDENTITY_PREFIX}:"
 
-_DIGEST_CHARS: Final = 16
+_CERTIFICATE_DIGEST_CHARS: Final = 16
 
 
 class AccessMode(StrEnum):
@@ -181,10 +181,12 @@ class CertificateRules:
         matching = [
             one for one in certificate.names if any(rule.matches(one) for rule in self._rules)
         ]
-        names = matching or certificate.names or (certificate.digest.hex()[:_DIGEST_CHARS],)
+        names = (
+            matching or certificate.names or (certificate.digest.hex()[:_CERTIFICATE_DIGEST_CHARS],)
+        )
         grants = [rule.grant for rule in self._rules if any(map(rule.matches, certificate.names))]
         return VerifiedCredential(
-            identity=f"{PREFIX}{names[0]}",
+            identity=f"{_CERTIFICATE_NAME_PREFIX}{names[0]}",
             permissions=Permissions(grants),
             ends_wall_ms=certificate.ends_wall_ms,
         )
@@ -248,7 +250,7 @@ class AccessControl:
         self._sweeping = RecurringTimer(
             loop,
             "expiry of access tokens",
-            self._sweep,
+            self._on_sweep_timer,
             EXPIRY_SWEEP_INTERVAL_S,
             lambda: self._cache,
         )
@@ -426,9 +428,9 @@ class AccessControl:
         for credential in idle[: CACHED_IDENTITIES_MAX // 10]:
             del self._cache[credential]
 
-    def _sweep(self) -> None:
+    def _on_sweep_timer(self) -> None:
         self.sweep()
-        if self._used and self._loop.time() - self._noted_s >= RECORD_USES_INTERVAL_S:
+        if self._used and self._loop.time() - self._noted_s >= RECORD_TOKEN_USE_INTERVAL_S:
             self._noted_s = self._loop.time()
             with contextlib.suppress(GorillaError):  # nothing depends on it
                 self._record_token_uses()
@@ -453,9 +455,9 @@ class AccessControl:
             self._note(NoteAccessTokens(tuple(names[start : start + TOKENS_PER_USE_RECORD_MAX])))
 
 
-def _make_cache_entry(found: VerifiedCredential) -> _CachedIdentity:
-    identity = Identity(found.identity, found.permissions, found.ends_wall_ms)
-    return _CachedIdentity(identity, None, found.is_single_use, found.key)
+def _make_cache_entry(verified: VerifiedCredential) -> _CachedIdentity:
+    identity = Identity(verified.identity, verified.permissions, verified.ends_wall_ms)
+    return _CachedIdentity(identity, None, verified.is_single_use, verified.key)
 
 
 def hash_token(token: str) -> bytes:

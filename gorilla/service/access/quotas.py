@@ -23,7 +23,7 @@ IsRepeat = Callable[[], Awaitable[bool]]
 no quota: refusing it would wrongly report that nothing was done although the first attempt took
 effect."""
 
-BURST_S: Final = 1.0
+RATE_LIMIT_BURST_S: Final = 1.0
 """Burst size of the rate limit, in seconds' worth of requests."""
 
 IN_FLIGHT_WAIT_S_MAX: Final = 1.0
@@ -85,16 +85,16 @@ class Quotas:
         """For each identity, the loop time at which its burst allowance is full again."""
 
     async def require_quota(
-        self, kind: UsageKind, identity: str, more: int, is_repeat: IsRepeat
+        self, kind: UsageKind, identity: str, extra_usage: int, is_repeat: IsRepeat
     ) -> None:
-        """Check that the identity's current usage plus ``more`` fits its quota.
+        """Check that the identity's current usage plus ``extra_usage`` fits its quota.
 
         Raises:
             LimitReachedError: The quota would be exceeded.
 
         """
         most = self._limits[kind]
-        is_full = most and more and self._usage().of(kind, identity) + more > most
+        is_full = most and extra_usage and self._usage().of(kind, identity) + extra_usage > most
         if is_full and not await is_repeat():
             raise self._make_limit_error((kind, identity))
 
@@ -102,44 +102,44 @@ class Quotas:
         self,
         kind: UsageKind,
         identity: str,
-        more: Callable[[], int],
+        extra_usage: Callable[[], int],
         request: Coroutine[Any, Any, T],
         is_repeat: IsRepeat,
     ) -> T:
         """Await ``request`` with quota reserved for it, and return its outcome.
 
         Args:
-            more: Returns how much the request would add to the identity's usage.
+            extra_usage: Returns how much the request would add to the identity's usage.
             request: A coroutine, which is not started if the quota would be exceeded.
 
         Raises:
             LimitReachedError: The quota would be exceeded.
 
         """
-        key, wanted = (kind, identity), 0
+        key, amount = (kind, identity), 0
         try:
             if self._limits[kind]:
-                wanted = await self._wait_for_quota(key, more, is_repeat)
-                self._in_flight[key] += wanted
+                amount = await self._wait_for_quota(key, extra_usage, is_repeat)
+                self._in_flight[key] += amount
             return await request
         finally:
             request.close()
-            if wanted:
-                self._release_reservation(key, wanted)
+            if amount:
+                self._release_reservation(key, amount)
 
     async def _wait_for_quota(
-        self, key: tuple[UsageKind, str], more: Callable[[], int], is_repeat: IsRepeat
+        self, key: tuple[UsageKind, str], extra_usage: Callable[[], int], is_repeat: IsRepeat
     ) -> int:
         """Wait until the request is certain to fit the quota; return the amount to reserve."""
         most, until_s = self._limits[key[0]], self._loop.time() + IN_FLIGHT_WAIT_S_MAX
-        while wanted := more():
+        while amount := extra_usage():
             has, asked = self._usage().of(*key), self._in_flight[key]
             if key[0] is UsageKind.WAITS:
                 has, asked = max(has, asked), 0  # most waits are counted in both
-            if has + asked + wanted <= most:
+            if has + asked + amount <= most:
                 break
             left_s = until_s - self._loop.time()
-            if has + wanted > most or left_s <= 0:
+            if has + amount > most or left_s <= 0:
                 if await is_repeat():
                     return 0
                 raise self._make_limit_error(key)
@@ -147,7 +147,7 @@ class Quotas:
                 self._next_completion or asyncio.get_running_loop().create_future()
             )
             await asyncio.wait((self._next_completion,), timeout=left_s)
-        return wanted
+        return amount
 
     def _make_limit_error(self, key: tuple[UsageKind, str]) -> LimitReachedError:
         kind, identity = key
@@ -156,10 +156,10 @@ class Quotas:
             f"{identity!r} may have {self._limits[kind]} {kind} at once ({setting}); nothing was"
             " done."
         )
-        return LimitReachedError(message, setting, BURST_S)
+        return LimitReachedError(message, setting, RATE_LIMIT_BURST_S)
 
-    def _release_reservation(self, key: tuple[UsageKind, str], wanted: int) -> None:
-        self._in_flight[key] -= wanted
+    def _release_reservation(self, key: tuple[UsageKind, str], amount: int) -> None:
+        self._in_flight[key] -= amount
         if not self._in_flight[key]:
             del self._in_flight[key]
         if self._next_completion is not None:
@@ -177,13 +177,13 @@ class Quotas:
             return
         now_s = self._loop.time()
         full_s = max(now_s, self._refilled_at_s.get(identity, 0.0)) + 1 / self._requests_per_s
-        if full_s - now_s > BURST_S:
+        if full_s - now_s > RATE_LIMIT_BURST_S:
             setting = "access.max_requests_per_s"
             message = (
                 f"{identity!r} may send {self._requests_per_s} requests a second to a node"
                 f" ({setting}); nothing was done."
             )
-            raise RateExceededError(message, setting, full_s - now_s - BURST_S)
+            raise RateExceededError(message, setting, full_s - now_s - RATE_LIMIT_BURST_S)
         if len(self._refilled_at_s) >= RATE_LIMITED_IDENTITIES_MAX:
             self._refilled_at_s.clear()
         self._refilled_at_s[identity] = full_s

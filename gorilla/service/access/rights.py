@@ -166,7 +166,7 @@ class Permissions:
 
         Each prefix must be allowed by one grant, for all of the owners.
         """
-        return self.missing(grants) is None
+        return self.find_missing_right(grants) is None
 
     def can_manage_token(self, grants: Sequence[AccessGrant]) -> bool:
         """Return whether these permissions allow seeing and revoking a token with ``grants``.
@@ -175,7 +175,9 @@ class Permissions:
         """
         return self.includes_grants(to_operate_grants(grants)) or self.includes_grants(grants)
 
-    def missing(self, grants: Iterable[AccessGrant]) -> tuple[Right, str, tuple[str, ...]] | None:
+    def find_missing_right(
+        self, grants: Iterable[AccessGrant]
+    ) -> tuple[Right, str, tuple[str, ...]] | None:
         """Return the first right in ``grants`` that is missing, with prefix and owners, or None."""
         for grant in grants:
             for right in reversed(Right):
@@ -377,20 +379,20 @@ class Caller:
         if not locks and identity_of(holder) not in {"", name}:
             self._refuse(ForbiddenError(name, Right.LOCK, where="the session of another identity"))
 
-    async def require_quota(self, kind: UsageKind, more: int, is_repeat: IsRepeat) -> None:
-        """Check that the caller's current usage plus ``more`` fits its quota.
+    async def require_quota(self, kind: UsageKind, extra_usage: int, is_repeat: IsRepeat) -> None:
+        """Check that the caller's current usage plus ``extra_usage`` fits its quota.
 
         Raises:
             LimitReachedError: The quota would be exceeded.
 
         """
         if self._quotas is not None:
-            await self._quotas.require_quota(kind, self.identity.name, more, is_repeat)
+            await self._quotas.require_quota(kind, self.identity.name, extra_usage, is_repeat)
 
     def within_quota(
         self,
         kind: UsageKind,
-        more: Callable[[], int],
+        extra_usage: Callable[[], int],
         request: Coroutine[Any, Any, T],
         is_repeat: IsRepeat,
     ) -> Coroutine[Any, Any, T]:
@@ -398,13 +400,13 @@ class Caller:
 
         Args:
             kind: The kind of usage that the request adds to.
-            more: Returns how much the request would add.
+            extra_usage: Returns how much the request would add.
             request: A coroutine, which is not started if the quota would be exceeded.
 
         """
         if self._quotas is None:
             return request
-        return self._quotas.within_quota(kind, self.identity.name, more, request, is_repeat)
+        return self._quotas.within_quota(kind, self.identity.name, extra_usage, request, is_repeat)
 
     def require_grants(self, grants: tuple[AccessGrant, ...], *, are_stored: bool = False) -> None:
         """Check that the caller has every right in ``grants``, and so may delegate them.
@@ -417,7 +419,7 @@ class Caller:
 
         """
         permissions = self.identity.permissions
-        missing = permissions.missing(grants)
+        missing = permissions.find_missing_right(grants)
         if missing is not None:
             right, prefix, given = missing
             owners = permissions.owners(right, prefix)

@@ -20,7 +20,7 @@ from gorilla.service.pacing import ScanScheduler
 from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.submission import SECRET_BYTES, Submitter
 
-TOKENS_PER_STEP: Final = 25
+TOKENS_PER_LISTING_STEP: Final = 25
 """Number of tokens that a listing formats between two pauses: about a millisecond of work."""
 
 T = TypeVar("T")
@@ -114,9 +114,9 @@ class TokenService:
         found: list[T] = []
 
         def step() -> bool:
-            some = tuple(islice(left, TOKENS_PER_STEP))
+            some = tuple(islice(left, TOKENS_PER_LISTING_STEP))
             found.extend(one for one in map(present, some) if one is not None)
-            return len(some) < TOKENS_PER_STEP or len(found) > limit
+            return len(some) < TOKENS_PER_LISTING_STEP or len(found) > limit
 
         await self._scans.run_steps(step)
         return tuple(found[:limit]), len(found) > limit

@@ -24,7 +24,7 @@ log = logging.getLogger("gorilla.service.access.audit_archive")
 BATCH_DELAY_S: Final = 1.0
 """How long the writer collects records before it writes a batch."""
 
-BATCH_MAX: Final = 500
+RECORDS_PER_BATCH_MAX: Final = 500
 """Maximum number of records in one transaction."""
 
 WRITE_TIMEOUT_S: Final = 40.0
@@ -36,7 +36,9 @@ FLUSH_TIMEOUT_S: Final = 2.0
 QUERY_TIMEOUT_S: Final = 5.0
 """Timeout of an audit query."""
 
-NO_DATABASE: Final = "there is no database with a history, so each node knows only its own records"
+NO_DATABASE_MESSAGE: Final = (
+    "there is no database with a history, so each node knows only its own records"
+)
 
 
 class AuditResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,11 +115,11 @@ class AuditArchive:
             ArchiveError: The write failed, or its outcome is unknown.
 
         """
-        cluster_id, records = self._cluster_id(), self.trail.unstored(BATCH_MAX)
+        cluster_id, records = self._cluster_id(), self.trail.unstored(RECORDS_PER_BATCH_MAX)
         if self._store is None or not cluster_id or not records:
             return False
         await self._store.add(cluster_id, records)
-        self.trail.stored(records)
+        self.trail.mark_stored(records)
         self._alarm.clear()
         if self.trail.lost > self._lost:
             lost, self._lost = self.trail.lost - self._lost, self.trail.lost
@@ -126,12 +128,12 @@ class AuditArchive:
                 " long. The log of this node has them",
                 lost,
             )
-        return len(records) == BATCH_MAX
+        return len(records) == RECORDS_PER_BATCH_MAX
 
     async def run_query(self, query: AuditQuery) -> AuditResult:
         """Run an audit query; fall back to this node's memory if the database is unavailable."""
         if self._store is None:
-            return AuditResult(page=self.trail.page(query), local_only_reason=NO_DATABASE)
+            return AuditResult(page=self.trail.page(query), local_only_reason=NO_DATABASE_MESSAGE)
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S), self._querying:
                 await self.write()

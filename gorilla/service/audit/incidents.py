@@ -36,7 +36,7 @@ RECORDS_PER_HOUR_MAX: Final = 500
 
 _HOUR_MS: Final = 3_600_000
 
-_Key = tuple[str, str, str]
+_IncidentKey = tuple[str, str, str]
 
 
 class Incidents:
@@ -46,7 +46,7 @@ class Incidents:
         """Start empty; ``store`` writes a new or updated record to the database."""
         self._node = node
         self._clock = clock
-        self._records: dict[AuditKind, dict[_Key, AuditRecord]] = {}
+        self._records: dict[AuditKind, dict[_IncidentKey, AuditRecord]] = {}
         self._hour = 0
         self._created_this_hour: Counter[AuditKind] = Counter()
         self.store = store
@@ -83,7 +83,7 @@ class Incidents:
         known = kept.pop(key, None)
         if known is not None and 0 <= now_ms - known.first_ms < MERGE_WINDOW_MS:
             record = msgspec.structs.replace(known, count=known.count + 1, last_ms=now_ms)
-        elif not self._admit_record(kind, now_ms):
+        elif not self._count_against_hourly_limit(kind, now_ms):
             return None
         else:
             record = AuditRecord(
@@ -101,7 +101,7 @@ class Incidents:
             del kept[next(iter(kept))]
         return record
 
-    def _admit_record(self, kind: AuditKind, now_ms: int) -> bool:
+    def _count_against_hourly_limit(self, kind: AuditKind, now_ms: int) -> bool:
         hour = now_ms // _HOUR_MS
         if hour != self._hour:
             self._hour = hour
@@ -146,20 +146,20 @@ class IncidentDetector:
         if self._leaderless_ms is None and (leader, term) == (self._leader, self._term):
             return
         since_ms = self._clock.wall_ms() if self._leaderless_ms is None else self._leaderless_ms
-        self._add(AuditKind.ELECTION, leader, by=self._leader, since_ms=since_ms)
+        self._record_incident(AuditKind.ELECTION, leader, by=self._leader, since_ms=since_ms)
         self._leader, self._term, self._leaderless_ms = leader, term, None
 
     def _track_members(self, members: dict[str, bool]) -> None:
         linked = {name for name, is_linked in members.items() if is_linked}
         for name in sorted((self._linked - linked) & members.keys()):
-            self._add(AuditKind.MEMBER_LOST, name)
+            self._record_incident(AuditKind.MEMBER_LOST, name)
         for name in sorted(self._lost & linked):
-            self._add(AuditKind.MEMBER_BACK, name)
+            self._record_incident(AuditKind.MEMBER_BACK, name)
         # A member that was removed is not lost.
         self._lost = ((self._lost | self._linked) - linked) & members.keys()
         self._linked = linked
 
-    def _add(
+    def _record_incident(
         self, kind: AuditKind, target: str, *, by: str = "", since_ms: int | None = None
     ) -> None:
         record = self._incidents.add(kind, target, by=by, since_ms=since_ms)

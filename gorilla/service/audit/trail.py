@@ -88,7 +88,7 @@ class Refusals:
         self._clock = clock
         self._on_add = on_add
         self._on_forget = on_forget
-        self._kinds: dict[tuple[object, ...], Refusal] = {}
+        self._groups: dict[tuple[object, ...], Refusal] = {}
         self._locks: dict[tuple[object, ...], set[str]] = {}
         """For each caller and operation, the locks that are counted separately."""
         self.total: Counter[tuple[str, bool]] = Counter()
@@ -96,7 +96,7 @@ class Refusals:
 
     def __iter__(self) -> Iterator[Refusal]:
         """Yield the refusals, most recent first."""
-        return reversed(self._kinds.values())
+        return reversed(self._groups.values())
 
     def add(
         self,
@@ -115,11 +115,11 @@ class Refusals:
         lock = self._group_lock_name(call, error.lock)
         key = (*call, lock)
         now_ms = self._clock.wall_ms()
-        kind = self._kinds.pop(key, None)
-        if kind is None:
-            if len(self._kinds) >= REFUSAL_GROUPS_MAX:
-                self._evict(next(iter(self._kinds)))
-            kind = Refusal(
+        refusal = self._groups.pop(key, None)
+        if refusal is None:
+            if len(self._groups) >= REFUSAL_GROUPS_MAX:
+                self._evict(next(iter(self._groups)))
+            refusal = Refusal(
                 id=new_record_id(),
                 identity=identity,
                 address=address,
@@ -130,12 +130,12 @@ class Refusals:
                 is_enforced=is_enforced,
                 first_wall_ms=now_ms,
             )
-        self._kinds[key] = kind
-        kind.count += 1
-        kind.last_wall_ms = now_ms
-        if now_ms - kind.logged_wall_ms >= REFUSAL_LOG_INTERVAL_MS:
-            self._log(kind, request_id)
-            kind.logged_wall_ms, kind.logged_count = now_ms, kind.count
+        self._groups[key] = refusal
+        refusal.count += 1
+        refusal.last_wall_ms = now_ms
+        if now_ms - refusal.logged_wall_ms >= REFUSAL_LOG_INTERVAL_MS:
+            self._log(refusal, request_id)
+            refusal.logged_wall_ms, refusal.logged_count = now_ms, refusal.count
         self._on_add()
 
     def _group_lock_name(self, call: tuple[object, ...], lock: str | None) -> str | None:
@@ -151,28 +151,28 @@ class Refusals:
         return lock
 
     def _evict(self, key: tuple[object, ...]) -> None:
-        kind = self._kinds.pop(key)
+        refusal = self._groups.pop(key)
         *call, lock = key
         if lock is not None:
             known = self._locks[tuple(call)]
             known.discard(str(lock))
             if not known:
                 del self._locks[tuple(call)]
-        self._on_forget(kind)
+        self._on_forget(refusal)
 
-    def _log(self, kind: Refusal, request_id: str) -> None:
-        done = "refused" if kind.is_enforced else "would refuse"
-        more = kind.count - kind.logged_count - 1
+    def _log(self, refusal: Refusal, request_id: str) -> None:
+        done = "refused" if refusal.is_enforced else "would refuse"
+        more = refusal.count - refusal.logged_count - 1
         again = f" (and {more} times since the last line)" if more else ""
         _refusal_log.warning(
             "%s %s from %s by %r%s: %s",
             done,
-            kind.operation,
-            kind.address or "an unknown address",
-            kind.identity or "nobody",
+            refusal.operation,
+            refusal.address or "an unknown address",
+            refusal.identity or "nobody",
             again,
-            kind.reason,
-            extra={"request_id": request_id, "fields": _refusal_log_fields(kind)},
+            refusal.reason,
+            extra={"request_id": request_id, "fields": _refusal_log_fields(refusal)},
         )
 
 
@@ -247,20 +247,20 @@ class AuditTrail:
     def unstored(self, limit: int) -> list[AuditRecord]:
         """Return up to ``limit`` records that are missing or outdated in the database."""
         waiting = [*self._unstored.values()][:limit]
-        for kind in self.refusals:
+        for refusal in self.refusals:
             if len(waiting) >= limit:
                 break
-            if kind.count > kind.stored_count:
-                waiting.append(self._to_audit_record(kind))
+            if refusal.count > refusal.stored_count:
+                waiting.append(self._to_audit_record(refusal))
         return waiting
 
-    def stored(self, records: list[AuditRecord]) -> None:
+    def mark_stored(self, records: list[AuditRecord]) -> None:
         """Mark records returned by :meth:`unstored` as written to the database."""
         counts = {record.id: record.count for record in records}
         for record_id in counts:
             self._unstored.pop(record_id, None)
-        for kind in self.refusals:
-            kind.stored_count = counts.get(kind.id, kind.stored_count)
+        for refusal in self.refusals:
+            refusal.stored_count = counts.get(refusal.id, refusal.stored_count)
 
     def _queue_for_storage(self, record: AuditRecord) -> None:
         """Queue a record for the database, if there is one."""
@@ -272,59 +272,59 @@ class AuditTrail:
         self._unstored[record.id] = record
         self._on_unstored()
 
-    def _on_refusal_evicted(self, kind: Refusal) -> None:
+    def _on_refusal_evicted(self, refusal: Refusal) -> None:
         if not self._is_stored:
             self.lost += 1
-        elif kind.count > kind.stored_count:
-            self._queue_for_storage(self._to_audit_record(kind))
+        elif refusal.count > refusal.stored_count:
+            self._queue_for_storage(self._to_audit_record(refusal))
 
-    def _to_audit_record(self, kind: Refusal) -> AuditRecord:
+    def _to_audit_record(self, refusal: Refusal) -> AuditRecord:
         return AuditRecord(
-            id=kind.id,
+            id=refusal.id,
             node=self._node,
-            kind=AuditKind.REFUSED if kind.is_enforced else AuditKind.WARNED,
-            identity=sanitise_text(kind.identity),
-            address=kind.address,
-            operation=kind.operation,
-            right=kind.right,
-            target=None if kind.lock is None else sanitise_text(kind.lock),
-            reason=sanitise_text(kind.reason),
-            count=kind.count,
-            first_ms=kind.first_wall_ms,
-            last_ms=kind.last_wall_ms,
+            kind=AuditKind.REFUSED if refusal.is_enforced else AuditKind.WARNED,
+            identity=sanitise_text(refusal.identity),
+            address=refusal.address,
+            operation=refusal.operation,
+            right=refusal.right,
+            target=None if refusal.lock is None else sanitise_text(refusal.lock),
+            reason=sanitise_text(refusal.reason),
+            count=refusal.count,
+            first_ms=refusal.first_wall_ms,
+            last_ms=refusal.last_wall_ms,
         )
 
 
-def _refusal_log_fields(kind: Refusal) -> dict[str, object]:
+def _refusal_log_fields(refusal: Refusal) -> dict[str, object]:
     return {
-        "event": "refused" if kind.is_enforced else "would_refuse",
-        "identity": kind.identity,
-        "address": kind.address,
-        "operation": kind.operation,
-        "right": kind.right,
-        "target": kind.lock,
-        "count": kind.count - kind.logged_count,
+        "event": "refused" if refusal.is_enforced else "would_refuse",
+        "identity": refusal.identity,
+        "address": refusal.address,
+        "operation": refusal.operation,
+        "right": refusal.right,
+        "target": refusal.lock,
+        "count": refusal.count - refusal.logged_count,
     }
 
 
-def _log_action(act: AuditRecord, request_id: str) -> None:
+def _log_action(action: AuditRecord, request_id: str) -> None:
     fields = {
         "event": "act",
-        "identity": act.identity,
-        "address": act.address,
-        "operation": act.operation,
-        "target": act.target,
-        "by": act.by,
-        "reason": act.reason,
-        "outcome": act.outcome,
+        "identity": action.identity,
+        "address": action.address,
+        "operation": action.operation,
+        "target": action.target,
+        "by": action.by,
+        "reason": action.reason,
+        "outcome": action.outcome,
     }
     log.info(
         "%s%s by %r from %s: %s%s",
-        act.operation,
-        f" of {act.target!r}" if act.target is not None else "",
-        act.identity or act.by or "nobody",
-        act.address or "an unknown address",
-        act.outcome,
-        f" (reason: {act.reason})" if act.reason else "",
+        action.operation,
+        f" of {action.target!r}" if action.target is not None else "",
+        action.identity or action.by or "nobody",
+        action.address or "an unknown address",
+        action.outcome,
+        f" (reason: {action.reason})" if action.reason else "",
         extra={"request_id": request_id, "fields": fields},
     )

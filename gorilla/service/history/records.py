@@ -38,9 +38,9 @@ from gorilla.domain.outcomes import Lease
 GAPS_MAX = 100
 """Maximum number of gaps in one query result."""
 
-SESSION_ENDED: Final = "its session was ended"
-SESSION_EXPIRED: Final = "its session ran out"
-GAP_LIFTED: Final = "lifted the gap of its policy"
+SESSION_ENDED_REASON: Final = "its session was ended"
+SESSION_EXPIRED_REASON: Final = "its session ran out"
+GAP_WAIVED_REASON: Final = "lifted the gap of its policy"
 
 _UNRECORDED_WAIT_REASONS: Final = (WaitEndReason.GOT_ANOTHER, WaitEndReason.ALREADY_DONE)
 """The end reasons of waits that get no history record, because the waiter was granted another lock
@@ -359,7 +359,7 @@ def fold_events(events: Sequence[Event]) -> HistoryChanges:
                 if event.why not in _UNRECORDED_WAIT_REASONS:
                     waits.append(_wait_from_event(event))
             case GapLifted():
-                holds[event.fencing_token] = _hold_from_gap_lift(event)
+                holds[event.fencing_token] = _hold_from_gap_waived_event(event)
             case CheckpointSaved():
                 _find_or_add_hold(holds, event, event.wall_ms).checkpoint_ms = event.wall_ms
             case (
@@ -429,7 +429,7 @@ def _hold_from_grant(event: Acquired) -> Hold:
     return hold
 
 
-def _hold_from_gap_lift(event: GapLifted) -> Hold:
+def _hold_from_gap_waived_event(event: GapLifted) -> Hold:
     """Return a zero-length hold recording that an operator waived the gap between grants."""
     owner = _replace_nulls(event.holder)
     return Hold(
@@ -441,7 +441,7 @@ def _hold_from_gap_lift(event: GapLifted) -> Hold:
         slots=1,
         session=0,
         waited_ms=0,
-        reason=GAP_LIFTED,
+        reason=GAP_WAIVED_REASON,
         extensions=0,
         ended_ms=event.wall_ms,
         ended_by=EndedBy.FORCED,
@@ -470,11 +470,11 @@ def _apply_end(hold: Hold, event: _HoldEndEvent) -> None:
         case ReleasedEvent() if not event.session:
             hold.ended_by = EndedBy.RELEASED
         case ReleasedEvent():
-            hold.ended_by, hold.end_reason = EndedBy.SESSION, SESSION_ENDED
+            hold.ended_by, hold.end_reason = EndedBy.SESSION, SESSION_ENDED_REASON
         case Expired() if not event.session:
             hold.ended_by = EndedBy.EXPIRED
         case Expired():
-            hold.ended_by, hold.end_reason = EndedBy.SESSION, SESSION_EXPIRED
+            hold.ended_by, hold.end_reason = EndedBy.SESSION, SESSION_EXPIRED_REASON
         case Forced():
             hold.ended_by = EndedBy.FORCED
             hold.end_reason, hold.forced_by = _replace_nulls(event.reason), _replace_nulls(event.by)

@@ -31,7 +31,7 @@ from gorilla.service.history.turns import WriterRank, WriterSchedule
 from gorilla.service.ports import Clock, EventSource
 
 _health_log = logging.getLogger("gorilla.service.history_health")
-_pace_log = logging.getLogger("gorilla.service.history_pace")
+_event_loss_log = logging.getLogger("gorilla.service.history_pace")
 
 RETRY_S_MIN: Final = 0.5
 RETRY_S_MAX: Final = 30.0
@@ -58,7 +58,7 @@ STEP_TIMEOUT_S: Final = 40.0
 FLUSH_TIMEOUT_S: Final = 2.0
 """How long a stopping node continues to write; another node writes the rest."""
 
-URGENT_FRACTION_DIVISOR: Final = 4
+AT_RISK_EVENTS_DIVISOR: Final = 4
 """Events in the oldest 1/N of the event log are about to be dropped, where N is this value. Writing
 them takes priority over reconciling holds."""
 
@@ -214,10 +214,10 @@ class HistoryWriter:
         is_confirmed, self._is_confirmed = self._is_confirmed, False
         is_read = state is None or not is_confirmed or self._defers_to_other_writer()
         if state is None or is_read:
-            state = await self._read(history, writer, rank)
+            state = await self._read_state(history, writer, rank)
         else:
-            state = await self._write(history, writer, state)
-        self._alarm.note_response()
+            state = await self._write_next(history, writer, state)
+        self._alarm.record_database_response()
         self._state, self._is_confirmed = state, state is not None and state.term <= rank.term
         if not self._is_confirmed or (is_read and self._defers_to_other_writer()):
             # Another node is writing; poll again later.
@@ -286,9 +286,9 @@ class HistoryWriter:
         """Return whether the next event to write is about to be dropped from the event log."""
         oldest = self._events.first_number
         kept = self._events.last_number + 1 - oldest
-        return state.number + 1 - oldest < kept // URGENT_FRACTION_DIVISOR
+        return state.number + 1 - oldest < kept // AT_RISK_EVENTS_DIVISOR
 
-    async def _read(
+    async def _read_state(
         self, history: History, writer: WriterTerm, rank: WriterRank
     ) -> HistoryState | None:
         """Read the history's position; None if another node has yet to begin the history."""
@@ -296,13 +296,13 @@ class HistoryWriter:
         state = await history.state(writer.cluster_id)
         self._schedule.note_read(rank, state)
         if state is None and self._schedule.may_write(rank, 0):
-            state = await self._begin(history, writer)
+            state = await self._begin_history(history, writer)
         if state is None or self._state is None or state.number != self._state.number:
             self._settling = None
         self._read_at_number = last_number
         return state
 
-    async def _begin(self, history: History, writer: WriterTerm) -> HistoryState:
+    async def _begin_history(self, history: History, writer: WriterTerm) -> HistoryState:
         """Begin the history with the oldest event that this node has."""
         number = self._events.first_number - 1
         start = HistoryStart(
@@ -313,7 +313,7 @@ class HistoryWriter:
         )
         return await history.begin(writer, start)
 
-    async def _write(
+    async def _write_next(
         self, history: History, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         if self._schedule.is_idle(state):
@@ -372,18 +372,18 @@ class HistoryWriter:
         self, history: History, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         """Reconcile the next batch of holds in the history with the lock table."""
-        at = self._settling
-        if at is None or at.writer != writer:
+        progress = self._settling
+        if progress is None or progress.writer != writer:
             self._settling = _ReconcileProgress(writer)
             # This call fences off the writers of earlier terms.
             after = await history.settle(writer, state.number)
-        elif not at.is_past_open:
-            after = await self._settle_open(history, at, state)
-        elif leases := self._source.leases(at.name, RECONCILED_HOLDS_MAX):
+        elif not progress.is_past_open:
+            after = await self._settle_open(history, progress, state)
+        elif leases := self._source.leases(progress.name, RECONCILED_HOLDS_MAX):
             after = await history.settle(
                 writer, state.number, seen=tuple(map(hold_from_lease, leases))
             )
-            at.name = leases[-1].lock
+            progress.name = leases[-1].lock
         else:
             self._settling = None
             return await history.settle(writer, state.number, is_done=True)
@@ -392,19 +392,23 @@ class HistoryWriter:
         return after
 
     async def _settle_open(
-        self, history: History, at: _ReconcileProgress, state: HistoryState
+        self, history: History, progress: _ReconcileProgress, state: HistoryState
     ) -> HistoryState:
         """Compare the next batch of open holds with the lock table, and close those that ended."""
-        holds = await history.open_holds(at.writer.cluster_id, at.token, RECONCILED_HOLDS_MAX)
+        holds = await history.open_holds(
+            progress.writer.cluster_id, progress.token, RECONCILED_HOLDS_MAX
+        )
         leases = [(token, self._source.lease(name, token)) for token, name in holds]
         held = [hold_from_lease(lease) for _, lease in leases if lease is not None]
         # Another node may have written holds whose grants this node has not applied yet.
         newest = self._source.fencing_counter()
         lost = [token for token, lease in leases if lease is None and token <= newest]
         now_ms = self._source.stamped_wall_ms()
-        after = await history.settle(at.writer, state.number, seen=held, lost=lost, now_ms=now_ms)
-        at.token = holds[-1][0] if holds else at.token
-        at.is_past_open = len(holds) < RECONCILED_HOLDS_MAX
+        after = await history.settle(
+            progress.writer, state.number, seen=held, lost=lost, now_ms=now_ms
+        )
+        progress.token = holds[-1][0] if holds else progress.token
+        progress.is_past_open = len(holds) < RECONCILED_HOLDS_MAX
         return after
 
     async def _prune(
@@ -469,7 +473,7 @@ class _EventLossLogger:
 
         """
         if self._lost:
-            _pace_log.info("the history is up to date again; it lacks %d events", self._lost)
+            _event_loss_log.info("the history is up to date again; it lacks %d events", self._lost)
         self._since = self._clock.monotonic(), last_number, written
         self._failure, self._lost, self._warned_s = None, 0, None
 
@@ -493,14 +497,16 @@ class _EventLossLogger:
         self._warned_s = now_s
         missing = f"the history lacks the events {gap.first_number} to {gap.last_number}"
         if failure is not None:
-            _pace_log.warning("%s: it could not be written for too long: %s", missing, failure)
+            _event_loss_log.warning(
+                "%s: it could not be written for too long: %s", missing, failure
+            )
         elif since is None:
-            _pace_log.warning(
+            _event_loss_log.warning(
                 "%s: every node had dropped them before this one started to write", missing
             )
         else:
             seconds = max(0.001, now_s - since[0])
-            _pace_log.warning(
+            _event_loss_log.warning(
                 "%s: the database can't keep up (locks keep working). %.0f events a second happen, "
                 "but only %.0f are written: give the database more processor time, a faster disk "
                 "or a shorter network path (docs/operations/history.md)",

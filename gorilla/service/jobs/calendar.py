@@ -30,10 +30,10 @@ START_AHEAD_MS_MAX: Final = 3_600_000
 """How far a job's start time may be ahead of the node's clock; a later start would use up a future
 run."""
 
-GRACE_MS: Final = 3_600_000
+DEFAULT_GRACE_MS: Final = 3_600_000
 GRACE_FRACTION_MAX: Final = 0.5
-"""The default grace period is ``GRACE_MS``, but at most this fraction of the interval, so that
-every missed due time is reported."""
+"""The default grace period is ``DEFAULT_GRACE_MS``, but at most this fraction of the interval, so
+that every missed due time is reported."""
 
 _CLOCK_CHANGES_MAX: Final = 20
 """Maximum number of UTC offset changes that the search for a due time crosses: about ten years."""
@@ -57,10 +57,10 @@ _MONTHS: Final = "jan feb mar apr may jun jul aug sep oct nov dec"
 _WEEKDAYS: Final = "sun mon tue wed thu fri sat"
 _CRON_FIELD_COUNT: Final = 5
 _EVERY_HOUR: Final = frozenset({"*", "*/1", "0-23"})
-_ZONE_NAME: Final = re.compile(r"[A-Z][\w+-]*(/[\w+-]+)*", re.ASCII)
+_ZONE_NAME_PATTERN: Final = re.compile(r"[A-Z][\w+-]*(/[\w+-]+)*", re.ASCII)
 """Matches IANA zone names, which unlike ``localtime`` mean the same on every node."""
 
-_FORMAT_MESSAGE: Final = (
+_INVALID_CRON_MESSAGE: Final = (
     "must be a cron expression of minute, hour, day, month and weekday, like '0 22 * * 1-5', or "
     "@hourly, @daily, @weekly, @monthly or @yearly"
 )
@@ -101,9 +101,11 @@ class Calendar:
         try:
             self._parsed = CronSim(self.expression, datetime.fromtimestamp(0, UTC))
         except CronSimError as error:
-            raise ScheduleError("schedule", f"{_FORMAT_MESSAGE} ({str(error).lower()})") from error
+            raise ScheduleError(
+                "schedule", f"{_INVALID_CRON_MESSAGE} ({str(error).lower()})"
+            ) from error
         if len(self.expression) > EXPRESSION_CHARS_MAX:  # upper case can be longer
-            raise ScheduleError("schedule", _FORMAT_MESSAGE)
+            raise ScheduleError("schedule", _INVALID_CRON_MESSAGE)
         minute, hour, *others = self.expression.split()
         # The next matching day may be decades away or never come; searching for it would stall the
         # node.
@@ -148,12 +150,14 @@ class Calendar:
 
     def grace_ms(self, due_ms: int, stated_ms: int) -> int:
         """Return the grace period of a due time: ``stated_ms`` if set, or else the default."""
-        return stated_ms or min(GRACE_MS, int(GRACE_FRACTION_MAX * (self.after(due_ms) - due_ms)))
+        return stated_ms or min(
+            DEFAULT_GRACE_MS, int(GRACE_FRACTION_MAX * (self.after(due_ms) - due_ms))
+        )
 
 
 def _parse_zone(name: str) -> ZoneInfo:
     try:
-        return ZoneInfo(name if _ZONE_NAME.fullmatch(name) else "")
+        return ZoneInfo(name if _ZONE_NAME_PATTERN.fullmatch(name) else "")
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:
         message = (
             "must be the IANA name of a time zone, with its capitals, like Europe/Berlin or UTC"

@@ -32,11 +32,11 @@ class JobState(StrEnum):
     UNSCHEDULED = "unscheduled"
 
 
-_RANKS: Final = {state: 2 * place for place, state in enumerate(JobState)}
-_LAST_PROBLEM_RANK: Final = _RANKS[JobState.RUNNING] - 1
+_SEVERITY_RANKS: Final = {state: 2 * place for place, state in enumerate(JobState)}
+_LAST_PROBLEM_RANK: Final = _SEVERITY_RANKS[JobState.RUNNING] - 1
 """The sort rank of a job that is still running at its next due time, which is the least severe
 problem."""
-_FAILURES: Final = (RunEnd.FAILED, RunEnd.LOST)
+_FAILED_RUN_ENDS: Final = (RunEnd.FAILED, RunEnd.LOST)
 
 
 class ActiveRun(msgspec.Struct, frozen=True):
@@ -89,8 +89,10 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
         return self.runs.done[-1] if self.runs.done else None
 
 
-def _rank(state: JobState, *, is_overrun: bool) -> int:
-    return _LAST_PROBLEM_RANK if is_overrun and state is JobState.RUNNING else _RANKS[state]
+def _severity_rank(state: JobState, *, is_overrun: bool) -> int:
+    return (
+        _LAST_PROBLEM_RANK if is_overrun and state is JobState.RUNNING else _SEVERITY_RANKS[state]
+    )
 
 
 def compute_job_status(table: TableReader, runs: Runs, now_ms: int) -> JobStatus:
@@ -104,23 +106,26 @@ def compute_job_status(table: TableReader, runs: Runs, now_ms: int) -> JobStatus
             schedules.append(_schedule_status(runs, schedule, active, now_ms))
     _mark_replaced_schedules(runs, schedules)
     schedules.sort(
-        key=lambda one: (bool(one.replaced_by), _rank(one.state, is_overrun=one.is_overrun))
+        key=lambda one: (
+            bool(one.replaced_by),
+            _severity_rank(one.state, is_overrun=one.is_overrun),
+        )
     )
     states = [one.state for one in schedules if one.replaced_by is None]
     # Scheduled runs fail through their schedules; among other runs, only the latest counts.
     last = runs.last
     if active is not None:
         states.append(JobState.RUNNING)
-    elif last and last.end in _FAILURES and not (states and last.due_wall_ms):
+    elif last and last.end in _FAILED_RUN_ENDS and not (states and last.due_wall_ms):
         states.append(JobState.FAILED)
-    state = min(states, key=_RANKS.__getitem__, default=JobState.UNSCHEDULED)
+    state = min(states, key=_SEVERITY_RANKS.__getitem__, default=JobState.UNSCHEDULED)
     is_overrun = any(one.is_overrun for one in schedules)
     return JobStatus(
         runs=runs,
         active=active,
         state=state,
         is_overrun=is_overrun,
-        rank=_rank(state, is_overrun=is_overrun),
+        rank=_severity_rank(state, is_overrun=is_overrun),
         schedules=tuple(schedules),
         since_wall_ms=now_ms if schedules else 0,
         until_wall_ms=min((one.until_wall_ms for one in schedules), default=LAST_WALL_MS),
@@ -150,15 +155,15 @@ def _schedule_status(
     if active is not None and not _belongs_to_schedule(schedule, active.work):
         active = None
     latest = _latest_run(runs, schedule, active)
-    settled = done if latest is None else done | {latest.label}
+    run_labels = done if latest is None else done | {latest.label}
     # The first due time without a run, and the time from which it counts as missed.
     after_ms = max(schedule.first_due_wall_ms - 1, latest.due_wall_ms if latest else 0)
-    open_ms = _next_unsettled_due(calendar, after_ms, settled)
+    open_ms = _next_due_without_run(calendar, after_ms, run_labels)
     missed_ms = open_ms + calendar.grace_ms(open_ms, schedule.grace_ms)
     overrun_ms = LAST_WALL_MS
     if active is not None:
         began_ms = max(active.work.due_wall_ms, active.lease.created_wall_ms)
-        overrun_ms = _next_unsettled_due(calendar, began_ms, {active.work.label})
+        overrun_ms = _next_due_without_run(calendar, began_ms, {active.work.label})
     if now_ms >= missed_ms:
         state, due_ms = JobState.MISSED, open_ms
     elif isinstance(latest, JobRun) and latest.label not in done:
@@ -185,7 +190,7 @@ def _belongs_to_schedule(schedule: Schedule, run: JobRun | Work) -> bool:
 
 def _latest_run(runs: Runs, schedule: Schedule, active: ActiveRun | None) -> JobRun | Work | None:
     """Return the run for the latest due time, ignoring ended runs that reported no outcome."""
-    failures = (run for run in runs.undone if run.end in _FAILURES)
+    failures = (run for run in runs.undone if run.end in _FAILED_RUN_ENDS)
     ended = (run for run in (*runs.done, *failures) if _belongs_to_schedule(schedule, run))
     latest = max(ended, key=lambda run: run.due_wall_ms, default=None)
     if active is None:
@@ -195,10 +200,10 @@ def _latest_run(runs: Runs, schedule: Schedule, active: ActiveRun | None) -> Job
     return latest if latest and is_later and latest.label != active.work.label else active.work
 
 
-def _next_unsettled_due(calendar: Calendar, after_ms: int, settled: set[str]) -> int:
-    """Return the first due time after ``after_ms`` whose label is not among ``settled``."""
+def _next_due_without_run(calendar: Calendar, after_ms: int, run_labels: set[str]) -> int:
+    """Return the first due time after ``after_ms`` whose label is not among ``run_labels``."""
     due_ms = calendar.after(after_ms)
-    while due_ms < LAST_WALL_MS and calendar.label(due_ms) in settled:
+    while due_ms < LAST_WALL_MS and calendar.label(due_ms) in run_labels:
         due_ms = calendar.after(due_ms)
     return due_ms
 
@@ -206,7 +211,7 @@ def _next_unsettled_due(calendar: Calendar, after_ms: int, settled: set[str]) ->
 RunListEntry = JobRun | ActiveRun | MissedRun
 
 
-def recent_runs(status: JobStatus, now_ms: int, most: int, labels_kept: int) -> list[RunListEntry]:
+def recent_runs(status: JobStatus, now_ms: int, limit: int, labels_kept: int) -> list[RunListEntry]:
     """Return the latest runs and missed due times, the latest first."""
     runs, active = status.runs, status.active
     ended = {run.fencing_token: run for run in (*runs.done, *runs.undone, runs.last) if run}
@@ -216,13 +221,15 @@ def recent_runs(status: JobStatus, now_ms: int, most: int, labels_kept: int) -> 
     sources: list[Iterator[RunListEntry] | list[RunListEntry]] = [
         sorted(ended.values(), key=_run_sort_key, reverse=True),
         *(
-            _iter_overdue_runs(one, _successes_known_from_ms(one, runs, is_full=is_full), now_ms)
+            _iter_overdue_runs(
+                one, _successes_retained_since_ms(one, runs, is_full=is_full), now_ms
+            )
             for one in live
         ),
     ]
     entries = merge(*sources, key=_run_sort_key, reverse=True)
     shown = (one for one in entries if not (isinstance(one, MissedRun) and one.label in labels))
-    return [*([active] if active else []), *islice(shown, most - bool(active))]
+    return [*([active] if active else []), *islice(shown, limit - bool(active))]
 
 
 def _run_sort_key(entry: RunListEntry) -> tuple[int, int]:
@@ -232,7 +239,7 @@ def _run_sort_key(entry: RunListEntry) -> tuple[int, int]:
     return entry.due_wall_ms, 0
 
 
-def _successes_known_from_ms(status: ScheduleStatus, runs: Runs, *, is_full: bool) -> int:
+def _successes_retained_since_ms(status: ScheduleStatus, runs: Runs, *, is_full: bool) -> int:
     """Return the time since which all successful runs are retained, so misses can be detected."""
     schedule = status.schedule
     own = (run for run in runs.done if parse_label_expression(run.label) == schedule.expression)

@@ -36,10 +36,10 @@ a CPU."""
 
 SWEEP_PAUSE_S_MAX: Final = 10.0
 
-_STATUS_COST: Final = 50
-_VIEW_COST: Final = 250
-"""The cost of listing one job's runs, where examining one lease costs 1. ``_STATUS_COST`` is the
-cost of computing one schedule's state, in the same unit."""
+_SCAN_COST_PER_STATUS: Final = 50
+_SCAN_COST_PER_VIEW: Final = 250
+"""The cost of listing one job's runs, where examining one lease costs 1. ``_SCAN_COST_PER_STATUS``
+is the cost of computing one schedule's state, in the same unit."""
 
 JobSortKey = tuple[int, str]
 """A job's sort key in lists: its rank and its name."""
@@ -108,11 +108,11 @@ class JobMonitor:
             return 0.0
         found: dict[str, JobStatus] = {}
 
-        def note(status: JobStatus) -> None:
+        def on_status(status: JobStatus) -> None:
             found[status.runs.lock] = status
 
         steps = await self._steps.run_iterator(
-            self._compute_statuses(("",), self._replica.wall_ms(), note)
+            self._compute_statuses(("",), self._replica.wall_ms(), on_status)
         )
         self._swept, self._known = found, found.copy()
         return min(SWEEP_PAUSE_S_MAX, steps * SWEEP_PAUSE_PER_STEP_S)
@@ -127,7 +127,7 @@ class JobMonitor:
         runs = self._replica.table.results.runs.items.get(lock)
         if runs is None:
             return None
-        return self._view(
+        return self._build_job_view(
             compute_job_status(self._replica.table, runs, now_ms), now_ms, RUNS_PER_JOB_IN_DETAIL
         )
 
@@ -170,13 +170,13 @@ class JobMonitor:
         alike: defaultdict[tuple[int, bool], list[JobStatus]] = defaultdict(list)
         ranked: dict[int, list[JobStatus]] = {}
 
-        def note(status: JobStatus) -> None:
+        def on_status(status: JobStatus) -> None:
             alike[status.rank, bool(status.schedules)].append(status)
             if is_wanted(status) and (status.rank, status.runs.lock) > after:
                 ranked.setdefault(status.rank, []).append(status)
 
         scope = tuple(intersect_prefixes(sorted(spellings(prefix)), seen))
-        await self._steps.run_iterator(self._compute_statuses(scope, now_ms, note))
+        await self._steps.run_iterator(self._compute_statuses(scope, now_ms, on_status))
         counts = JobCounts()
         for statuses in alike.values():
             counts.add(statuses[0], len(statuses))
@@ -185,8 +185,8 @@ class JobMonitor:
 
         def describe() -> Iterator[int]:
             for status in found[:limit]:
-                views.append(self._view(status, now_ms, RUNS_PER_JOB_IN_LIST))
-                yield _VIEW_COST * max(1, len(status.schedules))
+                views.append(self._build_job_view(status, now_ms, RUNS_PER_JOB_IN_LIST))
+                yield _SCAN_COST_PER_VIEW * max(1, len(status.schedules))
 
         await self._steps.run_iterator(describe())
         return JobPage(views, len(found) > limit, counts, now_ms)
@@ -198,15 +198,15 @@ class JobMonitor:
         def make() -> Iterator[int]:
             for view in page.jobs:
                 bodies.append(body_of(view))
-                yield _STATUS_COST * (1 + len(view.status.schedules))
+                yield _SCAN_COST_PER_STATUS * (1 + len(view.status.schedules))
 
         await self._steps.run_iterator(make())
         return tuple(bodies)
 
     def _compute_statuses(
-        self, scope: tuple[str, ...], now_ms: int, note: Callable[[JobStatus], None]
+        self, scope: tuple[str, ...], now_ms: int, on_status: Callable[[JobStatus], None]
     ) -> Iterator[int]:
-        """Call ``note`` with each job's state, in name order; yield the cost of each job."""
+        """Call ``on_status`` with each job's state, in name order; yield the cost of each job."""
         names = self._replica.table.results.runs.names
         for lock in [lock for prefix in scope for lock in names.starting_with(prefix, "")]:
             table, status, work = self._replica.table, self._known.get(lock), 1
@@ -218,11 +218,11 @@ class JobMonitor:
                 status and is_current and status.since_wall_ms <= now_ms < status.until_wall_ms
             ):
                 status = self._known[lock] = compute_job_status(table, runs, now_ms)
-                work += 1 + _STATUS_COST * len(runs.schedules)
-            note(status)
+                work += 1 + _SCAN_COST_PER_STATUS * len(runs.schedules)
+            on_status(status)
             yield work
 
-    def _view(self, status: JobStatus, now_ms: int, most: int) -> JobView:
+    def _build_job_view(self, status: JobStatus, now_ms: int, runs_max: int) -> JobView:
         table = self._replica.table
-        runs = recent_runs(status, now_ms, most, table.bounds.labels_per_lock)
+        runs = recent_runs(status, now_ms, runs_max, table.bounds.labels_per_lock)
         return JobView(status, runs, len(table.waiters.queue(status.runs.lock)), now_ms)

@@ -21,7 +21,7 @@ flood under one prefix can't evict the others."""
 EVENT_LISTS_MAX: Final = 64
 """Maximum number of (kind, prefix) lists; the least recently updated list is dropped."""
 
-_KINDS: Final = (Forced, Expired, Finished)
+_ABNORMAL_END_TYPES: Final = (Forced, Expired, Finished)
 
 
 class RecentAbnormalEnds:
@@ -42,7 +42,7 @@ class RecentAbnormalEnds:
             self._since_wall_ms = events[0].wall_ms
         self._number = events[-1].number
         kept = self._events_by_key
-        for event in [event for event in events if type(event) in _KINDS]:
+        for event in [event for event in events if type(event) in _ABNORMAL_END_TYPES]:
             assert isinstance(event, AbnormalEnd)
             if isinstance(event, Finished) and event.succeeded:
                 continue
@@ -62,7 +62,10 @@ class RecentAbnormalEnds:
                 (event for event in reversed(kept) if event.lock.startswith(scope)), limit
             )
         found.sort(key=lambda event: -event.number)
-        by_kind = ([event for event in found if type(event) is kind][:limit] for kind in _KINDS)
+        by_kind = (
+            [event for event in found if type(event) is kind][:limit]
+            for kind in _ABNORMAL_END_TYPES
+        )
         return sorted(chain(*by_kind), key=lambda event: -event.number)
 
     def since_wall_ms(self, scope: tuple[str, ...], now_wall_ms: int) -> int | None:

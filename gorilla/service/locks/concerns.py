@@ -21,8 +21,8 @@ from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.table import TableReader
 from gorilla.service.errors import GorillaError
 from gorilla.service.history.queries import HistoryService
-from gorilla.service.history.records import GAP_LIFTED, HistoryQuery, Hold
-from gorilla.service.locks.reads import HOLDS_REMEMBERED, LockReader
+from gorilla.service.history.records import GAP_WAIVED_REASON, HistoryQuery, Hold
+from gorilla.service.locks.reads import HOLD_TIMES_PER_LOCK_MAX, LockReader
 from gorilla.service.pacing import ScanScheduler
 from gorilla.service.ports import Consensus
 from gorilla.service.time import EventLoop
@@ -30,14 +30,14 @@ from gorilla.service.time import EventLoop
 PAST_HOLDS_MIN: Final = 3
 """Minimum number of past holds needed to estimate a lock's usual hold duration."""
 
-TRIM_OUTLIERS_FROM: Final = 5
+HOLDS_TO_TRIM_OUTLIERS_MIN: Final = 5
 """Minimum number of past holds for discarding the longest and the shortest as outliers, so that one
 hung hold does not mask the next."""
 
-OVERDUE_FACTOR: Final = 3
+OVERDUE_HOLD_FACTOR: Final = 3
 """A hold is overdue once it lasts this many times the longest usual duration."""
 
-SILENT_TTL_FRACTION: Final = 0.5
+UNEXTENDED_TTL_FRACTION: Final = 0.5
 """A holder counts as silent once this fraction of its lease's timeout has passed without an
 extension. Clients normally extend after a third of the timeout."""
 
@@ -56,9 +56,9 @@ specific lock, rather than any lock of a pool."""
 HISTORY_LOOKUPS_MAX: Final = 4
 """Maximum number of locks whose past holds one sweep reads from the history."""
 
-LOOKUP_RETRY_S: Final = 60.0
+HISTORY_LOOKUP_RETRY_S: Final = 60.0
 
-UsualDuration = tuple[int, int]
+UsualHoldRange = tuple[int, int]
 """The shortest and the longest usual duration of a lock's holds (milliseconds)."""
 
 
@@ -98,7 +98,7 @@ class Concern(msgspec.Struct, frozen=True, kw_only=True):
     """Time of the last extension (silent), of the grant (overdue) or of the run's end (failed)."""
     length_ms: int = 0
     """Duration of the silence, or of the overdue hold."""
-    usual: UsualDuration | None = None
+    usual: UsualHoldRange | None = None
     queue: QueueSummary | None = None
 
 
@@ -107,17 +107,17 @@ def summarise_queue(table: TableReader, lock: str) -> QueueSummary | None:
     return QueueSummary(lock, len(waiters), next(iter(waiters.values()))) if waiters else None
 
 
-def usual_duration(lengths_ms: Sequence[int]) -> UsualDuration | None:
+def usual_duration(lengths_ms: Sequence[int]) -> UsualHoldRange | None:
     """Return the range of usual hold durations; None if too few holds are known."""
     ordered = sorted(lengths_ms)
     if len(ordered) < PAST_HOLDS_MIN:
         return None
-    kept = ordered[1:-1] if len(ordered) >= TRIM_OUTLIERS_FROM else ordered
+    kept = ordered[1:-1] if len(ordered) >= HOLDS_TO_TRIM_OUTLIERS_MIN else ordered
     return kept[0], kept[-1]
 
 
 def find_concern(
-    table: TableReader, lock: str, usual: UsualDuration | None, settings: ConcernSettings
+    table: TableReader, lock: str, usual: UsualHoldRange | None, settings: ConcernSettings
 ) -> Concern | None:
     """Return why ``lock`` needs attention, or None."""
     holders, waiters = table.holders(lock), table.waiters.queue(lock)
@@ -131,7 +131,7 @@ def find_concern(
         return None
     found = partial(Concern, lock=lock, usual=usual, queue=summarise_queue(table, lock))
     for lease in holders:
-        if silent_ms := _silent_ms(table, lease, usual, settings):
+        if silent_ms := _holder_silence_ms(table, lease, usual, settings):
             since_ms = (table.session_of(lease) or lease).updated_wall_ms
             return found(
                 kind=ConcernKind.SILENT, hold=lease, since_wall_ms=since_ms, length_ms=silent_ms
@@ -140,19 +140,19 @@ def find_concern(
     held_ms = table.now_ms - oldest.granted_ms
     if usual is None or lock.startswith(settings.leader_prefixes):
         return None
-    if held_ms < max(settings.after_ms, OVERDUE_FACTOR * usual[1]):
+    if held_ms < max(settings.after_ms, OVERDUE_HOLD_FACTOR * usual[1]):
         return None
     since_ms = oldest.created_wall_ms
     return found(kind=ConcernKind.OVERDUE, hold=oldest, since_wall_ms=since_ms, length_ms=held_ms)
 
 
-def _silent_ms(
-    table: TableReader, lease: Lease, usual: UsualDuration | None, settings: ConcernSettings
+def _holder_silence_ms(
+    table: TableReader, lease: Lease, usual: UsualHoldRange | None, settings: ConcernSettings
 ) -> int:
     """Return the time since a holder's last extension, or 0 if it is no cause for concern."""
     kept = table.session_of(lease) or lease
     silent_ms = table.now_ms - (kept.expires_at_ms - deadline_ms(0, kept.ttl_ms))
-    if silent_ms < max(settings.after_ms, SILENT_TTL_FRACTION * kept.ttl_ms):
+    if silent_ms < max(settings.after_ms, UNEXTENDED_TTL_FRACTION * kept.ttl_ms):
         return 0
     # Many holders request a long timeout and never extend; allow them their usual duration.
     is_never_extended = not lease.session and lease.updated_wall_ms == lease.created_wall_ms
@@ -229,31 +229,34 @@ class ConcernMonitor:
             self._found = None
             return 0.0
         found: dict[str, ConcernKind] = {}
-        old: dict[str, int] = {}
+        long_holds: dict[str, int] = {}
         failed: list[str] = []
-        work = chain(self._examine_waited_locks(found, old), self._find_failed(failed))
+        work = chain(
+            self._examine_contended_locks(found, long_holds),
+            self._find_locks_with_failed_runs(failed),
+        )
         steps = await self._steps.run_iterator(work)
         self._found, self._failed = found, SortedNames(failed)
-        await self._load_past_holds(old)
+        await self._load_past_holds(long_holds)
         return max(SWEEP_PAUSE_S, steps * SWEEP_PAUSE_PER_STEP_S)
 
-    def _examine_waited_locks(
-        self, found: dict[str, ConcernKind], old: dict[str, int]
+    def _examine_contended_locks(
+        self, found: dict[str, ConcernKind], long_holds: dict[str, int]
     ) -> Iterator[int]:
-        """Fill ``found`` with concerns and ``old`` with long holds; yield each lock's work cost."""
-        for lock in self._candidates():
+        """Fill ``found`` with concerns, and ``long_holds``; yield each lock's scan cost."""
+        for lock in self._iter_contended_locks():
             table = self._locks.replica.table
             holders = table.holders(lock)
             yield 1 + len(holders)
             is_young = holders and table.now_ms - holders[0].granted_ms < self.settings.after_ms
             if not holders or is_young:
                 continue
-            if len(old) < CONCERNS_PER_SWEEP_MAX:
-                old[lock] = holders[0].fencing_token
+            if len(long_holds) < CONCERNS_PER_SWEEP_MAX:
+                long_holds[lock] = holders[0].fencing_token
             if len(found) < CONCERNS_PER_SWEEP_MAX and (concern := self._evaluate_lock(lock)):
                 found[lock] = concern.kind
 
-    def _find_failed(self, failed: list[str]) -> Iterator[int]:
+    def _find_locks_with_failed_runs(self, failed: list[str]) -> Iterator[int]:
         """Fill ``failed`` with idle locks whose last run failed; yield each lock's work cost."""
         table = self._locks.replica.table
         for lock in list(table.results.failed.starting_with("", "")):
@@ -261,7 +264,7 @@ class ConcernMonitor:
             if not table.holders(lock) and not table.waiters.queue(lock):
                 failed.append(lock)
 
-    def _candidates(self) -> Iterator[str]:
+    def _iter_contended_locks(self) -> Iterator[str]:
         """Yield each lock with waiters once, and "" for a duplicate or a wait for any lock."""
         table = self._locks.replica.table
         seen: set[str] = set()
@@ -272,34 +275,38 @@ class ConcernMonitor:
 
     def _evaluate_lock(self, lock: str) -> Concern | None:
         _, recorded = self._recorded.get(lock, (0, ()))
-        lengths_ms = max(self._locks.hold_times.lengths_ms(lock), recorded, key=len)
+        lengths_ms = max(self._locks.hold_times.recent_durations_ms(lock), recorded, key=len)
         return find_concern(
             self._locks.replica.table, lock, usual_duration(lengths_ms), self.settings
         )
 
-    async def _load_past_holds(self, old: dict[str, int]) -> None:
+    async def _load_past_holds(self, long_holds: dict[str, int]) -> None:
         """Load past hold durations from the history, once for each hold that may be overdue."""
         self._recorded = {
-            lock: known for lock, known in self._recorded.items() if old.get(lock) == known[0]
+            lock: known
+            for lock, known in self._recorded.items()
+            if long_holds.get(lock) == known[0]
         }
         if self._history is None or self._loop.time() < self._look_up_from_s:
             return
         unknown = (
             lock
-            for lock in old
+            for lock in long_holds
             if lock not in self._recorded
-            and len(self._locks.hold_times.lengths_ms(lock)) < HOLDS_REMEMBERED
+            and len(self._locks.hold_times.recent_durations_ms(lock)) < HOLD_TIMES_PER_LOCK_MAX
         )
         for lock in list(islice(unknown, HISTORY_LOOKUPS_MAX)):
-            query = HistoryQuery(resource=lock, is_ended=True, limit=HOLDS_REMEMBERED)
+            query = HistoryQuery(resource=lock, is_ended=True, limit=HOLD_TIMES_PER_LOCK_MAX)
             try:
                 holds = (await self._history.run_query(query)).found.entries
             except GorillaError:
                 # The history has its own alarm; detection falls back to the holds that this node
                 # has seen.
-                self._look_up_from_s = self._loop.time() + LOOKUP_RETRY_S
+                self._look_up_from_s = self._loop.time() + HISTORY_LOOKUP_RETRY_S
                 return
             lengths_ms = (
-                one.held_ms for one in holds if isinstance(one, Hold) and one.reason != GAP_LIFTED
+                one.held_ms
+                for one in holds
+                if isinstance(one, Hold) and one.reason != GAP_WAIVED_REASON
             )
-            self._recorded[lock] = old[lock], [one for one in lengths_ms if one is not None]
+            self._recorded[lock] = long_holds[lock], [one for one in lengths_ms if one is not None]

@@ -24,7 +24,7 @@ from gorilla.values.prefixes import find_prefix_error
 from gorilla.wire.fields import NAME_CHARS_MAX
 from gorilla.wire.names import composed, spellings
 
-_INVISIBLE: Final = (
+_INVISIBLE_CHARACTERS: Final = (
     "\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f\u202a-\u202e\u2060-\u206f"
     "\u2800\u3164\ufe00-\ufe0f\ufeff\uffa0\ufff0-\ufffc"
     "\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff"
@@ -34,16 +34,16 @@ _INVISIBLE: Final = (
 They are listed explicitly, so that the rules do not depend on a node's Python version.
 """
 
-_SUSPECT_CHARACTERS: Final = re.compile(rf"\A | \Z|[^\S ]|[{_INVISIBLE}]")
+_SUSPECT_CHARACTERS: Final = re.compile(rf"\A | \Z|[^\S ]|[{_INVISIBLE_CHARACTERS}]")
 
-_NON_JOINER: Final = "\u200c"
-_JOINER: Final = "\u200d"
-_EMOJI_STYLE: Final = "\ufe0f"
-_KEYCAP: Final = "\u20e3"
-_EMOJI_LETTERS: Final = "\u203c\u2049\u2139\u3030\u303d"
+_ZERO_WIDTH_NON_JOINER: Final = "\u200c"
+_ZERO_WIDTH_JOINER: Final = "\u200d"
+_EMOJI_VARIATION_SELECTOR: Final = "\ufe0f"
+_COMBINING_KEYCAP: Final = "\u20e3"
+_NON_SYMBOL_EMOJI: Final = "\u203c\u2049\u2139\u3030\u303d"
 """Emoji that Unicode does not classify as symbols."""
 
-_VIRAMA: Final = 9
+_VIRAMA_COMBINING_CLASS: Final = 9
 """Combining class of the sign that removes the vowel of a letter in Indian scripts."""
 
 PROBE_LEASE_PREFIX: Final = "passing."
@@ -85,13 +85,15 @@ def _describe_invalid_character(name: str, at: int) -> str:
 def _affects_rendering(name: str, at: int) -> bool:
     """Return whether the invisible character at ``at`` changes how its neighbours are rendered."""
     character, before, after = name[at], name[:at], name[at + 1 : at + 2]
-    if character == _EMOJI_STYLE:
-        return after == _KEYCAP or _is_emoji(before[-1:])
-    if character == _JOINER and _is_emoji(before.removesuffix(_EMOJI_STYLE)[-1:]):
+    if character == _EMOJI_VARIATION_SELECTOR:
+        return after == _COMBINING_KEYCAP or _is_emoji(before[-1:])
+    if character == _ZERO_WIDTH_JOINER and _is_emoji(
+        before.removesuffix(_EMOJI_VARIATION_SELECTOR)[-1:]
+    ):
         return _is_emoji(after)
-    if character not in {_JOINER, _NON_JOINER}:
+    if character not in {_ZERO_WIDTH_JOINER, _ZERO_WIDTH_NON_JOINER}:
         return False
-    if character == _JOINER and after and combining(after) == _VIRAMA:
+    if character == _ZERO_WIDTH_JOINER and after and combining(after) == _VIRAMA_COMBINING_CLASS:
         return True
     with contextlib.suppress(ValueError):  # beside a character that Unicode doesn't have yet
         return idna.valid_contextj(name, at)
@@ -102,7 +104,7 @@ def _is_emoji(character: str) -> bool:
     """Return whether a character may be an emoji; skin tone modifiers count as emoji."""
     if not character or character.isascii():
         return False
-    return category(character) in {"So", "Sm", "Sk"} or character in _EMOJI_LETTERS
+    return category(character) in {"So", "Sm", "Sk"} or character in _NON_SYMBOL_EMOJI
 
 
 def name_for_new_leases(table: TableReader, lock: str) -> str:

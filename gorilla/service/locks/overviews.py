@@ -37,7 +37,7 @@ from gorilla.service.errors import OverloadedError
 from gorilla.service.jobs.watch import JobMonitor
 from gorilla.service.locks.abnormal_ends import AbnormalEnd, RecentAbnormalEnds
 from gorilla.service.locks.concerns import SWEEP_PAUSE_S, Concern, ConcernMonitor, QueueSummary
-from gorilla.service.locks.prefixes import NAME_SEGMENT, top_level_prefix
+from gorilla.service.locks.prefixes import NAME_SEGMENT_PATTERN, top_level_prefix
 from gorilla.service.locks.reads import LeaseView, LockReader
 from gorilla.service.pacing import LEASES_PER_STEP, ScanScheduler
 from gorilla.service.ports import EventSource
@@ -76,9 +76,9 @@ WAITERS_EXAMINED_MAX: Final = 50_000
 SCAN_TIMEOUT_S: Final = 5.0
 """Timeout of a scan over all locks (seconds)."""
 
-_CHARS_PER_LEASE: Final = 8
+_CHARS_PER_SCAN_COST_UNIT: Final = 8
 
-Scanned = TypeVar("Scanned", Lease, Waiter)
+LeaseOrWaiter = TypeVar("LeaseOrWaiter", Lease, Waiter)
 
 
 class Overview(msgspec.Struct, frozen=True, kw_only=True):
@@ -114,7 +114,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     """Whether ``leases`` contains every match."""
 
 
-class FreeLocks:
+class FreeLockCounter:
     """Incrementally counts the recently used locks under some prefixes that can be acquired now.
 
     Attributes:
@@ -132,9 +132,8 @@ class FreeLocks:
         self._limit = limit
         self._scope = scope
         self._now_ms = now_ms
-        self._next_prefix = re.compile(
-            f"(?:{NAME_SEGMENT.pattern}){{{len(NAME_SEGMENT.findall(prefix)) + 1}}}|"
-        )
+        depth = len(NAME_SEGMENT_PATTERN.findall(prefix)) + 1
+        self._next_prefix = re.compile(f"(?:{NAME_SEGMENT_PATTERN.pattern}){{{depth}}}|")
         self._pending: list[str] | None = None
         self.first_names: list[str] = []
         self.by_prefix = Counter[str]()
@@ -463,7 +462,7 @@ class LockSearch:
         return self.is_complete or len(self._found) > self._limit
 
     @property
-    def found(self) -> list[Lease]:
+    def matching_leases(self) -> list[Lease]:
         """The current leases of the matching holds that still exist."""
         table = self._replica.table
         tokens = dict.fromkeys([*self._found][: self._limit])
@@ -486,13 +485,13 @@ class LockSearch:
 
     def _scan_waiters(self, waiters: list[Waiter]) -> None:
         for waiter in filter(self._matches, _pop_chunk(waiters)[::-1]):
-            seen = [lock for lock in waiter.locks if lock.startswith(self._scope)]
-            first = (self._replica.table.lease(lock) for lock in seen)
+            locks_in_scope = [lock for lock in waiter.locks if lock.startswith(self._scope)]
+            first = (self._replica.table.lease(lock) for lock in locks_in_scope)
             self._found |= {lease.fencing_token: lease for lease in first if lease is not None}
 
-    def _matches(self, one: Lease | Waiter, lock: str = "") -> bool:
-        owner = owner_of(one.holder) if SEPARATOR in one.holder else one.holder
-        return self._text in _casefold(f"{lock}\n{owner}\n{one.reason}")
+    def _matches(self, item: Lease | Waiter, lock: str = "") -> bool:
+        owner = owner_of(item.holder) if SEPARATOR in item.holder else item.holder
+        return self._text in _casefold(f"{lock}\n{owner}\n{item.reason}")
 
 
 class OverviewService:
@@ -547,7 +546,7 @@ class OverviewService:
             OverloadedError: The scan did not finish in time; the next call resumes it.
 
         """
-        scope = _scope(prefix, seen)
+        scope = _visible_scope(prefix, seen)
         statistics = self._get_statistics(scope)
         until_s = self._loop.time() + SCAN_TIMEOUT_S
         await self._scans.run_steps(lambda: statistics.step() or self._loop.time() >= until_s)
@@ -570,9 +569,11 @@ class OverviewService:
             waiting=statistics.waiting,
             as_of_wall_ms=now_ms + table.wall_offset_ms - (age_ms or 0),
             most_waited=tuple(
-                self._locks.list_view(held[0], now_ms) for held in waited_for if held
+                self._locks.lease_view_with_counts(held[0], now_ms) for held in waited_for if held
             ),
-            held_longest=tuple(self._locks.list_view(lease, now_ms) for lease in oldest if lease),
+            held_longest=tuple(
+                self._locks.lease_view_with_counts(lease, now_ms) for lease in oldest if lease
+            ),
             prefixes=tuple((name, -count) for count, name in statistics.prefixes.first(limit)),
             queues=queues,
             leaders=tuple(leaders.items()),
@@ -595,16 +596,16 @@ class OverviewService:
 
         """
         await self._reads.read_time(stale=True)
-        table, scope = self._locks.replica.table, _scope(prefix, seen)
-        depth = len(NAME_SEGMENT.findall(prefix))
+        table, scope = self._locks.replica.table, _visible_scope(prefix, seen)
+        depth = len(NAME_SEGMENT_PATTERN.findall(prefix))
         found: list[tuple[str, int]] = []
-        if len(NAME_SEGMENT.findall(after)) > depth:
+        if len(NAME_SEGMENT_PATTERN.findall(after)) > depth:
             after += _AFTER_PREFIX_SENTINEL
         for _ in range(NAMES_EXAMINED_MAX):
             name = next((name for part in scope for name in table.names(part, after, 1)), None)
             if name is None:
                 return found, None
-            steps = NAME_SEGMENT.findall(name)
+            steps = NAME_SEGMENT_PATTERN.findall(name)
             if len(steps) <= depth:
                 after = name
                 continue
@@ -617,7 +618,7 @@ class OverviewService:
 
     async def free_locks(
         self, prefix: str, *, limit: int, seen: tuple[str, ...] | None
-    ) -> FreeLocks:
+    ) -> FreeLockCounter:
         """Return the free locks under ``prefix`` whose names are still in the lock table.
 
         Raises:
@@ -625,7 +626,9 @@ class OverviewService:
 
         """
         now_ms, _ = await self._reads.read_time(stale=True)
-        found = FreeLocks(self._locks.replica, prefix, limit, _scope(prefix, seen), now_ms)
+        found = FreeLockCounter(
+            self._locks.replica, prefix, limit, _visible_scope(prefix, seen), now_ms
+        )
         await self._scans.run_steps(found.step)
         return found
 
@@ -651,14 +654,17 @@ class OverviewService:
             StartingError: This node has no state yet.
 
         """
-        search = LockSearch(self._locks.replica, text, limit, _scope("", seen))
+        search = LockSearch(self._locks.replica, text, limit, _visible_scope("", seen))
         until_s = self._loop.time() + SCAN_TIMEOUT_S
         await self._scans.run_steps(
             lambda: search.step() or is_gone() or self._loop.time() >= until_s
         )
         now_ms, _ = await self._reads.read_time(stale=True)
         return SearchResult(
-            leases=tuple(self._locks.list_view(lease, now_ms) for lease in search.found),
+            leases=tuple(
+                self._locks.lease_view_with_counts(lease, now_ms)
+                for lease in search.matching_leases
+            ),
             is_complete=search.is_complete,
         )
 
@@ -677,7 +683,7 @@ class OverviewService:
         return next((lease for lease in holders if lease.fencing_token == token), None)
 
 
-def _pop_chunk(items: list[Scanned]) -> list[Scanned]:
+def _pop_chunk(items: list[LeaseOrWaiter]) -> list[LeaseOrWaiter]:
     """Pop and return as many holds or waits from the end of ``items`` as fit in one scan step.
 
     A wait costs one unit per lock, and text that may need normalising costs by its length.
@@ -687,7 +693,7 @@ def _pop_chunk(items: list[Scanned]) -> list[Scanned]:
         taken.append(one := items.pop())
         work += len(getattr(one, "locks", ())) or 1
         if not (one.holder.isascii() and one.reason.isascii()):
-            work += (len(one.holder) + len(one.reason)) // _CHARS_PER_LEASE
+            work += (len(one.holder) + len(one.reason)) // _CHARS_PER_SCAN_COST_UNIT
     return taken
 
 
@@ -723,6 +729,6 @@ def _casefold(text: str) -> str:
     return composed(text).casefold()
 
 
-def _scope(prefix: str, seen: tuple[str, ...] | None) -> tuple[str, ...]:
+def _visible_scope(prefix: str, seen: tuple[str, ...] | None) -> tuple[str, ...]:
     """Return the sorted prefixes to scan: the part of ``prefix`` that the caller may see."""
     return tuple(intersect_prefixes(sorted(spellings(prefix)), seen))

@@ -20,8 +20,8 @@ from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.wire.names import spellings
 
-LOCKS_REMEMBERED: Final = 10_000
-HOLDS_REMEMBERED: Final = 16
+LOCKS_WITH_HOLD_TIMES_MAX: Final = 10_000
+HOLD_TIMES_PER_LOCK_MAX: Final = 16
 """Number of recent hold durations retained for each lock."""
 
 _HOLD_END_EVENTS: Final = (ReleasedEvent, Expired, Forced)
@@ -126,7 +126,7 @@ class LockReader:
         if lease is None and secret:
             holders = table.holders(stored_name(table, lock))
             lease = next((one for one in holders if one.group == secret), None)
-        return NotFound() if lease is None else self._view(lease, now_ms)
+        return NotFound() if lease is None else self._lease_view(lease, now_ms)
 
     async def show(self, lock: str, *, stale: bool = False) -> LockView:
         """Return the state of ``lock``. Raises as :meth:`status`.
@@ -150,7 +150,7 @@ class LockReader:
             lock=lock,
             held=bool(holders),
             slots=1 if first is None else first.slots,
-            holders=tuple(self._view(lease, now_ms) for lease in holders),
+            holders=tuple(self._lease_view(lease, now_ms) for lease in holders),
             waiters=tuple(waiters[:PAGE_MAX]),
             more_waiters=max(0, len(waiters) - PAGE_MAX),
             fencing_token=table.largest_fencing_token(lock),
@@ -268,18 +268,18 @@ class LockReader:
         else:
             cursor = last if len(examined) > most else None
         return LeasePage(
-            leases=tuple(self.list_view(lease, now_ms) for lease in page),
+            leases=tuple(self.lease_view_with_counts(lease, now_ms) for lease in page),
             cursor=cursor,
             age_ms=age_ms,
         )
 
-    def list_view(self, lease: Lease, now_ms: int) -> LeaseView:
+    def lease_view_with_counts(self, lease: Lease, now_ms: int) -> LeaseView:
         """Return a lease's view for a list, with holder and waiter counts, at time ``now_ms``."""
-        table, view = self.replica.table, self._view(lease, now_ms)
+        table, view = self.replica.table, self._lease_view(lease, now_ms)
         holders, queue = table.holders(lease.lock), table.waiters.queue(lease.lock)
         return msgspec.structs.replace(view, holders=len(holders), waiting=len(queue))
 
-    def _view(self, lease: Lease, now_ms: int) -> LeaseView:
+    def _lease_view(self, lease: Lease, now_ms: int) -> LeaseView:
         # A lease is valid as long as it is in the state. The next leader's clock resumes from the
         # state's time, so that leader may still show a lease that has expired by the clock alone.
         table = self.replica.table
@@ -311,15 +311,15 @@ class HoldTimes:
                 continue
             if type(event) is ReleasedEvent or isinstance(event, _HOLD_END_EVENTS):
                 known = held_ms.pop(event.lock, ())
-                held_ms[event.lock] = (*known[1 - HOLDS_REMEMBERED :], event.held_ms)
-                if not known and len(held_ms) > LOCKS_REMEMBERED:
+                held_ms[event.lock] = (*known[1 - HOLD_TIMES_PER_LOCK_MAX :], event.held_ms)
+                if not known and len(held_ms) > LOCKS_WITH_HOLD_TIMES_MAX:
                     held_ms.popitem(last=False)
 
-    def lengths_ms(self, lock: str) -> Sequence[int]:
+    def recent_durations_ms(self, lock: str) -> Sequence[int]:
         """Return the durations of the latest holds of ``lock``."""
         return self._held_ms.get(lock, ())
 
-    def estimate_ms(self, found: Explanation) -> int | None:
+    def estimate_ms(self, explanation: Explanation) -> int | None:
         """Return the estimated time until the lock is granted; None when there is no estimate.
 
         Each waiter ahead counts as the median of the latest holds. The rest of a current hold is
@@ -327,25 +327,25 @@ class HoldTimes:
         slots or a choice of locks, that many waiters advance at a time. A holder may always take
         longer.
         """
-        if found.ready:
+        if explanation.ready:
             return 0
-        known = self._held_ms.get(found.lock)
+        known = self._held_ms.get(explanation.lock)
         if not known:
             return None
         typical_ms = median(known)
-        slots = max(1, *(holder.slots for holder in found.holders), 1)
+        slots = max(1, *(holder.slots for holder in explanation.holders), 1)
         left: list[float] = []
-        for holder in found.holders:
+        for holder in explanation.holders:
             longer = [held_ms for held_ms in known if held_ms > holder.held_ms]
             if not longer:
                 # This hold has already lasted longer than all recorded ones.
                 return None
             left.append(min(holder.remaining_ms, median(longer) - holder.held_ms))
         wait_ms = (min(left) if slots > 1 else max(left)) if left else 0
-        queue_ms = typical_ms * found.ahead / slots / found.choices
-        if found.position and found.choices > 1:
-            return round(wait_ms / found.choices + queue_ms)
-        return round(max(wait_ms + queue_ms, found.cooling_ms))
+        queue_ms = typical_ms * explanation.ahead / slots / explanation.choices
+        if explanation.position and explanation.choices > 1:
+            return round(wait_ms / explanation.choices + queue_ms)
+        return round(max(wait_ms + queue_ms, explanation.cooling_ms))
 
 
 def _wall_offset_ms(lease: Lease) -> int:

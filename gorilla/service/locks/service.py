@@ -267,10 +267,10 @@ class LockService(LockReader):
         is_gone: IsGone | None,
     ) -> Awaitable[Outcome | WaitEnded]:
         if command.wait_ms:
-            return self._wait(command, keep_ms, key, hung_up)
+            return self._acquire_with_wait(command, keep_ms, key, hung_up)
         return self._commands.submit(command, key, is_gone)
 
-    async def _wait(
+    async def _acquire_with_wait(
         self,
         command: AcquireCommand,
         keep_ms: int,

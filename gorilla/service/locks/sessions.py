@@ -116,8 +116,8 @@ class SessionService:
         return SessionView(
             session,
             remaining_ms(now_ms, session.expires_at_ms),
-            tuple(self._view(lease, now_ms) for lease in table.session_leases(session)),
-            tuple(map(self._wait, waiters)),
+            tuple(self._lease_view(lease, now_ms) for lease in table.session_leases(session)),
+            tuple(map(self._to_session_wait, waiters)),
         )
 
     async def list(self, limit: int) -> tuple[list[ListedSession], int]:
@@ -154,11 +154,11 @@ class SessionService:
         waiters = table.waiters.of_session(session.number)
         return session.holder, (*held, *(lock for waiter in waiters for lock in waiter.locks))
 
-    def _view(self, lease: Lease, now_ms: int) -> LeaseView:
+    def _lease_view(self, lease: Lease, now_ms: int) -> LeaseView:
         left = remaining_ms(now_ms, self._replica.table.ends_ms(lease))
         return LeaseView(lease, left, now_ms + self._replica.table.wall_offset_ms + left)
 
-    def _wait(self, waiter: Waiter) -> SessionWait:
+    def _to_session_wait(self, waiter: Waiter) -> SessionWait:
         waiters = self._replica.table.waiters
         position = waiters.place(waiter.ticket, waiter.locks, is_group=waiter.is_group)
         return SessionWait(

@@ -45,13 +45,13 @@ from gorilla.service.background import RecurringTimer
 from gorilla.service.errors import DrainingError, GorillaError, NotServedError
 from gorilla.service.pacing import ThrottledQueue
 from gorilla.service.replication.early_batches import SHORT_HOLD_MS, ReleaseCommand
-from gorilla.service.replication.heavy_requests import LIGHT_WEIGHT_MAX, create_heavy_queue
+from gorilla.service.replication.heavy_requests import UNTHROTTLED_WEIGHT_MAX, create_heavy_queue
 from gorilla.service.replication.proposals import IsGone, OnOutcome, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import IdempotencyKey, with_idempotency_key
 from gorilla.service.time import EventLoop, TimerHandle
 
-HEARTBEAT_S: Final = 1.0
+HEARTBEAT_INTERVAL_S: Final = 1.0
 """Seconds between heartbeats from a node with waiting callers. The lock table drops the waits of a
 node that is silent for ``WAITER_ORIGIN_IDLE_MS_MAX``."""
 
@@ -59,11 +59,11 @@ CLAIM_RETRY_DELAY_S: Final = 0.1
 """Delay before retrying a claim that could not be sent to a leader. The waiter's turn does not
 expire meanwhile, because cluster time is paused."""
 
-CLAIM_AHEAD_EVENTS_MAX: Final = 8
+EARLY_CLAIM_EVENTS_MAX: Final = 8
 """Only log entries with at most this many events trigger an early claim (one sent before the
 holder's release). A busier cluster already batches many callers into each entry."""
 
-_POSSIBLY_DONE_END_REASONS: Final = (WaitEndReason.ALREADY_DONE, WaitEndReason.REFUSED)
+_MAYBE_ALREADY_DONE_REASONS: Final = (WaitEndReason.ALREADY_DONE, WaitEndReason.REFUSED)
 
 
 class QueuePosition(msgspec.Struct, frozen=True):
@@ -154,7 +154,7 @@ class WaitingCall:
         return self.command.secret
 
     @property
-    def ends_s(self) -> float:
+    def wait_deadline_s(self) -> float:
         """Loop time (seconds) at which the caller's wait times out."""
         return self.since_s + self.wait_ms / 1_000
 
@@ -162,7 +162,7 @@ class WaitingCall:
         """Return the total time in the queue at loop time ``now_s``, including earlier requests."""
         return self.waited_before_ms + round((now_s - self.since_s) * 1_000)
 
-    def queued(self, waiter: Waiter, cluster_ms: int, now_s: float) -> None:
+    def update_from_waiter(self, waiter: Waiter, cluster_ms: int, now_s: float) -> None:
         """Update the call's locks and times from its waiter in the table.
 
         A policy may have shortened the time in the queue. Both the wait and the reservation of the
@@ -198,10 +198,16 @@ class Waits:
         """Throttles the ``Claim`` and ``Leave`` commands of waits for many locks, because one
         release can give a thousand shared waiters their turn."""
         self._heartbeat = RecurringTimer(
-            loop, "heartbeat of waits", self._send_heartbeat, HEARTBEAT_S, self._is_queued
+            loop,
+            "heartbeat of waits",
+            self._send_heartbeat,
+            HEARTBEAT_INTERVAL_S,
+            self._has_queued_calls,
         )
         self._is_closed = False
-        replica.follow_turns(self._on_turns, self._on_adopted, self._on_release, self._on_events)
+        replica.subscribe_to_waiter_updates(
+            self._on_turns, self._on_snapshot_installed, self._on_release, self._on_events
+        )
 
     def __len__(self) -> int:
         """Return the number of callers waiting at this node."""
@@ -248,11 +254,11 @@ class Waits:
             raise
         finally:
             if not future.done():
-                self._leave(call)
+                self._leave_queue(call)
             elif not future.cancelled():
                 # Retrieve the exception, so that asyncio does not log it as unhandled.
                 future.exception()
-            self._forget(call)
+            self._remove_call(call)
 
     async def _await_result(
         self, call: WaitingCall, hung_up: "asyncio.Future[None] | None"
@@ -274,12 +280,12 @@ class Waits:
             if gone:
                 self._give_up_queue_position(call)
             return
-        self._leave(call)
-        self._end(call, WaitEndReason.HUNG_UP if gone else WaitEndReason.TIMEOUT)
+        self._leave_queue(call)
+        self._end_wait(call, WaitEndReason.HUNG_UP if gone else WaitEndReason.TIMEOUT)
 
     def _call_deadline_s(self, call: WaitingCall) -> float:
         """Return the loop time at which this node times out a call if the table has not done so."""
-        return call.ends_s + self._deadline_s
+        return call.wait_deadline_s + self._deadline_s
 
     def drain(self) -> None:
         """Refuse new calls and fail the waiting ones, which callers may retry at another node.
@@ -298,7 +304,7 @@ class Waits:
         if call.keep_ms:
             self._keep_place(call, call.keep_ms)
         else:
-            self._leave(call)
+            self._leave_queue(call)
         self._set_result(
             call, DrainingError("this node is stopping; nothing was done: ask another one")
         )
@@ -323,7 +329,7 @@ class Waits:
         self._heartbeat.start()
         self._replica.wants_previews = True
         # A replayed outcome may be older than the turn, so check the state.
-        self._loop.call_soon(partial(self._check, call))
+        self._loop.call_soon(partial(self._sync_call_with_table, call))
 
     def _read_queue_times(self, call: WaitingCall) -> None:
         """Read the call's times from the table; set a timer if its position is to be reserved."""
@@ -331,16 +337,16 @@ class Waits:
         now_s, table = self._loop.time(), self._replica.table
         waiter = table.wait(call.ticket, call.secret)
         if waiter is None:
-            return  # _check handles this case shortly
-        call.queued(waiter, table.now_ms, now_s)
+            return  # _sync_call_with_table handles this case shortly
+        call.update_from_waiter(waiter, table.now_ms, now_s)
         if call.keep_ms and call.timer is None:
             call.timer = self._loop.call_at(
-                max(now_s, call.ends_s), partial(self._on_wait_timeout, call)
+                max(now_s, call.wait_deadline_s), partial(self._on_wait_timeout, call)
             )
 
     def _on_wait_timeout(self, call: WaitingCall) -> None:
         call.is_over = True
-        self._check(call)
+        self._sync_call_with_table(call)
 
     def _on_turns(self, turns: Sequence[Turn]) -> None:
         for turn in turns:
@@ -351,18 +357,18 @@ class Waits:
                     self._kept.pop(turn.secret, None)
                 elif turn.secret not in self._kept:
                     self._propose_best_effort(Leave(turn.ticket, turn.secret))
-            elif turn.left in _POSSIBLY_DONE_END_REASONS and (
+            elif turn.left in _MAYBE_ALREADY_DONE_REASONS and (
                 done := self._find_already_done(call)
             ):
                 self._set_result(call, done)
             elif turn.left is not None:
-                self._end(call, turn.left)
+                self._end_wait(call, turn.left)
             else:
                 call.ticket, call.has_turn = turn.ticket, True
-                if len(call.locks) <= LIGHT_WEIGHT_MAX:
+                if len(call.locks) <= UNTHROTTLED_WEIGHT_MAX:
                     self._claim(call)
                 else:
-                    self._throttle(call, partial(self._check, call))
+                    self._throttle_heavy_command(call, partial(self._sync_call_with_table, call))
 
     def _on_release(self, release: ReleaseCommand) -> None:
         """Claim the lock early if an uncommitted release will give a waiting call its turn."""
@@ -375,7 +381,7 @@ class Waits:
 
     def _on_events(self, events: Sequence[Event]) -> None:
         """Send an early claim for the next waiter of each lock whose last hold was short."""
-        if len(events) > CLAIM_AHEAD_EVENTS_MAX or not self._replica.allows_fast_paths:
+        if len(events) > EARLY_CLAIM_EVENTS_MAX or not self._replica.allows_fast_paths:
             return
         for event in events:
             if isinstance(event, ReleasedEvent) and event.held_ms < SHORT_HOLD_MS:
@@ -406,17 +412,17 @@ class Waits:
                 return AlreadyDone(lock, run)
         return None
 
-    def _on_adopted(self) -> None:
+    def _on_snapshot_installed(self) -> None:
         """Recheck all calls after a snapshot replaced the state, as turns may have been missed."""
         for call in list(self._calls.values()):
-            self._check(call)
+            self._sync_call_with_table(call)
 
-    def _check(self, call: WaitingCall) -> None:
+    def _sync_call_with_table(self, call: WaitingCall) -> None:
         if call.ticket is None or call.is_left or call.is_claiming or call.future.done():
             return
         waiter = self._replica.table.wait(call.ticket, call.secret)
         if waiter is None:
-            self._end(call, WaitEndReason.NODE_LOST)
+            self._end_wait(call, WaitEndReason.NODE_LOST)
         elif waiter.claim_by_ms:
             call.has_turn = True
             self._claim(call)
@@ -424,7 +430,7 @@ class Waits:
             # The table may have allowed less time than was requested.
             kept_ms = max(0, min(call.keep_ms, waiter.until_ms - self._replica.now_ms()))
             self._keep_place(call, kept_ms)
-            self._end(call, WaitEndReason.TIMEOUT, kept_ms)
+            self._end_wait(call, WaitEndReason.TIMEOUT, kept_ms)
 
     # Claiming, keeping a place, leaving
 
@@ -447,7 +453,7 @@ class Waits:
             self._propose_best_effort(Leave(call.ticket or 0, call.secret))
             self._set_result(call, error)
             return
-        self._loop.call_at(again_s, partial(self._check, call))
+        self._loop.call_at(again_s, partial(self._sync_call_with_table, call))
 
     def _on_claim(self, call: WaitingCall, outcome: Outcome | GorillaError) -> None:
         if isinstance(outcome, Granted | GrantedAll):
@@ -462,16 +468,16 @@ class Waits:
                 self._end_for_drain(call)  # ``drain`` has left it to its claim
             else:
                 # A snapshot installed in the meantime may have given the call another turn.
-                self._loop.call_soon(partial(self._check, call))
+                self._loop.call_soon(partial(self._sync_call_with_table, call))
         elif isinstance(outcome, NotServedError):
             self._retry_claim(call, outcome)
         elif isinstance(outcome, Gone) and not call.has_turn:
             # The wait ended before its turn; the current entry may still report the reason.
             call.is_claiming = False
-            self._loop.call_soon(partial(self._check, call))
+            self._loop.call_soon(partial(self._sync_call_with_table, call))
         elif isinstance(outcome, Gone):
             # The turn ended before the claim arrived, or a new policy refuses the reserved lock.
-            self._end(call, WaitEndReason.UNCLAIMED)
+            self._end_wait(call, WaitEndReason.UNCLAIMED)
         else:
             self._set_result(call, outcome)
 
@@ -492,7 +498,7 @@ class Waits:
         if self._kept.pop(call.secret, None) is not None:
             self._propose_best_effort(Leave(call.ticket or 0, call.secret))
 
-    def _leave(self, call: WaitingCall) -> None:
+    def _leave_queue(self, call: WaitingCall) -> None:
         """Leave the queue because the caller no longer waits."""
         if call.is_left:
             return
@@ -500,12 +506,12 @@ class Waits:
         # The leader may still be delaying an early claim, in which case the Leave overtakes it.
         if call.ticket is not None and not (call.is_claiming and call.has_turn):
             leave = Leave(call.ticket, call.secret)
-            if len(call.locks) <= LIGHT_WEIGHT_MAX:
+            if len(call.locks) <= UNTHROTTLED_WEIGHT_MAX:
                 self._leaving.add(leave)
             else:
-                self._throttle(call, partial(self._propose_best_effort, leave))
+                self._throttle_heavy_command(call, partial(self._propose_best_effort, leave))
 
-    def _throttle(self, call: WaitingCall, propose: Callable[[], None]) -> None:
+    def _throttle_heavy_command(self, call: WaitingCall, propose: Callable[[], None]) -> None:
         """Rate-limit the ``Claim`` or ``Leave`` of a wait for many locks; both weigh the same."""
         claim = Claim(call.ticket or 0, call.secret)
         self._heavy.add(propose, estimate_weight(self._replica.table, claim))
@@ -514,15 +520,15 @@ class Waits:
         if (command := make_undo_command(outcome, has_key=call.has_key)) is not None:
             self._propose_best_effort(command)
 
-    def _end(self, call: WaitingCall, why: WaitEndReason, kept_ms: int = 0) -> None:
+    def _end_wait(self, call: WaitingCall, why: WaitEndReason, kept_ms: int = 0) -> None:
         waited_ms, place = call.waited_ms(self._loop.time()), None
         if why is WaitEndReason.TIMEOUT:
             # The table ended the wait by cluster time, which counts whole milliseconds.
             waited_ms = max(waited_ms, call.waited_before_ms + call.wait_ms)
-            place = self._place(call, kept_ms)
+            place = self._queue_position(call, kept_ms)
         self._set_result(call, WaitEnded(why, waited_ms, place))
 
-    def _place(self, call: WaitingCall, kept_ms: int) -> QueuePosition | None:
+    def _queue_position(self, call: WaitingCall, kept_ms: int) -> QueuePosition | None:
         """Return the call's queue position; this also works just after the call left the queue."""
         if call.ticket is None:
             return None
@@ -533,15 +539,15 @@ class Waits:
         until_ms = self._replica.now_ms() + kept_ms
         return QueuePosition(position, kept_ms, until_ms + table.wall_offset_ms)
 
-    def _set_result(self, call: WaitingCall, what: Outcome | WaitEnded | GorillaError) -> None:
+    def _set_result(self, call: WaitingCall, result: Outcome | WaitEnded | GorillaError) -> None:
         if call.future.done():
             return
-        if isinstance(what, GorillaError):
-            call.future.set_exception(what)
+        if isinstance(result, GorillaError):
+            call.future.set_exception(result)
         else:
-            call.future.set_result(what)
+            call.future.set_result(result)
 
-    def _forget(self, call: WaitingCall) -> None:
+    def _remove_call(self, call: WaitingCall) -> None:
         if self._calls.get(call.secret) is call:
             del self._calls[call.secret]
         if not self._calls:
@@ -561,10 +567,10 @@ class Waits:
 
     def _send_heartbeat(self) -> None:
         """Propose a heartbeat if this node has waiting calls or reserved queue positions."""
-        if self._is_queued():
+        if self._has_queued_calls():
             self._proposals.send_heartbeat()
 
-    def _is_queued(self) -> bool:
+    def _has_queued_calls(self) -> bool:
         return bool(self._kept) or any(call.ticket is not None for call in self._calls.values())
 
 

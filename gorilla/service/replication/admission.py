@@ -20,13 +20,13 @@ DISCONNECT_TARGET_LATENCY_S: Final = 0.1
 DISCONNECTS_THRESHOLD: Final = 8
 """Disconnects per second that indicate clients timing out; a few disconnects are normal."""
 
-DISCONNECT_MODE_S: Final = 30.0
+DISCONNECT_TARGET_DURATION_S: Final = 30.0
 """How long the lower target latency stays in effect after clients started to time out."""
 
 INTERVAL_S: Final = 0.1
 """Length of a measurement interval; an idle period of this length resets the limit."""
 
-STANDING_QUEUE_SCORE: Final = 7
+OVERLOAD_SCORE_THRESHOLD: Final = 7
 """The score at which a queue counts as persistent overload rather than as a burst. Each consecutive
 interval above the target latency adds one point per multiple of the target, at most three, so a
 fast-growing queue is noticed sooner."""
@@ -42,7 +42,7 @@ not reflect them."""
 OVERRUN_INITIAL_LIMIT: Final = 64
 """Initial admission limit of an overloaded node; the limit grows while latency stays low."""
 
-WAITING_ACQUIRE_FACTOR: Final = 10
+WAITING_ACQUIRE_LIMIT_FACTOR: Final = 10
 """Multiplier of the admission limit for an acquire that is willing to wait for its lock."""
 
 _LIMIT_GROWTH_FACTOR: Final = 1.1
@@ -103,7 +103,7 @@ class AdmissionControl:
         """
         if not pending:
             self._reset_if_idle(now_s)
-        limit = min(self.limit * WAITING_ACQUIRE_FACTOR, self.most) if waits else self.limit
+        limit = min(self.limit * WAITING_ACQUIRE_LIMIT_FACTOR, self.most) if waits else self.limit
         return pending + self.reserved < limit
 
     def clients_await_responses(self, now_s: float) -> bool:
@@ -116,7 +116,7 @@ class AdmissionControl:
             self._disconnects, self._disconnects_since_s = 0, now_s
         self._disconnects += 1
         if self._disconnects >= DISCONNECTS_THRESHOLD or not self.clients_await_responses(now_s):
-            self._disconnect_mode_until_s = now_s + DISCONNECT_MODE_S
+            self._disconnect_mode_until_s = now_s + DISCONNECT_TARGET_DURATION_S
 
     def record_unread_hang_ups(self, now_s: float, count: int) -> None:
         """Record that ``count`` clients disconnected before their requests were read."""
@@ -172,7 +172,7 @@ class AdmissionControl:
         )
         times_too_long = int(max(self._min_latency_s, pending * busy_s / self._count) / long_s)
         self._queue_score = self._queue_score + min(times_too_long, 3) if times_too_long else 0
-        if self._queue_score >= STANDING_QUEUE_SCORE:
+        if self._queue_score >= OVERLOAD_SCORE_THRESHOLD:
             answered_in_time = int(self._count / max(busy_s, INTERVAL_S) * long_s)
             self.limit = min(self.limit, max(LIMIT_MIN, answered_in_time))
         elif not self._queue_score and self.limit < self.most:

@@ -27,7 +27,7 @@ SHORT_HOLD_MS: Final = int(EARLY_BATCH_DELAY_S_MAX * 1_000) // 2
 """A hold shorter than this counts as short: the lock's next hold will probably end while the leader
 can still delay an early claim."""
 
-EXAMINED_BYTES_MAX: Final = 2_048
+PREVIEWED_BYTES_MAX: Final = 2_048
 """Maximum size of a batch or entry that is decoded before its commit. Larger ones mean that the
 nodes are busy and already share entries among many commands."""
 
@@ -38,7 +38,7 @@ release waits until that release is applied."""
 ReleaseCommand = Release | ReleaseFailed | Finish
 
 
-class EarlyBatches:
+class EarlyBatchDetector:
     """Detects, on the leader, batches that can be delayed to share a log entry with a release."""
 
     def __init__(self, table: LockTable) -> None:
@@ -48,7 +48,7 @@ class EarlyBatches:
 
     def urgency(self, data: bytes, now_ms: int) -> BatchUrgency:
         """Return how soon a batch must be appended, and track the releases in it."""
-        if len(data) > EXAMINED_BYTES_MAX:
+        if len(data) > PREVIEWED_BYTES_MAX:
             return BatchUrgency.NOW
         try:
             commands = codec.decode_batch(data).commands

@@ -19,7 +19,7 @@ from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.time import EventLoop
 
-LIGHT_WEIGHT_MAX: Final = 16
+UNTHROTTLED_WEIGHT_MAX: Final = 16
 """Requests with at most this weight (estimated cost) bypass the queue."""
 
 IN_FLIGHT_WEIGHT_MAX: Final = limits.ENTRY_WEIGHT_MAX // 2
@@ -38,7 +38,9 @@ def create_heavy_queue(
 
     def available_weight() -> int:
         weights = (estimate_weight(replica.table, each) for each in proposals.pending_commands())
-        return IN_FLIGHT_WEIGHT_MAX - sum(weight for weight in weights if weight > LIGHT_WEIGHT_MAX)
+        return IN_FLIGHT_WEIGHT_MAX - sum(
+            weight for weight in weights if weight > UNTHROTTLED_WEIGHT_MAX
+        )
 
     return ThrottledQueue(loop, name, call, available_weight, PAUSE_S)
 
@@ -63,7 +65,7 @@ class HeavyRequests:
                 was done.
 
         """
-        if weight <= LIGHT_WEIGHT_MAX:
+        if weight <= UNTHROTTLED_WEIGHT_MAX:
             return wait_ms
         loop = self._commands.loop
         admitted: asyncio.Future[None] = asyncio.get_running_loop().create_future()

@@ -50,7 +50,7 @@ from gorilla.service.ports import Consensus, ConsensusView
 from gorilla.service.replication.admission import AdmissionControl
 from gorilla.service.time import EventLoop, TimerHandle
 
-REOPEN_AFTER_S: Final = limits.ORIGIN_IDLE_MS_MAX / 2_000
+REREGISTER_AFTER_IDLE_S: Final = limits.ORIGIN_IDLE_MS_MAX / 2_000
 """Seconds without an outcome after which this process registers with the lock table again, before
 the table drops its record of the process. This is only half of the table's idle limit, because the
 two use different clocks."""
@@ -71,8 +71,8 @@ SCAN_PAUSE_PER_COMMAND_S: Final = 2e-6
 """Minimum pause between two scans for due commands, per pending command (seconds). Nearly all
 commands are resolved long before they are due, so their due times are not kept sorted."""
 
-_NUMBER: Final = attrgetter("number")
-_NUMBERED: Final = attrgetter("number", "command")
+_GET_NUMBER: Final = attrgetter("number")
+_GET_NUMBER_AND_COMMAND: Final = attrgetter("number", "command")
 
 
 class ProposalLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,7 +130,7 @@ class Proposal(msgspec.Struct, eq=False):
     refused. Unless this is empty, the command may still be applied."""
     sent_to: LeaderKey | None = None
 
-    def leave(self, offer: int) -> None:
+    def remove_offer(self, offer: int) -> None:
         self.offers = tuple(other for other in self.offers if other != offer)
 
     @property
@@ -139,7 +139,7 @@ class Proposal(msgspec.Struct, eq=False):
         return bool(self.offers)
 
     @property
-    def give_up_s(self) -> float:
+    def fails_at_s(self) -> float:
         """Loop time (seconds) at which the command fails unless it is resolved first."""
         return self.deadline_s if self.offers else min(self.deadline_s, self.grace_ends_s)
 
@@ -254,7 +254,7 @@ class Proposals:
         A command that was sent may still be applied; an unsent one never will be.
         """
         if self._pending.get(pending.number) is pending:
-            self._forget(pending)
+            self._remove_proposal(pending)
 
     def send_heartbeat(self) -> None:
         """Send the lock table a best-effort heartbeat from this process.
@@ -265,7 +265,7 @@ class Proposals:
         if self._draining or self._forgotten:
             return
         offer, self._next_offer = self._next_offer, self._next_offer + 1
-        batch = Batch(self.origin, self._advance_confirmed(), opens=False, commands=())
+        batch = Batch(self.origin, self._advance_confirmed_number(), opens=False, commands=())
         self._consensus.offer(offer, codec.encode_batch(batch))
 
     def retry_now(self) -> None:
@@ -278,7 +278,7 @@ class Proposals:
         pending = self._pending.get(number)
         if type(outcome) is Forgotten:
             if pending is not None:
-                self._handle_forgotten(pending)
+                self._handle_unknown_origin(pending)
             return
         self._opening = False
         self._resolved_s = self._loop.time()
@@ -287,7 +287,7 @@ class Proposals:
         self.counts.resolved += 1
         took_s = self._resolved_s - pending.submitted_s
         self.admission.record_latency(self._resolved_s, took_s, len(self._pending))
-        self._forget(pending)
+        self._remove_proposal(pending)
         pending.done(outcome)
 
     def refused(self, offer: int) -> None:
@@ -300,12 +300,12 @@ class Proposals:
         for pending in refused.commands:
             if offer not in pending.offers:
                 continue
-            pending.leave(offer)
+            pending.remove_offer(offer)
             if not pending.offers:
                 self._in_flight -= 1
                 pending.grace_ends_s = now_s + self._bounds.leader_grace_s
             if pending.number not in self._queue:
-                self._set_due(pending, min(now_s + self._bounds.retry_s, pending.give_up_s))
+                self._set_due(pending, min(now_s + self._bounds.retry_s, pending.fails_at_s))
 
     async def drain(self, timeout_s: float) -> int:
         """Refuse new commands and wait for the pending ones, at most ``timeout_s`` seconds.
@@ -339,14 +339,14 @@ class Proposals:
         if len(self._pending) >= self._bounds.pending_max:
             raise OverloadedError(f"{len(self._pending)} commands are waiting for their outcome")
         lowest = self._next_number - self._bounds.ahead_max
-        if self._confirmed < lowest and self._advance_confirmed() < lowest:
+        if self._confirmed < lowest and self._advance_confirmed_number() < lowest:
             raise OverloadedError("an earlier command is still waiting for its outcome")
 
     # Sending
 
     def _enqueue(self, pending: Proposal) -> None:
         self._queue[pending.number] = pending
-        self._set_due(pending, pending.give_up_s)
+        self._set_due(pending, pending.fails_at_s)
 
     def _schedule_flush(self) -> None:
         if self._queue and not self._flush_is_scheduled:
@@ -358,7 +358,7 @@ class Proposals:
         self._flush_is_scheduled = False
         if self._leader is None:
             self._queue_for_new_leader()
-        self._reopen_if_due()
+        self._reregister_if_due()
         # If the origin must reopen, send nothing until every in-flight command has an outcome.
         self._blocked = self._forgotten
         while self._queue and not self._blocked:
@@ -371,19 +371,19 @@ class Proposals:
             ]
             for pending in unwanted:
                 self._fail_command(pending)
-            self._blocked = not unwanted and not self._offer(commands)
+            self._blocked = not unwanted and not self._send_batch(commands)
         if self._blocked:
             self._set_timer(self._loop.time() + self._bounds.retry_s)
 
-    def _offer(self, commands: Sequence[Proposal]) -> bool:
+    def _send_batch(self, commands: Sequence[Proposal]) -> bool:
         """Send ``commands`` as one batch, split if too large; return whether all were sent."""
-        commands = sorted(commands, key=_NUMBER)
-        numbered = tuple(map(_NUMBERED, commands))
-        batch = Batch(self.origin, self._advance_confirmed(), self._opening, numbered)
+        commands = sorted(commands, key=_GET_NUMBER)
+        numbered = tuple(map(_GET_NUMBER_AND_COMMAND, commands))
+        batch = Batch(self.origin, self._advance_confirmed_number(), self._opening, numbered)
         payload = codec.encode_batch(batch)
         if len(payload) > BATCH_BYTES_MAX and len(commands) > 1:
             half = len(commands) // 2
-            return self._offer(commands[:half]) and self._offer(commands[half:])
+            return self._send_batch(commands[:half]) and self._send_batch(commands[half:])
         offer, self._next_offer = self._next_offer, self._next_offer + 1
         # Mark them in flight before the call, because consensus may respond synchronously.
         self._mark_in_flight(offer, commands)
@@ -415,7 +415,7 @@ class Proposals:
     def _unmark_in_flight(self, offer: int) -> None:
         """Undo :meth:`_mark_in_flight` for a batch that could not be sent."""
         for pending in self._offers.pop(offer).commands:
-            pending.leave(offer)
+            pending.remove_offer(offer)
             if pending.offers:
                 self.counts.offered_again -= 1
             else:
@@ -430,22 +430,22 @@ class Proposals:
         self._leader = (view.term, view.leader.id)
         for pending in self._pending.values():
             if pending.offers and pending.sent_to != self._leader:
-                self._offer_again(pending)
+                self._queue_for_resend(pending)
 
-    def _offer_again(self, pending: Proposal) -> None:
+    def _queue_for_resend(self, pending: Proposal) -> None:
         if len(pending.offers) < self._bounds.copies_max:
             self._enqueue(pending)
         else:
-            self._set_due(pending, pending.give_up_s)
+            self._set_due(pending, pending.fails_at_s)
 
-    def _advance_confirmed(self) -> int:
+    def _advance_confirmed_number(self) -> int:
         while self._confirmed + 1 < self._next_number and self._confirmed + 1 not in self._pending:
             self._confirmed += 1
         return self._confirmed
 
     # Reopening
 
-    def _handle_forgotten(self, pending: Proposal) -> None:
+    def _handle_unknown_origin(self, pending: Proposal) -> None:
         """Requeue or fail a command rejected because the table had no record of this process."""
         self.counts.forgotten += 1
         self._forgotten = True
@@ -457,8 +457,8 @@ class Proposals:
         self._enqueue(pending)
         self._schedule_flush()
 
-    def _reopen_if_due(self) -> None:
-        is_due = self._forgotten or self._loop.time() - self._resolved_s > REOPEN_AFTER_S
+    def _reregister_if_due(self) -> None:
+        is_due = self._forgotten or self._loop.time() - self._resolved_s > REREGISTER_AFTER_IDLE_S
         if self._in_flight or not is_due:
             return
         renumbered = list(self._pending.values())
@@ -486,19 +486,19 @@ class Proposals:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_s = due_s
-        self._timer = self._loop.call_at(max(due_s, self._rests_until_s), self._on_due)
+        self._timer = self._loop.call_at(max(due_s, self._rests_until_s), self._on_timer)
 
-    def _on_due(self) -> None:
+    def _on_timer(self) -> None:
         now_s = self._loop.time()
         self._timer, self._timer_s = None, math.inf
         self._rests_until_s = now_s + SCAN_PAUSE_PER_COMMAND_S * len(self._pending)
         for pending in [proposal for proposal in self._pending.values() if proposal.due_s <= now_s]:
             if self._pending.get(pending.number) is not pending:
                 continue  # the callback of an earlier command has abandoned it
-            if now_s >= pending.give_up_s:
+            if now_s >= pending.fails_at_s:
                 self._fail_command(pending)
             else:
-                self._offer_again(pending)
+                self._queue_for_resend(pending)
         self._queue_for_new_leader()
         self._flush()
         self._set_timer(
@@ -508,7 +508,7 @@ class Proposals:
     def _fail_command(self, pending: Proposal) -> None:
         """Fail a command, with an unknown outcome if a copy of it may still be in flight."""
         exposed = pending.is_in_flight
-        self._forget(pending)
+        self._remove_proposal(pending)
         if exposed:
             self.counts.unknown += 1
             pending.done(OutcomeUnknownError(self._loop.time() - pending.submitted_s))
@@ -516,7 +516,7 @@ class Proposals:
             self.counts.undone += 1
             pending.done(_make_definite_error(self._consensus.view()))
 
-    def _forget(self, pending: Proposal) -> None:
+    def _remove_proposal(self, pending: Proposal) -> None:
         """Stop tracking a command that no caller awaits, so that its number can be confirmed."""
         self._remove_from_offers(pending)
         del self._pending[pending.number]

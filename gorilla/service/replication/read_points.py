@@ -44,11 +44,11 @@ class ReadPoints:
         view = self._consensus.view()
         if not (self._replica.applied_index or view.caught_up):
             raise StartingError("this node has no state yet")
-        age_ms = _age_ms(view, self._replica)
+        age_ms = _state_age_ms(view, self._replica)
         return max(self._replica.table.now_ms, self._replica.now_ms()), age_ms
 
 
-def _age_ms(view: ConsensusView, replica: LockReplica) -> int:
+def _state_age_ms(view: ConsensusView, replica: LockReplica) -> int:
     """Return the approximate age of this node's state, for display only.
 
     On a leader, it is the time since the last contact with a majority. On a follower that has
@@ -56,7 +56,7 @@ def _age_ms(view: ConsensusView, replica: LockReplica) -> int:
     is the age of the last applied entry.
     """
     if view.role is Role.LEADER:
-        contact_s = _majority_contact_s(view)
+        contact_s = _seconds_since_majority_contact(view)
     elif view.leader is not None and view.caught_up and view.applied_index >= view.commit_index:
         contact_s = _seconds_since_contact(view, view.leader.id)
     else:
@@ -71,7 +71,7 @@ def _seconds_since_contact(view: ConsensusView, member_id: str) -> float | None:
     return None
 
 
-def _majority_contact_s(view: ConsensusView) -> float | None:
+def _seconds_since_majority_contact(view: ConsensusView) -> float | None:
     """Return the seconds since this node last heard from enough peers to form a majority."""
     others = [progress for progress in view.progress if progress.member.id != view.me.id]
     needed = (len(others) + 1) // 2

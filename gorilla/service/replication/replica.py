@@ -22,8 +22,8 @@ from gorilla.domain.versions import (
 from gorilla.domain.weights import split_by_weight
 from gorilla.service.ports import BatchUrgency, Clock, FrozenState
 from gorilla.service.replication.early_batches import (
-    EXAMINED_BYTES_MAX,
-    EarlyBatches,
+    PREVIEWED_BYTES_MAX,
+    EarlyBatchDetector,
     ReleaseCommand,
 )
 from gorilla.service.time import ClusterClock
@@ -70,7 +70,7 @@ class LockReplica:
         has_waits: Whether any lock has waiters.
         allows_fast_paths: Whether the cluster version has reached ``SHORTCUTS_LEVEL``.
         wants_previews: Whether callers wait at this node; set by the subscriber of
-            :meth:`follow_turns`.
+            :meth:`subscribe_to_waiter_updates`.
         batches_refused: Number of batches left out of entries as corrupt or beyond a limit.
 
     """
@@ -109,7 +109,7 @@ class LockReplica:
         self._origin = origin
         self._cluster_clock = ClusterClock(clock)
         self._term = 0
-        self._early: EarlyBatches | None = None
+        self._early: EarlyBatchDetector | None = None
         self._composed_ms: int | None = None
         self._raises_to = 0
         self._rests_until_ms = 0
@@ -129,7 +129,7 @@ class LockReplica:
         """Start the cluster clock at the state's time, and stamp new entries with ``term``."""
         assert term >= max(self._term, self.table.term)
         self._term = term
-        self._early = EarlyBatches(self.table)
+        self._early = EarlyBatchDetector(self.table)
         self._composed_ms = None
         self._raises_to = self._rests_until_ms = 0
         self._cluster_clock.start(self.table.now_ms)
@@ -164,7 +164,7 @@ class LockReplica:
             batch for batch in batches if is_plain_batch(batch) or self._accepts_batch(batch)
         ]
         if not (accepted or self._raises_to):
-            due_ms = self._next_due_ms()
+            due_ms = self._next_entry_due_ms()
             if due_ms is None or due_ms > stamp.now_ms:
                 return None
         self._composed_ms = stamp.now_ms
@@ -218,10 +218,10 @@ class LockReplica:
         """
         if self._raises_to:
             return 0
-        due_ms = self._next_due_ms() if self.is_leading else None
+        due_ms = self._next_entry_due_ms() if self.is_leading else None
         return None if due_ms is None else max(0, due_ms - self._cluster_clock.now_ms()) / 1_000
 
-    def _next_due_ms(self) -> int | None:
+    def _next_entry_due_ms(self) -> int | None:
         """Return when the next entry is due for an expiry, a cleanup or to record cluster time."""
         table, composed_ms = self.table, self._composed_ms or 0
         expiry_ms = table.next_expiry_ms()
@@ -282,12 +282,12 @@ class LockReplica:
             self.allows_fast_paths = entry.raises_to >= SHORTCUTS_LEVEL
         if entry.stamp.term == self._term and entry.stamp.now_ms == self._composed_ms:
             self._composed_ms = None
-            self._delay_next_pulse()
+            self._delay_next_expiry_entry()
         for origin, number, outcome in applied.outcomes:
             if origin == self._origin:
                 self._resolve(number, outcome)
         if self.table.access.changes != self._access_changes:
-            self._notify_access()
+            self._notify_access_watchers()
         self.decided_remote_waits = bool(applied.turns) and self._deliver_turns(applied.turns)
         if applied.events:
             if self.wants_previews and self._on_events is not None:
@@ -298,7 +298,7 @@ class LockReplica:
 
     def preview_entry(self, payload: bytes) -> None:
         """Report the releases in an uncommitted entry to the ``on_release`` callback."""
-        if self._on_release is None or len(payload) > EXAMINED_BYTES_MAX:
+        if self._on_release is None or len(payload) > PREVIEWED_BYTES_MAX:
             return
         try:
             batches = codec.decode_entry(payload).batches
@@ -310,7 +310,7 @@ class LockReplica:
                 if isinstance(plain, ReleaseCommand):
                     self._on_release(plain)
 
-    def _delay_next_pulse(self) -> None:
+    def _delay_next_expiry_entry(self) -> None:
         """Delay the next expiry entry if the last entry could not process all due expiries."""
         expiry_ms = self.table.next_expiry_ms()
         if expiry_ms is not None and expiry_ms <= self.table.now_ms:
@@ -359,10 +359,14 @@ class LockReplica:
         self._record_applied(index)
         for adopted in self._on_adopted:
             adopted()
-        self._notify_access()
-        return (lambda: _free_in_parts(old)) if old[0].held > LOCKS_FREED_AT_ONCE_MAX else None
+        self._notify_access_watchers()
+        return (
+            (lambda: _free_table_incrementally(old))
+            if old[0].held > LOCKS_FREED_AT_ONCE_MAX
+            else None
+        )
 
-    def follow_turns(
+    def subscribe_to_waiter_updates(
         self,
         on_turns: Callable[[Sequence[Turn]], None],
         adopted: Callable[[], None],
@@ -386,7 +390,7 @@ class LockReplica:
         """Call ``callback`` whenever the rights of access tokens may have changed."""
         self._on_access.append(callback)
 
-    def _notify_access(self) -> None:
+    def _notify_access_watchers(self) -> None:
         self._access_changes = self.table.access.changes
         self.has_tokens = self._expects_identities or len(self.table.access) > 0
         for callback in self._on_access:
@@ -445,7 +449,7 @@ class LockReplica:
         return None
 
 
-def _free_in_parts(held: list[LockTable]) -> None:
+def _free_table_incrementally(tables: list[LockTable]) -> None:
     """Free a large table in small steps; freeing it at once would block the event loop."""
-    frozen = held.pop().freeze()  # outlives the table, and frees what is left part by part
+    frozen = tables.pop().freeze()  # outlives the table, and frees what is left part by part
     del frozen

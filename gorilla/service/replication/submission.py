@@ -118,7 +118,7 @@ def deduct_elapsed(outcome: T, passed_s: float) -> T:
         case Released():
             pass  # half of all outcomes, and each failing pattern is slow
         case Granted() | Renewed() | GrantedAll() | RenewedAll() | SessionAlive():
-            left_ms = _left_ms(outcome.remaining_ms, passed_s)
+            left_ms = _remaining_at_response_ms(outcome.remaining_ms, passed_s)
             if left_ms != outcome.remaining_ms:
                 return replace(outcome, remaining_ms=left_ms)
         case Replayed():
@@ -128,7 +128,7 @@ def deduct_elapsed(outcome: T, passed_s: float) -> T:
     return outcome
 
 
-def _left_ms(remaining_ms: int, passed_s: float) -> int:
+def _remaining_at_response_ms(remaining_ms: int, passed_s: float) -> int:
     """Return a lease's remaining time at the moment when the response is sent (milliseconds).
 
     ``remaining_ms`` counts from the entry's stamp. The stamp came after the request, so at most the

@@ -17,7 +17,7 @@ from gorilla.service.history.records import Hold
 from gorilla.text.quantities import counted
 
 DEFAULT_NAME: Final = "gorilla"
-ID_CHARS: Final = 8
+SHORT_CLUSTER_ID_CHARS: Final = 8
 """Length of the id prefix that lists show, which is enough to identify a cluster."""
 
 LISTED_ITEMS_MAX: Final = 20
@@ -281,7 +281,7 @@ def clusters_by_name(known: Sequence[KnownCluster], name: str | None) -> list[Kn
 
 def clusters_by_id(known: Sequence[KnownCluster], wanted: str) -> list[KnownCluster]:
     """Return the clusters whose id is ``wanted`` or begins with it."""
-    is_enough = len(wanted) >= ID_CHARS
+    is_enough = len(wanted) >= SHORT_CLUSTER_ID_CHARS
     return [one for one in known if one.id == wanted or (is_enough and one.id.startswith(wanted))]
 
 

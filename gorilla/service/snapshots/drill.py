@@ -15,7 +15,7 @@ from gorilla.domain.table import LockTable
 from gorilla.service.history.records import History, HistoryQuery, Hold
 from gorilla.service.snapshots.archive import CLOCK_SKEW_MS, StoredSnapshot
 
-SCRATCH_TTL_MARGIN_MS: Final = 24 * 3600 * 1000
+DRILL_TTL_MARGIN_MS: Final = 24 * 3600 * 1000
 """Extra lifetime of the locks in a scratch cluster, so that none expires before it is compared."""
 
 MISSING_LOCKS_MAX: Final = 10_000
@@ -42,25 +42,28 @@ def scratch_state(table: LockTable, hold_ms: int, wall_ms: int) -> tuple[bytes, 
     and the locks last longer.
     """
     made = build_restored_state(
-        table, table.fencing_counter, hold_ms, wall_ms, spare_ms=SCRATCH_TTL_MARGIN_MS
+        table, table.fencing_counter, hold_ms, wall_ms, spare_ms=DRILL_TTL_MARGIN_MS
     )
     return tuple(made.chunks())
 
 
-def find_changed_part(taken: FrozenTable, found: FrozenTable) -> str:
+def find_changed_part(snapshot_state: FrozenTable, restored_state: FrozenTable) -> str:
     """Name the first part of the state, other than locks, that a restore changed; "" if none.
 
     Args:
-        taken: The state in the snapshot.
-        found: The state that a restored node has.
+        snapshot_state: The state in the snapshot.
+        restored_state: The state that a restored node has.
 
     """
     parts = {
-        "sessions": (_comparable_sessions(taken), _comparable_sessions(found)),
-        "policies": (taken.policies, found.policies),
-        "checkpoints": (list(taken.checkpoints), list(found.checkpoints)),
-        "labels": ((list(taken.runs), taken.work), (list(found.runs), found.work)),
-        "access tokens": (taken.access, found.access),
+        "sessions": (_comparable_sessions(snapshot_state), _comparable_sessions(restored_state)),
+        "policies": (snapshot_state.policies, restored_state.policies),
+        "checkpoints": (list(snapshot_state.checkpoints), list(restored_state.checkpoints)),
+        "labels": (
+            (list(snapshot_state.runs), snapshot_state.work),
+            (list(restored_state.runs), restored_state.work),
+        ),
+        "access tokens": (snapshot_state.access, restored_state.access),
     }
     return next((part for part, (before, after) in parts.items() if before != after), "")
 

@@ -12,9 +12,9 @@ from typing import Final
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.service.errors import ArchiveError
 
-TOKENS_PER_MS: Final = 1_000
+FENCING_TOKENS_PER_MS_MAX: Final = 1_000
 
-_EARLIEST_PLAUSIBLE_MS: Final = 1_767_225_600_000
+_EARLIEST_PLAUSIBLE_WALL_MS: Final = 1_767_225_600_000
 """The beginning of 2026. A clock that shows an earlier time is wrong."""
 
 
@@ -40,7 +40,9 @@ def fencing_floor(
 
     """
     reached = (counter + _tokens_issued_bound(at_ms, now_ms) for counter, at_ms in known)
-    highest = max(max(now_ms, _EARLIEST_PLAUSIBLE_MS) * TOKENS_PER_MS, at_least, *reached)
+    highest = max(
+        max(now_ms, _EARLIEST_PLAUSIBLE_WALL_MS) * FENCING_TOKENS_PER_MS_MAX, at_least, *reached
+    )
     if highest + FENCING_EPOCH >= below:
         raise ArchiveError(
             f"no fencing tokens are left above {highest}. If the clocks of this machine and of the "
@@ -53,6 +55,6 @@ def fencing_floor(
 
 def _tokens_issued_bound(at_ms: int, now_ms: int) -> int:
     if at_ms <= now_ms:
-        return (now_ms - at_ms) * TOKENS_PER_MS
+        return (now_ms - at_ms) * FENCING_TOKENS_PER_MS_MAX
     # A clock was wrong, so the elapsed time is unknown. This bound still increases over time.
-    return FENCING_EPOCH + max(0, now_ms - _EARLIEST_PLAUSIBLE_MS) * TOKENS_PER_MS
+    return FENCING_EPOCH + max(0, now_ms - _EARLIEST_PLAUSIBLE_WALL_MS) * FENCING_TOKENS_PER_MS_MAX

@@ -23,8 +23,8 @@ CHUNK_BYTES_MAX: Final = 64 * 1024 * 1024
 _COMPRESSION_LEVEL: Final = (
     3  # secrets don't compress and names do: higher levels cost time and gain little
 )
-_LENGTH: Final = struct.Struct(">I")
-_STEP_BYTES: Final = 1024 * 1024
+_LENGTH_PREFIX: Final = struct.Struct(">I")
+_DECOMPRESS_STEP_BYTES: Final = 1024 * 1024
 
 
 class PackingError(ValueError):
@@ -55,7 +55,7 @@ class _Packer:
         chunk = next(chunks, None)
         if chunk is None:
             return False
-        self._append_output(self._stream.compress(_LENGTH.pack(len(chunk))))
+        self._append_output(self._stream.compress(_LENGTH_PREFIX.pack(len(chunk))))
         self._append_output(self._stream.compress(chunk))
         return True
 
@@ -125,7 +125,7 @@ def _decompress(pieces: Iterable[bytes]) -> Iterator[bytes]:
         for piece in pieces:
             rest = piece
             while rest:
-                yield stream.decompress(rest, _STEP_BYTES)
+                yield stream.decompress(rest, _DECOMPRESS_STEP_BYTES)
                 rest = stream.unconsumed_tail
         yield stream.flush()
     except zlib.error as error:
@@ -136,13 +136,13 @@ def _decompress(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 def _pop_complete_chunks(buffer: bytearray) -> Iterator[bytes]:
     start = 0
-    while len(buffer) - start >= _LENGTH.size:
-        (length,) = _LENGTH.unpack_from(buffer, start)
+    while len(buffer) - start >= _LENGTH_PREFIX.size:
+        (length,) = _LENGTH_PREFIX.unpack_from(buffer, start)
         if length > CHUNK_BYTES_MAX:
             raise PackingError(f"a chunk of {length} bytes: the snapshot is damaged")
-        end = start + _LENGTH.size + length
+        end = start + _LENGTH_PREFIX.size + length
         if len(buffer) < end:
             break
-        yield bytes(buffer[start + _LENGTH.size : end])
+        yield bytes(buffer[start + _LENGTH_PREFIX.size : end])
         start = end
     del buffer[:start]

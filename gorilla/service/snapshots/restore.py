@@ -43,13 +43,13 @@ from gorilla.service.snapshots.archive import (
 )
 from gorilla.service.snapshots.floors import fencing_floor
 from gorilla.service.snapshots.packing import FORMAT_VERSION, PackingError, unpack
-from gorilla.service.snapshots.runs import carry_over_runs, labelled_holds
+from gorilla.service.snapshots.runs import carry_over_runs, runs_in_progress
 from gorilla.text.quantities import counted, duration
 from gorilla.wire.times import timestamp
 
 _LEASES_PER_PAGE: Final = 10_000
 
-_CLOCK_SLACK_MS: Final = 2_000
+_FUTURE_SNAPSHOT_TOLERANCE_MS: Final = 2_000
 """How far in the future a snapshot's time may be without causing a clock warning."""
 
 NO_AUDIT_TRAIL_MESSAGE: Final = (
@@ -257,7 +257,7 @@ async def plan_restore(
     meta, table = source.meta, source.table
     aftermath, changes, newer = None, None, []
     if archive is not None:
-        aftermath = await archive.aftermath(meta, table.event_counter, labelled_holds(table))
+        aftermath = await archive.aftermath(meta, table.event_counter, runs_in_progress(table))
         changes = await archive.token_changes(meta.cluster_id, meta.taken_ms - CLOCK_SKEW_MS)
         newer = _describe_newer_snapshots(await archive.clusters(), meta)
     if changes is None:
@@ -267,10 +267,11 @@ async def plan_restore(
     findings = [
         *newer,
         *_describe_clock_skew(meta, aftermath, wall_ms),
-        f"Restored {counted(table.held, 'lock')} as of {_format_time_ago(meta.taken_ms, wall_ms)}. "
+        f"Restored {counted(table.held, 'lock')} as of "
+        f"{_format_time_with_age(meta.taken_ms, wall_ms)}. "
         "Every timeout starts again in full. Holders whose time has not run out since can extend "
         "and release at once; sessions can be kept alive only until new locks are granted.",
-        _describe_history_reach(meta, aftermath, wall_ms),
+        _describe_history_coverage(meta, aftermath, wall_ms),
         *tokens,
         *carry_over_runs(table, aftermath, meta.taken_ms),
     ]
@@ -281,11 +282,11 @@ async def plan_restore(
         findings=findings,
         longest_ms=max(max_timeout_ms, found_ms),
         proposal_s=proposal_s,
-        proposal_reason=_explain_proposal(proposal_s, source, aftermath),
+        proposal_reason=_explain_proposed_hold_off(proposal_s, source, aftermath),
     )
 
 
-def _format_time_ago(at_ms: int, wall_ms: int) -> str:
+def _format_time_with_age(at_ms: int, wall_ms: int) -> str:
     return f"{timestamp(at_ms)} UTC, {duration((wall_ms - at_ms) / 1_000)} ago"
 
 
@@ -311,7 +312,7 @@ def _describe_clock_skew(
 ) -> list[str]:
     if aftermath is not None and abs(aftermath.now_ms - wall_ms) > CLOCK_SKEW_MS:
         other = f"the database's clock shows {timestamp(aftermath.now_ms)}"
-    elif meta.taken_ms > wall_ms + _CLOCK_SLACK_MS:
+    elif meta.taken_ms > wall_ms + _FUTURE_SNAPSHOT_TOLERANCE_MS:
         other = f"the state is from {timestamp(meta.taken_ms)}"
     else:
         return []
@@ -322,7 +323,7 @@ def _describe_clock_skew(
     ]
 
 
-def _describe_history_reach(
+def _describe_history_coverage(
     meta: StoredSnapshot, aftermath: PostSnapshotHistory | None, wall_ms: int
 ) -> str:
     if aftermath is None:
@@ -330,7 +331,7 @@ def _describe_history_reach(
             "There is no history with labels of this cluster. "
             f"Changes since the snapshot are lost: {_MISSED_CHANGES_MESSAGE}."
         )
-    until = _format_time_ago(max(aftermath.until_ms, meta.taken_ms), wall_ms)
+    until = _format_time_with_age(max(aftermath.until_ms, meta.taken_ms), wall_ms)
     gaps = "" if aftermath.is_complete else ", and the history before that is INCOMPLETE"
     return (
         f"Runs and access tokens are known up to {until}{gaps}. Of any later time, and of times "
@@ -338,7 +339,7 @@ def _describe_history_reach(
     )
 
 
-def _explain_proposal(
+def _explain_proposed_hold_off(
     proposal_s: int | None, source: VerifiedSnapshot, aftermath: PostSnapshotHistory | None
 ) -> str:
     if proposal_s is None:

@@ -14,19 +14,19 @@ from gorilla.domain.rules.results import remove_runs, schedules_after_start, wit
 from gorilla.domain.state.results import JobRun, Runs, Work, parse_label_expression
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import JOBS_LEVEL, RESULTS_LEVEL
-from gorilla.service.history.records import SESSION_EXPIRED, EndedBy, Hold
+from gorilla.service.history.records import SESSION_EXPIRED_REASON, EndedBy, Hold
 from gorilla.service.jobs.calendar import canonical_expression
 from gorilla.service.snapshots.archive import LISTED_ITEMS_MAX, PostSnapshotHistory, RunRemoval
 from gorilla.text.quantities import counted
 from gorilla.wire.names import composed, spellings
 
-_SCHEDULE_IN_REASON: Final = re.compile(r"\[schedule (.*?)\]")
+_SCHEDULE_IN_REASON_PATTERN: Final = re.compile(r"\[schedule (.*?)\]")
 
 LockLabel = tuple[str, str]
 """A lock's name and one of its run labels."""
 
 
-def labelled_holds(table: LockTable) -> dict[int, Work]:
+def runs_in_progress(table: LockTable) -> dict[int, Work]:
     """Return the job runs in progress, by the fencing tokens of their holds."""
     works = (work for work in table.results.work.values() if work.label)
     return {lease.fencing_token: work for work in works for lease in table.holders(work.lock)}
@@ -56,7 +56,7 @@ class _RunReplay:
         self._results = table.results
         self._taken_ms = taken_ms
         self._has_jobs = table.cluster_version >= JOBS_LEVEL
-        self._in_progress = labelled_holds(table)
+        self._in_progress = runs_in_progress(table)
         self._succeeded: list[LockLabel] = []
         self._unknown: list[LockLabel] = []
         self._left_out: list[LockLabel] = []
@@ -87,7 +87,7 @@ class _RunReplay:
             due = Due(
                 expression, hold.time_zone, hold.grace_ms or 0, hold.granted_ms, hold.due_ms, 0
             )
-            runs = replace(runs, schedules=schedules_after_start(runs, due, _holder(hold)))
+            runs = replace(runs, schedules=schedules_after_start(runs, due, _holder_name(hold)))
         self._results.set_runs(runs.lock, with_period(runs, hold.period_s or 0))
 
     def _replay_end(self, hold: Hold) -> None:
@@ -104,7 +104,7 @@ class _RunReplay:
         if not has_room:
             return
         ended_ms = hold.ended_ms or hold.granted_ms
-        fields = (label, _holder(hold), hold.fencing_token, ended_ms, end)
+        fields = (label, _holder_name(hold), hold.fencing_token, ended_ms, end)
         run = JobRun(*fields, hold.exit_code, hold.signal or "")
         if self._has_jobs:
             run = replace(
@@ -130,7 +130,7 @@ class _RunReplay:
         def is_done(one: LockLabel) -> bool:
             return self._results.find_successful_run(*one) is not None
 
-        running = [(work.lock, work.label) for work in labelled_holds(self._table).values()]
+        running = [(work.lock, work.label) for work in runs_in_progress(self._table).values()]
         done = [one for one in self._succeeded if is_done(one)]
         groups: tuple[tuple[Collection[LockLabel], str], ...] = (
             (done, f"Carried over {counted(len(done), 'successful run')} from the history: {{}}."),
@@ -156,7 +156,7 @@ class _RunReplay:
         return paragraphs
 
 
-def _holder(hold: Hold) -> str:
+def _holder_name(hold: Hold) -> str:
     return make_holder(hold.owner, hold.identity or "")
 
 
@@ -164,7 +164,7 @@ def _classify_run_end(hold: Hold) -> RunEnd:
     if hold.outcome is not None:
         return RunEnd(hold.outcome)
     is_lost = hold.ended_by in {EndedBy.EXPIRED, EndedBy.FORCED}
-    return RunEnd.LOST if is_lost or hold.end_reason == SESSION_EXPIRED else RunEnd.UNKNOWN
+    return RunEnd.LOST if is_lost or hold.end_reason == SESSION_EXPIRED_REASON else RunEnd.UNKNOWN
 
 
 def _all_runs(runs: Runs) -> list[JobRun]:
@@ -179,7 +179,7 @@ def _last_use_ms(runs: Runs) -> int:
 def _make_removal_command(removal: RunRemoval, runs: Runs) -> ForgetRuns | None:
     """Rebuild the command that ``removal`` recorded; return None if its label is unknown."""
     if removal.retires:
-        schedule = _SCHEDULE_IN_REASON.match(removal.reason)
+        schedule = _SCHEDULE_IN_REASON_PATTERN.match(removal.reason)
         return RetireJob(runs.lock, canonical_expression(schedule[1]) if schedule else "")
     if not removal.reason.startswith("[label "):
         return ForgetRuns(runs.lock, "")

@@ -162,7 +162,7 @@ class SnapshotWriter:
         reading = self._read_newest(self._archive)
         if not await self._alarm.attempt(reading, READ_TIMEOUT_S, "snapshot step"):
             return
-        if not self._source.leads() or not self._is_behind():
+        if not self._source.leads() or not self._has_unstored_changes():
             self._alarm.clear()
             return
         with contextlib.suppress(ArchiveError):  # take() has recorded it
@@ -221,10 +221,10 @@ class SnapshotWriter:
 
     async def _read_newest(self, archive: SnapshotArchive) -> bool:
         self._newest = await archive.latest(self._source.cluster_id())
-        await self._register(archive)
+        await self._register_cluster_name(archive)
         return True
 
-    async def _register(self, archive: SnapshotArchive) -> None:
+    async def _register_cluster_name(self, archive: SnapshotArchive) -> None:
         """Record the cluster's name; a failure is logged and does not prevent snapshots.
 
         This is repeated, because the database may have been replaced by an older dump.
@@ -236,7 +236,7 @@ class SnapshotWriter:
         except ArchiveError as error:
             log.warning("the name of the cluster can't be recorded yet: %s", error)
 
-    def _is_behind(self) -> bool:
+    def _has_unstored_changes(self) -> bool:
         return self._newest is None or self._newest.chain != self._source.chain()
 
     async def _store(self, archive: SnapshotArchive) -> StoredSnapshot:
