@@ -3,7 +3,7 @@
 
 const NAME_KEPT_AS = "gorilla-name";
 const UNKNOWN_OUTCOME =
-  "The node has not answered, so this may have been done. Look at the lock again before you repeat it.";
+  "The node did not respond, so this may have taken effect. Check the lock again before you retry.";
 const NO_LEADER = "The cluster has no leader now, so nothing can be done. Try again when it has one.";
 const acting = { isOffered: document.body.dataset.actions !== "off", patienceMs: 10000 };
 
@@ -46,7 +46,7 @@ function consequences(isForced, hold, { holders, waiters: [next] }) {
     const who = others
       ? ` and ${count(others, "other holder", "other holders")} see the request when they next extend the lock, and decide`
       : " sees the request when it next extends the lock, and decides";
-    return sentence(owner, who, " what to do. Nothing is taken away.");
+    return sentence(owner, who, " what to do. The lock is not revoked.");
   }
   const after = next ? [named(next.owner), " is next in the queue."] : "Nobody is waiting for it.";
   return [
@@ -60,8 +60,8 @@ function consequences(isForced, hold, { holders, waiters: [next] }) {
       "p",
       "note",
       named(hold.owner),
-      " is not stopped: it may go on working until it next extends or checks the lock. ",
-      "Make sure that it has stopped, or that what it works on refuses old fencing tokens. ",
+      " is not stopped: it may keep working until it next extends or checks the lock. ",
+      "Make sure that it has stopped, or that the protected resource rejects old fencing tokens. ",
       workLink(hold),
     ),
   ];
@@ -140,7 +140,7 @@ function openAct(isForced, fencingToken) {
     go,
     button("", "Cancel", () => dialog().close()),
   );
-  const form = element("form", "", title, told, fields, fault, buttons, remark("The same in a shell:"), inShell);
+  const form = element("form", "", title, told, fields, fault, buttons, remark("Equivalent command:"), inShell);
   const opened = { isForced, hold, told, fault, go, isBusy: false };
   form.addEventListener("input", () =>
     inShell.firstElementChild?.replaceChildren(...commandWords(commandOf(isForced, hold, record()))),
@@ -221,6 +221,6 @@ const whyNoActs = ({ resource, held }) =>
     remark(
       "You can't end this hold or request its release: ",
       named(caller.known.identity || "you"),
-      " does not have the right “break” for this lock.",
+      " does not have the “break” permission for this lock.",
     ),
   );

@@ -49,8 +49,8 @@ function seenPrefixes() {
 
 function limitsOfSight(identity, prefixes) {
   const named = prefixes.slice(0, PREFIXES_MAX).map(readable), others = prefixes.length - named.length;
-  if (others) named.push(count(others, "other beginning", "other beginnings"));
-  return "Only locks that begin with " + named.join(" or ") + " are shown: " + readable(identity) + " does not have the right \u201clook\u201d for others.";
+  if (others) named.push(count(others, "other prefix", "other prefixes"));
+  return "Only locks that begin with " + named.join(" or ") + " are shown: " + readable(identity) + " does not have the \u201clook\u201d permission for others.";
 }
 
 // Whether the caller has a right to a lock, as far as that is checked.
@@ -106,7 +106,7 @@ function signIn(event) {
   const token = byId("token").value.trim();
   byId("token").value = "";
   const isPossible = /^[\x21-\x7e]+$/.test(token);
-  caller.refusal = isPossible ? "" : "No token has spaces or such characters: was something else copied?";
+  caller.refusal = isPossible ? "" : "A token can't contain spaces or non-ASCII characters. Check what you pasted.";
   if (!isPossible) return askForToken();
   useToken(token);
   turn();

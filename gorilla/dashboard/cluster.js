@@ -16,7 +16,7 @@ function memberRow(member, cluster) {
     ? "this node"
     : isUp(member, cluster)
       ? "connected"
-      : element("span", "bad", connected ? "does not answer" : "not connected");
+      : element("span", "bad", connected ? "not responding" : "not connected");
   const behind = lag !== null && element("span", lag > LAG_MAX ? "warn" : "", count(lag, "entry", "entries"));
   return {
     key: name,
@@ -41,10 +41,10 @@ function nodesPart(cluster) {
     `${nodesUp(cluster)} up${members.length > 1 && spare >= 0 ? `, ${spare || "none"} more may fail` : ""}`,
     table(
       "Nodes",
-      ["Node", "Role", "Link", "Address", "Version", ...(knowsLag ? ["Lag"] : [])],
+      ["Node", "Role", "Connection", "Address", "Version", ...(knowsLag ? ["Lag"] : [])],
       members.map((one) => memberRow(one, cluster)),
     ),
-    !knowsLag && leader && remark("The leader, ", pageOf(leader), ", also knows how far each node is behind."),
+    !knowsLag && leader && remark("The leader, ", pageOf(leader), ", also knows how far behind each node is."),
   );
 }
 
@@ -82,7 +82,7 @@ const findingsPart = ({ findings, failure }) =>
     "",
     failure ? whyNot(failure) : diagnosis(findings),
     remark(
-      "This node can't see everything. This command also examines the other nodes, their clocks, and the way from your machine to them:",
+      "This node can't see everything. This command also examines the other nodes, their clocks, and your machine's connection to them:",
     ),
     command(`gorilla doctor --endpoint ${quoted(nodeAddress())}`),
   );
@@ -105,7 +105,7 @@ function backupsOf({ configured, storedAt }) {
   // A node that has just started does not know of those that there are.
   return sentence(
     storedAt ? ["The newest was stored ", age(storedAt), " ago."] : "This node knows of none.",
-    " Operators see the list.",
+    " Operators can see the list.",
   );
 }
 
@@ -117,7 +117,7 @@ function policyRow(policy) {
     length("timeout up to", policy.maxTimeout),
     length("held for up to", policy.maxLifetime),
     length("wait up to", policy.maxWait),
-    length("gap between two grants:", policy.minGap),
+    length("gap between grants:", policy.minGap),
     length("pause after a lost holder:", policy.lockDelay),
     policy.maxHolders !== undefined && `up to ${count(policy.maxHolders, "holder", "holders")}`,
     policy.failedRunsCount === false && "no gap after a failed run",
@@ -147,27 +147,27 @@ function sessions(answer) {
     named(one.owner),
     figure(one.lockCount),
     [age(one.updatedAt), " ago"],
-    `in ${duration(one.remaining)}, unless it is kept`,
+    `in ${duration(one.remaining)}, unless it is renewed`,
   ]);
   return [
-    rows.length ? table("Sessions", ["Owner", "Locks", "Last heartbeat", "Ends by itself"], rows) : remark("None."),
-    answer.count > rows.length && remark(`These began first. There are ${figure(answer.count)}.`),
+    rows.length ? table("Sessions", ["Owner", "Locks", "Last heartbeat", "Expires"], rows) : remark("None."),
+    answer.count > rows.length && remark(`Only the oldest of ${figure(answer.count)} sessions are shown.`),
   ];
 }
 
 /** @type {(cluster: ClusterBody) => Part} */
 function sessionsOf(cluster) {
   const open = `${count(cluster.sessions, "session is", "sessions are")} open.`;
-  if (!isServing(cluster)) return sentence(`${open} Without a leader, this node can't say whose.`);
+  if (!isServing(cluster)) return sentence(`${open} Without a leader, this node can't list their owners.`);
   return may("operate", "")
     ? whenKnown(recalled("api/v1/sessions?limit=20"), "This", sessions)
-    : sentence(`${open} Operators see whose.`);
+    : sentence(`${open} Operators can see their owners.`);
 }
 
 /** With the time up to which it is known, this stays true when the database stops.
  * @type {(history: HistoryHealthBody) => Part} */
 function historyState({ configured, failingSince }) {
-  if (!configured) return "none is kept";
+  if (!configured) return "not recorded";
   if (failingSince) return element("span", "warn", "not written since ", clock(failingSince));
   const { answer, failure } = historyProbe();
   if (!answer) return failure ? element("span", "warn", "can't be read") : "…";

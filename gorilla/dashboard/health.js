@@ -72,8 +72,8 @@ function databaseAlarm({ snapshots, history, node }) {
   const probe = isHistoryInDoubt(history) ? historyProbe() : null;
   /** @type {[string | number | null | undefined, string][]} */
   const effects = [
-    [snapshots.failingSince, "no backups are stored"],
-    [history.failingSince, "the history is not written"],
+    [snapshots.failingSince, "backups are not being stored"],
+    [history.failingSince, "the history is not being written"],
     [probe && isUnread(probe) ? probe.failingSince : null, "the history can't be read"],
   ];
   const failing = effects.flatMap(([since, effect]) => (since ? [{ since: instant(since), effect }] : []));
@@ -82,7 +82,7 @@ function databaseAlarm({ snapshots, history, node }) {
     const what = failing.map((one) => one.effect).join(", and ");
     return [
       "warn",
-      bold("The database has failed since ", since, ":"),
+      bold("The database has been failing since ", since, ":"),
       ` ${what}. Locks still work. The log of ${node} has the error.`,
     ];
   }
@@ -114,7 +114,7 @@ function leaderAlarm(cluster) {
       ".",
     ),
     " It can't grant, extend or release locks, and what it shows may be out of date.",
-    [" If the others see each other, they can. Look at ", listed(away.map(pageOf)), "."],
+    [" The others still can, if they can reach each other. Try ", listed(away.map(pageOf)), "."],
   ];
 }
 
@@ -131,8 +131,8 @@ function memberAlarm(cluster) {
 /** @type {(holdOff: HoldOffBody) => Alarm} */
 const holdOffAlarm = ({ endsAtMs, remaining }) => [
   "bad",
-  bold("No lock is granted until ", clock(endsAtMs), ` (in ${duration(remaining)}).`),
-  " The cluster was restored, and lost locks may still be in use. Jobs that are due meanwhile don't run.",
+  bold("No lock will be granted until ", clock(endsAtMs), ` (in ${duration(remaining)}).`),
+  " The cluster was restored, and lost locks may still be in use. Jobs that are due before then don't run.",
   [" An operator can end this hold-off early: ", element("code", "", "gorilla cluster end-hold-off")],
 ];
 
@@ -151,14 +151,17 @@ const isUpToDate = (cluster) => isServing(cluster) && cluster.caughtUp;
 /** @type {(cluster: ClusterBody, findings: FindingBody[], failure?: Failure) => Alarm[]} `failure`: why there are no findings. */
 function alarms(cluster, findings, failure) {
   if (!cluster.clusterId) {
-    const why = cluster.starting ? ` It says: ${cluster.starting}.` : " Its log says what it is waiting for.";
-    return [["bad", bold("This node belongs to no cluster yet."), why]];
+    const why = cluster.starting ? ` Status: ${cluster.starting}.` : " Its log says what it is waiting for.";
+    return [["bad", bold("This node does not belong to a cluster yet."), why]];
   }
   if (cluster.starting)
-    return [["warn", bold("This node is starting:"), ` ${cluster.starting}. Another node may already take requests.`]];
+    return [
+      ["warn", bold("This node is starting:"), ` ${cluster.starting}. Another node may already accept requests.`],
+    ];
   if (!cluster.leader) return [leaderAlarm(cluster)];
   if (!cluster.caughtUp) return [["warn", bold("This node is catching up:"), " what it shows may be out of date."]];
-  if (cluster.draining) return [["warn", bold("This node takes no new requests:"), " it is drained, or stopping."]];
+  if (cluster.draining)
+    return [["warn", bold("This node is not accepting new requests:"), " it is drained, or stopping."]];
   const told = [memberAlarm(cluster), databaseAlarm(cluster)].filter((alarm) => alarm !== null);
   for (const { check, grade, about, text, remedy } of findings) {
     if (FINDINGS_TOLD.get(check)?.includes(grade)) told.push(["warn", `${about}: `, withClocks(text), ` ${remedy}`]);
@@ -167,7 +170,7 @@ function alarms(cluster, findings, failure) {
   if (failure && failure.status !== 404) {
     told.push([
       "warn",
-      "This node has not answered with its findings, so troubles of its certificate, access or disk are not shown.",
+      "This node did not return its findings, so certificate, access and disk problems are not shown.",
     ]);
   }
   return told;
@@ -192,7 +195,7 @@ function showHealth(cluster, told) {
   if (!cluster.leader) showDot("bad", "No leader");
   else if (cluster.holdOff) showDot("bad", "Hold-off");
   else showDot(told.length ? "warn" : "well", nodesUp(cluster));
-  byId("health").title = cluster.leader ? `${cluster.leader.name} leads` : "";
+  byId("health").title = cluster.leader ? `${cluster.leader.name} is the leader` : "";
   byId("where").textContent = `From node ${cluster.node}`;
 }
 

@@ -56,8 +56,8 @@ function openRetire(resource, schedule) {
   const what = () => [schedule && ["the schedule ", named(schedule), " of "], named(resource)];
   const title = element("h2", "", "Retire ", what(), ` in ${byId("home").textContent}`);
   const effect = schedule
-    ? "Its due times are no longer expected. The job's runs and other schedules stay."
-    : "The cluster forgets this job's schedules and runs, and no longer reports it as missed. Its checkpoint stays.";
+    ? "Its due times are no longer expected. The job's runs and other schedules are kept."
+    : "The cluster forgets this job's schedules and runs, and no longer reports it as missed. Its checkpoint is kept.";
   const caution = schedule
     ? "The next start with this schedule registers it again."
     : "The next start registers the job again, and runs even if its due time was already done.";
@@ -144,7 +144,7 @@ function schedulesPart(job, cluster) {
     !isCurrent && element("p", "note", JOBS_UNKNOWN, " now."),
     plans.length
       ? plans
-      : remark("None is stated, so nothing shows whether this job is on time. ", lastSuccessText(job), "."),
+      : remark("This job has no schedule, so it is not known whether it is on time. ", lastSuccessText(job), "."),
   );
 }
 

@@ -57,7 +57,7 @@ const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** @param {JobBody} job */
 const lastSuccessText = ({ lastSuccess }) =>
-  lastSuccess ? ["Last success ", age(lastSuccess.atMs), " ago"] : "No success is known";
+  lastSuccess ? ["Last success ", age(lastSuccess.atMs), " ago"] : "No known success";
 
 /** The state of a job in a few words.
  * @type {(job: JobBody) => Part} */
@@ -138,7 +138,7 @@ function jobTable(jobs) {
       [stateIcon(shownState(job)), lockLink(job.resource), element("small", shownState(job), stateText(job))],
       job.schedules.length
         ? job.schedules.map((schedule) =>
-            element("div", "", schedule.replacedBy && "No longer: ", scheduleText(schedule)),
+            element("div", "", schedule.replacedBy && "Replaced: ", scheduleText(schedule)),
           )
         : element("span", "dim", "No schedule"),
       runStrip(job),
@@ -238,7 +238,7 @@ function stateTabs(counts, prefix, current) {
   const states = ["missed", "failed", "running", "pending", "ok", "unscheduled"];
   const tabs = [
     { state: "", label: "All", number: jobCount(counts) },
-    { state: "problem", label: "Need a look", number: problemCount(counts) },
+    { state: "problem", label: "Need attention", number: problemCount(counts) },
     ...states.map((state) => ({ state, label: capitalised(STATE_NAMES[state]), number: counts[state] })),
   ];
   const links = tabs
@@ -252,8 +252,8 @@ function stateTabs(counts, prefix, current) {
 }
 
 const noJobsYet = () => [
-  element("p", "lead", "No job is known yet."),
-  sentence("A command that states its schedule runs once for each due time, and is reported here if it does not."),
+  element("p", "lead", "No jobs are known yet."),
+  sentence("A command that declares its schedule runs once for each due time, and is reported here if it does not."),
   command("gorilla run cron/backup --schedule '0 22 * * *' --wait 6h -- /srv/backup.sh"),
 ];
 
@@ -271,7 +271,7 @@ async function jobsView({ query }) {
     if (isCurrent && !jobCount(counts) && !prefix) return noJobsYet();
     const lead = isCurrent
       ? jobCount(counts) > 0 && `${onTimeText(counts)}.`
-      : [JOBS_UNKNOWN, " now. These are the states that it knew at ", clock(page.asOfMs), "."];
+      : [JOBS_UNKNOWN, " now. These are the last known states, as of ", clock(page.asOfMs), "."];
     return [
       element("p", isCurrent ? "lead" : "note", lead),
       element("div", "filters", stateTabs(counts, prefix, state), jobFilter(prefix, state)),

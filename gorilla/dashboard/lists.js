@@ -119,12 +119,12 @@ function foundParts({ locks, jobs, isComplete }, text) {
     !locks.length &&
       !jobNames.size &&
       isComplete &&
-      element("p", "", "Nothing that is held or waited for has this in its name, owner or reason."),
+      element("p", "", "No held or awaited lock has this text in its name, owner or reason."),
     !jobs && remark("This node can't search for jobs now."),
-    !isComplete && remark("There may be more: add to what you search for."),
+    !isComplete && remark("There may be more results: narrow your search."),
     !locks.some((hold) => hold.resource === text) &&
       !jobNames.has(text) &&
-      remark("If it is the name of a lock: ", lockLink(text), " shows who had it before."),
+      remark("If it is the name of a lock: ", lockLink(text), " shows its previous holders."),
   ];
 }
 

@@ -52,7 +52,7 @@ function headline({ holders, concern, lastRun }, why) {
   }
   if (!first) {
     const pause = why.lockDelay
-      ? [" ", named(why.lockDelay.owner), " lost it and may still be at work, so a policy keeps it free for another "]
+      ? [" ", named(why.lockDelay.owner), " lost it and may still be working, so a policy keeps it free for another "]
       : " A policy delays the next grant for another ";
     const last = lastRun && [
       " The run for ",
@@ -77,9 +77,9 @@ function headline({ holders, concern, lastRun }, why) {
   const usual = concern && [" It usually takes ", usualOf(concern), "."];
   if (holders.length === 1) return [bold(named(first.owner)), " has held this lock for ", length, ".", usual];
   return [
-    `${figure(holders.length)} hold this lock; `,
+    `This lock has ${figure(holders.length)} holders; `,
     bold(named(first.owner)),
-    " has had it longest, for ",
+    " has held it longest, for ",
     length,
     ".",
     usual,
@@ -90,10 +90,10 @@ function headline({ holders, concern, lastRun }, why) {
 function signOfLife({ holders, concern }) {
   if (concern?.kind === "silent")
     return "It may have stopped, or be working without extending the lock: find out before you force a release. ";
-  if (concern?.run) return "Nobody has taken over. The next job that asks for this label runs. ";
+  if (concern?.run) return "Nobody has taken over. The next job that requests this label will run. ";
   if (holders.length !== 1) return null;
   const [{ session, createdAt, createdAtMs, updatedAt, updatedAtMs }] = holders;
-  if (session) return "It keeps the lock with a session, which ends when its heartbeats do. ";
+  if (session) return "It holds the lock through a session, which ends when its heartbeats stop. ";
   const isExtended = (updatedAtMs ?? updatedAt) !== (createdAtMs ?? createdAt);
   return isExtended ? ["It extended the lock ", age(updatedAt), " ago. "] : "It has not extended the lock yet. ";
 }
@@ -164,7 +164,7 @@ function pausedVerdict({ holders }) {
       "div",
       "",
       lead,
-      sentence("Nobody can acquire, extend or release it here now, so silence is not the fault of a holder."),
+      sentence("Nobody can acquire, extend or release it here now, so a holder's silence is not its own fault."),
     ),
   );
 }
@@ -178,12 +178,12 @@ function holdFacts(hold, isServed) {
     ["Reason", hold.reason && worded(hold.reason)],
     ...notesOf(hold).map(([name, value]) => [named(name), worded(value)]),
     ["Since", clock(since, true), offsetMs(since) !== 0 && element("small", "", `${hold.createdAt.slice(11)} UTC`)],
-    ["Ends by itself", isServed && ["in ", left(hold.timeout), " ", element("small", "", unless)]],
+    ["Expires", isServed && ["in ", left(hold.timeout), " ", element("small", "", unless)]],
     ["Identity", hold.identity && named(hold.identity)],
     ["Session", hold.session],
     ["Fencing token", hold.fencingToken],
     [
-      "Asked to release",
+      "Release requested",
       asked &&
         element(
           "span",
@@ -218,13 +218,13 @@ function holdersPart({ holders, concern, mode, limit }, isServed) {
   const more = holders.length - told.length;
   return section(
     "Holders",
-    mode === "shared" ? "they share it" : `${figure(holders.length)} of ${figure(limit)} taken`,
-    table("Holders", [["Holder", "text"], ["Held for", "num"], ...(hasActs ? [["End it", "act"]] : [])], rows),
+    mode === "shared" ? "shared" : `${figure(holders.length)} of ${figure(limit)} taken`,
+    table("Holders", [["Holder", "text"], ["Held for", "num"], ...(hasActs ? [["Action", "act"]] : [])], rows),
     more > 0 &&
       remark(
         `${count(more, "other holds", "others hold")} it, too. `,
         element("code", "", "gorilla lock show"),
-        " lists all.",
+        " lists them all.",
       ),
   );
 }
@@ -244,7 +244,7 @@ function wishOf({ anyOf, resources, mode = "exclusive", limit = 1 }, state) {
     ? "wants to share it"
     : limit > 1
       ? `wants it with up to ${limit} holders`
-      : "wants it alone";
+      : "wants it exclusively";
 }
 
 /** @type {(state: LockStateBody, estimate: number | null) => Part} */
@@ -268,7 +268,7 @@ function queuePart(state, estimate) {
       "Waiting",
       "first come, first served",
       table(
-        "Waiting, in this order",
+        "Waiting, in queue order",
         [
           ["No.", "place"],
           ["Owner", "text"],
@@ -276,11 +276,9 @@ function queuePart(state, estimate) {
         ],
         rows,
       ),
-      more > 0 && remark(`${count(more, "more waits", "more wait")} behind them.`),
+      more > 0 && remark(`${count(more, "more is waiting", "more are waiting")} behind them.`),
       estimate
-        ? remark(
-            `Whoever joins the queue now gets the lock in about ${duration(estimate)}, judging by how long it was held recently.`,
-          )
+        ? remark(`A new waiter would get the lock in about ${duration(estimate)}, based on recent hold times.`)
         : null,
     )
   );
@@ -303,10 +301,10 @@ function endOf(hold) {
     if (endedBy === "expired") return element("span", "bad", "lost: not extended in time");
     if (endedBy === "session")
       return endReason === SESSION_RAN_OUT
-        ? element("span", "bad", "lost: its session ran out")
+        ? element("span", "bad", "lost: its session expired")
         : "ended with its session";
     if (outcome) return element("span", outcome === "failed" ? "warn" : "", outcome, howItEnded(hold));
-    return endedBy === "unknown" ? "its end is not known" : !endedBy && "still held";
+    return endedBy === "unknown" ? "not known how it ended" : !endedBy && "still held";
   }
   const end = how();
   return onceFor ? ["for ", named(onceFor), end && ": ", end] : end;
@@ -344,12 +342,12 @@ function pastHolds(holds, { holders, concern }) {
       bar,
     );
   });
-  return rows.length ? element("ul", "runs", rows) : remark("Nobody, as far as the history knows.");
+  return rows.length ? element("ul", "runs", rows) : remark("The history has no record of a holder.");
 }
 
 /** @type {(state: LockStateBody, cluster: ClusterBody) => Part} */
 function historyPart(state, cluster) {
-  if (!cluster.history.configured) return section("Who had it", "", remark(NO_HISTORY));
+  if (!cluster.history.configured) return section("Recent holders", "", remark(NO_HISTORY));
   const version = `${state.fencingToken} ${state.holders.length}`;
   /** @type {Recalled<HistoryBody>} */
   const known = recalled(withQuery("api/v1/history", { resource: state.resource, limit: HOLDS_MAX }), { version });
@@ -361,7 +359,7 @@ function historyPart(state, cluster) {
   );
   const since = !known.answer?.cursor && known.answer?.since;
   const horizon = since && remark("Holds that ended before ", clock(since, true), " are not known.");
-  return Object.assign(section("Who had it", "the bars show for how long", holds, horizon), { id: "holds" });
+  return Object.assign(section("Recent holders", "bars show the hold time", holds, horizon), { id: "holds" });
 }
 
 /** @type {(state: LockStateBody, hasRunList: boolean) => Part} */
@@ -392,7 +390,7 @@ function resultParts({ checkpoint, lastRun }, hasRunList) {
     checkpoint &&
       section(
         "Checkpoint",
-        "the next holder gets it",
+        "passed to the next holder",
         Object.assign(value, { tabIndex: 0 }),
         facts([
           ["Saved by", named(checkpoint.savedBy)],
@@ -406,7 +404,7 @@ function resultParts({ checkpoint, lastRun }, hasRunList) {
 async function lockView({ name }) {
   // A browser takes these two for steps in the path, however they are written.
   if (name === "." || name === "..")
-    return () => [lockTop(name), sentence("A browser can't ask for a lock with this name; other programs can.")];
+    return () => [lockTop(name), sentence("A browser can't request a lock with this name; other clients can.")];
   const path = `api/v1/locks/${encodeURIComponent(name)}`;
   /** @type {Promise<[LockStateBody, ExplanationBody]>} */
   const asked = Promise.all([

@@ -141,8 +141,8 @@ function concernsPart(found, cluster) {
     return element(
       "section",
       "",
-      element("h1", "", "Locks, as this node knew them last"),
-      remark("Which of them need a look can't be told now."),
+      element("h1", "", "Locks, as last known to this node"),
+      remark("This node can't tell which locks need attention right now."),
     );
   }
   const { concerns, total: lockCount } = lockConcerns(found);
@@ -154,17 +154,17 @@ function concernsPart(found, cluster) {
     return element(
       "section",
       "",
-      element("h1", "", seenPrefixes() ? "None of your locks needs a look" : "No lock needs a look"),
+      element("h1", "", seenPrefixes() ? "None of your locks needs attention" : "No lock needs attention"),
     );
   const cards = [...concerns.map(concernCard), ...(found.jobs?.problems ?? []).map(jobCard)];
   const unlisted = concernCount - cards.length;
   const more = cards.splice(CONCERNS_SHOWN);
   const subjects = [lockCount && count(lockCount, "lock", "locks"), jobProblems && count(jobProblems, "job", "jobs")];
-  shown.note = `${count(concernCount, "needs", "need")} a look`;
+  shown.note = `${count(concernCount, "needs", "need")} attention`;
   return element(
     "section",
     "",
-    element("h1", "", `${subjects.filter(Boolean).join(" and ")} ${concernCount === 1 ? "needs" : "need"} a look`),
+    element("h1", "", `${subjects.filter(Boolean).join(" and ")} ${concernCount === 1 ? "needs" : "need"} attention`),
     element("ul", "look", cards),
     more.length > 0 &&
       element(
@@ -176,7 +176,7 @@ function concernsPart(found, cluster) {
           remark(
             `${figure(unlisted)} are not shown. `,
             element("code", "", "gorilla lock top --prefix"),
-            " shows those of one prefix.",
+            " shows them for one prefix.",
             jobProblems > 0 && [" ", link(jobsAddress({ state: "problem" }), "Jobs"), " lists all such jobs."],
           ),
       ),
@@ -192,7 +192,7 @@ function queuesPart(found) {
     others.length > 0 &&
     section(
       others.length < rows.length ? "Other queues" : "Queues",
-      "most waited for first",
+      "longest queue first",
       queueTable(others.slice(0, ROWS_SHOWN)),
       others.length > ROWS_SHOWN && fold(listAddress({ sort: "waiting" }), "Show more"),
     )
@@ -242,10 +242,10 @@ function latelyPart({ mishaps, mishapsSince }, cluster) {
       mishaps &&
       !since &&
       isUpToDate(cluster) &&
-      remark("No lock was lost or forced away, and no run failed."),
-    since && remark("Of locks, this node knows it only since ", clock(since), "."),
+      remark("No lock was lost or force-released, and no run failed."),
+    since && remark("This node's lock events only go back to ", clock(since), "."),
     (failure || answer?.source === "node" || (answer?.completeSinceMs ?? 0) > now() - DAY_MS) &&
-      remark("Of the cluster, it may not know everything."),
+      remark("Some cluster events may be missing."),
   );
 }
 

@@ -53,7 +53,7 @@ async function ask(path, { patienceMs = PATIENCE_MS, method = "GET", body, parse
       : await answer.json().catch(() => ({}));
   } catch {
     // The browser's own error has words for programmers, and a code that is not the node's.
-    throw failureOf(signal.aborted ? "This node does not answer." : "This node can't be reached.", {
+    throw failureOf(signal.aborted ? "This node is not responding." : "This node can't be reached.", {
       isTimeout: signal.aborted,
     });
   }
@@ -72,7 +72,7 @@ const orFailure = (asked) =>
 
 /** @type {(failure: Failure, what?: string) => HTMLElement} */
 function whyNot(failure, what = "This") {
-  if (!failure.code) return remark(`${what} can't be read: the node has not answered in time.`);
+  if (!failure.code) return remark(`${what} can't be read: the node did not respond in time.`);
   // Of course nothing was done: whoever only looks should read what that means.
   const cause = failure.message.replace("Nothing was done: ", "");
   return remark(failure.code === "archive_unavailable" ? `${what} can't be read: ${cause}` : failure.message);

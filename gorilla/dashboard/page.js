@@ -132,11 +132,11 @@ function outOfDate(reason) {
     clock(seenAt, true),
     painter ? "; the data below is out of date." : ".",
   ];
-  banners([["bad", bold(reason), since, others.length > 0 && [" Go on at ", listed(others.map(pageOf)), "."]]]);
-  showDot("bad", "No answer");
+  banners([["bad", bold(reason), since, others.length > 0 && [" Continue on ", listed(others.map(pageOf)), "."]]]);
+  showDot("bad", "No response");
   shown.isStale = true;
   byId("live").classList.add("stale");
-  if (!painter) showEmpty(remark("This view can't be shown until the node answers."));
+  if (!painter) showEmpty(remark("This view can't be shown until the node responds."));
 }
 
 /** Returns after how long to try again; null: not by itself.
@@ -144,7 +144,7 @@ function outOfDate(reason) {
 function fail(failure) {
   if (!(failure instanceof Failure)) {
     reportError(failure);
-    outOfDate("This page can't show what the node answers. Load it again.");
+    outOfDate("This page can't display the node's response. Reload the page.");
   } else if (failure.isOutdated) return 0;
   else if (failure.status === 401) return refuse(failure.message);
   else if (failure.status === 403) banners([["warn", failure.message]]);

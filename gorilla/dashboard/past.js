@@ -95,13 +95,7 @@ function troublesOf(cluster, query, to) {
 
 /** @param {number} since */
 const horizonNote = (since) =>
-  element(
-    "p",
-    "note",
-    "The history begins at ",
-    clock(since, true),
-    ". What was held or went wrong before is not known.",
-  );
+  element("p", "note", "The history begins at ", clock(since, true), ". Earlier holds and incidents are not known.");
 
 /** @type {(cluster: ClusterBody, at: number | null, prefix: string) => Part} */
 function troublesPart(cluster, at, prefix) {
@@ -124,7 +118,7 @@ function troublesPart(cluster, at, prefix) {
   ];
   return section(
     "Timeline",
-    period || "the latest first",
+    period || "newest first",
     begins && horizonNote(begins),
     found.isPruningUnknown &&
       element("p", "note", "This node's release does not report how far the history was pruned."),
@@ -140,14 +134,14 @@ function troublesPart(cluster, at, prefix) {
       element(
         "p",
         "",
-        `${begins ? "Since then, no" : "No"} lock was lost or forced away, no run failed, and nobody waited in vain.`,
+        `${begins ? "Since then, no" : "No"} lock was lost or force-released, no run failed, and no wait was unsuccessful.`,
       ),
     found.isCut &&
-      remark(`Only the latest ${ENTRIES_MAX} of each kind were read. Give a time or a prefix to see others.`),
+      remark(`Only the latest ${ENTRIES_MAX} of each kind were read. Enter a time or a prefix to see others.`),
     found.isLoading && loading(),
     found.failure && whyNot(found.failure, "The history"),
     !cluster.history.configured && remark(NO_HISTORY),
-    found.isOnlyOfNode && remark("Of the cluster, this is only what this node has seen since it started."),
+    found.isOnlyOfNode && remark("Cluster events are limited to those this node has seen since it started."),
     !found.isOnlyOfNode &&
       Math.max(from, found.since) < found.incidentsSince &&
       remark("Elections, lost members and deadlocks are known only from ", clock(found.incidentsSince, true), "."),
@@ -172,9 +166,11 @@ function leaderAt(cluster, at) {
     isFinal: areIncidentsFinal(cluster, at),
   });
   const election = answer?.incidents[0];
-  if (!election) return answer && "Nothing is known of the cluster at this time.";
+  if (!election) return answer && "The cluster's state at this time is not known.";
   // It may not have led any more: an outage is on record only when it is over, and only if a node saw it.
-  return election.lastAtMs > at ? "Nobody led." : [named(election.leader ?? ""), " was the last to be elected."];
+  return election.lastAtMs > at
+    ? "There was no leader."
+    : [named(election.leader ?? ""), " was the most recently elected leader."];
 }
 
 /** @param {HoldEntryBody} hold */
@@ -211,14 +207,14 @@ function heldPart(cluster, at, prefix) {
           "Held",
           [
             ["Lock", "name"],
-            ["Holder, and the end", "text"],
+            ["Holder and outcome", "text"],
             ["From", "when"],
             ["Held for", "num"],
           ],
           holds.map(heldRow),
         )
-      : remark("Nothing, as far as the history knows."),
-    answer.cursor && remark(`Only the latest ${limit} are shown. Say what the lock begins with to see others.`),
+      : remark("The history has no record of a held lock."),
+    answer.cursor && remark(`Only the latest ${limit} are shown. Enter a prefix to see others.`),
   );
 }
 
@@ -237,11 +233,11 @@ async function pastView({ query }) {
         element(
           "p",
           "bad",
-          "This is not a time. Write 03:12, yesterday 22:10, 2026-05-04 03:12, or 03:12+01:00 for another zone.",
+          "This is not a valid time. Enter 03:12, yesterday 22:10, 2026-05-04 03:12, or 03:12+01:00 for another zone.",
         ),
       ];
     }
-    if (at !== null && at - SKEW_MS_MIN > now()) return [form, element("p", "bad", "This time has not come yet.")];
+    if (at !== null && at - SKEW_MS_MIN > now()) return [form, element("p", "bad", "This time is in the future.")];
     const utc = at !== null && offsetMs(at) !== 0 && ` (${utcStamp(at).slice(11, 16)} UTC)`;
     return [
       form,

@@ -41,7 +41,7 @@ function freePart({ held, free, reserved, resources }) {
       "p",
       "lead",
       bold(`${figure(held)} held, ${figure(free)} free`),
-      reserved > 0 && `, ${figure(reserved)} kept for a waiter or paused`,
+      reserved > 0 && `, ${figure(reserved)} reserved for a waiter or paused`,
     ),
     names.length > 0 && element("p", "names", element("span", "", "Free:"), names),
     more.length > 0 &&

@@ -19,22 +19,22 @@ function ruleRow({ kind, name, claims, grants }) {
 
 function rights({ tokens, configured = [] }, node) {
   return [
-    tokens.length ? table("Access tokens", ["Token", "May", "Last used", "Ends"], tokens.map(tokenRow)) : element("p", "dim", "There are no access tokens that you may manage."),
-    ...(configured.length ? [element("h3", "", "By the settings of " + node), table("Rules in the settings", ["Who", "May"], configured.map(ruleRow))] : []),
+    tokens.length ? table("Access tokens", ["Token", "Permissions", "Last used", "Expires"], tokens.map(tokenRow)) : element("p", "dim", "There are no access tokens that you may manage."),
+    ...(configured.length ? [element("h3", "", "From the settings of " + node), table("Rules in the settings", ["Identity", "Permissions"], configured.map(ruleRow))] : []),
   ];
 }
 
 function ownRights({ mode, identity, grants }) {
-  if (!identity) return element("p", "", "Requests without the right are still served, and logged. Sign in to see who may do what.");
-  const told = ["You are signed in as ", named(identity), ". Your rights: ", grants.length ? grantsText(grants) : "none", "."];
-  return element("p", "", ...told, mode === "enforce" ? "" : " Requests without the right are still served, and logged.");
+  if (!identity) return element("p", "", "Requests without permission are still served, and logged. Sign in to see who may do what.");
+  const told = ["You are signed in as ", named(identity), ". Your permissions: ", grants.length ? grantsText(grants) : "none", "."];
+  return element("p", "", ...told, mode === "enforce" ? "" : " Requests without permission are still served, and logged.");
 }
 
 // Nobody is asked for what is refused: each refusal is on record.
 async function rightsPart({ access, node, leader }) {
   const title = element("h2", "", "Who may do what"), { identity, grants } = caller.known;
-  if (!access || access.mode === "open") return [title, element("p", "", "Access is open: whoever can reach a node may do everything.")];
-  if (!grants.some((grant) => grant.may.includes("operate")) || !identity) return [title, ownRights(caller.known), ...(identity ? [element("p", "dim", "Only operators see what others may do.")] : [])];
-  if (!leader) return [title, ownRights(caller.known), element("p", "dim", "Without a leader, this node can't say what others may do.")];
+  if (!access || access.mode === "open") return [title, element("p", "", "Access is open: anyone who can reach a node may do anything.")];
+  if (!grants.some((grant) => grant.may.includes("operate")) || !identity) return [title, ownRights(caller.known), ...(identity ? [element("p", "dim", "Only operators can see the permissions of others.")] : [])];
+  if (!leader) return [title, ownRights(caller.known), element("p", "dim", "Without a leader, this node can't show the permissions of others.")];
   return [title, ownRights(caller.known), ...await orWhyNot(remembered("api/v1/access/tokens"), (answer) => rights(answer, node))];
 }

@@ -4,7 +4,7 @@ function startParts() {
   const proof = isGuarded ? "-H \"Authorization: Bearer $GORILLA_TOKEN\" " : "";
   return [
     element("p", "lead", "Gorilla gives a lock to one holder at a time, whatever machine it is on: a deployment, a cron job, a script that must not run twice at once."),
-    ...(isGuarded ? [element("p", "", "Put your access token into the variable GORILLA_TOKEN first.")] : []),
+    ...(isGuarded ? [element("p", "", "Put your access token in the environment variable GORILLA_TOKEN first.")] : []),
     element("h2", "", "Acquire a lock for a minute"),
     command("curl -X POST " + quoted(node + "/api/v1/locks/my-job") + " " + proof + "-H 'Content-Type: application/json' -d '{\"owner\": \"me\", \"timeout\": 60, \"reuse\": false}'"),
     element("h2", "", "Install the command and the Python client"),
@@ -14,7 +14,7 @@ function startParts() {
     command("gorilla run my-job --endpoint " + quoted(node) + " -- echo done"),
     element("h2", "", "Use it in Python"),
     command("from gorilla.client import Client\nwith Client(\"" + node + "\").lock(\"my-job\", timeout=30, wait=60):\n    print(\"done\")"),
-    element("p", "", "All calls, each with an example: ", link("docs", "the API"), "."),
+    element("p", "", "All endpoints, with examples: ", link("docs", "the API"), "."),
   ];
 }
 

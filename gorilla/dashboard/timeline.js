@@ -6,11 +6,11 @@ const AROUND_MS = 10 * MINUTE_MS;
 const NAMED_MAX = 3;
 const SESSION_RAN_OUT = "its session ran out";
 const WAIT_ENDS = new Map([
-  ["timeout", "the wait was over"],
+  ["timeout", "the wait timed out"],
   ["hung_up", "the connection was closed"],
   ["node_lost", "the node failed"],
-  ["unclaimed", "the node did not answer"],
-  ["replaced", "the owner asked again"],
+  ["unclaimed", "the node did not respond"],
+  ["replaced", "the owner sent a new request"],
   ["session_ended", "the session ended"],
   ["refused", "a policy or a limit refused the grant"],
 ]);
@@ -56,7 +56,7 @@ function endOfHold(hold) {
     return {
       kind: endedBy,
       tone: "bad",
-      words: (who, what) => ["Lost:", " the session of ", who, " ran out with ", what],
+      words: (who, what) => ["Lost:", " the session of ", who, " expired while holding ", what],
     };
   }
   if (hold.outcome !== "failed") return null;
@@ -88,7 +88,7 @@ function ofEntry(entry) {
       ...common,
       kind: entry.why,
       tone: "",
-      words: (who, what) => ["Waited in vain:", " ", who, " for ", what, `; ${why}`],
+      words: (who, what) => ["Not acquired:", " ", who, " waited for ", what, `; ${why}`],
     },
   ];
 }
@@ -120,20 +120,20 @@ function ofIncident({ kind, member = "", leader = "", previousLeader, holder = "
   const leaderlessS = (incident.lastAtMs - incident.firstAtMs) / 1000;
   const before = [
     previousLeader && [" after ", named(previousLeader)],
-    leaderlessS >= 1 && `; nobody had led for ${duration(leaderlessS)}`,
+    leaderlessS >= 1 && `; there was no leader for ${duration(leaderlessS)}`,
   ];
   /** @type {Record<IncidentBody["kind"], Happening["words"]>} */
   const words = {
-    election: () => [[named(leader), " began to lead"], before],
+    election: () => [[named(leader), " became the leader"], before],
     member_lost: () => [[named(member), " was lost:"], " it had stopped, or could not be reached"],
-    member_back: () => [[named(member), " was back"]],
+    member_back: () => [[named(member), " came back"]],
     deadlock: (who, what) => [
       "Deadlock refused:",
       " ",
       who,
       " would have waited for ",
       what,
-      " for ever, behind ",
+      " forever, behind ",
       named(holder),
     ],
   };
@@ -189,7 +189,7 @@ function timelineRow(group, withSeconds) {
     times > locks && `, ${isCut ? "at least " : ""}${figure(times)} times`,
     ms - firstMs >= MINUTE_MS && [times > locks ? " since " : ", since ", clock(firstMs, withSeconds)],
   ];
-  const earlier = isCut && [" ", link(pastAddress(firstMs - AROUND_MS, place().query.get("prefix")), "Earlier ones")];
+  const earlier = isCut && [" ", link(pastAddress(firstMs - AROUND_MS, place().query.get("prefix")), "Earlier events")];
   const sentence = element("span", "", element("span", tone, bold(headline)), rest, often, ".", earlier);
   return element("li", "", clock(ms, withSeconds), sentence);
 }
