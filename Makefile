@@ -66,7 +66,7 @@ ci-long: programs ## All tests and stress tests; for more: SEEDS=100 INPUTS=1000
 		CYCLES=$(or $(CYCLES),2000) \
 		lint lint-scripts test-fast-long sim-long sim-mutants test-chaos test-chaos-five \
 		test-chaos-mixed test-slow-long test-lowest fuzz test-kill-all test-run-safety \
-		test-client-hunt test-client-interrupts test-client-soak
+		test-client-stress test-client-interrupts test-client-soak
 
 # Parts of ci-long, as targets so that the others still run after one has failed.
 .PHONY: test-fast-long test-slow-long test-chaos-five test-chaos-mixed
@@ -146,8 +146,9 @@ test-chaos: programs ## Faults on real processes, with a report: make test-chaos
 		--report $(or $(REPORT),chaos-report) $(if $(SEED),--seed $(SEED)) \
 		$(if $(MIXED),--mixed $(MIXED))
 
-.PHONY: test-client-hunt
-test-client-hunt: programs ## Stress test: clients contend for locks under injected faults: SECONDS=60 SEED=1
+.PHONY: test-client-stress test-client-hunt
+test-client-hunt: test-client-stress # its name up to 0.3.0
+test-client-stress: programs ## Stress test: clients contend for locks under injected faults: SECONDS=60 SEED=1
 	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.stress.double_holds --seconds $(or $(SECONDS),60) \
 		--seed $(or $(SEED),1)
 

@@ -18,12 +18,12 @@ from gorilla.domain.commands import (
     AcquireV4,
     Batch,
     Command,
-    Due,
-    Ending,
+    DueTime,
     Entry,
     Finish,
     SaveCheckpoint,
     Stamp,
+    WorkOutcome,
 )
 from gorilla.domain.limits import Bounds
 from gorilla.domain.state.results import scheduled_label
@@ -98,10 +98,10 @@ def _labels() -> Iterator[Command]:
     for n in range(_LABELS):
         lock = f"jobs/{n // 100:08}"
         owner, due_ms = f"deploy@worker-7.example.org/{n:06}-9f3a61c2", _STAMP.wall_ms + n
-        due = Due("0 22 * * *", "Europe/Berlin", 0, due_ms, due_ms, due_ms - 1)
+        due = DueTime("0 22 * * *", "Europe/Berlin", 0, due_ms, due_ms, due_ms - 1)
         label = scheduled_label(f"2025-05-04T{n:05}", due.expression)
         yield AcquireV4((lock,), owner, 600_000, "secret", once_for=label, due=due)
-        yield Finish(lock, "secret", Ending(succeeded=True, exit_code=0))
+        yield Finish(lock, "secret", WorkOutcome(succeeded=True, exit_code=0))
 
 
 def _grown(commands: Iterator[Command]) -> tuple[_Feeder, int]:

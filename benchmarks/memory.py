@@ -14,7 +14,7 @@ from gorilla.domain.commands import (
     Batch,
     Command,
     Entry,
-    Once,
+    IdempotentCommand,
     OpenSession,
     Stamp,
 )
@@ -57,7 +57,7 @@ def _session(n: int) -> Command:
 
 def _once(n: int, lock: str) -> Command:
     asked = Acquire(lock, f"worker-{n:08}", _TTL_MS, f"secret-of-24-chars-{n:08}")
-    return Once(f"0b8f7a52-73d1-4b0e-9c55-{n:012}", n.to_bytes(16, "big"), asked)
+    return IdempotentCommand(f"0b8f7a52-73d1-4b0e-9c55-{n:012}", n.to_bytes(16, "big"), asked)
 
 
 def _bytes_per(count: int, make: Callable[[int], Command], before: Sequence[Command]) -> int:

@@ -31,7 +31,7 @@ from gorilla.service.history.records import (
     Retention,
     WriterTerm,
 )
-from gorilla.service.history.writer import BATCH_MAX, PRUNED_ROWS_MAX
+from gorilla.service.history.writer import EVENTS_PER_BATCH_MAX, PRUNED_ROWS_MAX
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from gorilla.storage.history import PostgresHistory
@@ -99,7 +99,7 @@ async def write(history: PostgresHistory, *, is_long: bool) -> None:
                 is_grant_known=is_grant,
                 **fields,
             )
-            for one in range(BATCH_MAX)
+            for one in range(EVENTS_PER_BATCH_MAX)
         )
         changes = HistoryChanges(last_number=number + 1, last_ms=now_ms, holds=holds, waits=())
         await history.append(WRITER, number, changes)
@@ -117,8 +117,8 @@ async def costs(url: str, rows: int) -> dict[str, str]:
         "history LOCK --at": [HistoryQuery(at_ms=night_ms, resource="team-3/lock-3")],
     }
     work = {name: partial(search, history, queries) for name, queries in searches.items()} | {
-        f"write {BATCH_MAX:,} short holds": partial(write, history, is_long=False),
-        f"grant, then end {BATCH_MAX:,} holds": partial(write, history, is_long=True),
+        f"write {EVENTS_PER_BATCH_MAX:,} short holds": partial(write, history, is_long=False),
+        f"grant, then end {EVENTS_PER_BATCH_MAX:,} holds": partial(write, history, is_long=True),
         f"prune {PRUNED_ROWS_MAX:,} rows": partial(
             history.prune, WRITER, Retention(days=30, rows=rows // 2), PRUNED_ROWS_MAX
         ),

@@ -13,7 +13,7 @@ __version__ = "0.4.0.dev0"
 """The version, copied from ``pyproject.toml`` because reading the package metadata takes longer
 than acquiring a lock."""
 
-NO_WINDOWS = (
+WINDOWS_UNSUPPORTED_MESSAGE = (
     "Gorilla does not run on Windows. Use WSL 2 or a Linux container, or the JavaScript client or"
     " the HTTP API."
 )
@@ -51,9 +51,9 @@ def _moved_attribute(module: str, name: str) -> object:
         except ModuleNotFoundError as error:
             if error.name != f"{module}.{name}":
                 raise
-    from gorilla.moved import attribute  # noqa: PLC0415 - only for an old name
+    from gorilla.moved import resolve_moved_attribute  # noqa: PLC0415 - only for an old name
 
-    return attribute(module, name)
+    return resolve_moved_attribute(module, name)
 
 
 class _MovedModuleFinder:

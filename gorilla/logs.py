@@ -9,11 +9,15 @@ from typing import Any, Final, Literal, TextIO
 import msgspec
 from typing_extensions import override
 
-from gorilla.text.unicode import visible, visible_json, visible_lines
+from gorilla.text.unicode import (
+    escape_invisible,
+    escape_invisible_in_json,
+    escape_invisible_in_lines,
+)
 
 _log = logging.getLogger("gorilla.observability")
 
-LEVELS: Final = {
+LOG_LEVELS: Final = {
     "debug": logging.DEBUG,
     "info": logging.INFO,
     "warning": logging.WARNING,
@@ -22,11 +26,11 @@ LEVELS: Final = {
 _QUIET_LIBRARIES: Final = ("aiohttp", "asyncio", "alembic", "sqlalchemy")
 """Libraries that log only warnings and errors, regardless of the node's log level."""
 
-request_in_log: Final[ContextVar[str]] = ContextVar("request_in_log", default="")
+log_request_id: Final[ContextVar[str]] = ContextVar("log_request_id", default="")
 """The request id to add to log lines in this context; left unset for requests that log nothing."""
 
 
-class NodeLog:
+class NodeLogContext:
     """The node name and term that appear in each log line, and the switch for debug logging.
 
     Attributes:
@@ -36,13 +40,13 @@ class NodeLog:
     """
 
     def __init__(self, node: str, level: str) -> None:
-        """Store the node's name and its configured log level, a key of ``LEVELS``."""
+        """Store the node's name and its configured log level, a key of ``LOG_LEVELS``."""
         self.node = node
         self.term = 0
         self._level = level
         self._is_full = False
 
-    def switch(self) -> None:
+    def toggle_debug(self) -> None:
         """Toggle between debug logging and the configured log level."""
         self._is_full = not self._is_full
         if self._is_full:
@@ -54,33 +58,33 @@ class NodeLog:
 
 
 def set_level(level: str) -> None:
-    """Set the minimum log level to ``level``, a key of ``LEVELS``."""
-    logging.getLogger().setLevel(LEVELS[level])
+    """Set the minimum log level to ``level``, a key of ``LOG_LEVELS``."""
+    logging.getLogger().setLevel(LOG_LEVELS[level])
     for name in _QUIET_LIBRARIES:
-        logging.getLogger(name).setLevel(max(LEVELS[level], logging.WARNING))
+        logging.getLogger(name).setLevel(max(LOG_LEVELS[level], logging.WARNING))
 
 
 def set_up_logging(
     level: str, style: Literal["text", "json"], node: str, stream: TextIO | None = None
-) -> NodeLog:
+) -> NodeLogContext:
     """Send every log line to ``stream`` (standard error), replacing earlier handlers.
 
     Args:
-        level: A key of ``LEVELS``.
+        level: A key of ``LOG_LEVELS``.
         style: ``text`` for people, ``json`` (one object a line) for machines.
         node: Name of the node, part of every line.
         stream: The destination; standard error by default.
 
     """
     handler = logging.StreamHandler(stream or sys.stderr)
-    log = NodeLog(node, level)
+    log = NodeLogContext(node, level)
     handler.setFormatter(_JsonFormatter(log) if style == "json" else _TextFormatter(log))
     logging.getLogger().handlers[:] = [handler]
     set_level(level)
     return log
 
 
-def is_json() -> bool:
+def is_json_logging() -> bool:
     """Return whether the log lines of this process are JSON."""
     return any(isinstance(one.formatter, _JsonFormatter) for one in logging.getLogger().handlers)
 
@@ -88,7 +92,7 @@ def is_json() -> bool:
 class _BaseFormatter(logging.Formatter):
     """Base of the formatters: the fields of a log line, with the node, its term and the request."""
 
-    def __init__(self, log: NodeLog) -> None:
+    def __init__(self, log: NodeLogContext) -> None:
         super().__init__()
         self._log = log
 
@@ -102,7 +106,7 @@ class _BaseFormatter(logging.Formatter):
             "logger": record.name,
             "message": record.getMessage(),
         }
-        request_id = getattr(record, "request_id", "") or request_in_log.get()
+        request_id = getattr(record, "request_id", "") or log_request_id.get()
         if request_id:
             fields["requestId"] = request_id
         fields |= getattr(record, "fields", {})
@@ -114,7 +118,7 @@ class _BaseFormatter(logging.Formatter):
 class _JsonFormatter(_BaseFormatter):
     @override
     def format(self, record: logging.LogRecord) -> str:
-        return visible_json(msgspec.json.encode(self._fields(record)).decode())
+        return escape_invisible_in_json(msgspec.json.encode(self._fields(record)).decode())
 
 
 class _TextFormatter(_BaseFormatter):
@@ -122,9 +126,13 @@ class _TextFormatter(_BaseFormatter):
     def format(self, record: logging.LogRecord) -> str:
         fields = self._fields(record)
         # One event is one line, so a client can't forge a log line with a line break.
-        message = visible(fields["message"])
+        message = escape_invisible(fields["message"])
         request = f" [{fields['requestId']}]" if "requestId" in fields else ""
         known = not fields["term"] or f"term {fields['term']}" in message
         term = "" if known else f" (term {fields['term']})"
         line = f"{fields['at']} {fields['level']:<7} {self._log.node} {message}{request}{term}"
-        return f"{line}\n{visible_lines(fields['exception'])}" if "exception" in fields else line
+        return (
+            f"{line}\n{escape_invisible_in_lines(fields['exception'])}"
+            if "exception" in fields
+            else line
+        )

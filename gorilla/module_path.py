@@ -10,11 +10,13 @@ This module is loaded first, so it imports only modules that the interpreter has
 import os
 import sys
 
-REPLACED = frozenset({"click", "msgspec", "tomlkit", "typing_extensions", "wcwidth", "yaml"})
+REIMPORTED_DEPENDENCIES = frozenset(
+    {"click", "msgspec", "tomlkit", "typing_extensions", "wcwidth", "yaml"}
+)
 """Dependencies that are imported again if a ``sitecustomize`` has loaded the user's own copies."""
 
 
-def own_modules_first() -> None:
+def put_own_modules_first() -> None:
     """Put the modules of Python and of this program first in ``sys.path``, and all others last."""
     own, foreign = _split_search_path()
     home = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
@@ -53,7 +55,7 @@ def _unload_modules(foreign: list[str]) -> None:
     for name, module in list(sys.modules.items()):
         if (getattr(module, "__file__", None) or "").startswith(places):
             top = name.partition(".")[0]
-            if top in REPLACED or top in sys.stdlib_module_names:
+            if top in REIMPORTED_DEPENDENCIES or top in sys.stdlib_module_names:
                 del sys.modules[name]
 
 

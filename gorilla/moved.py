@@ -423,10 +423,10 @@ def find_moved_spec(module: str) -> ModuleSpec | None:
     if module not in MOVED and not _moved_names(module):
         return None
     is_package = any(old.startswith(f"{module}.") for old in MOVED)
-    return ModuleSpec(module, _Loader(), is_package=is_package)  # type: ignore[arg-type] # no ABC
+    return ModuleSpec(module, _MovedModuleLoader(), is_package=is_package)  # type: ignore[arg-type] # no ABC
 
 
-def attribute(module: str, name: str) -> object:
+def resolve_moved_attribute(module: str, name: str) -> object:
     """Return the object that ``module`` exported as ``name`` in an earlier release.
 
     Raises:
@@ -436,7 +436,7 @@ def attribute(module: str, name: str) -> object:
     if name == "__all__":
         return _public_names(module)
     with contextlib.suppress(AttributeError):
-        return getattr(*_locate(module, name))
+        return getattr(*_locate_moved_name(module, name))
     raise AttributeError(f"module {module!r} has no attribute {name!r}")
 
 
@@ -444,7 +444,7 @@ def _moved_names(module: str) -> list[str]:
     return [old.partition(":")[2] for old in MOVED if old.startswith(f"{module}:")]
 
 
-def _locate(module: str, name: str) -> tuple[ModuleType, str]:
+def _locate_moved_name(module: str, name: str) -> tuple[ModuleType, str]:
     new = MOVED.get(f"{module}:{name}") or MOVED.get(module)
     if new is None:
         raise AttributeError(name)
@@ -461,7 +461,7 @@ def _public_names(module: str) -> list[str]:
     for name in _moved_names(module):
         # The name may have moved to a package whose extra is not installed.
         with contextlib.suppress(ModuleNotFoundError):
-            _locate(module, name)
+            _locate_moved_name(module, name)
             names.add(name)
     return sorted(name for name in names if not name.startswith("_"))
 
@@ -471,25 +471,25 @@ class _MovedModule(ModuleType):
 
     @override
     def __setattr__(self, name: str, value: object) -> None:
-        if self._forwards(name):
-            setattr(*_locate(self.__name__, name), value)
+        if self._should_forward(name):
+            setattr(*_locate_moved_name(self.__name__, name), value)
         else:
             super().__setattr__(name, value)
 
     @override
     def __delattr__(self, name: str) -> None:
-        if self._forwards(name):
-            delattr(*_locate(self.__name__, name))
+        if self._should_forward(name):
+            delattr(*_locate_moved_name(self.__name__, name))
         else:
             super().__delattr__(name)
 
-    def _forwards(self, name: str) -> bool:
+    def _should_forward(self, name: str) -> bool:
         module = self.__name__
         is_own = name.startswith("__") or f"{module}.{name}" in sys.modules
         return not is_own and (module in MOVED or f"{module}:{name}" in MOVED)
 
 
-class _Loader:
+class _MovedModuleLoader:
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         return _MovedModule(spec.name)
 

@@ -25,13 +25,13 @@ from gorilla.client.core.hold import HoldBase
 __all__ = ["ThrowawayNode"]
 
 _HOST: Final = "127.0.0.1"
-_START_S_MAX: Final = 120.0
+_START_TIMEOUT_S: Final = 120.0
 _START_ATTEMPTS_MAX: Final = 3
-_RESET_S_MAX: Final = 30.0
-_POLL_S: Final = 0.05
-_LOG_CHARS_SHOWN: Final = 2_000
-_REQUESTER: Final = "gorilla.testing"
-_REASON: Final = "the test is over"
+_RESET_TIMEOUT_S: Final = 30.0
+_START_POLL_INTERVAL_S: Final = 0.05
+_LOG_TAIL_CHARS: Final = 2_000
+_REQUESTER_NAME: Final = "gorilla.testing"
+_RESET_REASON: Final = "the test is over"
 
 
 class ThrowawayNode:
@@ -59,7 +59,7 @@ class ThrowawayNode:
             self._directory = Path(directory)
             # Retry, because another process may bind a chosen port before the node does.
             if not any(self._start(stack) for _ in range(_START_ATTEMPTS_MAX)):
-                raise RuntimeError(f"Gorilla's node for tests ended:\n{self._log()}")
+                raise RuntimeError(f"Gorilla's node for tests ended:\n{self._read_log_tail()}")
             self._client = stack.enter_context(self.client())
             self._last_event = 0
             self._stack = stack.pop_all()
@@ -96,14 +96,14 @@ class ThrowawayNode:
         """
         if not self._client.show(resource).held:
             raise ValueError(f"resource: nobody holds {resource!r}, so nobody can lose it")
-        forced = self._client.force_release(resource, "a test made it get lost", _REQUESTER)
+        forced = self._client.force_release(resource, "a test made it get lost", _REQUESTER_NAME)
         if noticed:
             ended = {hold.fencing_token for hold in forced.released}
             # Search all live objects: the code under test may have created clients of its own, and
             # there is no registry of clients.
             for found in gc.get_objects():
                 if issubclass(type(found), HoldBase):
-                    found._note_ended(self.url, ended)  # noqa: SLF001  not for programs
+                    found._mark_lost_if_revoked(self.url, ended)  # noqa: SLF001  not for programs
 
     def reset(self) -> None:
         """Remove all locks, waiters, policies, delays, checkpoints, labels and jobs.
@@ -121,10 +121,10 @@ class ThrowawayNode:
         contended = self._contended_locks()
         for resource in contended:
             with suppress(NotFound):
-                client.lift_gap(resource, _REQUESTER, _REASON)
-        until_s = time.monotonic() + _RESET_S_MAX
+                client.lift_gap(resource, _REQUESTER_NAME, _RESET_REASON)
+        until_s = time.monotonic() + _RESET_TIMEOUT_S
         busy = contended | {held.resource for held in client.list_locks()}
-        while busy := {resource for resource in busy if self._evict(resource)}:
+        while busy := {resource for resource in busy if self._force_release(resource)}:
             if time.monotonic() > until_s:
                 raise RuntimeError(
                     f"{min(busy)!r} is still acquired or waited for after the test: stop the "
@@ -149,12 +149,12 @@ class ThrowawayNode:
         self._last_event = newest
         return found
 
-    def _evict(self, resource: str) -> bool:
+    def _force_release(self, resource: str) -> bool:
         """Force-release a lock; return whether it had holders or waiters."""
         state = self._client.show(resource)
         if state.held:
             with suppress(NotFound):
-                self._client.force_release(resource, _REASON, _REQUESTER)
+                self._client.force_release(resource, _RESET_REASON, _REQUESTER_NAME)
         return state.held or bool(state.waiters)
 
     def _start(self, stack: ExitStack) -> bool:
@@ -189,7 +189,7 @@ class ThrowawayNode:
             )
         stack.enter_context(process)
         stack.callback(process.kill)
-        until_s = time.monotonic() + _START_S_MAX
+        until_s = time.monotonic() + _START_TIMEOUT_S
         with Client(settings=ClientSettings(endpoints=(self.url,), deadline_s=1)) as client:
             while process.poll() is None:
                 with suppress(GorillaError):
@@ -197,9 +197,11 @@ class ThrowawayNode:
                     if view.name == name and view.cluster_version > 1:
                         return True
                 if time.monotonic() > until_s:
-                    raise RuntimeError(f"Gorilla's node for tests does not serve:\n{self._log()}")
-                time.sleep(_POLL_S)
+                    raise RuntimeError(
+                        f"Gorilla's node for tests does not serve:\n{self._read_log_tail()}"
+                    )
+                time.sleep(_START_POLL_INTERVAL_S)
         return False
 
-    def _log(self) -> str:
-        return (self._directory / "log").read_text(errors="replace")[-_LOG_CHARS_SHOWN:]
+    def _read_log_tail(self) -> str:
+        return (self._directory / "log").read_text(errors="replace")[-_LOG_TAIL_CHARS:]

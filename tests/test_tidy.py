@@ -129,21 +129,21 @@ MAY_SCHEDULE = {
         "service/access/authentication.py": "_wait_until_up_to_date",
     },
     "once, for one connection, request or event": {
-        "api/http/tls.py": "take",
-        "api/events/feed.py": "_schedule_round _on_event",
+        "api/http/tls.py": "accept_socket",
+        "api/events/feed.py": "_schedule_send_round _on_event",
         "api/http/listener.py": "_open _pause",
         "api/http/connection.py": "_start_next_request expire",
         "consensus/driver.py": "_log_leader _fail",
         "consensus/membership/requests.py": "_receive_request",
         "consensus/peers/link.py": "connection_made _close_transport",
         "service/locks/waits.py": (
-            "_on_first_outcome _read_queue_times _retry_claim _on_claim _keep_place"
+            "_on_first_outcome _read_queue_times _retry_claim _on_claim _reserve_queue_position"
         ),
     },
     "it only ends a pause": {
         "api/shared_responses.py": "_compute_after_pause",
-        "api/access/slowdown.py": "wait",
-        "service/history/writer.py": "_work",
+        "api/access/slowdown.py": "delay_after_failure",
+        "service/history/writer.py": "_write_until_stopped",
         "service/pacing.py": "_pause",
     },
     "a command that runs nodes, not a node": {

@@ -19,7 +19,7 @@ STUB_HEADER: Final = (
 
 def generate_stub() -> str:
     """Return the source of a stub that imports every export, and has the same ``__all__``."""
-    modules: dict[str, str] = vars(gorilla.client)["_MODULES"]
+    modules: dict[str, str] = vars(gorilla.client)["_MODULE_BY_NAME"]
     listed: list[str] = vars(gorilla.client)["__all__"]
     lines = [STUB_HEADER]
     for name, module in modules.items():

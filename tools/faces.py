@@ -36,7 +36,7 @@ NAMES: Final = {
     "TaskCleanup": "Cleanup",
     "TaskKeeper": "ThreadKeeper",
     "TaskLockBase": "LockBase",
-    "TaskOwners": "Owners",
+    "TaskOwnerNameGenerator": "OwnerNameGenerator",
 }
 """Identifiers that differ in the blocking client. All others only lose the word ``Async``."""
 
@@ -44,9 +44,9 @@ IMPORTS: Final = {
     "import AsyncExitBase, CancellingHold, TaskLockBase, check_decorated\n": (
         "import ExitBase, check_decorated\nfrom gorilla.client.core.lock import LockBase\n"
     ),
-    "from gorilla.client._async.tasks import TaskCleanup, TaskOwners\n": (
+    "from gorilla.client._async.tasks import TaskCleanup, TaskOwnerNameGenerator\n": (
         "from gorilla.client.core.cleanup import Cleanup\n"
-        "from gorilla.client.core.owners import Owners\n"
+        "from gorilla.client.core.owners import OwnerNameGenerator\n"
     ),
 }
 """Import lines to replace, because the blocking equivalents are in other modules."""
@@ -71,11 +71,11 @@ SHARED_COROUTINES: Final = (
     "self._requester.",
     "self._event_watch.",
     "self._registry.",
-    "self._begin",
+    "self._acquire_and_register",
     "self._extend_now",
     "self._release_hold",
     "self._fetch_status",
-    "self._save",
+    "self._save_checkpoint",
     "acquire_by_long_polls",
     "release_all",
 )

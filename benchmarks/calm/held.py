@@ -14,7 +14,7 @@ from typing import Final
 from gorilla.consensus.restored_state import write_genesis
 from gorilla.domain import codec
 from gorilla.domain.commands import Stamp
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.cluster.local_cluster import ROOT
@@ -40,7 +40,9 @@ def main() -> None:
             Stamp(1, 1, wall_ms), [batch], FEATURE_LEVEL if first == 1 else 0
         )
         table.apply(codec.decode_entry(entry))
-    write_genesis(Path(directory), node, restored(table, 0, 0, wall_ms).freeze().chunks())
+    write_genesis(
+        Path(directory), node, build_restored_table(table, 0, 0, wall_ms).freeze().chunks()
+    )
 
 
 if __name__ == "__main__":

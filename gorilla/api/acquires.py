@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from gorilla.api.calls import Call
 from gorilla.api.fingerprints import CACHED_BODIES_MAX, CACHED_BODY_BYTES_MAX
 from gorilla.api.parameters import PERIOD_HEADER_PARAMETER
-from gorilla.domain.commands import Due
+from gorilla.domain.commands import DueTime
 from gorilla.service.jobs.calendar import JobStart, ScheduleError
-from gorilla.service.replication.heavy_requests import HeavyRequests
+from gorilla.service.replication.heavy_requests import HeavyRequestThrottle
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import Body, FieldRuleError, parse_wait_ms
 from gorilla.wire.lock_requests import EXCLUSIVE, RESOURCES_MAX, AcquireAnyBody, compute_slots
@@ -40,13 +40,13 @@ class ParsedAcquire(msgspec.Struct):
     once_for: str = ""
     period_s: int = 0
     start: JobStart | None = None
-    due: Due | None = None
+    due: DueTime | None = None
 
 
 class AcquireReader:
     """Parses acquire requests, and caches valid bodies: a job sends the same body each time."""
 
-    def __init__(self, heavy: HeavyRequests) -> None:
+    def __init__(self, heavy: HeavyRequestThrottle) -> None:
         self._heavy = heavy
         self._parsed_bodies: dict[bytes | None, ParsedAcquire] = {}
         """Parsed single-lock requests, by their raw body."""
@@ -70,7 +70,9 @@ class AcquireReader:
         if not call.segments:
             body = await call.body()
             weight = _estimate_resources_cost(body)
-            wait_ms = await self._heavy.admit(weight, _peek_wait_ms(body), call.request.hung_up)
+            wait_ms = await self._heavy.admit(
+                weight, _peek_wait_ms(body), call.request.disconnect_future
+            )
             return replace(_parse_acquire(call, body, ()), wait_ms=wait_ms)
         locks = (call.parse_path_parameter("resource"),)
         # The cache is bypassed if there is a query, which can make the same body invalid.
@@ -82,7 +84,7 @@ class AcquireReader:
             )
         body = await call.body()
         parsed = _parse_acquire(call, body, locks)
-        if not (call.errors or body.untaken) and len(body.content) <= CACHED_BODY_BYTES_MAX:
+        if not (call.errors or body.unconsumed) and len(body.content) <= CACHED_BODY_BYTES_MAX:
             if len(self._parsed_bodies) >= CACHED_BODIES_MAX:
                 self._parsed_bodies.clear()
             self._parsed_bodies[body.content] = replace(parsed)
@@ -91,14 +93,14 @@ class AcquireReader:
 
 def _estimate_resources_cost(body: Body) -> int:
     """Estimate the processing cost of the ``resources`` list from its size, without parsing it."""
-    names = bytes(body.untaken.get("resources", b""))
+    names = bytes(body.unconsumed.get("resources", b""))
     return min(names.count(b",") + 1, RESOURCES_MAX) + len(names) // _NAME_BYTES_PER_COST_UNIT
 
 
 def _peek_wait_ms(body: Body) -> int:
     """Return the body's ``wait`` field without consuming it, or 0 if it is absent or invalid."""
     try:
-        return parse_wait_ms(bytes(body.untaken.get("wait", b"0")))
+        return parse_wait_ms(bytes(body.unconsumed.get("wait", b"0")))
     except FieldRuleError:
         return 0
 

@@ -16,7 +16,7 @@ from gorilla.api.http.server import HttpServer
 from gorilla.api.problems import problem_for_error
 from gorilla.api.router import Router, split_target
 from gorilla.api.routes import all_routes
-from gorilla.wire.idempotency import HEADER
+from gorilla.wire.idempotency import IDEMPOTENCY_KEY_HEADER
 from gorilla.wire.problems import FieldError, InvalidFieldsError
 
 log = logging.getLogger(__name__)
@@ -34,7 +34,7 @@ class Api:
         self._may_be_starting = True
         self.router = Router(all_routes(deps, self._metrics, self._access))
 
-    def server(self, handler: Handler | None = None) -> HttpServer:
+    def create_server(self, handler: Handler | None = None) -> HttpServer:
         """Create a server that is not listening yet; ``handler`` may wrap :meth:`handle`."""
         return HttpServer(
             handler or self.handle,
@@ -54,7 +54,7 @@ class Api:
             template = route.template
             if self._may_be_starting and not route.while_starting:
                 self._may_be_starting = self._deps.cluster.require_started()
-            if route.writes and not route.takes_key and HEADER in request.headers:
+            if route.writes and not route.takes_key and IDEMPOTENCY_KEY_HEADER in request.headers:
                 _reject_idempotency_key(route)
             call = Call(request, route, path, segments, query)
             if access is not None and (access.is_on or route.permission.in_every_mode):
@@ -81,4 +81,4 @@ class Api:
 def _reject_idempotency_key(route: Route) -> NoReturn:
     """Reject an idempotency key on a route that ignores it, since retries would not be safe."""
     message = f"is not supported by this call: {route.instead_of_key}"
-    raise InvalidFieldsError([FieldError(HEADER, message)])
+    raise InvalidFieldsError([FieldError(IDEMPOTENCY_KEY_HEADER, message)])

@@ -17,8 +17,12 @@ from gorilla.domain.outcomes import Replayed
 from gorilla.service.access.rights import UNRESTRICTED_CALLER
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.astray import body_parser_for_query
-from gorilla.wire.fields import Body, Errors, FieldRuleError, Query
-from gorilla.wire.idempotency import HEADER, REPLAYED_HEADER, validate_idempotency_key
+from gorilla.wire.fields import Body, FieldRuleError, Query, ValidationErrors
+from gorilla.wire.idempotency import (
+    IDEMPOTENCY_KEY_HEADER,
+    REPLAYED_HEADER,
+    validate_idempotency_key,
+)
 from gorilla.wire.problems import InvalidFieldsError, ProblemError
 
 T = TypeVar("T")
@@ -79,7 +83,7 @@ class Call:
         self._is_escaped = "%" in path or not path.isascii()
         self.segments = segments
         self.query_text = query
-        self.errors = Errors()
+        self.errors = ValidationErrors()
         self.caller = UNRESTRICTED_CALLER
         self.buffered_body = request.body
         self.content = b""
@@ -202,7 +206,7 @@ class Call:
                 await self.request.read() if self.buffered_body is None else self.buffered_body
             )
             # A route without parameters ignores the query, except for body fields in it.
-            read: Callable[[bytes, Errors], Body] = Body
+            read: Callable[[bytes, ValidationErrors], Body] = Body
             if self.query_text and not route.query:
                 is_after_name = route.template.endswith("{resource}")
                 read = body_parser_for_query(self.query_text, is_after_name=is_after_name)
@@ -222,7 +226,9 @@ class Call:
     def parse_idempotency_key(self) -> IdempotencyKey | None:
         """Return the idempotency key and request fingerprint, or None; read the body first."""
         key = (
-            self.header(HEADER, validate_idempotency_key, None) if HEADER in self.headers else None
+            self.header(IDEMPOTENCY_KEY_HEADER, validate_idempotency_key, None)
+            if IDEMPOTENCY_KEY_HEADER in self.headers
+            else None
         )
         if key is None:
             return None

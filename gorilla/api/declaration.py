@@ -44,7 +44,7 @@ from msgspec.structs import fields, replace
 
 from gorilla.api.parameters import PATH_PARAMETERS, Parameter
 from gorilla.domain.access import Right
-from gorilla.wire.fields import ReadBy
+from gorilla.wire.fields import ParsedBy
 from gorilla.wire.problems import ProblemCode as Code
 
 Handler = Callable[..., Awaitable[Any]]
@@ -96,11 +96,11 @@ class RequiredPermission(msgspec.Struct, frozen=True):
     has not been revoked."""
 
 
-PUBLIC: Final = RequiredPermission(None)
+PUBLIC_PERMISSION: Final = RequiredPermission(None)
 """The permission of routes that need no credential; they reveal no lock and change nothing."""
-LOOK: Final = RequiredPermission(Right.LOOK)
-LOOK_AT_LOCK: Final = RequiredPermission(Right.LOOK, Scope.LOCK)
-OPERATE: Final = RequiredPermission(Right.OPERATE, Scope.ALL)
+LOOK_PERMISSION: Final = RequiredPermission(Right.LOOK)
+LOOK_AT_LOCK_PERMISSION: Final = RequiredPermission(Right.LOOK, Scope.LOCK)
+OPERATE_PERMISSION: Final = RequiredPermission(Right.OPERATE, Scope.ALL)
 
 
 class Reader(msgspec.Struct, frozen=True):
@@ -195,7 +195,7 @@ class Routes:
     tag: ClassVar[str]
 
     @classmethod
-    def declared(cls) -> tuple[Route, ...]:
+    def declared_routes(cls) -> tuple[Route, ...]:
         """Return the routes with unbound handlers, which is enough for the API document."""
         return tuple(
             replace(one, tag=one.tag or cls.tag)
@@ -203,7 +203,7 @@ class Routes:
             if isinstance(one, Route)
         )
 
-    def bound(self) -> tuple[Route, ...]:
+    def bound_routes(self) -> tuple[Route, ...]:
         """Return the routes with their handlers and readers bound to this instance."""
         return tuple(
             replace(
@@ -211,7 +211,7 @@ class Routes:
                 handler=MethodType(one.handler, self),
                 arguments=tuple(map(self._with_bound_reader, one.arguments)),
             )
-            for one in self.declared()
+            for one in self.declared_routes()
         )
 
     def _with_bound_reader(self, argument: Argument) -> Argument:
@@ -262,7 +262,7 @@ def route(
         query: The query parameters. A route without any ignores the query.
         headers: The headers that the argument readers parse, for the API document.
         strict_query: Whether undeclared query parameters are rejected.
-        body: The type of the request body; each field's type carries its parser (``ReadBy``).
+        body: The type of the request body; each field's type carries its parser (``ParsedBy``).
         body_required: Whether a body is required. If not, a missing body counts as an empty object.
         body_schema: Additions to the body's JSON schema that its type can't express.
         rules: Rules for body fields whose validation can't live in ``gorilla.wire``.
@@ -410,7 +410,7 @@ def _collect_field_rules(
 
 
 def _find_field_rule(annotation: object) -> FieldRule | None:
-    if isinstance(annotation, ReadBy):
+    if isinstance(annotation, ParsedBy):
         return annotation.rule
     return next(filter(None, map(_find_field_rule, reversed(get_args(annotation)))), None)
 

@@ -11,7 +11,7 @@ from gorilla.domain.state.results import JobRun, parse_label_expression
 from gorilla.service.jobs.states import ActiveRun, JobState, RunListEntry, ScheduleStatus
 from gorilla.service.jobs.watch import JobCounts, JobView
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
-from gorilla.wire.times import seconds, timestamp
+from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 REPLACED_SCHEDULE_VISIBILITY_MS: Final = 30 * 24 * 3600 * 1000
 """How long job lists still show a schedule that another has replaced. It is shown because it may
@@ -49,12 +49,12 @@ def _schedule_body(status: ScheduleStatus, now_ms: int) -> ScheduleBody:
         schedule=schedule.expression,
         description=calendar.description,
         time_zone=schedule.zone,
-        grace=seconds(calendar.grace_ms(status.due_wall_ms, schedule.grace_ms)),
+        grace=ms_to_seconds(calendar.grace_ms(status.due_wall_ms, schedule.grace_ms)),
         state=status.state.value,
         overrun=status.is_overrun,
-        due_at=timestamp(status.due_wall_ms),
+        due_at=format_timestamp(status.due_wall_ms),
         due_at_ms=status.due_wall_ms,
-        next_due_at=timestamp(next_ms),
+        next_due_at=format_timestamp(next_ms),
         next_due_at_ms=next_ms,
         started_by=owner_of(schedule.holder),
         replaced_by=UNSET if status.replaced_by is None else status.replaced_by.expression,
@@ -68,7 +68,7 @@ def _job_run_body(entry: RunListEntry, now_ms: int) -> JobRunBody:
         JobRunBody,
         label=run.label,
         schedule=parse_label_expression(run.label) if due_ms else UNSET,
-        due_at=timestamp(due_ms) if due_ms else UNSET,
+        due_at=format_timestamp(due_ms) if due_ms else UNSET,
         due_at_ms=due_ms or UNSET,
     )
     if isinstance(entry, ActiveRun):
@@ -77,19 +77,19 @@ def _job_run_body(entry: RunListEntry, now_ms: int) -> JobRunBody:
             outcome="running",
             owner=owner_of(lease.holder),
             fencing_token=lease.fencing_token,
-            at=timestamp(lease.created_wall_ms),
+            at=format_timestamp(lease.created_wall_ms),
             at_ms=lease.created_wall_ms,
-            duration=seconds(max(0, now_ms - lease.created_wall_ms)),
+            duration=ms_to_seconds(max(0, now_ms - lease.created_wall_ms)),
         )
     if isinstance(entry, JobRun):
         return body(
             outcome=entry.end.value,
             owner=owner_of(entry.holder),
             fencing_token=entry.fencing_token,
-            at=timestamp(entry.wall_ms),
+            at=format_timestamp(entry.wall_ms),
             at_ms=entry.wall_ms,
-            duration=UNSET if entry.held_ms is None else seconds(entry.held_ms),
+            duration=UNSET if entry.held_ms is None else ms_to_seconds(entry.held_ms),
             exit_code=UNSET if entry.exit_code is None else entry.exit_code,
             signal=entry.signal or UNSET,
         )
-    return body(outcome="missed", at=timestamp(due_ms), at_ms=due_ms)
+    return body(outcome="missed", at=format_timestamp(due_ms), at_ms=due_ms)

@@ -18,7 +18,7 @@ from gorilla.wire.fields import (
     validate_printable,
 )
 from gorilla.wire.history import (
-    PLACE_PATTERN,
+    CURSOR_PATTERN,
     TIME_PATTERN,
     parse_history_cursor,
     parse_timestamp_ms,
@@ -144,7 +144,7 @@ def time_parameter(name: str, description: str) -> Parameter:
 def cursor_parameter(description: str) -> Parameter:
     """Return the ``cursor`` parameter for pages that come from the database."""
     return Parameter(
-        "cursor", description, parse_history_cursor, {"type": "string", "pattern": PLACE_PATTERN}
+        "cursor", description, parse_history_cursor, {"type": "string", "pattern": CURSOR_PATTERN}
     )
 
 
@@ -173,8 +173,8 @@ PERIOD_HEADER_PARAMETER: Final = Parameter(
     place="header",
 )
 
-OUTER_HOLDS: Final = Parameter(
-    outer_holds.HEADER,
+OUTER_HOLDS_HEADER_PARAMETER: Final = Parameter(
+    outer_holds.OUTER_HOLDS_HEADER,
     "With wait: the holds that can't end before this request does, such as that of an enclosing "
     "gorilla run. Their holders count as waiting for it, so a deadlock through them is refused. "
     "Each is RESOURCE;FENCING_TOKEN;CREATED_AT, with the resource percent-encoded, and commas "
@@ -183,7 +183,7 @@ OUTER_HOLDS: Final = Parameter(
     outer_holds.parse_outer_holds,
     {
         "type": "string",
-        "maxLength": outer_holds.CHARS_MAX,
+        "maxLength": outer_holds.HEADER_CHARS_MAX,
         "examples": ["accounts%2F7;41;2025-05-04T10:11:12"],
     },
     default=(),

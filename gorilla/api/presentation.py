@@ -43,7 +43,7 @@ from gorilla.wire.sessions import (
     SessionStateBody,
     SessionWaitBody,
 )
-from gorilla.wire.times import seconds, timestamp
+from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 LeaseBodyT = TypeVar("LeaseBodyT", LockBody, HeldLockBody)
 
@@ -75,19 +75,19 @@ def lock_body(
     """
     holder, expires_wall_ms = lease.holder, expires_wall_ms or lease.expires_wall_ms
     created_ms, updated_ms = lease.created_wall_ms, lease.updated_wall_ms
-    created_at = timestamp(created_ms)
+    created_at = format_timestamp(created_ms)
     body = LockBody(
         id=lease.fencing_token,
         owner=owner_of(holder) if SEPARATOR in holder else holder,
         resource=lease.lock,
         token=lease.secret,
-        timeout=seconds(max(0 if may_be_over else 1, remaining_ms)),
+        timeout=ms_to_seconds(max(0 if may_be_over else 1, remaining_ms)),
         metadata=_present_metadata(lease.metadata),
         created_at=created_at,
         created_at_ms=created_ms,
-        updated_at=created_at if updated_ms == created_ms else timestamp(updated_ms),
+        updated_at=created_at if updated_ms == created_ms else format_timestamp(updated_ms),
         updated_at_ms=updated_ms,
-        expire_at=timestamp(expires_wall_ms),
+        expire_at=format_timestamp(expires_wall_ms),
         expire_at_ms=expires_wall_ms,
         fencing_token=lease.fencing_token,
         repeated=repeated,
@@ -104,7 +104,7 @@ def with_checkpoint(body: LockBody, checkpoints: Mapping[str, Checkpoint]) -> Lo
         body,
         checkpoint=msgspec.Raw(found.value),
         checkpoint_saved_by=owner_of(found.holder),
-        checkpoint_saved_at=timestamp(found.wall_ms),
+        checkpoint_saved_at=format_timestamp(found.wall_ms),
         checkpoint_saved_at_ms=found.wall_ms,
         checkpoint_label=found.label or UNSET,
     )
@@ -121,7 +121,7 @@ def with_label(body: LockBody, table: TableReader) -> LockBody:
     return replace(
         body,
         once_for=work.label or UNSET,
-        due_at=timestamp(work.due_wall_ms) if work.due_wall_ms else UNSET,
+        due_at=format_timestamp(work.due_wall_ms) if work.due_wall_ms else UNSET,
         due_at_ms=work.due_wall_ms or UNSET,
     )
 
@@ -131,7 +131,7 @@ def checkpoint_body(checkpoint: Checkpoint) -> CheckpointBody:
         resource=checkpoint.lock,
         checkpoint=msgspec.Raw(checkpoint.value),
         saved_by=owner_of(checkpoint.holder),
-        saved_at=timestamp(checkpoint.wall_ms),
+        saved_at=format_timestamp(checkpoint.wall_ms),
         saved_at_ms=checkpoint.wall_ms,
         fencing_token=checkpoint.fencing_token,
         label=checkpoint.label or UNSET,
@@ -143,7 +143,7 @@ def run_body(run: Run) -> RunBody:
         label=run.label,
         owner=owner_of(run.holder),
         fencing_token=run.fencing_token,
-        at=timestamp(run.wall_ms),
+        at=format_timestamp(run.wall_ms),
         at_ms=run.wall_ms,
         outcome=run.end.value,
         exit_code=UNSET if run.exit_code is None else run.exit_code,
@@ -190,13 +190,13 @@ def held_lock_body(view: LeaseView) -> HeldLockBody:
         owner=owner,
         identity=UNSET if owner == lease.holder else identity_of(lease.holder) or UNSET,
         resource=lease.lock,
-        timeout=seconds(max(1, view.remaining_ms)),
+        timeout=ms_to_seconds(max(1, view.remaining_ms)),
         metadata=_present_metadata(lease.metadata),
-        created_at=timestamp(lease.created_wall_ms),
+        created_at=format_timestamp(lease.created_wall_ms),
         created_at_ms=lease.created_wall_ms,
-        updated_at=timestamp(lease.updated_wall_ms),
+        updated_at=format_timestamp(lease.updated_wall_ms),
         updated_at_ms=lease.updated_wall_ms,
-        expire_at=timestamp(view.expires_wall_ms),
+        expire_at=format_timestamp(view.expires_wall_ms),
         expire_at_ms=view.expires_wall_ms,
         fencing_token=lease.fencing_token,
     )
@@ -221,7 +221,7 @@ def _with_optional_fields(body: LeaseBodyT, lease: Lease) -> LeaseBodyT:
         mode=_mode_or_unset(lease.slots),
         limit=_limit_or_unset(lease.slots),
         session=lease.session or UNSET,
-        waited=seconds(lease.waited_ms) if lease.waited_ms else UNSET,
+        waited=ms_to_seconds(lease.waited_ms) if lease.waited_ms else UNSET,
         reason=lease.reason or UNSET,
         release_requested=_release_request_body(lease),
     )
@@ -234,7 +234,7 @@ def _release_request_body(lease: Lease) -> ReleaseRequestBody | UnsetType:
     return ReleaseRequestBody(
         by=truncate_requester(request.by),
         reason=request.reason or UNSET,
-        at=timestamp(request.wall_ms),
+        at=format_timestamp(request.wall_ms),
         at_ms=request.wall_ms,
     )
 
@@ -250,7 +250,7 @@ def queue_body(queue: QueueSummary) -> QueueBody:
         waiting=queue.length,
         owner=owner_of(queue.first.holder),
         reason=queue.first.reason or UNSET,
-        since=timestamp(queue.first.since_wall_ms),
+        since=format_timestamp(queue.first.since_wall_ms),
         since_ms=queue.first.since_wall_ms,
         any_of=queue.any_of or UNSET,
     )
@@ -263,11 +263,11 @@ def concern_body(concern: Concern) -> ConcernBody:
         kind=concern.kind.value,
         owner=owner_of(hold.holder),
         fencing_token=hold.fencing_token,
-        since=timestamp(concern.since_wall_ms),
+        since=format_timestamp(concern.since_wall_ms),
         since_ms=concern.since_wall_ms,
-        length=seconds(concern.length_ms) if concern.length_ms else UNSET,
-        usual_min=UNSET if usual is None else seconds(usual[0]),
-        usual_max=UNSET if usual is None else seconds(usual[1]),
+        length=ms_to_seconds(concern.length_ms) if concern.length_ms else UNSET,
+        usual_min=UNSET if usual is None else ms_to_seconds(usual[0]),
+        usual_max=UNSET if usual is None else ms_to_seconds(usual[1]),
         queue=UNSET if concern.queue is None else queue_body(concern.queue),
         run=run_body(hold) if isinstance(hold, Run) else UNSET,
     )
@@ -326,7 +326,7 @@ def _waiter_body(view: WaiterView) -> WaiterBody:
         owner=owner_of(waiter.holder),
         identity=identity_of(waiter.holder) or UNSET,
         position=view.position,
-        since=timestamp(waiter.since_wall_ms),
+        since=format_timestamp(waiter.since_wall_ms),
         since_ms=waiter.since_wall_ms,
         reason=waiter.reason or None,
         mode=_mode_or_unset(waiter.slots),
@@ -340,16 +340,16 @@ def _waiter_body(view: WaiterView) -> WaiterBody:
 
 def explanation_body(found: Explanation, hold_off: HoldOffBody | None = None) -> ExplanationBody:
     """Build the body that explains why a lock is not available."""
-    estimate = None if found.estimate_ms is None else seconds(found.estimate_ms)
+    estimate = None if found.estimate_ms is None else ms_to_seconds(found.estimate_ms)
     holders = (
         ExplainedHolderBody(
             owner=holder.holder,
             identity=holder.identity or UNSET,
-            since=timestamp(holder.since_wall_ms),
+            since=format_timestamp(holder.since_wall_ms),
             since_ms=holder.since_wall_ms,
-            until=timestamp(holder.until_wall_ms),
+            until=format_timestamp(holder.until_wall_ms),
             until_ms=holder.until_wall_ms,
-            remaining=seconds(holder.remaining_ms),
+            remaining=ms_to_seconds(holder.remaining_ms),
             reason=holder.reason or UNSET,
             fencing_token=holder.fencing_token,
             mode=_mode_or_unset(holder.slots),
@@ -366,9 +366,9 @@ def explanation_body(found: Explanation, hold_off: HoldOffBody | None = None) ->
         ready=found.ready,
         ahead=found.ahead,
         holders=tuple(holders),
-        has_it_for=UNSET if found.own_ms is None else seconds(found.own_ms),
+        has_it_for=UNSET if found.own_ms is None else ms_to_seconds(found.own_ms),
         first_waits_for=tuple(map(link_body, found.first_waits_for)) or UNSET,
-        cooling=seconds(found.cooling_ms) if found.cooling_ms else UNSET,
+        cooling=ms_to_seconds(found.cooling_ms) if found.cooling_ms else UNSET,
         lock_delay=delay_body(found.lost_by, found.delay_ms) if found.delay_ms else UNSET,
         hold_off=hold_off or UNSET,
         estimate=max(estimate, hold_off.remaining)
@@ -379,7 +379,7 @@ def explanation_body(found: Explanation, hold_off: HoldOffBody | None = None) ->
 
 
 def delay_body(owner: str, remaining_ms: int) -> LockDelayBody:
-    return LockDelayBody(owner=owner, remaining=seconds(remaining_ms))
+    return LockDelayBody(owner=owner, remaining=ms_to_seconds(remaining_ms))
 
 
 def link_body(link: Link) -> LinkBody:
@@ -392,15 +392,15 @@ def session_body(session: Session, remaining_ms: int, *, may_be_over: bool = Fal
         id=session.id,
         number=session.number,
         owner=owner_of(session.holder),
-        ttl=seconds(session.ttl_ms),
+        ttl=ms_to_seconds(session.ttl_ms),
         metadata=_present_metadata(session.metadata),
-        created_at=timestamp(session.created_wall_ms),
+        created_at=format_timestamp(session.created_wall_ms),
         created_at_ms=session.created_wall_ms,
-        updated_at=timestamp(session.updated_wall_ms),
+        updated_at=format_timestamp(session.updated_wall_ms),
         updated_at_ms=session.updated_wall_ms,
-        expire_at=timestamp(session.expires_wall_ms),
+        expire_at=format_timestamp(session.expires_wall_ms),
         expire_at_ms=session.expires_wall_ms,
-        remaining=seconds(max(0 if may_be_over else 1, remaining_ms)),
+        remaining=ms_to_seconds(max(0 if may_be_over else 1, remaining_ms)),
     )
 
 
@@ -423,7 +423,7 @@ def session_state_body(view: SessionView) -> SessionStateBody:
             resources=wait.locks,
             any_one=wait.is_any or UNSET,
             position=wait.position,
-            since=timestamp(wait.since_wall_ms),
+            since=format_timestamp(wait.since_wall_ms),
             since_ms=wait.since_wall_ms,
             reason=wait.reason or UNSET,
         )
@@ -448,8 +448,8 @@ def policy_body(policy: Policy) -> PolicyBody:
         max_lifetime=_seconds_or_unset(policy.lifetime_ms_max),
         max_wait=_seconds_or_unset(policy.wait_ms_max),
         max_holders=policy.holders_max or UNSET,
-        min_gap=_seconds_or_unset(policy.least_gap_ms),
-        failed_runs_count=UNSET if policy.failures_count else False,
+        min_gap=_seconds_or_unset(policy.min_gap_ms),
+        failed_runs_count=UNSET if policy.has_gap_after_failure else False,
         owners=policy.owners or UNSET,
         reuse=UNSET if policy.reuse else False,
         lock_delay=_seconds_or_unset(policy.lock_delay_ms),
@@ -457,4 +457,4 @@ def policy_body(policy: Policy) -> PolicyBody:
 
 
 def _seconds_or_unset(length_ms: int) -> float | UnsetType:
-    return seconds(length_ms) if length_ms else UNSET
+    return ms_to_seconds(length_ms) if length_ms else UNSET

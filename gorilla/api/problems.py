@@ -10,22 +10,22 @@ from gorilla.domain.commands import SHARED
 from gorilla.domain.events import Link, WaitEndReason
 from gorilla.domain.outcomes import (
     AlreadyDone,
-    Clash,
-    Cooling,
+    CoolingDown,
     Deadlock,
-    Delayed,
     Full,
     Held,
+    InLockDelay,
     KeyConflict,
     Mismatch,
+    MismatchKind,
     NotFound,
     NotHolder,
-    Outdated,
     PolicyRefused,
+    PolicyRule,
     Recovering,
     Reserved,
-    Rule,
     SessionNotFound,
+    StaleCheckpoint,
     TimedOut,
     TtlTooShort,
 )
@@ -48,11 +48,11 @@ from gorilla.service.errors import (
 from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import SECRET_CHARS
 from gorilla.service.snapshots.archive import MaybeStoredError
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import HolderBody
 from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody
 from gorilla.wire.problems import ProblemCode, ProblemError
-from gorilla.wire.times import seconds, timestamp
+from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 log = logging.getLogger("gorilla.api.problem_answers")  # log lines have always had this name
 
@@ -87,17 +87,26 @@ _REMEDY_BY_LIMIT_NAME: Final = {
 }
 
 _CONFLICT_MESSAGES: Final = {
-    Clash.LABEL: "The owner already holds {lock}, but not for this label: release it first, then "
-    "acquire it.",
-    Clash.UPGRADE: "The owner holds {lock} in mode shared and requests it exclusively: release it "
-    "first, then acquire it.",
-    Clash.DOWNGRADE: "The owner holds {lock} exclusively and requests it in mode shared: release "
-    "it first, then acquire it.",
-    Clash.PARTLY_HELD: "The owner already holds some of the locks, such as {lock}, but not all of "
-    "them: release those first, or request only the others.",
-    Clash.HELD_APART: "The owner already holds all of the locks, such as {lock}, but they were not "
-    "granted together as this group: extend and release them by their tokens, or release them "
-    "first, then try again.",
+    MismatchKind.LABEL: (
+        "The owner already holds {lock}, but not for this label: release it first, then acquire it."
+    ),
+    MismatchKind.UPGRADE: (
+        "The owner holds {lock} in mode shared and requests it exclusively: release it first, then "
+        "acquire it."
+    ),
+    MismatchKind.DOWNGRADE: (
+        "The owner holds {lock} exclusively and requests it in mode shared: release it first, then "
+        "acquire it."
+    ),
+    MismatchKind.PARTLY_HELD: (
+        "The owner already holds some of the locks, such as {lock}, but not all of them: release "
+        "those first, or request only the others."
+    ),
+    MismatchKind.HELD_APART: (
+        "The owner already holds all of the locks, such as {lock}, but they were not granted "
+        "together as this group: extend and release them by their tokens, or release them first, "
+        "then try again."
+    ),
 }
 
 
@@ -209,11 +218,11 @@ def _lock_held_problem(outcome: Held) -> ProblemError:
     extra: dict[str, object] = {
         "holder": HolderBody(
             owner=outcome.holder,
-            expire_at=timestamp(outcome.expires_wall_ms),
+            expire_at=format_timestamp(outcome.expires_wall_ms),
             expire_at_ms=outcome.expires_wall_ms,
             fencing_token=outcome.fencing_token,
         ),
-        "retryAfter": seconds(outcome.remaining_ms),
+        "retryAfter": ms_to_seconds(outcome.remaining_ms),
     }
     if not outcome.lock:
         return ProblemError(ProblemCode.LOCK_HELD, extra=extra)
@@ -245,11 +254,11 @@ def _not_holder_problem(_outcome: NotHolder) -> ProblemError:
 
 @refusal_problem.register
 def _timeout_too_short_problem(outcome: TtlTooShort) -> ProblemError:
-    remaining = seconds(outcome.remaining_ms)
+    remaining = ms_to_seconds(outcome.remaining_ms)
     return ProblemError(
         ProblemCode.TIMEOUT_TOO_SHORT,
-        f"The new timeout is shorter than the {duration(remaining)} that the lock has left; an "
-        "extension can't shorten it.",
+        f"The new timeout is shorter than the {format_duration(remaining)} that the lock has left; "
+        "an extension can't shorten it.",
         extra={"remaining": remaining},
     )
 
@@ -322,7 +331,7 @@ def _describe_slots_conflict(outcome: Mismatch) -> str:
 @refusal_problem.register
 def _policy_refused_problem(outcome: PolicyRefused) -> ProblemError:
     which = f"The policy of the prefix {outcome.prefix!r}"
-    if outcome.rule is Rule.OWNERS:
+    if outcome.rule is PolicyRule.OWNERS:
         rule = BrokenRuleBody(prefix=outcome.prefix, rule="owners")
         detail = f"{which} does not list this owner."
         return ProblemError(ProblemCode.FORBIDDEN, detail, extra={"policy": rule})
@@ -335,12 +344,12 @@ def _policy_refused_problem(outcome: PolicyRefused) -> ProblemError:
 
 
 @refusal_problem.register
-def _cooling_down_problem(outcome: Cooling) -> ProblemError:
-    left = seconds(outcome.remaining_ms)
+def _cooling_down_problem(outcome: CoolingDown) -> ProblemError:
+    left = ms_to_seconds(outcome.remaining_ms)
     return ProblemError(
         ProblemCode.COOLING_DOWN,
-        f"The policy of {outcome.lock!r} allows the next grant in {duration(left)}: try again "
-        "then, or queue (wait).",
+        f"The policy of {outcome.lock!r} allows the next grant in {format_duration(left)}: try "
+        "again then, or queue (wait).",
         extra={"resource": outcome.lock, "retryAfter": left},
     )
 
@@ -356,19 +365,19 @@ def _already_done_problem(outcome: AlreadyDone) -> ProblemError:
 
 
 @refusal_problem.register
-def _checkpoint_outdated_problem(_outcome: Outdated) -> ProblemError:
+def _checkpoint_outdated_problem(_outcome: StaleCheckpoint) -> ProblemError:
     return ProblemError(ProblemCode.CHECKPOINT_OUTDATED)
 
 
 @refusal_problem.register
-def _lock_delay_problem(outcome: Delayed) -> ProblemError:
-    left = seconds(outcome.remaining_ms)
+def _lock_delay_problem(outcome: InLockDelay) -> ProblemError:
+    left = ms_to_seconds(outcome.remaining_ms)
     delay = delay_body(outcome.holder, outcome.remaining_ms)
     return ProblemError(
         ProblemCode.COOLING_DOWN,
         f"{outcome.holder!r} lost {outcome.lock!r} without a release, and may still be at work. "
-        f"The lockDelay of its policy allows the next grant in {duration(left)}: try again then, "
-        "or queue (wait).",
+        f"The lockDelay of its policy allows the next grant in {format_duration(left)}: try again "
+        "then, or queue (wait).",
         extra={"resource": outcome.lock, "retryAfter": left, "lockDelay": delay},
     )
 
@@ -385,11 +394,11 @@ def _key_conflict_problem(_outcome: KeyConflict) -> ProblemError:
 
 @refusal_problem.register
 def _timed_out_problem(outcome: TimedOut) -> ProblemError:
-    waited = seconds(outcome.waited_ms)
+    waited = ms_to_seconds(outcome.waited_ms)
     return ProblemError(
         ProblemCode.WAIT_TIMEOUT,
-        f"The lock was not granted within {duration(waited)}, and the place in the queue is given "
-        "up: try again with a longer wait.",
+        f"The lock was not granted within {format_duration(waited)}, and the place in the queue is "
+        "given up: try again with a longer wait.",
         extra={"waited": waited},
     )
 
@@ -401,17 +410,17 @@ def _wait_timeout_problem(outcome: WaitEnded) -> ProblemError:
     problem.extra["place"] = PlaceBody(position=place.position)
     if not place.kept_ms:
         return problem
-    kept = seconds(place.kept_ms)
+    kept = ms_to_seconds(place.kept_ms)
     body = PlaceBody(
         position=place.position,
         kept_for=kept,
-        kept_until=timestamp(place.kept_until_wall_ms),
+        kept_until=format_timestamp(place.kept_until_wall_ms),
         kept_until_ms=place.kept_until_wall_ms,
     )
     detail = (
-        f"The lock was not granted within {duration(outcome.waited_ms / 1_000)}. Place "
-        f"{place.position} in the queue is kept for {duration(kept)}: try again as the same owner "
-        "to continue from there."
+        f"The lock was not granted within {format_duration(outcome.waited_ms / 1_000)}. Place "
+        f"{place.position} in the queue is kept for {format_duration(kept)}: try again as the same "
+        "owner to continue from there."
     )
     return ProblemError(problem.code, detail, extra={**problem.extra, "place": body})
 

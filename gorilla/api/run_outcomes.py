@@ -9,8 +9,8 @@ import msgspec
 from gorilla.api.calls import Call
 from gorilla.api.parameters import Parameter, choice_parameter, flag_parameter
 from gorilla.api.router import parse_query
-from gorilla.domain.commands import Ending
-from gorilla.wire.fields import Errors, Query
+from gorilla.domain.commands import WorkOutcome
+from gorilla.wire.fields import Query, ValidationErrors
 from gorilla.wire.problems import ProblemError
 from gorilla.wire.results import (
     EXIT_CODE_MAX,
@@ -21,7 +21,7 @@ from gorilla.wire.results import (
     validate_signal_name,
 )
 
-FAILED_FLAG: Final = flag_parameter(
+FAILED_FLAG_PARAMETER: Final = flag_parameter(
     "failed", "true: the outcome is failed, whatever else is given."
 )
 
@@ -46,14 +46,14 @@ OUTCOME_PARAMETERS: Final = (
         {"type": "string", "pattern": SIGNAL_PATTERN},
         "",
     ),
-    FAILED_FLAG,
+    FAILED_FLAG_PARAMETER,
 )
 
 _NAMES_BY_LOWERCASE: Final = {one.name.lower(): one.name for one in OUTCOME_PARAMETERS}
 _CANONICAL_NAMES: Final = frozenset(_NAMES_BY_LOWERCASE.values())
 
 
-async def parse_outcome(call: Call) -> Ending | None:
+async def parse_outcome(call: Call) -> WorkOutcome | None:
     """Parse the work's outcome from a strictly validated query; return None if there is none."""
     return (
         _combine_outcome(*(call.parameter(one.name) for one in OUTCOME_PARAMETERS))
@@ -62,7 +62,7 @@ async def parse_outcome(call: Call) -> Ending | None:
     )
 
 
-async def parse_outcome_leniently(call: Call) -> Ending | None:
+async def parse_outcome_leniently(call: Call) -> WorkOutcome | None:
     """Parse a release's reported outcome, also accepting it in the body or under alias names.
 
     Returns None if no outcome is reported. A release accepts unknown parameters and any body, so an
@@ -91,7 +91,7 @@ def _find_outcome_aliases(
         if (exact := _NAMES_BY_LOWERCASE.get(name.lower().replace("_", "").replace("-", "")))
         and exact not in given
     }
-    errors = Errors()
+    errors = ValidationErrors()
     query = Query(dict(found), errors)
     for one in OUTCOME_PARAMETERS:
         query.optional(one.name, one.rule, one.default)
@@ -116,9 +116,9 @@ async def _read_body_as_query(call: Call) -> dict[str, list[str]]:
     return {}
 
 
-def _combine_outcome(outcome: Any, exit_code: Any, signal: Any, failed: Any) -> Ending | None:  # noqa: ANN401  whatever their rules return
+def _combine_outcome(outcome: Any, exit_code: Any, signal: Any, failed: Any) -> WorkOutcome | None:  # noqa: ANN401  whatever their rules return
     if failed or outcome is not None:
-        return Ending(not failed and outcome == SUCCEEDED, exit_code, signal)
+        return WorkOutcome(not failed and outcome == SUCCEEDED, exit_code, signal)
     if signal or exit_code is not None:
-        return Ending(not signal and exit_code == 0, exit_code, signal)
+        return WorkOutcome(not signal and exit_code == 0, exit_code, signal)
     return None

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Final
 
-PAUSE_FACTOR: Final = 50
+RECOMPUTE_PAUSE_FACTOR: Final = 50
 """The pause after computing a response, as a multiple of the computation time. With it, a hundred
 viewers of the same page cost little more than one."""
 
@@ -32,7 +32,7 @@ class SharedResponses:
     """
 
     def __init__(
-        self, pause: int = PAUSE_FACTOR, pause_s_max: float = RECOMPUTE_PAUSE_S_MAX
+        self, pause: int = RECOMPUTE_PAUSE_FACTOR, pause_s_max: float = RECOMPUTE_PAUSE_S_MAX
     ) -> None:
         self._pause = pause
         self._pause_s_max = pause_s_max

@@ -2,7 +2,7 @@
 
 It relies on the body types, in which a lock name has the type ``Resource``. So a new route or field
 needs no code of its own. Two things can't be filtered afterwards, and are restricted beforehand:
-pages and counts (``Caller.seen``), and sentences (``Caller.may_see``).
+pages and counts (``Caller.visible_prefixes``), and sentences (``Caller.may_see``).
 """
 
 from functools import cache

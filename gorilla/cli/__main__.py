@@ -4,8 +4,8 @@ import gc
 import os
 import sys
 
-from gorilla import NO_WINDOWS
-from gorilla.module_path import own_modules_first
+from gorilla import WINDOWS_UNSUPPORTED_MESSAGE
+from gorilla.module_path import put_own_modules_first
 
 TYPE_CHECKING = False  # until sys.path is fixed, `typing` could be another program's module
 if TYPE_CHECKING:
@@ -24,11 +24,11 @@ garbage, so collections would only slow the startup."""
 def main() -> "NoReturn":
     """Run ``gorilla``, or tell the user which missing package to install."""
     if sys.platform == "win32":
-        sys.stderr.write(f"gorilla: {NO_WINDOWS}\n")
+        sys.stderr.write(f"gorilla: {WINDOWS_UNSUPPORTED_MESSAGE}\n")
         sys.exit(2)  # Exit.USAGE
     try:
         gc.set_threshold(GC_THRESHOLD_OBJECTS)
-        own_modules_first()
+        put_own_modules_first()
         _run_app()
     except (SystemExit, KeyboardInterrupt):
         raise

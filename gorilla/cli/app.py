@@ -20,7 +20,7 @@ from gorilla.cli.failures import (
     troubleshooting_hints,
 )
 from gorilla.cli.invocation import COMPLETE_VARIABLE, PROGRAM, Cli
-from gorilla.cli.options import Noun
+from gorilla.cli.options import CommandGroup
 from gorilla.cli.terminal.output import Output, discard_stdout
 from gorilla.cli.terminal.signals import INTERRUPTS
 
@@ -33,7 +33,7 @@ class _LazyCommand(NamedTuple):
     """The one-line summary in ``gorilla --help``."""
 
 
-NOUNS: Final[dict[str, _LazyCommand]] = {
+TOP_LEVEL_COMMANDS: Final[dict[str, _LazyCommand]] = {
     "run": _LazyCommand("run.commands", "Run a command while holding a lock, and never longer."),
     "elect": _LazyCommand("run.commands", "Run a command while elected as the only leader."),
     "lock": _LazyCommand("lock.commands", "Acquire, release, inspect and repair locks."),
@@ -56,19 +56,19 @@ NOUNS: Final[dict[str, _LazyCommand]] = {
 }
 
 
-class RootCommand(Noun):
+class RootCommand(CommandGroup):
     """The root command: imports its subcommands lazily, and turns errors into exit codes."""
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return [*NOUNS, *super().list_commands(ctx)]
+        return [*TOP_LEVEL_COMMANDS, *super().list_commands(ctx)]
 
     @override
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        noun = NOUNS.get(cmd_name)
-        if noun is None:
+        entry = TOP_LEVEL_COMMANDS.get(cmd_name)
+        if entry is None:
             return super().get_command(ctx, cmd_name)
-        found = getattr(import_module(f"gorilla.cli.{noun.module}"), cmd_name)
+        found = getattr(import_module(f"gorilla.cli.{entry.module}"), cmd_name)
         assert isinstance(found, click.Command)
         return found
 
@@ -76,7 +76,7 @@ class RootCommand(Noun):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] not in NOUNS and not ctx.resilient_parsing:
+        if args[0] not in TOP_LEVEL_COMMANDS and not ctx.resilient_parsing:
             from gorilla.cli.mistakes import describe_unknown_command  # noqa: PLC0415 - after a mistake
 
             if message := describe_unknown_command(args[0], self, ctx):
@@ -86,7 +86,7 @@ class RootCommand(Noun):
     @override
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, noun.text) for name, noun in NOUNS.items()])
+            formatter.write_dl([(name, entry.text) for name, entry in TOP_LEVEL_COMMANDS.items()])
 
     @override
     def main(  # type: ignore[override]  # click's own overloads promise a result, and we end
@@ -183,7 +183,7 @@ def _report_failure(failure: Failure, *, color: bool | None) -> int:
         discard_stdout()
     if failure.code is Exit.INTERRUPTED:
         # The terminal shows ^C on the current line, so start a new line.
-        out.remark("")
+        out.say_on_terminal("")
     if "\n" in failure.sentence:
         out.say(failure.sentence)
     elif failure.sentence:

@@ -27,7 +27,7 @@ from typing_extensions import override
 
 from gorilla.cli.failures import CommandError, error_code
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import YES_OPTION, MultiChoice, Seconds, Verb, option, split_choices
+from gorilla.cli.options import YES_OPTION, LeafCommand, MultiChoice, Seconds, option, split_choices
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
 from gorilla.client.calls import Call, locks, sessions
 from gorilla.client.core.ports import Io, run_now
@@ -35,8 +35,8 @@ from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.errors import GorillaError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
-from gorilla.client.transports.tokens import with_tokens
-from gorilla.text.quantities import counted
+from gorilla.client.transports.tokens import wrap_io_with_tokens
+from gorilla.text.quantities import format_count
 from gorilla.values.lists import split_items
 from gorilla.values.numbers import parse_integer
 from gorilla.wire.lock_requests import AcquireBody
@@ -442,7 +442,7 @@ async def _run_in_tasks(bench_run: _BenchRun, settings: ClientSettings) -> None:
 
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, end, number)
-    authorized = with_tokens(io, settings)
+    authorized = wrap_io_with_tokens(io, settings)
     tasks = [
         asyncio.create_task(bench_run.run_client(client, authorized))
         for client in bench_run.clients
@@ -468,7 +468,7 @@ async def _run_in_tasks(bench_run: _BenchRun, settings: ClientSettings) -> None:
 
 def _run_in_threads(bench_run: _BenchRun, settings: ClientSettings) -> None:
     io = BlockingIo(settings)
-    authorized = with_tokens(io, settings)
+    authorized = wrap_io_with_tokens(io, settings)
     threads = [
         threading.Thread(
             target=lambda client=client: run_now(bench_run.run_client(client, authorized)),
@@ -533,7 +533,7 @@ def _validate_run_seconds(_ctx: click.Context, _param: click.Parameter, value: f
 
 @click.command(
     "bench",
-    cls=Verb,
+    cls=LeafCommand,
     examples=[
         "gorilla bench",
         "gorilla bench --connections 1,8,64 --seconds 10 --workload contended",
@@ -601,7 +601,9 @@ def _confirm_load(cli: Cli, *, yes: bool) -> None:
     if remote:
         why.append(f"{', '.join(remote)} is not this machine")
     if view.held or view.waiting:
-        why.append(f"it is in use ({counted(view.held, 'lock')} held, {view.waiting} waited for)")
+        why.append(
+            f"it is in use ({format_count(view.held, 'lock')} held, {view.waiting} waited for)"
+        )
     if why:
         cli.out.say(f"This puts load on the cluster {view.name}, but {' and '.join(why)}.", "warn")
         cli.confirm("Continue?", yes=yes)
@@ -645,12 +647,12 @@ class _ProgressDisplay:
     def begin(self, load: LoadSpec) -> None:
         if not self._live:
             self._out.say(
-                f"{load.workload}, {counted(load.connections, 'client')}, {load.seconds:g} s"
+                f"{load.workload}, {format_count(load.connections, 'client')}, {load.seconds:g} s"
             )
 
     def __call__(self, load: LoadSpec, figures: BenchResult) -> None:
         failed = sum(figures.errors.values())
-        clients = counted(load.connections, "client")
+        clients = format_count(load.connections, "client")
         self._out.progress(
             f"{load.workload}, {clients}: {figures.seconds:.0f} of {load.seconds:g} s, "
             f"{figures.per_second:,.0f}/s, p99 {figures.p99_ms:.1f} ms"

@@ -6,7 +6,7 @@ from typing import Final
 from gorilla.cli.failures import CommandError
 from gorilla.cli.terminal.output import Output
 from gorilla.client.errors import NotFound
-from gorilla.text.quantities import counted
+from gorilla.text.quantities import format_count
 
 CONCURRENT_REQUESTS: Final = 32
 """Number of deletions that are sent concurrently, so that they share Raft log entries. The batch
@@ -42,4 +42,4 @@ def remove_all(
         rest = "" if done == len(names) else "; the others had nothing to remove"
     finally:
         out.progress("")
-        out.say(f"{verb} {done} of {counted(len(names), noun)}{rest}.")
+        out.say(f"{verb} {done} of {format_count(len(names), noun)}{rest}.")

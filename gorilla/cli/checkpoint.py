@@ -20,8 +20,8 @@ from gorilla.cli.options import (
     ARGUMENT_ESCAPE,
     PREFIX_OPTION,
     YES_OPTION,
-    Noun,
-    Verb,
+    CommandGroup,
+    LeafCommand,
     complete_lock_names,
     flag,
     json_or_text,
@@ -32,14 +32,14 @@ from gorilla.cli.options import (
 )
 from gorilla.cli.run import checkpoint_socket
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import Cell, Column, Facts
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client.errors import Conflict
 from gorilla.client.outer_holds import TOKEN_VARIABLE
-from gorilla.text.quantities import counted
-from gorilla.text.unicode import TextError, decoded, visible_lines
+from gorilla.text.quantities import format_count
+from gorilla.text.unicode import TextError, decode_text, escape_invisible_in_lines
 from gorilla.wire.bodies import CheckpointBody
-from gorilla.wire.names import composed
+from gorilla.wire.names import to_nfc
 from gorilla.wire.problems import ProblemCode
 
 LIST_LIMIT_DEFAULT: Final = 100
@@ -59,7 +59,7 @@ _COLUMNS: Final = (
 )
 
 
-class _SaveCommand(Verb):
+class _SaveCommand(LeafCommand):
     """The ``save`` command; a word counts as an option only if it matches an option exactly."""
 
     @override
@@ -94,7 +94,7 @@ class _SaveCommand(Verb):
         return super().parse_args(ctx, shielded if len(values) == 1 else args)
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def checkpoint() -> None:
     """Save progress with a lock, so that a job can resume.
 
@@ -144,10 +144,9 @@ def save(
         raise CommandError(f"Only one of the two can come from stdin: use {TOKEN_VARIABLE}.")
     name, saved = _resolve_lock_name(resource, "--lock RESOURCE"), _encode_value_argument(value)
     around = {
-        composed(one): (address, one)
-        for one, address in checkpoint_socket.socket_addresses().items()
+        to_nfc(one): (address, one) for one, address in checkpoint_socket.socket_addresses().items()
     }
-    if lock_token is None and (run := around.get(composed(name))):
+    if lock_token is None and (run := around.get(to_nfc(name))):
         if release:
             raise CommandError("gorilla run releases the lock itself: leave out --release.")
         checkpoint_socket.request_save(*run, saved)
@@ -219,7 +218,7 @@ def _read_value_from_stdin() -> str:
     if len(data) > INPUT_BYTES_MAX:
         return data.decode(errors="replace")
     try:
-        return decoded(data).rstrip("\n")
+        return decode_text(data).rstrip("\n")
     except TextError as error:
         raise CommandError(f"VALUE is {error}.") from error
 
@@ -246,7 +245,7 @@ def show(cli: Cli, /, resource: str | None, *, quiet: bool) -> None:
     else:
         text = _checkpoint_text(body)
         text = msgspec.json.decode(text, type=str) if text.startswith('"') else text
-        cli.out.write(f"{visible_lines(text) if cli.out.on_terminal else text}\n")
+        cli.out.write(f"{escape_invisible_in_lines(text) if cli.out.on_terminal else text}\n")
 
 
 @checkpoint.command("list", examples=["gorilla checkpoint list --prefix import/"])
@@ -261,7 +260,9 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, everything: bool) -> N
         islice(found, None if everything else limit), _COLUMNS, _format_checkpoint_row
     )
     if not count:
-        cli.out.remark("No such lock has a checkpoint." if prefix else "No lock has a checkpoint.")
+        cli.out.say_on_terminal(
+            "No such lock has a checkpoint." if prefix else "No lock has a checkpoint."
+        )
     if next(found, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
 
@@ -294,7 +295,7 @@ def delete(
         names = [one.resource for one in checkpoints.list(prefix)]
         if not names:
             raise CommandError(f"No lock below {prefix} has a checkpoint.", Exit.NOT_FOUND)
-        cli.confirm(f"Delete {counted(len(names), 'checkpoint')} below {prefix}?", yes=yes)
+        cli.confirm(f"Delete {format_count(len(names), 'checkpoint')} below {prefix}?", yes=yes)
         remove_all(cli.out, names, remove, "Deleted", "checkpoint")
         return
 
@@ -314,8 +315,8 @@ def _checkpoint_text(body: CheckpointBody) -> str:
     return bytes(body.checkpoint).decode()
 
 
-def _format_checkpoint(body: CheckpointBody) -> Facts:
-    return Facts(
+def _format_checkpoint(body: CheckpointBody) -> NameValueList:
+    return NameValueList(
         [
             ("resource", body.resource),
             ("checkpoint", _checkpoint_text(body)),

@@ -20,7 +20,7 @@ from click.shell_completion import (
 from typing_extensions import override
 
 from gorilla.cli.invocation import COMPLETE_VARIABLE, PROGRAM, Cli
-from gorilla.cli.options import Noun
+from gorilla.cli.options import CommandGroup
 
 # -- bash
 
@@ -262,7 +262,7 @@ _INSTALL_INSTRUCTIONS: Final = {
 }
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def completion() -> None:
     """Completion for bash, zsh and fish: commands, options, contexts and locks."""
 

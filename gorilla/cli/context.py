@@ -12,8 +12,8 @@ import msgspec
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
-    FILE,
-    Noun,
+    FILE_TYPE,
+    CommandGroup,
     complete_context_names,
     flag,
     option,
@@ -38,7 +38,7 @@ _TRAILING_COMMENTS: Final = re.compile(r"^(?:[ \t]*(?:#.*|\r)?\n)*\Z", re.MULTIL
 """Matches the comments and blank lines at the end of a TOML table."""
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def context() -> None:
     """Manage the named clusters (contexts) in the config file.
 
@@ -132,7 +132,7 @@ def show(cli: Cli, /, name: str | None) -> None:
     ],
 )
 @_NAME_ARGUMENT
-@option("--token-file FILE", "File with the token; only you should have access.", FILE)
+@option("--token-file FILE", "File with the token; only you should have access.", FILE_TYPE)
 @flag("--use", "Make it the current context.", to="make_current")
 @flag("--replace", "Replace an existing context of that name.")
 @click.pass_obj

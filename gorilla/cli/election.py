@@ -13,10 +13,10 @@ from gorilla.cli.lock.views import (
     hold_duration_s,
     unset_to_none,
 )
-from gorilla.cli.options import STALE_OPTION, Noun, complete_lock_names, limit_option
+from gorilla.cli.options import STALE_OPTION, CommandGroup, complete_lock_names, limit_option
 from gorilla.cli.terminal.tables import Column
-from gorilla.text.quantities import duration
-from gorilla.wire.names import ELECTIONS
+from gorilla.text.quantities import format_duration
+from gorilla.wire.names import ELECTION_LOCK_PREFIX
 
 _COLUMNS: Final = (
     Column("ELECTION", flexible=True),
@@ -28,7 +28,7 @@ _COLUMNS: Final = (
 )
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def election() -> None:
     """Show leaders and candidates. To take part, use gorilla elect.
 
@@ -43,21 +43,21 @@ def election() -> None:
 @click.pass_obj
 def list_(cli: Cli, /, *, limit: int, stale: bool) -> None:
     """List the elections that have a leader."""
-    locks = cli.client().list_locks(prefix=ELECTIONS, page=page_size(limit), stale=stale)
+    locks = cli.client().list_locks(prefix=ELECTION_LOCK_PREFIX, page=page_size(limit), stale=stale)
     count = cli.out.show_all(
         islice(locks, limit),
         _COLUMNS,
         lambda one: [
-            one.resource.removeprefix(ELECTIONS),
+            one.resource.removeprefix(ELECTION_LOCK_PREFIX),
             one.owner,
             one.fencing_token,
-            duration(hold_duration_s(one)),
+            format_duration(hold_duration_s(one)),
             format_time_left(one.timeout),
             unset_to_none(one.waiting) or "",
         ],
     )
     if not count:
-        cli.out.remark("No election has a leader.")
+        cli.out.say_on_terminal("No election has a leader.")
     if next(locks, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N shows more.")
 
@@ -66,8 +66,8 @@ def _complete_election_names(
     context: click.Context, parameter: click.Parameter, incomplete: str
 ) -> list[str]:
 
-    names = complete_lock_names(context, parameter, ELECTIONS + incomplete)
-    return [name.removeprefix(ELECTIONS) for name in names]
+    names = complete_lock_names(context, parameter, ELECTION_LOCK_PREFIX + incomplete)
+    return [name.removeprefix(ELECTION_LOCK_PREFIX) for name in names]
 
 
 @election.command("show", examples=["gorilla election show scheduler"])
@@ -76,5 +76,5 @@ def _complete_election_names(
 @click.pass_obj
 def show(cli: Cli, /, name: str, *, stale: bool) -> None:
     """Show the leader, and the candidates in queue order."""
-    body = cli.client().show(ELECTIONS + name, stale=stale)
+    body = cli.client().show(ELECTION_LOCK_PREFIX + name, stale=stale)
     cli.out.show(body, *format_lock_state(body))

@@ -9,7 +9,7 @@ import click
 from msgspec import UNSET
 
 from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.horizon import horizon_warning
+from gorilla.cli.horizon import format_incompleteness_warning
 from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.views import (
     WAIT_END_REASON_TEXTS,
@@ -19,7 +19,7 @@ from gorilla.cli.lock.views import (
 )
 from gorilla.cli.options import (
     PREFIX_OPTION,
-    Verb,
+    LeafCommand,
     complete_lock_names,
     flag,
     limit_option,
@@ -27,8 +27,8 @@ from gorilla.cli.options import (
 )
 from gorilla.cli.terminal.instants import INSTANT_TYPE, Moment, format_instant
 from gorilla.cli.terminal.tables import Cell, Column, Styled, join_nonempty
-from gorilla.cli.terminal.times import format_timestamp, wire_time
-from gorilla.text.quantities import duration
+from gorilla.cli.terminal.times import format_api_timestamp, format_timestamp
+from gorilla.text.quantities import format_duration
 from gorilla.wire.history import HistoryBody, HistoryGapBody, HoldEntryBody, WaitEntryBody
 from gorilla.wire.incidents import IncidentBody, IncidentsBody
 from gorilla.wire.lock_requests import SHARED
@@ -48,7 +48,7 @@ _TIME_OPTION_PREPOSITIONS: Final = {"at": "at", "since": "from", "until": "up to
 
 @click.command(
     "history",
-    cls=Verb,
+    cls=LeafCommand,
     examples=[
         "gorilla history nightly-report",
         "gorilla history nightly-report --at 03:12",
@@ -191,7 +191,7 @@ _STYLED_END_CAUSES: Final = {
 def _show_entries(
     cli: Cli, times: Mapping[str, datetime], filters: Mapping[str, str | None], limit: int
 ) -> None:
-    query = {**filters, **{name: wire_time(moment) for name, moment in times.items()}}
+    query = {**filters, **{name: format_api_timestamp(moment) for name, moment in times.items()}}
     request, pages = cli.client().history_page, list[HistoryBody]()
 
     def entries() -> Iterator[HoldEntryBody | WaitEntryBody]:
@@ -222,13 +222,15 @@ def _show_entries(
     last = pages[-1]
     # Nodes of release 0.3.0 send no ``missingMigration``, and their ``since`` ignores pruning.
     since = UNSET if last.missing_migration is UNSET else last.since
-    unknown = horizon_warning("the history", since, times.get("at") or times.get("since"))
+    unknown = format_incompleteness_warning(
+        "the history", since, times.get("at") or times.get("since")
+    )
     if not count:
         cli.out.say(f"Nothing {'that is left ' if unknown else ''}in the history matches.")
     if times:
         # A program that reads JSON or YAML may also capture stderr, and needs no echo of its own
         # query.
-        say = cli.out.say if cli.out.form == "table" else cli.out.remark
+        say = cli.out.say if cli.out.form == "table" else cli.out.say_on_terminal
         period = (
             f"{_TIME_OPTION_PREPOSITIONS[name]} {format_instant(times[name])}" for name in times
         )
@@ -245,7 +247,9 @@ def _format_hold_row(entry: HoldEntryBody) -> Sequence[Cell]:
     return (
         format_timestamp(entry.granted_at),
         Styled("still", "good") if entry.ended_at is None else format_timestamp(entry.ended_at),
-        Styled("still", "good") if (held := unset_to_none(entry.held)) is None else duration(held),
+        Styled("still", "good")
+        if (held := unset_to_none(entry.held)) is None
+        else format_duration(held),
         entry.resource,
         owner_with_identity(entry),
         entry.fencing_token,
@@ -257,7 +261,7 @@ def _format_wait_row(entry: WaitEntryBody) -> Sequence[Cell]:
     return (
         format_timestamp(entry.began_at),
         format_timestamp(entry.ended_at),
-        duration(entry.waited),
+        format_duration(entry.waited),
         entry.resource,
         entry.owner,
         WAIT_END_REASON_TEXTS[entry.why],
@@ -289,7 +293,7 @@ def _format_hold_end(entry: HoldEntryBody) -> Cell:
         "its grant is not in the history" if unset_to_none(entry.grant_missed) else "",
         "shared" if unset_to_none(entry.mode) == SHARED else "",
         f"limit {limit}" if limit else "",
-        f"waited {duration(waited)}" if waited else "",
+        f"waited {format_duration(waited)}" if waited else "",
         f"for: {reason}" if reason else "",
     ]
     return Styled(join_nonempty(parts), "bad" if entry.outcome == FAILED else style)
@@ -343,10 +347,10 @@ def _show_incidents(
     cli: Cli, times: Mapping[str, datetime], prefix: str | None, limit: int
 ) -> None:
     """Show the cluster incidents of a period, or the last election before the ``--at`` time."""
-    query = {name: wire_time(moment) for name, moment in times.items() if name != "at"}
+    query = {name: format_api_timestamp(moment) for name, moment in times.items() if name != "at"}
     at = times.get("at")
     if at is not None:
-        query, limit = query | {"until": wire_time(at), "kind": "election"}, 1
+        query, limit = query | {"until": format_api_timestamp(at), "kind": "election"}, 1
     found = _fetch_pages(
         cli.client().incidents, {**query, "prefix": prefix}, limit, lambda page: len(page.incidents)
     )
@@ -369,7 +373,7 @@ def _show_incidents(
         cli.out.say(f"These are the latest {count}; --limit N shows more.")
     if last.source == "node":
         cli.out.say(f"One node answered with what it saw: {unset_to_none(last.detail)}.", "warn")
-    unknown = horizon_warning(
+    unknown = format_incompleteness_warning(
         "the record of incidents", last.complete_since, at or times.get("since")
     )
     if unknown and (times or last.cursor is None):
@@ -387,7 +391,7 @@ def _format_incident_row(incident: IncidentBody) -> Sequence[Cell]:
     leaderless_s = (incident.last_at_ms - incident.first_at_ms) / 1_000
     parts = [
         f"after {before}" if before else "",
-        f"nobody led for {duration(leaderless_s)}" if incident.kind == "election" else "",
+        f"nobody led for {format_duration(leaderless_s)}" if incident.kind == "election" else "",
         f"{unset_to_none(incident.owner)} was not allowed to wait for {holder}" if holder else "",
         f"{incident.count} times" if incident.count > 1 else "",
     ]

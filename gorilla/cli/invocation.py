@@ -12,7 +12,7 @@ import click
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.settings import GlobalOptions, Settings, resolve_settings
 from gorilla.cli.terminal.output import Output
-from gorilla.text.unicode import visible
+from gorilla.text.unicode import escape_invisible
 
 if TYPE_CHECKING:
     from gorilla.client import Client
@@ -115,7 +115,7 @@ class Cli:
         if sys.stdin is None or not sys.stdin.isatty():
             raise CommandError("Confirmation is needed, but there is no terminal: add --yes.")
         text = question if isinstance(question, str) else question()
-        if not click.confirm(visible(text), err=True):
+        if not click.confirm(escape_invisible(text), err=True):
             raise CommandError("Nothing was done.", Exit.CONFLICT)
 
     @property

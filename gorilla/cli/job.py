@@ -21,21 +21,21 @@ from gorilla.cli.lock.views import (
 from gorilla.cli.options import (
     PREFIX_OPTION,
     YES_OPTION,
-    Noun,
+    CommandGroup,
     flag,
     limit_option,
     make_lock_completer,
     option,
 )
-from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Styled, Table, View
 from gorilla.cli.terminal.times import format_exact_duration, format_timestamp, seconds_between
 from gorilla.client.errors import GorillaError
-from gorilla.text.quantities import HOUR_S, counted, duration
-from gorilla.text.shell import command
+from gorilla.text.quantities import HOUR_S, format_count, format_duration
+from gorilla.text.shell import shell_join
 from gorilla.wire.jobs import JobBody, JobListBody, JobRunBody, ScheduleBody
 
 LIST_LIMIT_DEFAULT: Final = 100
-PAGE_MAX: Final = 1_000
+PAGE_SIZE_MAX: Final = 1_000
 
 _JOB_STATE_CHOICES: Final = (
     "problem",
@@ -68,7 +68,7 @@ _RUN_COLUMNS: Final = (
 )
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def job() -> None:
     """Whether scheduled jobs ran, and when they are due next.
 
@@ -99,7 +99,7 @@ def list_(
     Exit codes with --check: 0 no job is missed or failed; 1 at least one is; 4 there is no job with
     a schedule, so nothing was checked; 3, 69 or 77 the cluster could not report the state.
     """
-    size = PAGE_MAX if everything else min(limit + 1, PAGE_MAX)
+    size = PAGE_SIZE_MAX if everything else min(limit + 1, PAGE_SIZE_MAX)
     request = partial(cli.client().jobs.page, prefix, state=state, limit=size)
     first = request()
 
@@ -141,7 +141,7 @@ def show(cli: Cli, /, resource: str) -> None:
         ("waiting", body.waiting or None),
         ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
     ]
-    views: list[View] = [Facts(facts), *map(_format_schedule, body.schedules)]
+    views: list[View] = [NameValueList(facts), *map(_format_schedule, body.schedules)]
     if body.runs:
         views.append(Table(_RUN_COLUMNS, [*map(_format_run_row, body.runs)]))
     cli.out.show(body, *views, *_suggest_remedies(body))
@@ -198,10 +198,12 @@ def retire(
         cli.out.say(f"Retired {what}.")
         return
     scheduled = client.jobs.page(prefix, limit=1).counts.scheduled
-    names = [one.resource for one in client.runs.list(prefix, page=PAGE_MAX)]
+    names = [one.resource for one in client.runs.list(prefix, page=PAGE_SIZE_MAX)]
     if not names:
         raise CommandError(f"No job's name begins with {prefix!r}.", Exit.NOT_FOUND)
-    question = f"Retire {counted(len(names), 'job')} below {prefix} ({scheduled} with a schedule)?"
+    question = (
+        f"Retire {format_count(len(names), 'job')} below {prefix} ({scheduled} with a schedule)?"
+    )
     cli.confirm(question, yes=yes)
     remove_all(cli.out, names, partial(client.jobs.retire, by=by, reason=reason), "Retired", "job")
 
@@ -212,7 +214,7 @@ def _format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
         format_job_state(body),
         body.resource,
         "; ".join(map(_format_listed_schedule, body.schedules)) or Styled("none", "dim"),
-        "none" if success is None else f"{duration(seconds_between(success.at, as_of))} ago",
+        "none" if success is None else f"{format_duration(seconds_between(success.at, as_of))} ago",
         format_timestamp(
             min(
                 (schedule.next_due_at for schedule in body.schedules if not schedule.replaced_by),
@@ -232,18 +234,18 @@ def _describe_schedule(schedule: ScheduleBody) -> str:
     return f"{schedule.description} ({schedule.time_zone})"
 
 
-def _format_schedule(schedule: ScheduleBody) -> Facts:
+def _format_schedule(schedule: ScheduleBody) -> NameValueList:
     facts: list[tuple[str, Cell]] = [
         ("schedule", f"{schedule.schedule}: {_describe_schedule(schedule)}")
     ]
     if successor := unset_to_none(schedule.replaced_by):
-        return Facts([*facts, ("replaced by", f"{successor}, and not started since")])
+        return NameValueList([*facts, ("replaced by", f"{successor}, and not started since")])
     text, style = format_job_state(schedule)
-    return Facts(
+    return NameValueList(
         [
             *facts,
             ("state", Styled(f"{text} (due {format_timestamp(schedule.due_at)} UTC)", style)),
-            ("grace", duration(schedule.grace)),
+            ("grace", format_duration(schedule.grace)),
             ("next due", f"{format_timestamp(schedule.next_due_at)} UTC"),
             ("started by", schedule.started_by),
         ]
@@ -256,7 +258,7 @@ def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
         run.label,
         Styled(format_outcome(run), _OUTCOME_STYLES.get(run.outcome, "bad")),
         "" if run.outcome in {"running", "missed"} else format_timestamp(run.at),
-        "" if took_s is None else duration(took_s),
+        "" if took_s is None else format_duration(took_s),
         unset_to_none(run.owner) or "",
     )
 
@@ -275,7 +277,7 @@ def _suggest_remedies(body: JobBody) -> Iterator[str]:
         )
         repeats = [[f"--once-for={run.label}"] for run in islice(failed, 1)]
     if body.overrun:
-        lock_show = command("gorilla", "lock", "show", body.resource)
+        lock_show = shell_join("gorilla", "lock", "show", body.resource)
         yield f"A run is still going after the next due time. See its holder: {lock_show}"
     if repeats:
         yield (
@@ -283,10 +285,10 @@ def _suggest_remedies(body: JobBody) -> Iterator[str]:
             "neither its command nor its other locks."
         )
     for options in repeats:
-        yield command("gorilla", "run", body.resource, *options, "--", "COMMAND")
+        yield shell_join("gorilla", "run", body.resource, *options, "--", "COMMAND")
     for missed in (schedule for schedule in live if schedule.state == "missed"):
         only = ["--schedule", missed.schedule] if len(live) > 1 else []
-        retiring = command("gorilla", "job", "retire", body.resource, *only, "--reason", "WHY")
+        retiring = shell_join("gorilla", "job", "retire", body.resource, *only, "--reason", "WHY")
         yield f"If it is no longer meant to run: {retiring}"
 
 

@@ -11,11 +11,11 @@ from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli, current_user
 from gorilla.cli.job import complete_job_names
 from gorilla.cli.lock.views import format_run, format_run_outcome, job_summary, unset_to_none
-from gorilla.cli.options import PREFIX_OPTION, YES_OPTION, Noun, flag, limit_option, option
-from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
+from gorilla.cli.options import PREFIX_OPTION, YES_OPTION, CommandGroup, flag, limit_option, option
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Table, View
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client.errors import RequestRefused
-from gorilla.text.shell import command
+from gorilla.text.shell import shell_join
 from gorilla.wire.results import RunsBody
 from gorilla.wire.times import LAST_WALL_MS
 
@@ -39,7 +39,7 @@ _DONE_LABEL_COLUMNS: Final = (
 )
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def label() -> None:
     """Show the work recorded as done by --once-for and --once-per.
 
@@ -62,7 +62,7 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everythi
         islice(found, None if everything else limit), _LOCK_COLUMNS, _format_last_run_row
     )
     if not count:
-        cli.out.remark("No last run has failed." if failed else "No such lock has labels.")
+        cli.out.say_on_terminal("No last run has failed." if failed else "No such lock has labels.")
     if next(found, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
     if failed:
@@ -74,7 +74,9 @@ def _warn_of_problem_jobs(cli: Cli, prefix: str | None, listed: int) -> None:
     with suppress(RequestRefused):  # release 0.3.0 does not support schedules
         counts = cli.client().jobs.page(prefix, limit=1).counts
         if counts.missed or (counts.scheduled and counts.failed > listed):
-            listing = command("gorilla", "job", "list", *(["--prefix", prefix] if prefix else []))
+            listing = shell_join(
+                "gorilla", "job", "list", *(["--prefix", prefix] if prefix else [])
+            )
             cli.out.warn(f"{job_summary(counts)}. This list has only last runs; see {listing}")
 
 
@@ -132,7 +134,7 @@ def _format_last_run_row(body: RunsBody) -> Sequence[Cell]:
 
 def _format_labels(body: RunsBody) -> list[View]:
     is_scheduled = body.kept_until_ms == LAST_WALL_MS
-    facts = Facts(
+    facts = NameValueList(
         [
             ("resource", body.resource),
             ("running", unset_to_none(body.running)),

@@ -8,13 +8,13 @@ from typing import Any, Final, TypeVar
 import click
 
 from gorilla.cli.failures import CommandError
-from gorilla.cli.options import TIMEOUT, option
+from gorilla.cli.options import TIMEOUT_TYPE, option
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_now
-from gorilla.client.slips import note_warned
+from gorilla.client.slips import mark_as_warned
 from gorilla.text.quantities import MINUTE_S
 from gorilla.values.labels import find_label_warning
-from gorilla.values.lengths import seconds_of
+from gorilla.values.lengths import parse_duration_s
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -44,7 +44,7 @@ def _parse_period(ctx: click.Context, _option: click.Parameter, text: str | None
     if text is None or ctx.resilient_parsing:
         return None
     try:
-        seconds = seconds_of(text)
+        seconds = parse_duration_s(text)
     except ValueError:
         raise click.BadParameter(
             f"{text!r} is not a period; use 15m, 1h, 1d or 7d, or else --schedule"
@@ -75,7 +75,7 @@ def add_run_once_options(command: _F) -> _F:
             "--grace SECONDS",
             "How long after a due time a job without a run counts as missed. [1h, at most half "
             "the interval]",
-            TIMEOUT,
+            TIMEOUT_TYPE,
         ),
         option(
             "--time-zone ZONE",
@@ -93,13 +93,13 @@ def add_run_once_options(command: _F) -> _F:
 
 
 def pop_once_options(
-    given: dict[str, Any], *, is_exclusive: bool, is_any: bool, is_keyed: bool = False
+    given: dict[str, Any], *, is_exclusive: bool, is_any: bool, has_idempotency_key: bool = False
 ) -> dict[str, Any]:
     """Remove the run-once options from ``given``, and return them as arguments for the client.
 
     Call this before waiting for the lock, so that a job that waits past midnight still counts for
-    the day on which it started. ``is_keyed`` means that the request has an idempotency key: it must
-    then be identical when repeated, so the node supplies the start time.
+    the day on which it started. With ``has_idempotency_key``, the request must
+    be identical when repeated, so the node supplies the start time.
 
     Raises:
         CommandError: The options contradict each other.
@@ -134,12 +134,12 @@ def pop_once_options(
         _check_label(once["once_for"])
         return once
     now = wall_now()
-    from gorilla.client.recurrence import take_recurrence  # noqa: PLC0415 - most runs have none
+    from gorilla.client.recurrence import pop_and_parse_recurrence  # noqa: PLC0415 - most runs have none
 
-    zone = take_recurrence(once | {"started_at": now}).zone
+    zone = pop_and_parse_recurrence(once | {"started_at": now}).zone
     if "started_at" in once:
         return once | {"started_at": _parse_started_at(once["started_at"], zone)}
-    return once if is_keyed else once | {"started_at": now}
+    return once if has_idempotency_key else once | {"started_at": now}
 
 
 def _option_flag(name: str) -> str:
@@ -152,7 +152,7 @@ def _check_label(label: str) -> None:
     if problem := find_label_warning(label):
         options = " (--schedule, --once-per)" if "schedule" in problem else ""
         Output().warn(f"{problem}{options}.")
-        note_warned(problem)
+        mark_as_warned(problem)
 
 
 def _parse_started_at(text: str, zone: tzinfo | None) -> datetime:

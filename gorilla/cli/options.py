@@ -1,4 +1,4 @@
-"""Building blocks of all commands: groups (nouns), subcommands (verbs), options and types."""
+"""Building blocks of all commands: command groups, leaf commands, options and types."""
 
 import itertools
 import os
@@ -15,11 +15,11 @@ from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli
 from gorilla.cli.settings import OUTPUT_FORMATS, GlobalOptions, config_path, read_config
 from gorilla.cli.terminal.output import Output, terminal_width
-from gorilla.client.slips import note_warned
-from gorilla.text.unicode import trimmed
+from gorilla.client.slips import mark_as_warned
+from gorilla.text.unicode import trim_whitespace
 from gorilla.values.files import parse_path, parse_secret_path
-from gorilla.values.labels import find_lock_name_warning, is_pattern
-from gorilla.values.lengths import seconds_of
+from gorilla.values.labels import find_lock_name_warning, is_glob
+from gorilla.values.lengths import parse_duration_s
 from gorilla.values.lists import split_items
 from gorilla.values.numbers import parse_integer
 from gorilla.values.prefixes import find_list_warning, find_owner_error, find_prefix_error
@@ -86,7 +86,7 @@ class Seconds(_NumberType):
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> float | int:
         try:
-            seconds = seconds_of(str(value))
+            seconds = parse_duration_s(str(value))
         except ValueError as error:
             self.fail(str(error), param, ctx)
         if self.more_than is not None and seconds <= self.more_than:
@@ -96,10 +96,10 @@ class Seconds(_NumberType):
         return int(seconds) if seconds == int(seconds) else seconds
 
 
-TIMEOUT: Final = Seconds(more_than=0)
+TIMEOUT_TYPE: Final = Seconds(more_than=0)
 """Option type for a duration greater than 0, such as the length of a lease or a deadline."""
 
-WAIT: Final = Seconds()
+WAIT_TYPE: Final = Seconds()
 """Option type for a maximum wait time, which may be 0 for no waiting."""
 
 
@@ -140,8 +140,8 @@ class _PathType(click.Path):
             self.fail(str(error), param, ctx)
 
 
-FILE: Final = _PathType(parse_secret_path)
-DIRECTORY: Final = _PathType(parse_path)
+FILE_TYPE: Final = _PathType(parse_secret_path)
+DIRECTORY_TYPE: Final = _PathType(parse_path)
 
 
 class _LockSelectorType(_TextType):
@@ -205,7 +205,7 @@ class _SecretType(_TextType):
 
 
 SECRET_TYPE: Final = _SecretType()
-"""Argument type for a lock token or a session id. The command must be a :class:`SecretVerb`."""
+"""Argument type for a lock token or a session id, for use in a :class:`CommandWithSecret`."""
 
 
 def read_secret(given: str | None, variable: str, description: str) -> str:
@@ -218,7 +218,7 @@ def read_secret(given: str | None, variable: str, description: str) -> str:
     text = given if given is not None else os.environ.get(variable, "")
     if text == "-":
         text = sys.stdin.readline(TOKEN_CHARS_MAX + _SECRET_EXTRA_READ_CHARS) if sys.stdin else ""
-    if not trimmed(text):
+    if not trim_whitespace(text):
         raise CommandError(
             f"Give {description}: as an argument, on stdin (with `-`), or in {variable}."
         )
@@ -360,12 +360,12 @@ def check_lock_names(out: Output, names: Sequence[str], *, added: Sequence[str])
     """Warn about lock names that look like lists or patterns; fail if ``added`` has a pattern."""
     for name in names:
         # A single name may be any words, such as "nightly backup".
-        problem = find_lock_name_warning(name) if len(names) > 1 or is_pattern(name) else None
-        if problem and name in added and is_pattern(name):
+        problem = find_lock_name_warning(name) if len(names) > 1 or is_glob(name) else None
+        if problem and name in added and is_glob(name):
             raise CommandError(f"{problem}, each with its own --and or --or.")
         if problem:
             out.warn(f"{problem}.")
-            note_warned(problem)
+            mark_as_warned(problem)
 
 
 def resolve_lock_mode(*, shared: bool, limit: int | None) -> str:
@@ -409,10 +409,12 @@ GLOBAL_OPTIONS: Final = (
     _global_option(
         "--ca-file FILE",
         "CA certificates that verify the nodes' certificates. [GORILLA_CA_FILE]",
-        type=FILE,
+        type=FILE_TYPE,
     ),
-    _global_option("--cert-file FILE", "Your client certificate. [GORILLA_CERT_FILE]", type=FILE),
-    _global_option("--key-file FILE", "Its private key. [GORILLA_KEY_FILE]", type=FILE),
+    _global_option(
+        "--cert-file FILE", "Your client certificate. [GORILLA_CERT_FILE]", type=FILE_TYPE
+    ),
+    _global_option("--key-file FILE", "Its private key. [GORILLA_KEY_FILE]", type=FILE_TYPE),
     _global_option(
         f"-o, --output {'|'.join(OUTPUT_FORMATS)}",
         "Output format for data. [GORILLA_OUTPUT]",
@@ -421,7 +423,7 @@ GLOBAL_OPTIONS: Final = (
     _global_option(
         "--deadline SECONDS",
         "How long to retry a request; a wait for a lock is added to it.",
-        type=TIMEOUT,
+        type=TIMEOUT_TYPE,
     ),
     _global_option("--no-color", "Do not use colours. [NO_COLOR]", is_flag=True),
 )
@@ -495,7 +497,7 @@ def _reject_missing_values(
             Output().warn(f"{value} is taken as the reason, not as an option. {remedy}")
 
 
-class Verb(_CommandWithGlobalOptions):
+class LeafCommand(_CommandWithGlobalOptions):
     """A leaf command, such as ``lock acquire``. Its help shows examples."""
 
     def __init__(self, name: str | None, *, examples: Sequence[str] = (), **settings: Any) -> None:
@@ -529,7 +531,7 @@ class Verb(_CommandWithGlobalOptions):
         super().format_epilog(ctx, formatter)
 
 
-class SecretVerb(Verb):
+class CommandWithSecret(LeafCommand):
     """A command with an argument of the type ``SECRET_TYPE``.
 
     A secret may begin with a dash and is still not read as an option.
@@ -553,10 +555,10 @@ class SecretVerb(Verb):
         return super().parse_args(ctx, shielded)
 
 
-class Noun(_CommandWithGlobalOptions, click.Group):
+class CommandGroup(_CommandWithGlobalOptions, click.Group):
     """A command group, such as ``lock``. Without a subcommand, it shows its help."""
 
-    command_class: type[click.Command] | None = Verb
+    command_class: type[click.Command] | None = LeafCommand
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:

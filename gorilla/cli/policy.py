@@ -12,17 +12,17 @@ from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
     STRICT_OWNER_TYPE,
     STRICT_PREFIX_TYPE,
-    TIMEOUT,
-    WAIT,
+    TIMEOUT_TYPE,
+    WAIT_TYPE,
+    CommandGroup,
     IntegerRange,
-    Noun,
     flag,
     option,
 )
 from gorilla.cli.terminal.tables import Cell, Column, Styled
 from gorilla.cli.terminal.times import format_exact_duration, seconds_between
 from gorilla.client.errors import GorillaError, NotFound
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import HOLDERS_MAX, HeldLockBody
 from gorilla.wire.policies import PolicyBody
 
@@ -32,7 +32,7 @@ LOCKS_LISTED_MAX: Final = 100
 PAGE_SIZE: Final = 1_000
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def policy() -> None:
     """Rules for all locks whose names share a prefix.
 
@@ -64,11 +64,11 @@ def list_(cli: Cli, resource: str | None) -> None:
     ],
 )
 @click.argument("prefix", type=STRICT_PREFIX_TYPE)
-@option("--max-timeout SECONDS", "Longer timeouts are reduced to this.", TIMEOUT)
-@option("--max-lifetime SECONDS", "No lock is held for longer than this.", TIMEOUT)
-@option("--max-wait SECONDS", "Longer waits are reduced to this.", WAIT)
+@option("--max-timeout SECONDS", "Longer timeouts are reduced to this.", TIMEOUT_TYPE)
+@option("--max-lifetime SECONDS", "No lock is held for longer than this.", TIMEOUT_TYPE)
+@option("--max-wait SECONDS", "Longer waits are reduced to this.", WAIT_TYPE)
 @option("--max-holders N", "How many may hold a lock at once.", IntegerRange(1, HOLDERS_MAX))
-@option("--min-gap SECONDS", "Minimum time from one grant to the next.", WAIT)
+@option("--min-gap SECONDS", "Minimum time from one grant to the next.", WAIT_TYPE)
 @option(
     "--failed-runs-do-not-count",
     "With --min-gap: a failed run may be repeated immediately.",
@@ -80,7 +80,7 @@ def list_(cli: Cli, resource: str | None) -> None:
 @option(
     "--lock-delay SECONDS",
     "Time without a grant after a hold has expired or was forced to end; 1h at most.",
-    TIMEOUT,
+    TIMEOUT_TYPE,
 )
 @option(
     "--owner NAME",
@@ -167,7 +167,9 @@ def _describe_policy_effect(policy: PolicyBody, held: HeldLockBody) -> str | Non
     unless = ", unless it lasts as long as its session" if held.session else ""
     if policy.max_lifetime:
         age_s = seconds_between(held.created_at, held.expire_at) - held.timeout
-        return f"ends within {duration(max(held.timeout, policy.max_lifetime - age_s))}{unless}"
+        return (
+            f"ends within {format_duration(max(held.timeout, policy.max_lifetime - age_s))}{unless}"
+        )
     timeout_s = seconds_between(held.updated_at, held.expire_at)
     if policy.max_timeout and (held.holders or timeout_s > policy.max_timeout + 1):  # whole seconds
         return (

@@ -11,20 +11,20 @@ from gorilla.cli.lock.keeper import HEARTBEATS_PER_TTL
 from gorilla.cli.lock.views import format_metadata, format_time_left, hold_duration_s, unset_to_none
 from gorilla.cli.options import (
     SECRET_TYPE,
-    TIMEOUT,
+    TIMEOUT_TYPE,
+    CommandGroup,
+    CommandWithSecret,
     IntegerRange,
-    Noun,
-    SecretVerb,
     flag,
     json_or_text,
     option,
     read_secret,
 )
 from gorilla.cli.terminal.notices import is_timeout_lowered
-from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Table, View
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client.errors import SessionNotFound, Unavailable
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.sessions import SessionBody, SessionStateBody
 
 SESSION_VARIABLE: Final = "GORILLA_SESSION"
@@ -39,7 +39,7 @@ SESSIONS_LISTED_MAX: Final = 1_000
 """Maximum number of sessions that a node lists."""
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def session() -> None:
     """Keep many locks alive with one session.
 
@@ -57,7 +57,7 @@ def session() -> None:
 @option(
     "--ttl SECONDS",
     "How long the session lives after each keepalive.",
-    TIMEOUT,
+    TIMEOUT_TYPE,
     required=True,
 )
 @option("--owner NAME", "Owner of the session. [a new name each time]")
@@ -78,14 +78,14 @@ def open_(cli: Cli, /, ttl: float, owner: str | None, metadata: str | None, *, q
         cli.out.show(body, _format_session(body))
     if is_timeout_lowered(ttl, body.ttl):
         cli.out.warn(
-            f"The ttl of the session is {duration(body.ttl)}, not {duration(ttl)}: "
+            f"The ttl of the session is {format_duration(body.ttl)}, not {format_duration(ttl)}: "
             "the cluster allows no more (locks.max_timeout_s)."
         )
 
 
 @session.command(
     "keep",
-    cls=SecretVerb,
+    cls=CommandWithSecret,
     epilog=_ID_HELP,
     examples=['gorilla session keep "$SESSION"', 'gorilla session keep "$SESSION" --watch'],
 )
@@ -103,7 +103,7 @@ def keep(cli: Cli, /, session_id: str | None, *, watch: bool) -> int:
 
 
 @session.command(
-    "show", cls=SecretVerb, epilog=_ID_HELP, examples=['gorilla session show "$SESSION"']
+    "show", cls=CommandWithSecret, epilog=_ID_HELP, examples=['gorilla session show "$SESSION"']
 )
 @_ID_ARGUMENT
 @click.pass_obj
@@ -141,11 +141,11 @@ def list_(cli: Cli, /, limit: int) -> None:
     ]
     cli.out.show(body, Table(columns, rows))
     if body.count > len(rows):
-        cli.out.remark(f"{len(rows)} of {body.count} sessions are shown.")
+        cli.out.say_on_terminal(f"{len(rows)} of {body.count} sessions are shown.")
 
 
 @session.command(
-    "end", cls=SecretVerb, epilog=_ID_HELP, examples=['gorilla session end "$SESSION"']
+    "end", cls=CommandWithSecret, epilog=_ID_HELP, examples=['gorilla session end "$SESSION"']
 )
 @_ID_ARGUMENT
 @click.pass_obj
@@ -162,7 +162,7 @@ def _read_session_id(given_id: str | None) -> str:
 def _keep_alive(cli: Cli, secret_id: str, body: SessionBody) -> int:
     """Send heartbeats until Ctrl-C, or until the session has ended."""
     client, pause = cli.client(), threading.Event()
-    cli.out.remark("Press Ctrl-C to stop. The session then lives on for its ttl.")
+    cli.out.say_on_terminal("Press Ctrl-C to stop. The session then lives on for its ttl.")
     try:
         while True:
             pause.wait(body.ttl / HEARTBEATS_PER_TTL)
@@ -178,13 +178,13 @@ def _keep_alive(cli: Cli, secret_id: str, body: SessionBody) -> int:
         return Exit.INTERRUPTED
 
 
-def _format_session(body: SessionBody, *, with_id: bool = True) -> Facts:
-    return Facts(
+def _format_session(body: SessionBody, *, with_id: bool = True) -> NameValueList:
+    return NameValueList(
         [
             ("id", body.id if with_id else None),
             ("number", body.number),
             ("owner", body.owner),
-            ("ttl", duration(body.ttl)),
+            ("ttl", format_duration(body.ttl)),
             ("left", format_time_left(body.remaining)),
             ("metadata", format_metadata(body.metadata)),
             ("begun", f"{format_timestamp(body.created_at)} UTC"),
@@ -205,7 +205,7 @@ def _format_session_state(body: SessionStateBody) -> list[View]:
             [
                 lock.resource,
                 lock.fencing_token,
-                duration(hold_duration_s(lock)),
+                format_duration(hold_duration_s(lock)),
                 unset_to_none(lock.reason) or "",
             ]
             for lock in body.locks

@@ -20,11 +20,16 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from gorilla.cli.failures import CommandError
-from gorilla.client.settings import DEADLINE_S, ENDPOINT_DEFAULT, api_base_url, split_endpoints
-from gorilla.text.shell import quoted
-from gorilla.text.unicode import trimmed
+from gorilla.client.settings import (
+    DEADLINE_S_DEFAULT,
+    ENDPOINT_DEFAULT,
+    api_base_url,
+    split_endpoints,
+)
+from gorilla.text.shell import shell_quote
+from gorilla.text.unicode import trim_whitespace
 from gorilla.values.files import FileError, parse_secret_path, read_text_file
-from gorilla.values.lengths import seconds_of
+from gorilla.values.lengths import parse_duration_s
 from gorilla.values.secrets import parse_token, read_token_file
 
 OUTPUT_FORMATS: Final = ("table", "json", "yaml")
@@ -105,7 +110,7 @@ class Settings(NamedTuple):
 
 def config_path(environ: Mapping[str, str]) -> Path:
     """Return the path of the config file, which need not exist."""
-    if named := trimmed(environ.get("GORILLA_CONFIG_FILE", "")):
+    if named := trim_whitespace(environ.get("GORILLA_CONFIG_FILE", "")):
         return Path(parse_file_path(named, "GORILLA_CONFIG_FILE"))
     base = environ.get("XDG_CONFIG_HOME", "")
     # The XDG specification says that relative paths must be ignored.
@@ -166,7 +171,7 @@ def _parse_text_values(path: Path, name: str, table: object) -> object:
         meant["endpoints"] = split_endpoints(*urls)
     if isinstance(length := table.get("deadline"), str):
         try:
-            meant["deadline"] = seconds_of(length)
+            meant["deadline"] = parse_duration_s(length)
         except ValueError as error:
             raise CommandError(f"{path}: contexts.{name}.deadline: {error}.") from error
     return meant
@@ -243,7 +248,7 @@ def resolve_settings(given: GlobalOptions, environ: Mapping[str, str]) -> Settin
         variable = f"GORILLA_{field.upper()}"
         if value := getattr(given, field):
             return SourcedValue(value, f"option --{field.replace('_', '-')}")
-        if value := trimmed(environ.get(variable, "")):
+        if value := trim_whitespace(environ.get(variable, "")):
             return SourcedValue(value, f"environment {variable}")
         if (value := getattr(context, field)) is not None:
             return SourcedValue(value, in_context)
@@ -251,7 +256,7 @@ def resolve_settings(given: GlobalOptions, environ: Mapping[str, str]) -> Settin
 
     token, token_file = first("token"), None
     if token.source in {in_context, "default"}:
-        if named := trimmed(environ.get("GORILLA_TOKEN_FILE", "")):
+        if named := trim_whitespace(environ.get("GORILLA_TOKEN_FILE", "")):
             token_file = parse_file_path(named, "GORILLA_TOKEN_FILE")
             token = SourcedValue(
                 _read_token_file(token_file), f"environment GORILLA_TOKEN_FILE ({named})"
@@ -268,7 +273,7 @@ def resolve_settings(given: GlobalOptions, environ: Mapping[str, str]) -> Settin
             for field in ("ca_file", "cert_file", "key_file")
         },
         "output": _parse_output_setting(first("output", OUTPUT_FORMATS[0])),
-        "deadline": _parse_deadline_setting(first("deadline", DEADLINE_S)),
+        "deadline": _parse_deadline_setting(first("deadline", DEADLINE_S_DEFAULT)),
     }
     return Settings(
         path, name, chosen_by, values, _check_token_file_permissions(secret), token_file
@@ -296,7 +301,7 @@ def _resolve_endpoints(
     if given.endpoints:
         return SourcedValue(split_endpoints(*given.endpoints), "option --endpoint")
     for variable in ("GORILLA_ENDPOINTS", "GORILLA_ENDPOINT"):
-        if text := trimmed(environ.get(variable, "")):
+        if text := trim_whitespace(environ.get(variable, "")):
             return SourcedValue(split_endpoints(text), f"environment {variable}")
     if context.endpoints:
         return SourcedValue(context.endpoints, in_context)
@@ -336,7 +341,7 @@ def _parse_deadline_setting(setting: SourcedValue) -> SourcedValue:
     if not isinstance(setting.value, str):
         return setting
     try:
-        seconds = seconds_of(setting.value)
+        seconds = parse_duration_s(setting.value)
     except ValueError as error:
         raise CommandError(f"{setting.source}: {error}.") from error
     if seconds <= 0:
@@ -360,7 +365,9 @@ def _check_token_file_permissions(secret: Path | None) -> tuple[str, ...]:
         or os.statvfs(secret).f_flag & os.ST_RDONLY
     ):
         return ()
-    return (f"{secret} contains a token, and other users can read it: chmod 600 {quoted(secret)}",)
+    return (
+        f"{secret} contains a token, and other users can read it: chmod 600 {shell_quote(secret)}",
+    )
 
 
 def is_readable_by_others(path: Path) -> bool:
@@ -380,5 +387,5 @@ def describe_missing_context(path: Path, name: str, source: str, file: ConfigFil
     if file.contexts:
         remedy = _suggest_name(name, sorted(file.contexts), "contexts")
     else:
-        remedy = f"add it: gorilla context add {quoted(name)} --endpoint URL"
+        remedy = f"add it: gorilla context add {shell_quote(name)} --endpoint URL"
     return f"{path} has no context {name} ({source}); {remedy}"

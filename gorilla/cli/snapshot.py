@@ -18,11 +18,11 @@ import click
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
-    DIRECTORY,
-    FILE,
-    WAIT,
+    DIRECTORY_TYPE,
+    FILE_TYPE,
+    WAIT_TYPE,
     YES_OPTION,
-    Noun,
+    CommandGroup,
     limit_option,
     option,
 )
@@ -30,7 +30,7 @@ from gorilla.cli.terminal.tables import Cell, Column
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client.errors import Unavailable
 from gorilla.text.extras import install_command
-from gorilla.text.quantities import counted
+from gorilla.text.quantities import format_count
 from gorilla.wire.cluster import SnapshotBody
 from gorilla.wire.problems import ProblemCode
 
@@ -45,7 +45,7 @@ _BYTE_UNIT_FACTOR: Final = 1_024
 _CLUSTER_ID_CHARS_SHOWN: Final = 8
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def snapshot() -> None:
     """Snapshots in PostgreSQL, in case every disk is lost."""
 
@@ -75,7 +75,7 @@ def create(cli: Cli) -> None:
     next(client.list_locks(page=1, stale=True), None)
     with _translate_database_errors():
         made = client.snapshots.take()
-    locks = counted(made.lock_count, "lock")
+    locks = format_count(made.lock_count, "lock")
     cli.out.show(made, f"Stored snapshot {made.id}: {locks}, {_format_size(made.size_bytes)}.")
 
 
@@ -126,8 +126,10 @@ def _format_size(count: int) -> str:
 
 # -- through gorillad
 
-_CONFIG_OPTION = option("--config FILE", "The nodes' TOML file (default $GORILLA_CONFIG).", FILE)
-_ENV_FILE_OPTION = option("--env-file FILE", "File with NAME=value lines for gorillad.", FILE)
+_CONFIG_OPTION = option(
+    "--config FILE", "The nodes' TOML file (default $GORILLA_CONFIG).", FILE_TYPE
+)
+_ENV_FILE_OPTION = option("--env-file FILE", "File with NAME=value lines for gorillad.", FILE_TYPE)
 _CLUSTER_OPTION = option(
     "--cluster ID|NAME",
     "The cluster whose latest snapshot to use; by default, that of cluster.name.",
@@ -171,15 +173,15 @@ def verify(snapshot_id: str, **source: str | None) -> None:
     "--max-age SECONDS",
     "Fail if the snapshot is older, unless the cluster says that no lock was granted since; "
     "by default, 24 hours for the latest, and no limit for one that you name.",
-    WAIT,
+    WAIT_TYPE,
 )
 @option("--nodes", "The number of scratch nodes.", click.Choice(["1", "3", "5"]), default="3")
 @option(
     "--scratch DIR",
     "Directory for the data of the scratch nodes; by default, the temporary directory.",
-    DIRECTORY,
+    DIRECTORY_TYPE,
 )
-@option("--timeout SECONDS", "Give up after this time.", WAIT, default="30m")
+@option("--timeout SECONDS", "Give up after this time.", WAIT_TYPE, default="30m")
 @click.pass_obj
 def drill(
     cli: Cli,
@@ -232,7 +234,7 @@ def drill(
 @option(
     "--hold SECONDS",
     "How long to grant no new locks; with --yes, the default is the longest possible timeout.",
-    WAIT,
+    WAIT_TYPE,
 )
 @YES_OPTION
 def restore(

@@ -9,7 +9,14 @@ from msgspec import UNSET
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import STRICT_OWNER_TYPE, STRICT_PREFIX_TYPE, TIMEOUT, WAIT, Noun, option
+from gorilla.cli.options import (
+    STRICT_OWNER_TYPE,
+    STRICT_PREFIX_TYPE,
+    TIMEOUT_TYPE,
+    WAIT_TYPE,
+    CommandGroup,
+    option,
+)
 from gorilla.cli.terminal.tables import Cell, Column, Styled
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.cli.token_audit import audit
@@ -21,7 +28,7 @@ from gorilla.wire.access import RIGHTS, GrantBody, TokenBody, TokenListBody
 _T = TypeVar("_T")
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def token() -> None:
     """Manage access tokens, which authenticate requests.
 
@@ -61,7 +68,7 @@ def token() -> None:
     to="owners",
     multiple=True,
 )
-@option("--ttl SECONDS", "How long the token is valid, such as 90d.", TIMEOUT)
+@option("--ttl SECONDS", "How long the token is valid, such as 90d.", TIMEOUT_TYPE)
 @click.pass_obj
 def create(
     cli: Cli,
@@ -102,7 +109,7 @@ def show(cli: Cli, name: str) -> None:
     examples=["gorilla token rotate ci-shop", "gorilla token rotate ci-shop --overlap 0  # lost"],
 )
 @click.argument("name")
-@option("--overlap SECONDS", "How long the old token stays valid. Default: 1h.", WAIT)
+@option("--overlap SECONDS", "How long the old token stays valid. Default: 1h.", WAIT_TYPE)
 @click.pass_obj
 def rotate(cli: Cli, name: str, overlap: float | None) -> None:
     """Replace a token by a new one with the same rights, and print it.

@@ -8,17 +8,17 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from gorilla.cli.cluster.probe import ClusterProbe, map_in_parallel, open_probe, query_members
-from gorilla.cli.horizon import horizon_warning
+from gorilla.cli.horizon import format_incompleteness_warning
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import IntegerRange, Verb, flag, option
+from gorilla.cli.options import IntegerRange, LeafCommand, flag, option
 from gorilla.cli.terminal.instants import INSTANT_TYPE, Moment
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
-from gorilla.cli.terminal.times import wire_time
+from gorilla.cli.terminal.times import format_api_timestamp
 from gorilla.client.calls import access
 from gorilla.client.calls.access import AuditQuery
 from gorilla.client.core.ports import AttemptFailed
 from gorilla.client.errors import GorillaError, Unavailable
-from gorilla.text.shell import command
+from gorilla.text.shell import shell_join
 from gorilla.wire.access import RIGHTS
 from gorilla.wire.audit import AuditBody, AuditRecordBody
 
@@ -43,7 +43,7 @@ class _MemberAuditPages(msgspec.Struct, kw_only=True):
 
 @click.command(
     "audit",
-    cls=Verb,
+    cls=LeafCommand,
     examples=[
         "gorilla token audit                          # before access is enforced",
         "gorilla token audit --since 1d --identity ci-shop",
@@ -66,11 +66,13 @@ def audit(
     member is queried. This needs a token with the right operate for all locks.
     """
     query: AuditQuery = {
-        "since": None if since is None else wire_time(since.begins),
+        "since": None if since is None else format_api_timestamp(since.begins),
         "identity": identity,
     }
     found, remarks, complete_since = _collect_records(cli, query, acts=acts)
-    unknown = horizon_warning("the audit trail", complete_since, since and since.begins)
+    unknown = format_incompleteness_warning(
+        "the audit trail", complete_since, since and since.begins
+    )
     if acts:
         cli.out.show_all(found[:limit], ACTION_COLUMNS, format_action_row)
     else:
@@ -103,9 +105,9 @@ def _collect_records(
     """Return the members' audit records, warnings, and the time since which they are complete."""
     probe = open_probe(cli)
     survey = query_members(probe, cli.out.progress)
-    if survey.best is None:
+    if survey.best_view is None:
         raise survey.no_view_error()
-    places = {member.name: [f"http://{member.http}"] for member in survey.best.members}
+    places = {member.name: [f"http://{member.http}"] for member in survey.best_view.members}
     for address in survey.responding_addresses:
         # The address that the cluster has for a member may not be reachable from here.
         assert address.view is not None
@@ -176,7 +178,7 @@ def _read_pages(
 
 # -- refusals by caller, with the command that would allow them
 
-PREFIXES_MAX: Final = 8
+SUGGESTED_PREFIXES_MAX: Final = 8
 """Maximum number of prefixes in a suggested command; beyond it, only the first segment of each lock
 name is used."""
 
@@ -317,9 +319,9 @@ def find_covering_prefixes(records: Iterable[AuditRecordBody]) -> tuple[str, ...
     """
     names = {record.target for record in records if record.target is not UNSET}
     found = {name[: name.rindex("/") + 1] if "/" in name else name for name in names}
-    if len(found) > PREFIXES_MAX:
+    if len(found) > SUGGESTED_PREFIXES_MAX:
         found = {name.partition("/")[0] + ("/" if "/" in name else "") for name in found}
-    if len(found) > PREFIXES_MAX:
+    if len(found) > SUGGESTED_PREFIXES_MAX:
         return ("",)
     return _drop_covered_prefixes(found)
 
@@ -352,4 +354,4 @@ def _suggest_create_command(missing_rights: Sequence[MissingRight]) -> str | Non
     for right, prefixes in wanted.items():
         for prefix in prefixes:
             words += ["--may", f"{right}:{prefix}" if prefix else right]
-    return command(*words)
+    return shell_join(*words)

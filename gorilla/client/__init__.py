@@ -10,10 +10,10 @@ modules below this package are internal.
 import importlib
 import sys
 
-from gorilla import NO_WINDOWS, keep_old_names
+from gorilla import WINDOWS_UNSUPPORTED_MESSAGE, keep_old_names
 
 if sys.platform == "win32":
-    raise ImportError(NO_WINDOWS, name=__name__)
+    raise ImportError(WINDOWS_UNSUPPORTED_MESSAGE, name=__name__)
 
 # Type checkers and editors read __init__.pyi, which `make generate` writes from this table.
 _NAMES_BY_MODULE = {
@@ -83,24 +83,28 @@ _NAMES_BY_MODULE = {
         "ListedSessionBody SessionBody SessionListBody SessionStateBody SessionWaitBody"
     ),
 }
-_MODULES = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names.split()}
+_MODULE_BY_NAME = {
+    name: module for module, names in _NAMES_BY_MODULE.items() for name in names.split()
+}
 
 # `Lock` and `Session` are public too, but `import *` must not shadow `threading.Lock` or
 # SQLAlchemy's `Session` in the importing program.
-__all__ = sorted(_MODULES.keys() - {"Lock", "Session"})  # noqa: PLE0605  a list of strings
+__all__ = sorted(_MODULE_BY_NAME.keys() - {"Lock", "Session"})  # noqa: PLE0605  a list of strings
 
 
 def __dir__() -> list[str]:
     """List all exports, including those not imported yet, except those that need an extra."""
-    return sorted({*globals(), *(name for name in _MODULES if "._async" not in _MODULES[name])})
+    return sorted(
+        {*globals(), *(name for name in _MODULE_BY_NAME if "._async" not in _MODULE_BY_NAME[name])}
+    )
 
 
 def __getattr__(name: str) -> object:
     """Import an exported name on first use."""
-    if name not in _MODULES:
+    if name not in _MODULE_BY_NAME:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     try:
-        module = importlib.import_module(f"gorilla.{_MODULES[name]}")
+        module = importlib.import_module(f"gorilla.{_MODULE_BY_NAME[name]}")
     except ModuleNotFoundError as error:
         if error.name not in {"aiohttp", "yarl"}:
             raise

@@ -17,7 +17,7 @@ import msgspec
 from typing_extensions import override
 
 import gorilla.wire  # it loads the type of Refusal.problem for whoever reads that
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -117,7 +117,7 @@ class Forbidden(RequestRefused):
     @property
     def policy(self) -> BrokenRuleBody | None:
         """The policy and rule that refused the request, if any."""
-        return _or_none(self.problem.policy) if self.problem else None
+        return _unset_to_none(self.problem.policy) if self.problem else None
 
 
 class NotFound(RequestRefused):
@@ -142,10 +142,10 @@ class Conflict(RequestRefused):
     @property
     def resource(self) -> str | None:
         """In a request for several locks, the conflicting lock, if known."""
-        return _or_none(self.problem.resource) if self.problem else None
+        return _unset_to_none(self.problem.resource) if self.problem else None
 
 
-class _Contended(Conflict):
+class _LockContentionError(Conflict):
     """Base of the errors for a lock that another owner holds or waits for."""
 
     @override
@@ -157,7 +157,7 @@ class _Contended(Conflict):
         who = repr(first.owner) + (f" ({first.reason})" if first.reason else "")
         held = (
             f"{found.resource!r} is held by {who} since {_format_timestamp(first.since)}, "
-            f"for at most {duration(first.remaining)} more unless it is extended."
+            f"for at most {format_duration(first.remaining)} more unless it is extended."
         )
         others = " There are more holders." if more else ""
         is_said = self.detail.startswith("Another owner holds")
@@ -172,35 +172,35 @@ class _Contended(Conflict):
     @property
     def holder(self) -> HolderBody | None:
         """The holder of the lock."""
-        return _or_none(self.problem.holder) if self.problem else None
+        return _unset_to_none(self.problem.holder) if self.problem else None
 
     @property
     def explain(self) -> ExplanationBody | None:
         """The full explanation, if there is one."""
-        return _or_none(self.problem.explain) if self.problem else None
+        return _unset_to_none(self.problem.explain) if self.problem else None
 
 
-class LockHeld(_Contended):
+class LockHeld(_LockContentionError):
     """Another owner holds the lock, or is ahead in its queue."""
 
     @property
     def reserved_for(self) -> str | None:
         """The owner that is first in the queue, if that is the reason."""
-        return _or_none(self.problem.reserved_for) if self.problem else None
+        return _unset_to_none(self.problem.reserved_for) if self.problem else None
 
 
-class WaitTimeout(_Contended):
+class WaitTimeout(_LockContentionError):
     """The lock did not become free while the request waited for it."""
 
     @property
     def waited_s(self) -> float | None:
         """How long the request waited (seconds)."""
-        return _or_none(self.problem.waited) if self.problem else None
+        return _unset_to_none(self.problem.waited) if self.problem else None
 
     @property
     def place(self) -> PlaceBody | None:
         """The waiter's place in the queue when the wait timed out, if known."""
-        return _or_none(self.problem.place) if self.problem else None
+        return _unset_to_none(self.problem.place) if self.problem else None
 
 
 class Deadlock(Conflict):
@@ -222,7 +222,7 @@ class TimeoutTooShort(Conflict):
     @property
     def remaining_s(self) -> float | None:
         """The remaining time of the lock (seconds)."""
-        return _or_none(self.problem.remaining) if self.problem else None
+        return _unset_to_none(self.problem.remaining) if self.problem else None
 
 
 class IdempotencyConflict(Conflict):
@@ -235,7 +235,7 @@ class ModeConflict(Conflict):
     @property
     def conflict(self) -> ConflictBody | None:
         """The conflicting mode or limit, and the lock that has it."""
-        return _or_none(self.problem.conflict) if self.problem else None
+        return _unset_to_none(self.problem.conflict) if self.problem else None
 
 
 class WaitReplaced(Conflict):
@@ -248,7 +248,7 @@ class CoolingDown(Conflict):
     @property
     def lock_delay(self) -> LockDelayBody | None:
         """If a lock delay is the reason: the owner that lost the lock, and the remaining delay."""
-        return _or_none(self.problem.lock_delay) if self.problem else None
+        return _unset_to_none(self.problem.lock_delay) if self.problem else None
 
 
 class PolicyRefused(Conflict):
@@ -257,7 +257,7 @@ class PolicyRefused(Conflict):
     @property
     def policy(self) -> BrokenRuleBody | None:
         """The policy and rule that refused the request."""
-        return _or_none(self.problem.policy) if self.problem else None
+        return _unset_to_none(self.problem.policy) if self.problem else None
 
 
 class AlreadyDone(Conflict):
@@ -266,7 +266,7 @@ class AlreadyDone(Conflict):
     @property
     def done(self) -> RunBody | None:
         """The run that succeeded: its label, its owner, and when it ended."""
-        return _or_none(self.problem.done) if self.problem else None
+        return _unset_to_none(self.problem.done) if self.problem else None
 
 
 class ChangeRefused(Conflict):
@@ -275,7 +275,7 @@ class ChangeRefused(Conflict):
     @property
     def reason(self) -> str | None:
         """The machine-readable reason for the refusal."""
-        return _or_none(self.problem.reason) if self.problem else None
+        return _unset_to_none(self.problem.reason) if self.problem else None
 
     @property
     def checks(self) -> tuple[CheckBody, ...]:
@@ -289,7 +289,7 @@ class QuotaExceeded(RequestRefused):
     @property
     def bound(self) -> str | None:
         """The name of the limit."""
-        return _or_none(self.problem.bound) if self.problem else None
+        return _unset_to_none(self.problem.bound) if self.problem else None
 
 
 class RateLimited(RequestRefused):
@@ -450,7 +450,7 @@ class ClosedError(GorillaError):
         return "the client is closed: create a new one"
 
 
-def wrong_type(argument: str, wanted: str, value: object) -> TypeError:
+def make_type_error(argument: str, wanted: str, value: object) -> TypeError:
     """Return a ``TypeError`` for an argument; it omits the value, which may be a secret."""
     return TypeError(f"{argument}: must be {wanted}, not {type(value).__name__}")
 
@@ -459,5 +459,5 @@ def _format_timestamp(timestamp: str) -> str:
     return f"{timestamp.replace('T', ' ')} UTC"
 
 
-def _or_none(value: msgspec.UnsetType | T | None) -> T | None:
+def _unset_to_none(value: msgspec.UnsetType | T | None) -> T | None:
     return None if isinstance(value, msgspec.UnsetType) else value

@@ -25,26 +25,30 @@ class _Log:
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401  whatever a logger has
         if self._is_muted:
-            return _ignore
+            return _discard_message
         logging: Any = sys.modules.get("logging")
         if hasattr(logging, "captureWarnings"):  # defined last in logging, so it has loaded
             return getattr(logging.getLogger("gorilla.client"), name)
-        return {"warning": _write, "error": _write, "exception": _write_error}.get(name, _ignore)
+        return {
+            "warning": _write_to_stderr,
+            "error": _write_to_stderr,
+            "exception": _write_exception_to_stderr,
+        }.get(name, _discard_message)
 
 
-def _ignore(*_arguments: object) -> None:
+def _discard_message(*_arguments: object) -> None:
     pass
 
 
-def _write(message: str, *arguments: object) -> None:
+def _write_to_stderr(message: str, *arguments: object) -> None:
     # Ignore errors: even if stderr is missing, closed or busy, the caller must continue, for
     # example to report a lost lock.
     with contextlib.suppress(AttributeError, OSError, RuntimeError, ValueError):
         sys.stderr.write(f"{message % arguments if arguments else message}\n")
 
 
-def _write_error(message: str, *arguments: object) -> None:
-    _write(message, *arguments)
+def _write_exception_to_stderr(message: str, *arguments: object) -> None:
+    _write_to_stderr(message, *arguments)
     if (error := sys.exception()) is not None:
         sys.__excepthook__(type(error), error, error.__traceback__)
 

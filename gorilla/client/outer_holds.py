@@ -16,12 +16,12 @@ from gorilla import keep_old_names
 from gorilla.client.errors import AlreadyHeld
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.lock_requests import SHARED
-from gorilla.wire.names import composed
+from gorilla.wire.names import to_nfc
 
-VARIABLE: Final = "GORILLA_OUTER_HOLDS"
+OUTER_HOLDS_VARIABLE: Final = "GORILLA_OUTER_HOLDS"
 TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105  a name
 
-HOLDS_MAX: Final = 64
+OUTER_HOLDS_MAX: Final = 64
 """Maximum number of outer holds passed to a command, because the size of the environment is
 limited. The innermost holds are kept."""
 
@@ -56,42 +56,42 @@ _decode: Final = msgspec.json.Decoder(tuple[OuterHold, ...]).decode
 def outer_holds(environment: Mapping[str, str] = os.environ) -> tuple[OuterHold, ...]:
     """Return the holds of enclosing ``gorilla run`` processes, outermost first."""
     try:
-        return _decode(environment.get(VARIABLE, "[]"))
+        return _decode(environment.get(OUTER_HOLDS_VARIABLE, "[]"))
     except msgspec.MsgspecError:
         return ()  # the value was not set by gorilla run
 
 
-def outer_headers() -> dict[str, str]:
+def build_outer_holds_header() -> dict[str, str]:
     """Return the header in which a waiting request lists this program's outer holds, if any."""
-    if not os.environ.get(VARIABLE):
+    if not os.environ.get(OUTER_HOLDS_VARIABLE):
         return {}
-    from gorilla.wire.outer_holds import HEADER, format_outer_holds  # noqa: PLC0415  most have none
+    from gorilla.wire.outer_holds import OUTER_HOLDS_HEADER, format_outer_holds  # noqa: PLC0415  most have none
 
     value = format_outer_holds(
         [(one.resource, one.fencing_token, one.granted_at) for one in outer_holds()]
     )
-    return {HEADER: value} if value else {}
+    return {OUTER_HOLDS_HEADER: value} if value else {}
 
 
 def filter_holds(resources: Iterable[str], holds: Iterable[OuterHold]) -> list[OuterHold]:
     """Return the ``holds`` whose lock is one of ``resources``."""
-    wanted = set(map(composed, resources))
-    return [hold for hold in holds if composed(hold.resource) in wanted]
+    wanted = set(map(to_nfc, resources))
+    return [hold for hold in holds if to_nfc(hold.resource) in wanted]
 
 
-def exported_token() -> str:
+def read_exported_lock_token() -> str:
     """Return the lock token that an enclosing pipeline exported; empty if there is none."""
     return os.environ.get(TOKEN_VARIABLE, "").strip()
 
 
-def may_be_held_outside(resources: Iterable[str]) -> bool:
+def may_be_held_by_enclosing_process(resources: Iterable[str]) -> bool:
     """Return whether an enclosing process may hold one of these locks; sends no request."""
-    return bool(exported_token() or filter_holds(resources, outer_holds()))
+    return bool(read_exported_lock_token() or filter_holds(resources, outer_holds()))
 
 
 def encode_outer_holds(holds: Iterable[OuterHold], inner: OuterHold) -> str:
     """Return the ``GORILLA_OUTER_HOLDS`` value for a command that also runs under ``inner``."""
-    return msgspec.json.encode([*holds, inner][-HOLDS_MAX:]).decode()
+    return msgspec.json.encode([*holds, inner][-OUTER_HOLDS_MAX:]).decode()
 
 
 class HeldOutside(AlreadyHeld):

@@ -20,33 +20,33 @@ from typing import Final
 
 from gorilla.text.quantities import DAY_S, HOUR_S, MINUTE_S
 
-DAYS_MAX: Final = 28
+PERIOD_DAYS_MAX: Final = 28
 """Maximum ``once_per`` period in days; a cluster forgets run-once labels that have not been
 requested for three months."""
 
-EARLY_START_S: Final = 0.5
-EARLY_START_SHARE: Final = 0.1
+EARLY_START_TOLERANCE_S_MAX: Final = 0.5
+EARLY_START_TOLERANCE_FRACTION: Final = 0.1
 """A job that starts slightly before a period begins counts as part of that period. The tolerance is
-this fraction of the period, but at most ``EARLY_START_S`` seconds."""
+this fraction of the period, but at most ``EARLY_START_TOLERANCE_S_MAX`` seconds."""
 
-_LOCALTIME: Final = "/etc/localtime"
-_TIMEZONE: Final = "/etc/timezone"
-_COMPARED_DAYS: Final = range(-31, 367)
+_LOCALTIME_PATH: Final = "/etc/localtime"
+_TIMEZONE_PATH: Final = "/etc/timezone"
+_UTC_OFFSET_SAMPLE_DAYS: Final = range(-31, 367)
 """The days, relative to today, on which a candidate zone's UTC offsets must match."""
 _ZONE_SAMPLE_TIMES_S: Final = range(-(2**31), 2**31, 100 * DAY_S)
 """Past and future timestamps at which UTC offsets are compared, to distinguish time zones that have
 the same rules today."""
 _ETC_GMT_OFFSET_HOURS: Final = range(-12, 15)
 
-_PERIODS_BY_WORD: Final = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
+_SUGGESTED_PERIOD_BY_WORD: Final = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
 
 
 def to_seconds(length: str | float | timedelta) -> float:
     """Convert a duration to seconds: a string like ``15m``, a number, or a ``timedelta``."""
     if isinstance(length, str):
-        from gorilla.values.lengths import seconds_of  # noqa: PLC0415  slow to load
+        from gorilla.values.lengths import parse_duration_s  # noqa: PLC0415  slow to load
 
-        return seconds_of(length)
+        return parse_duration_s(length)
     return length.total_seconds() if isinstance(length, timedelta) else length
 
 
@@ -58,14 +58,17 @@ def parse_period(value: str | float | timedelta) -> int:
             every day.
 
     """
-    if isinstance(value, str) and (meant := _PERIODS_BY_WORD.get(value.lower().strip("@ "))):
+    if isinstance(value, str) and (
+        meant := _SUGGESTED_PERIOD_BY_WORD.get(value.lower().strip("@ "))
+    ):
         raise ValueError(f"must be a length of time: write {meant}, not {value}")
     seconds = to_seconds(value)
-    is_whole = 1 <= seconds <= DAYS_MAX * DAY_S and seconds % 1 == 0
+    is_whole = 1 <= seconds <= PERIOD_DAYS_MAX * DAY_S and seconds % 1 == 0
     if not is_whole or (DAY_S % seconds and seconds % DAY_S):
         raise ValueError(
-            f"must divide a day, like 30s, 15m or 6h, or be 1 to {DAYS_MAX} whole days. For other "
-            "schedules, take one that is shorter than the time between two runs, such as 1d"
+            f"must divide a day, like 30s, 15m or 6h, or be 1 to {PERIOD_DAYS_MAX} whole days. "
+            "For other schedules, take one that is shorter than the time between two runs, "
+            "such as 1d"
         )
     return int(seconds)
 
@@ -112,7 +115,7 @@ def zone_name(zone: tzinfo | None) -> str:
         return "UTC"
     for claimed in _candidate_zone_names(zone):
         name = re.sub(r"^(.*/zoneinfo[^/]*/)?(posix/|right/)?", "", claimed.strip())
-        if "/" in name and _has_offsets(name, offsets):
+        if "/" in name and _zone_matches_offsets(name, offsets):
             return name
     hours, rest_s = divmod(min(distinct), HOUR_S)
     if len(distinct) == 1 and not rest_s and hours in _ETC_GMT_OFFSET_HOURS:
@@ -125,7 +128,7 @@ def zone_name(zone: tzinfo | None) -> str:
     raise ValueError(f"no name was found for {what}: give one, like Europe/Berlin")
 
 
-_Offsets = tuple[tuple[int, int], ...]
+_UtcOffsetSamples = tuple[tuple[int, int], ...]
 """Pairs of a Unix timestamp and a zone's UTC offset at that time (seconds)."""
 
 
@@ -135,11 +138,13 @@ def _offset_s(zone: tzinfo | None, at_s: int) -> int:
     return int((datetime.fromtimestamp(at_s, zone).utcoffset() or timedelta()).total_seconds())
 
 
-def _sample_offsets(zone: tzinfo | None) -> _Offsets:
+def _sample_offsets(zone: tzinfo | None) -> _UtcOffsetSamples:
     """Sample the zone's UTC offset daily for about a year, and around each change."""
     today = int(time.time()) // DAY_S  # noqa: TID251  the rules of this year count
     offset_at = partial(_offset_s, zone)
-    offsets = {(today + day) * DAY_S: offset_at((today + day) * DAY_S) for day in _COMPARED_DAYS}
+    offsets = {
+        (today + day) * DAY_S: offset_at((today + day) * DAY_S) for day in _UTC_OFFSET_SAMPLE_DAYS
+    }
     for (from_s, before), (to_s, after) in pairwise(list(offsets.items())):
         if before != after:
             changed_s = bisect_left(range(to_s), True, from_s, key=lambda s: offset_at(s) != before)  # noqa: FBT003
@@ -155,12 +160,12 @@ def _candidate_zone_names(zone: tzinfo | None) -> Iterator[str]:
         return
     variable = os.environ.get("TZ", "").removeprefix(":")
     yield variable
-    yield os.path.realpath(variable or _LOCALTIME)
-    with suppress(OSError), open(_TIMEZONE, errors="replace") as file:  # noqa: PTH123  pathlib is slow to load
+    yield os.path.realpath(variable or _LOCALTIME_PATH)
+    with suppress(OSError), open(_TIMEZONE_PATH, errors="replace") as file:  # noqa: PTH123  pathlib is slow to load
         yield file.readline(200)
 
 
-def _has_offsets(name: str, offsets: _Offsets) -> bool:
+def _zone_matches_offsets(name: str, offsets: _UtcOffsetSamples) -> bool:
     from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # noqa: PLC0415  slow to load
 
     try:
@@ -177,14 +182,14 @@ def _known_zones() -> list[str]:
 
 
 @lru_cache(maxsize=8)
-def _search_zone(offsets: _Offsets, history: _Offsets) -> str | None:
+def _search_zone(offsets: _UtcOffsetSamples, history: _UtcOffsetSamples) -> str | None:
     """Return the known zone that has these ``offsets``, and best matches ``history``."""
 
     def likeness(name: str) -> int:
         zone = parse_zone(name)
         return sum(_offset_s(zone, at_s) == offset_s for at_s, offset_s in history)
 
-    fitting = (name for name in _known_zones() if _has_offsets(name, offsets))
+    fitting = (name for name in _known_zones() if _zone_matches_offsets(name, offsets))
     return max(fitting, key=likeness, default=None)
 
 
@@ -206,7 +211,9 @@ def label_of(
     """
     period_s, where = parse_period(period), None if zone is None else parse_zone(zone)
     is_short = period_s <= HOUR_S
-    early = timedelta(seconds=min(EARLY_START_S, period_s * EARLY_START_SHARE))
+    early = timedelta(
+        seconds=min(EARLY_START_TOLERANCE_S_MAX, period_s * EARLY_START_TOLERANCE_FRACTION)
+    )
     wall = (moment.astimezone(UTC) + early).astimezone(UTC if is_short else where)
     if period_s >= DAY_S:
         day = wall.toordinal()  # day 1 was a Monday

@@ -6,13 +6,13 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from gorilla.client.errors import wrong_type
+from gorilla.client.errors import make_type_error
 from gorilla.client.periods import label_of, parse_period, parse_zone, to_seconds, zone_name
 from gorilla.client.slips import warn_once
 from gorilla.text.quantities import MINUTE_S
 from gorilla.wire.schedules import validate_expression_length
 
-_LENGTH: Final = ((str, int, float, timedelta), "a length of time, like '1d'")
+_DURATION_OPTION_TYPE: Final = ((str, int, float, timedelta), "a length of time, like '1d'")
 
 
 class Recurrence(Struct, frozen=True, kw_only=True):
@@ -44,7 +44,7 @@ class Recurrence(Struct, frozen=True, kw_only=True):
         return {**self.schedule_fields, "started_at": moment.astimezone(UTC).isoformat()}
 
 
-def take_recurrence(options: dict[str, Any]) -> Recurrence:
+def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
     """Remove and parse the options of recurring work; at least one must be set.
 
     Raises:
@@ -66,7 +66,7 @@ def take_recurrence(options: dict[str, Any]) -> Recurrence:
     def take(name: str, types: Any, words: str, read: Any) -> Any:  # noqa: ANN401
         value = options.pop(name, None)
         if isinstance(value, bool) or not isinstance(value, (*types, type(None))):
-            raise wrong_type(name, words, value)
+            raise make_type_error(name, words, value)
         try:
             return None if value is None else read(value)
         except ValueError as error:
@@ -76,14 +76,14 @@ def take_recurrence(options: dict[str, Any]) -> Recurrence:
         "schedule", (str,), "a cron expression, like '0 22 * * *'", validate_expression_length
     )
     zone = take("time_zone", (str, tzinfo), "a name or a tzinfo", parse_zone)
-    fields = {"schedule": schedule, "grace": take("grace", *_LENGTH, _parse_grace_s)}
+    fields = {"schedule": schedule, "grace": take("grace", *_DURATION_OPTION_TYPE, _parse_grace_s)}
     if schedule is not None:
         try:
             fields["time_zone"] = zone_name(zone)
         except ValueError as error:
             raise ValueError(f"time_zone: {error}") from None
     return Recurrence(
-        period_s=take("once_per", *_LENGTH, _parse_period_s),
+        period_s=take("once_per", *_DURATION_OPTION_TYPE, _parse_period_s),
         zone=zone,
         schedule_fields={name: value for name, value in fields.items() if value is not None},
         started_at=take("started_at", (datetime,), "a datetime", _require_time_zone),

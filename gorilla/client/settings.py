@@ -14,33 +14,33 @@ from typing import Final, cast
 from typing_extensions import override
 
 from gorilla import keep_old_names
-from gorilla.client.errors import wrong_type
-from gorilla.text.unicode import trimmed
+from gorilla.client.errors import make_type_error
+from gorilla.text.unicode import trim_whitespace
 from gorilla.values.lists import split_items
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:4000"
 ENDPOINTS_MAX: Final = 32
-DEADLINE_S: Final = 15.0
-ATTEMPT_S: Final = 6.0
-WAIT_SLICE_S: Final = 45.0
+DEADLINE_S_DEFAULT: Final = 15.0
+ATTEMPT_TIMEOUT_S_DEFAULT: Final = 6.0
+LONG_POLL_S_DEFAULT: Final = 45.0
 """Default length of a long poll in seconds; most proxies close a connection after an idle
 minute."""
 
 PORT_MAX: Final = 65_535
 
-SECRETS: Final = frozenset({"token"})
+SECRET_FIELDS: Final = frozenset({"token"})
 
-_TOKENS: Final = frozenset({"token", "token_file"})
+_TOKEN_FIELDS: Final = frozenset({"token", "token_file"})
 """Mutually exclusive fields that provide the access token."""
 
-_TEXT: Final = ((str, NoneType), "a string")
-_FILE: Final = ((str, os.PathLike, NoneType), "the name of a file")
-_SECONDS: Final = ((int, float), "a number of seconds")
-_TYPES: Final[dict[str, tuple[tuple[type, ...], str]]] = {
-    **dict.fromkeys(("token", "token_audience", "name"), _TEXT),
-    **dict.fromkeys(("token_file", "ca_file", "cert_file", "key_file"), _FILE),
-    **dict.fromkeys(("deadline_s", "attempt_s", "wait_slice_s"), _SECONDS),
+_STRING_FIELD_TYPE: Final = ((str, NoneType), "a string")
+_PATH_FIELD_TYPE: Final = ((str, os.PathLike, NoneType), "the name of a file")
+_SECONDS_FIELD_TYPE: Final = ((int, float), "a number of seconds")
+_FIELD_TYPES: Final[dict[str, tuple[tuple[type, ...], str]]] = {
+    **dict.fromkeys(("token", "token_audience", "name"), _STRING_FIELD_TYPE),
+    **dict.fromkeys(("token_file", "ca_file", "cert_file", "key_file"), _PATH_FIELD_TYPE),
+    **dict.fromkeys(("deadline_s", "attempt_s", "wait_slice_s"), _SECONDS_FIELD_TYPE),
 }
 
 
@@ -81,9 +81,9 @@ class ClientSettings:
     cert_file: str | None = None
     key_file: str | None = None
     name: str = ""
-    deadline_s: float = DEADLINE_S
-    attempt_s: float = ATTEMPT_S
-    wait_slice_s: float = WAIT_SLICE_S
+    deadline_s: float = DEADLINE_S_DEFAULT
+    attempt_s: float = ATTEMPT_TIMEOUT_S_DEFAULT
+    wait_slice_s: float = LONG_POLL_S_DEFAULT
 
     def __post_init__(self) -> None:
         """Check every field, and fill in the name.
@@ -93,17 +93,17 @@ class ClientSettings:
             ValueError: A value is invalid; the message begins with the field's name.
 
         """
-        for field, (kinds, words) in _TYPES.items():
+        for field, (kinds, words) in _FIELD_TYPES.items():
             if not isinstance(getattr(self, field), kinds):
-                raise wrong_type(field, words, getattr(self, field))
+                raise make_type_error(field, words, getattr(self, field))
         if isinstance(cast("object", self.endpoints), str):
-            raise wrong_type("endpoints", "a list of URLs", self.endpoints)
+            raise make_type_error("endpoints", "a list of URLs", self.endpoints)
         if not 1 <= len(self.endpoints) <= ENDPOINTS_MAX:
             raise ValueError(f"endpoints: give 1 to {ENDPOINTS_MAX} URLs")
         endpoints = tuple(dict.fromkeys(map(validate_endpoint, self.endpoints)))
         object.__setattr__(self, "endpoints", endpoints)
         object.__setattr__(self, "name", _validate_name(self.name))
-        for field, read in _READERS.items():
+        for field, read in _FIELD_PARSERS.items():
             if (value := getattr(self, field)) is not None:
                 try:
                     object.__setattr__(self, field, read(value))
@@ -123,7 +123,11 @@ class ClientSettings:
         """Show all fields, with secrets masked."""
         from gorilla.values.files import looks_like_secret
 
-        hidden = {*SECRETS, "token_file"} if looks_like_secret(self.token_file or "") else SECRETS
+        hidden = (
+            {*SECRET_FIELDS, "token_file"}
+            if looks_like_secret(self.token_file or "")
+            else SECRET_FIELDS
+        )
         shown = ", ".join(
             f"{field}={'***' if field in hidden and value else repr(value)}"
             for field in self.__dataclass_fields__
@@ -152,9 +156,9 @@ class ClientSettings:
 
         """
         fields = {name: value for name, value in given.items() if value is not None}
-        for variable, (field, read) in VARIABLES.items():
-            text = trimmed(environment.get(variable, ""))
-            taken = _TOKENS if field in _TOKENS else {field}
+        for variable, (field, read) in ENVIRONMENT_VARIABLES.items():
+            text = trim_whitespace(environment.get(variable, ""))
+            taken = _TOKEN_FIELDS if field in _TOKEN_FIELDS else {field}
             if text and not taken & fields.keys():
                 try:
                     fields[field] = read(text)
@@ -222,7 +226,7 @@ def _find_url_error(url: str) -> str:
 
 def api_base_url(text: str) -> str:
     """Return the base URL of the API: ``text`` without a trailing slash or ``/api/v1`` path."""
-    url = trimmed(text).rstrip("/")
+    url = trim_whitespace(text).rstrip("/")
     return re.sub(r"/+api/v1(?:/.*)?$", "", url) if "/api/v1" in url else url
 
 
@@ -267,12 +271,12 @@ def _parse_token(written: str) -> str:
 
 
 def _parse_seconds(written: str) -> float:
-    from gorilla.values.lengths import seconds_of
+    from gorilla.values.lengths import parse_duration_s
 
-    return seconds_of(written)
+    return parse_duration_s(written)
 
 
-_READERS: Final[dict[str, Callable[[str], str]]] = {
+_FIELD_PARSERS: Final[dict[str, Callable[[str], str]]] = {
     "token": _parse_token,
     "token_file": _parse_token_path,
     "ca_file": _parse_existing_path,
@@ -280,7 +284,7 @@ _READERS: Final[dict[str, Callable[[str], str]]] = {
     "key_file": _parse_existing_path,
 }
 
-VARIABLES: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
+ENVIRONMENT_VARIABLES: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
     "GORILLA_ENDPOINTS": ("endpoints", split_endpoints),
     "GORILLA_ENDPOINT": ("endpoints", split_endpoints),
     "GORILLA_TOKEN": ("token", str),

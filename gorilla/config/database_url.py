@@ -22,7 +22,7 @@ scram_server_key service ssl_max_protocol_version ssl_min_protocol_version sslce
 sslcompression sslcrl sslcrldir sslkey sslkeylogfile sslmode sslnegotiation sslpassword
 sslrootcert sslsni target_session_attrs tcp_user_timeout user
 """
-OPTIONS: Final = frozenset(_LIBPQ_OPTION_NAMES.split())
+LIBPQ_OPTIONS: Final = frozenset(_LIBPQ_OPTION_NAMES.split())
 """The connection options that libpq accepts after the ``?``."""
 
 SECRET_OPTIONS: Final = (
@@ -117,7 +117,7 @@ def _parse_options(text: str) -> dict[str, list[str]] | None:
             name, value = "sslmode", "require"
         if name == "options":
             value = value.replace("+", " ")  # as in HTML forms; in a password, a plus is a plus
-        if item and name not in OPTIONS:
+        if item and name not in LIBPQ_OPTIONS:
             if "@" in text:
                 return None
             # The name may be the rest of a password that was not escaped.

@@ -40,7 +40,7 @@ from gorilla.config.values import (
     read_value,
     unknown_key_problem,
 )
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 from gorilla.values.files import FileError, read_text_file
 from gorilla.values.lists import split_items
 from gorilla.values.secrets import describe_secret_file_warning, read_secret_file
@@ -115,7 +115,7 @@ def load_with_sources(
     document = _read_toml(path) if path is not None else {}
     if only_database:
         document = {"database": document.get("database", {})}
-    given = {k: v for k, v in environ.items() if k.startswith(PREFIX) and trimmed(v)}
+    given = {k: v for k, v in environ.items() if k.startswith(PREFIX) and trim_whitespace(v)}
     loader = _Loader(document, given, str(path), places or {})
     config = loader.config()
     problems = loader.problems or find_relation_problems(config)
@@ -242,7 +242,10 @@ class _Loader:
         lists = ["rule"] if kind is IssuerConfig else []
         found = []
         for number, table in enumerate(given, start=1):
-            where, before = f"{key} {trimmed(str(table.get('name', number)))}", len(self.problems)
+            where, before = (
+                f"{key} {trim_whitespace(str(table.get('name', number)))}",
+                len(self.problems),
+            )
             values = self._parse_values(settings, table, where, lists)
             self.notes += [
                 f"{where}.{name} has white space around a value, which is now ignored: the rule may"

@@ -262,10 +262,10 @@ def _check_issuers(config: ClusterConfig) -> Iterator[Problem]:
 
 def _check_key_source(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
     if issuer.keys:
-        if is_url(issuer.keys) and not is_fetchable(issuer.keys):
+        if is_url(issuer.keys) and not is_safe_key_url(issuer.keys):
             remedy = "must begin with https://, or an attacker could replace the keys in transit"
             yield Problem(f"{key}.keys", repr(redact_url(issuer.keys)), remedy)
-    elif not is_fetchable(issuer.issuer):
+    elif not is_safe_key_url(issuer.issuer):
         remedy = "is not an https:// URL for key discovery; set keys to their URL or file"
         yield Problem(f"{key}.issuer", repr(issuer.issuer), remedy)
 
@@ -301,7 +301,7 @@ def is_loopback(url: str) -> bool:
     return Address(host, 0).is_loopback
 
 
-def is_fetchable(url: str) -> bool:
+def is_safe_key_url(url: str) -> bool:
     """Return whether it is safe to fetch keys from a URL: it uses TLS, or a loopback address."""
     try:
         parts = urlsplit(url)

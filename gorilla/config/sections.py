@@ -85,12 +85,12 @@ class MemberConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     @property
     def http_bind(self) -> Address:
         """The address on which the member listens for API requests."""
-        return parse_address(self.bind_http or self.http).bindable
+        return parse_address(self.bind_http or self.http).bind_address
 
     @property
     def peer_bind(self) -> Address:
         """The address on which the member listens for the other nodes."""
-        return parse_address(self.bind_peer or self.peer).bindable
+        return parse_address(self.bind_peer or self.peer).bind_address
 
 
 class NodeSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

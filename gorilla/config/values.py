@@ -10,10 +10,10 @@ import msgspec
 from msgspec import Meta
 from typing_extensions import override
 
-from gorilla.text.quantities import counted
-from gorilla.text.unicode import trimmed
+from gorilla.text.quantities import format_count
+from gorilla.text.unicode import trim_whitespace
 from gorilla.values.files import parse_path, parse_secret_path
-from gorilla.values.lengths import seconds_of
+from gorilla.values.lengths import parse_duration_s
 from gorilla.values.lists import split_items
 from gorilla.values.numbers import parse_integer
 from gorilla.values.prefixes import find_prefix_error
@@ -91,7 +91,7 @@ class ConfigError(Exception):
         self.problems = tuple(problems)
         self.source = source
         where = f" in {source}" if source else ""
-        count = counted(len(problems), "problem")
+        count = format_count(len(problems), "problem")
         super().__init__("\n".join([f"{count}{where}", *(f"  {p}" for p in problems)]))
 
 
@@ -163,7 +163,7 @@ def read_value(setting: Setting, raw: object, source: str) -> object:
     """
     if setting.is_secret and isinstance(raw, str):
         # The cluster secret is not trimmed: nodes of 0.1.0 don't trim it, and all must agree.
-        return Secret(raw if setting.section == "cluster" else trimmed(raw))
+        return Secret(raw if setting.section == "cluster" else trim_whitespace(raw))
     # The user may have pasted a token in place of its digest.
     shown = "" if setting.is_secret or setting.name == "sha256" else _truncated_repr(raw)
     is_path = setting.name.endswith(("_file", "_dir")) or setting.name == "keys"
@@ -184,7 +184,7 @@ def _normalise_value(setting: Setting, raw: object) -> object:
         return dict(_flatten_table(raw))
     if not isinstance(raw, str):
         return raw
-    raw = trimmed(raw)
+    raw = trim_whitespace(raw)
     if setting.name.endswith("_file") or (setting.name == "keys" and not is_url(raw)):
         return parse_secret_path(raw)
     if setting.name.endswith("_dir"):
@@ -200,7 +200,7 @@ def _normalise_value(setting: Setting, raw: object) -> object:
     if setting.unit_s is not None:
         # A number without a unit is in the unit that the setting's name ends with.
         has_unit = re.search(r"[a-df-z:]", raw, re.IGNORECASE)
-        length = round(seconds_of(raw) / (setting.unit_s if has_unit else 1), 9)
+        length = round(parse_duration_s(raw) / (setting.unit_s if has_unit else 1), 9)
         return int(length) if length.is_integer() else length
     if setting.type is int:
         with contextlib.suppress(ValueError):
@@ -225,14 +225,17 @@ def _flatten_table(
         if isinstance(value, dict) and value:
             yield from _flatten_table(value, f"{key_prefix}{key}{NESTED_CLAIM_SEPARATOR}")
         else:
-            yield key_prefix + trimmed(key), trimmed(value) if isinstance(value, str) else value
+            yield (
+                key_prefix + trim_whitespace(key),
+                trim_whitespace(value) if isinstance(value, str) else value,
+            )
 
 
 def has_surrounding_whitespace(raw: object) -> bool:
     """Return whether a text, or a key or value of a table, has white space around it."""
     if isinstance(raw, dict):
         return any(map(has_surrounding_whitespace, (*raw, *raw.values())))
-    return isinstance(raw, str) and raw != trimmed(raw)
+    return isinstance(raw, str) and raw != trim_whitespace(raw)
 
 
 def is_url(text: str) -> bool:

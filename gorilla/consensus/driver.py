@@ -33,7 +33,7 @@ A request takes several event loop iterations, and would be slow if each of them
 chunk of the log.
 """
 
-TIMER_S_MIN: Final = 0.001
+TIMER_DELAY_S_MIN: Final = 0.001
 """Shortest delay of the timer (seconds): event loops count whole milliseconds."""
 
 AwaitedCondition = tuple[Callable[[], bool], "asyncio.Future[None]"]
@@ -151,7 +151,7 @@ class Driver:
         if self._timer is not None:
             self._timer.cancel()
         if not self._is_stopped:
-            delay_s = max(TIMER_S_MIN, due_s - self.engine.now())
+            delay_s = max(TIMER_DELAY_S_MIN, due_s - self.engine.now())
             self._timer, self._timer_s = self._loop.call_later(delay_s, self._on_timer), due_s
 
     def _on_timer(self) -> None:
@@ -232,9 +232,9 @@ class Driver:
             self._conditions.remove(condition)
         return met.done()
 
-    async def leave(self, deadline_s: float) -> None:
+    async def transfer_leadership(self, deadline_s: float) -> None:
         """If this node is the leader, transfer leadership by ``deadline_s`` (loop time)."""
-        self.engine.leave()
+        self.engine.begin_step_down()
         view = self.view()
         if view.role is not Role.LEADER or not view.progress:
             return
@@ -244,7 +244,7 @@ class Driver:
             lambda: self.view().leader not in (None, view.me), deadline_s
         ):
             log.warning("leadership could not be handed over in time")
-            self.engine.stay()
+            self.engine.cancel_step_down()
 
     # -- offload
 
@@ -259,7 +259,7 @@ class Driver:
             lambda finished: self._call_engine(lambda: done(finished.exception()))
         )
 
-    async def finish(self, timeout_s: float) -> None:
+    async def stop_and_wait(self, timeout_s: float) -> None:
         """Stop the engine, and wait for offloaded work, which still uses the disk."""
         self.stop()
         if self._offloaded:
@@ -327,7 +327,7 @@ class Driver:
                 future.set_result(point)
 
         left = deadline_s - self._loop.time()
-        self.engine.read(done, self.engine.now() + left)
+        self.engine.request_read(done, self.engine.now() + left)
         self.wake()
         # A running engine times the read out itself, but a stopping node runs no iterations.
         await asyncio.wait((future,), timeout=max(0.0, left) + READ_GRACE_S)

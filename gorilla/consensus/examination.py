@@ -36,13 +36,13 @@ from gorilla.consensus.journal.losses import (
 )
 from gorilla.consensus.journal.recovery import RecoveredJournal, read_journal
 from gorilla.consensus.journal.segments import segment_numbers
-from gorilla.consensus.ports import Readable
+from gorilla.consensus.ports import ReadableDisk
 from gorilla.consensus.raft.membership import decode_membership
 from gorilla.consensus.remedies import (
     CHECK_DISK_ADVICE,
     REPLACE_MEMBER_ADVICE,
     SET_ASIDE_ADVICE,
-    remedy_for,
+    disk_error_advice,
 )
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, Reader, SnapshotMeta
 from gorilla.consensus.snapshots.store import read_state_chunks, undecodable_snapshot_error
@@ -75,7 +75,7 @@ class DirectoryExamination:
 
     def __init__(
         self,
-        disk: Readable,
+        disk: ReadableDisk,
         *,
         name: str | None = None,
         in_use: bool = False,
@@ -123,7 +123,7 @@ class DirectoryExamination:
 
     def _report_unreadable(self, place: str, error: OSError) -> DirectoryFinding:
         text = f"can't be read: {error.strerror or error}"
-        return self._add_finding(Severity.TROUBLE, place, text, remedy_for(error))
+        return self._add_finding(Severity.TROUBLE, place, text, disk_error_advice(error))
 
     # -- identity
 

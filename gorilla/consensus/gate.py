@@ -27,11 +27,11 @@ class ConsensusGate:
         self._percent: Callable[[], int] = lambda: 0
         self._unformed: str | None = None
 
-    def explain(self, unformed: str | None) -> None:
+    def set_waiting_reason(self, reason: str | None) -> None:
         """Set the reason, shown in the status, why this node belongs to no cluster yet."""
-        self._unformed = unformed
+        self._unformed = reason
 
-    def read(self, cluster_id: str, percent: Callable[[], int]) -> None:
+    def set_startup_progress(self, cluster_id: str, percent: Callable[[], int]) -> None:
         """Set the cluster id (empty if none yet) and a function that reports start-up progress."""
         self._cluster_id, self._percent = cluster_id, percent
 

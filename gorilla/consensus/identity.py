@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from gorilla.consensus.disk import PART_SUFFIX, write_atomically
-from gorilla.consensus.ports import Disk, Readable
+from gorilla.consensus.ports import Disk, ReadableDisk
 from gorilla.consensus.remedies import NEWER_RELEASE_ADVICE, REPLACE_MEMBER_ADVICE
 from gorilla.service.ports import Member
 
@@ -89,7 +89,7 @@ class _IdentityFile(msgspec.Struct, frozen=True, kw_only=True):
     identity: msgspec.Raw = msgspec.Raw()
 
 
-def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> DirectoryIdentity:
+def load_or_create(disk: Disk, name: str, ignored_files: Collection[str] = ()) -> DirectoryIdentity:
     """Load the identity of a data directory, or durably create one if the directory is empty.
 
     Args:
@@ -108,7 +108,7 @@ def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> Dir
         identity = load(disk)
         _require_matching_node_name(identity, name)
         return identity
-    others = sorted(set(names) - _FILES_ALLOWED_WITHOUT_IDENTITY - set(harmless))
+    others = sorted(set(names) - _FILES_ALLOWED_WITHOUT_IDENTITY - set(ignored_files))
     if others:
         raise IdentityError(
             f"the data directory has no {IDENTITY_FILE} but other files ({', '.join(others[:5])}): "
@@ -120,7 +120,7 @@ def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> Dir
     return identity
 
 
-def load(disk: Readable) -> DirectoryIdentity:
+def load(disk: ReadableDisk) -> DirectoryIdentity:
     """Read the data directory's identity from ``identity.json``.
 
     Raises:

@@ -28,7 +28,7 @@ class AppendFile(Protocol):
         ...
 
 
-class Readable(Protocol):
+class ReadableDisk(Protocol):
     """A read-only directory. File names are plain names without a path."""
 
     def names(self) -> list[str]:
@@ -40,7 +40,7 @@ class Readable(Protocol):
         ...
 
 
-class Disk(Readable, Protocol):
+class Disk(ReadableDisk, Protocol):
     """A readable and writable directory."""
 
     def append(self, name: str) -> AppendFile:
@@ -64,7 +64,7 @@ class Disk(Readable, Protocol):
         ...
 
 
-class Wire(Protocol):
+class PeerTransport(Protocol):
     """The transport for messages to other nodes, with at most one current connection to each."""
 
     def send(self, peer: str, message: Message) -> None:

@@ -46,14 +46,14 @@ _DISK_FAILURE_ADVICE: Final = (
 )
 
 
-def is_full(error: OSError) -> bool:
+def is_disk_full(error: OSError) -> bool:
     """Return whether the error only means that the disk is full, so that stored data is intact."""
     return error.errno in _DISK_FULL_ERRNOS
 
 
-def remedy_for(error: OSError) -> str:
+def disk_error_advice(error: OSError) -> str:
     """Return advice for the operator about an operating system error in the data directory."""
-    if is_full(error):
+    if is_disk_full(error):
         return _FREE_SPACE_ADVICE
     known = {
         errno.EFBIG: _FILE_SIZE_LIMIT_ADVICE,
@@ -67,4 +67,4 @@ def remedy_for(error: OSError) -> str:
 def describe_disk_error(error: OSError) -> str:
     """Format a disk error with the file name (if known), the problem and advice on fixing it."""
     place = "" if error.filename is None else f"{os.fspath(error.filename)}: "
-    return f"{place}{error.strerror or error}. {remedy_for(error)}"
+    return f"{place}{error.strerror or error}. {disk_error_advice(error)}"

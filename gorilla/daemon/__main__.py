@@ -3,8 +3,8 @@
 import gc
 import sys
 
-from gorilla import NO_WINDOWS
-from gorilla.module_path import own_modules_first
+from gorilla import WINDOWS_UNSUPPORTED_MESSAGE
+from gorilla.module_path import put_own_modules_first
 
 TYPE_CHECKING = False  # until our own modules are first on the path, `typing` may be shadowed
 if TYPE_CHECKING:
@@ -19,10 +19,10 @@ hardly any garbage, and even more at startup. Scanning this many objects takes a
 
 def main(argv: "Sequence[str] | None" = None) -> int:
     if sys.platform == "win32":
-        sys.stderr.write(f"gorillad: {NO_WINDOWS}\n")
+        sys.stderr.write(f"gorillad: {WINDOWS_UNSUPPORTED_MESSAGE}\n")
         return 2  # Exit.USAGE
     if argv is None:
-        own_modules_first()
+        put_own_modules_first()
         gc.set_threshold(GC_THRESHOLD_OBJECTS)
     from gorilla.daemon import core_dumps  # noqa: PLC0415 - among one's own modules
     from gorilla.daemon.command_line import main as run  # noqa: PLC0415

@@ -17,10 +17,10 @@ from typing_extensions import override
 from gorilla.config import ConfigError
 from gorilla.daemon.commands.version import print_version
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.logs import is_json
+from gorilla.logs import is_json_logging
 from gorilla.service.errors import GorillaError
 from gorilla.text.extras import install_command
-from gorilla.text.unicode import visible
+from gorilla.text.unicode import escape_invisible
 from gorilla.values.files import FileError
 
 _log = logging.getLogger(__name__)
@@ -184,11 +184,11 @@ def _report_missing_package(package: str | None) -> int:
 
 def _report_failure(error: Exception | str, code: Exit) -> int:
     lines = str(error).splitlines() or [type(error).__name__]
-    if is_json():
+    if is_json_logging():
         for line in lines:
             _log.critical("%s", line)
         return int(code)
     with contextlib.suppress(BrokenPipeError):
         for line in lines:
-            sys.stderr.write(f"gorillad: {visible(line)}\n")
+            sys.stderr.write(f"gorillad: {escape_invisible(line)}\n")
     return int(code)

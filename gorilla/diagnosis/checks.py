@@ -19,8 +19,8 @@ from gorilla.diagnosis.findings import (
     warning_finding,
 )
 from gorilla.diagnosis.problems import Quorum, is_starting_without_leader, is_up
-from gorilla.text.quantities import counted
-from gorilla.text.shell import command
+from gorilla.text.quantities import format_count
+from gorilla.text.shell import shell_join
 from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
 
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
@@ -234,7 +234,7 @@ def _near_limit_finding(usage: LimitUsage) -> Finding:
         text += f". The largest prefix is {usage.prefix}, with {share}"
         listing += ["--prefix", usage.prefix]
     removal = "job retire" if usage.noun == "job" else "checkpoint delete"
-    remedy = f"See {command(*listing)}, and remove what is unused: gorilla {removal} --prefix."
+    remedy = f"See {shell_join(*listing)}, and remove what is unused: gorilla {removal} --prefix."
     grade = bad_finding if usage.used >= LIMIT_SHARE_BAD * usage.most else warning_finding
     return grade(Check.LIMITS, usage.name, f"{text}.", remedy)
 
@@ -274,7 +274,7 @@ def _check_connections(view: ClusterBody) -> Iterator[Finding]:
 def member_down_remedy(member: str, view: ClusterBody | None) -> str:
     """Return advice for a member that is down; replacing it is suggested only with a quorum."""
     start = "Start it, or check its log: its process may be hanging."
-    if view is None or not view.cluster_id or Quorum.of(view.members).spare < 0:
+    if view is None or not view.cluster_id or Quorum.of(view.members).spare_members < 0:
         return start
     return f"{start} If its disk is lost: gorilla cluster replace {member}."
 
@@ -297,7 +297,9 @@ def _check_caught_up(report: NodeReport) -> Iterator[Finding]:
     view = report.view
     if view.cluster_id and view.leader is not None and not view.caught_up:
         behind = view.commit_index - view.applied_index
-        left = f": it still has {counted(behind, 'entry', 'entries')} to apply" if behind else ""
+        left = (
+            f": it still has {format_count(behind, 'entry', 'entries')} to apply" if behind else ""
+        )
         yield warning_finding(
             Check.LAG,
             report.about,
@@ -337,7 +339,7 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
         yield warning_finding(Check.QUORUM, about, text, "Check again when it has started.")
         return
     figures = f"{quorum.up} of {count} members are up and {quorum.needed} are needed"
-    if quorum.spare < 0:
+    if quorum.spare_members < 0:
         yield bad_finding(
             Check.QUORUM,
             about,
@@ -353,7 +355,11 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
             "Check again in a few seconds. If there is still none, check the logs of the members.",
         )
     else:
-        more = "no more may fail" if quorum.spare == 0 else f"{quorum.spare} more may fail"
+        more = (
+            "no more may fail"
+            if quorum.spare_members == 0
+            else f"{quorum.spare_members} more may fail"
+        )
         yield ok_finding(Check.QUORUM, about, f"{view.leader.name} leads; {figures}, so {more}.")
     yield from _check_cluster_size(about, count)
 

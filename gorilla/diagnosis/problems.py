@@ -14,7 +14,7 @@ from msgspec import UNSET
 
 from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
 
-SILENT_S_MAX: Final = 2.0
+MEMBER_SILENCE_S_MAX: Final = 2.0
 """Seconds of silence after which a member counts as down, even if it is still connected."""
 
 
@@ -44,7 +44,7 @@ RESCUE_REMEDY: Final = (
 
 def is_up(member: MemberBody) -> bool:
     """Return whether the reporting node is connected to a member and heard from it recently."""
-    return member.connected and (member.heard is None or member.heard <= SILENT_S_MAX)
+    return member.connected and (member.heard is None or member.heard <= MEMBER_SILENCE_S_MAX)
 
 
 def can_vote(member: MemberBody) -> bool:
@@ -82,7 +82,7 @@ class Quorum(msgspec.Struct, frozen=True, kw_only=True):
         return len(self.members) - self.needed
 
     @property
-    def spare(self) -> int:
+    def spare_members(self) -> int:
         """How many more members may fail without losing the quorum; negative if it is lost."""
         return self.up - self.needed
 
@@ -192,7 +192,7 @@ def alarms(
 ) -> Iterator[str]:
     """Yield a sentence for each problem; ``others`` are the views of other nodes."""
     quorum = Quorum.of(view.members)
-    if quorum.spare < 0 and not is_starting_without_leader(view):
+    if quorum.spare_members < 0 and not is_starting_without_leader(view):
         yield f"{NO_QUORUM_TEXT}: {quorum.up} up, {quorum.needed} needed. All requests fail."
     for text in describe_health_problems(view, startup_progress):
         yield f"{NO_LEADER_TEXT if text == NO_LEADER_TEXT.lower() else text}."

@@ -117,7 +117,7 @@ class RevokeAccessToken(Record, frozen=True, tag=24):
     name: Identity
 
 
-class NoteAccessTokens(Record, frozen=True, tag=25):
+class RecordAccessTokenUse(Record, frozen=True, tag=25):
     """Record that the named access tokens were used recently."""
 
     feature_level: ClassVar[int] = 2

@@ -11,7 +11,7 @@ from typing_extensions import override
 from gorilla.domain import limits
 from gorilla.domain.access import (
     CreateAccessToken,
-    NoteAccessTokens,
+    RecordAccessTokenUse,
     RevokeAccessToken,
     RotateAccessToken,
 )
@@ -147,7 +147,7 @@ class AcquireV3(Record, frozen=True, tag=50):
         return _find_repeated_lock(self.locks) or _find_missing_ttl(self)
 
 
-class Due(Record, frozen=True):
+class DueTime(Record, frozen=True):
     """The scheduled (cron) time that a job's start belongs to, computed by the proposing node."""
 
     expression: Annotated[str, InclusiveBounds(1)]
@@ -168,7 +168,7 @@ class AcquireV4(AcquireV3, frozen=True, tag=60, gc=False):
 
     period_s: int = 0
     """The length of the period, or 0 if the request states no period."""
-    due: Due | None = None
+    due: DueTime | None = None
 
     @override
     def find_inconsistency(self) -> str | None:
@@ -222,7 +222,7 @@ class OpenSession(Record, frozen=True, tag=7):
     metadata: Metadata = b"[]"
 
 
-class KeepSession(Record, frozen=True, tag=8):
+class KeepSessionAlive(Record, frozen=True, tag=8):
     """A keepalive: restart the session's ttl."""
 
     session: Secret
@@ -299,12 +299,12 @@ class Policy(Record, frozen=True):
         return 0
 
     @property
-    def least_gap_ms(self) -> int:
+    def min_gap_ms(self) -> int:
         """Minimum time between two grants of a lock: the absolute value of ``gap_ms``."""
         return abs(self.gap_ms)
 
     @property
-    def failures_count(self) -> bool:
+    def has_gap_after_failure(self) -> bool:
         """Whether the gap also applies after a run that failed."""
         return self.gap_ms >= 0
 
@@ -336,7 +336,7 @@ class DropPolicy(Record, frozen=True, tag=15):
     prefix: Prefix
 
 
-class NoteMembers(Record, frozen=True, tag=16):
+class RecordMembers(Record, frozen=True, tag=16):
     """Record the cluster's new membership, so that watchers get an event."""
 
     index: int
@@ -346,7 +346,7 @@ class NoteMembers(Record, frozen=True, tag=16):
     """The members' names, sorted."""
 
 
-class TakeBack(Record, frozen=True, tag=18):
+class UndoGrant(Record, frozen=True, tag=18):
     """Undo a grant whose caller has disconnected, unless its owner has acquired it again since.
 
     An owner that has reacquired the lease knows about it, so the lease remains.
@@ -396,7 +396,7 @@ class EndHoldOff(Record, frozen=True, tag=70):
     feature_level: ClassVar[int] = 4
 
 
-class Ending(Record, frozen=True):
+class WorkOutcome(Record, frozen=True):
     """The outcome of the work done under a lock, as reported by its holder."""
 
     succeeded: bool
@@ -412,7 +412,7 @@ class Finish(Record, frozen=True, tag=41):
     lock: LockNameOrEmpty
     """The lock to release, or empty for all locks that were granted together under ``secret``."""
     secret: Secret
-    ending: Ending
+    ending: WorkOutcome
 
 
 class SaveCheckpoint(Record, frozen=True, tag=42):
@@ -428,7 +428,7 @@ class SaveCheckpoint(Record, frozen=True, tag=42):
     """Sequence number of the save, or 0 to skip the check. The save is refused if the same lease
     has saved with a higher number."""
     releases: bool = False
-    ending: Ending | None = None
+    ending: WorkOutcome | None = None
     """The outcome to record with the release."""
 
 
@@ -460,7 +460,7 @@ class RetireJob(ForgetRuns, frozen=True, tag=61, gc=False):
     feature_level: ClassVar[int] = 4
 
 
-Plain = (
+UnkeyedCommand = (
     Acquire
     | Release
     | Renew
@@ -470,7 +470,7 @@ Plain = (
     | Claim
     | Leave
     | OpenSession
-    | KeepSession
+    | KeepSessionAlive
     | EndSession
     | Force
     | AskRelease
@@ -479,8 +479,8 @@ Plain = (
     | SetPolicy
     | SetPolicyV3
     | DropPolicy
-    | NoteMembers
-    | TakeBack
+    | RecordMembers
+    | UndoGrant
     | ReleaseFailed
     | ForceOne
     | LiftGap
@@ -493,11 +493,11 @@ Plain = (
     | CreateAccessToken
     | RotateAccessToken
     | RevokeAccessToken
-    | NoteAccessTokens
+    | RecordAccessTokenUse
 )
 
 
-class Once(Record, frozen=True, tag=17):
+class IdempotentCommand(Record, frozen=True, tag=17):
     """Execute ``command`` at most once for ``key``; a repeat returns the first outcome.
 
     Unlike an origin's command numbers, the idempotency key is chosen by the client. It is therefore
@@ -508,14 +508,14 @@ class Once(Record, frozen=True, tag=17):
     fingerprint: Annotated[bytes, InclusiveBounds(1, limits.FINGERPRINT_BYTES_MAX)]
     """Digest of the request as the client sent it, to detect a key that is reused for a different
     request."""
-    command: Plain
+    command: UnkeyedCommand
 
     @override
     def find_inconsistency(self) -> str | None:
         return self.command.find_inconsistency()
 
 
-Command = Plain | Once
+Command = UnkeyedCommand | IdempotentCommand
 
 
 class Stamp(Record, frozen=True):

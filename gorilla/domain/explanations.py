@@ -9,11 +9,11 @@ from gorilla.domain.events import Link
 from gorilla.domain.holders import identity_of, instance_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.state.blockers import chain
+from gorilla.domain.state.blockers import find_blocker_chain
 from gorilla.domain.table import TableReader
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 
-HOLDERS_SHOWN: Final = 10
+HOLDERS_SHOWN_MAX: Final = 10
 
 
 class ExplainedHolder(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,7 +85,7 @@ def explain(
     The owner's own holds in ``session`` (0: outside sessions; None: in any) are not blockers.
     """
     queue = table.waiters.queue(lock)
-    mine = None if owner is None else table.waiters.first_of(lock, owner)
+    mine = None if owner is None else table.waiters.first_for_holder(lock, owner)
     position = None if mine is None else table.waiters.position(lock, mine.ticket)
     ahead = len(queue) if position is None else position - 1
     own: list[Lease] = []
@@ -100,11 +100,13 @@ def explain(
             is_own = instance_of(lease.holder) == instance_of(owner)
         (own if is_own else others).append(lease)
     first = next(iter(queue.values())) if ahead else None
-    holders = tuple(_explain_holder(table, lease, now_ms) for lease in others[:HOLDERS_SHOWN])
+    holders = tuple(_explain_holder(table, lease, now_ms) for lease in others[:HOLDERS_SHOWN_MAX])
     _, delay_until_ms, lost_by = table.delay(lock) or (lock, 0, "")
     choosing = mine or first
     # The other locks of a wait for any one of several are alternatives, not obstacles.
-    blockers = () if first is None or first.is_any else chain(table.graph, first.party, lock)
+    blockers = (
+        () if first is None or first.is_any else find_blocker_chain(table.graph, first.party, lock)
+    )
     explanation = Explanation(
         lock=lock,
         owner=None if owner is None else owner_of(owner),
@@ -157,7 +159,7 @@ def _explain_holder(table: TableReader, lease: Lease, now_ms: int) -> ExplainedH
         reason=lease.reason,
         fencing_token=lease.fencing_token,
         slots=lease.slots,
-        waits_for=chain(table.graph, (lease.holder, lease.session), lease.lock),
+        waits_for=find_blocker_chain(table.graph, (lease.holder, lease.session), lease.lock),
     )
 
 
@@ -167,7 +169,7 @@ def _format_explanation(explanation: Explanation) -> str:
         return f"The turn of {who} has come: {explanation.lock!r} is kept for it until it is taken."
     words = []
     if explanation.own_ms is not None:
-        left = duration(explanation.own_ms / 1_000)
+        left = format_duration(explanation.own_ms / 1_000)
         words.append(f"{who} already holds {explanation.lock!r}, for {left} more.")
     if explanation.holders or explanation.own_ms is None:
         words.append(_format_holders(explanation))
@@ -185,7 +187,8 @@ def _format_explanation(explanation: Explanation) -> str:
         )
     if explanation.cooling_ms:
         words.append(
-            f"Its policy allows the next grant in {duration(explanation.cooling_ms / 1_000)}."
+            "Its policy allows the next grant in "
+            f"{format_duration(explanation.cooling_ms / 1_000)}."
         )
     chains = [holder.waits_for for holder in explanation.holders]
     # Mention the first waiter's blockers only if no holder of this lock explains the wait.
@@ -205,7 +208,7 @@ def _format_holders(explanation: Explanation) -> str:
     first = explanation.holders[0]
     why = f" ({first.reason})" if first.reason else ""
     hold = f" and {explanation.others - 1} more hold" if explanation.others > 1 else " holds"
-    left = duration(first.remaining_ms / 1_000)
+    left = format_duration(first.remaining_ms / 1_000)
     where = ""
     if first.holder == explanation.owner:
         where = " in another session, or in none,"

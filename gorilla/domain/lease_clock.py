@@ -7,14 +7,14 @@ relies on an expired lease.
 
 from typing import Final
 
-from gorilla.domain.limits import CLOCK_RATE_PPM
+from gorilla.domain.limits import CLOCK_DRIFT_PPM
 
 _MILLION: Final = 1_000_000
 
 
 def deadline_ms(now_ms: int, ttl_ms: int) -> int:
     """Return the cluster time at which a lease granted at ``now_ms`` for ``ttl_ms`` expires."""
-    return now_ms + ttl_ms + -(-ttl_ms * CLOCK_RATE_PPM // _MILLION)
+    return now_ms + ttl_ms + -(-ttl_ms * CLOCK_DRIFT_PPM // _MILLION)
 
 
 def remaining_ms(now_ms: int, expires_at_ms: int) -> int:
@@ -23,4 +23,4 @@ def remaining_ms(now_ms: int, expires_at_ms: int) -> int:
     This is the inverse of :func:`deadline_ms`, rounded down. A fresh lease has exactly its ttl, and
     for the holder, whose clock may be slow, it ends before it does for the cluster.
     """
-    return max(0, (expires_at_ms - now_ms) * _MILLION // (_MILLION + CLOCK_RATE_PPM))
+    return max(0, (expires_at_ms - now_ms) * _MILLION // (_MILLION + CLOCK_DRIFT_PPM))

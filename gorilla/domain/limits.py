@@ -53,7 +53,7 @@ REASON_CHARS_MAX: Final = 255
 SLOTS_MAX: Final = 1_024
 """Maximum ``limit`` of a counted lock, and maximum number of sharers of one lock."""
 
-LOCKS_AT_ONCE_MAX: Final = 64
+LOCKS_PER_COMMAND_MAX: Final = 64
 """Maximum number of locks in one command."""
 
 WAIT_MS_MAX: Final = 24 * 3600 * 1000
@@ -67,7 +67,7 @@ WAITERS_PER_LOCK_MAX: Final = 10_000
 CLAIM_MS_MAX: Final = 5_000
 """Cluster time that a waiter's node has to claim a lock once it is the waiter's turn."""
 
-KEPT_PLACE_MS_MAX: Final = CLAIM_MS_MAX
+QUEUE_RESERVATION_MS_MAX: Final = CLAIM_MS_MAX
 """Maximum time for which a place in the queue is reserved for the owner's next request. This does
 not exceed the time to claim a turn, so a lock is idle no longer than when a node dies
 (docs/adr/0017-places-kept-between-requests.md)."""
@@ -91,7 +91,7 @@ the idempotency keys forgotten and the gaps adjusted to a changed policy."""
 ENTRY_DEQUEUES_MAX: Final = 2_048
 """Maximum number of queue positions that one log entry removes when multi-lock waits end without a
 command, as by timeout (about 20 ms). It applies from cluster version 4 on, and is at least
-``LOCKS_AT_ONCE_MAX``."""
+``LOCKS_PER_COMMAND_MAX``."""
 
 ENTRY_WEIGHT_MAX: Final = 1_024
 """The estimated work (see ``weights``) up to which the leader fills an entry. No outcome depends on
@@ -102,10 +102,10 @@ SESSIONS_MAX: Final = 200_000
 SESSION_LEASES_MAX: Final = 10_000
 """Maximum leases in one session: they all end in one entry (about 20 ms), on every node."""
 
-KEYS_MAX: Final = 500_000
+IDEMPOTENCY_KEYS_MAX: Final = 500_000
 """Maximum idempotency keys stored. A new key is refused with ``Full``; none is evicted early."""
 
-KEYS_BYTES_MAX: Final = 128 * 1024 * 1024
+IDEMPOTENCY_KEYS_BYTES_MAX: Final = 128 * 1024 * 1024
 """Maximum total encoded size of the outcomes stored with idempotency keys. A waiting request counts
 as its largest possible grant. In memory, the outcomes take up to about twice this size."""
 
@@ -191,7 +191,7 @@ EVENTS_REMEMBERED_MAX: Final = 4_096
 """Number of recent events stored in the state, so that a node that installs a snapshot can serve
 them to watchers that resume."""
 
-CLOCK_RATE_PPM: Final = 1_000
+CLOCK_DRIFT_PPM: Final = 1_000
 """Rate at which two clocks may drift apart (parts per million: 500 each, what NTP slewing allows).
 
 A lease lasts this much longer than its holder assumes, so it never ends early for a holder with a
@@ -228,8 +228,8 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True):
     entry_leaves: int = ENTRY_DEQUEUES_MAX
     sessions: int = SESSIONS_MAX
     session_leases: int = SESSION_LEASES_MAX
-    keys: int = KEYS_MAX
-    keys_bytes: int = KEYS_BYTES_MAX
+    keys: int = IDEMPOTENCY_KEYS_MAX
+    keys_bytes: int = IDEMPOTENCY_KEYS_BYTES_MAX
     key_kept_ms: int = KEY_RETENTION_MS
     policies: int = POLICIES_MAX
     gaps: int = GAPS_MAX

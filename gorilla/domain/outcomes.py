@@ -8,7 +8,7 @@ from gorilla.domain.events import Link, WaitEndReason
 from gorilla.domain.structs import Record
 
 
-class Clash(StrEnum):
+class MismatchKind(StrEnum):
     """How a request conflicts with the way in which a lock is held or waited for."""
 
     SLOTS = "slots"
@@ -25,7 +25,7 @@ class Clash(StrEnum):
     """The caller holds the lock, but not for the requested label."""
 
 
-class Rule(StrEnum):
+class PolicyRule(StrEnum):
     """The rule of a policy that refused a request."""
 
     OWNERS = "owners"
@@ -134,7 +134,7 @@ class Recovering(Record, frozen=True, tag=9):
     remaining_ms: int
 
 
-class Forgotten(Record, frozen=True, tag=10):
+class OriginForgotten(Record, frozen=True, tag=10):
     """Not applied: the origin (proposing process) is no longer tracked, so this may be a repeat.
 
     This is never presented as a refusal, since the effect of an earlier copy is unknown.
@@ -169,7 +169,7 @@ class Mismatch(Record, frozen=True, tag=14):
     """Refused: the request conflicts with the mode in which the lock is held or waited for."""
 
     lock: str
-    why: Clash
+    why: MismatchKind
     slots: int
     """The ``slots`` of the lock's holders or waiters."""
 
@@ -178,19 +178,19 @@ class PolicyRefused(Record, frozen=True, tag=15):
     """Refused by the policy of a prefix."""
 
     prefix: str
-    rule: Rule
+    rule: PolicyRule
     allowed: int = 0
     """The limit of the rule: a number of holders, or milliseconds."""
 
 
-class Cooling(Record, frozen=True, tag=16):
+class CoolingDown(Record, frozen=True, tag=16):
     """Refused: the policy's minimum time between two grants of the lock has not elapsed."""
 
     lock: str
     remaining_ms: int
 
 
-class Delayed(Record, frozen=True, tag=50):
+class InLockDelay(Record, frozen=True, tag=50):
     """Refused: ``holder`` lost the lock, and the policy's lock delay has not elapsed."""
 
     lock: str
@@ -248,7 +248,7 @@ class KeyConflict(Record, frozen=True, tag=22):
     """Refused: the idempotency key was used for another request."""
 
 
-class Gone(Record, frozen=True, tag=23):
+class WaitAlreadyEnded(Record, frozen=True, tag=23):
     """The wait with this ticket has already ended."""
 
 
@@ -293,7 +293,7 @@ class Saved(Record, frozen=True, tag=40):
     wall_ms: int
 
 
-class Outdated(Record, frozen=True, tag=41):
+class StaleCheckpoint(Record, frozen=True, tag=41):
     """Refused: the lease has already saved a checkpoint with a higher sequence number."""
 
 
@@ -328,7 +328,7 @@ class AlreadyDone(Record, frozen=True, tag=42):
     run: Run
 
 
-FreshOutcome = (
+UnreplayedOutcome = (
     Granted
     | Renewed
     | Released
@@ -338,28 +338,28 @@ FreshOutcome = (
     | TtlTooShort
     | Full
     | Recovering
-    | Forgotten
+    | OriginForgotten
     | GrantedAll
     | Queued
     | Deadlock
     | Mismatch
     | PolicyRefused
-    | Cooling
-    | Delayed
+    | CoolingDown
+    | InLockDelay
     | SessionAlive
     | SessionNotFound
     | SessionEnded
     | Revoked
     | ReleaseRequested
     | KeyConflict
-    | Gone
+    | WaitAlreadyEnded
     | ReleasedAll
     | RenewedAll
     | Done
     | Reserved
     | TimedOut
     | Saved
-    | Outdated
+    | StaleCheckpoint
     | AlreadyDone
 )
 
@@ -370,10 +370,10 @@ class Replayed(Record, frozen=True, tag=27):
     A lease in it has its original values, but ``remaining_ms`` is current (0: it has ended).
     """
 
-    outcome: FreshOutcome
+    outcome: UnreplayedOutcome
 
 
-Outcome = FreshOutcome | Replayed
+Outcome = UnreplayedOutcome | Replayed
 
 
 class Turn(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -21,7 +21,7 @@ _RUNNING_DIGEST_BYTES: Final = 16
 _SECRET_BYTES: Final = 12
 
 
-def restored(
+def build_restored_table(
     table: LockTable, fencing_floor: int, hold_ms: int, wall_ms: int | None = None
 ) -> LockTable:
     """Return the table that a new cluster starts from; see :func:`build_restored_state`."""

@@ -37,7 +37,7 @@ class InclusiveBounds(NamedTuple):
 
 LockName = Annotated[str, InclusiveBounds(1, limits.LOCK_NAME_CHARS_MAX)]
 LockNameOrEmpty = Annotated[str, InclusiveBounds(0, limits.LOCK_NAME_CHARS_MAX)]
-RequestedLocks = Annotated[tuple[LockName, ...], InclusiveBounds(1, limits.LOCKS_AT_ONCE_MAX)]
+RequestedLocks = Annotated[tuple[LockName, ...], InclusiveBounds(1, limits.LOCKS_PER_COMMAND_MAX)]
 Name = LockName
 """The name of an owner, a member or an access token in a list."""
 Prefix = LockNameOrEmpty

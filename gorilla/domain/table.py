@@ -11,7 +11,7 @@ import msgspec
 from gorilla.domain import limits
 from gorilla.domain.access import (
     CreateAccessToken,
-    NoteAccessTokens,
+    RecordAccessTokenUse,
     RevokeAccessToken,
     RotateAccessToken,
 )
@@ -32,14 +32,13 @@ from gorilla.domain.commands import (
     Force,
     ForceOne,
     ForgetRuns,
-    KeepSession,
+    IdempotentCommand,
+    KeepSessionAlive,
     Leave,
     LiftGap,
-    NoteMembers,
-    Once,
     OpenSession,
-    Plain,
     Policy,
+    RecordMembers,
     Release,
     ReleaseAll,
     ReleaseFailed,
@@ -48,11 +47,12 @@ from gorilla.domain.commands import (
     SaveCheckpoint,
     SetPolicy,
     Stamp,
-    TakeBack,
+    UndoGrant,
+    UnkeyedCommand,
 )
 from gorilla.domain.events import Event, WaitEndReason
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import FreshOutcome, Lease, Outcome, Session, Turn
+from gorilla.domain.outcomes import Lease, Outcome, Session, Turn, UnreplayedOutcome
 from gorilla.domain.rules import (
     acquire,
     administration,
@@ -67,16 +67,16 @@ from gorilla.domain.rules import (
 from gorilla.domain.rules.acquire import NO_REQUEST_KEY, RequestKey
 from gorilla.domain.state import snapshot_format
 from gorilla.domain.state.deadlocks import WaitGraph
-from gorilla.domain.state.origins import FORGOTTEN, OriginStore
+from gorilla.domain.state.origins import ORIGIN_FORGOTTEN, OriginStore
 from gorilla.domain.state.snapshot_format import FrozenTable, StateScalars
 from gorilla.domain.state.timers import LockDelay
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import (
-    BOUNDED_LEVEL,
+    BOUNDED_APPLY_LEVEL,
     FEATURE_LEVEL,
+    GAP_LIFT_AND_FORCE_ONE_LEVEL,
     KEY_EXPIRY_LEVEL,
-    REPAIR_LEVEL,
     require_support,
 )
 
@@ -251,7 +251,9 @@ class TableReader:
 
     def has_turn(self, waiter: Waiter, lock: str) -> bool:
         """Return whether ``waiter`` would get ``lock`` by claiming now, under current policies."""
-        return waiter.wants(lock) and bool(waiter.claim_by_ms) and self._state.is_next(waiter)
+        return (
+            waiter.competes_for(lock) and bool(waiter.claim_by_ms) and self._state.is_next(waiter)
+        )
 
     def leases(self, prefix: str = "", after: str = "", limit: int = 100) -> list[Lease]:
         """Return up to ``limit`` leases in order of lock names.
@@ -272,13 +274,13 @@ class TableReader:
         """
         return list(islice(self._state.records.names(prefix, after), limit))
 
-    def part(self, number: int) -> list[Lease]:
-        """Return the leases in one hash partition of the table, 0 to ``leases.PARTS`` - 1.
+    def partition(self, number: int) -> list[Lease]:
+        """Return the leases in one hash partition, 0 to ``leases.PARTITION_COUNT`` - 1.
 
         Reading partition by partition is the fastest way to visit all leases. A lock stays in the
         same partition for the life of the process, even if the table is replaced.
         """
-        return self._state.records.part(number)
+        return self._state.records.partition(number)
 
     def count(self, prefix: str = "") -> int:
         """Return how many held locks start with ``prefix``, without iterating over them."""
@@ -306,11 +308,11 @@ def _take_page(leases: Iterable[Lease], limit: int) -> list[Lease]:
 
 _RUNNING_DIGEST_BYTES: Final = 16
 _INITIAL_SCALARS: Final = StateScalars(0, 0, 0, 0, 0, 0, bytes(_RUNNING_DIGEST_BYTES))
-_EMPTY: Final = FrozenTable(marks=_INITIAL_SCALARS, records=[], fencing_tokens=[], origins=[])
+_EMPTY_STATE: Final = FrozenTable(marks=_INITIAL_SCALARS, records=[], fencing_tokens=[], origins=[])
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
-class Applied(msgspec.Struct, frozen=True):
+class AppliedEntry(msgspec.Struct, frozen=True):
     """The effects of one entry."""
 
     outcomes: list[tuple[str, int, Outcome]]
@@ -340,7 +342,7 @@ class LockTable(TableReader):
 
     """
 
-    def __init__(self, frozen: FrozenTable = _EMPTY, bounds: Bounds = limits.BOUNDS) -> None:
+    def __init__(self, frozen: FrozenTable = _EMPTY_STATE, bounds: Bounds = limits.BOUNDS) -> None:
         """Build the table from ``frozen``, which is empty by default.
 
         Args:
@@ -400,7 +402,7 @@ class LockTable(TableReader):
             keys=state.keys.copy_records(),
             policies=list(state.policies),
             cooling=state.gaps.copy_current(),
-            gap_changes=state.gaps.copy_aside(),
+            gap_changes=state.gaps.copy_deferred(),
             delays=state.delays.copy_delays(),
             events=list(state.recent_events),
             access=list(state.access),
@@ -432,13 +434,13 @@ class LockTable(TableReader):
         old_ms = state.keys.next_expiry_ms() if state.keys.expires_incrementally else None
         return None if old_ms is None else old_ms + limits.KEY_CLEANUP_DELAY_MS
 
-    def unconfirmed(self, origin: str) -> int:
+    def unconfirmed_count(self, origin: str) -> int:
         """Return the number of outcomes stored for a proposing process until it confirms them."""
-        return self._origins.unconfirmed(origin)
+        return self._origins.unconfirmed_count(origin)
 
     # Applying
 
-    def apply(self, entry: Entry) -> Applied:
+    def apply(self, entry: Entry) -> AppliedEntry:
         """Apply one committed entry and return its effects. This never refuses and never raises.
 
         Args:
@@ -460,15 +462,15 @@ class LockTable(TableReader):
         raised = (self.cluster_version,) if entry.raises_to else ()
         caused = _encoder.encode((self.chain, state.term, state.now_ms, outcomes, events, *raised))
         self.chain = blake2b(caused, digest_size=_RUNNING_DIGEST_BYTES).digest()
-        return Applied(outcomes, events, state.take_turns() if state.turns else [])
+        return AppliedEntry(outcomes, events, state.take_turns() if state.turns else [])
 
     def _raise_cluster_version(self, cluster_version: int) -> None:
         state = self._state
         before, state.cluster_version = state.cluster_version, cluster_version
         state.keys.expires_incrementally = cluster_version >= KEY_EXPIRY_LEVEL
-        if before < REPAIR_LEVEL <= cluster_version:
+        if before < GAP_LIFT_AND_FORCE_ONE_LEVEL <= cluster_version:
             gaps.shorten_legacy_gaps(state)
-            state.wake()
+            state.wake_waiters()
 
     def _advance_time(self, stamp: Stamp) -> None:
         """Advance cluster time, and end what is due before anything else happens."""
@@ -488,14 +490,14 @@ class LockTable(TableReader):
         """End the waits of nodes without a heartbeat for too long, as they may be dead."""
         state = self._state
         # If the entry's limit leaves some waits behind, the next entry is due immediately.
-        most = self.bounds.entry_ends if self.cluster_version >= BOUNDED_LEVEL else None
+        most = self.bounds.entry_ends if self.cluster_version >= BOUNDED_APPLY_LEVEL else None
         for origin in state.waiters.origins():
             if self._heartbeat_deadline_ms(origin) <= state.now_ms:
                 waiters = state.waiters.origin_waits(origin, most)
                 for waiter in filter(state.reserve_wait_removal, waiters):
                     state.leave(waiter, WaitEndReason.NODE_LOST)
                 most = None if most is None else most - len(waiters)
-        state.wake()
+        state.wake_waiters()
 
     def _heartbeat_deadline_ms(self, origin: str) -> int:
         """Return the cluster time at which ``origin`` counts as lost without a heartbeat."""
@@ -507,7 +509,7 @@ class LockTable(TableReader):
         name, state = batch.origin, self._state
         origin = self._origins.register_batch(batch, state.now_ms)
         if origin is None:
-            outcomes += [(name, number, FORGOTTEN) for number, _ in batch.commands]
+            outcomes += [(name, number, ORIGIN_FORGOTTEN) for number, _ in batch.commands]
             return
         remembered, confirmed = origin.outcomes, origin.confirmed
         room = self.bounds.outcomes_per_origin - len(remembered)
@@ -518,14 +520,14 @@ class LockTable(TableReader):
             if number in remembered:
                 outcome = remembered[number]
             elif room <= 0:
-                outcome = FORGOTTEN
+                outcome = ORIGIN_FORGOTTEN
             else:
                 room -= 1
                 if state.overdue is not None:
                     state.overdue.expire_for_command(command)
                 outcome = remembered[number] = self._execute(command, name)
                 if state.touched:
-                    state.wake()
+                    state.wake_waiters()
             outcomes.append((name, number, outcome))
 
     def _execute(self, command: Command, origin: str) -> Outcome:
@@ -534,13 +536,13 @@ class LockTable(TableReader):
             return acquire.acquire(self._state, command, origin)
         if type(command) is Release:
             return held_locks.release(self._state, command)
-        if isinstance(command, Once):
+        if isinstance(command, IdempotentCommand):
             return idempotency.execute_once(self._state, command, partial(self._dispatch, origin))
         return self._dispatch(origin, command, NO_REQUEST_KEY)
 
     def _dispatch(  # noqa: C901  one case a command
-        self, origin: str, command: Plain, request_key: RequestKey
-    ) -> FreshOutcome:
+        self, origin: str, command: UnkeyedCommand, request_key: RequestKey
+    ) -> UnreplayedOutcome:
         if isinstance(command, Acquire):
             return acquire.acquire(self._state, command, origin, request_key)
         if isinstance(command, AcquireAll):
@@ -557,7 +559,7 @@ class LockTable(TableReader):
                 return acquire.leave(state, command)
             case AcquireV3():
                 return acquire.acquire_v3(state, command, origin, request_key)
-            case KeepSession():
+            case KeepSessionAlive():
                 return sessions.keep_session_alive(state, command)
             case OpenSession():
                 return sessions.open_session(state, command)
@@ -568,17 +570,17 @@ class LockTable(TableReader):
             case RenewAll():
                 return held_locks.renew_all(state, command)
             case Force():
-                return held_locks.force(state, command)
+                return held_locks.force_release(state, command)
             case AskRelease():
                 return held_locks.ask_release(state, command)
             case SetPolicy():
                 return administration.set_policy(state, command)
             case DropPolicy():
                 return administration.drop_policy(state, command)
-            case NoteMembers():
+            case RecordMembers():
                 return administration.record_members(state, command)
-            case TakeBack():
-                return held_locks.take_back(state, command)
+            case UndoGrant():
+                return held_locks.undo_grant(state, command)
             case ReleaseFailed():
                 return held_locks.release_failed(state, command)
             case ForceOne():
@@ -588,9 +590,9 @@ class LockTable(TableReader):
             case EndHoldOff():
                 return hold_off.end_hold_off(state)
             case Finish():
-                return results.finish(state, command)
+                return results.finish_run(state, command)
             case SaveCheckpoint():
-                return results.save(state, command)
+                return results.save_checkpoint(state, command)
             case DeleteCheckpoint():
                 return results.delete_checkpoint(state, command)
             case ForgetRuns():
@@ -601,7 +603,7 @@ class LockTable(TableReader):
                 return administration.rotate_token(state, command)
             case RevokeAccessToken():
                 return administration.revoke_token(state, command)
-            case NoteAccessTokens():
+            case RecordAccessTokenUse():
                 return administration.record_token_use(state, command)
             case _:
                 assert_never(command)

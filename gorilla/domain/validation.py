@@ -15,7 +15,16 @@ from typing import Annotated, Final, Union, cast, get_args, get_origin
 import msgspec
 from msgspec import Meta
 
-from gorilla.domain.commands import Acquire, Batch, Claim, Command, Once, Plain, Release, Renew
+from gorilla.domain.commands import (
+    Acquire,
+    Batch,
+    Claim,
+    Command,
+    IdempotentCommand,
+    Release,
+    Renew,
+    UnkeyedCommand,
+)
 from gorilla.domain.structs import DurationMs, Record, TtlMs
 
 
@@ -46,14 +55,14 @@ def _with_limits(hint: object, substitutes: Mapping[object, object]) -> object:
 
 
 def _make_decoders(kinds: object) -> tuple[Callable[[bytes], object], Callable[[bytes], Batch]]:
-    """Return decoders for a command and a batch that accept ``kinds``, also inside ``Once``."""
-    command = or_(kinds, _with_limits(Once, {Plain: kinds}))
+    """Return command and batch decoders that accept ``kinds``, with or without idempotency key."""
+    command = or_(kinds, _with_limits(IdempotentCommand, {UnkeyedCommand: kinds}))
     batch = _with_limits(Batch, {Command: command})
     return msgspec.msgpack.Decoder(command).decode, msgspec.msgpack.Decoder(batch).decode
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode_command, _decode_batch = _make_decoders(_with_limits(Plain, {}))
+_decode_command, _decode_batch = _make_decoders(_with_limits(UnkeyedCommand, {}))
 # An acquire with a ttl can't be inconsistent, so these decoders are a complete validation.
 _decode_plain_command, _decode_plain_batch = _make_decoders(
     _with_limits(Acquire | Release | Renew | Claim, {DurationMs: _with_limits(TtlMs, {})})

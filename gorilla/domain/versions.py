@@ -14,7 +14,7 @@ from gorilla.domain.codec import FormatError
 from gorilla.domain.commands import (
     Batch,
     Command,
-    Once,
+    IdempotentCommand,
     SetPolicy,
 )
 
@@ -22,11 +22,11 @@ FIRST_LEVEL: Final = 1
 """The feature level of a new cluster, and the default for a state or a node that reports no
 level."""
 
-REPAIR_LEVEL: Final = 2
+GAP_LIFT_AND_FORCE_ONE_LEVEL: Final = 2
 """From this level on, gaps between grants follow the current policies and can be ended early, and a
 single lease of a lock can be force-released."""
 
-BOUNDED_LEVEL: Final = 2
+BOUNDED_APPLY_LEVEL: Final = 2
 """From this level on, applying one entry takes bounded time, however many items wait or are due."""
 
 SHARED_HISTORY_LEVEL: Final = 2
@@ -49,14 +49,14 @@ incrementally."""
 KEY_EXPIRY_LEVEL: Final = 3
 """From this level on, expired idempotency keys are removed incrementally, a few by each entry."""
 
-REUSE_LEVEL: Final = 3
+OWNER_INSTANCES_LEVEL: Final = 3
 """From this level on, requests of one owner can be separate holders (instances), and a policy may
 require that."""
 
 RESULTS_LEVEL: Final = 3
 """From this level on, locks have checkpoints and labels, and a release may report an outcome."""
 
-CHOICE_LEVEL: Final = 3
+ANY_LOCK_LEVEL: Final = 3
 """From this level on, a request may take any one of several locks, and declare the locks that its
 caller already holds."""
 
@@ -67,11 +67,11 @@ first lock of a group. Runs record their duration, and checkpoints their label."
 HOLD_OFF_LEVEL: Final = 4
 """From this level on, an operator can end the pause in grants after a restore early."""
 
-BOUNDED_LEAVES_LEVEL: Final = 4
+BOUNDED_DEQUEUES_LEVEL: Final = 4
 """From this level on, multi-lock waits that end at the same moment leave their queues over several
 entries."""
 
-SHORTCUTS_LEVEL: Final = 4
+LATENCY_OPTIMISATIONS_LEVEL: Final = 4
 """From this level on, two latency optimisations apply: the leader holds back claims that arrive
 before their turn, and a follower may commit an entry that the leader has synced. Neither changes
 the effect of an entry."""
@@ -111,10 +111,10 @@ def require_support(cluster_version: int, level: int) -> None:
 
 def command_level(command: Command, levels: Mapping[type[Command], int] = COMMAND_LEVELS) -> int:
     """Return the lowest cluster version at which ``command`` may be written."""
-    plain = command.command if isinstance(command, Once) else command
-    if type(plain) is SetPolicy and not plain.policy.failures_count:
-        return REPAIR_LEVEL
-    return levels.get(type(plain), FIRST_LEVEL)
+    inner = command.command if isinstance(command, IdempotentCommand) else command
+    if type(inner) is SetPolicy and not inner.policy.has_gap_after_failure:
+        return GAP_LIFT_AND_FORCE_ONE_LEVEL
+    return levels.get(type(inner), FIRST_LEVEL)
 
 
 def batch_level(batch: Batch, levels: Mapping[type[Command], int] = COMMAND_LEVELS) -> int:
@@ -123,6 +123,6 @@ def batch_level(batch: Batch, levels: Mapping[type[Command], int] = COMMAND_LEVE
     for _, command in batch.commands:
         kind = type(command)
         # Fast path: almost every command is of the first level, which its type alone shows.
-        if kind in levels or kind is Once or kind is SetPolicy:
+        if kind in levels or kind is IdempotentCommand or kind is SetPolicy:
             needed = max(needed, command_level(command, levels))
     return needed

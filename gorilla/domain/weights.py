@@ -17,8 +17,8 @@ from gorilla.domain.commands import (
     Claim,
     Command,
     EndSession,
+    IdempotentCommand,
     Leave,
-    Once,
     Renew,
     RenewAll,
 )
@@ -33,7 +33,7 @@ lock)."""
 def estimate_weight(table: TableReader, command: Command) -> int:
     """Return the weight of ``command`` if it were applied to ``table`` now; at least 1."""
     match command:
-        case Once():
+        case IdempotentCommand():
             return estimate_weight(table, command.command)
         case Acquire() | Renew():
             return 1

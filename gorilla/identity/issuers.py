@@ -14,7 +14,7 @@ from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.config.values import NESTED_CLAIM_SEPARATOR
 from gorilla.domain.access import AccessGrant, parse_rights
 from gorilla.domain.limits import IDENTITY_CHARS_MAX
-from gorilla.identity.keys import FIRST_RETRY_S, KeyCache, choose_key_source
+from gorilla.identity.keys import INITIAL_LOAD_RETRY_S, KeyCache, choose_key_source
 from gorilla.service.access.authentication import CredentialVerifier, VerifiedCredential
 from gorilla.service.access.rights import (
     Identity,
@@ -26,7 +26,7 @@ from gorilla.service.background import is_set_within
 from gorilla.service.errors import NotServedError
 from gorilla.service.ports import Clock
 
-LEEWAY_S: Final = 30.0
+CLOCK_LEEWAY_S: Final = 30.0
 """Allowed clock skew between an issuer and a node (seconds)."""
 
 REFRESH_CHECK_S_MIN: Final = 1.0
@@ -77,7 +77,7 @@ class TrustedIssuer:
         if not claims["sub"].isprintable():
             raise self._token_rejected_error("its sub must have printable characters")
         identity = _build_identity(config.name, claims["sub"])
-        grants = grants_for(config.rule, claims)
+        grants = grants_for_claims(config.rule, claims)
         if not grants:
             raise self._token_rejected_error(
                 f"no rule matches it; it has {_format_claims(config.rule, claims)}. An operator can"
@@ -100,7 +100,7 @@ class TrustedIssuer:
                 raise NotServedError(
                     f"The keys of issuer {self._config.name} can't be read now:"
                     f" {self.keys.fault or 'not yet'}",
-                    FIRST_RETRY_S,
+                    INITIAL_LOAD_RETRY_S,
                 )
             if due_s := self.keys.retry_after_for_token(issued_s):
                 raise NotServedError(
@@ -148,7 +148,7 @@ class TrustedIssuer:
 
 class TrustedIssuers(CredentialVerifier):
     def __init__(
-        self, configs: Sequence[IssuerConfig], clock: Clock, leeway_s: float = LEEWAY_S
+        self, configs: Sequence[IssuerConfig], clock: Clock, leeway_s: float = CLOCK_LEEWAY_S
     ) -> None:
         """Trust the issuers in ``configs``, allowing ``leeway_s`` seconds of clock skew."""
         self._issuers = {
@@ -208,7 +208,9 @@ class TrustedIssuers(CredentialVerifier):
             await is_set_within(stop, min(max(REFRESH_CHECK_S_MIN, due_s), REFRESH_CHECK_S_MAX))
 
 
-def grants_for(rules: Iterable[IssuerRule], claims: Mapping[str, Any]) -> tuple[AccessGrant, ...]:
+def grants_for_claims(
+    rules: Iterable[IssuerRule], claims: Mapping[str, Any]
+) -> tuple[AccessGrant, ...]:
     return tuple(
         AccessGrant(parse_rights(rule.may), rule.prefixes, rule.owners)
         for rule in rules

@@ -12,7 +12,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from jwt import PyJWK, PyJWTError
 from yarl import URL
 
-from gorilla.config.relations import is_fetchable, is_loopback
+from gorilla.config.relations import is_loopback, is_safe_key_url
 from gorilla.config.sections import IssuerConfig
 from gorilla.config.values import is_url
 from gorilla.service.ports import Clock
@@ -108,7 +108,7 @@ def _is_same_key(first: PyJWK, second: PyJWK) -> bool:
 
 # -- sources: a file, a URL, or OpenID discovery
 
-BYTES_MAX: Final = 512 * 1024
+FETCHED_DOCUMENT_BYTES_MAX: Final = 512 * 1024
 """Maximum size of a fetched document."""
 
 FETCH_S_MAX: Final = 10.0
@@ -206,7 +206,7 @@ async def _fetch(url: str) -> bytes:
 
     """
     shown = redact_url(url)
-    if not is_fetchable(url):
+    if not is_safe_key_url(url):
         raise KeysUnavailableError(f"{shown!r:.200}: it must begin with https://")
     try:
         async with (
@@ -222,8 +222,10 @@ async def _fetch(url: str) -> bytes:
             content = bytearray()
             while piece := await response.content.readany():
                 content += piece
-                if len(content) > BYTES_MAX:
-                    raise KeysUnavailableError(f"{shown}: it has more than {BYTES_MAX} bytes")
+                if len(content) > FETCHED_DOCUMENT_BYTES_MAX:
+                    raise KeysUnavailableError(
+                        f"{shown}: it has more than {FETCHED_DOCUMENT_BYTES_MAX} bytes"
+                    )
             return bytes(content)
     except TimeoutError as error:
         raise KeysUnavailableError(f"{shown}: no response within {FETCH_S_MAX:g} s") from error
@@ -239,10 +241,10 @@ async def _fetch(url: str) -> bytes:
 REFRESH_RETRY_S: Final = 30.0
 """Delay before the background refresh retries a failed load of the keys (seconds)."""
 
-FIRST_RETRY_S: Final = 5.0
+INITIAL_LOAD_RETRY_S: Final = 5.0
 """Minimum interval between on-demand key loads while no keys are cached yet (seconds)."""
 
-WAIT_S_MAX: Final = 3.0
+KEY_LOAD_WAIT_S_MAX: Final = 3.0
 """How long a request waits for keys to load (seconds); shorter than a client's timeout."""
 
 OUTAGE_LOG_INTERVAL_S: Final = 600.0
@@ -312,11 +314,13 @@ class KeyCache:
         Invalid tokens cause at most one attempt per ``retry_s`` of the source, and concurrent
         callers share that attempt.
         """
-        retry_s = self._source.retry_s if self._keys else min(FIRST_RETRY_S, self._source.retry_s)
+        retry_s = (
+            self._source.retry_s if self._keys else min(INITIAL_LOAD_RETRY_S, self._source.retry_s)
+        )
         since_s = self._clock.monotonic() - self._tried_s
         if self._reading is not None or since_s >= retry_s:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self.read(), WAIT_S_MAX)
+                await asyncio.wait_for(self.read(), KEY_LOAD_WAIT_S_MAX)
         return self._keys
 
     async def read(self) -> None:

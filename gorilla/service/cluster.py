@@ -122,7 +122,7 @@ class ClusterService:
                 name="in_cluster", ok=False, detail=f"this node belongs to no cluster yet; {why}"
             )
             return Readiness(ready=False, is_leader=False, checks=(alone,))
-        starting = self.starting()
+        starting = self.describe_startup_progress()
         if starting is not None:
             # The leader check is pointless on a node that can't follow a leader yet.
             still = CheckBody(
@@ -132,13 +132,15 @@ class ClusterService:
                 ready=False, is_leader=False, checks=(still, self._check_not_draining())
             )
         relearning = (_DISK_RECOVERY_CHECK,) if view.relearning else ()
-        caught_up = _NO_FIRST_ENTRY_CHECK if self._replica.is_founding else _check_caught_up(view)
+        caught_up = (
+            _NO_FIRST_ENTRY_CHECK if self._replica.awaits_first_entry else _check_caught_up(view)
+        )
         checks = (_check_leader_known(view), caught_up, self._check_not_draining(), *relearning)
         ready = all(check.ok for check in checks)
         is_leader = view.role is Role.LEADER and view.leader is not None
         return Readiness(ready, is_leader, checks)
 
-    def starting(self) -> str | None:
+    def describe_startup_progress(self) -> str | None:
         """Describe the node's startup progress in loading and applying its committed log.
 
         Returns:
@@ -198,7 +200,7 @@ class ClusterService:
 
     def _describe_startup_delay(self) -> str | None:
         """Describe what delays startup (loading data, or joining a cluster), or return None."""
-        return self.starting() or self._consensus.view().unformed
+        return self.describe_startup_progress() or self._consensus.view().unformed
 
     def _check_not_draining(self) -> CheckBody:
         detail = "this node takes requests"

@@ -12,7 +12,7 @@ from typing import Final, cast
 
 import msgspec
 
-from gorilla.domain.commands import NoteMembers
+from gorilla.domain.commands import RecordMembers
 from gorilla.domain.events import Event
 from gorilla.domain.limits import RECORDED_MEMBERS_MAX
 from gorilla.service.background import is_set_within
@@ -90,7 +90,7 @@ class EventLog:
         found += self._ring[: count - len(found)]
         return cast("list[Event]", found)
 
-    def wakeup(self) -> asyncio.Future[None]:
+    def wait_for_next_event(self) -> asyncio.Future[None]:
         if self._waiting is None or self._waiting.done():
             self._waiting = asyncio.get_running_loop().create_future()
         return self._waiting
@@ -236,4 +236,4 @@ class MemberRecorder:
         if names == self._replica.table.members:
             return
         deadline_s = asyncio.get_running_loop().time() + PROPOSE_TIMEOUT_S
-        await self._proposals.submit(NoteMembers(view.applied_index, names), deadline_s)
+        await self._proposals.submit(RecordMembers(view.applied_index, names), deadline_s)

@@ -3,9 +3,9 @@
 from typing import Final
 
 from gorilla.service.replication.replica import LockReplica
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.hold_off import HoldOffBody
-from gorilla.wire.times import seconds, timestamp
+from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 _HOLD_OFF_MESSAGE: Final = (
     "After a restore, no lock is granted until {end}, because lost locks may still be in use. An "
@@ -37,10 +37,10 @@ def describe_hold_off(
     if left_ms <= 0:
         return None
     ends_ms = replica.wall_ms() + left_ms
-    end = f"{timestamp(ends_ms)} UTC (in {duration(left_ms / 1_000)})"
+    end = f"{format_timestamp(ends_ms)} UTC (in {format_duration(left_ms / 1_000)})"
     return HoldOffBody(
-        ends_at=timestamp(ends_ms),
+        ends_at=format_timestamp(ends_ms),
         ends_at_ms=ends_ms,
-        remaining=seconds(left_ms),
+        remaining=ms_to_seconds(left_ms),
         sentence=words.format(end=end),
     )

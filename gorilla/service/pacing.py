@@ -10,7 +10,7 @@ from typing import Final, Generic, TypeVar
 from gorilla.service.background import RecurringTimer
 from gorilla.service.time import EventLoop
 
-CHUNK_WEIGHT: Final = 50
+DEFAULT_WEIGHT_PER_CHUNK: Final = 50
 CHUNK_PAUSE_S: Final = 0.02
 
 T = TypeVar("T")
@@ -30,7 +30,7 @@ class ThrottledQueue(Generic[T]):
         loop: EventLoop,
         name: str,
         do: Callable[[T], None],
-        chunk_weight: Callable[[], int] = lambda: CHUNK_WEIGHT,
+        chunk_weight: Callable[[], int] = lambda: DEFAULT_WEIGHT_PER_CHUNK,
         pause_s: float = CHUNK_PAUSE_S,
     ) -> None:
         """Process each item with ``do``, which must not raise; ``name`` identifies the task.

@@ -58,7 +58,7 @@ class EventSource(Protocol):
         """
         ...
 
-    def wakeup(self) -> asyncio.Future[None]:
+    def wait_for_next_event(self) -> asyncio.Future[None]:
         """Return a future that resolves when the next event is applied.
 
         All waiting callers share the future. Await it with ``asyncio.wait``, which does not cancel
@@ -88,11 +88,11 @@ class Replica(Protocol):
     An exception from any of these methods stops the node (fail-stop).
     """
 
-    def lead(self, term: int) -> None:
+    def start_leading(self, term: int) -> None:
         """Start the cluster clock: this node leads ``term`` and has applied all earlier terms."""
         ...
 
-    def follow(self) -> None:
+    def stop_leading(self) -> None:
         """Stop the cluster clock, because this node is not the leader."""
         ...
 
@@ -120,10 +120,10 @@ class Replica(Protocol):
         """Preview a log entry that may never be committed, without changing replicated state."""
         ...
 
-    def compose(self, batches: Sequence[bytes]) -> bytes | None:
+    def compose_entry(self, batches: Sequence[bytes]) -> bytes | None:
         """Join batches into one timestamped log entry; return None if there is nothing to write.
 
-        Called on the leader only, after :meth:`lead`, with as many batches as fit one entry, or
+        Called only after :meth:`start_leading`, with as many batches as fit one entry, or
         with none to check whether a pulse (an entry that only advances cluster time) is due. A
         batch that can't be decoded or exceeds a limit is left out of the entry.
         """
@@ -133,7 +133,7 @@ class Replica(Protocol):
         """Return how soon the leader must append a batch; called while any lock has waiters."""
         ...
 
-    def weigh(self, batch: bytes) -> list[tuple[bytes, int]]:
+    def split_by_cost(self, batch: bytes) -> list[tuple[bytes, int]]:
         """Return the batch with its cost, split into parts if it is too costly for one entry."""
         ...
 
@@ -146,11 +146,11 @@ class Replica(Protocol):
         """
         ...
 
-    def pulse_due(self) -> bool:
+    def has_unapplied_expiry(self) -> bool:
         """Return whether something has expired by the leader's clock but not yet in the state."""
         ...
 
-    def next_pulse_in_s(self) -> float | None:
+    def next_timed_entry_in_s(self) -> float | None:
         """Return seconds until an entry must advance cluster time; None if nothing can expire."""
         ...
 
@@ -158,11 +158,11 @@ class Replica(Protocol):
         """Return cluster time: exact on the leader, and an estimate for display on other nodes."""
         ...
 
-    def chain_at(self, index: int) -> bytes | None:
+    def state_digest_at(self, index: int) -> bytes | None:
         """Return the state digest as of log index ``index``; None if it is no longer retained."""
         ...
 
-    def refused(self, offer: int) -> None:
+    def on_batch_refused(self, offer: int) -> None:
         """Handle the leader's refusal of the batch numbered ``offer``; nothing was appended."""
         ...
 
@@ -175,13 +175,13 @@ class Replica(Protocol):
         ...
 
     def decode(self, chunks: Iterator[bytes]) -> object:
-        """Decode a state for :meth:`adopt`, without changing the current state.
+        """Decode a state for :meth:`install_state`, without changing the current state.
 
         This is slow for a large state. It is the only method that may run in another thread.
         """
         ...
 
-    def adopt(self, index: int, state: object) -> Callable[[], None] | None:
+    def install_state(self, index: int, state: object) -> Callable[[], None] | None:
         """Install a decoded state that was taken at log index ``index``; this is fast.
 
         Returns:
@@ -275,7 +275,7 @@ class Consensus(Protocol):
 
         Returns:
             False if the batch was not sent (no known leader, or no connection to it). True if it
-            may be appended, unless :meth:`Replica.refused` is called for it.
+            may be appended, unless :meth:`Replica.on_batch_refused` is called for it.
 
         """
         ...

@@ -12,7 +12,7 @@ LEASE_CLOCK_ID: Final = getattr(time, "CLOCK_MONOTONIC_RAW", time.CLOCK_MONOTONI
 they run up to 10 % fast for minutes, and a lease would expire while its holder still relies on
 it."""
 
-CLOCK_SLEW_MAX: Final = 1 / 8
+CLOCK_SLEW_FRACTION_MAX: Final = 1 / 8
 """Maximum fraction by which the event loop's clock may run slow; Linux slews it by up to 10 %."""
 
 

@@ -7,12 +7,12 @@ from sqlalchemy import ARRAY, BigInteger, Row, any_, case, desc, func, literal, 
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.audit.records import AuditKind
-from gorilla.service.audit.trail import DONE
+from gorilla.service.audit.trail import OUTCOME_DONE
 from gorilla.service.history.records import HistoryState, Hold
 from gorilla.service.snapshots.archive import (
-    CLOCK_SKEW_MS,
-    FORGET_RUNS,
-    RETIRE_JOB,
+    CLOCK_SKEW_ALLOWANCE_MS,
+    FORGET_RUNS_OPERATION,
+    RETIRE_JOB_OPERATION,
     PostSnapshotHistory,
     RunRemoval,
     StoredSnapshot,
@@ -23,7 +23,12 @@ from gorilla.storage.database import has_table
 from gorilla.storage.history_horizon import DEFAULT_KEEP_ROWS, read_pruning_horizon_ms
 from gorilla.storage.history_search import COLUMN_REVISIONS, hold_columns
 from gorilla.storage.revisions import OUTCOMES_REVISION, SCHEMA_REVISION_SQL
-from gorilla.storage.rows import as_datetime, datetime_to_ms, row_to_record, unescape_for_encoding
+from gorilla.storage.rows import (
+    datetime_to_ms,
+    ms_to_datetime,
+    row_to_record,
+    unescape_for_encoding,
+)
 from gorilla.storage.tables import (
     clusters,
     history_audit as audit,
@@ -40,7 +45,7 @@ HOLDS_SEARCHED_MAX: Final = 1_000_000
 """Maximum number of recent lock holds that are searched for the longest lease timeout."""
 
 _POSSIBLY_APPLIED_OUTCOMES: Final = (
-    DONE,
+    OUTCOME_DONE,
     ProblemCode.OUTCOME_UNKNOWN.value,
     ProblemCode.INTERNAL.value,
 )
@@ -83,9 +88,9 @@ async def read_post_snapshot_history(
     ids = [one for one in ids if own is None or names.get(one, own) == own]
     encoding = str(await connection.scalar(select(func.current_setting("server_encoding"))))
     runs = await _read_job_runs(connection, ids, revision, snapshot.fencing_counter, tokens)
-    from_ms = snapshot.taken_ms - CLOCK_SKEW_MS
+    from_ms = snapshot.taken_ms - CLOCK_SKEW_ALLOWANCE_MS
     acts = await _read_audited_actions(
-        connection, ids, from_ms, (FORGET_RUNS, RETIRE_JOB), REPLAYED_ROWS_MAX
+        connection, ids, from_ms, (FORGET_RUNS_OPERATION, RETIRE_JOB_OPERATION), REPLAYED_ROWS_MAX
     )
     states = (await connection.execute(select(cursors).where(cursors.c.cluster_id.in_(ids)))).all()
     gap = select(gaps).where(gaps.c.cluster_id.in_(ids), gaps.c.last_number > last_event)
@@ -102,7 +107,7 @@ async def read_post_snapshot_history(
         run_removals=[
             RunRemoval(
                 lock=unescape_for_encoding(act.target, encoding),
-                retires=act.operation == RETIRE_JOB,
+                retires=act.operation == RETIRE_JOB_OPERATION,
                 reason=unescape_for_encoding(act.reason, encoding),
                 at_ms=datetime_to_ms(act.first_at),
             )
@@ -152,7 +157,7 @@ async def _read_audited_actions(
         select(audit)
         .where(
             audit.c.cluster_id.in_(ids),
-            audit.c.first_at >= as_datetime(from_ms),
+            audit.c.first_at >= ms_to_datetime(from_ms),
             audit.c.kind == AuditKind.ACT.value,
             audit.c.operation.in_(operations),
             audit.c.outcome.in_(_POSSIBLY_APPLIED_OUTCOMES),

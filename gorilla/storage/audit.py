@@ -19,13 +19,13 @@ from gorilla.storage.history import (
 )
 from gorilla.storage.rows import (
     JsonRowSource,
-    as_datetime,
     escape_for_encoding,
+    ms_to_datetime,
     records_to_json,
     row_to_record,
 )
 from gorilla.storage.tables import history_audit as audit
-from gorilla.wire.names import spellings
+from gorilla.wire.names import unicode_spellings
 
 _AUDIT_ROW_SOURCE: Final = JsonRowSource(audit.c)
 _UPSERT_RECORDS: Final = text(
@@ -80,7 +80,7 @@ class PostgresAudit:
 def _query_conditions(query: AuditQuery, encoding: str) -> "list[ColumnElement[bool]]":
     conditions: list[ColumnElement[bool]] = [audit.c.kind.in_(query.kinds)]
     if AuditKind.DEADLOCK in query.kinds:
-        for prefixes in (spellings(query.prefix), query.seen):
+        for prefixes in (unicode_spellings(query.prefix), query.seen):
             if prefixes is not None:
                 found = (
                     func.starts_with(audit.c.target, escape_for_encoding(p, encoding))
@@ -88,13 +88,13 @@ def _query_conditions(query: AuditQuery, encoding: str) -> "list[ColumnElement[b
                 )
                 conditions.append(or_(audit.c.kind != AuditKind.DEADLOCK, *found))
     if query.from_ms is not None:
-        conditions.append(audit.c.last_at >= as_datetime(query.from_ms))
+        conditions.append(audit.c.last_at >= ms_to_datetime(query.from_ms))
     if query.to_ms is not None:
-        conditions.append(audit.c.first_at <= as_datetime(query.to_ms))
+        conditions.append(audit.c.first_at <= ms_to_datetime(query.to_ms))
     if query.identity is not None:
         conditions.append(audit.c.identity == escape_for_encoding(query.identity, encoding))
     if query.before is not None:
         at_ms, number = query.before
         place = tuple_(audit.c.first_at, audit.c.id)
-        conditions.append(place < tuple_(as_datetime(at_ms), number))
+        conditions.append(place < tuple_(ms_to_datetime(at_ms), number))
     return conditions

@@ -32,10 +32,10 @@ from gorilla.storage.embedded_programs import (
     OWN_SERVER_HINT,
     EmbeddedPostgresError,
     EmbeddedPostgresInUseError,
+    ensure_programs_accessible,
     find_inaccessible_directory,
     find_programs,
     popen_arguments,
-    reachable_programs,
     remove_copied_programs,
     server_account,
     set_owner,
@@ -50,7 +50,7 @@ _PORT: Final = 5432  # only part of the socket file's name: nothing listens on T
 FALLBACK_PARENTS: Final = (Path("/var/lib"), Path("/var/tmp"))  # noqa: S108 - mkdtemp makes what is inside
 """Where a fallback data directory can be created; the first suitable parent is used."""
 
-FALLBACK_PREFIX: Final = "gorilla-embedded-"
+FALLBACK_NAME_PREFIX: Final = "gorilla-embedded-"
 LINK_FILE: Final = "linked-from"
 """The file in a fallback directory that contains the path of the link to it. ``make clean`` removes
 only directories that name its own link."""
@@ -105,8 +105,10 @@ class EmbeddedPostgres:
         try:
             self._set_directory(choose_directory(self._wanted, account, self._parents))
             self._lock = _lock(self.directory / "lock")
-            runs = running_url(self.directory) is not None  # a server of an earlier run
-            self._programs = reachable_programs(programs, self.directory, account, in_use=runs)
+            runs = find_server_url(self.directory) is not None  # a server of an earlier run
+            self._programs = ensure_programs_accessible(
+                programs, self.directory, account, in_use=runs
+            )
             if not runs:
                 self._initialise()
                 self._spawn(self._make_socket_directory())
@@ -252,7 +254,7 @@ class EmbeddedPostgres:
             ) from error
 
 
-def running_url(directory: Path) -> str | None:
+def find_server_url(directory: Path) -> str | None:
     """Return the URL of the server running in ``directory``, or None if none responds."""
     data = directory.resolve() / "data"
     host = _read_socket_directory(data)
@@ -372,7 +374,7 @@ def choose_directory(
 def _remove_stale_link(link: Path) -> None:
     """Remove ``link`` if its fallback data directory is gone or belongs to another checkout."""
     place = link.resolve()
-    if not place.name.startswith(FALLBACK_PREFIX):
+    if not place.name.startswith(FALLBACK_NAME_PREFIX):
         return  # not made here
     recorded = _read_link_path(place)
     if recorded == link:
@@ -395,7 +397,7 @@ def _make_fallback_directory(account: pwd.struct_passwd, parents: Sequence[Path]
     for parent in parents:
         with contextlib.suppress(OSError):  # missing or read-only: the next one is tried
             # mkdtemp creates a private directory atomically, under an unpredictable name.
-            made = Path(tempfile.mkdtemp(prefix=FALLBACK_PREFIX, dir=parent))
+            made = Path(tempfile.mkdtemp(prefix=FALLBACK_NAME_PREFIX, dir=parent))
             made.chmod(0o711)
             # The programs of the server may have to be copied there too.
             if find_inaccessible_directory([made], account) is None and not _is_noexec(made):

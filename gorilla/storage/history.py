@@ -36,8 +36,8 @@ from gorilla.storage.revisions import (
 )
 from gorilla.storage.rows import (
     JsonRowSource,
-    as_datetime,
     datetime_to_ms,
+    ms_to_datetime,
     records_to_json,
     row_to_record,
     unescape_for_encoding,
@@ -197,7 +197,7 @@ class PostgresHistory(Database):
 
     async def begin(self, writer: WriterTerm, start: HistoryStart) -> HistoryState:
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
-            at = as_datetime(start.at_ms)
+            at = ms_to_datetime(start.at_ms)
             values = {
                 "cluster_id": writer.cluster_id,
                 "number": start.number,
@@ -228,7 +228,7 @@ class PostgresHistory(Database):
                 connection,
                 writer,
                 number=changes.last_number,
-                at=as_datetime(changes.last_ms),
+                at=ms_to_datetime(changes.last_ms),
                 holds=holds,
                 waits=waits,
             )
@@ -243,16 +243,16 @@ class PostgresHistory(Database):
                 "cluster_id": writer.cluster_id,
                 "first_number": gap.first_number,
                 "last_number": gap.last_number,
-                "from_at": as_datetime(gap.from_ms),
-                "to_at": as_datetime(gap.to_ms),
+                "from_at": ms_to_datetime(gap.from_ms),
+                "to_at": ms_to_datetime(gap.to_ms),
             }
             await connection.execute(insert(history_gaps).values(values))
             return await _move_cursor(
                 connection,
                 writer,
                 number=gap.last_number,
-                at=as_datetime(gap.to_ms),
-                unsettled_since=as_datetime(since_ms),
+                at=ms_to_datetime(gap.to_ms),
+                unsettled_since=ms_to_datetime(since_ms),
             )
 
     async def open_holds(
@@ -294,8 +294,8 @@ class PostgresHistory(Database):
                 values = {
                     "cluster": writer.cluster_id,
                     "tokens": list(lost),
-                    "now": as_datetime(now_ms),
-                    "since": as_datetime(state.unsettled_ms),
+                    "now": ms_to_datetime(now_ms),
+                    "since": ms_to_datetime(state.unsettled_ms),
                 }
                 await connection.execute(_CLOSE_LOST_HOLDS_SQL, values)
             done = {"unsettled_since": None} if is_done else {}

@@ -37,7 +37,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.audit.records import AuditKind
 from gorilla.service.history.records import (
-    GAPS_MAX,
+    GAPS_PER_QUERY_MAX,
     EndedBy,
     EndedWait,
     EntryKind,
@@ -57,8 +57,8 @@ from gorilla.storage.revisions import (
 )
 from gorilla.storage.rows import (
     UNRESTRICTED_ENCODINGS,
-    as_datetime,
     escape_for_encoding,
+    ms_to_datetime,
     row_to_record,
 )
 from gorilla.storage.tables import (
@@ -70,7 +70,7 @@ from gorilla.storage.tables import (
     history_waits as waits,
     restores,
 )
-from gorilla.wire.names import spellings
+from gorilla.wire.names import unicode_spellings
 
 ANCESTORS_MAX: Final = 8
 """Maximum number of predecessor clusters, linked by restores, that a search includes."""
@@ -260,7 +260,7 @@ async def _read_rows(
         )
         if query.before is not None:
             at_ms, last = query.before
-            wanted = wanted.where(tuple_(began, number) < tuple_(as_datetime(at_ms), last))
+            wanted = wanted.where(tuple_(began, number) < tuple_(ms_to_datetime(at_ms), last))
         few = None
         if prefixes:
             few = await _find_by_name_index(connection, table, part.cluster_id, prefixes)
@@ -277,7 +277,7 @@ async def _read_rows(
             rows += await connection.execute(ordered)
             continue
         # Only long rows can have begun before this time and still have been in progress.
-        recent = began >= as_datetime(from_ms - DURATION_BUCKET_BOUNDS_S[0] * 1_000)
+        recent = began >= ms_to_datetime(from_ms - DURATION_BUCKET_BOUNDS_S[0] * 1_000)
         found = (await connection.execute(ordered.where(recent))).all()
         rows += found
         if len(found) <= query.limit:
@@ -290,10 +290,12 @@ async def _read_rows(
 def _select_long_lasting_rows(wanted: "Select[Any]", table: Table, at_ms: int) -> "Select[Any]":
     """Return a query for long holds or waits, with a separate time range per duration bucket."""
     began, number = _sort_key(table)
-    earliest = [as_datetime(at_ms - length_s * 1_000) for length_s in DURATION_BUCKET_BOUNDS_S[1:]]
+    earliest = [
+        ms_to_datetime(at_ms - length_s * 1_000) for length_s in DURATION_BUCKET_BOUNDS_S[1:]
+    ]
     classes = values(
         column("class", Integer), column("earliest", DateTime(timezone=True)), name="classes"
-    ).data(list(enumerate([*earliest, as_datetime(0)], 1)))
+    ).data(list(enumerate([*earliest, ms_to_datetime(0)], 1)))
     own_class = literal_column(duration_bucket_sql(began.name), Integer)
     found = wanted.where(
         own_class > 0, own_class == classes.c["class"], began >= classes.c.earliest
@@ -314,7 +316,7 @@ def _cluster_conditions(
     """Return SQL conditions for a cluster's rows, excluding rows continued after a restore."""
     conditions = [table.c.cluster_id == part.cluster_id]
     if after:
-        conditions.append(_sort_key(table)[0] < as_datetime(part.until_ms))
+        conditions.append(_sort_key(table)[0] < ms_to_datetime(part.until_ms))
     if after and table is holds:
         # The restore brought the hold back, and its row continues in the later cluster.
         later = holds.alias("later")
@@ -335,16 +337,16 @@ def _time_conditions(
     ended: ColumnElement[Any] = table.c.ended_at
     if part.until_ms:
         # A hold of a lost cluster ended with the cluster, as far as anybody knows.
-        ended = func.coalesce(ended, as_datetime(part.until_ms))
+        ended = func.coalesce(ended, ms_to_datetime(part.until_ms))
     conditions = []
     if query.to_ms is not None:
-        conditions.append(began <= as_datetime(query.to_ms))
+        conditions.append(began <= ms_to_datetime(query.to_ms))
     if query.began_from_ms is not None:
-        conditions.append(began >= as_datetime(query.began_from_ms))
+        conditions.append(began >= ms_to_datetime(query.began_from_ms))
     if query.from_ms is not None:
-        conditions.append(or_(ended.is_(None), ended >= as_datetime(query.from_ms)))
+        conditions.append(or_(ended.is_(None), ended >= ms_to_datetime(query.from_ms)))
     if query.at_ms is not None:
-        at = as_datetime(query.at_ms)
+        at = ms_to_datetime(query.at_ms)
         conditions += [began <= at, or_(ended.is_(None), ended > at)]
     if query.is_ended is not None:
         conditions.append(ended.is_not(None) if query.is_ended else ended.is_(None))
@@ -357,7 +359,7 @@ def _field_conditions(
     """Return conditions for the query's lock, owner, end reason and outcome."""
     conditions: list[ColumnElement[bool]] = []
     if query.resource is not None:
-        names = [escape_for_encoding(one, encoding) for one in spellings(query.resource)]
+        names = [escape_for_encoding(one, encoding) for one in unicode_spellings(query.resource)]
         conditions.append(table.c.resource.in_(names))
     if query.owner is not None:
         conditions.append(table.c.owner == escape_for_encoding(query.owner, encoding))
@@ -374,7 +376,7 @@ def _prefix_conditions(
     """Return conditions for the query's prefix and for the prefixes that the caller may see."""
     conditions: list[ColumnElement[bool]] = []
     if query.prefix:
-        beginnings = [escape_for_encoding(one, encoding) for one in spellings(query.prefix)]
+        beginnings = [escape_for_encoding(one, encoding) for one in unicode_spellings(query.prefix)]
         conditions.append(or_(*(func.starts_with(table.c.resource, one) for one in beginnings)))
     if query.seen is not None:
         seen = [escape_for_encoding(one, encoding) for one in query.seen]
@@ -393,11 +395,11 @@ async def _read_gaps(
     ids = [part.cluster_id for part in lineage]
     wanted = select(history_gaps).where(history_gaps.c.cluster_id.in_(ids))
     if low_ms is not None:
-        wanted = wanted.where(history_gaps.c.to_at >= as_datetime(low_ms))
+        wanted = wanted.where(history_gaps.c.to_at >= ms_to_datetime(low_ms))
     if high_ms is not None:
-        wanted = wanted.where(history_gaps.c.from_at <= as_datetime(high_ms))
+        wanted = wanted.where(history_gaps.c.from_at <= ms_to_datetime(high_ms))
     ordered = wanted.order_by(history_gaps.c.from_at.desc(), history_gaps.c.first_number.desc())
-    rows = (await connection.execute(ordered.limit(GAPS_MAX))).all()
+    rows = (await connection.execute(ordered.limit(GAPS_PER_QUERY_MAX))).all()
     found = [row_to_record(HistoryGap, row) for row in rows]
     found += [
         gap
@@ -405,7 +407,7 @@ async def _read_gaps(
         if (low_ms is None or gap.to_ms >= low_ms) and (high_ms is None or gap.from_ms <= high_ms)
     ]
     found.sort(key=lambda gap: (gap.from_ms, gap.first_number), reverse=True)
-    return tuple(found[:GAPS_MAX])
+    return tuple(found[:GAPS_PER_QUERY_MAX])
 
 
 def _gap_before_restore(
@@ -440,7 +442,7 @@ def _indexed_prefixes(connection: AsyncConnection, query: HistoryQuery, encoding
         return []
     wanted = {
         max(one, seen, key=len)
-        for one in spellings(query.prefix)
+        for one in unicode_spellings(query.prefix)
         for seen in (("",) if query.seen is None else query.seen)
         if one.startswith(seen) or seen.startswith(one)
     }

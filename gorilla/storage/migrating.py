@@ -57,7 +57,7 @@ def upgrade(url: str, revision: str = "head") -> None:
                 "the database was migrated by a later release of Gorilla: there is nothing to "
                 "migrate"
             )
-        if now != head():
+        if now != head_revision():
             _require_suitable_database(connection, parse_url(url), is_new=now is None)
         _run(lambda config: command.upgrade(config, revision), connection)
 
@@ -73,7 +73,7 @@ def downgrade(url: str, revision: str) -> None:
         _run(lambda config: command.downgrade(config, revision), connection)
 
 
-def current(url: str) -> str | None:
+def read_current_revision(url: str) -> str | None:
     """Return the database's schema revision, or None if it was never migrated.
 
     Raises:
@@ -91,10 +91,10 @@ def is_current(url: str) -> bool:
         ArchiveError: The database can't be reached.
 
     """
-    return current(url) == head()
+    return read_current_revision(url) == head_revision()
 
 
-def head() -> str:
+def head_revision() -> str:
     """Return the schema revision of this release."""
     found = _load_migration_scripts().get_current_head()
     assert found is not None, "a release has at least one migration"

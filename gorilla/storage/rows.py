@@ -94,7 +94,7 @@ def _field_name(column: str) -> str:
     return _FIELD_BY_COLUMN.get(column) or re.sub("_at$", "_ms", column)
 
 
-def as_datetime(wall_ms: int) -> datetime:
+def ms_to_datetime(wall_ms: int) -> datetime:
     """Convert milliseconds since 1970 to a datetime, clamped to the supported range."""
     return _EPOCH + min(max(0, wall_ms), _DATETIME_MS_MAX) * _MILLISECOND
 

@@ -15,7 +15,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.snapshots.archive import (
-    SURVIVOR_ID,
+    SURVIVING_MEMBER_SNAPSHOT_ID,
     KnownCluster,
     LoadedSnapshot,
     MaybeStoredError,
@@ -128,7 +128,7 @@ class PostgresSnapshots(Database):
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
             return await read_token_changes(connection, cluster_id, from_ms)
 
-    async def aftermath(
+    async def history_after_snapshot(
         self, snapshot: StoredSnapshot, last_event: int, tokens: Collection[int]
     ) -> PostSnapshotHistory | None:
         async with self._transaction(_BULK_TIMEOUT_S) as connection:
@@ -188,7 +188,7 @@ class PostgresSnapshots(Database):
             turn = text("SELECT pg_advisory_xact_lock(:key)")
             await connection.execute(turn, {"key": RESTORE_LOCK})
             meta = None
-            if snapshot_id is not None and snapshot_id != SURVIVOR_ID:
+            if snapshot_id is not None and snapshot_id != SURVIVING_MEMBER_SNAPSHOT_ID:
                 meta = await _read_metadata(connection, snapshot_id)
             known = [
                 (counter, datetime_to_ms(at)) for counter, at in await connection.execute(counters)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from gorilla.text.shell import command, quoted
+from gorilla.text.shell import shell_join, shell_quote
 
 DISTRIBUTION: Final = "gorilla-lock"
 
@@ -26,7 +26,7 @@ def install_command(extra: str) -> str:
     # Without metadata, this is a checkout that was never installed.
     checkout = f"{Path(__file__).resolve().parents[2]}[{extra}]"
     wanted = list(dict.fromkeys(_find_requirements(declared, extra))) or [checkout]
-    return f"{_pip_install_command()} {command(*wanted)}"
+    return f"{_pip_install_command()} {shell_join(*wanted)}"
 
 
 def _find_requirements(declared: Sequence[str], extra: str) -> Iterator[str]:
@@ -50,7 +50,7 @@ def _pip_install_command() -> str:
     import importlib.util  # noqa: PLC0415 - as above
     import shutil  # noqa: PLC0415
 
-    python = quoted(sys.executable)
+    python = shell_quote(sys.executable)
     if importlib.util.find_spec("pip") is not None:
         return f"{python} -m pip install"
     if shutil.which("uv"):

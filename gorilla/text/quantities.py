@@ -10,7 +10,7 @@ _SHOW_TENTHS_BELOW_S: Final = 9.95
 """Durations below this many seconds are shown with tenths of a second."""
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a length of time in up to two units: ``4.2s``, ``3m 05s``, ``2h 14m``, ``3d 04h``."""
     if seconds < _SHOW_TENTHS_BELOW_S:
         return f"{max(seconds, 0):.1f}s".replace(".0s", "s")
@@ -24,6 +24,6 @@ def duration(seconds: float) -> str:
     return f"{minutes}m {rest:02}s" if minutes else f"{rest}s"
 
 
-def counted(number: int, singular: str, plural: str | None = None) -> str:
+def format_count(number: int, singular: str, plural: str | None = None) -> str:
     """Return a number with its noun: ``1 lock``, ``2 locks``."""
     return f"{number} {singular if number == 1 else plural or singular + 's'}"

@@ -8,7 +8,7 @@ _UNQUOTED_WORD_PATTERN: Final = r"(?a)[\w@+:,./-][\w@%+=:,./-]*"
 _QUOTING_SEGMENT_PATTERN: Final = r"[^'\\]+|(['\\])"
 
 
-def quoted(value: object) -> str:
+def shell_quote(value: object) -> str:
     """Quote ``value`` as one word for any of these shells, escaping invisible characters.
 
     ``shlex.quote`` is not enough: fish reads a backslash between single quotes as an escape, and
@@ -28,9 +28,9 @@ def quoted(value: object) -> str:
     )
 
 
-def command(*words: object) -> str:
+def shell_join(*words: object) -> str:
     """Return a command line with each word quoted."""
-    return " ".join(map(quoted, words))
+    return " ".join(map(shell_quote, words))
 
 
 def _quote_printable(text: str) -> str:

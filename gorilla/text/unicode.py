@@ -29,12 +29,12 @@ class TextError(ValueError):
     """The bytes are not valid text; the message says what they seem to be and what to do."""
 
 
-def has_mark(data: bytes) -> bool:
+def has_byte_order_mark(data: bytes) -> bool:
     """Return whether the bytes begin with a byte-order mark."""
     return any(data.startswith(mark) for mark, _ in _ENCODINGS_BY_BOM)
 
 
-def decoded(data: bytes) -> str:
+def decode_text(data: bytes) -> str:
     """Return the text without a byte-order mark and with Unix line endings.
 
     Raises:
@@ -59,24 +59,24 @@ def decoded(data: bytes) -> str:
     return text.lstrip(_BYTE_ORDER_MARK).replace(f"\n{_BYTE_ORDER_MARK}", "\n")
 
 
-def trimmed(value: str) -> str:
+def trim_whitespace(value: str) -> str:
     """Return a value without surrounding white space and byte-order marks."""
     return value.strip(_TRIMMED_CHARACTERS)
 
 
-def visible(text: str) -> str:
+def escape_invisible(text: str) -> str:
     """Escape characters that are invisible or would control the terminal."""
     if text.isprintable():
         return text
     return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)
 
 
-def visible_lines(text: str) -> str:
+def escape_invisible_in_lines(text: str) -> str:
     """Escape invisible and control characters, except for line breaks."""
-    return "\n".join(map(visible, text.split("\n")))
+    return "\n".join(map(escape_invisible, text.split("\n")))
 
 
-def visible_json(document: str, *, only_ascii: bool = False) -> str:
+def escape_invisible_in_json(document: str, *, only_ascii: bool = False) -> str:
     """Escape invisible characters in JSON, or all non-ASCII ones, without changing its meaning."""
 
     def escaped(found: re.Match[str]) -> str:

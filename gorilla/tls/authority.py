@@ -1,6 +1,6 @@
 """Issues certificates from a new private certificate authority (CA) or an existing one.
 
-If the CA's key is held elsewhere, :func:`request` creates a signing request instead.
+If the CA's key is held elsewhere, :func:`create_signing_request` creates a signing request instead.
 """
 
 import ipaddress
@@ -83,7 +83,7 @@ class CertificateAuthority:
         return cls(loaded, _build_chain(own, found))
 
     @property
-    def trusted(self) -> bytes:
+    def root_certificate(self) -> bytes:
         """The root certificate, which peers and clients must trust (PEM)."""
         return _encode_pem(self._chain[-1:])
 
@@ -141,7 +141,7 @@ class CertificateAuthority:
         return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own.value)
 
 
-def request(name: str, hosts: tuple[str, ...]) -> tuple[bytes, bytes]:
+def create_signing_request(name: str, hosts: tuple[str, ...]) -> tuple[bytes, bytes]:
     """Create a certificate signing request for a server or client, and its private key (PEM)."""
     key = ec.generate_private_key(ec.SECP256R1())
     builder = (
@@ -155,7 +155,7 @@ def request(name: str, hosts: tuple[str, ...]) -> tuple[bytes, bytes]:
     return made.public_bytes(serialization.Encoding.PEM), _encode_private_key(key)
 
 
-def roots(certificates: bytes) -> bytes:
+def extract_root_certificates(certificates: bytes) -> bytes:
     """Return the self-signed root certificates in a PEM file.
 
     Raises:

@@ -35,7 +35,7 @@ class CertificateError(ValueError):
 
 Certificates: TypeAlias = list[x509.Certificate]
 
-Check: TypeAlias = Callable[[x509.Certificate], None]
+CertificateCheck: TypeAlias = Callable[[x509.Certificate], None]
 """A function that raises :class:`CertificateError` if the node can't use a certificate."""
 
 
@@ -60,7 +60,7 @@ class CertificateFiles:
         cert_file: str,
         key_file: str,
         ca_file: str = "",
-        check: Check | None = None,
+        check: CertificateCheck | None = None,
         *,
         now: Callable[[], datetime] = _utc_now,
         is_quiet: bool = False,

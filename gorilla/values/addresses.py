@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from typing_extensions import override
 
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 
 PORT_MAX: Final = 65_535
 HOST_CHARS_MAX: Final = 253
@@ -38,7 +38,7 @@ class Address(NamedTuple):
         return f"{host}:{self.port}"
 
     @property
-    def bindable(self) -> "Address":
+    def bind_address(self) -> "Address":
         """The address to bind, with an IPv4-mapped IPv6 host converted to plain IPv4."""
         number = _parse_ip(self.host)
         return self if number is None or ":" not in self.host else Address(str(number), self.port)
@@ -108,7 +108,7 @@ def parse_configured_address(text: str) -> Address:
         ValueError: As :func:`parse_address`, or the host is invalid; the message has the remedy.
 
     """
-    text = trimmed(text)
+    text = trim_whitespace(text)
     _reject_url_or_whitespace(text, "host:port")
     address = parse_address(text)
     if address.host == ANY_HOST:
@@ -151,7 +151,7 @@ def parse_host(written: str, *, may_be_pattern: bool = False) -> str:
         ValueError: The host is invalid; the message has the remedy.
 
     """
-    text = trimmed(written)
+    text = trim_whitespace(written)
     _reject_url_or_whitespace(text, "only the name or the IP address")
     if _parse_ip(inner := text.removeprefix("[").removesuffix("]")) is not None:
         return inner

@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from gorilla.text.unicode import TextError, decoded, trimmed
+from gorilla.text.unicode import TextError, decode_text, trim_whitespace
 
 FILE_BYTES_MAX: Final = 1 << 20
 """Maximum size of a settings, secret or certificate file. It is four times the size of a bundle of
@@ -52,8 +52,8 @@ def parse_path(written: str | os.PathLike[str]) -> str:
 
     """
     text = os.fspath(written)
-    if text != trimmed(text) and not os.path.lexists(text):
-        text = trimmed(text)
+    if text != trim_whitespace(text) and not os.path.lexists(text):
+        text = trim_whitespace(text)
     if re.fullmatch(r"([\"']).*\1|[“„].*[”“]", text):
         kept = "docker run --env-file keeps them"
         raise ValueError(f"has quotes that are part of the path ({kept}); remove them")
@@ -92,7 +92,7 @@ def looks_like_secret(name: str | os.PathLike[str]) -> bool:
 
     This is a heuristic. It always returns False for a file that exists.
     """
-    text = trimmed(os.fspath(name))
+    text = trim_whitespace(os.fspath(name))
     if os.path.lexists(name) or os.path.lexists(text):
         return False
     return "-----BEGIN" in text or re.fullmatch(_PLAUSIBLE_FILE_NAME_PATTERN, text) is None
@@ -126,7 +126,7 @@ def read_text_file(name: str | Path) -> str:
 
     """
     try:
-        return decoded(read_small_file(name))
+        return decode_text(read_small_file(name))
     except TextError as error:
         raise FileError(name, f"can't be read: it is {error}") from error
 

@@ -7,7 +7,7 @@ releases disagree. So nothing is corrected here: each function returns a sentenc
 import re
 from typing import Final
 
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 
 # The patterns are compiled on use: most programs have no label.
 _UNEXPANDED_VARIABLE_PATTERN: Final = (
@@ -36,7 +36,7 @@ def find_label_warning(text: str) -> str | None:
             f"the label {text!r} looks like a period, but a label is done for good, so the work "
             "runs only once. To repeat the work, state a schedule or a period instead"
         )
-    if text != trimmed(text) or any(map(_is_invisible, text)):
+    if text != trim_whitespace(text) or any(map(_is_invisible, text)):
         return (
             f"the label {text!a} has white space at an end or an invisible character, so it "
             "differs from the label that it looks like, and the work may run again. Remove that "
@@ -50,7 +50,7 @@ def _is_invisible(character: str) -> bool:
     return not character.isprintable() and character not in "\u200c\u200d"
 
 
-def is_pattern(text: str) -> bool:
+def is_glob(text: str) -> bool:
     """Return whether a lock name is written like a shell's pattern: ``gpu/*``, ``gpu/{1..3}``."""
     return re.search(_SHELL_GLOB_PATTERN, text) is not None
 
@@ -64,9 +64,9 @@ def find_lock_name_warning(text: str) -> str | None:
         )
     # The parts of a distinguished name, cn=a,dc=b, belong together.
     is_list = re.search(r"\S[,;\s]+\S", text) and "=" not in text
-    if is_pattern(text) or is_list:
+    if is_glob(text) or is_list:
         return (
-            f"{text!r} is the name of one lock, not a {'pattern' if is_pattern(text) else 'list'}, "
+            f"{text!r} is the name of one lock, not a {'pattern' if is_glob(text) else 'list'}, "
             "so it excludes no holder of another name. Name each lock separately"
         )
     return None

@@ -5,9 +5,9 @@ import re
 from decimal import Decimal
 from typing import Final
 
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 
-EXAMPLES: Final = "use 30, 1.5, 90s, 15m or 1h30m"
+DURATION_FORMAT_HINT: Final = "use 30, 1.5, 90s, 15m or 1h30m"
 
 _UNIT_NAMES_BY_SECONDS: Final = {
     "0.001": "ms msec msecs millisecond milliseconds",
@@ -51,31 +51,31 @@ _AMBIGUOUS_FORMS: Final = (
 """Patterns of ambiguous or invalid durations, each with a hint on what to write instead."""
 
 
-def plain(text: str) -> str:
+def normalize_duration_text(text: str) -> str:
     """Return ``text`` trimmed, with single spaces and plain minus signs."""
-    return " ".join(trimmed(text).translate(_DASH_TRANSLATION).split())
+    return " ".join(trim_whitespace(text).translate(_DASH_TRANSLATION).split())
 
 
-def seconds_of(text: str) -> float:
+def parse_duration_s(text: str) -> float:
     """Parse a duration in seconds: ``30``, ``1.5``, ``90s``, ``1h30m``, ``3m 05s``, ``2 hours``.
 
     Raises:
         ValueError: The text is not a duration, or is ambiguous.
 
     """
-    normalized = plain(text)
+    normalized = normalize_duration_text(text)
     if usual := re.fullmatch(_SIMPLE_DURATION_PATTERN, normalized):
         seconds = float(Decimal(usual[1]) * _SECONDS_BY_UNIT_NAME[usual[2] or "s"])
-    elif remedy := doubt_in(normalized):
+    elif remedy := find_ambiguity_hint(normalized):
         raise ValueError(f"{text!r} is not a length of time: {remedy}")
     else:
         seconds = _parse_seconds(_with_unit_suffixes(normalized))
     if not math.isfinite(seconds):
-        raise ValueError(f"{text!r} is not a length of time; {EXAMPLES}")
+        raise ValueError(f"{text!r} is not a length of time; {DURATION_FORMAT_HINT}")
     return seconds
 
 
-def doubt_in(text: str) -> str:
+def find_ambiguity_hint(text: str) -> str:
     """Return a hint if ``text`` is an ambiguous or negative duration; otherwise return ""."""
     return next((remedy for doubt, remedy in _AMBIGUOUS_FORMS if re.fullmatch(doubt, text)), "")
 

@@ -2,7 +2,7 @@
 
 import re
 
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 
 
 def split_items(*texts: str, beginning: str = "") -> tuple[str, ...]:
@@ -16,5 +16,5 @@ def split_items(*texts: str, beginning: str = "") -> tuple[str, ...]:
     """
     # Match a separator only from its first character, so that a long one is scanned once.
     between = rf"(?i)(?<![\s,;])[\s,;]+(?={beginning})"
-    parts = (re.split(between, trimmed(text).strip(",; \t\r\n")) for text in texts)
-    return tuple(item for part in parts for item in map(trimmed, part) if item)
+    parts = (re.split(between, trim_whitespace(text).strip(",; \t\r\n")) for text in texts)
+    return tuple(item for part in parts for item in map(trim_whitespace, part) if item)

@@ -2,7 +2,7 @@
 
 import re
 
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 
 
 def parse_integer(written: str) -> int:
@@ -13,6 +13,6 @@ def parse_integer(written: str) -> int:
 
     """
     try:
-        return int(re.sub(r"\A#|\.00?\Z", "", trimmed(written)))
+        return int(re.sub(r"\A#|\.00?\Z", "", trim_whitespace(written)))
     except ValueError:
         raise ValueError(f"{written!r} is not a whole number; write only digits") from None

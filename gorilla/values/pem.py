@@ -17,7 +17,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from gorilla.text.unicode import TextError, decoded
+from gorilla.text.unicode import TextError, decode_text
 from gorilla.values.files import FileError, read_small_file
 
 _PEM_BOUNDARY_PATTERN: Final = r"-----(BEGIN|END) ([A-Z0-9 ]+)-----"
@@ -45,7 +45,7 @@ _DER_SIGNATURES: Final = {
 _WRONG_CONTENT_HINTS: Final = {
     "PKCS7": "is PKCS#7; convert it: openssl pkcs7 -print_certs -in FILE (.p7b: add -inform DER)",
     "PKCS12": "is PKCS#12 (.pfx, .p12); convert it: openssl pkcs12 -nodes -in FILE",
-    "(?:NEW )?CERTIFICATE REQUEST": "is a request for one; let your authority sign it",
+    "(?:NEW )?CERTIFICATE REQUEST": "is a request for one; have your CA sign it",
     "OPENSSH PRIVATE KEY": "is a key for SSH",
     _KEY_LABEL_PATTERN: "has a private key; are certificate and key swapped?",
     _CERTIFICATE_LABEL_PATTERN: "has a certificate; name the file of its key",
@@ -211,7 +211,7 @@ def _count_blocks(label_pattern: str, text: str) -> int:
 
 def _decode_without_comments(data: bytes) -> str:
     try:
-        text = decoded(data)
+        text = decode_text(data)
     except TextError:
         text = data.replace(b"\0", b"").decode("latin-1")  # the blocks themselves are ASCII
     if text.startswith("LS0tLS1CRUdJTi"):  # base64-encoded again, as in a Kubernetes secret

@@ -8,7 +8,7 @@ trimmed or split here. An *error* is almost never intended, and is rejected in n
 import re
 from typing import Final
 
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 
 _QUOTED_TEXT_PATTERN: Final = r"([\"']).*\1|[“„‘‚«].*[”“’‘»]"  # noqa: RUF001 - quotes of word processors
 _LIST_HINT: Final = "a comma or semicolon separates nothing here; give only one {} at a time"
@@ -40,7 +40,7 @@ def find_list_warning(text: str, value_kind: str) -> str | None:
 
 
 def _find_padding_or_quotes(text: str) -> str | None:
-    if text != trimmed(text):
+    if text != trim_whitespace(text):
         return "leave out the white space or invisible character at its beginning or end"
     return (
         "leave out the quotes: they are part of it"

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 from gorilla.values.files import FileError, read_text_file
 
 
@@ -16,7 +16,7 @@ def read_secret_file(name: str | Path) -> str:
         FileError: The file can't be read, or is empty.
 
     """
-    secret = trimmed(read_text_file(name))
+    secret = trim_whitespace(read_text_file(name))
     if not secret:
         raise FileError(name, "is empty; write the secret into it")
     return secret
@@ -29,9 +29,9 @@ def parse_token(written: str) -> str:
         ValueError: The token can't be sent in an HTTP header.
 
     """
-    token = trimmed(written)
+    token = trim_whitespace(written)
     if quoted := re.fullmatch(r"([\"'])(.+)\1", token):
-        token = trimmed(quoted[2])
+        token = trim_whitespace(quoted[2])
     token = re.sub(r"(?i)\A(?:Authorization: *)?Bearer +", "", token)
     if not (token and token.isascii() and token.isprintable()):
         raise ValueError("must be printable ASCII characters on one line; copy the token again")

@@ -13,13 +13,13 @@ from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, Milliseconds, Seconds, Ti
 from gorilla.wire.fields import (
     NAME_CHARS_MAX,
     FieldRuleError,
-    ReadBy,
+    ParsedBy,
     parse_json_string,
     parse_wait_ms,
     validate_each,
     validate_prefix_text,
 )
-from gorilla.wire.lock_requests import AskedSeconds
+from gorilla.wire.lock_requests import RequestedSeconds
 from gorilla.wire.policies import OwnerOrPrefix, validate_owner_pattern
 
 GRANTS_MAX: Final = 16
@@ -77,7 +77,7 @@ TokenName = Annotated[
         description="1 to 100 letters, digits, and . _ @ / + - after the first character.",
         examples=["ci-shop"],
     ),
-    ReadBy(parse_token_name),
+    ParsedBy(parse_token_name),
 ]
 Prefix = Annotated[str, Meta(max_length=NAME_CHARS_MAX, pattern=NO_CONTROL_CHARACTERS)]
 Prefixes = Annotated[
@@ -106,7 +106,7 @@ Digest = Annotated[
         "leaves your machine. It must begin with gorilla_ and be hard to guess. Absent: the node "
         "generates one.",
     ),
-    ReadBy(parse_token_digest),
+    ParsedBy(parse_token_digest),
 ]
 
 
@@ -148,7 +148,7 @@ def _validate_patterns(grants: Sequence[GrantBody | _UnvalidatedGrant]) -> None:
 
 
 Grants = Annotated[
-    tuple[GrantBody, ...], Meta(min_length=1, max_length=GRANTS_MAX), ReadBy(parse_grants)
+    tuple[GrantBody, ...], Meta(min_length=1, max_length=GRANTS_MAX), ParsedBy(parse_grants)
 ]
 
 
@@ -157,7 +157,7 @@ class CreateTokenBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields
 
     name: TokenName
     grants: Grants
-    ttl: AskedSeconds | UnsetType = UNSET
+    ttl: RequestedSeconds | UnsetType = UNSET
     """How many seconds the token is valid. If omitted, the token never expires."""
     digest: Digest | UnsetType = UNSET
 
@@ -165,7 +165,7 @@ class CreateTokenBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields
 class RotateTokenBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to replace a token."""
 
-    overlap: Annotated[Seconds, ReadBy(parse_wait_ms)] | UnsetType = UNSET
+    overlap: Annotated[Seconds, ParsedBy(parse_wait_ms)] | UnsetType = UNSET
     """How many seconds the old token stays valid; an hour by default."""
     digest: Digest | UnsetType = UNSET
 

@@ -8,14 +8,14 @@ from typing import TypeVar
 from typing_extensions import override
 
 from gorilla import keep_old_names
-from gorilla.wire.fields import Body, Errors
+from gorilla.wire.fields import Body, ValidationErrors
 
 T = TypeVar("T")
 
 
 def body_parser_for_query(
     query: str, *, is_after_name: bool = False
-) -> Callable[[bytes, Errors], Body]:
+) -> Callable[[bytes, ValidationErrors], Body]:
     """Return a body parser that rejects misplaced input in an otherwise ignored ``query``.
 
     ``is_after_name`` is True if the path ends with the name of a lock.
@@ -35,7 +35,7 @@ class _BodyWithQuery(Body):
 
     __slots__ = ("_query_names",)
 
-    def __init__(self, query: str, body: bytes, errors: Errors, *, is_name: bool) -> None:
+    def __init__(self, query: str, body: bytes, errors: ValidationErrors, *, is_name: bool) -> None:
         """Parse a body; ``is_name`` means that the raw ``query`` looks like part of a lock name."""
         super().__init__(body, errors)
         if is_name:
@@ -55,7 +55,7 @@ class _BodyWithQuery(Body):
     def _reject_if_in_query(self, field: str) -> bool:
         if field not in self._query_names:
             return False
-        self.untaken.pop(field, None)
+        self.unconsumed.pop(field, None)
         self._errors.add(field, "belongs in the JSON body, not in the query")
         return True
 

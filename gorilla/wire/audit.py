@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from gorilla.wire.bodies import Milliseconds, Timestamp, WireBody
-from gorilla.wire.history import CompleteSince
+from gorilla.wire.history import CompleteSinceTimestamp
 
 
 class AuditRecordBody(WireBody, frozen=True, kw_only=True):
@@ -62,5 +62,5 @@ class AuditBody(WireBody, frozen=True, kw_only=True):
     lost: Annotated[int, Meta(ge=0)]
     """The number of records that the responding node had to drop: because the database was down for
     too long or, without a database, to free memory."""
-    complete_since: CompleteSince | UnsetType = UNSET
+    complete_since: CompleteSinceTimestamp | UnsetType = UNSET
     complete_since_ms: Milliseconds | UnsetType | None = UNSET

@@ -1,7 +1,7 @@
 """Request and response bodies, as JSON structs.
 
 The API document is generated from them, and clients encode requests with them. A node parses each
-request field with the rule in its type (``ReadBy``), and reports all invalid fields at once. The
+request field with the rule in its type (``ParsedBy``), and reports all invalid fields at once. The
 string below a field is its description in the API document.
 """
 
@@ -11,7 +11,7 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from gorilla import keep_old_names
-from gorilla.wire.fields import NAME_CHARS_MAX, ReadBy, parse_free_text, parse_owner_field
+from gorilla.wire.fields import NAME_CHARS_MAX, ParsedBy, parse_free_text, parse_owner_field
 
 HOLDERS_MAX: Final = 1_024
 """The largest number of simultaneous holders that a lock's ``limit`` may allow."""
@@ -20,7 +20,7 @@ NO_CONTROL_CHARACTERS = r"^[^\u0000-\u001f\u007f-\u009f]*$"
 
 Name = Annotated[str, Meta(min_length=1, max_length=NAME_CHARS_MAX, pattern=NO_CONTROL_CHARACTERS)]
 Owner = Annotated[
-    Name, Meta(description="Who holds or requests the lock."), ReadBy(parse_owner_field)
+    Name, Meta(description="Who holds or requests the lock."), ParsedBy(parse_owner_field)
 ]
 Resource = Annotated[Name, Meta(description="The name of the lock.")]
 HolderIdentity = Annotated[
@@ -56,14 +56,14 @@ FencingToken = Annotated[
 Seconds = Annotated[
     int | float, Meta(description="Seconds: an integer if whole, otherwise with three decimals.")
 ]
-Mode = Annotated[
+LockMode = Annotated[
     Literal["exclusive", "shared"],
     Meta(
         description="shared: any number of owners may hold the lock at once, as long as all of "
         "them use this mode."
     ),
 ]
-Limit = Annotated[
+HolderLimit = Annotated[
     int,
     Meta(ge=1, le=HOLDERS_MAX, description="The maximum number of simultaneous holders."),
 ]
@@ -78,9 +78,9 @@ Reason = Annotated[
         pattern=NO_CONTROL_CHARACTERS,
         description="The purpose, as free text. It is visible to other callers.",
     ),
-    ReadBy(parse_free_text),
+    ParsedBy(parse_free_text),
 ]
-Repeated = Annotated[
+RepeatedFlag = Annotated[
     bool,
     Meta(
         description="In acquire responses. true: the owner already held the lock, so another job "
@@ -178,16 +178,16 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     expire_at: Timestamp
     expire_at_ms: Milliseconds | UnsetType = UNSET
     fencing_token: FencingToken
-    mode: Mode | UnsetType = UNSET
+    mode: LockMode | UnsetType = UNSET
     """The lock mode; present only if the lock is shared."""
-    limit: Limit | UnsetType = UNSET
+    limit: HolderLimit | UnsetType = UNSET
     """The maximum number of holders; present only if above 1."""
     session: SessionNumber | UnsetType = UNSET
     waited: Seconds | UnsetType = UNSET
     """How many seconds the owner waited for the lock; absent if the owner did not wait."""
     reason: Reason | UnsetType = UNSET
     release_requested: ReleaseRequestBody | UnsetType = UNSET
-    repeated: Repeated | UnsetType = UNSET
+    repeated: RepeatedFlag | UnsetType = UNSET
     checkpoint: Checkpoint | UnsetType = UNSET
     checkpoint_saved_by: Owner | UnsetType = UNSET
     checkpoint_saved_at: Timestamp | UnsetType = UNSET
@@ -218,9 +218,9 @@ class HeldLockBody(WireBody, frozen=True, kw_only=True):
     expire_at: Timestamp
     expire_at_ms: Milliseconds | UnsetType = UNSET
     fencing_token: FencingToken
-    mode: Mode | UnsetType = UNSET
+    mode: LockMode | UnsetType = UNSET
     """The lock mode; present only if the lock is shared."""
-    limit: Limit | UnsetType = UNSET
+    limit: HolderLimit | UnsetType = UNSET
     """The maximum number of holders; present only if above 1."""
     session: SessionNumber | UnsetType = UNSET
     waited: Seconds | UnsetType = UNSET
@@ -251,9 +251,9 @@ class WaiterBody(WireBody, frozen=True, kw_only=True):
     since: Timestamp
     since_ms: Milliseconds | UnsetType = UNSET
     reason: str | None = None
-    mode: Mode | UnsetType = UNSET
+    mode: LockMode | UnsetType = UNSET
     """The requested lock mode; present only if it is shared."""
-    limit: Limit | UnsetType = UNSET
+    limit: HolderLimit | UnsetType = UNSET
     """The maximum number of holders; present only if above 1."""
     session: SessionNumber | UnsetType = UNSET
     resources: tuple[Resource, ...] | UnsetType = UNSET
@@ -308,7 +308,7 @@ class LockStateBody(WireBody, frozen=True, kw_only=True):
     resource: Resource
     held: bool
     """Whether the lock is held."""
-    mode: Mode
+    mode: LockMode
     limit: Annotated[int, Meta(ge=1)]
     """The maximum number of simultaneous holders."""
     holders: tuple[HeldLockBody, ...]

@@ -7,15 +7,15 @@ from msgspec import UNSET, Meta, UnsetType
 from gorilla.wire.bodies import Milliseconds, Timestamp, WireBody
 from gorilla.wire.hold_off import HoldOffBody
 
-Mode = Literal["open", "warn", "enforce"]
+AccessMode = Literal["open", "warn", "enforce"]
 
 
 class AccessHealthBody(WireBody, frozen=True, kw_only=True):
     """The state of access control on the responding node."""
 
-    mode: Mode
+    mode: AccessMode
     """The effective access control mode. In mode open, callers are not authenticated."""
-    setting: Mode
+    setting: AccessMode
     """The configured access.mode. It differs from the effective mode only on a node of release
     0.2.0 whose cluster is at version 1."""
     exposed: bool

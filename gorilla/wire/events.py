@@ -36,11 +36,11 @@ EventNumber = Annotated[
     ),
 ]
 SessionNumber = Annotated[int, Meta(ge=1, description="Public number of its session.")]
-Mode = Annotated[
+LockMode = Annotated[
     Literal["exclusive", "shared"],
     Meta(description="shared: any number may hold it at once. exclusive: at most limit."),
 ]
-Limit = Annotated[
+HolderLimit = Annotated[
     int, Meta(ge=1, description="How many may hold it at once; absent if it is shared.")
 ]
 Reason = Annotated[str, Meta(description="The reason given; absent if there was none.")]
@@ -72,8 +72,8 @@ class AcquiredEventBody(
 ):
     """A lock was granted."""
 
-    mode: Mode
-    limit: Limit | UnsetType = UNSET
+    mode: LockMode
+    limit: HolderLimit | UnsetType = UNSET
     timeout: Seconds | UnsetType = UNSET
     """The duration of the lease in seconds; absent if the hold lasts as long as its session."""
     expire_at: Timestamp | UnsetType = UNSET
@@ -148,8 +148,8 @@ class QueuedEventBody(_LockEventBase, frozen=True, kw_only=True, tag_field="type
 
     ticket: Annotated[int, Meta(ge=1)]
     """The number that identifies the wait; the same for all locks of one request."""
-    mode: Mode
-    limit: Limit | UnsetType = UNSET
+    mode: LockMode
+    limit: HolderLimit | UnsetType = UNSET
     position: Annotated[int, Meta(ge=1)]
     wait: Seconds
     """The maximum number of seconds that the owner will wait, including the time for which its

@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from gorilla import keep_old_names
-from gorilla.text.unicode import TextError, decoded, has_mark
+from gorilla.text.unicode import TextError, decode_text, has_byte_order_mark
 from gorilla.wire.problems import FieldError, InvalidFieldsError, ProblemCode, ProblemError
 
 NAME_CHARS_MAX: Final = 255
@@ -68,13 +68,13 @@ class FieldRuleError(ValueError):
     """A field's value is invalid; the message says what it must be."""
 
 
-class ReadBy(msgspec.Struct, frozen=True):
+class ParsedBy(msgspec.Struct, frozen=True):
     """An ``Annotated`` marker that gives a field type its parser; the last marker applies."""
 
     rule: Callable[[bytes], object]
 
 
-class Errors(list[FieldError]):
+class ValidationErrors(list[FieldError]):
     """The validation errors of a request, collected so that one response can report them all."""
 
     __slots__ = ()
@@ -225,9 +225,9 @@ class Body:
     ``null`` counts as an absent field, unless the field's rule accepts it as a value.
     """
 
-    __slots__ = ("_errors", "content", "untaken")
+    __slots__ = ("_errors", "content", "unconsumed")
 
-    def __init__(self, body: bytes, errors: Errors) -> None:
+    def __init__(self, body: bytes, errors: ValidationErrors) -> None:
         """Split a body into its raw fields.
 
         Args:
@@ -238,7 +238,7 @@ class Body:
             ProblemError: ``invalid_json``.
 
         """
-        self.untaken = _parse_json_object(body)
+        self.unconsumed = _parse_json_object(body)
         """The fields that have not been consumed yet; read-only."""
         self._errors = errors
         self.content = body
@@ -247,15 +247,15 @@ class Body:
     @property
     def is_empty(self) -> bool:
         """Whether every non-null field has been consumed."""
-        return all(raw == _JSON_NULL for raw in self.untaken.values())
+        return all(raw == _JSON_NULL for raw in self.unconsumed.values())
 
     def has(self, field: str) -> bool:
         """Return whether a field is present, not null, and not consumed yet."""
-        return field in self.untaken and self.untaken[field] != _JSON_NULL
+        return field in self.unconsumed and self.unconsumed[field] != _JSON_NULL
 
     def required(self, field: str, rule: Callable[[bytes], T]) -> T | None:
         """Consume a required field; if it is missing or invalid, record that and return None."""
-        raw = self.untaken.pop(field, None)
+        raw = self.unconsumed.pop(field, None)
         value = None if raw is None else self._apply_rule(field, rule, raw)
         if value is None and raw in (None, _JSON_NULL):
             self._errors.add(field, "is required")
@@ -263,14 +263,14 @@ class Body:
 
     def optional(self, field: str, rule: Callable[[bytes], T], default: T) -> T:
         """Consume an optional field; if it is invalid, record that and return the default."""
-        if field not in self.untaken:
+        if field not in self.unconsumed:
             return default
-        value = self._apply_rule(field, rule, self.untaken.pop(field))
+        value = self._apply_rule(field, rule, self.unconsumed.pop(field))
         return default if value is None else value
 
     def finish(self) -> None:
         """Record the unconsumed fields as unknown, and raise if there is any validation error."""
-        for field in self.untaken:
+        for field in self.unconsumed:
             self._errors.add(field, "is not a known field")
         self._errors.raise_if_any()
 
@@ -295,7 +295,7 @@ def _parse_json_object(body: bytes) -> dict[str, msgspec.Raw]:
     try:
         if not body.isascii():
             # PowerShell and Windows editors prepend a byte order mark.
-            body = decoded(body).encode() if has_mark(body) else body
+            body = decode_text(body).encode() if has_byte_order_mark(body) else body
             body.decode()
         return _decode_object(body)
     except msgspec.ValidationError as error:
@@ -316,7 +316,7 @@ class Query:
 
     __slots__ = ("_errors", "_values")
 
-    def __init__(self, values: Mapping[str, list[str]], errors: Errors) -> None:
+    def __init__(self, values: Mapping[str, list[str]], errors: ValidationErrors) -> None:
         """Wrap the decoded parameters, each with all its values."""
         self._values = dict(values)
         self._errors = errors

@@ -12,10 +12,10 @@ from gorilla.wire.bodies import (
     ExitCode,
     FencingToken,
     HolderIdentity,
+    HolderLimit,
     Label,
-    Limit,
+    LockMode,
     Milliseconds,
-    Mode,
     Owner,
     Reason,
     Resource,
@@ -39,10 +39,10 @@ TIME_PATTERN: Final = (
     rf"^{_DATE_PATTERN}T{_HOUR_MINUTE_PATTERN}:[0-5][0-9](?:\.[0-9]{{1,9}})?"
     rf"(?:Z|[+-]{_HOUR_MINUTE_PATTERN})?$"
 )
-PLACE_PATTERN: Final = r"^[0-9]{1,15}\.[0-9]{1,16}$"
+CURSOR_PATTERN: Final = r"^[0-9]{1,15}\.[0-9]{1,16}$"
 
 _TIME_REGEX: Final = re.compile(TIME_PATTERN, re.ASCII)
-_CURSOR_REGEX: Final = re.compile(PLACE_PATTERN, re.ASCII)
+_CURSOR_REGEX: Final = re.compile(CURSOR_PATTERN, re.ASCII)
 _WHOLE_SECOND_TIMESTAMP_CHARS: Final = 19
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -62,8 +62,8 @@ class HoldEntryBody(WireBody, frozen=True, kw_only=True, tag_field="kind", tag="
     grant_missed: bool | UnsetType = UNSET
     """Whether the grant is missing from the history. If so, grantedAt is the earliest time known,
     and mode, limit, session, waited and reason are not known."""
-    mode: Mode | UnsetType = UNSET
-    limit: Limit | UnsetType = UNSET
+    mode: LockMode | UnsetType = UNSET
+    limit: HolderLimit | UnsetType = UNSET
     """The maximum number of holders; present only if above 1."""
     session: SessionNumber | UnsetType = UNSET
     waited: Seconds | UnsetType = UNSET
@@ -127,7 +127,7 @@ class WaitEntryBody(WireBody, frozen=True, kw_only=True, tag_field="kind", tag="
     ]
 
 
-CompleteSince = Annotated[
+CompleteSinceTimestamp = Annotated[
     Timestamp | None,
     Meta(
         description="The records are complete from this time on: earlier ones were never written, "

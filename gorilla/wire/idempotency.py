@@ -5,7 +5,7 @@ from typing import Final
 from gorilla import keep_old_names
 from gorilla.wire.fields import FieldRuleError
 
-HEADER: Final = "Idempotency-Key"
+IDEMPOTENCY_KEY_HEADER: Final = "Idempotency-Key"
 REPLAYED_HEADER: Final = "Idempotency-Replayed"
 
 KEY_CHARS_MAX: Final = 255

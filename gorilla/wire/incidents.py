@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from gorilla.wire.bodies import Milliseconds, Owner, Resource, Timestamp, WireBody
-from gorilla.wire.history import CompleteSince
+from gorilla.wire.history import CompleteSinceTimestamp
 
 IncidentKind = Literal["election", "member_lost", "member_back", "deadlock"]
 
@@ -50,5 +50,5 @@ class IncidentsBody(WireBody, frozen=True, kw_only=True):
     that the responding node observed since it started."""
     detail: str | UnsetType = UNSET
     """Why the database was not available; present only if source is node."""
-    complete_since: CompleteSince | UnsetType = UNSET
+    complete_since: CompleteSinceTimestamp | UnsetType = UNSET
     complete_since_ms: Milliseconds | UnsetType | None = UNSET

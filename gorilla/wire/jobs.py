@@ -18,7 +18,7 @@ from gorilla.wire.bodies import (
     WireBody,
 )
 
-State = Annotated[
+JobStateName = Annotated[
     Literal["missed", "failed", "running", "pending", "ok", "unscheduled"],
     Meta(
         description="missed: a due time and its grace have passed without a run. failed: the run "
@@ -28,7 +28,7 @@ State = Annotated[
         "whether it is on time."
     ),
 ]
-Overrun = Annotated[bool, Meta(description="true: a run is still going at the next due time.")]
+OverrunFlag = Annotated[bool, Meta(description="true: a run is still going at the next due time.")]
 _JobCount = Annotated[int, Meta(ge=0)]
 
 
@@ -42,8 +42,8 @@ class ScheduleBody(WireBody, frozen=True, kw_only=True):
     time_zone: str
     """The time zone that was given when the job was last started."""
     grace: Seconds
-    state: State
-    overrun: Overrun
+    state: JobStateName
+    overrun: OverrunFlag
     due_at: Timestamp
     """The due time that the state field refers to; if several were missed, the first."""
     due_at_ms: Milliseconds
@@ -81,8 +81,8 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     """A job: a lock with a schedule or a run-once label. It has its schedules' worst state."""
 
     resource: Resource
-    state: State
-    overrun: Overrun
+    state: JobStateName
+    overrun: OverrunFlag
     schedules: tuple[ScheduleBody, ...]
     """The job's schedules, worst state first. Replaced schedules come last, and job lists include
     them for 30 days."""

@@ -9,13 +9,13 @@ from gorilla import keep_old_names
 from gorilla.wire.bodies import (
     HOLDERS_MAX,
     NO_CONTROL_CHARACTERS,
+    HolderLimit,
     Label,
-    Limit,
     LockBody,
-    Mode,
+    LockMode,
     Owner,
     Reason,
-    Repeated,
+    RepeatedFlag,
     Resource,
     WireBody,
 )
@@ -24,9 +24,9 @@ from gorilla.wire.fields import (
     NAME_CHARS_MAX,
     NUMBER_STRING_CHARS_MAX,
     TOKEN_CHARS_MAX,
-    Errors,
     FieldRuleError,
-    ReadBy,
+    ParsedBy,
+    ValidationErrors,
     bounded_int,
     json_int_rule,
     one_of,
@@ -41,8 +41,8 @@ from gorilla.wire.fields import (
     validate_name_text,
     validate_printable,
 )
-from gorilla.wire.names import composed, may_fit_in_nfc
-from gorilla.wire.schedules import Expression, StartedAt, TimeZone
+from gorilla.wire.names import may_fit_in_nfc, to_nfc
+from gorilla.wire.schedules import CronExpression, StartedAtTimestamp, TimeZone
 
 RESOURCES_MAX: Final = 64
 """Largest number of locks in one request."""
@@ -85,7 +85,7 @@ def parse_session_id(raw: bytes) -> str:
 
 def validate_label(text: str) -> str:
     """Validate a label and return it in NFC, so that labels that look the same are equal."""
-    return validate_name_text(composed(text) if may_fit_in_nfc(text, NAME_CHARS_MAX) else text)
+    return validate_name_text(to_nfc(text) if may_fit_in_nfc(text, NAME_CHARS_MAX) else text)
 
 
 def parse_resources(raw: bytes) -> tuple[str, ...]:
@@ -97,12 +97,12 @@ def parse_resources(raw: bytes) -> tuple[str, ...]:
     if not 1 <= len(names) <= RESOURCES_MAX:
         raise FieldRuleError(f"must be 1 to {RESOURCES_MAX} names")
     validate_each(names, validate_name_text)
-    if len(set(map(composed, names))) < len(names):
+    if len(set(map(to_nfc, names))) < len(names):
         raise FieldRuleError("must name each lock once")
     return names
 
 
-def compute_slots(mode: str, limit: int, errors: Errors) -> int:
+def compute_slots(mode: str, limit: int, errors: ValidationErrors) -> int:
     """Convert a lock mode and limit to a slot count: the maximum holders, or 0 if shared."""
     if mode != SHARED:
         return limit
@@ -111,7 +111,7 @@ def compute_slots(mode: str, limit: int, errors: Errors) -> int:
     return 0
 
 
-AskedSeconds = Annotated[
+RequestedSeconds = Annotated[
     Annotated[int, Meta(ge=1)]
     | Annotated[float, Meta(gt=0)]
     | Annotated[str, Meta(pattern=_POSITIVE_NUMBER_PATTERN, max_length=NUMBER_STRING_CHARS_MAX)],
@@ -119,9 +119,9 @@ AskedSeconds = Annotated[
         description="Seconds, more than 0; lowered to the cluster's maximum.",
         examples=[30, 1.5, "30"],
     ),
-    ReadBy(parse_timeout_ms),
+    ParsedBy(parse_timeout_ms),
 ]
-Wait = Annotated[
+WaitSeconds = Annotated[
     Annotated[int, Meta(ge=0)]
     | Annotated[float, Meta(ge=0)]
     | Annotated[str, Meta(pattern=_NUMBER_PATTERN, max_length=NUMBER_STRING_CHARS_MAX)],
@@ -130,9 +130,9 @@ Wait = Annotated[
         "Lowered to the cluster's maximum. A client that disconnects leaves the queue.",
         examples=[10],
     ),
-    ReadBy(parse_wait_ms),
+    ParsedBy(parse_wait_ms),
 ]
-KeepPlace = Annotated[
+KeepPlaceSeconds = Annotated[
     Annotated[int, Meta(ge=0, le=KEPT_PLACE_S_MAX)]
     | Annotated[float, Meta(ge=0, le=KEPT_PLACE_S_MAX)]
     | Annotated[str, Meta(pattern=_KEEP_PLACE_SECONDS_PATTERN, max_length=NUMBER_STRING_CHARS_MAX)],
@@ -141,9 +141,9 @@ KeepPlace = Annotated[
         "that the same owner can retry, at any node; 0: the place is given up. Only with wait.",
         examples=[5],
     ),
-    ReadBy(parse_keep_place_ms),
+    ParsedBy(parse_keep_place_ms),
 ]
-Reuse = Annotated[
+ReuseFlag = Annotated[
     bool,
     Meta(
         description="false: a hold or a wait of the same owner counts as another job's, so the "
@@ -151,9 +151,9 @@ Reuse = Annotated[
         "succeeds. Default: true, unless a policy says otherwise or onceFor is given. "
         "Needs cluster version 3.",
     ),
-    ReadBy(parse_json_bool),
+    ParsedBy(parse_json_bool),
 ]
-OnceFor = Annotated[
+RunOnceLabel = Annotated[
     Label,
     Meta(
         description="A label, such as a date: the request is refused with already_done if a hold "
@@ -161,10 +161,10 @@ OnceFor = Annotated[
         "default. Needs cluster version 3.",
         examples=["2025-05-04"],
     ),
-    ReadBy(lambda raw: validate_label(parse_json_string(raw))),
+    ParsedBy(lambda raw: validate_label(parse_json_string(raw))),
 ]
-Grace = Annotated[
-    AskedSeconds,
+GraceSeconds = Annotated[
+    RequestedSeconds,
     Meta(
         description="Seconds after a due time from which a job without a run is missed. Default: "
         "an hour, or half the time to the next due time if that is less.",
@@ -178,7 +178,7 @@ AnyMetadata = Annotated[
         "other value becomes a list with one item.",
         examples=[["build", 7]],
     ),
-    ReadBy(parse_metadata),
+    ParsedBy(parse_metadata),
 ]
 Secret = Annotated[
     str, Meta(min_length=1, max_length=TOKEN_CHARS_MAX, pattern=NO_CONTROL_CHARACTERS)
@@ -186,13 +186,13 @@ Secret = Annotated[
 SessionId = Annotated[
     Secret,
     Meta(description="Id of the owner's session, with which the lock ends."),
-    ReadBy(parse_session_id),
+    ParsedBy(parse_session_id),
 ]
-_RequestedLimit = Annotated[Limit, ReadBy(parse_holder_limit)]
+_RequestedLimit = Annotated[HolderLimit, ParsedBy(parse_holder_limit)]
 _Resources = Annotated[
     tuple[Resource, ...],
     Meta(min_length=1, max_length=RESOURCES_MAX, extra_json_schema={"uniqueItems": True}),
-    ReadBy(parse_resources),
+    ParsedBy(parse_resources),
 ]
 
 ONE_OF_TIMEOUT_AND_SESSION: Final[dict[str, object]] = {
@@ -220,16 +220,16 @@ class _LockRequest(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     """The fields common to all acquire requests."""
 
     owner: Owner
-    timeout: AskedSeconds | UnsetType = UNSET
+    timeout: RequestedSeconds | UnsetType = UNSET
     """The duration of the lease in seconds; optional if session is given."""
     metadata: AnyMetadata = UNSET
-    wait: Wait | UnsetType = UNSET
-    keep_place: KeepPlace | UnsetType = UNSET
-    mode: Annotated[Mode, ReadBy(parse_lock_mode)] | UnsetType = UNSET
+    wait: WaitSeconds | UnsetType = UNSET
+    keep_place: KeepPlaceSeconds | UnsetType = UNSET
+    mode: Annotated[LockMode, ParsedBy(parse_lock_mode)] | UnsetType = UNSET
     limit: _RequestedLimit | UnsetType = UNSET
     session: SessionId | UnsetType = UNSET
     reason: Reason | UnsetType = UNSET
-    reuse: Reuse | UnsetType = UNSET
+    reuse: ReuseFlag | UnsetType = UNSET
 
 
 class AcquireBody(_LockRequest, frozen=True, kw_only=True):
@@ -238,11 +238,11 @@ class AcquireBody(_LockRequest, frozen=True, kw_only=True):
     limit: _RequestedLimit | UnsetType = UNSET
     """The maximum number of simultaneous holders. All requests must give the same limit while the
     lock is held or has waiters. Not allowed with mode shared."""
-    once_for: OnceFor | UnsetType = UNSET
-    schedule: Expression | UnsetType = UNSET
+    once_for: RunOnceLabel | UnsetType = UNSET
+    schedule: CronExpression | UnsetType = UNSET
     time_zone: TimeZone | UnsetType = UNSET
-    started_at: StartedAt | UnsetType = UNSET
-    grace: Grace | UnsetType = UNSET
+    started_at: StartedAtTimestamp | UnsetType = UNSET
+    grace: GraceSeconds | UnsetType = UNSET
 
 
 # kw_only is omitted, so that msgspec puts the class's own field before the inherited ones.
@@ -251,11 +251,11 @@ class AcquireAllBody(_LockRequest, frozen=True):
 
     resources: _Resources
     """The names of the locks, each only once."""
-    once_for: OnceFor | UnsetType = UNSET
-    schedule: Expression | UnsetType = UNSET
+    once_for: RunOnceLabel | UnsetType = UNSET
+    schedule: CronExpression | UnsetType = UNSET
     time_zone: TimeZone | UnsetType = UNSET
-    started_at: StartedAt | UnsetType = UNSET
-    grace: Grace | UnsetType = UNSET
+    started_at: StartedAtTimestamp | UnsetType = UNSET
+    grace: GraceSeconds | UnsetType = UNSET
 
 
 class AcquireAnyBody(_LockRequest, frozen=True):
@@ -268,8 +268,8 @@ class AcquireAnyBody(_LockRequest, frozen=True):
 class ExtendBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to extend a lock, or several that were granted together."""
 
-    timeout: AskedSeconds
-    owner: Annotated[Owner, ReadBy(parse_optional_owner)] | UnsetType | None = UNSET
+    timeout: RequestedSeconds
+    owner: Annotated[Owner, ParsedBy(parse_optional_owner)] | UnsetType | None = UNSET
 
 
 class GroupBody(WireBody, frozen=True, kw_only=True):
@@ -279,7 +279,7 @@ class GroupBody(WireBody, frozen=True, kw_only=True):
     """The group's remaining locks, in the order of the request."""
     group: Annotated[str, Meta(min_length=1)]
     """The secret that authorises extending and releasing the group; extending replaces it."""
-    repeated: Repeated | UnsetType = UNSET
+    repeated: RepeatedFlag | UnsetType = UNSET
 
 
 class AskReleaseBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -308,7 +308,7 @@ class AskedHoldersBody(WireBody, frozen=True, kw_only=True):
 class CheckFencingBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to check whether a fencing token belongs to a current holder."""
 
-    fencing_token: Annotated[int, Meta(ge=1, le=(1 << 53) - 1), ReadBy(parse_fencing_token)]
+    fencing_token: Annotated[int, Meta(ge=1, le=(1 << 53) - 1), ParsedBy(parse_fencing_token)]
     """The fencing token that the protected system received."""
 
 

@@ -7,9 +7,9 @@ from msgspec import UNSET, Meta, UnsetType
 from gorilla.wire.bodies import (
     FencingToken,
     HolderIdentity,
-    Limit,
+    HolderLimit,
+    LockMode,
     Milliseconds,
-    Mode,
     Owner,
     Reason,
     Resource,
@@ -43,9 +43,9 @@ class ExplainedHolderBody(WireBody, frozen=True, kw_only=True):
     remaining: Seconds
     reason: Reason | UnsetType = UNSET
     fencing_token: FencingToken
-    mode: Mode | UnsetType = UNSET
+    mode: LockMode | UnsetType = UNSET
     """The lock mode; present only if the lock is shared."""
-    limit: Limit | UnsetType = UNSET
+    limit: HolderLimit | UnsetType = UNSET
     """The maximum number of holders; present only if above 1."""
     waits_for: tuple[LinkBody, ...]
     """The holder's chain of waits: which lock it waits for, who holds that, and so on."""

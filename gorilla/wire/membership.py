@@ -11,7 +11,7 @@ from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, WireBody
 from gorilla.wire.fields import (
     NAME_CHARS_MAX,
     FieldRuleError,
-    ReadBy,
+    ParsedBy,
     one_of,
     parse_json_string,
     validate_name_text,
@@ -84,7 +84,7 @@ MemberName = Annotated[
         description="1 to 63 letters, digits, - and _; it must begin and end with a letter or "
         "digit.",
     ),
-    ReadBy(parse_member_name),
+    ParsedBy(parse_member_name),
 ]
 MemberKey = Annotated[
     str,
@@ -94,7 +94,7 @@ MemberKey = Annotated[
         pattern=NO_CONTROL_CHARACTERS,
         description="A member's id or its name.",
     ),
-    ReadBy(parse_member_key),
+    ParsedBy(parse_member_key),
 ]
 HostPort = Annotated[
     str,

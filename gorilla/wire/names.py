@@ -4,14 +4,14 @@ from functools import lru_cache
 from typing import Final
 from unicodedata import is_normalized, normalize
 
-ELECTIONS: Final = "elections/"
+ELECTION_LOCK_PREFIX: Final = "elections/"
 """The name prefix of the locks that are used for leader election."""
 
 NFC_COMPOSED_CHARS_MAX: Final = 4
 """The largest number of code points that NFC composes into one."""
 
 
-def composed(name: str) -> str:
+def to_nfc(name: str) -> str:
     """Return a name, or a prefix of one, in NFC."""
     return name if name.isascii() or is_normalized("NFC", name) else _normal_forms(name)[1]
 
@@ -22,7 +22,7 @@ def may_fit_in_nfc(text: str, chars_max: int) -> bool:
     return sum(len(normalize("NFD", character)) for character in text[: most + 1]) <= most
 
 
-def spellings(name: str) -> tuple[str, ...]:
+def unicode_spellings(name: str) -> tuple[str, ...]:
     """Return the Unicode forms under which earlier releases may have stored this name.
 
     These are the name as given, in NFC, and in NFD, which some file systems use; no duplicates.

@@ -10,9 +10,9 @@ from gorilla import keep_old_names
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, WireBody
 from gorilla.wire.fields import (
     Body,
-    Errors,
     FieldRuleError,
-    ReadBy,
+    ParsedBy,
+    ValidationErrors,
     one_of,
     parse_json_string,
     validate_printable,
@@ -72,7 +72,7 @@ class BatchBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True)
     operations: Annotated[
         tuple[OperationBody, ...],
         Meta(min_length=1, max_length=OPERATIONS_MAX),
-        ReadBy(split_operations),
+        ParsedBy(split_operations),
     ]
     """The operations, which run concurrently and in any order."""
 
@@ -123,12 +123,12 @@ class Operation(msgspec.Struct, frozen=True):
     key: str | None
 
 
-class _OperationErrors(Errors):
+class _OperationErrors(ValidationErrors):
     """Adds one operation's validation errors to those of the batch, under a field prefix."""
 
     __slots__ = ("_all", "_name")
 
-    def __init__(self, errors: Errors, name: str) -> None:
+    def __init__(self, errors: ValidationErrors, name: str) -> None:
         super().__init__()
         self._all = errors
         self._name = name
@@ -155,7 +155,7 @@ def _require_json_object(raw: bytes) -> bytes:
     return raw
 
 
-def read_operation(number: int, raw: msgspec.Raw, errors: Errors) -> Operation | None:
+def read_operation(number: int, raw: msgspec.Raw, errors: ValidationErrors) -> Operation | None:
     """Parse one operation; if it is invalid, record its errors and return None.
 
     Args:

@@ -13,13 +13,13 @@ from urllib.parse import quote, unquote
 from gorilla.wire.fields import FieldRuleError, validate_name_text
 from gorilla.wire.times import datetime_to_ms
 
-HEADER: Final = "Gorilla-Outer-Holds"
+OUTER_HOLDS_HEADER: Final = "Gorilla-Outer-Holds"
 
 HOLDS_MAX: Final = 64
-CHARS_MAX: Final = 3_072
+HEADER_CHARS_MAX: Final = 3_072
 """Longest header value; load balancers commonly allow 8 KiB for all headers together."""
 
-NamedHold = tuple[str, int, str]
+HoldReference = tuple[str, int, str]
 """Identifies a hold by its ``resource``, ``fencingToken`` and ``createdAt``. The time distinguishes
 it from a hold with the same fencing token in another cluster."""
 
@@ -33,10 +33,10 @@ _FORMAT_MESSAGE: Final = (
 )
 
 
-def format_outer_holds(holds: Sequence[NamedHold]) -> str:
+def format_outer_holds(holds: Sequence[HoldReference]) -> str:
     """Format ``holds`` as the header value, outermost first; drop the outermost if too long."""
     items = [f"{quote(lock, safe='')};{token};{at}" for lock, token, at in holds[-HOLDS_MAX:]]
-    while len(",".join(items)) > CHARS_MAX:
+    while len(",".join(items)) > HEADER_CHARS_MAX:
         del items[0]
     return ",".join(items)
 
@@ -44,8 +44,10 @@ def format_outer_holds(holds: Sequence[NamedHold]) -> str:
 def parse_outer_holds(text: str) -> tuple[tuple[str, int, int], ...]:
     """Parse the header into each hold's lock, fencing token and grant time (Unix seconds)."""
     items = [item.strip() for item in text.split(",") if item.strip()]
-    if len(text) > CHARS_MAX or len(items) > HOLDS_MAX:
-        raise FieldRuleError(f"must name at most {HOLDS_MAX} holds in {CHARS_MAX} characters")
+    if len(text) > HEADER_CHARS_MAX or len(items) > HOLDS_MAX:
+        raise FieldRuleError(
+            f"must name at most {HOLDS_MAX} holds in {HEADER_CHARS_MAX} characters"
+        )
     return tuple(map(_parse_hold, items))
 
 

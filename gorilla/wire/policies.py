@@ -15,13 +15,13 @@ from gorilla.wire.bodies import (
 from gorilla.wire.fields import (
     NAME_CHARS_MAX,
     FieldRuleError,
-    ReadBy,
+    ParsedBy,
     parse_json_bool,
     parse_timeout_ms,
     validate_each,
     validate_name_text,
 )
-from gorilla.wire.lock_requests import AskedSeconds, parse_holder_limit
+from gorilla.wire.lock_requests import RequestedSeconds, parse_holder_limit
 
 OWNERS_MAX: Final = 64
 """Maximum number of owners that one policy may list."""
@@ -80,36 +80,36 @@ Owners = Annotated[
         description="Owners that may acquire the locks: names, or prefixes of names followed by *.",
         examples=[["deploy-*", "anna"]],
     ),
-    ReadBy(parse_policy_owners),
+    ParsedBy(parse_policy_owners),
 ]
-Holders = Annotated[
+HolderLimit = Annotated[
     int,
     Meta(
         ge=1,
         le=HOLDERS_MAX,
         description="The maximum number of holders of a lock, whatever limit they request.",
     ),
-    ReadBy(parse_holder_limit),
+    ParsedBy(parse_holder_limit),
 ]
 
 
 class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The rules of a policy. An omitted rule does not apply."""
 
-    max_timeout: AskedSeconds | UnsetType = UNSET
+    max_timeout: RequestedSeconds | UnsetType = UNSET
     """The maximum timeout in seconds; a longer timeout is lowered to this value."""
-    max_lifetime: AskedSeconds | UnsetType = UNSET
+    max_lifetime: RequestedSeconds | UnsetType = UNSET
     """The maximum duration of a hold in seconds, including all extensions."""
-    max_wait: AskedSeconds | UnsetType = UNSET
+    max_wait: RequestedSeconds | UnsetType = UNSET
     """The maximum wait in seconds; a longer wait is lowered to this value."""
-    max_holders: Holders | UnsetType = UNSET
-    min_gap: AskedSeconds | UnsetType = UNSET
+    max_holders: HolderLimit | UnsetType = UNSET
+    min_gap: RequestedSeconds | UnsetType = UNSET
     """The shortest time from one grant of a lock to the next (seconds)."""
-    failed_runs_count: Annotated[bool, ReadBy(parse_json_bool)] | UnsetType = UNSET
+    failed_runs_count: Annotated[bool, ParsedBy(parse_json_bool)] | UnsetType = UNSET
     """Whether a hold that was released with outcome failed also starts the minGap delay; true by
     default. Allowed only with minGap."""
     owners: Owners | UnsetType = UNSET
-    reuse: Annotated[bool, ReadBy(parse_json_bool)] | UnsetType = UNSET
+    reuse: Annotated[bool, ParsedBy(parse_json_bool)] | UnsetType = UNSET
     """Whether an owner that acquires a lock again gets its existing hold. If false, every request
     is treated as if it had reuse false. Default: true."""
     lock_delay: (
@@ -117,7 +117,7 @@ class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=T
             Annotated[int, Meta(ge=1, le=LOCK_DELAY_S_MAX)]
             | Annotated[float, Meta(gt=0, le=LOCK_DELAY_S_MAX)]
             | Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,2}(\.[0-9]{1,3})?$")],
-            ReadBy(parse_lock_delay_ms),
+            ParsedBy(parse_lock_delay_ms),
         ]
         | UnsetType
     ) = UNSET
@@ -132,7 +132,7 @@ class PolicyBody(WireBody, frozen=True, kw_only=True):
     max_timeout: Seconds | UnsetType = UNSET
     max_lifetime: Seconds | UnsetType = UNSET
     max_wait: Seconds | UnsetType = UNSET
-    max_holders: Holders | UnsetType = UNSET
+    max_holders: HolderLimit | UnsetType = UNSET
     min_gap: Seconds | UnsetType = UNSET
     failed_runs_count: bool | UnsetType = UNSET
     """Whether failed runs also start the minGap delay; absent means true."""

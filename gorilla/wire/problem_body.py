@@ -6,9 +6,9 @@ from msgspec import UNSET, Meta, UnsetType
 
 from gorilla.wire.bodies import (
     HolderBody,
-    Limit,
+    HolderLimit,
+    LockMode,
     Milliseconds,
-    Mode,
     Owner,
     Resource,
     RunBody,
@@ -27,9 +27,9 @@ class ConflictBody(WireBody, frozen=True, kw_only=True):
 
     resource: Resource
     why: Literal["slots", "upgrade", "downgrade", "partly_held", "held_apart", "label"]
-    mode: Mode
+    mode: LockMode
     """The mode in which the lock is held, or requested by its waiters."""
-    limit: Limit | UnsetType = UNSET
+    limit: HolderLimit | UnsetType = UNSET
     """The maximum number of holders, if the mode is exclusive."""
 
 

@@ -8,7 +8,7 @@ from msgspec import UNSET, Meta, UnsetType
 from gorilla.wire.bodies import CheckpointBody, Milliseconds, Resource, RunBody, Timestamp, WireBody
 from gorilla.wire.fields import (
     FieldRuleError,
-    ReadBy,
+    ParsedBy,
     bounded_int,
     json_int_rule,
     parse_compact_json,
@@ -35,15 +35,15 @@ def validate_signal_name(text: str) -> str:
 class SaveCheckpointBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to save the checkpoint of a lock."""
 
-    checkpoint: Annotated[Any, Meta(examples=[{"lastId": 4711}]), ReadBy(parse_compact_json)]
+    checkpoint: Annotated[Any, Meta(examples=[{"lastId": 4711}]), ParsedBy(parse_compact_json)]
     """Any JSON value of at most 4 KiB and 32 levels; null removes the checkpoint."""
     sequence: (
-        Annotated[int, Meta(ge=1, le=SEQUENCE_MAX), ReadBy(json_int_rule(1, SEQUENCE_MAX))]
+        Annotated[int, Meta(ge=1, le=SEQUENCE_MAX), ParsedBy(json_int_rule(1, SEQUENCE_MAX))]
         | UnsetType
     ) = UNSET
     """A number that grows with each save of one hold. A save with a smaller number than an earlier
     save is refused, so a delayed request can't undo a newer save."""
-    release: Annotated[bool, ReadBy(parse_json_bool)] | UnsetType = UNSET
+    release: Annotated[bool, ParsedBy(parse_json_bool)] | UnsetType = UNSET
     """Whether to release the lock atomically with the save."""
 
 

@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from gorilla.wire.fields import FieldRuleError, ReadBy, bounded_int, parse_json_string
+from gorilla.wire.fields import FieldRuleError, ParsedBy, bounded_int, parse_json_string
 
 EXPRESSION_CHARS_MAX: Final = 200
 ZONE_CHARS_MAX: Final = 64
@@ -50,7 +50,7 @@ def _parse_started_at_ms(raw: bytes) -> int:
     return started_ms
 
 
-Expression = Annotated[
+CronExpression = Annotated[
     str,
     Meta(
         min_length=1,
@@ -60,7 +60,7 @@ Expression = Annotated[
         "time has succeeded. Works like onceFor, and excludes it. Needs cluster version 4.",
         examples=["0 22 * * *"],
     ),
-    ReadBy(lambda raw: validate_expression_length(parse_json_string(raw))),
+    ParsedBy(lambda raw: validate_expression_length(parse_json_string(raw))),
 ]
 TimeZone = Annotated[
     str,
@@ -70,9 +70,9 @@ TimeZone = Annotated[
         description="The time zone of schedule, by its IANA name. Default: UTC.",
         examples=["Europe/Berlin"],
     ),
-    ReadBy(_parse_zone_name),
+    ParsedBy(_parse_zone_name),
 ]
-StartedAt = Annotated[
+StartedAtTimestamp = Annotated[
     str,
     Meta(
         min_length=1,
@@ -82,5 +82,5 @@ StartedAt = Annotated[
         "clock. Default: now.",
         examples=["2025-05-04T22:00:01+02:00"],
     ),
-    ReadBy(_parse_started_at_ms),
+    ParsedBy(_parse_started_at_ms),
 ]

@@ -16,14 +16,14 @@ from gorilla.wire.bodies import (
     Timestamp,
     WireBody,
 )
-from gorilla.wire.lock_requests import AnyMetadata, AskedSeconds
+from gorilla.wire.lock_requests import AnyMetadata, RequestedSeconds
 
 
 class OpenSessionBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to open a session."""
 
     owner: Owner
-    ttl: AskedSeconds
+    ttl: RequestedSeconds
     """How long the session lasts after each heartbeat (seconds)."""
     metadata: AnyMetadata = UNSET
 

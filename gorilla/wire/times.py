@@ -24,7 +24,7 @@ def datetime_to_ms(moment: datetime) -> int:
     return (moment - _EPOCH) // timedelta(milliseconds=1)
 
 
-def timestamp(wall_ms: int) -> str:
+def format_timestamp(wall_ms: int) -> str:
     """Format a wall clock time as ``YYYY-MM-DDTHH:MM:SS`` in UTC, rounded down to the second.
 
     Args:
@@ -38,11 +38,11 @@ def timestamp(wall_ms: int) -> str:
 
 
 def datetime_to_timestamp(moment: datetime) -> str:
-    """Format a timezone-aware datetime as :func:`timestamp` does."""
-    return timestamp(datetime_to_ms(moment))
+    """Format a timezone-aware datetime as :func:`format_timestamp` does."""
+    return format_timestamp(datetime_to_ms(moment))
 
 
-def seconds(length_ms: int) -> int | float:
+def ms_to_seconds(length_ms: int) -> int | float:
     """Convert milliseconds to seconds: an integer if whole, else at most three decimals."""
     return length_ms / 1_000 if length_ms % 1_000 else length_ms // 1_000
 

@@ -91,7 +91,7 @@ def test_planted_bug_that_skips_authentication_on_an_empty_node_is_detected():
 @pytest.mark.long
 def test_planted_bug_that_leaves_a_new_cluster_at_an_old_version_is_detected():
     with (
-        replaced(LockReplica, is_founding=False),
+        replaced(LockReplica, awaits_first_entry=False),
         pytest.raises(OperatorLockedOutError, match="upgrade"),
     ):
         run(formation, 1)

@@ -25,11 +25,11 @@ def test_50_workers_share_8_devices_without_violating_an_invariant(seed, has_fau
 
 def turn_reserves_every_lock():
     def claim(state, command):
-        with replaced(Waiter, wants=wants):
+        with replaced(Waiter, competes_for=competes_for):
             return original(state, command)
 
-    original, wants = acquire.claim, Waiter.wants
-    return both(replaced(Waiter, wants=lambda *_: True), replaced(acquire, claim=claim))
+    original, competes_for = acquire.claim, Waiter.competes_for
+    return both(replaced(Waiter, competes_for=lambda *_: True), replaced(acquire, claim=claim))
 
 
 def first_lock_granted_whichever_is_free():

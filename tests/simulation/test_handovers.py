@@ -132,7 +132,7 @@ def test_an_outgoing_leader_appends_or_refuses_a_deferred_claim(queue, how):
     engine, counts = queue.engine(queue.leader), queue.services(queue.follower).proposals.counts
     resolved = counts.resolved
     if how == "hands over":
-        engine.leave()
+        engine.begin_step_down()
     else:
         later = {"type": "stale", "term": engine.view().term + 1}
         engine.received(queue.engine(queue.third).me.id, later)

@@ -9,7 +9,7 @@ from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.service.jobs import calendar, states, watch
 from gorilla.service.jobs.calendar import Calendar, JobStart
 from gorilla.service.replication import replica
-from gorilla.wire.times import LAST_WALL_MS, timestamp
+from gorilla.wire.times import LAST_WALL_MS, format_timestamp
 from tests.support.scheduled_year import ViolationError, Year
 from tests.support.selection import long, sized
 from tests.support.service.node import on_virtual_time
@@ -18,7 +18,7 @@ from tests.support.service.node import on_virtual_time
 @pytest.fixture(autouse=True)
 def _few_time_marks(monkeypatch):
     """A run that hangs for a day would cost 40,000 entries."""
-    monkeypatch.setattr(replica, "TIME_MARK_INTERVAL_MS", 600_000)
+    monkeypatch.setattr(replica, "TIME_ENTRY_INTERVAL_MS", 600_000)
 
 
 @pytest.mark.parametrize("seed", [1, *map(long, range(2, 21))])
@@ -44,7 +44,7 @@ def label_from_the_day_of_the_start(patch):
 
     def by_day(start, now_ms):
         _, due = resolve(start, now_ms)
-        return f"{timestamp(due.started_wall_ms)[:10]} [{due.expression}]", due
+        return f"{format_timestamp(due.started_wall_ms)[:10]} [{due.expression}]", due
 
     patch.setattr(JobStart, "resolve", by_day)
 
@@ -59,7 +59,7 @@ def zone_is_ignored(patch):
 
 
 def label_is_the_moment_in_every_zone(patch):
-    patch.setattr(calendar, "_EVERY_HOUR", {"2"})
+    patch.setattr(calendar, "_EVERY_HOUR_FIELDS", {"2"})
 
 
 def schedules_share_their_labels(patch):

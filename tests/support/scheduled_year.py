@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from gorilla.domain.table import LockTable
-from gorilla.wire.times import datetime_to_ms, timestamp
+from gorilla.wire.times import datetime_to_ms, format_timestamp
 from tests.support.api.jobs import JobApi
 from tests.support.cron import Line, starts
 from tests.support.domain.builders import reloaded
@@ -292,5 +292,5 @@ class Year:
         at_s = (wall_ms - datetime_to_ms(BEGIN)) / 1_000
         due = due_times(job).get(at_s)
         if due is None:
-            raise ViolationError(f"no due time: {job} at {timestamp(wall_ms)}")
+            raise ViolationError(f"no due time: {job} at {format_timestamp(wall_ms)}")
         return due

@@ -19,14 +19,20 @@ from gorilla.cli.failures import CommandError
 from gorilla.cli.options import json_or_text
 from gorilla.cli.settings import read_config
 from gorilla.cli.terminal.instants import parse_moment
-from gorilla.cli.terminal.times import wire_time
+from gorilla.cli.terminal.times import format_api_timestamp
 from gorilla.client.settings import split_endpoints, validate_endpoint
 from gorilla.config import ConfigError, load_config, read_env_file
 from gorilla.config.database_url import read_database_url
 from gorilla.service.locks.names import find_name_error
-from gorilla.values.lengths import seconds_of
-from gorilla.wire.fields import Body, Errors, FieldRuleError, parse_owner_field, parse_timeout_ms
-from gorilla.wire.names import composed
+from gorilla.values.lengths import parse_duration_s
+from gorilla.wire.fields import (
+    Body,
+    FieldRuleError,
+    ValidationErrors,
+    parse_owner_field,
+    parse_timeout_ms,
+)
+from gorilla.wire.names import to_nfc
 from gorilla.wire.problems import ProblemError
 
 Reader = Callable[[bytes, Path], str]
@@ -67,7 +73,7 @@ def of_command_line(written: bytes, place: Path) -> str:
 
 
 def of_body(written: bytes, _place: Path) -> str:
-    body = Body(written, Errors())
+    body = Body(written, ValidationErrors())
     owner, timeout_ms = (
         body.required("owner", parse_owner_field),
         body.required("timeout", parse_timeout_ms),
@@ -105,12 +111,12 @@ def of_env_value(written: bytes, place: Path) -> str:
 
 def of_name(written: bytes, _place: Path) -> str:
     fault = find_name_error(written.decode())
-    return composed(written.decode()) if fault is None else REFUSED + fault
+    return to_nfc(written.decode()) if fault is None else REFUSED + fault
 
 
 def of_time(written: bytes, _place: Path) -> str:
     moment = parse_moment(written.decode(), NOW)
-    return " to ".join(wire_time(one) for one in moment if one is not None)
+    return " to ".join(format_api_timestamp(one) for one in moment if one is not None)
 
 
 def of_endpoints(written: bytes, _place: Path) -> str:
@@ -127,7 +133,7 @@ READERS: dict[str, Reader] = {
     "address": of_address,
     "database URL": of_database_url,
     "name of a new lock": of_name,
-    "length": lambda written, _: f"{seconds_of(written.decode()):.12g}",
+    "length": lambda written, _: f"{parse_duration_s(written.decode()):.12g}",
     "time": of_time,
     "endpoint": of_endpoints,
     "metadata": lambda written, _: msgspec.json.encode(json_or_text(written.decode())).decode(),

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from gorilla.logs import request_in_log, set_up_logging
+from gorilla.logs import log_request_id, set_up_logging
 
 log = logging.getLogger("gorilla.test")
 
@@ -91,9 +91,9 @@ def test_a_line_has_the_term_and_the_request_that_causes_it(style):
     node = set_up_logging("info", style, "n1", out)
 
     node.term = 12
-    before = request_in_log.set("r-7")
+    before = log_request_id.set("r-7")
     log.info("changed")
-    request_in_log.reset(before)
+    log_request_id.reset(before)
     log.info("later")
 
     first, second = out.getvalue().splitlines()
@@ -112,7 +112,7 @@ def test_switching_the_level_toggles_debug_logging():
 
     for _ in range(2):
         log.debug("detail")
-        node.switch()
+        node.toggle_debug()
         log.debug("more detail")
         logging.getLogger("aiohttp.access").info("GET /")
 

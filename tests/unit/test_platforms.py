@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from gorilla import NO_WINDOWS
+from gorilla import WINDOWS_UNSUPPORTED_MESSAGE
 
 AS_ON_WINDOWS = """
 import asyncio, os, subprocess, sys, tempfile, time  # before they could take it for real
@@ -26,14 +26,14 @@ def python(program, directory=None):
 def test_on_windows_an_import_fails_with_the_reason(module):
     program = f"try:\n import {module}\nexcept ImportError as error:\n print(error)"
 
-    assert python(AS_ON_WINDOWS + program).stdout == f"{NO_WINDOWS}\n"
+    assert python(AS_ON_WINDOWS + program).stdout == f"{WINDOWS_UNSUPPORTED_MESSAGE}\n"
 
 
 @pytest.mark.parametrize(("name", "package"), [("gorilla", "cli"), ("gorillad", "daemon")])
 def test_on_windows_a_program_exits_with_the_reason(name, package):
     ran = python(f"{AS_ON_WINDOWS}from gorilla.{package}.__main__ import main; sys.exit(main())")
 
-    assert (ran.returncode, ran.stderr) == (2, f"{name}: {NO_WINDOWS}\n")
+    assert (ran.returncode, ran.stderr) == (2, f"{name}: {WINDOWS_UNSUPPORTED_MESSAGE}\n")
 
 
 def test_the_pytest_plugin_loads_without_error_on_windows_and_with_an_old_pytest(tmp_path):

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from gorilla.text.shell import command, quoted
+from gorilla.text.shell import shell_join, shell_quote
 from tests.support import needs
 
 WORDS = (
@@ -16,7 +16,7 @@ WORDS = (
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_every_shell_parses_a_quoted_word_back_to_the_original_text(shell, tmp_path):
     done = subprocess.run(
-        [needs.program(shell), "-c", command("printf", "%s\\0", *WORDS)],
+        [needs.program(shell), "-c", shell_join("printf", "%s\\0", *WORDS)],
         capture_output=True,
         env={"HOME": str(tmp_path), "LC_ALL": "C.UTF-8", "PATH": "/usr/bin:/bin"},
         check=True,
@@ -26,5 +26,5 @@ def test_every_shell_parses_a_quoted_word_back_to_the_original_text(shell, tmp_p
 
 
 def test_plain_words_are_not_quoted_and_invisible_characters_are_escaped():
-    assert command("--may", "lock:deploy/", "a b") == "--may lock:deploy/ 'a b'"
-    assert quoted("a\u200cb").isprintable()
+    assert shell_join("--may", "lock:deploy/", "a b") == "--may lock:deploy/ 'a b'"
+    assert shell_quote("a\u200cb").isprintable()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.text.unicode import TextError, decoded, trimmed
+from gorilla.text.unicode import TextError, decode_text, trim_whitespace
 
 TEXT = "größe = 5\nname = 'x'\n"
 
@@ -10,21 +10,21 @@ TEXT = "größe = 5\nname = 'x'\n"
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 def test_text_decodes_identically_in_any_supported_encoding_and_line_ending(encoding, line_end):
-    assert decoded(TEXT.replace("\n", line_end).encode(encoding)) == TEXT
+    assert decode_text(TEXT.replace("\n", line_end).encode(encoding)) == TEXT
 
 
 def test_byte_order_marks_inside_concatenated_files_are_removed():
-    assert decoded(f"\ufeff\ufeff{TEXT}\ufeff{TEXT}".encode()) == TEXT + TEXT
+    assert decode_text(f"\ufeff\ufeff{TEXT}\ufeff{TEXT}".encode()) == TEXT + TEXT
 
 
 @pytest.mark.parametrize("around", ["\ufeff", " \r\n", "\u00a0", "\u200b\n", "\ufeff "])
 def test_trimming_removes_surrounding_invisible_characters(around):
-    assert trimmed(f"{around}a b{around}") == "a b"
+    assert trim_whitespace(f"{around}a b{around}") == "a b"
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
 def test_utf_16_with_a_byte_order_mark_is_decoded_in_either_byte_order(encoding):
-    assert decoded(f"\ufeff{TEXT}".encode(encoding)) == TEXT
+    assert decode_text(f"\ufeff{TEXT}".encode(encoding)) == TEXT
 
 
 @pytest.mark.parametrize(
@@ -37,4 +37,4 @@ def test_utf_16_with_a_byte_order_mark_is_decoded_in_either_byte_order(encoding)
 )
 def test_undecodable_bytes_are_rejected_with_their_likely_encoding(data, told):
     with pytest.raises(TextError, match=told):
-        decoded(data)
+        decode_text(data)

@@ -216,7 +216,9 @@ def _async() -> Iterator[str]:
 
 
 def _settings() -> Iterator[str]:
-    variables = {field: name for name, (field, _) in reversed(settings.VARIABLES.items())}
+    variables = {
+        field: name for name, (field, _) in reversed(settings.ENVIRONMENT_VARIABLES.items())
+    }
     defaults = ClientSettings()
     text, items = split_docstring(inspect.getdoc(ClientSettings) or "")
     rows = (

@@ -8,7 +8,7 @@ import click
 from gorilla.cli.app import root
 from gorilla.cli.failures import Exit
 from gorilla.cli.invocation import PROGRAM
-from gorilla.cli.options import GLOBAL_OPTIONS, Verb
+from gorilla.cli.options import GLOBAL_OPTIONS, LeafCommand
 from tools.docs.commands import commands_of, options_of, paragraphs_of, usage_of
 from tools.docs.markdown import fenced, in_one_line, page_of, table
 
@@ -91,7 +91,7 @@ def _section(command: click.Command, context: click.Context, depth: int) -> Iter
     yield fenced("text", f"{context.command_path} {usage_of(command, context)}")
     yield _options(command.params)
     yield in_one_line(command.epilog or "")
-    if isinstance(command, Verb) and command.examples:
+    if isinstance(command, LeafCommand) and command.examples:
         yield fenced("console", *(f"$ {line}" for line in command.examples))
 
 

@@ -8,7 +8,7 @@ import click
 from gorilla.cli.app import root
 from gorilla.cli.failures import Exit
 from gorilla.cli.invocation import PROGRAM
-from gorilla.cli.options import GLOBAL_OPTIONS, Verb
+from gorilla.cli.options import GLOBAL_OPTIONS, LeafCommand
 from gorilla.daemon.command_line import parser
 from tools.docs.commands import commands_of, options_of, paragraphs_of, usage_of
 from tools.docs.roff import Page
@@ -55,7 +55,7 @@ def _verb(page: Page, command: click.Command, context: click.Context) -> None:
     page.entries(options_of(command.params))
     if command.epilog:
         page.paragraph(command.epilog)
-    if isinstance(command, Verb) and command.examples:
+    if isinstance(command, LeafCommand) and command.examples:
         page.literal(command.examples)
 
 

@@ -8,8 +8,8 @@ from gorilla.api.calls import Call, decode_segment_if_valid
 from gorilla.api.http.responses import Response
 from gorilla.api.problems import problem_for_error
 from gorilla.api.router import parse_query
-from gorilla.logs import request_in_log
-from gorilla.service.audit.trail import DONE, AuditTrail
+from gorilla.logs import log_request_id
+from gorilla.service.audit.trail import OUTCOME_DONE, AuditTrail
 from gorilla.service.errors import AccessError
 from gorilla.wire.problems import ProblemError
 
@@ -27,7 +27,7 @@ them with the reason."""
 async def run_audited(call: Call, trail: AuditTrail) -> Response:
     """Run an authorised call of an audited action, and record its outcome in the audit trail."""
     request_id = call.request.request_id
-    before = request_in_log.set(request_id)
+    before = log_request_id.set(request_id)
     try:
         response = await call.respond()
     except AccessError:
@@ -39,8 +39,8 @@ async def run_audited(call: Call, trail: AuditTrail) -> Response:
             raise
         raise problem from error
     finally:
-        request_in_log.reset(before)
-    _record_action(trail, call, DONE)
+        log_request_id.reset(before)
+    _record_action(trail, call, OUTCOME_DONE)
     return response
 
 

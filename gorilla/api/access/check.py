@@ -23,7 +23,7 @@ from gorilla.service.access.rights import (
 )
 from gorilla.service.errors import AccessError, NotServedError
 from gorilla.tls.names import ClientCertificate, parse_client_certificate
-from gorilla.wire.fields import Errors, FieldRuleError, validate_name_text
+from gorilla.wire.fields import FieldRuleError, ValidationErrors, validate_name_text
 
 # Looking up an enum member costs as much as a function call.
 _SCOPE_LOCK: Final = Scope.LOCK
@@ -98,7 +98,9 @@ class AccessCheck:
     async def _admit_with_forced_enforcement(self, call: Call) -> None:
         credential = read_unique_credential(call)
         if call.route.permission.right is None:
-            call.errors = Errors()  # here a duplicate header counts as a missing credential
+            call.errors = (
+                ValidationErrors()
+            )  # here a duplicate header counts as a missing credential
             if credential is None and not self._is_enforced:
                 return
         identity, _ = await self._authenticate(call, credential, is_enforced=True)
@@ -126,7 +128,7 @@ class AccessCheck:
                 return Identity(error.identity, NO_PERMISSIONS), str(error)
             self._record_refusal(call, error.identity, error, is_enforced=True)
             if credential is not None:
-                await self._slowdown.wait(call.request.address())
+                await self._slowdown.delay_after_failure(call.request.address())
             raise
         except NotServedError:
             if is_enforced:

@@ -32,7 +32,7 @@ class FailedAuthSlowdown:
         self._failed: dict[str, tuple[int, float]] = {}
         self._waiting = 0
 
-    async def wait(self, address: str) -> None:
+    async def delay_after_failure(self, address: str) -> None:
         """Record an invalid token from ``address``, and sleep for the resulting delay.
 
         Raises:

@@ -17,7 +17,12 @@ from gorilla.api.document.schemas import (
 )
 from gorilla.api.parameters import AGE_HEADER, CONSISTENCY_PARAMETER, PATH_PARAMETERS, Parameter
 from gorilla.wire.bodies import WireBody
-from gorilla.wire.idempotency import HEADER, KEY_CHARS_MAX, KEY_PATTERN, REPLAYED_HEADER
+from gorilla.wire.idempotency import (
+    IDEMPOTENCY_KEY_HEADER,
+    KEY_CHARS_MAX,
+    KEY_PATTERN,
+    REPLAYED_HEADER,
+)
 from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import PROBLEMS, ProblemCode
 
@@ -76,7 +81,7 @@ _API_DESCRIPTION: Final = (
 )
 
 _IDEMPOTENCY_KEY_PARAMETER: Final[dict[str, object]] = {
-    "name": HEADER,
+    "name": IDEMPOTENCY_KEY_HEADER,
     "in": "header",
     "required": False,
     "description": "Makes the request safe to repeat: for ten minutes, the same request with the "

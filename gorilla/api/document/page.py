@@ -8,7 +8,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from gorilla.text.shell import quoted
+from gorilla.text.shell import shell_quote
 
 _PAGE_CSS: Final = """
 h1{font-size:20px;line-height:28px}
@@ -232,7 +232,7 @@ def _build_curl_command(method: str, path: str, operation: dict[str, Any]) -> st
         words.append('-H "$AUTH"')
     if "requestBody" in operation:
         example = operation["requestBody"]["content"]["application/json"]["example"]
-        body = quoted(msgspec.json.encode(example).decode())
+        body = shell_quote(msgspec.json.encode(example).decode())
         words += ["-H 'Content-Type: application/json'", f"\\\n    -d {body}"]
     for link in _success_response(operation).get("links", {}).values():
         for name in _SHELL_VARIABLES_BY_PATH_PARAMETER.keys() & link["parameters"]:

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from gorilla.wire.bodies import Mode
+from gorilla.wire.bodies import LockMode
 from gorilla.wire.history import EntryBody
-from gorilla.wire.lock_requests import AskedSeconds, Wait
+from gorilla.wire.lock_requests import RequestedSeconds, WaitSeconds
 
 Schema = dict[str, Any]
 
@@ -114,10 +114,10 @@ def _build_named_schema(name: str, shape: object) -> Schema:
 _SHARED_SCHEMAS: Final[dict[str, Schema]] = {
     name: _build_named_schema(name, shape)
     for name, shape in {
-        "AskedSeconds": AskedSeconds,
-        "AskedWait": Wait,
+        "AskedSeconds": RequestedSeconds,
+        "AskedWait": WaitSeconds,
         "EntryBody": EntryBody,
-        "Mode": Mode,
+        "Mode": LockMode,
     }.items()
 }
 _UNANNOTATED_SHARED_SCHEMAS: Final[dict[str, Schema]] = {

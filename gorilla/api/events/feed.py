@@ -124,7 +124,7 @@ class EventFeed:
         )
 
     @property
-    def watching(self) -> int:
+    def watcher_count(self) -> int:
         """The number of open event streams."""
         return len(self._watchers)
 
@@ -221,29 +221,29 @@ class EventFeed:
             watcher = self._due.popleft()
             watcher.is_due = False
             if watcher.stream.is_open:
-                self._feed(watcher)
+                self._send_pending_events(watcher)
             if self._loop.time() >= until_s:
                 return
         self._is_round_running = False
         self._chunks.clear()
         now_s = self._loop.time()
         self._next_round_s = now_s + min(ROUND_PAUSE_S_MAX, now_s - self._round_s)
-        self._schedule_round()
+        self._schedule_send_round()
 
-    def _schedule_round(self) -> None:
+    def _schedule_send_round(self) -> None:
         """Schedule the next round of sending: soon if events are pending, else on a new event."""
         if self._is_round_scheduled or not self._watchers:
             return
         if self._source.last_number > self._last_round_event_number:
             self._loop.call_at(self._next_round_s, self._begin_send_round)
         else:
-            self._source.wakeup().add_done_callback(self._on_event)
+            self._source.wait_for_next_event().add_done_callback(self._on_event)
         self._is_round_scheduled = True
 
     def _on_event(self, _wakeup: asyncio.Future[None]) -> None:
         self._loop.call_at(self._next_round_s, self._begin_send_round)
 
-    def _feed(self, watcher: Watcher) -> None:
+    def _send_pending_events(self, watcher: Watcher) -> None:
         if watcher.stream.is_full:
             return
         last = self._source.last_number

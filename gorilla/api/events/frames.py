@@ -51,7 +51,7 @@ from gorilla.wire.events import (
     ReleasedEventBody,
     ReleaseRequestedEventBody,
 )
-from gorilla.wire.times import seconds, timestamp
+from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 FRAME_CACHE_SIZE: Final = 8_192
 """Number of cached event frames; older events are encoded again for watchers that need them."""
@@ -196,7 +196,7 @@ def event_body(event: Event) -> EventBody:
     if isinstance(event, MembersChanged):
         return MemberEventBody(
             number=event.number,
-            at=timestamp(event.wall_ms),
+            at=format_timestamp(event.wall_ms),
             at_ms=event.wall_ms,
             members=event.members,
         )
@@ -231,7 +231,7 @@ def _wait_event_body(event: QueuedEvent | LeftEvent) -> EventBody:
         return LeftEventBody(
             **_common_fields(event),
             ticket=event.ticket,
-            waited=seconds(event.waited_ms),
+            waited=ms_to_seconds(event.waited_ms),
             why=why.value,  # type: ignore[arg-type]  # never already_done
             already_done=is_done or UNSET,
         )
@@ -241,7 +241,7 @@ def _wait_event_body(event: QueuedEvent | LeftEvent) -> EventBody:
         mode="exclusive" if event.slots else "shared",
         limit=event.slots or UNSET,
         position=event.position,
-        wait=seconds(event.wait_ms),
+        wait=ms_to_seconds(event.wait_ms),
         blocked_by=event.blocked_by,
         reason=event.reason or UNSET,
         held=UNSET if event.held is None else _blocking_hold_body(event.held),
@@ -252,9 +252,9 @@ def _wait_event_body(event: QueuedEvent | LeftEvent) -> EventBody:
 def _blocking_hold_body(hold: HoldRecord) -> HeldBody:
     return HeldBody(
         owner=hold.holder,
-        since=timestamp(hold.since_wall_ms),
+        since=format_timestamp(hold.since_wall_ms),
         since_ms=hold.since_wall_ms,
-        until=timestamp(hold.until_wall_ms),
+        until=format_timestamp(hold.until_wall_ms),
         until_ms=hold.until_wall_ms,
         reason=hold.reason or UNSET,
     )
@@ -272,7 +272,7 @@ def _hold_event_body(
                 mode="exclusive" if event.slots else "shared",
                 limit=event.slots or UNSET,
                 session=event.session or UNSET,
-                waited=seconds(event.waited_ms),
+                waited=ms_to_seconds(event.waited_ms),
                 ticket=event.ticket or UNSET,
                 once_for=event.label if isinstance(event, AcquiredOnce) else UNSET,
                 reason=event.reason or UNSET,
@@ -282,7 +282,7 @@ def _hold_event_body(
         case Finished():
             return ReleasedEventBody(
                 **common,
-                held=seconds(event.held_ms),
+                held=ms_to_seconds(event.held_ms),
                 outcome="succeeded" if event.succeeded else "failed",
                 exit_code=UNSET if event.exit_code is None else event.exit_code,
                 signal=event.signal or UNSET,
@@ -290,11 +290,13 @@ def _hold_event_body(
             )
         case ReleasedEvent() | Expired():
             shape = ReleasedEventBody if isinstance(event, ReleasedEvent) else ExpiredEventBody
-            return shape(**common, held=seconds(event.held_ms), session=event.session or UNSET)
+            return shape(
+                **common, held=ms_to_seconds(event.held_ms), session=event.session or UNSET
+            )
         case Forced():
             return ForcedEventBody(
                 **common,
-                held=seconds(event.held_ms),
+                held=ms_to_seconds(event.held_ms),
                 reason=event.reason,
                 by=event.by or UNSET,
             )
@@ -307,7 +309,7 @@ def _hold_event_body(
 def _common_fields(event: LockEvent) -> dict[str, Any]:
     return {
         "number": event.number,
-        "at": timestamp(event.wall_ms),
+        "at": format_timestamp(event.wall_ms),
         "at_ms": event.wall_ms,
         "resource": event.lock,
         "owner": owner_of(event.holder),
@@ -320,7 +322,7 @@ def _expiry_fields(event: Acquired | Extended) -> dict[str, Any]:
         return {}
     expires_ms = event.wall_ms + event.ttl_ms
     return {
-        "timeout": seconds(event.ttl_ms),
-        "expire_at": timestamp(expires_ms),
+        "timeout": ms_to_seconds(event.ttl_ms),
+        "expire_at": format_timestamp(expires_ms),
         "expire_at_ms": expires_ms,
     }

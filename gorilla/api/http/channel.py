@@ -97,7 +97,7 @@ class Channel(asyncio.Protocol):
         """Return whether the connection is lost or closing."""
         return self.transport is None or self.transport.is_closing()
 
-    def hung_up(self) -> asyncio.Future[None]:
+    def disconnect_future(self) -> asyncio.Future[None]:
         """Return a future that is done when the connection is lost.
 
         A half-close by the client counts as a disconnect. While reading is paused, a lost

@@ -150,7 +150,7 @@ class Listener:
                 connected.close()
                 gone += 1
             elif self._tls is not None:
-                self._tls.take(connected)
+                self._tls.accept_socket(connected)
                 opened += 1
             else:
                 opened += self._park_or_open(connected)

@@ -56,13 +56,13 @@ class Request(msgspec.Struct):
         """
         self._shedding.check(self._channel, waits=waits)
 
-    def hung_up(self) -> asyncio.Future[None]:
+    def disconnect_future(self) -> asyncio.Future[None]:
         """Return a future, the same on every call, that completes when the client disconnects.
 
         The handler itself is never cancelled. Wait for the future with ``asyncio.wait``, which does
         not cancel it, and for no longer than the request lasts.
         """
-        return self._channel.hung_up()
+        return self._channel.disconnect_future()
 
     def is_disconnected(self) -> bool:
         """Return whether the client's connection is already lost."""

@@ -94,7 +94,7 @@ class HttpServer:
 
     async def close(self, grace_s: float) -> None:
         """Stop listening, give requests in flight ``grace_s`` seconds, then cancel the rest."""
-        self._connections.shedding.send_delayed()
+        self._connections.shedding.send_delayed_refusals()
         if self._listener is not None:
             self._listener.stop()
             self._listener.close()

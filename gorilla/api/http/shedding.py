@@ -27,7 +27,7 @@ from gorilla.api.http.responses import (
 )
 from gorilla.service.background import RecurringTimer
 from gorilla.service.errors import OverloadedError
-from gorilla.service.replication.admission import LIMIT_MIN
+from gorilla.service.replication.admission import ADMISSION_LIMIT_MIN
 from gorilla.service.replication.proposals import Proposals
 from gorilla.wire.cluster import HealthBody
 from gorilla.wire.problems import ProblemCode, ProblemError
@@ -36,11 +36,11 @@ STALE_ACQUIRE_AGE_S: Final = 0.25
 """While clients are timing out, an acquire that has already waited longer than this is refused,
 because its client is likely to time out too."""
 
-DELAY_STEP_S: Final = 1 / 4_000
+REFUSAL_SPACING_S: Final = 1 / 4_000
 """Minimum spacing of delayed 503 responses, which limits sending them to a fifth of one
 processor."""
 
-DELAY_S_MAX: Final = 0.2
+REFUSAL_DELAY_S_MAX: Final = 0.2
 """Longest delay of a 503 response. With a longer one, clients with short timeouts would reconnect,
 which costs more than responding."""
 
@@ -134,7 +134,7 @@ class LoadShedder:
 
         """
         pending, admission = self._proposals.pending, self.admission
-        if pending < LIMIT_MIN:
+        if pending < ADMISSION_LIMIT_MIN:
             return
         now_s = time.monotonic()
         if not admission.has_room(pending, now_s, waits=waits):
@@ -192,12 +192,12 @@ class LoadShedder:
         if not is_early:
             client.write(refusal)
             return
-        self._due_s = min(max(now_s, self._due_s + DELAY_STEP_S), now_s + DELAY_S_MAX)
+        self._due_s = min(max(now_s, self._due_s + REFUSAL_SPACING_S), now_s + REFUSAL_DELAY_S_MAX)
         client.delayed = refusal
         self._delayed.append((self._due_s, client, refusal))
         self._sending.start(self._due_s - now_s)
 
-    def send_delayed(self, until_s: float = float("inf")) -> None:
+    def send_delayed_refusals(self, until_s: float = float("inf")) -> None:
         """Send the refusals that are due by ``until_s`` (loop time); by default all."""
         while self._delayed and self._delayed[0][0] <= until_s:
             _, client, refusal = self._delayed.popleft()
@@ -206,7 +206,7 @@ class LoadShedder:
                 client.write(refusal)
 
     def _send_due_refusals(self) -> None:
-        self.send_delayed(self._loop.time() + REFUSAL_BATCH_WINDOW_S)
+        self.send_delayed_refusals(self._loop.time() + REFUSAL_BATCH_WINDOW_S)
 
 
 def has_hung_up(descriptor: int) -> bool:

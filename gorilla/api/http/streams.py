@@ -104,7 +104,7 @@ class StreamResponse(Response):
         _limit_buffers(channel.transport)
         self._channel = channel
         self._ended = ended = channel.loop.create_future()
-        channel.hung_up().add_done_callback(lambda _: self.end(StreamEndReason.GONE))
+        channel.disconnect_future().add_done_callback(lambda _: self.end(StreamEndReason.GONE))
         why = StreamEndReason.STOPPED
         self._opened(self)
         try:

@@ -82,7 +82,7 @@ class TlsAcceptor:
         self._logged_count = 0
         self._logged_s = float("-inf")
 
-    def take(self, connected: socket.socket) -> None:
+    def accept_socket(self, connected: socket.socket) -> None:
         connections = self._connections
         if connections.count >= connections.limits.connections_max + REFUSED_CONNECTIONS_MAX:
             connected.close()

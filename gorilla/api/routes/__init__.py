@@ -52,11 +52,11 @@ def all_routes(
         None if control is None or audit is None else AuditRoutes(audit, deps.node),
     )
     # The document and batch routes need the list of all routes, including their own.
-    declared = (*first, *DocumentRoutes.declared(), *last, *BatchRoutes.declared())
+    declared = (*first, *DocumentRoutes.declared_routes(), *last, *BatchRoutes.declared_routes())
     documents = DocumentRoutes(declared, deps.version, deps.dashboard)
     batch = BatchRoutes(declared, metrics, access)
-    return (*first, *documents.bound(), *last, *batch.bound())
+    return (*first, *documents.bound_routes(), *last, *batch.bound_routes())
 
 
 def _bind_routes(*subjects: Routes | None) -> tuple[Route, ...]:
-    return tuple(route for one in subjects if one is not None for route in one.bound())
+    return tuple(route for one in subjects if one is not None for route in one.bound_routes())

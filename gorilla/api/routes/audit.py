@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
-    LOOK,
+    LOOK_PERMISSION,
     READ_PROBLEMS,
     Reader,
     RequiredPermission,
@@ -36,7 +36,7 @@ from gorilla.service.audit.records import (
 from gorilla.wire.audit import AuditBody, AuditRecordBody
 from gorilla.wire.history import format_history_cursor
 from gorilla.wire.incidents import IncidentBody, IncidentsBody
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 
 _TIME_RANGE_PARAMETERS: Final = (
     time_parameter(
@@ -110,9 +110,9 @@ class AuditRoutes(Routes):
             node=self._node,
             source="node" if found.local_only_reason else "database",
             detail=found.local_only_reason or UNSET,
-            complete_since=None if page.since_ms is None else timestamp(page.since_ms),
+            complete_since=None if page.since_ms is None else format_timestamp(page.since_ms),
             complete_since_ms=page.since_ms,
-            since=timestamp(trail.began_ms),
+            since=format_timestamp(trail.began_ms),
             since_ms=trail.began_ms,
             lost=trail.lost,
         )
@@ -128,7 +128,7 @@ class IncidentRoutes(Routes):
         "GET",
         "/api/v1/incidents",
         "listIncidents",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             *_TIME_RANGE_PARAMETERS,
             _kind_parameter("Incidents of one kind.", INCIDENT_KINDS),
@@ -155,14 +155,16 @@ class IncidentRoutes(Routes):
         Returns:
             A page of incidents.
         """
-        found = await self._archive.run_query(replace(query, prefix=prefix, seen=call.caller.seen))
+        found = await self._archive.run_query(
+            replace(query, prefix=prefix, seen=call.caller.visible_prefixes)
+        )
         page = found.page
         return IncidentsBody(
             incidents=tuple(map(_incident_body, page.records)),
             cursor=format_history_cursor(page.records[-1].sort_key()) if page.has_more else None,
             source="node" if found.local_only_reason else "database",
             detail=found.local_only_reason or UNSET,
-            complete_since=None if page.since_ms is None else timestamp(page.since_ms),
+            complete_since=None if page.since_ms is None else format_timestamp(page.since_ms),
             complete_since_ms=page.since_ms,
         )
 
@@ -181,9 +183,9 @@ def _record_body(record: AuditRecord) -> AuditRecordBody:
         reason=record.reason or UNSET,
         outcome=record.outcome or UNSET,
         count=record.count,
-        first_at=timestamp(record.first_ms),
+        first_at=format_timestamp(record.first_ms),
         first_at_ms=record.first_ms,
-        last_at=timestamp(record.last_ms),
+        last_at=format_timestamp(record.last_ms),
         last_at_ms=record.last_ms,
     )
 
@@ -202,8 +204,8 @@ def _incident_body(record: AuditRecord) -> IncidentBody:
         owner=record.by if is_deadlock else UNSET,
         holder=record.reason if is_deadlock else UNSET,
         count=record.count,
-        first_at=timestamp(record.first_ms),
+        first_at=format_timestamp(record.first_ms),
         first_at_ms=record.first_ms,
-        last_at=timestamp(record.last_ms),
+        last_at=format_timestamp(record.last_ms),
         last_at_ms=record.last_ms,
     )

@@ -22,7 +22,7 @@ from gorilla.api.http.responses import Response, problem_response
 from gorilla.api.problems import problem_for_error
 from gorilla.api.router import Router, split_target
 from gorilla.domain.access import Right
-from gorilla.wire.idempotency import HEADER, REPLAYED_HEADER
+from gorilla.wire.idempotency import IDEMPOTENCY_KEY_HEADER, REPLAYED_HEADER
 from gorilla.wire.operations import BatchBody, Operation, ResultBody, ResultsBody, read_operation
 from gorilla.wire.problems import FieldError, InvalidFieldsError, ProblemCode, ProblemError
 
@@ -43,7 +43,7 @@ class _OperationCall(Call):
         super().__init__(batch.request, found, path, segments, query)
         self.caller = batch.caller
         self.headers = CIMultiDictProxy(
-            CIMultiDict({} if operation.key is None else {HEADER: operation.key})
+            CIMultiDict({} if operation.key is None else {IDEMPOTENCY_KEY_HEADER: operation.key})
         )
         self.buffered_body = operation.body
 

@@ -8,7 +8,14 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import LOOK, OPERATE, RequiredPermission, Routes, Scope, route
+from gorilla.api.declaration import (
+    LOOK_PERMISSION,
+    OPERATE_PERMISSION,
+    RequiredPermission,
+    Routes,
+    Scope,
+    route,
+)
 from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
 from gorilla.api.parameters import page_size_parameter
 from gorilla.diagnosis.checks import LIMIT_SHARE_WARNING, LimitUsage, NodeReport, diagnose_node
@@ -47,7 +54,7 @@ class ClusterRoutes(Routes):
         self._replica = deps.commands.replica
         self._snapshots = deps.snapshots
 
-    @route("GET", "/api/v1/cluster", "getCluster", LOOK, while_starting=True)
+    @route("GET", "/api/v1/cluster", "getCluster", LOOK_PERMISSION, while_starting=True)
     async def get_cluster(self, _call: Call) -> ClusterBody:
         """Get the cluster's status.
 
@@ -63,7 +70,7 @@ class ClusterRoutes(Routes):
         "GET",
         "/api/v1/snapshots",
         "listSnapshots",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=(page_size_parameter("snapshots"),),
         while_starting=True,
         problems=(Code.ARCHIVE_UNAVAILABLE,),
@@ -105,7 +112,7 @@ class ClusterRoutes(Routes):
             )
             raise ProblemError(Code.OUTCOME_UNKNOWN, detail) from error
 
-    @route("GET", "/api/v1/cluster/findings", "listFindings", LOOK, while_starting=True)
+    @route("GET", "/api/v1/cluster/findings", "listFindings", LOOK_PERMISSION, while_starting=True)
     async def list_findings(self, call: Call) -> FindingsBody:
         """Run the health checks.
 
@@ -124,7 +131,7 @@ class ClusterRoutes(Routes):
             ready=readiness.ready,
             unready=f"{'; '.join(failed)}.",
             figures=dict(self._metric_values()),
-            near_limits=tuple(self._find_nearly_reached_limits(call.caller.seen)),
+            near_limits=tuple(self._find_nearly_reached_limits(call.caller.visible_prefixes)),
         )
         return msgspec.convert(diagnose_node(report), FindingsBody, from_attributes=True)
 

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Annotated, Final
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import LOOK, READ_PROBLEMS, Reader, Routes, route
+from gorilla.api.declaration import LOOK_PERMISSION, READ_PROBLEMS, Reader, Routes, route
 from gorilla.api.events.feed import EventFeed
 from gorilla.api.events.frames import EventFilter
 from gorilla.api.http.responses import Response
@@ -20,7 +20,7 @@ from gorilla.wire.events import (
     parse_event_number,
     parse_event_types,
 )
-from gorilla.wire.names import spellings
+from gorilla.wire.names import unicode_spellings
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -51,7 +51,7 @@ class EventRoutes(Routes):
         "GET",
         "/api/v1/events",
         "watchEvents",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             name_parameter("owner", "Only holds and waits of this owner."),
@@ -102,10 +102,10 @@ class EventRoutes(Routes):
             A stream of events.
         """
         wanted = EventFilter(
-            prefix=spellings(prefix) if prefix else "",
+            prefix=unicode_spellings(prefix) if prefix else "",
             owner=owner or "",
             types=types,
-            visible_prefixes=call.caller.seen,
+            visible_prefixes=call.caller.visible_prefixes,
         )
         self._feed.require_capacity()
         start = await self._feed.events.start(after)
@@ -113,7 +113,7 @@ class EventRoutes(Routes):
 
         def opened(stream: StreamResponse) -> None:
             self._feed.open(stream, wanted, start)
-            cancel.append(call.caller.on_end(lambda: stream.end(StreamEndReason.STOPPED)))
+            cancel.append(call.caller.on_invalidated(lambda: stream.end(StreamEndReason.STOPPED)))
 
         def closed(stream: StreamResponse, why: StreamEndReason) -> None:
             for each in cancel:

@@ -8,7 +8,7 @@ from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.presentation import group_body
 from gorilla.api.run_outcomes import OUTCOME_PARAMETERS, parse_outcome_leniently
 from gorilla.domain.access import Right
-from gorilla.domain.commands import Ending
+from gorilla.domain.commands import WorkOutcome
 from gorilla.domain.outcomes import NotFound, ReleasedAll, RenewedAll
 from gorilla.service.access.rights import UNRESTRICTED_CALLER, Caller
 from gorilla.service.replication.submission import IdempotencyKey
@@ -70,7 +70,7 @@ class GroupRoutes(Routes):
         call: Call,
         group: str,
         key: IdempotencyKey | None,
-        ending: Annotated[Ending | None, Reader(parse_outcome_leniently)],
+        ending: Annotated[WorkOutcome | None, Reader(parse_outcome_leniently)],
     ) -> None:
         """Release several locks at once.
 

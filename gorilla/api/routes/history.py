@@ -5,7 +5,7 @@ from typing import Annotated, Final
 from msgspec import UNSET
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import LOOK, READ_PROBLEMS, Reader, Routes, route
+from gorilla.api.declaration import LOOK_PERMISSION, READ_PROBLEMS, Reader, Routes, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.parameters import (
     PREFIX_PARAMETER,
@@ -17,7 +17,7 @@ from gorilla.api.parameters import (
 )
 from gorilla.api.presentation import truncate_requester
 from gorilla.service.errors import ArchiveNotConfiguredError
-from gorilla.service.history.queries import NOT_CONFIGURED, HistoryResult
+from gorilla.service.history.queries import NOT_CONFIGURED_MESSAGE, HistoryResult
 from gorilla.service.history.records import (
     EndedBy,
     EndedWait,
@@ -36,7 +36,7 @@ from gorilla.wire.history import (
 )
 from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.results import FAILED, SUCCEEDED
-from gorilla.wire.times import seconds, timestamp
+from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 _ENDED_NO: Final = "no"
 _ENDED_YES: Final = "yes"
@@ -51,7 +51,7 @@ async def _parse_history_query(call: Call) -> HistoryQuery:
         resource=call.parameter("resource"),
         owner=call.parameter("owner"),
         prefix=call.parameter("prefix"),
-        seen=call.caller.seen,
+        seen=call.caller.visible_prefixes,
         from_ms=from_ms,
         to_ms=to_ms,
         at_ms=call.parameter("at"),
@@ -76,7 +76,7 @@ class HistoryRoutes(Routes):
         "GET",
         "/api/v1/history",
         "listHistory",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             name_parameter("resource", "The lock's name."),
             name_parameter("owner", "Who held the lock, or waited for it."),
@@ -120,7 +120,7 @@ class HistoryRoutes(Routes):
             A page of entries.
         """
         if self._history is None:
-            raise ArchiveNotConfiguredError(NOT_CONFIGURED)
+            raise ArchiveNotConfiguredError(NOT_CONFIGURED_MESSAGE)
         return _history_body(await self._history.run_query(query), query)
 
 
@@ -137,7 +137,7 @@ def _history_body(result: HistoryResult, query: HistoryQuery) -> HistoryBody:
         if complete is None
         else CompleteUpToBody(
             event=complete.number,
-            at=timestamp(complete.at_ms),
+            at=format_timestamp(complete.at_ms),
             at_ms=complete.at_ms,
             behind=complete.behind,
         ),
@@ -156,16 +156,16 @@ def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
         identity=hold.identity or UNSET,
         fencing_token=hold.fencing_token,
         cluster_id=hold.cluster_id,
-        granted_at=timestamp(hold.granted_ms),
+        granted_at=format_timestamp(hold.granted_ms),
         granted_at_ms=hold.granted_ms,
         grant_missed=UNSET if hold.is_grant_known else True,
         mode=UNSET if slots is None else "exclusive" if slots else "shared",
         limit=slots if slots is not None and slots > 1 else UNSET,
         session=hold.session or UNSET,
-        waited=seconds(hold.waited_ms) if hold.waited_ms else UNSET,
+        waited=ms_to_seconds(hold.waited_ms) if hold.waited_ms else UNSET,
         reason=hold.reason or UNSET,
         extensions=hold.extensions,
-        expire_at=UNSET if hold.until_ms is None else timestamp(hold.until_ms),
+        expire_at=UNSET if hold.until_ms is None else format_timestamp(hold.until_ms),
         expire_at_ms=UNSET if hold.until_ms is None else hold.until_ms,
         ended_at=_optional_timestamp(hold.ended_ms),
         ended_at_ms=hold.ended_ms,
@@ -178,8 +178,8 @@ def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
         once_for=hold.once_for or UNSET,
         checkpoint_saved_at=_optional_timestamp(hold.checkpoint_ms) or UNSET,
         checkpoint_saved_at_ms=hold.checkpoint_ms or UNSET,
-        held=UNSET if hold.held_ms is None else seconds(hold.held_ms),
-        last_seen_at=UNSET if seen_ms is None else timestamp(seen_ms),
+        held=UNSET if hold.held_ms is None else ms_to_seconds(hold.held_ms),
+        last_seen_at=UNSET if seen_ms is None else format_timestamp(seen_ms),
         last_seen_at_ms=UNSET if seen_ms is None else seen_ms,
         uncertain=True if at_ms is not None and seen_ms is not None and at_ms > seen_ms else UNSET,
     )
@@ -192,20 +192,20 @@ def _wait_body(wait: EndedWait) -> WaitEntryBody:
         cluster_id=wait.cluster_id,
         number=wait.number,
         ticket=wait.ticket,
-        began_at=timestamp(wait.began_ms),
+        began_at=format_timestamp(wait.began_ms),
         began_at_ms=wait.began_ms,
-        ended_at=timestamp(wait.ended_ms),
+        ended_at=format_timestamp(wait.ended_ms),
         ended_at_ms=wait.ended_ms,
-        waited=seconds(wait.waited_ms),
+        waited=ms_to_seconds(wait.waited_ms),
         why=wait.why.value,  # type: ignore[arg-type]  # the others are recorded as holds
     )
 
 
 def _gap_body(gap: HistoryGap) -> HistoryGapBody:
     return HistoryGapBody(
-        from_=timestamp(gap.from_ms),
+        from_=format_timestamp(gap.from_ms),
         from_ms=gap.from_ms,
-        to=timestamp(gap.to_ms),
+        to=format_timestamp(gap.to_ms),
         to_ms=gap.to_ms,
         from_event=gap.first_number,
         to_event=gap.last_number,
@@ -213,4 +213,4 @@ def _gap_body(gap: HistoryGap) -> HistoryGapBody:
 
 
 def _optional_timestamp(wall_ms: int | None) -> str | None:
-    return None if wall_ms is None else timestamp(wall_ms)
+    return None if wall_ms is None else format_timestamp(wall_ms)

@@ -3,7 +3,7 @@
 import logging
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import OPERATE, WRITE_PROBLEMS, Routes, route
+from gorilla.api.declaration import OPERATE_PERMISSION, WRITE_PROBLEMS, Routes, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.domain.commands import EndHoldOff
 from gorilla.domain.outcomes import Done
@@ -26,7 +26,7 @@ class HoldOffRoutes(Routes):
         "POST",
         "/api/v1/cluster/end-hold-off",
         "endHoldOff",
-        OPERATE,
+        OPERATE_PERMISSION,
         body=EndHoldOffBody,
         example={"owner": "anna", "reason": "all jobs were restarted"},
         problems=(Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
@@ -45,7 +45,7 @@ class HoldOffRoutes(Routes):
             The remaining hold-off.
         """
         # This node may not have applied the finalisation that another node has just confirmed.
-        await self._reads.confirmed_ms()
+        await self._reads.wait_for_linearizable_read()
         done = call.expect_outcome(
             await self._commands.submit_if_supported(EndHoldOff(), key), Done
         )

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
-    LOOK,
-    LOOK_AT_LOCK,
+    LOOK_AT_LOCK_PERMISSION,
+    LOOK_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
     RequiredPermission,
@@ -39,7 +39,7 @@ from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, validate_name_text
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 
 _JOBS_PATH: Final = "/api/v1/jobs"
 _JOB_PATH: Final = f"{_JOBS_PATH}/{{resource}}"
@@ -85,7 +85,7 @@ class JobRoutes(Routes):
         "GET",
         _JOBS_PATH,
         "listJobs",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             choice_parameter(
@@ -126,15 +126,20 @@ class JobRoutes(Routes):
 
         now_ms, age_ms = await self._jobs.read_time(stale=stale)
         call.set_age_header(age_ms, stale=stale)
-        seen = call.caller.seen
+        visible_prefixes = call.caller.visible_prefixes
         page = await self._jobs.page(
-            now_ms, prefix=prefix, limit=limit, seen=seen, is_wanted=is_wanted, after=cursor
+            now_ms,
+            prefix=prefix,
+            limit=limit,
+            visible_prefixes=visible_prefixes,
+            is_wanted=is_wanted,
+            after=cursor,
         )
         last = page.jobs[-1].status if page.has_more else None
         return JobListBody(
-            jobs=await self._jobs.present(page, job_body),
+            jobs=await self._jobs.build_bodies(page, job_body),
             counts=job_counts_body(page.counts),
-            as_of=timestamp(now_ms),
+            as_of=format_timestamp(now_ms),
             as_of_ms=now_ms,
             cursor=None if last is None else f"{last.rank}:{last.runs.lock}",
         )
@@ -143,7 +148,7 @@ class JobRoutes(Routes):
         "GET",
         _JOB_PATH,
         "showJob",
-        LOOK_AT_LOCK,
+        LOOK_AT_LOCK_PERMISSION,
         query=(CONSISTENCY_PARAMETER,),
         problems=(Code.NOT_FOUND, *READ_PROBLEMS),
     )

@@ -16,8 +16,8 @@ from msgspec import UNSET, UnsetType
 from gorilla.api.acquires import AcquireReader, ParsedAcquire
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
-    LOOK,
-    LOOK_AT_LOCK,
+    LOOK_AT_LOCK_PERMISSION,
+    LOOK_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
     Links,
@@ -30,7 +30,7 @@ from gorilla.api.declaration import (
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.parameters import (
     CONSISTENCY_PARAMETER,
-    OUTER_HOLDS,
+    OUTER_HOLDS_HEADER_PARAMETER,
     PERIOD_HEADER_PARAMETER,
     PREFIX_PARAMETER,
     name_parameter,
@@ -50,7 +50,7 @@ from gorilla.api.routes.groups import GROUP_LINKS
 from gorilla.api.run_outcomes import OUTCOME_PARAMETERS, parse_outcome_leniently
 from gorilla.domain import holders
 from gorilla.domain.access import Right
-from gorilla.domain.commands import SHARED, Ending
+from gorilla.domain.commands import SHARED, WorkOutcome
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.explanations import Explanation, filter_visible_links
 from gorilla.domain.outcomes import (
@@ -70,7 +70,7 @@ from gorilla.service.hold_off import describe_hold_off
 from gorilla.service.locks.names import stored_name
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.waits import WaitEnded
-from gorilla.service.replication.heavy_requests import HeavyRequests
+from gorilla.service.replication.heavy_requests import HeavyRequestThrottle
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.bodies import HolderBody, LockBody, LockListBody, LockStateBody
 from gorilla.wire.idempotency import INSTANCE_PREFIX
@@ -126,7 +126,7 @@ class LockRoutes(Routes):
 
     def __init__(self, deps: ApiDependencies) -> None:
         self._locks = deps.locks
-        self._reader = AcquireReader(HeavyRequests(deps.commands))
+        self._reader = AcquireReader(HeavyRequestThrottle(deps.commands))
         self._concerns = deps.overviews.concerns
         self._incidents = None if deps.audit is None else deps.audit.trail.incidents
 
@@ -135,7 +135,7 @@ class LockRoutes(Routes):
         parsed = await self._reader.read(call)
         locks, owner, session = parsed.locks, parsed.holder, parsed.session
         if parsed.wait_ms:
-            parsed.outer = call.header(OUTER_HOLDS.name, parse_outer_holds, ())
+            parsed.outer = call.header(OUTER_HOLDS_HEADER_PARAMETER.name, parse_outer_holds, ())
         if parsed.once_for or parsed.start:
             await self._reader.add_period_or_due_time(call, parsed, self._locks.replica.wall_ms())
         if parsed.reuse is False or not self._locks.allows_reuse(locks):
@@ -144,7 +144,9 @@ class LockRoutes(Routes):
                 parsed.keep_ms = 0  # no later request could resume its place in the queue
         if call.caller is not UNRESTRICTED_CALLER or self._locks.replica.has_tokens:
             identity = call.caller.holder_identity
-            parsed.holder = await self._locks.holder(parsed.holder, identity, locks, session)
+            parsed.holder = await self._locks.resolve_holder(
+                parsed.holder, identity, locks, session
+            )
         for number, lock in enumerate(locks):
             if (error := self._locks.find_name_error_for(lock, parsed.holder)) is None:
                 continue
@@ -159,7 +161,7 @@ class LockRoutes(Routes):
         _LOCK_PATH,
         "acquireLock",
         RequiredPermission(Right.LOCK, Scope.LOCK, stores_identity=True),
-        headers=(OUTER_HOLDS, PERIOD_HEADER_PARAMETER),
+        headers=(OUTER_HOLDS_HEADER_PARAMETER, PERIOD_HEADER_PARAMETER),
         body=AcquireBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={"owner": "worker-1", "timeout": 30, "reuse": False, "metadata": ["build", 7]},
@@ -240,7 +242,7 @@ class LockRoutes(Routes):
         _LOCKS_PATH,
         "acquireLocks",
         RequiredPermission(Right.LOCK, stores_identity=True),
-        headers=(OUTER_HOLDS, PERIOD_HEADER_PARAMETER),
+        headers=(OUTER_HOLDS_HEADER_PARAMETER, PERIOD_HEADER_PARAMETER),
         body=AcquireAllBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={
@@ -280,7 +282,7 @@ class LockRoutes(Routes):
         "/api/v1/any-lock",
         "acquireAnyLock",
         RequiredPermission(Right.LOCK, stores_identity=True),
-        headers=(OUTER_HOLDS,),
+        headers=(OUTER_HOLDS_HEADER_PARAMETER,),
         body=AcquireAnyBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={
@@ -327,7 +329,7 @@ class LockRoutes(Routes):
         resource: str,
         token: str,
         key: IdempotencyKey | None,
-        ending: Annotated[Ending | None, Reader(parse_outcome_leniently)],
+        ending: Annotated[WorkOutcome | None, Reader(parse_outcome_leniently)],
     ) -> None:
         """Release a lock.
 
@@ -373,7 +375,7 @@ class LockRoutes(Routes):
         "GET",
         _LOCKS_PATH,
         "listLocks",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             name_parameter("owner", "Only locks of this owner."),
@@ -400,9 +402,14 @@ class LockRoutes(Routes):
         Returns:
             A page of held locks.
         """
-        seen = call.caller.seen
+        visible_prefixes = call.caller.visible_prefixes
         page = await self._locks.list(
-            prefix=prefix, holder=owner, after=cursor, limit=limit, stale=stale, seen=seen
+            prefix=prefix,
+            holder=owner,
+            after=cursor,
+            limit=limit,
+            stale=stale,
+            visible_prefixes=visible_prefixes,
         )
         call.set_age_header(page.age_ms, stale=stale)
         return LockListBody(locks=tuple(map(held_lock_body, page.leases)), cursor=page.cursor)
@@ -411,7 +418,7 @@ class LockRoutes(Routes):
         "GET",
         _LOCK_PATH,
         "showLock",
-        LOOK_AT_LOCK,
+        LOOK_AT_LOCK_PERMISSION,
         query=(CONSISTENCY_PARAMETER,),
         problems=READ_PROBLEMS,
         common_rank=4,
@@ -433,7 +440,7 @@ class LockRoutes(Routes):
         "GET",
         f"{_LOCK_PATH}/explain",
         "explainLock",
-        LOOK_AT_LOCK,
+        LOOK_AT_LOCK_PERMISSION,
         query=(
             name_parameter("owner", "The waiting owner; default: a new one."),
             CONSISTENCY_PARAMETER,
@@ -482,15 +489,17 @@ class LockRoutes(Routes):
             outer=parsed.outer,
             key=parsed.key,
             # Only waiting requests are watched for a disconnect.
-            hung_up=caller.resolve_when_invalid(request.hung_up()) if parsed.wait_ms else None,
+            hung_up=caller.resolve_when_invalid(request.disconnect_future())
+            if parsed.wait_ms
+            else None,
             is_gone=request.is_disconnected,
         )
         if caller is UNRESTRICTED_CALLER:
             outcome: object = await acquiring
         else:
             outcome = await self._run_within_quota(caller, parsed, acquiring)
-            if caller.is_over:
-                await self._locks.take_back(outcome, parsed.key)
+            if caller.is_invalidated:
+                await self._locks.undo_undelivered_grant(outcome, parsed.key)
                 caller.check_valid()
         outcome = call.unwrap_replayed(outcome)
         if isinstance(outcome, kind):
@@ -536,7 +545,7 @@ class LockRoutes(Routes):
         if isinstance(outcome, Deadlock):
             if self._incidents is not None and not replayed:
                 wait = outcome.cycle[0]
-                self._incidents.deadlock(wait.lock, wait.waiter, wait.holder)
+                self._incidents.record_deadlock(wait.lock, wait.waiter, wait.holder)
             if caller.may_see is not None:
                 outcome = Deadlock(filter_visible_links(outcome.cycle, caller.may_see))
         if isinstance(outcome, NotHolder):
@@ -553,7 +562,9 @@ class LockRoutes(Routes):
         is_gone = isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP
         if isinstance(outcome, Held | Reserved | WaitEnded) and not (replayed or is_gone):
             named = "" if isinstance(outcome, WaitEnded) else outcome.lock
-            found = self._explain_first_blocked((named,) if named else parsed.locks, parsed, caller)
+            found = self._explain_first_blocked_lock(
+                (named,) if named else parsed.locks, parsed, caller
+            )
             _attach_explanation(problem, self._explanation_body(found))
         if len(parsed.locks) > 1 and parsed.is_any and problem.code in _NO_FREE_LOCK_PROBLEMS:
             problem.args = (f"None of the {len(parsed.locks)} locks is free. {problem}",)
@@ -578,7 +589,7 @@ class LockRoutes(Routes):
         )
         return ProblemError(problem.code, detail, extra={**problem.extra, "bound": "slots_max"})
 
-    def _explain_first_blocked(
+    def _explain_first_blocked_lock(
         self, locks: tuple[str, ...], parsed: ParsedAcquire, caller: Caller
     ) -> Explanation:
         """Return the explanation for the first blocked lock, or for ``locks[0]`` if none is."""

@@ -3,7 +3,7 @@
 from typing import Annotated, Final
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import OPERATE, WRITE_PROBLEMS, Reader, Routes, route
+from gorilla.api.declaration import OPERATE_PERMISSION, WRITE_PROBLEMS, Reader, Routes, route
 from gorilla.api.parameters import Parameter, flag_parameter
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.membership import MembershipService
@@ -102,7 +102,7 @@ class MembershipRoutes(Routes):
         "POST",
         _MEMBERS_PATH,
         "addMember",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=_CHANGE_PARAMETERS,
         body=AddMemberBody,
         rules=_ADDRESS_RULES,
@@ -133,7 +133,7 @@ class MembershipRoutes(Routes):
         "DELETE",
         _MEMBER_PATH,
         "removeMember",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=_CHANGE_PARAMETERS,
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
@@ -152,7 +152,7 @@ class MembershipRoutes(Routes):
         "PUT",
         _MEMBER_PATH,
         "moveMember",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=_CHANGE_PARAMETERS,
         body=MoveMemberBody,
         body_schema={"minProperties": 1},
@@ -181,7 +181,7 @@ class MembershipRoutes(Routes):
         "POST",
         "/api/v1/cluster/leader",
         "transferLeadership",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=_CHANGE_PARAMETERS,
         body=TransferBody,
         body_required=False,
@@ -205,7 +205,7 @@ class MembershipRoutes(Routes):
         "POST",
         _DRAIN_PATH,
         "drainMember",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=_CHANGE_PARAMETERS,
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
@@ -224,7 +224,7 @@ class MembershipRoutes(Routes):
         "DELETE",
         _DRAIN_PATH,
         "undrainMember",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=_CHANGE_PARAMETERS,
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
@@ -242,7 +242,7 @@ class MembershipRoutes(Routes):
         "POST",
         "/api/v1/cluster/finalise",
         "finaliseUpgrade",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=tuple(one for one in _CHANGE_PARAMETERS if one.name != "force"),
         problems=(Code.CHANGE_REFUSED, *WRITE_PROBLEMS),
     )

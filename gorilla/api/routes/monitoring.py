@@ -6,7 +6,7 @@ from msgspec import UNSET
 from prometheus_client import CollectorRegistry, generate_latest
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import PUBLIC, Routes, route
+from gorilla.api.declaration import PUBLIC_PERMISSION, Routes, route
 from gorilla.api.http.responses import Response
 from gorilla.api.parameters import Parameter, choice_parameter
 from gorilla.api.shared_responses import SharedResponses
@@ -16,7 +16,7 @@ from gorilla.wire.problems import ProblemCode as Code, ProblemError
 
 METRICS_MEDIA_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-PAUSE_FACTOR: Final = 10
+RECOMPUTE_PAUSE_FACTOR: Final = 10
 """Pause after collecting metrics, as a multiple of the time that the collection took. The route
 needs no token and blocks the event loop, so without a pause one client could keep the node busy."""
 
@@ -29,9 +29,9 @@ class MonitoringRoutes(Routes):
     def __init__(self, cluster: ClusterService, registry: CollectorRegistry) -> None:
         self._cluster = cluster
         self._registry = registry
-        self._shared = SharedResponses(PAUSE_FACTOR, RECOMPUTE_PAUSE_S_MAX)
+        self._shared = SharedResponses(RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_S_MAX)
 
-    @route("GET", "/_health", "getHealth", PUBLIC, while_starting=True)
+    @route("GET", "/_health", "getHealth", PUBLIC_PERMISSION, while_starting=True)
     async def health(self, _call: Call) -> HealthBody:
         """Check whether the process is alive.
 
@@ -46,7 +46,7 @@ class MonitoringRoutes(Routes):
         "GET",
         "/_ready",
         "getReadiness",
-        PUBLIC,
+        PUBLIC_PERMISSION,
         query=(
             Parameter("verbose", "If set, the response lists checks.", str, {"type": "string"}),
             choice_parameter("role", "leader: 200 only on the leader.", ("leader",)),
@@ -72,7 +72,12 @@ class MonitoringRoutes(Routes):
         return ReadyBody(ready=True, leader=readiness.is_leader, checks=checks)
 
     @route(
-        "GET", "/metrics", "getMetrics", PUBLIC, while_starting=True, media_type=METRICS_MEDIA_TYPE
+        "GET",
+        "/metrics",
+        "getMetrics",
+        PUBLIC_PERMISSION,
+        while_starting=True,
+        media_type=METRICS_MEDIA_TYPE,
     )
     async def metrics(self, _call: Call) -> Response:
         """Metrics.

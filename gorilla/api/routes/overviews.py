@@ -7,7 +7,7 @@ from typing import Final, cast
 from msgspec import UNSET, UnsetType
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import LOOK, Routes, route
+from gorilla.api.declaration import LOOK_PERMISSION, Routes, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.events.frames import event_body
 from gorilla.api.http.responses import Response, encode_json
@@ -22,7 +22,7 @@ from gorilla.api.parameters import (
 from gorilla.api.presentation import concern_body, held_lock_body, queue_body
 from gorilla.api.shared_responses import SharedResponses
 from gorilla.service.locks.overviews import RANKING_LIMIT_DEFAULT, RANKING_LIMIT_MAX
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 from gorilla.wire.jobs import JobSummaryBody
 from gorilla.wire.overviews import (
     AbnormalEndBodies,
@@ -34,7 +34,7 @@ from gorilla.wire.overviews import (
     SearchBody,
 )
 from gorilla.wire.problems import ProblemCode as Code
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 
 FREE_LOCKS_PAUSE_S_MAX: Final = 4.0
 """Longest pause between two computations of the same list of free locks. Computing it for 100,000
@@ -53,7 +53,7 @@ class OverviewRoutes(Routes):
         "GET",
         "/api/v1/overview",
         "getOverview",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             limit_parameter(
@@ -79,19 +79,20 @@ class OverviewRoutes(Routes):
         Returns:
             The overview.
         """
-        seen = call.caller.seen
+        visible_prefixes = call.caller.visible_prefixes
         compute = partial(
-            self._encode_overview, prefix, limit, seen, with_leaders=leaders == "listed"
+            self._encode_overview, prefix, limit, visible_prefixes, with_leaders=leaders == "listed"
         )
         return Response(
-            200, await self._shared.get_or_compute((prefix, limit, seen, leaders), compute)
+            200,
+            await self._shared.get_or_compute((prefix, limit, visible_prefixes, leaders), compute),
         )
 
     @route(
         "GET",
         "/api/v1/prefixes",
         "listPrefixes",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             limit_parameter(
@@ -116,7 +117,7 @@ class OverviewRoutes(Routes):
             A page of prefixes.
         """
         found, cursor = await self._overviews.prefixes(
-            prefix, after=cursor or "", limit=limit, seen=call.caller.seen
+            prefix, after=cursor or "", limit=limit, visible_prefixes=call.caller.visible_prefixes
         )
         return PrefixListBody(prefixes=_prefix_count_bodies(found), cursor=cursor)
 
@@ -124,7 +125,7 @@ class OverviewRoutes(Routes):
         "GET",
         "/api/v1/free-locks",
         "listFreeLocks",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             limit_parameter(
@@ -144,15 +145,17 @@ class OverviewRoutes(Routes):
         Returns:
             The numbers of held and free locks, and the first free names.
         """
-        seen = call.caller.seen
-        compute = partial(self._encode_free_locks, prefix, limit, seen)
-        return Response(200, await self._shared_free.get_or_compute((prefix, limit, seen), compute))
+        visible_prefixes = call.caller.visible_prefixes
+        compute = partial(self._encode_free_locks, prefix, limit, visible_prefixes)
+        return Response(
+            200, await self._shared_free.get_or_compute((prefix, limit, visible_prefixes), compute)
+        )
 
     @route(
         "GET",
         "/api/v1/search",
         "searchLocks",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             name_parameter("q", "The search text.", required=True),
             page_size_parameter("locks"),
@@ -170,31 +173,35 @@ class OverviewRoutes(Routes):
             The matching locks and jobs.
         """
         found = await self._overviews.search(
-            trimmed(q) or q,
+            trim_whitespace(q) or q,
             limit=limit,
-            seen=call.caller.seen,
+            visible_prefixes=call.caller.visible_prefixes,
             is_gone=call.request.is_disconnected,
         )
         locks = tuple(map(held_lock_body, found.leases))
-        jobs = await self._overviews.jobs.search(trimmed(q) or q, limit, call.caller.seen)
+        jobs = await self._overviews.jobs.search(
+            trim_whitespace(q) or q, limit, call.caller.visible_prefixes
+        )
         return SearchBody(
             locks=locks,
             is_complete=found.is_complete and not (jobs and jobs.has_more),
-            jobs=UNSET if jobs is None else await self._overviews.jobs.present(jobs, job_body),
+            jobs=UNSET if jobs is None else await self._overviews.jobs.build_bodies(jobs, job_body),
         )
 
     async def _encode_free_locks(
-        self, prefix: str, limit: int, seen: tuple[str, ...] | None
+        self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None
     ) -> bytes:
-        found = await self._overviews.free_locks(prefix, limit=limit, seen=seen)
+        found = await self._overviews.free_locks(
+            prefix, limit=limit, visible_prefixes=visible_prefixes
+        )
         below = [
-            PrefixUseBody(prefix=name, held=found.held(name), free=free)
+            PrefixUseBody(prefix=name, held=found.count_held(name), free=free)
             for name, free in found.by_prefix.most_common(limit + 1)
             if name
         ]
         body = FreeLocksBody(
             prefix=prefix,
-            held=found.held(""),
+            held=found.count_held(""),
             free=found.by_prefix.total(),
             reserved=found.reserved,
             resources=tuple(found.first_names),
@@ -203,20 +210,25 @@ class OverviewRoutes(Routes):
         return encode_json(body)
 
     async def _job_summary(
-        self, prefix: str, limit: int, seen: tuple[str, ...] | None
+        self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None
     ) -> JobSummaryBody | UnsetType:
-        page = await self._overviews.jobs.problems(prefix, limit, seen)
+        page = await self._overviews.jobs.problems(prefix, limit, visible_prefixes)
         if page is None:
             return UNSET
-        problems = await self._overviews.jobs.present(page, job_body)
+        problems = await self._overviews.jobs.build_bodies(page, job_body)
         return JobSummaryBody(counts=job_counts_body(page.counts), problems=problems)
 
     async def _encode_overview(
-        self, prefix: str, limit: int, seen: tuple[str, ...] | None, *, with_leaders: bool
+        self,
+        prefix: str,
+        limit: int,
+        visible_prefixes: tuple[str, ...] | None,
+        *,
+        with_leaders: bool,
     ) -> bytes:
-        jobs = await self._job_summary(prefix, limit, seen)
+        jobs = await self._job_summary(prefix, limit, visible_prefixes)
         found = await self._overviews.overview(
-            prefix=prefix, limit=limit, seen=seen, with_leaders=with_leaders
+            prefix=prefix, limit=limit, visible_prefixes=visible_prefixes, with_leaders=with_leaders
         )
         concerns, since_ms = found.concerns, found.abnormal_ends_since_wall_ms
         mishaps = tuple(map(event_body, found.abnormal_ends))
@@ -224,7 +236,7 @@ class OverviewRoutes(Routes):
             locks=found.locks,
             holds=found.holds,
             waiting=found.waiting,
-            as_of=timestamp(found.as_of_wall_ms),
+            as_of=format_timestamp(found.as_of_wall_ms),
             as_of_ms=found.as_of_wall_ms,
             most_waited=tuple(map(held_lock_body, found.most_waited)),
             held_longest=tuple(map(held_lock_body, found.held_longest)),
@@ -234,7 +246,7 @@ class OverviewRoutes(Routes):
             concerns=UNSET if concerns is None else tuple(map(concern_body, concerns[0])),
             concern_count=UNSET if concerns is None else concerns[1],
             mishaps=cast("AbnormalEndBodies", mishaps),
-            mishaps_since=UNSET if since_ms is None else timestamp(since_ms),
+            mishaps_since=UNSET if since_ms is None else format_timestamp(since_ms),
             mishaps_since_ms=UNSET if since_ms is None else since_ms,
             jobs=jobs,
         )

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import PUBLIC, Route, Routes, route
+from gorilla.api.declaration import PUBLIC_PERMISSION, Route, Routes, route
 from gorilla.api.dependencies import Page
 from gorilla.api.document.openapi import build_openapi_document
 from gorilla.api.document.page import render_docs_page
@@ -68,7 +68,7 @@ class DocumentRoutes(Routes):
         "GET",
         "/openapi.json",
         "getApiDocument",
-        PUBLIC,
+        PUBLIC_PERMISSION,
         while_starting=True,
         media_type=JSON_MEDIA_TYPE,
         tag="machines",
@@ -83,7 +83,14 @@ class DocumentRoutes(Routes):
         """
         return Response(200, self._openapi)
 
-    @route("GET", "/docs", "getDocsPage", PUBLIC, while_starting=True, media_type=_HTML_MEDIA_TYPE)
+    @route(
+        "GET",
+        "/docs",
+        "getDocsPage",
+        PUBLIC_PERMISSION,
+        while_starting=True,
+        media_type=_HTML_MEDIA_TYPE,
+    )
     async def docs(self, call: Call) -> Response:
         """This document as a page.
 
@@ -101,7 +108,14 @@ class DashboardRoutes(Routes):
     def __init__(self, page: Page) -> None:
         self._page = _WebPage(page.html, "connect-src 'self'", "img-src data:")
 
-    @route("GET", "/", "getDashboard", PUBLIC, while_starting=True, media_type=_HTML_MEDIA_TYPE)
+    @route(
+        "GET",
+        "/",
+        "getDashboard",
+        PUBLIC_PERMISSION,
+        while_starting=True,
+        media_type=_HTML_MEDIA_TYPE,
+    )
     async def dashboard(self, call: Call) -> Response:
         """Dashboard.
 

@@ -6,7 +6,7 @@ from msgspec.structs import asdict, replace
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
-    LOOK,
+    LOOK_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
     Reader,
@@ -47,7 +47,7 @@ class PolicyRoutes(Routes):
         "GET",
         _POLICIES_PATH,
         "listPolicies",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             name_parameter(
                 "resource",
@@ -68,7 +68,7 @@ class PolicyRoutes(Routes):
         """
         _, age_ms = await self._reads.read_time(stale=stale)
         call.set_age_header(age_ms, stale=stale)
-        table, seen = self._replica.table, call.caller.seen
+        table, seen = self._replica.table, call.caller.visible_prefixes
         policies = [one for one in table.policies if intersect_prefixes([one.prefix], seen)]
         if resource is not None:
             ruling = table.policy_of(stored_name(table, resource))

@@ -7,7 +7,7 @@ from msgspec import UNSET
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
     BODY_PROBLEMS,
-    LOOK_AT_LOCK,
+    LOOK_AT_LOCK_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
     FieldRule,
@@ -36,7 +36,7 @@ from gorilla.wire.lock_requests import (
 )
 from gorilla.wire.lock_views import FencingBody, ForcedBody, ReleasedHoldBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
-from gorilla.wire.times import seconds
+from gorilla.wire.times import ms_to_seconds
 
 _LOCK_PATH: Final = "/api/v1/locks/{resource}"
 
@@ -142,7 +142,7 @@ class RepairRoutes(Routes):
         )
         table = self._commands.replica.table
         _, until_ms, _ = table.delay(lock) or (lock, 0, "")
-        delay = seconds(until_ms - table.now_ms) if until_ms > table.now_ms else UNSET
+        delay = ms_to_seconds(until_ms - table.now_ms) if until_ms > table.now_ms else UNSET
         return ForcedBody(resource=resource, released=released, lock_delay=delay)
 
     @route(
@@ -213,7 +213,7 @@ class RepairRoutes(Routes):
         "POST",
         "/api/v1/fencing/{resource}",
         "checkFencingToken",
-        LOOK_AT_LOCK,
+        LOOK_AT_LOCK_PERMISSION,
         only_reads=True,
         query=(CONSISTENCY_PARAMETER,),
         body=CheckFencingBody,

@@ -9,8 +9,8 @@ from msgspec import UNSET
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
-    LOOK,
-    LOOK_AT_LOCK,
+    LOOK_AT_LOCK_PERMISSION,
+    LOOK_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
     Reader,
@@ -32,7 +32,7 @@ from gorilla.api.presentation import checkpoint_body, run_body
 from gorilla.api.problems import token_refusal_problem
 from gorilla.api.run_outcomes import OUTCOME_PARAMETERS, parse_outcome
 from gorilla.domain.access import Right
-from gorilla.domain.commands import DeleteCheckpoint, Ending, ForgetRuns, SaveCheckpoint
+from gorilla.domain.commands import DeleteCheckpoint, ForgetRuns, SaveCheckpoint, WorkOutcome
 from gorilla.domain.outcomes import Done, Mismatch, NotFound, Saved
 from gorilla.domain.state.leases import SortedNames
 from gorilla.domain.state.results import Checkpoint, Runs
@@ -42,10 +42,10 @@ from gorilla.service.locks.names import stored_name
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.lock_requests import validate_label
-from gorilla.wire.names import spellings
+from gorilla.wire.names import unicode_spellings
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 from gorilla.wire.results import CheckpointListBody, RunsBody, RunsListBody, SaveCheckpointBody
-from gorilla.wire.times import LAST_WALL_MS, timestamp
+from gorilla.wire.times import LAST_WALL_MS, format_timestamp
 
 _CHECKPOINTS_PATH: Final = "/api/v1/checkpoints"
 _RUNS_PATH: Final = "/api/v1/runs"
@@ -98,7 +98,7 @@ class ResultRoutes(Routes):
         call: Call,
         resource: str,
         token: str,
-        ending: Annotated[Ending | None, Reader(parse_outcome)],
+        ending: Annotated[WorkOutcome | None, Reader(parse_outcome)],
         checkpoint: bytes,
         sequence: int = 0,
         release: bool = False,
@@ -149,7 +149,7 @@ class ResultRoutes(Routes):
         "GET",
         _CHECKPOINTS_PATH,
         "listCheckpoints",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             page_size_parameter("checkpoints"),
@@ -178,7 +178,7 @@ class ResultRoutes(Routes):
         "GET",
         f"{_CHECKPOINTS_PATH}/{{resource}}",
         "showCheckpoint",
-        LOOK_AT_LOCK,
+        LOOK_AT_LOCK_PERMISSION,
         query=(CONSISTENCY_PARAMETER,),
         problems=(Code.CHECKPOINT_NOT_FOUND, *READ_PROBLEMS),
     )
@@ -229,7 +229,7 @@ class ResultRoutes(Routes):
         "GET",
         _RUNS_PATH,
         "listRuns",
-        LOOK,
+        LOOK_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             flag_parameter("failed", "true: only locks whose last run failed or was lost."),
@@ -260,7 +260,7 @@ class ResultRoutes(Routes):
         "GET",
         f"{_RUNS_PATH}/{{resource}}",
         "showRuns",
-        LOOK_AT_LOCK,
+        LOOK_AT_LOCK_PERMISSION,
         query=(CONSISTENCY_PARAMETER,),
         problems=(Code.NOT_FOUND, *READ_PROBLEMS),
     )
@@ -327,7 +327,7 @@ class ResultRoutes(Routes):
             resource=runs.lock,
             last=UNSET if runs.last is None else run_body(runs.last),
             running=table.results.label_of(runs.lock) or UNSET,
-            kept_until=timestamp(until_ms),
+            kept_until=format_timestamp(until_ms),
             kept_until_ms=until_ms,
         )
 
@@ -336,7 +336,7 @@ def _page_visible_names(
     call: Call, names: SortedNames, prefix: str, limit: int, cursor: str | None
 ) -> tuple[list[str], str | None]:
     """Return a page of the lock names that the caller may see, and the next page's cursor."""
-    beginnings = intersect_prefixes(sorted(spellings(prefix)), call.caller.seen)
+    beginnings = intersect_prefixes(sorted(unicode_spellings(prefix)), call.caller.visible_prefixes)
     found = chain.from_iterable(names.starting_with(one, cursor or "") for one in beginnings)
     page = list(islice(found, limit + 1))
     return page[:limit], page[limit - 1] if len(page) > limit else None

@@ -5,7 +5,7 @@ from typing import Final
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
-    OPERATE,
+    OPERATE_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
     Links,
@@ -112,14 +112,14 @@ class SessionRoutes(Routes):
             The session is extended.
         """
         await self._authorise_session(call.caller, session)
-        alive = call.expect_outcome(await self._sessions.keep(session, key=key), SessionAlive)
+        alive = call.expect_outcome(await self._sessions.keep_alive(session, key=key), SessionAlive)
         return session_body(alive.session, alive.remaining_ms, may_be_over=call.replayed)
 
     @route(
         "GET",
         _SESSIONS_PATH,
         "listSessions",
-        OPERATE,
+        OPERATE_PERMISSION,
         query=(page_size_parameter("sessions"),),
         problems=(Code.STARTING,),
     )

@@ -44,9 +44,9 @@ from gorilla.wire.access import (
     TokenBody,
     TokenListBody,
 )
-from gorilla.wire.fields import NAME_CHARS_MAX, Errors
+from gorilla.wire.fields import NAME_CHARS_MAX, ValidationErrors
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
-from gorilla.wire.times import seconds, timestamp
+from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 OVERLAP_MS_DEFAULT: Final = 3_600_000
 
@@ -116,10 +116,10 @@ class TokenRoutes(Routes):
         has_grace = isinstance(read_unique_credential(call), str)  # a certificate has none
         return replace(
             body,
-            expire_at=timestamp(ends_ms),
+            expire_at=format_timestamp(ends_ms),
             expire_at_ms=ends_ms,
-            expires_in=seconds(max(0, self._access.left_ms(identity))),
-            grace_until=timestamp(ends_ms + TOKEN_GRACE_MS) if has_grace else UNSET,
+            expires_in=ms_to_seconds(max(0, self._access.expires_in_ms(identity))),
+            grace_until=format_timestamp(ends_ms + TOKEN_GRACE_MS) if has_grace else UNSET,
             grace_until_ms=ends_ms + TOKEN_GRACE_MS if has_grace else UNSET,
         )
 
@@ -331,7 +331,7 @@ def _to_access_grant(body: GrantBody) -> AccessGrant:
     return AccessGrant(parse_rights(body.may), body.prefixes, body.owners or ())
 
 
-def _validate_new_grants(grants: tuple[AccessGrant, ...], errors: Errors) -> None:
+def _validate_new_grants(grants: tuple[AccessGrant, ...], errors: ValidationErrors) -> None:
     """Reject new grants with a prefix or owner that can't match; stored grants are not checked."""
     for grant in grants:
         for texts, find_error in (
@@ -377,14 +377,14 @@ def _token_body(token: AccessToken, secret: str, configured_on: str) -> TokenBod
         token=secret or UNSET,
         grants=tuple(map(_grant_body, token.grants)),
         created_by=token.by,
-        created_at=timestamp(token.created_wall_ms),
+        created_at=format_timestamp(token.created_wall_ms),
         created_at_ms=token.created_wall_ms,
-        ttl=seconds(token.ttl_ms) if token.ttl_ms else UNSET,
-        expire_at=timestamp(token.ends_wall_ms) if token.ends_wall_ms else UNSET,
+        ttl=ms_to_seconds(token.ttl_ms) if token.ttl_ms else UNSET,
+        expire_at=format_timestamp(token.ends_wall_ms) if token.ends_wall_ms else UNSET,
         expire_at_ms=token.ends_wall_ms or UNSET,
-        used_at=timestamp(token.used_wall_ms) if token.used_wall_ms else UNSET,
+        used_at=format_timestamp(token.used_wall_ms) if token.used_wall_ms else UNSET,
         used_at_ms=token.used_wall_ms or UNSET,
-        old_until=timestamp(token.old_ends_wall_ms) if token.old_ends_wall_ms else UNSET,
+        old_until=format_timestamp(token.old_ends_wall_ms) if token.old_ends_wall_ms else UNSET,
         old_until_ms=token.old_ends_wall_ms or UNSET,
         configured_on=configured_on or UNSET,
     )

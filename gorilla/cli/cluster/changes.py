@@ -98,4 +98,8 @@ def _print_plan(cli: Cli, impact: ChangeImpact, report: ChangeReportBody | None)
 def _confirmation_question(impact: ChangeImpact) -> str:
     if impact.loses_quorum:
         return "The cluster will have NO QUORUM. Continue anyway?"
-    return "Fewer members may fail after this. Continue?" if impact.tolerates_less else "Continue?"
+    return (
+        "Fewer members may fail after this. Continue?"
+        if impact.reduces_fault_tolerance
+        else "Continue?"
+    )

@@ -10,7 +10,13 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec import UNSET
 
-from gorilla.cli.cluster.evidence import AddressResult, Certificate, Evidence, RoundTrips, Sample
+from gorilla.cli.cluster.evidence import (
+    AddressResult,
+    Certificate,
+    Evidence,
+    RoundTripTimings,
+    Sample,
+)
 from gorilla.cli.failures import DEFAULT_ENDPOINT_HINT, error_code
 from gorilla.cli.lock.views import describe_job_problem, job_summary
 from gorilla.client.errors import GorillaError
@@ -37,8 +43,8 @@ from gorilla.diagnosis.findings import (
     warning_finding,
 )
 from gorilla.diagnosis.problems import access_health, describe_starting, is_up
-from gorilla.text.quantities import duration
-from gorilla.text.shell import command, quoted
+from gorilla.text.quantities import format_duration
+from gorilla.text.shell import shell_join, shell_quote
 from gorilla.wire.access import EXPIRY_WARNING_S, is_expiring
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.problems import ProblemCode
@@ -123,7 +129,7 @@ def _check_client_settings(evidence: Evidence) -> Iterator[Finding]:
             Check.SETTINGS,
             name,
             "Other users on this machine can read it, and it contains secrets.",
-            f"chmod 600 {quoted(name)}",
+            f"chmod 600 {shell_quote(name)}",
         )
     given = [address for address in evidence.addresses if address.given]
     is_one_node = len({address.member for address in given}) == 1  # several URLs may name one node
@@ -256,7 +262,7 @@ _ROUND_TRIP_REMEDIES: Final = {
 _HARMLESS_ERROR_CODES: Final = frozenset({"forbidden", "policy_refused"})
 
 
-def _check_round_trips(trips: RoundTrips) -> Finding:
+def _check_round_trips(trips: RoundTripTimings) -> Finding:
     about = "a lock"
     if trips.code:
         remedy = _ROUND_TRIP_REMEDIES.get(trips.code, "See the other findings.")
@@ -281,7 +287,7 @@ def _check_round_trips(trips: RoundTrips) -> Finding:
 def check_cluster(evidence: Evidence) -> Iterator[Finding]:
     """Yield all findings about the cluster as a whole."""
     yield from _check_reachability(evidence)
-    view = evidence.best
+    view = evidence.best_view
     if view is None:
         return
     yield from check_quorum(view)
@@ -340,7 +346,7 @@ def _check_reachability(evidence: Evidence) -> Iterator[Finding]:
                 ),
             )
         else:
-            yield _member_down_finding(address, evidence.best)
+            yield _member_down_finding(address, evidence.best_view)
 
 
 def _fastest_response_ms(address: AddressResult) -> float:
@@ -592,8 +598,8 @@ def check_tokens(evidence: Evidence) -> Iterator[Finding]:
         left_s = 0.0 if token.expire_at_ms is UNSET else token.expire_at_ms / 1e3 - now_s
         if 0 < left_s <= EXPIRY_WARNING_S:
             grade = warning_finding if is_expiring(left_s, token.ttl or inf) else note_finding
-            text = f"This token expires in {duration(left_s)}."
-            rotate = command("gorilla", "token", "rotate", token.name)
+            text = f"This token expires in {format_duration(left_s)}."
+            rotate = shell_join("gorilla", "token", "rotate", token.name)
             yield grade(Check.ACCESS, token.name, text, f"If it is still needed: {rotate}")
     own = evidence.caller
     if own is None or own.expires_in is UNSET or own.expires_in > EXPIRY_WARNING_S:
@@ -602,7 +608,7 @@ def check_tokens(evidence: Evidence) -> Iterator[Finding]:
     if (own.identity, own.expire_at_ms) not in listed:
         # Tokens of identity providers are meant to be short-lived.
         grade = note_finding if ":" in (own.identity or "") else warning_finding
-        text = f"The token of this client expires in {duration(own.expires_in)}."
+        text = f"The token of this client expires in {format_duration(own.expires_in)}."
         yield grade(Check.ACCESS, own.identity or "token", text, "Replace it before then.")
 
 
@@ -629,7 +635,7 @@ def check_jobs(evidence: Evidence) -> Iterator[Finding]:
         for job in page.jobs:
             problem, remedy = (
                 describe_job_problem(job),
-                command("gorilla", "job", "show", job.resource),
+                shell_join("gorilla", "job", "show", job.resource),
             )
             yield warning_finding(
                 Check.JOBS, job.resource, f"{problem[0].upper()}{problem[1:]}.", remedy

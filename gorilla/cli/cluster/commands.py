@@ -19,14 +19,14 @@ from gorilla.cli.cluster.status import (
 )
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli, current_user
-from gorilla.cli.options import Noun, Seconds, flag, option
+from gorilla.cli.options import CommandGroup, Seconds, flag, option
 from gorilla.cli.policy import policy
 from gorilla.cli.terminal.times import format_timestamp
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.membership import CHANGE_S_DEFAULT, CHANGE_S_MAX, CHANGE_S_MIN
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def cluster() -> None:
     """Show the cluster, and change its members and its leader.
 
@@ -64,7 +64,7 @@ def status(cli: Cli, *, watch: bool, interval: float) -> int:
         return 128 + watch_status(probe, cli.out, interval)
     survey = query_members(probe, cli.out.progress)
     cli.out.show(build_status_document(survey), *format_survey(survey))
-    if survey.best is None:
+    if survey.best_view is None:
         raise survey.no_view_error()
     return Exit.OK if survey.has_leader else Exit.UNAVAILABLE
 
@@ -77,10 +77,10 @@ def members(cli: Cli) -> int:
     If there is no leader, the list is one member's view, and the exit code is 69.
     """
     survey = query_members(open_probe(cli), cli.out.progress)
-    view = survey.best
+    view = survey.best_view
     if view is None:
         raise survey.no_view_error()
-    cli.out.show(view.members, member_table(view.members, places=True))
+    cli.out.show(view.members, member_table(view.members, with_addresses=True))
     if survey.has_leader:
         return Exit.OK
     cli.out.warn(f"there is no leader; this is what {view.node} knows. {no_leader_remedy(survey)}")
@@ -314,7 +314,7 @@ def end_hold_off(cli: Cli, /, reason: str, by: str | None, *, yes: bool) -> None
     report = cli.client().cluster.end_hold_off(by or current_user(), reason)
     if left := report.hold_off:
         text = (
-            f"Locks are granted again in {duration(left.remaining)}, "
+            f"Locks are granted again in {format_duration(left.remaining)}, "
             f"at {format_timestamp(left.ends_at)} UTC, "
             "when the last keepalive of a restored session has run out. If its owner ends that "
             "session sooner, repeat this command."

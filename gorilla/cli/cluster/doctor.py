@@ -21,9 +21,9 @@ from gorilla.cli.cluster.checks import (
 )
 from gorilla.cli.cluster.evidence import (
     AddressResult,
-    ClientFacts,
+    ClientSettingsSummary,
     Evidence,
-    RoundTrips,
+    RoundTripTimings,
     Sample,
     Survey,
     WaitResult,
@@ -32,9 +32,9 @@ from gorilla.cli.cluster.probe import ClusterProbe, map_in_parallel, open_probe,
 from gorilla.cli.failures import Exit, error_code
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
-    WAIT,
+    WAIT_TYPE,
+    LeafCommand,
     Seconds,
-    Verb,
     flag,
     option,
 )
@@ -42,13 +42,13 @@ from gorilla.cli.settings import is_readable_by_others
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, join_nonempty
 from gorilla.client import Client
 from gorilla.client.calls import Call, access, history, locks
-from gorilla.client.calls.cluster import findings, metrics, ready
+from gorilla.client.calls.cluster import diagnose, metrics, ready
 from gorilla.client.core.ports import AttemptFailed, HttpResponse
 from gorilla.client.core.refusals import make_error, parse_refusal
 from gorilla.client.errors import GorillaError, RequestRefused, Unavailable
 from gorilla.client.settings import ClientSettings, default_client_name
 from gorilla.diagnosis.findings import Check, Diagnosis, Finding, Grade, Verdict
-from gorilla.text.quantities import counted
+from gorilla.text.quantities import format_count
 from gorilla.values.addresses import canonical_hosts
 from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.findings import FindingBody
@@ -66,7 +66,7 @@ _GRADE_STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": 
 
 @click.command(
     "doctor",
-    cls=Verb,
+    cls=LeafCommand,
     examples=[
         "gorilla doctor",
         "gorilla doctor --endpoint https://locks.example --wait 20",
@@ -82,7 +82,7 @@ _GRADE_STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": 
 @option(
     "--wait SECONDS",
     "Wait this long for a lock through each endpoint: does a load balancer cut it off?",
-    WAIT,
+    WAIT_TYPE,
     to="wait_s",
     default=0,
 )
@@ -124,13 +124,13 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
 
     client = cli.client()
     collector = EvidenceCollector(open_probe(cli))
-    cli.out.remark(f"Asking {counted(len(client.settings.endpoints), 'endpoint')}…")
+    cli.out.say_on_terminal(f"Asking {format_count(len(client.settings.endpoints), 'endpoint')}…")
     addresses = collector.sample_all()
     responding = [address for address in addresses if address.samples]
     # After a restore, the cluster grants no locks for a while (the hold-off), so a round trip would
     # only time out. The hold-off is reported in its own finding.
-    best = Survey(addresses=tuple(addresses)).best
-    is_held_off = best is not None and best.hold_off
+    best_view = Survey(addresses=tuple(addresses)).best_view
+    is_held_off = best_view is not None and best_view.hold_off
     trips = (
         None if no_lock or is_held_off or not responding else _measure_round_trips(cli, responding)
     )
@@ -142,7 +142,7 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
         addresses = [_add_wait_result(cli, address, wait_s) for address in addresses]
     caller, tokens = collector.fetch_tokens(addresses)
     return Evidence(
-        settings=_collect_client_facts(cli, client),
+        settings=_summarize_client_settings(cli, client),
         addresses=tuple(addresses),
         trips=trips,
         now=datetime.fromtimestamp(wall_clock_s(), UTC),
@@ -178,7 +178,7 @@ def _responding_endpoints(cli: Cli, responding: Sequence[AddressResult]) -> tupl
     )
 
 
-def _measure_round_trips(cli: Cli, responding: Sequence[AddressResult]) -> RoundTrips:
+def _measure_round_trips(cli: Cli, responding: Sequence[AddressResult]) -> RoundTripTimings:
     """Time lock round trips through the endpoints that responded."""
     through = _responding_endpoints(cli, responding)
     if all(address.view is None or address.view.leader is None for address in responding):
@@ -195,14 +195,14 @@ def _add_wait_result(cli: Cli, address: AddressResult, wait_s: float) -> Address
     return msgspec.structs.replace(address, waited=waited)
 
 
-def _collect_client_facts(cli: Cli, client: Client) -> ClientFacts:
+def _summarize_client_settings(cli: Cli, client: Client) -> ClientSettingsSummary:
 
     settings, cert_file = cli.settings, client.settings.cert_file
     context = f" (context {settings.context})" if settings.context else ""
     # Every command already warns about token files.
     key_file = client.settings.key_file
     is_open = key_file is not None and is_readable_by_others(Path(key_file))
-    return ClientFacts(
+    return ClientSettingsSummary(
         source=f"{settings.values['endpoints'].source}{context}",
         endpoints=client.settings.endpoints,
         has_token=bool(client.settings.token or client.settings.token_file),
@@ -238,8 +238,8 @@ def _summarize_diagnosis(diagnosis: Diagnosis) -> str:
     grades = Counter(finding.grade for finding in diagnosis.findings)
     bad, warnings, notes = grades[Grade.BAD], grades[Grade.WARNING], grades[Grade.NOTE]
     if not bad and not warnings:
-        return f"All is well, with {counted(notes, 'note')}." if notes else "All is well."
-    parts = [f"{bad} bad" if bad else "", counted(warnings, "warning") if warnings else ""]
+        return f"All is well, with {format_count(notes, 'note')}." if notes else "All is well."
+    parts = [f"{bad} bad" if bad else "", format_count(warnings, "warning") if warnings else ""]
     return f"{join_nonempty(parts, ', ')}."
 
 
@@ -284,11 +284,11 @@ class EvidenceCollector:
         given = map_in_parallel(
             self._probe.endpoints, lambda url: self._sample_address(url, member=None, given=True)
         )
-        best = Survey(addresses=tuple(given)).best
-        if best is None:
+        best_view = Survey(addresses=tuple(given)).best_view
+        if best_view is None:
             return given
-        listed = best.members
-        if not best.cluster_id:  # before the cluster forms, each node lists only itself
+        listed = best_view.members
+        if not best_view.cluster_id:  # before the cluster forms, each node lists only itself
             listed = tuple(
                 member for address in given if address.view for member in address.view.members
             )
@@ -303,7 +303,7 @@ class EvidenceCollector:
         ]
         missing = [
             (member.name, f"http://{member.http}")
-            for member in best.members
+            for member in best_view.members
             if member.name not in {one.member for one in named}
         ]
         return [
@@ -335,7 +335,7 @@ class EvidenceCollector:
     def fetch_limit_findings(self, addresses: Sequence[AddressResult]) -> tuple[FindingBody, ...]:
         """Return the findings on cluster-wide limits, as the first ready node reports them."""
         bodies = (
-            self._try_request(address.url, findings()) for address in addresses if address.ready
+            self._try_request(address.url, diagnose()) for address in addresses if address.ready
         )
         found = next((body.findings for body in bodies if body is not None), ())
         return tuple(one for one in found if one.check == Check.LIMITS)
@@ -349,7 +349,7 @@ class EvidenceCollector:
         ):
             try:
                 page = self._probe.send_and_decode(
-                    address.url, history.page({}, 1, None), REQUEST_TIMEOUT_S
+                    address.url, history.list_page({}, 1, None), REQUEST_TIMEOUT_S
                 )
             except RequestRefused as error:
                 return error if error.code == ProblemCode.ARCHIVE_UNAVAILABLE else None
@@ -505,7 +505,7 @@ _TEST_LOCK_MARGIN_S: Final = 10.0
 """Seconds by which the test lock's timeout exceeds the wait for that lock."""
 
 
-def time_round_trips(client: Client, count: int = ROUND_TRIP_COUNT) -> RoundTrips:
+def time_round_trips(client: Client, count: int = ROUND_TRIP_COUNT) -> RoundTripTimings:
     """Acquire and release a free lock several times, and return how long each round took."""
     resource, owner = _new_lock_name(), default_client_name()
     took: list[float] = []
@@ -516,11 +516,11 @@ def time_round_trips(client: Client, count: int = ROUND_TRIP_COUNT) -> RoundTrip
             client.release(resource, lock.token)
             took.append(time.monotonic() - started_s)
     except GorillaError as error:
-        return RoundTrips(seconds=tuple(took), code=error_code(error), detail=str(error))
-    return RoundTrips(seconds=tuple(took))
+        return RoundTripTimings(seconds=tuple(took), code=error_code(error), detail=str(error))
+    return RoundTripTimings(seconds=tuple(took))
 
 
-def time_single_round_trip(settings: ClientSettings, url: str) -> RoundTrips:
+def time_single_round_trip(settings: ClientSettings, url: str) -> RoundTripTimings:
     """Time one acquire and release without retries; the node already waits for a leader."""
     probe = ClusterProbe(settings)
     resource, started_s = _new_lock_name(), time.monotonic()
@@ -532,14 +532,14 @@ def time_single_round_trip(settings: ClientSettings, url: str) -> RoundTrips:
         if response.status != HTTPStatus.OK:
             refusal = parse_refusal(response)
             detail = f"it answers {response.status}" if refusal is None else refusal.detail
-            return RoundTrips(code=_problem_code(response), detail=detail)
+            return RoundTripTimings(code=_problem_code(response), detail=detail)
         token = acquiring.decode(response.body).token
         probe.send(url, locks.release(resource, token), TEST_REQUEST_TIMEOUT_S)
     except (AttemptFailed, msgspec.MsgspecError) as error:
-        return RoundTrips(code="unavailable", detail=str(error))
+        return RoundTripTimings(code="unavailable", detail=str(error))
     finally:
         probe.close()
-    return RoundTrips(seconds=(time.monotonic() - started_s,))
+    return RoundTripTimings(seconds=(time.monotonic() - started_s,))
 
 
 def probe_long_wait(settings: ClientSettings, url: str, wait_s: float) -> WaitResult:

@@ -158,7 +158,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(found.values())
 
     @property
-    def best(self) -> ClusterBody | None:
+    def best_view(self) -> ClusterBody | None:
         """The most reliable cluster view, preferably the leader's in the latest term."""
         views = (address.view for address in self.addresses if address.view is not None)
         return max(views, key=_view_rank, default=None)
@@ -166,12 +166,12 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def members(self) -> tuple[MemberBody, ...]:
         """The members of the cluster, or an empty tuple if no address responded."""
-        return () if self.best is None else self.best.members
+        return () if self.best_view is None else self.best_view.members
 
     @property
     def has_leader(self) -> bool:
         """Whether the most reliable cluster view names a leader."""
-        return self.best is not None and self.best.leader is not None
+        return self.best_view is not None and self.best_view.leader is not None
 
     def no_view_error(self) -> GorillaError:
         """Return the error to raise if no address returned a cluster view."""
@@ -193,7 +193,7 @@ def _view_rank(view: ClusterBody) -> tuple[bool, bool, int, bool]:
     return bool(view.cluster_id), view.leader is not None, view.term, view.role == "leader"
 
 
-class RoundTrips(msgspec.Struct, frozen=True, kw_only=True):
+class RoundTripTimings(msgspec.Struct, frozen=True, kw_only=True):
     """The result of acquiring and releasing a lock several times in a row."""
 
     seconds: tuple[float, ...] = ()
@@ -202,7 +202,7 @@ class RoundTrips(msgspec.Struct, frozen=True, kw_only=True):
     detail: str = ""
 
 
-class ClientFacts(msgspec.Struct, frozen=True, kw_only=True):
+class ClientSettingsSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The client settings that the doctor checks."""
 
     source: str
@@ -217,8 +217,8 @@ class ClientFacts(msgspec.Struct, frozen=True, kw_only=True):
 class Evidence(Survey, frozen=True, kw_only=True):
     """Everything that the doctor has collected."""
 
-    settings: ClientFacts
-    trips: RoundTrips | None
+    settings: ClientSettingsSummary
+    trips: RoundTripTimings | None
     now: datetime
     """The time on this machine's wall clock."""
     caller: CallerBody | None = None

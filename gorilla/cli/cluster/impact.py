@@ -36,13 +36,13 @@ class ChangeImpact(msgspec.Struct, frozen=True, kw_only=True):
     def loses_quorum(self) -> bool:
         """Whether the quorum would be lost at any stage."""
         _, *later = self.stages.values()
-        return any(stage.spare < 0 for stage in later)
+        return any(stage.spare_members < 0 for stage in later)
 
     @property
-    def tolerates_less(self) -> bool:
+    def reduces_fault_tolerance(self) -> bool:
         """Whether fewer members may fail after the change than now."""
         stages = list(self.stages.values())
-        return stages[-1].spare < stages[0].spare
+        return stages[-1].spare_members < stages[0].spare_members
 
 
 def compute_impact(
@@ -90,18 +90,21 @@ def _quorum_warnings(stages: tuple[Quorum, ...]) -> Iterator[str]:
         return
     before, *between, after = stages
     for stage in between:
-        if stage.spare <= 0 < before.spare:
+        if stage.spare_members <= 0 < before.spare_members:
             yield (
                 "Between the two steps, for the length of one commit, "
                 f"{_describe_required_members(stage)} must be up."
             )
-    if after.spare < 0:
+    if after.spare_members < 0:
         yield (
             f"{after.up} of {len(after.members)} members would be up, and {after.needed} are "
             "needed: all requests would fail, and you could not undo the change."
         )
-    elif after.spare < before.spare:
-        yield f"Fewer members may fail than now: {after.spare or 'none'} instead of {before.spare}."
+    elif after.spare_members < before.spare_members:
+        yield (
+            f"Fewer members may fail than now: {after.spare_members or 'none'} "
+            f"instead of {before.spare_members}."
+        )
     yield from _cluster_size_warnings(before, after)
 
 
@@ -171,7 +174,7 @@ def build_plan_document(impact: ChangeImpact, report: ChangeReportBody) -> dict[
             "members": quorum.members,
             "up": quorum.up,
             "quorum": quorum.needed,
-            "mayFail": quorum.spare,
+            "mayFail": quorum.spare_members,
         }
         for when, quorum in impact.stages.items()
     ]
@@ -204,13 +207,14 @@ def _stages_table(stages: Mapping[str, Quorum]) -> Table:
 
 
 def _format_stage_row(when: str, stage: Quorum) -> list[Cell]:
-    spare: Cell = stage.spare
-    if stage.spare <= 0:
-        spare = Styled(
-            "none" if stage.spare == 0 else "no quorum", "bad" if stage.spare else "warn"
+    spare_members: Cell = stage.spare_members
+    if stage.spare_members <= 0:
+        spare_members = Styled(
+            "none" if stage.spare_members == 0 else "no quorum",
+            "bad" if stage.spare_members else "warn",
         )
     up = f"{stage.up} of {len(stage.members)}"
-    return [when, ", ".join(stage.members), up, stage.needed, spare]
+    return [when, ", ".join(stage.members), up, stage.needed, spare_members]
 
 
 def format_change_report(report: ChangeReportBody, leader: str | None = None) -> list[View]:

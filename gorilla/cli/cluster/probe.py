@@ -22,14 +22,14 @@ from gorilla.cli.cluster.evidence import AddressResult, Sample, Survey
 from gorilla.cli.invocation import Cli
 from gorilla.client.calls import Call, cluster
 from gorilla.client.calls.call import decoder
-from gorilla.client.core.clock import now_s, steady_s
+from gorilla.client.core.clock import now_s, raw_clock_s
 from gorilla.client.core.ports import AttemptFailed, HttpResponse, Io, NotSent, run_now
-from gorilla.client.core.refusals import foreign_refusal, make_error, parse_refusal
+from gorilla.client.core.refusals import describe_non_gorilla_response, make_error, parse_refusal
 from gorilla.client.errors import GorillaError, RequestRefused
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.common import describe_failure, split_endpoint
-from gorilla.client.transports.tokens import with_tokens
+from gorilla.client.transports.tokens import wrap_io_with_tokens
 from gorilla.wire.cluster import ClusterBody
 
 ENDPOINT_TIMEOUT_S: Final = 3.0
@@ -67,7 +67,7 @@ class ClusterProbe:
         self.endpoints = settings.endpoints
         self.deadline_s = settings.deadline_s
         self._io = BlockingIo(settings)
-        self._authorized = with_tokens(self._io, settings)
+        self._authorized = wrap_io_with_tokens(self._io, settings)
         self._members = _MemberTransport(settings, self._authorized)
 
     def fetch_view(self, url: str, timeout_s: float) -> Sample:
@@ -80,14 +80,14 @@ class ClusterProbe:
         """
         found = self.sample(url, timeout_s)
         if isinstance(found, HttpResponse):
-            raise make_error(parse_refusal(found) or foreign_refusal(found))
+            raise make_error(parse_refusal(found) or describe_non_gorilla_response(found))
         return found
 
     def sample(self, url: str, timeout_s: float) -> Sample | HttpResponse:
         """Like :meth:`fetch_view`, but return the raw response if it is not a cluster view."""
-        requested_s, requested_at_s = steady_s(), wall_clock_s()
+        requested_s, requested_at_s = raw_clock_s(), wall_clock_s()
         response = self.send(url, cluster.status(), timeout_s)
-        responded_s, responded_at_s = steady_s(), wall_clock_s()
+        responded_s, responded_at_s = raw_clock_s(), wall_clock_s()
         if response.status != HTTPStatus.OK:
             return response
         try:
@@ -126,7 +126,7 @@ class ClusterProbe:
         """
         response = self.send(url, call, timeout_s)
         if response.status != HTTPStatus.OK:
-            raise make_error(parse_refusal(response) or foreign_refusal(response))
+            raise make_error(parse_refusal(response) or describe_non_gorilla_response(response))
         return call.decode(response.body)
 
     def close(self) -> None:
@@ -166,9 +166,9 @@ def query_members(
     """
     within_s = min(ENDPOINT_TIMEOUT_S, probe.deadline_s)
     results = _query_all(probe, probe.endpoints, within_s, progress)
-    best = Survey(addresses=tuple(results)).best
-    if best is not None and best.role != "leader":
-        urls = list(_follow_up_urls(results, best))
+    best_view = Survey(addresses=tuple(results)).best_view
+    if best_view is not None and best_view.role != "leader":
+        urls = list(_follow_up_urls(results, best_view))
         found = _query_all(probe, urls, min(MEMBER_TIMEOUT_S, probe.deadline_s), progress)
         results += [one for one in found if _is_new_result(one, results)]
     progress("")
@@ -187,8 +187,8 @@ def fetch_leader_view(
     until_s = now_s() + probe.deadline_s
     while True:
         survey = query_members(probe)
-        if survey.best is not None:
-            return survey.best
+        if survey.best_view is not None:
+            return survey.best_view
         error = survey.no_view_error()
         if isinstance(error, RequestRefused) or now_s() + RETRY_PAUSE_S >= until_s:
             raise error

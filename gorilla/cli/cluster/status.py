@@ -12,7 +12,7 @@ from gorilla.cli.cluster.probe import ClusterProbe, query_members
 from gorilla.cli.failures import CommandError, Exit, explain_error
 from gorilla.cli.terminal.live import LiveDisplay, Poller
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Styled, Table, View
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.diagnosis.problems import (
     RESCUE_REMEDY,
@@ -25,7 +25,7 @@ from gorilla.diagnosis.problems import (
     is_up,
     members_by_version,
 )
-from gorilla.text.quantities import counted
+from gorilla.text.quantities import format_count
 from gorilla.wire.cluster import ClusterBody, MemberBody
 
 HEALTH_POLL_INTERVAL_S: Final = 1.0
@@ -77,12 +77,12 @@ class Status(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 def build_status_document(survey: Survey) -> Status | UnavailableStatus:
     """Return the status document for JSON or YAML output."""
-    if survey.best is None:
+    if survey.best_view is None:
         sentence = explain_error(survey.no_view_error()).sentence
         return UnavailableStatus(
             unavailable=sentence, asked=tuple(map(_summarize_address, survey.addresses))
         )
-    return build_status(survey.best, survey.addresses)
+    return build_status(survey.best_view, survey.addresses)
 
 
 def build_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) -> Status:
@@ -98,7 +98,7 @@ def build_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) -> 
         quorum=quorum.needed,
         up=quorum.up,
         tolerates=quorum.tolerates,
-        may_fail=quorum.spare,
+        may_fail=quorum.spare_members,
         healthy=not (view.hold_off or any(describe_health_problems(view))),
         alarms=tuple(alarms(view, [address.view for address in addresses if address.view], starts)),
         cluster=view,
@@ -121,9 +121,13 @@ def _summarize_address(address: AddressResult) -> QueriedAddress:
 
 def format_survey(survey: Survey) -> list[View]:
     """Return the output of ``gorilla cluster status``."""
-    best, addresses = survey.best, survey.addresses
-    views = [] if best is None else format_status(best, addresses)
-    if best is None or not survey.has_leader or any(address.view is None for address in addresses):
+    best_view, addresses = survey.best_view, survey.addresses
+    views = [] if best_view is None else format_status(best_view, addresses)
+    if (
+        best_view is None
+        or not survey.has_leader
+        or any(address.view is None for address in addresses)
+    ):
         views.append(responses_table(addresses))
     remedy = no_leader_remedy(survey)
     return [*views, remedy] if remedy else views
@@ -150,8 +154,8 @@ def format_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) ->
     pairs += [("Alarm" if not at else "", Styled(text, "bad")) for at, text in enumerate(raised)]
     note = _follower_view_note(view)
     return [
-        Facts(pairs),
-        member_table(view.members, places=False),
+        NameValueList(pairs),
+        member_table(view.members, with_addresses=False),
         *([note] if note else []),
     ]
 
@@ -167,7 +171,7 @@ def _format_leader(view: ClusterBody) -> Cell:
 def _format_lock_counts(view: ClusterBody) -> Cell:
     if not view.cluster_id or is_starting_without_leader(view):
         return Styled(f"unknown to {view.node}", "warn")
-    return f"{view.held} held, {view.waiting} waiting, {counted(view.sessions, 'session')}"
+    return f"{view.held} held, {view.waiting} waiting, {format_count(view.sessions, 'session')}"
 
 
 def _format_quorum(view: ClusterBody) -> Cell:
@@ -175,11 +179,11 @@ def _format_quorum(view: ClusterBody) -> Cell:
         return Styled(f"unknown until {view.node} has started", "warn")
     quorum = Quorum.of(view.members)
     figures = f"{quorum.up} of {len(quorum.members)} up, {quorum.needed} needed"
-    if quorum.spare < 0:
+    if quorum.spare_members < 0:
         return Styled(f"{figures}: no quorum", "bad")
-    if quorum.spare == 0:
+    if quorum.spare_members == 0:
         return Styled(f"{figures}: no more may fail", "warn")
-    return f"{figures}: {quorum.spare} more may fail"
+    return f"{figures}: {quorum.spare_members} more may fail"
 
 
 def _format_versions(view: ClusterBody) -> str:
@@ -215,7 +219,7 @@ def _format_history_health(view: ClusterBody) -> Cell:
     if health.failing_since is not None:
         return Styled(f"failing since {format_timestamp(health.failing_since)} UTC", "bad")
     behind = health.behind
-    return "kept" if behind is None else f"kept, {counted(behind, 'event')} behind"
+    return "kept" if behind is None else f"kept, {format_count(behind, 'event')} behind"
 
 
 def _follower_view_note(view: ClusterBody) -> str:
@@ -224,10 +228,10 @@ def _follower_view_note(view: ClusterBody) -> str:
     return f"{view.node} reports this, but only the leader knows how far behind each member is."
 
 
-def member_table(members: Sequence[MemberBody], *, places: bool) -> Table:
+def member_table(members: Sequence[MemberBody], *, with_addresses: bool) -> Table:
     """Return a table of the members that shows either their health or their addresses and ids."""
     columns = [Column("MEMBER"), Column("ROLE"), Column("STATE")]
-    if places:
+    if with_addresses:
         columns += [Column("HTTP", flexible=True), Column("PEER", flexible=True), Column("ID")]
     else:
         columns += [
@@ -236,16 +240,18 @@ def member_table(members: Sequence[MemberBody], *, places: bool) -> Table:
             Column("VERSION"),
             Column("HTTP", flexible=True),
         ]
-    return Table(columns, [_format_member_row(member, places=places) for member in members])
+    return Table(
+        columns, [_format_member_row(member, with_addresses=with_addresses) for member in members]
+    )
 
 
-def _format_member_row(member: MemberBody, *, places: bool) -> list[Cell]:
+def _format_member_row(member: MemberBody, *, with_addresses: bool) -> list[Cell]:
     row: list[Cell] = [
         Styled(member.name, "strong") if member.role == "leader" else member.name,
         member.role,
         _format_member_state(member),
     ]
-    if places:
+    if with_addresses:
         return [*row, member.http, member.peer, member.id[:ID_CHARS_SHOWN]]
     heard = None if member.heard is None else f"{member.heard:.1f}s"
     return [*row, member.lag, heard, member.version, member.http]
@@ -271,8 +277,8 @@ _NO_RESPONSE_REMEDY: Final = (
 
 def no_leader_remedy(survey: Survey) -> str:
     """Return advice on how to repair a cluster without a leader, or "" if it has a leader."""
-    best = survey.best
-    if best is None:
+    best_view = survey.best_view
+    if best_view is None:
         is_starting = any(address.startup_progress for address in survey.addresses)
         return (
             _ACCESS_DENIED_REMEDY
@@ -283,8 +289,8 @@ def no_leader_remedy(survey: Survey) -> str:
         )
     if survey.has_leader:
         return ""
-    if not best.cluster_id:
-        return f"{best.node} is not in a cluster yet; its log has the details."
+    if not best_view.cluster_id:
+        return f"{best_view.node} is not in a cluster yet; its log has the details."
     # Waiting does not help a node with an empty data directory.
     views = (
         address.view for address in survey.addresses if address.view and address.view.cluster_id
@@ -299,15 +305,17 @@ def no_leader_remedy(survey: Survey) -> str:
     # A node's view of its peers is a few seconds old, so a member that did not respond to us counts
     # as down too.
     down = [
-        member.name for member in best.members if member.name not in answering or not is_up(member)
+        member.name
+        for member in best_view.members
+        if member.name not in answering or not is_up(member)
     ]
-    missing = Quorum.of(best.members).needed - (len(best.members) - len(down))
+    missing = Quorum.of(best_view.members).needed - (len(best_view.members) - len(down))
     if missing <= 0:
         return (
             "Enough members are up to elect a leader, which takes a few seconds. If there is "
             "still none, check their logs and run gorilla doctor."
         )
-    more = counted(missing, "more member")
+    more = format_count(missing, "more member")
     return (
         f"Without a quorum, all requests fail. Start {_join_with_or(down)}, or "
         f"repair the network to it: {more} must be up. Only if their disks are lost for good, "
@@ -381,10 +389,10 @@ def wait_until_healthy(
     reported, waited_s = "", 0.0
     while True:
         survey = query_members(probe)
-        if survey.best is None:
+        if survey.best_view is None:
             lacks = explain_error(survey.no_view_error()).sentence.rstrip(".")
-        elif not (lacks := "; ".join(describe_health_problems(survey.best))):
-            if hold_off := survey.best.hold_off:
+        elif not (lacks := "; ".join(describe_health_problems(survey.best_view))):
+            if hold_off := survey.best_view.hold_off:
                 out.say(f"The members are healthy. {hold_off.sentence}", "warn")
             else:
                 out.say("The cluster is healthy.", "good")

@@ -24,12 +24,12 @@ from gorilla.cli.options import (
     RESOURCE_ARGUMENT,
     SECRET_TYPE,
     STALE_OPTION,
-    TIMEOUT,
-    WAIT,
+    TIMEOUT_TYPE,
+    WAIT_TYPE,
     YES_OPTION,
+    CommandGroup,
+    CommandWithSecret,
     IntegerRange,
-    Noun,
-    SecretVerb,
     check_lock_names,
     complete_lock_names,
     flag,
@@ -55,9 +55,9 @@ from gorilla.client.errors import (
     Unavailable,
     WaitTimeout,
 )
-from gorilla.client.outer_holds import TOKEN_VARIABLE, HeldOutside, may_be_held_outside
-from gorilla.text.quantities import counted, duration
-from gorilla.text.shell import quoted
+from gorilla.client.outer_holds import TOKEN_VARIABLE, HeldOutside, may_be_held_by_enclosing_process
+from gorilla.text.quantities import format_count, format_duration
+from gorilla.text.shell import shell_quote
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, GroupBody
 from gorilla.wire.lock_views import ForcedBody
@@ -92,7 +92,7 @@ _REQUIRED_REASON_OPTION: Final = option(
 _BY_OPTION: Final = option("--by NAME", "Who performs this action. [you]")
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def lock() -> None:
     """Acquire, release, inspect and repair locks.
 
@@ -125,11 +125,11 @@ def lock() -> None:
     multiple=True,
     shell_complete=complete_lock_names,
 )
-@option("--timeout SECONDS", "How long to hold the lock, unless you extend it.", TIMEOUT)
+@option("--timeout SECONDS", "How long to hold the lock, unless you extend it.", TIMEOUT_TYPE)
 @option(
     "--keep-alive SECONDS",
     "Extend it in the background until it is released, but for at most this time.",
-    TIMEOUT,
+    TIMEOUT_TYPE,
 )
 @option(
     "--while-pid PID",
@@ -140,7 +140,7 @@ def lock() -> None:
 @option(
     "--wait SECONDS",
     "Longest time to wait for the lock, also through an outage. [0: don't wait]",
-    WAIT,
+    WAIT_TYPE,
     default=0,
 )
 @option(
@@ -205,8 +205,10 @@ def acquire(
         raise CommandError("Name either several locks to get all, or one with --or to get any.")
     check_lock_names(cli.out, resources + alternatives, added=alternatives)
     is_exclusive = options["mode"] == EXCLUSIVE and options["limit"] in {None, 1}
-    is_keyed = options["idempotency_key"] is not None
-    once = pop_once_options(options, is_exclusive=is_exclusive, is_any=is_any, is_keyed=is_keyed)
+    has_idempotency_key = options["idempotency_key"] is not None
+    once = pop_once_options(
+        options, is_exclusive=is_exclusive, is_any=is_any, has_idempotency_key=has_idempotency_key
+    )
     options |= once
     if once and options["reuse"] is None:
         options["reuse"] = (
@@ -253,7 +255,7 @@ def _retry_during_outage(cli: Cli, call: Callable[[], T], until_s: float) -> T:
             if now_s() + _RETRY_PAUSE_S >= until_s:
                 raise unknown or error from None
             if not has_warned:
-                left = duration(until_s - now_s())
+                left = format_duration(until_s - now_s())
                 cli.out.warn(f"{explain_error(error).sentence} Trying again for up to {left}.")
             has_warned = True
             time.sleep(_RETRY_PAUSE_S)
@@ -271,8 +273,8 @@ def _warn_of_max_lifetime(cli: Cli, granted: LockBody | GroupBody, keep_alive_s:
         policy = max(matching, key=lambda policy: len(policy.prefix), default=None)
         if policy and policy.max_lifetime and policy.max_lifetime < keep_alive_s:
             cli.out.warn(
-                f"{one.resource!r} ends after {duration(policy.max_lifetime)}, not "
-                f"{duration(keep_alive_s)}: the policy of {policy.prefix!r} allows no more "
+                f"{one.resource!r} ends after {format_duration(policy.max_lifetime)}, not "
+                f"{format_duration(keep_alive_s)}: the policy of {policy.prefix!r} allows no more "
                 "(--max-lifetime). Nothing stops your work then."
             )
 
@@ -304,7 +306,7 @@ def _acquire_and_show(
         if is_new_owner and reuse is not False:
             cli.out.say(
                 f"If it was acquired, {owner} holds it. Run this again with "
-                f"--reuse --owner {quoted(owner)}"
+                f"--reuse --owner {shell_quote(owner)}"
             )
         raise
     if granted.repeated is True and reuse is None:
@@ -353,7 +355,7 @@ def _acquire_locks(
     if not wait_s:
         return request(wait_s)
     # An idempotency key covers only a single request.
-    if may_be_held_outside(resources) and not has_key:
+    if may_be_held_by_enclosing_process(resources) and not has_key:
         refuse = partial(refuse_endless_wait, client, resources, options["mode"], is_any=is_any)
         try:
             _retry_during_outage(cli, refuse, until_s)
@@ -362,7 +364,7 @@ def _acquire_locks(
                 return request(0)  # the owner may be granted its existing hold again
             raise
     log = WaitLog(client, cli.out, resources, options["owner"], is_any=is_any)
-    cli.out.remark(f"Waiting for {log.name}, up to {duration(wait_s)}.")
+    cli.out.say_on_terminal(f"Waiting for {log.name}, up to {format_duration(wait_s)}.")
     with nullcontext() if quiet else log:
         try:
             # An outage may have used up part of the wait, but an idempotency key requires an
@@ -371,8 +373,9 @@ def _acquire_locks(
         except WaitTimeout as error:
             if has_key and error.waited_s and error.waited_s < wait_s - 1:
                 cli.out.warn(
-                    f"The wait took {duration(error.waited_s)}, not {duration(wait_s)}: with "
-                    "--idempotency-key there is only one request, and it can't wait any longer."
+                    f"The wait took {format_duration(error.waited_s)}, not "
+                    f"{format_duration(wait_s)}: with --idempotency-key there is only one request, "
+                    "and it can't wait any longer."
                 )
             raise
 
@@ -400,7 +403,7 @@ def _first_to_expire(granted: LockBody | GroupBody) -> LockBody:
 
 @lock.command(
     "release",
-    cls=SecretVerb,
+    cls=CommandWithSecret,
     epilog=_TOKEN_HELP,
     examples=[
         'gorilla lock release orders/42 "$TOKEN"',
@@ -438,7 +441,7 @@ def release(
 
 @lock.command(
     "extend",
-    cls=SecretVerb,
+    cls=CommandWithSecret,
     epilog=_TOKEN_HELP,
     examples=[
         'gorilla lock extend orders/42 "$TOKEN" --timeout 60',
@@ -448,7 +451,7 @@ def release(
 )
 @click.argument("resource", required=False, shell_complete=complete_lock_names)
 @_TOKEN_ARGUMENT
-@option("--timeout SECONDS", "How long to hold the lock from now on.", TIMEOUT, required=True)
+@option("--timeout SECONDS", "How long to hold the lock from now on.", TIMEOUT_TYPE, required=True)
 @option("--owner NAME", "Fail if somebody else holds the lock.")
 @_GROUP_OPTION
 @flag("-q, --quiet", "Print only the new token.")
@@ -476,7 +479,7 @@ def extend(
 
 @lock.command(
     "status",
-    cls=SecretVerb,
+    cls=CommandWithSecret,
     epilog=_TOKEN_HELP,
     examples=['gorilla lock status orders/42 "$TOKEN"'],
 )
@@ -525,7 +528,7 @@ def list_(
     found = cli.client().list_locks(prefix=prefix, owner=owner, page=page_size(most), stale=stale)
     count = cli.out.show_all(islice(found, most), views.LIST_COLUMNS, views.format_list_row)
     if not count:
-        cli.out.remark("No such lock is held." if prefix or owner else "No lock is held.")
+        cli.out.say_on_terminal("No such lock is held." if prefix or owner else "No lock is held.")
     if next(found, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
 
@@ -583,7 +586,7 @@ def request_release(cli: Cli, /, resource: str, owner: str | None, reason: str |
     cli.out.show(
         body, Table([Column("ASKED", flexible=True)], [[holder] for holder in body.holders])
     )
-    cli.out.say(f"Asked {counted(len(body.holders), 'holder')} of {resource} to release it.")
+    cli.out.say(f"Asked {format_count(len(body.holders), 'holder')} of {resource} to release it.")
 
 
 @lock.command(
@@ -637,11 +640,11 @@ def force_release(
         body = client.force_release(resource, reason=reason, by=by)
     columns = [Column("RELEASED", flexible=True), Column("FENCING", right=True)]
     cli.out.show(body, Table(columns, [[hold.owner, hold.fencing_token] for hold in body.released]))
-    cli.out.say(f"Took {resource} away from {counted(len(body.released), 'holder')}.")
+    cli.out.say(f"Took {resource} away from {format_count(len(body.released), 'holder')}.")
     if body.lock_delay:
         cli.out.say(
-            f"Its policy keeps it free for {duration(body.lock_delay)}. If the holder has stopped, "
-            "`gorilla lock lift-gap` ends that."
+            f"Its policy keeps it free for {format_duration(body.lock_delay)}. If the holder has "
+            "stopped, `gorilla lock lift-gap` ends that."
         )
 
 
@@ -692,7 +695,7 @@ def _describe_holder(holder: HeldLockBody) -> str:
     why = f"for: {reason}, " if reason else ""
     return (
         f"{holder.owner} (since {format_timestamp(holder.created_at)} UTC, "
-        f"{why}{duration(holder.timeout)} left)"
+        f"{why}{format_duration(holder.timeout)} left)"
     )
 
 

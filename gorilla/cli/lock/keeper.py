@@ -20,7 +20,7 @@ from gorilla.cli.invocation import Cli
 from gorilla.cli.terminal.notices import is_timeout_lowered
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, SessionNotFound
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 
 if TYPE_CHECKING:
     from gorilla.wire.sessions import SessionBody
@@ -76,8 +76,8 @@ def start_keeper(
         )
         if is_timeout_lowered(ttl_s, session.ttl):
             cli.out.warn(
-                f"--timeout is {duration(session.ttl)}, not {duration(ttl_s)}: the cluster allows "
-                "no more (locks.max_timeout_s)."
+                f"--timeout is {format_duration(session.ttl)}, not {format_duration(ttl_s)}: the "
+                "cluster allows no more (locks.max_timeout_s)."
             )
         return session
 

@@ -23,8 +23,8 @@ from gorilla.cli.lock.views import (
 )
 from gorilla.cli.options import (
     PREFIX_OPTION,
+    LeafCommand,
     Seconds,
-    Verb,
     flag,
     option,
 )
@@ -39,10 +39,10 @@ from gorilla.cli.terminal.tables import (
     colorize,
     render_view,
 )
-from gorilla.cli.terminal.times import parse_timestamp, wall_now, wire_time
+from gorilla.cli.terminal.times import format_api_timestamp, parse_timestamp, wall_now
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused, Unavailable
-from gorilla.text.quantities import counted, duration
+from gorilla.text.quantities import format_count, format_duration
 from gorilla.wire.bodies import ConcernBody, HeldLockBody, LockStateBody, WireBody
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.events import (
@@ -351,7 +351,7 @@ def _render_header(content: TopContent, width: int | None) -> list[str]:
         f"{cluster.name or 'gorilla'}  {leader}  "
         f"{connected} of {len(cluster.members)} members  {wall_now():%H:%M:%S} UTC"
     )
-    sessions = counted(cluster.sessions, "session")
+    sessions = format_count(cluster.sessions, "session")
     second = f"{cluster.held} held  {cluster.waiting} waiting  {sessions}"
     return [*render_view(first, width), *render_view(second, width)]
 
@@ -386,8 +386,8 @@ def _contended_table(content: TopContent) -> Table:
             _format_awaited_locks(lock),
             _format_holder(lock.holder, lock.holders),
             lock.waiting,
-            duration(lock.longest_wait),
-            duration(lock.held) if lock.holders else "",
+            format_duration(lock.longest_wait),
+            format_duration(lock.held) if lock.holders else "",
             format_time_left(lock.left) if lock.holders else "",
         ]
         for lock in content.contended
@@ -417,7 +417,7 @@ def _waits_table(content: TopContent) -> Table:
             _format_awaited_locks(wait),
             wait.owner,
             wait.position,
-            duration(wait.waited),
+            format_duration(wait.waited),
             wait.reason or "",
         ]
         for wait in content.waits
@@ -436,7 +436,7 @@ def _holds_table(content: TopContent) -> Table:
         [
             hold.resource,
             hold.owner,
-            duration(hold.held),
+            format_duration(hold.held),
             format_time_left(hold.left),
             hold.reason or "",
         ]
@@ -469,7 +469,7 @@ def _durations_table(content: TopContent) -> Table:
 
 
 def _format_durations(*values: float | None) -> Sequence[Cell]:
-    return ["" if value is None else duration(value) for value in values]
+    return ["" if value is None else format_duration(value) for value in values]
 
 
 # -- the command
@@ -479,7 +479,7 @@ PAGE_TIMEOUT_S: Final = 3.0
 """Timeout in seconds of the requests for a page, after which an outage is reported."""
 
 
-LOCKS_MAX: Final = 5_000
+LOCKS_LISTED_MAX: Final = 5_000
 """Maximum number of locks that are listed per refresh if the node's overview endpoint is
 unavailable."""
 
@@ -505,7 +505,7 @@ class TopCollector:
 
     def load_history(self) -> None:
         """Load recent hold and wait durations from the history, if it is available."""
-        since = wire_time(wall_now() - HISTORY_WINDOW)
+        since = format_api_timestamp(wall_now() - HISTORY_WINDOW)
         try:
             entries = self._client.history(prefix=self._prefix, since=since)
             for entry in itertools.islice(entries, HISTORY_ENTRIES_MAX):
@@ -555,7 +555,7 @@ class TopCollector:
             # A node of 0.1.0 has no overview, and a busy node with a million locks may not build it
             # in time. Fall back to the first locks of the listing.
             listed = self._client.list_locks(prefix=self._prefix, page=1_000, stale=True)
-            locks = list(itertools.islice(listed, LOCKS_MAX))
+            locks = list(itertools.islice(listed, LOCKS_LISTED_MAX))
             return locks, locks, None
         # Alternative locks (``--or``) share their waiters. Keep only one such lock, to leave room
         # for other queues.
@@ -566,7 +566,7 @@ class TopCollector:
 
 @click.command(
     "top",
-    cls=Verb,
+    cls=LeafCommand,
     examples=["gorilla lock top", "gorilla lock top --prefix orders/ --once"],
 )
 @PREFIX_OPTION

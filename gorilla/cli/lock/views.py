@@ -6,9 +6,17 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import UnsetType
 
-from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, join_nonempty
+from gorilla.cli.terminal.tables import (
+    Cell,
+    Column,
+    NameValueList,
+    Styled,
+    Table,
+    View,
+    join_nonempty,
+)
 from gorilla.cli.terminal.times import format_timestamp, seconds_between
-from gorilla.text.quantities import counted, duration
+from gorilla.text.quantities import format_count, format_duration
 from gorilla.wire.bodies import (
     ConcernBody,
     HeldLockBody,
@@ -59,9 +67,9 @@ def unset_to_none(value: _T | UnsetType | None) -> _T | None:
     return None if isinstance(value, UnsetType) else value
 
 
-def format_own_lock(lock: LockBody, *, with_token: bool = True) -> Facts:
+def format_own_lock(lock: LockBody, *, with_token: bool = True) -> NameValueList:
     """Format the details of a lock that the caller holds, optionally with its token."""
-    return Facts(
+    return NameValueList(
         [
             ("resource", lock.resource),
             ("owner", lock.owner),
@@ -94,11 +102,13 @@ def format_lock_group(body: GroupBody) -> tuple[View, ...]:
         Column("TOKEN"),
     )
     rows: list[list[Cell]] = [
-        [lock.resource, lock.fencing_token, duration(lock.timeout), lock.token]
+        [lock.resource, lock.fencing_token, format_duration(lock.timeout), lock.token]
         for lock in body.locks
     ]
     first = body.locks[0]
-    return Facts([("owner", first.owner), ("group token", body.group)]), Table(columns, rows)
+    return NameValueList([("owner", first.owner), ("group token", body.group)]), Table(
+        columns, rows
+    )
 
 
 def owner_with_identity(
@@ -114,7 +124,7 @@ def format_list_row(lock: HeldLockBody) -> Sequence[Cell]:
         lock.resource,
         owner_with_identity(lock),
         lock.fencing_token,
-        duration(hold_duration_s(lock)),
+        format_duration(hold_duration_s(lock)),
         format_time_left(lock.timeout),
         unset_to_none(lock.waiting) or "",
         _format_holder_note(lock),
@@ -128,7 +138,7 @@ def hold_duration_s(lock: HeldLockBody | LockBody) -> float:
 
 def format_time_left(seconds: float) -> Cell:
     """Format the remaining time of a hold, highlighted if it is short."""
-    text = duration(seconds)
+    text = format_duration(seconds)
     return Styled(text, "warn") if seconds < _EXPIRY_HIGHLIGHT_THRESHOLD_S else text
 
 
@@ -182,7 +192,7 @@ def job_summary(counts: JobCountsBody) -> str:
     total = counts.missed + counts.failed + counts.running + counts.pending + counts.ok
     unscheduled = total + counts.unscheduled - counts.scheduled
     verb = "is" if 1 in {counts.on_time, counts.scheduled} else "are"
-    on_time = f"{counts.on_time} of {counted(counts.scheduled, 'job')} {verb} on time"
+    on_time = f"{counts.on_time} of {format_count(counts.scheduled, 'job')} {verb} on time"
     others = {
         "missed": counts.missed,
         "failed": counts.failed,
@@ -192,7 +202,7 @@ def job_summary(counts: JobCountsBody) -> str:
     parts = [
         on_time if counts.scheduled else "",
         ", ".join(f"{count} {state}" for state, count in others.items() if count),
-        f"{counted(unscheduled, 'job')} without a schedule" if unscheduled else "",
+        f"{format_count(unscheduled, 'job')} without a schedule" if unscheduled else "",
     ]
     return "; ".join(filter(None, parts)) or "No job is known"
 
@@ -208,7 +218,7 @@ def _format_checkpoint(
 def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[View, ...]:
     saved = unset_to_none(body.checkpoint)
     views: list[View] = [
-        Facts(
+        NameValueList(
             [
                 ("resource", body.resource),
                 ("state", _format_occupancy(body)),
@@ -249,12 +259,13 @@ def describe_concern(concern: ConcernBody) -> str:
         how = unset_to_none(run.signal) or (f"exit code {run.exit_code}" if run.exit_code else "")
         end = "lost its lock" if run.outcome == "lost" else f"failed ({how})" if how else "failed"
         return f"the run for {run.label} {end} at {format_timestamp(run.at)} UTC, on {run.owner}"
-    length = duration(unset_to_none(concern.length) or 0)
+    length = format_duration(unset_to_none(concern.length) or 0)
     if concern.kind == "silent":
         text = f"no sign of life from {concern.owner} for {length}"
     else:
         usual = (
-            duration(unset_to_none(one) or 0) for one in (concern.usual_min, concern.usual_max)
+            format_duration(unset_to_none(one) or 0)
+            for one in (concern.usual_min, concern.usual_max)
         )
         text = (
             f"{concern.owner} has held it for {length}, usually {' to '.join(dict.fromkeys(usual))}"
@@ -288,7 +299,7 @@ def _holders_table(holders: Sequence[HeldLockBody]) -> Table:
             [
                 owner_with_identity(holder),
                 holder.fencing_token,
-                duration(hold_duration_s(holder)),
+                format_duration(hold_duration_s(holder)),
                 format_time_left(holder.timeout),
                 format_timestamp(holder.expire_at),
                 _format_holder_note(holder, of_holder=True),
@@ -359,7 +370,7 @@ def _format_holder_note(lock: HeldLockBody, *, of_holder: bool = False) -> Cell:
 def _format_expiry(lock: LockBody) -> Cell:
     if unset_to_none(lock.session) is not None and not lock.timeout:
         return None
-    return f"{duration(lock.timeout)}, until {format_timestamp(lock.expire_at)} UTC"
+    return f"{format_duration(lock.timeout)}, until {format_timestamp(lock.expire_at)} UTC"
 
 
 def _format_mode(lock: LockBody) -> str | None:
@@ -370,7 +381,7 @@ def _format_mode(lock: LockBody) -> str | None:
 
 
 def _format_optional_duration(seconds: float | None) -> str | None:
-    return None if seconds is None else duration(seconds)
+    return None if seconds is None else format_duration(seconds)
 
 
 def format_metadata(metadata: msgspec.Raw) -> str | None:
@@ -395,7 +406,7 @@ def format_explanation_tree(body: ExplanationBody) -> str:
     branches: list[list[str]] = []
     for holder in body.holders:
         reason = unset_to_none(holder.reason)
-        left = duration(holder.remaining)
+        left = format_duration(holder.remaining)
         held = (
             f"held by {owner_with_identity(holder)} "
             f"since {format_timestamp(holder.since)}, {left} left"
@@ -413,7 +424,7 @@ def format_explanation_tree(body: ExplanationBody) -> str:
     if cooling := unset_to_none(body.cooling):
         delay = unset_to_none(body.lock_delay)
         why = "" if delay is None else f": {delay.owner} lost it, and may still be at work"
-        branches.append([f"kept free by its policy for {duration(cooling)}{why}"])
+        branches.append([f"kept free by its policy for {format_duration(cooling)}{why}"])
     lines = [body.resource]
     for number, branch in enumerate(branches, start=1):
         lines += _format_tree_branch(branch, last=number == len(branches))

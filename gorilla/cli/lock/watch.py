@@ -13,8 +13,8 @@ from gorilla.cli.lock.views import WAIT_END_REASON_TEXTS, format_outcome, unset_
 from gorilla.cli.options import (
     PREFIX_OPTION,
     IntegerRange,
+    LeafCommand,
     MultiChoice,
-    Verb,
     option,
     split_choices,
 )
@@ -22,7 +22,7 @@ from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import COLUMN_GAP, Styled, join_nonempty, render_row, sanitize_cell
 from gorilla.client import Events
 from gorilla.client.errors import Unavailable
-from gorilla.text.quantities import counted, duration
+from gorilla.text.quantities import format_count, format_duration
 from gorilla.wire.events import (
     EVENT_BODIES,
     EVENT_NUMBER_MAX,
@@ -73,7 +73,7 @@ _WIDE_TERMINAL_COLUMNS_MIN: Final = 100
 
 @click.command(
     "watch",
-    cls=Verb,
+    cls=LeafCommand,
     examples=[
         "gorilla lock watch --prefix orders/",
         "gorilla lock watch --type forced --type expired -o json",
@@ -118,7 +118,7 @@ def watch(
         except KeyboardInterrupt:
             last = stream.last_id
             again = "" if last is None else f" To continue from here, use --since {last}."
-            cli.out.remark(f"Stopped.{again}")
+            cli.out.say_on_terminal(f"Stopped.{again}")
             return Exit.INTERRUPTED
     return Exit.OK
 
@@ -183,7 +183,7 @@ def _format_event_detail(event: EventBody) -> str:
     parts: list[str | None]
     match event:
         case AcquiredEventBody():
-            waited = f"after {duration(event.waited)}" if event.waited else None
+            waited = f"after {format_duration(event.waited)}" if event.waited else None
             parts = [
                 _format_fencing_token(event),
                 _format_timeout(event.timeout),
@@ -198,7 +198,7 @@ def _format_event_detail(event: EventBody) -> str:
             session = unset_to_none(event.session)
             parts = [
                 _format_fencing_token(event),
-                f"held {duration(event.held)}",
+                f"held {format_duration(event.held)}",
                 f"with session {session}" if session else None,
                 format_outcome(event) if isinstance(event, ReleasedEventBody) else None,
                 _format_label(event),
@@ -206,7 +206,7 @@ def _format_event_detail(event: EventBody) -> str:
         case CheckpointSavedEventBody():
             parts = [
                 _format_fencing_token(event),
-                counted(event.size, "byte") if event.size else "removed",
+                format_count(event.size, "byte") if event.size else "removed",
             ]
         case CheckpointDeletedEventBody() | LabelForgottenEventBody():
             by = unset_to_none(event.by)
@@ -215,7 +215,7 @@ def _format_event_detail(event: EventBody) -> str:
             by = unset_to_none(event.by)
             parts = [
                 _format_fencing_token(event),
-                f"held {duration(event.held)}",
+                f"held {format_duration(event.held)}",
                 f"by {by}" if by else None,
                 event.reason,
             ]
@@ -223,14 +223,14 @@ def _format_event_detail(event: EventBody) -> str:
             behind = f"behind {', '.join(event.blocked_by)}" if event.blocked_by else None
             parts = [
                 f"place {event.position}",
-                f"for {duration(event.wait)} at most",
+                f"for {format_duration(event.wait)} at most",
                 behind,
                 unset_to_none(event.reason),
             ]
         case LeftEventBody(already_done=True):
-            parts = [f"after {duration(event.waited)}", "another holder did the run"]
+            parts = [f"after {format_duration(event.waited)}", "another holder did the run"]
         case LeftEventBody():
-            parts = [f"after {duration(event.waited)}", WAIT_END_REASON_TEXTS[event.why]]
+            parts = [f"after {format_duration(event.waited)}", WAIT_END_REASON_TEXTS[event.why]]
         case ReleaseRequestedEventBody():
             parts = [
                 _format_fencing_token(event),
@@ -252,7 +252,7 @@ def _format_label(event: object) -> str | None:
 
 
 def _format_timeout(timeout: float | UnsetType) -> str | None:
-    return None if isinstance(timeout, UnsetType) else f"for {duration(timeout)}"
+    return None if isinstance(timeout, UnsetType) else f"for {format_duration(timeout)}"
 
 
 def _format_mode(event: AcquiredEventBody) -> str | None:

@@ -9,8 +9,8 @@ from typing_extensions import override
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import PROGRAM, Cli
-from gorilla.cli.options import TYPOGRAPHIC_DASHES, Verb
-from gorilla.text.shell import command
+from gorilla.cli.options import TYPOGRAPHIC_DASHES, LeafCommand
+from gorilla.text.shell import shell_join
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -72,7 +72,7 @@ def _parse_words(
             at += 1
 
 
-class CommandVerb(Verb):
+class CommandWithProgram(LeafCommand):
     """A subcommand that takes one argument, and treats all later words as a command to run.
 
     ``flock``, ``timeout``, ``nice`` and ``sudo`` do the same. Release 0.1.0 also accepted its own
@@ -80,7 +80,7 @@ class CommandVerb(Verb):
     warning.
     """
 
-    def command_at(self, ctx: click.Context, args: Sequence[str]) -> int | None:
+    def find_program_index(self, ctx: click.Context, args: Sequence[str]) -> int | None:
         """Return the index of the wrapped command, or None if it is missing or follows ``--``."""
         places = [
             word.at for word in _parse_words(args, self._options_by_name(ctx)) if not word.name
@@ -95,7 +95,7 @@ class CommandVerb(Verb):
 
     @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        options, at = self._options_by_name(ctx), self.command_at(ctx, args)
+        options, at = self._options_by_name(ctx), self.find_program_index(ctx, args)
         ctx.meta[_ORIGINAL_ARGS_KEY] = tuple(args)
         if not ctx.resilient_parsing:
             _reject_missing_arguments(args[:at], options, ctx)
@@ -141,7 +141,7 @@ class CommandVerb(Verb):
             ]
             is_any = any(word.name == "--or" for word in own)
             joiner, what = (" --or ", "any of several") if is_any else (" --and ", "several")
-            joined = joiner.join(map(command, names))
+            joined = joiner.join(map(shell_join, names))
             return (
                 f"To hold {what} locks, write: {ctx.command_path} {joined} {END_OF_OPTIONS} COMMAND"
             )
@@ -175,7 +175,7 @@ def _reject_missing_arguments(
 
 
 def _suggest_usage_with_lock_name(ctx: click.Context, typed: Sequence[str]) -> str:
-    return f"{ctx.command_path} NAME {command(*typed[typed.index(END_OF_OPTIONS) :])}"
+    return f"{ctx.command_path} NAME {shell_join(*typed[typed.index(END_OF_OPTIONS) :])}"
 
 
 def _find_misplaced_options(

@@ -18,7 +18,7 @@ import msgspec
 from gorilla.cli.failures import CommandError, Exit, explain_error
 from gorilla.cli.run.kernel import IS_LINUX
 from gorilla.cli.run.processes import is_descendant
-from gorilla.client.outer_holds import HOLDS_MAX
+from gorilla.client.outer_holds import OUTER_HOLDS_MAX
 
 SOCKETS_VARIABLE: Final = "GORILLA_RUN_SOCKETS"
 """The environment variable with a JSON object that maps each lock held by an enclosing ``gorilla
@@ -117,23 +117,25 @@ SaveCallback = Callable[[str, msgspec.Raw], object]
 
 
 @contextlib.contextmanager
-def serve_saves(resources: Iterable[str], save_one: SaveCallback) -> Iterator[dict[str, str]]:
+def serve_checkpoint_saves(
+    resources: Iterable[str], save_checkpoint: SaveCallback
+) -> Iterator[dict[str, str]]:
     """Serve requests to save checkpoints; yield the environment variable with the address."""
     with contextlib.ExitStack() as stack:
         try:
-            address = _listen(stack, save_one)
+            address = _listen(stack, save_checkpoint)
         except OSError:
             address = ""  # a sandbox may forbid sockets, and most commands save nothing
         own = dict.fromkeys(resources, address)
         outer = [one for one in socket_addresses().items() if one[0] not in own]
         yield {
             SOCKETS_VARIABLE: msgspec.json.encode(
-                dict([*outer, *own.items()][-HOLDS_MAX:])
+                dict([*outer, *own.items()][-OUTER_HOLDS_MAX:])
             ).decode()
         }
 
 
-def _listen(stack: contextlib.ExitStack, save_one: SaveCallback) -> str:
+def _listen(stack: contextlib.ExitStack, save_checkpoint: SaveCallback) -> str:
     if IS_LINUX:
         name = f"{_ABSTRACT_SOCKET_PREFIX}gorilla-{os.urandom(8).hex()}"
     else:
@@ -146,7 +148,7 @@ def _listen(stack: contextlib.ExitStack, save_one: SaveCallback) -> str:
     stack.callback(_interrupt_accept, listener)
     secret = os.urandom(16).hex()
     serve = threading.Thread(
-        target=_serve, args=(listener, secret, save_one), name="gorilla-saves", daemon=True
+        target=_serve, args=(listener, secret, save_checkpoint), name="gorilla-saves", daemon=True
     )
     serve.start()
     return f"{secret}:{name}"
@@ -158,7 +160,7 @@ def _interrupt_accept(listener: socket.socket) -> None:
         listener.shutdown(socket.SHUT_RDWR)
 
 
-def _serve(listener: socket.socket, secret: str, save_one: SaveCallback) -> None:
+def _serve(listener: socket.socket, secret: str, save_checkpoint: SaveCallback) -> None:
     while True:
         try:
             peer, _ = listener.accept()
@@ -166,10 +168,12 @@ def _serve(listener: socket.socket, secret: str, save_one: SaveCallback) -> None
             return  # the run is over
         with peer, contextlib.suppress(OSError, msgspec.MsgspecError):
             peer.settimeout(REQUEST_TIMEOUT_S)
-            peer.sendall(_encode_line(_handle_request(peer, secret, save_one)))
+            peer.sendall(_encode_line(_handle_request(peer, secret, save_checkpoint)))
 
 
-def _handle_request(peer: socket.socket, secret: str, save_one: SaveCallback) -> _SaveResponse:
+def _handle_request(
+    peer: socket.socket, secret: str, save_checkpoint: SaveCallback
+) -> _SaveResponse:
     from hmac import compare_digest  # noqa: PLC0415 - most commands save nothing
 
     if not _is_peer_trusted(peer):
@@ -182,7 +186,7 @@ def _handle_request(peer: socket.socket, secret: str, save_one: SaveCallback) ->
             f"The checkpoint was not saved: {SOCKETS_VARIABLE} is not that run's.", Exit.DENIED
         )
     try:
-        save_one(request.resource, request.checkpoint)
+        save_checkpoint(request.resource, request.checkpoint)
     except ValueError as error:
         return _SaveResponse(f"{str(error).rstrip('.')}.", Exit.USAGE)
     except Exception as error:  # the command reports it

@@ -13,8 +13,8 @@ from gorilla.cli.options import (
     HOLDER_LIMIT_OPTION,
     REASON_OPTION,
     RESOURCE_ARGUMENT,
-    TIMEOUT,
-    WAIT,
+    TIMEOUT_TYPE,
+    WAIT_TYPE,
     IntegerRange,
     check_lock_names,
     complete_lock_names,
@@ -22,13 +22,13 @@ from gorilla.cli.options import (
     option,
     resolve_lock_mode,
 )
-from gorilla.cli.run.arguments import CommandVerb
+from gorilla.cli.run.arguments import CommandWithProgram
 from gorilla.cli.run.job import Job, RunOutcome
 from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.run.plan import LEASE_S_DEFAULT
 from gorilla.cli.run.wrapper import WaitAborted
 from gorilla.client.core.clock import now_s
-from gorilla.client.core.lock import ELECTION_S, lock_of_election
+from gorilla.client.core.lock import ELECTION_LEASE_S_DEFAULT, election_lock_name
 from gorilla.client.errors import AlreadyDone, GorillaError, LockLost, OutcomeUnknown, Unavailable
 
 EXIT_CODE_MAX: Final = 255
@@ -44,7 +44,7 @@ _COMMAND_ARGUMENT: Final = click.argument(
 _MAX_RUNTIME_OPTION: Final = option(
     "--max-runtime SECONDS",
     "Terminate the command and all its descendants after this time.",
-    TIMEOUT,
+    TIMEOUT_TYPE,
 )
 _NO_REUSE_OPTION: Final = flag(
     "--no-reuse", "Always on: no run gets another's hold.", expose_value=False
@@ -59,7 +59,7 @@ _kill_after_option: Final = partial(
 
 @click.command(
     "run",
-    cls=CommandVerb,
+    cls=CommandWithProgram,
     examples=[
         "gorilla run nightly-backup --no-wait -- ./backup.sh",
         "gorilla run deploy/shop --wait 10m --reason 'release 4.2' -- ./deploy.sh shop",
@@ -91,17 +91,17 @@ _kill_after_option: Final = partial(
     "--wait SECONDS",
     "Longest time to wait for the lock, also through an outage. [no limit; without a schedule or "
     "a label, an outage at the start ends it]",
-    WAIT,
+    WAIT_TYPE,
 )
 @flag("--no-wait", "Don't wait for the lock.")
 @option(
     "--timeout SECONDS",
     "How long the lock outlives a crash; it is extended automatically. --max-runtime limits the "
     "command's time.",
-    TIMEOUT,
+    TIMEOUT_TYPE,
     default=LEASE_S_DEFAULT,
 )
-@_kill_after_option(WAIT)
+@_kill_after_option(WAIT_TYPE)
 @_MAX_RUNTIME_OPTION
 @flag("--shared", "Share the lock with other shared holders.")
 @HOLDER_LIMIT_OPTION
@@ -189,7 +189,7 @@ def run(
 
 @click.command(
     "elect",
-    cls=CommandVerb,
+    cls=CommandWithProgram,
     examples=[
         "gorilla elect scheduler -- ./scheduler",
         "gorilla elect billing --restart --timeout 30 -- ./bill --all",
@@ -201,10 +201,10 @@ def run(
     "--timeout SECONDS",
     "How long a term outlives a crash of its leader. To limit the command's time, use "
     "--max-runtime.",
-    TIMEOUT,
-    default=ELECTION_S,
+    TIMEOUT_TYPE,
+    default=ELECTION_LEASE_S_DEFAULT,
 )
-@_kill_after_option(TIMEOUT)
+@_kill_after_option(TIMEOUT_TYPE)
 @_MAX_RUNTIME_OPTION
 @option("--owner NAME", "Name of the candidate, for people and policies.")
 @_NO_REUSE_OPTION
@@ -226,7 +226,7 @@ def elect(
     the process leads until all the command's descendants have exited.
     """
     try:
-        resource = lock_of_election(name)
+        resource = election_lock_name(name)
     except ValueError as error:
         raise CommandError(f"{error}.") from error
     options = _build_job_options(
@@ -264,11 +264,11 @@ def _campaign(cli: Cli, job: Job, *, once: bool, restart: bool) -> int:
 
 def _lead_one_term(cli: Cli, job: Job) -> RunOutcome | None:
     """Campaign and lead for one term; return None after a transient failure."""
-    cli.out.remark("Campaigning.")
+    cli.out.say_on_terminal("Campaigning.")
     try:
         lock = job.acquire()
     except (Unavailable, OutcomeUnknown, LockLost) as error:
         cli.out.warn(explain_error(error).sentence)
         return None
-    cli.out.remark(f"Leading, term {lock.holds[0].fencing_token}.")
+    cli.out.say_on_terminal(f"Leading, term {lock.holds[0].fencing_token}.")
     return job.run(lock)

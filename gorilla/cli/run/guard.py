@@ -31,7 +31,7 @@ from gorilla.cli.run.kernel import (
 from gorilla.cli.run.plan import (
     TERMINATION_SIGNALS,
     DueSignal,
-    LeftoverTracker,
+    LeftoverProcessTracker,
     TerminationPlan,
     TerminationReason,
 )
@@ -52,15 +52,15 @@ from gorilla.cli.run.protocol import (
     Extend,
     Forward,
     FromGuard,
+    GuardConnection,
     LeftoversNotice,
-    Link,
     NotStarted,
     Start,
     Started,
     Stuck,
     ToGuard,
 )
-from gorilla.client.core.clock import now_s, own
+from gorilla.client.core.clock import from_cross_process_time, now_s
 
 PROCESS_NAME: Final = "gorilla-guard"
 KILL_RETRY_INTERVAL_S: Final = 0.02
@@ -76,7 +76,7 @@ class GuardHandle(msgspec.Struct, frozen=True):
     """The wrapper's handle on the guard process: its process id and connection."""
 
     pid: int
-    link: Link[FromGuard]
+    link: GuardConnection[FromGuard]
 
 
 def start_guard(command: Command) -> GuardHandle:
@@ -95,7 +95,7 @@ def start_guard(command: Command) -> GuardHandle:
         _run_guard(command, wrapper_socket, guard_socket)
     signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
     guard_socket.close()
-    return GuardHandle(pid, Link(wrapper_socket, FromGuard))
+    return GuardHandle(pid, GuardConnection(wrapper_socket, FromGuard))
 
 
 def _run_guard(
@@ -108,7 +108,7 @@ def _run_guard(
         gc.disable()
         adopt_orphans()
         set_process_name(PROCESS_NAME)
-        _GuardLoop(command, Link(guard_socket, ToGuard)).run()
+        _GuardLoop(command, GuardConnection(guard_socket, ToGuard)).run()
         code = 0
     except BaseException:  # the kernel and the wrapper now kill the command
         import traceback  # noqa: PLC0415 - only after a bug
@@ -141,7 +141,7 @@ class _WakeupPipe:
 class _GuardLoop:
     """The guard's main loop: runs one command at a time until the wrapper disconnects."""
 
-    def __init__(self, command: Command, link: Link[ToGuard]) -> None:
+    def __init__(self, command: Command, link: GuardConnection[ToGuard]) -> None:
         self._command = command
         self._link = link
         self._selector = Selector()
@@ -150,7 +150,7 @@ class _GuardLoop:
         self._selector.add(self._wakeup.file)
         self._tree: ProcessTree | None = None
         self._plan: TerminationPlan | None = None
-        self._leftovers = LeftoverTracker(waits_for_all=False)
+        self._leftovers = LeftoverProcessTracker(waits_for_all=False)
         self._is_termination_reported = False
         self._killing_since_s: float | None = None
         self._is_stuck_reported = False
@@ -171,10 +171,16 @@ class _GuardLoop:
             return inf
         if self._killing_since_s is not None:
             return now_s() + KILL_RETRY_INTERVAL_S
-        wake_s = self._plan.wake_s()
+        next_wakeup_s = self._plan.next_wakeup_s()
         if self._tree.code is not None and not self._tree.is_listed:
-            wake_s = min(wake_s, now_s() + POLL_INTERVAL_S)  # no signal announces an empty group
-        return wake_s if self._plan.why is not None else min(wake_s, self._leftovers.wake_s())
+            next_wakeup_s = min(
+                next_wakeup_s, now_s() + POLL_INTERVAL_S
+            )  # no signal announces an empty group
+        return (
+            next_wakeup_s
+            if self._plan.why is not None
+            else min(next_wakeup_s, self._leftovers.next_wakeup_s())
+        )
 
     # -- messages
 
@@ -184,7 +190,7 @@ class _GuardLoop:
             self._is_wrapper_gone = True
             self._selector.remove(self._link.fileno())
             if self._plan is not None:
-                self._plan.end(now_s(), TerminationReason.WRAPPER_GONE)
+                self._plan.terminate(now_s(), TerminationReason.WRAPPER_GONE)
             return
         for message in messages:
             self._handle(message)
@@ -194,9 +200,9 @@ class _GuardLoop:
             case Start():
                 self._start_command(message)
             case Extend(deadline) if self._plan is not None:
-                self._plan.extend(own(deadline))
+                self._plan.extend(from_cross_process_time(deadline))
             case End(why, at_once) if self._plan is not None:
-                (self._plan.kill if at_once else self._plan.end)(now_s(), why)
+                (self._plan.kill if at_once else self._plan.terminate)(now_s(), why)
             case Forward() if self._tree is not None:
                 self._forward_signal(message, self._tree)
             case _:
@@ -206,7 +212,7 @@ class _GuardLoop:
         """Forward a signal to the command or, after its exit, to its remaining descendants."""
         tree.poll_exits()
         if message.number in TERMINATION_SIGNALS:
-            self._leftovers.signalled(now_s(), message.number)
+            self._leftovers.record_signal(now_s(), message.number)
         if tree.code is not None and message.to_group:
             (tree.signal_outside_group if message.has_group else tree.signal_all)(message.number)
         elif not message.has_group:
@@ -216,13 +222,13 @@ class _GuardLoop:
 
     def _start_command(self, message: Start) -> None:
         overdue_s = inf if message.max_runtime_s is None else now_s() + message.max_runtime_s
-        plan = TerminationPlan(message.timing, own(message.deadline), overdue_s)
-        if plan.due(now_s()) is not None:
+        plan = TerminationPlan(message.timing, from_cross_process_time(message.deadline), overdue_s)
+        if plan.due_signal(now_s()) is not None:
             self._link.send(Ended(code=None, why=plan.why))
             return
         try:
             environment = {**os.environ, **message.added}
-            pid = start_command(self._command, environment, until_s=plan.wake_s())
+            pid = start_command(self._command, environment, until_s=plan.next_wakeup_s())
         except CommandNotStarted as error:
             self._link.send(NotStarted(error.number))
             return
@@ -232,7 +238,7 @@ class _GuardLoop:
         raise_priority(self._command.inherited.niceness)
         self._plan = plan
         self._tree = ProcessTree(pid, self._command.group)
-        self._leftovers = LeftoverTracker(waits_for_all=message.waits_for_all)
+        self._leftovers = LeftoverProcessTracker(waits_for_all=message.waits_for_all)
         self._killing_since_s = None
         self._is_termination_reported = self._is_stuck_reported = False
         self._link.send(Started(pid))
@@ -244,7 +250,7 @@ class _GuardLoop:
         tree.poll_exits()
         if self._finish_if_all_exited(tree):
             return
-        step = self._plan.due(now_s())
+        step = self._plan.due_signal(now_s())
         if step is DueSignal.TERM:
             self._report_termination(self._plan)
             tree.signal_all(signal.SIGTERM)
@@ -259,11 +265,11 @@ class _GuardLoop:
         assert self._plan is not None
         if tree.code is None:
             return False
-        self._leftovers.end(now_s(), tree.code)
+        self._leftovers.record_exit(now_s(), tree.code)
         # Only "no children left" is reliable, because process lists change while they are read.
         if tree.is_only_command_left() and tree.reap_command():
             rest: tuple[Process, ...] = ()
-        elif self._plan.why is None and self._leftovers.stops_waiting(now_s()):
+        elif self._plan.why is None and self._leftovers.should_stop_waiting(now_s()):
             rest = tree.list_leftover_processes()
             tree.reap_command()
         else:

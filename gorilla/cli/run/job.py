@@ -9,7 +9,7 @@ import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, describe_label, explain_error
 from gorilla.cli.invocation import PROGRAM, Cli
-from gorilla.cli.run.checkpoint_socket import serve_saves
+from gorilla.cli.run.checkpoint_socket import serve_checkpoint_saves
 from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.lock import (
     OPTIONAL_VARIABLES,
@@ -32,7 +32,7 @@ from gorilla.cli.terminal.signals import INTERRUPTS
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
 from gorilla.client.log import log
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 
 ABORT_TIMEOUT_S: Final = 3.0
 """Timeout in seconds for releasing a lock that may have been granted to an abandoned wait."""
@@ -103,7 +103,7 @@ class Job:
 
     def __exit__(self, *_error: object) -> None:
         if self._token_watcher is not None:
-            self._token_watcher.end(FIRST_TOKEN_CHECK_TIMEOUT_S if self._was_granted else 0.0)
+            self._token_watcher.stop(FIRST_TOKEN_CHECK_TIMEOUT_S if self._was_granted else 0.0)
         self.wrapper.close()
 
     def say(self, sentence: str) -> None:
@@ -125,10 +125,10 @@ class Job:
         try:
             lock = self.wrapper.acquire(acquirer.acquire)
         except WaitAborted:
-            if not acquirer.give_up(lambda: self._cli.client(deadline_s=ABORT_TIMEOUT_S)):
+            if not acquirer.abort_wait(lambda: self._cli.client(deadline_s=ABORT_TIMEOUT_S)):
                 self.say(
                     f"{self._options.name} may have been granted just then; if so, it stays "
-                    f"held for up to {duration(self._options.timeout)}"
+                    f"held for up to {format_duration(self._options.timeout)}"
                 )
             raise
         self._was_granted = True
@@ -143,7 +143,7 @@ class Job:
         """
         watcher = self._watch_revocation(lock)
         try:
-            with serve_saves(
+            with serve_checkpoint_saves(
                 (hold.resource for hold in lock.holds), lock.save_checkpoint
             ) as variable:
                 ended = self.wrapper.run(
@@ -158,7 +158,7 @@ class Job:
             self.say(f"{lost}; the command was not started")
             return RunOutcome(Exit.LOST, was_lost=True)
         finally:
-            watcher.end()
+            watcher.stop()
         if watcher.message is not None:
             self.say(watcher.message)
         extension_error = lock.extension_error
@@ -172,7 +172,7 @@ class Job:
         holds = {hold.resource: hold.fencing_token for hold in lock.holds}
         watcher = RevocationWatcher(self._cli.client().settings, self._options.owner, holds)
         if lock.timeout_s >= WATCHED_LEASE_S_MIN:
-            watcher.follow(self.wrapper.handle_lock_lost)
+            watcher.start(self.wrapper.handle_lock_lost)
         return watcher
 
     def _build_command_result(self, ended: Ended | NotStarted) -> CommandResult:
@@ -198,7 +198,8 @@ class Job:
             if left_s > 0:
                 self.say(
                     f"the release of {lock.held.resource} is not confirmed, so it may stay "
-                    f"held for {duration(left_s)}: {explain_error(error).sentence.rstrip('.')}"
+                    f"held for {format_duration(left_s)}: "
+                    f"{explain_error(error).sentence.rstrip('.')}"
                 )
             if label is not None and result.get("exit_code") == Exit.OK:
                 self.say(

@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from math import inf
 from typing import Final, NamedTuple
 
-from gorilla.client.core.clock import now_s, pause_s
+from gorilla.client.core.clock import compensate_sleep_s, now_s
 
 IS_LINUX: Final = os.uname().sysname == "Linux"
 
@@ -81,7 +81,7 @@ class Selector:
         """Return the poll timeout, or None if the kernel timer will wake the poll."""
         if self._timer is None or left_s <= 0:
             return max(0.0, min(POLL_INTERVAL_S, left_s)) * 1000
-        _set_timer(self._timer, pause_s(left_s))
+        _set_timer(self._timer, compensate_sleep_s(left_s))
         return None
 
     def close(self) -> None:

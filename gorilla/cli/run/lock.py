@@ -23,7 +23,7 @@ from gorilla.client import Client, HeldGroup, HeldLock, HeldSession, LockOptions
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import extract_instance_id
-from gorilla.client.core.retry import WAIT_S_MIN
+from gorilla.client.core.retry import LOCK_WAIT_S_MIN
 from gorilla.client.errors import (
     CoolingDown,
     GorillaError,
@@ -34,13 +34,13 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.client.outer_holds import (
+    OUTER_HOLDS_VARIABLE,
     TOKEN_VARIABLE,
-    VARIABLE,
     OuterHold,
     encode_outer_holds,
     outer_holds,
 )
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.lock_requests import EXCLUSIVE
 
 DUE_AT_VARIABLE: Final = "GORILLA_DUE_AT"
@@ -176,7 +176,7 @@ class AcquiredLock(msgspec.Struct, frozen=True):
             "GORILLA_ONCE_FOR": held.label,
             DUE_AT_VARIABLE: None if held.due_at is None else held.due_at.isoformat(),
             "GORILLA_SESSION": None if self.session is None else self.session.id,
-            VARIABLE: encode_outer_holds([*outer_holds(), *holds[:-1]], holds[-1]),
+            OUTER_HOLDS_VARIABLE: encode_outer_holds([*outer_holds(), *holds[:-1]], holds[-1]),
         }
         if not options.once and DUE_AT_VARIABLE in os.environ:
             variables[DUE_AT_VARIABLE] = os.environ[DUE_AT_VARIABLE]
@@ -254,14 +254,14 @@ class Acquirer:
                     if not options.session:
                         self._out.say(
                             f"If {options.name!r} was granted to this run after all, nobody else "
-                            f"can get it for up to {duration(options.timeout)}."
+                            f"can get it for up to {format_duration(options.timeout)}."
                         )
                     raise unknown from None
                 if not has_warned:
                     left = (
                         ""
                         if options.wait is None
-                        else f", up to {duration(self._remaining_wait_s())}"
+                        else f", up to {format_duration(self._remaining_wait_s())}"
                     )
                     self._out.warn(f"still trying to acquire {options.name!r}{left}: {error}")
                 has_warned = True
@@ -285,9 +285,9 @@ class Acquirer:
 
     def _remaining_wait_s(self) -> float:
         """Return the remaining wait time, always positive so that the request still queues."""
-        return max(WAIT_S_MIN, self._until_s - now_s())
+        return max(LOCK_WAIT_S_MIN, self._until_s - now_s())
 
-    def give_up(self, new_client: Callable[[], Client]) -> bool:
+    def abort_wait(self, new_client: Callable[[], Client]) -> bool:
         """Abort the wait, and release the lock if it was granted meanwhile.
 
         Args:
@@ -335,8 +335,8 @@ class Acquirer:
         if is_timeout_lowered(options.timeout, timeout_s):
             rule = describe_limiting_rule(self._client, holds[0].resource, timeout_s)
             self._out.warn(
-                f"{held.resource!r} is held for {duration(timeout_s)} after each extension, not "
-                f"{duration(options.timeout)}: {rule}."
+                f"{held.resource!r} is held for {format_duration(timeout_s)} after each extension, "
+                f"not {format_duration(options.timeout)}: {rule}."
             )
         if failed := held._granted[0].failed_run:  # noqa: SLF001  only the grant names it
             self._out.warn(
@@ -377,9 +377,9 @@ class Acquirer:
                 refuse_endless_wait(
                     self._client, options.resources, options.mode, is_any=options.is_any
                 )
-                until = "" if options.wait is None else f" up to {duration(options.wait)}"
+                until = "" if options.wait is None else f" up to {format_duration(options.wait)}"
                 if not options.quiet:
-                    self._out.remark(f"Waiting{until}. {explain_error(error).sentence}")
+                    self._out.say_on_terminal(f"Waiting{until}. {explain_error(error).sentence}")
         wait_s = None if options.wait is None else self._remaining_wait_s()
         if options.quiet:
             return self._request(wait_s)

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.client.core.lease import EXTEND_AFTER
+from gorilla.client.core.lease import EXTEND_AFTER_LEASE_FRACTION
 
 # -- timing before the end of a lease
 
@@ -45,11 +45,11 @@ class TerminationTiming(msgspec.Struct, frozen=True):
     kill_after_s: float
     margin_s: float
 
-    def term_s(self, deadline_s: float) -> float:
+    def sigterm_time_s(self, deadline_s: float) -> float:
         """Return when the command gets SIGTERM, unless the lease is extended before."""
         return deadline_s - self.margin_s - self.kill_after_s
 
-    def kill_s(self, deadline_s: float) -> float:
+    def sigkill_time_s(self, deadline_s: float) -> float:
         """Return when the command is killed at the latest."""
         return deadline_s - self.margin_s
 
@@ -71,9 +71,9 @@ def compute_timing(timeout_s: float, kill_after_s: float | None = None) -> Termi
         if kill_after_s is None
         else kill_after_s
     )
-    spare_s = timeout_s * (1 - EXTEND_AFTER) - grace_s - margin_s
+    spare_s = timeout_s * (1 - EXTEND_AFTER_LEASE_FRACTION) - grace_s - margin_s
     if spare_s < EXTENSION_TIME_S_MIN:
-        share = 1 - EXTEND_AFTER - MARGIN_FRACTION
+        share = 1 - EXTEND_AFTER_LEASE_FRACTION - MARGIN_FRACTION
         fixed_s = EXTENSION_TIME_S_MIN + (0.0 if kill_after_s is None else kill_after_s)
         if kill_after_s is None:
             share -= KILL_AFTER_FRACTION
@@ -136,7 +136,7 @@ class TerminationPlan:
         """Extend the lease. This does not cancel a termination that has begun."""
         self.deadline_s = max(self.deadline_s, deadline_s)
 
-    def end(self, now_s: float, why: TerminationReason) -> None:
+    def terminate(self, now_s: float, why: TerminationReason) -> None:
         """Decide that the command must be terminated, with SIGTERM first."""
         if self.why is None:
             self.why = why
@@ -144,25 +144,25 @@ class TerminationPlan:
 
     def kill(self, now_s: float, why: TerminationReason) -> None:
         """Decide that the command must be killed at once."""
-        self.end(now_s, why)
+        self.terminate(now_s, why)
         self._is_signalled = True
         self._ending_since_s = now_s - self._timing.kill_after_s
 
-    def wake_s(self) -> float:
-        """Return the time at which :meth:`due` must be called next, unless an event comes first."""
+    def next_wakeup_s(self) -> float:
+        """Return when :meth:`due_signal` must be called next, unless an event comes first."""
         if self.why is None:
-            return min(self._timing.term_s(self.deadline_s), self._overdue_s)
-        return self._kill_s() if self._is_signalled else self._ending_since_s
+            return min(self._timing.sigterm_time_s(self.deadline_s), self._overdue_s)
+        return self._sigkill_time_s() if self._is_signalled else self._ending_since_s
 
-    def due(self, now_s: float) -> DueSignal | None:
+    def due_signal(self, now_s: float) -> DueSignal | None:
         """Return the signal to send now, if any: SIGTERM once, and later SIGKILL on every call."""
-        if self.why is None and now_s >= self._timing.term_s(self.deadline_s):
-            self.end(now_s, TerminationReason.DEADLINE)
+        if self.why is None and now_s >= self._timing.sigterm_time_s(self.deadline_s):
+            self.terminate(now_s, TerminationReason.DEADLINE)
         if now_s >= self._overdue_s:
-            self.end(now_s, TerminationReason.OVERDUE)
+            self.terminate(now_s, TerminationReason.OVERDUE)
         if self.why is None:
             return None
-        if now_s >= self._kill_s():
+        if now_s >= self._sigkill_time_s():
             self._is_signalled = True
             return DueSignal.KILL
         if not self._is_signalled:
@@ -170,9 +170,9 @@ class TerminationPlan:
             return DueSignal.TERM
         return None
 
-    def _kill_s(self) -> float:
+    def _sigkill_time_s(self) -> float:
         grace_ends_s = self._ending_since_s + self._timing.kill_after_s
-        return min(grace_ends_s, self._timing.kill_s(self.deadline_s))
+        return min(grace_ends_s, self._timing.sigkill_time_s(self.deadline_s))
 
 
 # -- which processes to wait for
@@ -182,11 +182,11 @@ TERMINATION_SIGNALS: Final = frozenset(
 )
 """Signals that ask a command to terminate."""
 
-SETTLE_S: Final = 0.5
+LATE_SIGNAL_WAIT_S: Final = 0.5
 """Seconds to wait after the command's exit before its remaining descendants are ignored. A signal
 sent to all processes (``systemctl stop``) may reach the wrapper last."""
 
-REPORT_AFTER_S: Final = 2.0
+LEFTOVER_REPORT_DELAY_S: Final = 2.0
 """Seconds after which the wait for the command's remaining descendants is reported."""
 
 _NON_FATAL_SIGNALS: Final = frozenset(
@@ -208,7 +208,7 @@ def signal_name(number: int) -> str:
     return {one.value: one.name for one in signal.Signals}.get(number, f"signal {number}")
 
 
-class LeftoverTracker:
+class LeftoverProcessTracker:
     """Decides whether to keep the lock until the command's leftover processes have exited too.
 
     If a command exits by itself, it may leave a daemon, which is not waited for. If a command was
@@ -231,26 +231,28 @@ class LeftoverTracker:
         was_ended = self._code is not None and fatal_signal(self._code) is not None
         return self._waits_for_all or self._is_signalled or was_ended
 
-    def signalled(self, now_s: float, number: int) -> None:
+    def record_signal(self, now_s: float, number: int) -> None:
         """Record that a termination signal was sent to the command or its descendants."""
         is_again, self._is_signalled = self._is_signalled, True
         if self._is_reported or (number == signal.SIGHUP and self._code is None):
             return  # many programs reload their configuration on SIGHUP
         # A second signal shows that the sender is impatient, so report immediately.
-        self._report_at_s = min(self._report_at_s, now_s if is_again else now_s + REPORT_AFTER_S)
+        self._report_at_s = min(
+            self._report_at_s, now_s if is_again else now_s + LEFTOVER_REPORT_DELAY_S
+        )
 
-    def end(self, now_s: float, code: int) -> None:
+    def record_exit(self, now_s: float, code: int) -> None:
         """Record the exit code of the command; only the first call counts."""
         if self._code is not None:
             return
         self._code, self._ended_s = code, now_s
         self._is_reported = False
         if self._is_signalled or fatal_signal(code) is not None:
-            self._report_at_s = min(self._report_at_s, now_s + REPORT_AFTER_S)
+            self._report_at_s = min(self._report_at_s, now_s + LEFTOVER_REPORT_DELAY_S)
 
-    def stops_waiting(self, now_s: float) -> bool:
+    def should_stop_waiting(self, now_s: float) -> bool:
         """Return whether to stop waiting for the processes that the command left running."""
-        return not self._waits_for_leftovers and now_s >= self._ended_s + SETTLE_S
+        return not self._waits_for_leftovers and now_s >= self._ended_s + LATE_SIGNAL_WAIT_S
 
     def is_report_due(self, now_s: float) -> bool:
         """Return whether to list the remaining processes now; true at most twice per run."""
@@ -259,8 +261,9 @@ class LeftoverTracker:
         self._report_at_s, self._is_reported = inf, True
         return True
 
-    def wake_s(self) -> float:
+    def next_wakeup_s(self) -> float:
         """Return when the tracker must be checked next, unless an event comes first."""
         return min(
-            self._report_at_s, inf if self._waits_for_leftovers else self._ended_s + SETTLE_S
+            self._report_at_s,
+            inf if self._waits_for_leftovers else self._ended_s + LATE_SIGNAL_WAIT_S,
         )

@@ -193,7 +193,7 @@ def read_first_line(path: str) -> bytes:
 
 # -- the tree of processes
 
-_PROC: Final = Path("/proc")
+_PROC_DIRECTORY: Final = Path("/proc")
 PROCESSES_LISTED_MAX: Final = 20
 """The largest number of processes that a message names."""
 
@@ -236,7 +236,7 @@ class _ProcStat(msgspec.Struct, frozen=True):
 
 def _read_proc_stat(pid: int) -> _ProcStat | None:
     try:
-        text = (_PROC / str(pid) / "stat").read_text(errors="replace")
+        text = (_PROC_DIRECTORY / str(pid) / "stat").read_text(errors="replace")
     except OSError:
         return None
     head, _, tail = text.rpartition(")")
@@ -254,10 +254,10 @@ def list_children(pid: int) -> list[int]:
     """Return the current children of a process, including zombies."""
     found: list[int] = []
     try:
-        for thread in (_PROC / str(pid) / "task").iterdir():
+        for thread in (_PROC_DIRECTORY / str(pid) / "task").iterdir():
             found += map(int, (thread / "children").read_text().split())
     except FileNotFoundError:
-        if (_PROC / str(pid)).exists() and not _kernel_lists_children():
+        if (_PROC_DIRECTORY / str(pid)).exists() and not _kernel_lists_children():
             return _search_children(pid)
     except OSError:
         return found  # the process has just ended, or is not visible
@@ -266,12 +266,12 @@ def list_children(pid: int) -> list[int]:
 
 def _kernel_lists_children() -> bool:
     own = str(os.getpid())
-    return (_PROC / own / "task" / own / "children").exists()
+    return (_PROC_DIRECTORY / own / "task" / own / "children").exists()
 
 
 def _search_children(parent: int) -> list[int]:
     """Find a process's children by scanning ``/proc``, for kernels that do not list children."""
-    numbers = [int(path.name) for path in _PROC.glob("[0-9]*")]
+    numbers = [int(path.name) for path in _PROC_DIRECTORY.glob("[0-9]*")]
     stats = ((pid, _read_proc_stat(pid)) for pid in numbers)
     return [pid for pid, stat in stats if stat is not None and stat.parent == parent]
 

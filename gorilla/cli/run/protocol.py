@@ -9,7 +9,7 @@ import msgspec
 
 from gorilla.cli.run.plan import TerminationReason, TerminationTiming
 from gorilla.cli.run.processes import Process
-from gorilla.client.core.clock import Moment
+from gorilla.client.core.clock import CrossProcessTime
 
 LINE_BYTES_MAX: Final = 256 * 1024
 """Size of the receive buffer, which is larger than any message."""
@@ -22,7 +22,7 @@ class Message(msgspec.Struct, frozen=True, tag=True):
 class Start(Message, frozen=True):
     """To the guard: start the command."""
 
-    deadline: Moment
+    deadline: CrossProcessTime
     timing: TerminationTiming
     added: dict[str, str]
     """Variables that are added to the guard's environment."""
@@ -35,7 +35,7 @@ class Start(Message, frozen=True):
 class Extend(Message, frozen=True):
     """To the guard: the lock is certainly held until ``deadline``."""
 
-    deadline: Moment
+    deadline: CrossProcessTime
 
 
 class End(Message, frozen=True):
@@ -104,7 +104,7 @@ FromGuard = Started | NotStarted | LeftoversNotice | EndingNotice | Stuck | Ende
 _ReceivedMessageT = TypeVar("_ReceivedMessageT", ToGuard, FromGuard)
 
 
-class Link(Generic[_ReceivedMessageT]):
+class GuardConnection(Generic[_ReceivedMessageT]):
     """One end of the connection between wrapper and guard, which sends and receives messages."""
 
     def __init__(self, end: socket.socket, kind: object) -> None:

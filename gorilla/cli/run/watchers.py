@@ -16,7 +16,7 @@ from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, Unauthenticated, Unavailable
 from gorilla.client.settings import ClientSettings
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.problems import ProblemCode
 
 if TYPE_CHECKING:
@@ -58,13 +58,13 @@ class RevocationWatcher:
         self._is_reported = False
         self.message: str | None = None
 
-    def follow(self, on_lost: Callable[[], object]) -> None:
+    def start(self, on_lost: Callable[[], object]) -> None:
         """Start watching, and call ``on_lost`` once if the cluster has ended the hold."""
         threading.Thread(
-            target=self._follow, args=(on_lost,), name="gorilla-revocation", daemon=True
+            target=self._watch_events, args=(on_lost,), name="gorilla-revocation", daemon=True
         ).start()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Stop watching; ``on_lost`` is not called after this."""
         with self._thread_lock:
             self._stopped.set()
@@ -72,7 +72,7 @@ class RevocationWatcher:
         if stream is not None:
             stream.close()
 
-    def _follow(self, on_lost: Callable[[], object]) -> None:
+    def _watch_events(self, on_lost: Callable[[], object]) -> None:
         if self._stopped.wait(WATCH_DELAY_S):
             return
         # Use a separate client, so that the watch neither delays extensions nor influences which
@@ -173,7 +173,7 @@ class TokenWatcher:
         else:
             threading.Thread(target=self._watch, name="gorilla-token-end", daemon=True).start()
 
-    def end(self, wait_s: float) -> None:
+    def stop(self, wait_s: float) -> None:
         """Stop watching, after waiting up to ``wait_s`` for the first check."""
         self._first_check_done.wait(wait_s)
         self._stopped.set()
@@ -222,8 +222,8 @@ class TokenWatcher:
             else f"; one that is held can be kept until {format_timestamp(grace)} UTC"
         )
         self._warn_unless_stopped(
-            f"the access token of {caller.identity!r} expires in {duration(left_s)}: replace it. "
-            f"After that it acquires no lock{kept}."
+            f"the access token of {caller.identity!r} expires in {format_duration(left_s)}: "
+            f"replace it. After that it acquires no lock{kept}."
         )
 
     def _warn_unless_stopped(self, text: str) -> None:

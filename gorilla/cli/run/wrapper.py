@@ -44,7 +44,7 @@ from gorilla.cli.run.protocol import (
     Started,
     Stuck,
 )
-from gorilla.client.core.clock import now_s, shared
+from gorilla.client.core.clock import now_s, to_cross_process_time
 from gorilla.client.errors import LockLost
 
 _T = TypeVar("_T")
@@ -57,7 +57,7 @@ UNKILLABLE_REPORT_DELAY_S: Final = 1.0
 """Seconds after which a process that survives SIGKILL is reported."""
 
 CTRL_C_PRESSES_TO_KILL: Final = 3
-PRESSES_WITHIN_S: Final = 5.0
+CTRL_C_PRESS_WINDOW_S: Final = 5.0
 """Time window in seconds: pressing Ctrl-C ``CTRL_C_PRESSES_TO_KILL`` times within it kills all the
 command's processes at once."""
 GUARD_GRACE_S: Final = 5.0
@@ -221,7 +221,9 @@ class Wrapper:
         self._timing = timing
         self._end, self._is_loss_reported, self._command = None, False, 0
         self.deadline_s = now_s() + remaining()
-        start = Start(shared(self.deadline_s), timing, added, waits_for_all, max_runtime_s)
+        start = Start(
+            to_cross_process_time(self.deadline_s), timing, added, waits_for_all, max_runtime_s
+        )
         self._guard.link.send(start)
         self._overdue_s = inf if max_runtime_s is None else now_s() + max_runtime_s
         while (
@@ -272,12 +274,12 @@ class Wrapper:
             return
         if deadline_s > self.deadline_s + 1e-3:
             self.deadline_s = deadline_s
-            self._guard.link.send(Extend(shared(deadline_s)))
+            self._guard.link.send(Extend(to_cross_process_time(deadline_s)))
 
     def _takeover_time_s(self) -> float:
         """Return when the wrapper must kill the command itself because the guard is late."""
         timing = self._timing
-        killed_s = timing.kill_s(self.deadline_s) + timing.margin_s / 4
+        killed_s = timing.sigkill_time_s(self.deadline_s) + timing.margin_s / 4
         return min(killed_s, self._overdue_s + GUARD_GRACE_S)
 
     def _take_over_from_guard(self, why: TerminationReason) -> None:
@@ -355,7 +357,7 @@ class Wrapper:
             what = f"the command was ended by {signal_name(number)}"
         hint = (
             f"; press Ctrl-C {CTRL_C_PRESSES_TO_KILL} times "
-            f"within {PRESSES_WITHIN_S:g} s to kill them"
+            f"within {CTRL_C_PRESS_WINDOW_S:g} s to kill them"
             if self._has_terminal
             else ""
         )
@@ -394,7 +396,7 @@ class Wrapper:
         self._presses_s = [*self._presses_s, now_s()][-CTRL_C_PRESSES_TO_KILL:]
         if (
             len(self._presses_s) == CTRL_C_PRESSES_TO_KILL
-            and now_s() - self._presses_s[0] <= PRESSES_WITHIN_S
+            and now_s() - self._presses_s[0] <= CTRL_C_PRESS_WINDOW_S
         ):
             self._guard.link.send(End(TerminationReason.INTERRUPTED, at_once=True))
 

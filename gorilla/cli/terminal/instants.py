@@ -8,7 +8,7 @@ import click
 from typing_extensions import override
 
 from gorilla.cli.terminal.times import wall_now
-from gorilla.values.lengths import doubt_in, plain, seconds_of
+from gorilla.values.lengths import find_ambiguity_hint, normalize_duration_text, parse_duration_s
 
 TIME_EXAMPLES: Final = "use 2025-05-04T03:12:00, 03:12, or 2h for two hours ago"
 
@@ -86,7 +86,7 @@ def parse_moment(text: str, now: datetime) -> Moment:
         ValueError: The text is invalid or ambiguous.
 
     """
-    typed = plain(text)
+    typed = normalize_duration_text(text)
     try:
         typed = _normalize_date(typed, now)
         return _parse_normalized(typed, now)
@@ -140,7 +140,7 @@ def _parse_normalized(typed: str, now: datetime) -> Moment:
             return Moment(begins + int(found[2]) * _API_TIME_RESOLUTION)
         return Moment(begins, begins + (_SECOND - _API_TIME_RESOLUTION))
     if found := _RELATIVE_TIME_PATTERN.fullmatch(typed):
-        return Moment(now - timedelta(seconds=seconds_of(found[1] or found[2] or found[3])))
+        return Moment(now - timedelta(seconds=parse_duration_s(found[1] or found[2] or found[3])))
     raise ValueError(typed)
 
 
@@ -185,7 +185,7 @@ def _suggest_correction(typed: str) -> str:
             day for month, number in days if (day := _iso_date_or_empty(year, month, number))
         ]
         return f"use {' or '.join(readings)}" if readings else ""
-    if _RELATIVE_TIME_PATTERN.fullmatch(typed) and (remedy := doubt_in(typed)):
+    if _RELATIVE_TIME_PATTERN.fullmatch(typed) and (remedy := find_ambiguity_hint(typed)):
         return remedy
     return (
         "use an offset from UTC, as in 03:12+01:00" if _NAMED_ZONE_PATTERN.fullmatch(typed) else ""

@@ -17,7 +17,7 @@ from gorilla.client.core import wait
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.ports import run_now
 from gorilla.client.errors import ClosedError, GorillaError
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import LockBody
 
 if TYPE_CHECKING:
@@ -137,7 +137,7 @@ class WaitLog:
 
     def _log_wait_reason(self, why: str) -> None:
         waited_s = now_s() - self._began_s
-        so_far = "" if waited_s < LOG_INTERVAL_S else f", {duration(waited_s)} so far"
+        so_far = "" if waited_s < LOG_INTERVAL_S else f", {format_duration(waited_s)} so far"
         with self._thread_lock:
             if not self._stopped.is_set():
                 self._out.say(f"gorilla: waiting for {self.name}{so_far}. {why}")
@@ -196,8 +196,8 @@ def warn_if_timeout_lowered(
         held_s = seconds_between(lock.created_at, lock.updated_at)
         rule = describe_limiting_rule(client, lock.resource, given_s, held_s)
         out.warn(
-            f"{lock.resource!r} is held for {duration(given_s)}, "
-            f"not {duration(requested_s)}: {rule}."
+            f"{lock.resource!r} is held for {format_duration(given_s)}, "
+            f"not {format_duration(requested_s)}: {rule}."
         )
 
 

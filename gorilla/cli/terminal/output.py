@@ -20,7 +20,11 @@ from gorilla.cli.terminal.tables import (
     render_view,
     truncate_middle,
 )
-from gorilla.text.unicode import visible, visible_json, visible_lines
+from gorilla.text.unicode import (
+    escape_invisible,
+    escape_invisible_in_json,
+    escape_invisible_in_lines,
+)
 
 if TYPE_CHECKING:
     import yaml
@@ -181,7 +185,7 @@ class Output:
             # Nobody reads the messages, which is no reason for the command to fail.
             self._is_stderr_closed = True
 
-    def remark(self, text: str) -> None:
+    def say_on_terminal(self, text: str) -> None:
         """Write a status message to stderr, but only if stderr is a terminal."""
         stream = self._stderr or sys.stderr
         if stream is not None and stream.isatty():
@@ -203,7 +207,7 @@ class Output:
         ):
             return
         self._shows_progress = bool(text)
-        shown = truncate_middle(visible(text), terminal_width(stream) - 1)
+        shown = truncate_middle(escape_invisible(text), terminal_width(stream) - 1)
         try:
             stream.write(f"{CLEAR_LINE}{colorize(shown, 'dim', color=self._uses_color(stream))}")
             stream.flush()
@@ -322,7 +326,9 @@ def _parse_verbatim_float(text: str) -> float:
 
 
 def _to_json(data: object, *, indent: int) -> str:
-    return visible_json(msgspec.json.format(msgspec.json.encode(data), indent=indent).decode())
+    return escape_invisible_in_json(
+        msgspec.json.format(msgspec.json.encode(data), indent=indent).decode()
+    )
 
 
 def _to_yaml(data: object) -> str:
@@ -333,7 +339,7 @@ def _to_yaml(data: object) -> str:
     text = yaml.dump(
         plain, Dumper=_yaml_dumper(), sort_keys=False, allow_unicode=True, width=1 << 20, indent=2
     )
-    return visible_lines(text)
+    return escape_invisible_in_lines(text)
 
 
 @functools.cache
@@ -373,6 +379,6 @@ def _escape_unencodable(text: str, stream: TextIO, *, json: bool) -> str:
         text.encode(encoding)
     except UnicodeEncodeError:
         if json:
-            return visible_json(text, only_ascii=True)
+            return escape_invisible_in_json(text, only_ascii=True)
         return text.encode("ascii", "backslashreplace").decode()
     return text

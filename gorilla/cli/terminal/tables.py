@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from gorilla.text.unicode import visible
+from gorilla.text.unicode import escape_invisible
 
 COLUMN_GAP: Final = "  "
 WRAPPED_COLUMN_WIDTH_MIN: Final = 12
@@ -54,13 +54,13 @@ class Table(NamedTuple):
     cuts: bool = False
 
 
-class Facts(NamedTuple):
+class NameValueList(NamedTuple):
     """Name-value pairs, one per line. Pairs with the value None are omitted."""
 
     pairs: Sequence[tuple[str, Cell]]
 
 
-View = str | Table | Facts
+View = str | Table | NameValueList
 
 
 def display_width(text: str) -> int:
@@ -75,7 +75,9 @@ def display_width(text: str) -> int:
 
 def escape_outer_spaces(text: str) -> str:
     """Return a printable text in which leading and trailing spaces are visible too."""
-    return re.sub(_OUTER_SPACES_PATTERN, lambda found: "\\x20" * len(found[0]), visible(text))
+    return re.sub(
+        _OUTER_SPACES_PATTERN, lambda found: "\\x20" * len(found[0]), escape_invisible(text)
+    )
 
 
 def render_view(view: View, width: int | None, *, color: bool = False) -> list[str]:
@@ -89,8 +91,8 @@ def render_view(view: View, width: int | None, *, color: bool = False) -> list[s
     """
     if isinstance(view, str):
         return _wrap_paragraphs(view, width)
-    if isinstance(view, Facts):
-        return _render_facts(view.pairs, width, color=color)
+    if isinstance(view, NameValueList):
+        return _render_name_value_list(view.pairs, width, color=color)
     cells = [[sanitize_cell(cell) for cell in row] for row in view.rows]
     widths = _column_widths(view.columns, cells, width)
     if widths is None:
@@ -188,11 +190,11 @@ def _render_as_records(
     lines: list[str] = []
     for row in cells:
         pairs = [(column.title, cell) for column, cell in zip(columns, row, strict=True)]
-        lines += [*([""] if lines else []), *_render_facts(pairs, width, color=color)]
+        lines += [*([""] if lines else []), *_render_name_value_list(pairs, width, color=color)]
     return lines
 
 
-def _render_facts(
+def _render_name_value_list(
     pairs: Sequence[tuple[str, Cell]], width: int | None, *, color: bool
 ) -> list[str]:
     shown = [(name, sanitize_cell(cell)) for name, cell in pairs if cell is not None]
@@ -208,7 +210,9 @@ def _render_facts(
 
 
 def _wrap_paragraphs(text: str, width: int | None) -> list[str]:
-    return [piece for line in text.split("\n") for piece in _wrap_prose(visible(line), width)]
+    return [
+        piece for line in text.split("\n") for piece in _wrap_prose(escape_invisible(line), width)
+    ]
 
 
 def _wrap_cell(cell: Styled, width: int | None) -> list[str]:

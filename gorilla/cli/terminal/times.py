@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from gorilla.text.quantities import DAY_S, HOUR_S, MINUTE_S
 
 
-def wire_time(moment: datetime) -> str:
+def format_api_timestamp(moment: datetime) -> str:
     """Format a time for the API."""
     return moment.astimezone(UTC).replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
 

@@ -18,7 +18,7 @@ from gorilla.client.calls.options import (
 )
 from gorilla.client.core.pages import Cursor, iterate_items
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtimes
+from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
@@ -36,7 +36,7 @@ T = TypeVar("T")
 class _Namespace:
     """Base class of an API namespace, such as ``client.sessions``."""
 
-    def __init__(self, requester: Requester | Runtimes[Any]) -> None:
+    def __init__(self, requester: Requester | RuntimeProvider[Any]) -> None:
         self._requester = requester
 
     async def _send_call(self, call: Call[T], endpoint: str | None = None) -> T:
@@ -60,7 +60,7 @@ class AsyncSessions(_Namespace):
 
     async def keep(self, session: str, *, idempotency_key: str | None = None) -> SessionBody:
         """Send a heartbeat for a session."""
-        return await self._send_call(sessions.keep(session, idempotency_key))
+        return await self._send_call(sessions.send_heartbeat(session, idempotency_key))
 
     async def show(self, session: str) -> SessionStateBody:
         """Return the remaining time of a session, and the locks that are held in it."""
@@ -85,13 +85,13 @@ class AsyncCheckpoints(_Namespace):
             NotFound: The lock has no checkpoint.
 
         """
-        return await self._send_call(results.checkpoint(resource))
+        return await self._send_call(results.get_checkpoint(resource))
 
     def list(
         self, prefix: str | None = None, *, page: int | None = None
     ) -> AsyncIterator[CheckpointBody]:
         """Yield the checkpoints, ordered by lock name; ``page`` is the page size."""
-        pages = partial(results.checkpoints, prefix, page)
+        pages = partial(results.list_checkpoints, prefix, page)
         return iterate_items(
             Cursor(self._requester, pages, lambda body: (body.checkpoints, body.cursor))
         )
@@ -124,7 +124,7 @@ class AsyncCheckpoints(_Namespace):
         elif options:
             raise ValueError(f"{', '.join(options)}: requires release=True")
         else:
-            call = results.save(resource, token, raw, sequence, key)
+            call = results.save_checkpoint(resource, token, raw, sequence, key)
         return await self._send_call(call)
 
     async def delete(
@@ -149,13 +149,13 @@ class AsyncRuns(_Namespace):
             NotFound: The lock has no recorded label.
 
         """
-        return await self._send_call(results.runs(resource))
+        return await self._send_call(results.get_runs(resource))
 
     def list(
         self, prefix: str | None = None, *, failed: bool = False, page: int | None = None
     ) -> AsyncIterator[RunsBody]:
         """Yield the last run of each lock; with ``failed``, only runs that did not succeed."""
-        pages = partial(results.all_runs, prefix, page, failed=failed)
+        pages = partial(results.list_runs, prefix, page, failed=failed)
         return iterate_items(Cursor(self._requester, pages, lambda body: (body.locks, body.cursor)))
 
     async def forget(
@@ -195,7 +195,7 @@ class AsyncJobs(_Namespace):
             stale: Allow any node to respond from its local state, which may be stale.
 
         """
-        pages = partial(jobs.page, prefix, state, page, stale=stale)
+        pages = partial(jobs.list_page, prefix, state, page, stale=stale)
         return iterate_items(Cursor(self._requester, pages, lambda body: (body.jobs, body.cursor)))
 
     async def page(
@@ -209,7 +209,9 @@ class AsyncJobs(_Namespace):
         endpoint: str | None = None,
     ) -> JobListBody:
         """Return one page of :meth:`list`, with the ``counts`` of all jobs under the prefix."""
-        return await self._send_call(jobs.page(prefix, state, limit, cursor, stale=stale), endpoint)
+        return await self._send_call(
+            jobs.list_page(prefix, state, limit, cursor, stale=stale), endpoint
+        )
 
     async def show(self, resource: str) -> JobBody:
         """Return the state of a job, its schedules and its recent runs.
@@ -255,11 +257,11 @@ class AsyncPolicies(_Namespace):
         A held lock keeps its current lease, but ``max_timeout`` and ``max_lifetime`` limit its
         extensions, which can stop a running job. ``list_locks(prefix=…)`` shows the held locks.
         """
-        return await self._send_call(policies.put(prefix, rules, idempotency_key))
+        return await self._send_call(policies.set_policy(prefix, rules, idempotency_key))
 
     async def drop(self, prefix: str, *, idempotency_key: str | None = None) -> None:
         """Remove the policy of exactly this prefix."""
-        await self._send_call(policies.drop(prefix, idempotency_key))
+        await self._send_call(policies.delete_policy(prefix, idempotency_key))
 
 
 class AsyncCluster(_Namespace):
@@ -274,7 +276,7 @@ class AsyncCluster(_Namespace):
 
     async def findings(self, endpoint: str | None = None) -> FindingsBody:
         """Return the problems that a node diagnoses in itself and in the cluster."""
-        return await self._send_call(cluster.findings(), endpoint)
+        return await self._send_call(cluster.diagnose(), endpoint)
 
     async def add(
         self,
@@ -294,11 +296,11 @@ class AsyncCluster(_Namespace):
             options: See :class:`ChangeOptions`.
 
         """
-        return await self._send_call(cluster.add(name, peer, http, replaces, options))
+        return await self._send_call(cluster.add_member(name, peer, http, replaces, options))
 
     async def remove(self, member: str, **options: Unpack[ChangeOptions]) -> ChangeReportBody:
         """Remove a member; ``member`` is its id or name."""
-        return await self._send_call(cluster.remove(member, options))
+        return await self._send_call(cluster.remove_member(member, options))
 
     async def move(
         self,
@@ -308,13 +310,13 @@ class AsyncCluster(_Namespace):
         **options: Unpack[ChangeOptions],
     ) -> ChangeReportBody:
         """Change a member's addresses; an address that is None is left unchanged."""
-        return await self._send_call(cluster.move(member, peer, http, options))
+        return await self._send_call(cluster.change_member_address(member, peer, http, options))
 
     async def transfer(
         self, to: str | None = None, **options: Unpack[ChangeOptions]
     ) -> ChangeReportBody:
         """Transfer leadership to the member ``to``; None selects the best candidate."""
-        return await self._send_call(cluster.transfer(to, options))
+        return await self._send_call(cluster.transfer_leadership(to, options))
 
     async def drain(self, member: str, **options: Unpack[ChangeOptions]) -> ChangeReportBody:
         """Make a member stop accepting requests."""
@@ -339,7 +341,9 @@ class AsyncCluster(_Namespace):
             ChangeRefused: A member is down, or runs an older release.
 
         """
-        return await self._send_call(cluster.finalise({"dry_run": dry_run, "timeout": timeout}))
+        return await self._send_call(
+            cluster.finalise_upgrade({"dry_run": dry_run, "timeout": timeout})
+        )
 
     async def end_hold_off(
         self, owner: str, reason: str, *, idempotency_key: str | None = None
@@ -357,7 +361,7 @@ class AsyncSnapshots(_Namespace):
 
     async def list(self, limit: int | None = None) -> SnapshotListBody:
         """Return the latest snapshots, newest first; ``limit`` defaults to 100."""
-        return await self._send_call(cluster.snapshots(limit))
+        return await self._send_call(cluster.list_snapshots(limit))
 
     async def take(self, endpoint: str | None = None) -> SnapshotBody:
         """Store a snapshot of a node's state now."""
@@ -373,16 +377,16 @@ class AsyncTokens(_Namespace):
 
     async def list(self) -> TokenListBody:
         """Return the tokens that the caller may manage."""
-        page = await self._send_call(access.list_tokens(access.PAGE))
+        page = await self._send_call(access.list_tokens(access.TOKEN_PAGE_SIZE))
         tokens = list(page.tokens)
         while page.cursor is not UNSET:
-            page = await self._send_call(access.list_tokens(access.PAGE, page.cursor))
+            page = await self._send_call(access.list_tokens(access.TOKEN_PAGE_SIZE, page.cursor))
             tokens += page.tokens
         return replace(page, tokens=tuple(tokens))
 
     async def show(self, name: str) -> TokenBody:
         """Return the permissions of a token, and when it was last used."""
-        return await self._send_call(access.show(name))
+        return await self._send_call(access.show_token(name))
 
     async def create(
         self, name: str, grants: Sequence[Grant], *, ttl: float | None = None
@@ -395,12 +399,12 @@ class AsyncTokens(_Namespace):
             ttl: How many seconds the token is valid, or None if it never expires.
 
         """
-        return await self._send_call(access.create(name, grants, ttl))
+        return await self._send_call(access.create_token(name, grants, ttl))
 
     async def rotate(self, name: str, *, overlap: float | None = None) -> TokenBody:
         """Replace a token; the old secret stays valid for ``overlap`` seconds (default 3600)."""
-        return await self._send_call(access.rotate(name, overlap))
+        return await self._send_call(access.rotate_token(name, overlap))
 
     async def revoke(self, name: str) -> None:
         """Revoke a token; every node rejects it immediately."""
-        await self._send_call(access.revoke(name))
+        await self._send_call(access.revoke_token(name))

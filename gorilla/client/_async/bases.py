@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from typing_extensions import override
 
-from gorilla.client.core.blocks import Block, HoldTable, exit_per_block
+from gorilla.client.core.blocks import HoldTable, WithBlock, bind_exit_per_block
 from gorilla.client.core.hold import HoldBase
 from gorilla.client.core.holder import HolderBase
 from gorilla.client.core.lock import LockBase
@@ -22,7 +22,7 @@ class AsyncExitBase(HolderBase[H]):
 
     def _exit(
         self,
-        block: Block[H],
+        block: WithBlock[H],
         _kind: type[BaseException] | None,
         error: BaseException | None,
         _trace: TracebackType | None,
@@ -37,7 +37,7 @@ class AsyncExitBase(HolderBase[H]):
         """
         held = block.held
         if held is None:
-            return self._exit_by_name(error)
+            return self._exit_explicitly_entered(error)
         # The ``async with`` statement is about to drop its reference to ``__aexit__``, so tie the
         # block's lifetime to the returned coroutine instead.
         held._stop_extending()
@@ -53,15 +53,15 @@ class AsyncExitBase(HolderBase[H]):
             block.leave()
             raise
 
-    __aexit__ = exit_per_block(_exit)
+    __aexit__ = bind_exit_per_block(_exit)
 
-    async def _exit_block(self, block: Block[H], held: H, error: BaseException | None) -> None:
+    async def _exit_block(self, block: WithBlock[H], held: H, error: BaseException | None) -> None:
         try:
             await _end_block(held, error)
         finally:
             block.leave()
 
-    async def _exit_by_name(self, error: BaseException | None) -> None:
+    async def _exit_explicitly_entered(self, error: BaseException | None) -> None:
         lost = None
         for held in self._current_binding().pop_entered(error):
             try:
@@ -120,7 +120,7 @@ class TaskLockBase(LockBase[L]):
     """Base of asyncio locks: tracks the calling task, and the task that runs the block."""
 
     @override
-    def _caller(self) -> str | None:
+    def _calling_owner(self) -> str | None:
         """Return the owner of the calling task; None outside of an event loop.
 
         The owner is read before the coroutine runs, because another task may await the coroutine,
@@ -134,7 +134,7 @@ class TaskLockBase(LockBase[L]):
 
     @override
     def _enter(
-        self, table: HoldTable[L], block: Block[L] | None, frame: int, actor: str, held: L
+        self, table: HoldTable[L], block: WithBlock[L] | None, frame: int, actor: str, held: L
     ) -> None:
         body = asyncio.current_task()
         if self._callbacks.cancel_on_lost and body is not None:

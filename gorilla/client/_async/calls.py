@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 from typing_extensions import Unpack, override
 
 from gorilla.client.calls import Call, groups, locks
-from gorilla.client.calls.call import new_instance
+from gorilla.client.calls.call import new_instance_id
 from gorilla.client.calls.options import (
     AcquireOptions,
     HistoryQuery,
-    Moment,
     ReleaseOptions,
+    TimeArgument,
     build_acquire_fields,
     build_release_query,
     validate_resources,
 )
-from gorilla.client.core.grant_warnings import warn_if_repeated
+from gorilla.client.core.grant_warnings import warn_if_already_held
 from gorilla.client.core.pages import Cursor, iterate_items
 from gorilla.client.core.wait import acquire_by_long_polls
 from gorilla.wire.lock_requests import (
@@ -127,10 +127,10 @@ class AsyncPlainCalls:
         """Acquire a lock; it is held until it is released or its timeout expires."""
         fields, period_s = build_acquire_fields(options, idempotency_key)
         body = AcquireBody(**fields)
-        make = partial(locks.acquire, resource, instance=new_instance(), period_s=period_s)
+        make = partial(locks.acquire, resource, instance=new_instance_id(), period_s=period_s)
         lock = await acquire_by_long_polls(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:
-            warn_if_repeated(lock)
+            warn_if_already_held(lock)
         return lock
 
     async def release(
@@ -171,10 +171,10 @@ class AsyncPlainCalls:
         """Acquire several locks atomically: all of them, or none."""
         fields, period_s = build_acquire_fields(options, idempotency_key)
         body = AcquireAllBody(resources=validate_resources(resources), **fields)
-        make = partial(groups.acquire, instance=new_instance(), period_s=period_s)
+        make = partial(groups.acquire, instance=new_instance_id(), period_s=period_s)
         group = await acquire_by_long_polls(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:
-            warn_if_repeated(group)
+            warn_if_already_held(group)
         return group
 
     async def acquire_any(
@@ -190,10 +190,10 @@ class AsyncPlainCalls:
                 raise ValueError(f"{name}: needs one lock or a group, not any one of several")
         fields, _ = build_acquire_fields(options, idempotency_key)
         body = AcquireAnyBody(resources=validate_resources(resources), **fields)
-        make = partial(locks.acquire_any, instance=new_instance())
+        make = partial(locks.acquire_any, instance=new_instance_id())
         lock = await acquire_by_long_polls(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:
-            warn_if_repeated(lock)
+            warn_if_already_held(lock)
         return lock
 
     async def extend_group(
@@ -233,7 +233,11 @@ class AsyncPlainCalls:
 
         """
         return iterate_items(
-            Cursor(self._requester, locks.pages(prefix, owner, page, stale=stale), locks.split_page)
+            Cursor(
+                self._requester,
+                locks.make_page_call_builder(prefix, owner, page, stale=stale),
+                locks.split_items_and_cursor,
+            )
         )
 
     async def overview(
@@ -270,7 +274,7 @@ class AsyncPlainCalls:
         """
         from gorilla.client.calls import overviews
 
-        return await self._send_call(overviews.prefixes(prefix, limit, cursor), endpoint)
+        return await self._send_call(overviews.list_prefixes(prefix, limit, cursor), endpoint)
 
     async def free_locks(
         self, prefix: str | None = None, *, limit: int | None = None, endpoint: str | None = None
@@ -285,12 +289,12 @@ class AsyncPlainCalls:
             endpoint: The node to query, or None for any node.
 
         Raises:
-            NotFound: The node runs 0.3.0 or an earlier release.
+            NotFound: The node's release does not have this call.
 
         """
         from gorilla.client.calls import overviews
 
-        return await self._send_call(overviews.free_locks(prefix, limit), endpoint)
+        return await self._send_call(overviews.list_free_locks(prefix, limit), endpoint)
 
     async def search(
         self, text: str, *, limit: int | None = None, endpoint: str | None = None
@@ -336,7 +340,9 @@ class AsyncPlainCalls:
         is done: :class:`LockHeld` names the current holder, or :class:`LockNotFound` reports that
         the lock is free.
         """
-        call = locks.force(resource, reason, by, idempotency_key, fencing_token=fencing_token)
+        call = locks.force_release(
+            resource, reason, by, idempotency_key, fencing_token=fencing_token
+        )
         return await self._send_call(call)
 
     async def lift_gap(
@@ -346,7 +352,7 @@ class AsyncPlainCalls:
 
         ``owner`` names the caller, and is recorded with the ``reason``. The policy is unchanged.
         """
-        await self._send_call(locks.lift_gap(resource, owner, reason, idempotency_key))
+        await self._send_call(locks.lift_min_gap(resource, owner, reason, idempotency_key))
 
     async def request_release(
         self,
@@ -380,7 +386,11 @@ class AsyncPlainCalls:
         from gorilla.client.calls import history
 
         return iterate_items(
-            Cursor(self._requester, history.pages(query, page), history.split_page)
+            Cursor(
+                self._requester,
+                history.make_page_call_builder(query, page),
+                history.split_items_and_cursor,
+            )
         )
 
     async def history_page(
@@ -393,15 +403,15 @@ class AsyncPlainCalls:
         """Return one page of the history, along with the period that it covers and its gaps."""
         from gorilla.client.calls import history
 
-        return await self._send_call(history.page(query, limit, cursor))
+        return await self._send_call(history.list_page(query, limit, cursor))
 
     async def incidents(
         self,
         *,
         kind: str | None = None,
         prefix: str | None = None,
-        since: Moment | None = None,
-        until: Moment | None = None,
+        since: TimeArgument | None = None,
+        until: TimeArgument | None = None,
         limit: int | None = None,
         cursor: str | None = None,
     ) -> IncidentsBody:
@@ -420,7 +430,7 @@ class AsyncPlainCalls:
         """
         from gorilla.client.calls import incidents
 
-        return await self._send_call(incidents.page(kind, prefix, since, until, limit, cursor))
+        return await self._send_call(incidents.list_page(kind, prefix, since, until, limit, cursor))
 
     def events(
         self,

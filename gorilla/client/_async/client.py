@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Self
 from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client._async.factory import AsyncHoldFactory
 from gorilla.client._async.keeper import TaskKeeper
-from gorilla.client._async.tasks import TaskCleanup, TaskOwners
+from gorilla.client._async.tasks import TaskCleanup, TaskOwnerNameGenerator
 from gorilla.client.calls.options import flatten_endpoints
-from gorilla.client.core.runtime import ClientBase, Runtime, Watch
+from gorilla.client.core.runtime import CallWrapper, ClientBase, Runtime
 from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings, build_settings
 from gorilla.client.transports.aiohttp import AsyncIo
-from gorilla.client.transports.tokens import with_tokens
+from gorilla.client.transports.tokens import wrap_io_with_tokens
 
 if TYPE_CHECKING:
     from gorilla.client._async import areas
@@ -171,7 +171,9 @@ class AsyncClient(AsyncHoldFactory, AsyncPlainCalls, ClientBase[AsyncIo]):
         await self.close()
 
 
-def _make_runtime(settings: ClientSettings, name: str, watch: Watch) -> Runtime[AsyncIo]:
+def _make_runtime(settings: ClientSettings, name: str, watch: CallWrapper) -> Runtime[AsyncIo]:
     transport = AsyncIo(settings)
-    io = with_tokens(transport, settings)
-    return Runtime(settings, transport, io, watch, TaskOwners(name), TaskKeeper, TaskCleanup())
+    io = wrap_io_with_tokens(transport, settings)
+    return Runtime(
+        settings, transport, io, watch, TaskOwnerNameGenerator(name), TaskKeeper, TaskCleanup()
+    )

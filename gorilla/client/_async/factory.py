@@ -11,17 +11,17 @@ from gorilla.client.calls import locks
 from gorilla.client.calls.options import validate_resources
 from gorilla.client.core.hold import HoldRegistry, OnLost
 from gorilla.client.core.lock import (
-    ELECTION_S,
+    ELECTION_LEASE_S_DEFAULT,
     AsyncLockOptions,
-    lock_of_election,
+    election_lock_name,
     parse_options,
 )
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtimes
+from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
-from gorilla.client.errors import wrong_type
+from gorilla.client.errors import make_type_error
 from gorilla.wire.bodies import HeldLockBody
-from gorilla.wire.names import ELECTIONS
+from gorilla.wire.names import ELECTION_LOCK_PREFIX
 
 
 class AsyncLockFactory:
@@ -42,8 +42,8 @@ class AsyncLockFactory:
 
         """
         if not isinstance(resource, str):
-            raise wrong_type("resource", "a string", resource)
-        return self._lock((resource,), options)
+            raise make_type_error("resource", "a string", resource)
+        return self._make_lock((resource,), options)
 
     def semaphore(
         self, resource: str, **options: Unpack[AsyncLockOptions]
@@ -62,7 +62,7 @@ class AsyncLockFactory:
         self, resources: Sequence[str], **options: Unpack[AsyncLockOptions]
     ) -> AsyncLock[AsyncHeldGroup]:
         """Return a group of locks that is acquired atomically; otherwise as :meth:`lock`."""
-        return self._lock(validate_resources(resources), options, is_group=True)
+        return self._make_lock(validate_resources(resources), options, is_group=True)
 
     def lock_any(
         self, resources: Sequence[str], **options: Unpack[AsyncLockOptions]
@@ -72,9 +72,9 @@ class AsyncLockFactory:
         The hold's ``resource`` names the acquired lock. Locks that this task already holds are
         skipped.
         """
-        return self._lock(validate_resources(resources), options, is_any=True)
+        return self._make_lock(validate_resources(resources), options, is_any=True)
 
-    def _lock(
+    def _make_lock(
         self,
         resources: tuple[str, ...],
         options: AsyncLockOptions,
@@ -82,13 +82,13 @@ class AsyncLockFactory:
         is_group: bool = False,
         is_any: bool = False,
     ) -> AsyncLock[Any]:
-        session, runtimes = self._scope()
+        session, runtimes = self._session_or_runtimes()
         parsed = parse_options(resources, options, session, is_group=is_group, is_any=is_any)
         registry = self._registry
         return AsyncLock(self._requester, registry.owners, registry, *parsed, runtimes)
 
     @abstractmethod
-    def _scope(self) -> tuple[SessionBase | None, Runtimes[Any] | None]:
+    def _session_or_runtimes(self) -> tuple[SessionBase | None, RuntimeProvider[Any] | None]:
         """Return the session that new locks belong to, or else the client's runtimes."""
 
 
@@ -114,7 +114,7 @@ class AsyncHeldSession(AsyncLockFactory, SessionBase):
             raise
 
     @override
-    def _scope(self) -> tuple[SessionBase, None]:
+    def _session_or_runtimes(self) -> tuple[SessionBase, None]:
         return self, None
 
 
@@ -132,17 +132,17 @@ class AsyncSession(SessionHolder[AsyncHeldSession], AsyncHolder[AsyncHeldSession
         return await self._acquire_hold(self._current_binding(), lambda _held: None)
 
     @override
-    def _held_type(self) -> type[AsyncHeldSession]:
+    def _hold_class(self) -> type[AsyncHeldSession]:
         return AsyncHeldSession
 
 
 class AsyncHoldFactory(AsyncLockFactory):
     """Methods that create locks, sessions and elections, which the client keeps alive."""
 
-    _runtimes: Runtimes[Any]
+    _runtimes: RuntimeProvider[Any]
 
     @override
-    def _scope(self) -> tuple[None, Runtimes[Any]]:
+    def _session_or_runtimes(self) -> tuple[None, RuntimeProvider[Any]]:
         return None, self._runtimes
 
     def session(
@@ -181,13 +181,13 @@ class AsyncHoldFactory(AsyncLockFactory):
             options: As for :meth:`lock`; ``on_lost`` is called when leadership is lost.
 
         """
-        given = AsyncLockOptions(timeout=ELECTION_S, wait=None)
+        given = AsyncLockOptions(timeout=ELECTION_LEASE_S_DEFAULT, wait=None)
         given.update(options)
-        return self.lock(lock_of_election(name), **given)
+        return self.lock(election_lock_name(name), **given)
 
     async def leader(self, name: str) -> HeldLockBody | None:
         """Return the leader of an election, or None if there is no leader."""
         if not isinstance(name, str):
-            raise wrong_type("name", "a string", name)
-        state = await self._requester.value(locks.show(ELECTIONS + name))
+            raise make_type_error("name", "a string", name)
+        state = await self._requester.value(locks.show(ELECTION_LOCK_PREFIX + name))
         return state.holders[0] if state.holders else None

@@ -8,15 +8,15 @@ from typing import Final
 
 from typing_extensions import override
 
-from gorilla.client.core.cleanup import Work
-from gorilla.client.core.keeper import Keeper, KeeperJob, ScheduledHold, load_late_modules
+from gorilla.client.core.cleanup import JobCoroutine
+from gorilla.client.core.keeper import Keeper, KeeperJob, ScheduledHold, preload_lazy_modules
 from gorilla.client.core.retry import Requester
 
 JOIN_TIMEOUT_S: Final = 5.0
 """Seconds that an exiting ``async with`` block waits for a running callback to finish. The callback
 is then cancelled, and awaited for the same time again."""
 
-load_late_modules()  # cheap compared with aiohttp; a later import would block the loop
+preload_lazy_modules()  # cheap compared with aiohttp; a later import would block the loop
 
 
 class TaskKeeper(Keeper):
@@ -29,13 +29,13 @@ class TaskKeeper(Keeper):
         self._tasks: set[asyncio.Task[None]] = set()
 
     @override
-    def add(self, kept: ScheduledHold) -> None:
+    def add(self, scheduled: ScheduledHold) -> None:
         self._loop = self._loop or asyncio.get_running_loop()
-        kept.context = copy_context()
-        super().add(kept)
+        scheduled.context = copy_context()
+        super().add(scheduled)
 
     @override
-    def _wake(self) -> None:
+    def _wake_timer(self) -> None:
         if self._is_woken or self._loop is None or self._loop.is_closed():
             return
         earlier = self._timer
@@ -54,15 +54,15 @@ class TaskKeeper(Keeper):
         try:
             pause_s = self._tick()
         except (KeyboardInterrupt, SystemExit):
-            self._wake()  # the program may run the loop again
+            self._wake_timer()  # the program may run the loop again
             raise
         if pause_s is not None:
             self._timer = self._loop.call_later(pause_s, self._on_timer)
 
     @override
-    def _start(
+    def _start_job(
         self,
-        work: Callable[[], Work],
+        work: Callable[[], JobCoroutine],
         done: Callable[[], None],
         context: Context | None,
         *,
@@ -79,7 +79,7 @@ class TaskKeeper(Keeper):
         return _TaskJob(task)
 
     @override
-    async def gather(self, works: Sequence[Callable[[], Work]]) -> None:
+    async def gather(self, works: Sequence[Callable[[], JobCoroutine]]) -> None:
         await asyncio.gather(*(work() for work in works))
 
     @override
@@ -95,18 +95,18 @@ class _TaskJob(KeeperJob):
         self._task = task
 
     @property
-    def _runs_elsewhere(self) -> bool:
+    def _is_running_in_other_task(self) -> bool:
         task = self._task
         return not (task.done() or task.get_loop().is_closed() or task is asyncio.current_task())
 
     @override
     def cancel(self) -> None:
-        if self._runs_elsewhere and not self._task.cancelling():
+        if self._is_running_in_other_task and not self._task.cancelling():
             self._task.cancel()
 
     @override
     async def join(self) -> None:
-        if self._runs_elsewhere:
+        if self._is_running_in_other_task:
             await asyncio.wait([self._task], timeout=JOIN_TIMEOUT_S)
             if self._task.cancel():
                 await asyncio.wait([self._task], timeout=JOIN_TIMEOUT_S)

@@ -12,9 +12,9 @@ from typing_extensions import Unpack, override
 from gorilla.client._async.bases import AsyncExitBase, CancellingHold, TaskLockBase, check_decorated
 from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import Acquisition
-from gorilla.client.core.blocks import AcquiredVia, entered_block
+from gorilla.client.core.blocks import AcquiredVia, find_entering_block
 from gorilla.client.core.hold import GroupView, HoldBase, LockView
-from gorilla.client.core.holder import Binding
+from gorilla.client.core.holder import RuntimeBinding
 from gorilla.client.core.lock import raise_nothing_held
 from gorilla.client.errors import AlreadyDone
 from gorilla.client.log import log
@@ -28,16 +28,16 @@ R = TypeVar("R")
 class AsyncHolder(AsyncExitBase[H]):
     """Base of locks and sessions: a context manager that acquires a hold on entry."""
 
-    async def _acquire_hold(self, binding: Binding[H], record: Callable[[H], None]) -> H:
+    async def _acquire_hold(self, binding: RuntimeBinding[H], record: Callable[[H], None]) -> H:
         """Acquire the lock or open the session, pass the hold to ``record``, and return it.
 
         A call that is cancelled or interrupted at any point leaves nothing held.
         """
         acquisition = Acquisition(binding.requester, binding.registry)
         try:
-            held = await self._begin(acquisition)
+            held = await self._acquire_and_register(acquisition)
             record(held)
-            held._hand_over()
+            held._mark_delivered_to_caller()
             return held  # noqa: TRY300 - an exception may come just here
         except BaseException as error:
             binding.abort(acquisition, error)
@@ -45,7 +45,7 @@ class AsyncHolder(AsyncExitBase[H]):
 
     async def __aenter__(self) -> H:
         """Acquire the lock, or open the session, for the duration of the block."""
-        block, is_statement = entered_block(self)
+        block, is_statement = find_entering_block(self)
         frame = id(inspect.currentframe().f_back) if is_statement else 0  # type: ignore[union-attr]
         binding = self._current_binding()
         actor = binding.owners.current()
@@ -85,7 +85,7 @@ class AsyncHeldLock(CancellingHold, LockView):
             GorillaError: The value was not saved.
 
         """
-        await self._save(value, resource)
+        await self._save_checkpoint(value, resource)
 
     async def release(
         self, *, checkpoint: object = UNSET, **options: Unpack[ReleaseOptions]
@@ -156,7 +156,7 @@ class AsyncLock(TaskLockBase[L], AsyncHolder[L]):
             OutcomeUnknown: The lock may have been acquired; retrying is safe.
 
         """
-        return self._acquire(self._caller())
+        return self._acquire(self._calling_owner())
 
     async def _acquire(self, caller: str | None) -> L:
         binding = self._current_binding()
@@ -174,7 +174,7 @@ class AsyncLock(TaskLockBase[L], AsyncHolder[L]):
             GorillaError: The release is not confirmed. Call again, or let the lock expire.
 
         """
-        return self._release(self._caller())
+        return self._release(self._calling_owner())
 
     async def _release(self, caller: str | None) -> None:
         binding = self._current_binding()
@@ -195,7 +195,7 @@ class AsyncLock(TaskLockBase[L], AsyncHolder[L]):
             LockLost: The lock is no longer held.
 
         """
-        return self._extend(self._caller(), timeout)
+        return self._extend(self._calling_owner(), timeout)
 
     async def _extend(self, caller: str | None, timeout_s: float | None) -> None:
         binding = self._current_binding()
@@ -205,7 +205,7 @@ class AsyncLock(TaskLockBase[L], AsyncHolder[L]):
         await held.extend(timeout_s)
 
     @override
-    def _held_type(self) -> type[L]:
+    def _hold_class(self) -> type[L]:
         return cast("type[L]", AsyncHeldGroup if self._spec.is_group else AsyncHeldLock)
 
     def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R]]:

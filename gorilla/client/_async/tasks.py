@@ -7,11 +7,17 @@ from weakref import WeakKeyDictionary
 
 from typing_extensions import override
 
-from gorilla.client.core.cleanup import CLEANUP_S, Cleanup, LockKeys, Work, run_and_log_errors
-from gorilla.client.core.owners import Owners
+from gorilla.client.core.cleanup import (
+    CLEANUP_TIMEOUT_S,
+    Cleanup,
+    JobCoroutine,
+    LockKeys,
+    run_and_log_errors,
+)
+from gorilla.client.core.owners import OwnerNameGenerator
 
 
-class TaskOwners(Owners):
+class TaskOwnerNameGenerator(OwnerNameGenerator):
     """Generates a distinct owner name for each task."""
 
     def __init__(self, name: str) -> None:
@@ -38,7 +44,7 @@ class TaskCleanup(Cleanup):
         self._tasks: dict[asyncio.Task[None], LockKeys] = {}
 
     @override
-    def start(self, work: Work, keys: LockKeys, /) -> None:
+    def start(self, work: JobCoroutine, keys: LockKeys, /) -> None:
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
@@ -51,7 +57,7 @@ class TaskCleanup(Cleanup):
         task.add_done_callback(self._tasks.pop)
 
     @override
-    def start_from_finalizer(self, make: Callable[[], Work], keys: LockKeys, /) -> None:
+    def start_from_finalizer(self, make: Callable[[], JobCoroutine], keys: LockKeys, /) -> None:
         if self._loop is not None:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(lambda: self.start(make(), keys))
@@ -61,4 +67,4 @@ class TaskCleanup(Cleanup):
         self._loop = self._loop or asyncio.get_running_loop()
         tasks = [task for task, own in self._tasks.items() if keys is None or own & keys]
         if tasks:
-            await asyncio.wait(tasks, timeout=2 * CLEANUP_S)
+            await asyncio.wait(tasks, timeout=2 * CLEANUP_TIMEOUT_S)

@@ -20,7 +20,7 @@ from gorilla.client.calls.options import (
 from gorilla.client.core.pages import Cursor, iterate_items_blocking
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtimes
+from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
@@ -38,7 +38,7 @@ T = TypeVar("T")
 class _Namespace:
     """Base class of an API namespace, such as ``client.sessions``."""
 
-    def __init__(self, requester: Requester | Runtimes[Any]) -> None:
+    def __init__(self, requester: Requester | RuntimeProvider[Any]) -> None:
         self._requester = requester
 
     def _send_call(self, call: Call[T], endpoint: str | None = None) -> T:
@@ -62,7 +62,7 @@ class Sessions(_Namespace):
 
     def keep(self, session: str, *, idempotency_key: str | None = None) -> SessionBody:
         """Send a heartbeat for a session."""
-        return self._send_call(sessions.keep(session, idempotency_key))
+        return self._send_call(sessions.send_heartbeat(session, idempotency_key))
 
     def show(self, session: str) -> SessionStateBody:
         """Return the remaining time of a session, and the locks that are held in it."""
@@ -87,13 +87,13 @@ class Checkpoints(_Namespace):
             NotFound: The lock has no checkpoint.
 
         """
-        return self._send_call(results.checkpoint(resource))
+        return self._send_call(results.get_checkpoint(resource))
 
     def list(
         self, prefix: str | None = None, *, page: int | None = None
     ) -> Iterator[CheckpointBody]:
         """Yield the checkpoints, ordered by lock name; ``page`` is the page size."""
-        pages = partial(results.checkpoints, prefix, page)
+        pages = partial(results.list_checkpoints, prefix, page)
         return iterate_items_blocking(
             Cursor(self._requester, pages, lambda body: (body.checkpoints, body.cursor))
         )
@@ -126,7 +126,7 @@ class Checkpoints(_Namespace):
         elif options:
             raise ValueError(f"{', '.join(options)}: requires release=True")
         else:
-            call = results.save(resource, token, raw, sequence, key)
+            call = results.save_checkpoint(resource, token, raw, sequence, key)
         return self._send_call(call)
 
     def delete(
@@ -151,13 +151,13 @@ class Runs(_Namespace):
             NotFound: The lock has no recorded label.
 
         """
-        return self._send_call(results.runs(resource))
+        return self._send_call(results.get_runs(resource))
 
     def list(
         self, prefix: str | None = None, *, failed: bool = False, page: int | None = None
     ) -> Iterator[RunsBody]:
         """Yield the last run of each lock; with ``failed``, only runs that did not succeed."""
-        pages = partial(results.all_runs, prefix, page, failed=failed)
+        pages = partial(results.list_runs, prefix, page, failed=failed)
         return iterate_items_blocking(
             Cursor(self._requester, pages, lambda body: (body.locks, body.cursor))
         )
@@ -196,7 +196,7 @@ class Jobs(_Namespace):
             stale: Allow any node to respond from its local state, which may be stale.
 
         """
-        pages = partial(jobs.page, prefix, state, page, stale=stale)
+        pages = partial(jobs.list_page, prefix, state, page, stale=stale)
         return iterate_items_blocking(
             Cursor(self._requester, pages, lambda body: (body.jobs, body.cursor))
         )
@@ -212,7 +212,7 @@ class Jobs(_Namespace):
         endpoint: str | None = None,
     ) -> JobListBody:
         """Return one page of :meth:`list`, with the ``counts`` of all jobs under the prefix."""
-        return self._send_call(jobs.page(prefix, state, limit, cursor, stale=stale), endpoint)
+        return self._send_call(jobs.list_page(prefix, state, limit, cursor, stale=stale), endpoint)
 
     def show(self, resource: str) -> JobBody:
         """Return the state of a job, its schedules and its recent runs.
@@ -258,11 +258,11 @@ class Policies(_Namespace):
         A held lock keeps its current lease, but ``max_timeout`` and ``max_lifetime`` limit its
         extensions, which can stop a running job. ``list_locks(prefix=…)`` shows the held locks.
         """
-        return self._send_call(policies.put(prefix, rules, idempotency_key))
+        return self._send_call(policies.set_policy(prefix, rules, idempotency_key))
 
     def drop(self, prefix: str, *, idempotency_key: str | None = None) -> None:
         """Remove the policy of exactly this prefix."""
-        self._send_call(policies.drop(prefix, idempotency_key))
+        self._send_call(policies.delete_policy(prefix, idempotency_key))
 
 
 class Cluster(_Namespace):
@@ -277,7 +277,7 @@ class Cluster(_Namespace):
 
     def findings(self, endpoint: str | None = None) -> FindingsBody:
         """Return the problems that a node diagnoses in itself and in the cluster."""
-        return self._send_call(cluster.findings(), endpoint)
+        return self._send_call(cluster.diagnose(), endpoint)
 
     def add(
         self,
@@ -297,11 +297,11 @@ class Cluster(_Namespace):
             options: See :class:`ChangeOptions`.
 
         """
-        return self._send_call(cluster.add(name, peer, http, replaces, options))
+        return self._send_call(cluster.add_member(name, peer, http, replaces, options))
 
     def remove(self, member: str, **options: Unpack[ChangeOptions]) -> ChangeReportBody:
         """Remove a member; ``member`` is its id or name."""
-        return self._send_call(cluster.remove(member, options))
+        return self._send_call(cluster.remove_member(member, options))
 
     def move(
         self,
@@ -311,11 +311,11 @@ class Cluster(_Namespace):
         **options: Unpack[ChangeOptions],
     ) -> ChangeReportBody:
         """Change a member's addresses; an address that is None is left unchanged."""
-        return self._send_call(cluster.move(member, peer, http, options))
+        return self._send_call(cluster.change_member_address(member, peer, http, options))
 
     def transfer(self, to: str | None = None, **options: Unpack[ChangeOptions]) -> ChangeReportBody:
         """Transfer leadership to the member ``to``; None selects the best candidate."""
-        return self._send_call(cluster.transfer(to, options))
+        return self._send_call(cluster.transfer_leadership(to, options))
 
     def drain(self, member: str, **options: Unpack[ChangeOptions]) -> ChangeReportBody:
         """Make a member stop accepting requests."""
@@ -340,7 +340,7 @@ class Cluster(_Namespace):
             ChangeRefused: A member is down, or runs an older release.
 
         """
-        return self._send_call(cluster.finalise({"dry_run": dry_run, "timeout": timeout}))
+        return self._send_call(cluster.finalise_upgrade({"dry_run": dry_run, "timeout": timeout}))
 
     def end_hold_off(
         self, owner: str, reason: str, *, idempotency_key: str | None = None
@@ -357,7 +357,7 @@ class Snapshots(_Namespace):
 
     def list(self, limit: int | None = None) -> SnapshotListBody:
         """Return the latest snapshots, newest first; ``limit`` defaults to 100."""
-        return self._send_call(cluster.snapshots(limit))
+        return self._send_call(cluster.list_snapshots(limit))
 
     def take(self, endpoint: str | None = None) -> SnapshotBody:
         """Store a snapshot of a node's state now."""
@@ -373,16 +373,16 @@ class Tokens(_Namespace):
 
     def list(self) -> TokenListBody:
         """Return the tokens that the caller may manage."""
-        page = self._send_call(access.list_tokens(access.PAGE))
+        page = self._send_call(access.list_tokens(access.TOKEN_PAGE_SIZE))
         tokens = list(page.tokens)
         while page.cursor is not UNSET:
-            page = self._send_call(access.list_tokens(access.PAGE, page.cursor))
+            page = self._send_call(access.list_tokens(access.TOKEN_PAGE_SIZE, page.cursor))
             tokens += page.tokens
         return replace(page, tokens=tuple(tokens))
 
     def show(self, name: str) -> TokenBody:
         """Return the permissions of a token, and when it was last used."""
-        return self._send_call(access.show(name))
+        return self._send_call(access.show_token(name))
 
     def create(self, name: str, grants: Sequence[Grant], *, ttl: float | None = None) -> TokenBody:
         """Create an access token; the response's ``token`` is the secret, which is shown only once.
@@ -393,12 +393,12 @@ class Tokens(_Namespace):
             ttl: How many seconds the token is valid, or None if it never expires.
 
         """
-        return self._send_call(access.create(name, grants, ttl))
+        return self._send_call(access.create_token(name, grants, ttl))
 
     def rotate(self, name: str, *, overlap: float | None = None) -> TokenBody:
         """Replace a token; the old secret stays valid for ``overlap`` seconds (default 3600)."""
-        return self._send_call(access.rotate(name, overlap))
+        return self._send_call(access.rotate_token(name, overlap))
 
     def revoke(self, name: str) -> None:
         """Revoke a token; every node rejects it immediately."""
-        self._send_call(access.revoke(name))
+        self._send_call(access.revoke_token(name))

@@ -5,7 +5,7 @@ import sys
 from types import TracebackType
 from typing import TypeVar
 
-from gorilla.client.core.blocks import Block, exit_per_block
+from gorilla.client.core.blocks import WithBlock, bind_exit_per_block
 from gorilla.client.core.hold import HoldBase
 from gorilla.client.core.holder import HolderBase
 from gorilla.client.core.ports import run_now
@@ -19,7 +19,7 @@ class ExitBase(HolderBase[H]):
 
     def _exit(
         self,
-        block: Block[H],
+        block: WithBlock[H],
         _kind: type[BaseException] | None,
         error: BaseException | None,
         _trace: TracebackType | None,
@@ -47,7 +47,7 @@ class ExitBase(HolderBase[H]):
         if lost is not None:
             raise lost
 
-    __exit__ = exit_per_block(_exit)
+    __exit__ = bind_exit_per_block(_exit)
 
 
 def _end_block(held: HoldBase, error: BaseException | None) -> None:

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 from typing_extensions import Unpack, override
 
 from gorilla.client.calls import Call, groups, locks
-from gorilla.client.calls.call import new_instance
+from gorilla.client.calls.call import new_instance_id
 from gorilla.client.calls.options import (
     AcquireOptions,
     HistoryQuery,
-    Moment,
     ReleaseOptions,
+    TimeArgument,
     build_acquire_fields,
     build_release_query,
     validate_resources,
 )
-from gorilla.client.core.grant_warnings import warn_if_repeated
+from gorilla.client.core.grant_warnings import warn_if_already_held
 from gorilla.client.core.pages import Cursor, iterate_items_blocking
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.wait import acquire_by_long_polls
@@ -129,10 +129,10 @@ class PlainCalls:
         """Acquire a lock; it is held until it is released or its timeout expires."""
         fields, period_s = build_acquire_fields(options, idempotency_key)
         body = AcquireBody(**fields)
-        make = partial(locks.acquire, resource, instance=new_instance(), period_s=period_s)
+        make = partial(locks.acquire, resource, instance=new_instance_id(), period_s=period_s)
         lock = run_now(acquire_by_long_polls(self._requester, make, body, idempotency_key))
         if options.get("reuse") is None:
-            warn_if_repeated(lock)
+            warn_if_already_held(lock)
         return lock
 
     def release(
@@ -173,10 +173,10 @@ class PlainCalls:
         """Acquire several locks atomically: all of them, or none."""
         fields, period_s = build_acquire_fields(options, idempotency_key)
         body = AcquireAllBody(resources=validate_resources(resources), **fields)
-        make = partial(groups.acquire, instance=new_instance(), period_s=period_s)
+        make = partial(groups.acquire, instance=new_instance_id(), period_s=period_s)
         group = run_now(acquire_by_long_polls(self._requester, make, body, idempotency_key))
         if options.get("reuse") is None:
-            warn_if_repeated(group)
+            warn_if_already_held(group)
         return group
 
     def acquire_any(
@@ -192,10 +192,10 @@ class PlainCalls:
                 raise ValueError(f"{name}: needs one lock or a group, not any one of several")
         fields, _ = build_acquire_fields(options, idempotency_key)
         body = AcquireAnyBody(resources=validate_resources(resources), **fields)
-        make = partial(locks.acquire_any, instance=new_instance())
+        make = partial(locks.acquire_any, instance=new_instance_id())
         lock = run_now(acquire_by_long_polls(self._requester, make, body, idempotency_key))
         if options.get("reuse") is None:
-            warn_if_repeated(lock)
+            warn_if_already_held(lock)
         return lock
 
     def extend_group(
@@ -235,7 +235,11 @@ class PlainCalls:
 
         """
         return iterate_items_blocking(
-            Cursor(self._requester, locks.pages(prefix, owner, page, stale=stale), locks.split_page)
+            Cursor(
+                self._requester,
+                locks.make_page_call_builder(prefix, owner, page, stale=stale),
+                locks.split_items_and_cursor,
+            )
         )
 
     def overview(
@@ -272,7 +276,7 @@ class PlainCalls:
         """
         from gorilla.client.calls import overviews
 
-        return self._send_call(overviews.prefixes(prefix, limit, cursor), endpoint)
+        return self._send_call(overviews.list_prefixes(prefix, limit, cursor), endpoint)
 
     def free_locks(
         self, prefix: str | None = None, *, limit: int | None = None, endpoint: str | None = None
@@ -287,12 +291,12 @@ class PlainCalls:
             endpoint: The node to query, or None for any node.
 
         Raises:
-            NotFound: The node runs 0.3.0 or an earlier release.
+            NotFound: The node's release does not have this call.
 
         """
         from gorilla.client.calls import overviews
 
-        return self._send_call(overviews.free_locks(prefix, limit), endpoint)
+        return self._send_call(overviews.list_free_locks(prefix, limit), endpoint)
 
     def search(
         self, text: str, *, limit: int | None = None, endpoint: str | None = None
@@ -338,7 +342,9 @@ class PlainCalls:
         is done: :class:`LockHeld` names the current holder, or :class:`LockNotFound` reports that
         the lock is free.
         """
-        call = locks.force(resource, reason, by, idempotency_key, fencing_token=fencing_token)
+        call = locks.force_release(
+            resource, reason, by, idempotency_key, fencing_token=fencing_token
+        )
         return self._send_call(call)
 
     def lift_gap(
@@ -348,7 +354,7 @@ class PlainCalls:
 
         ``owner`` names the caller, and is recorded with the ``reason``. The policy is unchanged.
         """
-        self._send_call(locks.lift_gap(resource, owner, reason, idempotency_key))
+        self._send_call(locks.lift_min_gap(resource, owner, reason, idempotency_key))
 
     def request_release(
         self,
@@ -380,7 +386,11 @@ class PlainCalls:
         from gorilla.client.calls import history
 
         return iterate_items_blocking(
-            Cursor(self._requester, history.pages(query, page), history.split_page)
+            Cursor(
+                self._requester,
+                history.make_page_call_builder(query, page),
+                history.split_items_and_cursor,
+            )
         )
 
     def history_page(
@@ -393,15 +403,15 @@ class PlainCalls:
         """Return one page of the history, along with the period that it covers and its gaps."""
         from gorilla.client.calls import history
 
-        return self._send_call(history.page(query, limit, cursor))
+        return self._send_call(history.list_page(query, limit, cursor))
 
     def incidents(
         self,
         *,
         kind: str | None = None,
         prefix: str | None = None,
-        since: Moment | None = None,
-        until: Moment | None = None,
+        since: TimeArgument | None = None,
+        until: TimeArgument | None = None,
         limit: int | None = None,
         cursor: str | None = None,
     ) -> IncidentsBody:
@@ -420,7 +430,7 @@ class PlainCalls:
         """
         from gorilla.client.calls import incidents
 
-        return self._send_call(incidents.page(kind, prefix, since, until, limit, cursor))
+        return self._send_call(incidents.list_page(kind, prefix, since, until, limit, cursor))
 
     def events(
         self,

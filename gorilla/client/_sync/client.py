@@ -13,13 +13,13 @@ from gorilla.client._sync.factory import HoldFactory
 from gorilla.client._sync.keeper import ThreadKeeper
 from gorilla.client.calls.options import flatten_endpoints
 from gorilla.client.core.cleanup import Cleanup
-from gorilla.client.core.owners import Owners
+from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.ports import run_now
-from gorilla.client.core.runtime import ClientBase, Runtime, Watch
+from gorilla.client.core.runtime import CallWrapper, ClientBase, Runtime
 from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings, build_settings
 from gorilla.client.transports.blocking import BlockingIo
-from gorilla.client.transports.tokens import with_tokens
+from gorilla.client.transports.tokens import wrap_io_with_tokens
 
 if TYPE_CHECKING:
     from gorilla.client._sync import areas
@@ -174,7 +174,9 @@ class Client(HoldFactory, PlainCalls, ClientBase[BlockingIo]):
         self.close()
 
 
-def _make_runtime(settings: ClientSettings, name: str, watch: Watch) -> Runtime[BlockingIo]:
+def _make_runtime(settings: ClientSettings, name: str, watch: CallWrapper) -> Runtime[BlockingIo]:
     transport = BlockingIo(settings)
-    io = with_tokens(transport, settings)
-    return Runtime(settings, transport, io, watch, Owners(name), ThreadKeeper, Cleanup())
+    io = wrap_io_with_tokens(transport, settings)
+    return Runtime(
+        settings, transport, io, watch, OwnerNameGenerator(name), ThreadKeeper, Cleanup()
+    )

@@ -11,14 +11,19 @@ from gorilla.client._sync.locks import HeldGroup, HeldLock, Holder, Lock
 from gorilla.client.calls import locks
 from gorilla.client.calls.options import validate_resources
 from gorilla.client.core.hold import HoldRegistry, OnLost
-from gorilla.client.core.lock import ELECTION_S, LockOptions, lock_of_election, parse_options
+from gorilla.client.core.lock import (
+    ELECTION_LEASE_S_DEFAULT,
+    LockOptions,
+    election_lock_name,
+    parse_options,
+)
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtimes
+from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
-from gorilla.client.errors import wrong_type
+from gorilla.client.errors import make_type_error
 from gorilla.wire.bodies import HeldLockBody
-from gorilla.wire.names import ELECTIONS
+from gorilla.wire.names import ELECTION_LOCK_PREFIX
 
 
 class LockFactory:
@@ -39,8 +44,8 @@ class LockFactory:
 
         """
         if not isinstance(resource, str):
-            raise wrong_type("resource", "a string", resource)
-        return self._lock((resource,), options)
+            raise make_type_error("resource", "a string", resource)
+        return self._make_lock((resource,), options)
 
     def semaphore(self, resource: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:
         """Return a lock that ``limit`` owners may hold at once; otherwise as :meth:`lock`.
@@ -55,7 +60,7 @@ class LockFactory:
 
     def locks(self, resources: Sequence[str], **options: Unpack[LockOptions]) -> Lock[HeldGroup]:
         """Return a group of locks that is acquired atomically; otherwise as :meth:`lock`."""
-        return self._lock(validate_resources(resources), options, is_group=True)
+        return self._make_lock(validate_resources(resources), options, is_group=True)
 
     def lock_any(self, resources: Sequence[str], **options: Unpack[LockOptions]) -> Lock[HeldLock]:
         """Return a lock that acquires the first free of ``resources``; otherwise as :meth:`lock`.
@@ -63,9 +68,9 @@ class LockFactory:
         The hold's ``resource`` names the acquired lock. Locks that this thread already holds are
         skipped.
         """
-        return self._lock(validate_resources(resources), options, is_any=True)
+        return self._make_lock(validate_resources(resources), options, is_any=True)
 
-    def _lock(
+    def _make_lock(
         self,
         resources: tuple[str, ...],
         options: LockOptions,
@@ -73,13 +78,13 @@ class LockFactory:
         is_group: bool = False,
         is_any: bool = False,
     ) -> Lock[Any]:
-        session, runtimes = self._scope()
+        session, runtimes = self._session_or_runtimes()
         parsed = parse_options(resources, options, session, is_group=is_group, is_any=is_any)
         registry = self._registry
         return Lock(self._requester, registry.owners, registry, *parsed, runtimes)
 
     @abstractmethod
-    def _scope(self) -> tuple[SessionBase | None, Runtimes[Any] | None]:
+    def _session_or_runtimes(self) -> tuple[SessionBase | None, RuntimeProvider[Any] | None]:
         """Return (session, None) for locks in a session, or (None, the client's runtimes)."""
 
 
@@ -105,7 +110,7 @@ class HeldSession(LockFactory, SessionBase):
             raise
 
     @override
-    def _scope(self) -> tuple[SessionBase, None]:
+    def _session_or_runtimes(self) -> tuple[SessionBase, None]:
         return self, None
 
 
@@ -123,17 +128,17 @@ class Session(SessionHolder[HeldSession], Holder[HeldSession]):
         return self._acquire_hold(self._current_binding(), lambda _held: None)
 
     @override
-    def _held_type(self) -> type[HeldSession]:
+    def _hold_class(self) -> type[HeldSession]:
         return HeldSession
 
 
 class HoldFactory(LockFactory):
     """Methods that create locks, sessions and elections, which the client keeps alive."""
 
-    _runtimes: Runtimes[Any]
+    _runtimes: RuntimeProvider[Any]
 
     @override
-    def _scope(self) -> tuple[None, Runtimes[Any]]:
+    def _session_or_runtimes(self) -> tuple[None, RuntimeProvider[Any]]:
         return None, self._runtimes
 
     def session(
@@ -170,13 +175,13 @@ class HoldFactory(LockFactory):
             options: As for :meth:`lock`; ``on_lost`` is called when leadership is lost.
 
         """
-        given = LockOptions(timeout=ELECTION_S, wait=None)
+        given = LockOptions(timeout=ELECTION_LEASE_S_DEFAULT, wait=None)
         given.update(options)
-        return self.lock(lock_of_election(name), **given)
+        return self.lock(election_lock_name(name), **given)
 
     def leader(self, name: str) -> HeldLockBody | None:
         """Return the leader of an election, or None if there is no leader."""
         if not isinstance(name, str):
-            raise wrong_type("name", "a string", name)
-        state = run_now(self._requester.value(locks.show(ELECTIONS + name)))
+            raise make_type_error("name", "a string", name)
+        state = run_now(self._requester.value(locks.show(ELECTION_LOCK_PREFIX + name)))
         return state.holders[0] if state.holders else None

@@ -15,28 +15,28 @@ from typing import Final
 
 from typing_extensions import override
 
-from gorilla.client.core.cleanup import Work
+from gorilla.client.core.cleanup import JobCoroutine
 from gorilla.client.core.clock import now_s
-from gorilla.client.core.keeper import Keeper, KeeperJob, load_late_modules
+from gorilla.client.core.keeper import Keeper, KeeperJob, preload_lazy_modules
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.log import log
 from gorilla.client.transports.latches import Latch
 
-STALL_CHECK_S: Final = 0.01
+POOL_STALL_CHECK_INTERVAL_S: Final = 0.01
 """Seconds between checks of whether a pool with queued jobs needs more threads."""
 
-QUICK_JOB_S: Final = 0.001
+NONBLOCKING_JOB_S_MAX: Final = 0.001
 """Jobs shorter than this many seconds count as non-blocking, so more threads would not help."""
 
-THREAD_IDLE_S: Final = 2.0
+THREAD_IDLE_TIMEOUT_S: Final = 2.0
 """Idle time after which a pool thread exits (seconds)."""
 
 JOIN_TIMEOUT_S: Final = 1.0
 """Seconds that an exiting ``with`` block waits for a running callback, and that ``close()`` waits
 for all threads."""
 
-LOAD_AFTER_S: Final = 0.25
+MODULE_PRELOAD_DELAY_S: Final = 0.25
 """Seconds until the timer imports the modules that only failures and long holds need."""
 
 
@@ -56,7 +56,7 @@ class ThreadKeeper(Keeper):
         self._callbacks = _ThreadPool("gorilla-keeper-callback")
 
     @override
-    def _wake(self) -> None:
+    def _wake_timer(self) -> None:
         self._wakeups.put(None)
         if not self._is_running.locked() and os.getpid() == self._pid:
             threading.Thread(target=self._run, name="gorilla-keeper", daemon=True).start()
@@ -77,28 +77,28 @@ class ThreadKeeper(Keeper):
                 self._wakeups.get()
             pause_s = self._tick()
             if self._requests.grow() | self._callbacks.grow():
-                pause_s = min(pause_s or STALL_CHECK_S, STALL_CHECK_S)
+                pause_s = min(pause_s or POOL_STALL_CHECK_INTERVAL_S, POOL_STALL_CHECK_INTERVAL_S)
             elif pause_s is None:
                 return
             elif self._is_closed and not self._timers:
                 continue
             with contextlib.suppress(Empty):
-                self._wakeups.get(timeout=min(pause_s, self._load_when_due()))
+                self._wakeups.get(timeout=min(pause_s, self._preload_modules_when_due()))
 
-    def _load_when_due(self) -> float:
+    def _preload_modules_when_due(self) -> float:
         """Import the lazily loaded modules when due; return the seconds until then, or inf."""
         if self._load_at_s is None:
-            self._load_at_s = now_s() + LOAD_AFTER_S
+            self._load_at_s = now_s() + MODULE_PRELOAD_DELAY_S
         if (left_s := self._load_at_s - now_s()) > 0:
             return left_s
         self._load_at_s = inf
-        load_late_modules()
+        preload_lazy_modules()
         return 0.0
 
     @override
-    def _start(
+    def _start_job(
         self,
-        work: Callable[[], Work],
+        work: Callable[[], JobCoroutine],
         done: Callable[[], None],
         context: Context | None,
         *,
@@ -107,11 +107,11 @@ class ThreadKeeper(Keeper):
         job = _ThreadJob(work, done)
         (self._callbacks if is_callback else self._requests).jobs.put(job)
         if threading.current_thread() is not self._thread:
-            self._wake()
+            self._wake_timer()
         return job
 
     @override
-    async def gather(self, works: Sequence[Callable[[], Work]]) -> None:
+    async def gather(self, works: Sequence[Callable[[], JobCoroutine]]) -> None:
         # Run sequentially: a client is often closed at exit, when threads can no longer be started.
         for work in works:
             await work()
@@ -130,7 +130,7 @@ class ThreadKeeper(Keeper):
 
 
 class _ThreadJob(KeeperJob):
-    def __init__(self, work: Callable[[], Work], done: Callable[[], None]) -> None:
+    def __init__(self, work: Callable[[], JobCoroutine], done: Callable[[], None]) -> None:
         self._work = work
         self._done = done
         self._thread: threading.Thread | None = None
@@ -177,23 +177,23 @@ class _ThreadPool:
         if not waiting:
             self._checked_s = None
             return False
-        if self._falls_behind(waiting) or not self._threads:
+        if self._is_falling_behind(waiting) or not self._threads:
             # Double the pool, so that ten steps are enough for a thousand blocking jobs.
             for _ in range(min(waiting, max(1, len(self._threads)))):
                 if not self._add_thread():
                     break
         return True
 
-    def _falls_behind(self, waiting: int) -> bool:
+    def _is_falling_behind(self, waiting: int) -> bool:
         """Return whether all threads are blocked, and the queue exceeds the recent job starts."""
         at_s, checked_s, taken = now_s(), self._checked_s, self._taken
-        if checked_s is not None and at_s - checked_s < STALL_CHECK_S:
+        if checked_s is not None and at_s - checked_s < POOL_STALL_CHECK_INTERVAL_S:
             return False
         self._checked_s, self._taken = at_s, 0
         threads = len(self._threads)
         if checked_s is None or len(self._busy) < threads or waiting <= taken:
             return False
-        return taken * QUICK_JOB_S < (at_s - checked_s) * threads
+        return taken * NONBLOCKING_JOB_S_MAX < (at_s - checked_s) * threads
 
     def _add_thread(self) -> bool:
         thread = threading.Thread(target=self._run_worker, name=self._name, daemon=True)
@@ -210,7 +210,7 @@ class _ThreadPool:
 
     def _run_worker(self) -> None:
         try:
-            while self._run_next(THREAD_IDLE_S):
+            while self._run_next(THREAD_IDLE_TIMEOUT_S):
                 pass
         finally:
             self._threads.discard(threading.current_thread())

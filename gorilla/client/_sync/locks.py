@@ -13,9 +13,9 @@ from typing_extensions import Unpack, override
 from gorilla.client._sync.bases import ExitBase, check_decorated
 from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import Acquisition
-from gorilla.client.core.blocks import AcquiredVia, entered_block
+from gorilla.client.core.blocks import AcquiredVia, find_entering_block
 from gorilla.client.core.hold import GroupView, HoldBase, LockView
-from gorilla.client.core.holder import Binding
+from gorilla.client.core.holder import RuntimeBinding
 from gorilla.client.core.lock import LockBase, raise_nothing_held
 from gorilla.client.core.ports import run_now
 from gorilla.client.errors import AlreadyDone
@@ -30,16 +30,16 @@ R = TypeVar("R")
 class Holder(ExitBase[H]):
     """Base of locks and sessions: a context manager that acquires a hold on entry."""
 
-    def _acquire_hold(self, binding: Binding[H], record: Callable[[H], None]) -> H:
+    def _acquire_hold(self, binding: RuntimeBinding[H], record: Callable[[H], None]) -> H:
         """Acquire the lock or open the session, pass the hold to ``record``, and return it.
 
         A call that is interrupted at any point leaves nothing held.
         """
         acquisition = Acquisition(binding.requester, binding.registry)
         try:
-            held = run_now(self._begin(acquisition))
+            held = run_now(self._acquire_and_register(acquisition))
             record(held)
-            held._hand_over()
+            held._mark_delivered_to_caller()
             return held  # noqa: TRY300 - an exception may come just here
         except BaseException as error:
             binding.abort(acquisition, error)
@@ -47,7 +47,7 @@ class Holder(ExitBase[H]):
 
     def __enter__(self) -> H:
         """Acquire the lock, or open the session, for the duration of the block."""
-        block, is_statement = entered_block(self)
+        block, is_statement = find_entering_block(self)
         frame = id(inspect.currentframe().f_back) if is_statement else 0  # type: ignore[union-attr]
         binding = self._current_binding()
         actor = binding.owners.current()
@@ -85,7 +85,7 @@ class HeldLock(HoldBase, LockView):
             GorillaError: The value was not saved.
 
         """
-        run_now(self._save(value, resource))
+        run_now(self._save_checkpoint(value, resource))
 
     def release(self, *, checkpoint: object = UNSET, **options: Unpack[ReleaseOptions]) -> None:
         """Release the lock; after a successful release, a second call does nothing.
@@ -154,7 +154,7 @@ class Lock(LockBase[L], Holder[L]):
             OutcomeUnknown: The lock may have been acquired; retrying is safe.
 
         """
-        return self._acquire(self._caller())
+        return self._acquire(self._calling_owner())
 
     def _acquire(self, caller: str | None) -> L:
         binding = self._current_binding()
@@ -170,7 +170,7 @@ class Lock(LockBase[L], Holder[L]):
             GorillaError: The release is not confirmed. Call again, or let the lock expire.
 
         """
-        return self._release(self._caller())
+        return self._release(self._calling_owner())
 
     def _release(self, caller: str | None) -> None:
         binding = self._current_binding()
@@ -191,7 +191,7 @@ class Lock(LockBase[L], Holder[L]):
             LockLost: The lock is no longer held.
 
         """
-        return self._extend(self._caller(), timeout)
+        return self._extend(self._calling_owner(), timeout)
 
     def _extend(self, caller: str | None, timeout_s: float | None) -> None:
         binding = self._current_binding()
@@ -201,7 +201,7 @@ class Lock(LockBase[L], Holder[L]):
         held.extend(timeout_s)
 
     @override
-    def _held_type(self) -> type[L]:
+    def _hold_class(self) -> type[L]:
         return cast("type[L]", HeldGroup if self._spec.is_group else HeldLock)
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:

@@ -4,9 +4,9 @@ A simple call that only one method of the client uses may be built in that metho
 """
 
 from gorilla import keep_old_names
-from gorilla.client.calls.call import Call, new_key
+from gorilla.client.calls.call import Call, new_idempotency_key
 
-__all__ = ["Call", "new_key"]
+__all__ = ["Call", "new_idempotency_key"]
 
 
 keep_old_names(__name__)

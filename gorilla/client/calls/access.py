@@ -10,8 +10,8 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from gorilla import keep_old_names
-from gorilla.client.calls.call import Call, decode_empty, decoder, quote_segment, read
-from gorilla.client.calls.options import Grant, Moment, format_moment
+from gorilla.client.calls.call import Call, build_read_call, decode_empty, decoder, quote_segment
+from gorilla.client.calls.options import Grant, TimeArgument, format_time_argument
 from gorilla.wire.access import (
     CallerBody,
     CreateTokenBody,
@@ -22,33 +22,33 @@ from gorilla.wire.access import (
 )
 from gorilla.wire.audit import AuditBody
 
-_ACCESS: Final = "/api/v1/access"
-_TOKENS: Final = f"{_ACCESS}/tokens"
+_ACCESS_PATH: Final = "/api/v1/access"
+_TOKENS_PATH: Final = f"{_ACCESS_PATH}/tokens"
 
-PAGE: Final = 200
+TOKEN_PAGE_SIZE: Final = 200
 """Page size of the token list; a page of the largest tokens still fits into a response."""
 
-_PREFIX: Final = "gorilla_"
-_RANDOM_BYTES: Final = 18
+_TOKEN_PREFIX: Final = "gorilla_"  # noqa: S105  not a secret
+_TOKEN_RANDOM_BYTES: Final = 18
 """Number of random bytes in an access token (144 bits)."""
 
 
 def whoami() -> Call[CallerBody]:
     """Request the caller's identity and permissions."""
-    return read(_ACCESS, CallerBody)
+    return build_read_call(_ACCESS_PATH, CallerBody)
 
 
 def list_tokens(limit: int | None = None, cursor: str | None = None) -> Call[TokenListBody]:
     """List the tokens that the caller may manage; nodes of 0.2.0 ignore the paging."""
-    return read(_TOKENS, TokenListBody, {"limit": limit, "cursor": cursor})
+    return build_read_call(_TOKENS_PATH, TokenListBody, {"limit": limit, "cursor": cursor})
 
 
-def show(name: str) -> Call[TokenBody]:
+def show_token(name: str) -> Call[TokenBody]:
     """Request the details of one access token."""
-    return read(_token_path(name), TokenBody)
+    return build_read_call(_token_path(name), TokenBody)
 
 
-def create(name: str, grants: Sequence[Grant], ttl: float | None) -> Call[TokenBody]:
+def create_token(name: str, grants: Sequence[Grant], ttl: float | None) -> Call[TokenBody]:
     """Create an access token.
 
     The token is generated locally and only its digest is sent, so the request does not disclose the
@@ -61,17 +61,19 @@ def create(name: str, grants: Sequence[Grant], ttl: float | None) -> Call[TokenB
         ttl=UNSET if ttl is None else ttl,
         digest=_digest(token),
     )
-    return _token_write("POST", _TOKENS, _decoder_with_token(token), body)
+    return _build_token_write_call("POST", _TOKENS_PATH, _decoder_with_token(token), body)
 
 
-def rotate(name: str, overlap: float | None) -> Call[TokenBody]:
-    """Replace a token; the new token is generated locally, as in :func:`create`."""
+def rotate_token(name: str, overlap: float | None) -> Call[TokenBody]:
+    """Replace a token; the new token is generated locally, as in :func:`create_token`."""
     token = _new_token()
     body = RotateTokenBody(overlap=UNSET if overlap is None else overlap, digest=_digest(token))
-    return _token_write("POST", f"{_token_path(name)}/rotate", _decoder_with_token(token), body)
+    return _build_token_write_call(
+        "POST", f"{_token_path(name)}/rotate", _decoder_with_token(token), body
+    )
 
 
-def revoke(name: str) -> Call[None]:
+def revoke_token(name: str) -> Call[None]:
     """Revoke a token."""
     return Call(method="DELETE", path=_token_path(name), decode=decode_empty, writes=True)
 
@@ -79,9 +81,9 @@ def revoke(name: str) -> Call[None]:
 class AuditQuery(TypedDict, total=False):
     """Filters of the audit trail; a filter that is omitted or None matches every record."""
 
-    since: Moment | None
+    since: TimeArgument | None
     """Only records at or after this time."""
-    until: Moment | None
+    until: TimeArgument | None
     """Only records that had begun by this time."""
     identity: str | None
     """The identity of the caller; an empty string selects unauthenticated requests."""
@@ -103,17 +105,17 @@ def audit_page(
     if unknown:
         raise TypeError(f"unknown filters of the audit trail: {', '.join(unknown)}")
     parameters = {
-        "from": format_moment("since", query.get("since")),
-        "to": format_moment("until", query.get("until")),
+        "from": format_time_argument("since", query.get("since")),
+        "to": format_time_argument("until", query.get("until")),
         "identity": query.get("identity"),
         "kind": query.get("kind"),
         "limit": limit,
         "cursor": cursor,
     }
-    return read(f"{_ACCESS}/audit", AuditBody, parameters)
+    return build_read_call(f"{_ACCESS_PATH}/audit", AuditBody, parameters)
 
 
-def _token_write(
+def _build_token_write_call(
     method: str, path: str, decode: Callable[[bytes], TokenBody], body: msgspec.Struct
 ) -> Call[TokenBody]:
     return Call(
@@ -127,11 +129,11 @@ def _decoder_with_token(token: str) -> Callable[[bytes], TokenBody]:
 
 
 def _token_path(name: str) -> str:
-    return f"{_TOKENS}/{quote_segment(name)}"
+    return f"{_TOKENS_PATH}/{quote_segment(name)}"
 
 
 def _new_token() -> str:
-    return _PREFIX + secrets.token_urlsafe(_RANDOM_BYTES)
+    return _TOKEN_PREFIX + secrets.token_urlsafe(_TOKEN_RANDOM_BYTES)
 
 
 def _digest(token: str) -> str:

@@ -17,27 +17,27 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from gorilla import keep_old_names
-from gorilla.client.errors import wrong_type
+from gorilla.client.errors import make_type_error
 from gorilla.wire.idempotency import key_with_instance
 
 T = TypeVar("T")
 S = TypeVar("S", bound=msgspec.Struct)
 
-KEY_BYTES: Final = 18
+IDEMPOTENCY_KEY_BYTES: Final = 18
 """Number of random bytes in an idempotency key (144 bits)."""
 
-INSTANCE_BYTES: Final = 9
+INSTANCE_ID_BYTES: Final = 9
 """Number of random bytes in a job instance id, which only has to be unique per owner."""
 
-JSON: Final = "application/json"
+JSON_MEDIA_TYPE: Final = "application/json"
 
 Query = Mapping[str, str | int | float | bool | None]
 
-_ESCAPES: Final = [
+_PERCENT_ESCAPES: Final = [
     chr(byte) if bytes([byte]).isalnum() or byte in b"_.-~" else f"%{byte:02X}"
     for byte in range(256)
 ]
-_URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
+_BASE64_TO_URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 
 _encode_json: Final = msgspec.json.Encoder().encode
 
@@ -92,7 +92,7 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     wait_s: float = 0.0
     with_wait: "Callable[[float], Call[T]] | None" = None
     waiter: Hashable = None
-    accept: str = JSON
+    accept: str = JSON_MEDIA_TYPE
     headers: Mapping[str, str] | None = None
     feature: str | None = None
 
@@ -119,19 +119,25 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
         )
 
 
-def read(path: str, body: type[S], query: Query | None = None, *, wait_s: float = 0.0) -> "Call[S]":
+def build_read_call(
+    path: str, body: type[S], query: Query | None = None, *, wait_s: float = 0.0
+) -> "Call[S]":
     """Return a read-only GET call."""
-    return Call(method="GET", path=build_target(path, query), decode=decoder(body), wait_s=wait_s)
+    return Call(
+        method="GET", path=build_request_target(path, query), decode=decoder(body), wait_s=wait_s
+    )
 
 
-def read_with_body(
+def build_post_read_call(
     path: str, decode: Callable[[bytes], T], body: msgspec.Struct, query: Query | None = None
 ) -> "Call[T]":
     """Return a read-only call that sends a body, and therefore uses POST."""
-    return Call(method="POST", path=build_target(path, query), decode=decode, body=_encode(body))
+    return Call(
+        method="POST", path=build_request_target(path, query), decode=decode, body=_encode(body)
+    )
 
 
-def write(
+def build_write_call(
     method: str,
     path: str,
     decode: Callable[[bytes], T],
@@ -143,39 +149,39 @@ def write(
     """Return a write with an idempotency key: it takes effect once, however often it is sent.
 
     The write must be harmless to retry without the key; otherwise wrap it in
-    :func:`unsafe_without_key`.
+    :func:`mark_unsafe_without_key`.
     """
     return Call(
         method=method,
-        path=build_target(path, query),
+        path=build_request_target(path, query),
         decode=decode,
         body=None if body is None else _encode(body),
-        key=new_key() if key is None else key,
+        key=new_idempotency_key() if key is None else key,
         retryable_without_key=True if key is None else None,
         writes=True,
     )
 
 
-def with_instance(call: "Call[T]", instance: str) -> "Call[T]":
+def add_instance_id_to_key(call: "Call[T]", instance: str) -> "Call[T]":
     """Add the job instance id to the call's idempotency key, unless the caller chose the key."""
     if not instance or call.key is None or call.retryable_without_key is None:
         return call
     return replace(call, key=key_with_instance(instance, call.key))
 
 
-def unsafe_without_key(call: "Call[T]") -> "Call[T]":
+def mark_unsafe_without_key(call: "Call[T]") -> "Call[T]":
     """Return the same call, marked as unsafe to retry without its idempotency key."""
     return replace(
         call, retryable_without_key=None if call.retryable_without_key is None else False
     )
 
 
-def requiring_feature(feature: str | None, call: "Call[T]") -> "Call[T]":
+def mark_required_feature(feature: str | None, call: "Call[T]") -> "Call[T]":
     """Mark the call as needing ``feature``, so that an older node's error can name the feature."""
     return call if feature is None else replace(call, feature=feature)
 
 
-def keyless_write(
+def build_keyless_write_call(
     method: str,
     path: str,
     answer: type[S],
@@ -185,7 +191,7 @@ def keyless_write(
     """Return a write without an idempotency key, which is not retried after an unknown outcome."""
     return Call(
         method=method,
-        path=build_target(path, query),
+        path=build_request_target(path, query),
         decode=decoder(answer),
         body=None if body is None else _encode(body),
         writes=True,
@@ -193,7 +199,7 @@ def keyless_write(
     )
 
 
-def waiting_call(
+def build_waiting_call(
     make: Callable[[float], "Call[T]"], wait_s: float, *, fixed: bool, waiter: Hashable = None
 ) -> "Call[T]":
     """Return a call that waits at the node, and whose wait can be shortened for a retry.
@@ -209,24 +215,26 @@ def waiting_call(
     if not wait_s:
         return call
     shorter = (
-        None if fixed else lambda left_s: waiting_call(make, left_s, fixed=False, waiter=waiter)
+        None
+        if fixed
+        else lambda left_s: build_waiting_call(make, left_s, fixed=False, waiter=waiter)
     )
     return replace(call, wait_s=wait_s, with_wait=shorter, waiter=waiter)
 
 
-def new_key() -> str:
+def new_idempotency_key() -> str:
     """Return a new random idempotency key."""
-    return _random_text(KEY_BYTES)
+    return _random_text(IDEMPOTENCY_KEY_BYTES)
 
 
-def new_instance() -> str:
+def new_instance_id() -> str:
     """Return a new random id that distinguishes one job's requests from those of other jobs."""
-    return _random_text(INSTANCE_BYTES)
+    return _random_text(INSTANCE_ID_BYTES)
 
 
 def _random_text(size: int) -> str:
     """Like ``secrets.token_urlsafe``, but loads no OpenSSL; ``size`` must be a multiple of 3."""
-    return b2a_base64(os.urandom(size), newline=False).translate(_URL_SAFE).decode()
+    return b2a_base64(os.urandom(size), newline=False).translate(_BASE64_TO_URL_SAFE).decode()
 
 
 @cache
@@ -241,7 +249,7 @@ def decoder(body: type[S]) -> Callable[[bytes], S]:
     return decoder.decode
 
 
-def checked_decoder(
+def add_response_check(
     decode: Callable[[bytes], T], fits: Callable[[T], bool]
 ) -> Callable[[bytes], T]:
     """Wrap ``decode`` to reject the response to a different request, such as a cached one."""
@@ -301,12 +309,12 @@ def decode_empty(body: bytes) -> None:
 def quote_segment(text: str, argument: str = "name") -> str:
     """Percent-encode a name as one path segment; ``.`` and ``..`` are escaped too."""
     if not isinstance(text, (str, bytes)):
-        raise wrong_type(argument, "a string", text)
+        raise make_type_error(argument, "a string", text)
     quoted = _percent_encode(text)
     return quoted.replace(".", "%2E") if quoted in {".", ".."} else quoted
 
 
-def build_target(path: str, query: Query | None = None) -> str:
+def build_request_target(path: str, query: Query | None = None) -> str:
     """Return the request target: the path, with those query parameters that are not None."""
     if not query:
         return path
@@ -323,7 +331,7 @@ def _format_parameter(value: object) -> str:
 def _percent_encode(text: str | bytes) -> str:
     """Percent-encode like ``urllib.parse.quote`` with ``safe=""``, in a single pass."""
     data = text.encode() if isinstance(text, str) else text
-    return data.decode("latin-1").translate(_ESCAPES)
+    return data.decode("latin-1").translate(_PERCENT_ESCAPES)
 
 
 def _encode(body: msgspec.Struct) -> bytes:

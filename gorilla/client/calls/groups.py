@@ -7,17 +7,17 @@ from msgspec import UNSET
 from gorilla.client.calls.call import (
     Call,
     Query,
-    checked_decoder,
+    add_response_check,
+    build_write_call,
     decode_empty,
     decoder,
     quote_segment,
-    write,
 )
-from gorilla.client.calls.locks import LOCKS, build_acquire, is_grant
+from gorilla.client.calls.locks import LOCKS_PATH, build_acquire_call, is_requested_grant
 from gorilla.wire.lock_requests import AcquireAllBody, ExtendBody, GroupBody
-from gorilla.wire.names import composed
+from gorilla.wire.names import to_nfc
 
-_GROUPS: Final = "/api/v1/groups"
+_GROUPS_PATH: Final = "/api/v1/groups"
 
 
 def acquire(
@@ -26,11 +26,15 @@ def acquire(
     """Acquire several locks atomically, waiting for up to ``body.wait``."""
 
     def fits(group: GroupBody) -> bool:
-        is_whole = len(group.locks) == len({composed(str(name)) for name in body.resources})
-        return is_whole and all(is_grant(body.resources, body.owner, one) for one in group.locks)
+        is_whole = len(group.locks) == len({to_nfc(str(name)) for name in body.resources})
+        return is_whole and all(
+            is_requested_grant(body.resources, body.owner, one) for one in group.locks
+        )
 
-    decode = checked_decoder(decoder(GroupBody), fits)
-    return build_acquire(LOCKS, decode, body, frozenset(body.resources), key, instance, period_s)
+    decode = add_response_check(decoder(GroupBody), fits)
+    return build_acquire_call(
+        LOCKS_PATH, decode, body, frozenset(body.resources), key, instance, period_s
+    )
 
 
 def extend(
@@ -38,13 +42,13 @@ def extend(
 ) -> Call[GroupBody]:
     """Extend a group's remaining locks to ``timeout_s`` from now; all get new tokens."""
     body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
-    return write("PUT", _group_path(group), decoder(GroupBody), body, key=key)
+    return build_write_call("PUT", _group_path(group), decoder(GroupBody), body, key=key)
 
 
 def release(group: str, key: str | None = None, *, outcome: Query | None = None) -> Call[None]:
     """Release a group's remaining locks."""
-    return write("DELETE", _group_path(group), decode_empty, key=key, query=outcome)
+    return build_write_call("DELETE", _group_path(group), decode_empty, key=key, query=outcome)
 
 
 def _group_path(group: str) -> str:
-    return f"{_GROUPS}/{quote_segment(group, 'group')}"
+    return f"{_GROUPS_PATH}/{quote_segment(group, 'group')}"

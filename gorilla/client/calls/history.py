@@ -3,14 +3,14 @@
 from collections.abc import Callable
 
 from gorilla import keep_old_names
-from gorilla.client.calls.call import Call, read
-from gorilla.client.calls.options import HistoryQuery, format_moment
+from gorilla.client.calls.call import Call, build_read_call
+from gorilla.client.calls.options import HistoryQuery, format_time_argument
 from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
 
 Entry = HoldEntryBody | WaitEntryBody
 
 
-def page(query: HistoryQuery, limit: int | None, cursor: str | None) -> Call[HistoryBody]:
+def list_page(query: HistoryQuery, limit: int | None, cursor: str | None) -> Call[HistoryBody]:
     """Request a page of history entries, newest first.
 
     Raises:
@@ -22,9 +22,9 @@ def page(query: HistoryQuery, limit: int | None, cursor: str | None) -> Call[His
     if unknown:
         raise TypeError(f"unknown filters of the history: {', '.join(unknown)}")
     moments = {
-        "at": format_moment("at", query.get("at")),
-        "from": format_moment("since", query.get("since")),
-        "to": format_moment("until", query.get("until")),
+        "at": format_time_argument("at", query.get("at")),
+        "from": format_time_argument("since", query.get("since")),
+        "to": format_time_argument("until", query.get("until")),
     }
     others = {
         "resource": query.get("resource"),
@@ -35,16 +35,18 @@ def page(query: HistoryQuery, limit: int | None, cursor: str | None) -> Call[His
         "kind": query.get("kind"),
     }
     parameters = {**others, **moments, "limit": limit, "cursor": cursor}
-    return read("/api/v1/history", HistoryBody, parameters)
+    return build_read_call("/api/v1/history", HistoryBody, parameters)
 
 
-def pages(query: HistoryQuery, limit: int | None) -> Callable[[str | None], Call[HistoryBody]]:
+def make_page_call_builder(
+    query: HistoryQuery, limit: int | None
+) -> Callable[[str | None], Call[HistoryBody]]:
     """Return a function that builds the call for the page at a given cursor."""
-    page(query, limit, None)
-    return lambda cursor: page(query, limit, cursor)
+    list_page(query, limit, None)
+    return lambda cursor: list_page(query, limit, cursor)
 
 
-def split_page(body: HistoryBody) -> tuple[tuple[Entry, ...], str | None]:
+def split_items_and_cursor(body: HistoryBody) -> tuple[tuple[Entry, ...], str | None]:
     """Return the entries of a page, and the cursor of the next page."""
     return body.entries, body.cursor
 

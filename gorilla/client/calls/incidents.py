@@ -1,15 +1,15 @@
 """Builds the API call that reads incidents."""
 
-from gorilla.client.calls.call import Call, read
-from gorilla.client.calls.options import Moment, format_moment
+from gorilla.client.calls.call import Call, build_read_call
+from gorilla.client.calls.options import TimeArgument, format_time_argument
 from gorilla.wire.incidents import IncidentsBody
 
 
-def page(
+def list_page(
     kind: str | None,
     prefix: str | None,
-    since: Moment | None,
-    until: Moment | None,
+    since: TimeArgument | None,
+    until: TimeArgument | None,
     limit: int | None,
     cursor: str | None,
 ) -> Call[IncidentsBody]:
@@ -22,9 +22,9 @@ def page(
     parameters = {
         "kind": kind,
         "prefix": prefix,
-        "from": format_moment("since", since),
-        "to": format_moment("until", until),
+        "from": format_time_argument("since", since),
+        "to": format_time_argument("until", until),
         "limit": limit,
         "cursor": cursor,
     }
-    return read("/api/v1/incidents", IncidentsBody, parameters)
+    return build_read_call("/api/v1/incidents", IncidentsBody, parameters)

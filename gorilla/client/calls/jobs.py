@@ -4,22 +4,22 @@ from typing import Final
 
 from gorilla.client.calls.call import (
     Call,
+    build_read_call,
+    build_write_call,
     decode_empty,
+    mark_required_feature,
+    mark_unsafe_without_key,
     quote_segment,
-    read,
-    requiring_feature,
-    unsafe_without_key,
-    write,
 )
-from gorilla.client.calls.locks import consistency
-from gorilla.client.calls.options import tidy_reason
+from gorilla.client.calls.locks import consistency_parameter
+from gorilla.client.calls.options import normalise_reason
 from gorilla.wire.jobs import JobBody, JobListBody
 
-_JOBS: Final = "/api/v1/jobs"
-_FEATURE: Final = "the states of jobs"
+_JOBS_PATH: Final = "/api/v1/jobs"
+_FEATURE_NAME: Final = "the states of jobs"
 
 
-def page(
+def list_page(
     prefix: str | None,
     state: str | None,
     limit: int | None,
@@ -32,23 +32,23 @@ def page(
         "state": state,
         "limit": limit,
         "cursor": cursor,
-        "consistency": consistency(stale=stale),
+        "consistency": consistency_parameter(stale=stale),
     }
-    return requiring_feature(_FEATURE, read(_JOBS, JobListBody, query))
+    return mark_required_feature(_FEATURE_NAME, build_read_call(_JOBS_PATH, JobListBody, query))
 
 
 def show(resource: str) -> Call[JobBody]:
-    return requiring_feature(_FEATURE, read(_job_path(resource), JobBody))
+    return mark_required_feature(_FEATURE_NAME, build_read_call(_job_path(resource), JobBody))
 
 
 def retire(
     resource: str, schedule: str | None, by: str | None, reason: str | None, key: str | None = None
 ) -> Call[None]:
-    query = {"schedule": schedule, "by": by, "reason": tidy_reason(reason)}
-    call = write("DELETE", _job_path(resource), decode_empty, key=key, query=query)
+    query = {"schedule": schedule, "by": by, "reason": normalise_reason(reason)}
+    call = build_write_call("DELETE", _job_path(resource), decode_empty, key=key, query=query)
     # A retry without the idempotency key might erase a run that has succeeded in the meantime.
-    return requiring_feature(_FEATURE, unsafe_without_key(call))
+    return mark_required_feature(_FEATURE_NAME, mark_unsafe_without_key(call))
 
 
 def _job_path(resource: str) -> str:
-    return f"{_JOBS}/{quote_segment(resource, 'resource')}"
+    return f"{_JOBS_PATH}/{quote_segment(resource, 'resource')}"

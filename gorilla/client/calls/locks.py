@@ -11,20 +11,20 @@ from gorilla import keep_old_names
 from gorilla.client.calls.call import (
     Call,
     Query,
-    checked_decoder,
+    add_instance_id_to_key,
+    add_response_check,
+    build_post_read_call,
+    build_read_call,
+    build_waiting_call,
+    build_write_call,
     decode_empty,
     decoder,
+    mark_required_feature,
+    mark_unsafe_without_key,
     quote_segment,
-    read,
-    read_with_body,
     require_json,
-    requiring_feature,
-    unsafe_without_key,
-    waiting_call,
-    with_instance,
-    write,
 )
-from gorilla.client.calls.options import tidy_reason
+from gorilla.client.calls.options import normalise_reason
 from gorilla.wire.bodies import CheckpointBody, HeldLockBody, LockBody, LockListBody, LockStateBody
 from gorilla.wire.lock_requests import (
     AcquireAllBody,
@@ -36,7 +36,7 @@ from gorilla.wire.lock_requests import (
     ExtendBody,
     LiftGapBody,
 )
-from gorilla.wire.names import composed
+from gorilla.wire.names import to_nfc
 from gorilla.wire.schedules import PERIOD_HEADER
 
 if TYPE_CHECKING:
@@ -45,18 +45,18 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 N = TypeVar("N", LockBody, CheckpointBody)
 
-Acquire = AcquireBody | AcquireAllBody | AcquireAnyBody
+AcquireRequestBody = AcquireBody | AcquireAllBody | AcquireAnyBody
 
-LOCKS: Final = "/api/v1/locks"
-STALE: Final = "stale"
+LOCKS_PATH: Final = "/api/v1/locks"
+STALE_CONSISTENCY: Final = "stale"
 
 
-def consistency(*, stale: bool) -> str | None:
+def consistency_parameter(*, stale: bool) -> str | None:
     """Return the ``consistency`` parameter of a read, or None for a linearizable read."""
-    return STALE if stale else None
+    return STALE_CONSISTENCY if stale else None
 
 
-def requested_wait_s(body: Acquire) -> float:
+def requested_wait_s(body: AcquireRequestBody) -> float:
     """Return how long an acquire request waits (seconds)."""
     return 0.0 if body.wait is UNSET else float(body.wait)
 
@@ -70,7 +70,7 @@ def acquire(
     period_s: int | None = None,
 ) -> Call[LockBody]:
     """Acquire a lock, waiting for up to ``body.wait``."""
-    return build_acquire(
+    return build_acquire_call(
         _lock_path(resource),
         _grant_decoder((resource,), body),
         body,
@@ -86,38 +86,40 @@ def acquire_any(
 ) -> Call[LockBody]:
     """Acquire the first free lock of several, waiting for up to ``body.wait``."""
     wanted = ("any", frozenset(body.resources))
-    return build_acquire(
+    return build_acquire_call(
         "/api/v1/any-lock", _grant_decoder(body.resources, body), body, wanted, key, instance
     )
 
 
-def _grant_decoder(resources: Sequence[str], body: Acquire) -> Callable[[bytes], LockBody]:
-    return checked_decoder(decoder(LockBody), partial(is_grant, resources, body.owner))
+def _grant_decoder(
+    resources: Sequence[str], body: AcquireRequestBody
+) -> Callable[[bytes], LockBody]:
+    return add_response_check(decoder(LockBody), partial(is_requested_grant, resources, body.owner))
 
 
-def is_grant(resources: Sequence[str], owner: str, lock: LockBody) -> bool:
+def is_requested_grant(resources: Sequence[str], owner: str, lock: LockBody) -> bool:
     """Return whether ``lock`` is one of ``resources``, and is held by ``owner``."""
     if lock.resource in resources and lock.owner == owner:
         return True
-    is_named = composed(lock.resource) in map(_canonical_name, resources)
-    return is_named and composed(lock.owner) == _canonical_name(owner)
+    is_named = to_nfc(lock.resource) in map(_canonical_name, resources)
+    return is_named and to_nfc(lock.owner) == _canonical_name(owner)
 
 
 def _canonical_name(name: str | bytes) -> str:
-    return composed(name.decode(errors="replace") if isinstance(name, bytes) else str(name))
+    return to_nfc(name.decode(errors="replace") if isinstance(name, bytes) else str(name))
 
 
 def decoder_for_lock(resource: str, body: type[N]) -> Callable[[bytes], N]:
     """Return a decoder that rejects a response about any lock other than ``resource``."""
-    return checked_decoder(
-        decoder(body), lambda one: composed(one.resource) == _canonical_name(resource)
+    return add_response_check(
+        decoder(body), lambda one: to_nfc(one.resource) == _canonical_name(resource)
     )
 
 
-def build_acquire(
+def build_acquire_call(
     path: str,
     decode: Callable[[bytes], T],
-    body: Acquire,
+    body: AcquireRequestBody,
     wanted: Hashable,
     key: str | None,
     instance: str,
@@ -141,12 +143,15 @@ def build_acquire(
     def make(wait_s: float) -> "Call[T]":
         keep_place = body.keep_place if wait_s else UNSET
         asked = replace(body, wait=wait_s or UNSET, keep_place=keep_place)
-        call = requiring_feature(
-            feature, with_instance(write("POST", path, decode, asked, key=key), instance)
+        call = mark_required_feature(
+            feature,
+            add_instance_id_to_key(
+                build_write_call("POST", path, decode, asked, key=key), instance
+            ),
         )
         return call if period_s is None else replace(call, headers={PERIOD_HEADER: str(period_s)})
 
-    return waiting_call(
+    return build_waiting_call(
         make, requested_wait_s(body), fixed=key is not None, waiter=(wanted, body.owner)
     )
 
@@ -155,7 +160,9 @@ def release(
     resource: str, token: str, key: str | None = None, *, outcome: Query | None = None
 ) -> Call[None]:
     """Release the lock that is held with ``token``; ``outcome`` reports the work's outcome."""
-    return write("DELETE", lease_path(resource, token), decode_empty, key=key, query=outcome)
+    return build_write_call(
+        "DELETE", lease_path(resource, token), decode_empty, key=key, query=outcome
+    )
 
 
 def extend(
@@ -167,7 +174,7 @@ def extend(
 ) -> Call[LockBody]:
     """Extend a hold to ``timeout_s`` from now on; this replaces its token."""
     body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
-    return write(
+    return build_write_call(
         "PUT", lease_path(resource, token), decoder_for_lock(resource, LockBody), body, key=key
     )
 
@@ -181,7 +188,9 @@ def status(resource: str, token: str) -> Call[LockBody]:
 
 def show(resource: str, *, stale: bool = False) -> Call[LockStateBody]:
     """Request the holders and waiters of a lock."""
-    return read(_lock_path(resource), LockStateBody, {"consistency": consistency(stale=stale)})
+    return build_read_call(
+        _lock_path(resource), LockStateBody, {"consistency": consistency_parameter(stale=stale)}
+    )
 
 
 def explain(
@@ -190,11 +199,11 @@ def explain(
     """Request an explanation of why ``owner``, or a new owner, can't acquire a lock now."""
     from gorilla.wire.lock_views import ExplanationBody  # noqa: PLC0415  not for a plain lock
 
-    query = {"owner": owner, "consistency": consistency(stale=stale)}
-    return read(f"{_lock_path(resource)}/explain", ExplanationBody, query)
+    query = {"owner": owner, "consistency": consistency_parameter(stale=stale)}
+    return build_read_call(f"{_lock_path(resource)}/explain", ExplanationBody, query)
 
 
-def page(
+def list_page(
     *,
     prefix: str | None = None,
     owner: str | None = None,
@@ -208,24 +217,26 @@ def page(
         "owner": owner,
         "limit": limit,
         "cursor": cursor,
-        "consistency": consistency(stale=stale),
+        "consistency": consistency_parameter(stale=stale),
     }
-    return read(LOCKS, LockListBody, query)
+    return build_read_call(LOCKS_PATH, LockListBody, query)
 
 
-def pages(
+def make_page_call_builder(
     prefix: str | None, owner: str | None, limit: int | None, *, stale: bool
 ) -> Callable[[str | None], Call[LockListBody]]:
     """Return a function that builds the call for the page at a given cursor."""
-    return lambda cursor: page(prefix=prefix, owner=owner, limit=limit, cursor=cursor, stale=stale)
+    return lambda cursor: list_page(
+        prefix=prefix, owner=owner, limit=limit, cursor=cursor, stale=stale
+    )
 
 
-def split_page(body: LockListBody) -> tuple[tuple[HeldLockBody, ...], str | None]:
+def split_items_and_cursor(body: LockListBody) -> tuple[tuple[HeldLockBody, ...], str | None]:
     """Return the locks of a page, and the cursor of the next page."""
     return body.locks, body.cursor
 
 
-def force(
+def force_release(
     resource: str,
     reason: str,
     by: str | None = None,
@@ -236,19 +247,21 @@ def force(
     """Force-release all holds of a lock, or only the hold with ``fencing_token``."""
     from gorilla.wire.lock_views import ForcedBody  # noqa: PLC0415  not for a plain lock
 
-    query = {"reason": tidy_reason(reason), "by": by, "fencingToken": fencing_token}
+    query = {"reason": normalise_reason(reason), "by": by, "fencingToken": fencing_token}
     # A retry without the idempotency key might release the next owner's hold.
     forced = decoder(ForcedBody)
-    return unsafe_without_key(write("DELETE", _lock_path(resource), forced, key=key, query=query))
+    return mark_unsafe_without_key(
+        build_write_call("DELETE", _lock_path(resource), forced, key=key, query=query)
+    )
 
 
-def lift_gap(resource: str, owner: str, reason: str, key: str | None = None) -> Call[None]:
+def lift_min_gap(resource: str, owner: str, reason: str, key: str | None = None) -> Call[None]:
     """Allow a lock to be granted again before the ``min_gap`` of its policy has elapsed."""
-    body = LiftGapBody(owner=owner, reason=tidy_reason(reason) or "")
+    body = LiftGapBody(owner=owner, reason=normalise_reason(reason) or "")
     # A retry without the idempotency key might also lift the ``min_gap`` that follows the next
     # owner's grant.
-    return unsafe_without_key(
-        write("POST", f"{_lock_path(resource)}/lift-gap", decode_empty, body, key=key)
+    return mark_unsafe_without_key(
+        build_write_call("POST", f"{_lock_path(resource)}/lift-gap", decode_empty, body, key=key)
     )
 
 
@@ -256,25 +269,25 @@ def request_release(
     resource: str, owner: str, reason: str | None = None, key: str | None = None
 ) -> Call[AskedHoldersBody]:
     """Ask the holders of a lock to release it."""
-    body = AskReleaseBody(owner=owner, reason=tidy_reason(reason) or UNSET)
+    body = AskReleaseBody(owner=owner, reason=normalise_reason(reason) or UNSET)
     path = f"{_lock_path(resource)}/request-release"
-    return write("POST", path, decoder(AskedHoldersBody), body, key=key)
+    return build_write_call("POST", path, decoder(AskedHoldersBody), body, key=key)
 
 
 def check_fencing(resource: str, fencing_token: int, *, stale: bool = False) -> Call["FencingBody"]:
     """Check whether a fencing token belongs to a current holder; read-only."""
     from gorilla.wire.lock_views import FencingBody  # noqa: PLC0415  not for a plain lock
 
-    return read_with_body(
+    return build_post_read_call(
         f"/api/v1/fencing/{quote_segment(resource, 'resource')}",
         decoder(FencingBody),
         CheckFencingBody(fencing_token=fencing_token),
-        {"consistency": consistency(stale=stale)},
+        {"consistency": consistency_parameter(stale=stale)},
     )
 
 
 def _lock_path(resource: str) -> str:
-    return f"{LOCKS}/{quote_segment(resource, 'resource')}"
+    return f"{LOCKS_PATH}/{quote_segment(resource, 'resource')}"
 
 
 def lease_path(resource: str, token: str) -> str:

@@ -6,14 +6,14 @@ from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, Literal, Required, TypedDict, cast
 
 from gorilla import keep_old_names
-from gorilla.client.errors import wrong_type
-from gorilla.client.slips import warn_of_label, warn_of_name
+from gorilla.client.errors import make_type_error
+from gorilla.client.slips import warn_if_suspicious_label, warn_if_suspicious_lock_name
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 if TYPE_CHECKING:
     from gorilla.client.recurrence import Recurrence
 
-Moment = str | datetime
+TimeArgument = str | datetime
 
 SUCCEEDED: Final = "succeeded"
 FAILED: Final = "failed"
@@ -65,13 +65,13 @@ class AcquireOptions(TypedDict, total=False):
     owner's hold (False). By default the hold is returned, but a warning is logged."""
 
 
-def pop_recurrence(options: dict[str, Any]) -> "Recurrence | None":
+def pop_recurrence_options(options: dict[str, Any]) -> "Recurrence | None":
     """Remove and parse the options of recurring work; None if all are unset."""
     for name in _RECURRENCE_OPTIONS & options.keys():
         if options[name] is not None:
-            from gorilla.client.recurrence import take_recurrence  # noqa: PLC0415  not for a plain lock
+            from gorilla.client.recurrence import pop_and_parse_recurrence  # noqa: PLC0415  not for a plain lock
 
-            return take_recurrence(options)
+            return pop_and_parse_recurrence(options)
         del options[name]
     return None
 
@@ -81,8 +81,8 @@ def build_acquire_fields(
 ) -> tuple[dict[str, Any], int | None]:
     """Return the fields of an acquire request's body, and the period of ``once_per`` (seconds)."""
     given: dict[str, Any] = {**options}
-    warn_of_label(options.get("once_for"))
-    if (recurrence := pop_recurrence(given)) is not None:
+    warn_if_suspicious_label(options.get("once_for"))
+    if (recurrence := pop_recurrence_options(given)) is not None:
         given |= recurrence.start(is_keyed=key is not None)
     return validate_acquire_options(
         cast("AcquireOptions", given)
@@ -96,7 +96,7 @@ def validate_acquire_options(options: AcquireOptions) -> dict[str, Any]:
         ValueError: A duration is not a non-negative number of seconds.
 
     """
-    given = {**options, "reason": tidy_reason(options.get("reason"))}
+    given = {**options, "reason": normalise_reason(options.get("reason"))}
     fields = {name: value for name, value in given.items() if value is not None}
     if fields.get("reuse") is True and "once_for" not in fields and "schedule" not in fields:
         del fields["reuse"]  # the default; nodes of earlier releases reject the field
@@ -122,7 +122,7 @@ def flatten_endpoints(endpoints: Iterable[str | Iterable[str]]) -> list[str]:
             raise ValueError("endpoints: the list is empty")
         for url in several:
             if not isinstance(url, str):
-                raise wrong_type("endpoints", "URLs as strings", url)
+                raise make_type_error("endpoints", "URLs as strings", url)
             urls.append(url)
     return urls
 
@@ -137,16 +137,16 @@ def validate_resources(resources: Iterable[str]) -> tuple[str, ...]:
     if isinstance(resources, str):
         raise TypeError("resources: must be a list of names, not one name")
     if not isinstance(resources, Iterable):
-        raise wrong_type("resources", "a list of names", resources)
+        raise make_type_error("resources", "a list of names", resources)
     names = tuple(resources)
     for name in names:
         if not isinstance(name, str):
-            raise wrong_type("resources", "strings", name)
-        warn_of_name(name)
+            raise make_type_error("resources", "strings", name)
+        warn_if_suspicious_lock_name(name)
     return names
 
 
-def tidy_reason(reason: object) -> str | None:
+def normalise_reason(reason: object) -> str | None:
     """Normalise a reason to one line of limited length; return None if it is empty.
 
     A reason is only informational, so its content must never make a job fail.
@@ -165,7 +165,7 @@ def tidy_reason(reason: object) -> str | None:
 
 
 class ReleaseOptions(TypedDict, total=False):
-    """The outcome of the work done under a lock; kept in the history since cluster version 3."""
+    """The outcome of the work done under a lock. The history records it."""
 
     failed: bool
     """True is shorthand for ``outcome="failed"``."""
@@ -201,13 +201,15 @@ def build_release_query(options: ReleaseOptions) -> dict[str, str | int | bool |
         outcome = FAILED
     if code is None and signal is None:
         return {"failed": True} if outcome == FAILED else {"outcome": outcome}
-    code, signal = _validate_exit(code, signal)
+    code, signal = _validate_exit_status(code, signal)
     outcome = outcome or (FAILED if code or signal else SUCCEEDED)
     failed = outcome == FAILED or None
     return {"failed": failed, "outcome": outcome, "exitCode": code, "signal": signal}
 
 
-def _validate_exit(code: int | None, signal: str | int | None) -> tuple[int | None, str | None]:
+def _validate_exit_status(
+    code: int | None, signal: str | int | None
+) -> tuple[int | None, str | None]:
     """Validate an exit code and signal locally: a refused release would leave the lock held."""
     if type(code) is int and code == 0 and signal is None:
         return 0, None
@@ -216,9 +218,9 @@ def _validate_exit(code: int | None, signal: str | int | None) -> tuple[int | No
     from gorilla.wire.results import EXIT_CODE_MAX, validate_signal_name  # noqa: PLC0415
 
     if isinstance(code, bool) or not isinstance(code, int | None):
-        raise wrong_type("exit_code", "an integer", code)
+        raise make_type_error("exit_code", "an integer", code)
     if not isinstance(signal, str | int | None):
-        raise wrong_type("signal", "a name or a number", signal)
+        raise make_type_error("signal", "a name or a number", signal)
     if code is not None and code < 0:
         signal = signal or -code
         code = None
@@ -245,24 +247,23 @@ class HistoryQuery(TypedDict, total=False):
     """The owner that held the lock, or waited for it."""
     prefix: str | None
     """Prefix of the locks' names."""
-    at: Moment | None
+    at: TimeArgument | None
     """Only entries that were in progress at this time."""
-    since: Moment | None
+    since: TimeArgument | None
     """Only entries that had not ended before this time."""
-    until: Moment | None
+    until: TimeArgument | None
     """Only entries that had begun by this time."""
     ended: str | None
     """Whether the entry has ended (``no``, ``yes``), or how: ``released``, ``expired``, ``forced``,
     ``session`` or ``unknown``."""
     outcome: str | None
-    """Only holds released with this outcome: ``succeeded`` or ``failed``. Nodes of 0.2 ignore
-    it."""
+    """Only holds released with this outcome: ``succeeded`` or ``failed``."""
     kind: str | None
     """The kind of entry: ``hold`` (the default), or ``wait`` for waits that ended without the
     lock."""
 
 
-def format_moment(name: str, moment: Moment | None) -> str | None:
+def format_time_argument(name: str, moment: TimeArgument | None) -> str | None:
     """Format a time for the API; ``name`` is the argument's name, for the error message.
 
     Raises:

@@ -9,22 +9,22 @@ from msgspec.structs import replace
 from gorilla.client.calls.call import (
     Call,
     Query,
+    build_read_call,
+    build_write_call,
     decode_empty,
+    mark_required_feature,
+    mark_unsafe_without_key,
     quote_segment,
-    read,
     require_json,
-    requiring_feature,
-    unsafe_without_key,
-    write,
 )
 from gorilla.client.calls.locks import decoder_for_lock, lease_path
-from gorilla.client.calls.options import tidy_reason
+from gorilla.client.calls.options import normalise_reason
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.fields import FieldRuleError, parse_compact_json
 from gorilla.wire.results import CheckpointListBody, RunsBody, RunsListBody, SaveCheckpointBody
 
-_CHECKPOINTS: Final = "/api/v1/checkpoints"
-_RUNS: Final = "/api/v1/runs"
+_CHECKPOINTS_PATH: Final = "/api/v1/checkpoints"
+_RUNS_PATH: Final = "/api/v1/runs"
 
 
 def encode_checkpoint(value: object) -> msgspec.Raw:
@@ -45,7 +45,7 @@ def encode_checkpoint(value: object) -> msgspec.Raw:
     return msgspec.Raw(text)
 
 
-def save(
+def save_checkpoint(
     resource: str,
     token: str,
     checkpoint: msgspec.Raw,
@@ -54,7 +54,7 @@ def save(
 ) -> Call[CheckpointBody]:
     """Save a lock's checkpoint; among the saves of one hold, the highest ``sequence`` wins."""
     body = SaveCheckpointBody(checkpoint=checkpoint, sequence=sequence or UNSET)
-    call = _save(resource, token, body, key, None)
+    call = _build_save_call(resource, token, body, key, None)
     # The sequence number already makes retries safe, so the cluster need not store an idempotency
     # key for each save.
     return replace(call, key=None, retryable_without_key=None) if sequence and key is None else call
@@ -70,61 +70,67 @@ def save_and_release(
 ) -> Call[CheckpointBody]:
     """Atomically save the checkpoint of a lock and release the lock."""
     body = SaveCheckpointBody(checkpoint=checkpoint, sequence=sequence or UNSET, release=True)
-    return _save(resource, token, body, key, outcome)
+    return _build_save_call(resource, token, body, key, outcome)
 
 
-def _save(
+def _build_save_call(
     resource: str, token: str, body: SaveCheckpointBody, key: str | None, query: Query | None
 ) -> Call[CheckpointBody]:
     path = f"{lease_path(resource, token)}/checkpoint"
-    call = write(
+    call = build_write_call(
         "PUT", path, decoder_for_lock(resource, CheckpointBody), body, key=key, query=query
     )
-    return requiring_feature("checkpoints", call)
+    return mark_required_feature("checkpoints", call)
 
 
-def checkpoint(resource: str) -> Call[CheckpointBody]:
-    return requiring_feature(
-        "checkpoints", read(_resource_path(_CHECKPOINTS, resource), CheckpointBody)
+def get_checkpoint(resource: str) -> Call[CheckpointBody]:
+    return mark_required_feature(
+        "checkpoints", build_read_call(_resource_path(_CHECKPOINTS_PATH, resource), CheckpointBody)
     )
 
 
-def checkpoints(
+def list_checkpoints(
     prefix: str | None, limit: int | None, cursor: str | None
 ) -> Call[CheckpointListBody]:
     query = {"prefix": prefix, "limit": limit, "cursor": cursor}
-    return requiring_feature("checkpoints", read(_CHECKPOINTS, CheckpointListBody, query))
+    return mark_required_feature(
+        "checkpoints", build_read_call(_CHECKPOINTS_PATH, CheckpointListBody, query)
+    )
 
 
 def delete_checkpoint(
     resource: str, by: str | None, reason: str | None, key: str | None
 ) -> Call[None]:
-    query = {"by": by, "reason": tidy_reason(reason)}
-    call = write(
-        "DELETE", _resource_path(_CHECKPOINTS, resource), decode_empty, key=key, query=query
+    query = {"by": by, "reason": normalise_reason(reason)}
+    call = build_write_call(
+        "DELETE", _resource_path(_CHECKPOINTS_PATH, resource), decode_empty, key=key, query=query
     )
     # A retry without the idempotency key might delete a checkpoint saved in the meantime.
-    return requiring_feature("checkpoints", unsafe_without_key(call))
+    return mark_required_feature("checkpoints", mark_unsafe_without_key(call))
 
 
-def runs(resource: str) -> Call[RunsBody]:
-    return requiring_feature("labels", read(_resource_path(_RUNS, resource), RunsBody))
+def get_runs(resource: str) -> Call[RunsBody]:
+    return mark_required_feature(
+        "labels", build_read_call(_resource_path(_RUNS_PATH, resource), RunsBody)
+    )
 
 
-def all_runs(
+def list_runs(
     prefix: str | None, limit: int | None, cursor: str | None, *, failed: bool
 ) -> Call[RunsListBody]:
     query = {"prefix": prefix, "failed": failed or None, "limit": limit, "cursor": cursor}
-    return requiring_feature("labels", read(_RUNS, RunsListBody, query))
+    return mark_required_feature("labels", build_read_call(_RUNS_PATH, RunsListBody, query))
 
 
 def forget_runs(
     resource: str, label: str | None, by: str | None, reason: str | None, key: str | None
 ) -> Call[None]:
-    query = {"label": label, "by": by, "reason": tidy_reason(reason)}
-    call = write("DELETE", _resource_path(_RUNS, resource), decode_empty, key=key, query=query)
+    query = {"label": label, "by": by, "reason": normalise_reason(reason)}
+    call = build_write_call(
+        "DELETE", _resource_path(_RUNS_PATH, resource), decode_empty, key=key, query=query
+    )
     # A retry without the idempotency key might erase the new run that this call has made possible.
-    return requiring_feature("labels", unsafe_without_key(call))
+    return mark_required_feature("labels", mark_unsafe_without_key(call))
 
 
 def _resource_path(root: str, resource: str) -> str:

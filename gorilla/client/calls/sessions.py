@@ -7,20 +7,20 @@ from msgspec import UNSET
 from gorilla import keep_old_names
 from gorilla.client.calls.call import (
     Call,
-    checked_decoder,
+    add_response_check,
+    build_read_call,
+    build_write_call,
     decode_empty,
     decoder,
+    mark_unsafe_without_key,
     quote_segment,
-    read,
     require_json,
-    unsafe_without_key,
-    write,
 )
 
 if TYPE_CHECKING:
     from gorilla.wire.sessions import SessionBody, SessionListBody, SessionStateBody
 
-_SESSIONS: Final = "/api/v1/sessions"
+_SESSIONS_PATH: Final = "/api/v1/sessions"
 
 
 def open(  # noqa: A001  the name of the operation
@@ -31,22 +31,24 @@ def open(  # noqa: A001  the name of the operation
 
     require_json("metadata", metadata)
     body = OpenSessionBody(owner=owner, ttl=ttl_s, metadata=metadata)
-    return unsafe_without_key(write("POST", _SESSIONS, decoder(SessionBody), body, key=key))
+    return mark_unsafe_without_key(
+        build_write_call("POST", _SESSIONS_PATH, decoder(SessionBody), body, key=key)
+    )
 
 
-def keep(session: str, key: str | None = None) -> Call["SessionBody"]:
+def send_heartbeat(session: str, key: str | None = None) -> Call["SessionBody"]:
     """Send a heartbeat for a session."""
     from gorilla.wire.sessions import SessionBody  # noqa: PLC0415  not for a plain lock
 
-    decode = checked_decoder(decoder(SessionBody), lambda kept: kept.id == session)
-    return write("PUT", _session_path(session), decode, key=key)
+    decode = add_response_check(decoder(SessionBody), lambda kept: kept.id == session)
+    return build_write_call("PUT", _session_path(session), decode, key=key)
 
 
 def show(session: str) -> Call["SessionStateBody"]:
     """Request the remaining time of a session, and the locks that are held in it."""
     from gorilla.wire.sessions import SessionStateBody  # noqa: PLC0415  not for a plain lock
 
-    decode = checked_decoder(decoder(SessionStateBody), lambda state: state.id == session)
+    decode = add_response_check(decoder(SessionStateBody), lambda state: state.id == session)
     return Call(method="GET", path=_session_path(session), decode=decode)
 
 
@@ -54,16 +56,16 @@ def list_sessions(limit: int | None = None) -> Call["SessionListBody"]:
     """Request the oldest sessions."""
     from gorilla.wire.sessions import SessionListBody  # noqa: PLC0415  not for a plain lock
 
-    return read(_SESSIONS, SessionListBody, {"limit": limit})
+    return build_read_call(_SESSIONS_PATH, SessionListBody, {"limit": limit})
 
 
 def end(session: str, key: str | None = None) -> Call[None]:
     """End a session, and release all of its locks."""
-    return write("DELETE", _session_path(session), decode_empty, key=key)
+    return build_write_call("DELETE", _session_path(session), decode_empty, key=key)
 
 
 def _session_path(session: str) -> str:
-    return f"{_SESSIONS}/{quote_segment(session, 'session')}"
+    return f"{_SESSIONS_PATH}/{quote_segment(session, 'session')}"
 
 
 keep_old_names(__name__)

@@ -15,12 +15,19 @@ from msgspec.structs import asdict, replace
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call, groups, locks
-from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work, is_interruption, lock_keys, undo
-from gorilla.client.core.extension import RELEASE_S, Extension, HoldKind, make_hold_kind
-from gorilla.client.core.grant_warnings import warn_if_period_moved_on, warn_if_repeated
+from gorilla.client.core.cleanup import (
+    CLEANUP_TIMEOUT_S,
+    JobCoroutine,
+    LockKeys,
+    is_interruption,
+    lock_keys,
+    undo_interrupted_call,
+)
+from gorilla.client.core.extension import RELEASE_TIMEOUT_S, Extension, HoldKind, make_hold_kind
+from gorilla.client.core.grant_warnings import warn_if_already_held, warn_if_earlier_period_failed
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
 from gorilla.client.core.lease import Hold
-from gorilla.client.core.retry import WAIT_S_MIN, CallResult, Requester
+from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
 from gorilla.client.core.wait import (
     NO_WAIT,
     LongPoll,
@@ -47,7 +54,7 @@ from gorilla.client.errors import (
     WaitReplaced,
     WaitTimeout,
 )
-from gorilla.client.outer_holds import may_be_held_outside
+from gorilla.client.outer_holds import may_be_held_by_enclosing_process
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.fields import validate_name_text
 from gorilla.wire.lock_requests import (
@@ -65,7 +72,7 @@ if TYPE_CHECKING:
 
     from gorilla.client.recurrence import Recurrence
 
-REFRESH_AFTER_SHARE: Final = 0.1
+SLOW_GRANT_LEASE_FRACTION: Final = 0.1
 """If acquiring took longer than this fraction of the lease, the client asks the cluster again how
 much of the lease remains."""
 
@@ -73,14 +80,14 @@ WAIT_RESTARTS_MAX: Final = 8
 """Maximum number of times that a wait for a lock is restarted after a delayed request from an
 earlier call has displaced it from the queue."""
 
-ASSUME_QUEUED_S: Final = 1.0
+ASSUME_QUEUED_AFTER_S: Final = 1.0
 """A request without a response for this many seconds is assumed to be queued at the cluster."""
 
-PROBE_AGAIN_S: Final = 0.5
+GRANT_PROBE_INTERVAL_S: Final = 0.5
 """Seconds between the two requests that check whether an interrupted acquire was granted. The delay
 gives an acquire that is still in flight time to take effect."""
 
-PROBE_TIMEOUT_S: Final = 5.0
+GRANT_PROBE_LEASE_S_MAX: Final = 5.0
 """Maximum lease, in seconds, requested by a probe: a repeated acquire that finds out whether an
 interrupted acquire was granted."""
 
@@ -191,13 +198,13 @@ class Acquisition:
         self.requester = requester
         self.registry = registry
         self.keys: LockKeys = frozenset()
-        self.undo: Callable[[], Work] | None = None
+        self.undo: Callable[[], JobCoroutine] | None = None
         self.held: HoldBase | None = None
 
     def abort(self, error: BaseException) -> None:
         """Abandon the acquisition; after an interruption, also undo its effects."""
         if self.held is not None:
-            self.held._end_as(EndReason.RELEASED)
+            self.held._stop_and_unregister(EndReason.RELEASED)
         try:
             if self.undo is not None and is_interruption(error):
                 self.registry.cleanup.start(self.undo(), self.keys)
@@ -244,7 +251,7 @@ class LockAcquirer:
 
     async def _wait(self) -> Extension:
         spec = self._spec
-        if may_be_held_outside(spec.resources):
+        if may_be_held_by_enclosing_process(spec.resources):
             with suppress(LockHeld, CoolingDown):
                 return await self._request(at_once=True)
             await refuse_endless_wait(
@@ -271,7 +278,7 @@ class LockAcquirer:
                 await self._release_conflicting(error)
             except Deadlock as error:
                 cleared += 1
-                if cleared > RESOURCES_MAX or not await self._clear_leftover(error):
+                if cleared > RESOURCES_MAX or not await self._break_deadlock_with_stale_hold(error):
                     raise
             except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
                 if not slices.continues_after(error):
@@ -293,10 +300,10 @@ class LockAcquirer:
         except BaseException as error:
             is_refused = isinstance(error, RequestRefused) and not error.refusal.lost
             if not (is_refused or isinstance(error, Unavailable)):
-                self._note_uncertain()
+                self._record_uncertain_acquire()
             raise
 
-    def _note_uncertain(self) -> None:
+    def _record_uncertain_acquire(self) -> None:
         self._cleanup.uncertain_acquires.add(
             self._acquisition.keys, has_label=self._spec.label is not None
         )
@@ -314,23 +321,23 @@ class LockAcquirer:
         calls, pause_s = [self._probe_call(self._spec)], 0.0
         if not call.wait_s:
             calls.insert(0, call)
-        elif self._requester.now_s() - sent_s < ASSUME_QUEUED_S:
+        elif self._requester.now_s() - sent_s < ASSUME_QUEUED_AFTER_S:
             calls.append(self._probe_call(self._spec))
-            pause_s = PROBE_AGAIN_S
-        await undo(self._requester, calls, self._release_unwanted, pause_s)
+            pause_s = GRANT_PROBE_INTERVAL_S
+        await undo_interrupted_call(self._requester, calls, self._release_unwanted_grant, pause_s)
 
     def _probe_call(self, spec: LockSpec) -> Call[Any]:
         """Return a call that gets the owner's existing grant, or the lock if it is free.
 
         The call does not wait, because it would obstruct other waiters.
         """
-        return spec.call(self._owner, self._instance, NO_WAIT, PROBE_TIMEOUT_S)
+        return spec.call(self._owner, self._instance, NO_WAIT, GRANT_PROBE_LEASE_S_MAX)
 
-    async def _release_unwanted(self, body: GroupBody | LockBody) -> None:
+    async def _release_unwanted_grant(self, body: GroupBody | LockBody) -> None:
         kind = make_hold_kind(body)
         try:
             await self._requester.request(
-                kind.release(), deadline_s=CLEANUP_S, attempt_s=CLEANUP_S / 2
+                kind.release(), deadline_s=CLEANUP_TIMEOUT_S, attempt_s=CLEANUP_TIMEOUT_S / 2
             )
         except BaseException:
             self._cleanup.uncertain.add(kind.secrets)
@@ -342,7 +349,9 @@ class LockAcquirer:
         assert conflict is not None
         left = self._single_lock_spec(conflict.resource, conflict.mode, conflict.limit)
         with suppress(RequestRefused):
-            await undo(self._requester, [self._probe_call(left)], self._release_unwanted)
+            await undo_interrupted_call(
+                self._requester, [self._probe_call(left)], self._release_unwanted_grant
+            )
 
     def _single_lock_spec(
         self, resource: str, mode: str | UnsetType, limit: int | UnsetType
@@ -360,7 +369,7 @@ class LockAcquirer:
             recurrence=None,
         )
 
-    async def _clear_leftover(self, error: Deadlock) -> bool:
+    async def _break_deadlock_with_stale_hold(self, error: Deadlock) -> bool:
         """Remove the owner's leftover hold or wait in a deadlock cycle, unless it may be in use.
 
         A request without a response, or a failed release, causes such leftovers.
@@ -377,7 +386,7 @@ class LockAcquirer:
         keys = frozenset({key}) - acquisition.keys
         try:
             acquisition.registry.reserve(keys, acquisition)
-            return await self._end_leftover(
+            return await self._remove_stale_hold_or_wait(
                 link.waits_for, is_in_doubt=key in self._cleanup.uncertain_acquires
             )
         except (AlreadyHeld, RequestRefused):
@@ -385,7 +394,7 @@ class LockAcquirer:
         finally:
             acquisition.registry.unreserve(keys, acquisition)
 
-    async def _end_leftover(self, resource: str, *, is_in_doubt: bool) -> bool:
+    async def _remove_stale_hold_or_wait(self, resource: str, *, is_in_doubt: bool) -> bool:
         """Remove this holder's leftover wait or hold of a lock; return whether it is gone.
 
         ``is_in_doubt`` says that a request of the holder for the lock got no response.
@@ -395,7 +404,9 @@ class LockAcquirer:
             resource, state.mode, UNSET if state.limit == 1 else state.limit
         )
         # A request with a wait replaces an earlier wait of the same holder, and then times out.
-        probe = left.call(self._owner, self._instance, LongPoll(WAIT_S_MIN), PROBE_TIMEOUT_S)
+        probe = left.call(
+            self._owner, self._instance, LongPoll(LOCK_WAIT_S_MIN), GRANT_PROBE_LEASE_S_MAX
+        )
         try:
             lock: LockBody = await self._requester.value(probe)
         except WaitTimeout:
@@ -403,7 +414,7 @@ class LockAcquirer:
         is_known = self._cleanup.seen.may_be_old(lock.resource, self._owner, lock.fencing_token)
         if (is_known or not is_in_doubt) and lock.token not in self._cleanup.uncertain:
             return False
-        await self._release_unwanted(lock)
+        await self._release_unwanted_grant(lock)
         return True
 
     async def _accept_grant(self, body: GroupBody | LockBody) -> bool:
@@ -419,21 +430,21 @@ class LockAcquirer:
         has_label = may_inherit and self._cleanup.uncertain_acquires.has_label(
             self._acquisition.keys
         )
-        if has_label or (body.repeated is not False and self._was_held(kind)):
+        if has_label or (body.repeated is not False and self._was_held_before(kind)):
             with suppress(NotFound):
-                await self._requester.request(kind.release(), deadline_s=RELEASE_S)
+                await self._requester.request(kind.release(), deadline_s=RELEASE_TIMEOUT_S)
             self._cleanup.uncertain.discard(kind.secrets)
             return False
         # A generated owner name is unique to this client, but other programs may know a session's
         # id.
         is_shared_owner = spec.body.owner or spec.session is not None
         if is_shared_owner and spec.body.reuse is UNSET and not self._accepts_reuse:
-            warn_if_repeated(body)
+            warn_if_already_held(body)
         if spec.recurrence is not None:
-            warn_if_period_moved_on(body)
+            warn_if_earlier_period_failed(body)
         return True
 
-    def _was_held(self, kind: HoldKind[Any]) -> bool:
+    def _was_held_before(self, kind: HoldKind[Any]) -> bool:
         """Return whether this client has held this grant before, or may still be releasing it."""
         seen, uncertain = self._cleanup.seen, self._cleanup.uncertain
         is_old = any(seen.is_old(x.resource, self._owner, x.fencing_token) for x in kind.locks)
@@ -455,20 +466,20 @@ class LockAcquirer:
         )
         extension = Extension(self._requester, hold, kind)
         if spec.is_private or result.value.repeated is False:
-            self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_S)
+            self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_TIMEOUT_S)
         if timeout_s is not None:
             short_grants = self._acquisition.registry.short_grants
             short_grants.check(hold.resource, timeout_s, left_s, granted)
         # The session may have been extended since the grant, before this lock was registered with
         # it.
         is_behind = timeout_s is None and not hold.ends_with_session
-        if is_behind or now_s() - hold.sent_s > REFRESH_AFTER_SHARE * left_s:
+        if is_behind or now_s() - hold.sent_s > SLOW_GRANT_LEASE_FRACTION * left_s:
             await extension.refresh()
         if spec.max_lifetime_s is not None:
             hold.ends_s = now_s() + spec.max_lifetime_s
         if (lost := hold.look(now_s())) is not None:
             if isinstance(hold.trouble, Unavailable) and (not spec.session or spec.session.is_held):
-                self._note_uncertain()
+                self._record_uncertain_acquire()
                 self._accepts_reuse = True  # the next request gets this grant again
                 detail = f"{hold.resource!r} was granted, but no node confirmed for how long"
                 raise OutcomeUnknown(f"{detail}: {hold.trouble}", hold.trouble.refusal)

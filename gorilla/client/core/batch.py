@@ -16,12 +16,12 @@ from gorilla.client.calls.call import Call, decoder
 from gorilla.client.core.ports import AttemptFailed, HttpResponse, NotSent, ResponseLost
 from gorilla.client.core.refusals import (
     PROBLEM_JSON,
-    foreign_refusal,
+    describe_non_gorilla_response,
     format_refusal,
     make_error,
     parse_refusal,
 )
-from gorilla.client.core.retry import KEY_BOUNDS, CallResult, Requester
+from gorilla.client.core.retry import IDEMPOTENCY_KEY_QUOTAS, CallResult, Requester
 from gorilla.client.errors import (
     GorillaError,
     NotFound,
@@ -34,12 +34,12 @@ from gorilla.wire.fields import BODY_BYTES_MAX
 from gorilla.wire.operations import OPERATIONS_MAX, OperationBody, ResultBody, ResultsBody
 from gorilla.wire.problems import ProblemCode
 
-BATCH: Final = "/api/v1/batch"
+BATCH_PATH: Final = "/api/v1/batch"
 
-UNBATCHED_S: Final = 60.0
+BATCHING_SUSPENSION_S: Final = 60.0
 """Seconds for which an endpoint gets only single calls after it refused a batch."""
 
-Outcome = CallResult[Any] | GorillaError | None
+BatchedCallOutcome = CallResult[Any] | GorillaError | None
 """The outcome of one batched call. After ``Unavailable`` or ``OutcomeUnknown`` the call may be
 retried; None means that it must be resent as a single call, with the full retry logic."""
 
@@ -78,7 +78,7 @@ class Batch:
 
     def call(self) -> Call[ResultsBody]:
         body = b'{"operations":[%b]}' % b",".join(self._operations)
-        return Call(method="POST", path=BATCH, decode=_decode, body=body, writes=True)
+        return Call(method="POST", path=BATCH_PATH, decode=_decode, body=body, writes=True)
 
 
 class BatchSender:
@@ -96,7 +96,9 @@ class BatchSender:
         endpoint = self._requester.endpoints.order()[0]
         return self._requester.now_s() >= self._unbatched_until_s.get(endpoint, -inf)
 
-    async def send(self, calls: Sequence[Call[Any]], timeout_s: float) -> Sequence[Outcome]:
+    async def send(
+        self, calls: Sequence[Call[Any]], timeout_s: float
+    ) -> Sequence[BatchedCallOutcome]:
         """Send as many of the first ``calls`` as fit into one batch, and return their outcomes.
 
         Raises:
@@ -112,7 +114,7 @@ class BatchSender:
             if not batch.add(call.without_key() if is_keyless else call):
                 break
         endpoint = endpoints.order()[0]
-        outcomes: Sequence[Outcome]
+        outcomes: Sequence[BatchedCallOutcome]
         try:
             response = await requester.io.send(endpoint, batch.call(), timeout_s)
             outcomes = self._parse_outcomes(batch, response, endpoint, sent_s)
@@ -142,13 +144,13 @@ class BatchSender:
 
     def _parse_outcomes(
         self, batch: Batch, response: HttpResponse, endpoint: str, sent_s: float
-    ) -> Sequence[Outcome]:
+    ) -> Sequence[BatchedCallOutcome]:
         if response.status != HTTPStatus.OK:
             outcome = _classify_error(response, endpoint)
             if not is_retryable(outcome):
                 # The endpoint has no batch API: it is a 0.1.0 node, or a proxy that forwards only
                 # known paths.
-                self._unbatched_until_s[endpoint] = self._requester.now_s() + UNBATCHED_S
+                self._unbatched_until_s[endpoint] = self._requester.now_s() + BATCHING_SUSPENSION_S
                 outcome = None
             return [outcome] * len(batch.calls)
         try:
@@ -158,11 +160,13 @@ class BatchSender:
             raise ResponseLost(f"the response does not fit the batch: {error}") from error
 
 
-def is_retryable(outcome: Outcome) -> bool:
+def is_retryable(outcome: BatchedCallOutcome) -> bool:
     return isinstance(outcome, Unavailable | OutcomeUnknown)
 
 
-def _parse_outcome(call: Call[Any], result: ResultBody, endpoint: str, sent_s: float) -> Outcome:
+def _parse_outcome(
+    call: Call[Any], result: ResultBody, endpoint: str, sent_s: float
+) -> BatchedCallOutcome:
     body = b"" if result.body is UNSET else bytes(result.body)
     if result.status < HTTPStatus.MULTIPLE_CHOICES:
         return CallResult(value=call.decode(body), sent_s=sent_s, endpoint=endpoint)
@@ -172,14 +176,14 @@ def _parse_outcome(call: Call[Any], result: ResultBody, endpoint: str, sent_s: f
     return _classify_error(HttpResponse(result.status, headers, body), endpoint)
 
 
-def _classify_error(response: HttpResponse, endpoint: str) -> Outcome:
+def _classify_error(response: HttpResponse, endpoint: str) -> BatchedCallOutcome:
     problem = parse_refusal(response)
-    refusal = problem or foreign_refusal(response)
+    refusal = problem or describe_non_gorilla_response(response)
     if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
         is_definite = problem is not None and response.status == HTTPStatus.SERVICE_UNAVAILABLE
         return _attempt_error(endpoint, format_refusal(refusal), refusal, is_definite=is_definite)
     if response.status == HTTPStatus.TOO_MANY_REQUESTS:
-        if refusal.problem is not None and refusal.problem.bound in KEY_BOUNDS:
+        if refusal.problem is not None and refusal.problem.bound in IDEMPOTENCY_KEY_QUOTAS:
             return None
         return _attempt_error(endpoint, format_refusal(refusal), refusal, is_definite=True)
     # The cluster stores these refusals under the idempotency key, so they are final for all earlier

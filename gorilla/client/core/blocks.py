@@ -27,7 +27,7 @@ from gorilla.client.log import log
 H = TypeVar("H", bound=HoldBase)
 R = TypeVar("R")
 
-LOST_ROWS_MAX: Final = 64
+HOLD_TABLE_PRUNE_THRESHOLD: Final = 64
 """Number of rows in a hold table above which lost holds are pruned for all threads and tasks, not
 just for the caller."""
 
@@ -96,14 +96,16 @@ class HoldTable(Generic[H]):
     def last_acquired(self, actor: str) -> H | None:
         """Return the latest unreleased hold that a thread or task got from ``acquire()``."""
         own = reversed(self.holds(AcquiredVia.ACQUIRE, actor=actor))
-        return next((held for held in own if held.lost is not None or not held._is_settled), None)
+        return next(
+            (held for held in own if held.lost is not None or not held._needs_no_release), None
+        )
 
     def find_own(self, actor: str) -> H | None:
         """Return the hold of a thread or task, or None if it has no hold or that is ambiguous."""
         if (acquired := self.last_acquired(actor)) is not None:
             return acquired
         if blocks := self.holds(AcquiredVia.WITH, AcquiredVia.ENTER, actor=actor):
-            return min(blocks, key=lambda held: held._is_over)
+            return min(blocks, key=lambda held: held._is_lost_or_released)
         everything = self.holds()  # a block may be entered and exited in different threads
         return everything[0] if len(everything) == 1 else None
 
@@ -146,7 +148,7 @@ class HoldTable(Generic[H]):
 
     def _prune(self, actor: str) -> None:
         """Remove holds from ``acquire()`` that ended by other means than ``lock.release()``."""
-        is_large = len(self._rows) > LOST_ROWS_MAX
+        is_large = len(self._rows) > HOLD_TABLE_PRUNE_THRESHOLD
         for key, row in self._rows.copy().items():
             held = row.held()
             if held is None:
@@ -155,12 +157,12 @@ class HoldTable(Generic[H]):
             elif (
                 row.via is AcquiredVia.ACQUIRE
                 and (is_large or row.actor == actor)
-                and held._is_over
+                and held._is_lost_or_released
             ):
                 self.remove(held)
 
 
-class Block(Generic[H]):
+class WithBlock(Generic[H]):
     """One ``with`` block, or one entry of an ``ExitStack``.
 
     Attributes:
@@ -194,9 +196,11 @@ class Block(Generic[H]):
             self._table.remove(held)
 
 
-Exit = Callable[[Any, type[BaseException] | None, BaseException | None, TracebackType | None], R]
-BlockExit = Callable[
-    [Any, Block[Any], type[BaseException] | None, BaseException | None, TracebackType | None], R
+ExitMethod = Callable[
+    [Any, type[BaseException] | None, BaseException | None, TracebackType | None], R
+]
+BlockExitMethod = Callable[
+    [Any, WithBlock[Any], type[BaseException] | None, BaseException | None, TracebackType | None], R
 ]
 
 _last_loaded_exit = threading.local()
@@ -206,12 +210,12 @@ _last_loaded_exit = threading.local()
 class _ExitDescriptor(Generic[R]):
     """A descriptor that creates a separate ``__exit__`` for every block."""
 
-    def __init__(self, method: BlockExit[R]) -> None:
+    def __init__(self, method: BlockExitMethod[R]) -> None:
         self._method = method
         update_wrapper(cast("Any", self), method)
 
     def __get__(self, target: object, kind: type | None = None) -> Callable[..., R]:
-        block: Block[Any] = Block(target)
+        block: WithBlock[Any] = WithBlock(target)
         end: partial[R]
         if target is None:
             # An ``ExitStack`` loads ``__exit__`` from the class. The stack may be garbage-collected
@@ -224,16 +228,21 @@ class _ExitDescriptor(Generic[R]):
         return end
 
 
-def _exit_unbound(method: BlockExit[R], block: Block[Any], target: object, *error: Any) -> R:  # noqa: ANN401
+def _exit_unbound(
+    method: BlockExitMethod[R],
+    block: WithBlock[Any],
+    target: object,
+    *error: Any,  # noqa: ANN401
+) -> R:
     return method(target, block, *error)
 
 
-def exit_per_block(method: BlockExit[R]) -> Exit[R]:
-    """Wrap ``method`` as an ``__exit__`` that also receives the exiting :class:`Block`."""
-    return cast("Exit[R]", _ExitDescriptor(method))
+def bind_exit_per_block(method: BlockExitMethod[R]) -> ExitMethod[R]:
+    """Wrap ``method`` as an ``__exit__`` that also receives the exiting :class:`WithBlock`."""
+    return cast("ExitMethod[R]", _ExitDescriptor(method))
 
 
-def entered_block(target: object) -> tuple[Block[Any] | None, bool]:
+def find_entering_block(target: object) -> tuple[WithBlock[Any] | None, bool]:
     """Return the block that is entering ``target``, and whether it is a ``with`` statement.
 
     The block is None if ``__enter__`` was called explicitly.
@@ -243,7 +252,7 @@ def entered_block(target: object) -> tuple[Block[Any] | None, bool]:
     if end is None:
         return None, False
     _last_loaded_exit.end = None
-    block: Block[Any] = end.args[1]
+    block: WithBlock[Any] = end.args[1]
     if block.held is not None or (block.target is not None and block.target is not target):
         return None, False
     return block, block.target is target

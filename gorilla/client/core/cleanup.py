@@ -22,25 +22,25 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.client.log import log
-from gorilla.wire.names import composed
+from gorilla.wire.names import to_nfc
 
 T = TypeVar("T")
 
-CLEANUP_S: Final = 1.5
+CLEANUP_TIMEOUT_S: Final = 1.5
 """Seconds allowed for finding an interrupted call's grant, and again for releasing it; short, so
 that Ctrl-C exits quickly."""
 
 UNCERTAIN_RELEASES_MAX: Final = 1024
-FENCING_TOKENS_MAX: Final = 4096
+SEEN_FENCING_TOKENS_MAX: Final = 4096
 UNCERTAIN_ACQUIRES_MAX: Final = 4096
 
-Work = Coroutine[Any, Any, None]
+JobCoroutine = Coroutine[Any, Any, None]
 LockKeys = frozenset[tuple[str, str]]
 """A set of (lock name, owner) pairs."""
 
 
 def lock_keys(resources: Iterable[str], owner: str) -> LockKeys:
-    return frozenset([(composed(resource), owner) for resource in resources])
+    return frozenset([(to_nfc(resource), owner) for resource in resources])
 
 
 class UncertainReleases:
@@ -93,7 +93,7 @@ class SeenFencingTokens:
         with self._guard:
             self._last.pop((resource, owner), None)
             self._last[resource, owner] = fencing_token
-            while len(self._last) > FENCING_TOKENS_MAX:
+            while len(self._last) > SEEN_FENCING_TOKENS_MAX:
                 oldest = self._last.pop(next(iter(self._last)))
                 self._forgotten_max = max(self._forgotten_max, oldest)
 
@@ -127,11 +127,11 @@ class Cleanup:
         self.seen = SeenFencingTokens()
         self.uncertain_acquires = UncertainAcquires()
 
-    def start(self, work: Work, _keys: LockKeys, /) -> None:
+    def start(self, work: JobCoroutine, _keys: LockKeys, /) -> None:
         """Run a cleanup of the given locks; if it fails, the locks expire instead."""
         run_now(run_and_log_errors(work))
 
-    def start_from_finalizer(self, make: Callable[[], Work], _keys: LockKeys, /) -> None:
+    def start_from_finalizer(self, make: Callable[[], JobCoroutine], _keys: LockKeys, /) -> None:
         """Run a cleanup in the background, on behalf of a finalizer.
 
         The garbage collector may call this at any moment, so it takes no mutex, not even inside
@@ -144,7 +144,7 @@ class Cleanup:
         """Wait for pending cleanups (of the given locks only), which could undo a new acquire."""
 
 
-async def run_and_log_errors(work: Work) -> None:
+async def run_and_log_errors(work: JobCoroutine) -> None:
     """Run a cleanup and log its errors, since no caller receives them."""
     try:
         await work
@@ -159,10 +159,10 @@ def is_interruption(error: BaseException) -> bool:
     return not isinstance(error, GorillaError | WrongEventLoop) or isinstance(error, ClosedError)
 
 
-async def undo(
+async def undo_interrupted_call(
     requester: Requester,
     calls: Sequence[Call[T]],
-    release: Callable[[T], Work],
+    release: Callable[[T], JobCoroutine],
     pause_s: float = 0.0,
 ) -> None:
     """Send ``calls`` to find out which grant an interrupted call received, and release it.
@@ -170,12 +170,14 @@ async def undo(
     The next call is sent only if the previous call gets no response. With ``pause_s``, during which
     a request in flight may take effect, all calls are sent.
     """
-    share_s = CLEANUP_S / len(calls)
+    share_s = CLEANUP_TIMEOUT_S / len(calls)
     for number, call in enumerate(calls):
         if number and pause_s:
             await requester.pause(pause_s)
         try:
-            result = await requester.request(call, deadline_s=share_s, attempt_s=CLEANUP_S / 2)
+            result = await requester.request(
+                call, deadline_s=share_s, attempt_s=CLEANUP_TIMEOUT_S / 2
+            )
         except (Unavailable, OutcomeUnknown) as error:
             log.debug("an interrupted request got no response, and is checked again: %s", error)
         except RequestRefused:

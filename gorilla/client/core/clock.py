@@ -14,18 +14,18 @@ from typing import Final, NamedTuple
 
 from gorilla import keep_old_names
 
-COMPARE_EVERY_S: Final = 0.001
+CLOCK_COMPARISON_INTERVAL_S: Final = 0.001
 """Minimum interval between two comparisons of the system clocks (seconds)."""
 
-SLEW_SHARE_MAX: Final = 1 / 8
+CLOCK_SLEW_FRACTION_MAX: Final = 1 / 8
 """Maximum fraction by which a sleep may run long while NTP slews the clock; Linux slews by up to 10
 %."""
 
-SHORT_SLEEP_S: Final = 0.01
+UNCOMPENSATED_SLEEP_S_MAX: Final = 0.01
 """Sleeps of up to this many seconds are not shortened to compensate for clock slew."""
 
 
-class Moment(NamedTuple):
+class CrossProcessTime(NamedTuple):
     """A lease clock time, in a form that other processes on the same machine can interpret."""
 
     shown_s: float
@@ -35,7 +35,7 @@ class Moment(NamedTuple):
     recorded."""
 
 
-class Clocks(NamedTuple):
+class SystemClockIds(NamedTuple):
     """The ids of the system clocks that the lease clock reads."""
 
     awake_and_asleep: int
@@ -47,14 +47,14 @@ class Clocks(NamedTuple):
     """The id of the raw clock, which is like ``slewed`` but not adjusted by NTP."""
 
 
-def platform_clocks(platform: str) -> Clocks:
+def platform_clocks(platform: str) -> SystemClockIds:
     """Return the clock ids for a platform, named as in ``sys.platform``."""
     if platform == "linux":
-        return Clocks(time.CLOCK_BOOTTIME, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW)  # type: ignore[attr-defined,unused-ignore]
+        return SystemClockIds(time.CLOCK_BOOTTIME, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW)  # type: ignore[attr-defined,unused-ignore]
     if platform == "darwin":
         # On macOS both clocks count suspend time, unlike the clock behind Python's monotonic().
-        return Clocks(time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW)
-    return Clocks(time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC)
+        return SystemClockIds(time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW)
+    return SystemClockIds(time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC)
 
 
 class LeaseClock:
@@ -64,7 +64,9 @@ class LeaseClock:
     store differ by less than the time between the reads.
     """
 
-    def __init__(self, clocks: Clocks, read: Callable[[int], float] = time.clock_gettime) -> None:
+    def __init__(
+        self, clocks: SystemClockIds, read: Callable[[int], float] = time.clock_gettime
+    ) -> None:
         """``read`` returns the time of the system clock with a given id (seconds)."""
         self._clocks = clocks
         self._read = read
@@ -92,23 +94,23 @@ class LeaseClock:
             ahead_s = steady_s - after_s
         elif steady_s - before_s < ahead_s:
             ahead_s = steady_s - before_s
-        self._seen = (shown_s + COMPARE_EVERY_S, ahead_s, gained_s)
+        self._seen = (shown_s + CLOCK_COMPARISON_INTERVAL_S, ahead_s, gained_s)
         return ahead_s, gained_s
 
-    def shared(self, at_s: float) -> Moment:
-        """Convert a time of this clock to a :class:`Moment` for another process on this machine."""
+    def shared(self, at_s: float) -> CrossProcessTime:
+        """Convert a time of this clock to a form that other processes on this machine can use."""
         ahead_s, gained_s = self._compare_clocks(self._read(self._clocks.awake_and_asleep))
-        return Moment(at_s - gained_s, ahead_s)
+        return CrossProcessTime(at_s - gained_s, ahead_s)
 
-    def own(self, moment: Moment) -> float:
-        """Convert another process's :class:`Moment` to this clock; the result is never late."""
+    def own(self, moment: CrossProcessTime) -> float:
+        """Convert a time from another process to this clock; the result is never late."""
         ahead_s, gained_s = self._compare_clocks(self._read(self._clocks.awake_and_asleep))
         return moment.shown_s + gained_s - max(0.0, ahead_s - moment.ahead_s)
 
 
 _clock: Final = LeaseClock(platform_clocks(sys.platform))
-shared: Final = _clock.shared
-own: Final = _clock.own
+to_cross_process_time: Final = _clock.shared
+from_cross_process_time: Final = _clock.own
 now_s: Final = _clock.now_s
 """Returns the current time of the lease clock (seconds); it never decreases.
 
@@ -117,17 +119,17 @@ still rely on a lease that expired during a suspend.
 """
 
 
-def steady_s() -> float:
+def raw_clock_s() -> float:
     """Return the time of the unslewed clock (seconds), which is the clock that nodes use."""
     return time.clock_gettime(platform_clocks(sys.platform).steady)
 
 
-def pause_s(left_s: float) -> float:
+def compensate_sleep_s(left_s: float) -> float:
     """Return how long to sleep when ``left_s`` remain on the lease clock, before rechecking.
 
     A sleep is measured by a system clock, which may run slow.
     """
-    return left_s if left_s <= SHORT_SLEEP_S else left_s * (1 - SLEW_SHARE_MAX)
+    return left_s if left_s <= UNCOMPENSATED_SLEEP_S_MAX else left_s * (1 - CLOCK_SLEW_FRACTION_MAX)
 
 
 keep_old_names(__name__)

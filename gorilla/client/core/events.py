@@ -8,21 +8,21 @@ import msgspec
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
-from gorilla.client.calls.call import build_target, decoder
+from gorilla.client.calls.call import build_request_target, decoder
 from gorilla.client.core.ports import HttpResponse, ResponseLost, Stream
 from gorilla.client.core.retry import Requester, send_with_retries
 from gorilla.wire.events import PositionEventBody, StreamBody
 
-EVENT_STREAM: Final = "text/event-stream"
-LAST_EVENT_ID: Final = "Last-Event-ID"
+EVENT_STREAM_MEDIA_TYPE: Final = "text/event-stream"
+LAST_EVENT_ID_HEADER: Final = "Last-Event-ID"
 
-SILENCE_S: Final = 30.0
+STREAM_IDLE_TIMEOUT_S: Final = 30.0
 """A stream without even a heartbeat for this many seconds counts as broken."""
 
 EVENT_BYTES_MAX: Final = 4 * 1024 * 1024
 """Maximum size of one event."""
 
-RETRY_S_MAX: Final = 10.0
+RECONNECT_DELAY_S_MAX: Final = 10.0
 
 _decode: Final = decoder(cast("type[StreamBody]", StreamBody))
 
@@ -80,7 +80,7 @@ class EventReader:
         elif name == b"data":
             self._data.append(value)
         elif name == b"retry" and value.isdigit():
-            self.retry_s = min(int(value) / 1_000, RETRY_S_MAX)
+            self.retry_s = min(int(value) / 1_000, RECONNECT_DELAY_S_MAX)
         return None
 
     def _dispatch(self) -> ServerEvent | None:
@@ -161,7 +161,7 @@ class EventWatch:
             await requester.pause(self._pause_s)
         self._pause_s = 0.0
         self._empty_streams += 1
-        call = watch(*self._filters, self.last_id)
+        call = build_watch_call(*self._filters, self.last_id)
         deadline_s, attempt_s = requester.settings.deadline_s, requester.settings.attempt_s
         result = await send_with_retries(
             requester.io, requester.endpoints, call, deadline_s, attempt_s, send=self._open
@@ -175,7 +175,7 @@ class EventWatch:
         """Make one attempt to open the stream, and store the stream on success."""
         opened = await self._requester.io.open(endpoint, call, timeout_s)
         kind = opened.response.headers.get("content-type", "")
-        if opened.stream is not None and not kind.startswith(EVENT_STREAM):
+        if opened.stream is not None and not kind.startswith(EVENT_STREAM_MEDIA_TYPE):
             await opened.stream.close()
             raise ResponseLost(f"the response is not an event stream, but {kind!r}")
         self._stream = opened.stream
@@ -183,7 +183,7 @@ class EventWatch:
 
     async def _read(self, stream: Stream) -> None:
         try:
-            data = await stream.read(SILENCE_S)
+            data = await stream.read(STREAM_IDLE_TIMEOUT_S)
             events = self._reader.feed(data)
         except (ResponseLost, EventTooLargeError):
             await self._fail_over()
@@ -208,7 +208,7 @@ class EventWatch:
             await stream.close()
 
 
-def watch(
+def build_watch_call(
     prefix: str | None = None,
     owner: str | None = None,
     types: Sequence[str] | None = None,
@@ -219,10 +219,10 @@ def watch(
     query = {"prefix": prefix, "owner": owner, "types": kinds}
     return Call(
         method="GET",
-        path=build_target("/api/v1/events", query),
+        path=build_request_target("/api/v1/events", query),
         decode=_ignore_body,
-        accept=EVENT_STREAM,
-        headers=None if after is None else {LAST_EVENT_ID: str(after)},
+        accept=EVENT_STREAM_MEDIA_TYPE,
+        headers=None if after is None else {LAST_EVENT_ID_HEADER: str(after)},
     )
 
 

@@ -14,11 +14,16 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla.client.calls import Call, groups, locks, sessions
-from gorilla.client.calls.call import Query, checked_decoder
+from gorilla.client.calls.call import Query, add_response_check
 from gorilla.client.calls.options import FAILED, SUCCEEDED
 from gorilla.client.core.cleanup import UncertainReleases
 from gorilla.client.core.lease import Hold
-from gorilla.client.core.retry import LAST_S, CallResult, Requester, send_with_retries
+from gorilla.client.core.retry import (
+    LAST_ATTEMPT_RESERVE_S_MAX,
+    CallResult,
+    Requester,
+    send_with_retries,
+)
 from gorilla.client.errors import (
     Forbidden,
     GorillaError,
@@ -33,7 +38,7 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.client.log import log
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
 
@@ -50,18 +55,18 @@ lease."""
 
 DEADLINE_S_MIN: Final = 0.05
 
-RELEASE_S: Final = 5.0
+RELEASE_TIMEOUT_S: Final = 5.0
 """Time limit for the release at the end of a block (seconds)."""
 
 PENDING_EXTENSION_WAIT_S: Final = 1.0
 """Seconds that a release waits for an extension in flight before resending that extension."""
 
-CHECKPOINT_LEASE_SHARE: Final = 0.75
+CHECKPOINT_SAVE_LEASE_FRACTION: Final = 0.75
 """Fraction of the remaining lease that saving a checkpoint may take."""
 
-POLL_S: Final = 0.005
+MUTEX_POLL_INTERVAL_S: Final = 0.005
 
-ROUNDING_S: Final = 0.002
+ROUNDING_MARGIN_S: Final = 0.002
 """Margin for the rounding of a duration that the cluster reports (seconds)."""
 
 _ACCESS_ERRORS: Final = (Unauthenticated, Forbidden)
@@ -116,7 +121,7 @@ class SingleLockKind(HoldKind[LockBody]):
     @override
     def extend(self, timeout_s: float) -> Call[LockBody]:
         call, grant = locks.extend(self.body.resource, self.body.token, timeout_s), self.body.id
-        return replace(call, decode=checked_decoder(call.decode, lambda lock: lock.id == grant))
+        return replace(call, decode=add_response_check(call.decode, lambda lock: lock.id == grant))
 
     @override
     def release(self, outcome: Query | None = None) -> Call[None]:
@@ -155,7 +160,7 @@ class GroupKind(HoldKind[GroupBody]):
         def fits(group: GroupBody) -> bool:
             return bool(group.locks) and grants.issuperset(one.id for one in group.locks)
 
-        return replace(call, decode=checked_decoder(call.decode, fits))
+        return replace(call, decode=add_response_check(call.decode, fits))
 
     @override
     def release(self, outcome: Query | None = None) -> Call[None]:
@@ -188,7 +193,7 @@ class SessionKind(HoldKind["SessionBody"]):
 
     @override
     def extend(self, timeout_s: float) -> Call["SessionBody"]:
-        return sessions.keep(self.body.id)
+        return sessions.send_heartbeat(self.body.id)
 
     @override
     def release(self, outcome: Query | None = None) -> Call[None]:
@@ -256,7 +261,7 @@ class Extension:
         while next(iter(self._queue.copy())) is not caller or not self.try_acquire_mutex(caller):
             if self.requester.now_s() >= until_s:
                 return False
-            await self.requester.pause(POLL_S)
+            await self.requester.pause(MUTEX_POLL_INTERVAL_S)
         return True
 
     def release_mutex(self, caller: object) -> None:
@@ -269,7 +274,7 @@ class Extension:
         while self._mutex:
             if self.requester.now_s() >= until_s:
                 return False
-            await self.requester.pause(POLL_S)
+            await self.requester.pause(MUTEX_POLL_INTERVAL_S)
         return True
 
     def next_call(self, timeout_s: float) -> Call[Any]:
@@ -339,7 +344,7 @@ class Extension:
         if isinstance(outcome, TimeoutTooShort) and self._size > 1:
             # The refusal reports the remaining time of only one lock of the group. That confirms
             # nothing, because the other locks may expire earlier.
-            named_s = (outcome.remaining_s or 0.0) + ROUNDING_S
+            named_s = (outcome.remaining_s or 0.0) + ROUNDING_MARGIN_S
             if named_s > self.group_timeout_s_min:
                 self.group_timeout_s_min = named_s
                 return False
@@ -361,7 +366,10 @@ class Extension:
         elif isinstance(error, _ACCESS_ERRORS):
             left_s = hold.remaining_s(self.requester.now_s())
             log.warning(
-                "%r can't be extended, and ends in %s: %s", hold.resource, duration(left_s), error
+                "%r can't be extended, and ends in %s: %s",
+                hold.resource,
+                format_duration(left_s),
+                error,
             )
         elif isinstance(hold.trouble, OutcomeUnknown) and isinstance(error, Unavailable):
             return  # the earlier attempt may still have taken effect
@@ -422,7 +430,7 @@ class Extension:
         left_s = max(DEADLINE_S_MIN, self.hold.remaining_s(requester.now_s()))
         # No extension can be sent during the save, so leave part of the lease for extending
         # afterwards.
-        deadline_s = min(requester.settings.deadline_s, left_s * CHECKPOINT_LEASE_SHARE)
+        deadline_s = min(requester.settings.deadline_s, left_s * CHECKPOINT_SAVE_LEASE_FRACTION)
         try:
             result = await requester.request(
                 call, deadline_s=deadline_s, attempt_s=self.attempt_s(deadline_s)
@@ -444,7 +452,11 @@ class Extension:
         return results.save_and_release(lock.resource, lock.token, self.checkpoint, self.outcome)
 
     async def release(
-        self, uncertain: UncertainReleases, deadline_s: float = RELEASE_S, *, checks: bool = False
+        self,
+        uncertain: UncertainReleases,
+        deadline_s: float = RELEASE_TIMEOUT_S,
+        *,
+        checks: bool = False,
     ) -> None:
         """Release whatever remains of the hold, and stop extending it.
 
@@ -470,27 +482,27 @@ class Extension:
                 )
                 await self.resend_unconfirmed(until_s - now_s())
             if self._size > 1 and (checks or self.has_succeeded) and not self._is_group_checked:
-                await self._check_group(until_s)
+                await self._verify_group_is_intact(until_s)
             await self._send_release(until_s)
         except NotFound as error:
             self.is_gone = True
-            raise self._note_lost() from error
+            raise self._record_already_lost() from error
         except BaseException:
             self.has_failed_release = hold.error is None and not self.is_gone
             uncertain.add(self.kind.secrets)
             raise
 
-    async def _check_group(self, until_s: float) -> None:
+    async def _verify_group_is_intact(self, until_s: float) -> None:
         """Extend a group once more to detect a lost lock, which a release would not report."""
         while not self._is_group_checked:
-            timeout_s = max(self.kind.left_s, self.group_timeout_s_min, ROUNDING_S)
+            timeout_s = max(self.kind.left_s, self.group_timeout_s_min, ROUNDING_MARGIN_S)
             call = self.unanswered = self.kind.extend(timeout_s)
             self._is_group_checked = await self.send(call, until_s - self.requester.now_s())
         if len(self.kind.locks) != self._size:
             self.outcome = None
-            self._note_lost()
+            self._record_already_lost()
 
-    def _note_lost(self) -> LockLost:
+    def _record_already_lost(self) -> LockLost:
         """Record that the release found the hold already lost, and return the error."""
         hold = self.hold
         hold.error = hold.error or LockLost(hold.resource, hold.fencing_token, LossReason.NOT_FOUND)
@@ -503,7 +515,7 @@ class Extension:
         self._release = call
         try:
             await self.requester.request(
-                call, deadline_s=max(LAST_S, until_s - self.requester.now_s())
+                call, deadline_s=max(LAST_ATTEMPT_RESERVE_S_MAX, until_s - self.requester.now_s())
             )
             self.is_gone = True
         except RequestRefused as error:

@@ -6,16 +6,16 @@ from datetime import datetime
 from typing import Final
 
 from gorilla.client.log import log
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
 
-WARNED_MAX: Final = 4096
+WARNED_LOCK_NAMES_MAX: Final = 4096
 
-TOLERANCE_SHARE: Final = 0.01
-TOLERANCE_S: Final = 0.05
+SHORT_GRANT_TOLERANCE_FRACTION: Final = 0.01
+SHORT_GRANT_TOLERANCE_S: Final = 0.05
 """A grant counts as too short if it falls below the requested timeout by more than
-``TOLERANCE_SHARE`` of that timeout plus this many seconds."""
+``SHORT_GRANT_TOLERANCE_FRACTION`` of that timeout plus this many seconds."""
 
 
 class ShortGrantWarnings:
@@ -33,7 +33,7 @@ class ShortGrantWarnings:
         ``left_s`` is the remaining time in the response; ``locks`` give the full length of the
         grant.
         """
-        least_s = requested_s * (1 - TOLERANCE_SHARE) - TOLERANCE_S
+        least_s = requested_s * (1 - SHORT_GRANT_TOLERANCE_FRACTION) - SHORT_GRANT_TOLERANCE_S
         if left_s >= least_s or name in self._warned:
             return
         given_s = max(left_s, min(map(_grant_length_s, locks), default=0.0))
@@ -41,17 +41,17 @@ class ShortGrantWarnings:
             return
         with self._guard:
             self._warned[name] = None
-            while len(self._warned) > WARNED_MAX:
+            while len(self._warned) > WARNED_LOCK_NAMES_MAX:
                 del self._warned[next(iter(self._warned))]
         log.warning(
             "%r is granted for %s at a time, not for the requested %s: the cluster allows no more",
             name,
-            duration(given_s),
-            duration(requested_s),
+            format_duration(given_s),
+            format_duration(requested_s),
         )
 
 
-def warn_if_repeated(given: LockBody | GroupBody) -> None:
+def warn_if_already_held(given: LockBody | GroupBody) -> None:
     """Warn if the cluster returned a hold that the owner already had."""
     if given.repeated is True:
         locks = given.locks if isinstance(given, GroupBody) else (given,)
@@ -64,7 +64,7 @@ def warn_if_repeated(given: LockBody | GroupBody) -> None:
         )
 
 
-def warn_if_period_moved_on(given: LockBody | GroupBody) -> None:
+def warn_if_earlier_period_failed(given: LockBody | GroupBody) -> None:
     """Warn if this run is for a new period, although an earlier period's last run failed."""
     lock = given.locks[0] if isinstance(given, GroupBody) else given
     if lock.failed_run:

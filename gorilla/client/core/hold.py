@@ -19,18 +19,18 @@ from typing_extensions import override
 
 from gorilla import keep_old_names
 from gorilla.client.calls.options import SUCCEEDED, ReleaseOptions, build_release_query
-from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, JobCoroutine, LockKeys
 from gorilla.client.core.exits import find_exit_code
-from gorilla.client.core.extension import RELEASE_S, Extension, GroupKind, HoldKind
+from gorilla.client.core.extension import RELEASE_TIMEOUT_S, Extension, GroupKind, HoldKind
 from gorilla.client.core.keeper import Keeper, ScheduledHold
 from gorilla.client.core.lease import Hold, LeaseState
 from gorilla.client.core.owners import Registry
 from gorilla.client.core.ports import WrongEventLoop
 from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, Unavailable
 from gorilla.client.log import log
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import LockBody, ReleaseRequestBody
-from gorilla.wire.names import composed
+from gorilla.wire.names import to_nfc
 
 if TYPE_CHECKING:
     from gorilla.wire.sessions import SessionStateBody
@@ -41,7 +41,7 @@ MUTEX_WAIT_S: Final = 2.0
 """Seconds that a call waits for an extension in flight, on top of one attempt's timeout (after
 which an unanswered extension is retried at another node)."""
 
-_REASONS_WITH_LEFTOVERS: Final = frozenset(
+_LOSS_REASONS_NEEDING_RELEASE: Final = frozenset(
     {LossReason.EXPIRED, LossReason.LIFETIME, LossReason.NOT_FOUND}
 )
 """Loss reasons after which the cluster may still regard some locks of the hold as held, so the
@@ -196,7 +196,7 @@ class HeldView:
     def __repr__(self) -> str:
         """Show the name, owner and state, but not the secret."""
         standing = self._hold.standing
-        left = f", {duration(self._hold.remaining_s(self._requester.now_s()))} left"
+        left = f", {format_duration(self._hold.remaining_s(self._requester.now_s()))} left"
         end = left if standing is LeaseState.HELD and self.lost is None else ""
         return f"<{type(self).__name__} {self.resource!r} of {self.owner!r}: {standing.value}{end}>"
 
@@ -267,7 +267,7 @@ class LockView(HeldView):
     def checkpoint_is_current(self) -> bool:
         """Whether the checkpoint was saved for the same due time or label as this hold's.
 
-        Below cluster version 4, this is known only for a checkpoint that this hold has saved.
+        Until an upgrade is finalised, this may be known only for a checkpoint that this hold has saved.
         """
         return self._label is not None and self._checkpoint(self._granted[0]).label == self._label
 
@@ -352,7 +352,7 @@ class HoldBase(HeldView):
         self._first_loss: dict[None, object] = {}
         self._finalizer: finalize[..., HoldBase] | None = None
         reports_loss = wishes.on_lost is not None or wishes.cancel_on_lost
-        is_timed = reports_loss or (wanted.extends and not self._is_kept_by_session)
+        is_timed = reports_loss or (wanted.extends and not self._is_kept_alive_by_session)
         self._kept = ScheduledHold(
             extension,
             ref(self),
@@ -362,23 +362,23 @@ class HoldBase(HeldView):
         )
 
     @property
-    def _is_over(self) -> bool:
+    def _is_lost_or_released(self) -> bool:
         """Whether the hold is lost or released; never raises."""
         return self.lost is not None or not self._hold.is_held
 
     @property
-    def _is_settled(self) -> bool:
+    def _needs_no_release(self) -> bool:
         """Whether the hold is lost or released, and no failed release remains to be retried."""
-        return self._is_over and not self._extension.has_failed_release
+        return self._is_lost_or_released and not self._extension.has_failed_release
 
     @property
-    def _is_kept_by_session(self) -> bool:
+    def _is_kept_alive_by_session(self) -> bool:
         """Whether the hold has no timeout of its own, and is kept alive by session heartbeats."""
         return self._hold.timeout_s == inf
 
     # Start
 
-    async def _begin(self) -> None:
+    async def _register_and_schedule(self) -> None:
         """Register the hold with the client, and schedule its background extensions.
 
         Raises:
@@ -387,7 +387,7 @@ class HoldBase(HeldView):
 
         """
         self._registry.add(self._keys, self)
-        if self._kept.is_timed and not self._is_kept_by_session:
+        if self._kept.is_timed and not self._is_kept_alive_by_session:
             # Stop extending a hold that the program drops without releasing it.
             self._finalizer = finalize(
                 self, _abandon_collected_hold, self._keeper, self._kept, self._pid
@@ -395,7 +395,7 @@ class HoldBase(HeldView):
             self._finalizer.atexit = False
         self._keeper.add(self._kept)
 
-    def _hand_over(self) -> None:
+    def _mark_delivered_to_caller(self) -> None:
         """Allow background extensions from now on, since the program has received the hold."""
         self._kept.is_handed_over = True
 
@@ -408,10 +408,10 @@ class HoldBase(HeldView):
     async def _extend_now(self, timeout_s: float | None) -> None:
         """Extend the hold now; ``timeout_s`` also applies to all later extensions."""
         self._check()
-        if self._is_kept_by_session:
+        if self._is_kept_alive_by_session:
             return
         extension, deadline_s = self._extension, self._requester.settings.deadline_s
-        async with self._exclusive_request():
+        async with self._serialised_request():
             if timeout_s is None:
                 timeout_s = self._hold.timeout_s
             elif 0 < timeout_s < inf:  # the cluster would refuse other values, now and later
@@ -423,35 +423,35 @@ class HoldBase(HeldView):
         if is_extended and self._hold.is_held:
             await self._after_extension()
 
-    async def _save(self, value: object, resource: str | None) -> None:
+    async def _save_checkpoint(self, value: object, resource: str | None) -> None:
         """Save the checkpoint of ``resource``, or of the first lock if ``resource`` is None."""
         from gorilla.client.calls import results  # noqa: PLC0415  few programs use checkpoints
 
         raw, names = results.encode_checkpoint(value), [lock.resource for lock in self._granted]
-        wanted = composed(names[0] if resource is None else str(resource))
-        if wanted not in map(composed, names):
+        wanted = to_nfc(names[0] if resource is None else str(resource))
+        if wanted not in map(to_nfc, names):
             raise ValueError(f"resource: must be one of {', '.join(map(repr, names))}")
         extension, hold, now_s = self._extension, self._hold, self._requester.now_s
         if self._kept.extends and self._kept.is_timed and hold.next_extension_s() <= now_s():
             # Back-to-back saves would starve the keeper's extensions.
-            await self._extend_for_keeper()
-        async with self._exclusive_request():
+            await self._extend_if_due()
+        async with self._serialised_request():
             await extension.resend_unconfirmed(self._requester.settings.deadline_s)
             self._check()
-            lock = next(one for one in self._kind.locks if composed(one.resource) == wanted)
+            lock = next(one for one in self._kind.locks if to_nfc(one.resource) == wanted)
             # Derive the sequence number from the clock, so that it also increases if another
             # program had the same hold before.
             self._sequence = max(self._sequence + 1, time.time_ns() // 1_000)
             saved = await extension.save(
-                results.save(lock.resource, lock.token, raw, self._sequence)
+                results.save_checkpoint(lock.resource, lock.token, raw, self._sequence)
             )
             self._checkpoints[lock.resource] = _decode_checkpoint(
                 raw, saved.saved_by, saved.saved_at, self._label
             )
 
-    async def _extend_for_keeper(self) -> None:
+    async def _extend_if_due(self) -> None:
         extension, hold = self._extension, self._hold
-        async with self._exclusive_request():
+        async with self._serialised_request():
             now_s = self._requester.now_s()
             if hold.next_extension_s() > now_s:
                 return
@@ -462,11 +462,11 @@ class HoldBase(HeldView):
 
     async def _fetch_status(self) -> "LockBody | SessionStateBody":
         """Fetch the current state of the hold from the cluster."""
-        async with self._exclusive_request():
+        async with self._serialised_request():
             return await self._extension.status()
 
     @asynccontextmanager
-    async def _exclusive_request(self) -> AsyncIterator[None]:
+    async def _serialised_request(self) -> AsyncIterator[None]:
         """Serialise the hold's requests; if one finds the lock lost, notify the program at once."""
         self._check()
         extension, caller = self._extension, object()
@@ -480,7 +480,7 @@ class HoldBase(HeldView):
             extension.release_mutex(caller)
             self._registry.remove(self._keys, self)
             if self._kept.is_timed:
-                self._request_review()
+                self._report_loss_or_reschedule()
             elif (lost := self.lost) is not None:
                 await self._notify_lost(lost)
             raise
@@ -489,25 +489,29 @@ class HoldBase(HeldView):
 
     # Notifications to the program
 
-    def _request_review(self) -> None:
+    def _report_loss_or_reschedule(self) -> None:
         """Report the hold's loss if it is lost; otherwise have the keeper re-check it at once."""
         if (lost := self.lost) is not None:
             self._keeper.report_loss(self._kept, lost)
         elif self._kept.is_timed:
             self._keeper.update(self._kept)
 
-    def _confirm_by_session(self, left_s: Mapping[int, float], sent_s: float) -> None:
+    def _confirm_lease_from_session(self, left_s: Mapping[int, float], sent_s: float) -> None:
         """Confirm the lease from the session's lock timeouts; report a loss if the lock is gone."""
         self._extension.confirm_by_session(left_s, sent_s)
         if self.lost is not None:
-            self._request_review()
+            self._report_loss_or_reschedule()
 
-    def _note_ended(self, endpoint: str, numbers: set[int]) -> None:
+    def _mark_lost_if_revoked(self, endpoint: str, numbers: set[int]) -> None:
         """For tests: mark the hold as lost if ``endpoint`` revoked one of its fencing tokens."""
         is_meant = any(lock.fencing_token in numbers for lock in self._kind.locks)
-        if is_meant and not self._is_over and endpoint in self._requester.settings.endpoints:
+        if (
+            is_meant
+            and not self._is_lost_or_released
+            and endpoint in self._requester.settings.endpoints
+        ):
             self._hold.lose(LossReason.NOT_FOUND)
-            self._request_review()
+            self._report_loss_or_reschedule()
 
     async def _after_extension(self) -> None:
         await self._run_callback("on_extended", self._callbacks.on_extended, self)
@@ -539,7 +543,7 @@ class HoldBase(HeldView):
 
     # Release
 
-    def _end_as(self, how: EndReason) -> Extension:
+    def _stop_and_unregister(self, how: EndReason) -> Extension:
         """Stop extending the hold and unregister it; return the object that can release it."""
         if how is EndReason.CLOSED:
             self._hold.lose(LossReason.CLOSED)
@@ -559,8 +563,8 @@ class HoldBase(HeldView):
             self._registry.cleanup.start(self._release_with_short_deadline(), self._keys)
         return self._extension
 
-    def _release_with_short_deadline(self) -> Work:
-        return self._extension.release(self._registry.cleanup.uncertain, CLEANUP_S)
+    def _release_with_short_deadline(self) -> JobCoroutine:
+        return self._extension.release(self._registry.cleanup.uncertain, CLEANUP_TIMEOUT_S)
 
     def _set_outcome(self, options: ReleaseOptions, checkpoint: object = UNSET) -> Exception | None:
         """Store the outcome and checkpoint for the release to send, unless the hold has ended.
@@ -583,7 +587,7 @@ class HoldBase(HeldView):
         except (TypeError, ValueError) as invalid:
             return invalid
         is_corrected = self._extension.has_failed_release and (options or raw is not None)
-        if is_corrected or not self._is_over:
+        if is_corrected or not self._is_lost_or_released:
             self._extension.outcome, self._extension.checkpoint = outcome, raw
         return None
 
@@ -598,16 +602,16 @@ class HoldBase(HeldView):
         if os.getpid() != self._pid:
             raise ForkedError
         extension, cleanup = self._extension, self._registry.cleanup
-        if failed and not self._is_over:
+        if failed and not self._is_lost_or_released:
             self._set_outcome({"failed": True})
         if not self._hold.is_held:
             await cleanup.wait(self._keys)  # a cleanup may be retrying an interrupted release
-        was_held, deadline_s = not self._is_over, self._release_deadline_s()
+        was_held, deadline_s = not self._is_lost_or_released, self._release_deadline_s()
         try:
-            self._end_as(EndReason.RELEASED)
+            self._stop_and_unregister(EndReason.RELEASED)
             if was_held or extension.has_failed_release:
                 await extension.release(cleanup.uncertain, deadline_s, checks=True)
-            elif self._may_have_leftover():
+            elif self._may_remain_in_cluster():
                 await self._release_with_short_deadline()
         except GorillaError:
             if self._hold.error is None:
@@ -617,20 +621,22 @@ class HoldBase(HeldView):
         if self._hold.error is not None:
             raise self._hold.error
 
-    def _may_have_leftover(self) -> bool:
+    def _may_remain_in_cluster(self) -> bool:
         """Return whether the cluster may still have all or part of this lost hold."""
         lost, session = self._hold.error, self._hold.session
         if lost is None or self._extension.is_gone:
             return False
-        return lost.reason in _REASONS_WITH_LEFTOVERS or (session is not None and session.is_held)
+        return lost.reason in _LOSS_REASONS_NEEDING_RELEASE or (
+            session is not None and session.is_held
+        )
 
     def _release_deadline_s(self) -> float:
         """Return the release's time limit; longer if a failed release means redoing the work."""
         extension = self._extension
         if extension.checkpoint is None and not (self._label and extension.has_succeeded):
-            return RELEASE_S
+            return RELEASE_TIMEOUT_S
         left_s = self._hold.remaining_s(self._requester.now_s())
-        return max(RELEASE_S, min(self._requester.settings.deadline_s, left_s))
+        return max(RELEASE_TIMEOUT_S, min(self._requester.settings.deadline_s, left_s))
 
     async def _end_block(self, error: BaseException | None) -> None:
         """Release the hold at the end of its block; ``error`` is the block's exception, if any.
@@ -645,9 +651,9 @@ class HoldBase(HeldView):
                 raise ForkedError
             return
         if error is not None:
-            error = self._note_failure(error)
+            error = self._record_failed_outcome(error)
         if error is None and self._label is not None:
-            if not self._is_over:
+            if not self._is_lost_or_released:
                 self._set_outcome({"outcome": SUCCEEDED})
             elif self.lost is None and not self._extension.outcome:
                 log.warning(
@@ -669,28 +675,30 @@ class HoldBase(HeldView):
                 "%s could not be released (%s); it expires in about %s%s",
                 self.resource,
                 trouble,
-                "the time of its session" if self._is_kept_by_session else duration(left_s),
+                "the time of its session"
+                if self._is_kept_alive_by_session
+                else format_duration(left_s),
                 f", and {self._label!r} may run again" if self._extension.has_succeeded else "",
             )
 
-    def _note_failure(self, error: BaseException) -> BaseException | None:
+    def _record_failed_outcome(self, error: BaseException) -> BaseException | None:
         """Record ``error`` as the work's failure and return it; None for an exit with code 0."""
         code = find_exit_code(error)
         if code == 0:
             return None
-        if not self._is_over:
+        if not self._is_lost_or_released:
             self._set_outcome({"failed": True, "exit_code": code})
         return error
 
     def _retry_interrupted_release(self, error: BaseException) -> None:
         """Retry the release if ``error`` is an interruption rather than a client error."""
         if not isinstance(error, GorillaError | WrongEventLoop) and os.getpid() == self._pid:
-            self._end_as(EndReason.INTERRUPTED)
+            self._stop_and_unregister(EndReason.INTERRUPTED)
 
     def _release_from_finalizer(self) -> None:
         """Release the hold in the background if it is still held; safe to call in a finalizer."""
         if self._hold.is_held and os.getpid() == self._pid:
-            self._end_as(EndReason.COLLECTED)
+            self._stop_and_unregister(EndReason.COLLECTED)
 
     def _warn_internal(self, name: str) -> None:
         """Warn the caller of the deprecated member ``name``."""
@@ -716,40 +724,40 @@ class HoldBase(HeldView):
 _FORMER_MEMBERS: Final[dict[str, Callable[[HoldBase], object]]] = {
     "adopt": attrgetter("_add_lock"),
     "after_extension": attrgetter("_after_extension"),
-    "begin": attrgetter("_begin"),
+    "begin": attrgetter("_register_and_schedule"),
     "cancels": attrgetter("_cancel_on_loss"),
-    "compare": attrgetter("_confirm_by_session"),
+    "compare": attrgetter("_confirm_lease_from_session"),
     "conclude": attrgetter("_set_outcome"),
-    "discard": lambda held: partial(held._end_as, EndReason.RELEASED),
-    "drop": lambda held: partial(held._end_as, EndReason.CLOSED),
-    "end_as": attrgetter("_end_as"),
+    "discard": lambda held: partial(held._stop_and_unregister, EndReason.RELEASED),
+    "drop": lambda held: partial(held._stop_and_unregister, EndReason.CLOSED),
+    "end_as": attrgetter("_stop_and_unregister"),
     "end_block": attrgetter("_end_block"),
     "extend_no_more": attrgetter("_stop_extending"),
     "finish": attrgetter("_end_block"),
     "forsake": attrgetter("_release_from_finalizer"),
     "frame": attrgetter("_frame"),
-    "hand_over": attrgetter("_hand_over"),
+    "hand_over": attrgetter("_mark_delivered_to_caller"),
     "interrupted": attrgetter("_retry_interrupted_release"),
-    "is_kept_by_session": attrgetter("_is_kept_by_session"),
-    "is_over": attrgetter("_is_over"),
+    "is_kept_by_session": attrgetter("_is_kept_alive_by_session"),
+    "is_over": attrgetter("_is_lost_or_released"),
     "lengthen": attrgetter("_extend_now"),
     "let_go": attrgetter("_release_hold"),
     "look_up": attrgetter("_fetch_status"),
     "name": attrgetter("resource"),
-    "note_ended": attrgetter("_note_ended"),
-    "nudge": attrgetter("_request_review"),
+    "note_ended": attrgetter("_mark_lost_if_revoked"),
+    "nudge": attrgetter("_report_loss_or_reschedule"),
     "pass_on": attrgetter("_propagate_loss"),
     "pinned_in": attrgetter("_pinned_in"),
-    "save": attrgetter("_save"),
+    "save": attrgetter("_save_checkpoint"),
     "tell_lost": attrgetter("_notify_lost"),
 }
 
 
-def _abandon_collected_hold(keeper: Keeper, kept: ScheduledHold, pid: int) -> None:
+def _abandon_collected_hold(keeper: Keeper, scheduled: ScheduledHold, pid: int) -> None:
     if os.getpid() != pid:
         return  # a forked child's copy: the parent extends the hold
-    keeper.remove(kept)
-    hold = kept.extension.hold
+    keeper.remove(scheduled)
+    hold = scheduled.extension.hold
     if hold.is_held and (hold.session is None or hold.session.is_held):
         message = f"{hold.resource!r} was not released: it is no longer extended, and expires"
         log.warning("%s (the program has no reference to it any more)", message)

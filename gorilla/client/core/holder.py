@@ -7,17 +7,17 @@ from msgspec import Struct, field
 from typing_extensions import override
 
 from gorilla.client.core.acquire import Acquisition
-from gorilla.client.core.blocks import AcquiredVia, Block, HoldTable
+from gorilla.client.core.blocks import AcquiredVia, HoldTable, WithBlock
 from gorilla.client.core.hold import HoldBase, HoldRegistry
-from gorilla.client.core.owners import Owners
+from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtimes
+from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.errors import ForkedError
 
 H = TypeVar("H", bound=HoldBase)
 
 
-class Binding(Struct, Generic[H], eq=False):
+class RuntimeBinding(Struct, Generic[H], eq=False):
     """The state of a lock or session object in one runtime (process and event loop).
 
     Attributes:
@@ -28,12 +28,12 @@ class Binding(Struct, Generic[H], eq=False):
     """
 
     requester: Requester
-    owners: Owners
+    owners: OwnerNameGenerator
     registry: HoldRegistry
     table: HoldTable[H]
     earlier: list[H] = field(default_factory=list)
     is_inherited: bool = False
-    successors: "dict[HoldRegistry, Binding[H]]" = field(default_factory=dict)
+    successors: "dict[HoldRegistry, RuntimeBinding[H]]" = field(default_factory=dict)
 
     def abort(self, acquisition: Acquisition, error: BaseException) -> None:
         if acquisition.held is not None:
@@ -65,9 +65,9 @@ class HolderBase(Generic[H]):
     def __init__(
         self,
         requester: Requester,
-        owners: Owners,
+        owners: OwnerNameGenerator,
         registry: HoldRegistry,
-        runtimes: Runtimes[Any] | None,
+        runtimes: RuntimeProvider[Any] | None,
         *,
         is_exclusive: bool,
     ) -> None:
@@ -75,29 +75,33 @@ class HolderBase(Generic[H]):
         self._runtimes = runtimes
         self._is_exclusive = is_exclusive
         table: HoldTable[H] = HoldTable(is_exclusive=is_exclusive)
-        self._binding = Binding(requester, owners, registry, table)
+        self._binding = RuntimeBinding(requester, owners, registry, table)
 
-    def _current_binding(self) -> Binding[H]:
-        """Return the object's state (``Binding``) for the current process and event loop."""
+    def _current_binding(self) -> RuntimeBinding[H]:
+        """Return the object's state (``RuntimeBinding``) for the current process and event loop."""
         last = self._binding
         runtime = None if self._runtimes is None else self._runtimes.current()
         if runtime is None or runtime.registry is last.registry:
             return last
         registry = runtime.registry
         table: HoldTable[H] = HoldTable(is_exclusive=self._is_exclusive)
-        earlier = [held for held in (*last.earlier, *last.table.holds()) if not held._is_over]
+        earlier = [
+            held for held in (*last.earlier, *last.table.holds()) if not held._is_lost_or_released
+        ]
         is_inherited = bool(earlier) and (last.is_inherited or last.registry.is_forked)
-        made = Binding(runtime.requester, registry.owners, registry, table, earlier, is_inherited)
+        made = RuntimeBinding(
+            runtime.requester, registry.owners, registry, table, earlier, is_inherited
+        )
         # ``setdefault`` lets threads agree without a mutex, which a fork could leave locked.
         self._binding = last.successors.setdefault(registry, made)
         return self._binding
 
     @abstractmethod
-    async def _begin(self, acquisition: Acquisition) -> H:
+    async def _acquire_and_register(self, acquisition: Acquisition) -> H:
         """Acquire and return the hold, keeping ``acquisition`` able to undo every step."""
 
     def _enter(
-        self, table: HoldTable[H], block: Block[H] | None, frame: int, actor: str, held: H
+        self, table: HoldTable[H], block: WithBlock[H] | None, frame: int, actor: str, held: H
     ) -> None:
         """Record the hold of ``block``, which is None if ``__enter__`` was called explicitly."""
         if block is None:

@@ -27,8 +27,8 @@ from weakref import ref
 from msgspec import Struct, field
 
 from gorilla.client.calls import Call
-from gorilla.client.core.cleanup import Work
-from gorilla.client.core.clock import pause_s
+from gorilla.client.core.cleanup import JobCoroutine
+from gorilla.client.core.clock import compensate_sleep_s
 from gorilla.client.core.extension import Extension
 from gorilla.client.core.retry import INTERNAL_ERRORS_MAX, Requester
 from gorilla.client.errors import GorillaError, LockLost
@@ -37,34 +37,34 @@ from gorilla.client.log import log
 if TYPE_CHECKING:
     from gorilla.client.core.batch import BatchSender
 
-TICK_S_MIN: Final = 0.001
-TICK_S_MAX: Final = 2.0
+TICK_INTERVAL_S_MIN: Final = 0.001
+TICK_INTERVAL_S_MAX: Final = 2.0
 """Maximum seconds that the keeper's timer sleeps before it reads the clock again, because a sleep
 does not count the time that the machine is suspended."""
 
-RETRY_S_MIN: Final = 0.05
-RETRY_S_MAX: Final = 1.0
+EXTENSION_RETRY_DELAY_S_MIN: Final = 0.05
+EXTENSION_RETRY_DELAY_S_MAX: Final = 1.0
 """Maximum delay in seconds before a failed extension is retried."""
 
-DEADLINE_SHARE: Final = 0.95
+EXTENSION_DEADLINE_LEASE_FRACTION: Final = 0.95
 """Fraction of the remaining lease after which an unbatched extension gives up, so that its error is
 known before the hold is lost."""
 
-BATCHING_STEP_SHARE: Final = 1 / 12
+BATCH_INTERVAL_LEASE_FRACTION: Final = 1 / 12
 """Fraction of its timeout by which a hold may be extended early, to share a batch with others."""
 
-LATE_SHARE: Final = 1 / 8
+BATCH_LATENESS_FRACTION_MAX: Final = 1 / 8
 """How much later than due a hold may be extended in order to share a batch, as a fraction of the
-batching interval (``BATCHING_STEP_SHARE``)."""
+batching interval (``BATCH_INTERVAL_LEASE_FRACTION``)."""
 
-BATCHING_PHASES: Final = 1_000
+BATCH_JITTER_STEPS: Final = 1_000
 
-BATCHES_MAX: Final = 8
-SINGLE_CALLS_MAX: Final = 32
-"""Maximum number of unbatched extensions in flight for holds of similar urgency; ``BATCHES_MAX``
-limits the batches likewise."""
+BATCHES_IN_FLIGHT_MAX: Final = 8
+UNBATCHED_CALLS_IN_FLIGHT_MAX: Final = 32
+"""Maximum number of unbatched extensions in flight for holds of similar urgency;
+``BATCHES_IN_FLIGHT_MAX`` limits the batches likewise."""
 
-_LATE_MODULES: Final = (
+_LAZY_MODULES: Final = (
     "logging",
     "signal",
     "gorilla.client.calls.cluster",
@@ -74,21 +74,23 @@ _LATE_MODULES: Final = (
 )
 
 
-_loading: Final = threading.Lock()
+_import_lock: Final = threading.Lock()
 # A forked child would wait for ever for a module that another thread was importing.
 os.register_at_fork(
-    before=_loading.acquire, after_in_parent=_loading.release, after_in_child=_loading.release
+    before=_import_lock.acquire,
+    after_in_parent=_import_lock.release,
+    after_in_child=_import_lock.release,
 )
 
 
-def load_late_modules() -> None:
+def preload_lazy_modules() -> None:
     """Import the modules that a holder needs later, while importing is still possible.
 
     Later, the program may have run out of file descriptors, or a deployment may have replaced its
     packages.
     """
-    for name in _LATE_MODULES:
-        with _loading, contextlib.suppress(Exception):  # the import is retried on first use
+    for name in _LAZY_MODULES:
+        with _import_lock, contextlib.suppress(Exception):  # the import is retried on first use
             importlib.import_module(name)
 
 
@@ -148,7 +150,7 @@ class ScheduledHold(Struct, eq=False):
     on_lost: KeeperJob | None = None
 
 
-class _Lane(Struct):
+class _ExtensionQueue(Struct):
     """A queue of due holds with similar remaining time, and their requests in flight.
 
     Holds are grouped by urgency because a request's timeout is that of its most urgent hold. A
@@ -173,10 +175,10 @@ class Keeper(ABC):
         self._timers: dict[ScheduledHold, _Timer] = {}
         """The current heap entry of each hold; the heap may also contain outdated entries."""
         self._numbers = itertools.count()
-        self._lanes: dict[tuple[int, bool], _Lane] = {}
+        self._lanes: dict[tuple[int, bool], _ExtensionQueue] = {}
         self._next_tick_s = inf
         # Random, so that programs that were started together don't all send at the same time.
-        self._phase = int.from_bytes(os.urandom(4)) % BATCHING_PHASES / BATCHING_PHASES
+        self._phase = int.from_bytes(os.urandom(4)) % BATCH_JITTER_STEPS / BATCH_JITTER_STEPS
 
     @property
     def batches(self) -> "BatchSender":
@@ -196,13 +198,13 @@ class Keeper(ABC):
     # Provided by subclasses
 
     @abstractmethod
-    def _wake(self) -> None:
+    def _wake_timer(self) -> None:
         """Schedule :meth:`_tick` to run soon, and again after the delay that it returns."""
 
     @abstractmethod
-    def _start(
+    def _start_job(
         self,
-        work: Callable[[], Work],
+        work: Callable[[], JobCoroutine],
         done: Callable[[], None],
         context: Context | None,
         *,
@@ -211,7 +213,7 @@ class Keeper(ABC):
         """Start a job, and call ``done`` when it finishes, whatever its result."""
 
     @abstractmethod
-    async def gather(self, works: Sequence[Callable[[], Work]]) -> None:
+    async def gather(self, works: Sequence[Callable[[], JobCoroutine]]) -> None:
         """Run ``works`` to completion, concurrently where that is possible."""
 
     @abstractmethod
@@ -220,52 +222,55 @@ class Keeper(ABC):
 
     # Called by holds
 
-    def add(self, kept: ScheduledHold) -> None:
+    def add(self, scheduled: ScheduledHold) -> None:
         """Start watching and extending a hold.
 
         Raises:
             RuntimeError: No thread can be started.
 
         """
-        if kept.is_timed:
-            self._inbox.append(kept)
-            if min(self._due_s(kept), kept.extension.hold.until_s) <= self._next_tick_s:
-                self._wake()
+        if scheduled.is_timed:
+            self._inbox.append(scheduled)
+            if (
+                min(self._extension_due_s(scheduled), scheduled.extension.hold.until_s)
+                <= self._next_tick_s
+            ):
+                self._wake_timer()
 
-    def update(self, kept: ScheduledHold) -> None:
+    def update(self, scheduled: ScheduledHold) -> None:
         """Make the keeper re-check a hold at once."""
-        self._inbox.append(kept)
-        self._wake()
+        self._inbox.append(scheduled)
+        self._wake_timer()
 
-    def remove(self, kept: ScheduledHold) -> None:
+    def remove(self, scheduled: ScheduledHold) -> None:
         """Start no more jobs for a hold; any thread may call it, at any moment."""
-        was_removed, kept.is_removed = kept.is_removed, True
-        if kept.is_timed and not was_removed:
-            self._inbox.append(kept)
+        was_removed, scheduled.is_removed = scheduled.is_removed, True
+        if scheduled.is_timed and not was_removed:
+            self._inbox.append(scheduled)
 
-    def cancel_jobs(self, kept: ScheduledHold) -> None:
+    def cancel_jobs(self, scheduled: ScheduledHold) -> None:
         """Cancel the jobs that a removed hold no longer needs; ``on_lost`` keeps running."""
-        if (request := kept.request) is not None:
+        if (request := scheduled.request) is not None:
             job, holds = request
             # Without an idempotency key, only this response has the new secret that the release
             # needs.
             has_key = not self._requester.endpoints.omits_keys(self._requester.now_s())
             if has_key and all(one.is_removed for one in holds):
                 job.cancel()
-        if kept.on_extended is not None:
-            kept.on_extended.cancel()
+        if scheduled.on_extended is not None:
+            scheduled.on_extended.cancel()
 
-    async def join_callbacks(self, kept: ScheduledHold) -> None:
-        for job in (kept.on_extended, kept.on_lost):
+    async def join_callbacks(self, scheduled: ScheduledHold) -> None:
+        for job in (scheduled.on_extended, scheduled.on_lost):
             if job is not None:
                 await job.join()
 
-    def report_loss(self, kept: ScheduledHold, error: LockLost) -> None:
+    def report_loss(self, scheduled: ScheduledHold, error: LockLost) -> None:
         """Notify the listener of a loss in a separate job, unless the hold was removed."""
-        if kept.on_lost is None and not kept.is_removed:
-            work = partial(_notify_lost, kept, error)
-            done = partial(self.remove, kept)
-            kept.on_lost = self._start(work, done, kept.context, is_callback=True)
+        if scheduled.on_lost is None and not scheduled.is_removed:
+            work = partial(_notify_lost, scheduled, error)
+            done = partial(self.remove, scheduled)
+            scheduled.on_lost = self._start_job(work, done, scheduled.context, is_callback=True)
 
     # The timer tick
 
@@ -275,182 +280,202 @@ class Keeper(ABC):
         now_s, heap = self._requester.now_s(), self._heap
         had_news = bool(self._inbox)
         for _ in range(len(self._inbox)):
-            self._review(self._inbox.popleft(), now_s)
+            self._process_hold(self._inbox.popleft(), now_s)
         while heap and heap[0][0] <= now_s:
             timer = heapq.heappop(heap)
             if self._timers.get(timer[2]) is timer:
-                self._review(timer[2], now_s)
+                self._process_hold(timer[2], now_s)
         self._start_requests()
         if len(heap) > 2 * len(self._timers):
             heap[:] = sorted(self._timers.values())
         # Run one more tick, so that a series of short holds does not restart the timer each time.
         if not heap and not had_news:
             return None
-        self._next_tick_s = min(heap[0][0] if heap else inf, now_s + TICK_S_MAX)
-        return max(TICK_S_MIN, pause_s(self._next_tick_s - self._requester.now_s()))
+        self._next_tick_s = min(heap[0][0] if heap else inf, now_s + TICK_INTERVAL_S_MAX)
+        return max(
+            TICK_INTERVAL_S_MIN, compensate_sleep_s(self._next_tick_s - self._requester.now_s())
+        )
 
-    def _review(self, kept: ScheduledHold, now_s: float) -> None:
+    def _process_hold(self, scheduled: ScheduledHold, now_s: float) -> None:
         """Start the extension or callback that a hold needs now, and set its next timer."""
-        hold = kept.extension.hold
-        self._timers.pop(kept, None)
-        if kept.is_removed:
+        hold = scheduled.extension.hold
+        self._timers.pop(scheduled, None)
+        if scheduled.is_removed:
             return
         if (error := hold.look(now_s)) is not None:
-            self.report_loss(kept, error)
-        if not (hold.is_held and kept.is_timed):
+            self.report_loss(scheduled, error)
+        if not (hold.is_held and scheduled.is_timed):
             return
-        if kept.is_extended and not kept.is_reporting:
-            self._report_extension(kept)
+        if scheduled.is_extended and not scheduled.is_reporting:
+            self._report_extension(scheduled)
         try:
-            due_s = inf if kept.is_queued else max(self._due_s(kept), kept.retry_at_s)
+            due_s = (
+                inf
+                if scheduled.is_queued
+                else max(self._extension_due_s(scheduled), scheduled.retry_at_s)
+            )
         except Exception:
             # The timeout comes unchecked from the program, and an error here must not stop the
             # extensions of all other holds.
             log.exception("%r can't be extended any more", hold.resource)
-            kept.extends, due_s = False, inf
-        if due_s <= now_s and kept.is_handed_over:
-            self._enqueue(kept, now_s)
+            scheduled.extends, due_s = False, inf
+        if due_s <= now_s and scheduled.is_handed_over:
+            self._enqueue(scheduled, now_s)
             due_s = inf
         elif due_s <= now_s:
             # The program has not received the hold yet, and never will if the acquire was
             # interrupted. Check again later.
-            due_s = now_s + _retry_delay_s(kept, now_s)
-        timer = self._timers[kept] = (min(due_s, hold.until_s), next(self._numbers), kept)
+            due_s = now_s + _retry_delay_s(scheduled, now_s)
+        timer = self._timers[scheduled] = (min(due_s, hold.until_s), next(self._numbers), scheduled)
         heapq.heappush(self._heap, timer)
 
-    def _due_s(self, kept: ScheduledHold) -> float:
+    def _extension_due_s(self, scheduled: ScheduledHold) -> float:
         """Return when to extend a hold; holds with the same timeout are due together."""
-        hold = kept.extension.hold
-        due_s = hold.next_extension_s() if kept.extends else inf
+        hold = scheduled.extension.hold
+        due_s = hold.next_extension_s() if scheduled.extends else inf
         if due_s == inf or hold.expires_s - hold.sent_s < hold.timeout_s / 2:
             # If the granted lease is much shorter than requested, extend it on time instead of
             # aligning it with a batch.
             return due_s
-        step_s = hold.timeout_s * BATCHING_STEP_SHARE
-        return (floor(due_s / step_s - self._phase + LATE_SHARE) + self._phase) * step_s
+        step_s = hold.timeout_s * BATCH_INTERVAL_LEASE_FRACTION
+        return (
+            floor(due_s / step_s - self._phase + BATCH_LATENESS_FRACTION_MAX) + self._phase
+        ) * step_s
 
-    def _report_extension(self, kept: ScheduledHold) -> None:
+    def _report_extension(self, scheduled: ScheduledHold) -> None:
         """Notify the listener of an extension; extensions during the callback are coalesced."""
 
         def done() -> None:
-            kept.is_reporting = False
-            if kept.is_extended:
-                self.update(kept)
+            scheduled.is_reporting = False
+            if scheduled.is_extended:
+                self.update(scheduled)
 
-        kept.is_extended, kept.is_reporting = False, True
-        work = partial(_notify_extended, kept)
-        kept.on_extended = self._start(work, done, kept.context, is_callback=True)
+        scheduled.is_extended, scheduled.is_reporting = False, True
+        work = partial(_notify_extended, scheduled)
+        scheduled.on_extended = self._start_job(work, done, scheduled.context, is_callback=True)
 
-    def _enqueue(self, kept: ScheduledHold, now_s: float) -> None:
-        extension = kept.extension
+    def _enqueue(self, scheduled: ScheduledHold, now_s: float) -> None:
+        extension = scheduled.extension
         urgency = frexp(extension.hold.until_s - now_s)[1]
-        is_batched = extension.kind.fits_batch and not kept.is_single and self.can_batch
-        kept.is_queued, kept.is_single = True, False
+        is_batched = extension.kind.fits_batch and not scheduled.is_single and self.can_batch
+        scheduled.is_queued, scheduled.is_single = True, False
         if (urgency, is_batched) not in self._lanes:
-            self._lanes[urgency, is_batched] = _Lane()
-        self._lanes[urgency, is_batched].waiting.append(kept)
+            self._lanes[urgency, is_batched] = _ExtensionQueue()
+        self._lanes[urgency, is_batched].waiting.append(scheduled)
 
     def _start_requests(self) -> None:
         for (_, is_batched), lane in self._lanes.items():
-            size, most = (self.batches.SIZE, BATCHES_MAX) if is_batched else (1, SINGLE_CALLS_MAX)
+            size, most = (
+                (self.batches.SIZE, BATCHES_IN_FLIGHT_MAX)
+                if is_batched
+                else (1, UNBATCHED_CALLS_IN_FLIGHT_MAX)
+            )
             while lane.waiting and len(lane.requests) < most:
                 holds = [lane.waiting.popleft() for _ in range(min(size, len(lane.waiting)))]
                 request = object()
                 lane.requests.add(request)
                 work = partial(self._extend, holds, request)
                 done = partial(self._after_request, holds, request, lane)
-                job = self._start(work, done, holds[0].context, is_callback=False)
-                for kept in holds:
-                    kept.request = (job, holds)
+                job = self._start_job(work, done, holds[0].context, is_callback=False)
+                for scheduled in holds:
+                    scheduled.request = (job, holds)
 
     # Extension jobs
 
     async def _extend(self, holds: Sequence[ScheduledHold], request: object) -> None:
         now_s = self._requester.now_s()
         calls = {}
-        for kept in holds:
-            extension = kept.extension
+        for scheduled in holds:
+            extension = scheduled.extension
             # Set the retry time in advance. It applies if no response arrives, if the job is
             # cancelled, or if one of the program's own calls holds the mutex.
-            kept.retry_at_s = now_s + _retry_delay_s(kept, now_s)
+            scheduled.retry_at_s = now_s + _retry_delay_s(scheduled, now_s)
             if (
-                kept.is_removed
+                scheduled.is_removed
                 or not extension.try_acquire_mutex(request)
-                or self._due_s(kept) > now_s
+                or self._extension_due_s(scheduled) > now_s
             ):
                 continue
             try:
-                calls[kept] = extension.next_call(extension.hold.extension_timeout_s(now_s))
+                calls[scheduled] = extension.next_call(extension.hold.extension_timeout_s(now_s))
             except LockLost:
                 continue
         try:
             if len(calls) > 1:
                 await self._send_batch(calls)
             elif calls:
-                [(kept, call)] = calls.items()
-                deadline_s = DEADLINE_SHARE * kept.extension.hold.remaining_s(now_s)
-                is_extended = await kept.extension.send(call, deadline_s, is_background=True)
-                _note_success(kept, is_extended=is_extended)
+                [(scheduled, call)] = calls.items()
+                deadline_s = (
+                    EXTENSION_DEADLINE_LEASE_FRACTION * scheduled.extension.hold.remaining_s(now_s)
+                )
+                is_extended = await scheduled.extension.send(call, deadline_s, is_background=True)
+                _note_success(scheduled, is_extended=is_extended)
         except GorillaError as error:
             now_s = self._requester.now_s()
-            for kept in calls:
-                _note_failure(kept, error, now_s + _retry_delay_s(kept, now_s))
+            for scheduled in calls:
+                _note_failure(scheduled, error, now_s + _retry_delay_s(scheduled, now_s))
 
     async def _send_batch(self, calls: dict[ScheduledHold, Call[Any]]) -> None:
-        urgent = min(calls, key=lambda kept: kept.extension.hold.until_s)
+        urgent = min(calls, key=lambda scheduled: scheduled.extension.hold.until_s)
         left_s = urgent.extension.hold.until_s - self._requester.now_s()
         outcomes = await self.batches.send(list(calls.values()), urgent.extension.attempt_s(left_s))
         now_s, retry_at_s = self._requester.now_s(), None
-        for kept in calls:
-            kept.retry_at_s = 0.0  # calls that did not fit go into the next batch
-        for kept, outcome in zip(calls, outcomes, strict=False):
+        for scheduled in calls:
+            scheduled.retry_at_s = 0.0  # calls that did not fit go into the next batch
+        for scheduled, outcome in zip(calls, outcomes, strict=False):
             if outcome is None:
-                kept.is_single = True
+                scheduled.is_single = True
                 continue
             try:
-                _note_success(kept, is_extended=kept.extension.apply_outcome(outcome))
+                _note_success(scheduled, is_extended=scheduled.extension.apply_outcome(outcome))
             except GorillaError as error:
                 if retry_at_s is None:  # one retry time, so that the holds stay in one batch
-                    backoff_s = self.batches.pause_s(kept.failures, error)
+                    backoff_s = self.batches.pause_s(scheduled.failures, error)
                     retry_at_s = now_s + min(backoff_s, _retry_delay_s(urgent, now_s))
-                _note_failure(kept, error, retry_at_s)
+                _note_failure(scheduled, error, retry_at_s)
                 # The batch itself may be causing the internal error.
-                kept.is_single = (
-                    kept.failures >= INTERNAL_ERRORS_MAX and self.batches.is_internal_error(error)
+                scheduled.is_single = (
+                    scheduled.failures >= INTERNAL_ERRORS_MAX
+                    and self.batches.is_internal_error(error)
                 )
 
-    def _after_request(self, holds: Sequence[ScheduledHold], request: object, lane: _Lane) -> None:
-        for kept in holds:
-            kept.extension.release_mutex(request)
-            kept.request, kept.is_queued = None, False
+    def _after_request(
+        self, holds: Sequence[ScheduledHold], request: object, lane: _ExtensionQueue
+    ) -> None:
+        for scheduled in holds:
+            scheduled.extension.release_mutex(request)
+            scheduled.request, scheduled.is_queued = None, False
         lane.requests.discard(request)
         self._inbox.extend(holds)
-        self._wake()
+        self._wake_timer()
 
 
-def _retry_delay_s(kept: ScheduledHold, now_s: float) -> float:
-    return min(RETRY_S_MAX, max(RETRY_S_MIN, kept.extension.hold.remaining_s(now_s) / 4))
+def _retry_delay_s(scheduled: ScheduledHold, now_s: float) -> float:
+    return min(
+        EXTENSION_RETRY_DELAY_S_MAX,
+        max(EXTENSION_RETRY_DELAY_S_MIN, scheduled.extension.hold.remaining_s(now_s) / 4),
+    )
 
 
-def _note_success(kept: ScheduledHold, *, is_extended: bool) -> None:
-    kept.failures, kept.retry_at_s = 0, 0.0
-    if is_extended and kept.reports_extensions:
-        kept.is_extended = True
+def _note_success(scheduled: ScheduledHold, *, is_extended: bool) -> None:
+    scheduled.failures, scheduled.retry_at_s = 0, 0.0
+    if is_extended and scheduled.reports_extensions:
+        scheduled.is_extended = True
 
 
-def _note_failure(kept: ScheduledHold, error: GorillaError, retry_at_s: float) -> None:
-    kept.failures, kept.retry_at_s = kept.failures + 1, retry_at_s
+def _note_failure(scheduled: ScheduledHold, error: GorillaError, retry_at_s: float) -> None:
+    scheduled.failures, scheduled.retry_at_s = scheduled.failures + 1, retry_at_s
     if not isinstance(error, LockLost):
-        kept.extension.record_error(error)
+        scheduled.extension.record_error(error)
 
 
-async def _notify_extended(kept: ScheduledHold) -> None:
-    listener = kept.listener()
-    if listener is not None and kept.extension.hold.is_held:
+async def _notify_extended(scheduled: ScheduledHold) -> None:
+    listener = scheduled.listener()
+    if listener is not None and scheduled.extension.hold.is_held:
         await listener._after_extension()
 
 
-async def _notify_lost(kept: ScheduledHold, error: LockLost) -> None:
-    listener = kept.listener()
+async def _notify_lost(scheduled: ScheduledHold, error: LockLost) -> None:
+    listener = scheduled.listener()
     if listener is not None:
         await listener._notify_lost(error)

@@ -14,10 +14,10 @@ from msgspec import Struct
 
 from gorilla.client.errors import LockLost, LossReason, SessionLost
 
-EXTEND_AFTER: Final = 1 / 3
+EXTEND_AFTER_LEASE_FRACTION: Final = 1 / 3
 """Fraction of the lease after which a hold is extended; this leaves time for two more attempts."""
 
-SESSION_SLACK: Final = 0.1
+SESSION_EXPIRY_TOLERANCE_FRACTION: Final = 0.1
 """A lock counts as expiring together with its session if its lease ends earlier by less than this
 fraction of the session's lease."""
 
@@ -75,7 +75,7 @@ class Hold(Struct):
         """Whether the lease is confirmed for about as long as its session, or longer."""
         if (session := self.session) is None:
             return False
-        slack_s = SESSION_SLACK * (session.expires_s - session.sent_s)
+        slack_s = SESSION_EXPIRY_TOLERANCE_FRACTION * (session.expires_s - session.sent_s)
         return self.expires_s > session.expires_s - slack_s
 
     def confirmed(self, secret: str, left_s: float, sent_s: float) -> None:
@@ -96,7 +96,7 @@ class Hold(Struct):
         """Return when the next extension is due; ``inf`` if an extension would gain nothing."""
         if self.expires_s >= self.ends_s or self.timeout_s == inf:
             return inf
-        return self.sent_s + (self.expires_s - self.sent_s) * EXTEND_AFTER
+        return self.sent_s + (self.expires_s - self.sent_s) * EXTEND_AFTER_LEASE_FRACTION
 
     def extension_timeout_s(self, now_s: float) -> float:
         """Return the timeout to request now (seconds), capped by the maximum lifetime."""

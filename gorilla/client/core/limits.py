@@ -14,18 +14,18 @@ from typing import Any, Final
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import Io, Wakeup
 
-REQUESTS_MAX: Final = 100
+REQUESTS_IN_FLIGHT_MAX: Final = 100
 """Maximum number of requests in flight for each HTTP method."""
 
-WAITS_MAX: Final = 2_048
+WAITING_REQUESTS_MAX: Final = 2_048
 """Maximum number of requests waiting for locks: half of a node's default connection limit."""
 
 _METHODS: Final = ("GET", "POST", "PUT", "DELETE")
-_BATCH: Final = "/api/v1/batch"
+_BATCH_PATH: Final = "/api/v1/batch"
 
 
 class Permit:
-    """A call's claim to one slot of a concurrency :class:`Limit`; it expires at ``until_s``."""
+    """A call's claim to one slot of a :class:`ConcurrencyLimit`; it expires at ``until_s``."""
 
     __slots__ = ("is_wanted", "until_s", "wakeup")
 
@@ -35,7 +35,7 @@ class Permit:
         self.wakeup: Wakeup | None = None
 
 
-class Limit:
+class ConcurrencyLimit:
     """A fair semaphore, for threads or for tasks.
 
     A signal handler may raise, or use the client, at any line. So there is no mutex, which means
@@ -111,7 +111,7 @@ class Limit:
         self._granted -= {permit for permit in self._granted.copy() if permit.until_s < now_s}
 
 
-class Limits:
+class ConcurrencyLimits:
     """The concurrency limits of one client.
 
     Attributes:
@@ -122,15 +122,19 @@ class Limits:
 
     def __init__(self, io: Io) -> None:
         self._io = io
-        self._by_method = {method: Limit(io, REQUESTS_MAX) for method in _METHODS}
+        self._by_method = {
+            method: ConcurrencyLimit(io, REQUESTS_IN_FLIGHT_MAX) for method in _METHODS
+        }
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        is_ample = files == resource.RLIM_INFINITY or files >= 2 * WAITS_MAX
-        self.waits = Limit(io, WAITS_MAX if is_ample else max(REQUESTS_MAX, files // 2))
+        is_ample = files == resource.RLIM_INFINITY or files >= 2 * WAITING_REQUESTS_MAX
+        self.waits = ConcurrencyLimit(
+            io, WAITING_REQUESTS_MAX if is_ample else max(REQUESTS_IN_FLIGHT_MAX, files // 2)
+        )
         self._kept: dict[Permit, Hashable] = {}
 
-    def for_call(self, call: Call[Any]) -> Limit:
+    def for_call(self, call: Call[Any]) -> ConcurrencyLimit:
         """Return the limit for a call that does not wait for a lock; a batch counts as PUT."""
-        return self._by_method["PUT" if call.path == _BATCH else call.method]
+        return self._by_method["PUT" if call.path == _BATCH_PATH else call.method]
 
     def keep_place(self, waiter: Hashable, kept_s: float) -> None:
         """Reserve a slot of ``waits`` for a waiter, while the cluster keeps its place in the queue.

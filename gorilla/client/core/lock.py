@@ -12,25 +12,25 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla import keep_old_names
-from gorilla.client.calls.options import pop_recurrence, tidy_reason
+from gorilla.client.calls.options import normalise_reason, pop_recurrence_options
 from gorilla.client.core.acquire import Acquisition, LockAcquirer, LockSpec
 from gorilla.client.core.cleanup import lock_keys
 from gorilla.client.core.extension import Extension
 from gorilla.client.core.hold import Callbacks, HoldBase, HoldRegistry, OnExtended, OnLost
-from gorilla.client.core.holder import Binding, HolderBase
-from gorilla.client.core.owners import Owners, extract_instance_id
+from gorilla.client.core.holder import HolderBase, RuntimeBinding
+from gorilla.client.core.owners import OwnerNameGenerator, extract_instance_id
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtimes
+from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.core.session import SessionBase
-from gorilla.client.errors import AlreadyHeld, ForkedError, wrong_type
+from gorilla.client.errors import AlreadyHeld, ForkedError, make_type_error
 from gorilla.client.log import log
-from gorilla.client.slips import warn_of_label
+from gorilla.client.slips import warn_if_suspicious_label
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
-from gorilla.wire.names import ELECTIONS, composed
+from gorilla.wire.names import ELECTION_LOCK_PREFIX, to_nfc
 
 H = TypeVar("H", bound=HoldBase)
 
-RESERVE_AGAIN_S: Final = 0.05
+RESERVATION_RETRY_INTERVAL_S: Final = 0.05
 """Seconds between retries while this client already holds the lock under the same owner name."""
 
 
@@ -54,7 +54,7 @@ class LockOptions(TypedDict, total=False):
     exclude each other need different owners, or ``reuse=False``."""
     reuse: bool | None
     """Whether to take over a hold of the same owner in another thread, task or program (True), or
-    to treat it as another owner's hold (False, which needs cluster version 3). By default the hold
+    to treat it as another owner's hold (False). By default the hold
     is taken over, but a warning is logged."""
     metadata: Any
     """Data that others can read: any JSON value of at most 4 KiB."""
@@ -68,7 +68,7 @@ class LockOptions(TypedDict, total=False):
     schedule: str | None
     """The cron expression by which the job is started, such as ``"0 22 * * *"`` or ``"@daily"``.
     Like ``once_for``, with a label for the latest due time at or before the start. The cluster
-    reports a due time without a run as missed. It needs cluster version 4."""
+    reports a due time without a run as missed."""
     grace: str | float | timedelta | None
     """Time after a due time until a job that has not run counts as missed; by default an hour, or
     half the time to the next due time if that is less."""
@@ -105,11 +105,11 @@ class AsyncLockOptions(LockOptions, total=False):
     ends with :class:`LockLost`."""
 
 
-ELECTION_S: Final = 10.0
+ELECTION_LEASE_S_DEFAULT: Final = 10.0
 """Default number of seconds from the last extension until an election's leadership expires."""
 
 
-def lock_of_election(name: str) -> str:
+def election_lock_name(name: str) -> str:
     """Return the name of the lock behind an election.
 
     Raises:
@@ -117,26 +117,26 @@ def lock_of_election(name: str) -> str:
 
     """
     if not isinstance(name, str):
-        raise wrong_type("name", "a string", name)
+        raise make_type_error("name", "a string", name)
     if name[:1].isspace():
         raise ValueError("name: must not begin with white space")
-    return ELECTIONS + name
+    return ELECTION_LOCK_PREFIX + name
 
 
-_SECONDS: Final = ((int, float), "a number of seconds")
-_FUNCTION: Final = (Callable, "a function")
-_TYPES: Final[dict[str, tuple[Any, str]]] = {
-    "timeout": _SECONDS,
-    "wait": _SECONDS,
-    "max_lifetime": _SECONDS,
+_SECONDS_OPTION_TYPE: Final = ((int, float), "a number of seconds")
+_CALLBACK_OPTION_TYPE: Final = (Callable, "a function")
+_OPTION_TYPES: Final[dict[str, tuple[Any, str]]] = {
+    "timeout": _SECONDS_OPTION_TYPE,
+    "wait": _SECONDS_OPTION_TYPE,
+    "max_lifetime": _SECONDS_OPTION_TYPE,
     "mode": (str, "a string"),
     "limit": ((int, float), "a number"),
     "owner": (str, "a string"),
     "reuse": (bool, "True, False or None"),
     "once_for": (str, "a string"),
     "session": (SessionBase, "an open session"),
-    "on_lost": _FUNCTION,
-    "on_extended": _FUNCTION,
+    "on_lost": _CALLBACK_OPTION_TYPE,
+    "on_extended": _CALLBACK_OPTION_TYPE,
 }
 """The allowed types of each option besides None, and their description for error messages."""
 
@@ -148,12 +148,12 @@ def _validate_options(options: LockOptions | AsyncLockOptions) -> dict[str, Any]
         raise TypeError(f"unknown options of a lock: {', '.join(sorted(unknown))} (valid: {known})")
     given: dict[str, Any] = dict(options)
     for name, value in options.items():
-        kinds, words = _TYPES.get(name, (object, ""))
+        kinds, words = _OPTION_TYPES.get(name, (object, ""))
         if value is not None and not isinstance(value, kinds):
             # JSON encodes a UUID or a date as a string, and programs often use those as names.
             given[name] = to_builtins(value, enc_hook=bool) if kinds is str else None
             if not isinstance(given[name], str) or isinstance(value, bytes):
-                raise wrong_type(name, words, value)
+                raise make_type_error(name, words, value)
     return given
 
 
@@ -173,11 +173,11 @@ def parse_options(
 
     """
     given = _validate_options(options)
-    recurrence = pop_recurrence(given)
+    recurrence = pop_recurrence_options(given)
     if recurrence is not None:
         given |= recurrence.start()
     elif "once_for" in given:
-        warn_of_label(given["once_for"])
+        warn_if_suspicious_label(given["once_for"])
     is_once = recurrence is not None or given.get("once_for") is not None
     callbacks = Callbacks(
         given.pop("on_lost", None),
@@ -205,7 +205,7 @@ def parse_options(
         # that involves it.
         reuse = not given["owner"] and session is None
     given["reuse"] = reuse if is_once or reuse is False else None
-    given["reason"] = tidy_reason(given.get("reason"))
+    given["reason"] = normalise_reason(given.get("reason"))
     given["session"] = None if session is None else session._hold.secret
     spec = LockSpec(
         resources=resources,
@@ -231,12 +231,12 @@ class LockBase(HolderBase[H]):
     def __init__(
         self,
         asker: Requester,
-        owners: Owners,
+        owners: OwnerNameGenerator,
         registered: HoldRegistry,
         wanted: LockSpec,
         wishes: Callbacks,
         within: SessionBase | None = None,
-        runtimes: Runtimes[Any] | None = None,
+        runtimes: RuntimeProvider[Any] | None = None,
     ) -> None:
         # The parameter names are those of earlier releases, for compatibility.
         super().__init__(asker, owners, registered, runtimes, is_exclusive=wanted.is_exclusive)
@@ -254,22 +254,24 @@ class LockBase(HolderBase[H]):
 
         """
         binding = self._current_binding()
-        is_locked = any(not held._is_over for held in binding.table.holds())
-        is_inherited = binding.is_inherited and any(not held._is_over for held in binding.earlier)
+        is_locked = any(not held._is_lost_or_released for held in binding.table.holds())
+        is_inherited = binding.is_inherited and any(
+            not held._is_lost_or_released for held in binding.earlier
+        )
         if (is_inherited and not is_locked) or binding.registry.is_forked:
             raise ForkedError
         return is_locked
 
-    def _caller(self) -> str | None:
+    def _calling_owner(self) -> str | None:
         """Return the calling task's owner name; None in the blocking client, which needs none."""
         return None
 
     @abstractmethod
-    def _held_type(self) -> type[H]:
+    def _hold_class(self) -> type[H]:
         """Return the class of the holds that the program gets."""
 
     @override
-    async def _begin(self, acquisition: Acquisition) -> H:
+    async def _acquire_and_register(self, acquisition: Acquisition) -> H:
         spec, session, registry = self._spec, self._session, acquisition.registry
         if spec.recurrence is not None:
             spec = replace(spec, body=replace(spec.body, **spec.recurrence.start()))
@@ -300,12 +302,12 @@ class LockBase(HolderBase[H]):
             extension = await _acquire_any(acquisition, spec, owner, instance, is_named=bool(named))
         else:
             extension = await LockAcquirer(acquisition, spec, owner, instance).acquire()
-        held = acquisition.held = self._held_type()(
+        held = acquisition.held = self._hold_class()(
             extension, spec, owner, registry.keeper, registry, self._callbacks, acquisition.keys
         )
         if spec.recurrence is not None:
             held._zone = spec.recurrence.zone
-        await held._begin()
+        await held._register_and_schedule()
         if session is not None:
             session._add_lock(held)
         return held
@@ -352,7 +354,7 @@ class LockBase(HolderBase[H]):
         spec, now_s = self._spec, acquisition.requester.now_s
         until_s = inf if spec.wait_s is None else now_s() + spec.wait_s
         while now_s() < until_s:
-            await acquisition.requester.pause(min(RESERVE_AGAIN_S, until_s - now_s()))
+            await acquisition.requester.pause(min(RESERVATION_RETRY_INTERVAL_S, until_s - now_s()))
             try:
                 await self._reserve(acquisition, holder)
             except AlreadyHeld:
@@ -376,7 +378,7 @@ async def _acquire_any(
         with suppress(AlreadyHeld):
             others = every_key - acquisition.keys
             acquisition.keys |= registry.reserve(others, acquisition, is_any=True)
-        return tuple(one for one in spec.resources if (composed(one), holder) in acquisition.keys)
+        return tuple(one for one in spec.resources if (to_nfc(one), holder) in acquisition.keys)
 
     reserved = replace(spec, resources=reserve_more())
     may_grow = is_named and acquisition.keys != every_key
@@ -390,7 +392,7 @@ async def _acquire_any(
     return extension
 
 
-def raise_nothing_held(binding: Binding[Any]) -> NoReturn:
+def raise_nothing_held(binding: RuntimeBinding[Any]) -> NoReturn:
     if binding.is_inherited:
         raise ForkedError
     raise RuntimeError(

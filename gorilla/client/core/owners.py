@@ -20,15 +20,15 @@ from gorilla.client.core.keeper import Keeper
 from gorilla.client.errors import AlreadyHeld, ClosedError, ForkedError
 from gorilla.wire.fields import NAME_CHARS_MAX
 
-_RANDOM_BYTES: Final = 5
+_OWNER_SUFFIX_BYTES: Final = 5
 
 
-class Owners:
+class OwnerNameGenerator:
     """Generates a distinct owner name for each thread."""
 
     def __init__(self, name: str) -> None:
         """``name`` is the program's human-readable name; a random suffix makes it unique."""
-        unique = f"/{os.urandom(_RANDOM_BYTES).hex()}"
+        unique = f"/{os.urandom(_OWNER_SUFFIX_BYTES).hex()}"
         self._name = name[: NAME_CHARS_MAX - len(unique) - 12] + unique
         self._numbers = itertools.count(1)
         self._thread = threading.local()
@@ -52,7 +52,7 @@ def extract_instance_id(actor: str) -> str:
 
 class RegisteredHold(Protocol):
     @property
-    def _is_over(self) -> bool: ...
+    def _is_lost_or_released(self) -> bool: ...
 
     _frame: int
     """The ``id`` of the frame with the hold's ``with`` statement; 0 if there is none."""
@@ -72,7 +72,7 @@ class Registry(Generic[H]):
 
     """
 
-    def __init__(self, owners: Owners, keeper: Keeper, cleanup: Cleanup) -> None:
+    def __init__(self, owners: OwnerNameGenerator, keeper: Keeper, cleanup: Cleanup) -> None:
         self.owners = owners
         self.keeper = keeper
         self.cleanup = cleanup
@@ -121,7 +121,7 @@ class Registry(Generic[H]):
 
     def _is_held(self, key: tuple[str, str]) -> bool:
         held = self._locks.get(key)
-        return held is not None and not held._is_over
+        return held is not None and not held._is_lost_or_released
 
     def unreserve(self, keys: LockKeys, acquisition: object) -> None:
         with self._guard:

@@ -7,7 +7,7 @@ from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtimes
+from gorilla.client.core.runtime import RuntimeProvider
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -26,7 +26,7 @@ class Cursor(Generic[B, T]):
 
     def __init__(
         self,
-        requester: Requester | Runtimes[Any],
+        requester: Requester | RuntimeProvider[Any],
         page: Callable[[str | None], Call[B]],
         read: Callable[[B], tuple[tuple[T, ...], str | None]],
     ) -> None:

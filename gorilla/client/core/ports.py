@@ -15,10 +15,10 @@ from gorilla.client.errors import Silence
 
 T = TypeVar("T")
 
-BODY_BYTES_MAX: Final = 16 * 1024 * 1024
+RESPONSE_BODY_BYTES_MAX: Final = 16 * 1024 * 1024
 """Maximum size of a response body."""
 
-CONNECT_S_MAX: Final = 3.0
+CONNECT_TIMEOUT_S: Final = 3.0
 """Connect timeout, including TLS (seconds); after it, the next endpoint is tried."""
 
 

@@ -23,18 +23,18 @@ if TYPE_CHECKING:
 
 PROBLEM_JSON: Final = "application/problem+json"
 
-UNEXPECTED: Final = "unexpected_answer"
+UNEXPECTED_RESPONSE_CODE: Final = "unexpected_answer"
 """The code of a refusal that does not come from Gorilla."""
 
 RETRY_AFTER_S_MAX: Final = 3_600.0
 
 NODE_HEADER: Final = "x-gorilla-node"
 
-_SHOWN_CHARS: Final = 120
-_SHOWN_LOCATION_CHARS: Final = 400
-_SECRET_IN_PATH: Final = r"(/api/v1/(?:locks/[^/?]+|groups|sessions)/)[^/?]+"  # noqa: S105  a pattern
+_BODY_EXCERPT_CHARS: Final = 120
+_REDIRECT_EXCERPT_CHARS: Final = 400
+_SECRET_IN_PATH_PATTERN: Final = r"(/api/v1/(?:locks/[^/?]+|groups|sessions)/)[^/?]+"  # noqa: S105  a pattern
 
-_UNKNOWN_FIELD: Final = "(onceFor|schedule): is not a known field"
+_UNKNOWN_FIELD_PATTERN: Final = "(onceFor|schedule): is not a known field"
 
 ERROR_CLASSES: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.INVALID_REQUEST: errors.InvalidRequest,
@@ -119,16 +119,18 @@ def parse_refusal(response: HttpResponse) -> Refusal | None:
     )
 
 
-def foreign_refusal(response: HttpResponse) -> Refusal:
+def describe_non_gorilla_response(response: HttpResponse) -> Refusal:
     """Return a refusal that describes a response from a server other than Gorilla."""
     location = response.headers.get("location")
     if location is not None and response.status // 100 == 3:  # noqa: PLR2004  a redirect
-        shown = _printable(re.sub(_SECRET_IN_PATH, r"\1…", location)[:_SHOWN_LOCATION_CHARS])
+        shown = _printable(
+            re.sub(_SECRET_IN_PATH_PATTERN, r"\1…", location)[:_REDIRECT_EXCERPT_CHARS]
+        )
         what = f"a redirect to {shown!r}, which is not followed: correct the endpoint"
     else:
-        what = repr(_printable(response.body[:_SHOWN_CHARS].decode(errors="replace")))
+        what = repr(_printable(response.body[:_BODY_EXCERPT_CHARS].decode(errors="replace")))
     return Refusal(
-        code=UNEXPECTED,
+        code=UNEXPECTED_RESPONSE_CODE,
         status=response.status,
         detail=f"the response does not come from Gorilla: status {response.status}, {what}",
         request_id=response.headers.get("x-request-id", ""),
@@ -158,7 +160,7 @@ def explain_missing_feature(feature: str, endpoint: str, refusal: Refusal) -> Re
         or refusal.detail.startswith(PROBLEMS[ProblemCode.NOT_FOUND].detail)
         or (
             refusal.code == ProblemCode.INVALID_REQUEST
-            and re.search(_UNKNOWN_FIELD, refusal.detail)
+            and re.search(_UNKNOWN_FIELD_PATTERN, refusal.detail)
         )
     )
     if not is_unknown:
@@ -175,13 +177,13 @@ def explain_missing_feature(feature: str, endpoint: str, refusal: Refusal) -> Re
 
 def format_refusal(refusal: Refusal) -> str:
     """Format a refusal as one line of text."""
-    is_ours = refusal.code != UNEXPECTED
+    is_ours = refusal.code != UNEXPECTED_RESPONSE_CODE
     return f"{refusal.code}: {refusal.detail}" if is_ours else refusal.detail
 
 
 def make_error(refusal: Refusal) -> RequestRefused:
     """Return the exception to raise for a definite refusal."""
-    if refusal.code == UNEXPECTED:
+    if refusal.code == UNEXPECTED_RESPONSE_CODE:
         return errors.UnexpectedAnswer(refusal)
     if refusal.code in ERROR_CLASSES:
         kind = ERROR_CLASSES[ProblemCode(refusal.code)]

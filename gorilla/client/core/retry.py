@@ -32,12 +32,12 @@ from msgspec.structs import replace
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core import limits
-from gorilla.client.core.limits import Limit, Limits, Permit
+from gorilla.client.core.limits import ConcurrencyLimit, ConcurrencyLimits, Permit
 from gorilla.client.core.ports import AttemptFailed, HttpResponse, Io, NotSent, ResponseLost
 from gorilla.client.core.refusals import (
-    UNEXPECTED,
+    UNEXPECTED_RESPONSE_CODE,
+    describe_non_gorilla_response,
     explain_missing_feature,
-    foreign_refusal,
     format_refusal,
     make_error,
     parse_refusal,
@@ -54,39 +54,39 @@ from gorilla.client.errors import (
     WaitTimeout,
 )
 from gorilla.client.log import log
-from gorilla.client.settings import ATTEMPT_S, ClientSettings, validate_endpoint
+from gorilla.client.settings import ATTEMPT_TIMEOUT_S_DEFAULT, ClientSettings, validate_endpoint
 from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.problems import ProblemCode
 
 T = TypeVar("T")
 
-LAST_S: Final = 0.5
-LAST_ATTEMPT_SHARE: Final = 0.1
+LAST_ATTEMPT_RESERVE_S_MAX: Final = 0.5
+LAST_ATTEMPT_DEADLINE_FRACTION: Final = 0.1
 """Maximum fraction of the deadline that is reserved for a final attempt; the reserve is also capped
-at ``LAST_S`` seconds."""
+at ``LAST_ATTEMPT_RESERVE_S_MAX`` seconds."""
 
 BACKOFF_S_FLOOR: Final = 0.001
 """Minimum backoff; without it, virtual time would not advance when nodes refuse at once."""
 
-DURATION_SHOWN_S_MIN: Final = 0.1
+DURATION_IN_ERROR_MESSAGE_S_MIN: Final = 0.1
 """An error message includes the call's duration if the call took at least this many seconds."""
 
 INTERNAL_ERRORS_MAX: Final = 3
 """Number of internal errors of nodes (``internal``) after which a call gives up."""
 
-DENIALS_MIN: Final = 3
+AUTH_FAILURES_BEFORE_GIVING_UP: Final = 3
 """Minimum number of 401 responses before a call gives up, because one endpoint may be a load
 balancer in front of several nodes."""
 
-DENIALS_HEADER: Final = "Gorilla-Denials"
+AUTH_FAILURE_COUNT_HEADER: Final = "Gorilla-Denials"
 """Request header with the number of 401 responses so far; a load balancer can use it to choose
 another node."""
 
-WAIT_S_MIN: Final = 0.001
+LOCK_WAIT_S_MIN: Final = 0.001
 """Minimum wait of an acquire request (seconds). It is requested once the caller's wait has elapsed,
 so that the call still fails with ``WaitTimeout``."""
 
-STORED_REFUSALS: Final = frozenset({
+REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY: Final = frozenset({
     ProblemCode.LOCK_NOT_FOUND,
     ProblemCode.SESSION_NOT_FOUND,
     ProblemCode.NOT_FOUND,
@@ -103,11 +103,11 @@ STORED_REFUSALS: Final = frozenset({
 })  # fmt: skip
 """Refusals that the lock table stores under the idempotency key; they apply to all attempts."""
 
-KEY_BOUNDS: Final = frozenset({"idempotency_keys_max", "idempotency_keys_bytes_max"})
+IDEMPOTENCY_KEY_QUOTAS: Final = frozenset({"idempotency_keys_max", "idempotency_keys_bytes_max"})
 """Cluster quotas on idempotency keys; when they are reached, writes without a key are still
 accepted."""
 
-PERMANENT_BOUNDS: Final = frozenset({
+NON_RETRYABLE_QUOTAS: Final = frozenset({
     "checkpoints_max",
     "checkpoints_bytes_max",
     "access.max_checkpoints",
@@ -118,38 +118,38 @@ PERMANENT_BOUNDS: Final = frozenset({
 PERMANENT_REFUSALS: Final = frozenset({ProblemCode.ARCHIVE_UNAVAILABLE, ProblemCode.NOT_LEADER})
 """Node-specific refusals that a retry would not change, so every node is tried only once."""
 
-RESPONSE_TIME_FACTOR: Final = 1.5
+RESPONSE_TIME_SAFETY_FACTOR: Final = 1.5
 """A node is retried only if the time left is at least this multiple of its earlier response
 time."""
 
-SEND_RESERVE_SHARE: Final = 0.2
+DEADLINE_FRACTION_RESERVED_FOR_SENDING: Final = 0.2
 """A call stops queueing in the client when only this fraction of its deadline is left."""
 
-POLL_S: Final = 1.0
-POLLS_PER_S: Final = 100
+LOCK_POLL_INTERVAL_S_MIN: Final = 1.0
+LOCK_POLLS_PER_S: Final = 100
 """Total rate at which lock waits beyond the concurrency limit poll the cluster; each wait polls at
-most once every ``POLL_S`` seconds."""
+most once every ``LOCK_POLL_INTERVAL_S_MIN`` seconds."""
 
-PAUSE_S_MIN: Final = 0.05
-PAUSE_S_MAX: Final = 1.0
+BACKOFF_S_INITIAL: Final = 0.05
+BACKOFF_S_MAX: Final = 1.0
 """Upper bound in seconds for the random backoff between rounds of all endpoints; the first round's
-bound is ``PAUSE_S_MIN``."""
+bound is ``BACKOFF_S_INITIAL``."""
 
-OMIT_KEYS_S: Final = 30.0
+OMIT_IDEMPOTENCY_KEYS_FOR_S: Final = 30.0
 """Seconds for which writes omit their idempotency key after the cluster's key table was full."""
 
-OMIT_KEEP_PLACE_S: Final = 30.0
+OMIT_KEEP_PLACE_FIELD_FOR_S: Final = 30.0
 """Seconds for which requests omit ``keepPlace`` after a node rejected the field as unknown."""
 
-OUTAGE_S: Final = 3.0
+OUTAGE_WARNING_DELAY_S: Final = 3.0
 """Seconds of outage after which a wait for a lock logs a warning; longer than a failover."""
 
-OUTAGE_WARNINGS_S: Final = 60.0
+OUTAGE_WARNING_INTERVAL_S: Final = 60.0
 """Minimum time between two outage warnings of one client (seconds)."""
 
 _BACKOFF_DOUBLINGS_MAX: Final = 16
 
-Send = Callable[[str, Call[Any], float], Awaitable[HttpResponse]]
+SendAttempt = Callable[[str, Call[Any], float], Awaitable[HttpResponse]]
 """A function that makes one attempt, like :meth:`Io.send`."""
 
 
@@ -223,7 +223,7 @@ class Endpoints:
 
     def start_omitting_keys(self, now_s: float) -> None:
         """Make writes omit their idempotency key for a while: the cluster's key table is full."""
-        self._keys_again_s = now_s + OMIT_KEYS_S
+        self._keys_again_s = now_s + OMIT_IDEMPOTENCY_KEYS_FOR_S
 
     def omits_keep_place(self, now_s: float) -> bool:
         """Return whether requests omit ``keepPlace``, because a node recently rejected it."""
@@ -231,19 +231,19 @@ class Endpoints:
 
     def start_omitting_keep_place(self, now_s: float) -> None:
         """Make requests omit ``keepPlace`` for a while: a node does not support it."""
-        self._places_again_s = now_s + OMIT_KEEP_PLACE_S
+        self._places_again_s = now_s + OMIT_KEEP_PLACE_FIELD_FOR_S
 
     def note_outage(self, now_s: float, cause: str) -> None:
         """Log a rate-limited warning that a wait for a lock continues during an outage."""
         if now_s >= self._warns_again_s:
-            self._warns_again_s = now_s + OUTAGE_WARNINGS_S
+            self._warns_again_s = now_s + OUTAGE_WARNING_INTERVAL_S
             message = f"still trying to acquire the lock, but the cluster does not serve: {cause}"
             (self.warn or partial(log.warning, "%s"))(message)
 
     def pause_s(self, rounds: int) -> float:
         """Return the backoff after ``rounds`` rounds (from 1): exponential, with full jitter."""
         doublings = min(rounds - 1, _BACKOFF_DOUBLINGS_MAX)
-        return self._rng.uniform(0.0, min(PAUSE_S_MAX, PAUSE_S_MIN * 2**doublings))
+        return self._rng.uniform(0.0, min(BACKOFF_S_MAX, BACKOFF_S_INITIAL * 2**doublings))
 
     def only(self, url: str) -> "Endpoints":
         """Return an ``Endpoints`` with only ``url``, which need not be a configured endpoint.
@@ -272,7 +272,7 @@ class Requester:
         self.settings = settings
         self.endpoints = endpoints
         self._watch = watch
-        self._limits = Limits(io)
+        self._limits = ConcurrencyLimits(io)
 
     async def pause(self, seconds: float) -> None:
         """Sleep for ``seconds``.
@@ -335,7 +335,7 @@ class Requester:
         return self.io.send(endpoint, call, timeout_s)
 
     async def _wait_for_lock(
-        self, call: Call[T], deadline_s: float, attempt_s: float, send: Send | None
+        self, call: Call[T], deadline_s: float, attempt_s: float, send: SendAttempt | None
     ) -> CallResult[T]:
         """Send an acquire with a wait, which occupies a connection for its whole duration.
 
@@ -346,7 +346,7 @@ class Requester:
         wait_until_s = io.now_s() + call.wait_s
         permit = Permit(wait_until_s + deadline_s)
 
-        async def send_with_wait(wait_s: float, limit: Limit | None) -> CallResult[T]:
+        async def send_with_wait(wait_s: float, limit: ConcurrencyLimit | None) -> CallResult[T]:
             left_s = permit.until_s - io.now_s() - wait_s
             shorter = call.shortened(wait_s)
             return await send_with_retries(
@@ -358,7 +358,10 @@ class Requester:
         )
         is_beyond_limit = False
         try:
-            if self._limits.take_place(call.waiter, permit) or waits.granted < limits.REQUESTS_MAX:
+            if (
+                self._limits.take_place(call.waiter, permit)
+                or waits.granted < limits.REQUESTS_IN_FLIGHT_MAX
+            ):
                 waits.force(permit)
                 return await send_unchanged()
             if call.with_wait is None:  # with the caller's own key, the body must not change
@@ -370,14 +373,14 @@ class Requester:
                     left_s = wait_until_s - io.now_s()
                 except Conflict:
                     break  # only the original call reveals why it is refused
-                poll_s = min(left_s, POLL_S + waits.queued / POLLS_PER_S)
+                poll_s = min(left_s, LOCK_POLL_INTERVAL_S_MIN + waits.queued / LOCK_POLLS_PER_S)
                 if left_s > 0 and await waits.acquire(permit, poll_s):
                     break
                 if poll_s == left_s:
                     is_beyond_limit = not waits.try_acquire(permit)
-                    return await send_with_wait(WAIT_S_MIN, self._limits.for_call(call))
+                    return await send_with_wait(LOCK_WAIT_S_MIN, self._limits.for_call(call))
             waits.force(permit)
-            return await send_with_wait(max(WAIT_S_MIN, wait_until_s - io.now_s()), None)
+            return await send_with_wait(max(LOCK_WAIT_S_MIN, wait_until_s - io.now_s()), None)
         except WaitTimeout as error:
             place = None if is_beyond_limit else error.place
             if place is not None and place.kept_for is not msgspec.UNSET:
@@ -392,11 +395,11 @@ async def send_with_retries(
     endpoints: Endpoints,
     call: Call[T],
     deadline_s: float,
-    attempt_s: float = ATTEMPT_S,
+    attempt_s: float = ATTEMPT_TIMEOUT_S_DEFAULT,
     *,
     once: bool = False,
-    limit: Limit | None = None,
-    send: Send | None = None,
+    limit: ConcurrencyLimit | None = None,
+    send: SendAttempt | None = None,
 ) -> CallResult[T]:
     """Send a call to each endpoint in turn, with backoff, until its outcome is definite.
 
@@ -444,7 +447,7 @@ class _Attempts(Generic[T]):
     def __init__(
         self,
         io: Io,
-        send: Send,
+        send: SendAttempt,
         endpoints: Endpoints,
         call: Call[T],
         deadline_s: float,
@@ -462,7 +465,7 @@ class _Attempts(Generic[T]):
         self._wait_s = call.wait_s
         self.until_s = self._started_s + deadline_s + call.wait_s
         self._deadline_s = deadline_s
-        self._last_s = min(LAST_S, deadline_s * LAST_ATTEMPT_SHARE)
+        self._last_s = min(LAST_ATTEMPT_RESERVE_S_MAX, deadline_s * LAST_ATTEMPT_DEADLINE_FRACTION)
         self._first_pause_s = float("inf")
         self._attempts = 0
         self._internal_errors = 0
@@ -482,9 +485,11 @@ class _Attempts(Generic[T]):
         """Whether every endpoint gave a refusal that a retry would not change."""
         return len(self._refused_permanently) == len(self._endpoints)
 
-    async def queue(self, limit: Limit, permit: Permit) -> None:
+    async def queue(self, limit: ConcurrencyLimit, permit: Permit) -> None:
         """Wait for a slot of ``limit``; give up when too little time is left for an attempt."""
-        needed_s = self._wait_s + min(self._attempt_s, self._deadline_s * SEND_RESERVE_SHARE)
+        needed_s = self._wait_s + min(
+            self._attempt_s, self._deadline_s * DEADLINE_FRACTION_RESERVED_FOR_SENDING
+        )
         left_s = self.until_s - self._io.now_s() - needed_s
         if not await limit.acquire(permit, left_s, first=self._attempts > 0):
             why = f"{limit.size} other requests of its kind were in flight, which is the limit"
@@ -502,7 +507,7 @@ class _Attempts(Generic[T]):
         if self._attempts and not self._uncertain and self._wait_s:
             # No node has received the request, so it is safe to shorten its wait to the time that
             # is left.
-            self._call = self._call.shortened(max(WAIT_S_MIN, wait_left_s))
+            self._call = self._call.shortened(max(LOCK_WAIT_S_MIN, wait_left_s))
         self._attempts += 1
         # A retry may restart the wait at the node, and is then answered only after the full wait.
         extra_wait_s = self._wait_s if self._uncertain else wait_left_s
@@ -548,7 +553,7 @@ class _Attempts(Generic[T]):
         if left_s < BACKOFF_S_FLOOR:
             self.give_up()
         self._first_pause_s = min(self._first_pause_s, now_s)
-        if is_for_lock and now_s - self._first_pause_s >= OUTAGE_S:
+        if is_for_lock and now_s - self._first_pause_s >= OUTAGE_WARNING_DELAY_S:
             self._endpoints.note_outage(now_s, self._describe_failures())
         wanted_s = max(seconds, self._retry_after_s or 0.0)
         self._retry_after_s = None
@@ -558,13 +563,13 @@ class _Attempts(Generic[T]):
     def give_up(self) -> NoReturn:
         """Stop retrying, and raise the error that the attempts so far justify."""
         took_s = self._io.now_s() - self._started_s
-        took = f" after {took_s:.1f} s" if took_s >= DURATION_SHOWN_S_MIN else ""
+        took = f" after {took_s:.1f} s" if took_s >= DURATION_IN_ERROR_MESSAGE_S_MIN else ""
         causes = self._describe_failures()
         known = self._last, self._attempts, self._silences.values()
         if self._uncertain and self._call.writes:
             detail = f"no definite response{took}, so it may have been done ({causes})"
             raise OutcomeUnknown(detail, *known)
-        if self._last is not None and self._is_refusal(self._last):
+        if self._last is not None and self._should_raise_refusal(self._last):
             raise make_error(self._last)
         if self._denials:
             raise make_error(self._denials[-1])
@@ -584,7 +589,7 @@ class _Attempts(Generic[T]):
                     require_empty_success(response)
                 value = self._call.decode(response.body)
             except (msgspec.MsgspecError, ValueError) as error:
-                self._last = foreign_refusal(response)
+                self._last = describe_non_gorilla_response(response)
                 self._record_uncertain(endpoint, f"{self._last.detail} ({error})")
                 return None
             self._endpoints.mark_good(endpoint)
@@ -593,7 +598,7 @@ class _Attempts(Generic[T]):
         refusal = parse_refusal(response)
         if refusal is not None and self._call.feature is not None:
             refusal = explain_missing_feature(self._call.feature, endpoint, refusal)
-        self._last = refusal or foreign_refusal(response)
+        self._last = refusal or describe_non_gorilla_response(response)
         if self._drop_key_if_table_full(self._last):
             return None
         self._note_retry_after(self._last)
@@ -614,7 +619,11 @@ class _Attempts(Generic[T]):
     def _drop_key_if_table_full(self, refusal: Refusal) -> bool:
         """Drop the call's key if only the key table is full; return whether it was dropped."""
         bound = refusal.problem.bound if refusal.problem is not None else None
-        if self._uncertain or self._call.retryable_without_key is None or bound not in KEY_BOUNDS:
+        if (
+            self._uncertain
+            or self._call.retryable_without_key is None
+            or bound not in IDEMPOTENCY_KEY_QUOTAS
+        ):
             return False
         if not self._endpoints.omits_keys(self._io.now_s()):
             log.warning(
@@ -657,30 +666,30 @@ class _Attempts(Generic[T]):
         self.is_throttled = True
         self._failure_causes[endpoint] = format_refusal(refusal)
         left_s = self.until_s - self._io.now_s() - self._last_s
-        is_permanent = refusal.problem is not None and refusal.problem.bound in PERMANENT_BOUNDS
+        is_permanent = refusal.problem is not None and refusal.problem.bound in NON_RETRYABLE_QUOTAS
         if is_permanent or (refusal.retry_after_s or 0.0) > left_s:
             self.give_up()
 
-    def _handle_denial(self, endpoint: str, refusal: Refusal) -> None:
+    def _handle_unauthenticated(self, endpoint: str, refusal: Refusal) -> None:
         """Handle a 401: try another node, unless enough nodes have rejected the credential."""
         self._record_failure(endpoint, format_refusal(refusal))
         self._denials.append(refusal)
-        if len(self._denials) >= max(DENIALS_MIN, len(self._endpoints)):
+        if len(self._denials) >= max(AUTH_FAILURES_BEFORE_GIVING_UP, len(self._endpoints)):
             self.give_up()
         # Some load balancers choose a node only for a new connection.
-        added = {"Connection": "close", DENIALS_HEADER: str(len(self._denials))}
+        added = {"Connection": "close", AUTH_FAILURE_COUNT_HEADER: str(len(self._denials))}
         self._call = replace(self._call, headers={**(self._call.headers or {}), **added})
 
     def _handle_refusal(self, endpoint: str, refusal: Refusal) -> None:
         if refusal.code == ProblemCode.UNAUTHENTICATED:
-            self._handle_denial(endpoint, refusal)
+            self._handle_unauthenticated(endpoint, refusal)
             return
         if refusal.code == ProblemCode.WAIT_REPLACED and self._late:
             # An abandoned earlier attempt of this call arrived late and replaced the wait: retry.
             self._late -= 1
             self._record_failure(endpoint, format_refusal(refusal))
             return
-        if refusal.code == UNEXPECTED:
+        if refusal.code == UNEXPECTED_RESPONSE_CODE:
             # A server other than Gorilla is at that address: try the other endpoints, unless all
             # are foreign.
             self._foreign_endpoints.add(endpoint)
@@ -698,11 +707,11 @@ class _Attempts(Generic[T]):
         if self._call.key is None:
             return False
         by_policy = refusal.problem is not None and bool(refusal.problem.policy)
-        return refusal.code in STORED_REFUSALS or (
+        return refusal.code in REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY or (
             refusal.code == ProblemCode.FORBIDDEN and by_policy
         )
 
-    def _is_refusal(self, refusal: Refusal) -> bool:
+    def _should_raise_refusal(self, refusal: Refusal) -> bool:
         """Return whether giving up should raise this refusal, rather than ``Unavailable``."""
         return refusal.status == 429 or refusal.code == ProblemCode.INTERNAL  # noqa: PLR2004
 
@@ -723,7 +732,7 @@ class ResponseTimes:
 
     def time_needed_s(self, endpoints: Iterable[str]) -> float:
         """Return the minimum time that an attempt needs at the fastest of ``endpoints``."""
-        return RESPONSE_TIME_FACTOR * min(
+        return RESPONSE_TIME_SAFETY_FACTOR * min(
             self._least_s.get(endpoint, 0.0) for endpoint in endpoints
         )
 

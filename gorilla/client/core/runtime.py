@@ -17,10 +17,10 @@ from gorilla.client.calls import Call
 from gorilla.client.core.cleanup import Cleanup
 from gorilla.client.core.hold import HoldRegistry
 from gorilla.client.core.keeper import Keeper
-from gorilla.client.core.owners import Owners, Registry
+from gorilla.client.core.owners import OwnerNameGenerator, Registry
 from gorilla.client.core.ports import Io
 from gorilla.client.core.retry import Endpoints, Requester
-from gorilla.client.errors import wrong_type
+from gorilla.client.errors import make_type_error
 from gorilla.client.settings import ClientSettings, default_client_name
 
 
@@ -35,7 +35,7 @@ class Transport(Protocol):
 T = TypeVar("T", bound=Transport)
 V = TypeVar("V")
 
-Watch = Callable[[float], AbstractContextManager[object]]
+CallWrapper = Callable[[float], AbstractContextManager[object]]
 
 
 class Runtime(Generic[T]):
@@ -46,8 +46,8 @@ class Runtime(Generic[T]):
         settings: ClientSettings,
         transport: T,
         io: Io,
-        watch: Watch,
-        owners: Owners,
+        watch: CallWrapper,
+        owners: OwnerNameGenerator,
         make_keeper: Callable[[Requester], Keeper],
         cleanup: Cleanup,
     ) -> None:
@@ -59,15 +59,17 @@ class Runtime(Generic[T]):
         """The runtime that replaces this one, by process id."""
 
 
-MakeRuntime = Callable[[ClientSettings, str, Watch], Runtime[T]]
+RuntimeFactory = Callable[[ClientSettings, str, CallWrapper], Runtime[T]]
 """A factory for a ``Runtime``; it takes the settings, the prefix of owner names, and the client's
 hook that wraps each call."""
 
 
-class Runtimes(Generic[T]):
+class RuntimeProvider(Generic[T]):
     """Provides a client's current runtime; a fork or a closed event loop starts a new one."""
 
-    def __init__(self, settings: ClientSettings, make: MakeRuntime[T], watch: Watch) -> None:
+    def __init__(
+        self, settings: ClientSettings, make: RuntimeFactory[T], watch: CallWrapper
+    ) -> None:
         is_named = settings.name != default_client_name()
         self._make: Callable[[], Runtime[T]] = lambda: make(
             settings, settings.name if is_named else default_client_name(), watch
@@ -95,15 +97,15 @@ class Runtimes(Generic[T]):
 class ClientBase(Generic[T]):
     """The base class of ``Client`` and ``AsyncClient``."""
 
-    _watch: Watch = nullcontext
+    _watch: CallWrapper = nullcontext
     """For subclasses: takes a call's wait (seconds), and returns a context manager to wrap the
     call."""
 
-    def __init__(self, settings: ClientSettings, make_runtime: MakeRuntime[T]) -> None:
+    def __init__(self, settings: ClientSettings, make_runtime: RuntimeFactory[T]) -> None:
         if not isinstance(settings, ClientSettings):
-            raise wrong_type("settings", "a ClientSettings", settings)
+            raise make_type_error("settings", "a ClientSettings", settings)
         self._settings = settings
-        self._runtimes = Runtimes(settings, make_runtime, self._watch)
+        self._runtimes = RuntimeProvider(settings, make_runtime, self._watch)
 
     @property
     def _io(self) -> T:

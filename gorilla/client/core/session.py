@@ -13,7 +13,7 @@ from typing_extensions import override
 from gorilla import keep_old_names
 from gorilla.client.calls import sessions
 from gorilla.client.core.acquire import Acquisition
-from gorilla.client.core.cleanup import CLEANUP_S, undo
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, undo_interrupted_call
 from gorilla.client.core.extension import (
     ATTEMPTS_PER_LEASE,
     DEADLINE_S_MIN,
@@ -25,10 +25,10 @@ from gorilla.client.core.hold import Callbacks, EndReason, HoldBase, HoldRegistr
 from gorilla.client.core.holder import HolderBase
 from gorilla.client.core.keeper import Keeper
 from gorilla.client.core.lease import Hold
-from gorilla.client.core.owners import Owners
+from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtimes
-from gorilla.client.errors import GorillaError, LockLost, wrong_type
+from gorilla.client.core.runtime import RuntimeProvider
+from gorilla.client.errors import GorillaError, LockLost, make_type_error
 
 if TYPE_CHECKING:
     from gorilla.wire.sessions import SessionBody
@@ -45,7 +45,7 @@ class SessionSpec(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if not isinstance(self.ttl_s, int | float):
-            raise wrong_type("ttl", "a number of seconds", self.ttl_s)
+            raise make_type_error("ttl", "a number of seconds", self.ttl_s)
         if not (isfinite(self.ttl_s) and self.ttl_s > 0):
             raise ValueError("ttl: must be more than 0 seconds")
 
@@ -63,10 +63,10 @@ async def open_session(acquisition: Acquisition, spec: SessionSpec, owner: str) 
 
     async def end(opened: "SessionBody") -> None:
         await requester.request(
-            sessions.end(opened.id), deadline_s=CLEANUP_S, attempt_s=CLEANUP_S / 2
+            sessions.end(opened.id), deadline_s=CLEANUP_TIMEOUT_S, attempt_s=CLEANUP_TIMEOUT_S / 2
         )
 
-    acquisition.undo = partial(undo, requester, [call], end)
+    acquisition.undo = partial(undo_interrupted_call, requester, [call], end)
     result = await requester.request(call)
     body = result.value
     hold = Hold(
@@ -138,7 +138,7 @@ class SessionBase(HoldBase):
 
         A policy may have given a lock its own expiry, or the lock may have been force-released.
         """
-        locks = [hold for hold in self._held_locks() if hold._is_kept_by_session]
+        locks = [hold for hold in self._held_locks() if hold._is_kept_alive_by_session]
         if not locks:
             return
         # Give up at the next heartbeat, after which the locks are checked again.
@@ -155,21 +155,21 @@ class SessionBase(HoldBase):
             return
         timeouts_s = lock_timeouts(state.value)
         for hold in locks:
-            hold._confirm_by_session(timeouts_s, state.sent_s)
+            hold._confirm_lease_from_session(timeouts_s, state.sent_s)
 
     @override
-    def _end_as(self, how: EndReason) -> Extension:
+    def _stop_and_unregister(self, how: EndReason) -> Extension:
         if self.lost is None:
             # These locks end with the session, as the program intends, so no loss is reported.
             for hold in self._held_locks():
-                if hold._is_kept_by_session:
+                if hold._is_kept_alive_by_session:
                     self._keeper.remove(hold._kept)
-        return super()._end_as(how)
+        return super()._stop_and_unregister(how)
 
     @override
     async def _propagate_loss(self, error: LockLost) -> None:
         for hold in self._held_locks():
-            hold._request_review()
+            hold._report_loss_or_reschedule()
 
 
 S = TypeVar("S", bound=SessionBase)
@@ -181,32 +181,32 @@ class SessionHolder(HolderBase[S]):
     def __init__(
         self,
         asker: Requester,
-        owners: Owners,
+        owners: OwnerNameGenerator,
         registered: HoldRegistry,
         wanted: SessionSpec,
         on_lost: OnLost | None,
-        runtimes: Runtimes[Any] | None = None,
+        runtimes: RuntimeProvider[Any] | None = None,
     ) -> None:
         # The parameter names are those of earlier releases, for compatibility.
         super().__init__(asker, owners, registered, runtimes, is_exclusive=False)
         if on_lost is not None and not callable(on_lost):
-            raise wrong_type("on_lost", "a function", on_lost)
+            raise make_type_error("on_lost", "a function", on_lost)
         self._spec = wanted
         self._callbacks = Callbacks(on_lost)
 
     @abstractmethod
-    def _held_type(self) -> type[S]:
+    def _hold_class(self) -> type[S]:
         """Return the class of the sessions that the program gets."""
 
     @override
-    async def _begin(self, acquisition: Acquisition) -> S:
+    async def _acquire_and_register(self, acquisition: Acquisition) -> S:
         spec, registry = self._spec, acquisition.registry
         owner = spec.owner or registry.owners.current()
         extension = await open_session(acquisition, spec, owner)
-        held = acquisition.held = self._held_type()(
+        held = acquisition.held = self._hold_class()(
             extension, spec, owner, registry.keeper, registry, self._callbacks
         )
-        await held._begin()
+        await held._register_and_schedule()
         return held
 
 

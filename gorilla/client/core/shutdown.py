@@ -6,16 +6,16 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from gorilla import keep_old_names
-from gorilla.client.core.cleanup import CLEANUP_S, is_interruption
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, is_interruption
 from gorilla.client.core.extension import (
     ATTEMPTS_PER_LEASE,
+    MUTEX_POLL_INTERVAL_S,
     PENDING_EXTENSION_WAIT_S,
-    POLL_S,
-    RELEASE_S,
+    RELEASE_TIMEOUT_S,
     Extension,
 )
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
-from gorilla.client.core.keeper import SINGLE_CALLS_MAX
+from gorilla.client.core.keeper import UNBATCHED_CALLS_IN_FLIGHT_MAX
 from gorilla.client.core.retry import Requester
 from gorilla.client.errors import (
     ClosedError,
@@ -30,12 +30,12 @@ from gorilla.client.log import log
 if TYPE_CHECKING:
     from gorilla.client.calls import Call
 
-ACQUIRE_WAIT_S: Final = CLEANUP_S + 0.5
+PENDING_ACQUIRES_TIMEOUT_S: Final = CLEANUP_TIMEOUT_S + 0.5
 """Maximum wait for acquire calls that are in flight (seconds)."""
 
-RELEASE_ALL_S: Final = 2 * RELEASE_S
-RELEASE_PER_HOLD_S: Final = 0.002
-"""Seconds that each hold adds to ``RELEASE_ALL_S``, the time limit for all releases together."""
+RELEASE_ALL_TIMEOUT_S: Final = 2 * RELEASE_TIMEOUT_S
+RELEASE_TIMEOUT_PER_HOLD_S: Final = 0.002
+"""Seconds that each hold adds to ``RELEASE_ALL_TIMEOUT_S``, the time limit for all releases."""
 
 
 async def release_all(requester: Requester, registry: HoldRegistry) -> None:
@@ -57,10 +57,10 @@ async def release_all(requester: Requester, registry: HoldRegistry) -> None:
 
 async def _wait_for_acquires(requester: Requester, registry: HoldRegistry) -> None:
     # An acquire in flight can't be stopped, but finishes within one attempt.
-    until_s = requester.now_s() + ACQUIRE_WAIT_S
+    until_s = requester.now_s() + PENDING_ACQUIRES_TIMEOUT_S
     try:
         while registry.is_acquiring and requester.now_s() < until_s:
-            await requester.pause(POLL_S)
+            await requester.pause(MUTEX_POLL_INTERVAL_S)
     except ClosedError:
         log.debug("the client was already closed: what it requested expires")
     await registry.cleanup.wait()
@@ -72,9 +72,9 @@ class _BulkRelease:
     def __init__(self, requester: Requester, registry: HoldRegistry) -> None:
         self._requester = requester
         self._registry = registry
-        self._silence_s_max = RELEASE_S
+        self._silence_s_max = RELEASE_TIMEOUT_S
         self._answered_s = requester.now_s()
-        self._until_s = self._answered_s + RELEASE_ALL_S
+        self._until_s = self._answered_s + RELEASE_ALL_TIMEOUT_S
         self._pending: dict[Extension, Call[None] | None] = {}
         """The unreleased holds, each with its release call, or None if no batch has included that
         call yet."""
@@ -84,25 +84,25 @@ class _BulkRelease:
         return min(self._answered_s + self._silence_s_max, self._until_s) - self._requester.now_s()
 
     async def run(self, holds: Sequence[HoldBase]) -> None:
-        self._until_s += RELEASE_PER_HOLD_S * len(holds)
+        self._until_s += RELEASE_TIMEOUT_PER_HOLD_S * len(holds)
         is_late = self._left_s <= 0
         try:
             for held in holds:
                 if (lost := held.lost) is not None:
                     log.debug("%s was lost before its client was closed: %s", held.resource, lost)
-                    held._end_as(EndReason.RELEASED)
+                    held._stop_and_unregister(EndReason.RELEASED)
                 elif is_late:
                     log.warning(
                         "%s was still held when its client was closed: it expires", held.resource
                     )
-                    held._end_as(EndReason.CLOSED)
-                elif not held._is_over:
-                    self._pending[held._end_as(EndReason.RELEASED)] = None
+                    held._stop_and_unregister(EndReason.CLOSED)
+                elif not held._is_lost_or_released:
+                    self._pending[held._stop_and_unregister(EndReason.RELEASED)] = None
             await self._release_pending()
         except BaseException as error:
             if is_interruption(error):
                 # Nothing else would release the pending holds now.
-                self._silence_s_max, self._answered_s = CLEANUP_S, self._requester.now_s()
+                self._silence_s_max, self._answered_s = CLEANUP_TIMEOUT_S, self._requester.now_s()
                 self._registry.cleanup.start(self._release_pending(), frozenset())
             raise
 
@@ -115,7 +115,9 @@ class _BulkRelease:
             while queue:
                 await self._send_single_call(queue.popleft())
 
-        await self._registry.keeper.gather([send_single_calls] * min(len(queue), SINGLE_CALLS_MAX))
+        await self._registry.keeper.gather(
+            [send_single_calls] * min(len(queue), UNBATCHED_CALLS_IN_FLIGHT_MAX)
+        )
 
     async def _send_batches(self) -> None:
         queue = deque(one for one in self._pending if one.kind.fits_batch)
@@ -135,7 +137,7 @@ class _BulkRelease:
                 call or self._release_call(one) for one, call in zip(some, extensions, strict=True)
             ]
             timeout_s = min(requester.settings.attempt_s, self._silence_s_max / 2, self._left_s)
-            outcomes = await batches.send(calls, max(POLL_S, timeout_s))
+            outcomes = await batches.send(calls, max(MUTEX_POLL_INTERVAL_S, timeout_s))
             queue.extend(some[len(outcomes) :])
             failure = None
             for one, extension, outcome in zip(some, extensions, outcomes, strict=False):

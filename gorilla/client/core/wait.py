@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call, locks
-from gorilla.client.core.retry import WAIT_S_MIN, CallResult, Requester
+from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
 from gorilla.client.errors import (
     GorillaError,
     InvalidRequest,
@@ -29,9 +29,9 @@ from gorilla.client.errors import (
 from gorilla.client.outer_holds import (
     HeldOutside,
     OuterHold,
-    exported_token,
     filter_holds,
     outer_holds,
+    read_exported_lock_token,
     refuse_if_blocked,
 )
 from gorilla.wire.fields import KEPT_PLACE_S_MAX
@@ -43,13 +43,13 @@ B = TypeVar("B", AcquireBody, AcquireAllBody, AcquireAnyBody)
 WAIT_S_MAX: Final = 300.0
 """Maximum wait of a request without ``keepPlace``: the cluster's default limit (seconds)."""
 
-PAUSE_S_MIN: Final = 0.1
-PAUSE_S_MAX: Final = 5.0
+OUTAGE_BACKOFF_S_MIN: Final = 0.1
+OUTAGE_BACKOFF_S_MAX: Final = 5.0
 """Maximum backoff in seconds between the calls of a wait during an outage."""
 
-KEEP_PLACE: Final = "keepPlace"
+KEEP_PLACE_FIELD: Final = "keepPlace"
 
-WAIT_ELAPSED_S: Final = 0.1
+WAIT_END_TOLERANCE_S: Final = 0.1
 """A wait with at most this many seconds left counts as elapsed."""
 
 LONG_POLL_S_MIN: Final = 1.0
@@ -105,9 +105,9 @@ class LongPolls:
         if not self._is_wait:
             return NO_WAIT
         if self._requester.endpoints.omits_keep_place(self._poll_started_s):
-            return LongPoll(max(WAIT_S_MIN, min(left_s, WAIT_S_MAX)))
+            return LongPoll(max(LOCK_WAIT_S_MIN, min(left_s, WAIT_S_MAX)))
         if left_s <= self._most_s:
-            return LongPoll(max(WAIT_S_MIN, left_s))
+            return LongPoll(max(LOCK_WAIT_S_MIN, left_s))
         return LongPoll(
             self._most_s, KEPT_PLACE_S_MAX, max(0.0, min(left_s, WAIT_S_MAX) - self._most_s)
         )
@@ -120,7 +120,7 @@ class LongPolls:
             Unavailable: None of the requests has taken effect.
 
         """
-        unknown, pause_s = None, PAUSE_S_MIN
+        unknown, pause_s = None, OUTAGE_BACKOFF_S_MIN
         while True:
             try:
                 return await request()
@@ -131,7 +131,7 @@ class LongPolls:
                     raise unknown or error from None
                 self._requester.endpoints.note_outage(now_s, str(error))
                 await self._requester.pause(min(pause_s, self.until_s - now_s))
-            pause_s = min(PAUSE_S_MAX, 2 * pause_s)
+            pause_s = min(OUTAGE_BACKOFF_S_MAX, 2 * pause_s)
 
     def continues_after(self, error: GorillaError) -> bool:
         """Return whether ``error`` ends only the current long poll, and not the whole wait."""
@@ -139,19 +139,19 @@ class LongPolls:
             self._lost += error.refusal.lost
             now_s = self._requester.now_s()
             took_s = now_s - self._poll_started_s
-            if took_s < self._slice.wait_s - WAIT_ELAPSED_S:
+            if took_s < self._slice.wait_s - WAIT_END_TOLERANCE_S:
                 # The cluster, or a policy, has a lower limit for waits.
                 self._most_s = min(self._most_s, max(LONG_POLL_S_MIN, took_s))
             # If the cluster still reserves this waiter's place in the queue, send one more long
             # poll without ``keepPlace`` to give it up.
-            return self.until_s - now_s > WAIT_ELAPSED_S or self._slice.keep_s > 0
+            return self.until_s - now_s > WAIT_END_TOLERANCE_S or self._slice.keep_s > 0
         if isinstance(error, WaitReplaced) and self._lost:
             # An abandoned attempt of an earlier long poll arrived late.
             self._lost -= 1
             return True
         if isinstance(error, InvalidRequest) and self._slice.keep_s:
             # If the error names the field, the node runs an earlier release that does not know it.
-            is_unknown = any(problem.field == KEEP_PLACE for problem in error.errors)
+            is_unknown = any(problem.field == KEEP_PLACE_FIELD for problem in error.errors)
             if is_unknown:
                 self._requester.endpoints.start_omitting_keep_place(self._poll_started_s)
             return is_unknown
@@ -204,7 +204,7 @@ async def refuse_endless_wait(
             ``is_any``, all of them.
 
     """
-    token, endless = exported_token(), []
+    token, endless = read_exported_lock_token(), []
     for name in resources:
         around = filter_holds([name], outer_holds())
         if token and not around:

@@ -27,8 +27,8 @@ from yarl import URL
 from gorilla.client.calls import Call
 from gorilla.client.core import clock
 from gorilla.client.core.ports import (
-    BODY_BYTES_MAX,
-    CONNECT_S_MAX,
+    CONNECT_TIMEOUT_S,
+    RESPONSE_BODY_BYTES_MAX,
     HttpResponse,
     Io,
     NotSent,
@@ -41,15 +41,15 @@ from gorilla.client.core.ports import (
 from gorilla.client.errors import ClosedError, ForkedError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import (
-    CLOSED,
+    CLIENT_CLOSED_MESSAGE,
     HUNG_UP,
     IDLE_TIMEOUT_S,
     NODE_DEAD_MESSAGE,
-    READ_BYTES,
-    TOO_LARGE,
+    READ_CHUNK_BYTES,
+    RESPONSE_TOO_LARGE_MESSAGE,
     build_headers,
     describe_failure,
-    first_probe_s,
+    first_probe_delay_s,
     probe_until_dead,
     socket_options,
 )
@@ -57,7 +57,7 @@ from gorilla.client.transports.tls import TlsFiles
 
 T = TypeVar("T")
 
-_FAILURES: Final = (ClientError, OSError, TimeoutError, ValueError)
+_TRANSPORT_ERRORS: Final = (ClientError, OSError, TimeoutError, ValueError)
 
 
 class Attempt:
@@ -96,7 +96,7 @@ class AsyncIo(Io):
         self._closing = asyncio.Event()
         self._is_waiting_over = False
         self._waits: set[Attempt] = set()
-        self._probers: dict[str, _Prober] = {}
+        self._probers: dict[str, _LivenessProber] = {}
         self._streams: WeakSet[_AsyncStream] = WeakSet()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._sessions: dict[ssl.SSLContext | None, ClientSession] = {}
@@ -177,7 +177,7 @@ class AsyncIo(Io):
             return
         self._is_waiting_over = True
         for attempt in self._waits:
-            attempt.abort(CLOSED)
+            attempt.abort(CLIENT_CLOSED_MESSAGE)
 
     async def close(self) -> None:
         """Abort the requests in flight, and close all connections; safe to call repeatedly.
@@ -196,7 +196,7 @@ class AsyncIo(Io):
 
     def translate_error(self, attempt: Attempt, error: Exception) -> Exception:
         """Translate the error of a failed attempt into the exception to raise."""
-        if self._closing.is_set() or attempt.aborted == CLOSED:
+        if self._closing.is_set() or attempt.aborted == CLIENT_CLOSED_MESSAGE:
             return ClosedError()
         self._tls.reload()
         why = attempt.aborted or describe_failure(error, is_sent=attempt.is_sent)
@@ -215,7 +215,7 @@ class AsyncIo(Io):
                     self._waits.add(attempt)
                     if self._is_waiting_over:
                         raise ClosedError
-                if (probe_s := first_probe_s(call)) is not None:
+                if (probe_s := first_probe_delay_s(call)) is not None:
                     loop = asyncio.get_running_loop()
                     probing = loop.call_later(probe_s, self._start_probing, endpoint, attempt)
                 tls = self._tls.context() if endpoint.startswith("https:") else None
@@ -226,8 +226,8 @@ class AsyncIo(Io):
                     self._streams.add(stream)
                     return OpenedStream(HttpResponse(response.status, headers, b""), stream)
                 async with response:
-                    answer = HttpResponse(response.status, headers, await _read(response))
-        except _FAILURES as error:
+                    answer = HttpResponse(response.status, headers, await _read_body(response))
+        except _TRANSPORT_ERRORS as error:
             raise self.translate_error(attempt, error) from error
         finally:
             self._in_flight -= 1
@@ -244,7 +244,7 @@ class AsyncIo(Io):
         self, endpoint: str, call: Call[Any], attempt: Attempt, tls: ssl.SSLContext | None
     ) -> ClientResponse:
         if self._loop_end is None:
-            self._loop_end = self._until_loop_ends()
+            self._loop_end = self._close_at_loop_shutdown()
             await anext(self._loop_end)
         session = self._sessions.get(tls)
         if session is None:
@@ -261,7 +261,7 @@ class AsyncIo(Io):
     def _start_probing(self, endpoint: str, attempt: Attempt) -> None:
         prober = self._probers.get(endpoint)
         if prober is None or prober.task.done():
-            prober = self._probers[endpoint] = _Prober(self, endpoint)
+            prober = self._probers[endpoint] = _LivenessProber(self, endpoint)
         prober.attempts.add(attempt)
 
     async def _stop_probing_for(self, endpoint: str, attempt: Attempt) -> None:
@@ -277,7 +277,7 @@ class AsyncIo(Io):
         while self._sessions:
             await self._sessions.popitem()[1].close()
 
-    async def _until_loop_ends(self) -> AsyncGenerator[None, None]:
+    async def _close_at_loop_shutdown(self) -> AsyncGenerator[None, None]:
         """Close the connections at loop shutdown, when asyncio closes all async generators.
 
         Other generators may still be releasing their locks; the last request then closes the
@@ -291,7 +291,7 @@ class AsyncIo(Io):
                 await self._close_sessions()
 
 
-class _Prober:
+class _LivenessProber:
     """A task that checks one node's liveness while any long wait at that node is in flight."""
 
     def __init__(self, io: AsyncIo, endpoint: str) -> None:
@@ -338,7 +338,7 @@ class _AsyncStream(Stream):
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._response.content.readany()
-        except _FAILURES as error:
+        except _TRANSPORT_ERRORS as error:
             raise self._io.translate_error(self._attempt, error) from error
 
     @override
@@ -365,7 +365,7 @@ def _make_session(tls: ssl.SSLContext | None) -> ClientSession:
         connector=connector,
         cookie_jar=DummyCookieJar(),
         auto_decompress=False,
-        timeout=ClientTimeout(total=None, sock_connect=CONNECT_S_MAX),
+        timeout=ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S),
         trace_configs=[tracing],
     )
 
@@ -394,10 +394,10 @@ def _make_socket(
     return made
 
 
-async def _read(response: ClientResponse) -> bytes:
+async def _read_body(response: ClientResponse) -> bytes:
     body = bytearray()
-    while piece := await response.content.read(READ_BYTES):
+    while piece := await response.content.read(READ_CHUNK_BYTES):
         body += piece
-        if len(body) > BODY_BYTES_MAX:
-            raise OSError(TOO_LARGE)
+        if len(body) > RESPONSE_BODY_BYTES_MAX:
+            raise OSError(RESPONSE_TOO_LARGE_MESSAGE)
     return bytes(body)

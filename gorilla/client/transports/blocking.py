@@ -23,13 +23,13 @@ from gorilla.client.core.ports import (
 from gorilla.client.errors import ClosedError, ForkedError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import (
-    CLOSED,
+    CLIENT_CLOSED_MESSAGE,
+    HTTP_OK,
+    HTTP_UNAVAILABLE,
     NODE_DEAD_MESSAGE,
-    OK,
-    UNAVAILABLE,
     build_headers,
     describe_failure,
-    first_probe_s,
+    first_probe_delay_s,
     probe_until_dead,
     split_endpoint,
 )
@@ -42,7 +42,7 @@ from gorilla.client.transports.tls import TlsFiles
 POOLS_MAX: Final = 64
 """Maximum number of endpoints with a connection pool."""
 
-_FAILURES: Final = (OSError, ValueError)
+_TRANSPORT_ERRORS: Final = (OSError, ValueError)
 
 
 class Attempt:
@@ -106,7 +106,7 @@ class BlockingIo(Io):
         self._guard = threading.Lock()
         self._resolver = Resolver()
         self._pools: dict[str, Pool] = {}
-        self._probers: dict[str, _Prober] = {}
+        self._probers: dict[str, _LivenessProber] = {}
         self._attempts: set[Attempt] = set()
         self._streams: WeakSet[_BlockingStream] = WeakSet()
 
@@ -155,7 +155,7 @@ class BlockingIo(Io):
         self._is_waiting_over = True
         for attempt in self._attempts.copy():
             if attempt.is_waiting:
-                attempt.abort(CLOSED)
+                attempt.abort(CLIENT_CLOSED_MESSAGE)
 
     def close(self) -> None:
         """Abort the requests in flight, and close all connections; safe to call repeatedly.
@@ -166,17 +166,17 @@ class BlockingIo(Io):
             return
         self._closing.set()
         for attempt in self._attempts.copy():
-            attempt.abort(CLOSED)
+            attempt.abort(CLIENT_CLOSED_MESSAGE)
         with self._guard:
             streams, pools = list(self._streams), list(self._pools.values())
         for stream in streams:
-            stream.hang_up(CLOSED)
+            stream.hang_up(CLIENT_CLOSED_MESSAGE)
         for pool in pools:
             pool.close()
 
     def translate_error(self, attempt: Attempt, error: Exception) -> Exception:
         """Translate the error of a failed attempt into the exception to raise."""
-        if attempt.aborted == CLOSED:
+        if attempt.aborted == CLIENT_CLOSED_MESSAGE:
             return ClosedError()
         self._tls.reload()
         why = attempt.aborted or describe_failure(error, is_sent=attempt.is_sent)
@@ -196,7 +196,7 @@ class BlockingIo(Io):
             pool = self._pools.get(endpoint) or self._add_pool(endpoint)
             connection = self._send(pool, call, attempt, clock.now_s() + timeout_s)
             response = self._response(endpoint, call, attempt, connection)
-            if is_stream and response.status == OK:
+            if is_stream and response.status == HTTP_OK:
                 made = _BlockingStream(self, attempt, connection, response)
                 with self._guard:
                     self._streams.add(made)
@@ -208,11 +208,11 @@ class BlockingIo(Io):
             is_last = call.headers and call.headers.get("Connection") == "close"
             if is_last or not response.leaves_connection_usable:
                 connection.close()
-                if response.status == UNAVAILABLE:
+                if response.status == HTTP_UNAVAILABLE:
                     pool.demote_address(connection.address)
             else:
                 pool.put(connection)
-        except _FAILURES as error:
+        except _TRANSPORT_ERRORS as error:
             if connection is not None:
                 self._resolver.demote(connection.address)
             raise self.translate_error(attempt, error) from error
@@ -237,7 +237,7 @@ class BlockingIo(Io):
         self, endpoint: str, call: Call[Any], attempt: Attempt, connection: Connection
     ) -> Response:
         """Wait for the response head; during a long wait, abort if the node stops responding."""
-        probe_s = first_probe_s(call)
+        probe_s = first_probe_delay_s(call)
         if probe_s is None or connection.responds_within(probe_s):
             return connection.response()
         try:
@@ -252,7 +252,7 @@ class BlockingIo(Io):
             if prober is not None and not prober.is_over.is_set():
                 prober.attempts.add(attempt)
                 return
-            prober = self._probers[endpoint] = _Prober(attempt)
+            prober = self._probers[endpoint] = _LivenessProber(attempt)
             threading.Thread(
                 target=self._probe, args=(endpoint, prober), name="gorilla-watch", daemon=True
             ).start()
@@ -266,7 +266,7 @@ class BlockingIo(Io):
                     prober.is_over.set()
                     del self._probers[endpoint]
 
-    def _probe(self, endpoint: str, prober: "_Prober") -> None:
+    def _probe(self, endpoint: str, prober: "_LivenessProber") -> None:
         with contextlib.suppress(ClosedError):
             run_now(probe_until_dead(self, endpoint, prober.pause))
             with self._guard:
@@ -283,7 +283,7 @@ class BlockingIo(Io):
         return pool
 
 
-class _Prober:
+class _LivenessProber:
     """Tracks the long waits at one node; a thread probes its liveness while any remain."""
 
     def __init__(self, first: Attempt) -> None:
@@ -314,7 +314,7 @@ class _BlockingStream(Stream):
             with self._reading:
                 self._connection.set_deadline(clock.now_s() + timeout_s)
                 return self._response.read_some()
-        except _FAILURES as error:
+        except _TRANSPORT_ERRORS as error:
             raise self._io.translate_error(self._attempt, error) from error
         finally:
             if self._attempt.aborted is not None:

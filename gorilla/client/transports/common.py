@@ -9,18 +9,18 @@ from typing import Any, Final, NamedTuple
 
 from gorilla import __version__, keep_old_names
 from gorilla.client.calls import Call
-from gorilla.client.core.ports import BODY_BYTES_MAX, AttemptFailed, Io
+from gorilla.client.core.ports import RESPONSE_BODY_BYTES_MAX, AttemptFailed, Io
 from gorilla.client.errors import Silence
-from gorilla.client.outer_holds import outer_headers
+from gorilla.client.outer_holds import build_outer_holds_header
 from gorilla.client.settings import ClientSettings, split_simple_url
-from gorilla.wire.idempotency import HEADER
+from gorilla.wire.idempotency import IDEMPOTENCY_KEY_HEADER
 
-PROBED_WAIT_S: Final = 10.0
+LIVENESS_PROBE_WAIT_THRESHOLD_S: Final = 10.0
 """A node's liveness is probed during waits longer than this many seconds."""
 
-PROBE_EVERY_S: Final = 5.0
-PROBE_AGAIN_S: Final = 1.0
-PROBE_S: Final = 3.0
+PROBE_INTERVAL_S: Final = 5.0
+PROBE_RETRY_DELAY_S: Final = 1.0
+PROBE_TIMEOUT_S: Final = 3.0
 FAILED_PROBES_MAX: Final = 2
 """Number of consecutive failed probes after which a node counts as dead."""
 
@@ -29,21 +29,21 @@ IDLE_TIMEOUT_S: Final = 45.0
 
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
-OK: Final = 200
-UNAUTHORIZED: Final = 401
-UNAVAILABLE: Final = 503
+HTTP_OK: Final = 200
+HTTP_UNAUTHORIZED: Final = 401
+HTTP_UNAVAILABLE: Final = 503
 
-READ_BYTES: Final = 64 * 1024
+READ_CHUNK_BYTES: Final = 64 * 1024
 
-CLOSED: Final = "the client was closed"
+CLIENT_CLOSED_MESSAGE: Final = "the client was closed"
 NODE_DEAD_MESSAGE: Final = "the node stopped responding while the request waited there"
 HUNG_UP: Final = Silence.HUNG_UP  # the name in 0.1.0 and 0.2.0
-TOO_LARGE: Final = f"the response has more than {BODY_BYTES_MAX} bytes"
+RESPONSE_TOO_LARGE_MESSAGE: Final = f"the response has more than {RESPONSE_BODY_BYTES_MAX} bytes"
 
 _USER_AGENT: Final = f"gorilla-client/{__version__}"
 _NO_TLS_SSL_REASONS: Final = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"})
 _CA_FILE_ADVICE: Final = ", so set GORILLA_CA_FILE (ca_file) to the certificate of its CA"
-_REMEDIES: Final = {
+_CERTIFICATE_ERROR_ADVICE: Final = {
     "self-signed": _CA_FILE_ADVICE,
     "self signed": _CA_FILE_ADVICE,
     "local issuer": _CA_FILE_ADVICE,
@@ -90,14 +90,14 @@ def build_headers(settings: ClientSettings, call: Call[Any]) -> dict[str, str]:
     if call.body is not None:
         headers["Content-Type"] = "application/json"
     if call.key is not None:
-        headers[HEADER] = call.key
+        headers[IDEMPOTENCY_KEY_HEADER] = call.key
     if call.waiter is not None:
-        headers.update(outer_headers())
-    add_trace(headers)
+        headers.update(build_outer_holds_header())
+    add_trace_headers(headers)
     return headers
 
 
-def add_trace(headers: dict[str, str]) -> None:
+def add_trace_headers(headers: dict[str, str]) -> None:
     """Add the active span of the program to ``headers``, if there is one (W3C Trace Context).
 
     OpenTelemetry is never imported here: a program without it has no span.
@@ -129,9 +129,9 @@ def socket_options() -> list[tuple[int, int, int]]:
     return options
 
 
-def first_probe_s(call: Call[Any]) -> float | None:
+def first_probe_delay_s(call: Call[Any]) -> float | None:
     """Return the seconds until the node's first liveness probe, or None if none is needed."""
-    return PROBE_EVERY_S if call.wait_s > PROBED_WAIT_S else None
+    return PROBE_INTERVAL_S if call.wait_s > LIVENESS_PROBE_WAIT_THRESHOLD_S else None
 
 
 async def probe_until_dead(
@@ -147,14 +147,14 @@ async def probe_until_dead(
     failed = 0
     while True:
         try:
-            await io.send(endpoint, health(), PROBE_S)
+            await io.send(endpoint, health(), PROBE_TIMEOUT_S)
         except AttemptFailed:
             failed += 1
             if failed >= FAILED_PROBES_MAX:
                 return
         else:
             failed = 0
-        await pause(PROBE_AGAIN_S if failed else PROBE_EVERY_S)
+        await pause(PROBE_RETRY_DELAY_S if failed else PROBE_INTERVAL_S)
 
 
 def describe_failure(error: BaseException, *, is_sent: bool) -> str:
@@ -183,7 +183,9 @@ def _describe_system_error(cause: BaseException) -> str | None:
         # Subclasses in libraries may lack these attributes.
         refused, reason = getattr(cause, "verify_message", ""), getattr(cause, "reason", "")
         if refused:
-            remedy = next((text for word, text in _REMEDIES.items() if word in refused), "")
+            remedy = next(
+                (text for word, text in _CERTIFICATE_ERROR_ADVICE.items() if word in refused), ""
+            )
             return f"its certificate was rejected: {refused.rstrip('.')}{remedy}"
         if reason in _NO_TLS_SSL_REASONS:
             return "it does not speak TLS, so use http://, or give the node a certificate"

@@ -11,8 +11,13 @@ from weakref import finalize
 
 from gorilla import keep_old_names
 from gorilla.client.core import clock
-from gorilla.client.core.ports import CONNECT_S_MAX
-from gorilla.client.transports.common import IDLE_TIMEOUT_S, READ_BYTES, EndpointUrl, socket_options
+from gorilla.client.core.ports import CONNECT_TIMEOUT_S
+from gorilla.client.transports.common import (
+    IDLE_TIMEOUT_S,
+    READ_CHUNK_BYTES,
+    EndpointUrl,
+    socket_options,
+)
 from gorilla.client.transports.dns import Resolver, connect
 from gorilla.client.transports.http1 import Response, encode_request, format_host_header
 
@@ -51,7 +56,7 @@ class Connection:
         self, method: str, target: str, body: bytes | None, headers: Mapping[str, str]
     ) -> bytes:
         """Encode a request and set the timeout: the steps that can fail before any byte is sent."""
-        self._socket.settimeout(_left_s(self._until_s))
+        self._socket.settimeout(_time_until_deadline_s(self._until_s))
         return encode_request(method, target, self._host, headers, body)
 
     def send(self, request: bytes) -> None:
@@ -62,9 +67,9 @@ class Connection:
 
     def responds_within(self, seconds: float) -> bool:
         """Return whether the response begins, or the connection closes, within ``seconds``."""
-        self._socket.settimeout(min(seconds, _left_s(self._until_s)))
+        self._socket.settimeout(min(seconds, _time_until_deadline_s(self._until_s)))
         try:
-            self._unread = self._socket.recv(READ_BYTES)
+            self._unread = self._socket.recv(READ_CHUNK_BYTES)
         except TimeoutError as error:
             if error.errno is not None:  # the kernel dropped the connection
                 raise
@@ -77,8 +82,8 @@ class Connection:
         return Response(self._receive, received)
 
     def _receive(self) -> bytes:
-        self._socket.settimeout(_left_s(self._until_s))
-        return self._socket.recv(READ_BYTES)
+        self._socket.settimeout(_time_until_deadline_s(self._until_s))
+        return self._socket.recv(READ_CHUNK_BYTES)
 
     def mark_idle(self) -> None:
         """Record that the connection is idle from now on."""
@@ -94,7 +99,7 @@ class Connection:
         except BlockingIOError:
             return False
         except OSError as error:
-            return self.tls is None or not _is_want_read(error)
+            return self.tls is None or not _is_ssl_want_read(error)
         return True
 
     def shut_down(self) -> None:
@@ -166,11 +171,11 @@ class Pool:
 
     def _connect(self, tls: "SSLContext | None", until_s: float) -> Connection:
         url = self.url
-        timeout_s = min(CONNECT_S_MAX, _left_s(until_s))
+        timeout_s = min(CONNECT_TIMEOUT_S, _time_until_deadline_s(until_s))
         raw = connect(self._resolver, url.host, url.port, socket_options(), timeout_s)
         try:
             if tls is not None:
-                raw.settimeout(min(CONNECT_S_MAX, _left_s(until_s)))
+                raw.settimeout(min(CONNECT_TIMEOUT_S, _time_until_deadline_s(until_s)))
                 name = url.host.rstrip(".").partition("%")[0]  # the form that certificates use
                 raw = tls.wrap_socket(raw, server_hostname=name, do_handshake_on_connect=False)
                 raw.do_handshake()
@@ -180,7 +185,7 @@ class Pool:
             raise
 
 
-def _is_want_read(error: OSError) -> bool:
+def _is_ssl_want_read(error: OSError) -> bool:
     from ssl import SSLWantReadError  # noqa: PLC0415  only with TLS
 
     return isinstance(error, SSLWantReadError)
@@ -198,7 +203,7 @@ def _close_all(idle: deque[Connection]) -> None:
         connection.close()
 
 
-def _left_s(until_s: float) -> float:
+def _time_until_deadline_s(until_s: float) -> float:
     left_s = until_s - clock.now_s()
     if left_s <= 0:
         raise TimeoutError("the attempt took too long")

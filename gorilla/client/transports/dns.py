@@ -14,14 +14,14 @@ from gorilla import keep_old_names
 from gorilla.client.core import clock
 from gorilla.client.transports.latches import Latch
 
-CONNECT_S_MIN: Final = 0.001
+CONNECT_TIMEOUT_S_MIN: Final = 0.001
 DEMOTED_ADDRESSES_MAX: Final = 64
 """Maximum number of failed addresses that are remembered."""
 
 Address = tuple[
     socket.AddressFamily, socket.SocketKind, int, str, tuple[str, int] | tuple[str, int, int, int]
 ]
-Option = tuple[int, int, int | bytes]
+SocketOption = tuple[int, int, int | bytes]
 
 
 class _Lookup:
@@ -99,7 +99,7 @@ class Resolver:
 
 
 def connect(
-    resolver: Resolver, host: str, port: int, options: Sequence[Option], timeout_s: float
+    resolver: Resolver, host: str, port: int, options: Sequence[SocketOption], timeout_s: float
 ) -> socket.socket:
     """Connect to a host, at the first of its addresses that accepts the connection.
 
@@ -113,13 +113,15 @@ def connect(
     for number, address in enumerate(addresses):
         left_s = (until_s - clock.now_s()) / (len(addresses) - number)
         try:
-            return _connect_to(address, options, max(CONNECT_S_MIN, left_s))
+            return _connect_to(address, options, max(CONNECT_TIMEOUT_S_MIN, left_s))
         except OSError as error:
             failure = error
     raise failure
 
 
-def _connect_to(address: Address, options: Sequence[Option], timeout_s: float) -> socket.socket:
+def _connect_to(
+    address: Address, options: Sequence[SocketOption], timeout_s: float
+) -> socket.socket:
     family, kind, protocol, _, place = address
     made = socket.socket(family, kind, protocol)
     try:

@@ -8,8 +8,13 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from gorilla.client.core.ports import BODY_BYTES_MAX
-from gorilla.client.transports.common import DEFAULT_PORTS, HUNG_UP, TOO_LARGE, EndpointUrl
+from gorilla.client.core.ports import RESPONSE_BODY_BYTES_MAX
+from gorilla.client.transports.common import (
+    DEFAULT_PORTS,
+    HUNG_UP,
+    RESPONSE_TOO_LARGE_MESSAGE,
+    EndpointUrl,
+)
 
 HEAD_BYTES_MAX: Final = 64 * 1024
 """Maximum size of a response head, and of a line between two chunks."""
@@ -17,8 +22,8 @@ HEAD_BYTES_MAX: Final = 64 * 1024
 _STATUSES_WITHOUT_BODY: Final = (204, 304)
 _FINAL_STATUS_MIN: Final = 200
 _STATUS_LINE: Final = re.compile(r"HTTP/1\.([01]) ([1-9][0-9][0-9])(?: |$)")
-_CHUNK_SIZE: Final = rb"([0-9a-fA-F]{1,16})[ \t]*(?:;.*)?"
-_LENGTH_DIGITS_MAX: Final = 18
+_CHUNK_SIZE_PATTERN: Final = rb"([0-9a-fA-F]{1,16})[ \t]*(?:;.*)?"
+_CONTENT_LENGTH_DIGITS_MAX: Final = 18
 
 
 def format_host_header(url: EndpointUrl) -> str:
@@ -80,7 +85,7 @@ class Response:
             self._is_chunked = True
         elif (length := headers.get("content-length")) is None:
             self._left = None
-        elif length.isdecimal() and len(length) <= _LENGTH_DIGITS_MAX:
+        elif length.isdecimal() and len(length) <= _CONTENT_LENGTH_DIGITS_MAX:
             self._left = int(length)
         else:
             raise OSError("the response has an invalid Content-Length")
@@ -95,8 +100,8 @@ class Response:
         body = bytearray()
         while piece := self.read_some():
             body += piece
-            if len(body) > BODY_BYTES_MAX:
-                raise OSError(TOO_LARGE)
+            if len(body) > RESPONSE_BODY_BYTES_MAX:
+                raise OSError(RESPONSE_TOO_LARGE_MESSAGE)
         return bytes(body)
 
     def read_some(self) -> bytes:
@@ -129,7 +134,7 @@ class Response:
     def _next_chunk_size(self) -> int:
         is_too_long = self._had_chunk and self._read_line()  # a line break ends the previous chunk
         self._had_chunk = True
-        found = None if is_too_long else re.fullmatch(_CHUNK_SIZE, self._read_line())
+        found = None if is_too_long else re.fullmatch(_CHUNK_SIZE_PATTERN, self._read_line())
         if found is None:
             raise OSError("the response has an invalid chunk")
         size = int(found[1], 16)

@@ -11,7 +11,7 @@ import threading
 from typing import TYPE_CHECKING
 
 from gorilla.client.core.ports import HttpResponse, NotSent
-from gorilla.client.transports.common import UNAUTHORIZED
+from gorilla.client.transports.common import HTTP_UNAUTHORIZED
 
 if TYPE_CHECKING:
     import ssl
@@ -72,7 +72,7 @@ class TlsFiles:
         """
         if used is None or self._settings.cert_file is None:
             return
-        if response.status == UNAUTHORIZED:
+        if response.status == HTTP_UNAUTHORIZED:
             self.reload()
             if self._context is not used:
                 raise NotSent("its connection had an earlier certificate of this client")

@@ -25,40 +25,40 @@ from gorilla.client.core.ports import HttpResponse, Io, NotSent, OpenedStream, W
 from gorilla.client.core.refusals import parse_refusal
 from gorilla.client.log import log
 from gorilla.client.settings import ClientSettings
-from gorilla.client.transports.common import UNAUTHORIZED, split_endpoint
+from gorilla.client.transports.common import HTTP_UNAUTHORIZED, split_endpoint
 from gorilla.wire.problems import ProblemCode
 
 T = TypeVar("T")
 
-AUDIENCE: Final = "gorilla"
+OIDC_AUDIENCE_DEFAULT: Final = "gorilla"
 """The audience of the requested tokens, unless the settings name another."""
 
-RUNNER_VARIABLE: Final = "ACTIONS_ID_TOKEN_REQUEST_URL"
+CI_OIDC_URL_VARIABLE: Final = "ACTIONS_ID_TOKEN_REQUEST_URL"
 """The environment variable that a CI runner sets if it issues tokens to its jobs."""
 
 TOKEN_VARIABLE: Final = "ACTIONS_ID_TOKEN_REQUEST_TOKEN"  # noqa: S105  the name of a variable
 
-MOUNTED_FILE: Final = "/var/run/secrets/gorilla/token"
+KUBERNETES_CREDENTIAL_PATH: Final = "/var/run/secrets/gorilla/token"
 """The default path of a token that Kubernetes mounts into a container."""
 
 RESPONSE_BYTES_MAX: Final = 64 * 1024
 
-REREAD_EVERY_S: Final = 5.0
+TOKEN_FILE_REREAD_INTERVAL_S: Final = 5.0
 """Seconds for which a token file's content is cached before the file is reread."""
 
-FETCH_RETRY_S: Final = 5.0
+FETCH_RETRY_DELAY_S: Final = 5.0
 """Delay before retrying a failed token fetch (seconds)."""
 
 LIFETIME_S_DEFAULT: Final = 300.0
 """Assumed lifetime of a token that does not state its lifetime (seconds)."""
 
-RESEND_S_MIN: Final = 0.05
+RESEND_TIME_LEFT_S_MIN: Final = 0.05
 """Minimum remaining time for resending a call within the same attempt (seconds)."""
 
 RESENDS_MAX: Final = 2
 """Maximum resends of one attempt with a new token; the first token may expire during a wait."""
 
-NEW_ATTEMPT_AFTER_S: Final = 1.0
+RESEND_WAITED_S_MAX: Final = 1.0
 """If a call has already waited this many seconds when its token is rejected, it is not resent as
 is, but retried with the rest of its wait."""
 
@@ -99,11 +99,11 @@ class TokenSource(ABC):
         """
 
 
-def with_tokens(
+def wrap_io_with_tokens(
     io: Io,
     settings: ClientSettings,
     environment: Mapping[str, str] = os.environ,
-    mounted: str = MOUNTED_FILE,
+    mounted: str = KUBERNETES_CREDENTIAL_PATH,
 ) -> Io:
     """Wrap ``io`` so that it adds tokens to requests; return ``io`` if there is no token source.
 
@@ -117,19 +117,21 @@ def with_tokens(
     if settings.token is not None:
         return io
     if settings.token_file is not None:
-        return TokenIo(io, FileTokens(settings.token_file))
+        return AuthenticatingIo(io, FileTokenSource(settings.token_file))
     if os.path.isfile(mounted):  # noqa: PTH113  this is false where others may not look
-        return TokenIo(io, FileTokens(mounted, settings.endpoints))
-    request = IdTokenRequest.from_environment(environment, settings.token_audience or AUDIENCE)
+        return AuthenticatingIo(io, FileTokenSource(mounted, settings.endpoints))
+    request = IdTokenRequest.from_environment(
+        environment, settings.token_audience or OIDC_AUDIENCE_DEFAULT
+    )
     if request is None:
         return io
     is_sent_eagerly = settings.token_audience is not None
-    return TokenIo(
-        io, RunnerTokens(request.token, settings.endpoints, is_sent_eagerly=is_sent_eagerly)
+    return AuthenticatingIo(
+        io, CiRunnerTokenSource(request.token, settings.endpoints, is_sent_eagerly=is_sent_eagerly)
     )
 
 
-class TokenIo(Io):
+class AuthenticatingIo(Io):
     """An :class:`Io` wrapper that adds an access token to the requests that need it."""
 
     def __init__(self, io: Io, tokens: TokenSource) -> None:
@@ -172,7 +174,7 @@ class TokenIo(Io):
         until_s = self.now_s() + timeout_s
         token = await self._token(endpoint, timeout_s)
         sent_s = self.now_s()
-        got = await send(endpoint, _authorized(call, token), until_s - sent_s)
+        got = await send(endpoint, _add_authorization_header(call, token), until_s - sent_s)
         for _ in range(RESENDS_MAX):
             if not self._demands_token(endpoint, get_response(got)):
                 break
@@ -180,7 +182,7 @@ class TokenIo(Io):
             if token is None:
                 break
             sent_s = self.now_s()
-            got = await send(endpoint, _authorized(call, token), until_s - sent_s)
+            got = await send(endpoint, _add_authorization_header(call, token), until_s - sent_s)
         return got
 
     async def _token(self, endpoint: str, timeout_s: float) -> str | None:
@@ -198,7 +200,7 @@ class TokenIo(Io):
 
     def _demands_token(self, endpoint: str, response: HttpResponse) -> bool:
         """Return whether a node demands a valid token, and is allowed to receive our tokens."""
-        if response.status != UNAUTHORIZED or not self._tokens.may_send_to(endpoint):
+        if response.status != HTTP_UNAUTHORIZED or not self._tokens.may_send_to(endpoint):
             return False
         refusal = parse_refusal(response)
         return refusal is not None and refusal.code == ProblemCode.UNAUTHENTICATED
@@ -208,27 +210,27 @@ class TokenIo(Io):
     ) -> str | None:
         """Return a new token for resending a call at once; None if there is no better token."""
         refused_s = self.now_s()
-        timeout_s = max(RESEND_S_MIN, until_s - refused_s)
+        timeout_s = max(RESEND_TIME_LEFT_S_MIN, until_s - refused_s)
         try:
             other = await self._io.run_blocking(
                 lambda: self._tokens.replace_token(refused, timeout_s)
             )
         except TokenUnavailable as error:
             raise NotSent(f"it needs a token, and there is none: {error}") from error
-        has_waited = call.wait_s > 0 and refused_s - sent_s > NEW_ATTEMPT_AFTER_S
-        if other is not None and (has_waited or until_s - self.now_s() < RESEND_S_MIN):
+        has_waited = call.wait_s > 0 and refused_s - sent_s > RESEND_WAITED_S_MAX
+        if other is not None and (has_waited or until_s - self.now_s() < RESEND_TIME_LEFT_S_MIN):
             raise NotSent("its token expired meanwhile, and was renewed")
         return other
 
 
-def _authorized(call: Call[Any], token: str | None) -> Call[Any]:
+def _add_authorization_header(call: Call[Any], token: str | None) -> Call[Any]:
     if token is None:
         return call
     headers = {**(call.headers or {}), "Authorization": f"Bearer {token}"}
     return replace(call, headers=headers)
 
 
-class FileTokens(TokenSource):
+class FileTokenSource(TokenSource):
     """Reads the token from a file that another process renews, as Kubernetes does."""
 
     def __init__(self, path: str, endpoints: Sequence[str] = ()) -> None:
@@ -244,7 +246,7 @@ class FileTokens(TokenSource):
         if clock.now_s() >= self._read_again_s:
             from gorilla.values.secrets import describe_secret_file_warning
 
-            self._read_again_s = clock.now_s() + REREAD_EVERY_S
+            self._read_again_s = clock.now_s() + TOKEN_FILE_REREAD_INTERVAL_S
             try:
                 self._token = self._read()
                 note = describe_secret_file_warning(self._path, self._token)
@@ -282,7 +284,7 @@ class _FetchedToken(NamedTuple):
     """When to fetch the next token, on the client's own clock."""
 
 
-class RunnerTokens(TokenSource):
+class CiRunnerTokenSource(TokenSource):
     """Short-lived tokens from a CI runner, each renewed after half of its lifetime."""
 
     def __init__(
@@ -346,7 +348,7 @@ class RunnerTokens(TokenSource):
         try:
             with self._fetching:
                 if self._held is None or self._is_due(self._held):
-                    self._fetch_token(FETCH_RETRY_S)
+                    self._fetch_token(FETCH_RETRY_DELAY_S)
         except TokenUnavailable as error:
             log.warning("the token can't be renewed yet: %s", error)
         finally:
@@ -358,9 +360,9 @@ class RunnerTokens(TokenSource):
         if asked_s < again_s:
             raise TokenUnavailable(why)
         try:
-            token = self._fetch(min(timeout_s, FETCH_RETRY_S))
+            token = self._fetch(min(timeout_s, FETCH_RETRY_DELAY_S))
         except TokenUnavailable as error:
-            self._failure = (str(error), self._now_s() + FETCH_RETRY_S)
+            self._failure = (str(error), self._now_s() + FETCH_RETRY_DELAY_S)
             raise
         self._held = held = _FetchedToken(token, asked_s + lifetime_s(token) / 2)
         return held
@@ -399,7 +401,7 @@ class IdTokenRequest(NamedTuple):
         cls, environment: Mapping[str, str], audience: str
     ) -> "IdTokenRequest | None":
         """Return the token request that the runner's environment variables describe, or None."""
-        url, secret = environment.get(RUNNER_VARIABLE, ""), environment.get(TOKEN_VARIABLE, "")
+        url, secret = environment.get(CI_OIDC_URL_VARIABLE, ""), environment.get(TOKEN_VARIABLE, "")
         if not (secret and url.lstrip().lower().startswith(("http:", "https:"))):
             return None
         from urllib.parse import quote

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gorilla.consensus.formation.messages import Formed
+from gorilla.consensus.formation.messages import ClusterAnnouncement
 from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.ports import Message
 from gorilla.consensus.remedies import REPLACE_MEMBER_ADVICE
@@ -128,7 +128,7 @@ def explain_member_list_mismatch(theirs: tuple[str, ...], ours: tuple[str, ...])
     )
 
 
-def explain_formed_without_directory(formed: Formed, me: DirectoryIdentity) -> str:
+def explain_formed_without_directory(formed: ClusterAnnouncement, me: DirectoryIdentity) -> str:
     """Explain that the cluster was formed without this data directory."""
     return (
         f"a cluster ({formed.cluster_id}) was formed without this data directory of {me.name}: "
@@ -137,7 +137,7 @@ def explain_formed_without_directory(formed: Formed, me: DirectoryIdentity) -> s
     )
 
 
-def explain_outdated_directory(formed: Formed, me: DirectoryIdentity) -> str:
+def explain_outdated_directory(formed: ClusterAnnouncement, me: DirectoryIdentity) -> str:
     """Explain that this data directory is an old copy from before the node became a member."""
     return (
         f"{me.name} is a member of cluster {formed.cluster_id}, but its data directory does not "

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from gorilla.consensus.formation.actions import AwaitedMember
-from gorilla.consensus.formation.messages import Formed, Invite
+from gorilla.consensus.formation.messages import ClusterAnnouncement, Invite
 from gorilla.consensus.identity import DirectoryIdentity, GenesisRef
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.raft.guards import is_majority
@@ -68,7 +68,7 @@ def build_joined_identity(me: DirectoryIdentity, invite: Invite) -> DirectoryIde
 
 
 def explain_waiting_to_be_added(
-    me: DirectoryIdentity, clusters: Iterable[tuple[str, Formed]], configured: int
+    me: DirectoryIdentity, clusters: Iterable[tuple[str, ClusterAnnouncement]], configured: int
 ) -> AwaitedMember:
     """Explain that a cluster already exists and this node has not been added to it.
 

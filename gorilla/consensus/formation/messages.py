@@ -17,7 +17,9 @@ MemberNameList = Annotated[
 ]
 
 
-class State(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="formation.state"):
+class FormationState(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="formation.state"
+):
     """A node's bootstrap state: its configured members, and the coordinator it is promised to."""
 
     names: MemberNameList
@@ -42,7 +44,7 @@ class Objection(msgspec.Struct, frozen=True, tag="formation.objection"):
     text: Annotated[str, Meta(max_length=16_384)]
 
 
-class Formed(msgspec.Struct, frozen=True, tag="formation.formed"):
+class ClusterAnnouncement(msgspec.Struct, frozen=True, tag="formation.formed"):
     """Announces the sender's cluster and its initial members, with the coordinator first."""
 
     cluster_id: str
@@ -65,11 +67,11 @@ class Invite(msgspec.Struct, frozen=True, kw_only=True, tag="formation.invite"):
     """The invited node, with the addresses at which the other members will reach it."""
 
 
-class Accepted(msgspec.Struct, frozen=True, tag="formation.accepted"):
+class InviteAccepted(msgspec.Struct, frozen=True, tag="formation.accepted"):
     """Accepts an invitation: the sender has durably recorded that it belongs to the cluster."""
 
 
-class Fetch(msgspec.Struct, frozen=True, tag="formation.fetch"):
+class GenesisChunkRequest(msgspec.Struct, frozen=True, tag="formation.fetch"):
     """A request for the chunk of the genesis file that starts at ``offset`` (bytes)."""
 
     offset: int
@@ -81,7 +83,15 @@ class Chunk(msgspec.Struct, frozen=True, tag="formation.chunk"):
 
 
 FormationMessage = (
-    State | PromiseRequest | Promise | Objection | Formed | Invite | Accepted | Fetch | Chunk
+    FormationState
+    | PromiseRequest
+    | Promise
+    | Objection
+    | ClusterAnnouncement
+    | Invite
+    | InviteAccepted
+    | GenesisChunkRequest
+    | Chunk
 )
 
 

@@ -1,4 +1,4 @@
-"""Bootstraps a cluster on its first start: :func:`form` fixes the initial membership."""
+"""Bootstraps a cluster on its first start, which fixes the initial membership."""
 
 import asyncio
 import logging
@@ -52,7 +52,7 @@ class FormationNetwork(Protocol):
 
     def drop(self, peer: str) -> None: ...
 
-    def enter(self, cluster_id: str, members: Callable[[], Sequence[Member]]) -> None:
+    def enter_cluster(self, cluster_id: str, members: Callable[[], Sequence[Member]]) -> None:
         """Record that this node now belongs to a cluster."""
         ...
 
@@ -92,7 +92,7 @@ def resolve_initial_members(
     )
 
 
-async def form(
+async def form_or_join_cluster(
     identity: DirectoryIdentity,
     disk: Disk,
     initial_members: Sequence[Member],
@@ -135,7 +135,7 @@ async def form(
     if identity.formed:
         assert identity.cluster_id is not None
         members = resolve_initial_members(identity, initial_members)
-        network.enter(identity.cluster_id, lambda: members)
+        network.enter_cluster(identity.cluster_id, lambda: members)
         return identity
     run.start()
     try:
@@ -219,7 +219,7 @@ class _FormationRunner:
             self._complete = asyncio.get_running_loop().create_future()
 
     def stop(self) -> None:
-        """Cancel the wait in :func:`form`. A node that has joined keeps responding to peers."""
+        """Stop waiting for a cluster. A node that has joined keeps responding to peers."""
         self.joined.cancel()
         self._genesis.close()
 
@@ -318,5 +318,5 @@ class _FormationRunner:
             ", ".join(member.name for member in members),
         )
         self._network.flush()
-        self._network.enter(identity.cluster_id, lambda: members)
+        self._network.enter_cluster(identity.cluster_id, lambda: members)
         self.joined.set_result(identity)

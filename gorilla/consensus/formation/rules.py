@@ -50,16 +50,16 @@ from gorilla.consensus.formation.joining import (
     find_objection_to_invitation,
 )
 from gorilla.consensus.formation.messages import (
-    Accepted,
     Chunk,
-    Fetch,
+    ClusterAnnouncement,
     FormationMessage,
-    Formed,
+    FormationState,
+    GenesisChunkRequest,
     Invite,
+    InviteAccepted,
     Objection,
     Promise,
     PromiseRequest,
-    State,
     decode,
     encode,
 )
@@ -75,14 +75,14 @@ class FormationPeer:
     """The cluster bootstrap state of one peer, as learned over the current connection."""
 
     info: PeerInfo
-    state: State | None = None
+    state: FormationState | None = None
     is_promise_requested: bool = False
     promised: bool = False
     objection: str | None = None
-    offer: Formed | None = None
+    offer: ClusterAnnouncement | None = None
     """The cluster that the peer announced, if this node may adopt it."""
     formed: bool = False
-    elsewhere: Formed | None = None
+    elsewhere: ClusterAnnouncement | None = None
     """The peer's cluster, if this node is not a member of it."""
 
 
@@ -91,7 +91,7 @@ class GenesisDownload:
     """A download of the cluster's initial state in progress, and the peer that serves it."""
 
     source: str
-    offer: Formed
+    offer: ClusterAnnouncement
     genesis: GenesisRef
     offset: int = 0
 
@@ -169,7 +169,7 @@ class Formation:
         self._connection_errors.pop(info.name, None)
         if self.identity.formed:
             return [self._announce_cluster_to(info.id)]
-        state = State(
+        state = FormationState(
             names=self._names,
             promised_to=self.identity.promised_to,
             has_genesis=self._genesis is not None,
@@ -231,7 +231,7 @@ class Formation:
     def _dispatch(self, link: FormationPeer, body: FormationMessage) -> list[Action]:
         actions: list[Action] = []
         match body:
-            case State():
+            case FormationState():
                 link.state = body
                 actions = self._advance_formation()
             case PromiseRequest():
@@ -244,24 +244,28 @@ class Formation:
                 actions = (
                     [InvitationOutcome(link.info.id, body.text)] if self.identity.formed else []
                 )
-            case Invite() | Accepted():
+            case Invite() | InviteAccepted():
                 actions = self._dispatch_join_message(link, body)
-            case Formed():
+            case ClusterAnnouncement():
                 actions = self._handle_formed(link, body)
-            case Fetch() | Chunk():
+            case GenesisChunkRequest() | Chunk():
                 actions = self._dispatch_genesis_message(link, body)
         return actions
 
-    def _dispatch_join_message(self, link: FormationPeer, body: Invite | Accepted) -> list[Action]:
+    def _dispatch_join_message(
+        self, link: FormationPeer, body: Invite | InviteAccepted
+    ) -> list[Action]:
         if isinstance(body, Invite):
             return self._handle_invitation(link, body)
         # The peer will reconnect as a member.
         return [InvitationOutcome(link.info.id, None), Close(link.info.id)]
 
-    def _dispatch_genesis_message(self, link: FormationPeer, body: Fetch | Chunk) -> list[Action]:
+    def _dispatch_genesis_message(
+        self, link: FormationPeer, body: GenesisChunkRequest | Chunk
+    ) -> list[Action]:
         return (
             self._handle_fetch(link, body)
-            if isinstance(body, Fetch)
+            if isinstance(body, GenesisChunkRequest)
             else self._handle_chunk(link, body)
         )
 
@@ -360,7 +364,7 @@ class Formation:
         self.identity = msgspec.structs.replace(self.identity, promised_to=peer)
         return [Save(self.identity), promise]
 
-    def _handle_formed(self, link: FormationPeer, formed: Formed) -> list[Action]:
+    def _handle_formed(self, link: FormationPeer, formed: ClusterAnnouncement) -> list[Action]:
         link.formed = True
         if self.identity.formed:
             return [Close(link.info.id)]  # the peer will reconnect as a member
@@ -373,12 +377,12 @@ class Formation:
         link.offer = formed
         return self._adopt_or_fetch_genesis()
 
-    def _was_formed_without_this_node(self, formed: Formed) -> bool:
+    def _was_formed_without_this_node(self, formed: ClusterAnnouncement) -> bool:
         """Return whether the announced cluster was formed without this node."""
         ids = {member.id for member in formed.members}
         return self.identity.promised_to is None and self.identity.node_id not in ids
 
-    def _find_adoption_error(self, formed: Formed) -> str | None:
+    def _find_adoption_error(self, formed: ClusterAnnouncement) -> str | None:
         me = self.identity
         if not any(member.id == me.node_id and member.name == me.name for member in formed.members):
             return explain_formed_without_directory(formed, me)
@@ -396,7 +400,7 @@ class Formation:
                 if link.offer.genesis is None:
                     return self._adopt_cluster(link.offer)
                 self._fetching = GenesisDownload(peer, link.offer, link.offer.genesis)
-                return [Send(peer, encode(Fetch(0)))]
+                return [Send(peer, encode(GenesisChunkRequest(0)))]
         return []
 
     def _handle_chunk(self, link: FormationPeer, chunk: Chunk) -> list[Action]:
@@ -411,14 +415,14 @@ class Formation:
         fetching.offset = end
         keep = StoreChunk(chunk.offset, chunk.data)
         if end < fetching.genesis.size:
-            return [keep, Send(peer, encode(Fetch(end)))]
+            return [keep, Send(peer, encode(GenesisChunkRequest(end)))]
         if fetching.digest.hexdigest() != fetching.genesis.sha256:
             link.offer = None  # until the peer reconnects
             self._fetching = None
             return [Close(peer), *self._adopt_or_fetch_genesis()]
         return [keep, CommitGenesis(), *self._adopt_cluster(fetching.offer)]
 
-    def _adopt_cluster(self, offer: Formed) -> list[Action]:
+    def _adopt_cluster(self, offer: ClusterAnnouncement) -> list[Action]:
         self._fetching = None
         self.identity = msgspec.structs.replace(
             self.identity,
@@ -450,7 +454,7 @@ class Formation:
         problem = find_objection_to_invitation(self.identity, self._genesis, link.info, invite)
         if problem is not None:
             return [Send(peer, encode(Objection(problem)))]
-        accepted = Send(peer, encode(Accepted()))
+        accepted = Send(peer, encode(InviteAccepted()))
         if self.identity.formed:
             return [accepted]
         self.identity = build_joined_identity(self.identity, invite)
@@ -481,10 +485,12 @@ class Formation:
     def _announce_cluster_to(self, peer: str) -> Action:
         assert self.identity.cluster_id is not None
         me = self.identity
-        formed = Formed(self.identity.cluster_id, me.members, me.genesis, me.joining, me.level)
+        formed = ClusterAnnouncement(
+            self.identity.cluster_id, me.members, me.genesis, me.joining, me.level
+        )
         return Send(peer, encode(formed))
 
-    def _handle_fetch(self, link: FormationPeer, fetch: Fetch) -> list[Action]:
+    def _handle_fetch(self, link: FormationPeer, fetch: GenesisChunkRequest) -> list[Action]:
         genesis = self.identity.genesis
         if not self.identity.formed or genesis is None or not 0 <= fetch.offset < genesis.size:
             return [Close(link.info.id)]

@@ -260,9 +260,9 @@ class Journal(LibraryJournal):
         return self._usable_log.last_term
 
     @property
-    def bytes_held(self) -> int:
+    def bytes_in_memory(self) -> int:
         """Total size of the commands in the in-memory log (bytes)."""
-        return self._usable_log.bytes_held
+        return self._usable_log.bytes_in_memory
 
     @property
     def bytes_on_disk(self) -> int:
@@ -312,7 +312,7 @@ class Journal(LibraryJournal):
                 f"the journal can't be written: {describe_disk_error(error)}"
             ) from error
 
-    def align(self, prev: JournalEntry, last: JournalEntry) -> None:
+    def align_with_snapshot(self, prev: JournalEntry, last: JournalEntry) -> None:
         """At start-up, make the log begin exactly with the snapshot's last two entries.
 
         Later entries are kept if they follow these two. A log that is older or conflicts is
@@ -325,7 +325,7 @@ class Journal(LibraryJournal):
         """
         self._require_matching_snapshot((prev, last))
         position = prev[1] - self.first_index
-        if self.log.holds(prev, last):
+        if self.log.has_pair(prev, last):
             if position > 0:
                 self._run_before_compaction_hook()
                 self._drop_entries_below(prev[1])
@@ -340,7 +340,7 @@ class Journal(LibraryJournal):
             # was cast in that term.
             self.setCurrentTerm(last[2], None)
 
-    def expect_no_snapshot(self) -> None:
+    def require_complete_log(self) -> None:
         """Check at start-up that a member without a snapshot has its whole log.
 
         Raises:

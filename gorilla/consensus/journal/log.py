@@ -44,7 +44,7 @@ class Log:
         self.term = 0
         self.vote: str | None = None
         self.commit = 0
-        self.bytes_held = 0
+        self.bytes_in_memory = 0
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry with this index; None when there is none."""
@@ -52,7 +52,7 @@ class Log:
             return self.entries[index - self.first_index][2]
         return None
 
-    def holds(self, prev: JournalEntry, last: JournalEntry) -> bool:
+    def has_pair(self, prev: JournalEntry, last: JournalEntry) -> bool:
         """Return whether the log contains these two consecutive entries, by index and term."""
         return [entry[1:] for entry in self._entry_pair_at(prev[1])] == [prev[1:], last[1:]]
 
@@ -72,8 +72,8 @@ class Log:
             if self.first_index > prev[1]:
                 problem = f"it starts at entry {self.first_index}"
             else:
-                is_other = self.holds(prev, last) and self._entry_pair_at(prev[1]) != [prev, last]
-                problem = is_other and f"its entry {prev[1]} or {last[1]} differs"
+                clash = self.has_pair(prev, last) and self._entry_pair_at(prev[1]) != [prev, last]
+                problem = clash and f"its entry {prev[1]} or {last[1]} differs"
         return f"the log does not match the snapshot: {problem}, {against}" if problem else None
 
     def _entry_pair_at(self, index: int) -> list[JournalEntry]:
@@ -107,7 +107,7 @@ class Log:
             self.first_index = index
         entries.append((command, index, term))
         self.last_index, self.last_term = index, term
-        self.bytes_held += len(command)
+        self.bytes_in_memory += len(command)
 
     def truncate(self, first: int) -> None:
         """Drop the entries from index ``first`` on; the first entry of the log always stays."""
@@ -118,7 +118,7 @@ class Log:
             )
         entries = self.entries
         keep = max(0, first - entries[0][1]) if entries else 0
-        self.bytes_held -= sum(len(command) for command, _, _ in entries[keep:])
+        self.bytes_in_memory -= sum(len(command) for command, _, _ in entries[keep:])
         del entries[keep:]
         if not entries:
             self.missing_to = first - 1
@@ -138,14 +138,14 @@ class Log:
         self.missing_to = 0
         entries = self.entries
         count = first - entries[0][1]
-        self.bytes_held -= sum(len(command) for command, _, _ in entries[:count])
+        self.bytes_in_memory -= sum(len(command) for command, _, _ in entries[:count])
         del entries[:count]
 
     def reset(self) -> None:
         """Drop all entries and reset the commit index; keep the term and vote."""
         del self.entries[:]
         self.last_index = self.last_term = 0
-        self.first_index = self.missing_to = self.commit = self.bytes_held = 0
+        self.first_index = self.missing_to = self.commit = self.bytes_in_memory = 0
 
     def set_term(self, term: int, vote: str | None) -> bool:
         """Set the term and vote; return whether either changed."""

@@ -21,7 +21,7 @@ import msgspec
 
 from gorilla.consensus.disk import write_atomically
 from gorilla.consensus.journal.errors import CorruptJournalError
-from gorilla.consensus.ports import AppendFile, Disk, Readable
+from gorilla.consensus.ports import AppendFile, Disk, ReadableDisk
 from gorilla.consensus.remedies import NEWER_RELEASE_ADVICE
 
 log = logging.getLogger(__name__)
@@ -56,7 +56,7 @@ class DataLossRecord(msgspec.Struct, frozen=True, kw_only=True):
         return (self.life + 1) // 2
 
 
-def load_losses(disk: Readable) -> DataLossRecord:
+def load_losses(disk: ReadableDisk) -> DataLossRecord:
     """Read the record of how often ``disk`` has lost synced journal data.
 
     Raises:
@@ -86,7 +86,7 @@ def extract_incarnation(stamp: int) -> int:
     return stamp >> _INCARNATION_SHIFT
 
 
-def read_last_mark(disk: Readable, node: str) -> int:
+def read_last_mark(disk: ReadableDisk, node: str) -> int:
     """Return the last synced journal position that ``node`` recorded in its marks file, or 0."""
     if MARKS_FILE not in disk.names():
         return 0
@@ -143,7 +143,7 @@ class SyncedFrames:
         self.frame = frame
         self.stamp = self.losses.life << _INCARNATION_SHIFT | frame
 
-    def mark(self) -> None:
+    def write_sync_mark(self) -> None:
         """Append the last synced journal position (stamp) to the marks file, without syncing.
 
         This is called after an iteration's acknowledgements are sent, so it delays no request. A
@@ -246,7 +246,7 @@ class SyncedFrames:
     def close(self) -> None:
         """If the marks file is open, append the last synced position to it and close it."""
         if self._marks is not None:
-            self.mark()
+            self.write_sync_mark()
         self._close_marks_file()
 
     def _close_marks_file(self) -> None:

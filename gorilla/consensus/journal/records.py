@@ -29,7 +29,7 @@ HEADER_BYTES_MAX: Final = 1024
 HEADER_MAGIC: Final = b"\xf7gjh"
 FRAME_MAGIC: Final = b"\xf7gjf"
 
-FRAME: Final = struct.Struct("<4sQII")
+FRAME_HEADER_STRUCT: Final = struct.Struct("<4sQII")
 _CHECKSUMMED_FIELDS: Final = struct.Struct("<QI")
 _CRC_STRUCT: Final = struct.Struct("<I")
 _SEGMENT_HEADER_STRUCT: Final = struct.Struct("<HQQQQQ?HH")
@@ -142,10 +142,10 @@ def encode_frame(magic: bytes, sequence: int, payload: bytes | bytearray, seed: 
 
 def decode_frame(magic: bytes, data: bytes, offset: int, seed: int = 0) -> Frame | None:
     """Return the frame at ``offset``, or None if it is damaged or lacks the prefix ``magic``."""
-    start = offset + FRAME.size
+    start = offset + FRAME_HEADER_STRUCT.size
     if start > len(data):
         return None
-    found, sequence, length, crc = FRAME.unpack_from(data, offset)
+    found, sequence, length, crc = FRAME_HEADER_STRUCT.unpack_from(data, offset)
     if found != magic or length > len(data) - start:
         return None
     payload = data[start : start + length]
@@ -168,9 +168,10 @@ def encode_header(header: Header) -> bytes:
     state = header.log_state
     vote = (state.vote or "").encode()
     node = header.node.encode()
-    assert FRAME.size + _SEGMENT_HEADER_STRUCT.size + len(vote) + len(node) <= HEADER_BYTES_MAX, (
-        "ids too long"
-    )
+    assert (
+        FRAME_HEADER_STRUCT.size + _SEGMENT_HEADER_STRUCT.size + len(vote) + len(node)
+        <= HEADER_BYTES_MAX
+    ), "ids too long"
     return (
         _SEGMENT_HEADER_STRUCT.pack(
             header.version,

@@ -30,7 +30,7 @@ from gorilla.consensus.journal.records import (
     frame_seed,
 )
 from gorilla.consensus.journal.segments import ClosedSegment, segment_name, segment_numbers
-from gorilla.consensus.ports import Disk, Readable
+from gorilla.consensus.ports import Disk, ReadableDisk
 from gorilla.consensus.remedies import NEWER_RELEASE_ADVICE, SET_ASIDE_ADVICE
 
 log = logging.getLogger(__name__)
@@ -128,7 +128,7 @@ def recover(disk: Disk, node: str, *, must_exist: bool) -> RecoveredJournal:
     return result
 
 
-def read_journal(disk: Readable, node: str, *, must_exist: bool) -> RecoveredJournal:
+def read_journal(disk: ReadableDisk, node: str, *, must_exist: bool) -> RecoveredJournal:
     """Read the journal like :func:`recover`, but change nothing.
 
     Raises:
@@ -168,7 +168,7 @@ def _split_off_stale_segments(numbers: list[int]) -> tuple[list[int], list[str]]
 
 
 def _scan_segments(
-    disk: Readable, node: str, numbers: list[int]
+    disk: ReadableDisk, node: str, numbers: list[int]
 ) -> tuple[list[_ScannedSegment], str | None]:
     """Read all segments; also return the newest one's name if its creation was interrupted."""
     scans: list[_ScannedSegment] = []
@@ -191,7 +191,7 @@ def _requires_next_segment(scan: _ScannedSegment) -> bool:
     return scan.is_closed or scan.end < scan.size
 
 
-def _scan_segment(disk: Readable, node: str, number: int) -> _ScannedSegment | None:
+def _scan_segment(disk: ReadableDisk, node: str, number: int) -> _ScannedSegment | None:
     """Read a segment; return None if it has neither an intact header nor an intact frame."""
     name, seed = segment_name(number), frame_seed(node)
     data = disk.read(name)

@@ -30,7 +30,7 @@ from gorilla.consensus.membership.plan import (
     Propose,
     SetDraining,
     Step,
-    is_in_force,
+    is_change_in_effect,
     plan,
     split_resumed_change,
 )
@@ -82,7 +82,7 @@ class ChangeExecutor:
 
     async def execute(self, request: ChangeRequest) -> ChangeResponse:
         """Execute a change and return its result. It continues if the caller is cancelled."""
-        if not self._engine.membership.leads:
+        if not self._engine.membership.is_serving_leader:
             return NotLeader()
         if self._current is not None:
             change, task = self._current
@@ -104,7 +104,7 @@ class ChangeExecutor:
 
     async def step_down(self) -> None:
         """Transfer leadership if this node is a draining leader and another member is eligible."""
-        busy = self._current is not None or not self._engine.membership.leads
+        busy = self._current is not None or not self._engine.membership.is_serving_leader
         if busy or not self._draining.is_draining or not self._engine.membership.members[1:]:
             return
         others = [one for one in self._leader_view(None).members if one.member != self._engine.me]
@@ -145,7 +145,7 @@ class ChangeExecutor:
                 tuple[str, ...](),
             )
             if request.resumed:
-                if is_in_force(cluster, change) or _has_leader_changed(request, cluster):
+                if is_change_in_effect(cluster, change) or _has_leader_changed(request, cluster):
                     members = tuple(one.member for one in cluster.members)
                     return ChangeDone(Plan((), members).report(done=True))
                 change, done = split_resumed_change(cluster, change)
@@ -242,7 +242,7 @@ class ChangeExecutor:
             try:
                 completed = await self._execute_step(step, deadline_s)
             except (ChangeRefusedError, MembershipChangeRefusedError) as error:
-                if self._engine.membership.leads:
+                if self._engine.membership.is_serving_leader:
                     reason = getattr(error, "reason", Why.NOT_NOW)
                     raise ChangeRefusedError(reason, append_completed_steps(error, done)) from error
                 completed = False  # the next leader continues the change
@@ -290,7 +290,7 @@ class ChangeExecutor:
         has_learned = await self._wait_while_leader(
             lambda: membership.has_caught_up(member.id, LAG_ENTRIES_MAX), deadline_s
         )
-        if membership.leads and not has_learned:
+        if membership.is_serving_leader and not has_learned:
             raise ChangeRefusedError(
                 Why.NOT_CAUGHT_UP,
                 f"{member.name} did not get the data in time: try again with a longer timeout; it "
@@ -303,7 +303,7 @@ class ChangeExecutor:
         membership.change(kind, member)
         self._driver.wake()
         return await self._wait_while_leader(
-            lambda: membership.is_in_force(kind, member), deadline_s
+            lambda: membership.is_change_in_effect(kind, member), deadline_s
         )
 
     async def _transfer_leadership(self, to: Member, deadline_s: float) -> bool:
@@ -314,11 +314,11 @@ class ChangeExecutor:
         self._driver.wake()
         try:
             await self._driver.wait_until(
-                lambda: not membership.leads or not membership.is_linked(to.id), limit_s
+                lambda: not membership.is_serving_leader or not membership.is_linked(to.id), limit_s
             )
         finally:
             membership.end_transfer()
-        if membership.leads:
+        if membership.is_serving_leader:
             raise ChangeRefusedError(
                 Why.NOT_TAKEN_OVER,
                 f"{to.name} did not take over in time: check its log for the reason, or name "
@@ -340,7 +340,9 @@ class ChangeExecutor:
     async def _wait_while_leader(self, condition: Callable[[], bool], deadline_s: float) -> bool:
         """Wait until a condition is true or leadership is lost; return the condition's value."""
         membership = self._engine.membership
-        await self._driver.wait_until(lambda: condition() or not membership.leads, deadline_s)
+        await self._driver.wait_until(
+            lambda: condition() or not membership.is_serving_leader, deadline_s
+        )
         return condition()
 
 

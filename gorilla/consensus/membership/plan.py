@@ -166,7 +166,7 @@ def pin_replaced_member(change: Change, members: Iterable[Member]) -> Change:
             return change
 
 
-def is_in_force(cluster: LeaderView, change: Change) -> bool:
+def is_change_in_effect(cluster: LeaderView, change: Change) -> bool:
     """Return whether a retried change is already complete.
 
     Only additions and removals, which can't be planned twice, are checked; others return False.

@@ -83,7 +83,9 @@ class ClusterChanges:
         self._numbers = rng.getrandbits(48)
         self._waiting: dict[int, tuple[str, Change, asyncio.Future[ChangeResponse | None]]] = {}
         self._serving: set[asyncio.Task[None]] = set()
-        self.draining = Draining(engine.send, engine.membership.drained, self._on_draining_changed)
+        self.draining = Draining(
+            engine.send, engine.membership.draining_peers, self._on_draining_changed
+        )
         self._on_drain = on_drain
         self._leading = ChangeExecutor(engine, driver, access, self.draining, upgrade, self._loop)
         driver.subscribe(

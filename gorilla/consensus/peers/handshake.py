@@ -118,7 +118,7 @@ class Refusal:
 
 
 @dataclass(frozen=True)
-class Established:
+class HandshakeSuccess:
     """Handshake outcome: both sides are authenticated, and messages may be exchanged."""
 
     info: PeerInfo
@@ -167,7 +167,7 @@ class Handshake(ABC):
     def __init__(
         self, me: NodeDescription, secret: Secret, admit: AdmissionCheck, other: Secret = _NO_SECRET
     ) -> None:
-        self.outcome: Established | LinkRefused | None = None
+        self.outcome: HandshakeSuccess | LinkRefused | None = None
         """The result of the handshake, or None while it is in progress. No messages follow those
         returned by the call that sets the result."""
         self.me = me
@@ -300,7 +300,7 @@ class DialerHandshake(Handshake):
         refusal = self._admit(info)
         if refusal is not None:
             return self._refuse(refusal.reason, refusal.text)
-        self.outcome = Established(info)
+        self.outcome = HandshakeSuccess(info)
         return ({"type": "ready"},)
 
 
@@ -325,7 +325,7 @@ class AcceptorHandshake(Handshake):
         if self._awaited == "proof":
             return self._handle_proof(message)
         assert self._info is not None
-        self.outcome = Established(self._info)
+        self.outcome = HandshakeSuccess(self._info)
         return ()
 
     def _handle_hello(self, message: Message) -> Sequence[Message]:

@@ -18,9 +18,9 @@ from typing_extensions import override
 
 from gorilla.consensus.peers.handshake import (
     DialerHandshake,
-    Established,
     Handshake,
     HandshakeError,
+    HandshakeSuccess,
     LinkRefused,
     PeerInfo,
 )
@@ -300,7 +300,7 @@ class Link(asyncio.Protocol):
         answers = self._handshake.receive(message)
         self._write(answers)
         outcome = self._handshake.outcome
-        if isinstance(outcome, Established):
+        if isinstance(outcome, HandshakeSuccess):
             self._cancel_deadline()
             self._decoder.bytes_max = FRAME_BYTES_MAX
             self.info = outcome.info

@@ -178,7 +178,7 @@ class PeerOptions:
 
 
 class PeerNetwork:
-    """Listens, dials and delivers peer messages. Implements ``Wire`` and :class:`PeerAccess`.
+    """Connects to peers and delivers messages. A ``PeerTransport`` and a :class:`PeerAccess`.
 
     Exactly one link per peer is current: the one opened last. Links on which either side belongs to
     no cluster are routed to formation, the others to the handler. The network listens before either
@@ -304,7 +304,7 @@ class PeerNetwork:
         self._formation = formation
         self._wake_all_dialers()
 
-    def enter(self, cluster_id: str, members: Callable[[], Sequence[Member]]) -> None:
+    def enter_cluster(self, cluster_id: str, members: Callable[[], Sequence[Member]]) -> None:
         """Record that this node now belongs to a cluster; ``members`` returns its members."""
         self._cluster_id = cluster_id
         self._refusals.clear()

@@ -381,8 +381,8 @@ def _explain_peer_certificate_error(error: ssl.SSLCertVerificationError) -> str:
         return "its certificate is not valid yet: compare the clocks of the two machines"
     if error.verify_code in _UNTRUSTED_CA_CODES:
         return (
-            "no authority in this node's tls.peer_ca_file has issued its certificate: add the "
-            "authority there, or issue the certificate again"
+            "no CA in this node's tls.peer_ca_file has issued its certificate: add the "
+            "CA there, or issue the certificate again"
         )
     return f"its certificate is not accepted: {error.verify_message}"
 
@@ -390,8 +390,8 @@ def _explain_peer_certificate_error(error: ssl.SSLCertVerificationError) -> str:
 def _explain_own_certificate_error(reason: str) -> str:
     if "UNKNOWN_CA" in reason:
         return (
-            "no authority in its tls.peer_ca_file has issued this node's certificate: add the "
-            "authority there, or issue the certificate again"
+            "no CA in its tls.peer_ca_file has issued this node's certificate: add the "
+            "CA there, or issue the certificate again"
         )
     if "EXPIRED" in reason:
         return "this node's certificate has expired, or the clocks differ: renew it"

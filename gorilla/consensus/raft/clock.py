@@ -19,7 +19,7 @@ PAUSE_THRESHOLD_S: Final = 0.3
 """The clock advances by at most this much between two readings; the rest is a pause (seconds)."""
 
 
-class RunningClock:
+class PauseExcludingClock:
     """A monotonic clock that excludes long pauses of the process; it never outruns real time."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

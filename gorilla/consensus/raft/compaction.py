@@ -24,7 +24,7 @@ from gorilla.consensus.raft.membership import (
     encode_membership,
 )
 from gorilla.consensus.raft.settings import EngineSettings
-from gorilla.consensus.remedies import describe_disk_error, is_full
+from gorilla.consensus.remedies import describe_disk_error, is_disk_full
 from gorilla.consensus.snapshots.format import SnapshotMeta
 from gorilla.consensus.snapshots.store import (
     SnapshotFailedError,
@@ -61,7 +61,7 @@ class LocalState(msgspec.Struct, frozen=True):
     meta: SnapshotMeta
     membership: Membership
     state: object
-    """The decoded state machine, to be passed to ``Replica.adopt``."""
+    """The decoded state machine, to be passed to ``Replica.install_state``."""
 
 
 def read_local_snapshot(
@@ -101,11 +101,11 @@ def load_local_snapshot(
 
     """
     if snapshot is None:
-        journal.expect_no_snapshot()
+        journal.require_complete_log()
         return None
     meta = snapshot.meta
-    replica.adopt(meta.index, snapshot.state)
-    journal.align(meta.previous, meta.last)
+    replica.install_state(meta.index, snapshot.state)
+    journal.align_with_snapshot(meta.previous, meta.last)
     membership.replace(snapshot.membership, meta.index)
     return SnapshotPosition(meta.last, meta.previous, snapshot.membership.members)
 
@@ -167,7 +167,7 @@ class Compactor:
         """Return whether a snapshot up to the log index ``applied`` should be taken now."""
         settings = self._settings
         # What the journal retains behind a snapshot doesn't count towards the next one.
-        fresh_bytes = self._journal.log.bytes_held - self._journal.retain_bytes
+        fresh_bytes = self._journal.log.bytes_in_memory - self._journal.retain_bytes
         since = applied - self.snapshot_index
         is_long = since >= settings.compact_entries or (
             since > 1
@@ -248,7 +248,7 @@ class Compactor:
         Nothing is lost: the journal still has every entry, and stops the node if it runs out of
         space too.
         """
-        if not is_full(error):
+        if not is_disk_full(error):
             raise _snapshot_failed_error(index, error) from error
         log.warning("no snapshot could be taken of entry %d: %s", index, describe_disk_error(error))
         self.failures += 1

@@ -5,7 +5,7 @@ asks whether a majority would vote for it (pre-vote, Ongaro 9.6). A node that he
 denies both pre-votes and votes. A leader whose connection breaks is suspected immediately, so that
 the cluster need not wait for the election timeout when the leader's process dies.
 
-All times come from a :class:`RunningClock`, so a pause of this node is not mistaken for silence of
+Times come from a :class:`PauseExcludingClock`, so this node's pauses aren't taken for silence of
 its peers.
 """
 
@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from gorilla.consensus.ports import Message, SendMessage
-from gorilla.consensus.raft.clock import RunningClock
+from gorilla.consensus.raft.clock import PauseExcludingClock
 from gorilla.consensus.raft.guards import LogView, is_majority, is_up_to_date
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.settings import EngineSettings
@@ -36,7 +36,7 @@ class Election:
     def __init__(
         self,
         core: RaftCore,
-        clock: RunningClock,
+        clock: PauseExcludingClock,
         log: LogView,
         rng: random.Random,
         settings: EngineSettings,

@@ -18,8 +18,8 @@ from typing import Final
 from gorilla.consensus.codec import PAYLOAD_PREFIX, MemberNode, MembershipChange
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import is_missing_data
-from gorilla.consensus.ports import Message, Offload, Wire
-from gorilla.consensus.raft.clock import RunningClock
+from gorilla.consensus.ports import Message, Offload, PeerTransport
+from gorilla.consensus.raft.clock import PauseExcludingClock
 from gorilla.consensus.raft.compaction import (
     Compactor,
     LocalState,
@@ -60,7 +60,7 @@ class Engine:
         replica: Replica,
         journal: Journal,
         snapshots: SnapshotStore,
-        wire: Wire,
+        wire: PeerTransport,
         monotonic: Callable[[], float],
         random: random.Random,
         offload: Offload,
@@ -91,7 +91,7 @@ class Engine:
         self.journal = journal
         self._on_role = on_role
         self._settings, self._replica = settings, replica
-        self.now = self._now = RunningClock(monotonic)
+        self.now = self._now = PauseExcludingClock(monotonic)
         self._rng, self._cluster_id = random, cluster_id
         self._wire = wire
         self._outbox = Outbox(wire, journal)
@@ -196,7 +196,7 @@ class Engine:
             others=self._subscribed,
             send=self._send,
             to_library=self._transport.deliver,
-            on_refused=self._replica.refused,
+            on_refused=self._replica.on_batch_refused,
         )
 
     def subscribe(self, handlers: Mapping[str, Callable[[str, Message], None]]) -> None:
@@ -266,17 +266,17 @@ class Engine:
         """Return whether the batch just accepted can wait for an already scheduled iteration."""
         return not self._core.leads or self._leading.can_defer_iteration(self._now())
 
-    def read(self, done: OnReadPoint, deadline: float) -> None:
+    def request_read(self, done: OnReadPoint, deadline: float) -> None:
         """Request a linearizable read; ``done`` receives the read index, or None on timeout."""
         self.request_housekeeping()
         self._reads.add(done, deadline)
 
-    def leave(self) -> None:
+    def begin_step_down(self) -> None:
         """Stop accepting batches and start a leadership transfer, because the node is stopping."""
         self.request_housekeeping()
         self._leading.is_leaving = True
 
-    def stay(self) -> None:
+    def cancel_step_down(self) -> None:
         """Accept command batches again after a leadership transfer has failed."""
         self._leading.is_leaving = False
 
@@ -315,7 +315,7 @@ class Engine:
         if leading.may_vouch:  # the new entry is synced only now
             leading.vouch()
             outbox.flush()
-        self.journal.frames.mark()
+        self.journal.frames.write_sync_mark()
         if self._replica.wants_previews and core.raftCommitIndex < core.log.last_index:
             self._preview_newest_entry()
         self.due_s = min(self._housekeeping_due_s, due_s)
@@ -409,10 +409,12 @@ class Engine:
             due_s = core.next_append_at()
         else:
             due_s = self._election.next_pre_vote_at if self._voters.is_voter else math.inf
-        pause_s = settings.heartbeat_s / 4 if self._reads.any else settings.iteration_interval_s
+        pause_s = (
+            settings.heartbeat_s / 4 if self._reads.has_pending else settings.iteration_interval_s
+        )
         self._housekeeping_due_s = min(due_s, now + pause_s, now + settings.iteration_interval_s)
         self.leadership = (core.raftCurrentTerm, self.known_leader(now))
-        is_busy = more or self._reads.any or (core.leads and not leading.is_steady)
+        is_busy = more or self._reads.has_pending or (core.leads and not leading.is_steady)
         self._is_steady = self.leadership[1] is not None and not is_busy
         return more
 
@@ -420,13 +422,13 @@ class Engine:
 
     def _send_read_requests(self, now: float) -> None:
         reads = self._reads
-        if reads.any:
+        if reads.has_pending:
             reads.requeue(now, everything=False)
-        if reads.unsent:
+        if reads.has_unsent:
             leader = self.known_leader(now)
             if self._leading.is_open:
                 number = reads.mark_sent(now)
-                self._leading.rounds.add_read(lambda point: reads.answered(number, point))
+                self._leading.rounds.add_read(lambda point: reads.record_response(number, point))
             elif leader is not None and leader in self._links and leader != self.me.id:
                 self._send(leader, {"type": "read", "id": reads.mark_sent(now)})
         self._leading.start_read_round()
@@ -434,7 +436,7 @@ class Engine:
     def _complete_reads(self, now: float) -> None:
         if self._leading.rounds.running:
             self._leading.rounds.close(len(self._voters.ids) + 1, self._replica.now_ms)
-        if self._reads.any:
+        if self._reads.has_pending:
             self._reads.resolve(self._core.raftLastApplied)
             self._reads.expire(now)
 
@@ -464,7 +466,7 @@ class Engine:
         return commands
 
     def _apply_membership_change(self, index: int, change: MembershipChange) -> None:
-        self.membership.committed(index, change)
+        self.membership.on_change_committed(index, change)
 
     # -- status
 

@@ -16,14 +16,14 @@ from gorilla.consensus.raft.compaction import Compactor, SnapshotPosition
 from gorilla.consensus.raft.guards import (
     Conflict,
     find_conflict_start,
-    heartbeat_only,
+    reduce_to_heartbeat,
     rewrite_append,
 )
 from gorilla.consensus.raft.library import FailStopError, RaftCore
 from gorilla.consensus.raft.membership import MembershipLog, decode_membership
 from gorilla.consensus.remedies import SET_ASIDE_ADVICE
 from gorilla.consensus.snapshots.format import SnapshotMeta
-from gorilla.consensus.snapshots.shipping import Installer
+from gorilla.consensus.snapshots.shipping import SnapshotInstaller
 from gorilla.consensus.snapshots.store import SnapshotReceiver, SnapshotStore
 from gorilla.service.ports import Replica
 
@@ -55,7 +55,7 @@ class FollowerSide:
         self._membership = membership
         self._send = send
         self._to_library = to_library
-        self._installer = Installer(store, offload, send, replica.decode, self._install)
+        self._installer = SnapshotInstaller(store, offload, send, replica.decode, self._install)
         self._offload = offload
         self._echo = 0
         self._ack_cap: int | None = None
@@ -141,7 +141,7 @@ class FollowerSide:
         if theirs is None or self._core.raftLastApplied < theirs[0]:
             return
         self._leader_chain = None
-        mine = self._replica.chain_at(theirs[0])
+        mine = self._replica.state_digest_at(theirs[0])
         if mine is not None and mine != theirs[1]:
             raise FailStopError(
                 f"the state at index {theirs[0]} differs from the leader's: one of the two nodes"
@@ -152,7 +152,7 @@ class FollowerSide:
 
     def install(self, peer: MemberNode, message: Message) -> None:
         """Handle a snapshot chunk from the leader; it also counts as a heartbeat (H1)."""
-        self._to_library(peer, heartbeat_only(message))
+        self._to_library(peer, reduce_to_heartbeat(message))
         if message["index"] <= self.commit_index:
             self._send_match_index(peer.id, self.commit_index)
         else:
@@ -180,7 +180,7 @@ class FollowerSide:
         else:
             self._compactor.cancel()
             receiver.publish()
-            free_old = self._replica.adopt(meta.index, state)
+            free_old = self._replica.install_state(meta.index, state)
             if free_old is not None:
                 self._offload(free_old, _raise_if_failed)
             membership = decode_membership(meta.members)

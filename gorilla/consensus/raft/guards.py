@@ -124,7 +124,7 @@ def _build_empty_append(message: Message, log: LogView, matched: int) -> Append:
     )
 
 
-def heartbeat_only(message: Message) -> Message:
+def reduce_to_heartbeat(message: Message) -> Message:
     """Reduce a leader's message to a heartbeat that only resets the election timer (H1).
 
     An append without ``prevLogIdx`` makes PySyncObj adopt the commit index without a check of the
@@ -149,7 +149,7 @@ def find_conflict_start(log: LogView, next_index: int, committed: int) -> int:
     return index
 
 
-class AckLedger:
+class AckTracker:
     """Tracks and validates the followers' acknowledgements in the leader's term (H6, H16, H27)."""
 
     def __init__(self) -> None:
@@ -178,7 +178,7 @@ class AckLedger:
         self._rewound_at.pop(peer, None)
         self._refused.discard(peer)
 
-    def judge(self, peer: str, ack: Ack, last_index: int, sent: int) -> Ack | None:
+    def validate_ack(self, peer: str, ack: Ack, last_index: int, sent: int) -> Ack | None:
         """Validate an acknowledgement; return the message for PySyncObj, or None to drop it.
 
         Args:
@@ -219,7 +219,7 @@ class VoteCounter:
         self._term = 0
         self._voters: set[str] = set()
 
-    def take(self, peer: str, term: int) -> bool:
+    def record_vote(self, peer: str, term: int) -> bool:
         """Record a vote; return False if it is a duplicate or from an earlier term."""
         if term > self._term:
             self._term, self._voters = term, set()

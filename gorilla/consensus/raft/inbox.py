@@ -163,22 +163,28 @@ class Inbox:
         incarnation = self._loss_recovery.record_incarnation(peer, message)
         if incarnation is None:
             return
-        lacks = is_missing_data(incarnation)
-        if lacks:
+        has_lost_data = is_missing_data(incarnation)
+        if has_lost_data:
             self._loss_recovery.begin(peer, incarnation)
-        counts = peer.id in self._voters.members and not lacks
-        ack = self._leading.judge_ack(peer, message, self._core.now, counts=counts, lacks=lacks)
-        if ack is not None and lacks:
+        counts_in_quorum = peer.id in self._voters.members and not has_lost_data
+        ack = self._leading.process_ack(
+            peer,
+            message,
+            self._core.now,
+            counts_in_quorum=counts_in_quorum,
+            has_lost_data=has_lost_data,
+        )
+        if ack is not None and has_lost_data:
             ack = self._loss_recovery.downgrade_ack(peer, ack)
         if ack is not None:
-            self._core.take_ack(peer, ack)
+            self._core.deliver_ack(peer, ack)
 
     def _on_snapshot_progress(self, peer: MemberNode, message: Message) -> None:
         incarnation = self._loss_recovery.record_incarnation(peer, message)
         if incarnation is not None and self._replicates_to(peer.id):
-            counts = not is_missing_data(incarnation)
+            counts_in_quorum = not is_missing_data(incarnation)
             keepalive = self._leading.handle_snapshot_progress(
-                peer.id, message, self._core.now, counts=counts
+                peer.id, message, self._core.now, counts_in_quorum=counts_in_quorum
             )
             if keepalive is not None:
                 self._to_library(peer, keepalive)
@@ -207,7 +213,7 @@ class Inbox:
 
     def _on_read_reply(self, _peer: MemberNode, message: Message) -> None:
         point = message["point"]
-        self._reads.answered(message["id"], None if point is None else ReadPoint(*point))
+        self._reads.record_response(message["id"], None if point is None else ReadPoint(*point))
 
     # -- elections
 
@@ -229,7 +235,7 @@ class Inbox:
         if self._frames.is_missing_data:
             return  # this candidate learned of its data loss only from the votes
         is_for_now = message["term"] == self._core.raftCurrentTerm and peer.id in self._voters.ids
-        if is_for_now and self._votes.take(peer.id, message["term"]):
+        if is_for_now and self._votes.record_vote(peer.id, message["term"]):
             self._to_library(peer, message)
 
     def _on_pre_vote_request(self, peer: MemberNode, message: Message) -> None:

@@ -10,7 +10,7 @@ import msgspec
 from gorilla.consensus.codec import MemberNode
 from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.election import Election
-from gorilla.consensus.raft.guards import AckLedger, is_majority
+from gorilla.consensus.raft.guards import AckTracker, is_majority
 from gorilla.consensus.raft.library import FailStopError, GuardedTransport, RaftCore
 from gorilla.consensus.raft.offers import (
     HELD_OFFERS_MAX,
@@ -70,7 +70,7 @@ class CommitNotifier:
         self._followers.pop(peer, None)
         self._update_due_time()
 
-    def record_awaited(self, peer: str, index: int) -> None:
+    def record_waiters(self, peer: str, index: int) -> None:
         """Record that clients of ``peer`` wait for the entry at ``index`` or one soon after."""
         self._followers[peer].awaited.append(index)
 
@@ -154,7 +154,7 @@ class LeaderSide:
         shipper: SnapshotSender,
         replica: Replica,
         send: SendMessage,
-        notes: CommitNotifier,
+        notifier: CommitNotifier,
     ) -> None:
         self._core = core
         self._log = core.log
@@ -169,8 +169,8 @@ class LeaderSide:
         """The nodes whose batches are in the current entries, or None if replication to the other
         followers is not deferred."""
         self.shipper = shipper
-        self.notes = notes
-        self.ledger = AckLedger()
+        self.notifier = notifier
+        self.ledger = AckTracker()
         self.rounds = ReadIndexRounds()
         self.offers = OfferQueue()
         self._held: list[HeldOffer] = []
@@ -232,13 +232,13 @@ class LeaderSide:
     def open(self, term: int) -> None:
         """Start serving as leader, now that all entries of earlier terms are applied."""
         self.is_open = True
-        self._replica.lead(term)
+        self._replica.start_leading(term)
 
     def end(self, get_node: NodeLookup) -> None:
         """Stop leading, and reject the batches not yet in the log, which have definitely failed."""
         self.is_open = False
         self.successor = self._campaigning_member = None
-        self._replica.follow()
+        self._replica.stop_leading()
         self._batching = BatchingTimer()
         self._pulse_s, self._vouched = NEVER, 0
         for offer in [held.offer for held in self._held] + self.offers.take_all():
@@ -246,7 +246,7 @@ class LeaderSide:
         self._held.clear()
         self._dropped.clear()
         self.rounds.abandon()
-        self.notes.clear()
+        self.notifier.clear()
         self._end_snapshot_transfers(get_node)
         self._iteration_bytes.clear()
         self._resume()
@@ -263,19 +263,19 @@ class LeaderSide:
             return None
         self._sent_commit_index = message["commit_index"]
         needs_ack = bool(self.rounds.running)
-        if not self.notes.should_send(peer.id, message, self._core.now, needs_ack=needs_ack):
+        if not self.notifier.should_send(peer.id, message, self._core.now, needs_ack=needs_ack):
             return None
         applied = self._core.raftLastApplied
         self.sent += 1
         message["seq"] = self.sent
-        message["chain"] = [applied, self._replica.chain_at(applied)]
+        message["chain"] = [applied, self._replica.state_digest_at(applied)]
         if message["entries"][1:]:  # a single entry is small, and ends PySyncObj's loop
             self._pause_if_over_limit(peer, message)
         return message
 
     def send_commit_index(self, now: float) -> None:
         """Notify the followers whose commit notification is due."""
-        if self.notes.due_s <= now:
+        if self.notifier.due_s <= now:
             self._resume()
             self._core.send_appends()
         elif self._sent_commit_index < self._core.raftCommitIndex:
@@ -297,16 +297,16 @@ class LeaderSide:
         for peer in voters:
             # When a lock passes to a waiter, the next waiter's node should send its early claim at
             # once.
-            if (is_urgent or self.notes.has_waiters(peer.id)) and core.isNodeConnected(peer):
+            if (is_urgent or self.notifier.has_waiters(peer.id)) and core.isNodeConnected(peer):
                 self._vouched = index
-                self.notes.record_self_commit(peer.id, index)
+                self.notifier.record_self_commit(peer.id, index)
                 self.sent += 1
                 self._send(peer.id, build_vouching_append(core.raftCurrentTerm, index, self.sent))
 
     def notify_all_on_commit(self, index: int) -> None:
         """Notify all followers as soon as ``index`` commits, as any may have a waiting client."""
         self._resume()
-        self.notes.mark_urgent(index)
+        self.notifier.mark_urgent(index)
         self._sent_commit_index = 0
 
     def _pause_if_over_limit(self, peer: MemberNode, message: Message) -> None:
@@ -337,7 +337,7 @@ class LeaderSide:
         if is_majority(len(voters) - len(others) + 1, len(voters) + 1):
             self._deferred_for = sources
             for peer in others:
-                if self._core.isNodeConnected(peer) and self.notes.defer(peer.id, now):
+                if self._core.isNodeConnected(peer) and self.notifier.defer(peer.id, now):
                     self._pause(peer)
 
     def _pause(self, peer: MemberNode) -> None:
@@ -356,7 +356,7 @@ class LeaderSide:
     def switch_to_snapshot(self, peer: MemberNode) -> None:
         """Start sending a snapshot to ``peer``; meanwhile PySyncObj sees it as disconnected."""
         self._parked.add(peer.id)
-        self.notes.forget(peer.id)
+        self.notifier.forget(peer.id)
         self._transport.unlinked(peer)
         if not self.shipper.start_transfer(peer.id):
             raise FailStopError(f"the log starts at {self._log.first_index}, no snapshot")
@@ -371,7 +371,7 @@ class LeaderSide:
     def handle_disconnect(self, peer: str) -> None:
         """Drop the state of a disconnected peer; the engine notifies PySyncObj separately."""
         self.shipper.drop(peer)
-        self.notes.forget(peer)
+        self.notifier.forget(peer)
         self._parked.discard(peer)
         self._paused.pop(peer, None)
         # If the peer has died, its held claim would grant a lock to a caller who never learns of
@@ -391,7 +391,7 @@ class LeaderSide:
         overwritten.
         """
         self.resume_log_replication(peer)
-        self.notes.forget(peer.id)
+        self.notifier.forget(peer.id)
         if self._paused.pop(peer.id, None) is not None:
             self._transport.linked(peer)
         self.rounds.forget(peer.id)
@@ -403,24 +403,30 @@ class LeaderSide:
 
     # -- responses from followers
 
-    def judge_ack(
-        self, peer: MemberNode, ack: Message, now: float, *, counts: bool, lacks: bool = False
+    def process_ack(
+        self,
+        peer: MemberNode,
+        ack: Message,
+        now: float,
+        *,
+        counts_in_quorum: bool,
+        has_lost_data: bool = False,
     ) -> Message | None:
         """Process a follower's acknowledgement; return the message for PySyncObj, or None.
 
-        Unless ``counts`` is set, the acknowledgement only determines what the sender gets next. A
+        Without ``counts_in_quorum``, the acknowledgement only decides what the sender gets next. A
         learner still counts as heard from, since the next entry may make it a voter; a member that
-        ``lacks`` data doesn't.
+        ``has_lost_data`` doesn't.
         """
-        judged = self.ledger.judge(peer.id, ack, self._log.last_index, self.sent)
+        judged = self.ledger.validate_ack(peer.id, ack, self._log.last_index, self.sent)
         if judged is None:
             return None
         if judged["reset"] and not self.ledger.match(peer.id):
             self._core.reset_match_index(peer)
-        if not lacks:
+        if not has_lost_data:
             self._election.record_ack(peer.id, now)
-        if counts and self.rounds.running:
-            self.rounds.acked(peer.id, ack["term"], ack["echo"])
+        if counts_in_quorum and self.rounds.running:
+            self.rounds.record_ack(peer.id, ack["term"], ack["echo"])
         if peer.id in self._parked:
             return self._handle_ack_during_snapshot(peer, judged)
         return judged
@@ -435,12 +441,12 @@ class LeaderSide:
         return build_keepalive_ack()
 
     def handle_snapshot_progress(
-        self, peer: str, message: Message, now: float, *, counts: bool = True
+        self, peer: str, message: Message, now: float, *, counts_in_quorum: bool = True
     ) -> Message | None:
         """Record a follower's snapshot progress; return a keepalive for PySyncObj, or None."""
         if message["term"] != self.ledger.term:
             return None
-        if counts:
+        if counts_in_quorum:
             self._election.record_ack(peer, now)
         self.shipper.handle_ack(peer, message)
         return build_keepalive_ack()
@@ -455,7 +461,7 @@ class LeaderSide:
             self._replica.urgency(offer.batch) if self._replica.has_waits else BatchUrgency.NOW
         )
         number = offer.number
-        for batch, weight in self._replica.weigh(offer.batch):
+        for batch, weight in self._replica.split_by_cost(offer.batch):
             part = Offer(offer.source, number, batch, weight)
             if urgency is BatchUrgency.AFTER_LATER_BATCH and len(self._held) < HELD_OFFERS_MAX:
                 self._held.append(HeldOffer(part, now + EARLY_BATCH_DELAY_S_MAX))
@@ -495,7 +501,7 @@ class LeaderSide:
         if offer.number is None:
             return
         if offer.source is None:
-            self._replica.refused(offer.number)
+            self._replica.on_batch_refused(offer.number)
         else:
             self._send(offer.source, {"type": "refused", "id": offer.number})
 
@@ -518,7 +524,7 @@ class LeaderSide:
 
     def schedule_expiry_pulse(self, now: float) -> None:
         """Recompute when the next pulse (an entry that lets leases expire) is due."""
-        pulse_in_s = self._replica.next_pulse_in_s()
+        pulse_in_s = self._replica.next_timed_entry_in_s()
         self._pulse_s = NEVER if pulse_in_s is None else now + pulse_in_s
 
     def step(self, now: float) -> float:
@@ -538,7 +544,7 @@ class LeaderSide:
             self._iteration_bytes.clear()
             self._resume()
         due_s = self._batch_due_s() if self.offers else self._pulse_s
-        return min(self.notes.due_s, due_s, self._held[0].until_s if self._held else NEVER)
+        return min(self.notifier.due_s, due_s, self._held[0].until_s if self._held else NEVER)
 
     def _propose(self, now: float) -> None:
         if self._campaigning_member is not None and self._is_handing_over and not self.offers:
@@ -548,16 +554,16 @@ class LeaderSide:
         queued_weight = self.offers.weight
         offers = self.offers.take()
         if offers:
-            self._batching.record_dequeued(are_all=not self.offers)
-        payload = self._replica.compose([offer.batch for offer in offers])
+            self._batching.record_dequeued(is_emptied=not self.offers)
+        payload = self._replica.compose_entry([offer.batch for offer in offers])
         if payload is not None:
             index = self._log.last_index + 1
-            self._batching.proposed(now, index, queued_weight - self.offers.weight)
+            self._batching.record_proposed(now, index, queued_weight - self.offers.weight)
             sources = {offer.source for offer in offers} or {None}
             self._defer_other_followers(sources, now)
             for source in sources:
                 if source is not None:
-                    self.notes.record_awaited(source, index)
+                    self.notifier.record_waiters(source, index)
             self.may_vouch = self._replica.allows_fast_paths
             self._core.write(payload)
         if now >= self._pulse_s:
@@ -590,7 +596,7 @@ class LeaderSide:
         index includes an entry that was vouched for, because a follower may already have
         acknowledged that entry to a caller.
         """
-        if self.is_open and self.rounds.waiting and not self._replica.pulse_due():
+        if self.is_open and self.rounds.waiting and not self._replica.has_unapplied_expiry():
             self._resume()
             index = max(self._core.raftCommitIndex, self._vouched)
             self.rounds.open(self.ledger.term, self.sent, index)

@@ -274,7 +274,7 @@ class RaftCore(SyncObj):
         """Send each follower its missing entries and the commit index."""
         self._SyncObj__sendAppendEntries()
 
-    def take_ack(self, node: MemberNode, ack: Message) -> None:
+    def deliver_ack(self, node: MemberNode, ack: Message) -> None:
         """Pass an acknowledgement to PySyncObj without resending in-flight entries (H51)."""
         indices: dict[Node, int] = self._SyncObj__raftNextIndex
         sent_to = indices[node]

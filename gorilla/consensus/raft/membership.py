@@ -32,7 +32,7 @@ class Membership(msgspec.Struct, frozen=True):
         """Create a membership with these members and no removed ids."""
         return Membership(_sorted(members))
 
-    def after(self, kind: str, member: Member) -> "Membership":
+    def with_change(self, kind: str, member: Member) -> "Membership":
         """Return the membership that results from one ``add``, ``rem`` or ``set`` change."""
         rest = tuple(other for other in self.members if other.id != member.id)
         if kind == "rem":
@@ -89,7 +89,7 @@ def apply_membership_changes(
             continue
         change = decode_membership_change(command)
         if change is not None:
-            membership = membership.after(change.kind, change.member)
+            membership = membership.with_change(change.kind, change.member)
     return membership
 
 

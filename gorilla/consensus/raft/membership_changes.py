@@ -123,7 +123,7 @@ class MembershipManager:
         self._leading.successor = None
 
     @property
-    def leads(self) -> bool:
+    def is_serving_leader(self) -> bool:
         """Whether this node is the leader and is ready to serve requests."""
         return self._leading.is_open
 
@@ -136,7 +136,7 @@ class MembershipManager:
     def is_linked(self, peer: str) -> bool:
         return peer in self._links
 
-    def is_in_force(self, kind: str, member: Member) -> bool:
+    def is_change_in_effect(self, kind: str, member: Member) -> bool:
         """Return whether the committed membership reflects this change."""
         members = self._membership.at(self._core.raftCommitIndex).members
         if kind == "rem":
@@ -151,7 +151,7 @@ class MembershipManager:
     # -- on every node
 
     @property
-    def drained(self) -> set[str]:
+    def draining_peers(self) -> set[str]:
         """Ids of the connected members that report that they are draining."""
         return self._links.drained
 
@@ -184,7 +184,7 @@ class MembershipManager:
             if not is_leader or peer in self._voters.members:
                 self.drop_learner(peer)
 
-    def committed(self, index: int, change: MembershipChange) -> None:
+    def on_change_committed(self, index: int, change: MembershipChange) -> None:
         """Handle a committed membership change: notify a removed member, which must then stop.
 
         Raises:

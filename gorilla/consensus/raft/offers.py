@@ -107,13 +107,13 @@ class BatchingTimer:
             self._first_s = now
         self._waiting += commands
 
-    def record_dequeued(self, *, are_all: bool) -> None:
-        """Record that batches left the queue for a log entry; ``are_all`` if it is now empty."""
+    def record_dequeued(self, *, is_emptied: bool) -> None:
+        """Record that batches left the queue for a log entry; ``is_emptied`` if it is now empty."""
         self._expected = self._waiting
-        if are_all:
+        if is_emptied:
             self._waiting = 0
 
-    def proposed(self, now: float, index: int = 0, weight: int = 0) -> None:
+    def record_proposed(self, now: float, index: int = 0, weight: int = 0) -> None:
         """Record that an entry was proposed and is in flight.
 
         The leader applies all committed entries at once. To bound that work, entries are grouped

@@ -3,7 +3,7 @@
 from typing import Final
 
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.ports import Message, Wire
+from gorilla.consensus.ports import Message, PeerTransport
 
 TYPES_SENT_AFTER_SYNC: Final = frozenset(
     ("next_node_idx", "request_vote", "response_vote", "installing")
@@ -26,7 +26,7 @@ APPENDS_BETWEEN_SYNC_POSITIONS: Final = 7
 class Outbox:
     """Queues outgoing messages until an engine iteration flushes them."""
 
-    def __init__(self, wire: Wire, journal: Journal) -> None:
+    def __init__(self, wire: PeerTransport, journal: Journal) -> None:
         self._wire = wire
         self._journal = journal
         self.messages: list[tuple[str, Message]] = []

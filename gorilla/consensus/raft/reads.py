@@ -56,7 +56,7 @@ class ReadIndexRounds:
         self.running.append(_ReadRound(term, sent, index, self.waiting))
         self.waiting = []
 
-    def acked(self, peer: str, term: int, echo: int) -> None:
+    def record_ack(self, peer: str, term: int, echo: int) -> None:
         """Record that ``peer`` acknowledged append number ``echo``."""
         for round_ in self.running:
             if round_.term == term and echo > round_.sent:
@@ -112,12 +112,12 @@ class PendingReads:
             self._unsent.append(_Request(done, deadline))
 
     @property
-    def unsent(self) -> bool:
+    def has_unsent(self) -> bool:
         """Whether any reads have not been sent to the leader yet."""
         return bool(self._unsent)
 
     @property
-    def any(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether any read is pending."""
         return bool(self._unsent or self._sent or self._confirmed)
 
@@ -128,7 +128,7 @@ class PendingReads:
         self._unsent = []
         return self._number
 
-    def answered(self, number: int, point: ReadPoint | None) -> None:
+    def record_response(self, number: int, point: ReadPoint | None) -> None:
         """Process the leader's response; if ``point`` is None, queue the reads again."""
         _, requests = self._sent.pop(number, (0.0, []))
         if point is None:

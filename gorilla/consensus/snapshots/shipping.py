@@ -141,7 +141,7 @@ class SnapshotSender:
         self._offload(verify, done)
 
 
-class Installer:
+class SnapshotInstaller:
     """The follower's side of a snapshot transfer: receives, verifies, decodes and installs it.
 
     Verification and decoding run off the event loop, on a file that is not published yet, so the

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, TypeVar
 
-from gorilla.text.unicode import visible
+from gorilla.text.unicode import escape_invisible
 from gorilla.values.files import parse_path, parse_secret_path
-from gorilla.values.lengths import seconds_of
+from gorilla.values.lengths import parse_duration_s
 from gorilla.values.numbers import parse_integer
 
 T = TypeVar("T")
@@ -33,7 +33,7 @@ def argument_type(reader: Callable[[str], T]) -> Callable[[str], T]:
         try:
             return reader(text)
         except ValueError as error:
-            raise argparse.ArgumentTypeError(visible(str(error))) from None
+            raise argparse.ArgumentTypeError(escape_invisible(str(error))) from None
 
     return read
 
@@ -52,6 +52,6 @@ def to_path(text: str) -> Path:
 
 
 count_type: Final = argument_type(parse_count)
-seconds_type: Final = argument_type(seconds_of)
+seconds_type: Final = argument_type(parse_duration_s)
 file_path_type: Final = argument_type(lambda text: to_path(parse_secret_path(text)))
 directory_path_type: Final = argument_type(lambda text: to_path(parse_path(text)))

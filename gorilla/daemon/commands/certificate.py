@@ -17,11 +17,11 @@ from gorilla.daemon.commands.private_files import write_private_files
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.text.quantities import DAY_S
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 from gorilla.tls.authority import CertificateAuthority
 from gorilla.tls.strict import find_strictness_warnings_for_cas
 from gorilla.values.addresses import parse_host
-from gorilla.values.lengths import seconds_of
+from gorilla.values.lengths import parse_duration_s
 from gorilla.values.lists import split_items
 from gorilla.values.pem import read_pem_certificates, read_pem_key
 from gorilla.values.secrets import redact_url
@@ -89,7 +89,7 @@ def print_ca_warnings(authorities: bytes) -> None:
 
 
 def _parse_common_name(text: str) -> str:
-    name = trimmed(text)
+    name = trim_whitespace(text)
     if "=" in name:
         remedy = "write the name, then a space, then the hosts, like n1 10.0.0.1"
     elif re.search(r"/|\.\w+:[0-9]+\Z", name):
@@ -105,7 +105,7 @@ def _parse_days(text: str) -> int:
     """Parse a number of days, or a duration with a unit such as ``90d``."""
     if not re.search("[A-Za-z:]", text):
         return min(parse_count(text), DAYS_MAX)
-    days, rest = divmod(seconds_of(text), DAY_S)
+    days, rest = divmod(parse_duration_s(text), DAY_S)
     if rest or not days:
         raise ValueError("must be whole days, like 90 or 90d")
     return min(int(days), DAYS_MAX)

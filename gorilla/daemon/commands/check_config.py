@@ -17,8 +17,8 @@ from gorilla.daemon.failures import Exit
 from gorilla.daemon.node.tls import peer_tls
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.time import SystemClock, wall_time
-from gorilla.text.quantities import counted
-from gorilla.text.unicode import visible, visible_json
+from gorilla.text.quantities import format_count
+from gorilla.text.unicode import escape_invisible, escape_invisible_in_json
 from gorilla.tls.files import (
     CertificateError,
     CertificateFiles,
@@ -68,14 +68,14 @@ def check_config(arguments: argparse.Namespace) -> int:
     names = ", ".join(member.name for member in config.members)
     lines = [
         f"{settings.path or 'the environment'}: valid",
-        f"  cluster {config.cluster.name}, {counted(len(config.members), 'member')}: {names}",
+        f"  cluster {config.cluster.name}, {format_count(len(config.members), 'member')}: {names}",
         f"  cluster secret: {'set' if config.cluster.secret else 'not set (loopback only)'}",
         f"  database: {'set' if config.database.url else 'not set'}",
         *(f"  note: {note}" for note in notes),
         "",
         *_format_table([("not the default", "value", "from"), *rows]),
     ]
-    sys.stdout.write("".join(f"{visible(line)}\n" for line in lines))
+    sys.stdout.write("".join(f"{escape_invisible(line)}\n" for line in lines))
     return Exit.DONE
 
 
@@ -107,7 +107,9 @@ def _check_certificate(config: ClusterConfig) -> None:
 def _print_json_result(file: str, **found: object) -> None:
     document = {"file": file or None, "problems": [], "settings": [], "notes": [], **found}
     is_utf8 = (sys.stdout.encoding or "utf-8").lower().replace("-", "") == "utf8"
-    sys.stdout.write(visible_json(json.dumps(document, indent=2, ensure_ascii=not is_utf8)) + "\n")
+    sys.stdout.write(
+        escape_invisible_in_json(json.dumps(document, indent=2, ensure_ascii=not is_utf8)) + "\n"
+    )
 
 
 def _format_table(rows: Sequence[tuple[str, object, str]]) -> list[str]:

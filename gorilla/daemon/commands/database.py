@@ -54,7 +54,7 @@ def database_url(config: ClusterConfig, *, may_create: bool = False) -> Iterator
         yield config.database.url.reveal()
         return
     # Imported only here: they are slow to load, and a configured database needs neither.
-    from gorilla.storage.embedded import EmbeddedPostgres, running_url  # noqa: PLC0415
+    from gorilla.storage.embedded import EmbeddedPostgres, find_server_url  # noqa: PLC0415
     from gorilla.storage.embedded_programs import EmbeddedPostgresInUseError  # noqa: PLC0415
 
     directory = embedded_directory(config)
@@ -62,11 +62,11 @@ def database_url(config: ClusterConfig, *, may_create: bool = False) -> Iterator
         raise CommandError(NO_DATABASE_MESSAGE)
     server = EmbeddedPostgres(directory)
     try:
-        # Try to start the server before calling running_url: an orphaned server, whose supervisor
+        # Try to start the server before looking for one: an orphaned server, whose supervisor
         # was killed, still responds but must be stopped.
         url = server.start()
     except EmbeddedPostgresInUseError:
-        running = running_url(directory)
+        running = find_server_url(directory)
         if running is None:
             raise
         url = running

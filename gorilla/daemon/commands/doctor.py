@@ -18,8 +18,8 @@ from gorilla.consensus.disk import LOCK_NAME, is_in_use
 from gorilla.consensus.examination import DirectoryExamination, DirectoryFinding, Severity
 from gorilla.consensus.identity import IDENTITY_FILE, IdentityError, load
 from gorilla.consensus.journal.records import FRAME_BYTES_MAX
-from gorilla.consensus.ports import Readable
-from gorilla.consensus.remedies import remedy_for
+from gorilla.consensus.ports import ReadableDisk
+from gorilla.consensus.remedies import disk_error_advice
 from gorilla.daemon.commands.arguments import directory_path_type
 from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.local_client import LocalClient
@@ -33,9 +33,9 @@ from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import ArchiveError, ForeignDatabaseError, SchemaOutdatedError
 from gorilla.service.events import RETAINED_EVENTS_MAX
-from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF
+from gorilla.service.history.queries import HISTORY_DISABLED_MESSAGE, NOT_CONFIGURED_MESSAGE
 from gorilla.service.history.records import HistoryState
-from gorilla.text.shell import quoted
+from gorilla.text.shell import shell_quote
 
 FREE_BYTES_MIN: Final = 4 * FRAME_BYTES_MAX
 """Minimum free disk space; with less, a journal segment and a snapshot may not fit."""
@@ -47,7 +47,7 @@ RETRY_DELAY_S: Final = 0.25
 
 
 class ReadOnlyDirectory:
-    """Read-only access to a data directory (a ``consensus.ports.Readable``)."""
+    """Read-only access to a data directory (a ``consensus.ports.ReadableDisk``)."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -129,7 +129,7 @@ def examine(directory: Path, name: str | None = None) -> list[DirectoryFinding]:
     except OSError as error:
         text = f"can't be read: {error.strerror or error}"
         place = error.filename or str(directory)
-        return [*found, DirectoryFinding(Severity.TROUBLE, place, text, remedy_for(error))]
+        return [*found, DirectoryFinding(Severity.TROUBLE, place, text, disk_error_advice(error))]
 
 
 def _examine_with_retries(
@@ -224,11 +224,11 @@ def _find_permission_problems(path: Path, owner: int) -> Iterator[tuple[str, str
     mode = stat.S_IMODE(found.st_mode)
     is_directory = stat.S_ISDIR(found.st_mode)
     needed, allowed = (0o700, 0o755) if is_directory else (0o600, 0o600)
-    chmod_command = f"chmod {needed:o} {quoted(path)}"
+    chmod_command = f"chmod {needed:o} {shell_quote(path)}"
     if found.st_uid != owner:
         yield (
             f"belongs to user {found.st_uid}, but the directory belongs to user {owner}",
-            f"chown {owner} {quoted(path)}",
+            f"chown {owner} {shell_quote(path)}",
         )
     if mode & needed != needed:
         yield f"its owner can't write to it (mode {mode:o})", chmod_command
@@ -275,10 +275,10 @@ class _HistoryResponse(msgspec.Struct, frozen=True, rename="camel"):
 
 
 def _examine_history(
-    config: ClusterConfig, member: MemberConfig, directory: Readable
+    config: ClusterConfig, member: MemberConfig, directory: ReadableDisk
 ) -> Iterator[DirectoryFinding]:
     url, why_none = _find_database_url(config)
-    switched_off = DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, SWITCHED_OFF)
+    switched_off = DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, HISTORY_DISABLED_MESSAGE)
     if url is None:
         yield (
             DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, why_none)
@@ -316,13 +316,15 @@ def _find_database_url(config: ClusterConfig) -> tuple[str | None, str]:
         return config.database.url.reveal(), ""
     directory = embedded_directory(config)
     if not (directory / "data").exists():
-        return None, NOT_CONFIGURED
-    from gorilla.storage.embedded import running_url  # noqa: PLC0415 - psycopg
+        return None, NOT_CONFIGURED_MESSAGE
+    from gorilla.storage.embedded import find_server_url  # noqa: PLC0415 - psycopg
 
-    return running_url(directory), "the embedded PostgreSQL is not running: gorillad up starts it"
+    return find_server_url(
+        directory
+    ), "the embedded PostgreSQL is not running: gorillad up starts it"
 
 
-def _read_cluster_id(directory: Readable) -> str:
+def _read_cluster_id(directory: ReadableDisk) -> str:
     """Return the cluster's id, or "" if there is none yet or the identity file is damaged."""
     try:
         return (load(directory).cluster_id or "") if IDENTITY_FILE in directory.names() else ""

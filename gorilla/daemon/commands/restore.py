@@ -47,10 +47,10 @@ from gorilla.service.snapshots.restore import (
     prepare_restore,
 )
 from gorilla.service.time import SystemClock
-from gorilla.text.quantities import duration
-from gorilla.text.unicode import visible
-from gorilla.values.lengths import seconds_of
-from gorilla.wire.times import timestamp
+from gorilla.text.quantities import format_duration
+from gorilla.text.unicode import escape_invisible
+from gorilla.values.lengths import parse_duration_s
+from gorilla.wire.times import format_timestamp
 
 if TYPE_CHECKING:
     from gorilla.storage.snapshots import PostgresSnapshots
@@ -258,7 +258,7 @@ async def _plan_restore(
         wanted = await select_snapshot(archive, arguments, settings)
         source = await load_and_verify(archive, wanted.snapshot_id)
         meta = source.meta
-        what = f"snapshot {meta.id} of cluster {wanted.cluster(meta)}, taken by {meta.node}"
+        what = f"snapshot {meta.id} of cluster {wanted.format_cluster(meta)}, taken by {meta.node}"
     sys.stdout.write(f"{what}: intact\n")
     longest_ms = int(settings.config.locks.max_timeout_s * 1_000)
     return await plan_restore(
@@ -288,25 +288,27 @@ def _choose_hold_off(arguments: argparse.Namespace, plan: RestorePlan) -> HoldOf
     """Return the hold-off (time without grants) from ``--hold``, a prompt, or the default."""
     if arguments.hold is not None or arguments.yes or not sys.stdin.isatty():
         try:
-            return plan.hold(arguments.hold)
+            return plan.hold_off(arguments.hold)
         except ValueError as error:
             raise CommandError(str(error), Exit.USAGE) from error
-    safe = duration(plan.hold(None).ms / 1_000)
+    safe = format_duration(plan.hold_off(None).ms / 1_000)
     while True:
         text = _prompt(
             f"Length of the hold-off, like 10m (Enter for {safe}, which is always safe): "
         )
         try:
-            return plan.hold(seconds_of(text) if text else None)
+            return plan.hold_off(parse_duration_s(text) if text else None)
         except ValueError as error:
             _print_paragraph(str(error))
 
 
 def _print_hold_off(hold: HoldOff, plan: RestorePlan) -> None:
-    _print_paragraph(f"No new lock is granted for {duration(hold.ms / 1_000)}: {hold.reason}.")
+    _print_paragraph(
+        f"No new lock is granted for {format_duration(hold.ms / 1_000)}: {hold.reason}."
+    )
     if not hold.ms:
         return
-    end = timestamp(SystemClock().wall_ms() + hold.ms)
+    end = format_timestamp(SystemClock().wall_ms() + hold.ms)
     is_old = plan.source.table.cluster_version < HOLD_OFF_LEVEL
     sys.stdout.write(
         f"If the nodes start now, the hold-off ends at {end} UTC. To end it earlier:\n"
@@ -318,7 +320,7 @@ def _print_hold_off(hold: HoldOff, plan: RestorePlan) -> None:
 def _print_paragraph(paragraph: str) -> None:
     # Don't break names and options across lines.
     text = textwrap.fill(
-        visible(paragraph), LINE_WIDTH, break_on_hyphens=False, break_long_words=False
+        escape_invisible(paragraph), LINE_WIDTH, break_on_hyphens=False, break_long_words=False
     )
     sys.stdout.write(f"{text}\n")
 

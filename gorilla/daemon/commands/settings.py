@@ -16,7 +16,7 @@ from gorilla.daemon.commands.examples import EXAMPLES, find_example_file
 from gorilla.daemon.commands.notes import find_rule_warnings
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.node.tracing import tracing_notes
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 from gorilla.values import files
 
 DEFAULT_CONFIG = Path("cluster.toml")
@@ -119,7 +119,7 @@ class Settings:
             self.environment["GORILLA_MEMBERS"] = PLACEHOLDER_MEMBERS
         if only_database:
             url = self.environment.get(DATABASE_URL_VARIABLE, "")
-            self.path = None if trimmed(url) else self.path
+            self.path = None if trim_whitespace(url) else self.path
             self.environment = {DATABASE_URL_VARIABLE: url, "GORILLA_MEMBERS": PLACEHOLDER_MEMBERS}
         places = {k: str(env_file) for k, v in given.items() if not os.environ.get(k)}
         altered = {f"{places[name]}: {name}" for name in given.altered & places.keys()}
@@ -167,7 +167,7 @@ class Settings:
         return DEFAULT_CONFIG
 
     def _path_from_variable(self, variable: str, reader: Callable[[str], str]) -> Path | None:
-        text = trimmed(self.environment.get(variable, ""))
+        text = trim_whitespace(self.environment.get(variable, ""))
         try:
             return to_path(reader(text)) if text else None
         except ValueError as error:

@@ -15,9 +15,13 @@ from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.local_client import LocalClient, RefusedError, UnreachableError
 from gorilla.daemon.commands.settings import LocalFallback, Settings, add_config_options
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.service.snapshots.archive import DEFAULT_NAME, SeveralClustersError, StoredSnapshot
+from gorilla.service.snapshots.archive import (
+    DEFAULT_CLUSTER_NAME,
+    SeveralClustersError,
+    StoredSnapshot,
+)
 from gorilla.service.snapshots.restore import ChosenSnapshot, choose_snapshot, load_and_verify
-from gorilla.text.quantities import counted
+from gorilla.text.quantities import format_count
 from gorilla.wire.problems import ProblemCode
 
 if TYPE_CHECKING:
@@ -110,7 +114,7 @@ async def select_snapshot(
     if snapshot is not None and arguments.cluster is not None:
         raise CommandError("name a snapshot or a cluster, not both", Exit.USAGE)
     name = settings.config.cluster.name
-    is_configured = settings.has_members or name != DEFAULT_NAME
+    is_configured = settings.has_members or name != DEFAULT_CLUSTER_NAME
     try:
         return await choose_snapshot(
             archive, snapshot, arguments.cluster, name if is_configured else None
@@ -163,11 +167,11 @@ def _verify_snapshot(arguments: argparse.Namespace) -> int:
     async def read(archive: "PostgresSnapshots") -> tuple[StoredSnapshot, str]:
         wanted = await select_snapshot(archive, arguments, settings)
         meta = (await load_and_verify(archive, wanted.snapshot_id)).meta
-        return meta, wanted.cluster(meta)
+        return meta, wanted.format_cluster(meta)
 
     meta, cluster = with_archive(settings, read)
     sys.stdout.write(
-        f"snapshot {meta.id} is intact: {counted(meta.lock_count, 'lock')}, "
+        f"snapshot {meta.id} is intact: {format_count(meta.lock_count, 'lock')}, "
         f"{_format_size(meta.size_bytes)}, SHA-256 {meta.digest}\n"
         f"it is of cluster {cluster}, taken at {meta.taken_at:%Y-%m-%d %H:%M:%S} UTC\n"
     )
@@ -182,7 +186,9 @@ def _take_snapshot(arguments: argparse.Namespace) -> int:
     if arguments.node:
         members = [settings.member(arguments.node)]
     response = asyncio.run(_take_on_any_member(settings.config, members))
-    sys.stdout.write(f"stored snapshot {response.id}: {counted(response.lock_count, 'lock')}\n")
+    sys.stdout.write(
+        f"stored snapshot {response.id}: {format_count(response.lock_count, 'lock')}\n"
+    )
     return Exit.DONE
 
 

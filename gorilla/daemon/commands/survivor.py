@@ -18,7 +18,7 @@ from gorilla.daemon.failures import CommandError
 from gorilla.domain.codec import FormatError, decode_entry
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL, require_support
-from gorilla.service.snapshots.archive import SURVIVOR_ID, StoredSnapshot
+from gorilla.service.snapshots.archive import SURVIVING_MEMBER_SNAPSHOT_ID, StoredSnapshot
 from gorilla.service.snapshots.restore import VerifiedSnapshot, longest_ttl_ms
 
 _AUDIT_TIMESTAMP_LAG_MS: Final = 1_000
@@ -54,7 +54,7 @@ def read_survivor(directory: Path) -> VerifiedSnapshot:
         raise CommandError(f"{identity.name} had not received any state yet. {_ALTERNATIVES_HINT}")
     taken_ms = table.now_ms + table.wall_offset_ms + _AUDIT_TIMESTAMP_LAG_MS
     meta = StoredSnapshot(
-        id=SURVIVOR_ID,
+        id=SURVIVING_MEMBER_SNAPSHOT_ID,
         cluster_id=identity.cluster_id,
         node=identity.name,
         taken_at=datetime.fromtimestamp(taken_ms / 1_000, UTC),
@@ -85,7 +85,7 @@ def _replay(disk: ReadOnlyDirectory, log: Log) -> tuple[LockTable, int]:
         pair = (meta.previous, meta.last)
     if problem := log.find_snapshot_mismatch(pair):
         raise FormatError(problem)
-    if pair is not None and not log.holds(*pair):
+    if pair is not None and not log.has_pair(*pair):
         return table, index  # the snapshot came from a leader, and replaces the journal
     for command, at, _ in log.entries:
         if at > index and command.startswith(PAYLOAD_PREFIX):

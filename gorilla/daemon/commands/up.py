@@ -36,7 +36,7 @@ from gorilla.daemon.commands.settings import (
 from gorilla.daemon.failures import Exit
 from gorilla.service.background import is_set_within
 from gorilla.storage.embedded_programs import PostgresNotInstalledError
-from gorilla.text.shell import quoted
+from gorilla.text.shell import shell_quote
 
 SUPERVISOR_NAME: Final = "gorilla"
 STOP_MARGIN_S: Final = 5.0
@@ -364,10 +364,10 @@ def print_ready(
         print_status(f"  {member.name:<{width}}   {url}/{process}")
     # By default, clients use only the first node, because they can't know that the other local
     # nodes belong to the same cluster.
-    print_status(f"in other terminals: export GORILLA_ENDPOINTS={quoted(','.join(urls))}")
+    print_status(f"in other terminals: export GORILLA_ENDPOINTS={shell_quote(','.join(urls))}")
     if config.tls.required:
         print_status("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
-    demo = quoted(f"{urls[0]}/api/v1/locks/demo")
+    demo = shell_quote(f"{urls[0]}/api/v1/locks/demo")
     print_status(f"try: curl -X POST {demo} -H 'Content-Type: application/json' \\")
     print_status("""       -d '{"owner": "me", "timeout": 60, "reuse": false}'""")
     print_status("Ctrl-C stops everything; the locks are still there at the next start")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from gorilla.config import Address, ClusterConfig
 from gorilla.config.sections import AccessRules, GrantConfig
-from gorilla.domain.access import AccessGrant, NoteAccessTokens, parse_rights
+from gorilla.domain.access import AccessGrant, RecordAccessTokenUse, parse_rights
 from gorilla.service.access.authentication import (
     FINALISE_UPGRADE_HINT,
     AccessControl,
@@ -58,13 +58,13 @@ def build_access_control(
     """Build a node's access control, with the credentials and rules of the configuration."""
     loop = asyncio.get_running_loop()
 
-    def note(used: NoteAccessTokens) -> None:
+    def note(used: RecordAccessTokenUse) -> None:
         proposals.propose(used, loop.time() + TOKEN_USE_TIMEOUT_S, lambda _outcome: None)
 
     access = AccessControl(
         AccessMode(config.access.mode),
         replica,
-        reads.confirmed_ms,
+        reads.wait_for_linearizable_read,
         note,
         refusals,
         clock,

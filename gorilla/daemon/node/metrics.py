@@ -456,7 +456,7 @@ METRICS: Final = (
         "gauge",
         "event_streams",
         "Clients that watch events on this node.",
-        lambda node: node.services.feed.watching,
+        lambda node: node.services.feed.watcher_count,
     ),
     MetricDeclaration(
         "counter",

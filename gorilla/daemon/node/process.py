@@ -25,7 +25,7 @@ from gorilla.consensus.formation.actions import describe_waiting_publicly
 from gorilla.consensus.formation.node import (
     FormationError,
     FormationOptions,
-    form,
+    form_or_join_cluster,
     resolve_initial_members,
 )
 from gorilla.consensus.gate import ConsensusGate, MembershipGate
@@ -39,7 +39,7 @@ from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.library import FailStopError, LibraryMismatchError, check_library
 from gorilla.consensus.raft.membership import RemovedError
 from gorilla.consensus.raft.settings import EngineSettings
-from gorilla.consensus.remedies import describe_disk_error, is_full
+from gorilla.consensus.remedies import describe_disk_error, is_disk_full
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotError
 from gorilla.consensus.snapshots.store import SnapshotFailedError
 from gorilla.daemon.failures import CommandError, Exit
@@ -64,7 +64,7 @@ from gorilla.daemon.node.startup import (
 from gorilla.daemon.node.tls import peer_options
 from gorilla.dashboard import dashboard_page
 from gorilla.domain.versions import ClusterVersionError
-from gorilla.logs import NodeLog, set_up_logging
+from gorilla.logs import NodeLogContext, set_up_logging
 from gorilla.service.background import run_with_restarts
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import Clock, Member, Role
@@ -137,7 +137,7 @@ def _describe_startup_failure(error: Exception, directory: Path) -> str:
 
 class NodeProcess:
     def __init__(
-        self, config: ClusterConfig, member: MemberConfig, clock: Clock, node_log: NodeLog
+        self, config: ClusterConfig, member: MemberConfig, clock: Clock, node_log: NodeLogContext
     ) -> None:
         self._config = config
         self._member = member
@@ -154,7 +154,7 @@ class NodeProcess:
         loop.set_exception_handler(self._errors)
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
-        loop.add_signal_handler(signal.SIGUSR1, self._log.switch)
+        loop.add_signal_handler(signal.SIGUSR1, self._log.toggle_debug)
         require_secret_unless_loopback(self._config.cluster.secret, self._member.peer_bind.host)
         with self._open_disk() as disk:
             await self._run_with_disk(disk)
@@ -175,7 +175,7 @@ class NodeProcess:
         me = _member_from_config(self._member, identity.node_id)
         gate, membership_gate = ConsensusGate(me), MembershipGate()
         reading = StartProgress(disk, self._stop.is_set)
-        gate.read(identity.cluster_id or "", reading.percent)
+        gate.set_startup_progress(identity.cluster_id or "", reading.percent)
         membership = MembershipService(membership_gate, asyncio.get_running_loop())
         operator = LocalOperatorVerifier(self._member.name, disk, self._clock.wall_ms)
         services = Services(
@@ -197,7 +197,7 @@ class NodeProcess:
             named_jobs_max=self._config.http.metrics_named_jobs,
         )
         register_metrics(self._registry, sources)
-        start_log = log_progress(services.cluster.starting)
+        start_log = log_progress(services.cluster.describe_startup_progress)
         try:
             # The journal is created before the cluster is formed, so a member without a journal has
             # lost it.
@@ -208,7 +208,7 @@ class NodeProcess:
             identity = await self._form_cluster(identity, disk, network, services, gate)
             if self._stop.is_set():
                 return
-            gate.read(identity.cluster_id or "", reading.percent)
+            gate.set_startup_progress(identity.cluster_id or "", reading.percent)
             driver, changes = await self._start_consensus(
                 identity, reading, journal, services, network
             )
@@ -221,7 +221,7 @@ class NodeProcess:
             await self._stop.wait()
             membership.stop()
             await self._shut_down_gracefully(services, driver, server, background)
-            await driver.finish(self._config.node.stop_deadline_s)
+            await driver.stop_and_wait(self._config.node.stop_deadline_s)
         except StartupAbortedError:
             log.info("stopping before all data was read")
         finally:
@@ -261,13 +261,15 @@ class NodeProcess:
         gate: ConsensusGate,
     ) -> DirectoryIdentity:
         options = FormationOptions(
-            progress=lambda waiting: gate.explain(describe_waiting_publicly(waiting)),
+            progress=lambda waiting: gate.set_waiting_reason(describe_waiting_publicly(waiting)),
             objection=partial(
                 find_formation_objection, self._config, services.archive, disk, self._clock
             ),
         )
         forming = asyncio.ensure_future(
-            form(identity, disk, self._configured_members(), network, options=options)
+            form_or_join_cluster(
+                identity, disk, self._configured_members(), network, options=options
+            )
         )
         stopped = asyncio.ensure_future(self._stop.wait())
         await asyncio.wait((forming, stopped), return_when=asyncio.FIRST_COMPLETED)
@@ -365,7 +367,9 @@ class NodeProcess:
             )
         )
         bind = self._member.http_bind
-        server = api.server(None if services.spans is None else services.spans.wrap_handler(api))
+        server = api.create_server(
+            None if services.spans is None else services.spans.wrap_handler(api)
+        )
         await server.listen(bind.host, bind.port, services.tls)
         log.info("serving %s, as %s of the cluster", self._member.http, self._member.name)
         warn_about_access(services.access, bind, services.cluster)
@@ -387,7 +391,9 @@ class NodeProcess:
         # The balancer needs a moment to notice; until then, requests are served as usual.
         await asyncio.sleep(BALANCER_DRAIN_S)  # noqa: TID251 - the time is the condition
         services.feed.close_all_streams()
-        await driver.leave(min(deadline_s, loop.time() + LEADERSHIP_TRANSFER_TIMEOUT_S))
+        await driver.transfer_leadership(
+            min(deadline_s, loop.time() + LEADERSHIP_TRANSFER_TIMEOUT_S)
+        )
         server.stop_listening()
         services.locks.waits.drain()
         await services.proposals.drain(max(0.0, deadline_s - loop.time()))
@@ -399,7 +405,7 @@ class NodeProcess:
 
 def _other_directory_hint(directory: Path, error: OSError) -> str:
     """Suggest another data directory, unless the disk is full or this directory may hold data."""
-    if is_full(error) or _may_have_data(directory):
+    if is_disk_full(error) or _may_have_data(directory):
         return ""
     return (
         ", or set node.data_dir (GORILLA_NODE_DATA_DIR) to a directory that the node can write to"

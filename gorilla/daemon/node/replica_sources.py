@@ -33,7 +33,7 @@ class ReplicaHistorySource:
         holders = self._replica.table.holders(resource)
         return next((one for one in holders if one.fencing_token == fencing_token), None)
 
-    def stamped_wall_ms(self) -> int:
+    def last_entry_wall_ms(self) -> int:
         table = self._replica.table
         return max(0, table.now_ms + table.wall_offset_ms)
 
@@ -49,7 +49,7 @@ class ReplicaSnapshotSource:
     def cluster_id(self) -> str:
         return self._consensus.view().cluster_id
 
-    def chain(self) -> str:
+    def state_fingerprint(self) -> str:
         """Return a fingerprint that changes with any lock or access token, but not with time.
 
         The event counter covers locks. Token changes emit no event, so the tokens are hashed.
@@ -72,6 +72,6 @@ class ReplicaSnapshotSource:
             now_ms=table.now_ms,
             lock_count=table.held,
             fencing_counter=table.fencing_counter,
-            chain=self.chain(),
+            chain=self.state_fingerprint(),
             state=self._replica.freeze(),
         )

@@ -21,7 +21,11 @@ from gorilla.service.audit.records import AuditStore
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
 from gorilla.service.events import EventLog, EventService, MemberRecorder
-from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
+from gorilla.service.history.queries import (
+    HISTORY_DISABLED_MESSAGE,
+    NOT_CONFIGURED_MESSAGE,
+    HistoryService,
+)
 from gorilla.service.history.records import Retention
 from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.locks.concerns import ConcernMonitor, ConcernSettings
@@ -38,7 +42,7 @@ from gorilla.service.settings import LockSettings
 from gorilla.service.snapshots.archive import StoredSnapshot
 from gorilla.service.snapshots.writer import SnapshotWriter
 from gorilla.values.lists import split_items
-from gorilla.wire.names import ELECTIONS, composed
+from gorilla.wire.names import ELECTION_LOCK_PREFIX, to_nfc
 
 if TYPE_CHECKING:
     from gorilla.storage.history import PostgresHistory
@@ -80,7 +84,11 @@ class Services:
         # open.
         has_rules = bool(config.rules.token or config.rules.issuer or config.rules.certificate)
         self.replica = replica = make_replica(
-            clock, proposals.resolve, proposals.refused, origin, expects_identities=has_rules
+            clock,
+            proposals.resolve,
+            proposals.on_batch_refused,
+            origin,
+            expects_identities=has_rules,
         )
         settings = _lock_settings(config)
         self.commands = commands = Submitter(proposals, replica, loop, settings)
@@ -106,7 +114,7 @@ class Services:
         self._history_store = store = _history_store(config)
         source = ReplicaHistorySource(consensus, replica)
         keep = Retention(days=config.history.keep_days, rows=config.history.keep_rows)
-        why_none = NOT_CONFIGURED if config.history.enabled else SWITCHED_OFF
+        why_none = NOT_CONFIGURED_MESSAGE if config.history.enabled else HISTORY_DISABLED_MESSAGE
         self.history_writer = HistoryWriter(store, self.events, source, clock, keep=keep)
         self.history = HistoryService(store, self.events, source, why_none=why_none)
         audit_store = None if store is None else _audit_store(store, source)
@@ -231,7 +239,7 @@ class SnapshotOperationsAdapter:
         with contextlib.suppress(NotServedError):
             # A read barrier includes all acknowledged writes. Without a leader, use the local
             # state.
-            await self._reads.confirmed_ms()
+            await self._reads.wait_for_linearizable_read()
         return await self._writer.take()
 
 
@@ -245,9 +253,10 @@ def _lock_settings(config: ClusterConfig) -> LockSettings:
 
 
 def _lock_concern_settings(config: ClusterConfig) -> ConcernSettings:
-    leaders = map(composed, split_items(config.locks.leader_prefixes))
+    leaders = map(to_nfc, split_items(config.locks.leader_prefixes))
     return ConcernSettings(
-        after_ms=round(config.locks.concern_after_s * 1000), leader_prefixes=(ELECTIONS, *leaders)
+        after_ms=round(config.locks.concern_after_s * 1000),
+        leader_prefixes=(ELECTION_LOCK_PREFIX, *leaders),
     )
 
 

@@ -15,7 +15,7 @@ from gorilla.consensus.peers.tls import PeerTls
 from gorilla.service.background import RecurringTimer
 from gorilla.service.cluster import CertificateHealth
 from gorilla.service.ports import Clock
-from gorilla.tls.files import CertificateError, CertificateFiles, Check
+from gorilla.tls.files import CertificateCheck, CertificateError, CertificateFiles
 from gorilla.tls.names import member_names
 from gorilla.tls.strict import find_strictness_warnings_for_node
 
@@ -33,7 +33,9 @@ class NodeCertificate:
 
     """
 
-    def __init__(self, settings: TlsSection, clock: Clock, check: Check | None = None) -> None:
+    def __init__(
+        self, settings: TlsSection, clock: Clock, check: CertificateCheck | None = None
+    ) -> None:
         """Load the certificate files.
 
         Raises:
@@ -87,7 +89,7 @@ class NodeCertificate:
 
 
 def load_node_certificate(
-    settings: TlsSection, clock: Clock, check: Check | None = None
+    settings: TlsSection, clock: Clock, check: CertificateCheck | None = None
 ) -> NodeCertificate | None:
     """Load a node's certificate, and start watching its files; return None without TLS.
 
@@ -146,7 +148,7 @@ def peer_tls(config: ClusterConfig, name: str) -> PeerTls | None:
     return PeerTls(files, required=tls.required)
 
 
-def make_member_name_check(config: ClusterConfig, name: str) -> Check | None:
+def make_member_name_check(config: ClusterConfig, name: str) -> CertificateCheck | None:
     """Return a check that peers will accept a certificate as that of the member ``name``.
 
     The check also rejects a renewed certificate that was copied to the wrong machine. With an empty

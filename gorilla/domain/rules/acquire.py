@@ -30,28 +30,28 @@ from gorilla.domain.events import (
 from gorilla.domain.holders import identity_of, instance_of, owner_of, with_instance
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
-    Clash,
-    Cooling,
+    CoolingDown,
     Deadlock,
-    Delayed,
     Done,
-    FreshOutcome,
     Full,
-    Gone,
     Granted,
     GrantedAll,
     Held,
+    InLockDelay,
     Lease,
     Mismatch,
+    MismatchKind,
     NotHolder,
     PolicyRefused,
+    PolicyRule,
     Queued,
     Recovering,
     Reserved,
-    Rule,
     SessionNotFound,
     TimedOut,
     Turn,
+    UnreplayedOutcome,
+    WaitAlreadyEnded,
 )
 from gorilla.domain.rules import results
 from gorilla.domain.rules.held_locks import (
@@ -62,10 +62,10 @@ from gorilla.domain.rules.held_locks import (
 )
 from gorilla.domain.state.blockers import Blockers
 from gorilla.domain.state.deadlocks import SearchTooLargeError, StepBudget
-from gorilla.domain.state.policies import NO_POLICY, apply_cap, matches
+from gorilla.domain.state.policies import NO_POLICY, apply_cap, matches_owner_patterns
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter, is_blocked
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.domain.versions import BOUNDED_GAPS_LEVEL, BOUNDED_LEVEL
+from gorilla.domain.versions import BOUNDED_APPLY_LEVEL, BOUNDED_GAPS_LEVEL
 
 RequestKey = tuple[str, bytes]
 """Idempotency key and fingerprint of a request; both are empty if it has no key."""
@@ -74,12 +74,12 @@ NO_REQUEST_KEY: Final[RequestKey] = ("", b"")
 
 _BLOCKERS_SHOWN_MAX: Final = 10
 
-_BlockedRefusal = Held | Reserved | Cooling | Delayed
+_BlockedRefusal = Held | Reserved | CoolingDown | InLockDelay
 
 
 def acquire(
     state: WorkingState, command: Acquire, origin: str, request_key: RequestKey = NO_REQUEST_KEY
-) -> FreshOutcome:
+) -> UnreplayedOutcome:
     """Grant a lock, queue for it, or return the refusal."""
     lock = command.lock
     plain = not (command.session or state.policies.by_prefix or state.gaps.current.due_ms)
@@ -91,14 +91,14 @@ def acquire(
 
 def acquire_all(
     state: WorkingState, command: AcquireAll, origin: str, request_key: RequestKey = NO_REQUEST_KEY
-) -> FreshOutcome:
+) -> UnreplayedOutcome:
     """Grant several locks together, queue for them, or return the refusal."""
     return _handle_request(state, command, command.locks, origin, request_key)
 
 
 def acquire_v3(
     state: WorkingState, command: AcquireV3, origin: str, request_key: RequestKey = NO_REQUEST_KEY
-) -> FreshOutcome:
+) -> UnreplayedOutcome:
     """Like :func:`acquire_all`, but also for any-of requests, outer holds and run-once labels."""
     return _handle_request(state, command, command.locks, origin, request_key)
 
@@ -109,7 +109,7 @@ def _handle_request(
     locks: tuple[str, ...],
     origin: str,
     request_key: RequestKey,
-) -> FreshOutcome:
+) -> UnreplayedOutcome:
     session = 0
     if command.session:
         known = state.sessions.get(command.session)
@@ -149,7 +149,7 @@ def _handle_request(
             request = _start_job(state, command, request)
     outcome = (
         policy_refusal(state, request)
-        or (request.once_for and results.already_done(state, request))
+        or (request.once_for and results.already_done_refusal(state, request))
         or _regrant_own_leases(state, request)
         or _find_slot_mismatch(state, request)
         or _grant_or_queue(state, request, may_wait=wait_ms > 0)
@@ -203,7 +203,7 @@ def _eligible_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
     return tuple(usable) or request.locks[:1]
 
 
-def _regrant_own_leases(state: WorkingState, request: Waiter) -> FreshOutcome | None:
+def _regrant_own_leases(state: WorkingState, request: Waiter) -> UnreplayedOutcome | None:
     """Grant the caller's existing leases again, extended if needed; None if it holds none."""
     own = []
     for lock in request.locks:
@@ -248,11 +248,11 @@ def _find_conflict_with_own_leases(
             )
         is_labelled = request.once_for and lease.lock in results.labelled_locks(state, request)
         if is_labelled and request.once_for != state.results.label_of(lease.lock):
-            return Mismatch(lease.lock, Clash.LABEL, lease.slots)
+            return Mismatch(lease.lock, MismatchKind.LABEL, lease.slots)
     if len(own) < len(request.locks):
-        return Mismatch(own[0].lock, Clash.PARTLY_HELD, own[0].slots)
+        return Mismatch(own[0].lock, MismatchKind.PARTLY_HELD, own[0].slots)
     if request.is_group and not _is_one_group(state, own):
-        return Mismatch(own[0].lock, Clash.HELD_APART, own[0].slots)
+        return Mismatch(own[0].lock, MismatchKind.HELD_APART, own[0].slots)
     return None
 
 
@@ -264,12 +264,12 @@ def _is_one_group(state: WorkingState, own: list[Lease]) -> bool:
     }
 
 
-def _classify_slot_conflict(held: int, requested: int) -> Clash:
+def _classify_slot_conflict(held: int, requested: int) -> MismatchKind:
     if held == SHARED and requested == EXCLUSIVE:
-        return Clash.UPGRADE
+        return MismatchKind.UPGRADE
     if held == EXCLUSIVE and requested == SHARED:
-        return Clash.DOWNGRADE
-    return Clash.SLOTS
+        return MismatchKind.DOWNGRADE
+    return MismatchKind.SLOTS
 
 
 def _extend_if_shorter(state: WorkingState, own: Lease, ttl_ms: int) -> Lease:
@@ -287,7 +287,7 @@ def _extend_if_shorter(state: WorkingState, own: Lease, ttl_ms: int) -> Lease:
 
 
 def _mark_received_by_owner(state: WorkingState, own: Lease) -> Lease:
-    """Mark a lease as known to its owner, so that :class:`TakeBack` no longer ends it."""
+    """Mark a lease as known to its owner, so that :class:`UndoGrant` no longer ends it."""
     if own.is_known:
         return own
     lease = replace(own, is_known=True)
@@ -305,13 +305,13 @@ def _find_slot_mismatch(state: WorkingState, request: Waiter) -> Mismatch | None
             others = (each.slots for each in queued if each.party != request.party)
             slots = next(others, request.slots)
         if max(slots, EXCLUSIVE) != max(request.slots, EXCLUSIVE):
-            return Mismatch(lock, Clash.SLOTS, slots)
+            return Mismatch(lock, MismatchKind.SLOTS, slots)
     return None
 
 
-def _grant_or_queue(state: WorkingState, request: Waiter, *, may_wait: bool) -> FreshOutcome:
+def _grant_or_queue(state: WorkingState, request: Waiter, *, may_wait: bool) -> UnreplayedOutcome:
     """Grant the request if nothing blocks it, or else queue or refuse it."""
-    earlier = state.waiters.of_party_at(request.party, request.locks) if state.waiters else []
+    earlier = state.waiters.party_waits_at(request.party, request.locks) if state.waiters else []
     same = next((wait for wait in earlier if _is_same_wait(wait, request)), None)
     if same is not None and (may_wait or (same.claim_by_ms and state.is_next(same))):
         return _take_over_wait(state, same, request)
@@ -364,7 +364,7 @@ def _choose_free_lock(state: WorkingState, request: Waiter) -> Waiter | _Blocked
     return min(blocks, key=lambda x: limits.NEVER_MS if isinstance(x, Reserved) else x.remaining_ms)
 
 
-def _take_over_wait(state: WorkingState, wait: Waiter, request: Waiter) -> FreshOutcome:
+def _take_over_wait(state: WorkingState, wait: Waiter, request: Waiter) -> UnreplayedOutcome:
     """Give a repeated request the queue position of its owner's earlier wait, from any node."""
     state.turns.append(Turn(wait.origin, wait.ticket, wait.secret, WaitEndReason.REPLACED))
     if wait.key and wait.key != request.key:
@@ -392,8 +392,8 @@ def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedR
     if state.is_cooling(lock):
         until_ms, delay = state.cooling_until_ms(lock), state.delays.get(lock)
         if delay is not None and delay[1] == until_ms:
-            return Delayed(lock, until_ms - state.now_ms, delay[2])
-        return Cooling(lock, until_ms - state.now_ms)
+            return InLockDelay(lock, until_ms - state.now_ms, delay[2])
+        return CoolingDown(lock, until_ms - state.now_ms)
     holders, most = state.records.holders(lock), state.holders_max(lock)
     before = len(holders)
     alone = bool(holders) and holders[0].slots == EXCLUSIVE
@@ -402,7 +402,7 @@ def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedR
         return held_refusal(state, first, lock if request.is_group or request.is_any else "")
     ahead = ""
     for waiter in state.waiters.queue(lock).values():
-        if waiter.wants(lock):
+        if waiter.competes_for(lock):
             ahead = ahead or waiter.holder
             before, alone = before + 1, alone or waiter.slots == EXCLUSIVE
             if is_blocked(request.slots, before, most, before_alone=alone):
@@ -410,7 +410,7 @@ def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedR
     return None
 
 
-def _queue_request(state: WorkingState, request: Waiter) -> FreshOutcome:
+def _queue_request(state: WorkingState, request: Waiter) -> UnreplayedOutcome:
     """Queue a request, or return the refusal."""
     refusal = state.grant_refusal()
     if refusal is not None:
@@ -446,7 +446,7 @@ def _enqueue_unless_deadlock(state: WorkingState, waiter: Waiter) -> tuple[Link,
 
     """
     is_waited_for = state.is_waited_for(waiter.party)
-    if state.cluster_version < BOUNDED_LEVEL:
+    if state.cluster_version < BOUNDED_APPLY_LEVEL:
         state.enqueue(waiter)
         if not is_waited_for:
             return None
@@ -481,7 +481,7 @@ def _is_outer_hold_contended(state: WorkingState, waiter: Waiter) -> bool:
 
 
 def _record_queued(state: WorkingState, waiter: Waiter, lock: str, blockers: Blockers) -> None:
-    found = blockers.at(lock)
+    found = blockers.find_at_lock(lock)
     first = next(iter(found.values()), None)
     state.record(
         QueuedEvent(
@@ -507,27 +507,29 @@ def _describe_earliest_hold(state: WorkingState, holders: Sequence[Lease]) -> Ho
     return HoldRecord(owner_of(lease.holder), lease.created_wall_ms, until_wall_ms, lease.reason)
 
 
-def claim(state: WorkingState, command: Claim) -> FreshOutcome:
+def claim(state: WorkingState, command: Claim) -> UnreplayedOutcome:
     """Grant the locks to a waiter whose turn has come, unless its claim deadline has passed."""
     waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
-        return Gone()
+        return WaitAlreadyEnded()
     if not state.is_next(waiter) or (waiter.is_any and not waiter.turn_at):
         # Once a waiter's turn has come, only a policy or an earlier waiter that lost its turn can
         # block it.
         state.update(replace(waiter, claim_by_ms=0, turn_at=""))
         for lock in waiter.locks if waiter.turn_at else ():
-            state.touch(lock)
+            state.mark_for_wake(lock)
         return Queued(waiter.ticket, position(state, waiter))
     chosen = replace(waiter, locks=(waiter.turn_at,)) if waiter.turn_at else waiter
     refusal = policy_refusal(state, chosen) or capacity_refusal(state, chosen)
     if refusal is not None:
         state.leave(waiter, WaitEndReason.REFUSED)
         # The policy refuses only this lock: a new request will choose among the others.
-        return Gone() if waiter.turn_at and isinstance(refusal, PolicyRefused) else refusal
+        return (
+            WaitAlreadyEnded() if waiter.turn_at and isinstance(refusal, PolicyRefused) else refusal
+        )
     state.dequeue(waiter)
     for lock in waiter.locks:
-        if not waiter.wants(lock):
+        if not waiter.competes_for(lock):
             fields = (*state.next_event_fields(lock, waiter.holder), waiter.ticket)
             state.record(
                 LeftEvent(*fields, state.now_ms - waiter.since_ms, WaitEndReason.GOT_ANOTHER)
@@ -538,10 +540,10 @@ def claim(state: WorkingState, command: Claim) -> FreshOutcome:
     return outcome
 
 
-def leave(state: WorkingState, command: Leave) -> FreshOutcome:
+def leave(state: WorkingState, command: Leave) -> UnreplayedOutcome:
     waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
-        return Gone()
+        return WaitAlreadyEnded()
     state.leave(waiter, WaitEndReason.HUNG_UP)
     return Done()
 
@@ -551,10 +553,10 @@ def policy_refusal(state: WorkingState, request: Waiter) -> PolicyRefused | None
         return None
     for lock in request.locks:
         policy = state.policies.for_lock(lock)
-        if not matches(policy.owners, owner_of(request.holder)):
-            return PolicyRefused(policy.prefix, Rule.OWNERS)
+        if not matches_owner_patterns(policy.owners, owner_of(request.holder)):
+            return PolicyRefused(policy.prefix, PolicyRule.OWNERS)
         if policy.holders_max and request.slots > policy.holders_max:
-            return PolicyRefused(policy.prefix, Rule.HOLDERS, policy.holders_max)
+            return PolicyRefused(policy.prefix, PolicyRule.HOLDERS, policy.holders_max)
     return None
 
 
@@ -615,7 +617,7 @@ def grant_fast_path(state: WorkingState, command: Acquire) -> Granted:
         0,
         command.reason,
     )
-    state.begin(lease)
+    state.add_lease(lease)
     state.event_counter += 1
     state.record(
         Acquired(
@@ -688,7 +690,7 @@ def _grant_one(state: WorkingState, request: Waiter, lock: str, secret: str, gro
         waited_ms,
         request.reason,
     )
-    state.begin(lease)
+    state.add_lease(lease)
     head = (*state.next_event_fields(lock, request.holder), token, ttl_ms)
     fields = (*head, request.slots, request.session, waited_ms, request.reason, request.ticket)
     if request.once_for and lock in results.labelled_locks(state, request):
@@ -705,7 +707,7 @@ def _grant_one(state: WorkingState, request: Waiter, lock: str, secret: str, gro
     else:
         state.record(Acquired(*fields))
     if policy.gap_ms:
-        state.cool(lock, now_ms + policy.least_gap_ms)
+        state.set_gap_end(lock, now_ms + policy.min_gap_ms)
     return lease
 
 
@@ -715,5 +717,5 @@ def clamped_ttl(ttl_ms: int) -> int:
 
 
 def position(state: WorkingState, waiter: Waiter) -> int:
-    """Return the waiter's position in its queue, starting at 1; see :meth:`Waiters.place`."""
-    return state.waiters.place(waiter.ticket, waiter.locks, is_group=waiter.is_group)
+    """Return the waiter's queue position, starting at 1; see :meth:`Waiters.overall_position`."""
+    return state.waiters.overall_position(waiter.ticket, waiter.locks, is_group=waiter.is_group)

@@ -8,29 +8,29 @@ from msgspec.structs import replace
 from gorilla.domain.access import (
     AccessToken,
     CreateAccessToken,
-    NoteAccessTokens,
+    RecordAccessTokenUse,
     RevokeAccessToken,
     RotateAccessToken,
 )
 from gorilla.domain.commands import (
     DropPolicy,
-    NoteMembers,
+    RecordMembers,
     SetPolicy,
 )
 from gorilla.domain.events import MembersChanged
 from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS
 from gorilla.domain.outcomes import (
     Done,
-    FreshOutcome,
     Full,
     NotFound,
+    UnreplayedOutcome,
 )
 from gorilla.domain.rules import gaps
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import FORMER_SECRETS_LEVEL
 
 
-def set_policy(state: WorkingState, command: SetPolicy) -> FreshOutcome:
+def set_policy(state: WorkingState, command: SetPolicy) -> UnreplayedOutcome:
     """Set the policy of a prefix; existing leases are not affected."""
     policy = command.policy
     known = state.policies.get(policy.prefix)
@@ -46,7 +46,7 @@ def set_policy(state: WorkingState, command: SetPolicy) -> FreshOutcome:
     return Done()
 
 
-def drop_policy(state: WorkingState, command: DropPolicy) -> FreshOutcome:
+def drop_policy(state: WorkingState, command: DropPolicy) -> UnreplayedOutcome:
     if state.policies.get(command.prefix) is None:
         return NotFound()
     if (refusal := gaps.policy_change_refusal(state)) is not None:
@@ -57,7 +57,7 @@ def drop_policy(state: WorkingState, command: DropPolicy) -> FreshOutcome:
     return Done()
 
 
-def record_members(state: WorkingState, command: NoteMembers) -> FreshOutcome:
+def record_members(state: WorkingState, command: RecordMembers) -> UnreplayedOutcome:
     if command.index <= state.members_index or command.members == state.members:
         return Done(changed=False)
     is_first = not state.members
@@ -72,7 +72,7 @@ def record_members(state: WorkingState, command: NoteMembers) -> FreshOutcome:
     return Done()
 
 
-def create_token(state: WorkingState, command: CreateAccessToken) -> FreshOutcome:
+def create_token(state: WorkingState, command: CreateAccessToken) -> UnreplayedOutcome:
     """Add a token.
 
     Returns:
@@ -106,7 +106,7 @@ def create_token(state: WorkingState, command: CreateAccessToken) -> FreshOutcom
     return Done()
 
 
-def rotate_token(state: WorkingState, command: RotateAccessToken) -> FreshOutcome:
+def rotate_token(state: WorkingState, command: RotateAccessToken) -> UnreplayedOutcome:
     """Replace a token. A repeated command changes nothing, so the overlap does not grow."""
     known = state.access.get(command.name)
     if known is None or (
@@ -132,14 +132,14 @@ def rotate_token(state: WorkingState, command: RotateAccessToken) -> FreshOutcom
     return Done()
 
 
-def revoke_token(state: WorkingState, command: RevokeAccessToken) -> FreshOutcome:
+def revoke_token(state: WorkingState, command: RevokeAccessToken) -> UnreplayedOutcome:
     if state.access.get(command.name) is None:
         return NotFound()
     state.access.drop(command.name)
     return Done()
 
 
-def record_token_use(state: WorkingState, command: NoteAccessTokens) -> FreshOutcome:
+def record_token_use(state: WorkingState, command: RecordAccessTokenUse) -> UnreplayedOutcome:
     for name in command.names:
         known = state.access.get(name)
         if known is not None and known.used_wall_ms < state.wall_ms:

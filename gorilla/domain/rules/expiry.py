@@ -18,9 +18,9 @@ from gorilla.domain.commands import (
     Claim,
     Command,
     EndSession,
-    KeepSession,
+    IdempotentCommand,
+    KeepSessionAlive,
     Leave,
-    Once,
     OpenSession,
 )
 from gorilla.domain.events import WaitEndReason
@@ -30,12 +30,12 @@ from gorilla.domain.rules import gaps, results
 from gorilla.domain.state import timers
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.domain.versions import BOUNDED_LEAVES_LEVEL, BOUNDED_LEVEL
+from gorilla.domain.versions import BOUNDED_APPLY_LEVEL, BOUNDED_DEQUEUES_LEVEL
 
 
 def expire_due(state: WorkingState) -> None:
     """Expire the due items, leaving those beyond one entry's limit in ``state.overdue``."""
-    is_bounded = state.cluster_version >= BOUNDED_LEVEL
+    is_bounded = state.cluster_version >= BOUNDED_APPLY_LEVEL
     most = state.bounds.entry_ends if is_bounded else 0
     was_due = is_any_due(state)
     if was_due:
@@ -49,7 +49,7 @@ def expire_due(state: WorkingState) -> None:
     if was_due and is_bounded and is_any_due(state):
         state.overdue = _OverdueExpirer(state)
     if state.touched:
-        state.wake()
+        state.wake_waiters()
 
 
 def _expire_up_to(state: WorkingState, most: int) -> None:
@@ -119,7 +119,7 @@ def _end_next_gap(state: WorkingState) -> bool:
     latest_ms = state.now_ms if other_ms is None else min(state.now_ms, other_ms - 1)
     lock = state.gaps.current.pop_due(latest_ms)
     if lock is not None:
-        state.touch(lock)
+        state.mark_for_wake(lock)
     return lock is not None
 
 
@@ -134,7 +134,7 @@ def _wait_end_reason(state: WorkingState, waiter: Waiter) -> WaitEndReason:
     """Return why a due wait ends; an earlier entry may have ended it but deferred its removal."""
     if waiter.session and not state.sessions.has(waiter.session):
         return WaitEndReason.SESSION_ENDED
-    is_standby = waiter.once_for and state.cluster_version >= BOUNDED_LEAVES_LEVEL
+    is_standby = waiter.once_for and state.cluster_version >= BOUNDED_DEQUEUES_LEVEL
     if is_standby and state.results.find_successful_run(
         waiter.locks[0], waiter.once_for, waiter.period_s
     ):
@@ -156,11 +156,11 @@ class _OverdueExpirer:
 
     def expire_for_command(self, command: Command) -> None:
         """Expire the overdue items at the locks and in the session of ``command``."""
-        plain = command.command if isinstance(command, Once) else command
-        if isinstance(plain, AcquireCommand | KeepSession | EndSession | OpenSession):
-            self._end_session(self._state.sessions.get(plain.session))
-        self.expire_at_locks(self._affected_locks(plain))
-        self._state.wake()
+        inner = command.command if isinstance(command, IdempotentCommand) else command
+        if isinstance(inner, AcquireCommand | KeepSessionAlive | EndSession | OpenSession):
+            self._end_session(self._state.sessions.get(inner.session))
+        self.expire_at_locks(self._affected_locks(inner))
+        self._state.wake_waiters()
 
     def _affected_locks(self, command: Command) -> Iterable[str]:
         state = self._state
@@ -200,7 +200,7 @@ class _OverdueExpirer:
                 state.end(lease)
                 state.record_end(lease, expired=True)
         if not state.is_cooling(lock):
-            state.cool(lock, state.now_ms)
+            state.set_gap_end(lock, state.now_ms)
             state.end_delay(lock)
         sessions = {lease.session for lease in state.records.holders(lock)}
         queue = state.waiters.queue(lock)
@@ -209,7 +209,7 @@ class _OverdueExpirer:
                 state.leave(waiter, _wait_end_reason(state, waiter))
             else:
                 sessions.add(waiter.session)
-        if state.cluster_version >= BOUNDED_LEAVES_LEVEL:
+        if state.cluster_version >= BOUNDED_DEQUEUES_LEVEL:
             self._examined.update(queue)
         for number in sorted(filter(state.sessions.has, sessions)):
             self._end_session(state.sessions.by_number(number))

@@ -8,15 +8,15 @@ From version 3 on, one entry adjusts only a bounded number of gaps (``timers.Act
 
 from gorilla.domain.commands import LiftGap
 from gorilla.domain.events import GapLifted
-from gorilla.domain.outcomes import Done, FreshOutcome, Full, Lease, NotFound
+from gorilla.domain.outcomes import Done, Full, Lease, NotFound, UnreplayedOutcome
 from gorilla.domain.state.timers import GapChange
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.domain.versions import BOUNDED_GAPS_LEVEL, REPAIR_LEVEL
+from gorilla.domain.versions import BOUNDED_GAPS_LEVEL, GAP_LIFT_AND_FORCE_ONE_LEVEL
 
 
 def gap_length_ms(state: WorkingState, prefix: str) -> int:
     """Return the gap length for locks under ``prefix`` that have no more specific policy."""
-    return state.policies.for_lock(prefix).least_gap_ms
+    return state.policies.for_lock(prefix).min_gap_ms
 
 
 def apply_policy_change(state: WorkingState, prefix: str, before_ms: int) -> None:
@@ -29,7 +29,7 @@ def apply_policy_change(state: WorkingState, prefix: str, before_ms: int) -> Non
 
     """
     longer_ms = gap_length_ms(state, prefix) - before_ms
-    if not longer_ms or state.cluster_version < REPAIR_LEVEL:
+    if not longer_ms or state.cluster_version < GAP_LIFT_AND_FORCE_ONE_LEVEL:
         return
     others = (policy.prefix for policy in state.policies if policy.prefix != prefix)
     exempt = tuple(other for other in others if other.startswith(prefix))
@@ -38,7 +38,7 @@ def apply_policy_change(state: WorkingState, prefix: str, before_ms: int) -> Non
         moved = [gap for gap in state.gaps.current.due_ms.items() if change.applies_to(*gap)]
         # Sorted, so that waiters get their turns in the same order after a snapshot is loaded.
         for lock, until_ms in sorted(moved):
-            state.cool(lock, until_ms + longer_ms)
+            state.set_gap_end(lock, until_ms + longer_ms)
     elif state.gaps:
         state.gaps.defer_change(change)
         # The gap of a lock with waiters is adjusted at once, because its end wakes them.
@@ -66,16 +66,18 @@ def shorten_legacy_gaps(state: WorkingState) -> None:
     The start of such a gap is unknown if the policy has changed since, so no gap is lengthened.
     """
     for lock, until_ms in sorted(state.gaps.current.due_ms.items()):
-        state.cool(lock, min(until_ms, state.now_ms + state.policies.for_lock(lock).least_gap_ms))
+        state.set_gap_end(
+            lock, min(until_ms, state.now_ms + state.policies.for_lock(lock).min_gap_ms)
+        )
 
 
-def lift_gap(state: WorkingState, command: LiftGap) -> FreshOutcome:
+def lift_gap(state: WorkingState, command: LiftGap) -> UnreplayedOutcome:
     """End the gap and the lock delay of one lock, and record an event; the policy is unchanged."""
     if not state.is_cooling(command.lock):
         return NotFound()
     if state.fencing_counter >= state.bounds.fencing_token:
         return Full("fencing_token_max")
-    state.cool(command.lock, state.now_ms)
+    state.set_gap_end(command.lock, state.now_ms)
     state.end_delay(command.lock)
     state.fencing_counter += 1
     fields = state.next_event_fields(command.lock, command.by)
@@ -83,8 +85,8 @@ def lift_gap(state: WorkingState, command: LiftGap) -> FreshOutcome:
     return Done()
 
 
-def forgive_failed_run(state: WorkingState, lease: Lease) -> None:
+def waive_gap_after_failure(state: WorkingState, lease: Lease) -> None:
     """Cancel the gap that followed the grant of ``lease``, if its policy exempts failed runs."""
     is_latest = state.records.largest_fencing_token(lease.lock) == lease.fencing_token
-    if is_latest and not state.policies.for_lock(lease.lock).failures_count:
-        state.cool(lease.lock, state.now_ms)
+    if is_latest and not state.policies.for_lock(lease.lock).has_gap_after_failure:
+        state.set_gap_end(lease.lock, state.now_ms)

@@ -12,13 +12,12 @@ from gorilla.domain.commands import (
     ReleaseFailed,
     Renew,
     RenewAll,
-    TakeBack,
+    UndoGrant,
 )
 from gorilla.domain.events import Extended, ReleaseAsked
 from gorilla.domain.holders import owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
-    FreshOutcome,
     Held,
     Lease,
     NotFound,
@@ -31,6 +30,7 @@ from gorilla.domain.outcomes import (
     RenewedAll,
     Revoked,
     TtlTooShort,
+    UnreplayedOutcome,
 )
 from gorilla.domain.rules import gaps
 from gorilla.domain.state.policies import apply_cap
@@ -39,7 +39,7 @@ from gorilla.domain.state.working_state import WorkingState
 _NOT_FOUND = NotFound()
 
 
-def release(state: WorkingState, command: Release) -> FreshOutcome:
+def release(state: WorkingState, command: Release) -> UnreplayedOutcome:
     lease = state.records.find(command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
@@ -48,12 +48,12 @@ def release(state: WorkingState, command: Release) -> FreshOutcome:
     return Released(lease.fencing_token)
 
 
-def release_all(state: WorkingState, command: ReleaseAll) -> FreshOutcome:
+def release_all(state: WorkingState, command: ReleaseAll) -> UnreplayedOutcome:
     """Release the remaining leases of a group."""
     return _release_leases(state, state.group_leases(command.secret))
 
 
-def release_failed(state: WorkingState, command: ReleaseFailed) -> FreshOutcome:
+def release_failed(state: WorkingState, command: ReleaseFailed) -> UnreplayedOutcome:
     """Release a lease, or the rest of a group, after work that failed."""
     if not command.lock:
         leases = state.group_leases(command.secret)
@@ -63,11 +63,11 @@ def release_failed(state: WorkingState, command: ReleaseFailed) -> FreshOutcome:
         leases = [] if lease is None else [lease]
         outcome = release(state, Release(command.lock, command.secret))
     for lease in leases:
-        gaps.forgive_failed_run(state, lease)
+        gaps.waive_gap_after_failure(state, lease)
     return outcome
 
 
-def take_back(state: WorkingState, command: TakeBack) -> FreshOutcome:
+def undo_grant(state: WorkingState, command: UndoGrant) -> UnreplayedOutcome:
     """Undo a grant whose caller has disconnected, except leases since reacquired or extended."""
     if command.lock:
         lease = state.records.find(command.lock, command.secret)
@@ -77,7 +77,7 @@ def take_back(state: WorkingState, command: TakeBack) -> FreshOutcome:
     return _release_leases(state, [lease for lease in leases if not lease.is_known])
 
 
-def _release_leases(state: WorkingState, leases: list[Lease]) -> FreshOutcome:
+def _release_leases(state: WorkingState, leases: list[Lease]) -> UnreplayedOutcome:
     if not leases:
         return _NOT_FOUND
     for lease in leases:
@@ -86,7 +86,7 @@ def _release_leases(state: WorkingState, leases: list[Lease]) -> FreshOutcome:
     return ReleasedAll(tuple(lease.fencing_token for lease in leases))
 
 
-def renew(state: WorkingState, command: Renew) -> FreshOutcome:
+def renew(state: WorkingState, command: Renew) -> UnreplayedOutcome:
     lease = state.records.find(command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
@@ -100,7 +100,7 @@ def renew(state: WorkingState, command: Renew) -> FreshOutcome:
     return Renewed(lease, state.remaining_ms(lease))
 
 
-def renew_all(state: WorkingState, command: RenewAll) -> FreshOutcome:
+def renew_all(state: WorkingState, command: RenewAll) -> UnreplayedOutcome:
     """Renew the remaining leases of a group: all of them, or none."""
     leases = state.group_leases(command.secret)
     if not leases:
@@ -120,7 +120,7 @@ def renew_all(state: WorkingState, command: RenewAll) -> FreshOutcome:
     return RenewedAll(renewed, min(map(state.remaining_ms, renewed)))
 
 
-def force(state: WorkingState, command: Force) -> FreshOutcome:
+def force_release(state: WorkingState, command: Force) -> UnreplayedOutcome:
     """End every lease of a lock, whoever holds it."""
     leases = state.records.holders(command.lock)
     for lease in leases:
@@ -132,7 +132,7 @@ def force(state: WorkingState, command: Force) -> FreshOutcome:
     )
 
 
-def force_one(state: WorkingState, command: ForceOne) -> FreshOutcome:
+def force_one(state: WorkingState, command: ForceOne) -> UnreplayedOutcome:
     """Force-release the lease with a fencing token; if it is gone, return the current holder."""
     leases = state.records.holders(command.lock)
     for lease in leases:
@@ -152,7 +152,7 @@ def held_refusal(state: WorkingState, lease: Lease, named: str = "") -> Held:
     return Held(owner_of(lease.holder), lease.fencing_token, wall_ms, left_ms, named)
 
 
-def ask_release(state: WorkingState, command: AskRelease) -> FreshOutcome:
+def ask_release(state: WorkingState, command: AskRelease) -> UnreplayedOutcome:
     """Ask the holders of a lock to release it: record the request in their leases."""
     leases = state.records.holders(command.lock)
     request = ReleaseRequest(command.by, command.reason, state.wall_ms)

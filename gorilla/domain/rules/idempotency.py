@@ -7,15 +7,14 @@ import msgspec
 from gorilla.domain.commands import (
     AcquireAll,
     AcquireV3,
-    Once,
-    Plain,
+    IdempotentCommand,
+    UnkeyedCommand,
     is_for_group,
 )
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.holders import SEPARATOR
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.outcomes import (
-    FreshOutcome,
     Granted,
     GrantedAll,
     KeyConflict,
@@ -25,6 +24,7 @@ from gorilla.domain.outcomes import (
     RenewedAll,
     Replayed,
     SessionAlive,
+    UnreplayedOutcome,
 )
 from gorilla.domain.rules.acquire import RequestKey
 from gorilla.domain.state.idempotency_keys import (
@@ -38,7 +38,9 @@ from gorilla.domain.versions import IDENTITY_KEYS_LEVEL
 
 
 def execute_once(
-    state: WorkingState, command: Once, execute: Callable[[Plain, RequestKey], FreshOutcome]
+    state: WorkingState,
+    command: IdempotentCommand,
+    execute: Callable[[UnkeyedCommand, RequestKey], UnreplayedOutcome],
 ) -> Outcome:
     """Execute a command at most once for its idempotency key; a repeat gets the first outcome."""
     key = command.key
@@ -80,7 +82,7 @@ def _identity_scoped_key(key: str, fingerprint: bytes) -> str:
     return f"{key}{SEPARATOR}{fingerprint[REQUEST_DIGEST_BYTES:].hex()}"
 
 
-def _choose_storage_key(state: WorkingState, command: Once) -> str:
+def _choose_storage_key(state: WorkingState, command: IdempotentCommand) -> str:
     """Return the key under which an authenticated caller's request is stored.
 
     This is the client's key unless another identity already uses it. So a retry still finds its
@@ -104,7 +106,7 @@ def _end_wait(state: WorkingState, known: KeyRecord) -> None:
         state.leave(wait, WaitEndReason.REPLACED)
 
 
-def _refresh_remaining_time(state: WorkingState, outcome: FreshOutcome) -> FreshOutcome:
+def _refresh_remaining_time(state: WorkingState, outcome: UnreplayedOutcome) -> UnreplayedOutcome:
     """Return a stored outcome with its ``remaining_ms`` brought up to date."""
     match outcome:
         case Granted(lease) | Renewed(lease):

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from gorilla.domain import limits
 from gorilla.domain.commands import (
     DeleteCheckpoint,
-    Due,
-    Ending,
+    DueTime,
     Finish,
     ForgetRuns,
     RetireJob,
     SaveCheckpoint,
+    WorkOutcome,
 )
 from gorilla.domain.events import (
     CheckpointDeleted,
@@ -25,27 +25,27 @@ from gorilla.domain.events import (
 from gorilla.domain.holders import SEPARATOR
 from gorilla.domain.outcomes import (
     AlreadyDone,
-    Clash,
     Done,
-    FreshOutcome,
     Full,
     Lease,
     Mismatch,
+    MismatchKind,
     NotFound,
-    Outdated,
     Released,
     ReleasedAll,
     Run,
     RunEnd,
     Saved,
+    StaleCheckpoint,
+    UnreplayedOutcome,
 )
 from gorilla.domain.rules import gaps
 from gorilla.domain.state.results import (
     Checkpoint,
     Results,
+    RunInProgress,
     Runs,
     Schedule,
-    Work,
     parse_label_expression,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
@@ -60,7 +60,7 @@ _DAY_S: Final = 24 * _HOUR_S
 # Checkpoints
 
 
-def save(state: WorkingState, command: SaveCheckpoint) -> FreshOutcome:
+def save_checkpoint(state: WorkingState, command: SaveCheckpoint) -> UnreplayedOutcome:
     """Save the exclusive holder's checkpoint and, if requested, release the lock atomically."""
     lease = state.records.find(command.lock, command.secret)
     if lease is None:
@@ -69,7 +69,7 @@ def save(state: WorkingState, command: SaveCheckpoint) -> FreshOutcome:
     if refusal is not None:
         return refusal
     lock, token = lease.lock, lease.fencing_token
-    work = state.results.work.get(lock, Work(lock))
+    work = state.results.work.get(lock, RunInProgress(lock))
     if command.sequence:
         state.results.work[lock] = replace(work, sequence=command.sequence)
     label = work.label if state.cluster_version >= JOBS_LEVEL else ""
@@ -85,13 +85,13 @@ def save(state: WorkingState, command: SaveCheckpoint) -> FreshOutcome:
 
 def _save_refusal(
     state: WorkingState, lease: Lease, command: SaveCheckpoint
-) -> FreshOutcome | None:
+) -> UnreplayedOutcome | None:
     results, lock = state.results, lease.lock
     if lease.slots != EXCLUSIVE:
-        return Mismatch(lock, Clash.SLOTS, lease.slots)
+        return Mismatch(lock, MismatchKind.SLOTS, lease.slots)
     work = results.work.get(lock)
     if work is not None and 0 < command.sequence < work.sequence:
-        return Outdated()
+        return StaleCheckpoint()
     # A job that already has a checkpoint must be able to continue even if the cluster is full.
     if not command.value or lock in results.checkpoints.items:
         return None
@@ -102,7 +102,7 @@ def _save_refusal(
     return None
 
 
-def delete_checkpoint(state: WorkingState, command: DeleteCheckpoint) -> FreshOutcome:
+def delete_checkpoint(state: WorkingState, command: DeleteCheckpoint) -> UnreplayedOutcome:
     old = _set_checkpoint(state, command.lock, None)
     if old is None:
         return NotFound()
@@ -118,14 +118,14 @@ def _set_checkpoint(state: WorkingState, lock: str, new: Checkpoint | None) -> C
     old = state.results.set_checkpoint(lock, new)
     for checkpoint, by in ((old, -1), (new, 1)):
         if checkpoint is not None and SEPARATOR in checkpoint.holder:
-            state.usage.count(UsageKind.CHECKPOINTS, checkpoint.holder, by)
+            state.usage.adjust_count(UsageKind.CHECKPOINTS, checkpoint.holder, by)
     return old
 
 
 # Outcomes
 
 
-def finish(state: WorkingState, command: Finish) -> FreshOutcome:
+def finish_run(state: WorkingState, command: Finish) -> UnreplayedOutcome:
     """Release a lease, or the rest of a group, with the outcome of its work."""
     if command.lock:
         lease = state.records.find(command.lock, command.secret)
@@ -140,7 +140,7 @@ def finish(state: WorkingState, command: Finish) -> FreshOutcome:
     return Released(*tokens) if command.lock else ReleasedAll(tokens)
 
 
-def _release(state: WorkingState, lease: Lease, ending: Ending | None) -> None:
+def _release(state: WorkingState, lease: Lease, ending: WorkOutcome | None) -> None:
     state.end(lease)
     if ending is None:
         state.record_end(lease, expired=False)
@@ -153,7 +153,7 @@ def _release(state: WorkingState, lease: Lease, ending: Ending | None) -> None:
         Finished(*fields, held_ms, 0, ending.succeeded, ending.exit_code, ending.signal, label)
     )
     if not ending.succeeded:
-        gaps.forgive_failed_run(state, lease)
+        gaps.waive_gap_after_failure(state, lease)
     elif label:
         _end_waits_for_done_label(state, lease.lock, label)
 
@@ -183,24 +183,24 @@ def labelled_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
     return request.locks[:1] if state.cluster_version >= JOBS_LEVEL else request.locks
 
 
-def record_start(state: WorkingState, request: Waiter, due: Due | None) -> None:
+def record_start(state: WorkingState, request: Waiter, due: DueTime | None) -> None:
     """Record the period or the schedule of a request, whether or not it gets the lock."""
     if not (request.period_s or due) or label_capacity_refusal(state, request):
         return
     runs = state.results.renew_retention(request.locks[0], state.now_ms)
     if due is not None:
         runs = replace(runs, schedules=schedules_after_start(runs, due, request.holder))
-    state.results.set_runs(runs.lock, with_period(runs, request.period_s))
+    state.results.set_runs(runs.lock, with_recorded_period(runs, request.period_s))
 
 
-def with_period(runs: Runs, period_s: int) -> Runs:
+def with_recorded_period(runs: Runs, period_s: int) -> Runs:
     longest_first = sorted({period_s, *runs.shortest_periods_s} - {0}, reverse=True)
     # A label has one of three forms, depending on the period: a date, a local time, or a UTC time.
     by_form = {(one >= _DAY_S, one > _HOUR_S): one for one in longest_first}
     return replace(runs, shortest_periods_s=tuple(by_form.values()))
 
 
-def schedules_after_start(runs: Runs, due: Due, holder: str) -> tuple[Schedule, ...]:
+def schedules_after_start(runs: Runs, due: DueTime, holder: str) -> tuple[Schedule, ...]:
     """Return a lock's schedules updated for a job's start, least recently started first."""
     start = (due.started_wall_ms, due.wall_ms)
     first, others = start, []
@@ -217,7 +217,7 @@ def schedules_after_start(runs: Runs, due: Due, holder: str) -> tuple[Schedule, 
     return (*others, started)[-limits.SCHEDULES_PER_LOCK_MAX :]
 
 
-def already_done(state: WorkingState, request: Waiter) -> AlreadyDone | None:
+def already_done_refusal(state: WorkingState, request: Waiter) -> AlreadyDone | None:
     """Refuse a request whose run-once label has succeeded; always renew the labels' retention."""
     results, found = state.results, None
     for lock in labelled_locks(state, request):
@@ -240,9 +240,11 @@ def label_capacity_refusal(state: WorkingState, request: Waiter) -> Full | None:
 def begin_run(state: WorkingState, lock: str, request: Waiter) -> None:
     """Record that the new hold of ``lock`` is a run for the run-once label of ``request``."""
     results = state.results
-    results.work[lock] = Work(lock, request.once_for, 0, request.period_s, request.due_wall_ms)
+    results.work[lock] = RunInProgress(
+        lock, request.once_for, 0, request.period_s, request.due_wall_ms
+    )
     results.set_runs(
-        lock, with_period(results.renew_retention(lock, state.now_ms), request.period_s)
+        lock, with_recorded_period(results.renew_retention(lock, state.now_ms), request.period_s)
     )
 
 
@@ -253,7 +255,7 @@ def schedule_settings(state: WorkingState, lock: str, request: Waiter) -> tuple[
     return next(((one.zone, one.grace_ms) for one in own), ("", 0))
 
 
-def forget_runs(state: WorkingState, command: ForgetRuns) -> FreshOutcome:
+def forget_runs(state: WorkingState, command: ForgetRuns) -> UnreplayedOutcome:
     """Delete recorded runs, or retire a job or one schedule; a current hold retains its label."""
     gone = remove_runs(state.results, command)
     if not gone:

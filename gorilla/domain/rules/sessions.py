@@ -2,26 +2,26 @@
 
 from gorilla.domain.commands import (
     EndSession,
-    KeepSession,
+    KeepSessionAlive,
     OpenSession,
 )
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.holders import SEPARATOR
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
-    FreshOutcome,
     Full,
     Session,
     SessionAlive,
     SessionEnded,
     SessionNotFound,
+    UnreplayedOutcome,
 )
 from gorilla.domain.rules import hold_off
 from gorilla.domain.state import timers
 from gorilla.domain.state.working_state import UsageKind, WorkingState
 
 
-def open_session(state: WorkingState, command: OpenSession) -> FreshOutcome:
+def open_session(state: WorkingState, command: OpenSession) -> UnreplayedOutcome:
     known = state.sessions.get(command.session)
     if known is not None:
         return SessionAlive(known, remaining_ms(state.now_ms, known.expires_at_ms))
@@ -41,12 +41,12 @@ def open_session(state: WorkingState, command: OpenSession) -> FreshOutcome:
     )
     state.sessions.add(session)
     if SEPARATOR in session.holder:
-        state.usage.count(UsageKind.SESSIONS, session.holder, 1)
+        state.usage.adjust_count(UsageKind.SESSIONS, session.holder, 1)
     state.timers.set((timers.SESSION, session.number), session.expires_at_ms)
     return SessionAlive(session, session.ttl_ms)
 
 
-def keep_session_alive(state: WorkingState, command: KeepSession) -> FreshOutcome:
+def keep_session_alive(state: WorkingState, command: KeepSessionAlive) -> UnreplayedOutcome:
     """Extend a session. Its leases are extended implicitly, without being modified."""
     old = state.sessions.get(command.session)
     if old is None or (state.hold_until_ms and hold_off.refuses_keepalive(state, old)):
@@ -67,7 +67,7 @@ def keep_session_alive(state: WorkingState, command: KeepSession) -> FreshOutcom
     return SessionAlive(session, session.ttl_ms)
 
 
-def end_session(state: WorkingState, command: EndSession) -> FreshOutcome:
+def end_session(state: WorkingState, command: EndSession) -> UnreplayedOutcome:
     """End a session, with its leases and waits."""
     session = state.sessions.get(command.session)
     if session is None:

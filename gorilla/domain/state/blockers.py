@@ -28,7 +28,7 @@ Blocker = tuple[Party, bool]
 """A party (owner and session) that blocks a wait, and whether it holds the lock."""
 
 
-def chain(graph: WaitGraph, party: Party, lock: str) -> tuple[Link, ...]:
+def find_blocker_chain(graph: WaitGraph, party: Party, lock: str) -> tuple[Link, ...]:
     """Return the chain of blockers that starts at the first blocked wait of ``party``.
 
     If the party holds ``lock``, the waits inside that hold count as its own. If the chain closes a
@@ -66,7 +66,7 @@ class Blockers:
         and among exclusive waiters (key False)."""
         self._chains: dict[tuple[Party, str], tuple[Link, ...]] = {}
 
-    def at(self, lock: str) -> dict[str, Blocker]:
+    def find_at_lock(self, lock: str) -> dict[str, Blocker]:
         """Return the first blockers at ``lock`` by owner, the holders first.
 
         There are no blockers if the lock has room: for a shared request among shared holders, or
@@ -80,25 +80,27 @@ class Blockers:
         alone = self._has_exclusive or (bool(holders) and holders[0].slots == EXCLUSIVE)
         if not is_blocked(slots, before, most, before_alone=alone):
             return {}
-        by_all = slots != SHARED or before >= most
-        if by_all not in self._owners:
-            self._owners[by_all] = self._first_per_owner(self._ahead, by_all=by_all)
-        holding = self._first_per_owner(holders, by_all=by_all)
+        includes_shared = slots != SHARED or before >= most
+        if includes_shared not in self._owners:
+            self._owners[includes_shared] = self._first_blocker_per_owner(
+                self._ahead, includes_shared=includes_shared
+            )
+        holding = self._first_blocker_per_owner(holders, includes_shared=includes_shared)
         # Holders come first, and take precedence over waiters of the same owner.
-        found = holding | self._owners[by_all] | holding
+        found = holding | self._owners[includes_shared] | holding
         return {owner: found[owner] for owner in [*found][: self._owners_max]}
 
     def chain_from(self, blocker: Party, lock: str) -> tuple[Link, ...]:
         """Return the chain of blockers from ``blocker``, cached across the waiter's locks."""
         graph = self._graph
         if not self._waiter.locks[1:]:
-            return chain(graph, blocker, lock)
+            return find_blocker_chain(graph, blocker, lock)
         key = (
             blocker,
             lock if any(map(graph.waiters.waits_nested_in, graph.holders(lock))) else "",
         )
         if key not in self._chains:
-            self._chains[key] = chain(graph, blocker, lock)
+            self._chains[key] = find_blocker_chain(graph, blocker, lock)
         return self._chains[key]
 
     def _examine_queue(self, lock: str) -> None:
@@ -113,15 +115,15 @@ class Blockers:
         self._has_exclusive = EXCLUSIVE in {other.slots for other in self._ahead}
         self._owners = {}
 
-    def _first_per_owner(
-        self, line: Iterable[Lease | Waiter], *, by_all: bool
+    def _first_blocker_per_owner(
+        self, line: Iterable[Lease | Waiter], *, includes_shared: bool
     ) -> dict[str, Blocker]:
         """Return one blocker per owner, up to the limit; optionally only exclusive blockers."""
         found: dict[str, Blocker] = {}
         room = self._owners_max
         for one in line:
             owner = owner_of(one.holder) if SEPARATOR in one.holder else one.holder
-            if owner not in found and (by_all or one.slots == EXCLUSIVE):
+            if owner not in found and (includes_shared or one.slots == EXCLUSIVE):
                 found[owner], room = ((one.holder, one.session), type(one) is Lease), room - 1
                 if not room:
                     break
@@ -138,10 +140,12 @@ def _waits_blocking_release(graph: WaitGraph, party: Party, lock: str) -> Iterat
 
 def _first_blocker(graph: WaitGraph, party: Party, at: str) -> tuple[Party, Link] | None:
     waits = _waits_blocking_release(graph, party, at)
-    wanted = ((waiter, lock) for waiter in waits for lock in waiter.locks if waiter.wants(lock))
+    wanted = (
+        (waiter, lock) for waiter in waits for lock in waiter.locks if waiter.competes_for(lock)
+    )
     looked_at = 0
     for waiter, lock in islice(wanted, WAITERS_EXAMINED_MAX):
-        for blocker, holds in Blockers(graph, waiter, 1).at(lock).values():
+        for blocker, holds in Blockers(graph, waiter, 1).find_at_lock(lock).values():
             return blocker, make_link(party[0], lock, blocker[0], holds=holds)
         looked_at += min(WAITERS_EXAMINED_MAX, len(graph.waiters.queue(lock)))
         if looked_at >= WAITERS_PER_LINK_MAX:

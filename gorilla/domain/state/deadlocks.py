@@ -115,7 +115,7 @@ class _Search:
         """Collect all parties that ``start`` waits for, directly or not; return their locks."""
         locks: dict[str, None] = {}
         unseen = deque([start])
-        self._waits[start] = self._graph.waiters.of_party(start)
+        self._waits[start] = self._graph.waiters.party_waits(start)
         while unseen:
             for waiter in self._waits[unseen.popleft()]:
                 for lock in waiter.locks:
@@ -126,7 +126,7 @@ class _Search:
                         self._touching.setdefault(party, {})[lock] = None
                         if party in self._waits:
                             continue
-                        waits = self._graph.waiters.of_party(party)
+                        waits = self._graph.waiters.party_waits(party)
                         if waits:
                             self._waits[party] = waits
                             unseen.append(party)

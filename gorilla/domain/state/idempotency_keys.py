@@ -7,10 +7,10 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Forgotten, FreshOutcome, Full, Queued, Recovering
+from gorilla.domain.outcomes import Full, OriginForgotten, Queued, Recovering, UnreplayedOutcome
 from gorilla.domain.structs import Record
 
-NOT_KEPT = (Forgotten, Full, Recovering)
+UNSTORED_OUTCOMES = (OriginForgotten, Full, Recovering)
 """Outcomes that are not stored: nothing was done, and the same request may be retried."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
@@ -27,7 +27,7 @@ class KeyRecord(Record, frozen=True, gc=True):
 
     key: str
     fingerprint: bytes
-    outcome: FreshOutcome
+    outcome: UnreplayedOutcome
     """The request's outcome, which is ``Queued`` while the request waits."""
     at_ms: int
     """Cluster time at which the outcome was stored."""
@@ -67,7 +67,7 @@ class IdempotencyKeyStore:
         return len(self._records)
 
     @property
-    def bytes_kept(self) -> int:
+    def stored_bytes(self) -> int:
         """Encoded size of all outcomes."""
         return self._bytes
 
@@ -122,7 +122,7 @@ class IdempotencyKeyStore:
         self,
         key: str,
         fingerprint: bytes,
-        outcome: FreshOutcome,
+        outcome: UnreplayedOutcome,
         now_ms: int,
         *,
         granted_bytes: int = 0,
@@ -144,14 +144,14 @@ class IdempotencyKeyStore:
         self._forget(key)
         if self.expires_incrementally:
             self._make_room(now_ms)
-        if isinstance(outcome, NOT_KEPT) or len(self._records) >= self._bounds.keys:
+        if isinstance(outcome, UNSTORED_OUTCOMES) or len(self._records) >= self._bounds.keys:
             return
         size = granted_bytes if isinstance(outcome, Queued) else len(_encoder.encode(outcome))
         self._records[key] = KeyRecord(key, fingerprint, outcome, now_ms, size)
         self._bytes += size
 
     def finish_wait(
-        self, key: str, fingerprint: bytes, ticket: int, outcome: FreshOutcome, now_ms: int
+        self, key: str, fingerprint: bytes, ticket: int, outcome: UnreplayedOutcome, now_ms: int
     ) -> None:
         """Store the final outcome of the wait with ``ticket``.
 

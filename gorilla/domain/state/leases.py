@@ -149,10 +149,10 @@ class LockRecord(Record, frozen=True):
         return None
 
 
-PARTS: Final = 4_096
+PARTITION_COUNT: Final = 4_096
 """Number of hash partitions of the records. The first change after a freeze copies one partition: a
 few hundred records with a million locks."""
-_PARTITION_MASK: Final = PARTS - 1
+_PARTITION_MASK: Final = PARTITION_COUNT - 1
 
 
 _Partition = dict[str, LockRecord]
@@ -200,8 +200,8 @@ class LockRecords:
     ) -> None:
         """Index ``records``, sorted by lock, and the fencing tokens of free locks, oldest first."""
         self._bounds = bounds
-        self._parts: list[_Partition] = [{}] * PARTS
-        self._is_own = bytearray(PARTS)
+        self._parts: list[_Partition] = [{}] * PARTITION_COUNT
+        self._is_own = bytearray(PARTITION_COUNT)
         """For each partition: whether it may be modified, because no frozen copy shares it."""
         self._names = SortedNames([record.lock for record in records])
         self._fencing_tokens = OrderedDict(fencing_tokens)
@@ -293,8 +293,8 @@ class LockRecords:
         """Yield the held locks that start with ``prefix`` and come after ``after``, in order."""
         return self._names.starting_with(prefix, after)
 
-    def part(self, number: int) -> list[Lease]:
-        """Return the leases in a hash partition (0 to :data:`PARTS` - 1), in no defined order."""
+    def partition(self, number: int) -> list[Lease]:
+        """Return the leases in a hash partition (0 to :data:`PARTITION_COUNT` - 1), unordered."""
         return [lease for record in self._parts[number].values() for lease in record.holders]
 
     def count(self, prefix: str) -> int:
@@ -302,7 +302,7 @@ class LockRecords:
 
     def freeze(self) -> FrozenRecords:
         """Return a frozen copy of the records, at a cost that does not depend on their number."""
-        self._is_own = bytearray(PARTS)
+        self._is_own = bytearray(PARTITION_COUNT)
         return FrozenRecords(self._names.freeze(), self._parts)
 
     def unheld_names(self) -> list[str]:

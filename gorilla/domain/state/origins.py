@@ -8,9 +8,9 @@ import msgspec
 
 from gorilla.domain.commands import Batch
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Forgotten, Outcome
+from gorilla.domain.outcomes import OriginForgotten, Outcome
 
-FORGOTTEN: Final = Forgotten()
+ORIGIN_FORGOTTEN: Final = OriginForgotten()
 
 
 class Origin(msgspec.Struct):
@@ -83,7 +83,7 @@ class OriginStore:
         known = self._origins.get(origin)
         return None if known is None else known.used_ms
 
-    def unconfirmed(self, origin: str) -> int:
+    def unconfirmed_count(self, origin: str) -> int:
         """Return the number of outcomes that are remembered for ``origin``."""
         known = self._origins.get(origin)
         return 0 if known is None else len(known.outcomes)

@@ -57,7 +57,7 @@ class Policies:
         self.forbid_reuse = not all(policy.reuse for policy in self.by_prefix.values())
 
 
-def matches(owners: tuple[str, ...], owner: str) -> bool:
+def matches_owner_patterns(owners: tuple[str, ...], owner: str) -> bool:
     """Return whether ``owners`` is empty, or has a name or ``prefix*`` that matches ``owner``."""
     if not owners:
         return True

@@ -100,7 +100,7 @@ class Runs(Record, frozen=True):
         return sorted(later, key=lambda one: one.first_start_wall_ms)
 
 
-class Work(Record, frozen=True):
+class RunInProgress(Record, frozen=True):
     """The run-once label and checkpoint sequence number of a lock's current exclusive hold."""
 
     lock: str
@@ -178,7 +178,7 @@ class Results:
         bounds: Bounds,
         checkpoints: Iterable[Checkpoint],
         runs: Collection[Runs],
-        work: Iterable[Work],
+        work: Iterable[RunInProgress],
     ) -> None:
         """Index ``checkpoints`` and ``runs``, which must be sorted by lock."""
         self._bounds = bounds
@@ -200,7 +200,7 @@ class Results:
         self.checkpoint_bytes -= 0 if old is None else len(old.value)
         return old
 
-    def copy_runs_in_progress(self) -> list[Work]:
+    def copy_runs_in_progress(self) -> list[RunInProgress]:
         """Return the work records of current holds, in order of grant or first save."""
         return list(self.work.values())
 

@@ -39,7 +39,7 @@ from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.state.idempotency_keys import KeyRecord
 from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.origins import Origin
-from gorilla.domain.state.results import Checkpoint, JobRun, Runs, Work
+from gorilla.domain.state.results import Checkpoint, JobRun, RunInProgress, Runs
 from gorilla.domain.state.timers import GapChange, GapEnds, LockDelay
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import Record
@@ -53,7 +53,7 @@ _OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int]]] = {
     Checkpoint: (5, 5),
     Runs: (4, 4),
     JobRun: (7, 7),
-    Work: (3, 3),
+    RunInProgress: (3, 3),
 }
 """Number of fields of each struct in format versions 1 and 2, and in version 3."""
 _MAGIC: Final = "gorilla-table"
@@ -133,7 +133,7 @@ _access_decoder: Final = msgspec.msgpack.Decoder(list[AccessToken])
 _gap_changes_decoder: Final = msgspec.msgpack.Decoder(list[tuple[GapChange, int]])
 _checkpoints_decoder: Final = msgspec.msgpack.Decoder(list[Checkpoint])
 _runs_decoder: Final = msgspec.msgpack.Decoder(list[Runs])
-_runs_in_progress_decoder: Final = msgspec.msgpack.Decoder(list[Work])
+_runs_in_progress_decoder: Final = msgspec.msgpack.Decoder(list[RunInProgress])
 _trailer_decoder: Final = msgspec.msgpack.Decoder(bytes)
 
 
@@ -161,7 +161,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     delays: Collection[LockDelay] = ()
     checkpoints: Collection[Checkpoint] = ()
     runs: Collection[Runs] = ()
-    work: list[Work] = []
+    work: list[RunInProgress] = []
 
     @property
     def format_version(self) -> int:

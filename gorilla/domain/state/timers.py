@@ -106,7 +106,7 @@ class ActiveGaps:
     """
 
     def __init__(self, current: GapEnds, aside: Iterable[tuple[GapChange, GapEnds]]) -> None:
-        """Rebuild the gaps from the results of :meth:`copy_current` and :meth:`copy_aside`."""
+        """Rebuild the gaps from the results of :meth:`copy_current` and :meth:`copy_deferred`."""
         self.current = Timers(current)
         self.aside = [(change, Timers(gaps)) for change, gaps in aside]
 
@@ -150,7 +150,7 @@ class ActiveGaps:
     def copy_current(self) -> GapEnds:
         return self.current.due_ms.copy().items()
 
-    def copy_aside(self) -> list[tuple[GapChange, GapEnds]]:
+    def copy_deferred(self) -> list[tuple[GapChange, GapEnds]]:
         return [(change, gaps.due_ms.copy().items()) for change, gaps in self.aside]
 
 

@@ -49,7 +49,7 @@ class QueuePositionIndex:
         """Return the number of tickets ahead of ``ticket``, which may itself have been removed."""
         return bisect_left(self._tickets, ticket)
 
-    def first_of(self, holder: str) -> int | None:
+    def first_for_holder(self, holder: str) -> int | None:
         """Return the first ticket of an owner, or None if the owner is not queued."""
         own = self._of_holder.get(holder)
         return None if own is None else next(iter(own))
@@ -105,7 +105,7 @@ class Waiter(Record, frozen=True):
     ends."""
     once_for: str = ""
     """The label that identifies the request's work, or empty if it has none."""
-    # The following fields were added in cluster version 4, and mean the same as in ``Work``.
+    # The following fields were added in cluster version 4; see ``RunInProgress``.
     period_s: int = 0
     due_wall_ms: int = 0
 
@@ -114,7 +114,7 @@ class Waiter(Record, frozen=True):
         """Whether the request is for any one of several locks."""
         return not self.is_group and len(self.locks) > 1
 
-    def wants(self, lock: str) -> bool:
+    def competes_for(self, lock: str) -> bool:
         """Return whether the waiter competes for ``lock``, i.e. has no other lock reserved."""
         return not self.turn_at or self.turn_at == lock
 
@@ -171,7 +171,7 @@ class Waiters:
         """Return the locks with waiters whose names start with ``prefix``, in order."""
         return sorted(lock for lock in self.queues if lock.startswith(prefix))
 
-    def of_party(self, party: Party) -> list[Waiter]:
+    def party_waits(self, party: Party) -> list[Waiter]:
         """Return the waits of ``party``, in order of tickets."""
         return list(self.iter_party_waits(party))
 
@@ -183,7 +183,7 @@ class Waiters:
         """Yield the waits of ``party``, the latest first."""
         return (self._waiters[ticket] for ticket in reversed(self._of_party.get(party, {})))
 
-    def of_party_at(self, party: Party, locks: Iterable[str]) -> list[Waiter]:
+    def party_waits_at(self, party: Party, locks: Iterable[str]) -> list[Waiter]:
         """Return the waits of ``party`` for any of ``locks``, in order of tickets."""
         tickets, wanted = self._of_party.get(party), set(locks)
         if tickets is None:
@@ -194,7 +194,7 @@ class Waiters:
         found = {ticket for lock in wanted for ticket in self.queue(lock) if ticket in tickets}
         return [self._waiters[ticket] for ticket in sorted(found)]
 
-    def of_session(self, number: int) -> list[Waiter]:
+    def session_waits(self, number: int) -> list[Waiter]:
         """Return the waits in a session, of all holder instances, in order of tickets."""
         return [self._waiters[ticket] for ticket in self._of_session.get(number, ())]
 
@@ -294,16 +294,16 @@ class Waiters:
             return 1 + self._get_position_index(lock).count_ahead(ticket)
         return 1 + sum(1 for each in queue if each < ticket)
 
-    def place(self, ticket: int, locks: Iterable[str], *, is_group: bool) -> int:
+    def overall_position(self, ticket: int, locks: Iterable[str], *, is_group: bool) -> int:
         """Return a wait's queue position: the worst for a group, the best for an any-of wait."""
         positions = [self.position(lock, ticket) for lock in locks]
         return max(positions) if is_group else min(positions)
 
-    def first_of(self, lock: str, holder: str) -> Waiter | None:
+    def first_for_holder(self, lock: str, holder: str) -> Waiter | None:
         """Return the first wait of an owner in the queue of ``lock``, in any session."""
         queue = self.queue(lock)
         if len(queue) > UNINDEXED_QUEUE_LENGTH_MAX:
-            ticket = self._get_position_index(lock).first_of(holder)
+            ticket = self._get_position_index(lock).first_for_holder(holder)
             return None if ticket is None else queue[ticket]
         return next((waiter for waiter in queue.values() if waiter.holder == holder), None)
 

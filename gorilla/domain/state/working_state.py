@@ -32,7 +32,7 @@ from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.timers import ActiveGaps, LockDelays, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
 from gorilla.domain.state.waiters import Party, Waiter, Waiters, is_blocked, unblocked_waiters
-from gorilla.domain.versions import BOUNDED_LEAVES_LEVEL, JOBS_LEVEL, KEY_EXPIRY_LEVEL
+from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOBS_LEVEL, KEY_EXPIRY_LEVEL
 
 _GET_CLAIM_DEADLINE: Final = attrgetter("claim_by_ms")
 
@@ -46,19 +46,19 @@ class UsageKind(StrEnum):
     CHECKPOINTS = "checkpoints"
 
 
-class Usage:
+class IdentityUsage:
     """Resource counts for each identity; holders without an identity are not counted."""
 
     def __init__(self) -> None:
         self._counts: dict[tuple[UsageKind, str], int] = {}
 
-    def of(self, what: UsageKind, identity: str) -> int:
+    def get_count(self, kind: UsageKind, identity: str) -> int:
         """Return how many resources of one kind an identity has."""
-        return self._counts.get((what, identity), 0)
+        return self._counts.get((kind, identity), 0)
 
-    def count(self, what: UsageKind, holder: str, by: int) -> None:
+    def adjust_count(self, kind: UsageKind, holder: str, by: int) -> None:
         """Add ``by``, which may be negative, to the count of the holder's identity."""
-        key = (what, identity_of(holder))
+        key = (kind, identity_of(holder))
         count = self._counts.get(key, 0) + by
         if count:
             self._counts[key] = count
@@ -93,7 +93,7 @@ class WorkingState:
         self.session_counter = marks.session_counter
         self.records = LockRecords(bounds, frozen.records, frozen.fencing_tokens)
         self.expiry = ExpiryIndex()
-        self.usage = Usage()
+        self.usage = IdentityUsage()
         self.waiters = Waiters()
         self.sessions = Sessions(frozen.sessions)
         self.policies = Policies(frozen.policies)
@@ -120,9 +120,9 @@ class WorkingState:
         self._contended: dict[Party, int] = {}
         """For each party: the number of its locks that have waiters."""
         self.touched: dict[str, None] = {}
-        """The locks at which :meth:`wake` must check for waiters whose turn has come."""
+        """The locks at which :meth:`wake_waiters` must check for waiters whose turn has come."""
         self._is_next_group: Callable[[int], bool] | None = None
-        """The cached result of :meth:`_group_readiness_test`, valid until :meth:`wake` changes a
+        """The cached :meth:`_group_readiness_test`, valid until :meth:`wake_waiters` changes a
         queue."""
         self._build_indexes(frozen.records, frozen.waiters)
 
@@ -135,10 +135,10 @@ class WorkingState:
         for session in self.sessions.copy_sessions():
             self.timers.set((timers.SESSION, session.number), session.expires_at_ms)
             if SEPARATOR in session.holder:
-                self.usage.count(UsageKind.SESSIONS, session.holder, 1)
+                self.usage.adjust_count(UsageKind.SESSIONS, session.holder, 1)
         for checkpoint in self.results.checkpoints.items.values():
             if SEPARATOR in checkpoint.holder:
-                self.usage.count(UsageKind.CHECKPOINTS, checkpoint.holder, 1)
+                self.usage.adjust_count(UsageKind.CHECKPOINTS, checkpoint.holder, 1)
 
     # Time
 
@@ -171,7 +171,7 @@ class WorkingState:
 
     def end_delay(self, lock: str) -> None:
         if self.delays.discard(lock):
-            self.touch(lock)
+            self.mark_for_wake(lock)
 
     def _begin_lock_delay(self, lost: Lease) -> None:
         """Begin the policy's lock delay after a lost lease, whose holder may still be working."""
@@ -179,17 +179,17 @@ class WorkingState:
         if delay_ms:
             self.delays.begin(lost.lock, self.now_ms + delay_ms, owner_of(lost.holder))
 
-    def cool(self, lock: str, until_ms: int) -> None:
+    def set_gap_end(self, lock: str, until_ms: int) -> None:
         """Block new grants of ``lock`` until ``until_ms``; if that has passed, end its gap."""
         if until_ms > self.now_ms:
             self.gaps.set(lock, until_ms)
         elif self.gaps.discard(lock):
-            self.touch(lock)
+            self.mark_for_wake(lock)
 
     def adjust_gap(self, lock: str) -> None:
         """Apply pending policy changes to the gap of ``lock``, so that it expires on time."""
         if lock not in self.gaps.current.due_ms:
-            self.cool(lock, self.gaps.until_ms(lock))
+            self.set_gap_end(lock, self.gaps.until_ms(lock))
 
     def grant_refusal(self, grants: int = 1) -> Recovering | Full | None:
         """Return the cluster-wide reason why ``grants`` more leases can't be granted, or None."""
@@ -213,7 +213,7 @@ class WorkingState:
 
     # Leases
 
-    def begin(self, lease: Lease) -> None:
+    def add_lease(self, lease: Lease) -> None:
         """Add a new lease."""
         self.records.grant(lease)
         self._index_lease(lease)
@@ -235,12 +235,12 @@ class WorkingState:
         self.records.replace(lease)
 
     def end(self, lease: Lease) -> None:
-        """End ``lease``; :meth:`wake` then finds the next waiters of its lock."""
+        """End ``lease``; :meth:`wake_waiters` then finds the next waiters of its lock."""
         if lease.expires_at_ms != limits.NEVER_MS:
             self.expiry.remove(lease)
         self.records.end(lease)
         if SEPARATOR in lease.holder:
-            self.usage.count(UsageKind.LOCKS, lease.holder, -1)
+            self.usage.adjust_count(UsageKind.LOCKS, lease.holder, -1)
         if lease.session:
             self.sessions.detach(lease)
         if lease.group:
@@ -270,7 +270,7 @@ class WorkingState:
 
     def _index_lease(self, lease: Lease) -> None:
         if SEPARATOR in lease.holder:
-            self.usage.count(UsageKind.LOCKS, lease.holder, 1)
+            self.usage.adjust_count(UsageKind.LOCKS, lease.holder, 1)
         if lease.expires_at_ms != limits.NEVER_MS:
             self.expiry.add(lease)
         if lease.session:
@@ -319,7 +319,7 @@ class WorkingState:
                     self._adjust_contended_count(lease, 1)
         self.waiters.add(waiter)
         if SEPARATOR in waiter.holder:
-            self.usage.count(UsageKind.WAITS, waiter.holder, 1)
+            self.usage.adjust_count(UsageKind.WAITS, waiter.holder, 1)
         self.timers.set((timers.WAIT, waiter.ticket), waiter.due_ms)
 
     def update(self, waiter: Waiter) -> None:
@@ -331,7 +331,7 @@ class WorkingState:
         """Remove ``waiter`` from its queues; those behind it may be next."""
         self.waiters.remove(waiter)
         if SEPARATOR in waiter.holder:
-            self.usage.count(UsageKind.WAITS, waiter.holder, -1)
+            self.usage.adjust_count(UsageKind.WAITS, waiter.holder, -1)
         self.timers.discard((timers.WAIT, waiter.ticket))
         for lock in waiter.locks:
             if self.waiters.queue(lock):
@@ -362,7 +362,7 @@ class WorkingState:
 
     def reserve_wait_removal(self, waiter: Waiter) -> bool:
         """Count an ended wait against the entry's removal limit; return whether it fits."""
-        if len(waiter.locks) == 1 or self.cluster_version < BOUNDED_LEAVES_LEVEL:
+        if len(waiter.locks) == 1 or self.cluster_version < BOUNDED_DEQUEUES_LEVEL:
             return True
         self._leaves_left -= len(waiter.locks)
         return self._leaves_left >= 0
@@ -378,13 +378,13 @@ class WorkingState:
         """Return whether a wait has ended but its removal was deferred; it is granted nothing."""
         return len(waiter.locks) > 1 and waiter.due_ms <= self.now_ms
 
-    def touch(self, lock: str) -> None:
-        """Mark ``lock`` so that :meth:`wake` checks its waiters."""
+    def mark_for_wake(self, lock: str) -> None:
+        """Mark ``lock`` so that :meth:`wake_waiters` checks its waiters."""
         if self.waiters.queue(lock):
             self.touched[lock] = None
 
-    def wake(self) -> None:
-        """Notify each waiter that can now be granted a lock marked by :meth:`touch`."""
+    def wake_waiters(self) -> None:
+        """Notify each waiter that can now be granted a lock marked by :meth:`mark_for_wake`."""
         while self.touched:
             locks, self.touched = self.touched, {}
             for lock in locks:
@@ -479,7 +479,7 @@ class WorkingState:
     def end_session(self, session: Session, left: WaitEndReason, *, expired: bool) -> int:
         """End ``session`` with its leases and waits; return the number of leases."""
         self.timers.discard((timers.SESSION, session.number))
-        for waiter in self.waiters.of_session(session.number):
+        for waiter in self.waiters.session_waits(session.number):
             self.end_or_defer_wait(waiter, left)
         ended = 0
         for token, lock in self.sessions.leases(session.number):
@@ -490,7 +490,7 @@ class WorkingState:
                     ended += 1
         self.sessions.remove(session)
         if SEPARATOR in session.holder:
-            self.usage.count(UsageKind.SESSIONS, session.holder, -1)
+            self.usage.adjust_count(UsageKind.SESSIONS, session.holder, -1)
         return ended
 
     def set_policy(self, policy: Policy | None, prefix: str) -> None:
@@ -501,7 +501,7 @@ class WorkingState:
             self.policies.set(policy)
         # Waiters of these locks may be next now.
         for lock in self.waiters.queued_locks(prefix):
-            self.touch(lock)
+            self.mark_for_wake(lock)
 
     # Events
 

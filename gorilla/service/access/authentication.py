@@ -10,7 +10,7 @@ from typing import Final, Protocol
 import msgspec
 
 from gorilla.config.sections import CERTIFICATE_IDENTITY_PREFIX
-from gorilla.domain.access import AccessGrant, AccessToken, NoteAccessTokens
+from gorilla.domain.access import AccessGrant, AccessToken, RecordAccessTokenUse
 from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.domain.versions import ACCESS_LEVEL
 from gorilla.service.access.quotas import NO_LIMITS, IdentityLimits, Quotas
@@ -43,7 +43,7 @@ LAST_USE_RESOLUTION_MS: Final = 3_600_000
 """Accuracy of the recorded time of a token's last use (milliseconds)."""
 
 TOKENS_PER_USE_RECORD_MAX: Final = 256
-"""Maximum number of tokens in one ``NoteAccessTokens`` command."""
+"""Maximum number of tokens in one ``RecordAccessTokenUse`` command."""
 
 _NO_CREDENTIAL_MESSAGE: Final = (
     "This cluster asks for a token, in the header Authorization: Bearer …. An operator creates one"
@@ -215,7 +215,7 @@ class AccessControl:
         mode: AccessMode,
         replica: LockReplica,
         confirm: Callable[[], Awaitable[object]],
-        note: Callable[[NoteAccessTokens], None],
+        note: Callable[[RecordAccessTokenUse], None],
         refusals: Refusals,
         clock: Clock,
         loop: EventLoop,
@@ -338,7 +338,7 @@ class AccessControl:
         await self._wait_until_up_to_date()
         return await self.identify(credential)
 
-    def left_ms(self, identity: Identity) -> int:
+    def expires_in_ms(self, identity: Identity) -> int:
         """Return the time until an expiring credential expires; negative if it already has."""
         return identity.ends_wall_ms - self._clock.wall_ms()
 
@@ -346,7 +346,7 @@ class AccessControl:
         """Return an expired token's identity during its grace period for extend and release."""
         if (
             isinstance(error, TokenEndedError)
-            and self.left_ms(error.expired_identity) > -TOKEN_GRACE_MS
+            and self.expires_in_ms(error.expired_identity) > -TOKEN_GRACE_MS
         ):
             return error.expired_identity
         return None
@@ -452,7 +452,9 @@ class AccessControl:
             and now_ms - token.used_wall_ms >= LAST_USE_RESOLUTION_MS
         ]
         for start in range(0, len(names), TOKENS_PER_USE_RECORD_MAX):
-            self._note(NoteAccessTokens(tuple(names[start : start + TOKENS_PER_USE_RECORD_MAX])))
+            self._note(
+                RecordAccessTokenUse(tuple(names[start : start + TOKENS_PER_USE_RECORD_MAX]))
+            )
 
 
 def _make_cache_entry(verified: VerifiedCredential) -> _CachedIdentity:

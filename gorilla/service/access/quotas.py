@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from gorilla.domain.state.working_state import Usage, UsageKind
+from gorilla.domain.state.working_state import IdentityUsage, UsageKind
 from gorilla.service.errors import GorillaError
 from gorilla.service.time import EventLoop
 
@@ -65,7 +65,9 @@ class Quotas:
 
     """
 
-    def __init__(self, limits: IdentityLimits, loop: EventLoop, usage: Callable[[], Usage]) -> None:
+    def __init__(
+        self, limits: IdentityLimits, loop: EventLoop, usage: Callable[[], IdentityUsage]
+    ) -> None:
         self._limits = {
             UsageKind.LOCKS: limits.locks,
             UsageKind.WAITS: limits.waits,
@@ -94,7 +96,9 @@ class Quotas:
 
         """
         most = self._limits[kind]
-        is_full = most and extra_usage and self._usage().of(kind, identity) + extra_usage > most
+        is_full = (
+            most and extra_usage and self._usage().get_count(kind, identity) + extra_usage > most
+        )
         if is_full and not await is_repeat():
             raise self._make_limit_error((kind, identity))
 
@@ -133,7 +137,7 @@ class Quotas:
         """Wait until the request is certain to fit the quota; return the amount to reserve."""
         most, until_s = self._limits[key[0]], self._loop.time() + IN_FLIGHT_WAIT_S_MAX
         while amount := extra_usage():
-            has, asked = self._usage().of(*key), self._in_flight[key]
+            has, asked = self._usage().get_count(*key), self._in_flight[key]
             if key[0] is UsageKind.WAITS:
                 has, asked = max(has, asked), 0  # most waits are counted in both
             if has + asked + amount <= most:

@@ -21,12 +21,12 @@ from gorilla.domain.holders import (
     with_instance,
 )
 from gorilla.domain.limits import OWNER_CHARS_MAX
-from gorilla.domain.state.policies import matches
+from gorilla.domain.state.policies import matches_owner_patterns
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.domain.table import LockTable
 from gorilla.service.access.quotas import IsRepeat, Quotas
 from gorilla.service.errors import AccessError
-from gorilla.wire.names import composed, spellings
+from gorilla.wire.names import to_nfc, unicode_spellings
 
 if TYPE_CHECKING:
     import asyncio
@@ -115,7 +115,7 @@ class Permissions:
         self.grants = tuple(grants)
         self._rules = {
             right: tuple(
-                _PrefixRule(tuple(map(composed, grant.prefixes)), grant.owners)
+                _PrefixRule(tuple(map(to_nfc, grant.prefixes)), grant.owners)
                 for grant in self.grants
                 if grant.rights & right or (right is Right.LOOK and grant.rights)
             )
@@ -136,21 +136,23 @@ class Permissions:
         ``lock`` may also be a prefix; the right must then cover all locks under it.
         """
         if not lock.isascii():
-            lock = composed(lock)
+            lock = to_nfc(lock)
         for rule in self._rules[right]:
-            if lock.startswith(rule.prefixes) and (owner is None or matches(rule.owners, owner)):
+            if lock.startswith(rule.prefixes) and (
+                owner is None or matches_owner_patterns(rule.owners, owner)
+            ):
                 return True
         return False
 
     def allows_owner(self, right: Right, owner: str) -> bool:
         """Return whether ``right`` is granted for at least one lock under the name ``owner``."""
-        return any(matches(rule.owners, owner) for rule in self._rules[right])
+        return any(matches_owner_patterns(rule.owners, owner) for rule in self._rules[right])
 
     def owners(self, right: Right, lock: str | None) -> tuple[str, ...]:
         """Return the owner patterns allowed for ``right`` on ``lock``, or on any lock if None."""
         rules = self._rules[right]
         if lock is not None:
-            rules = tuple(rule for rule in rules if composed(lock).startswith(rule.prefixes))
+            rules = tuple(rule for rule in rules if to_nfc(lock).startswith(rule.prefixes))
         return tuple(dict.fromkeys(owner for rule in rules for owner in rule.owners))
 
     def prefixes(self, right: Right) -> tuple[str, ...]:
@@ -188,7 +190,7 @@ class Permissions:
                     x for one in rules if _covers_owners(one, grant) for x in one.prefixes
                 )
                 for prefix in grant.prefixes:
-                    if not composed(prefix).startswith(allowed):
+                    if not to_nfc(prefix).startswith(allowed):
                         return right, prefix, grant.owners
         return None
 
@@ -200,17 +202,17 @@ class Identity:
         name: The identity's name, or an empty string for a request without a credential.
         permissions: The identity's rights.
         ends_wall_ms: The wall time at which the credential expires, or 0 if it never expires.
-        is_over: Whether the credential has expired or was revoked, so no new work may start.
+        is_invalidated: Whether the credential has expired or was revoked, so no new work may start.
 
     """
 
-    __slots__ = ("_on_end", "ends_wall_ms", "is_over", "name", "permissions")
+    __slots__ = ("_on_end", "ends_wall_ms", "is_invalidated", "name", "permissions")
 
     def __init__(self, name: str, permissions: Permissions, ends_wall_ms: int = 0) -> None:
         self.name = name
         self.permissions = permissions
         self.ends_wall_ms = ends_wall_ms
-        self.is_over = False
+        self.is_invalidated = False
         self._on_end: dict[int, Callable[[], None]] = {}
 
     @property
@@ -218,13 +220,13 @@ class Identity:
         """Whether no long-running request, such as a wait or a stream, uses this identity."""
         return not self._on_end
 
-    def on_end(self, end: Callable[[], None]) -> Callable[[], None]:
-        """Call ``end`` once the credential is invalid; return a function that unregisters it."""
-        if self.is_over:
-            end()
+    def on_invalidated(self, callback: Callable[[], None]) -> Callable[[], None]:
+        """Call ``callback`` when the credential becomes invalid; return a function to undo this."""
+        if self.is_invalidated:
+            callback()
             return _noop
-        number = id(end)
-        self._on_end[number] = end
+        number = id(callback)
+        self._on_end[number] = callback
 
         def cancel() -> None:
             self._on_end.pop(number, None)
@@ -233,7 +235,7 @@ class Identity:
 
     def end(self) -> None:
         """Invalidate this identity, and abort its requests in flight."""
-        self.is_over = True
+        self.is_invalidated = True
         callbacks, self._on_end = list(self._on_end.values()), {}
         for end in callbacks:
             end()
@@ -272,14 +274,14 @@ class Caller:
         return self.identity.name if self._is_enforced else ""
 
     @property
-    def seen(self) -> tuple[str, ...] | None:
+    def visible_prefixes(self) -> tuple[str, ...] | None:
         """The prefixes of the locks that the caller may see; None if it may see all."""
         if not self._is_enforced:
             return None
         prefixes = self.identity.permissions.prefixes(Right.LOOK)
         if prefixes == ("",):
             return None
-        return tuple(sorted({each for prefix in prefixes for each in spellings(prefix)}))
+        return tuple(sorted({each for prefix in prefixes for each in unicode_spellings(prefix)}))
 
     @property
     def may_see(self) -> MaySee | None:
@@ -287,13 +289,13 @@ class Caller:
         return self.identity.permissions.may_see if self._is_enforced else None
 
     @property
-    def is_over(self) -> bool:
+    def is_invalidated(self) -> bool:
         """Whether access is enforced and the credential became invalid during the request."""
-        return self.identity.is_over and self._is_enforced
+        return self.identity.is_invalidated and self._is_enforced
 
-    def on_end(self, end: Callable[[], None]) -> Callable[[], None]:
-        """Call ``end`` once the credential is invalid; return a function that unregisters it."""
-        return self.identity.on_end(end) if self._is_enforced else _noop
+    def on_invalidated(self, callback: Callable[[], None]) -> Callable[[], None]:
+        """Call ``callback`` when the credential becomes invalid; return a function to undo this."""
+        return self.identity.on_invalidated(callback) if self._is_enforced else _noop
 
     def resolve_when_invalid(self, ended: "asyncio.Future[None]") -> "asyncio.Future[None]":
         """Return the future ``ended``, set up to resolve when the credential becomes invalid."""
@@ -303,7 +305,7 @@ class Caller:
                 if not ended.done():
                     ended.set_result(None)
 
-            cancel = self.identity.on_end(end)
+            cancel = self.identity.on_invalidated(end)
             ended.add_done_callback(lambda _: cancel())
         return ended
 
@@ -423,7 +425,9 @@ class Caller:
         if missing is not None:
             right, prefix, given = missing
             owners = permissions.owners(right, prefix)
-            owner = next((one for one in given or ("*",) if not matches(owners, one)), None)
+            owner = next(
+                (one for one in given or ("*",) if not matches_owner_patterns(owners, one)), None
+            )
             error = ForbiddenError(
                 self.identity.name, right, prefix, owner, owners if owner else ()
             )
@@ -439,7 +443,7 @@ class Caller:
             UnauthenticatedError: The credential has expired or been revoked in the meantime.
 
         """
-        if self.is_over:
+        if self.is_invalidated:
             self._refuse(UnauthenticatedError("The token was revoked, or has expired."))
 
     def _refuse_stored_name(self, error: ForbiddenError, right: Right) -> None:
@@ -508,25 +512,27 @@ def resolve_holder_name(
                 return lease.holder
         if identity and lock in table.waiters.queues:
             anonymous = make_holder(owner, "", instance)
-            if table.waiters.first_of(lock, anonymous) is not None:
+            if table.waiters.first_for_holder(lock, anonymous) is not None:
                 return anonymous
     return holder
 
 
-def intersect_prefixes(prefixes: Iterable[str], seen: Sequence[str] | None) -> list[str]:
+def intersect_prefixes(
+    prefixes: Iterable[str], visible_prefixes: Sequence[str] | None
+) -> list[str]:
     """Return the intersection of two sets of prefixes, as a list of prefixes.
 
-    If ``seen`` is None (all names), ``prefixes`` is returned unchanged; otherwise the result is
+    If ``visible_prefixes`` is None, ``prefixes`` is returned unchanged; otherwise the result is
     sorted.
     """
-    if seen is None:
+    if visible_prefixes is None:
         return list(prefixes)
     found: list[str] = []
     for prefix in prefixes:
-        if prefix.startswith(tuple(seen)):
+        if prefix.startswith(tuple(visible_prefixes)):
             found.append(prefix)
         else:
-            found += [each for each in seen if each.startswith(prefix)]
+            found += [each for each in visible_prefixes if each.startswith(prefix)]
     return sorted(set(found))
 
 

@@ -96,7 +96,7 @@ class TokenService:
 
     async def list(self) -> tuple[AccessToken, ...]:
         """Return all tokens in order of their names."""
-        await self._reads.confirmed_ms()
+        await self._reads.wait_for_linearizable_read()
         return tuple(self._replica.table.access)
 
     async def page(
@@ -123,7 +123,7 @@ class TokenService:
 
     async def find(self, name: str) -> AccessToken | None:
         """Return the token of this name, or None."""
-        await self._reads.confirmed_ms()
+        await self._reads.wait_for_linearizable_read()
         return self._replica.table.access.get(name)
 
     def _look_up_new_token(self, name: str, token: str) -> NewToken | NotFound:

@@ -115,7 +115,7 @@ class AuditArchive:
             ArchiveError: The write failed, or its outcome is unknown.
 
         """
-        cluster_id, records = self._cluster_id(), self.trail.unstored(RECORDS_PER_BATCH_MAX)
+        cluster_id, records = self._cluster_id(), self.trail.unstored_records(RECORDS_PER_BATCH_MAX)
         if self._store is None or not cluster_id or not records:
             return False
         await self._store.add(cluster_id, records)

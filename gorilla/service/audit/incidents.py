@@ -55,7 +55,7 @@ class Incidents:
         for kept in self._records.values():
             yield from kept.values()
 
-    def deadlock(self, lock: str, owner: str, holder: str) -> None:
+    def record_deadlock(self, lock: str, owner: str, holder: str) -> None:
         """Record that a wait by ``owner`` was refused as a deadlock with ``holder``."""
         record = self.add(AuditKind.DEADLOCK, lock, by=owner, reason=holder)
         if record is not None:

@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from gorilla.wire.names import spellings
+from gorilla.wire.names import unicode_spellings
 
 _record_ids: Final = count(secrets.randbits(52))
 """Record ids. They start at a random value, so two nodes hardly ever use the same id, and fit in 53
@@ -127,7 +127,7 @@ class AuditQuery(msgspec.Struct, frozen=True, kw_only=True):
 
     def _matches_lock(self, lock: str) -> bool:
         is_seen = self.seen is None or lock.startswith(self.seen)
-        return is_seen and lock.startswith(spellings(self.prefix))
+        return is_seen and lock.startswith(unicode_spellings(self.prefix))
 
 
 class AuditPage(msgspec.Struct, frozen=True):

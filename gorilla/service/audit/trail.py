@@ -30,7 +30,7 @@ log = logging.getLogger("gorilla.service.access.audit")
 REFUSAL_GROUPS_MAX: Final = 1_000
 """Maximum number of distinct refusals in memory; the least recently seen is evicted."""
 
-LOCKS_PER_CALLER_MAX: Final = 16
+REFUSED_LOCKS_PER_CALLER_MAX: Final = 16
 """Maximum number of lock names counted separately in one caller's refusals per operation.
 
 Further locks are grouped by their prefix up to the last slash, and eventually into a single group.
@@ -38,7 +38,7 @@ So a job that uses one lock per order does not evict the other refusals."""
 
 REFUSAL_LOG_INTERVAL_MS: Final = 60_000
 
-DONE: Final = "done"
+OUTCOME_DONE: Final = "done"
 """The outcome of an audited action that succeeded."""
 
 ACTIONS_IN_MEMORY_MAX: Final = 1_000
@@ -143,9 +143,9 @@ class Refusals:
         if lock is None:
             return None
         known = self._locks.setdefault(call, set())
-        if lock not in known and len(known) >= LOCKS_PER_CALLER_MAX:
+        if lock not in known and len(known) >= REFUSED_LOCKS_PER_CALLER_MAX:
             lock = lock[: lock.rfind("/") + 1]
-        if lock not in known and len(known) >= 2 * LOCKS_PER_CALLER_MAX:
+        if lock not in known and len(known) >= 2 * REFUSED_LOCKS_PER_CALLER_MAX:
             lock = ""
         known.add(lock)
         return lock
@@ -231,7 +231,7 @@ class AuditTrail:
             first_ms=now_ms,
             last_ms=now_ms,
         )
-        self.acts[operation, outcome == DONE] += 1
+        self.acts[operation, outcome == OUTCOME_DONE] += 1
         if not self._is_stored and len(self._acts) == ACTIONS_IN_MEMORY_MAX:
             self.lost += 1
         self._acts.append(act)
@@ -244,7 +244,7 @@ class AuditTrail:
         found = sorted(filter(query.matches, known), key=AuditRecord.sort_key, reverse=True)
         return AuditPage(tuple(found[: query.limit]), len(found) > query.limit, self.began_ms)
 
-    def unstored(self, limit: int) -> list[AuditRecord]:
+    def unstored_records(self, limit: int) -> list[AuditRecord]:
         """Return up to ``limit`` records that are missing or outdated in the database."""
         waiting = [*self._unstored.values()][:limit]
         for refusal in self.refusals:
@@ -255,7 +255,7 @@ class AuditTrail:
         return waiting
 
     def mark_stored(self, records: list[AuditRecord]) -> None:
-        """Mark records returned by :meth:`unstored` as written to the database."""
+        """Mark records returned by :meth:`unstored_records` as written to the database."""
         counts = {record.id: record.count for record in records}
         for record_id in counts:
             self._unstored.pop(record_id, None)

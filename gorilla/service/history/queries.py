@@ -24,13 +24,15 @@ CONCURRENT_QUERIES_MAX: Final = 2
 PENDING_QUERIES_MAX: Final = 64
 """Maximum number of queries that are queued or running."""
 
-NOT_CONFIGURED: Final = (
+NOT_CONFIGURED_MESSAGE: Final = (
     "no database is configured, so there is no history: set database.url (GORILLA_DATABASE_URL)"
 )
-SWITCHED_OFF: Final = "the history is switched off: set history.enabled (GORILLA_HISTORY_ENABLED)"
+HISTORY_DISABLED_MESSAGE: Final = (
+    "the history is switched off: set history.enabled (GORILLA_HISTORY_ENABLED)"
+)
 
 
-class Completeness(msgspec.Struct, frozen=True, kw_only=True):
+class HistoryCompleteness(msgspec.Struct, frozen=True, kw_only=True):
     """The point up to which the history is complete, apart from its recorded gaps."""
 
     number: int
@@ -43,7 +45,7 @@ class Completeness(msgspec.Struct, frozen=True, kw_only=True):
 
 class HistoryResult(msgspec.Struct, frozen=True, kw_only=True):
     found: HistoryPage
-    complete: Completeness | None
+    complete: HistoryCompleteness | None
     """The point up to which the history is complete, or None if nothing has been written yet."""
 
 
@@ -56,7 +58,7 @@ class HistoryService:
         events: EventSource,
         source: HistorySource,
         *,
-        why_none: str = NOT_CONFIGURED,
+        why_none: str = NOT_CONFIGURED_MESSAGE,
     ) -> None:
         """Create the service; without a ``history``, queries fail with ``why_none``."""
         self._history = history
@@ -85,7 +87,7 @@ class HistoryService:
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S), self._query_slots:
                 # Both are read before the query: later events may or may not be in the result.
-                number, at_ms = self._events.last_number, self._source.stamped_wall_ms()
+                number, at_ms = self._events.last_number, self._source.last_entry_wall_ms()
                 found = await self._history.find(cluster_id, query)
         except TimeoutError as error:
             raise StorageUnavailableError(
@@ -94,10 +96,12 @@ class HistoryService:
             ) from error
         finally:
             self._waiting -= 1
-        return HistoryResult(found=found, complete=_completeness(found, number, at_ms))
+        return HistoryResult(found=found, complete=_compute_completeness(found, number, at_ms))
 
 
-def _completeness(found: HistoryPage, number: int, at_ms: int) -> Completeness | None:
+def _compute_completeness(
+    found: HistoryPage, number: int, at_ms: int
+) -> HistoryCompleteness | None:
     state = found.state
     if state is None:
         return None
@@ -107,4 +111,4 @@ def _completeness(found: HistoryPage, number: int, at_ms: int) -> Completeness |
     if state.unsettled_ms is not None:
         until_ms = min(until_ms, state.unsettled_ms)
     behind = max(0, number - state.number)
-    return Completeness(number=state.number, at_ms=until_ms, behind=behind)
+    return HistoryCompleteness(number=state.number, at_ms=until_ms, behind=behind)

@@ -35,7 +35,7 @@ from gorilla.domain.holders import SEPARATOR, split_holder
 from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Lease
 
-GAPS_MAX = 100
+GAPS_PER_QUERY_MAX = 100
 """Maximum number of gaps in one query result."""
 
 SESSION_ENDED_REASON: Final = "its session was ended"
@@ -247,7 +247,7 @@ class HistoryPage(msgspec.Struct, frozen=True, kw_only=True):
     entries: tuple[Hold, ...] | tuple[EndedWait, ...]
     has_more: bool
     gaps: tuple[HistoryGap, ...]
-    """The gaps within the query's time range, newest first; at most ``GAPS_MAX``."""
+    """The gaps within the query's time range, newest first; at most ``GAPS_PER_QUERY_MAX``."""
     began_ms: int | None
     """The time since which the history is complete, including across restores: when it was enabled,
     or up to when it was pruned. None if it is complete from the first event."""

@@ -13,7 +13,7 @@ from gorilla.domain.versions import SHARED_HISTORY_LEVEL
 from gorilla.service.history.records import HistoryState
 from gorilla.service.ports import Clock, ConsensusView, EventSource, Role
 
-RANK_MAX: Final = 2
+WRITERS_AHEAD_MAX: Final = 2
 """Maximum number of higher-priority nodes that a writer waits for before it takes over."""
 
 TAKEOVER_DELAY_S: Final = 2.0
@@ -58,8 +58,8 @@ def compute_writer_rank(view: ConsensusView, cluster_version: int) -> WriterRank
     ]
     return WriterRank(
         term=view.term,
-        ahead=min(RANK_MAX, len(before)),
-        ahead_with_gap=RANK_MAX + 1 if others else 0,
+        ahead=min(WRITERS_AHEAD_MAX, len(before)),
+        ahead_with_gap=WRITERS_AHEAD_MAX + 1 if others else 0,
     )
 
 

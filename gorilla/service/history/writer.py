@@ -39,7 +39,7 @@ RETRY_S_MAX: Final = 30.0
 GAP_WARNING_INTERVAL_S: Final = 60.0
 """Minimum interval between two warnings about lost events; a gap may occur every second."""
 
-BATCH_MAX: Final = 1_000
+EVENTS_PER_BATCH_MAX: Final = 1_000
 """Maximum number of events in one batch; a transaction normally writes one batch."""
 
 BATCHES_PER_TRANSACTION_MAX: Final = 4
@@ -94,7 +94,7 @@ class HistorySource(Protocol):
         """Return the lease with this fencing token; None if it is no longer held."""
         ...
 
-    def stamped_wall_ms(self) -> int:
+    def last_entry_wall_ms(self) -> int:
         """Return the wall time of the last applied entry, as its leader stamped it."""
         ...
 
@@ -145,7 +145,7 @@ class HistoryWriter:
         clock: Clock,
         *,
         keep: Retention,
-        batch_max: int = BATCH_MAX,
+        batch_max: int = EVENTS_PER_BATCH_MAX,
         jitter: Callable[[], float] = random_jitter,
     ) -> None:
         self._history = history
@@ -169,7 +169,7 @@ class HistoryWriter:
         self._is_confirmed = False
         """Whether the last step confirmed ``_state`` and found no write from a later term."""
         self._read_at_number = 0
-        self._settling: _ReconcileProgress | None = None
+        self._reconciling: _ReconcileProgress | None = None
         self._prune_at_s = 0.0
         self._written_total = 0
         self._gaps_total = 0
@@ -177,9 +177,11 @@ class HistoryWriter:
     async def run(self, stop: asyncio.Event) -> None:
         """Write the history until ``stop`` is set, then flush the remaining events."""
         if self._history is not None:
-            await run_with_stop_grace("history", lambda: self._work(stop), stop, FLUSH_TIMEOUT_S)
+            await run_with_stop_grace(
+                "history", lambda: self._write_until_stopped(stop), stop, FLUSH_TIMEOUT_S
+            )
 
-    async def _work(self, stop: asyncio.Event) -> None:
+    async def _write_until_stopped(self, stop: asyncio.Event) -> None:
         stopped = asyncio.create_task(stop.wait())
         try:
             while not stop.is_set():
@@ -282,7 +284,7 @@ class HistoryWriter:
             or (rank.ahead > 0 and self._schedule.may_write(rank, state.number))
         )
 
-    def _is_urgent(self, state: HistoryState) -> bool:
+    def _is_next_event_at_risk(self, state: HistoryState) -> bool:
         """Return whether the next event to write is about to be dropped from the event log."""
         oldest = self._events.first_number
         kept = self._events.last_number + 1 - oldest
@@ -298,7 +300,7 @@ class HistoryWriter:
         if state is None and self._schedule.may_write(rank, 0):
             state = await self._begin_history(history, writer)
         if state is None or self._state is None or state.number != self._state.number:
-            self._settling = None
+            self._reconciling = None
         self._read_at_number = last_number
         return state
 
@@ -320,9 +322,9 @@ class HistoryWriter:
             self._schedule.note_idle()
             return state
         if self._schedule.has_gap(state.number):
-            after = await self._skip(history, writer, state)
-        elif state.unsettled_ms is not None and not self._is_urgent(state):
-            after = await self._settle(history, writer, state)
+            after = await self._record_gap(history, writer, state)
+        elif state.unsettled_ms is not None and not self._is_next_event_at_risk(state):
+            after = await self._reconcile_holds(history, writer, state)
         else:
             events = self._events.after(state.number, self._events_per_write)
             after = await self._append(history, writer, state, events)
@@ -344,10 +346,10 @@ class HistoryWriter:
             self._events_per_write = batches * self._batch_max
         else:
             # Another node writes, so the holds that were compared may have changed.
-            self._settling = None
+            self._reconciling = None
         return after
 
-    async def _skip(
+    async def _record_gap(
         self, history: History, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         """Record a gap for events that were dropped before they were written; write the rest."""
@@ -360,7 +362,7 @@ class HistoryWriter:
             to_ms=max(self._oldest_event_ms(), state.at_ms),
         )
         # A hold that was already compared may have ended in this gap.
-        self._settling = None
+        self._reconciling = None
         after = await history.skip(writer, gap)
         if after.number != gap.last_number or after.term != writer.term:
             return after
@@ -368,30 +370,30 @@ class HistoryWriter:
         self._lag.note_gap(gap, self._events.last_number, self._written_total)
         return await self._append(history, writer, after, events) if events else after
 
-    async def _settle(
+    async def _reconcile_holds(
         self, history: History, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         """Reconcile the next batch of holds in the history with the lock table."""
-        progress = self._settling
+        progress = self._reconciling
         if progress is None or progress.writer != writer:
-            self._settling = _ReconcileProgress(writer)
+            self._reconciling = _ReconcileProgress(writer)
             # This call fences off the writers of earlier terms.
             after = await history.settle(writer, state.number)
         elif not progress.is_past_open:
-            after = await self._settle_open(history, progress, state)
+            after = await self._reconcile_open_holds(history, progress, state)
         elif leases := self._source.leases(progress.name, RECONCILED_HOLDS_MAX):
             after = await history.settle(
                 writer, state.number, seen=tuple(map(hold_from_lease, leases))
             )
             progress.name = leases[-1].lock
         else:
-            self._settling = None
+            self._reconciling = None
             return await history.settle(writer, state.number, is_done=True)
         if after.number != state.number:
-            self._settling = None
+            self._reconciling = None
         return after
 
-    async def _settle_open(
+    async def _reconcile_open_holds(
         self, history: History, progress: _ReconcileProgress, state: HistoryState
     ) -> HistoryState:
         """Compare the next batch of open holds with the lock table, and close those that ended."""
@@ -403,7 +405,7 @@ class HistoryWriter:
         # Another node may have written holds whose grants this node has not applied yet.
         newest = self._source.fencing_counter()
         lost = [token for token, lease in leases if lease is None and token <= newest]
-        now_ms = self._source.stamped_wall_ms()
+        now_ms = self._source.last_entry_wall_ms()
         after = await history.settle(
             progress.writer, state.number, seen=held, lost=lost, now_ms=now_ms
         )
@@ -430,7 +432,7 @@ class HistoryWriter:
     def _oldest_event_ms(self) -> int:
         """Return the wall time of the oldest retained event, or else of the last applied entry."""
         events = self._events.after(self._events.first_number - 1, 1)
-        return events[0].wall_ms if events else self._source.stamped_wall_ms()
+        return events[0].wall_ms if events else self._source.last_entry_wall_ms()
 
     async def _pause(self, stopped: "asyncio.Task[Literal[True]]") -> None:
         if self._alarm.last_failed:
@@ -439,7 +441,7 @@ class HistoryWriter:
             await asyncio.wait((stopped,), timeout=POLL_INTERVAL_S)
         else:
             if self._schedule.is_idle(self._state):
-                waited = (stopped, self._events.wakeup())
+                waited = (stopped, self._events.wait_for_next_event())
                 await asyncio.wait(
                     waited, timeout=POLL_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED
                 )
@@ -449,7 +451,7 @@ class HistoryWriter:
                 await asyncio.wait((stopped,), timeout=BATCH_DELAY_S)
 
     def _reset_to_standby(self) -> None:
-        self._state, self._is_confirmed, self._settling = None, False, None
+        self._state, self._is_confirmed, self._reconciling = None, False, None
         self._alarm.reset()
 
 

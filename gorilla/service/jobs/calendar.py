@@ -15,11 +15,11 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import msgspec
 from cronsim import CronSim, CronSimError
 
-from gorilla.domain.commands import Due
+from gorilla.domain.commands import DueTime
 from gorilla.domain.state.results import scheduled_label
-from gorilla.text.quantities import duration
+from gorilla.text.quantities import format_duration
 from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
-from gorilla.wire.times import LAST_WALL_MS, datetime_to_ms, timestamp
+from gorilla.wire.times import LAST_WALL_MS, datetime_to_ms, format_timestamp
 
 EARLY_START_MS_MAX: Final = 30_000
 EARLY_START_FRACTION_MAX: Final = 0.1
@@ -56,7 +56,7 @@ _NAMED_SCHEDULES: Final = {
 _MONTHS: Final = "jan feb mar apr may jun jul aug sep oct nov dec"
 _WEEKDAYS: Final = "sun mon tue wed thu fri sat"
 _CRON_FIELD_COUNT: Final = 5
-_EVERY_HOUR: Final = frozenset({"*", "*/1", "0-23"})
+_EVERY_HOUR_FIELDS: Final = frozenset({"*", "*/1", "0-23"})
 _ZONE_NAME_PATTERN: Final = re.compile(r"[A-Z][\w+-]*(/[\w+-]+)*", re.ASCII)
 """Matches IANA zone names, which unlike ``localtime`` mean the same on every node."""
 
@@ -138,7 +138,7 @@ class Calendar:
         label uses UTC.
         """
         fields = self.expression.split()
-        is_utc = fields[-4] in _EVERY_HOUR
+        is_utc = fields[-4] in _EVERY_HOUR_FIELDS
         local = datetime.fromtimestamp(due_ms // 1_000, UTC if is_utc else self.zone)
         wall = local.replace(tzinfo=None)
         if local.utcoffset() != (local - timedelta(seconds=1)).utcoffset():
@@ -234,7 +234,7 @@ class JobStart(msgspec.Struct, frozen=True):
     wall_ms: int | None = None
     """The wall time at which the job started, or None for the current time."""
 
-    def resolve(self, now_wall_ms: int) -> tuple[str, Due]:
+    def resolve(self, now_wall_ms: int) -> tuple[str, DueTime]:
         """Return the label and the due time that this start belongs to.
 
         Raises:
@@ -246,18 +246,22 @@ class JobStart(msgspec.Struct, frozen=True):
         if (ahead_ms := started_ms - now_wall_ms) > START_AHEAD_MS_MAX:
             raise ScheduleError(
                 "startedAt",
-                f"is {duration(ahead_ms // 1_000)} ahead of the cluster's clock "
-                f"({timestamp(now_wall_ms)} UTC), so it would use up a future run: correct the "
-                "clock of the machine that is wrong",
+                f"is {format_duration(ahead_ms // 1_000)} ahead of the cluster's clock "
+                f"({format_timestamp(now_wall_ms)} UTC), so it would use up a future run: "
+                "correct the clock of the machine that is wrong",
             )
         due_ms = calendar.at_or_before(started_ms)
         if not due_ms:
-            raise ScheduleError("schedule", f"has no due time up to {timestamp(started_ms)} UTC")
+            raise ScheduleError(
+                "schedule", f"has no due time up to {format_timestamp(started_ms)} UTC"
+            )
         next_ms = calendar.after(due_ms)
         if next_ms - started_ms <= min(
             EARLY_START_MS_MAX, EARLY_START_FRACTION_MAX * (next_ms - due_ms)
         ):
             due_ms = next_ms
         previous_ms = calendar.at_or_before(due_ms - 1)
-        due = Due(calendar.expression, self.zone, self.grace_ms, started_ms, due_ms, previous_ms)
+        due = DueTime(
+            calendar.expression, self.zone, self.grace_ms, started_ms, due_ms, previous_ms
+        )
         return calendar.label(due_ms), due

@@ -15,7 +15,13 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.domain.outcomes import Lease, RunEnd
-from gorilla.domain.state.results import JobRun, Runs, Schedule, Work, parse_label_expression
+from gorilla.domain.state.results import (
+    JobRun,
+    RunInProgress,
+    Runs,
+    Schedule,
+    parse_label_expression,
+)
 from gorilla.domain.table import TableReader
 from gorilla.service.jobs.calendar import Calendar, ScheduleError, get_calendar
 from gorilla.wire.times import LAST_WALL_MS
@@ -42,7 +48,7 @@ _FAILED_RUN_ENDS: Final = (RunEnd.FAILED, RunEnd.LOST)
 class ActiveRun(msgspec.Struct, frozen=True):
     """The run in progress."""
 
-    work: Work
+    work: RunInProgress
     lease: Lease
 
 
@@ -184,11 +190,13 @@ def _schedule_status(
     )
 
 
-def _belongs_to_schedule(schedule: Schedule, run: JobRun | Work) -> bool:
+def _belongs_to_schedule(schedule: Schedule, run: JobRun | RunInProgress) -> bool:
     return bool(run.due_wall_ms) and run.label.endswith(f"[{schedule.expression}]")
 
 
-def _latest_run(runs: Runs, schedule: Schedule, active: ActiveRun | None) -> JobRun | Work | None:
+def _latest_run(
+    runs: Runs, schedule: Schedule, active: ActiveRun | None
+) -> JobRun | RunInProgress | None:
     """Return the run for the latest due time, ignoring ended runs that reported no outcome."""
     failures = (run for run in runs.undone if run.end in _FAILED_RUN_ENDS)
     ended = (run for run in (*runs.done, *failures) if _belongs_to_schedule(schedule, run))

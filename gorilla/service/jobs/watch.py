@@ -23,7 +23,7 @@ from gorilla.service.pacing import ScanScheduler
 from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
-from gorilla.wire.names import composed, spellings
+from gorilla.wire.names import to_nfc, unicode_spellings
 
 T = TypeVar("T")
 
@@ -132,29 +132,39 @@ class JobMonitor:
         )
 
     async def problems(
-        self, prefix: str, limit: int, seen: tuple[str, ...] | None
+        self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None
     ) -> JobPage | None:
         """Return the missed, failed and overrunning jobs; None if this node is not up to date."""
-        return await self._read_local_page(prefix, limit, seen, lambda status: status.is_problem)
-
-    async def search(self, text: str, limit: int, seen: tuple[str, ...] | None) -> JobPage | None:
-        """Return the jobs whose names contain ``text``; None if this node is not up to date."""
-        folded = composed(text).casefold()
         return await self._read_local_page(
-            "", limit, seen, lambda x: folded in x.runs.lock.casefold()
+            prefix, limit, visible_prefixes, lambda status: status.is_problem
+        )
+
+    async def search(
+        self, text: str, limit: int, visible_prefixes: tuple[str, ...] | None
+    ) -> JobPage | None:
+        """Return the jobs whose names contain ``text``; None if this node is not up to date."""
+        folded = to_nfc(text).casefold()
+        return await self._read_local_page(
+            "", limit, visible_prefixes, lambda x: folded in x.runs.lock.casefold()
         )
 
     async def _read_local_page(
         self,
         prefix: str,
         limit: int,
-        seen: tuple[str, ...] | None,
+        visible_prefixes: tuple[str, ...] | None,
         is_wanted: Callable[[JobStatus], bool],
     ) -> JobPage | None:
         if not self._is_up_to_date():
             return None
         now_ms = self._replica.wall_ms()
-        return await self.page(now_ms, prefix=prefix, limit=limit, seen=seen, is_wanted=is_wanted)
+        return await self.page(
+            now_ms,
+            prefix=prefix,
+            limit=limit,
+            visible_prefixes=visible_prefixes,
+            is_wanted=is_wanted,
+        )
 
     async def page(
         self,
@@ -162,11 +172,11 @@ class JobMonitor:
         *,
         prefix: str,
         limit: int,
-        seen: tuple[str, ...] | None,
+        visible_prefixes: tuple[str, ...] | None,
         is_wanted: Callable[[JobStatus], bool],
         after: JobSortKey = (0, ""),
     ) -> JobPage:
-        """Return a page of the matching jobs under the visible prefixes ``seen``, worst first."""
+        """Return a page of the matching jobs under ``visible_prefixes``, worst first."""
         alike: defaultdict[tuple[int, bool], list[JobStatus]] = defaultdict(list)
         ranked: dict[int, list[JobStatus]] = {}
 
@@ -175,7 +185,7 @@ class JobMonitor:
             if is_wanted(status) and (status.rank, status.runs.lock) > after:
                 ranked.setdefault(status.rank, []).append(status)
 
-        scope = tuple(intersect_prefixes(sorted(spellings(prefix)), seen))
+        scope = tuple(intersect_prefixes(sorted(unicode_spellings(prefix)), visible_prefixes))
         await self._steps.run_iterator(self._compute_statuses(scope, now_ms, on_status))
         counts = JobCounts()
         for statuses in alike.values():
@@ -191,7 +201,7 @@ class JobMonitor:
         await self._steps.run_iterator(describe())
         return JobPage(views, len(found) > limit, counts, now_ms)
 
-    async def present(self, page: JobPage, body_of: Callable[[JobView], T]) -> tuple[T, ...]:
+    async def build_bodies(self, page: JobPage, body_of: Callable[[JobView], T]) -> tuple[T, ...]:
         """Build the response body of each job on ``page``, yielding to other requests."""
         bodies: list[T] = []
 

@@ -107,7 +107,7 @@ def summarise_queue(table: TableReader, lock: str) -> QueueSummary | None:
     return QueueSummary(lock, len(waiters), next(iter(waiters.values()))) if waiters else None
 
 
-def usual_duration(lengths_ms: Sequence[int]) -> UsualHoldRange | None:
+def usual_hold_range(lengths_ms: Sequence[int]) -> UsualHoldRange | None:
     """Return the range of usual hold durations; None if too few holds are known."""
     ordered = sorted(lengths_ms)
     if len(ordered) < PAST_HOLDS_MIN:
@@ -277,7 +277,7 @@ class ConcernMonitor:
         _, recorded = self._recorded.get(lock, (0, ()))
         lengths_ms = max(self._locks.hold_times.recent_durations_ms(lock), recorded, key=len)
         return find_concern(
-            self._locks.replica.table, lock, usual_duration(lengths_ms), self.settings
+            self._locks.replica.table, lock, usual_hold_range(lengths_ms), self.settings
         )
 
     async def _load_past_holds(self, long_holds: dict[str, int]) -> None:

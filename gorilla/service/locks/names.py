@@ -22,7 +22,7 @@ from gorilla.domain.outcomes import Granted, GrantedAll, Lease
 from gorilla.domain.table import TableReader
 from gorilla.values.prefixes import find_prefix_error
 from gorilla.wire.fields import NAME_CHARS_MAX
-from gorilla.wire.names import composed, spellings
+from gorilla.wire.names import to_nfc, unicode_spellings
 
 _INVISIBLE_CHARACTERS: Final = (
     "\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f\u202a-\u202e\u2060-\u206f"
@@ -53,7 +53,7 @@ another Unicode form of its name, and is released immediately."""
 
 def find_name_error(name: str) -> str | None:
     """Return why a new lock can't have this name, citing the invalid character, or None."""
-    name = composed(name)
+    name = to_nfc(name)
     for found in _SUSPECT_CHARACTERS.finditer(name):
         if not _affects_rendering(name, found.start()):
             return _describe_invalid_character(name, found.start())
@@ -112,9 +112,9 @@ def name_for_new_leases(table: TableReader, lock: str) -> str:
 
     That is the NFC form, unless an old policy has a non-NFC prefix, which must still apply.
     """
-    for name in spellings(lock):
+    for name in unicode_spellings(lock):
         prefix = table.policy_of(name).prefix
-        if prefix != composed(prefix):
+        if prefix != to_nfc(prefix):
             return name
     return _normalise_if_it_fits(lock)
 
@@ -123,7 +123,7 @@ def stored_name(table: TableReader, lock: str) -> str:
     """Return the spelling of ``lock`` that is in use, or else the spelling for new leases."""
     if lock.isascii():
         return lock
-    used = (name for name in spellings(lock) if _is_used(table, name))
+    used = (name for name in unicode_spellings(lock) if _is_used(table, name))
     return next(used, None) or name_for_new_leases(table, lock)
 
 
@@ -131,7 +131,7 @@ def find_lease_by_secret(table: TableReader, lock: str, secret: str) -> Lease | 
     """Return the lease of ``lock`` with this secret, under any Unicode spelling, or None."""
     if lock.isascii():
         return table.find(lock, secret)
-    found = (table.find(name, secret) for name in spellings(lock))
+    found = (table.find(name, secret) for name in unicode_spellings(lock))
     return next(filter(None, found), None)
 
 
@@ -144,7 +144,9 @@ def stored_name_for_secret(table: TableReader, lock: str, secret: str) -> str:
 def stored_prefix(table: TableReader, prefix: str) -> str:
     """Return the Unicode form of ``prefix`` that has a policy, or else its NFC form."""
     ruled = {policy.prefix for policy in table.policies}
-    return next((one for one in spellings(prefix) if one in ruled), _normalise_if_it_fits(prefix))
+    return next(
+        (one for one in unicode_spellings(prefix) if one in ruled), _normalise_if_it_fits(prefix)
+    )
 
 
 def spellings_to_try(table: TableReader, locks: tuple[str, ...]) -> list[tuple[str, ...]]:
@@ -155,7 +157,7 @@ def spellings_to_try(table: TableReader, locks: tuple[str, ...]) -> list[tuple[s
     ways = []
     for lock in locks:
         granted = name_for_new_leases(table, lock)
-        others = (name for name in spellings(lock) if name != granted)
+        others = (name for name in unicode_spellings(lock) if name != granted)
         ways.append([*(name for name in others if _is_used(table, name)), granted])
     longest = max(map(len, ways))
     return [tuple(way[min(at, len(way) - 1)] for way in ways) for at in range(longest)]
@@ -176,7 +178,7 @@ def make_probe_release(outcome: object) -> Release | ReleaseAll | None:
 
 def _normalise_if_it_fits(name: str) -> str:
     """Return ``name`` in NFC, or unchanged if the NFC form would exceed the length limit."""
-    grown = composed(name)
+    grown = to_nfc(name)
     return grown if len(grown) <= LOCK_NAME_CHARS_MAX else name
 
 

@@ -28,7 +28,7 @@ from gorilla.domain.events import (
 )
 from gorilla.domain.holders import SEPARATOR, owner_of
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.state.leases import PARTS
+from gorilla.domain.state.leases import PARTITION_COUNT
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.table import TableReader
 from gorilla.service.access.rights import intersect_prefixes
@@ -45,7 +45,7 @@ from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.wire.fields import NAME_CHARS_MAX
-from gorilla.wire.names import composed, spellings
+from gorilla.wire.names import to_nfc, unicode_spellings
 
 K = TypeVar("K", bound=Hashable)
 
@@ -160,7 +160,7 @@ class FreeLockCounter:
             blocked_until_ms = max(blocked_until_ms, restored_ms)
         return blocked_until_ms <= self._now_ms and lock not in table.waiters.queues
 
-    def held(self, prefix: str) -> int:
+    def count_held(self, prefix: str) -> int:
         """Return the number of held locks of the scope that begin with ``prefix``."""
         return sum(map(self._replica.table.count, intersect_prefixes([prefix], self._scope)))
 
@@ -307,11 +307,11 @@ class OverviewStatistics:
 
     def _scan_table_parts(self) -> bool:
         leases: list[Lease] = []
-        while self._part < PARTS and len(leases) < 2 * LEASES_PER_STEP:
-            leases += self._table.part(self._part)
+        while self._part < PARTITION_COUNT and len(leases) < 2 * LEASES_PER_STEP:
+            leases += self._table.partition(self._part)
             self._part += 1
         self._scan_leases(leases)
-        return self._part == PARTS
+        return self._part == PARTITION_COUNT
 
     def _scan_names(self) -> bool:
         if not self._scopes:
@@ -527,7 +527,7 @@ class OverviewService:
         *,
         prefix: str = "",
         limit: int = RANKING_LIMIT_DEFAULT,
-        seen: tuple[str, ...] | None = None,
+        visible_prefixes: tuple[str, ...] | None = None,
         with_leaders: bool = True,
     ) -> Overview:
         """Return the overview of the locks that start with ``prefix``.
@@ -538,7 +538,7 @@ class OverviewService:
         Args:
             prefix: The prefix of the lock names.
             limit: Maximum length of each list.
-            seen: As in :meth:`LockReader.list`.
+            visible_prefixes: As in :meth:`LockReader.list`.
             with_leaders: Whether the top lists include leader-election locks.
 
         Raises:
@@ -546,7 +546,7 @@ class OverviewService:
             OverloadedError: The scan did not finish in time; the next call resumes it.
 
         """
-        scope = _visible_scope(prefix, seen)
+        scope = _visible_scope(prefix, visible_prefixes)
         statistics = self._get_statistics(scope)
         until_s = self._loop.time() + SCAN_TIMEOUT_S
         await self._scans.run_steps(lambda: statistics.step() or self._loop.time() >= until_s)
@@ -560,7 +560,7 @@ class OverviewService:
         queued = (
             lock for _, lock in statistics.locks_waited_for.first(NAMES_EXAMINED_MAX, without)
         )
-        queues = tuple(islice(_distinct_queues(table, queued, seen), limit))
+        queues = tuple(islice(_distinct_queues(table, queued, visible_prefixes), limit))
         waited_for = map(table.holders, dict.fromkeys(queue.lock for queue in queues))
         oldest = map(self._find_ranked_lease, statistics.holds.first(limit, without))
         return Overview(
@@ -585,7 +585,7 @@ class OverviewService:
         )
 
     async def prefixes(
-        self, prefix: str, *, after: str, limit: int, seen: tuple[str, ...] | None
+        self, prefix: str, *, after: str, limit: int, visible_prefixes: tuple[str, ...] | None
     ) -> tuple[list[tuple[str, int]], str | None]:
         """Return a page of the child prefixes of ``prefix`` with their lock counts, and a cursor.
 
@@ -596,7 +596,7 @@ class OverviewService:
 
         """
         await self._reads.read_time(stale=True)
-        table, scope = self._locks.replica.table, _visible_scope(prefix, seen)
+        table, scope = self._locks.replica.table, _visible_scope(prefix, visible_prefixes)
         depth = len(NAME_SEGMENT_PATTERN.findall(prefix))
         found: list[tuple[str, int]] = []
         if len(NAME_SEGMENT_PATTERN.findall(after)) > depth:
@@ -617,7 +617,7 @@ class OverviewService:
         return found, after.removesuffix(_AFTER_PREFIX_SENTINEL)
 
     async def free_locks(
-        self, prefix: str, *, limit: int, seen: tuple[str, ...] | None
+        self, prefix: str, *, limit: int, visible_prefixes: tuple[str, ...] | None
     ) -> FreeLockCounter:
         """Return the free locks under ``prefix`` whose names are still in the lock table.
 
@@ -627,7 +627,7 @@ class OverviewService:
         """
         now_ms, _ = await self._reads.read_time(stale=True)
         found = FreeLockCounter(
-            self._locks.replica, prefix, limit, _visible_scope(prefix, seen), now_ms
+            self._locks.replica, prefix, limit, _visible_scope(prefix, visible_prefixes), now_ms
         )
         await self._scans.run_steps(found.step)
         return found
@@ -637,7 +637,7 @@ class OverviewService:
         text: str,
         *,
         limit: int = 100,
-        seen: tuple[str, ...] | None = None,
+        visible_prefixes: tuple[str, ...] | None = None,
         is_gone: Callable[[], bool] = lambda: False,
     ) -> SearchResult:
         """Return the holds whose lock name, owner or reason contains ``text``, ignoring case.
@@ -647,14 +647,14 @@ class OverviewService:
         Args:
             text: The text to search for.
             limit: Maximum number of holds to return.
-            seen: As in :meth:`LockReader.list`.
+            visible_prefixes: As in :meth:`LockReader.list`.
             is_gone: Returns whether the caller has disconnected; the search then stops.
 
         Raises:
             StartingError: This node has no state yet.
 
         """
-        search = LockSearch(self._locks.replica, text, limit, _visible_scope("", seen))
+        search = LockSearch(self._locks.replica, text, limit, _visible_scope("", visible_prefixes))
         until_s = self._loop.time() + SCAN_TIMEOUT_S
         await self._scans.run_steps(
             lambda: search.step() or is_gone() or self._loop.time() >= until_s
@@ -698,7 +698,7 @@ def _pop_chunk(items: list[LeaseOrWaiter]) -> list[LeaseOrWaiter]:
 
 
 def _distinct_queues(
-    table: TableReader, locks: Iterable[str], seen: tuple[str, ...] | None
+    table: TableReader, locks: Iterable[str], visible_prefixes: tuple[str, ...] | None
 ) -> Iterator[QueueSummary]:
     """Yield the queues of ``locks``; a wait for any of several locks appears in only one queue.
 
@@ -706,7 +706,7 @@ def _distinct_queues(
     ``locks``.
     """
     listed: set[int] = set()
-    visible = ("",) if seen is None else seen
+    visible = ("",) if visible_prefixes is None else visible_prefixes
     passed = 0
     for lock in locks:
         queue = table.waiters.queue(lock)
@@ -726,9 +726,9 @@ def _distinct_queues(
 
 
 def _casefold(text: str) -> str:
-    return composed(text).casefold()
+    return to_nfc(text).casefold()
 
 
-def _visible_scope(prefix: str, seen: tuple[str, ...] | None) -> tuple[str, ...]:
+def _visible_scope(prefix: str, visible_prefixes: tuple[str, ...] | None) -> tuple[str, ...]:
     """Return the sorted prefixes to scan: the part of ``prefix`` that the caller may see."""
-    return tuple(intersect_prefixes(sorted(spellings(prefix)), seen))
+    return tuple(intersect_prefixes(sorted(unicode_spellings(prefix)), visible_prefixes))

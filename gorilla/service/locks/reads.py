@@ -18,7 +18,7 @@ from gorilla.service.access.rights import MaySee, intersect_prefixes
 from gorilla.service.locks.names import find_lease_by_secret, find_name_error, stored_name
 from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
-from gorilla.wire.names import spellings
+from gorilla.wire.names import unicode_spellings
 
 LOCKS_WITH_HOLD_TIMES_MAX: Final = 10_000
 HOLD_TIMES_PER_LOCK_MAX: Final = 16
@@ -26,7 +26,7 @@ HOLD_TIMES_PER_LOCK_MAX: Final = 16
 
 _HOLD_END_EVENTS: Final = (ReleasedEvent, Expired, Forced)
 
-PAGE_MAX: Final = 1_000
+PAGE_SIZE_MAX: Final = 1_000
 """Maximum number of leases on one page of a list."""
 
 LEASES_EXAMINED_MAX: Final = 10_000
@@ -69,7 +69,7 @@ class LockView(msgspec.Struct, frozen=True, kw_only=True):
     ``Acquire.slots``."""
     holders: tuple[LeaseView, ...] = ()
     waiters: tuple[WaiterView, ...] = ()
-    """The waiters in queue order; at most :data:`PAGE_MAX`."""
+    """The waiters in queue order; at most :data:`PAGE_SIZE_MAX`."""
     more_waiters: int = 0
     """Number of further waiters that ``waiters`` omits."""
     fencing_token: int | None = None
@@ -109,7 +109,7 @@ class LockReader:
             return None
         table = self.replica.table
         is_known = any(lease.holder == holder for lease in table.holders(lock))
-        if is_known or table.waiters.first_of(lock, holder) is not None:
+        if is_known or table.waiters.first_for_holder(lock, holder) is not None:
             return None
         return find_name_error(lock)
 
@@ -120,7 +120,7 @@ class LockReader:
             NotServedError: No leader confirmed that this node's state is the latest.
 
         """
-        now_ms = await self._reads.confirmed_ms()
+        now_ms = await self._reads.wait_for_linearizable_read()
         table = self.replica.table
         lease = find_lease_by_secret(table, lock, secret)
         if lease is None and secret:
@@ -151,8 +151,8 @@ class LockReader:
             held=bool(holders),
             slots=1 if first is None else first.slots,
             holders=tuple(self._lease_view(lease, now_ms) for lease in holders),
-            waiters=tuple(waiters[:PAGE_MAX]),
-            more_waiters=max(0, len(waiters) - PAGE_MAX),
+            waiters=tuple(waiters[:PAGE_SIZE_MAX]),
+            more_waiters=max(0, len(waiters) - PAGE_SIZE_MAX),
             fencing_token=table.largest_fencing_token(lock),
             checkpoint=table.results.checkpoints.items.get(lock),
             last_run=None if runs is None else runs.last,
@@ -192,7 +192,7 @@ class LockReader:
         waiters = self.replica.table.waiters
         lock = stored_name(self.replica.table, lock)
         for holder in (make_holder(owner, identity), owner):
-            if waiters.first_of(lock, holder) is not None:
+            if waiters.first_for_holder(lock, holder) is not None:
                 return holder
         queue = waiters.queue(lock).values()
         return next((each.holder for each in queue if owner_of(each.holder) == owner), owner)
@@ -234,7 +234,7 @@ class LockReader:
         after: str | None = None,
         limit: int = 100,
         stale: bool = False,
-        seen: tuple[str, ...] | None = None,
+        visible_prefixes: tuple[str, ...] | None = None,
     ) -> LeasePage:
         """Return the leases of locks that start with ``prefix``. Raises as :meth:`status`.
 
@@ -242,17 +242,17 @@ class LockReader:
             prefix: The prefix of the lock names.
             holder: The holder of the leases, or None for all holders.
             after: The cursor of the previous page; None for the first page.
-            limit: The page size, 1 to :data:`PAGE_MAX`.
+            limit: The page size, 1 to :data:`PAGE_SIZE_MAX`.
             stale: As in :meth:`show`.
-            seen: The prefixes that the caller may see, sorted and with none containing another, or
+            visible_prefixes: The sorted prefixes that the caller may see, none inside another, or
                 None if the caller may see all locks.
 
         """
         now_ms, age_ms = await self._reads.read_time(stale=stale)
-        limit = min(max(1, limit), PAGE_MAX)
+        limit = min(max(1, limit), PAGE_SIZE_MAX)
         most = limit if holder is None else LEASES_EXAMINED_MAX
         examined: list[Lease] = []
-        for beginning in intersect_prefixes(sorted(spellings(prefix)), seen):
+        for beginning in intersect_prefixes(sorted(unicode_spellings(prefix)), visible_prefixes):
             left = most + 1 - len(examined)
             examined += self.replica.table.leases(beginning, after=after or "", limit=left)
         page: list[Lease] = []

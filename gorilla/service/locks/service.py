@@ -18,8 +18,7 @@ from gorilla.domain.commands import (
     AcquireCommand,
     AcquireV3,
     AcquireV4,
-    Due,
-    Ending,
+    DueTime,
     Finish,
     Release,
     ReleaseAll,
@@ -27,6 +26,7 @@ from gorilla.domain.commands import (
     Renew,
     RenewAll,
     SaveCheckpoint,
+    WorkOutcome,
     is_for_group,
     requested_locks,
 )
@@ -39,11 +39,11 @@ from gorilla.domain.outcomes import (
 )
 from gorilla.domain.restore import reuse_delay_ms
 from gorilla.domain.versions import (
-    CHOICE_LEVEL,
+    ANY_LOCK_LEVEL,
+    GAP_LIFT_AND_FORCE_ONE_LEVEL,
     JOBS_LEVEL,
-    REPAIR_LEVEL,
+    OWNER_INSTANCES_LEVEL,
     RESULTS_LEVEL,
-    REUSE_LEVEL,
 )
 from gorilla.service.access.rights import resolve_holder_name
 from gorilla.service.errors import GorillaError, NotServedError, UpgradeUnfinishedError
@@ -68,7 +68,7 @@ from gorilla.service.replication.submission import (
     has_secret_length,
 )
 from gorilla.wire.idempotency import extract_key_instance
-from gorilla.wire.names import spellings
+from gorilla.wire.names import unicode_spellings
 
 
 class FencingCheck(msgspec.Struct, frozen=True):
@@ -97,11 +97,13 @@ class LockService(LockReader):
             self.proposals, self.replica, self._loop, self._settings.request_deadline_s
         )
 
-    async def holder(self, owner: str, identity: str, locks: tuple[str, ...], session: str) -> str:
+    async def resolve_holder(
+        self, owner: str, identity: str, locks: tuple[str, ...], session: str
+    ) -> str:
         """Return the holder name for ``owner``'s acquires; see :func:`resolve_holder_name`."""
         if session and self.replica.table.session(session) is None:
             # The session may have been opened at another node a moment ago.
-            await self._reads.confirmed_ms()
+            await self._reads.wait_for_linearizable_read()
         return resolve_holder_name(self.replica.table, owner, identity, locks, session)
 
     def allows_reuse(self, locks: tuple[str, ...]) -> bool:
@@ -119,7 +121,7 @@ class LockService(LockReader):
             NotServedError: No leader confirmed the cluster version.
 
         """
-        await self._require_cluster_version(REUSE_LEVEL)
+        await self._require_cluster_version(OWNER_INSTANCES_LEVEL)
         name = self._make_secret() if key is None else extract_key_instance(key.key)
         digest = blake2b(name.encode(), digest_size=INSTANCE_CHARS // 2)
         return with_instance(owner, digest.hexdigest())
@@ -127,7 +129,7 @@ class LockService(LockReader):
     async def _has_cluster_version(self, level: int) -> bool:
         """Return whether the cluster version is at least ``level``; this node may lag behind."""
         if self.replica.table.cluster_version < level:
-            await self._reads.confirmed_ms()
+            await self._reads.wait_for_linearizable_read()
         return self.replica.table.cluster_version >= level
 
     async def _require_cluster_version(self, level: int) -> None:
@@ -139,14 +141,14 @@ class LockService(LockReader):
         if key is None:
             return False
         if not self.replica.table.knows_request(key.key, key.fingerprint):
-            await self._reads.confirmed_ms()  # this node may lag behind
+            await self._reads.wait_for_linearizable_read()  # this node may lag behind
         return self.replica.table.knows_request(key.key, key.fingerprint)
 
     def has_queue_position(self, holder: str, session: str, locks: tuple[str, ...]) -> bool:
         """Return whether the holder has a wait that a new wait for ``locks`` would take over."""
         known = self.replica.table.session(session)
         party = (holder, 0 if known is None else known.number)
-        waits = self.replica.table.waiters.of_party_at(party, locks)
+        waits = self.replica.table.waiters.party_waits_at(party, locks)
         return any(set(wait.locks) <= set(locks) for wait in waits)
 
     def count_unheld(self, holder: str, locks: tuple[str, ...]) -> int:
@@ -169,7 +171,7 @@ class LockService(LockReader):
         is_any: bool = False,
         once_for: str = "",
         period_s: int = 0,
-        due: Due | None = None,
+        due: DueTime | None = None,
         outer: tuple[tuple[str, int, int], ...] = (),
         key: IdempotencyKey | None = None,
         hung_up: asyncio.Future[None] | None = None,
@@ -224,11 +226,11 @@ class LockService(LockReader):
         if session and not has_secret_length(session):
             return SessionNotFound()
         if is_any:
-            await self._require_cluster_version(CHOICE_LEVEL)
+            await self._require_cluster_version(ANY_LOCK_LEVEL)
         if once_for:
             await self._require_cluster_version(RESULTS_LEVEL if due is None else JOBS_LEVEL)
         command: AcquireCommand
-        if is_any or once_for or (outer and self.replica.table.cluster_version >= CHOICE_LEVEL):
+        if is_any or once_for or (outer and self.replica.table.cluster_version >= ANY_LOCK_LEVEL):
             locks = (lock,) if isinstance(lock, str) else lock
             fields = (locks, *terms, not (is_any or isinstance(lock, str)), outer, once_for)
             is_job = due is not None or (period_s and await self._has_cluster_version(JOBS_LEVEL))
@@ -246,11 +248,11 @@ class LockService(LockReader):
     async def _reuse_delay_ms(self, command: AcquireCommand) -> int:
         """Return how long to refuse an acquire that would reuse a lease from a restore, or 0."""
         # A lagging replica is safe to read: no lease becomes a restored lease later.
-        names = [name for lock in requested_locks(command) for name in spellings(lock)]
+        names = [name for lock in requested_locks(command) for name in unicode_spellings(lock)]
         request = (names, command.holder, command.session)
         if not reuse_delay_ms(self.replica.table, *request, self.replica.table.now_ms):
             return 0
-        now_ms = await self._reads.confirmed_ms()
+        now_ms = await self._reads.wait_for_linearizable_read()
         return reuse_delay_ms(self.replica.table, *request, now_ms)
 
     def _queue_time_ms(self, wait_ms: int, keep_ms: int) -> int:
@@ -322,7 +324,7 @@ class LockService(LockReader):
         command = _with_lock_names(command, granted, command.secret)
         return await self._acquire(command, keep_ms, key, hung_up, is_gone)
 
-    async def take_back(self, outcome: object, key: IdempotencyKey | None) -> None:
+    async def undo_undelivered_grant(self, outcome: object, key: IdempotencyKey | None) -> None:
         """Undo a grant whose response was not delivered, unless the lease may be in use."""
         if (command := make_undo_command(outcome, has_key=key is not None)) is not None:
             with contextlib.suppress(GorillaError):  # the lease then expires by itself
@@ -345,7 +347,7 @@ class LockService(LockReader):
         return await self._commands.submit(command, key)
 
     async def finish(
-        self, lock: str, secret: str, ending: Ending, *, key: IdempotencyKey | None = None
+        self, lock: str, secret: str, ending: WorkOutcome, *, key: IdempotencyKey | None = None
     ) -> Outcome:
         """Release a lock, or a group if ``lock`` is empty, and record the outcome of the work.
 
@@ -435,7 +437,7 @@ class LockService(LockReader):
         """Return the locks that a group still holds."""
         if not self.replica.table.group(group):
             # They may have been granted at another node a moment ago.
-            await self._reads.confirmed_ms()
+            await self._reads.wait_for_linearizable_read()
         return tuple(lease.lock for lease in self.replica.table.group(group))
 
     async def check_fencing_token(
@@ -454,7 +456,7 @@ class LockService(LockReader):
 
     def _can_record_failures(self) -> bool:
         """Return whether the cluster version can record failed work (older ones need not)."""
-        return self.replica.table.cluster_version >= REPAIR_LEVEL
+        return self.replica.table.cluster_version >= GAP_LIFT_AND_FORCE_ONE_LEVEL
 
 
 def _with_lock_names(

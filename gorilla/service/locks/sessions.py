@@ -2,7 +2,7 @@
 
 import msgspec
 
-from gorilla.domain.commands import EndSession, KeepSession, OpenSession
+from gorilla.domain.commands import EndSession, KeepSessionAlive, OpenSession
 from gorilla.domain.holders import identity_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
@@ -82,7 +82,7 @@ class SessionService:
         command = OpenSession(self._make_secret(), holder, capped_ms, metadata)
         return await self._commands.submit(command, key, is_gone)
 
-    async def keep(self, session_id: str, *, key: IdempotencyKey | None = None) -> Outcome:
+    async def keep_alive(self, session_id: str, *, key: IdempotencyKey | None = None) -> Outcome:
         """Extend a session and all its locks, so that they expire one TTL from now.
 
         A restored session is not extended beyond the hold-off (the period without grants after a
@@ -94,10 +94,10 @@ class SessionService:
         table = self._replica.table
         session = table.session(session_id) if table.was_restored else None
         if session is not None and is_restored(session, table.session_counter):
-            now_ms = await self._reads.confirmed_ms()
+            now_ms = await self._reads.wait_for_linearizable_read()
             if deadline_ms(now_ms, session.ttl_ms) > table.hold_until_ms:
                 return SessionNotFound()
-        return await self._commands.submit(KeepSession(session_id), key)
+        return await self._commands.submit(KeepSessionAlive(session_id), key)
 
     async def end(self, session_id: str, *, key: IdempotencyKey | None = None) -> Outcome:
         """Close a session, which releases its locks and cancels its waits."""
@@ -107,12 +107,12 @@ class SessionService:
 
     async def show(self, session_id: str) -> SessionView | SessionNotFound:
         """Return a session with its leases and waits (linearizable)."""
-        now_ms = await self._reads.confirmed_ms()
+        now_ms = await self._reads.wait_for_linearizable_read()
         table = self._replica.table
         session = table.session(session_id)
         if session is None:
             return SessionNotFound()
-        waiters = table.waiters.of_session(session.number)
+        waiters = table.waiters.session_waits(session.number)
         return SessionView(
             session,
             remaining_ms(now_ms, session.expires_at_ms),
@@ -145,13 +145,13 @@ class SessionService:
         session = self._replica.table.session(session_id)
         if session is None or identity_of(session.holder) not in {"", identity}:
             # The session may have been opened, or granted a lock, at another node a moment ago.
-            await self._reads.confirmed_ms()
+            await self._reads.wait_for_linearizable_read()
         table = self._replica.table
         session = table.session(session_id)
         if session is None:
             return "", ()
         held = table.session_locks(session)
-        waiters = table.waiters.of_session(session.number)
+        waiters = table.waiters.session_waits(session.number)
         return session.holder, (*held, *(lock for waiter in waiters for lock in waiter.locks))
 
     def _lease_view(self, lease: Lease, now_ms: int) -> LeaseView:
@@ -160,7 +160,7 @@ class SessionService:
 
     def _to_session_wait(self, waiter: Waiter) -> SessionWait:
         waiters = self._replica.table.waiters
-        position = waiters.place(waiter.ticket, waiter.locks, is_group=waiter.is_group)
+        position = waiters.overall_position(waiter.ticket, waiter.locks, is_group=waiter.is_group)
         return SessionWait(
             waiter.locks, position, waiter.since_wall_ms, waiter.reason, waiter.is_any
         )

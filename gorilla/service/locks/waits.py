@@ -31,13 +31,21 @@ from gorilla.domain.commands import (
     Claim,
     Command,
     Leave,
-    Plain,
-    TakeBack,
+    UndoGrant,
+    UnkeyedCommand,
     is_for_group,
     requested_locks,
 )
 from gorilla.domain.events import Event, ReleasedEvent, WaitEndReason
-from gorilla.domain.outcomes import AlreadyDone, Gone, Granted, GrantedAll, Outcome, Queued, Turn
+from gorilla.domain.outcomes import (
+    AlreadyDone,
+    Granted,
+    GrantedAll,
+    Outcome,
+    Queued,
+    Turn,
+    WaitAlreadyEnded,
+)
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.versions import JOBS_LEVEL
 from gorilla.domain.weights import estimate_weight
@@ -249,7 +257,7 @@ class Waits:
             return WaitResult(future.result(), call.sent_s)
         except asyncio.CancelledError:
             if future.done() and not future.exception():
-                self._take_back(call, future.result())
+                self._undo_grant(call, future.result())
             self._give_up_queue_position(call)
             raise
         finally:
@@ -276,7 +284,7 @@ class Waits:
         gone = hung_up is not None and hung_up.done()
         if call.future.done():
             if gone and not call.future.exception():
-                self._take_back(call, call.future.result())
+                self._undo_grant(call, call.future.result())
             if gone:
                 self._give_up_queue_position(call)
             return
@@ -302,7 +310,7 @@ class Waits:
 
     def _end_for_drain(self, call: WaitingCall) -> None:
         if call.keep_ms:
-            self._keep_place(call, call.keep_ms)
+            self._reserve_queue_position(call, call.keep_ms)
         else:
             self._leave_queue(call)
         self._set_result(
@@ -315,7 +323,7 @@ class Waits:
         """Handle the outcome of the first command: a final result, or a queue position."""
         if not isinstance(outcome, Queued):
             if call.is_left:
-                self._take_back(call, outcome)
+                self._undo_grant(call, outcome)
             self._set_result(call, outcome)
             return
         call.ticket = outcome.ticket
@@ -429,7 +437,7 @@ class Waits:
         elif call.is_over:
             # The table may have allowed less time than was requested.
             kept_ms = max(0, min(call.keep_ms, waiter.until_ms - self._replica.now_ms()))
-            self._keep_place(call, kept_ms)
+            self._reserve_queue_position(call, kept_ms)
             self._end_wait(call, WaitEndReason.TIMEOUT, kept_ms)
 
     # Claiming, keeping a place, leaving
@@ -458,7 +466,7 @@ class Waits:
     def _on_claim(self, call: WaitingCall, outcome: Outcome | GorillaError) -> None:
         if isinstance(outcome, Granted | GrantedAll):
             if call.is_left or call.future.done():
-                self._take_back(call, outcome)
+                self._undo_grant(call, outcome)
             self._set_result(call, outcome)
         elif isinstance(outcome, Queued):
             call.is_claiming = False
@@ -471,17 +479,17 @@ class Waits:
                 self._loop.call_soon(partial(self._sync_call_with_table, call))
         elif isinstance(outcome, NotServedError):
             self._retry_claim(call, outcome)
-        elif isinstance(outcome, Gone) and not call.has_turn:
+        elif isinstance(outcome, WaitAlreadyEnded) and not call.has_turn:
             # The wait ended before its turn; the current entry may still report the reason.
             call.is_claiming = False
             self._loop.call_soon(partial(self._sync_call_with_table, call))
-        elif isinstance(outcome, Gone):
+        elif isinstance(outcome, WaitAlreadyEnded):
             # The turn ended before the claim arrived, or a new policy refuses the reserved lock.
             self._end_wait(call, WaitEndReason.UNCLAIMED)
         else:
             self._set_result(call, outcome)
 
-    def _keep_place(self, call: WaitingCall, kept_ms: int) -> None:
+    def _reserve_queue_position(self, call: WaitingCall, kept_ms: int) -> None:
         """Reserve the call's position for ``kept_ms``, or until its owner's next request."""
         self._kept[call.secret] = call
         until_s = self._loop.time() + kept_ms / 1_000
@@ -516,7 +524,7 @@ class Waits:
         claim = Claim(call.ticket or 0, call.secret)
         self._heavy.add(propose, estimate_weight(self._replica.table, claim))
 
-    def _take_back(self, call: WaitingCall, outcome: object) -> None:
+    def _undo_grant(self, call: WaitingCall, outcome: object) -> None:
         if (command := make_undo_command(outcome, has_key=call.has_key)) is not None:
             self._propose_best_effort(command)
 
@@ -533,7 +541,9 @@ class Waits:
         if call.ticket is None:
             return None
         table, ticket = self._replica.table, call.ticket
-        position = table.waiters.place(ticket, call.locks, is_group=is_for_group(call.command))
+        position = table.waiters.overall_position(
+            ticket, call.locks, is_group=is_for_group(call.command)
+        )
         if not kept_ms:
             return QueuePosition(position)
         until_ms = self._replica.now_ms() + kept_ms
@@ -558,7 +568,7 @@ class Waits:
     def _propose(self, command: Command, done: OnOutcome, is_gone: IsGone | None = None) -> None:
         self._proposals.propose(command, self._loop.time() + self._deadline_s, done, is_gone)
 
-    def _propose_best_effort(self, command: Plain) -> None:
+    def _propose_best_effort(self, command: UnkeyedCommand) -> None:
         """Propose a best-effort command; if it is refused, the wait or lease expires by itself."""
         try:
             self._propose(command, _ignore_outcome)
@@ -574,12 +584,12 @@ class Waits:
         return bool(self._kept) or any(call.ticket is not None for call in self._calls.values())
 
 
-def make_undo_command(outcome: object, *, has_key: bool) -> TakeBack | None:
+def make_undo_command(outcome: object, *, has_key: bool) -> UndoGrant | None:
     """Return the command that undoes an undelivered grant, or None if the grant must stay.
 
     The grant may be in use even though this response was lost: another node may have replayed it
     under its idempotency key, or listed it in its session. The table records neither. It does
-    record that the owner acquired the lock again or extended it, and :class:`TakeBack` then does
+    record that the owner acquired the lock again or extended it, and :class:`UndoGrant` then does
     nothing.
     """
     if has_key or not (isinstance(outcome, Granted | GrantedAll) and outcome.is_new):
@@ -587,7 +597,7 @@ def make_undo_command(outcome: object, *, has_key: bool) -> TakeBack | None:
     lease = outcome.lease if isinstance(outcome, Granted) else outcome.leases[0]
     if lease.session:
         return None
-    return TakeBack("", lease.group) if lease.group else TakeBack(lease.lock, lease.secret)
+    return UndoGrant("", lease.group) if lease.group else UndoGrant(lease.lock, lease.secret)
 
 
 def _ignore_outcome(_outcome: Outcome | GorillaError) -> None:

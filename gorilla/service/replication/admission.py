@@ -23,7 +23,7 @@ DISCONNECTS_THRESHOLD: Final = 8
 DISCONNECT_TARGET_DURATION_S: Final = 30.0
 """How long the lower target latency stays in effect after clients started to time out."""
 
-INTERVAL_S: Final = 0.1
+MEASUREMENT_INTERVAL_S: Final = 0.1
 """Length of a measurement interval; an idle period of this length resets the limit."""
 
 OVERLOAD_SCORE_THRESHOLD: Final = 7
@@ -31,15 +31,15 @@ OVERLOAD_SCORE_THRESHOLD: Final = 7
 interval above the target latency adds one point per multiple of the target, at most three, so a
 fast-growing queue is noticed sooner."""
 
-LIMIT_MIN: Final = 16
+ADMISSION_LIMIT_MIN: Final = 16
 """Lowest value of the admission limit, however slow the commands are."""
 
-OVERRUN_DURATION_S: Final = 1.0
+OVERLOAD_DURATION_S: Final = 1.0
 """How long a node counts as overloaded after ``DISCONNECTS_THRESHOLD`` clients disconnected at once
 before their requests were read. Such requests never become commands, so the measured latency does
 not reflect them."""
 
-OVERRUN_INITIAL_LIMIT: Final = 64
+OVERLOAD_INITIAL_LIMIT: Final = 64
 """Initial admission limit of an overloaded node; the limit grows while latency stays low."""
 
 WAITING_ACQUIRE_LIMIT_FACTOR: Final = 10
@@ -122,9 +122,9 @@ class AdmissionControl:
         """Record that ``count`` clients disconnected before their requests were read."""
         self.record_hang_up(now_s)
         if count >= DISCONNECTS_THRESHOLD:
-            self._overrun_until_s = now_s + OVERRUN_DURATION_S
+            self._overrun_until_s = now_s + OVERLOAD_DURATION_S
             if not self.is_limiting:
-                self.limit = OVERRUN_INITIAL_LIMIT
+                self.limit = OVERLOAD_INITIAL_LIMIT
 
     def record_latency(self, now_s: float, took_s: float, pending: int) -> None:
         """Record the latency of a command that got its outcome.
@@ -140,7 +140,7 @@ class AdmissionControl:
             self._idle_s += max(0.0, now_s - took_s - max(self._emptied_s, self._begun_s))
             self._emptied_s = None
         passed_s = now_s - self._begun_s
-        if passed_s >= INTERVAL_S:
+        if passed_s >= MEASUREMENT_INTERVAL_S:
             self._adjust_limit(now_s, passed_s - self._idle_s, pending)
             self._begun_s = now_s
             self._idle_s = 0.0
@@ -154,7 +154,7 @@ class AdmissionControl:
     def _reset_if_idle(self, now_s: float) -> None:
         """Reset the measurement and the limit after an idle interval, as no queue can remain."""
         since_s = self._emptied_s
-        if since_s is None or now_s - max(since_s, self._overrun_until_s) < INTERVAL_S:
+        if since_s is None or now_s - max(since_s, self._overrun_until_s) < MEASUREMENT_INTERVAL_S:
             return
         self.limit = self.most
         self._queue_score = 0
@@ -173,7 +173,7 @@ class AdmissionControl:
         times_too_long = int(max(self._min_latency_s, pending * busy_s / self._count) / long_s)
         self._queue_score = self._queue_score + min(times_too_long, 3) if times_too_long else 0
         if self._queue_score >= OVERLOAD_SCORE_THRESHOLD:
-            answered_in_time = int(self._count / max(busy_s, INTERVAL_S) * long_s)
-            self.limit = min(self.limit, max(LIMIT_MIN, answered_in_time))
+            answered_in_time = int(self._count / max(busy_s, MEASUREMENT_INTERVAL_S) * long_s)
+            self.limit = min(self.limit, max(ADMISSION_LIMIT_MIN, answered_in_time))
         elif not self._queue_score and self.limit < self.most:
             self.limit = min(self.most, int(self.limit * _LIMIT_GROWTH_FACTOR) + 1)

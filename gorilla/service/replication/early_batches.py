@@ -13,10 +13,10 @@ from gorilla.domain.commands import (
     AcquireCommand,
     Claim,
     Finish,
-    Once,
-    Plain,
+    IdempotentCommand,
     Release,
     ReleaseFailed,
+    UnkeyedCommand,
     requested_locks,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE
@@ -55,12 +55,14 @@ class EarlyBatchDetector:
         except codec.FormatError:
             return BatchUrgency.NOW
         found = {
-            self._command_urgency(command.command if isinstance(command, Once) else command, now_ms)
+            self._command_urgency(
+                command.command if isinstance(command, IdempotentCommand) else command, now_ms
+            )
             for _, command in commands
         }
         return found.pop() if len(found) == 1 else BatchUrgency.NOW
 
-    def _command_urgency(self, command: Plain, now_ms: int) -> BatchUrgency:
+    def _command_urgency(self, command: UnkeyedCommand, now_ms: int) -> BatchUrgency:
         if isinstance(command, Claim) and self._is_early_claim(command):
             return BatchUrgency.AFTER_LATER_BATCH
         if isinstance(command, ReleaseCommand):

@@ -25,7 +25,7 @@ UNTHROTTLED_WEIGHT_MAX: Final = 16
 IN_FLIGHT_WEIGHT_MAX: Final = limits.ENTRY_WEIGHT_MAX // 2
 """Total weight of a node's in-flight heavy commands at which further requests are queued."""
 
-PAUSE_S: Final = 0.005
+THROTTLE_PAUSE_S: Final = 0.005
 
 QUEUE_TIME_S_MAX: Final = 30.0
 """Maximum queue time, even for a request with a long wait; another node may be less busy."""
@@ -42,10 +42,10 @@ def create_heavy_queue(
             weight for weight in weights if weight > UNTHROTTLED_WEIGHT_MAX
         )
 
-    return ThrottledQueue(loop, name, call, available_weight, PAUSE_S)
+    return ThrottledQueue(loop, name, call, available_weight, THROTTLE_PAUSE_S)
 
 
-class HeavyRequests:
+class HeavyRequestThrottle:
     def __init__(self, commands: Submitter) -> None:
         self._commands = commands
         self._queue = create_heavy_queue(

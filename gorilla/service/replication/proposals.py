@@ -13,7 +13,7 @@ command number of an origin (proposing process) at most once, and never a number
   to consensus, or the leader refused it every time.
 
 The table forgets an origin that has proposed nothing for a long time, and then refuses to guess
-what it has applied (:class:`~gorilla.domain.outcomes.Forgotten`). So after a long idle period, and
+what it has applied (``OriginForgotten``). So after a long idle period, and
 after such an outcome, the origin *reopens*. It does so only when no copy of an unresolved command
 can be in flight, and renumbers all queued commands, so that every earlier number is confirmed and
 can't be applied.
@@ -36,7 +36,7 @@ import msgspec
 
 from gorilla.domain import codec, limits
 from gorilla.domain.commands import Batch, Command
-from gorilla.domain.outcomes import Forgotten, Outcome
+from gorilla.domain.outcomes import OriginForgotten, Outcome
 from gorilla.domain.validation import find_validation_error
 from gorilla.service.errors import (
     DrainingError,
@@ -276,7 +276,7 @@ class Proposals:
     def resolve(self, number: int, outcome: Outcome) -> None:
         """Complete this process's command ``number`` with the outcome of its applied entry."""
         pending = self._pending.get(number)
-        if type(outcome) is Forgotten:
+        if type(outcome) is OriginForgotten:
             if pending is not None:
                 self._handle_unknown_origin(pending)
             return
@@ -290,7 +290,7 @@ class Proposals:
         self._remove_proposal(pending)
         pending.done(outcome)
 
-    def refused(self, offer: int) -> None:
+    def on_batch_refused(self, offer: int) -> None:
         """Handle the leader's refusal of the batch numbered ``offer``; nothing was appended."""
         refused = self._offers.pop(offer, None)
         if refused is None:

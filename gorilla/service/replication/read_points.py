@@ -16,7 +16,7 @@ class ReadPoints:
         self._loop = loop
         self._settings = settings
 
-    async def confirmed_ms(self) -> int:
+    async def wait_for_linearizable_read(self) -> int:
         """Wait until a linearizable read is possible; return its cluster time.
 
         Raises:
@@ -36,11 +36,11 @@ class ReadPoints:
             stale: Read the state at once, without the leader's confirmation.
 
         Raises:
-            NotServedError: As :meth:`confirmed_ms`; or there is no state yet.
+            NotServedError: As :meth:`wait_for_linearizable_read`; or there is no state yet.
 
         """
         if not stale:
-            return await self.confirmed_ms(), None
+            return await self.wait_for_linearizable_read(), None
         view = self._consensus.view()
         if not (self._replica.applied_index or view.caught_up):
             raise StartingError("this node has no state yet")
@@ -61,7 +61,7 @@ def _state_age_ms(view: ConsensusView, replica: LockReplica) -> int:
         contact_s = _seconds_since_contact(view, view.leader.id)
     else:
         contact_s = None
-    return replica.stamped_ago_ms() if contact_s is None else int(contact_s * 1_000)
+    return replica.last_entry_age_ms() if contact_s is None else int(contact_s * 1_000)
 
 
 def _seconds_since_contact(view: ConsensusView, member_id: str) -> float | None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from gorilla.domain import codec
-from gorilla.domain.commands import Batch, Once, Stamp
+from gorilla.domain.commands import Batch, IdempotentCommand, Stamp
 from gorilla.domain.events import Event
 from gorilla.domain.limits import ENTRY_WEIGHT_MAX
 from gorilla.domain.outcomes import Outcome, Turn
@@ -15,7 +15,7 @@ from gorilla.domain.validation import count_plain_commands, is_plain_batch
 from gorilla.domain.versions import (
     FEATURE_LEVEL,
     FIRST_LEVEL,
-    SHORTCUTS_LEVEL,
+    LATENCY_OPTIMISATIONS_LEVEL,
     batch_level,
     require_support,
 )
@@ -33,7 +33,7 @@ _log = logging.getLogger("gorilla.service.replica")
 RETAINED_DIGESTS_MAX: Final = 4_096
 """Number of entries whose running digest is retained, for comparison with other nodes."""
 
-TIME_MARK_INTERVAL_MS: Final = 2_000
+TIME_ENTRY_INTERVAL_MS: Final = 2_000
 """Maximum interval between entries while a lock is held or a hold-off is active (ms).
 
 The next leader continues cluster time from the last entry. So each leader change delays a lease's
@@ -41,7 +41,7 @@ expiry by at most this interval plus the time without a leader. No such entries 
 lock is held.
 """
 
-PULSE_PAUSE_MS: Final = 10
+EXPIRY_ENTRY_PAUSE_MS: Final = 10
 """Pause before the next pulse (an entry that only advances cluster time) when one entry could not
 expire everything that is due, so that nodes can serve requests in between. There is no pause while
 a linearizable read waits for the pulse."""
@@ -68,7 +68,7 @@ class LockReplica:
         decided_remote_waits: Whether the last applied entry ended a wait at another node, or gave
             it its turn.
         has_waits: Whether any lock has waiters.
-        allows_fast_paths: Whether the cluster version has reached ``SHORTCUTS_LEVEL``.
+        allows_fast_paths: Whether the cluster version has reached ``LATENCY_OPTIMISATIONS_LEVEL``.
         wants_previews: Whether callers wait at this node; set by the subscriber of
             :meth:`subscribe_to_waiter_updates`.
         batches_refused: Number of batches left out of entries as corrupt or beyond a limit.
@@ -98,7 +98,7 @@ class LockReplica:
         self.applied_index = 0
         self.decided_remote_waits = self.wants_previews = False
         self.has_waits = bool(self.table.waiters.queues)
-        self.allows_fast_paths = self.table.cluster_version >= SHORTCUTS_LEVEL
+        self.allows_fast_paths = self.table.cluster_version >= LATENCY_OPTIMISATIONS_LEVEL
         self.has_tokens = self._expects_identities = expects_identities
         self.batches_refused = 0
         self.first_version = FIRST_LEVEL
@@ -125,7 +125,7 @@ class LockReplica:
 
     # Leading
 
-    def lead(self, term: int) -> None:
+    def start_leading(self, term: int) -> None:
         """Start the cluster clock at the state's time, and stamp new entries with ``term``."""
         assert term >= max(self._term, self.table.term)
         self._term = term
@@ -133,18 +133,18 @@ class LockReplica:
         self._composed_ms = None
         self._raises_to = self._rests_until_ms = 0
         self._cluster_clock.start(self.table.now_ms)
-        if self.is_founding:
+        if self.awaits_first_entry:
             # If this entry is lost, all later ones are too, and the next leader does the same.
-            self.raise_to(min(self.first_version, self.supported))
+            self.raise_cluster_version(min(self.first_version, self.supported))
 
-    def follow(self) -> None:
+    def stop_leading(self) -> None:
         """Stop the cluster clock; on a follower, only the leader's entries advance cluster time."""
         self._cluster_clock.stop()
         self._early = self._composed_ms = None
         self._raises_to = 0
 
     @property
-    def is_founding(self) -> bool:
+    def awaits_first_entry(self) -> bool:
         """Whether this is a new cluster whose version-setting first entry is not yet applied."""
         table = self.table
         return table.is_new and table.cluster_version < min(self.first_version, self.supported)
@@ -154,7 +154,7 @@ class LockReplica:
         """Whether this node is the leader and runs the cluster clock."""
         return self._cluster_clock.is_running
 
-    def compose(self, batches: Sequence[bytes]) -> bytes | None:
+    def compose_entry(self, batches: Sequence[bytes]) -> bytes | None:
         """Join batches into one timestamped log entry; return None if there is nothing to write.
 
         The entry is in flight until it is applied or the leadership ends.
@@ -176,7 +176,7 @@ class LockReplica:
             return BatchUrgency.NOW
         return self._early.urgency(batch, self._cluster_clock.now_ms())
 
-    def weigh(self, batch: bytes) -> list[tuple[bytes, int]]:
+    def split_by_cost(self, batch: bytes) -> list[tuple[bytes, int]]:
         # Unless a waiter wants several locks, each plain command weighs 1.
         count = None if self.table.waiters.multi_lock_count else count_plain_commands(batch)
         if count is not None and count <= ENTRY_WEIGHT_MAX:
@@ -184,9 +184,9 @@ class LockReplica:
         try:
             return split_by_weight(self.table, codec.decode_batch(batch))
         except codec.FormatError:
-            return [(batch, 0)]  # compose leaves it out
+            return [(batch, 0)]  # compose_entry leaves it out
 
-    def raise_to(self, cluster_version: int) -> None:
+    def raise_cluster_version(self, cluster_version: int) -> None:
         """Raise the cluster version with the next entry, unless the leadership ends first.
 
         Args:
@@ -197,7 +197,7 @@ class LockReplica:
         assert self.table.cluster_version < cluster_version <= self.supported
         self._raises_to = max(self._raises_to, cluster_version)
 
-    def pulse_due(self) -> bool:
+    def has_unapplied_expiry(self) -> bool:
         """Return whether something has expired by the leader's clock but not yet in the state.
 
         This stays true while the entry for that expiry is in flight: until then the state shows an
@@ -210,7 +210,7 @@ class LockReplica:
         self._rests_until_ms = 0
         return True
 
-    def next_pulse_in_s(self) -> float | None:
+    def next_timed_entry_in_s(self) -> float | None:
         """Return the seconds until the next pulse (an entry that advances time); 0 if it is due.
 
         None when this node does not lead, nothing expires, or the pulse for the next expiry is in
@@ -232,10 +232,10 @@ class LockReplica:
         # An entry in flight also does a chunk of the cleanup.
         cleanup_ms = table.next_cleanup_ms() if self._composed_ms is None else None
         if cleanup_ms is not None:
-            cleanup_ms = max(cleanup_ms, table.now_ms + PULSE_PAUSE_MS)
+            cleanup_ms = max(cleanup_ms, table.now_ms + EXPIRY_ENTRY_PAUSE_MS)
         if expiry_ms is None or expiry_ms <= composed_ms:
             return cleanup_ms
-        mark_ms = max(table.now_ms, composed_ms) + TIME_MARK_INTERVAL_MS
+        mark_ms = max(table.now_ms, composed_ms) + TIME_ENTRY_INTERVAL_MS
         return max(min(expiry_ms, mark_ms, cleanup_ms or mark_ms), self._rests_until_ms)
 
     def _accepts_batch(self, data: bytes) -> bool:
@@ -279,7 +279,7 @@ class LockReplica:
         self._record_applied(index)
         if raises:
             _log.info("the cluster version is now %d", entry.raises_to)
-            self.allows_fast_paths = entry.raises_to >= SHORTCUTS_LEVEL
+            self.allows_fast_paths = entry.raises_to >= LATENCY_OPTIMISATIONS_LEVEL
         if entry.stamp.term == self._term and entry.stamp.now_ms == self._composed_ms:
             self._composed_ms = None
             self._delay_next_expiry_entry()
@@ -306,7 +306,7 @@ class LockReplica:
             return  # it stops the node only if it is committed
         for batch in batches:
             for _, command in batch.commands:
-                plain = command.command if isinstance(command, Once) else command
+                plain = command.command if isinstance(command, IdempotentCommand) else command
                 if isinstance(plain, ReleaseCommand):
                     self._on_release(plain)
 
@@ -314,7 +314,7 @@ class LockReplica:
         """Delay the next expiry entry if the last entry could not process all due expiries."""
         expiry_ms = self.table.next_expiry_ms()
         if expiry_ms is not None and expiry_ms <= self.table.now_ms:
-            self._rests_until_ms = self._cluster_clock.now_ms() + PULSE_PAUSE_MS
+            self._rests_until_ms = self._cluster_clock.now_ms() + EXPIRY_ENTRY_PAUSE_MS
 
     def _deliver_turns(self, turns: Sequence[Turn]) -> bool:
         """Notify this process's waiters of their turns; return whether other processes had any."""
@@ -323,7 +323,7 @@ class LockReplica:
             self._on_turns(mine)
         return len(mine) < len(turns)
 
-    def refused(self, offer: int) -> None:
+    def on_batch_refused(self, offer: int) -> None:
         self._refused(offer)
 
     def freeze(self) -> FrozenState:
@@ -336,10 +336,10 @@ class LockReplica:
             FormatError: The chunks are damaged; the state is as it was before.
 
         """
-        self.adopt(index, self.decode(chunks))
+        self.install_state(index, self.decode(chunks))
 
     def decode(self, chunks: Iterator[bytes]) -> object:
-        """Decode a snapshot for :meth:`adopt`; this may run in another thread.
+        """Decode a snapshot for :meth:`install_state`; this may run in another thread.
 
         Raises:
             FormatError: The chunks are damaged.
@@ -347,14 +347,14 @@ class LockReplica:
         """
         return LockTable.load(chunks, supported=self.supported)
 
-    def adopt(self, index: int, state: object) -> Callable[[], None] | None:
+    def install_state(self, index: int, state: object) -> Callable[[], None] | None:
         """Install a decoded state; return a function that frees the old one if that is large."""
         assert isinstance(state, LockTable)
         assert not self.is_leading
         assert index >= self.applied_index
         old = [self.table]
         self.table = state
-        self.allows_fast_paths = state.cluster_version >= SHORTCUTS_LEVEL
+        self.allows_fast_paths = state.cluster_version >= LATENCY_OPTIMISATIONS_LEVEL
         self._chains.clear()
         self._record_applied(index)
         for adopted in self._on_adopted:
@@ -426,14 +426,14 @@ class LockReplica:
         """Return this node's wall time. Job due times depend on it; leases do not."""
         return self._clock.wall_ms()
 
-    def stamped_ago_ms(self) -> int:
+    def last_entry_age_ms(self) -> int:
         """Return the wall-clock age of the last applied entry in milliseconds, at least 0.
 
         An estimate for display: the clocks of two machines may differ.
         """
         return max(0, self._clock.wall_ms() - self.table.wall_offset_ms - self.table.now_ms)
 
-    def chain_at(self, index: int) -> bytes | None:
+    def state_digest_at(self, index: int) -> bytes | None:
         """Return the state digest as of log index ``index``; None if it is no longer retained.
 
         Entries internal to consensus do not change the table, so they have the digest of the

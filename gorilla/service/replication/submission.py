@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.domain import limits
-from gorilla.domain.commands import Command, Once, Plain
+from gorilla.domain.commands import Command, IdempotentCommand, UnkeyedCommand
 from gorilla.domain.lease_clock import deadline_ms
 from gorilla.domain.outcomes import (
     Granted,
@@ -23,9 +23,9 @@ from gorilla.domain.outcomes import (
 )
 from gorilla.service.replication.proposals import IsGone, Proposals
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.replication.upgrade import require_level
+from gorilla.service.replication.upgrade import require_command_supported
 from gorilla.service.settings import LockSettings
-from gorilla.service.time import CLOCK_SLEW_MAX, EventLoop
+from gorilla.service.time import CLOCK_SLEW_FRACTION_MAX, EventLoop
 
 SECRET_BYTES: Final = 18
 """Random bytes of a secret: 144 bits, 24 characters that need no escaping in a path."""
@@ -44,9 +44,9 @@ class IdempotencyKey(msgspec.Struct, frozen=True):
     """Digest of the request as sent; reusing a key for a different request is an error."""
 
 
-def with_idempotency_key(command: Plain, key: IdempotencyKey | None) -> Command:
+def with_idempotency_key(command: UnkeyedCommand, key: IdempotencyKey | None) -> Command:
     """Wrap ``command`` so that it is applied once per idempotency key; unchanged without a key."""
-    return command if key is None else Once(key.key, key.fingerprint, command)
+    return command if key is None else IdempotentCommand(key.key, key.fingerprint, command)
 
 
 def new_secrets() -> Iterator[str]:
@@ -79,7 +79,7 @@ class Submitter:
         self.make_secret = make_secret or new_secrets().__next__
 
     async def submit(
-        self, command: Plain, key: IdempotencyKey | None, is_gone: IsGone | None = None
+        self, command: UnkeyedCommand, key: IdempotencyKey | None, is_gone: IsGone | None = None
     ) -> Outcome:
         """Submit a command that every cluster version supports, and return its outcome.
 
@@ -100,7 +100,7 @@ class Submitter:
         return deduct_elapsed(outcome, self.loop.time() - asked_s)
 
     async def submit_if_supported(
-        self, command: Plain, key: IdempotencyKey | None, is_gone: IsGone | None = None
+        self, command: UnkeyedCommand, key: IdempotencyKey | None, is_gone: IsGone | None = None
     ) -> Outcome:
         """Like :meth:`submit`, for a command that may need a later cluster version.
 
@@ -108,7 +108,7 @@ class Submitter:
             UpgradeUnfinishedError: The cluster version is too low. Nothing was done.
 
         """
-        require_level(command, self.replica)
+        require_command_supported(command, self.replica)
         return await self.submit(command, key, is_gone)
 
 
@@ -136,6 +136,6 @@ def _remaining_at_response_ms(remaining_ms: int, passed_s: float) -> int:
     slewed). A lease lasts a little longer than promised. Half of that surplus covers a prompt
     response, so that it shows exactly the requested time.
     """
-    passed_ms = math.ceil(passed_s / (1 - CLOCK_SLEW_MAX) * 1_000)
+    passed_ms = math.ceil(passed_s / (1 - CLOCK_SLEW_FRACTION_MAX) * 1_000)
     spare_ms = (deadline_ms(0, remaining_ms) - remaining_ms) // 2
     return remaining_ms if passed_ms <= spare_ms else max(0, remaining_ms - passed_ms)

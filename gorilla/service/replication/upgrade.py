@@ -20,7 +20,7 @@ _log = logging.getLogger("gorilla.service.upgrade")
 CHECK_INTERVAL_S: Final = 1.0
 
 
-def require_level(command: Command, replica: LockReplica) -> None:
+def require_command_supported(command: Command, replica: LockReplica) -> None:
     """Refuse a command that must not be written until an upgrade is finalised.
 
     Raises:
@@ -52,7 +52,7 @@ class UpgradeFinaliser:
         replica = self._replica
         # The first entry of a new cluster raises the version.
         is_leader = self._consensus.view().role is Role.LEADER
-        return is_leader and replica.is_leading and not replica.is_founding
+        return is_leader and replica.is_leading and not replica.awaits_first_entry
 
     @property
     def cluster_version(self) -> int:
@@ -68,12 +68,12 @@ class UpgradeFinaliser:
 
     def finalise(self, target: int, *, dry_run: bool = False) -> str | None:
         """Raise the cluster version with the next entry, or return why that is not possible."""
-        obstacle = _find_obstacle(self._consensus.view(), self._replica.supported, target)
+        obstacle = _find_upgrade_blocker(self._consensus.view(), self._replica.supported, target)
         if obstacle is None and not dry_run:
             self._log_once(
                 f"every member supports feature level {target}: the upgrade is finalised"
             )
-            self._replica.raise_to(target)
+            self._replica.raise_cluster_version(target)
         return obstacle
 
     def _log_once(self, text: str) -> None:
@@ -83,7 +83,7 @@ class UpgradeFinaliser:
             _log.info("%s", text)
 
 
-def _find_obstacle(view: ConsensusView, supported: int, target: int) -> str | None:
+def _find_upgrade_blocker(view: ConsensusView, supported: int, target: int) -> str | None:
     """Describe the member that prevents raising the cluster version to ``target``, or None."""
     if supported < target:
         return f"{view.me.name} supports feature level {supported}"

@@ -14,22 +14,22 @@ import msgspec
 from gorilla.domain.limits import FENCING_TOKEN_MAX
 from gorilla.service.errors import ArchiveError
 from gorilla.service.history.records import Hold
-from gorilla.text.quantities import counted
+from gorilla.text.quantities import format_count
 
-DEFAULT_NAME: Final = "gorilla"
+DEFAULT_CLUSTER_NAME: Final = "gorilla"
 SHORT_CLUSTER_ID_CHARS: Final = 8
 """Length of the id prefix that lists show, which is enough to identify a cluster."""
 
 LISTED_ITEMS_MAX: Final = 20
 
-SURVIVOR_ID: Final = -1
+SURVIVING_MEMBER_SNAPSHOT_ID: Final = -1
 """The placeholder snapshot id of a state read from a surviving member's data directory."""
 
-FORGET_RUNS: Final = "forgetRuns"
-RETIRE_JOB: Final = "retireJob"
+FORGET_RUNS_OPERATION: Final = "forgetRuns"
+RETIRE_JOB_OPERATION: Final = "retireJob"
 """The audit trail's operation id for retiring a job."""
 
-CLOCK_SKEW_MS: Final = 10 * 60 * 1000
+CLOCK_SKEW_ALLOWANCE_MS: Final = 10 * 60 * 1000
 """Clock skew between nodes that is tolerated when searching for records made after a snapshot."""
 
 
@@ -146,7 +146,7 @@ class PostSnapshotHistory(msgspec.Struct, frozen=True, kw_only=True):
     """The holds of job runs (holds with a label) that had not ended when the snapshot was taken, in
     grant order."""
     run_removals: Sequence[RunRemoval]
-    """Removals of runs since ``CLOCK_SKEW_MS`` before the snapshot, oldest first."""
+    """Removals of runs since ``CLOCK_SKEW_ALLOWANCE_MS`` before the snapshot, oldest first."""
     hold_count: int
     longest_timeout_ms: int
     """The longest timeout among the latest ``hold_count`` holds, even those before the snapshot."""
@@ -197,7 +197,7 @@ class SnapshotArchive(Protocol):
         """
         ...
 
-    async def aftermath(
+    async def history_after_snapshot(
         self, snapshot: StoredSnapshot, last_event: int, tokens: Collection[int]
     ) -> PostSnapshotHistory | None:
         """Return what the history recorded after a snapshot; None if it records no run labels.
@@ -248,7 +248,7 @@ class SnapshotArchive(Protocol):
         is never returned twice (see ``floors``).
 
         Args:
-            snapshot_id: None for a cluster that starts empty; may be ``SURVIVOR_ID``.
+            snapshot_id: None if the cluster starts empty; may be ``SURVIVING_MEMBER_SNAPSHOT_ID``.
             node: The name of the node being prepared; only recorded.
             hold_ms: The hold-off; only recorded.
             below: An upper bound; enough fencing tokens must remain below it.
@@ -275,7 +275,7 @@ def clusters_by_name(known: Sequence[KnownCluster], name: str | None) -> list[Kn
     left = [cluster for cluster in known if cluster.id not in replaced]
     if name is None:
         return left
-    own = [cluster for cluster in left if (cluster.name or DEFAULT_NAME) == name]
+    own = [cluster for cluster in left if (cluster.name or DEFAULT_CLUSTER_NAME) == name]
     return own or [cluster for cluster in left if cluster.name is None]
 
 
@@ -297,7 +297,7 @@ def describe_cluster(cluster: KnownCluster) -> str:
         return f"{named}: no snapshot"
     return (
         f"{named}: snapshot {newest.id} of {newest.taken_at:%Y-%m-%d %H:%M:%S} UTC by "
-        f"{newest.node}, {counted(newest.lock_count, 'lock')}"
+        f"{newest.node}, {format_count(newest.lock_count, 'lock')}"
     )
 
 

@@ -13,7 +13,7 @@ from gorilla.domain.restore import build_restored_state
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
 from gorilla.service.history.records import History, HistoryQuery, Hold
-from gorilla.service.snapshots.archive import CLOCK_SKEW_MS, StoredSnapshot
+from gorilla.service.snapshots.archive import CLOCK_SKEW_ALLOWANCE_MS, StoredSnapshot
 
 DRILL_TTL_MARGIN_MS: Final = 24 * 3600 * 1000
 """Extra lifetime of the locks in a scratch cluster, so that none expires before it is compared."""
@@ -24,7 +24,7 @@ MISSING_LOCKS_MAX: Final = 10_000
 _PAGE_SIZE: Final = 1_000
 
 
-class GrantedSince(msgspec.Struct, frozen=True, kw_only=True):
+class GrantsSinceSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """The locks granted after a snapshot that are still held, according to the history."""
 
     holds: Sequence[Hold]
@@ -35,7 +35,7 @@ class GrantedSince(msgspec.Struct, frozen=True, kw_only=True):
     """Wall time of the last event in the history."""
 
 
-def scratch_state(table: LockTable, hold_ms: int, wall_ms: int) -> tuple[bytes, ...]:
+def build_drill_state(table: LockTable, hold_ms: int, wall_ms: int) -> tuple[bytes, ...]:
     """Return the first state of a scratch cluster, encoded as by ``FrozenState.chunks``.
 
     It equals the state of a real restore, except that no fencing tokens are reserved in the archive
@@ -47,7 +47,7 @@ def scratch_state(table: LockTable, hold_ms: int, wall_ms: int) -> tuple[bytes, 
     return tuple(made.chunks())
 
 
-def find_changed_part(snapshot_state: FrozenTable, restored_state: FrozenTable) -> str:
+def find_part_changed_by_restore(snapshot_state: FrozenTable, restored_state: FrozenTable) -> str:
     """Name the first part of the state, other than locks, that a restore changed; "" if none.
 
     Args:
@@ -76,9 +76,9 @@ def _comparable_sessions(state: FrozenTable) -> list[Session]:
     ]
 
 
-async def granted_since(
+async def find_grants_since_snapshot(
     history: History, snapshot: StoredSnapshot, last_event: int
-) -> GrantedSince | None:
+) -> GrantsSinceSnapshot | None:
     """Return the locks that a restore of ``snapshot`` would miss; None if they are unknown.
 
     Args:
@@ -89,7 +89,9 @@ async def granted_since(
 
     """
     query = HistoryQuery(
-        is_ended=False, began_from_ms=max(0, snapshot.taken_ms - CLOCK_SKEW_MS), limit=_PAGE_SIZE
+        is_ended=False,
+        began_from_ms=max(0, snapshot.taken_ms - CLOCK_SKEW_ALLOWANCE_MS),
+        limit=_PAGE_SIZE,
     )
     holds: list[Hold] = []
     while True:
@@ -106,7 +108,7 @@ async def granted_since(
     has_gap = found.state.unsettled_ms is not None or any(
         gap.last_number > last_event for gap in found.gaps
     )
-    return GrantedSince(
+    return GrantsSinceSnapshot(
         holds=holds[:MISSING_LOCKS_MAX],
         is_complete=not (found.has_more or has_gap),
         until_ms=found.state.at_ms,

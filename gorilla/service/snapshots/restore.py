@@ -17,13 +17,13 @@ from gorilla.domain.codec import FormatError, UnknownVersionError
 from gorilla.domain.lease_clock import deadline_ms
 from gorilla.domain.limits import FENCING_TOKEN_MAX, TTL_MS_MAX
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError
 from gorilla.service.errors import ArchiveError
 from gorilla.service.snapshots.archive import (
-    CLOCK_SKEW_MS,
-    SURVIVOR_ID,
+    CLOCK_SKEW_ALLOWANCE_MS,
+    SURVIVING_MEMBER_SNAPSHOT_ID,
     KnownCluster,
     LoadedSnapshot,
     PostSnapshotHistory,
@@ -44,8 +44,8 @@ from gorilla.service.snapshots.archive import (
 from gorilla.service.snapshots.floors import fencing_floor
 from gorilla.service.snapshots.packing import FORMAT_VERSION, PackingError, unpack
 from gorilla.service.snapshots.runs import carry_over_runs, runs_in_progress
-from gorilla.text.quantities import counted, duration
-from gorilla.wire.times import timestamp
+from gorilla.text.quantities import format_count, format_duration
+from gorilla.wire.times import format_timestamp
 
 _LEASES_PER_PAGE: Final = 10_000
 
@@ -85,7 +85,7 @@ class ChosenSnapshot(msgspec.Struct, frozen=True):
     names: Mapping[str, str | None]
     """The names of the archive's clusters, by their ids."""
 
-    def cluster(self, snapshot: StoredSnapshot) -> str:
+    def format_cluster(self, snapshot: StoredSnapshot) -> str:
         """Format the id and name of the snapshot's cluster for display."""
         return format_cluster_name(snapshot.cluster_id, self.names.get(snapshot.cluster_id))
 
@@ -104,7 +104,7 @@ class RestorePlan(msgspec.Struct, frozen=True, kw_only=True):
     proposal_reason: str
     """A paragraph that explains the proposed hold-off."""
 
-    def hold(self, hold_s: float | None) -> HoldOff:
+    def hold_off(self, hold_s: float | None) -> HoldOff:
         """Return the hold-off for ``--hold``; by default, the longest time a lost lock may be held.
 
         Raises:
@@ -255,10 +255,14 @@ async def plan_restore(
 
     """
     meta, table = source.meta, source.table
-    aftermath, changes, newer = None, None, []
+    later_history, changes, newer = None, None, []
     if archive is not None:
-        aftermath = await archive.aftermath(meta, table.event_counter, runs_in_progress(table))
-        changes = await archive.token_changes(meta.cluster_id, meta.taken_ms - CLOCK_SKEW_MS)
+        later_history = await archive.history_after_snapshot(
+            meta, table.event_counter, runs_in_progress(table)
+        )
+        changes = await archive.token_changes(
+            meta.cluster_id, meta.taken_ms - CLOCK_SKEW_ALLOWANCE_MS
+        )
         newer = _describe_newer_snapshots(await archive.clusters(), meta)
     if changes is None:
         tokens = [NO_AUDIT_TRAIL_MESSAGE] if len(table.access) else []
@@ -266,28 +270,28 @@ async def plan_restore(
         tokens = withdraw_tokens(table.access, changes, meta.taken_ms)
     findings = [
         *newer,
-        *_describe_clock_skew(meta, aftermath, wall_ms),
-        f"Restored {counted(table.held, 'lock')} as of "
+        *_describe_clock_skew(meta, later_history, wall_ms),
+        f"Restored {format_count(table.held, 'lock')} as of "
         f"{_format_time_with_age(meta.taken_ms, wall_ms)}. "
         "Every timeout starts again in full. Holders whose time has not run out since can extend "
         "and release at once; sessions can be kept alive only until new locks are granted.",
-        _describe_history_coverage(meta, aftermath, wall_ms),
+        _describe_history_coverage(meta, later_history, wall_ms),
         *tokens,
-        *carry_over_runs(table, aftermath, meta.taken_ms),
+        *carry_over_runs(table, later_history, meta.taken_ms),
     ]
-    found_ms = max(source.longest_ttl_ms, aftermath.longest_timeout_ms if aftermath else 0)
+    found_ms = max(source.longest_ttl_ms, later_history.longest_timeout_ms if later_history else 0)
     proposal_s = math.ceil(deadline_ms(0, found_ms) / 1_000) if found_ms else None
     return RestorePlan(
         source=source,
         findings=findings,
         longest_ms=max(max_timeout_ms, found_ms),
         proposal_s=proposal_s,
-        proposal_reason=_explain_proposed_hold_off(proposal_s, source, aftermath),
+        proposal_reason=_explain_proposed_hold_off(proposal_s, source, later_history),
     )
 
 
 def _format_time_with_age(at_ms: int, wall_ms: int) -> str:
-    return f"{timestamp(at_ms)} UTC, {duration((wall_ms - at_ms) / 1_000)} ago"
+    return f"{format_timestamp(at_ms)} UTC, {format_duration((wall_ms - at_ms) / 1_000)} ago"
 
 
 def _describe_newer_snapshots(known: Sequence[KnownCluster], meta: StoredSnapshot) -> list[str]:
@@ -308,31 +312,31 @@ def _describe_newer_snapshots(known: Sequence[KnownCluster], meta: StoredSnapsho
 
 
 def _describe_clock_skew(
-    meta: StoredSnapshot, aftermath: PostSnapshotHistory | None, wall_ms: int
+    meta: StoredSnapshot, later_history: PostSnapshotHistory | None, wall_ms: int
 ) -> list[str]:
-    if aftermath is not None and abs(aftermath.now_ms - wall_ms) > CLOCK_SKEW_MS:
-        other = f"the database's clock shows {timestamp(aftermath.now_ms)}"
+    if later_history is not None and abs(later_history.now_ms - wall_ms) > CLOCK_SKEW_ALLOWANCE_MS:
+        other = f"the database's clock shows {format_timestamp(later_history.now_ms)}"
     elif meta.taken_ms > wall_ms + _FUTURE_SNAPSHOT_TOLERANCE_MS:
-        other = f"the state is from {timestamp(meta.taken_ms)}"
+        other = f"the state is from {format_timestamp(meta.taken_ms)}"
     else:
         return []
     return [
-        f"A CLOCK IS WRONG: this machine's shows {timestamp(wall_ms)} UTC, but {other}. "
+        f"A CLOCK IS WRONG: this machine's shows {format_timestamp(wall_ms)} UTC, but {other}. "
         "Correct it first: the time decides which locks have expired, and where fencing tokens "
         "continue."
     ]
 
 
 def _describe_history_coverage(
-    meta: StoredSnapshot, aftermath: PostSnapshotHistory | None, wall_ms: int
+    meta: StoredSnapshot, later_history: PostSnapshotHistory | None, wall_ms: int
 ) -> str:
-    if aftermath is None:
+    if later_history is None:
         return (
             "There is no history with labels of this cluster. "
             f"Changes since the snapshot are lost: {_MISSED_CHANGES_MESSAGE}."
         )
-    until = _format_time_with_age(max(aftermath.until_ms, meta.taken_ms), wall_ms)
-    gaps = "" if aftermath.is_complete else ", and the history before that is INCOMPLETE"
+    until = _format_time_with_age(max(later_history.until_ms, meta.taken_ms), wall_ms)
+    gaps = "" if later_history.is_complete else ", and the history before that is INCOMPLETE"
     return (
         f"Runs and access tokens are known up to {until}{gaps}. Of any later time, and of times "
         f"when the database was down, nothing is known: {_MISSED_CHANGES_MESSAGE}."
@@ -340,22 +344,22 @@ def _describe_history_coverage(
 
 
 def _explain_proposed_hold_off(
-    proposal_s: int | None, source: VerifiedSnapshot, aftermath: PostSnapshotHistory | None
+    proposal_s: int | None, source: VerifiedSnapshot, later_history: PostSnapshotHistory | None
 ) -> str:
     if proposal_s is None:
         return "No hold-off can be proposed: no timeout was found in the state or in a history."
 
     def longest(ms: int) -> str:
-        return duration(ms / 1_000) if ms else "none"
+        return format_duration(ms / 1_000) if ms else "none"
 
     history = "there is no history"
-    if aftermath is not None:
-        holds = counted(aftermath.hold_count, "hold")
-        history = f"in the history's last {holds}: {longest(aftermath.longest_timeout_ms)}"
+    if later_history is not None:
+        holds = format_count(later_history.hold_count, "hold")
+        history = f"in the history's last {holds}: {longest(later_history.longest_timeout_ms)}"
     return (
-        f"Proposed hold-off: {duration(proposal_s)} (--hold {proposal_s}). The longest timeout in "
-        f"the restored locks and sessions: {longest(source.longest_ttl_ms)}; {history}. The "
-        "proposal is too short if a job or a session that is in neither used a longer one."
+        f"Proposed hold-off: {format_duration(proposal_s)} (--hold {proposal_s}). The longest "
+        f"timeout in the restored locks and sessions: {longest(source.longest_ttl_ms)}; {history}. "
+        "The proposal is too short if a job or a session that is in neither used a longer one."
     )
 
 
@@ -387,7 +391,7 @@ async def prepare_restore(
     meta, table = source.meta, source.table
     # The archive knows the counters of its own snapshots.
     own = (meta.fencing_counter, table.now_ms + table.wall_offset_ms)
-    floor = fencing_floor([own] if meta.id == SURVIVOR_ID else [], wall_ms, above)
+    floor = fencing_floor([own] if meta.id == SURVIVING_MEMBER_SNAPSHOT_ID else [], wall_ms, above)
     if archive is not None:
         floor = await archive.reserve_fencing_floor(
             meta.id, node=node, hold_ms=hold_ms, given_up=meta.cluster_id, at_least=floor
@@ -443,7 +447,7 @@ def _encode_initial_state(
 ) -> tuple[bytes, ...]:
     """Encode the restored state, with its fencing counter set to ``floor``."""
     try:
-        made = restored(table, floor, hold_ms, wall_ms)
+        made = build_restored_table(table, floor, hold_ms, wall_ms)
     except ValueError as error:
         raise ArchiveError(f"this snapshot can't be restored: {error}") from error
     assert made.fencing_counter == floor, "the new cluster must start from the reserved number"
@@ -472,8 +476,8 @@ def hold_off_for_restore(chosen_ms: int | None, longest_ms: int, left_ms: int = 
         needed_ms = deadline_ms(0, longest_ms)
         reason = (
             "the holder of a lock that was granted or extended after the snapshot may still rely "
-            f"on it for the longest timeout, {duration(longest_ms / 1000)}; if you know that no "
-            "timeout is that long, set a shorter time with --hold SECONDS"
+            f"on it for the longest timeout, {format_duration(longest_ms / 1000)}; if you know "
+            "that no timeout is that long, set a shorter time with --hold SECONDS"
         )
     elif chosen_ms == 0:
         needed_ms = 0
@@ -507,7 +511,9 @@ def hold_off_for_empty_state(hold_s: float | None, max_timeout_ms: int) -> HoldO
     else:
         ms = _validate_hold_ms(hold_s)
         why = "as set with --hold: an earlier holder that works for longer may lose exclusivity"
-    return HoldOff(ms, f"No lock is granted for {duration(ms / 1000)} after the start, {why}.")
+    return HoldOff(
+        ms, f"No lock is granted for {format_duration(ms / 1000)} after the start, {why}."
+    )
 
 
 def _validate_hold_ms(hold_s: float) -> int:
@@ -526,7 +532,7 @@ def withdraw_tokens(
 
     Args:
         tokens: The snapshot's tokens; modified in place.
-        changes: From the audit trail, since ``CLOCK_SKEW_MS`` before the snapshot, oldest first.
+        changes: Audited since ``CLOCK_SKEW_ALLOWANCE_MS`` before the snapshot, oldest first.
         taken_ms: The wall time of the snapshot.
 
     """

@@ -7,18 +7,18 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.domain.commands import Due, ForgetRuns, RetireJob
+from gorilla.domain.commands import DueTime, ForgetRuns, RetireJob
 from gorilla.domain.holders import make_holder
 from gorilla.domain.outcomes import RunEnd
-from gorilla.domain.rules.results import remove_runs, schedules_after_start, with_period
-from gorilla.domain.state.results import JobRun, Runs, Work, parse_label_expression
+from gorilla.domain.rules.results import remove_runs, schedules_after_start, with_recorded_period
+from gorilla.domain.state.results import JobRun, RunInProgress, Runs, parse_label_expression
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import JOBS_LEVEL, RESULTS_LEVEL
 from gorilla.service.history.records import SESSION_EXPIRED_REASON, EndedBy, Hold
 from gorilla.service.jobs.calendar import canonical_expression
 from gorilla.service.snapshots.archive import LISTED_ITEMS_MAX, PostSnapshotHistory, RunRemoval
-from gorilla.text.quantities import counted
-from gorilla.wire.names import composed, spellings
+from gorilla.text.quantities import format_count
+from gorilla.wire.names import to_nfc, unicode_spellings
 
 _SCHEDULE_IN_REASON_PATTERN: Final = re.compile(r"\[schedule (.*?)\]")
 
@@ -26,28 +26,28 @@ LockLabel = tuple[str, str]
 """A lock's name and one of its run labels."""
 
 
-def runs_in_progress(table: LockTable) -> dict[int, Work]:
+def runs_in_progress(table: LockTable) -> dict[int, RunInProgress]:
     """Return the job runs in progress, by the fencing tokens of their holds."""
     works = (work for work in table.results.work.values() if work.label)
     return {lease.fencing_token: work for work in works for lease in table.holders(work.lock)}
 
 
 def carry_over_runs(
-    table: LockTable, aftermath: PostSnapshotHistory | None, taken_ms: int
+    table: LockTable, later_history: PostSnapshotHistory | None, taken_ms: int
 ) -> list[str]:
     """Replay into ``table`` the job runs since its snapshot; return an explanation.
 
     Args:
-        aftermath: The history after the snapshot, or None if there is no history. The explanation
+        later_history: The history after the snapshot, or None if there is none. The explanation
             then names only the runs in progress.
         taken_ms: The wall time of the snapshot.
 
     """
     replay = _RunReplay(table, taken_ms)
-    if aftermath is not None:
-        for _, step in sorted(replay.steps(aftermath), key=lambda one: one[0]):
+    if later_history is not None:
+        for _, step in sorted(replay.steps(later_history), key=lambda one: one[0]):
             step()
-    return replay.explain_changes(has_history=aftermath is not None)
+    return replay.explain_changes(has_history=later_history is not None)
 
 
 class _RunReplay:
@@ -62,15 +62,15 @@ class _RunReplay:
         self._left_out: list[LockLabel] = []
         self._forgotten: set[LockLabel] = set()
 
-    def steps(self, aftermath: PostSnapshotHistory) -> Iterator[tuple[int, Callable[[], None]]]:
+    def steps(self, later_history: PostSnapshotHistory) -> Iterator[tuple[int, Callable[[], None]]]:
         """Yield the replay steps for run starts, run ends and removals, each with its wall time."""
-        for hold in aftermath.runs:
+        for hold in later_history.runs:
             is_new = hold.fencing_token not in self._in_progress
             if is_new:
                 yield hold.granted_ms, partial(self._replay_start, hold)
             if is_new or hold.ended_ms is not None:
                 yield hold.ended_ms or hold.granted_ms, partial(self._replay_end, hold)
-        for removal in aftermath.run_removals:
+        for removal in later_history.run_removals:
             yield removal.at_ms, partial(self._replay_removal, removal)
 
     def _can_record_runs(self, lock: str) -> bool:
@@ -84,15 +84,15 @@ class _RunReplay:
         runs = self._results.renew_retention(hold.resource, self._table.now_ms)
         if hold.due_ms and hold.time_zone:
             expression = parse_label_expression(hold.once_for or "")
-            due = Due(
+            due = DueTime(
                 expression, hold.time_zone, hold.grace_ms or 0, hold.granted_ms, hold.due_ms, 0
             )
             runs = replace(runs, schedules=schedules_after_start(runs, due, _holder_name(hold)))
-        self._results.set_runs(runs.lock, with_period(runs, hold.period_s or 0))
+        self._results.set_runs(runs.lock, with_recorded_period(runs, hold.period_s or 0))
 
     def _replay_end(self, hold: Hold) -> None:
         lock, label, end = hold.resource, hold.once_for or "", _classify_run_end(hold)
-        work = Work(lock, label, 0, hold.period_s or 0, hold.due_ms or 0)
+        work = RunInProgress(lock, label, 0, hold.period_s or 0, hold.due_ms or 0)
         if hold.fencing_token in self._in_progress:
             # Its lease is restored, and must not count as a lost run when it expires.
             work = self._results.work.pop(lock)
@@ -115,7 +115,12 @@ class _RunReplay:
     def _replay_removal(self, removal: RunRemoval) -> None:
         known = self._results.runs.items
         runs = next(
-            (known[one] for one in (removal.lock, *spellings(removal.lock)) if one in known), None
+            (
+                known[one]
+                for one in (removal.lock, *unicode_spellings(removal.lock))
+                if one in known
+            ),
+            None,
         )
         # Clocks differ, so the snapshot may or may not already reflect an earlier operation.
         is_later = removal.at_ms >= self._taken_ms
@@ -133,7 +138,10 @@ class _RunReplay:
         running = [(work.lock, work.label) for work in runs_in_progress(self._table).values()]
         done = [one for one in self._succeeded if is_done(one)]
         groups: tuple[tuple[Collection[LockLabel], str], ...] = (
-            (done, f"Carried over {counted(len(done), 'successful run')} from the history: {{}}."),
+            (
+                done,
+                f"Carried over {format_count(len(done), 'successful run')} from the history: {{}}.",
+            ),
             (
                 [one for one in (*self._unknown, *running) if not is_done(one)],
                 "These runs had begun, and their outcome is unknown. They can run again, so check "
@@ -184,7 +192,7 @@ def _make_removal_command(removal: RunRemoval, runs: Runs) -> ForgetRuns | None:
     if not removal.reason.startswith("[label "):
         return ForgetRuns(runs.lock, "")
     # A label may contain brackets, so the record alone does not show where the label ends.
-    reason = f"{composed(removal.reason)} "
+    reason = f"{to_nfc(removal.reason)} "
     named = [run.label for run in _all_runs(runs) if reason.startswith(f"[label {run.label}] ")]
     return ForgetRuns(runs.lock, max(named, key=len)) if named else None
 

@@ -58,7 +58,7 @@ class SnapshotSource(Protocol):
         """Return the cluster's id; empty while it has not been formed."""
         ...
 
-    def chain(self) -> str:
+    def state_fingerprint(self) -> str:
         """Return the running digest of the state, as in :class:`CapturedState`."""
         ...
 
@@ -237,7 +237,7 @@ class SnapshotWriter:
             log.warning("the name of the cluster can't be recorded yet: %s", error)
 
     def _has_unstored_changes(self) -> bool:
-        return self._newest is None or self._newest.chain != self._source.chain()
+        return self._newest is None or self._newest.chain != self._source.state_fingerprint()
 
     async def _store(self, archive: SnapshotArchive) -> StoredSnapshot:
         started_s = self._clock.monotonic()

@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from gorilla.diagnosis.problems import SILENT_S_MAX
+from gorilla.diagnosis.problems import MEMBER_SILENCE_S_MAX
 from tests.support.cli.invoking import Terminal, at_terminal, gorilla
 from tests.support.cluster.growing import EXIT_REMOVED, GrowingNodes
 from tests.support.cluster.real_cluster import call
@@ -191,7 +191,9 @@ def test_status_without_a_quorum_shows_partial_results_quickly(nodes):
     try:
         until(lambda: nodes.ask(alone, "/api/v1/cluster")["leader"] is None, "it stepped down")
         at_first = run(nodes, "cluster", "status")
-        until(lambda: heard_s(nodes, alone) > SILENT_S_MAX, "it has heard nobody for a while")
+        until(
+            lambda: heard_s(nodes, alone) > MEMBER_SILENCE_S_MAX, "it has heard nobody for a while"
+        )
         shown = run(nodes, "cluster", "status")
         told = run(nodes, "cluster", "status", "-o", "json")
         members = run(nodes, "cluster", "members")

@@ -136,13 +136,13 @@ def test_a_release_that_was_forced_before_the_stream_began_is_noticed_too(nodes,
     )
     watcher = RevocationWatcher(settings, "anna", {"early": lock["fencingToken"]})
     tunnels.set(State.SHUT)
-    watcher.follow(lost.set)
+    watcher.start(lost.set)
     assert not lost.wait(1.5)
 
     force(nodes, "early")
     tunnels.set(State.OPEN)
     is_noticed = lost.wait(30)
-    watcher.end()
+    watcher.stop()
     tunnels.close()
 
     assert is_noticed

@@ -1,7 +1,7 @@
 """Stress tests with many holds: no lock is ever held twice, and nothing leaks.
 
 What is promised, and which test shows it: ``BEHAVIOURS.md``. `make
-test-client-hunt` and `make test-client-soak` run the same for longer.
+test-client-stress` and `make test-client-soak` run the same for longer.
 """
 
 import asyncio
@@ -17,15 +17,20 @@ from tests.support.client.cluster import Place, cluster, extended, face, new_nam
 from tests.support.client.faces import open_client
 from tests.support.cluster.nodes import Nodes
 from tests.support.selection import sized
-from tests.support.stress.double_holds import CertainSpan, find_falling_tokens, hunt, overlaps
-from tests.support.stress.interrupts import hunt as hunt_interrupts
+from tests.support.stress.double_holds import (
+    CertainSpan,
+    find_falling_tokens,
+    overlaps,
+    run_stress_test,
+)
+from tests.support.stress.interrupts import run_stress_test as run_interrupt_test
 from tests.support.stress.soak import FACES, Figures, leaks
 from tests.support.waiting import eventually
 
 __all__ = ["cluster", "face", "place"]
 pytestmark = pytest.mark.e2e
 
-HUNT_S = sized(8.0, 12.0)
+STRESS_S = sized(8.0, 12.0)
 INTERRUPTS_S = sized(3.0, 6.0)
 CYCLES = 300
 MANY = 10_000
@@ -33,7 +38,7 @@ MANY_LEASE_S = 30
 
 
 async def test_mutual_exclusion_holds_under_injected_faults(place: Place, tmp_path: Path):
-    found = await hunt(place, tmp_path, HUNT_S, seed=5)
+    found = await run_stress_test(place, tmp_path, STRESS_S, seed=5)
 
     print(f"\n{found.holds} holds; ends {dict(found.ends)}; faults {dict(found.faults)}")
     assert found.wrong == []
@@ -48,7 +53,7 @@ async def test_mutual_exclusion_holds_under_injected_faults(place: Place, tmp_pa
 async def test_no_lock_stays_held_whenever_a_program_is_interrupted(place: Place):
     urls = [place.nodes.url(name) for name in place.names]
 
-    found = await asyncio.to_thread(hunt_interrupts, urls, INTERRUPTS_S, 5)
+    found = await asyncio.to_thread(run_interrupt_test, urls, INTERRUPTS_S, 5)
 
     print(f"\n{found.ends}; {len(found.late)} ran out by themselves")
     assert found.wrong == []

@@ -38,7 +38,7 @@ async def test_release_succeeds_while_an_extension_is_unanswered(place: Place, f
         held = await program.do(program.client.lock(lock, timeout=60).acquire)
         place.lines.set(State.SILENT, program.node)
         held._hold.sent_s -= 30
-        held._request_review()
+        held._report_loss_or_reschedule()
         await eventually(lambda: held._extension.unanswered is not None, "it is being extended")
 
         await program.do(held.release)
@@ -101,9 +101,9 @@ async def test_the_body_of_an_async_block_is_cancelled_when_its_lock_is_lost(pla
 async def test_delayed_first_attempt_does_not_cancel_the_wait_of_its_retry(
     program: Program, place: Place, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(common, "PROBE_EVERY_S", 0.3)
-    monkeypatch.setattr(common, "PROBE_AGAIN_S", 0.1)
-    monkeypatch.setattr(common, "PROBE_S", 0.3)
+    monkeypatch.setattr(common, "PROBE_INTERVAL_S", 0.3)
+    monkeypatch.setattr(common, "PROBE_RETRY_DELAY_S", 0.1)
+    monkeypatch.setattr(common, "PROBE_TIMEOUT_S", 0.3)
     lock = new_name()
     async with running_program("async", place, endpoints=[place.nodes.url("n2")]) as other:
         first = await other.do(other.client.lock(lock, timeout=60).acquire)

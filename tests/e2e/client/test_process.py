@@ -14,7 +14,7 @@ from collections.abc import Iterator
 import pytest
 
 from gorilla.client import ClosedError, LockLost, LossReason
-from gorilla.client.core.cleanup import CLEANUP_S
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S
 from tests.support.client.cluster import (
     Place,
     Program,
@@ -180,7 +180,7 @@ async def test_ctrl_c_during_a_wait_leaves_the_queue(face: str, place: Place):
             script.signal(signal.SIGINT)
             assert await asyncio.to_thread(script.line) == "interrupted"
             code = await asyncio.to_thread(script.end)
-            assert time.monotonic() - began_s < CLEANUP_S + PROMPT_S_MAX
+            assert time.monotonic() - began_s < CLEANUP_TIMEOUT_S + PROMPT_S_MAX
             assert code in {0, 130}
         await place.until_waiting(lock, 0)
         await other.do(first.release)
@@ -238,7 +238,7 @@ async def test_acquire_cancelled_just_as_it_is_granted_releases_the_lock(place: 
         with pytest.raises(asyncio.CancelledError):
             await waits
 
-        await place.until_free(lock, CLEANUP_S + PROMPT_S_MAX)
+        await place.until_free(lock, CLEANUP_TIMEOUT_S + PROMPT_S_MAX)
 
 
 async def test_a_client_that_is_closed_releases_what_it_holds(program: Program, place: Place):
@@ -281,7 +281,7 @@ async def test_closing_a_client_aborts_its_waits(program: Program, place: Place,
         for one in waits:
             with pytest.raises(ClosedError):
                 await one
-        assert time.monotonic() - began_s < CLEANUP_S + PROMPT_S_MAX
+        assert time.monotonic() - began_s < CLEANUP_TIMEOUT_S + PROMPT_S_MAX
         assert own.lost is None
         assert await place.owners(lock) == []
         await place.until_waiting(another, 0)

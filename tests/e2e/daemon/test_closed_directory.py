@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from gorilla.storage.embedded import FALLBACK_PREFIX
+from gorilla.storage.embedded import FALLBACK_NAME_PREFIX
 from tests.support.cluster.local_cluster import running_cluster
 from tests.support.storage.postgres import reachable_directory
 
@@ -16,7 +16,7 @@ def closed():
         directory.chmod(0o700)
         yield directory
         link = directory / "data" / "postgresql"
-        if link.is_symlink() and link.resolve().name.startswith(FALLBACK_PREFIX):
+        if link.is_symlink() and link.resolve().name.startswith(FALLBACK_NAME_PREFIX):
             shutil.rmtree(link.resolve())
 
 
@@ -37,7 +37,7 @@ def test_embedded_database_works_when_the_data_directory_is_private(closed):
     assert (place / "data" / "PG_VERSION").exists()
     told = [line for line in cluster.lines if f"keeps its data in {place}," in line]
     if os.geteuid() == 0:
-        assert place.name.startswith(FALLBACK_PREFIX)
+        assert place.name.startswith(FALLBACK_NAME_PREFIX)
         assert len(told) == 1
     else:
         assert place == link

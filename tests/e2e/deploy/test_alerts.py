@@ -14,7 +14,7 @@ from gorilla.domain.limits import (
     CHECKPOINTS_BYTES_MAX,
     CHECKPOINTS_MAX,
     GAPS_MAX,
-    KEYS_MAX,
+    IDEMPOTENCY_KEYS_MAX,
     LABELLED_LOCKS_MAX,
     LOCK_DELAYS_MAX,
     LOCKS_MAX,
@@ -219,7 +219,11 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
         set(),
     ),
     ("GorillaLimitNear", metric_change("gorilla_sessions", f"{SESSIONS_MAX * 0.85}"), set()),
-    ("GorillaLimitNear", metric_change("gorilla_idempotency_keys", f"{KEYS_MAX * 0.85}"), set()),
+    (
+        "GorillaLimitNear",
+        metric_change("gorilla_idempotency_keys", f"{IDEMPOTENCY_KEYS_MAX * 0.85}"),
+        set(),
+    ),
     (
         "GorillaLimitNear",
         metric_change("gorilla_waiters", f"{WAITERS_MAX * 0.85}"),

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.daemon.commands.certificate import load_authority
-from gorilla.text.shell import quoted
+from gorilla.text.shell import shell_quote
 from tests.support import needs
 from tests.support.deploy.installing import built_wheel
 from tests.support.deploy.site import (
@@ -103,7 +103,7 @@ def next_wheel(wheel: Path, version: str) -> Path:
 
 def install_with_six_commands(site: Site, url: str) -> tuple[Path, list[str]]:
     wheel = install_for_operator(site)
-    options = f"--name shop --host {site.address} --database-url {quoted(url)}"
+    options = f"--name shop --host {site.address} --database-url {shell_quote(url)}"
     printed = site.run(f"gorillad init {members(site)} {options}")
     *lines, doctor = commands_in(printed)
     outputs = [site.run(line) for line in lines]
@@ -184,7 +184,7 @@ def retire_first_token(site: Site, lines: list[str]) -> None:
 def upgrade(site: Site, wheel: Path) -> None:
     *lines, doctor = commands_in(site.run(f"{UPDATE} --refresh --wheel {next_wheel(wheel, '9.0')}"))
     before = site.process_ids()
-    site.attempt(f"timeout 3 sh -c {quoted(lines[0])}")
+    site.attempt(f"timeout 3 sh -c {shell_quote(lines[0])}")
     assert site.process_ids() == before
     site.run(f"ssh root@{site.hosts['n1']} flock /srv/gorilla-releases/lock true")
     for line in lines:
@@ -265,7 +265,7 @@ def test_installation_of_0_3_0_can_be_upgraded_and_rolled_back(site, old_source)
         "/srv/gorilla/bin/pip install -q --no-deps --no-build-isolation ."
     )
     n1 = site.hosts["n1"]
-    site.run(f"ssh root@{n1} {quoted(install)}")
+    site.run(f"ssh root@{n1} {shell_quote(install)}")
     site.run(f"ssh root@{n1} 'cd {site.home} && /srv/gorilla/bin/{UPDATE} {members(site)}'")
     for name in FIRST:
         if name != "n1":
@@ -278,14 +278,16 @@ def test_installation_of_0_3_0_can_be_upgraded_and_rolled_back(site, old_source)
             "mv /etc/gorilla/gorillad.service /etc/systemd/system/ && "
             "systemctl daemon-reload && systemctl start gorillad"
         )
-        site.run(f"ssh root@{site.hosts[name]} {quoted(start)}")
+        site.run(f"ssh root@{site.hosts[name]} {shell_quote(start)}")
     new = install_for_operator(site).name.split("-")[1]
     old = tomllib.loads((old_source / "pyproject.toml").read_text())["project"]["version"]
     until(lambda: site.attempt(f"{client(site)} doctor --seconds 1").code == 0, "it is formed", 90)
     site.run(f"umask 077; {client(site)} token create cron --may lock:cron/ >job.token")
 
     with running_database(site) as url, running_job(site):
-        *lines, doctor = commands_in(site.run(f"{UPDATE} --refresh --database-url {quoted(url)}"))
+        *lines, doctor = commands_in(
+            site.run(f"{UPDATE} --refresh --database-url {shell_quote(url)}")
+        )
         for line in lines:
             assert "restarted" in site.run(line)
             site.copy_environments("n1", "n2", "n3")

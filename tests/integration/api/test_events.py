@@ -268,17 +268,17 @@ async def test_a_node_that_stops_ends_its_streams_promptly():
 
         assert await stream.until_end() == []
         assert stream.ended
-        await until(lambda: api.feed.watching == 0)
+        await until(lambda: api.feed.watcher_count == 0)
 
 
 async def test_a_watcher_beyond_the_limit_gets_503():
     async with api_with(watchers_max=2) as api:
         async with watching(api.port), watching(api.port):
-            await until(lambda: api.feed.watching == 2)
+            await until(lambda: api.feed.watcher_count == 2)
             refused = await api.ask("GET", EVENTS)
         assert (refused.status, refused.json["code"]) == (503, "overloaded")
         assert "http.max_watchers" in refused.json["detail"]
-        await until(lambda: api.feed.watching == 0)
+        await until(lambda: api.feed.watcher_count == 0)
         async with watching(api.port) as again:
             assert "200 OK" in again.head
 
@@ -287,8 +287,8 @@ async def test_a_disconnected_reader_is_removed_at_once():
     async with api_with() as api:
         async with watching(api.port) as stream:
             await stream.take(1)
-            assert api.feed.watching == 1
-        await until(lambda: api.feed.watching == 0)
+            assert api.feed.watcher_count == 1
+        await until(lambda: api.feed.watcher_count == 0)
         assert api.feed.counts.ended[StreamEndReason.GONE] == 1
 
 
@@ -321,14 +321,14 @@ async def test_a_reader_that_does_not_read_is_cut_off_and_others_do_not_notice()
         watching(api.port) as good,
         slow_connection(api.port) as slow,
     ):
-        await until(lambda: api.feed.watching == 2)
+        await until(lambda: api.feed.watcher_count == 2)
         seen = asyncio.ensure_future(read_until_slow_reader_is_dropped(api, good))
         round_number = 0
         while not api.feed.counts.ended[StreamEndReason.SLOW]:
             await cause_events(api, 100, f"{name}-{round_number}")
             round_number += 1
             assert round_number < 200
-        assert api.feed.watching == 1
+        assert api.feed.watcher_count == 1
         numbers = await seen
         assert slow is not None
 
@@ -367,7 +367,7 @@ async def test_a_thousand_watchers_at_once_get_every_event_in_order():
     events = 300
     async with api_with() as api, contextlib.AsyncExitStack() as opened:
         streams = [await opened.enter_async_context(watching(api.port)) for _ in range(WATCHERS)]
-        await until(lambda: api.feed.watching == WATCHERS)
+        await until(lambda: api.feed.watcher_count == WATCHERS)
 
         async def read(stream):
             return [event.number for event in (await stream.take(1 + events))[1:]]

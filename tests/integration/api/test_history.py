@@ -11,7 +11,7 @@ from gorilla.domain.holders import make_holder
 from gorilla.service.history.queries import PENDING_QUERIES_MAX, HistoryService
 from gorilla.service.history.records import HistoryGap, HistoryQuery, WriterTerm
 from gorilla.wire.problems import ProblemCode
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.cases.caller import expect_bad_fields, expect_problem
 from tests.support.api.history import build_history, running_history_api
@@ -22,7 +22,7 @@ from tests.support.service.history_events import WALL_MS, EventMaker
 from tests.support.service.node import Node, turns
 
 NIGHTLY = "/api/v1/locks/nightly-report"
-SHOWN = timestamp(WALL_MS)
+SHOWN = format_timestamp(WALL_MS)
 assert SHOWN == "2023-11-14T22:13:20"
 
 
@@ -59,7 +59,7 @@ async def test_a_hold_is_recorded_from_grant_to_release_without_its_token() -> N
         "extensions": 1,
         "expireAt": extended.json["expireAt"],
         "expireAtMs": extended.json["expireAtMs"],
-        "endedAt": timestamp(entry["endedAtMs"]),
+        "endedAt": format_timestamp(entry["endedAtMs"]),
         "endedAtMs": entry["endedAtMs"],
         "endedBy": "released",
         "held": entry["held"],
@@ -157,7 +157,7 @@ async def test_the_response_says_up_to_which_event_the_history_is_complete() -> 
     assert (before["entries"], before["completeUpTo"], before["since"]) == ([], None, None)
     assert (written["completeUpTo"]["event"], written["completeUpTo"]["behind"]) == (1, 0)
     assert (behind["completeUpTo"]["event"], behind["completeUpTo"]["behind"]) == (1, 1)
-    assert written["completeUpTo"]["at"] == timestamp(written["completeUpTo"]["atMs"])
+    assert written["completeUpTo"]["at"] == format_timestamp(written["completeUpTo"]["atMs"])
     assert written["gaps"] == []
 
 

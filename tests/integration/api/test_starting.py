@@ -45,7 +45,7 @@ async def test_routes_that_need_the_state_return_starting_during_log_replay(
     method: str, path: str, body: Any
 ) -> None:
     gate = ConsensusGate(member("gorilla-1"))
-    gate.read("cluster", lambda: 43)
+    gate.set_startup_progress("cluster", lambda: 43)
     async with replaying_api(gate) as api:
         answer = await api.ask(method, path, json=body)
 
@@ -57,7 +57,7 @@ async def test_routes_that_need_the_state_return_starting_during_log_replay(
 @pytest.mark.parametrize("path", ["/_health", "/metrics", "/openapi.json", "/", "/api/v1/cluster"])
 async def test_routes_that_need_no_state_are_served_during_log_replay(path: str) -> None:
     gate = ConsensusGate(member("gorilla-1"))
-    gate.read("cluster", lambda: 43)
+    gate.set_startup_progress("cluster", lambda: 43)
     async with replaying_api(gate) as api:
         assert (await api.ask("GET", path)).status == 200
         status, said = await problem(api, "/_ready")
@@ -96,7 +96,7 @@ async def test_a_node_replaying_a_long_log_stays_responsive_and_reports_progress
 
 async def test_a_node_without_a_cluster_reports_that_instead_of_replay_progress() -> None:
     gate = ConsensusGate(member("gorilla-1"))
-    gate.read("", lambda: 43)
+    gate.set_startup_progress("", lambda: 43)
     async with replaying_api(gate) as api:
         status, said = await problem(api, "/_ready")
 

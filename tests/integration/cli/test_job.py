@@ -71,7 +71,7 @@ def rows(text):
 
 @pytest.mark.usefixtures("night")
 def test_job_list_shows_the_worst_first_and_summarizes_all_jobs(shell, monkeypatch):
-    monkeypatch.setattr(job, "PAGE_MAX", 2)
+    monkeypatch.setattr(job, "PAGE_SIZE_MAX", 2)
     listed = shell("job", "list")
     cut = shell("job", "list", "--limit", "1", "--state", "problem")
 
@@ -106,7 +106,7 @@ def test_job_list_check_requires_a_scheduled_job_and_includes_filtered_out_jobs(
 @pytest.fixture
 def _without_jobs(monkeypatch):
     """Have nodes respond as those of 0.3.0, which lack these routes."""
-    monkeypatch.setattr(JobRoutes, "bound", lambda _self: ())
+    monkeypatch.setattr(JobRoutes, "bound_routes", lambda _self: ())
 
 
 @pytest.mark.usefixtures("_without_jobs")

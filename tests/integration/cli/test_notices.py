@@ -12,7 +12,7 @@ from gorilla.cli.terminal import notices
 from gorilla.cli.terminal.notices import WaitLog
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client
-from gorilla.client.outer_holds import VARIABLE
+from gorilla.client.outer_holds import OUTER_HOLDS_VARIABLE
 from tests.support.cli.invoking import DEAD, Terminal, gorilla, process
 from tests.support.cli.shell import served, shell
 
@@ -80,7 +80,7 @@ def test_nested_run_waits_for_a_semaphore_slot_of_another_holder(shell):
 
 
 def test_commands_environment_lists_the_holds_of_all_enclosing_runs(shell):
-    shows = f"import os; print(os.environ[{VARIABLE!r}])"
+    shows = f"import os; print(os.environ[{OUTER_HOLDS_VARIABLE!r}])"
     inner = (*GORILLA, "run", "b", "--", sys.executable, "-c", shows)
 
     told = json.loads(run(shell, "a", "--", *inner).out)

@@ -26,7 +26,7 @@ def test_aborted_acquisition_releases_the_lock_under_any_policy(served, mode, ru
         acquirer = Acquirer(own, options, lambda _: None, Output(stderr=io.StringIO()))
         taken = thread.submit(acquirer.acquire).result()
 
-        assert acquirer.give_up(lambda: other)
+        assert acquirer.abort_wait(lambda: other)
 
         assert not other.show("report").held
     del taken  # its client has ended it by now

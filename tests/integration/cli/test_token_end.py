@@ -50,7 +50,7 @@ async def test_running_job_warns_once_of_a_rotation_and_then_of_a_revocation():
             await api.node.tokens.revoke("ci")
             await until(lambda: "no longer accepted" in told[-1], TIMEOUT_S)
         finally:
-            watcher.end(0.0)
+            watcher.stop(0.0)
 
     assert len(told) == 2
     assert told[0].startswith("the access token of 'ci' expires in ")

@@ -18,7 +18,7 @@ from tests.support.client.faces import open_client
 @pytest.fixture
 def _without_overview(monkeypatch):
     """Have nodes respond as those of 0.1.0, which lack the overview route."""
-    monkeypatch.setattr(OverviewRoutes, "bound", lambda _self: ())
+    monkeypatch.setattr(OverviewRoutes, "bound_routes", lambda _self: ())
 
 
 async def collect_page(prefix=None, **options):
@@ -43,7 +43,7 @@ async def collect_page(prefix=None, **options):
 
 
 async def test_top_covers_all_locks_beyond_the_listing_limit(monkeypatch):
-    monkeypatch.setattr(top, "LOCKS_MAX", 1)
+    monkeypatch.setattr(top, "LOCKS_LISTED_MAX", 1)
 
     assert await collect_page() == ([("z/busy", 2), ("a", 1)], ["a", "b", "z/busy", "z/old"])
     assert await collect_page("z/") == ([("z/busy", 2)], ["z/busy", "z/old"])

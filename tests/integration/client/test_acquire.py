@@ -10,7 +10,12 @@ from typing import Any
 import pytest
 
 from gorilla.client import AsyncClient, Client, LockLost
-from gorilla.client.outer_holds import VARIABLE, HeldOutside, OuterHold, encode_outer_holds
+from gorilla.client.outer_holds import (
+    OUTER_HOLDS_VARIABLE,
+    HeldOutside,
+    OuterHold,
+    encode_outer_holds,
+)
 from tests.support.api.direct import request_json
 from tests.support.api.server import RunningApi, running_api
 
@@ -220,7 +225,7 @@ async def test_wait_for_a_lock_of_an_outer_hold_is_refused(monkeypatch: pytest.M
             fencing_token=held.fencing_token,
             granted_at=one.created_at,
         )
-        monkeypatch.setenv(VARIABLE, encode_outer_holds((), outer))
+        monkeypatch.setenv(OUTER_HOLDS_VARIABLE, encode_outer_holds((), outer))
         async with AsyncClient(api.base_url) as below, asyncio.timeout(10):
             with pytest.raises(HeldOutside):
                 await below.lock("db", timeout=30, wait=None).acquire()

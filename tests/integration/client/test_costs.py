@@ -24,7 +24,7 @@ import msgspec  # what it loads is not ours to decide
 before = set(sys.modules)
 from gorilla.client import Client
 from gorilla.client._sync import keeper
-keeper.LOAD_AFTER_S = 3_600  # however busy this machine is
+keeper.MODULE_PRELOAD_DELAY_S = 3_600  # however busy this machine is
 client = Client(sys.argv[1])
 with client.lock("first", timeout=60):
     pass
@@ -43,7 +43,7 @@ def calls_of_a_hold():
 
 holds = [calls_of_a_hold() for _ in range(20)]
 import json
-print(json.dumps([modules, min(map(len, holds)), sum("_wake" in calls for calls in holds)]))
+print(json.dumps([modules, min(map(len, holds)), sum("_wake_timer" in calls for calls in holds)]))
 """
 
 LATE_PROGRAM = """
@@ -67,7 +67,7 @@ EARLY_PROGRAM = """
 import gc, sys, time
 from gorilla.client import Client
 from gorilla.client._sync import keeper
-keeper.LOAD_AFTER_S = 3_600
+keeper.MODULE_PRELOAD_DELAY_S = 3_600
 client, losses = Client(sys.argv[1]), []
 held = [client.lock(name, timeout=6).acquire() for name in "ab"]
 sys.meta_path.clear()  # as if it had given up the right to read its packages

@@ -131,7 +131,7 @@ async def test_watch_moves_to_another_node_when_its_node_stops(kind):
 
 
 async def test_watch_moves_to_another_node_when_its_node_goes_silent(kind, monkeypatch):
-    monkeypatch.setattr(events, "SILENCE_S", 0.5)
+    monkeypatch.setattr(events, "STREAM_IDLE_TIMEOUT_S", 0.5)
     async with watching(kind, after=0) as (_node, lines, watch):
         await acquire_and_release(watch.face, "a")
         received = await watch.take(2)
@@ -144,7 +144,7 @@ async def test_watch_moves_to_another_node_when_its_node_goes_silent(kind, monke
 
 
 async def test_idle_stream_with_heartbeats_is_not_reconnected(kind, monkeypatch):
-    monkeypatch.setattr(events, "SILENCE_S", 1.0)
+    monkeypatch.setattr(events, "STREAM_IDLE_TIMEOUT_S", 1.0)
     limits = HttpLimits(heartbeat_s=0.2, sweep_s=0.1)
     async with (
         running_api(limits=limits) as api,

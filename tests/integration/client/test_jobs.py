@@ -9,7 +9,7 @@ import pytest
 from msgspec import UNSET
 
 from gorilla.client import Client, Conflict, Deadlock, NotFound, QuotaExceeded
-from gorilla.client.outer_holds import VARIABLE, OuterHold, encode_outer_holds
+from gorilla.client.outer_holds import OUTER_HOLDS_VARIABLE, OuterHold, encode_outer_holds
 from gorilla.domain.table import LockTable
 from tests.support.api.access import guarded_api
 from tests.support.api.server import running_api, until
@@ -96,7 +96,7 @@ async def test_deadlock_through_an_outer_hold_is_detected(kind, monkeypatch):
         )
         await until(lambda: api.node.replica.table.waiters.queue("a"), 30.0)
         around = OuterHold(resource="a", owner="outer", fencing_token=a.id, granted_at=a.created_at)
-        monkeypatch.setenv(VARIABLE, encode_outer_holds([], around))
+        monkeypatch.setenv(OUTER_HOLDS_VARIABLE, encode_outer_holds([], around))
 
         with pytest.raises(Deadlock):
             await face(lambda c: c.lock("b", timeout=9, wait=20).acquire())

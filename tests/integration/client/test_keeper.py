@@ -64,7 +64,7 @@ async def test_a_client_is_closed_in_time_though_the_node_that_it_talked_to_is_g
             ]
             await first.aclose()
 
-        assert all(lock._is_over for lock in held)
+        assert all(lock._is_lost_or_released for lock in held)
         assert not (await other.ask("GET", "/api/v1/locks")).json["locks"]
 
 
@@ -160,7 +160,7 @@ async def test_hanging_extension_of_a_long_lease_does_not_delay_a_short_lease():
         io.send = send_or_hang
         try:
             long._hold.sent_s -= 600  # so that it is due
-            long._request_review()
+            long._report_loss_or_reschedule()
             await until(is_hanging.is_set, 20.0)
             token = short.token
 

@@ -22,9 +22,9 @@ LONG_TIMEOUTS = {"attempt_s": 30.0, "deadline_s": 60.0}
 @pytest.fixture(params=FACES)
 async def kind(request, monkeypatch) -> str:
     """The kind of client, with small concurrency limits and enough threads."""
-    monkeypatch.setattr(limits, "REQUESTS_MAX", REQUESTS)
-    monkeypatch.setattr(limits, "WAITS_MAX", WAITS)
-    monkeypatch.setattr(retry, "POLL_S", 0.05)
+    monkeypatch.setattr(limits, "REQUESTS_IN_FLIGHT_MAX", REQUESTS)
+    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", WAITS)
+    monkeypatch.setattr(retry, "LOCK_POLL_INTERVAL_S_MIN", 0.05)
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(64))
     return request.param
 
@@ -239,7 +239,7 @@ async def test_closing_ends_the_waits_that_queue_in_the_client(kind):
 async def test_acquires_still_queued_in_the_client_are_not_sent_after_cancel_or_close(
     end, monkeypatch
 ):
-    monkeypatch.setattr(limits, "REQUESTS_MAX", REQUESTS)
+    monkeypatch.setattr(limits, "REQUESTS_IN_FLIGHT_MAX", REQUESTS)
     async with running_api() as api, AsyncClient(api.base_url) as other:
         async with AsyncClient(api.base_url) as client:
             recorder = RequestRecorder(client)
@@ -266,7 +266,7 @@ async def test_five_thousand_concurrent_async_acquires_of_free_locks_all_succeed
         held = await asyncio.gather(*(lock.acquire() for lock in locks))
 
         assert len({one.fencing_token for one in held}) == 5_000
-        assert recorder.most <= 2 * limits.REQUESTS_MAX
+        assert recorder.most <= 2 * limits.REQUESTS_IN_FLIGHT_MAX
 
 
 @pytest.mark.long
@@ -287,4 +287,4 @@ async def test_a_thousand_threads_get_their_free_locks_at_once(wait):
         granted, most = await asyncio.to_thread(all_at_once, api.base_url)
 
     assert granted == 1_000
-    assert most <= 2 * limits.REQUESTS_MAX + 10
+    assert most <= 2 * limits.REQUESTS_IN_FLIGHT_MAX + 10

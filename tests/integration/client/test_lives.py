@@ -285,7 +285,7 @@ async def test_a_long_wait_that_is_interrupted_as_it_begins_leaves_no_thread(mon
             raise KeyboardInterrupt
 
     monkeypatch.setattr(threading.Thread, "start", interrupted)
-    monkeypatch.setattr("gorilla.client.transports.common.PROBE_EVERY_S", 0.05)
+    monkeypatch.setattr("gorilla.client.transports.common.PROBE_INTERVAL_S", 0.05)
 
     def wait(url: str) -> None:
         with Client(url) as client:

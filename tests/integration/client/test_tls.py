@@ -111,7 +111,11 @@ async def test_one_file_may_hold_the_certificate_and_its_key(kind, files):
 
 
 async def test_wait_over_tls_is_retried_when_its_node_freezes(kind, files, monkeypatch):
-    for name, seconds in (("PROBE_EVERY_S", 0.2), ("PROBE_AGAIN_S", 0.1), ("PROBE_S", 0.2)):
+    for name, seconds in (
+        ("PROBE_INTERVAL_S", 0.2),
+        ("PROBE_RETRY_DELAY_S", 0.1),
+        ("PROBE_TIMEOUT_S", 0.2),
+    ):
         monkeypatch.setattr(common, name, seconds)
     async with stub(is_silent, tls=server(files)) as node:
         node.is_healthy = False

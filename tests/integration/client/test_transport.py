@@ -13,7 +13,7 @@ import time
 import pytest
 
 from gorilla.client import MemberNotFound, OutcomeUnknown, Unavailable, UnexpectedAnswer
-from gorilla.client.core.ports import BODY_BYTES_MAX
+from gorilla.client.core.ports import RESPONSE_BODY_BYTES_MAX
 from gorilla.client.errors import Silence
 from gorilla.client.transports import (
     common as transport,
@@ -165,10 +165,10 @@ async def test_garbled_response_leaves_the_outcome_of_a_write_unknown(kind, garb
 
 
 async def test_oversized_response_is_rejected(kind):
-    head = f"HTTP/1.1 200 OK\r\nContent-Length: {BODY_BYTES_MAX + 1}\r\n\r\n"
-    huge = sends(head.encode() + b"x" * (BODY_BYTES_MAX + 1))
+    head = f"HTTP/1.1 200 OK\r\nContent-Length: {RESPONSE_BODY_BYTES_MAX + 1}\r\n\r\n"
+    huge = sends(head.encode() + b"x" * (RESPONSE_BODY_BYTES_MAX + 1))
     async with stub(huge) as node, open_client(kind, node.url, deadline_s=2.0) as face:
-        with pytest.raises(Unavailable, match=f"more than {BODY_BYTES_MAX} bytes"):
+        with pytest.raises(Unavailable, match=f"more than {RESPONSE_BODY_BYTES_MAX} bytes"):
             await face(lambda c: c.metrics())
 
 
@@ -390,10 +390,10 @@ async def test_no_token_is_logged_or_printed_at_any_level(kind, caplog, capsys, 
 
 @pytest.fixture
 def quick_probes(monkeypatch):
-    monkeypatch.setattr(transport, "PROBE_EVERY_S", 0.2)
-    monkeypatch.setattr(transport, "PROBE_AGAIN_S", 0.1)
-    monkeypatch.setattr(transport, "PROBE_S", 0.2)
-    monkeypatch.setattr(transport, "PROBED_WAIT_S", 1.0)
+    monkeypatch.setattr(transport, "PROBE_INTERVAL_S", 0.2)
+    monkeypatch.setattr(transport, "PROBE_RETRY_DELAY_S", 0.1)
+    monkeypatch.setattr(transport, "PROBE_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(transport, "LIVENESS_PROBE_WAIT_THRESHOLD_S", 1.0)
 
 
 async def test_wait_moves_to_another_node_when_its_node_freezes(kind, quick_probes):
@@ -433,8 +433,8 @@ async def test_all_waits_at_a_node_share_its_probes(kind, quick_probes):
         waits = [face(lambda c: c.acquire("a", owner="o", timeout=30, wait=60)) for _ in range(4)]
         await asyncio.gather(*waits)
 
-        assert node.probes <= 1 + (time.monotonic() - started_s) / transport.PROBE_AGAIN_S
-        assert time.monotonic() - started_s >= 2 * transport.PROBE_EVERY_S
+        assert node.probes <= 1 + (time.monotonic() - started_s) / transport.PROBE_RETRY_DELAY_S
+        assert time.monotonic() - started_s >= 2 * transport.PROBE_INTERVAL_S
 
 
 async def test_short_wait_triggers_no_probes(kind, quick_probes):

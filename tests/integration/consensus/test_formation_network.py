@@ -7,7 +7,11 @@ import re
 import pytest
 
 from gorilla.config.values import Secret
-from gorilla.consensus.formation.node import FormationError, form, resolve_initial_members
+from gorilla.consensus.formation.node import (
+    FormationError,
+    form_or_join_cluster,
+    resolve_initial_members,
+)
 from gorilla.consensus.identity import GENESIS_FILE, DirectoryIdentity, load, load_or_create, save
 from gorilla.consensus.peers import network as joining
 from gorilla.consensus.peers.network import InviteError, PeerNetwork
@@ -182,9 +186,9 @@ async def test_invalid_member_list_fails_formation_immediately():
     unused = PeerNetwork(member("n2"), None, SECRET, lambda: ())
     n2 = DirectoryIdentity(node_id="two", name="n2")
     with pytest.raises(FormationError, match="not one of the members"):
-        await form(n2, MemoryDisk(), [member("n1")], unused)
+        await form_or_join_cluster(n2, MemoryDisk(), [member("n1")], unused)
     with pytest.raises(FormationError, match="two members have the same name: n2, n2"):
-        await form(n2, MemoryDisk(), [member("n2"), member("n2")], unused)
+        await form_or_join_cluster(n2, MemoryDisk(), [member("n2"), member("n2")], unused)
 
 
 @on_both_loops

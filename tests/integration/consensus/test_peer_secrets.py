@@ -8,7 +8,7 @@ import pytest
 from gorilla.config.values import Secret
 from gorilla.consensus.peers.handshake import (
     AcceptorHandshake,
-    Established,
+    HandshakeSuccess,
     LinkRefused,
     NodeDescription,
 )
@@ -60,7 +60,7 @@ class FirstRelease:
 
 
 @pytest.mark.parametrize(
-    ("secret", "expected"), [(OLD, [Established]), (NEW, [LinkRefused, Established])]
+    ("secret", "expected"), [(OLD, [HandshakeSuccess]), (NEW, [LinkRefused, HandshakeSuccess])]
 )
 @on_both_loops
 async def test_dialer_tries_both_cluster_secrets_with_a_peer_of_an_old_release(secret, expected):

@@ -162,10 +162,8 @@ async def test_certificate_from_an_untrusted_ca_is_reported_on_both_sides(issued
         # It knows the authority of n1, which does not know its own.
         await cluster.start("n2", tls=issued.tls("n2", made=other))
 
-        await wait_for_log("n1 refuses this node: no authority in its tls.peer_ca_file")
-        await wait_for_log(
-            "no authority in this node's tls.peer_ca_file has issued its certificate"
-        )
+        await wait_for_log("n1 refuses this node: no CA in its tls.peer_ca_file")
+        await wait_for_log("no CA in this node's tls.peer_ca_file has issued its certificate")
 
         assert cluster.handlers["n1"].up() == cluster.handlers["n2"].up() == []
 
@@ -201,7 +199,7 @@ async def test_expired_certificate_is_refused_with_a_remedy(issued, wait_for_log
     past = datetime.now(UTC) - timedelta(days=9)
     ca = issued.made.ca
     authority = CertificateAuthority.create("old", past)
-    ca.write_bytes(authority.trusted)
+    ca.write_bytes(authority.root_certificate)
     good, bad = ca.parent / "good", ca.parent / "bad"
     for place, days in ((good, 100), (bad, 1)):
         place.mkdir()

@@ -12,7 +12,7 @@ from gorilla.daemon.commands.database import (
     embedded_location_note,
 )
 from gorilla.daemon.failures import CommandError
-from gorilla.storage.embedded import EmbeddedPostgres, running_url
+from gorilla.storage.embedded import EmbeddedPostgres, find_server_url
 from tests.support.storage.postgres import FAST, execute, reachable_directory
 
 pytestmark = pytest.mark.integration
@@ -42,7 +42,7 @@ def test_command_reuses_a_running_embedded_server_and_leaves_it_running(config):
             rows = execute(url, "SELECT 1")
 
         assert rows == [(1,)]
-        assert running_url(directory) == url == server.url()
+        assert find_server_url(directory) == url == server.url()
 
 
 def test_orphaned_embedded_server_is_stopped_after_the_next_command(config):
@@ -50,7 +50,7 @@ def test_orphaned_embedded_server_is_stopped_after_the_next_command(config):
     killed = subprocess.run(
         [sys.executable, "-c", START_AND_DIE, directory], check=False, timeout=200
     )
-    left = running_url(directory)
+    left = find_server_url(directory)
 
     with database_url(config) as url:
         rows = execute(url, "SELECT 1")
@@ -58,7 +58,7 @@ def test_orphaned_embedded_server_is_stopped_after_the_next_command(config):
     assert killed.returncode == 9
     assert left == url
     assert rows == [(1,)]
-    assert running_url(directory) is None
+    assert find_server_url(directory) is None
 
 
 def test_read_only_command_does_not_create_an_embedded_database(config):

@@ -3,7 +3,7 @@
 import asyncio
 
 from gorilla.config.values import Secret
-from gorilla.consensus.formation.node import form
+from gorilla.consensus.formation.node import form_or_join_cluster
 from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
@@ -33,7 +33,7 @@ async def test_empty_node_joins_by_invitation_survives_a_restart_and_exits_when_
         node_id="one", name="n1", promised_to="one", cluster_id="c", members=(n1,)
     )
     handler = Recorder()
-    await form(identity, MemoryDisk(), (n1,), network)
+    await form_or_join_cluster(identity, MemoryDisk(), (n1,), network)
     network.attach(handler)
     await network.start()
     try:

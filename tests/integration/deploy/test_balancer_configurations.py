@@ -11,8 +11,8 @@ import pytest
 
 from gorilla.api.declaration import Routes
 from gorilla.api.routes.cluster import TAKE_SNAPSHOT_S_MAX
-from gorilla.client.core.retry import DENIALS_HEADER
-from gorilla.client.settings import ATTEMPT_S, WAIT_SLICE_S
+from gorilla.client.core.retry import AUTH_FAILURE_COUNT_HEADER
+from gorilla.client.settings import ATTEMPT_TIMEOUT_S_DEFAULT, LONG_POLL_S_DEFAULT
 from gorilla.config import load_config
 from gorilla.wire.membership import CHANGE_S_MAX
 from tests.support import needs
@@ -196,7 +196,7 @@ async def test_encoded_slash_is_forwarded_unchanged_with_a_request_id(balanced):
 
 
 async def test_waiting_acquires_get_the_long_timeout(short_timeouts):
-    routes = [route for subject in Routes.__subclasses__() for route in subject.declared()]
+    routes = [route for subject in Routes.__subclasses__() for route in subject.declared_routes()]
     waits = [
         (route.method, route.template.format(resource="a"), {"owner": "o", "wait": 30})
         for route in routes
@@ -337,7 +337,9 @@ async def test_haproxy_routes_by_the_header_that_counts_a_clients_denied_request
                 await balanced.ask("GET", "/3")
 
         for denials in "112223":
-            status, _, _ = await balanced.ask("GET", f"/{denials}", **{DENIALS_HEADER: denials})
+            status, _, _ = await balanced.ask(
+                "GET", f"/{denials}", **{AUTH_FAILURE_COUNT_HEADER: denials}
+            )
             assert status == 200  # also if the third node is down
 
     first, second = ({path for _, path, _ in node.asked} - {"/3"} for node in balanced.nodes[:2])
@@ -350,7 +352,7 @@ def test_reload_grace_period_exceeds_the_longest_waiting_request(shipped):
         r"(?m)^ *(?:hard-stop-after|worker_shutdown_timeout) (\d+)s", shipped.text()
     )
 
-    assert int(limit) > WAIT_SLICE_S + ATTEMPT_S
+    assert int(limit) > LONG_POLL_S_DEFAULT + ATTEMPT_TIMEOUT_S_DEFAULT
     assert int(limit) > locks.max_wait_s + locks.request_deadline_s + locks.leader_grace_s
 
 

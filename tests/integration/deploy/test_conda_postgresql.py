@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.storage.embedded import EmbeddedPostgres
-from gorilla.storage.embedded_programs import installed
+from gorilla.storage.embedded_programs import find_installed_versions
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.network.balanced import silent
@@ -102,7 +102,7 @@ def test_postgresql_from_conda_forge_has_the_requested_version_and_runs(environm
 
     programs = (environment / "postgresql" / "bin").resolve()
     assert {path.name for path in programs.iterdir()} == {"initdb", "pg_ctl", "postgres"}
-    assert programs in installed(None).values()
+    assert programs in find_installed_versions(None).values()
     monkeypatch.setattr("gorilla.storage.embedded.find_programs", lambda *_: programs)
     with EmbeddedPostgres(environment / "new", settings=FAST) as server:
         [(version,)] = execute(server.url(), "SHOW server_version_num")

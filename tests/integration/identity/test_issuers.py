@@ -269,7 +269,7 @@ async def test_token_becomes_invalid_when_its_signing_key_is_retired():
         clock.ahead_s += issuer_keys.KeyUrl.refresh_s
         await next(iter(issuers._issuers.values())).keys.read()
 
-        assert (ended.is_over, stays.is_over) == (True, False)
+        assert (ended.is_invalidated, stays.is_invalidated) == (True, False)
         assert await control.identify(good) is stays
         with pytest.raises(UnauthenticatedError, match="has no key 'one'"):
             await control.identify(stolen)
@@ -308,7 +308,7 @@ async def test_verification_is_unavailable_until_keys_have_been_loaded():
         assert len(issuer.asked) == 1
 
         issuer.is_down = False
-        clock.ahead_s += issuer_keys.FIRST_RETRY_S
+        clock.ahead_s += issuer_keys.INITIAL_LOAD_RETRY_S
         assert (await issuers.verify(issuer.token())).identity
 
 
@@ -324,13 +324,13 @@ async def test_token_with_an_unknown_key_gets_a_retryable_error_while_the_issuer
 
 
 async def test_a_request_does_not_wait_long_for_an_issuer_that_is_silent(monkeypatch):
-    monkeypatch.setattr(issuer_keys, "WAIT_S_MAX", 0.1)
+    monkeypatch.setattr(issuer_keys, "KEY_LOAD_WAIT_S_MAX", 0.1)
     async with running_issuer() as issuer:
         issuer.pause_s = 1.0
         issuers = trusting(issuer, keys=f"{issuer.url}/keys")
         with pytest.raises(NotServedError, match="not yet"):
             await issuers.verify(issuer.token())
-        monkeypatch.setattr(issuer_keys, "WAIT_S_MAX", 5.0)
+        monkeypatch.setattr(issuer_keys, "KEY_LOAD_WAIT_S_MAX", 5.0)
         assert (await issuers.verify(issuer.token())).identity
         assert issuer.asked == ["/keys"]
 
@@ -360,7 +360,7 @@ async def test_concurrent_requests_with_a_new_token_share_one_identity():
         (b"<html>", "not JSON"),
         (b"[]", "not a JWK set"),
         (b'{"keys": []}', "no public key"),
-        (b" " * (issuer_keys.BYTES_MAX + 1), "more than"),
+        (b" " * (issuer_keys.FETCHED_DOCUMENT_BYTES_MAX + 1), "more than"),
     ],
 )
 async def test_unusable_key_set_is_reported_with_the_reason(content, why):

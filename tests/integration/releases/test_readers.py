@@ -27,7 +27,7 @@ from gorilla.service.access.authentication import (
 from gorilla.service.access.rights import ALL_PERMISSIONS, ALL_RIGHTS, Permissions
 from gorilla.wire.bodies import LockStateBody, WaiterBody
 from gorilla.wire.events import STREAM_BODIES
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 from tests.support.api.access import guarded_api
 from tests.support.api.history import build_history
 from tests.support.api.server import until
@@ -235,7 +235,7 @@ def test_waiter_list_is_truncated_only_if_released_clients_could_not_decode_it(
     find_decode_errors, count, shown
 ):
     waiter = WaiterBody(
-        owner="w", position=1, since=timestamp(0), reason=None, resources=("😀" * 255,) * 63
+        owner="w", position=1, since=format_timestamp(0), reason=None, resources=("😀" * 255,) * 63
     )
     state = LockStateBody(
         resource="db",

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from gorilla.domain import codec
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.domain.builders import over_the_wire, reloaded
@@ -65,11 +65,11 @@ def test_every_log_entry_has_the_same_effects_as_in_a_release(version, tmp_path_
             for number, (ours, theirs) in enumerate(zip(here, there, strict=True)):
                 assert ours == theirs, f"seed {seed}, entry {number}"
 
-    wanted = {"tie", "Cooling", "Replayed", "KeyConflict", "DropPolicy"}
+    wanted = {"tie", "CoolingDown", "Replayed", "KeyConflict", "DropPolicy"}
     if level > 1:
         wanted |= {"overdue", "RotateAccessToken", "LiftGap"}
     if level > 2:
-        wanted |= {"AcquiredOnce", "Delayed", "CheckpointSaved", "Finished"}
+        wanted |= {"AcquiredOnce", "InLockDelay", "CheckpointSaved", "Finished"}
     assert wanted <= set(+seen)
 
 
@@ -85,8 +85,8 @@ def test_table_reloaded_from_a_snapshot_stays_identical_to_the_original():
             restarting.apply(over_the_wire(entry))
             assert restarting.digest() == table.digest(), f"seed {seed}"
             if table.freeze().gap_changes:
-                anew = restored(restarting, 0, 0)
-                assert reloaded(anew).digest() == restored(table, 0, 0).digest()
+                anew = build_restored_table(restarting, 0, 0)
+                assert reloaded(anew).digest() == build_restored_table(table, 0, 0).digest()
                 assert all(anew.cooling_until_ms(x) == table.cooling_until_ms(x) for x in SLOTS)
 
     assert {"aside", "former", "overdue", "SetPolicyV3", "AcquireV4"} <= set(+seen)

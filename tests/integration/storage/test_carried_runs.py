@@ -9,14 +9,14 @@ from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
 from gorilla.service.audit.records import AuditKind, AuditRecord, new_record_id
 from gorilla.service.history.records import WriterTerm, fold_events
-from gorilla.service.snapshots.archive import FORGET_RUNS, RETIRE_JOB
+from gorilla.service.snapshots.archive import FORGET_RUNS_OPERATION, RETIRE_JOB_OPERATION
 from gorilla.service.snapshots.restore import load_and_verify
 from gorilla.service.snapshots.runs import carry_over_runs
 from gorilla.service.snapshots.writer import CapturedState, SnapshotWriter
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory
-from gorilla.storage.rows import as_datetime
+from gorilla.storage.rows import ms_to_datetime
 from gorilla.storage.snapshots import PostgresSnapshots
 from tests.support.api.jobs import JobApi, wall_ms
 from tests.support.domain.builders import raised
@@ -113,7 +113,7 @@ async def test_finished_runs_of_every_kind_and_job_states_survive_a_restore(lost
 async def test_forgotten_labels_and_retired_jobs_stay_removed_after_a_restore(lost):
     await lost.run("2027-03-01 00:01", "early", onceFor="a")
     await lost.run("2027-03-01 00:02", "reused", onceFor="a", code=1)
-    lost.act("2027-03-01 00:03", FORGET_RUNS, "reused")
+    lost.act("2027-03-01 00:03", FORGET_RUNS_OPERATION, "reused")
     await lost.run("2027-03-01 00:04", "reused", onceFor="a")
     await lost.snapshot()
     for lock in ("one", "again", "retired", "changed"):
@@ -121,9 +121,9 @@ async def test_forgotten_labels_and_retired_jobs_stay_removed_after_a_restore(lo
     await lost.run("2027-03-01 21:01", "one", onceFor="kept")
     label = "[label 2027-03-01T22:00 [0 22 * * *]] bad data"
     for lock, reason in (("early", ""), ("one", label), ("again", label)):
-        lost.act("2027-03-01 21:02", FORGET_RUNS, lock, reason)
-    lost.act("2027-03-01 21:02", RETIRE_JOB, "retired")
-    lost.act("2027-03-01 21:02", RETIRE_JOB, "changed", "[schedule 00 22 * * *]")
+        lost.act("2027-03-01 21:02", FORGET_RUNS_OPERATION, lock, reason)
+    lost.act("2027-03-01 21:02", RETIRE_JOB_OPERATION, "retired")
+    lost.act("2027-03-01 21:02", RETIRE_JOB_OPERATION, "changed", "[schedule 00 22 * * *]")
     await lost.send("DELETE", "runs/again")
     await lost.run("2027-03-01 21:03", "again", **NIGHTLY)
 
@@ -159,13 +159,15 @@ async def test_restore_reports_unfinished_runs_and_proposes_to_wait_for_the_long
 
 async def test_a_history_that_was_pruned_since_the_snapshot_is_incomplete(lost, database):
     await lost.run("2027-03-01 01:00", "before", onceFor="a")
-    snapshot = replace(await lost.snapshot(), taken_at=as_datetime(wall_ms("2027-03-01 02:00")))
+    snapshot = replace(await lost.snapshot(), taken_at=ms_to_datetime(wall_ms("2027-03-01 02:00")))
     await lost.run("2027-03-01 03:00", "after", onceFor="a")
     await lost.write_history()
 
     for lock, is_complete in (("before", True), ("after", False)):
         execute(database, f"DELETE FROM history_holds WHERE resource = '{lock}'")
-        assert (await lost.archive.aftermath(snapshot, 0, ())).is_complete is is_complete
+        assert (
+            await lost.archive.history_after_snapshot(snapshot, 0, ())
+        ).is_complete is is_complete
 
 
 async def test_restore_reports_the_runs_that_do_not_fit_in_a_full_lock_table(lost):
@@ -174,7 +176,7 @@ async def test_restore_reports_the_runs_that_do_not_fit_in_a_full_lock_table(los
     await lost.run("2027-03-01 02:00", "new", onceFor="a")
     await lost.write_history()
     table = LockTable(source.table.freeze(), Bounds(labelled_locks=1))
-    aftermath = await lost.archive.aftermath(source.meta, table.event_counter, ())
+    aftermath = await lost.archive.history_after_snapshot(source.meta, table.event_counter, ())
 
     (said,) = carry_over_runs(table, aftermath, source.meta.taken_ms)
 
@@ -218,6 +220,6 @@ async def test_labels_are_carried_over_with_the_schema_and_cluster_version_of_0_
 
 
 def test_audit_operations_that_a_restore_replays_exist_in_the_api():
-    routes = (*JobRoutes.declared(), *ResultRoutes.declared())
+    routes = (*JobRoutes.declared_routes(), *ResultRoutes.declared_routes())
 
-    assert {FORGET_RUNS, RETIRE_JOB} <= {route.operation_id for route in routes}
+    assert {FORGET_RUNS_OPERATION, RETIRE_JOB_OPERATION} <= {route.operation_id for route in routes}

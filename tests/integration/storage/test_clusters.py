@@ -206,15 +206,15 @@ async def test_restore_reapplies_possible_token_revocations_of_its_own_cluster_l
 
 
 def test_audited_token_operations_exist_in_the_api():
-    assert set(TokenOperation) <= {route.operation_id for route in TokenRoutes.declared()}
+    assert set(TokenOperation) <= {route.operation_id for route in TokenRoutes.declared_routes()}
 
 
 async def test_token_change_alone_triggers_a_new_snapshot():
     node = Node(table=full_table())
     replica = node.replica
     source = ReplicaSnapshotSource("n1", node.consensus, replica)
-    before = source.chain()
+    before = source.state_fingerprint()
 
     replica.table.access.drop("ci")
 
-    assert source.chain() != before
+    assert source.state_fingerprint() != before

@@ -24,7 +24,7 @@ from gorilla.service.history.records import (
     fold_events,
     hold_from_lease,
 )
-from gorilla.service.history.writer import BATCH_MAX, HistoryWriter
+from gorilla.service.history.writer import EVENTS_PER_BATCH_MAX, HistoryWriter
 from gorilla.service.time import SystemClock
 from gorilla.storage import migrating
 from gorilla.storage.history import PostgresHistory
@@ -237,7 +237,7 @@ async def written_numbers(history: PostgresHistory) -> int:
 
 async def test_writing_a_full_batch_does_not_block_the_event_loop(history):
     maker = EventMaker()
-    maker.many(BATCH_MAX // 2)
+    maker.many(EVENTS_PER_BATCH_MAX // 2)
     await history.begin(ONE, WHOLE)
     changes = fold_events(maker.made)
     loop = asyncio.get_running_loop()

@@ -22,7 +22,7 @@ async def run_history_command(*arguments):
     incidents.add(AuditKind.MEMBER_LOST, "n1")
     incidents.add(AuditKind.ELECTION, "n2", by="n1", since_ms=WALL_START_MS - 3_000)
     for _ in range(2):
-        incidents.deadlock("orders/1", "anna", "bert")
+        incidents.record_deadlock("orders/1", "anna", "bert")
     async with running_api(node, audit=archive) as api:
         return await asyncio.to_thread(
             gorilla, "history", *arguments, GORILLA_ENDPOINTS=api.base_url, COLUMNS="200"
@@ -84,7 +84,7 @@ async def test_client_reads_incidents_page_by_page(kind):
     node = Node()
     archive = node.audit(node.access(AccessMode.OPEN))
     for lock in ("a/1", "a/2", "b/1"):
-        archive.trail.incidents.deadlock(lock, "anna", "bert")
+        archive.trail.incidents.record_deadlock(lock, "anna", "bert")
     async with running_api(node, audit=archive) as api, open_client(kind, api.base_url) as face:
         first = await face(lambda c: c.incidents(prefix="a/", limit=1, since="2000-01-01T00:00:00"))
         rest = await face(lambda c: c.incidents(prefix="a/", cursor=first.cursor))

@@ -33,18 +33,18 @@ def tables(url: str) -> set[str]:
 def test_empty_database_migrates_up_down_and_up_again(empty_database):
     url = empty_database
 
-    assert migrating.current(url) is None
+    assert migrating.read_current_revision(url) is None
     migrating.upgrade(url)
     assert migrating.is_current(url)
     assert tables(url) == {"alembic_version", "clusters"} | SNAPSHOTS | HISTORY
 
     migrating.downgrade(url, "base")
-    assert migrating.current(url) is None
+    assert migrating.read_current_revision(url) is None
     assert not migrating.is_current(url)
     assert tables(url) == {"alembic_version"}
 
     migrating.upgrade(url)
-    assert migrating.current(url) == migrating.head()
+    assert migrating.read_current_revision(url) == migrating.head_revision()
 
 
 def test_history_migrations_preserve_the_snapshot_tables(
@@ -100,7 +100,7 @@ def test_a_database_of_a_later_release_is_left_alone(database):
     with pytest.raises(SchemaOutdatedError, match="by a later release"):
         migrating.upgrade(database)
 
-    assert migrating.current(database) == "9999"
+    assert migrating.read_current_revision(database) == "9999"
     assert not migrating.is_current(database)
 
 

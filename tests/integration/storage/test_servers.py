@@ -100,7 +100,7 @@ def test_unsuitable_encoding_is_refused_with_a_working_remedy(server, latin_data
 
     assert "uses the encoding LATIN1, which can't store every lock name" in said
     assert "\n" not in said
-    assert migrating.current(latin_database) is None
+    assert migrating.read_current_revision(latin_database) is None
 
 
 async def test_existing_latin1_database_stores_every_lock_name(latin_database, opened):
@@ -210,7 +210,10 @@ async def test_writable_server_is_chosen_among_several_hosts(server, opened):
 async def test_socket_path_is_accepted_as_the_host_of_a_url(postgres_server):
     place = str(postgres_server.directory / "socket").replace("/", "%2F")
 
-    assert migrating.current(f"postgresql://gorilla@{place}/gorilla_migrated") == migrating.head()
+    assert (
+        migrating.read_current_revision(f"postgresql://gorilla@{place}/gorilla_migrated")
+        == migrating.head_revision()
+    )
 
 
 def test_sslrootcert_system_verifies_against_the_system_cas(server, tmp_path, monkeypatch):
@@ -229,10 +232,10 @@ def test_sslrootcert_system_verifies_against_the_system_cas(server, tmp_path, mo
         try:
             until(lambda: is_taken(port), "HAProxy listens")
             monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
-            trusted = migrating.current(f"{url}&sslrootcert=system")
+            trusted = migrating.read_current_revision(f"{url}&sslrootcert=system")
             monkeypatch.delenv("SSL_CERT_FILE")
             with pytest.raises(StorageUnavailableError, match="certificate verify failed"):
-                migrating.current(f"{url}&sslrootcert=system")
+                migrating.read_current_revision(f"{url}&sslrootcert=system")
         finally:
             proxy.terminate()
 

@@ -278,7 +278,7 @@ class LeadingNode:
     def cluster_id(self) -> str:
         return "c1"
 
-    def chain(self) -> str:
+    def state_fingerprint(self) -> str:
         return self.table.chain.hex()
 
     def leads(self) -> bool:
@@ -293,7 +293,7 @@ class LeadingNode:
             now_ms=self.table.now_ms,
             lock_count=self.table.held,
             fencing_counter=self.table.fencing_counter,
-            chain=self.chain(),
+            chain=self.state_fingerprint(),
             state=self.table.freeze(),
         )
 

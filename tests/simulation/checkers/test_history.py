@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.events import Event
-from gorilla.service.history.queries import Completeness, HistoryResult
+from gorilla.service.history.queries import HistoryCompleteness, HistoryResult
 from gorilla.service.history.records import (
     EndedBy,
     EndedWait,
@@ -287,7 +287,7 @@ def told(history: History, question: HistoryQuery, *entries: Any, **more: Any) -
     gaps = tuple(more.pop("gaps", ()))
     found = HistoryPage(state=SEVEN, entries=entries, has_more=False, gaps=gaps, began_ms=None)
     values: dict[str, Any] = {"number": 7, "at_ms": WALL_MS + 90, "behind": 0} | more
-    answer = HistoryResult(found=found, complete=Completeness(**values))
+    answer = HistoryResult(found=found, complete=HistoryCompleteness(**values))
     reading = HistoryRead(question=question, node="n0", number=7, term=1, told=answer)
     history.recorded.readings.append(reading)
     return objections(past.check, history)

@@ -15,7 +15,7 @@ from gorilla.domain.commands import (
 )
 from gorilla.domain.events import Event, Extended, Forced, GapLifted, ReleasedEvent
 from gorilla.domain.outcomes import (
-    Cooling,
+    CoolingDown,
     Done,
     Full,
     Held,
@@ -124,7 +124,7 @@ def test_the_minimum_gap_between_grants_follows_the_current_policy_unless_lifted
     granted, is_over = after_a_change(what)
     granted.grant(BOB, 3)
     refused, _ = after_a_change(what)
-    refused.do(BOB, Cooling("r", 10_000))
+    refused.do(BOB, CoolingDown("r", 10_000))
 
     assert bool(objections(policies.check, granted.history)) is not is_over
     assert objections(policies.check, refused.history)

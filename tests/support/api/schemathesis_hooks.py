@@ -26,13 +26,13 @@ from urllib.parse import quote, unquote
 
 import schemathesis
 
-from gorilla.api.parameters import OUTER_HOLDS
+from gorilla.api.parameters import OUTER_HOLDS_HEADER_PARAMETER
 from gorilla.service.locks.names import find_name_error, find_new_prefix_error
 from gorilla.values.prefixes import find_owner_error
 from gorilla.wire import outer_holds
 from gorilla.wire.fields import FieldRuleError, validate_name_text
 from gorilla.wire.history import parse_timestamp_ms
-from gorilla.wire.names import composed
+from gorilla.wire.names import to_nfc
 from gorilla.wire.policies import validate_owner_pattern
 
 TIMEOUT_S_MIN = 60.0
@@ -56,13 +56,15 @@ def before_call(context, case, **kwargs):
     if isinstance(case.body, dict):
         case.body = replace_nulls(adjust_times_and_names(make_patterns_valid(case.body)))
     resource = unquote(str((case.path_parameters or {}).get("resource", "")))
-    if case.method == "POST" and strip_invisible(resource) != composed(resource):
+    if case.method == "POST" and strip_invisible(resource) != to_nfc(resource):
         case.path_parameters["resource"] = quote(str(strip_invisible(resource)), safe="")
     if KEY in (case.headers or {}) and is_valid_key(case.headers[KEY]):
         case.headers[KEY] = uuid.uuid4().hex
-    outer = (case.headers or {}).get(outer_holds.HEADER)
-    if isinstance(outer, str) and len(outer) <= outer_holds.CHARS_MAX:
-        case.headers[outer_holds.HEADER] = OUTER_HOLDS.schema["examples"][0]
+    outer = (case.headers or {}).get(outer_holds.OUTER_HOLDS_HEADER)
+    if isinstance(outer, str) and len(outer) <= outer_holds.HEADER_CHARS_MAX:
+        case.headers[outer_holds.OUTER_HOLDS_HEADER] = OUTER_HOLDS_HEADER_PARAMETER.schema[
+            "examples"
+        ][0]
     query = case.query or {}
     if case.path.startswith(MEMBERSHIP_PATHS) and query.get("dry_run", False) in (False, "false"):
         case.query = {**query, "dry_run": "true"}
@@ -100,7 +102,7 @@ def strip_invisible(name: object) -> object:
     if not isinstance(name, str):
         return name
     try:
-        name = composed(validate_name_text(name))
+        name = to_nfc(validate_name_text(name))
     except FieldRuleError:
         return name
     seen = "".join(one for one in name if find_name_error(f"a{one}b") is None)[:255].strip()

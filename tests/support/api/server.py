@@ -195,7 +195,7 @@ async def running_api(
     """Serve the API of a node (by default a new leader) on a free port."""
     node = node or Node()
     api = Api(dependencies(node, snapshots, **changes))
-    server = api.server()
+    server = api.create_server()
     await server.listen("127.0.0.1", 0, tls)
     running = RunningApi(node, api, server)
     try:

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 
 from gorilla.cli.cluster.checks import check_cluster, check_endpoints, check_machines
-from gorilla.cli.cluster.evidence import AddressResult, ClientFacts, Evidence, Sample
+from gorilla.cli.cluster.evidence import AddressResult, ClientSettingsSummary, Evidence, Sample
 from gorilla.diagnosis.findings import Grade
 from tests.support.cli.cluster_views import address as address_of, view
 
@@ -48,7 +48,10 @@ def silent_address(name, *, given=True, failure="the connection was refused"):
 def evidence(*addresses, trips=None, **settings):
     told = {"source": "the command line", "endpoints": tuple(a.url for a in addresses if a.given)}
     return Evidence(
-        settings=ClientFacts(**{**told, **settings}), addresses=addresses, trips=trips, now=NOW
+        settings=ClientSettingsSummary(**{**told, **settings}),
+        addresses=addresses,
+        trips=trips,
+        now=NOW,
     )
 
 

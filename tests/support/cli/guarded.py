@@ -81,7 +81,7 @@ def remove_linux_features(*, has_waitid: bool) -> None:
     kernel.die_with_parent()
     kernel._libc = None
     wrapper_module.IS_LINUX = processes.IS_LINUX = False
-    processes._PROC = Path(os.devnull, "proc")
+    processes._PROC_DIRECTORY = Path(os.devnull, "proc")
     if not has_waitid:
         del os.waitid
 

@@ -18,7 +18,7 @@ from gorilla.api.app import Api
 from gorilla.api.http.request import Request
 from gorilla.client._async.factory import AsyncHoldFactory
 from gorilla.client._async.keeper import TaskKeeper
-from gorilla.client._async.tasks import TaskCleanup, TaskOwners
+from gorilla.client._async.tasks import TaskCleanup, TaskOwnerNameGenerator
 from gorilla.client.calls import Call
 from gorilla.client.calls.call import quote_segment
 from gorilla.client.core.owners import Registry
@@ -61,7 +61,7 @@ class MemoryIo(Io):
     def __init__(self, node: Node) -> None:
         self.node = node
         self.api = Api(dependencies(node))
-        self._shared = self.api.server()._connections
+        self._shared = self.api.create_server()._connections
         self.fate: Callable[[Call[Any]], Fate] = lambda _call: Fate.SERVED
         self.sent: list[Call[Any]] = []
         self.clock_skew_s = 0.0
@@ -143,7 +143,9 @@ class MemoryClient(AsyncHoldFactory):
         endpoints = Endpoints(known.endpoints, random.Random(1))
         self._requester = Requester(self.io, endpoints, known)
         self._runtimes: Any = None  # it has only one
-        self._registry = Registry(TaskOwners("test"), TaskKeeper(self._requester), TaskCleanup())
+        self._registry = Registry(
+            TaskOwnerNameGenerator("test"), TaskKeeper(self._requester), TaskCleanup()
+        )
         self._registry.keeper._phase = 0.0  # so that every run is the same
 
     async def close(self) -> None:

@@ -40,7 +40,7 @@ class RealClock:
 
 
 class ChangingNode:
-    """One node, which is also its own ``Wire`` and ``PeerAccess``."""
+    """One node, which is also its own ``PeerTransport`` and ``PeerAccess``."""
 
     def __init__(self, cluster, name, members, *, joining=None):
         self.cluster, self.name, self.member = cluster, name, joining or member(name)
@@ -82,7 +82,7 @@ class ChangingNode:
         )
         self.driver.start()
 
-    # -- consensus.ports.Wire
+    # -- consensus.ports.PeerTransport
 
     def send(self, peer, message):
         self.cluster.carry(self.member.id, peer, msgspec.msgpack.encode(message))
@@ -196,7 +196,7 @@ class InProcessCluster:
         return found
 
     def leading(self):
-        return next((n for n in self.nodes.values() if n.engine.membership.leads), None)
+        return next((n for n in self.nodes.values() if n.engine.membership.is_serving_leader), None)
 
     async def leader(self):
         return await self.until(self.leading)

@@ -4,7 +4,7 @@ import random
 
 import msgspec
 
-from gorilla.consensus.driver import TIMER_S_MIN
+from gorilla.consensus.driver import TIMER_DELAY_S_MIN
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.raft.engine import Engine
@@ -134,7 +134,7 @@ class Node:
     @property
     def due_in_s(self):
         """Seconds until the driver would run the next iteration."""
-        return max(TIMER_S_MIN, self.engine.due_s - self.engine.now())
+        return max(TIMER_DELAY_S_MIN, self.engine.due_s - self.engine.now())
 
     @property
     def role(self):
@@ -332,5 +332,5 @@ def read_on(node, lock, seconds=1.0):
     def done(point):
         seen.append(None if point is None else (point.index, node.replica.table.lease(lock)))
 
-    node.engine.read(done, node.engine.now() + seconds)
+    node.engine.request_read(done, node.engine.now() + seconds)
     return seen

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager
 
 from gorilla.consensus.disk import write_atomically
-from gorilla.consensus.formation.node import FormationOptions, form
+from gorilla.consensus.formation.node import FormationOptions, form_or_join_cluster
 from gorilla.consensus.identity import GENESIS_FILE, load, load_or_create
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
@@ -52,7 +52,7 @@ class Machine:
     async def run(self, identity, genesis):
         if genesis:
             write_atomically(self.disk, GENESIS_FILE, [genesis])
-        formed = await form(
+        formed = await form_or_join_cluster(
             identity,
             self.disk,
             self.configured(),

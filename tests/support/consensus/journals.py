@@ -5,7 +5,12 @@ from pathlib import Path
 
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.journal.records import FRAME, HEADER_MAGIC, JournalEntry, decode_frame
+from gorilla.consensus.journal.records import (
+    FRAME_HEADER_STRUCT,
+    HEADER_MAGIC,
+    JournalEntry,
+    decode_frame,
+)
 from gorilla.consensus.journal.segments import segment_name
 from gorilla.consensus.ports import Disk
 from tests.support.consensus.simdisk import SimDisk
@@ -96,8 +101,8 @@ def frame_starts(data: bytes) -> list[int]:
     """Return the start offset of each frame in a segment, followed by the end of the last."""
     starts = [decode_frame(HEADER_MAGIC, data, 0).end]
     while starts[-1] < len(data):
-        length = FRAME.unpack_from(data, starts[-1])[2]
-        starts.append(starts[-1] + FRAME.size + length)
+        length = FRAME_HEADER_STRUCT.unpack_from(data, starts[-1])[2]
+        starts.append(starts[-1] + FRAME_HEADER_STRUCT.size + length)
     return starts
 
 

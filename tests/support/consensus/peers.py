@@ -11,7 +11,7 @@ import uvloop
 
 from gorilla.config.values import Secret
 from gorilla.consensus.peers.dialer import DialTiming
-from gorilla.consensus.peers.handshake import DialerHandshake, Established, NodeDescription
+from gorilla.consensus.peers.handshake import DialerHandshake, HandshakeSuccess, NodeDescription
 from gorilla.consensus.peers.link import FRAME_BYTES_MAX, FrameDecoder, encode_frame
 from gorilla.consensus.peers.network import PeerNetwork, PeerOptions
 from gorilla.service.ports import Member
@@ -198,7 +198,7 @@ class ManualPeer:
     async def linked(cls, address, name, **more):
         peer = await cls.connect(address, name, **more)
         await peer.shake_hands()
-        assert isinstance(peer.handshake.outcome, Established)
+        assert isinstance(peer.handshake.outcome, HandshakeSuccess)
         return peer
 
     async def shake_hands(self):

@@ -16,7 +16,7 @@ from gorilla.domain.commands import (
     Stamp,
 )
 from gorilla.domain.outcomes import Granted, Lease, Outcome
-from gorilla.domain.table import Applied, LockTable
+from gorilla.domain.table import AppliedEntry, LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
 
 WALL_MS = 1_700_000_000_000
@@ -80,7 +80,7 @@ class Caller:
         self.origin = origin
         self.asked = 0
 
-    def at(self, now_ms: int, *commands: Command) -> Applied:
+    def at(self, now_ms: int, *commands: Command) -> AppliedEntry:
         """Apply one entry at ``now_ms`` that carries ``commands``."""
         confirmed = self.asked
         numbered = tuple(enumerate(commands, start=confirmed + 1))
@@ -100,12 +100,12 @@ class Caller:
         return outcome.lease
 
 
-def pulse(table: LockTable, now_ms: int) -> Applied:
+def pulse(table: LockTable, now_ms: int) -> AppliedEntry:
     """Advance cluster time by applying an empty entry."""
     return table.apply(entry(now_ms))
 
 
-def outcomes(applied: Applied) -> Sequence[Outcome]:
+def outcomes(applied: AppliedEntry) -> Sequence[Outcome]:
     return [outcome for _, _, outcome in applied.outcomes]
 
 

@@ -190,12 +190,15 @@ class AnyLockScenario:
             self.seen["deadlock through an outer hold"] += links[0].waiter != asked.holder
         elif isinstance(outcome, o.Queued) and outcome.ticket not in tickets and self.one_wait_each:
             assert can_be_served(self.waits[-1], holds, self.waits), "a deadlock was missed"
-        elif isinstance(outcome, o.Delayed):
+        elif isinstance(outcome, o.InLockDelay):
             assert self.delays[outcome.lock] - self.now_ms == outcome.remaining_ms > 0
         elif isinstance(outcome, o.Granted) and kind == "any":
             mine = [x for x in holds if x.owner == asked.holder and x.lock in asked.locks]
             assert len(mine) == 1 or not outcome.is_new, "a repeated request got another lock"
-        if isinstance(outcome, o.Held | o.Reserved | o.Cooling | o.Delayed) and kind == "any":
+        if (
+            isinstance(outcome, o.Held | o.Reserved | o.CoolingDown | o.InLockDelay)
+            and kind == "any"
+        ):
             for lock in asked.locks:
                 waits = [one for one in self.waits if one.turn_at in {"", lock}]
                 assert self.is_paused(lock) or not has_room(newcomer, lock, holds, waits)

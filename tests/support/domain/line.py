@@ -2,7 +2,7 @@
 
 from gorilla.domain.commands import Acquire, AcquireAll, Claim
 from gorilla.domain.outcomes import Queued
-from gorilla.domain.table import Applied, LockTable
+from gorilla.domain.table import AppliedEntry, LockTable
 from tests.support.domain.builders import Caller, release
 
 
@@ -18,7 +18,7 @@ def let_go(holder: str, lock: str = "db"):
     return release(lock, f"s-{holder}-{lock}")
 
 
-def ready(applied: Applied) -> list[str]:
+def ready(applied: AppliedEntry) -> list[str]:
     """Return the secrets of the waiters whose turn has come."""
     return [turn.secret for turn in applied.turns if turn.left is None]
 
@@ -35,7 +35,7 @@ class Line:
     def table(self) -> LockTable:
         return self.caller.table
 
-    def do(self, command, after_ms: int = 1) -> Applied:
+    def do(self, command, after_ms: int = 1) -> AppliedEntry:
         self.now_ms += after_ms
         return self.caller.at(self.now_ms, command)
 

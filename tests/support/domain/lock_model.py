@@ -9,13 +9,13 @@ from gorilla.domain.commands import Acquire, Batch, Command, EndHoldOff, Entry, 
 from gorilla.domain.limits import FENCING_EPOCH, Bounds
 from gorilla.domain.outcomes import (
     Done,
-    Forgotten,
     Full,
     Granted,
     Held,
     Lease,
     NotFound,
     NotHolder,
+    OriginForgotten,
     Outcome,
     Recovering,
     Released,
@@ -83,14 +83,14 @@ class Model:
     def answers(self, batch: Batch) -> Iterable[tuple[str, int, Outcome]]:
         origin = self.enter(batch)
         if origin is None:
-            return [(batch.origin, number, Forgotten()) for number, _ in batch.commands]
+            return [(batch.origin, number, OriginForgotten()) for number, _ in batch.commands]
         given = []
         for number, command in batch.commands:
             if number <= origin.confirmed:
                 continue
             if number not in origin.answers:
                 if len(origin.answers) == BOUNDS.outcomes_per_origin:
-                    given.append((batch.origin, number, Forgotten()))
+                    given.append((batch.origin, number, OriginForgotten()))
                     continue
                 origin.answers[number] = self.execute(command)
             given.append((batch.origin, number, origin.answers[number]))

@@ -8,7 +8,7 @@ from msgspec.structs import astuple, replace
 from gorilla.domain import commands as c
 from gorilla.domain.holders import make_holder
 from gorilla.domain.state.idempotency_keys import REQUEST_DIGEST_BYTES
-from gorilla.domain.versions import REUSE_LEVEL
+from gorilla.domain.versions import OWNER_INSTANCES_LEVEL
 from tests.support.domain.builders import entry
 from tests.support.domain.queue_state import State, Wait
 
@@ -35,7 +35,7 @@ class Draw:
         self.state = state
         self.counted = 0
         self.numbers = dict.fromkeys(ORIGINS, 0)
-        self.requests: dict[str, c.Plain] = {}
+        self.requests: dict[str, c.UnkeyedCommand] = {}
         """The latest request made with each key."""
 
     def entry(self) -> c.Entry:
@@ -63,24 +63,24 @@ class Draw:
             return self.under_a_key()
         return self.plain()
 
-    def under_a_key(self) -> c.Once:
+    def under_a_key(self) -> c.IdempotentCommand:
         waiting = [wait.key for wait in self.state.waits if wait.key]
         key = self.chance.choice([*KEYS, *waiting, *waiting])
         if key in self.requests and self.chance.random() < 2 / 3:
             request = self.requests[key]
             if isinstance(request, c.Acquire | c.AcquireAll):
                 request = self.again(request)
-            return c.Once(key, _fingerprint(self.requests[key]), request)
+            return c.IdempotentCommand(key, _fingerprint(self.requests[key]), request)
         kinds = [self.plain, self.acquire, self.acquire_all]
         self.requests[key] = request = self.chance.choice(kinds)()
-        return c.Once(key, _fingerprint(request), request)
+        return c.IdempotentCommand(key, _fingerprint(request), request)
 
-    def again(self, request: c.Plain) -> c.Plain:
+    def again(self, request: c.UnkeyedCommand) -> c.UnkeyedCommand:
         """Return a request as another node would pass it on: with a secret of its own."""
         fields = {name: getattr(request, name) for name in request.__struct_fields__}
         return type(request)(**(fields | {"secret": self.secret()}))
 
-    def plain(self) -> c.Plain:
+    def plain(self) -> c.UnkeyedCommand:
         chance, state = self.chance, self.state
         turns = [wait for wait in state.waits if wait.claim_by_ms]
         kinds = [self.acquire] * 10 + [self.acquire_all] * 4 + [self.hold] * 4 + [self.session] * 2
@@ -103,7 +103,7 @@ class Draw:
         holder = SESSIONS.get(session, chance.choice(HOLDERS))
         if chance.random() < 1 / 30:
             holder = chance.choice(HOLDERS)
-        if self.state.version >= REUSE_LEVEL and self.rivals.random() < 1 / 3:
+        if self.state.version >= OWNER_INSTANCES_LEVEL and self.rivals.random() < 1 / 3:
             holder = make_holder(holder, "", self.rivals.choice(["one", "two"]))
         slots = SLOTS[first]
         if slots == 1 and chance.random() < 1 / 3:
@@ -120,7 +120,7 @@ class Draw:
             "session": session,
         }
 
-    def acquire(self) -> c.Plain:
+    def acquire(self) -> c.UnkeyedCommand:
         waits = self.state.waits
         if waits and self.chance.random() < 1 / 5:
             ready = [wait for wait in waits if wait.claim_by_ms]
@@ -128,7 +128,7 @@ class Draw:
         lock = self.chance.choice(list(SLOTS))
         return c.Acquire(lock, **self.asked(lock))  # type: ignore[arg-type]
 
-    def repeat_request(self, wait: Wait) -> c.Plain:
+    def repeat_request(self, wait: Wait) -> c.UnkeyedCommand:
         """Repeat the request of an existing wait, or request one of its locks."""
         session = next((s.id for s in self.state.sessions if s.number == wait.session), "")
         rest = (wait.holder, 3_000, self.secret(), b"[]", wait.slots)
@@ -137,14 +137,14 @@ class Draw:
             return c.AcquireAll(wait.locks, *rest, wait_ms, session)
         return c.Acquire(self.chance.choice(wait.locks), *rest, wait_ms, session)
 
-    def acquire_all(self) -> c.Plain:
+    def acquire_all(self) -> c.UnkeyedCommand:
         locks = self.chance.sample(list(SLOTS), self.chance.choice([1, 2, 2, 3]))
         asked = self.asked(locks[0])
         if self.chance.random() < 9 / 10:
             locks = [lock for lock in locks if SLOTS[lock] == SLOTS[locks[0]]]
         return c.AcquireAll(tuple(locks), **asked)  # type: ignore[arg-type]
 
-    def claim(self) -> c.Plain:
+    def claim(self) -> c.UnkeyedCommand:
         chance, waits = self.chance, self.state.waits
         ready = [wait for wait in waits if wait.claim_by_ms]
         if not waits:
@@ -153,7 +153,7 @@ class Draw:
         secret = wait.secret if chance.random() < 19 / 20 else "wrong"
         return chance.choice([c.Claim] * 4 + [c.Leave])(wait.ticket, secret)
 
-    def hold(self) -> c.Plain:
+    def hold(self) -> c.UnkeyedCommand:
         chance, holds = self.chance, self.state.holds
         if not holds:
             return c.Release("a", "none")
@@ -161,33 +161,33 @@ class Draw:
         secret = hold.secret if chance.random() < 19 / 20 else "wrong"
         holder = chance.choice([None, None, hold.holder, chance.choice(HOLDERS)])
         ttl_ms = chance.choice([1_000, 8_000, 30_000, 30_000])
-        alone: list[c.Plain] = [
+        alone: list[c.UnkeyedCommand] = [
             c.Release(hold.lock, secret),
             c.Release(hold.lock, secret),
             c.Renew(hold.lock, secret, self.secret(), ttl_ms, holder),
             c.Renew(hold.lock, secret, self.secret(), ttl_ms, holder),
-            c.TakeBack(hold.lock, secret),
+            c.UndoGrant(hold.lock, secret),
             chance.choice([c.Force(hold.lock, "why"), c.AskRelease(hold.lock, "eve")]),
         ]
         group = hold.group or secret
-        together: list[c.Plain] = [
+        together: list[c.UnkeyedCommand] = [
             c.ReleaseAll(group),
             c.RenewAll(group, self.secret(), ttl_ms, holder),
-            c.TakeBack("", group),
+            c.UndoGrant("", group),
         ]
         return chance.choice(alone + together * (2 * bool(hold.group)))
 
-    def session(self) -> c.Plain:
+    def session(self) -> c.UnkeyedCommand:
         session = self.chance.choice(list(SESSIONS))
         ttl_ms = self.chance.choice([2_000, 6_000, 40_000])
-        kinds: list[c.Plain] = [
+        kinds: list[c.UnkeyedCommand] = [
             *[c.OpenSession(session, SESSIONS[session], ttl_ms)] * 3,
-            *[c.KeepSession(session)] * 3,
+            *[c.KeepSessionAlive(session)] * 3,
             c.EndSession(session),
         ]
         return self.chance.choice(kinds)
 
-    def policy(self) -> c.Plain:
+    def policy(self) -> c.UnkeyedCommand:
         chance = self.chance
         waited = [lock for wait in self.state.waits for lock in wait.locks]
         prefix = chance.choice([*PREFIXES, *waited, *waited])
@@ -206,11 +206,11 @@ class Draw:
         policy = c.Policy(prefix, **{name: rules[name] for name in chosen})  # type: ignore[arg-type]
         if self.state.version > 1 and chance.random() < 1 / 2:
             policy = replace(policy, gap_ms=-policy.gap_ms)
-        if self.state.version >= REUSE_LEVEL and self.rivals.random() < 1 / 2:
+        if self.state.version >= OWNER_INSTANCES_LEVEL and self.rivals.random() < 1 / 2:
             return c.SetPolicyV3(c.PolicyV3(*astuple(policy), reuse=False))
         return c.SetPolicy(policy)
 
-    def repair(self) -> c.Plain:
+    def repair(self) -> c.UnkeyedCommand:
         """Return a command of cluster version 2: ``LiftGap``, ``ForceOne`` or ``ReleaseFailed``."""
         chance, state = self.chance, self.state
         if not state.holds or (state.cooling and chance.random() < 1 / 2):
@@ -223,11 +223,11 @@ class Draw:
             return c.ReleaseFailed("", hold.group)
         return c.ReleaseFailed(hold.lock, hold.secret)
 
-    def look(self) -> c.Plain:
+    def look(self) -> c.UnkeyedCommand:
         members = tuple(self.chance.sample(ORIGINS, 2))
-        return c.NoteMembers(self.state.members_index + self.chance.choice([0, 1]), members)
+        return c.RecordMembers(self.state.members_index + self.chance.choice([0, 1]), members)
 
 
-def _fingerprint(request: c.Plain) -> bytes:
+def _fingerprint(request: c.UnkeyedCommand) -> bytes:
     """Return the fingerprint of a request without an identity."""
     return blake2b(repr(request).encode(), digest_size=REQUEST_DIGEST_BYTES).digest()

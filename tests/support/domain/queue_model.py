@@ -77,7 +77,7 @@ class Model(Rules):
         return given
 
     def execute(self, command: c.Command, origin: str) -> Answer:
-        if not isinstance(command, c.Once):
+        if not isinstance(command, c.IdempotentCommand):
             return self.do(command, origin)[0]
         self.forget_keys()
         known = self.known(command.key)
@@ -94,7 +94,9 @@ class Model(Rules):
         self.keep(command.key, command.fingerprint, given, of)
         return given
 
-    def do(self, command: c.Plain, origin: str, key: str = "", fingerprint: bytes = b"") -> Given:
+    def do(
+        self, command: c.UnkeyedCommand, origin: str, key: str = "", fingerprint: bytes = b""
+    ) -> Given:
         if isinstance(command, c.Acquire | c.AcquireAll):
             return self.acquire(command, origin, key, fingerprint)
         return self.claim(command) if isinstance(command, c.Claim) else self.rule(command)
@@ -209,7 +211,7 @@ class Model(Rules):
 
     def in_the_way(self, asked: Wait, lock: str) -> Answer | None:
         if self.is_cooling(lock):
-            return answer("Cooling", lock, left=self.cooling[lock] - self.now_ms)
+            return answer("CoolingDown", lock, left=self.cooling[lock] - self.now_ms)
         holds = self.on(lock)
         if not self.fits(asked.slots, [hold.slots for hold in holds], lock):
             first = min(holds, key=self.ends)
@@ -270,7 +272,7 @@ class Model(Rules):
         for wait in self.waits:
             if (wait.ticket, wait.secret) == (command.ticket, command.secret):
                 return self.claimed(wait)
-        return outcome_without_leases("Gone")
+        return outcome_without_leases("WaitAlreadyEnded")
 
     def claimed(self, wait: Wait) -> Given:
         if not self.is_next(wait):

@@ -161,7 +161,7 @@ def dump_structure(thing: Any) -> Any:
     if isinstance(thing, Timers):
         return thing.due_ms
     if isinstance(thing, ActiveGaps):
-        return thing.copy_current(), thing.copy_aside()
+        return thing.copy_current(), thing.copy_deferred()
     if isinstance(thing, ExpiryIndex):
         return [bucket.leases for _, bucket in sorted(thing._buckets.items())]
     if isinstance(thing, SortedNames):

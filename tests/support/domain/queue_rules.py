@@ -20,22 +20,22 @@ def outcome_without_leases(name: str, *rest: Any, left: int | None = None) -> Gi
 class Rules(State):
     """The model's rules for every command except acquires and claims."""
 
-    def rule(self, command: c.Plain) -> Given:
+    def rule(self, command: c.UnkeyedCommand) -> Given:
         match command:
-            case c.Release() | c.TakeBack() | c.ReleaseAll() | c.ReleaseFailed():
+            case c.Release() | c.UndoGrant() | c.ReleaseAll() | c.ReleaseFailed():
                 return self.release(command)
             case c.Renew() | c.RenewAll():
                 return self.renew(command)
             case c.Leave():
                 return self.hang_up(command)
-            case c.OpenSession() | c.KeepSession() | c.EndSession():
+            case c.OpenSession() | c.KeepSessionAlive() | c.EndSession():
                 return self.apply_session_command(command)
             case c.Force() | c.ForceOne() | c.AskRelease():
                 return self.force_or_ask_release(command)
         return self.administer(command)
 
-    def administer(self, command: c.Plain) -> Given:
-        if isinstance(command, c.NoteMembers):
+    def administer(self, command: c.UnkeyedCommand) -> Given:
+        if isinstance(command, c.RecordMembers):
             return self.note_members(command)
         if isinstance(command, c.LiftGap):
             return self.lift(command)
@@ -97,9 +97,9 @@ class Rules(State):
             return [hold for hold in self.on(command.lock) if hold.secret == command.secret][:1]
         return [hold for hold in self.holds if hold.group == command.secret]
 
-    def release(self, command: c.Release | c.ReleaseAll | c.TakeBack | c.ReleaseFailed) -> Given:
+    def release(self, command: c.Release | c.ReleaseAll | c.UndoGrant | c.ReleaseFailed) -> Given:
         holds = self.holds_for_secret(command)
-        if isinstance(command, c.TakeBack):
+        if isinstance(command, c.UndoGrant):
             holds = [hold for hold in holds if not hold.is_known]
         if not holds:
             return NOT_FOUND
@@ -171,9 +171,11 @@ class Rules(State):
             if (wait.ticket, wait.secret) == (command.ticket, command.secret):
                 self.leave(wait, "hung_up")
                 return outcome_without_leases("Done", True)
-        return outcome_without_leases("Gone")
+        return outcome_without_leases("WaitAlreadyEnded")
 
-    def apply_session_command(self, command: c.OpenSession | c.KeepSession | c.EndSession) -> Given:
+    def apply_session_command(
+        self, command: c.OpenSession | c.KeepSessionAlive | c.EndSession
+    ) -> Given:
         known = next((each for each in self.sessions if each.id == command.session), None)
         if isinstance(command, c.OpenSession):
             if known is None and len(self.sessions) >= BOUNDS.sessions:
@@ -194,7 +196,7 @@ class Rules(State):
         left_ms = shown_ms(known.ends_ms - self.now_ms)
         return answer("SessionAlive", known.number, left=left_ms), known.id
 
-    def note_members(self, command: c.NoteMembers) -> Given:
+    def note_members(self, command: c.RecordMembers) -> Given:
         if command.index <= self.members_index or command.members == self.members:
             return outcome_without_leases("Done", False)
         if self.members:

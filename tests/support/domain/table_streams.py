@@ -26,7 +26,12 @@ from tests.support.domain.queue_state import BOUNDS
 TEAMS = ["red", "blue", "green", "grey"]
 LABELS = ["mon", "tue", "wed"]
 SCHEDULES = ["0 22 * * *", "0 22 * * 0"]
-ENDINGS = [c.Ending(True), c.Ending(True, 0), c.Ending(False, 3), c.Ending(False, None, "SIGKILL")]
+ENDINGS = [
+    c.WorkOutcome(True),
+    c.WorkOutcome(True, 0),
+    c.WorkOutcome(False, 3),
+    c.WorkOutcome(False, None, "SIGKILL"),
+]
 STEP_MS = 500
 """In some logs all times are multiples of this, so that deadlines of all kinds tie."""
 
@@ -105,18 +110,20 @@ class _Draw(Draw):
         if chance.random() < 1 / 8:
             return self.gap()
         command = super().command(origin)
-        if has_access and isinstance(command, c.Once):
+        if has_access and isinstance(command, c.IdempotentCommand):
             identity = chance.choice([b"", b"r" * 16, b"b" * 16])
-            return c.Once(command.key[:2], command.fingerprint + identity, command.command)
+            return c.IdempotentCommand(
+                command.key[:2], command.fingerprint + identity, command.command
+            )
         return command
 
-    def plain(self) -> c.Plain:
+    def plain(self) -> c.UnkeyedCommand:
         if self.state.version < 3 or self.chance.random() < 1 / 2:
             return super().plain()
         kinds = [self.labelled] * 4 + [self.choice] * 2 + [self.result] * 5 + [self.delay]
         return self.chance.choice(kinds)()
 
-    def labelled(self) -> c.Plain:
+    def labelled(self) -> c.UnkeyedCommand:
         locks = tuple(self.chance.sample(["a", "a/b", "b"], self.chance.choice([1, 1, 2])))
         fields = self.asked(locks[0]) | {"slots": 1, "once_for": self.chance.choice(LABELS)}
         fields["is_group"] = len(locks) > 1
@@ -125,13 +132,13 @@ class _Draw(Draw):
         if self.chance.random() < 1 / 2:
             return c.AcquireV4(locks, **fields, period_s=self.chance.choice([60, 3_600]))
         expression, day = self.chance.choice(SCHEDULES), self.chance.randint(1, 4)
-        due = c.Due(
+        due = c.DueTime(
             expression, "UTC", 0, 10 * day + self.chance.randint(-1, 9), 10 * day, 10 * day - 10
         )
         fields["once_for"] = scheduled_label(str(day), expression)
         return c.AcquireV4(locks, **fields, due=due)
 
-    def choice(self) -> c.Plain:
+    def choice(self) -> c.UnkeyedCommand:
         """Return a request for any of several locks, perhaps from inside other holds."""
         chance, holds = self.chance, self.state.holds
         locks = tuple(chance.sample(list(SLOTS), chance.choice([1, 2, 3])))
@@ -139,7 +146,7 @@ class _Draw(Draw):
         outer = tuple((one.lock, one.token, one.created_wall_ms // 1000) for one in around)
         return c.AcquireV3(locks, **self.asked(locks[0]), outer=outer)
 
-    def result(self) -> c.Plain:
+    def result(self) -> c.UnkeyedCommand:
         chance, lock = self.chance, self.chance.choice(list(SLOTS))
         if not self.state.holds or chance.random() < 1 / 5:
             forget = c.ForgetRuns(lock, chance.choice(["", *LABELS]), "eve", "why")
@@ -157,7 +164,7 @@ class _Draw(Draw):
             return replace(save, releases=True, ending=chance.choice([None, ending]))
         return save
 
-    def delay(self) -> c.Plain:
+    def delay(self) -> c.UnkeyedCommand:
         delay_ms = STEP_MS * self.chance.choice([1, 4, 16])
         return c.SetPolicyV3(c.PolicyV3(self.chance.choice(PREFIXES), lock_delay_ms=delay_ms))
 
@@ -168,18 +175,18 @@ class _Draw(Draw):
             asked["holder"] = make_holder(owner_of(holder), team, instance_of(holder))
         return asked
 
-    def gap(self) -> c.Plain:
+    def gap(self) -> c.UnkeyedCommand:
         gap_ms = STEP_MS * self.chance.choice([1, 2, 4, 12, 16, 60])
         return c.SetPolicy(c.Policy(self.chance.choice(PREFIXES), gap_ms=gap_ms))
 
-    def token(self) -> c.Plain:
+    def token(self) -> c.UnkeyedCommand:
         chance = self.chance
         name, digest = chance.choice(TEAMS), bytes([chance.randrange(12)]) * access.DIGEST_BYTES
         grants, time_ms = (access.AccessGrant(3, ("a",)),), chance.choice([0, 1_000, 8_000])
-        kinds: list[c.Plain] = [
+        kinds: list[c.UnkeyedCommand] = [
             *[access.CreateAccessToken(name, digest, grants, "root", time_ms)] * 3,
             *[access.RotateAccessToken(name, digest, time_ms)] * 4,
             access.RevokeAccessToken(name),
-            access.NoteAccessTokens((name,)),
+            access.RecordAccessTokenUse((name,)),
         ]
         return chance.choice(kinds)

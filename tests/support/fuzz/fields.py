@@ -96,7 +96,7 @@ class Fields:
             body = fields.Body(b'{"field":%b}' % data, fields.Errors())
         except ProblemError:
             return
-        raw = bytes(body.untaken["field"])
+        raw = bytes(body.unconsumed["field"])
         for rule in IN_BODIES:
             apply_validator(rule, raw)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from gorilla.api.app import Api
 from gorilla.api.http.tls import Tls, TlsAcceptor
 from gorilla.config.sections import IssuerConfig, IssuerRule
-from gorilla.identity.issuers import LEEWAY_S, TrustedIssuer, TrustedIssuers
+from gorilla.identity.issuers import CLOCK_LEEWAY_S, TrustedIssuer, TrustedIssuers
 from gorilla.identity.keys import KeyCache
 from gorilla.service.access.authentication import AccessMode
 from gorilla.service.access.rights import UnauthenticatedError
@@ -123,7 +123,7 @@ def make_verifier(tokens):
     config = IssuerConfig(name="ci", issuer=ISSUER, audience=AUDIENCE, rule=(rule,))
     issuers = TrustedIssuers([], clock)
     keys = KeyCache("ci", MemoryKeys(tokens), clock)
-    issuers._issuers[ISSUER] = TrustedIssuer(config, keys, LEEWAY_S)
+    issuers._issuers[ISSUER] = TrustedIssuer(config, keys, CLOCK_LEEWAY_S)
     return issuers
 
 
@@ -152,7 +152,7 @@ class HttpPort:
         access = self._node.access(self._mode, verifiers=[make_verifier(self._tokens)])
         made = {"access": access, "tokens": self._node.tokens, "audit": self._node.audit(access)}
         api = Api(dependencies(self._node, **made))
-        self._server = api.server()._connections
+        self._server = api.create_server()._connections
         self._server.start_sweeping()
         routes = [(route.method, route.template, route.example) for route in api.router.routes]
         self._requests = Requests(self._tokens, routes)
@@ -254,7 +254,7 @@ class ConnectionStart(HttpPort):
         with mine:
             mine.setblocking(False)
             theirs.setblocking(False)
-            acceptor.take(theirs)
+            acceptor.accept_socket(theirs)
             if data:
                 mine.send(data[:100_000])
             await wait_until(partial(has_ended, mine), "the connection is never closed")

@@ -51,12 +51,12 @@ _COMMAND = f'''class Noop(Record, frozen=True, tag=99):
     secret: Secret
 
 
-Plain = (
+UnkeyedCommand = (
     Noop |'''
 
 _CHANGES: tuple[tuple[str, str, str], ...] = (
     ("domain/versions.py", r"^FEATURE_LEVEL: Final = \d+$", f"FEATURE_LEVEL: Final = {NEXT_LEVEL}"),
-    ("domain/commands.py", r"^Plain = \($", _COMMAND),
+    ("domain/commands.py", r"^UnkeyedCommand = \($", _COMMAND),
     ("domain/table.py", r"^(from gorilla.domain.commands import) \(", r"\1 (Noop, "),
     (
         "domain/table.py",

@@ -14,7 +14,7 @@ class Certificates:
         self._directory = directory
         self._authority = CertificateAuthority.create(name, began or datetime.now(UTC))
         self.ca = directory / f"{name}.pem"
-        self.ca.write_bytes(self._authority.trusted)
+        self.ca.write_bytes(self._authority.root_certificate)
 
     def issue(
         self, name: str, *hosts: str, days: int = 30, begins: datetime | None = None

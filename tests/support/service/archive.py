@@ -81,7 +81,9 @@ class MemoryArchive:
         self._raise_if_down()
         return self.changes and [one for one in self.changes if one.at_ms >= from_ms]
 
-    async def aftermath(self, snapshot, last_event, tokens) -> PostSnapshotHistory | None:
+    async def history_after_snapshot(
+        self, snapshot, last_event, tokens
+    ) -> PostSnapshotHistory | None:
         self._raise_if_down()
         return self.later
 
@@ -123,7 +125,7 @@ async def restore_latest(archive, snapshot_id=None, *, hold_s=None, max_timeout_
     plan = await plan_restore(
         archive, source, max_timeout_ms=max_timeout_ms, wall_ms=source.meta.taken_ms
     )
-    hold = plan.hold(hold_s)
+    hold = plan.hold_off(hold_s)
     first = await prepare_restore(archive, source, hold_ms=hold.ms, node="n1", wall_ms=wall_ms)
     return SimpleNamespace(
         plan=plan,
@@ -172,7 +174,7 @@ class NodeState:
     def cluster_id(self) -> str:
         return self.cluster
 
-    def chain(self) -> str:
+    def state_fingerprint(self) -> str:
         return f"{self.index:032x}"
 
     def leads(self) -> bool:
@@ -187,6 +189,6 @@ class NodeState:
             now_ms=self.index * 10,
             lock_count=0,
             fencing_counter=self.index,
-            chain=self.chain(),
+            chain=self.state_fingerprint(),
             state=self.state,
         )

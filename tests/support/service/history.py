@@ -7,7 +7,7 @@ import msgspec
 
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.history.records import (
-    GAPS_MAX,
+    GAPS_PER_QUERY_MAX,
     EndedBy,
     EndedWait,
     EntryKind,
@@ -21,7 +21,7 @@ from gorilla.service.history.records import (
     Retention,
     WriterTerm,
 )
-from gorilla.wire.names import spellings
+from gorilla.wire.names import unicode_spellings
 
 
 class MemoryHistory:
@@ -171,7 +171,7 @@ class MemoryHistory:
             state=state,
             entries=tuple(rows[: question.limit]),
             has_more=len(rows) > question.limit,
-            gaps=tuple(gaps[:GAPS_MAX]),
+            gaps=tuple(gaps[:GAPS_PER_QUERY_MAX]),
             began_ms=state.began_ms,
         )
 
@@ -246,9 +246,9 @@ def _fits(row: Hold | EndedWait, question: HistoryQuery) -> bool:
     at_ms = question.at_ms
     by = row.ended_by if isinstance(row, Hold) else None
     return (
-        (question.resource is None or row.resource in spellings(question.resource))
+        (question.resource is None or row.resource in unicode_spellings(question.resource))
         and question.owner in {None, row.owner}
-        and row.resource.startswith(spellings(question.prefix))
+        and row.resource.startswith(unicode_spellings(question.prefix))
         and (question.seen is None or row.resource.startswith(question.seen))
         and (question.to_ms is None or began_ms <= question.to_ms)
         and (question.began_from_ms is None or began_ms >= question.began_from_ms)

@@ -131,7 +131,7 @@ class HistoryNode:
         start = max(number + 1, self.first_number) - self.base - 1
         return self.applied[start : start + limit]
 
-    def wakeup(self) -> asyncio.Future[None]:
+    def wait_for_next_event(self) -> asyncio.Future[None]:
         if not self._waiting or self._waiting[-1].done():
             self._waiting.append(asyncio.get_running_loop().create_future())
         return self._waiting[-1]
@@ -166,7 +166,7 @@ class HistoryNode:
         event = self._held().get(fencing_token)
         return None if event is None or event.lock != resource else self._lease(event)
 
-    def stamped_wall_ms(self) -> int:
+    def last_entry_wall_ms(self) -> int:
         return self.applied[-1].wall_ms if self.applied else WALL_MS
 
     def _held(self) -> dict[int, Acquired]:

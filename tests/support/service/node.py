@@ -14,7 +14,7 @@ from typing import Any
 from typing_extensions import override
 
 from gorilla.domain import codec
-from gorilla.domain.access import NoteAccessTokens
+from gorilla.domain.access import RecordAccessTokenUse
 from gorilla.domain.commands import Batch, Entry
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.table import LockTable
@@ -42,7 +42,7 @@ from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.settings import LockSettings
 from gorilla.tls.names import ClientCertificate
-from gorilla.wire.names import ELECTIONS
+from gorilla.wire.names import ELECTION_LOCK_PREFIX
 from tests.support.domain.builders import raised
 
 ORIGIN = "gorilla-1/a"
@@ -182,8 +182,8 @@ class MemoryConsensus:
         self.term += 1
         self.leader = leader or self.me
         self.caught_up = True
-        self.replica.follow()
-        self.replica.lead(self.term)
+        self.replica.stop_leading()
+        self.replica.start_leading(self.term)
         for read in self._reads:
             if not read.done():
                 read.set_result(None)
@@ -194,7 +194,7 @@ class MemoryConsensus:
     def lose_leader(self) -> None:
         """Lose the leader: offers are no longer accepted, and nothing is written."""
         self.leader = None
-        self.replica.follow()
+        self.replica.stop_leading()
         self.on_change()
 
     def deliver_delayed(self, rearrange: Callable[[list[bytes]], None] | None = None) -> None:
@@ -242,7 +242,7 @@ class MemoryConsensus:
             case Fate.DELAY:
                 self._delayed.append(batch)
             case Fate.REFUSE:
-                self._loop.call_soon(self.replica.refused, offer)
+                self._loop.call_soon(self.replica.on_batch_refused, offer)
             case Fate.DROP:
                 pass
         self._commit_soon()
@@ -256,7 +256,7 @@ class MemoryConsensus:
             await asyncio.wait([elected], timeout=left_s)
             if not elected.done():
                 raise NoLeaderError("no leader confirmed the read in time")
-        if self.replica.pulse_due():
+        if self.replica.has_unapplied_expiry():
             self._commit()
         return ReadPoint(self.index, self.replica.now_ms())
 
@@ -269,7 +269,7 @@ class MemoryConsensus:
         """Write at most one entry, and apply it."""
         if self.leader is None:
             return
-        payload = self.replica.compose(list(self._waiting))
+        payload = self.replica.compose_entry(list(self._waiting))
         self._waiting.clear()
         if payload is not None:
             self.entries.append(codec.decode_entry(payload))
@@ -280,7 +280,7 @@ class MemoryConsensus:
         if self._pulse is not None:
             self._pulse.cancel()
             self._pulse = None
-        wait_s = self.replica.next_pulse_in_s()
+        wait_s = self.replica.next_timed_entry_in_s()
         if wait_s is not None:
             self._pulse = self._loop.call_later(wait_s, self._commit)
 
@@ -308,7 +308,7 @@ class Node:
         self.replica = LockReplica(
             self.clock,
             self._resolve,
-            self.proposals.refused,
+            self.proposals.on_batch_refused,
             ORIGIN,
             table,
             expects_identities=expects_identities,
@@ -325,10 +325,10 @@ class Node:
         self.reads = reads
         self.tokens = TokenService(commands, reads)
         self._audits: dict[AccessControl, AuditArchive] = {}
-        self.noted: list[NoteAccessTokens] = []
+        self.noted: list[RecordAccessTokenUse] = []
         self.cluster = ClusterService(self.consensus, self.replica, self.clock, "1.2.3")
         self.event_log = EventLog(self.replica)
-        leaders = ConcernSettings(leader_prefixes=(ELECTIONS,))
+        leaders = ConcernSettings(leader_prefixes=(ELECTION_LOCK_PREFIX,))
         self.concerns = ConcernMonitor(self.locks, self.consensus, self.loop, leaders)
         self.overviews = OverviewService(
             self.locks, reads, self.event_log, self.loop, self.concerns
@@ -352,7 +352,7 @@ class Node:
         made = AccessControl(
             mode,
             self.replica,
-            self.reads.confirmed_ms,
+            self.reads.wait_for_linearizable_read,
             self.note,
             audit.trail.refusals,
             self.clock,
@@ -365,7 +365,7 @@ class Node:
         self._audits[made] = audit
         return made
 
-    def note(self, used: NoteAccessTokens) -> None:
+    def note(self, used: RecordAccessTokenUse) -> None:
         self.noted.append(used)
         self.proposals.propose(used, self.loop.time() + 5, lambda _outcome: None)
 

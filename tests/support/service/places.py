@@ -5,7 +5,7 @@ from typing import Any
 from gorilla.domain import limits
 from tests.support.service.node import Node, acquired
 
-KEEP_MS = limits.KEPT_PLACE_MS_MAX
+KEEP_MS = limits.QUEUE_RESERVATION_MS_MAX
 
 
 def queue(node: Node, lock: str = "db") -> list[str]:

@@ -45,7 +45,7 @@ class ReplicaHarness:
         self.clock.wall += int(milliseconds)
 
     def compose(self, *batches: Batch) -> Entry | None:
-        payload = self.replica.compose([codec.encode_batch(batch) for batch in batches])
+        payload = self.replica.compose_entry([codec.encode_batch(batch) for batch in batches])
         return None if payload is None else codec.decode_entry(payload)
 
     def apply(self, entry: Entry) -> None:

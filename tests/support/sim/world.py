@@ -120,7 +120,9 @@ class World(RequestCarrier):
             replaced(offers, ENTRY_BATCH_BYTES=append // 2),
             replaced(proposals, BATCH_BYTES_MAX=append // 2 - 50),
             replaced(replica, LockTable=ObservedTable),
-            replaced(library.RaftCore, **({"take_ack": _rewind} if self.profile.resends else {})),
+            replaced(
+                library.RaftCore, **({"deliver_ack": _rewind} if self.profile.resends else {})
+            ),
             upgrades.patch_command_levels(is_upgraded=self.profile.is_upgraded),
             self.recording.shortened_intervals(),
             self.audience.small_limits(),

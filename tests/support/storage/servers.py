@@ -6,12 +6,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from gorilla.storage.embedded_programs import (
-    installed,
+    ensure_programs_accessible,
+    find_installed_versions,
+    find_wheel_versions,
     popen_arguments,
-    reachable_programs,
     server_account,
     set_owner,
-    wheel_versions,
 )
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.storage.postgres import reachable_directory
@@ -19,7 +19,7 @@ from tests.support.storage.postgres import reachable_directory
 
 def every_version() -> dict[int, Path]:
     """Return the ``bin`` directory of each PostgreSQL major version on this machine."""
-    return {**wheel_versions(), **installed(server_account(Path("none")))}
+    return {**find_wheel_versions(), **find_installed_versions(server_account(Path("none")))}
 
 
 class Server:
@@ -45,7 +45,9 @@ class Server:
         self._account = server_account(directory / "data")
         self._directory = directory
         set_owner(directory, self._account)
-        self._programs = reachable_programs(programs, directory, self._account, in_use=False)
+        self._programs = ensure_programs_accessible(
+            programs, directory, self._account, in_use=False
+        )
         self._data = directory / "data"
         self._entering = entering
         (self.port,) = free_ports(1)

@@ -261,7 +261,7 @@ class Nemesis:
             process.send_signal(signal.SIGCONT)
 
 
-async def hunt(place: Place, directory: Path, seconds: float, seed: int) -> Observations:
+async def run_stress_test(place: Place, directory: Path, seconds: float, seed: int) -> Observations:
     """Run one stress test on a cluster, and judge it."""
     found = Observations()
     resource = Resource(found)
@@ -289,7 +289,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="gorilla-hunt-") as name:
         directory = Path(name)
         with running_place(directory) as place:
-            found = asyncio.run(hunt(place, directory, chosen.seconds, chosen.seed))
+            found = asyncio.run(run_stress_test(place, directory, chosen.seconds, chosen.seed))
     print(f"seed {chosen.seed}: {found.holds} holds; ends {dict(found.ends)}")
     print(f"faults {dict(found.faults)}; {found.refused} old numbers were refused")
     for line in found.wrong:

@@ -47,7 +47,7 @@ class Observations:
         self.wrong += [f"{kind}: {end}" for end in self.ends[kind] if end.startswith("WRONG")]
 
 
-def hunt(urls: Sequence[str], seconds: float, seed: int) -> Observations:
+def run_stress_test(urls: Sequence[str], seconds: float, seed: int) -> Observations:
     """Run one stress test on a cluster, and judge it."""
     found = Observations()
     with contextlib.ExitStack() as stack:
@@ -94,7 +94,9 @@ def main() -> int:
         tempfile.TemporaryDirectory(prefix="gorilla-interrupts-") as directory,
         running_nodes(Path(directory)) as nodes,
     ):
-        found = hunt([nodes.url(name) for name in nodes.names], chosen.seconds, chosen.seed)
+        found = run_stress_test(
+            [nodes.url(name) for name in nodes.names], chosen.seconds, chosen.seed
+        )
     for kind, ends in found.ends.items():
         print(f"{kind:8} {dict(ends)}")
     print(f"seed {chosen.seed}: {len(found.late)} ran out by themselves: {found.late[:8]}")

@@ -59,9 +59,9 @@ class Blocks:
             others = [
                 one
                 for one, since_s in self._held.items()
-                if not one._is_over and since_s > self._robbed_s
+                if not one._is_lost_or_released and since_s > self._robbed_s
             ]
-            self._ends["WRONG two at once"] += not held._is_over and bool(others)
+            self._ends["WRONG two at once"] += not held._is_lost_or_released and bool(others)
             self._held[held] = asked_s
         try:
             yield

@@ -6,7 +6,7 @@ from gorilla.cli.run.plan import TerminationPlan, TerminationTiming
 LATE_S = 1.0
 
 
-def kill_s(_timing: TerminationTiming, deadline_s: float) -> float:
+def sigkill_time_s(_timing: TerminationTiming, deadline_s: float) -> float:
     return deadline_s + LATE_S
 
 
@@ -15,6 +15,6 @@ def late_kill_s(plan: TerminationPlan) -> float:
 
 
 if __name__ == "__main__":
-    TerminationTiming.kill_s = kill_s
-    TerminationPlan._kill_s = late_kill_s
+    TerminationTiming.sigkill_time_s = sigkill_time_s
+    TerminationPlan._sigkill_time_s = late_kill_s
     main()

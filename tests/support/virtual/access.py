@@ -21,7 +21,7 @@ from gorilla.consensus import identity, restored_state
 from gorilla.consensus.formation import rules
 from gorilla.consensus.identity import OPERATOR_KEY_FILE
 from gorilla.daemon.node.local_operator import sign_credential
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL, FEATURE_LEVEL, FIRST_LEVEL
 from tests.support.domain.builders import acquire, batch, entry
@@ -241,7 +241,9 @@ def restore(cluster: GuardedCluster) -> None:
     table = LockTable()
     table.apply(entry(10, batch((1, acquire(HELD, "job", 600_000)))))
     with replaced(restored_state, DirectoryDisk=lambda _path: cluster.disks["n1"]):
-        restored_state.write_genesis(Path(), "n1", restored(table, 0, 0).freeze().chunks())
+        restored_state.write_genesis(
+            Path(), "n1", build_restored_table(table, 0, 0).freeze().chunks()
+        )
     for name in MEMBERS:
         cluster.start(name)
     cluster.ready(*MEMBERS)

@@ -20,7 +20,7 @@ from gorilla.config.sections import ClusterSection, ConsensusSection
 from gorilla.config.values import Secret
 from gorilla.daemon.node import services
 from gorilla.daemon.node.process import NodeProcess
-from gorilla.logs import NodeLog
+from gorilla.logs import NodeLogContext
 from tests.support.consensus.simdisk import SimDisk
 from tests.support.service.audit import MemoryAudit
 from tests.support.service.history import MemoryHistory
@@ -75,7 +75,9 @@ class VirtualNode(NodeProcess):
     def __init__(
         self, config: ClusterConfig, member: MemberConfig, machine: Machine, sync_s: float
     ) -> None:
-        super().__init__(config, member, machine.clock, NodeLog(member.name, config.log.level))
+        super().__init__(
+            config, member, machine.clock, NodeLogContext(member.name, config.log.level)
+        )
         self.machine = machine
         self.disk = DataDirectory(machine, sync_s)
 

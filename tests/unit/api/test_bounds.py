@@ -53,7 +53,7 @@ async def test_deeply_nested_metadata_stored_by_an_earlier_release_is_listed_in_
 
 
 async def test_access_tokens_are_paginated_only_when_a_limit_is_given(monkeypatch):
-    monkeypatch.setattr(access, "PAGE", 20)
+    monkeypatch.setattr(access, "TOKEN_PAGE_SIZE", 20)
     names = [f"t{number:02}" for number in range(60)]
     async with guarded_api() as api:
         await api.allow("t03-hidden", grant(ALL))

@@ -8,10 +8,10 @@ from msgspec import UNSET, UnsetType
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
-    LOOK,
-    LOOK_AT_LOCK,
-    OPERATE,
-    PUBLIC,
+    LOOK_AT_LOCK_PERMISSION,
+    LOOK_PERMISSION,
+    OPERATE_PERMISSION,
+    PUBLIC_PERMISSION,
     DeclarationError,
     Reader,
     RequiredPermission,
@@ -20,10 +20,10 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.document.openapi import build_openapi_document
-from gorilla.api.run_outcomes import FAILED_FLAG
+from gorilla.api.run_outcomes import FAILED_FLAG_PARAMETER
 from gorilla.domain.access import Right
 from gorilla.wire.bodies import Owner, WireBody
-from gorilla.wire.lock_requests import AskedSeconds
+from gorilla.wire.lock_requests import RequestedSeconds
 from gorilla.wire.problems import InvalidFieldsError
 from tests.support.api.direct import make_request
 
@@ -32,7 +32,7 @@ BREAK = RequiredPermission(Right.BREAK, Scope.LOCK)
 
 class ParkBody(WireBody, frozen=True, kw_only=True):
     owner: Owner
-    how_long: AskedSeconds | UnsetType = UNSET
+    how_long: RequestedSeconds | UnsetType = UNSET
 
 
 class ParkedBody(WireBody, frozen=True, kw_only=True):
@@ -40,13 +40,13 @@ class ParkedBody(WireBody, frozen=True, kw_only=True):
 
 
 class StayBody(WireBody, frozen=True, kw_only=True):
-    how_long: AskedSeconds = 30
+    how_long: RequestedSeconds = 30
 
 
 class Parking(Routes):
     tag = "locks"
 
-    @route("POST", "/park/{resource}", "park", BREAK, query=(FAILED_FLAG,), body=ParkBody)
+    @route("POST", "/park/{resource}", "park", BREAK, query=(FAILED_FLAG_PARAMETER,), body=ParkBody)
     async def park(self, call, resource, failed, owner, how_long_ms=7, key=None) -> ParkedBody:
         """Park a lock.
 
@@ -60,7 +60,7 @@ class Parking(Routes):
 
 
 async def call_park_route(resource, query, body, key=None):
-    [declared] = Parking().bound()
+    [declared] = Parking().bound_routes()
     path = f"/park/{resource}"
     answer = await Call(
         make_request("POST", path, body, key), declared, path, (resource,), query
@@ -88,7 +88,7 @@ async def test_all_validation_errors_are_reported_at_once_in_argument_order():
 
 
 def test_the_openapi_document_and_auditing_are_derived_from_the_route_declaration():
-    [declared] = Parking.declared()
+    [declared] = Parking.declared_routes()
 
     shown = build_openapi_document([declared], "1")["paths"]["/park/{resource}"]["post"]
 
@@ -109,15 +109,15 @@ def test_a_call_without_a_declared_right_can_not_be_registered():
 @pytest.mark.parametrize(
     ("method", "path", "permission", "more", "fault"),
     [
-        ("POST", "/x", PUBLIC, {}, "needs a right"),
-        ("GET", "/x", LOOK_AT_LOCK, {}, "lock in its path"),
+        ("POST", "/x", PUBLIC_PERMISSION, {}, "needs a right"),
+        ("GET", "/x", LOOK_AT_LOCK_PERMISSION, {}, "lock in its path"),
         ("POST", "/x/{resource}", RequiredPermission(Right.BREAK), {}, "right to any other lock"),
-        ("GET", "/x/{resource}", LOOK, {}, "right to any other lock"),
-        ("POST", "/x", OPERATE, {"in_batch": True}, "can't be in a batch"),
-        ("GET", "/x/{colour}", LOOK, {}, "unknown parameters"),
-        ("GET", "/x", LOOK, {"query": (FAILED_FLAG,)}, "does not read"),
-        ("POST", "/x", LOOK, {"body": ParkBody}, "does not read"),
-        ("POST", "/x", LOOK, {"body": ParkedBody}, "has no rule"),
+        ("GET", "/x/{resource}", LOOK_PERMISSION, {}, "right to any other lock"),
+        ("POST", "/x", OPERATE_PERMISSION, {"in_batch": True}, "can't be in a batch"),
+        ("GET", "/x/{colour}", LOOK_PERMISSION, {}, "unknown parameters"),
+        ("GET", "/x", LOOK_PERMISSION, {"query": (FAILED_FLAG_PARAMETER,)}, "does not read"),
+        ("POST", "/x", LOOK_PERMISSION, {"body": ParkBody}, "does not read"),
+        ("POST", "/x", LOOK_PERMISSION, {"body": ParkedBody}, "has no rule"),
     ],
 )
 def test_an_inconsistent_declaration_is_rejected(method, path, permission, more, fault):
@@ -132,9 +132,9 @@ def test_a_handler_argument_without_a_declaration_or_a_reader_is_rejected():
     async def read(self, call, colour: Annotated[str, Reader(empty_handler)]) -> None:
         pass
 
-    route("GET", "/x", "x", LOOK)(read)
+    route("GET", "/x", "x", LOOK_PERMISSION)(read)
     with pytest.raises(DeclarationError, match="colour is not declared"):
-        route("GET", "/x", "x", LOOK)(plain)
+        route("GET", "/x", "x", LOOK_PERMISSION)(plain)
 
 
 def test_a_default_that_would_be_ignored_is_refused():
@@ -145,6 +145,6 @@ def test_a_default_that_would_be_ignored_is_refused():
         pass
 
     with pytest.raises(DeclarationError, match="default of failed belongs in its Parameter"):
-        route("GET", "/x", "x", LOOK, query=(FAILED_FLAG,))(fail)
+        route("GET", "/x", "x", LOOK_PERMISSION, query=(FAILED_FLAG_PARAMETER,))(fail)
     with pytest.raises(DeclarationError, match="default of how_long belongs at the handler"):
-        route("POST", "/x", "x", OPERATE, body=StayBody)(stay)
+        route("POST", "/x", "x", OPERATE_PERMISSION, body=StayBody)(stay)

@@ -61,7 +61,7 @@ def test_a_module_without_its_source_file_has_no_descriptions(tmp_path, monkeypa
 
 
 def test_a_field_description_overrides_that_of_its_type_in_the_document():
-    document = build_openapi_document(LockRoutes.declared(), "1.2.3")
+    document = build_openapi_document(LockRoutes.declared_routes(), "1.2.3")
 
     properties = document["components"]["schemas"]["LockBody"]["properties"]
     assert properties["limit"]["description"].endswith("only if above 1.")

@@ -171,7 +171,7 @@ async def test_a_reader_backpressured_for_too_long_is_disconnected_and_counted()
 
     assert slow.why is StreamEndReason.SLOW
     assert watched.feed.counts.ended[StreamEndReason.SLOW] == 1
-    assert (watched.feed.watching, other.why, other.numbers) == (1, None, [1])
+    assert (watched.feed.watcher_count, other.why, other.numbers) == (1, None, [1])
 
 
 @on_virtual_time
@@ -278,7 +278,7 @@ async def test_streams_survive_a_short_failover_and_are_closed_after_a_long_one(
     await asyncio.sleep(6)
 
     assert stream.why is StreamEndReason.STOPPED
-    assert watched.feed.watching == 0
+    assert watched.feed.watcher_count == 0
 
 
 @on_virtual_time

@@ -5,7 +5,11 @@ import asyncio
 from gorilla.api.app import Api
 from gorilla.domain.weights import estimate_weight
 from gorilla.service.errors import OverloadedError
-from gorilla.service.replication.heavy_requests import IN_FLIGHT_WEIGHT_MAX, PAUSE_S, HeavyRequests
+from gorilla.service.replication.heavy_requests import (
+    IN_FLIGHT_WEIGHT_MAX,
+    THROTTLE_PAUSE_S,
+    HeavyRequestThrottle,
+)
 from gorilla.service.replication.proposals import ProposalLimits
 from tests.support.api.direct import make_request
 from tests.support.api.server import dependencies
@@ -76,7 +80,7 @@ async def test_queued_heavy_request_may_outlast_the_deadline_at_the_cost_of_its_
 
 @on_virtual_time
 async def test_requests_whose_callers_disconnected_do_not_delay_the_next_request():
-    queue, loop = HeavyRequests(dependencies(Node()).commands), asyncio.get_running_loop()
+    queue, loop = HeavyRequestThrottle(dependencies(Node()).commands), asyncio.get_running_loop()
     hung_up = loop.create_future()
     admissions = (queue.admit(IN_FLIGHT_WEIGHT_MAX, 0, lambda: hung_up) for _ in range(100))
     abandoned = asyncio.gather(*admissions, return_exceptions=True)
@@ -86,5 +90,5 @@ async def test_requests_whose_callers_disconnected_do_not_delay_the_next_request
 
     await queue.admit(LOCKS, 0, loop.create_future)
 
-    assert loop.time() - began_s < 2 * PAUSE_S
+    assert loop.time() - began_s < 2 * THROTTLE_PAUSE_S
     assert [type(result) for result in (await abandoned)[1:]] == [OverloadedError] * 99

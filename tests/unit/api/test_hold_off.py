@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from gorilla.domain.commands import EndHoldOff, KeepSession
+from gorilla.domain.commands import EndHoldOff, KeepSessionAlive
 from gorilla.domain.outcomes import SessionNotFound
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 from tests.support.api.direct import ask, request_json
 from tests.support.domain.builders import raised, reloaded
 from tests.support.service.node import Node, on_virtual_time
@@ -31,7 +31,7 @@ async def test_the_overview_reports_abnormal_ends_only_since_the_restore():
 @on_virtual_time
 async def test_status_explanation_refusal_and_findings_say_when_the_hold_off_ends(level):
     node = restore(Node(table=raised(level)))
-    ends_at = timestamp(node.clock.wall_ms() + 300_000)
+    ends_at = format_timestamp(node.clock.wall_ms() + 300_000)
     await asyncio.sleep(100)
 
     refused = await ask(node, "POST", "locks/free", **BERT)
@@ -123,7 +123,7 @@ async def test_a_restored_sessions_keepalive_is_refused_after_the_hold_off_is_en
     node = restore(lost, outage_s=10)
     await asyncio.sleep(1)
 
-    commands = (EndHoldOff(), KeepSession(session))
+    commands = (EndHoldOff(), KeepSessionAlive(session))
     _, kept = await asyncio.gather(*(node.commands.submit(one, None) for one in commands))
 
     assert kept == SessionNotFound()

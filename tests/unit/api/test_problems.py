@@ -11,20 +11,20 @@ from gorilla.domain import limits
 from gorilla.domain.access import Right
 from gorilla.domain.events import Link
 from gorilla.domain.outcomes import (
-    Clash,
-    Cooling,
+    CoolingDown,
     Deadlock,
     Done,
     Full,
     Held,
     KeyConflict,
     Mismatch,
+    MismatchKind,
     NotFound,
     NotHolder,
     PolicyRefused,
+    PolicyRule,
     Recovering,
     Reserved,
-    Rule,
     SessionNotFound,
     TimedOut,
     TtlTooShort,
@@ -51,11 +51,11 @@ REFUSALS: list[tuple[msgspec.Struct, Code]] = [
     (Full("idempotency_keys_max"), Code.QUOTA_EXCEEDED),
     (Recovering(2_500), Code.RECOVERING),
     (DEADLOCK, Code.DEADLOCK),
-    *((Mismatch("a", why, 0), Code.MODE_CONFLICT) for why in Clash),
-    *((Mismatch("a", why, 7), Code.MODE_CONFLICT) for why in Clash),
-    (PolicyRefused("a/", Rule.OWNERS), Code.FORBIDDEN),
-    (PolicyRefused("a/", Rule.HOLDERS, 3), Code.POLICY_REFUSED),
-    (Cooling("a", 2_500), Code.COOLING_DOWN),
+    *((Mismatch("a", why, 0), Code.MODE_CONFLICT) for why in MismatchKind),
+    *((Mismatch("a", why, 7), Code.MODE_CONFLICT) for why in MismatchKind),
+    (PolicyRefused("a/", PolicyRule.OWNERS), Code.FORBIDDEN),
+    (PolicyRefused("a/", PolicyRule.HOLDERS, 3), Code.POLICY_REFUSED),
+    (CoolingDown("a", 2_500), Code.COOLING_DOWN),
     (SessionNotFound(), Code.SESSION_NOT_FOUND),
     (KeyConflict(), Code.IDEMPOTENCY_CONFLICT),
     (TimedOut(2_500), Code.WAIT_TIMEOUT),
@@ -91,18 +91,18 @@ def test_a_deadlock_problem_describes_the_cycle():
 
 
 def test_a_conflict_says_how_the_lock_is_held_and_the_remedy():
-    shared = refusal_problem(Mismatch("a", Clash.SLOTS, 0))
-    counted = refusal_problem(Mismatch("a", Clash.SLOTS, 7))
+    shared = refusal_problem(Mismatch("a", MismatchKind.SLOTS, 0))
+    counted = refusal_problem(Mismatch("a", MismatchKind.SLOTS, 7))
 
     assert "mode shared" in str(shared)
     assert "a limit of 7" in str(counted)
-    assert "release it first" in str(refusal_problem(Mismatch("a", Clash.UPGRADE, 0)))
+    assert "release it first" in str(refusal_problem(Mismatch("a", MismatchKind.UPGRADE, 0)))
     conflict = msgspec.to_builtins(counted.extra["conflict"])
     assert conflict == {"resource": "a", "why": "slots", "mode": "exclusive", "limit": 7}
 
 
 def test_a_policy_refusal_names_the_rule_by_its_api_field():
-    problem = refusal_problem(PolicyRefused("a/", Rule.HOLDERS, limits.SLOTS_MAX))
+    problem = refusal_problem(PolicyRefused("a/", PolicyRule.HOLDERS, limits.SLOTS_MAX))
 
     assert msgspec.to_builtins(problem.extra["policy"]) == {
         "prefix": "a/",

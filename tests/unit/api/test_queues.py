@@ -7,7 +7,12 @@ import pytest
 
 from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessMode
-from gorilla.wire.outer_holds import CHARS_MAX, HEADER, format_outer_holds, parse_outer_holds
+from gorilla.wire.outer_holds import (
+    HEADER_CHARS_MAX,
+    OUTER_HOLDS_HEADER,
+    format_outer_holds,
+    parse_outer_holds,
+)
 from tests.support.api.access import GuardedApi, grant, guarded_api
 from tests.support.api.history import build_history
 from tests.support.api.server import until
@@ -25,7 +30,7 @@ async def wait_inside_outer_hold(api: GuardedApi, who: str, outer: dict, lock: s
     named = format_outer_holds([(outer["resource"], outer["fencingToken"], outer["createdAt"])])
     body = {"owner": f"in-{lock}", "timeout": 30, "wait": 0.01, "keepPlace": 5, **fields}
     path = f"/api/v1/locks/{lock}"
-    return (await api.ask(who, "POST", path, json=body, headers={HEADER: named})).json
+    return (await api.ask(who, "POST", path, json=body, headers={OUTER_HOLDS_HEADER: named})).json
 
 
 async def test_an_any_lock_waiter_gets_the_first_free_lock_and_no_failed_wait_is_recorded():
@@ -118,9 +123,11 @@ async def test_an_explanation_hides_invisible_locks_reached_through_outer_holds(
 )
 async def test_a_malformed_outer_holds_header_is_rejected(value):
     async with guarded_api() as api:
-        answer = await acquire_any(api, "root", "a", "b", wait=1, headers={HEADER: value})
+        answer = await acquire_any(
+            api, "root", "a", "b", wait=1, headers={OUTER_HOLDS_HEADER: value}
+        )
 
-    assert [one["field"] for one in answer.json["errors"]] == [HEADER]
+    assert [one["field"] for one in answer.json["errors"]] == [OUTER_HOLDS_HEADER]
 
 
 def test_the_outer_holds_header_escapes_names_and_drops_the_outermost_to_fit():
@@ -128,7 +135,7 @@ def test_the_outer_holds_header_escapes_names_and_drops_the_outermost_to_fit():
 
     value = format_outer_holds([(name, number, at) for number in range(1, 100)])
 
-    assert CHARS_MAX * 0.9 < len(value) <= CHARS_MAX
+    assert HEADER_CHARS_MAX * 0.9 < len(value) <= HEADER_CHARS_MAX
     assert parse_outer_holds(value)[-1] == (name, 99, 100)
 
 

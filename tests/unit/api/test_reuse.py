@@ -10,9 +10,9 @@ from gorilla.client.calls import Call
 from gorilla.domain.access import Right
 from gorilla.domain.commands import Acquire, PolicyV3, SetPolicyV3
 from gorilla.domain.outcomes import Granted, Held
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
-from gorilla.domain.versions import REUSE_LEVEL
+from gorilla.domain.versions import OWNER_INSTANCES_LEVEL
 from tests.support.api.access import grant, guarded_api
 from tests.support.client.memory import MemoryIo
 from tests.support.domain.builders import Caller, raised, reloaded
@@ -174,7 +174,7 @@ async def test_a_policy_that_disables_reuse_overrides_the_request(kind):
 def test_the_lock_table_enforces_a_no_reuse_policy_for_a_lagging_node():
     table = raised()
     Caller(table).ask(1, SetPolicyV3(PolicyV3("db", reuse=False)))
-    caller = Caller(restored(reloaded(table), fencing_floor=0, hold_ms=0))
+    caller = Caller(build_restored_table(reloaded(table), fencing_floor=0, hold_ms=0))
 
     outcomes = [caller.ask(2, Acquire("db", "job", 60_000, secret)) for secret in "ab"]
 
@@ -183,7 +183,7 @@ def test_the_lock_table_enforces_a_no_reuse_policy_for_a_lagging_node():
 
 @on_virtual_time
 async def test_reuse_false_is_refused_and_never_ignored_until_the_upgrade_is_finalised():
-    api = Api(raised(REUSE_LEVEL - 1))
+    api = Api(raised(OWNER_INSTANCES_LEVEL - 1))
 
     refused = [
         await api.acquire(reuse=False),

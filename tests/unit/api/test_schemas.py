@@ -14,10 +14,16 @@ from gorilla.api.app import Api
 from gorilla.api.document.openapi import build_openapi_document
 from gorilla.api.document.schemas import INT32_MAX, simplify_schema
 from gorilla.service.membership import MembershipService
-from gorilla.wire.bodies import LockBody, Mode, Seconds
+from gorilla.wire.bodies import LockBody, LockMode, Seconds
 from gorilla.wire.cluster import MemberBody, ReadyBody
 from gorilla.wire.history import HistoryBody
-from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody, AskedSeconds, ExtendBody, Wait
+from gorilla.wire.lock_requests import (
+    AcquireAllBody,
+    AcquireBody,
+    ExtendBody,
+    RequestedSeconds,
+    WaitSeconds,
+)
 from gorilla.wire.problem_body import ProblemBody
 from tests.support.api.server import dependencies
 from tests.support.selection import examples
@@ -69,7 +75,15 @@ def walk_schemas(schema: Any, where: str = "") -> Iterator[tuple[str, Schema]]:
 @given(value=VALUES)
 @settings(max_examples=examples(500))
 def test_a_simplified_schema_accepts_the_same_values_as_the_original(value: object):
-    for shape in (AskedSeconds, Wait, Seconds, Mode, Mode | None, tuple[Mode, ...], ReadyBody):
+    for shape in (
+        RequestedSeconds,
+        WaitSeconds,
+        Seconds,
+        LockMode,
+        LockMode | None,
+        tuple[LockMode, ...],
+        ReadyBody,
+    ):
         (schema,), named = msgspec.json.schema_components([shape], ref_template="#/$defs/{name}")
         before = {**schema, "$defs": named}
         after = {

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gorilla.api.shared_responses import PAUSE_FACTOR, SharedResponses
+from gorilla.api.shared_responses import RECOMPUTE_PAUSE_FACTOR, SharedResponses
 from tests.support.service.node import on_virtual_time
 
 
@@ -34,7 +34,7 @@ async def test_requests_during_the_cooldown_share_one_computed_response():
     waited_s = loop.time() - began_s
 
     assert (first, set(others), maker.made) == (b"1", {b"2"}, 2)
-    assert waited_s == pytest.approx((PAUSE_FACTOR + 1) * maker.takes_s)
+    assert waited_s == pytest.approx((RECOMPUTE_PAUSE_FACTOR + 1) * maker.takes_s)
 
 
 @on_virtual_time

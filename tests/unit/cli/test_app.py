@@ -9,9 +9,9 @@ from pathlib import Path
 import click
 import pytest
 
-from gorilla.cli.app import NOUNS, root
+from gorilla.cli.app import TOP_LEVEL_COMMANDS, root
 from gorilla.cli.failures import Exit
-from gorilla.cli.options import GLOBAL_OPTIONS, Noun, Verb
+from gorilla.cli.options import GLOBAL_OPTIONS, CommandGroup, LeafCommand
 from tests.support.cli.commands import COMMANDS, VERBS
 from tests.support.cli.invoking import DEAD, PROGRAM, Terminal, at_terminal, clean, gorilla, process
 from tools.docs import command_line
@@ -28,7 +28,7 @@ def test_global_options_work_before_or_after_the_command_and_the_last_wins(tmp_p
 
 @pytest.mark.parametrize(("command", "context"), VERBS)
 def test_every_command_has_help_with_an_example_that_can_be_run(command, context):
-    assert isinstance(command, Verb)
+    assert isinstance(command, LeafCommand)
     assert command.help, "say what it does"
     assert command.examples, "show it"
     assert all(option.help for option in command.params if isinstance(option, click.Option))
@@ -73,10 +73,10 @@ def test_help_fits_eighty_columns_and_shows_the_examples(command, context):
 
 
 def test_every_top_level_command_loads_and_has_a_summary():
-    for name, place in NOUNS.items():
+    for name, place in TOP_LEVEL_COMMANDS.items():
         found = root.get_command(click.Context(root), name)
 
-        assert isinstance(found, Noun | Verb), name
+        assert isinstance(found, CommandGroup | LeafCommand), name
         assert place.text.endswith("."), name
 
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 from msgspec import UNSET
 
-from gorilla.cli.horizon import horizon_warning
+from gorilla.cli.horizon import format_incompleteness_warning
 
 SINCE = "2026-05-04T03:12:00"
 
@@ -16,13 +16,15 @@ def at(second, microsecond=0):
 
 @pytest.mark.parametrize("begins", [None, at(0), at(0, 999_000)])
 def test_a_query_that_may_reach_into_pruned_history_gets_a_warning(begins):
-    assert "Before 2026-05-04 03:12:00 UTC" in horizon_warning("the history", SINCE, begins)
+    assert "Before 2026-05-04 03:12:00 UTC" in format_incompleteness_warning(
+        "the history", SINCE, begins
+    )
 
 
 def test_a_query_after_the_pruning_horizon_gets_no_warning():
-    assert horizon_warning("the history", SINCE, at(1)) == ""
-    assert horizon_warning("the history", None, None) == ""
+    assert format_incompleteness_warning("the history", SINCE, at(1)) == ""
+    assert format_incompleteness_warning("the history", None, None) == ""
 
 
 def test_history_is_not_assumed_complete_if_the_node_reports_no_pruning_horizon():
-    assert "may have been deleted" in horizon_warning("the history", UNSET, at(1))
+    assert "may have been deleted" in format_incompleteness_warning("the history", UNSET, at(1))

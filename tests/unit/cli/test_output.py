@@ -13,7 +13,7 @@ import yaml
 from gorilla.cli.failures import CommandError, Exit, OutputClosed
 from gorilla.cli.terminal.live import LiveDisplay
 from gorilla.cli.terminal.output import ROWS_PER_CHUNK, Output
-from gorilla.cli.terminal.tables import Column, Facts, Table
+from gorilla.cli.terminal.tables import Column, NameValueList, Table
 from gorilla.wire.cluster import HealthBody
 from tests.support.cli.invoking import PROGRAM, clean, process
 
@@ -47,8 +47,8 @@ def test_json_and_yaml_output_is_never_truncated():
     as_json, out, _ = outputs("json", tty=True)
     as_yaml, other, _ = outputs("yaml", tty=True)
 
-    as_json.show(DATA, Facts([("name", "a")]))
-    as_yaml.show(DATA, Facts([("name", "a")]))
+    as_json.show(DATA, NameValueList([("name", "a")]))
+    as_yaml.show(DATA, NameValueList([("name", "a")]))
 
     expected = {**DATA, "raw": {"status": "ok"}}
     assert json.loads(out.text) == expected
@@ -59,7 +59,7 @@ def test_json_and_yaml_output_is_never_truncated():
 def test_a_number_is_shown_as_it_was_typed(form):
     output, out, _ = outputs(form)
 
-    output.show({"metadata": msgspec.Raw(b'[4.10, {"v": -1.50}]')}, Facts([]))
+    output.show({"metadata": msgspec.Raw(b'[4.10, {"v": -1.50}]')}, NameValueList([]))
 
     assert "4.10" in out.text
     assert "-1.50" in out.text
@@ -69,7 +69,7 @@ def test_a_number_is_shown_as_it_was_typed(form):
 def test_number_in_exponent_notation_keeps_its_value_in_yaml():
     output, out, _ = outputs("yaml")
 
-    output.show({"a": msgspec.Raw(b"1E5"), "b": 0.5}, Facts([]))
+    output.show({"a": msgspec.Raw(b"1E5"), "b": 0.5}, NameValueList([]))
 
     assert yaml.safe_load(out.text) == {"a": 100_000.0, "b": 0.5}
 
@@ -77,7 +77,7 @@ def test_number_in_exponent_notation_keeps_its_value_in_yaml():
 def test_name_value_pair_is_not_wrapped_in_a_pipe():
     output, out, _ = outputs()
 
-    output.show(DATA, Facts([("name", "x" * 300)]))
+    output.show(DATA, NameValueList([("name", "x" * 300)]))
 
     assert out.text == f"name  {'x' * 300}\n"
 
@@ -85,7 +85,7 @@ def test_name_value_pair_is_not_wrapped_in_a_pipe():
 def test_table_output_separates_views_by_a_blank_line():
     output, out, _ = outputs()
 
-    output.show(DATA, Facts([("name", "a")]), Table([Column("B")], [[1]]))
+    output.show(DATA, NameValueList([("name", "a")]), Table([Column("B")], [[1]]))
 
     assert out.text == "name  a\n\nB\n1\n"
 
@@ -132,8 +132,8 @@ def test_messages_go_to_stderr_and_remarks_only_to_a_terminal():
 
     output.say("said")
     output.warn("careful")
-    output.remark("by the way")
-    at_terminal.remark("by the way")
+    output.say_on_terminal("by the way")
+    at_terminal.say_on_terminal("by the way")
 
     assert (out.text, err.text) == ("", "said\ngorilla: warning: careful\n")
     assert "by the way" in screen.text

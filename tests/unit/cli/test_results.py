@@ -117,10 +117,13 @@ def test_client_does_not_repeat_the_warning_about_a_suspicious_value(slip, caplo
     assert caplog.messages == []
 
 
-def parse_once_options(*, is_keyed=False, **given):
+def parse_once_options(*, has_idempotency_key=False, **given):
     names = ("schedule", "once_for", "once_per", "time_zone", "grace", "started_at")
     return pop_once_options(
-        dict.fromkeys(names) | given, is_exclusive=True, is_any=False, is_keyed=is_keyed
+        dict.fromkeys(names) | given,
+        is_exclusive=True,
+        is_any=False,
+        has_idempotency_key=has_idempotency_key,
     )
 
 
@@ -138,13 +141,13 @@ def test_the_start_time_defaults_to_now_unless_an_idempotency_key_is_given(kind)
     before, once, after = datetime.now(UTC), parse_once_options(**kind), datetime.now(UTC)
 
     assert before <= once["started_at"] <= after
-    assert parse_once_options(**kind, is_keyed=True) == kind
+    assert parse_once_options(**kind, has_idempotency_key=True) == kind
 
 
 def test_checkpoint_save_returns_the_wrappers_result_and_fails_after_the_run():
     saved = []
 
-    def save_one(resource, value):
+    def save_checkpoint(resource, value):
         if resource == "lost":
             raise LockLost(resource, 7, LossReason.NOT_FOUND)
         saved.append((resource, bytes(value)))
@@ -153,7 +156,7 @@ def test_checkpoint_save_returns_the_wrappers_result_and_fails_after_the_run():
         around = variable | {"GORILLA_LOCK_RESOURCE": "a"}
         return gorilla("checkpoint", "save", value, *more, text='\ufeff{"b": 1.50}\r\n', **around)
 
-    with checkpoint_socket.serve_saves(["a", "lost"], save_one) as variable:
+    with checkpoint_socket.serve_checkpoint_saves(["a", "lost"], save_checkpoint) as variable:
         codes = [save(value).code for value in ("007", "null", "-")]
         lost, released = save("1", "--lock", "lost"), save("1", "--release")
     late = save("2")
@@ -164,7 +167,7 @@ def test_checkpoint_save_returns_the_wrappers_result_and_fails_after_the_run():
 
 def save_under_a_run(*arguments):
     saved = []
-    with checkpoint_socket.serve_saves(
+    with checkpoint_socket.serve_checkpoint_saves(
         ["a"], lambda _, value: saved.append(bytes(value).decode())
     ) as variable:
         ran = gorilla("checkpoint", "save", *arguments, GORILLA_LOCK_RESOURCE="a", **variable)
@@ -203,7 +206,7 @@ def test_exit_code_0_under_a_run_means_that_the_exact_value_was_saved(arguments,
 
 
 def test_a_process_that_the_wrapper_does_not_trust_is_refused(monkeypatch):
-    with checkpoint_socket.serve_saves(["a"], print) as variable:
+    with checkpoint_socket.serve_checkpoint_saves(["a"], print) as variable:
         address = json.loads(variable[checkpoint_socket.SOCKETS_VARIABLE])["a"]
         # The kernel's report for an untrusted peer: not a descendant, and another user.
         monkeypatch.setattr("socket.socket.getsockopt", lambda *_: struct.pack("iII", 1, 4711, 0))
@@ -217,7 +220,7 @@ def test_checkpoint_save_needs_the_secret_besides_the_socket_name(monkeypatch):
     monkeypatch.setattr(socket.socket, "bind", lambda one, to: (names.append(to), bind(one, to)))
 
     with (
-        checkpoint_socket.serve_saves(["a"], lambda *save: saved.append(save)),
+        checkpoint_socket.serve_checkpoint_saves(["a"], lambda *save: saved.append(save)),
         socket.socket(socket.AF_UNIX) as neighbour,  # like a container with this network and user
     ):
         neighbour.connect(*names)
@@ -234,7 +237,7 @@ def test_nested_run_without_a_socket_never_saves_a_checkpoint_to_the_outer_run(m
     monkeypatch.setenv(checkpoint_socket.SOCKETS_VARIABLE, '{"a": "@outer", "b": "@outer"}')
     monkeypatch.setattr("socket.socket", forbidden)
 
-    with checkpoint_socket.serve_saves(["a"], print) as variable:
+    with checkpoint_socket.serve_checkpoint_saves(["a"], print) as variable:
         found = json.loads(variable[checkpoint_socket.SOCKETS_VARIABLE])
 
     assert found["b"] == "@outer"

@@ -6,7 +6,7 @@ from wcwidth import wcswidth
 
 from gorilla.cli.terminal.tables import (
     Column,
-    Facts,
+    NameValueList,
     Styled,
     Table,
     colorize,
@@ -81,7 +81,7 @@ def test_double_width_characters_take_two_cells():
 
 
 def test_name_value_pairs_without_a_value_are_omitted():
-    facts = Facts([("owner", "a"), ("reason", None), ("token", "x" * 10)])
+    facts = NameValueList([("owner", "a"), ("reason", None), ("token", "x" * 10)])
 
     assert render_view(facts, 12) == ["owner  a", "token  xxxxx", "       xxxxx"]
 

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, strategies as st
 
 from gorilla.cli.terminal.instants import format_instant, parse_moment
-from gorilla.cli.terminal.times import seconds_between, wire_time
-from gorilla.text.quantities import duration
-from gorilla.values.lengths import seconds_of
+from gorilla.cli.terminal.times import format_api_timestamp, seconds_between
+from gorilla.text.quantities import format_duration
+from gorilla.values.lengths import parse_duration_s
 from gorilla.wire.history import parse_timestamp_ms as wire_instant_of
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -17,7 +17,9 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @given(st.datetimes(datetime(1000, 1, 1), datetime(9999, 12, 31), timezones=st.just(UTC)))  # noqa: DTZ001 - the zone is given beside
 def test_api_parses_a_formatted_time_to_the_same_millisecond(moment):
-    assert wire_instant_of(wire_time(moment)) == (moment - EPOCH) // timedelta(milliseconds=1)
+    assert wire_instant_of(format_api_timestamp(moment)) == (moment - EPOCH) // timedelta(
+        milliseconds=1
+    )
 
 
 @pytest.mark.parametrize(
@@ -36,12 +38,12 @@ def test_api_parses_a_formatted_time_to_the_same_millisecond(moment):
     ],
 )
 def test_duration_is_formatted_with_at_most_two_units(seconds, said):
-    assert duration(seconds) == said
+    assert format_duration(seconds) == said
 
 
 @given(st.floats(0, 10**9))
 def test_formatted_duration_can_be_parsed_again(seconds):
-    assert duration(seconds_of(duration(seconds))) == duration(seconds)
+    assert format_duration(parse_duration_s(format_duration(seconds))) == format_duration(seconds)
 
 
 @pytest.fixture

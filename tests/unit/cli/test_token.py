@@ -5,7 +5,7 @@ import shlex
 from msgspec import UNSET
 
 from gorilla.cli.token import parse_grant_options
-from gorilla.cli.token_audit import PREFIXES_MAX, group_by_caller, merge_records
+from gorilla.cli.token_audit import SUGGESTED_PREFIXES_MAX, group_by_caller, merge_records
 from gorilla.service.audit.records import sanitise_text
 from gorilla.wire.audit import AuditRecordBody
 
@@ -38,8 +38,8 @@ def test_suggested_command_uses_one_prefix_for_locks_in_the_same_directory():
 
 
 def test_suggested_command_shortens_or_omits_the_prefix_for_too_many_directories():
-    deep = [record(f"a/{n}/x") for n in range(PREFIXES_MAX + 1)]
-    many = [record(f"lock-{n}") for n in range(PREFIXES_MAX + 1)]
+    deep = [record(f"a/{n}/x") for n in range(SUGGESTED_PREFIXES_MAX + 1)]
+    many = [record(f"lock-{n}") for n in range(SUGGESTED_PREFIXES_MAX + 1)]
 
     assert command(*deep) == ["--may", "lock:a/"]
     assert command(*many) == ["--may", "lock"]

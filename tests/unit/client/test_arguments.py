@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from gorilla.client import AsyncClient, Client, LockHeld, WaitTimeout
-from gorilla.client.calls.options import tidy_reason
+from gorilla.client.calls.options import normalise_reason
 from tests.support.client.memory import MemoryClient, client, holders
 from tests.support.service.node import on_virtual_time
 
@@ -99,7 +99,7 @@ async def test_an_owner_may_be_a_uuid():
 @on_virtual_time
 async def test_any_reason_is_normalised_instead_of_refused(given, sent):
     async with client().lock("db", timeout=30, reason=given) as held:
-        assert ((await held.status()).reason or None) == tidy_reason(given) == sent
+        assert ((await held.status()).reason or None) == normalise_reason(given) == sent
 
 
 @on_virtual_time

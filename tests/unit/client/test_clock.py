@@ -10,10 +10,10 @@ from hypothesis import given, strategies as st
 
 from gorilla.client.core import clock
 from gorilla.client.core.clock import (
-    COMPARE_EVERY_S,
-    SLEW_SHARE_MAX,
+    CLOCK_COMPARISON_INTERVAL_S,
+    CLOCK_SLEW_FRACTION_MAX,
     LeaseClock,
-    pause_s,
+    compensate_sleep_s,
     platform_clocks,
 )
 
@@ -59,7 +59,7 @@ def test_lease_clock_advances_at_least_as_much_as_either_system_clock(steps, loo
             passed = {number: after[number] - before[number] for number in LINUX}
             asleep_s = passed[LINUX.awake_and_asleep] - passed[LINUX.slewed]
             least_s = asleep_s + max(passed[LINUX.slewed], passed[LINUX.steady])
-            assert last_s - first_s >= least_s - 2 * COMPARE_EVERY_S
+            assert last_s - first_s >= least_s - 2 * CLOCK_COMPARISON_INTERVAL_S
 
 
 @pytest.mark.parametrize("slewed", [0.9, 1.1])
@@ -108,18 +108,18 @@ def test_deadline_passed_between_processes_is_never_extended_by_clock_conversion
     read_s = reader.own(written) - reader.now_s()
 
     gone_s = max(sum(one for one, _ in passed), sum(other for _, other in passed))
-    assert read_s == pytest.approx(left_s - gone_s, abs=3 * COMPARE_EVERY_S)
+    assert read_s == pytest.approx(left_s - gone_s, abs=3 * CLOCK_COMPARISON_INTERVAL_S)
     for seconds, slewed, steady, _ in after:
         machine.advance(seconds, slewed, steady)
-    assert reader.own(written) <= reader.now_s() + read_s + COMPARE_EVERY_S
+    assert reader.own(written) <= reader.now_s() + read_s + CLOCK_COMPARISON_INTERVAL_S
 
 
 def test_sleep_on_a_slow_clock_still_ends_before_the_deadline():
     slowest = 0.9
     for left_s in (0.011, 0.5, 20.0, 86_400.0):
-        assert pause_s(left_s) / slowest < left_s
-    assert pause_s(0.005) == 0.005
-    assert 1 - slowest < SLEW_SHARE_MAX
+        assert compensate_sleep_s(left_s) / slowest < left_s
+    assert compensate_sleep_s(0.005) == 0.005
+    assert 1 - slowest < CLOCK_SLEW_FRACTION_MAX
 
 
 def test_each_platform_uses_a_clock_that_counts_suspend_time_if_it_has_one():

@@ -8,8 +8,8 @@ from msgspec import Raw
 
 from gorilla.client import Client, ClientSettings
 from gorilla.client._async.keeper import JOIN_TIMEOUT_S
-from gorilla.client.core.cleanup import CLEANUP_S, UncertainReleases
-from gorilla.client.core.extension import RELEASE_S, Extension, SingleLockKind
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, UncertainReleases
+from gorilla.client.core.extension import RELEASE_TIMEOUT_S, Extension, SingleLockKind
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Endpoints, Requester
@@ -46,7 +46,7 @@ async def test_block_exits_within_the_release_deadline_when_the_cluster_is_silen
     await asyncio.sleep(25)
     may_end.set()
 
-    assert await took_s(block) == pytest.approx(RELEASE_S, abs=0.2)
+    assert await took_s(block) == pytest.approx(RELEASE_TIMEOUT_S, abs=0.2)
     await block
     [said] = [record.message for record in caplog.records]
     assert "could not be released" in said
@@ -85,7 +85,7 @@ async def test_block_with_a_lost_lock_attempts_its_cleanup_only_briefly():
     one.io.fate = lambda _call: Fate.SILENT
     await lost.wait()
 
-    assert await took_s(block) <= CLEANUP_S + 0.1
+    assert await took_s(block) <= CLEANUP_TIMEOUT_S + 0.1
     with pytest.raises(LockLost):
         await block
 

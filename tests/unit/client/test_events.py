@@ -9,8 +9,8 @@ from hypothesis import given, strategies as st
 from gorilla.client._sync.calls import Events
 from gorilla.client.core.events import (
     EVENT_BYTES_MAX,
-    EVENT_STREAM,
-    SILENCE_S,
+    EVENT_STREAM_MEDIA_TYPE,
+    STREAM_IDLE_TIMEOUT_S,
     EventReader,
     EventTooLargeError,
     EventWatch,
@@ -65,7 +65,7 @@ def take(watch: EventWatch, count: int) -> list[StreamBody]:
 
 
 def stream(*chunks: bytes, took_s: float = 0.01) -> Step:
-    return Step(page(200, b"", content_type=EVENT_STREAM), took_s, chunks)
+    return Step(page(200, b"", content_type=EVENT_STREAM_MEDIA_TYPE), took_s, chunks)
 
 
 def last_ids(io: ScriptedIo) -> list[str | None]:
@@ -200,7 +200,7 @@ def test_silent_stream_is_reopened_after_the_silence_timeout():
 
     take(make_watch(io), 2)
 
-    assert io.attempts[1].at_s - io.attempts[0].at_s == pytest.approx(SILENCE_S + 0.01)
+    assert io.attempts[1].at_s - io.attempts[0].at_s == pytest.approx(STREAM_IDLE_TIMEOUT_S + 0.01)
 
 
 def test_outage_raises_unavailable_and_the_next_call_resumes():

@@ -490,7 +490,7 @@ async def test_response_to_another_request_is_not_accepted_as_a_grant_or_extensi
         (locks.acquire("c", mine), locks.acquire("d", mine)),
         (locks.acquire("c", mine), locks.extend("d", "token", 600)),
         (groups.acquire(pair), groups.acquire(AcquireAllBody(resources=("a", "e"), owner="me"))),
-        (sessions.keep(session), sessions.keep("another")),
+        (sessions.send_heartbeat(session), sessions.send_heartbeat("another")),
     ]:
         response = await send("", cached, 1)
         assert response.status == 200

@@ -13,8 +13,8 @@ import pytest
 
 from gorilla.client.calls import Call
 from gorilla.client.core.cleanup import (
-    CLEANUP_S,
-    FENCING_TOKENS_MAX,
+    CLEANUP_TIMEOUT_S,
+    SEEN_FENCING_TOKENS_MAX,
     UNCERTAIN_RELEASES_MAX,
     SeenFencingTokens,
     UncertainReleases,
@@ -46,7 +46,7 @@ async def test_grant_to_a_cancelled_acquire_is_released(wait: float, after_s: fl
     one.io.fate = lambda _call: Fate.SERVED
     await cancel_and_wait(task)
 
-    await asyncio.sleep(CLEANUP_S)
+    await asyncio.sleep(CLEANUP_TIMEOUT_S)
     assert holders(one) == []
     assert tasks() == set()
     assert len({call.key for call in one.io.sent if call.method == "POST"}) == keys
@@ -148,7 +148,7 @@ async def test_group_and_session_of_cancelled_calls_are_released():
     await cancel_and_wait(both)
     await cancel_and_wait(opened)
 
-    await asyncio.sleep(CLEANUP_S)
+    await asyncio.sleep(CLEANUP_TIMEOUT_S)
     assert holders(one, "a") == holders(one, "b") == []
     ended = [call for call in one.io.sent if call.method == "DELETE" and "sessions" in call.path]
     assert len(ended) == 1
@@ -185,7 +185,7 @@ async def test_cancellation_during_the_status_read_after_a_wait_releases_the_gra
 
     await cancel_and_wait(second)
 
-    await asyncio.sleep(CLEANUP_S)
+    await asyncio.sleep(CLEANUP_TIMEOUT_S)
     assert holders(one) == []
 
 
@@ -204,7 +204,7 @@ async def test_cancelled_release_is_completed_by_a_cleanup():
     assert len(holders(one)) == 1
     await cancel_and_wait(releasing)
 
-    await asyncio.sleep(CLEANUP_S)
+    await asyncio.sleep(CLEANUP_TIMEOUT_S)
     assert holders(one) == []
     assert tasks() == set()
     with pytest.raises(LockLost) as after:
@@ -225,7 +225,7 @@ async def test_cleanup_gives_up_quickly_without_a_response(caplog: pytest.LogCap
         await one._registry.cleanup.wait()
 
     assert tasks() == set()
-    assert loop.time() - began_s == pytest.approx(1 + CLEANUP_S, abs=0.1)
+    assert loop.time() - began_s == pytest.approx(1 + CLEANUP_TIMEOUT_S, abs=0.1)
     assert caplog.records == []
 
 
@@ -342,7 +342,7 @@ async def test_cancelled_waiter_does_not_block_the_next_acquire(after_s: float):
     await first.release()
     third = await asyncio.ensure_future(one.lock("db", timeout=60).acquire())
 
-    await asyncio.sleep(CLEANUP_S)
+    await asyncio.sleep(CLEANUP_TIMEOUT_S)
     assert holders(one) == [third.owner]
     await third.release()
     assert tasks() == set()
@@ -426,15 +426,15 @@ async def test_hold_of_another_owner_with_another_limit_still_conflicts():
 
 def test_memory_of_fencing_tokens_and_uncertain_releases_is_bounded():
     numbers, uncertain = SeenFencingTokens(), UncertainReleases()
-    for number in range(1, FENCING_TOKENS_MAX + 101):
+    for number in range(1, SEEN_FENCING_TOKENS_MAX + 101):
         numbers.add(f"lock-{number}", "anna", number)
         uncertain.add([f"s{number}"])
 
-    last = FENCING_TOKENS_MAX + 100
+    last = SEEN_FENCING_TOKENS_MAX + 100
     assert numbers.is_old(f"lock-{last}", "anna", last)
     assert not numbers.is_old(f"lock-{last}", "bert", last)
     assert not numbers.is_old(f"lock-{last}", "anna", last + 1)
     assert not numbers.is_old("lock-1", "anna", 1), "forgotten"
-    assert len(numbers._last) == FENCING_TOKENS_MAX
+    assert len(numbers._last) == SEEN_FENCING_TOKENS_MAX
     assert f"s{last}" in uncertain
     assert len(uncertain._secrets) == UNCERTAIN_RELEASES_MAX

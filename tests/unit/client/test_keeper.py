@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from gorilla.client._sync.keeper import STALL_CHECK_S, ThreadKeeper
+from gorilla.client._sync.keeper import POOL_STALL_CHECK_INTERVAL_S, ThreadKeeper
 from gorilla.client.calls import Call, locks
-from gorilla.client.core.batch import BATCH, Batch, BatchSender
-from gorilla.client.core.cleanup import CLEANUP_S
-from gorilla.client.core.extension import RELEASE_S
+from gorilla.client.core.batch import BATCH_PATH, Batch, BatchSender
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S
+from gorilla.client.core.extension import RELEASE_TIMEOUT_S
 from gorilla.client.core.hold import HoldBase
-from gorilla.client.core.keeper import BATCHES_MAX, SINGLE_CALLS_MAX
+from gorilla.client.core.keeper import BATCHES_IN_FLIGHT_MAX, UNBATCHED_CALLS_IN_FLIGHT_MAX
 from gorilla.client.core.ports import HttpResponse, run_now
 from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.errors import (
@@ -51,7 +51,7 @@ async def acquire_many(one: MemoryClient, count: int = HOLDS, over_s: float = 9.
 
 def sent(one: MemoryClient, what: str) -> int:
     return sum(
-        call.path == BATCH if what == "batch" else call.method == what for call in one.io.sent
+        call.path == BATCH_PATH if what == "batch" else call.method == what for call in one.io.sent
     )
 
 
@@ -95,7 +95,7 @@ async def test_extensions_of_a_lost_batch_are_retried_and_no_lock_is_lost(fate: 
     left = [6]
 
     def sometimes(call: Call[Any]) -> Fate:
-        if call.path == BATCH and left[0]:
+        if call.path == BATCH_PATH and left[0]:
             left[0] -= 1
             return fate
         return Fate.SERVED
@@ -129,7 +129,7 @@ def answer_batches(one: MemoryClient, answer: HttpResponse) -> None:
     send = one.io.send
 
     async def send_others(endpoint: str, call: Call[Any], timeout_s: float) -> HttpResponse:
-        if call.path != BATCH:
+        if call.path != BATCH_PATH:
             return await send(endpoint, call, timeout_s)
         one.io.sent.append(call)
         return answer
@@ -201,7 +201,7 @@ async def test_internal_error_for_one_hold_stops_neither_other_holds_nor_its_on_
 async def test_releasing_a_hold_during_its_batch_does_not_affect_the_other_holds():
     one = client()
     held = await acquire_many(one, over_s=0.0)
-    one.io.fate = lambda call: Fate.SLOW if call.path == BATCH else Fate.SERVED
+    one.io.fate = lambda call: Fate.SLOW if call.path == BATCH_PATH else Fate.SERVED
     while not sent(one, "batch"):
         await asyncio.sleep(0.01)
 
@@ -237,7 +237,7 @@ async def test_holds_that_exceed_one_batch_are_all_extended_and_released_on_clos
 
     await one.close()
 
-    assert [call.path for call in one.io.sent] == [BATCH] * 4
+    assert [call.path for call in one.io.sent] == [BATCH_PATH] * 4
     assert not any(holders(one, lock.resource) for lock in held)
     assert tasks() == set()
 
@@ -255,7 +255,9 @@ async def test_hanging_requests_of_long_leases_are_bounded_and_do_not_delay_a_sh
     await asyncio.sleep(120)
 
     short.check()
-    assert SINGLE_CALLS_MAX <= len(tasks()) <= SINGLE_CALLS_MAX + 1 < HOLDS
+    assert (
+        UNBATCHED_CALLS_IN_FLIGHT_MAX <= len(tasks()) <= UNBATCHED_CALLS_IN_FLIGHT_MAX + 1 < HOLDS
+    )
     one.io.fate = lambda _call: Fate.SERVED
     await asyncio.sleep(10)
     assert all(lock.remaining() > 280 for lock in long)
@@ -274,7 +276,7 @@ async def test_every_loss_is_reported_on_time_while_no_node_responds():
     began_s = loop.time()
     held = [
         await one.locks([f"{n}"], timeout=30, on_lost=on_lost).acquire()
-        for n in range(SINGLE_CALLS_MAX + BATCHES_MAX)
+        for n in range(UNBATCHED_CALLS_IN_FLIGHT_MAX + BATCHES_IN_FLIGHT_MAX)
     ]
     one.io.fate = lambda _call: Fate.SILENT
     await asyncio.sleep(100)
@@ -326,7 +328,7 @@ async def test_a_callback_sees_the_context_of_the_task_that_acquired():
 async def test_an_explicit_extension_waits_for_an_in_flight_batch_that_extends_the_same_lock():
     one = client()
     held = await acquire_many(one, 2, over_s=0.0)
-    one.io.fate = lambda call: Fate.SLOW if call.path == BATCH else Fate.SERVED
+    one.io.fate = lambda call: Fate.SLOW if call.path == BATCH_PATH else Fate.SERVED
     while not sent(one, "batch"):
         await asyncio.sleep(0.01)
 
@@ -365,7 +367,7 @@ async def test_close_without_a_cluster_takes_one_release_deadline_for_all_holds(
 
     await one.close()
 
-    assert loop.time() - began_s == pytest.approx(RELEASE_S, abs=0.1)
+    assert loop.time() - began_s == pytest.approx(RELEASE_TIMEOUT_S, abs=0.1)
     assert caplog.text.count("could not be released when its client was closed") == len(held)
 
 
@@ -389,8 +391,8 @@ async def test_close_returns_within_its_deadline_when_the_cluster_responds_slowl
 
     await one.close()
 
-    assert loop.time() - began_s == pytest.approx(2 * RELEASE_S, abs=1.0)
-    assert all(lock._is_over for lock in held)
+    assert loop.time() - began_s == pytest.approx(2 * RELEASE_TIMEOUT_S, abs=1.0)
+    assert all(lock._is_lost_or_released for lock in held)
 
 
 @on_virtual_time
@@ -403,7 +405,7 @@ async def test_cancelled_close_still_releases_all_locks():
     one.io.fate = lambda _call: Fate.SERVED
 
     closing.cancel()
-    await asyncio.sleep(CLEANUP_S)
+    await asyncio.sleep(CLEANUP_TIMEOUT_S)
 
     assert closing.cancelled()
     assert not any(holders(one, lock.resource) for lock in held)
@@ -416,7 +418,7 @@ async def test_lease_much_shorter_than_requested_is_due_before_it_expires():
     lock._hold.expires_s = lock._hold.sent_s + 5.0
     now_s = one.io.now_s()
 
-    due_s = one._registry.keeper._due_s(lock._kept)
+    due_s = one._registry.keeper._extension_due_s(lock._kept)
 
     assert now_s < due_s < now_s + 5.0
     await lock.release()
@@ -449,7 +451,7 @@ def run_jobs(count: int, work: Callable[[], object]) -> None:
         work()
 
     for _ in range(count):
-        keeper._start(job, ended.release, None, is_callback=True)
+        keeper._start_job(job, ended.release, None, is_callback=True)
     assert all(ended.acquire(timeout=30) for _ in range(count))
     run_now(keeper.close())
 
@@ -459,7 +461,7 @@ def test_thread_pool_grows_for_many_briefly_blocking_jobs():
 
     def block_briefly() -> None:
         threads.add(threading.current_thread())
-        time.sleep(STALL_CHECK_S / 4)
+        time.sleep(POOL_STALL_CHECK_INTERVAL_S / 4)
 
     run_jobs(400, block_briefly)
 

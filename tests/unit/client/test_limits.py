@@ -8,7 +8,12 @@ import pytest
 from gorilla.client import ClientSettings
 from gorilla.client.calls import Call, locks
 from gorilla.client.calls.call import decode_empty
-from gorilla.client.core.limits import WAITS_MAX, Limit, Limits, Permit
+from gorilla.client.core.limits import (
+    WAITING_REQUESTS_MAX,
+    ConcurrencyLimit,
+    ConcurrencyLimits,
+    Permit,
+)
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Endpoints, send_with_retries
 from tests.support.client.scripted import ScriptedIo, ok
@@ -33,12 +38,12 @@ class QueueingIo(ScriptedIo):
         self.meanwhile()
 
 
-def try_queued_acquire(limit: Limit, permit: Permit, *, first: bool = False) -> bool:
+def try_queued_acquire(limit: ConcurrencyLimit, permit: Permit, *, first: bool = False) -> bool:
     return run_now(limit.acquire(permit, 0.0, first=first))
 
 
 def test_permits_are_granted_in_fifo_order_with_retries_first():
-    limit = Limit(QueueingIo(), 1)
+    limit = ConcurrencyLimit(QueueingIo(), 1)
     present, early, gone, late, repeated = (Permit(NEVER_S) for _ in range(5))
     assert limit.try_acquire(present)
     assert not any(try_queued_acquire(limit, permit) for permit in (early, gone, late))
@@ -57,7 +62,7 @@ def test_permits_are_granted_in_fifo_order_with_retries_first():
 
 def test_leaked_permit_expires_at_its_deadline():
     io = QueueingIo()
-    limit, waiting = Limit(io, 1), Permit(NEVER_S)
+    limit, waiting = ConcurrencyLimit(io, 1), Permit(NEVER_S)
     assert limit.try_acquire(Permit(io.now_s() + 15))
     assert not try_queued_acquire(limit, waiting)
 
@@ -68,7 +73,7 @@ def test_leaked_permit_expires_at_its_deadline():
 
 def test_queueing_time_counts_towards_neither_the_lease_nor_the_attempt_timeout():
     io = QueueingIo()
-    limit, before = Limit(io, 1), Permit(NEVER_S)
+    limit, before = ConcurrencyLimit(io, 1), Permit(NEVER_S)
     limit.try_acquire(before)
     io.meanwhile = lambda: (io.pass_time(8), limit.release(before))
     endpoints, began_s = Endpoints(ClientSettings().endpoints, random.Random(1)), io.now_s()
@@ -84,7 +89,7 @@ def test_queueing_time_counts_towards_neither_the_lease_nor_the_attempt_timeout(
 
 def test_reserved_slot_is_taken_once_by_its_waiter_or_expires():
     io = QueueingIo()
-    limits = Limits(io)
+    limits = ConcurrencyLimits(io)
     for waiter in ("back", "gone"):
         limits.keep_place(waiter, 5)
 
@@ -98,7 +103,7 @@ def test_reserved_slot_is_taken_once_by_its_waiter_or_expires():
 
 
 def test_a_batch_queues_with_extensions_and_never_behind_acquires():
-    limits = Limits(QueueingIo())
+    limits = ConcurrencyLimits(QueueingIo())
     batch = limits.for_call(Call(method="POST", path="/api/v1/batch", decode=decode_empty))
 
     assert batch is limits.for_call(locks.extend("a", "t", 3))
@@ -108,9 +113,10 @@ def test_a_batch_queues_with_extensions_and_never_behind_acquires():
 
 
 @pytest.mark.parametrize(
-    ("files", "waits"), [(1_024, 512), (10**6, WAITS_MAX), (resource.RLIM_INFINITY, WAITS_MAX)]
+    ("files", "waits"),
+    [(1_024, 512), (10**6, WAITING_REQUESTS_MAX), (resource.RLIM_INFINITY, WAITING_REQUESTS_MAX)],
 )
 def test_waits_use_at_most_half_of_the_file_descriptor_limit(monkeypatch, files, waits):
     monkeypatch.setattr(resource, "getrlimit", lambda _which: (files, files))
 
-    assert Limits(QueueingIo()).waits.size == waits
+    assert ConcurrencyLimits(QueueingIo()).waits.size == waits

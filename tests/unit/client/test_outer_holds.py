@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.client.outer_holds import (
-    HOLDS_MAX,
-    VARIABLE,
+    OUTER_HOLDS_MAX,
+    OUTER_HOLDS_VARIABLE,
     HeldOutside,
     OuterHold,
     encode_outer_holds,
@@ -77,16 +77,16 @@ def test_outer_hold_with_the_same_fencing_token_in_another_cluster_is_ignored():
 
 def test_only_the_innermost_outer_holds_are_passed_to_a_command():
     environment: dict[str, str] = {}
-    for number in range(HOLDS_MAX + 5):
+    for number in range(OUTER_HOLDS_MAX + 5):
         inner = replace(OUTER, fencing_token=number)
-        environment[VARIABLE] = encode_outer_holds(outer_holds(environment), inner)
+        environment[OUTER_HOLDS_VARIABLE] = encode_outer_holds(outer_holds(environment), inner)
 
     found = outer_holds(environment)
 
-    assert len(found) == HOLDS_MAX
+    assert len(found) == OUTER_HOLDS_MAX
     assert found[-1] == inner
 
 
 @pytest.mark.parametrize("text", ["", "nonsense", '{"a": 1}', '[{"resource": "a"}]'])
 def test_malformed_outer_holds_variable_is_ignored(text):
-    assert outer_holds({VARIABLE: text}) == ()
+    assert outer_holds({OUTER_HOLDS_VARIABLE: text}) == ()

@@ -54,7 +54,7 @@ def read() -> Call[None]:
 
 
 def change() -> Call[None]:
-    made = cluster.remove("n1", {})
+    made = cluster.remove_member("n1", {})
     return Call(
         method=made.method,
         path=made.path,
@@ -249,9 +249,9 @@ def test_change_without_a_key_is_not_retried_after_an_uncertain_attempt():
 
 def test_drain_and_dry_run_are_retryable_but_add_and_remove_are_not():
     assert cluster.drain("n1", {}, draining=True).repeatable
-    assert cluster.remove("n1", {"dry_run": True}).repeatable
-    assert not cluster.remove("n1", {}).repeatable
-    assert not cluster.add("n4", "h:1", "h:2", None, {}).repeatable
+    assert cluster.remove_member("n1", {"dry_run": True}).repeatable
+    assert not cluster.remove_member("n1", {}).repeatable
+    assert not cluster.add_member("n4", "h:1", "h:2", None, {}).repeatable
 
 
 def test_rate_limited_call_is_retried_after_retry_after():
@@ -368,7 +368,7 @@ def test_after_a_lost_response_without_an_idempotency_key_only_success_is_defini
 
 
 def test_non_idempotent_call_is_not_retried_without_its_key():
-    for call in (locks.force("a", "why"), sessions.open("o", 3)):
+    for call in (locks.force_release("a", "why"), sessions.open("o", 3)):
         io = ScriptedIo([KEY_TABLE_FULL, lost(), ok()])
         with pytest.raises(OutcomeUnknown):
             send_call(io, call)
@@ -407,7 +407,9 @@ def test_unknown_problem_code_keeps_its_code_and_detail():
 def test_unknown_response_fields_are_ignored():
     body = b'{"locks": [], "cursor": null, "brandNew": {"a": 1}}'
 
-    answered = run_now(send_with_retries(ScriptedIo([ok(body)]), endpoints(A), locks.page(), 15.0))
+    answered = run_now(
+        send_with_retries(ScriptedIo([ok(body)]), endpoints(A), locks.list_page(), 15.0)
+    )
 
     assert answered.value.locks == ()
 

@@ -16,7 +16,12 @@ from msgspec.structs import replace
 from gorilla.client.calls import Call, cluster, locks
 from gorilla.client.calls.call import decoder
 from gorilla.client.core.ports import HttpResponse, NotSent, run_now
-from gorilla.client.core.retry import STORED_REFUSALS, CallResult, Endpoints, send_with_retries
+from gorilla.client.core.retry import (
+    REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY,
+    CallResult,
+    Endpoints,
+    send_with_retries,
+)
 from gorilla.client.errors import GorillaError, OutcomeUnknown, RequestRefused, Unavailable
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import AcquireBody
@@ -77,7 +82,7 @@ def make_call(kind: str, wait_s: float) -> Call[LockBody]:
     calls: dict[str, Call[Any]] = {
         "acquire": locks.acquire("a", body),
         "own key": locks.acquire("a", body, "mine"),
-        "change": replace(cluster.transfer(None, {}), decode=decoder(LockBody)),
+        "change": replace(cluster.transfer_leadership(None, {}), decode=decoder(LockBody)),
         "drain": replace(cluster.drain("n", {}, draining=True), decode=decoder(LockBody)),
         "read": locks.status("a", "t"),
     }
@@ -140,7 +145,7 @@ def check_reported_outcome(
         assert isinstance(result, RequestRefused | Unavailable)
     elif isinstance(result, RequestRefused):
         assert call.key is not None
-        assert result.code in STORED_REFUSALS
+        assert result.code in REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY
     else:
         assert isinstance(result, OutcomeUnknown)
 
@@ -159,4 +164,4 @@ def check_requests(io: ScriptedIo, uncertain: list[int], kind: str, wait_s: floa
 
 
 def test_every_refusal_stored_under_a_key_is_a_404_or_409():
-    assert {PROBLEMS[code].status for code in STORED_REFUSALS} == {404, 409}
+    assert {PROBLEMS[code].status for code in REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY} == {404, 409}

@@ -124,7 +124,7 @@ async def test_locks_can_be_added_to_a_session_while_it_checks_its_locks(
             session._add_lock(more[-1])
             return held in {first, second}
 
-        monkeypatch.setattr(AsyncHeldLock, "_is_kept_by_session", property(meanwhile))
+        monkeypatch.setattr(AsyncHeldLock, "_is_kept_alive_by_session", property(meanwhile))
         await session._after_extension()
         assert session.lost is first.lost is second.lost is None
         monkeypatch.undo()

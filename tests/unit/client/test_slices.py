@@ -13,10 +13,10 @@ from gorilla.client.calls import groups, locks
 from gorilla.client.core.acquire import Acquisition, LockAcquirer
 from gorilla.client.core.cleanup import Cleanup
 from gorilla.client.core.lock import parse_options
-from gorilla.client.core.owners import Owners, Registry
+from gorilla.client.core.owners import OwnerNameGenerator, Registry
 from gorilla.client.core.ports import run_now
-from gorilla.client.core.retry import OMIT_KEEP_PLACE_S, Endpoints, Requester
-from gorilla.client.core.wait import WAIT_ELAPSED_S, acquire_by_long_polls
+from gorilla.client.core.retry import OMIT_KEEP_PLACE_FIELD_FOR_S, Endpoints, Requester
+from gorilla.client.core.wait import WAIT_END_TOLERANCE_S, acquire_by_long_polls
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
@@ -50,7 +50,7 @@ def acquire_as_lock(
 
 def acquire(requester: Requester, holder: str, **options: Any) -> None:
     spec, _, _ = parse_options(("a",), {"timeout": 30, **options})
-    registry = Registry(Owners("test"), ThreadKeeper(requester), Cleanup())
+    registry = Registry(OwnerNameGenerator("test"), ThreadKeeper(requester), Cleanup())
     run_now(LockAcquirer(Acquisition(requester, registry), spec, holder, "").acquire())
 
 
@@ -178,7 +178,7 @@ def test_missing_support_for_keep_place_is_remembered_for_a_while():
 
     ask()
     ask()
-    io.pass_time(OMIT_KEEP_PLACE_S)
+    io.pass_time(OMIT_KEEP_PLACE_FIELD_FOR_S)
     ask()
 
     assert [kept for _, kept in sent_waits(io)] == [5, 0, 0, 5]
@@ -240,7 +240,7 @@ def test_wait_that_elapses_during_a_long_poll_gives_up_its_reserved_queue_positi
         ask(io, wait_s)
 
     assert [kept for _, kept in sent_waits(io)] == [5, 5, 0]
-    assert sent_waits(io)[-1][0] <= WAIT_ELAPSED_S
+    assert sent_waits(io)[-1][0] <= WAIT_END_TOLERANCE_S
 
 
 def test_wait_replaced_by_a_delayed_earlier_long_poll_is_retried():

@@ -9,12 +9,12 @@ import pytest
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports import tokens as transport
 from gorilla.client.transports.tokens import (
-    FileTokens,
+    CiRunnerTokenSource,
+    FileTokenSource,
     IdTokenRequest,
-    RunnerTokens,
     TokenUnavailable,
     lifetime_s,
-    with_tokens,
+    wrap_io_with_tokens,
 )
 
 ENDPOINT = "https://locks.example:4000"
@@ -43,7 +43,7 @@ class Runner:
         return make_jwt(iat=self.now_s, exp=self.now_s + LIFETIME_S)
 
     def tokens(self):
-        return RunnerTokens(self.token, [ENDPOINT], now_s=lambda: self.now_s)
+        return CiRunnerTokenSource(self.token, [ENDPOINT], now_s=lambda: self.now_s)
 
 
 def wait_for_renewal(tokens):
@@ -97,7 +97,7 @@ def test_unavailable_runner_is_retried_only_after_a_delay():
     assert runner.asked == 1
 
     runner.is_down = False
-    runner.now_s += transport.FETCH_RETRY_S
+    runner.now_s += transport.FETCH_RETRY_DELAY_S
     assert tokens.replace_token(None, 1)
 
 
@@ -130,17 +130,17 @@ def test_error_for_an_invalid_token_file_does_not_reveal_its_content(tmp_path, c
     with pytest.raises(
         TokenUnavailable, match=r"token (must hold one word|is empty|.*not text)"
     ) as caught:
-        FileTokens(str(path)).replace_token(None, 1)
+        FileTokenSource(str(path)).replace_token(None, 1)
     assert "two" not in str(caught.value)
 
 
 def test_the_last_token_is_still_used_if_the_token_file_becomes_unreadable(tmp_path, monkeypatch):
     path = tmp_path / "token"
     path.write_text("first")
-    tokens = FileTokens(str(path))
+    tokens = FileTokenSource(str(path))
     assert tokens.current() == "first"
     path.unlink()
-    monkeypatch.setattr(transport, "REREAD_EVERY_S", 0.0)
+    monkeypatch.setattr(transport, "TOKEN_FILE_REREAD_INTERVAL_S", 0.0)
     tokens._read_again_s = 0.0
 
     assert tokens.current() == "first"
@@ -169,14 +169,14 @@ def test_explicit_token_takes_precedence_over_other_token_sources(tmp_path):
     io = object()
 
     def kind(environment, mounted="/nowhere", **settings):
-        made = with_tokens(io, ClientSettings(**settings), environment, str(mounted))  # type: ignore[arg-type]
+        made = wrap_io_with_tokens(io, ClientSettings(**settings), environment, str(mounted))  # type: ignore[arg-type]
         return None if made is io else type(made._tokens)
 
     assert kind(environment, mounted, token="mine") is None
     assert kind({}) is None
-    assert kind({}, mounted) is FileTokens
-    assert kind(environment) is RunnerTokens
-    assert kind(environment, token_file="/nowhere") is FileTokens
+    assert kind({}, mounted) is FileTokenSource
+    assert kind(environment) is CiRunnerTokenSource
+    assert kind(environment, token_file="/nowhere") is FileTokenSource
 
 
 @pytest.mark.parametrize(

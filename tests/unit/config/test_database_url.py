@@ -3,7 +3,7 @@
 import pytest
 from psycopg import pq
 
-from gorilla.config.database_url import OPTION_CHOICES, OPTIONS, read_database_url
+from gorilla.config.database_url import LIBPQ_OPTIONS, OPTION_CHOICES, read_database_url
 
 
 # Every part of a password here has an X.
@@ -64,7 +64,7 @@ def test_an_option_that_libpq_would_reject_is_reported_by_name(text, told):
 def test_the_known_options_are_those_of_libpq_except_replication():
     known = {option.keyword.decode() for option in pq.Conninfo.get_defaults()}
 
-    assert OPTIONS | {"replication"} == known
+    assert LIBPQ_OPTIONS | {"replication"} == known
 
 
 @pytest.mark.parametrize(

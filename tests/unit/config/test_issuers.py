@@ -6,7 +6,7 @@ import pytest
 
 from gorilla.config import ConfigError, load_config
 from gorilla.config.loader import load_with_sources
-from gorilla.identity.issuers import grants_for
+from gorilla.identity.issuers import grants_for_claims
 from gorilla.wire.access import TOKEN_NAME_PATTERN
 
 MEMBER = '\n[[member]]\nname = "n1"\nhttp = "127.0.0.1:1"\npeer = "127.0.0.1:2"\n'
@@ -78,15 +78,15 @@ def test_white_space_around_an_issuer_setting_is_trimmed_with_a_note(tmp_path):
 def test_a_rule_can_match_a_nested_claim(tmp_path):
     [found] = load_issuers(tmp_path, issuer_toml(claims='realm_access.roles = "ops"'))
 
-    assert grants_for(found.rule, {"realm_access": {"roles": ["dev", "ops"]}})
-    assert not grants_for(found.rule, {"realm_access": {"roles": ["dev"]}, "roles": "ops"})
+    assert grants_for_claims(found.rule, {"realm_access": {"roles": ["dev", "ops"]}})
+    assert not grants_for_claims(found.rule, {"realm_access": {"roles": ["dev"]}, "roles": "ops"})
 
 
 def test_a_quoted_claim_name_with_a_dot_does_not_match_nested_claims(tmp_path):
     [found] = load_issuers(tmp_path, issuer_toml(claims='"profile.team" = "ops"'))
 
-    assert grants_for(found.rule, {"profile.team": "ops"})
-    assert not grants_for(found.rule, {"profile": {"team": "ops"}})
+    assert grants_for_claims(found.rule, {"profile.team": "ops"})
+    assert not grants_for_claims(found.rule, {"profile": {"team": "ops"}})
 
 
 def test_token_names_cannot_collide_with_provider_identities():

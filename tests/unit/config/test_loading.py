@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.cli.settings import GlobalOptions
-from gorilla.client.settings import VARIABLES
+from gorilla.client.settings import ENVIRONMENT_VARIABLES
 from gorilla.config import ClusterConfig, ConfigError, Secret, load_config
 from gorilla.config.loader import load_with_sources
 from tests.support.tree import ROOT
@@ -140,7 +140,7 @@ def test_cli_and_client_variables_are_ignored_by_the_server_configuration(tmp_pa
     options = {
         f"GORILLA_{field.upper()}" for field in set(GlobalOptions.__struct_fields__) - {"no_color"}
     }
-    others = (named | options | set(VARIABLES)) - {"GORILLA_CONFIG"}
+    others = (named | options | set(ENVIRONMENT_VARIABLES)) - {"GORILLA_CONFIG"}
 
     assert {"GORILLA_ENDPOINTS", "GORILLA_FENCING_TOKEN", "GORILLA_OUTPUT"} <= others
     assert load(tmp_path, **dict.fromkeys(others, "x")).members

@@ -252,7 +252,7 @@ def test_lost_synced_frames_are_an_error_before_a_restart_and_a_note_after():
     frames = SyncedFrames(disk, NODE)
     journal = open_journal(disk, frames=frames)
     synced(journal, *range(1, 6))
-    frames.mark()
+    frames.write_sync_mark()
     journal.close()
     files = files_of(disk)
     assert not find_errors(files)

@@ -6,8 +6,8 @@ from tests.support.consensus.engines import Cluster
 
 def entry(gathering: BatchingTimer, commands: int, now: float) -> None:
     gathering.record_queued(commands, now)
-    gathering.record_dequeued(are_all=True)
-    gathering.proposed(now)
+    gathering.record_dequeued(is_emptied=True)
+    gathering.record_proposed(now)
 
 
 def test_batching_never_delays_a_single_caller() -> None:
@@ -15,8 +15,8 @@ def test_batching_never_delays_a_single_caller() -> None:
     for now in range(5):
         gathering.record_queued(1, now)
         assert gathering.due_s(is_in_flight=False) <= now
-        gathering.record_dequeued(are_all=True)
-        gathering.proposed(now)
+        gathering.record_dequeued(is_emptied=True)
+        gathering.record_proposed(now)
 
 
 def test_batching_waits_briefly_for_as_many_commands_as_the_last_entry_had() -> None:
@@ -28,9 +28,9 @@ def test_batching_waits_briefly_for_as_many_commands_as_the_last_entry_had() -> 
     gathering.record_queued(3, 2.0 + BATCH_FILL_WAIT_S_MAX / 2)
     assert gathering.due_s(is_in_flight=False) <= 2.0
 
-    gathering.record_dequeued(are_all=True)
+    gathering.record_dequeued(is_emptied=True)
     gathering.record_queued(1, 3.0)
-    gathering.record_dequeued(are_all=True)
+    gathering.record_dequeued(is_emptied=True)
     gathering.record_queued(1, 4.0)
     assert gathering.due_s(is_in_flight=False) <= 4.0
 
@@ -46,7 +46,7 @@ def test_batching_waits_briefly_for_the_in_flight_entry() -> None:
 def test_commands_that_did_not_fit_go_into_the_next_entry_without_delay() -> None:
     gathering = BatchingTimer()
     gathering.record_queued(900, 1.0)
-    gathering.record_dequeued(are_all=False)
+    gathering.record_dequeued(is_emptied=False)
 
     assert gathering.due_s(is_in_flight=False) <= 1.0
 

@@ -4,15 +4,15 @@ import pytest
 from hypothesis import given, strategies as st
 
 from gorilla.consensus.raft.guards import (
-    AckLedger,
+    AckTracker,
     Append,
     Conflict,
     VoteCounter,
     build_term_update,
     find_conflict_start,
-    heartbeat_only,
     is_majority,
     is_up_to_date,
+    reduce_to_heartbeat,
     rewrite_append,
 )
 
@@ -140,7 +140,7 @@ def test_append_from_a_legal_leader_preserves_every_matching_entry(history):
 
 
 def test_heartbeat_derived_from_a_snapshot_message_commits_nothing():  # H1
-    quiet = heartbeat_only({"type": "append_entries", "term": 4, "commit_index": 99})
+    quiet = reduce_to_heartbeat({"type": "append_entries", "term": 4, "commit_index": 99})
     assert quiet["commit_index"] == 0
     assert "prevLogIdx" not in quiet
 
@@ -164,53 +164,53 @@ def ack(index, term=3, *, success=True, reset=False, echo=0):
 
 
 def ledger(term=3):
-    book = AckLedger()
+    book = AckTracker()
     book.begin(term)
     return book
 
 
 def test_an_acknowledgement_of_an_earlier_term_does_not_count():  # H6
-    assert ledger().judge("b", ack(5, term=2), last_index=9, sent=1) is None
+    assert ledger().validate_ack("b", ack(5, term=2), last_index=9, sent=1) is None
 
 
 def test_an_acknowledgement_beyond_the_log_does_not_count():
-    assert ledger().judge("b", ack(10), last_index=9, sent=1) is None
+    assert ledger().validate_ack("b", ack(10), last_index=9, sent=1) is None
 
 
 def test_rejection_of_an_append_sent_before_the_last_rewind_is_ignored():  # H27
     book = ledger()
-    assert book.judge("b", ack(4, success=False, reset=True, echo=7), 9, sent=8)["reset"]
-    assert not book.judge("b", ack(2, success=False, reset=True, echo=8), 9, sent=9)["reset"]
-    assert book.judge("b", ack(2, success=False, reset=True, echo=9), 9, sent=10)["reset"]
+    assert book.validate_ack("b", ack(4, success=False, reset=True, echo=7), 9, sent=8)["reset"]
+    assert not book.validate_ack("b", ack(2, success=False, reset=True, echo=8), 9, sent=9)["reset"]
+    assert book.validate_ack("b", ack(2, success=False, reset=True, echo=9), 9, sent=10)["reset"]
 
 
 def test_a_rejection_cannot_rewind_past_entries_acknowledged_in_the_same_term():  # H16
     book = ledger()
-    book.judge("b", ack(6), 9, sent=1)
-    back = book.judge("b", ack(3, success=False, reset=True, echo=5), 9, sent=7)
+    book.validate_ack("b", ack(6), 9, sent=1)
+    back = book.validate_ack("b", ack(3, success=False, reset=True, echo=5), 9, sent=7)
     assert (back["reset"], back["next_node_idx"]) == (True, 7)
     book.begin(4)
-    back = book.judge("b", ack(3, term=4, success=False, reset=True, echo=8), 9, sent=8)
+    back = book.validate_ack("b", ack(3, term=4, success=False, reset=True, echo=8), 9, sent=8)
     assert (back["reset"], back["next_node_idx"]) == (True, 4)
 
 
 def test_acknowledged_entries_are_resent_to_a_follower_that_lost_them():
     book = ledger()
-    book.judge("b", ack(6), 9, sent=1)
+    book.validate_ack("b", ack(6), 9, sent=1)
     refusals = [ack(3, success=False, reset=True, echo=echo) for echo in (5, 8)]
-    assert book.judge("b", refusals[0], 9, sent=7)["next_node_idx"] == 7
-    assert book.judge("b", refusals[1], 9, sent=9)["next_node_idx"] == 4
+    assert book.validate_ack("b", refusals[0], 9, sent=7)["next_node_idx"] == 7
+    assert book.validate_ack("b", refusals[1], 9, sent=9)["next_node_idx"] == 4
     assert book.match("b") == 0
 
 
 def test_a_member_votes_once_in_a_term():  # H49
     box = VoteCounter()
-    assert box.take("b", 3)
-    assert not box.take("b", 3)
-    assert box.take("c", 3)
-    assert box.take("b", 4)
-    assert not box.take("c", 3)
-    assert not box.take("b", 4)
+    assert box.record_vote("b", 3)
+    assert not box.record_vote("b", 3)
+    assert box.record_vote("c", 3)
+    assert box.record_vote("b", 4)
+    assert not box.record_vote("c", 3)
+    assert not box.record_vote("b", 4)
 
 
 @given(st.integers(0, 9), st.integers(1, 9))

@@ -119,7 +119,7 @@ def test_a_directory_that_lost_its_identity_is_not_given_a_new_one():
 
 def test_directory_with_only_a_genesis_and_a_lock_file_counts_as_empty():
     disk = MemoryDisk({"genesis.snap": b"state", "lock": b""})
-    assert not load_or_create(disk, "n1", harmless=("lock",)).formed
+    assert not load_or_create(disk, "n1", ignored_files=("lock",)).formed
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ def append(commit, *entries):
 
 
 def test_follower_with_waiting_callers_is_notified_immediately_without_an_ack(notes):
-    notes.record_awaited("a", 11)
+    notes.record_waiters("a", 11)
     told = append(11)
     assert notes.should_send("a", told, 0.001)
     assert told["quiet"]
@@ -37,15 +37,15 @@ def test_follower_without_waiting_callers_is_notified_after_a_delay(notes):
 
 
 def test_append_with_entries_also_serves_as_the_commit_notification(notes):
-    notes.record_awaited("a", 11)
+    notes.record_waiters("a", 11)
     assert notes.should_send("a", append(11, "entry"), 0.001)
     assert notes.due_s == float("inf")
     assert not notes.should_send("a", append(11), 0.002)
 
 
 def test_each_awaited_entry_is_notified_when_it_commits(notes):
-    notes.record_awaited("a", 11)
-    notes.record_awaited("a", 13)
+    notes.record_waiters("a", 11)
+    notes.record_waiters("a", 13)
     assert notes.should_send("a", append(11), 0.001)
     assert not notes.should_send("a", append(12), 0.002)
     assert notes.should_send("a", append(13), 0.003)

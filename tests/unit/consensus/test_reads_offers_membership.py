@@ -65,7 +65,7 @@ def test_address_change_updates_a_member_and_ignores_a_non_member():
 def test_only_the_most_recently_removed_ids_are_remembered():
     membership = Membership((A, B))
     for number in range(REMOVED_IDS_MAX + 2):
-        membership = membership.after("rem", member(f"x{number}"))
+        membership = membership.with_change("rem", member(f"x{number}"))
     assert len(membership.removed) == REMOVED_IDS_MAX
     assert membership.removed[-1] == member(f"x{REMOVED_IDS_MAX + 1}").id
     assert membership.members == (A, B)
@@ -94,12 +94,12 @@ def test_a_read_is_confirmed_once_a_majority_acknowledges_a_later_append():  # H
     rounds.add_read(points.append)
     rounds.open(term=4, sent=10, index=7)
 
-    rounds.acked("b", term=4, echo=10)
-    rounds.acked("b", term=3, echo=99)
+    rounds.record_ack("b", term=4, echo=10)
+    rounds.record_ack("b", term=3, echo=99)
     rounds.close(3, lambda: 50)
     assert points == []
 
-    rounds.acked("b", term=4, echo=11)
+    rounds.record_ack("b", term=4, echo=11)
     rounds.close(3, lambda: 50)
     assert points == [ReadPoint(7, 50)]
 
@@ -117,7 +117,7 @@ def test_acknowledgement_from_a_removed_node_confirms_no_read():
     points, rounds = [], ReadIndexRounds()
     rounds.add_read(points.append)
     rounds.open(term=4, sent=10, index=7)
-    rounds.acked("c", term=4, echo=11)
+    rounds.record_ack("c", term=4, echo=11)
     rounds.forget("c")
     rounds.close(2, lambda: 50)
     assert points == []
@@ -126,12 +126,12 @@ def test_acknowledgement_from_a_removed_node_confirms_no_read():
 def test_a_confirmed_read_waits_until_its_index_is_applied_locally():
     points, reads = [], PendingReads(5)
     reads.add(points.append, deadline=9.0)
-    reads.answered(reads.mark_sent(1.0), ReadPoint(7, 50))
+    reads.record_response(reads.mark_sent(1.0), ReadPoint(7, 50))
     reads.resolve(6)
     assert points == []
     reads.resolve(7)
     assert points == [ReadPoint(7, 50)]
-    assert not reads.any
+    assert not reads.has_pending
 
 
 def test_an_unanswered_read_is_resent_and_fails_at_its_deadline():
@@ -139,14 +139,14 @@ def test_an_unanswered_read_is_resent_and_fails_at_its_deadline():
     reads.add(points.append, deadline=2.0)
     first = reads.mark_sent(1.0)
     reads.requeue(1.0 + READ_RESEND_S / 2, everything=False)
-    assert not reads.unsent
+    assert not reads.has_unsent
     reads.requeue(1.1 + READ_RESEND_S, everything=False)
-    assert reads.unsent
-    reads.answered(first, ReadPoint(1, 1))
+    assert reads.has_unsent
+    reads.record_response(first, ReadPoint(1, 1))
     assert points == []
     reads.expire(2.0)
     assert points == [None]
-    assert not reads.any
+    assert not reads.has_pending
 
 
 def test_pending_reads_are_bounded_across_sent_and_unsent_requests():

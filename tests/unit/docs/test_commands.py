@@ -11,7 +11,7 @@ import pytest
 from gorilla.cli.app import root
 from gorilla.cli.invocation import PROGRAM
 from gorilla.cli.options import GLOBAL_OPTIONS
-from gorilla.cli.run.commands import CommandVerb
+from gorilla.cli.run.commands import CommandWithProgram
 from tests.support.tree import ROOT
 
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
@@ -50,8 +50,8 @@ def find_mistake(line: str) -> str | None:
         if found is None:
             return f"there is no {name}"
         command = found
-    if isinstance(command, CommandVerb):
-        words = words[: command.command_at(context, words)]
+    if isinstance(command, CommandWithProgram):
+        words = words[: command.find_program_index(context, words)]
     known = {
         name
         for option in [*command.params, *GLOBAL_OPTIONS]

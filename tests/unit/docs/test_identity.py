@@ -4,9 +4,9 @@ from pathlib import Path
 
 import yaml
 
-from gorilla.client.transports.tokens import AUDIENCE, MOUNTED_FILE
+from gorilla.client.transports.tokens import KUBERNETES_CREDENTIAL_PATH, OIDC_AUDIENCE_DEFAULT
 from gorilla.config import load_config
-from gorilla.identity.issuers import grants_for
+from gorilla.identity.issuers import grants_for_claims
 from tests.support.docs.pages import blocks_of
 
 MEMBER = '\n[[member]]\nname = "n1"\nhttp = "127.0.0.1:1"\npeer = "127.0.0.1:2"\n'
@@ -52,13 +52,13 @@ def issuers(page, tmp_path: Path):
 
 
 def rights(issuer, claims):
-    return [(grant.rights, grant.prefixes) for grant in grants_for(issuer.rule, claims)]
+    return [(grant.rights, grant.prefixes) for grant in grants_for_claims(issuer.rule, claims)]
 
 
 def test_a_github_workflow_gets_the_documented_rights(tmp_path):
     issuer, _ = issuers(CI, tmp_path)
 
-    assert (issuer.issuer, issuer.audience) == (GITHUB_CLAIMS["iss"], AUDIENCE)
+    assert (issuer.issuer, issuer.audience) == (GITHUB_CLAIMS["iss"], OIDC_AUDIENCE_DEFAULT)
     assert rights(issuer, GITHUB_CLAIMS) == [(2, ("deploy/shop",)), (1, ("",))]
     assert rights(issuer, GITHUB_CLAIMS | {"event_name": "pull_request_target"}) == [(1, ("",))]
     assert rights(issuer, GITHUB_CLAIMS | {"repository_id": "1", "repository_owner_id": "2"}) == []
@@ -90,4 +90,7 @@ def test_a_kubernetes_pod_gets_the_documented_rights(tmp_path):
     (source,) = pod["spec"]["volumes"][0]["projected"]["sources"]
     (mount,) = pod["spec"]["containers"][0]["volumeMounts"]
     assert source["serviceAccountToken"]["audience"] == kubernetes.audience
-    assert f"{mount['mountPath']}/{source['serviceAccountToken']['path']}" == MOUNTED_FILE
+    assert (
+        f"{mount['mountPath']}/{source['serviceAccountToken']['path']}"
+        == KUBERNETES_CREDENTIAL_PATH
+    )

@@ -5,14 +5,14 @@ import pytest
 from gorilla.domain.access import (
     AccessGrant,
     CreateAccessToken,
-    NoteAccessTokens,
+    RecordAccessTokenUse,
     RevokeAccessToken,
     RotateAccessToken,
 )
 from gorilla.domain.holders import identity_of, make_holder, owner_of
 from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS, Bounds
 from gorilla.domain.outcomes import Done, Full, NotFound
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.state.snapshot_format import read
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import batch, entry, raised
@@ -154,7 +154,7 @@ def test_recording_a_token_use_does_not_count_as_a_change():
     tokens.do(create())
     changes = tokens.table.access.changes
 
-    assert tokens.do(NoteAccessTokens(("ci", "nobody")), at_ms=9_000) == Done()
+    assert tokens.do(RecordAccessTokenUse(("ci", "nobody")), at_ms=9_000) == Done()
     assert tokens.table.access.get("ci").used_wall_ms == tokens.wall_ms
     assert tokens.table.access.changes == changes
 
@@ -166,7 +166,7 @@ def test_snapshots_and_restores_keep_the_tokens():
     data = b"".join(tokens.table.freeze().chunks())
 
     assert LockTable.load([data]).freeze().digest() == tokens.table.digest()
-    assert [token.name for token in restored(tokens.table, 0, 0).access] == ["ci"]
+    assert [token.name for token in build_restored_table(tokens.table, 0, 0).access] == ["ci"]
     # Only a state with tokens needs the later format.
     assert [one[19] for one in (before, data)] == [1, 2]
     assert read([before]).access == []

@@ -17,7 +17,14 @@ from gorilla.domain.commands import (
 from gorilla.domain.events import LeftEvent, Link, WaitEndReason
 from gorilla.domain.explanations import explain
 from gorilla.domain.holders import make_holder
-from gorilla.domain.outcomes import Cooling, Deadlock, Gone, Lease, PolicyRefused, Queued
+from gorilla.domain.outcomes import (
+    CoolingDown,
+    Deadlock,
+    Lease,
+    PolicyRefused,
+    Queued,
+    WaitAlreadyEnded,
+)
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import raised, release, reloaded
@@ -53,7 +60,7 @@ def test_any_lock_requests_and_nested_holds_match_the_reference_model():
             raise
 
     for kind in ("one", "any", "all"):
-        assert all(seen[f"{kind}: {one}"] for one in ("Queued", "Deadlock", "Delayed", "Held"))
+        assert all(seen[f"{kind}: {one}"] for one in ("Queued", "Deadlock", "InLockDelay", "Held"))
     assert seen["deadlock through an outer hold"]
     assert seen["left: got_another"]
     assert seen["claim: Queued"]
@@ -62,7 +69,7 @@ def test_any_lock_requests_and_nested_holds_match_the_reference_model():
 @pytest.mark.parametrize(
     ("bug", "objection"),
     [
-        ({"touch": lambda *_: None}, "is idle"),
+        ({"mark_for_wake": lambda *_: None}, "is idle"),
         ({"_begin_lock_delay": lambda *_: None}, "within a gap or a delay"),
         ({"is_waited_for": lambda *_: False}, "was missed"),
     ],
@@ -135,7 +142,7 @@ def test_a_policy_that_refuses_the_reserved_lock_does_not_refuse_the_others():
     line.ask(SetPolicy(Policy("a", owners=("bob",))))
     line.do(let_go("has-a", "a"))
 
-    assert line.claim("any-ann") == Gone()
+    assert line.claim("any-ann") == WaitAlreadyEnded()
     assert isinstance(line.ask(wants_any("ann", "ab")), Queued)
 
 
@@ -146,7 +153,7 @@ def test_any_lock_request_skips_a_lock_until_its_minimum_gap_ends():
     line.ask(wants_any("ann", "ab"))
     line.ask(release("a", "any-ann"))
 
-    assert line.ask(wants_any("bob", "ab", wait_ms=0)) == Cooling("a", 998)
+    assert line.ask(wants_any("bob", "ab", wait_ms=0)) == CoolingDown("a", 998)
     line.ask(wants_any("bob", "ab"))
     assert ready(line.do(release("none"), after_ms=1_000)) == ["any-bob"]
 

@@ -15,9 +15,9 @@ from gorilla.domain.commands import (
     Batch,
     Claim,
     Command,
-    Due,
+    DueTime,
     Entry,
-    Once,
+    IdempotentCommand,
     Policy,
     Release,
     ReleaseFailed,
@@ -210,9 +210,9 @@ def test_commands_within_the_limits_are_valid(command: Command):
         (replace(acquire(), session="x" * 65), "session", "<= 64"),
         (replace(acquire(), reason="x" * 256), "reason", "<= 255"),
         (Claim(1, ""), "secret", ">= 1"),
-        (Once("", b"f", release()), "key", ">= 1"),
-        (Once("k", b"", release()), "fingerprint", ">= 1"),
-        (Once("k", b"f", release(lock="")), "command.lock", ">= 1"),
+        (IdempotentCommand("", b"f", release()), "key", ">= 1"),
+        (IdempotentCommand("k", b"", release()), "fingerprint", ">= 1"),
+        (IdempotentCommand("k", b"f", release(lock="")), "command.lock", ">= 1"),
         (release(lock=""), "lock", ">= 1"),
         (release(secret="x" * 65), "secret", "<= 64"),
         (renew(new_secret=""), "new_secret", ">= 1"),
@@ -237,7 +237,7 @@ def test_the_error_for_an_invalid_command_names_the_field_and_its_limit(
     ("command", "error"),
     [
         (acquire(ttl_ms=0), "ttl_ms must not be 0 without a session"),
-        (Once("k", b"f", acquire(ttl_ms=0)), "ttl_ms must not be 0 without a session"),
+        (IdempotentCommand("k", b"f", acquire(ttl_ms=0)), "ttl_ms must not be 0 without a session"),
         (AcquireAll(("a", "a"), "ann", 1, "s"), "locks must be distinct"),
         (AcquireV4(("a", "a"), "ann", 1, "s"), "locks must be distinct"),
         (
@@ -245,7 +245,9 @@ def test_the_error_for_an_invalid_command_names_the_field_and_its_limit(
             "a label needs an exclusive lock, or a group of them",
         ),
         (
-            AcquireV4(("a",), "ann", 1, "s", once_for="x", due=Due("0 * * * *", "UTC", 0, 1, 1, 0)),
+            AcquireV4(
+                ("a",), "ann", 1, "s", once_for="x", due=DueTime("0 * * * *", "UTC", 0, 1, 1, 0)
+            ),
             "the label must name the schedule",
         ),
     ],
@@ -278,5 +280,5 @@ def test_batch_with_a_later_version_command_or_trailing_bytes_skips_the_fast_pat
     later = ReleaseFailed("db", "s1")
 
     assert not is_plain_batch(codec.encode_batch(batch((1, later))))
-    assert not is_plain_batch(codec.encode_batch(batch((1, Once("k", b"f", later)))))
+    assert not is_plain_batch(codec.encode_batch(batch((1, IdempotentCommand("k", b"f", later)))))
     assert not is_plain_batch(codec.encode_batch(batch((1, release()))) + b"\0")

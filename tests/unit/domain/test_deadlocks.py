@@ -232,15 +232,15 @@ def test_deadlock_search_examines_an_owner_with_many_waits_once(monkeypatch: pyt
     asking.all(*(wants("eve", f"of-{n}") for n in range(waits)))
     asking.all(*(wants("ann", f"of-{n}") for n in range(waits)))
     looked: list[tuple[str, int]] = []
-    of_party = Waiters.of_party
+    party_waits = Waiters.party_waits
 
     def counting(waiters: Waiters, party: tuple[str, int]) -> list[Waiter]:
         looked.append(party)
-        return of_party(waiters, party)
+        return party_waits(waiters, party)
 
     asking.all(wants("bob", "a"))
     graph = asking.caller.table._state.graph
-    monkeypatch.setattr(Waiters, "of_party", counting)
+    monkeypatch.setattr(Waiters, "party_waits", counting)
 
     assert graph.cycle(("bob", 0), StepBudget(10 * waits)) is None
     assert looked.count(("ann", 0)) == 1

@@ -1,7 +1,7 @@
 """Each numbered command of an origin is applied once, however often the log repeats it."""
 
 from gorilla.domain.limits import ORIGIN_IDLE_MS_MAX, ORIGINS_MAX, Bounds
-from gorilla.domain.outcomes import Forgotten, Granted, Held, NotFound, Released
+from gorilla.domain.outcomes import Granted, Held, NotFound, OriginForgotten, Released
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import acquire, batch, entry, outcomes, pulse, release
 
@@ -76,7 +76,7 @@ def test_a_confirmed_command_is_not_applied_again_and_has_no_outcome():
 
     assert [number for _, number, _ in again.outcomes] == [3]
     assert table.lease("db") is None
-    assert table.unconfirmed("n1") == 1
+    assert table.unconfirmed_count("n1") == 1
 
 
 def test_a_confirmation_far_beyond_the_stored_outcomes_is_accepted():
@@ -86,10 +86,10 @@ def test_a_confirmation_far_beyond_the_stored_outcomes_is_accepted():
     table.apply(entry(1, batch(confirmed=1 << 61)))
     table.apply(entry(2, batch(confirmed=(1 << 61) + 99)))
 
-    assert table.unconfirmed("n1") == 1
+    assert table.unconfirmed_count("n1") == 1
     table.apply(entry(3, batch(confirmed=1 << 62)))
     table.apply(entry(4, batch(confirmed=1 << 63)))
-    assert table.unconfirmed("n1") == 0
+    assert table.unconfirmed_count("n1") == 0
 
 
 def test_a_stale_confirmation_does_not_revive_confirmed_commands():
@@ -105,9 +105,9 @@ def test_batch_of_an_unknown_proposer_is_applied_only_if_it_registers_the_propos
 
     applied = table.apply(entry(0, batch((4, acquire()), (5, release()), opens=False)))
 
-    assert applied.outcomes == [("n1", 4, Forgotten()), ("n1", 5, Forgotten())]
+    assert applied.outcomes == [("n1", 4, OriginForgotten()), ("n1", 5, OriginForgotten())]
     assert table.held == 0
-    assert table.unconfirmed("n1") == 0
+    assert table.unconfirmed_count("n1") == 0
 
 
 def test_proposer_is_forgotten_after_its_idle_timeout():
@@ -117,12 +117,12 @@ def test_proposer_is_forgotten_after_its_idle_timeout():
 
     remembered = table.apply(entry(ORIGIN_IDLE_MS_MAX, asked))
     pulse(table, 2 * ORIGIN_IDLE_MS_MAX)
-    still = table.unconfirmed("n1")
+    still = table.unconfirmed_count("n1")
     forgotten = table.apply(entry(2 * ORIGIN_IDLE_MS_MAX + 1, asked))
 
     assert isinstance(outcomes(remembered)[0], Granted)
     assert still == 1
-    assert outcomes(forgotten) == [Forgotten()]
+    assert outcomes(forgotten) == [OriginForgotten()]
 
 
 def test_exceeding_the_proposer_limit_evicts_the_least_recently_used_proposer():
@@ -133,7 +133,7 @@ def test_exceeding_the_proposer_limit_evicts_the_least_recently_used_proposer():
 
     table.apply(entry(ORIGINS_MAX, batch((1, release()), origin="new")))
 
-    assert [table.unconfirmed(name) for name in ("n0", "n1", "n2", "new")] == [1, 0, 1, 1]
+    assert [table.unconfirmed_count(name) for name in ("n0", "n1", "n2", "new")] == [1, 0, 1, 1]
 
 
 def test_commands_beyond_a_proposers_stored_outcome_limit_are_not_applied():
@@ -143,7 +143,7 @@ def test_commands_beyond_a_proposers_stored_outcome_limit_are_not_applied():
     beyond = table.apply(entry(1, batch((3, release("a", "a")))))
     after = table.apply(entry(2, batch((3, release("a", "a")), confirmed=1)))
 
-    assert outcomes(beyond) == [Forgotten()]
+    assert outcomes(beyond) == [OriginForgotten()]
     assert outcomes(after) == [Released(1)]
 
 

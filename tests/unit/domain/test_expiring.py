@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from gorilla.domain.commands import Acquire, KeepSession, OpenSession, Policy, SetPolicy
+from gorilla.domain.commands import Acquire, KeepSessionAlive, OpenSession, Policy, SetPolicy
 from gorilla.domain.events import Acquired, Expired
 from gorilla.domain.limits import ENTRY_EXPIRIES_MAX, Bounds
 from gorilla.domain.outcomes import Granted, Queued, SessionNotFound
@@ -86,7 +86,7 @@ def test_an_overdue_session_expires_when_a_command_touches_it():
     held = [Acquire(name, "ann", 0, name, session=name) for name in names]
     assert all(isinstance(outcome, Granted) for outcome in outcomes(caller.at(0, *held)))
 
-    applied = caller.at(20_000, KeepSession("S4"), Acquire("S3", "bob", 1_000, "b"))
+    applied = caller.at(20_000, KeepSessionAlive("S4"), Acquire("S3", "bob", 1_000, "b"))
 
     gone, granted = outcomes(applied)
     assert gone == SessionNotFound()

@@ -18,8 +18,8 @@ from gorilla.domain.commands import (
 )
 from gorilla.domain.events import Forced, GapLifted
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Cooling, Done, Full, Granted, Held, NotFound, Revoked
-from gorilla.domain.restore import restored
+from gorilla.domain.outcomes import CoolingDown, Done, Full, Granted, Held, NotFound, Revoked
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import BOUNDED_GAPS_LEVEL
 from gorilla.service.history.records import EndedBy, fold_events
@@ -41,7 +41,7 @@ def complete_run(caller: Caller, gap_ms: int = 60_000, lock: str = "db", at_ms: 
 
 def test_a_minimum_gap_between_grants_ends_when_its_policy_is_dropped(caller: Caller):
     complete_run(caller)
-    assert isinstance(caller.ask(10, acquire()), Cooling)
+    assert isinstance(caller.ask(10, acquire()), CoolingDown)
 
     caller.ask(10, DropPolicy("db"))
 
@@ -55,7 +55,7 @@ def test_changing_a_policy_resizes_an_active_gap_from_the_same_grant(caller: Cal
     caller.ask(5_000, SetPolicy(Policy("db", gap_ms=gap_ms)))
     caller.table = reloaded(caller.table)
 
-    assert caller.ask(6_000, acquire()) == Cooling("db", abs(gap_ms) - 6_000)
+    assert caller.ask(6_000, acquire()) == CoolingDown("db", abs(gap_ms) - 6_000)
     assert caller.table.next_expiry_ms() == abs(gap_ms)
 
 
@@ -135,7 +135,7 @@ def test_a_restore_keeps_gaps_with_pending_policy_changes():
     caller = with_gaps(10, entry_ends=3)
     caller.ask(1, SetPolicy(Policy("mail/", gap_ms=90_000)))
 
-    table = restored(caller.table, fencing_floor=0, hold_ms=0)
+    table = build_restored_table(caller.table, fencing_floor=0, hold_ms=0)
 
     assert {table.cooling_until_ms(f"mail/{n}") for n in range(10)} == {90_000}
 
@@ -175,7 +175,7 @@ def test_incrementally_adjusted_gaps_end_at_the_same_time_as_immediately_adjuste
                 assert len(ends_ms) == 1, (seed, lock)
             seen["several pending"] += len(steady.table.freeze().gap_changes) > 1
             seen[type(expected)] += 1
-    assert min(seen["several pending"], seen[Cooling]) > 20, seen
+    assert min(seen["several pending"], seen[CoolingDown]) > 20, seen
 
 
 @pytest.mark.parametrize("queues_first", [True, False])
@@ -202,7 +202,7 @@ def test_at_the_limit_of_active_gaps_a_grant_that_would_start_a_new_gap_is_refus
     caller.granted(1, acquire("mail/2"))
     assert caller.ask(2, acquire("mail/3")) == Full("gaps_max")
 
-    assert caller.ask(2, acquire("mail/0")) == Cooling("mail/0", 59_998)
+    assert caller.ask(2, acquire("mail/0")) == CoolingDown("mail/0", 59_998)
     caller.granted(2, acquire("without a gap"))
     caller.granted(60_000, acquire("mail/3"))
 
@@ -238,7 +238,7 @@ def test_lifting_a_gap_records_an_event_and_the_next_grant_begins_a_new_gap(call
     assert lifted.outcomes[0][2] == Done()
     assert caller.granted(2, acquire()).fencing_token > event.fencing_token
     caller.ask(3, release())
-    assert caller.ask(4, acquire()) == Cooling("db", 59_998)
+    assert caller.ask(4, acquire()) == CoolingDown("db", 59_998)
     (row,) = fold_events(lifted.events).holds
     assert (row.owner, row.ended_by, row.end_reason) == ("eve", EndedBy.FORCED, "it must run again")
     assert (row.fencing_token, row.held_ms, row.ended_ms) == (
@@ -257,7 +257,7 @@ def test_a_failed_run_ends_its_gap_if_the_policy_does_not_count_failures(
 
     caller.ask(1, ReleaseFailed("db", "s1"))
 
-    assert isinstance(caller.ask(2, acquire()), Granted if is_free else Cooling)
+    assert isinstance(caller.ask(2, acquire()), Granted if is_free else CoolingDown)
     assert caller.ask(3, ReleaseFailed("db", "wrong")) == NotFound()
 
 
@@ -277,7 +277,7 @@ def test_a_failed_run_does_not_end_the_minimum_gap_started_by_a_later_grant(call
     caller.granted(1_000, Acquire("s", "bob", 9_000, "b", slots=0))
 
     caller.ask(1_001, ReleaseFailed("s", "a"))
-    assert isinstance(caller.ask(1_002, Acquire("s", "cay", 9_000, "c", slots=0)), Cooling)
+    assert isinstance(caller.ask(1_002, Acquire("s", "cay", 9_000, "c", slots=0)), CoolingDown)
     caller.ask(1_003, ReleaseFailed("s", "b"))
 
     assert isinstance(caller.ask(1_004, Acquire("s", "cay", 9_000, "c", slots=0)), Granted)

@@ -5,7 +5,7 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from gorilla.domain.commands import Once, Renew, RenewAll
+from gorilla.domain.commands import IdempotentCommand, Renew, RenewAll
 from gorilla.domain.holders import SEPARATOR, instance_of, make_holder, owner_of
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.domain.table import LockTable
@@ -20,7 +20,7 @@ IDENTITY = "shop"
 
 def identified(command):
     """Return the command as it is when the holder has an identity."""
-    if isinstance(command, Once):
+    if isinstance(command, IdempotentCommand):
         return replace(command, command=identified(command.command))
     holder = getattr(command, "holder", None)
     # The API names only the owner in a renewal, which fits each of its identities and instances.
@@ -60,9 +60,9 @@ def test_adding_identities_to_holders_changes_no_outcome():
             )
             expected = plain.apply(entry)
             assert shown(other.apply(replace(entry, batches=batches))) == shown(expected), seed
-            assert {what: other.usage.of(what, IDENTITY) for what in UsageKind} == counts(other), (
-                seed
-            )
+            assert {what: other.usage.get_count(what, IDENTITY) for what in UsageKind} == counts(
+                other
+            ), seed
             assert counts(other) == counts(plain)
             if restarts.random() < 1 / 10:
                 other = LockTable(other.freeze(), BOUNDS)

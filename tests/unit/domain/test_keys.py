@@ -3,7 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from gorilla.domain.commands import Acquire, AcquireAll, Claim, Once, OpenSession, Release
+from gorilla.domain.commands import (
+    Acquire,
+    AcquireAll,
+    Claim,
+    IdempotentCommand,
+    OpenSession,
+    Release,
+)
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
     Full,
@@ -46,7 +53,7 @@ class RequestDriver:
         given."""
         self.now_ms = max(self.now_ms + 1, at_ms)
         if key:
-            command = Once(key, b"f", command)
+            command = IdempotentCommand(key, b"f", command)
         (outcome,) = outcomes(self.caller.at(self.now_ms, command))
         return outcome
 
@@ -60,7 +67,7 @@ def test_a_key_is_executed_once_and_conflicts_with_a_different_request():
 
     assert again == Replayed(replace(first, remaining_ms=0))
     assert asking.table.held == 0
-    assert asking.ask(Once("k", b"other", wants("ann"))) == KeyConflict()
+    assert asking.ask(IdempotentCommand("k", b"other", wants("ann"))) == KeyConflict()
 
 
 def test_a_key_expires_after_its_retention_time():
@@ -98,14 +105,14 @@ def test_a_queued_request_reserves_key_memory_for_its_largest_grant():
     several = AcquireAll(("db", "x"), "bob", 1_000, "g-bob", metadata, wait_ms=WAIT_MS)
     queued = asking.ask(several, "k1")
     assert isinstance(queued, Queued)
-    counted = asking.table._state.keys.bytes_kept
+    counted = asking.table._state.keys.stored_bytes
 
     assert asking.ask(wants("cay", "y"), "k2") == Full("idempotency_keys_bytes_max")
     copy = reloaded(asking.table)
-    assert copy._state.keys.bytes_kept == counted
+    assert copy._state.keys.stored_bytes == counted
     asking.ask(Release("db", "s-ann-db"))
     assert isinstance(asking.ask(Claim(queued.ticket, "g-bob")), GrantedAll)
-    assert 2 * len(metadata) < asking.table._state.keys.bytes_kept <= counted
+    assert 2 * len(metadata) < asking.table._state.keys.stored_bytes <= counted
 
 
 @pytest.mark.parametrize("then", ["claimed", "timed out"])
@@ -151,10 +158,10 @@ def test_a_timed_out_wait_is_replayed_under_its_key():
     assert isinstance(again.outcome, TimedOut)
 
 
-def by(identity: str, command) -> Once:
+def by(identity: str, command) -> IdempotentCommand:
     """Return a command under the key that everybody uses; without an identity if that is empty."""
     request = command.lock.encode().ljust(16)
-    return Once("nightly", request + identity.encode() * 16, command)
+    return IdempotentCommand("nightly", request + identity.encode() * 16, command)
 
 
 def test_idempotency_keys_are_scoped_to_their_identity():
@@ -238,7 +245,7 @@ def test_expired_key_awaiting_removal_is_treated_as_absent():
 
 def test_expired_keys_awaiting_removal_make_room_for_new_keys():
     asking = with_old_keys(KEY_EXPIRY_LEVEL, keys=10)
-    commands = [Once(f"new{n}", b"f", wants("bob", f"other{n}")) for n in range(11)]
+    commands = [IdempotentCommand(f"new{n}", b"f", wants("bob", f"other{n}")) for n in range(11)]
 
     *granted, refused = outcomes(asking.caller.at(asking.now_ms + 1, *commands))
 

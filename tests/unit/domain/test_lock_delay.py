@@ -14,13 +14,13 @@ from gorilla.domain.commands import (
     PolicyV3,
     ReleaseFailed,
     SetPolicyV3,
-    TakeBack,
+    UndoGrant,
 )
 from gorilla.domain.events import GapLifted
 from gorilla.domain.explanations import explain
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Cooling, Delayed, Full, Granted, Recovering, Renewed
-from gorilla.domain.restore import restored
+from gorilla.domain.outcomes import CoolingDown, Full, Granted, InLockDelay, Recovering, Renewed
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import pulse, raised, release, reloaded, renew
 from tests.support.domain.line import Line, let_go, ready, wants
@@ -56,12 +56,13 @@ def test_a_lost_lock_is_not_granted_before_the_delay_is_over(lock, command, afte
     line = in_session()
     line.do(command, after_ms)
 
-    assert line.ask(wants("ann", lock, wait_ms=0), 2_999) == Delayed(lock, 1, "ann")
+    assert line.ask(wants("ann", lock, wait_ms=0), 2_999) == InLockDelay(lock, 1, "ann")
     assert isinstance(line.ask(wants("bob", lock, wait_ms=0)), Granted)
 
 
 @pytest.mark.parametrize(
-    "command", [release("db", "s"), ReleaseFailed("db", "s"), TakeBack("db", "s"), EndSession("id")]
+    "command",
+    [release("db", "s"), ReleaseFailed("db", "s"), UndoGrant("db", "s"), EndSession("id")],
 )
 def test_no_delay_follows_a_release(command):
     line = in_session()
@@ -90,7 +91,7 @@ def test_a_lock_delay_does_not_affect_the_other_holders_of_a_counted_lock():
     line.ask(wants("bob", slots=3))
     line.do(ForceOne("db", 1, "why"))
 
-    assert isinstance(line.ask(wants("cay", slots=3, wait_ms=0)), Delayed)
+    assert isinstance(line.ask(wants("cay", slots=3, wait_ms=0)), InLockDelay)
     assert isinstance(line.ask(renew("db", "s-bob-db")), Renewed)
 
 
@@ -101,7 +102,7 @@ def test_a_delay_outlasts_its_policy_and_a_snapshot_until_it_is_lifted():
     line.ask(DropPolicy("db"))
     line.caller.table = reloaded(line.table)
 
-    assert isinstance(line.ask(wants("bob", wait_ms=0)), Delayed)
+    assert isinstance(line.ask(wants("bob", wait_ms=0)), InLockDelay)
     line.ask(wants("bob"))
     lifted = line.do(LiftGap("db", "op", "ann is dead"))
     assert ready(lifted) == ["s-bob-db"]
@@ -113,7 +114,7 @@ def test_a_lock_with_a_gap_and_a_delay_is_blocked_until_the_later_ends():
     line.ask(wants("ann"))
     line.do(Force("db", "why"))
 
-    assert line.ask(wants("bob", wait_ms=0)) == Cooling("db", 59_998)
+    assert line.ask(wants("bob", wait_ms=0)) == CoolingDown("db", 59_998)
 
 
 def test_at_the_delay_limit_existing_delays_stay_and_new_grants_are_refused():
@@ -124,7 +125,7 @@ def test_at_the_delay_limit_existing_delays_stay_and_new_grants_are_refused():
 
     asked = [line.ask(wants("bob", lock, wait_ms=0)) for lock in ("db1", "db2", "db3", "other")]
 
-    assert list(map(type, asked)) == [Delayed, Delayed, Full, Granted]
+    assert list(map(type, asked)) == [InLockDelay, InLockDelay, Full, Granted]
     assert asked[2].bound == "lock_delays_max"
     assert isinstance(line.ask(wants("bob", "db3"), 3_000), Granted)
     assert not line.table.freeze().delays
@@ -135,7 +136,7 @@ def test_an_overdue_lease_that_expires_on_demand_also_begins_a_delay():
     for lock in ("db1", "db2", "db3"):
         line.ask(wants("ann", lock))
 
-    assert line.ask(wants("bob", "db3", wait_ms=0), 11_000) == Delayed("db3", 3_000, "ann")
+    assert line.ask(wants("bob", "db3", wait_ms=0), 11_000) == InLockDelay("db3", 3_000, "ann")
 
 
 def test_waiters_are_not_woken_when_an_overdue_lease_begins_a_lock_delay():
@@ -155,11 +156,11 @@ def test_after_a_restore_the_lock_delay_is_added_to_the_pause_in_grants():
     line.do(Force("db1", "why"))
     line.ask(wants("ann", "db2"))
     line.ask(let_go("ann", "db2"))
-    line.caller.table = restored(reloaded(line.table), fencing_floor=0, hold_ms=1_000)
+    line.caller.table = build_restored_table(reloaded(line.table), fencing_floor=0, hold_ms=1_000)
     pulse(line.table, line.now_ms + 1_000)
 
     asked = [line.ask(wants("bob", lock, wait_ms=0), 0) for lock in ("db1", "db2", "other")]
 
-    assert asked[:2] == [Delayed("db1", 1_998, "ann"), Recovering(3_000)]
+    assert asked[:2] == [InLockDelay("db1", 1_998, "ann"), Recovering(3_000)]
     assert isinstance(asked[2], Granted)
     assert isinstance(line.ask(wants("bob", "db2"), 4_000), Granted)

@@ -48,7 +48,7 @@ from gorilla.domain.commands import Acquire, Batch, Command, EndHoldOff, Entry, 
 from gorilla.domain.events import Event
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import entry, over_the_wire, reloaded
 from tests.support.domain.lock_model import BOUNDS, Happened, Model, shown_ms
@@ -184,10 +184,10 @@ class Replicas(RuleBasedStateMachine):
     @precondition(lambda self: self.model.counter < 20 * FENCING_EPOCH and self.model.now_ms)
     def the_cluster_is_restored(self, floor: int, hold_ms: int) -> None:
         before = self.table.digest()
-        after = restored(self.table, floor, hold_ms)
+        after = build_restored_table(self.table, floor, hold_ms)
         assert self.table.digest() == before
-        self.table, self.twin = after, restored(self.twin, floor, hold_ms)
-        self.restarting = restored(self.restarting, floor, hold_ms)
+        self.table, self.twin = after, build_restored_table(self.twin, floor, hold_ms)
+        self.restarting = build_restored_table(self.restarting, floor, hold_ms)
         self.event_numbers.append(self.table.event_counter)
         self.model.restore(floor, hold_ms)
 
@@ -236,7 +236,7 @@ class Replicas(RuleBasedStateMachine):
         assert table.freeze().fencing_tokens == model.freed
         for origin in ORIGINS:
             known = model.origins.get(origin)
-            assert table.unconfirmed(origin) == (0 if known is None else len(known.answers))
+            assert table.unconfirmed_count(origin) == (0 if known is None else len(known.answers))
 
     @invariant()
     def what_was_frozen_stays(self) -> None:

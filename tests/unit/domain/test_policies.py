@@ -19,15 +19,15 @@ from gorilla.domain.commands import (
 from gorilla.domain.events import Expired, WaitEndReason
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
-    Cooling,
+    CoolingDown,
     Done,
     Full,
     Granted,
     Held,
     NotFound,
     PolicyRefused,
+    PolicyRule,
     Queued,
-    Rule,
 )
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import reloaded
@@ -69,7 +69,7 @@ def test_an_empty_policy_overrides_the_policy_of_a_shorter_prefix(line: Line):
     set_policy(line, "a/b")
 
     assert line.ask(wants("ann", "a/b")).remaining_ms == 10_000
-    assert line.ask(wants("ann", "a/c")) == PolicyRefused("a", Rule.OWNERS)
+    assert line.ask(wants("ann", "a/c")) == PolicyRefused("a", PolicyRule.OWNERS)
 
 
 def test_setting_a_policy_is_idempotent_and_dropping_a_missing_one_is_not_found(line: Line):
@@ -188,13 +188,15 @@ def test_policy_owners_match_exactly_or_by_prefix(line: Line, owner: str, may: b
 
     outcome = line.ask(wants(owner))
 
-    assert isinstance(outcome, Granted) if may else outcome == PolicyRefused("db", Rule.OWNERS)
+    assert (
+        isinstance(outcome, Granted) if may else outcome == PolicyRefused("db", PolicyRule.OWNERS)
+    )
 
 
 def test_a_group_is_refused_if_the_policy_of_any_lock_refuses_it(line: Line):
     set_policy(line, "b", owners=("bob",))
 
-    assert line.ask(wants_all("ann", "a", "b")) == PolicyRefused("b", Rule.OWNERS)
+    assert line.ask(wants_all("ann", "a", "b")) == PolicyRefused("b", PolicyRule.OWNERS)
     assert line.table.held == 0
 
 
@@ -204,7 +206,7 @@ def test_holders_max_limits_sharers_and_refuses_a_larger_slot_count(line: Line):
     assert isinstance(line.ask(wants("bob", "s", SHARED, 0)), Granted)
 
     assert isinstance(line.ask(wants("cay", "s", SHARED, 0)), Held)
-    assert line.ask(wants("cay", "s2", 3)) == PolicyRefused("s", Rule.HOLDERS, 2)
+    assert line.ask(wants("cay", "s2", 3)) == PolicyRefused("s", PolicyRule.HOLDERS, 2)
     assert isinstance(line.ask(wants("cay", "s2", 2)), Granted)
 
 
@@ -239,7 +241,7 @@ def test_a_claim_is_refused_if_a_new_policy_forbids_the_owner(line: Line):
 
     applied = line.do(Claim(line.tickets["s-bob-db"], "s-bob-db"))
 
-    assert applied.outcomes[0][2] == PolicyRefused("db", Rule.OWNERS)
+    assert applied.outcomes[0][2] == PolicyRefused("db", PolicyRule.OWNERS)
     assert [(turn.secret, turn.left) for turn in applied.turns] == [
         ("s-bob-db", WaitEndReason.REFUSED),
         ("s-cay-db", None),
@@ -255,7 +257,7 @@ def test_a_waiter_keeps_its_place_if_a_lower_holders_max_cancels_its_turn(line: 
     assert line.claim("s-cay-s") == Queued(line.tickets["s-cay-s"], 1)
     # One who asks for two slots is refused by the policy in the end, as any newcomer would be.
     line.do(let_go("bob", "s"))
-    assert line.claim("s-cay-s") == PolicyRefused("s", Rule.HOLDERS, 1)
+    assert line.claim("s-cay-s") == PolicyRefused("s", PolicyRule.HOLDERS, 1)
 
 
 def test_two_grants_of_a_lock_are_at_least_the_gap_apart(line: Line):
@@ -263,7 +265,7 @@ def test_two_grants_of_a_lock_are_at_least_the_gap_apart(line: Line):
     first = line.ask(wants("ann"))
     line.do(let_go("ann"))
 
-    assert line.ask(wants("bob", wait_ms=0)) == Cooling("db", 2_998)
+    assert line.ask(wants("bob", wait_ms=0)) == CoolingDown("db", 2_998)
     assert isinstance(line.ask(wants("bob")), Queued)
     restart(line)
     assert ready(line.do(wants("eve", "z"), after_ms=2_996)) == []
@@ -298,7 +300,7 @@ def test_at_cluster_version_1_a_gap_continues_after_its_policy_is_dropped(line: 
     line.do(let_go("ann"))
     line.ask(DropPolicy("db"))
 
-    assert isinstance(line.ask(wants("bob", wait_ms=0)), Cooling)
+    assert isinstance(line.ask(wants("bob", wait_ms=0)), CoolingDown)
     assert isinstance(line.ask(wants("bob", wait_ms=0), after_ms=3_000), Granted)
 
 
@@ -332,7 +334,7 @@ def test_a_non_waiting_retry_blocked_by_a_policy_is_refused_and_keeps_its_place(
 
     told = line.ask(replace(wants("cay", "s", SHARED, wait_ms=0), secret="new"))
 
-    assert isinstance(told, Cooling if rule == "gap" else Held)
+    assert isinstance(told, CoolingDown if rule == "gap" else Held)
     assert line.table.wait(ticket, "s-cay-s") is not None
     if rule == "holders":
         line.do(let_go("bob", "s"))

@@ -9,15 +9,15 @@ from gorilla.domain.commands import (
     Acquire,
     AcquireV3,
     Claim,
-    Ending,
     EndSession,
     Finish,
+    IdempotentCommand,
     Leave,
-    Once,
     OpenSession,
     Release,
     ReleaseAll,
     RenewAll,
+    WorkOutcome,
 )
 from gorilla.domain.events import LeftEvent, QueuedEvent, WaitEndReason
 from gorilla.domain.holders import with_instance
@@ -27,7 +27,7 @@ from gorilla.domain.weights import estimate_weight, split_by_weight
 from tests.support.costs.work import counted_calls
 from tests.support.domain.builders import Caller, batch, outcomes, raised, reloaded
 
-POOL = tuple(f"gpu/{number}" for number in range(limits.LOCKS_AT_ONCE_MAX))
+POOL = tuple(f"gpu/{number}" for number in range(limits.LOCKS_PER_COMMAND_MAX))
 WAIT_MS = 3_000
 LONG_MS = 600_000
 
@@ -94,7 +94,7 @@ ENDS = {
     "label": (
         WaitEndReason.ALREADY_DONE,
         1,
-        (Finish("", "group", Ending(succeeded=True)),),
+        (Finish("", "group", WorkOutcome(succeeded=True)),),
         {"once_for": "today", "is_group": True},
     ),
     "node": (WaitEndReason.NODE_LOST, 1_000, (), {}),
@@ -168,7 +168,7 @@ def test_the_weight_of_a_command_is_the_number_of_locks_that_it_touches():
         (EndSession("session"), 1),
         (Claim(ticket, "wrong"), 1),
         (wait(1), 64),
-        (Once("key", b"f", wait(1)), 64),
+        (IdempotentCommand("key", b"f", wait(1)), 64),
         (Claim(ticket, "s0"), 64),
         (Leave(ticket, "s0"), 64),
         (Release("gpu/0", "group.0"), 64),

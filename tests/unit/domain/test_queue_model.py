@@ -36,7 +36,7 @@ SEEN = {
     **dict.fromkeys(["Full", "Mismatch", "KeyConflict", "Released", "Held"], 300),
     **dict.fromkeys(["ReleasedAll", "TtlTooShort", "Renewed", "PolicyRefused"], 100),
     **dict.fromkeys(["Revoked", "ReleaseRequested", "Deadlock", "Reserved"], 30),
-    **dict.fromkeys(["RenewedAll", "SessionEnded", "Cooling"], 8),
+    **dict.fromkeys(["RenewedAll", "SessionEnded", "CoolingDown"], 8),
     **dict.fromkeys(["Replayed Granted", "Replayed GrantedAll"], 40),
     **dict.fromkeys(["Replayed TimedOut", "Replayed PolicyRefused"], 8),
     **dict.fromkeys(["left: turn", "left: replaced", "left: timeout"], 200),

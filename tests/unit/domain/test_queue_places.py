@@ -59,7 +59,7 @@ def test_indexed_queue_positions_match_those_found_by_counting(
         assert waiters.position("db", ticket) == 1 + sum(w.ticket < ticket for w in queue)
         holder = f"o{chosen % 8}"
         first = next((w for w in queue if w.holder == holder), None)
-        assert waiters.first_of("db", holder) == first
+        assert waiters.first_for_holder("db", holder) == first
 
 
 def test_a_long_queue_is_scanned_once_for_all_position_queries_and_removals() -> None:
@@ -67,7 +67,7 @@ def test_a_long_queue_is_scanned_once_for_all_position_queries_and_removals() ->
     queue = waiters.queues["db"] = Counted(waiters.queue("db"))
 
     for number in range(ASKED):
-        assert waiters.first_of("db", "newcomer") is None
+        assert waiters.first_for_holder("db", "newcomer") is None
         assert waiters.position("db", LONG - 1) == LONG - number
         waiters.remove(queue[number])
 

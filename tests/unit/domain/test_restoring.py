@@ -5,14 +5,14 @@ import pytest
 from gorilla.domain import limits
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.domain.outcomes import (
-    Forgotten,
     Granted,
     Held,
+    OriginForgotten,
     Recovering,
     Released,
     Renewed,
 )
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import (
     WALL_MS,
@@ -41,7 +41,7 @@ def test_a_restored_lease_gets_its_full_ttl_and_keeps_its_secret_and_fencing_tok
 ):
     before = table.lease("db")
 
-    after = restored(table, 0, 0).lease("db")
+    after = build_restored_table(table, 0, 0).lease("db")
 
     assert before is not None
     assert after is not None
@@ -53,7 +53,7 @@ def test_a_restored_lease_gets_its_full_ttl_and_keeps_its_secret_and_fencing_tok
 
 
 def test_a_restore_rebases_wall_times_on_the_given_wall_clock(table: LockTable):
-    after = restored(table, 0, 0, wall_ms=WALL_MS + 86_400_000)
+    after = build_restored_table(table, 0, 0, wall_ms=WALL_MS + 86_400_000)
 
     lease = after.lease("db")
     assert lease is not None
@@ -64,7 +64,7 @@ def test_a_restore_rebases_wall_times_on_the_given_wall_clock(table: LockTable):
 def test_a_restore_does_not_modify_the_source_table(table: LockTable):
     before = table.digest()
 
-    after = restored(table, 0, 5_000)
+    after = build_restored_table(table, 0, 5_000)
     Caller(after).at(5_000, acquire("new"), release("db", "s1"))
 
     assert table.digest() == before
@@ -82,7 +82,7 @@ def test_a_restore_does_not_modify_the_source_table(table: LockTable):
 def test_the_next_fencing_token_exceeds_any_that_the_lost_cluster_issued(
     table: LockTable, floor: int, counter: int
 ):
-    after = restored(table, floor, 0)
+    after = build_restored_table(table, floor, 0)
 
     assert after.fencing_counter == counter
     assert Caller(after).granted(4_001, acquire("new")).fencing_token == counter + 1
@@ -90,7 +90,7 @@ def test_the_next_fencing_token_exceeds_any_that_the_lost_cluster_issued(
 
 
 def test_a_second_restore_skips_another_epoch(table: LockTable):
-    twice = restored(restored(table, 0, 0), 0, 0)
+    twice = build_restored_table(build_restored_table(table, 0, 0), 0, 0)
 
     assert twice.fencing_counter == 2 * FENCING_EPOCH
     assert twice.event_counter == 2 * FENCING_EPOCH
@@ -98,25 +98,25 @@ def test_a_second_restore_skips_another_epoch(table: LockTable):
 
 def test_two_restores_of_a_restored_cluster_share_no_event_numbers(table: LockTable):
     floor, an_hour = 1_600 * FENCING_EPOCH + 1, 3_600_000_000
-    lost = restored(table, floor, 0)
+    lost = build_restored_table(table, floor, 0)
 
-    first, second = (restored(lost, floor + hours * an_hour, 0) for hours in (1, 2))
+    first, second = (build_restored_table(lost, floor + hours * an_hour, 0) for hours in (1, 2))
 
     assert lost.event_counter < first.event_counter < second.event_counter
 
 
 def test_a_restore_fails_when_no_fencing_tokens_are_left(table: LockTable):
     with pytest.raises(ValueError, match="no fencing tokens are left"):
-        restored(table, limits.FENCING_TOKEN_MAX, 0)
+        build_restored_table(table, limits.FENCING_TOKEN_MAX, 0)
 
 
 def test_a_negative_hold_off_is_refused(table: LockTable):
     with pytest.raises(ValueError, match="hold_ms"):
-        restored(table, 0, -1)
+        build_restored_table(table, 0, -1)
 
 
 def test_the_hold_off_refuses_only_new_grants(table: LockTable):
-    caller = Caller(restored(table, 0, 5_000))
+    caller = Caller(build_restored_table(table, 0, 5_000))
 
     assert caller.ask(4_001, acquire("new")) == Recovering(4_999)
     assert isinstance(caller.ask(4_002, acquire("db", "bob")), Held)
@@ -128,13 +128,13 @@ def test_the_hold_off_refuses_only_new_grants(table: LockTable):
 
 
 def test_the_hold_off_survives_a_snapshot(table: LockTable):
-    caller = Caller(reloaded(restored(table, 0, 5_000)))
+    caller = Caller(reloaded(build_restored_table(table, 0, 5_000)))
 
     assert caller.ask(4_001, acquire("new")) == Recovering(4_999)
 
 
 def test_a_renewed_lease_is_no_longer_marked_as_restored(table: LockTable):
-    caller = Caller(restored(table, 0, 0))
+    caller = Caller(build_restored_table(table, 0, 0))
 
     again = caller.granted(4_500, acquire("db"))
     renewed = caller.ask(5_000, renew("db"))
@@ -145,17 +145,17 @@ def test_a_renewed_lease_is_no_longer_marked_as_restored(table: LockTable):
 
 
 def test_restore_forgets_the_proposers_of_the_lost_cluster(table: LockTable):
-    after = restored(table, 0, 0)
+    after = build_restored_table(table, 0, 0)
 
     applied = after.apply(entry(4_001, batch((1, acquire("x")), origin="n2", opens=False)))
 
-    assert outcomes(applied) == [Forgotten()]
+    assert outcomes(applied) == [OriginForgotten()]
 
 
 def test_a_restored_cluster_restarts_its_raft_terms_at_1(table: LockTable):
     table.apply(entry(4_000, term=57))
 
-    after = restored(table, 0, 0)
+    after = build_restored_table(table, 0, 0)
     after.apply(entry(4_001, term=1))
 
     assert table.term == 57
@@ -163,5 +163,5 @@ def test_a_restored_cluster_restarts_its_raft_terms_at_1(table: LockTable):
 
 
 def test_a_restore_changes_the_running_digest_deterministically(table: LockTable):
-    assert restored(table, 0, 0).chain != table.chain
-    assert restored(table, 0, 0).digest() == restored(table, 0, 0).digest()
+    assert build_restored_table(table, 0, 0).chain != table.chain
+    assert build_restored_table(table, 0, 0).digest() == build_restored_table(table, 0, 0).digest()

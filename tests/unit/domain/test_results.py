@@ -7,7 +7,6 @@ from gorilla.domain.commands import (
     AcquireV3,
     Command,
     DeleteCheckpoint,
-    Ending,
     EndSession,
     Finish,
     Force,
@@ -15,21 +14,30 @@ from gorilla.domain.commands import (
     OpenSession,
     ReleaseFailed,
     SaveCheckpoint,
-    TakeBack,
+    UndoGrant,
+    WorkOutcome,
 )
 from gorilla.domain.events import LabelForgotten
 from gorilla.domain.holders import make_holder
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import AlreadyDone, Done, Full, Granted, Outdated, Queued, RunEnd
-from gorilla.domain.restore import restored
+from gorilla.domain.outcomes import (
+    AlreadyDone,
+    Done,
+    Full,
+    Granted,
+    Queued,
+    RunEnd,
+    StaleCheckpoint,
+)
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.domain.table import LockTable
 from gorilla.domain.validation import find_validation_error
 from gorilla.domain.versions import RESULTS_LEVEL, command_level
-from gorilla.service.snapshots.drill import find_changed_part
+from gorilla.service.snapshots.drill import find_part_changed_by_restore
 from tests.support.domain.builders import Caller, acquire, pulse, raised, release, reloaded
 
-SUCCESS = Finish("db", "s1", Ending(succeeded=True))
+SUCCESS = Finish("db", "s1", WorkOutcome(succeeded=True))
 
 
 def once(label: str, lock: str = "db", holder: str = "ann", **more) -> AcquireV3:
@@ -50,10 +58,10 @@ def do(caller: Caller, now_ms: int, label: str, lock: str = "db") -> None:
     [
         (release(), RunEnd.UNKNOWN),
         (ReleaseFailed("db", "s1"), RunEnd.UNKNOWN),
-        (TakeBack("db", "s1"), RunEnd.UNKNOWN),
+        (UndoGrant("db", "s1"), RunEnd.UNKNOWN),
         (EndSession("session"), RunEnd.UNKNOWN),
         (SaveCheckpoint("db", "s1", b"1", releases=True), RunEnd.UNKNOWN),
-        (Finish("db", "s1", Ending(succeeded=False)), RunEnd.FAILED),
+        (Finish("db", "s1", WorkOutcome(succeeded=False)), RunEnd.FAILED),
         (Force("db", "why"), RunEnd.LOST),
         (None, RunEnd.LOST),
     ],
@@ -134,16 +142,19 @@ def busy() -> Caller:
     return caller
 
 
-@pytest.mark.parametrize("again", [reloaded, lambda table: restored(table, 0, 0)])
+@pytest.mark.parametrize("again", [reloaded, lambda table: build_restored_table(table, 0, 0)])
 def test_checkpoints_and_runs_survive_a_snapshot_and_a_restore(again):
     before = busy().table
     table = again(before)
     caller = Caller(table, "another")
 
-    assert find_changed_part(before.freeze(), table.freeze()) == ""
-    assert (table.results.checkpoint_bytes, table.usage.of(UsageKind.CHECKPOINTS, "ci")) == (2, 1)
+    assert find_part_changed_by_restore(before.freeze(), table.freeze()) == ""
+    assert (table.results.checkpoint_bytes, table.usage.get_count(UsageKind.CHECKPOINTS, "ci")) == (
+        2,
+        1,
+    )
     assert list(table.results.failed.starting_with("", "")) == ["failed"]
-    assert caller.ask(1, SaveCheckpoint("db", "s1", b"1", sequence=1)) == Outdated()
+    assert caller.ask(1, SaveCheckpoint("db", "s1", b"1", sequence=1)) == StaleCheckpoint()
     caller.ask(1, SUCCESS)
     assert not table.waiters
     assert all(isinstance(caller.ask(1, once(x)), AlreadyDone) for x in ("sunday", "monday"))
@@ -154,9 +165,9 @@ def test_a_frozen_table_keeps_its_results_and_comparison_detects_later_changes()
     frozen, digest = caller.table.freeze(), caller.table.digest()
 
     caller.ask(1, ForgetRuns("failed", ""))
-    assert find_changed_part(frozen, caller.table.freeze()) == "labels"
+    assert find_part_changed_by_restore(frozen, caller.table.freeze()) == "labels"
     caller.ask(1, DeleteCheckpoint("db"))
-    assert find_changed_part(frozen, caller.table.freeze()) == "checkpoints"
+    assert find_part_changed_by_restore(frozen, caller.table.freeze()) == "checkpoints"
 
     assert frozen.digest() == digest
     assert reloaded(caller.table).digest() == caller.table.digest()
@@ -168,8 +179,8 @@ def test_a_frozen_table_keeps_its_results_and_comparison_detects_later_changes()
         (once("a"), {"once_for": "x" * 256}),
         (once("a"), {"slots": 0}),
         (once("a"), {"locks": ("a", "b")}),
-        (SUCCESS, {"ending": Ending(succeeded=False, exit_code=1 << 32)}),
-        (SUCCESS, {"ending": Ending(succeeded=False, signal="x" * 33)}),
+        (SUCCESS, {"ending": WorkOutcome(succeeded=False, exit_code=1 << 32)}),
+        (SUCCESS, {"ending": WorkOutcome(succeeded=False, signal="x" * 33)}),
         (SaveCheckpoint("db", "s1", b"1" * 4_096), {"value": b"1" * 4_097}),
         (DeleteCheckpoint("db"), {"lock": ""}),
         (ForgetRuns("db", ""), {"label": "x" * 256}),

@@ -7,21 +7,20 @@ from gorilla.domain.commands import (
     AcquireAll,
     Claim,
     Command,
-    KeepSession,
+    IdempotentCommand,
+    KeepSessionAlive,
     Leave,
-    Once,
     OpenSession,
-    Plain,
     Policy,
     Release,
     Renew,
     SetPolicy,
+    UnkeyedCommand,
 )
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
     Full,
-    Gone,
     Granted,
     Held,
     KeyConflict,
@@ -34,6 +33,7 @@ from gorilla.domain.outcomes import (
     SessionNotFound,
     TimedOut,
     Turn,
+    WaitAlreadyEnded,
 )
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import Caller, pulse, reloaded
@@ -68,8 +68,8 @@ class RequestDriver:
         ((_, _, outcome),) = applied.outcomes
         return outcome
 
-    def once(self, key: str, command: Plain, after_ms: int = 1, of: bytes = b"request"):
-        return self.ask(Once(key, of, command), after_ms)
+    def once(self, key: str, command: UnkeyedCommand, after_ms: int = 1, of: bytes = b"request"):
+        return self.ask(IdempotentCommand(key, of, command), after_ms)
 
     def wait(self, key: str, holder: str = "bob", wait_ms: int = 3_600_000):
         return self.once(key, wants(holder, wait_ms=wait_ms))
@@ -126,8 +126,8 @@ def test_a_refusal_is_replayed_for_its_idempotency_key(asking: RequestDriver):
     asking.ask(Release("db", "s-ann"))
 
     assert asking.once("k", wants("bob")) == Replayed(refused)
-    assert asking.once("m", KeepSession("none")) == SessionNotFound()
-    assert asking.once("m", KeepSession("none")) == Replayed(SessionNotFound())
+    assert asking.once("m", KeepSessionAlive("none")) == SessionNotFound()
+    assert asking.once("m", KeepSessionAlive("none")) == Replayed(SessionNotFound())
 
 
 def test_a_request_refused_as_full_can_be_retried_with_the_same_key(asking: RequestDriver):
@@ -168,7 +168,7 @@ def test_a_retried_wait_keeps_its_place_and_the_earlier_call_is_notified(asking:
 
     assert again == Queued(queued.ticket, 1)
     assert asking.turns == [Turn("caller", queued.ticket, "s-bob", WaitEndReason.REPLACED)]
-    assert asking.claim(queued.ticket) == Gone()
+    assert asking.claim(queued.ticket) == WaitAlreadyEnded()
 
 
 def test_the_final_outcome_of_a_wait_is_replayed_for_its_key(asking: RequestDriver):
@@ -272,4 +272,4 @@ def test_a_wait_ends_when_its_retry_is_refused(asking: RequestDriver):
     assert isinstance(refused, PolicyRefused)
     assert asking.turns == [Turn("caller", queued.ticket, "s-bob", WaitEndReason.REPLACED)]
     assert asking.wait("k") == Replayed(refused)
-    assert asking.claim(queued.ticket) == Gone()
+    assert asking.claim(queued.ticket) == WaitAlreadyEnded()

@@ -9,7 +9,7 @@ from gorilla.domain.commands import (
     Claim,
     EndSession,
     Force,
-    KeepSession,
+    KeepSessionAlive,
     OpenSession,
     Release,
     Renew,
@@ -18,7 +18,6 @@ from gorilla.domain.events import Expired, LeftEvent, ReleasedEvent, WaitEndReas
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
     Full,
-    Gone,
     Granted,
     Held,
     NotFound,
@@ -27,6 +26,7 @@ from gorilla.domain.outcomes import (
     SessionAlive,
     SessionEnded,
     SessionNotFound,
+    WaitAlreadyEnded,
 )
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import Caller, reloaded
@@ -109,7 +109,7 @@ def test_a_keepalive_extends_a_session_by_its_ttl_without_touching_its_leases(li
     line.ask(OpenSession("one", "ann", 2_000))
     line.ask(inside("ann", "a", ttl_ms=0))
     for _ in range(5):
-        kept = line.do(KeepSession("one"), after_ms=1_900)
+        kept = line.do(KeepSessionAlive("one"), after_ms=1_900)
         assert kept.events == []
 
     assert line.table.held == 1
@@ -147,7 +147,7 @@ def test_the_end_of_a_session_ends_only_its_own_leases_and_waits(
     held = {lease.lock for lease in line.table.leases("", "", 9)}
     assert held - {"z"} == {"outside", "b"}
     assert len(line.table.waiters) == 0
-    assert line.ask(KeepSession("one")) == SessionNotFound()
+    assert line.ask(KeepSessionAlive("one")) == SessionNotFound()
 
 
 def test_the_end_of_a_session_wakes_the_waiters_for_its_locks(line: Line):
@@ -169,7 +169,7 @@ def test_the_next_waiter_is_woken_when_the_session_of_the_woken_waiter_ends(line
     assert ready(line.do(let_go("bob"))) == ["s-ann-db"]
 
     assert ready(line.do(EndSession("one"))) == ["s-cay-db"]
-    assert line.claim("s-ann-db") == Gone()
+    assert line.claim("s-ann-db") == WaitAlreadyEnded()
 
 
 def test_acquiring_in_a_missing_or_foreign_session_is_refused(line: Line):
@@ -199,7 +199,7 @@ def test_the_remaining_time_of_a_lock_is_capped_by_its_session(line: Line):
     assert granted.remaining_ms <= 4_005
     assert isinstance(refused, Held)
     assert refused.remaining_ms <= 4_005
-    line.ask(KeepSession("one"))
+    line.ask(KeepSessionAlive("one"))
     renewed = line.ask(Renew("db", "s-ann-db", "new", 60_000))
     assert 4_990 <= renewed.remaining_ms <= 5_005
 

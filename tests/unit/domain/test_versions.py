@@ -8,8 +8,8 @@ from gorilla.domain import codec
 from gorilla.domain.commands import (
     Batch,
     ForceOne,
+    IdempotentCommand,
     LiftGap,
-    Once,
     Policy,
     Release,
     ReleaseFailed,
@@ -103,11 +103,11 @@ def test_a_node_that_meets_a_later_cluster_version_stops_before_it_applies_anyth
 def test_the_leader_raises_the_version_immediately_with_a_single_entry():
     stand = ReplicaHarness()
     stand.replica.supported = 2
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
 
-    stand.replica.raise_to(2)
+    stand.replica.raise_cluster_version(2)
 
-    assert stand.replica.next_pulse_in_s() == 0
+    assert stand.replica.next_timed_entry_in_s() == 0
     written = stand.compose()
     assert written is not None
     assert written.raises_to == 2
@@ -119,13 +119,13 @@ def test_the_leader_raises_the_version_immediately_with_a_single_entry():
 def test_pending_version_raise_is_dropped_when_leadership_is_lost():
     stand = ReplicaHarness()
     stand.replica.supported = 2
-    stand.replica.lead(1)
-    stand.replica.raise_to(2)
+    stand.replica.start_leading(1)
+    stand.replica.raise_cluster_version(2)
 
-    stand.replica.follow()
-    stand.replica.lead(2)
+    stand.replica.stop_leading()
+    stand.replica.start_leading(2)
 
-    assert stand.replica.next_pulse_in_s() is None
+    assert stand.replica.next_timed_entry_in_s() is None
     assert stand.compose() is None
 
 
@@ -138,12 +138,12 @@ def test_a_newer_command_is_kept_out_of_the_log_until_the_cluster_version_is_rai
     monkeypatch.setattr("gorilla.service.replication.replica.is_plain_batch", lambda _: False)
     stand = ReplicaHarness()
     stand.replica.supported = 2
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     later = Batch("n2/a", 0, True, ((1, Release("db", "s")),))
 
     assert stand.compose(later) is None
     assert stand.replica.batches_refused == 1
-    stand.replica.raise_to(2)
+    stand.replica.raise_cluster_version(2)
     stand.apply(stand.compose())
     assert stand.compose(later).batches == (later,)
 
@@ -160,9 +160,9 @@ def test_a_newer_command_is_kept_out_of_the_log_until_the_cluster_version_is_rai
     ],
 )
 def test_commands_above_the_cluster_version_are_rejected_with_or_without_a_key(command, level):
-    for number, one in enumerate((command, Once("key", b"f", command)), start=1):
+    for number, one in enumerate((command, IdempotentCommand("key", b"f", command)), start=1):
         stand = ReplicaHarness()
-        stand.replica.lead(1)
+        stand.replica.start_leading(1)
         asked = Batch("n2/a", 0, True, ((1, release()), (number + 1, one)))
 
         assert batch_level(asked) == level
@@ -199,7 +199,7 @@ async def test_the_version_is_raised_once_all_members_are_connected_and_support_
 
     assert node.replica.table.cluster_version == 2
     ours.step()
-    assert node.replica.next_pulse_in_s() is None
+    assert node.replica.next_timed_entry_in_s() is None
 
 
 @on_virtual_time
@@ -221,7 +221,7 @@ async def test_one_outdated_or_disconnected_member_prevents_raising_the_version(
     ours.step()
     ours.step()
 
-    assert node.replica.next_pulse_in_s() is None
+    assert node.replica.next_timed_entry_in_s() is None
     assert caplog.text.count(obstacle) == 1
 
 
@@ -231,7 +231,7 @@ async def test_the_version_is_not_raised_unless_the_operator_allows_it():
 
     ours.step()
 
-    assert node.replica.next_pulse_in_s() is None
+    assert node.replica.next_timed_entry_in_s() is None
 
 
 @on_virtual_time
@@ -241,7 +241,7 @@ async def test_a_follower_does_not_raise_the_version():
 
     ours.step()
 
-    assert node.replica.next_pulse_in_s() is None
+    assert node.replica.next_timed_entry_in_s() is None
 
 
 @on_virtual_time
@@ -282,11 +282,11 @@ async def test_a_new_cluster_is_ready_only_once_its_first_entry_sets_the_cluster
 def test_a_later_leader_sets_the_initial_version_if_the_first_entry_was_lost():
     stand = ReplicaHarness()
     stand.replica.first_version = 2
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.compose()
-    stand.replica.follow()
+    stand.replica.stop_leading()
 
-    stand.replica.lead(3)
+    stand.replica.start_leading(3)
 
     assert stand.compose().raises_to == 2
 
@@ -300,7 +300,7 @@ async def test_the_version_is_not_raised_at_formation_with_an_old_release_or_exi
 
     node.consensus.elect()
 
-    assert node.replica.next_pulse_in_s() is None
+    assert node.replica.next_timed_entry_in_s() is None
     assert node.cluster.readiness().ready
 
 

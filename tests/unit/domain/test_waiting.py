@@ -11,21 +11,21 @@ from gorilla.domain.commands import (
     Leave,
     ReleaseAll,
     Renew,
-    TakeBack,
+    UndoGrant,
 )
 from gorilla.domain.events import Acquired, LeftEvent, Link, QueuedEvent, WaitEndReason
 from gorilla.domain.limits import CLAIM_MS_MAX, WAITER_ORIGIN_IDLE_MS_MAX
 from gorilla.domain.outcomes import (
-    Clash,
     Deadlock,
-    Gone,
     Granted,
     GrantedAll,
     Held,
     Mismatch,
+    MismatchKind,
     Queued,
     Reserved,
     Turn,
+    WaitAlreadyEnded,
 )
 from tests.support.domain.builders import Caller, batch, entry, reloaded
 from tests.support.domain.line import Line, let_go, ready, wants, wants_all
@@ -90,7 +90,7 @@ def test_an_unclaimed_turn_passes_to_the_next_waiter(line: Line):
     applied = line.caller.at(line.now_ms + CLAIM_MS_MAX)
 
     assert [turn.left for turn in applied.turns] == [WaitEndReason.UNCLAIMED, None]
-    assert line.claim("s-bob-db") == Gone()
+    assert line.claim("s-bob-db") == WaitAlreadyEnded()
 
 
 def test_a_waiter_whose_node_went_silent_is_removed_from_the_queue(line: Line):
@@ -168,16 +168,20 @@ def test_a_semaphore_admits_as_many_holders_as_it_has_slots(line: Line):
         assert isinstance(line.ask(wants(who, slots=3)), Granted)
     assert isinstance(line.ask(wants("dan", slots=3, wait_ms=0)), Held)
     assert line.ask(wants("dan", slots=3)).position == 1
-    assert line.ask(wants("eve", slots=2)) == Mismatch("db", Clash.SLOTS, 3)
+    assert line.ask(wants("eve", slots=2)) == Mismatch("db", MismatchKind.SLOTS, 3)
 
     assert ready(line.do(let_go("bob"))) == ["s-dan-db"]
 
 
 @pytest.mark.parametrize(
     ("first", "then", "why"),
-    [(SHARED, 1, Clash.UPGRADE), (1, SHARED, Clash.DOWNGRADE), (3, 4, Clash.SLOTS)],
+    [
+        (SHARED, 1, MismatchKind.UPGRADE),
+        (1, SHARED, MismatchKind.DOWNGRADE),
+        (3, 4, MismatchKind.SLOTS),
+    ],
 )
-def test_a_holder_cannot_change_its_mode(line: Line, first: int, then: int, why: Clash):
+def test_a_holder_cannot_change_its_mode(line: Line, first: int, then: int, why: MismatchKind):
     line.ask(wants("ann", slots=first))
 
     assert line.ask(wants("ann", slots=then)) == Mismatch("db", why, first)
@@ -211,7 +215,7 @@ def test_groups_in_opposite_lock_order_do_not_block_each_other(line: Line):
 def test_acquiring_a_partly_held_group_is_refused(line: Line):
     line.ask(wants("ann", "a"))
 
-    assert line.ask(wants_all("ann", "a", "b")) == Mismatch("a", Clash.PARTLY_HELD, 1)
+    assert line.ask(wants_all("ann", "a", "b")) == Mismatch("a", MismatchKind.PARTLY_HELD, 1)
 
 
 def test_acquiring_held_locks_as_a_different_group_is_refused(line: Line):
@@ -220,9 +224,9 @@ def test_acquiring_held_locks_as_a_different_group_is_refused(line: Line):
     line.ask(wants_all("bob", "c", "d"))
     line.ask(replace(wants_all("bob", "e"), secret="g-other"))
 
-    assert line.ask(wants_all("ann", "a", "b")) == Mismatch("a", Clash.HELD_APART, 1)
-    assert line.ask(wants_all("bob", "c", "e")) == Mismatch("c", Clash.HELD_APART, 1)
-    assert line.ask(wants_all("bob", "c")) == Mismatch("c", Clash.HELD_APART, 1)
+    assert line.ask(wants_all("ann", "a", "b")) == Mismatch("a", MismatchKind.HELD_APART, 1)
+    assert line.ask(wants_all("bob", "c", "e")) == Mismatch("c", MismatchKind.HELD_APART, 1)
+    assert line.ask(wants_all("bob", "c")) == Mismatch("c", MismatchKind.HELD_APART, 1)
     assert isinstance(line.ask(wants_all("bob", "c", "d")), GrantedAll)
 
 
@@ -331,7 +335,7 @@ def test_undoing_a_grant_spares_a_lease_that_its_owner_has_reacquired(line: Line
         line.ask(Renew("x", "g-bob.0", "new", 20_000))
 
     copy = Caller(reloaded(line.table), "n2")
-    for command in (TakeBack("db", "s-ann-db"), TakeBack("", "g-bob"), TakeBack("db", "other")):
+    for command in (UndoGrant("db", "s-ann-db"), UndoGrant("", "g-bob"), UndoGrant("db", "other")):
         line.do(command)
         copy.at(line.now_ms, command)
 

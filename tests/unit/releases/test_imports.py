@@ -179,7 +179,7 @@ def test_a_pickle_of_the_first_release_loads():
 
 
 def test_mock_patch_through_an_old_import_path_takes_effect_and_is_undone():
-    requester, last_s = retry.Requester, retry.LAST_S
+    requester, last_s = retry.Requester, retry.LAST_ATTEMPT_RESERVE_S_MAX
 
     with (
         mock.patch("gorilla.client.asking.Asker") as fake,
@@ -187,11 +187,11 @@ def test_mock_patch_through_an_old_import_path_takes_effect_and_is_undone():
         mock.patch("gorilla.client.locks_blocking.Lock.acquire") as acquire,
         mock.patch("gorilla.wire.bodies.ClusterBody") as body,
     ):
-        assert (retry.Requester, retry.LAST_S) == (fake, -1)
+        assert (retry.Requester, retry.LAST_ATTEMPT_RESERVE_S_MAX) == (fake, -1)
         assert gorilla.client.Lock.acquire is acquire
         assert gorilla.wire.bodies.ClusterBody is body
 
-    assert (retry.Requester, retry.LAST_S) == (requester, last_s)
+    assert (retry.Requester, retry.LAST_ATTEMPT_RESERVE_S_MAX) == (requester, last_s)
     assert gorilla.wire.bodies.ClusterBody is gorilla.client.ClusterBody
 
 
@@ -201,8 +201,8 @@ def test_old_imports_work_after_a_module_becomes_a_package_or_a_package_moves():
         "MOVED['gorilla.client.calls'] = 'gorilla.client.calls.history'\n"
         "MOVED['gorilla.bodies'] = 'gorilla.wire'\n"
         "MOVED['gorilla.bodies.nodes'] = 'gorilla.wire.cluster'\n"
-        "from gorilla.client.calls import page, history\n"
-        "assert page is history.page\n"
+        "from gorilla.client.calls import list_page, history\n"
+        "assert list_page is history.list_page\n"
         "import gorilla.bodies.nodes, gorilla.wire\n"
         "assert gorilla.bodies.nodes.ClusterBody is gorilla.wire.cluster.ClusterBody\n"
         "assert 'nodes' not in vars(gorilla.wire)\n"

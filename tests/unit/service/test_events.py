@@ -19,7 +19,7 @@ MANY = 10_000
 
 def leading():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     return stand
 
 
@@ -102,9 +102,9 @@ def test_snapshot_with_overlapping_events_leaves_no_gap():
     acquire_many(ahead, 6)
     acquire_many(behind, 4)
     log = EventLog(behind.replica)
-    behind.replica.follow()
+    behind.replica.stop_leading()
 
-    behind.replica.adopt(9, state_of(ahead, 2))
+    behind.replica.install_state(9, state_of(ahead, 2))
 
     assert numbers(log) == [1, 2, 3, 4, 5, 6]
     assert numbers(log, after=4) == numbers(EventLog(ahead.replica), after=4)
@@ -115,9 +115,9 @@ def test_snapshot_without_overlapping_events_resets_the_log():
     acquire_many(ahead, 9)
     acquire_many(behind, 4)
     log = EventLog(behind.replica)
-    behind.replica.follow()
+    behind.replica.stop_leading()
 
-    behind.replica.adopt(12, state_of(ahead, 3))
+    behind.replica.install_state(12, state_of(ahead, 3))
 
     assert (log.first_number, log.last_number) == (7, 9)
     assert numbers(log) == [7, 8, 9]
@@ -127,10 +127,10 @@ def test_a_snapshot_without_events_empties_the_log_but_preserves_event_numbering
     ahead, behind = leading(), leading()
     acquire_many(ahead, 9)
     log = EventLog(behind.replica)
-    behind.replica.follow()
+    behind.replica.stop_leading()
 
-    behind.replica.adopt(12, state_of(ahead, 0))
-    behind.replica.lead(2)
+    behind.replica.install_state(12, state_of(ahead, 0))
+    behind.replica.start_leading(2)
 
     assert (log.first_number, log.last_number, log.retained_bytes) == (10, 9, 0)
     behind.index = 12
@@ -142,9 +142,9 @@ def test_snapshot_of_the_current_state_leaves_the_log_unchanged():
     stand = leading()
     acquire_many(stand, 5)
     log = EventLog(stand.replica)
-    stand.replica.follow()
+    stand.replica.stop_leading()
 
-    stand.replica.adopt(5, state_of(stand, 1))
+    stand.replica.install_state(5, state_of(stand, 1))
 
     assert numbers(log) == [1, 2, 3, 4, 5]
 
@@ -154,7 +154,7 @@ async def test_waiting_readers_share_a_future_that_the_next_event_resolves():
     stand = leading()
     log = EventLog(stand.replica)
     acquire_many(stand, 2)
-    first, second = log.wakeup(), log.wakeup()
+    first, second = log.wait_for_next_event(), log.wait_for_next_event()
     await turns()
     assert not first.done()
 
@@ -162,7 +162,7 @@ async def test_waiting_readers_share_a_future_that_the_next_event_resolves():
 
     assert first is second
     assert first.done()
-    assert not log.wakeup().done()
+    assert not log.wait_for_next_event().done()
 
 
 @on_virtual_time
@@ -170,11 +170,11 @@ async def test_snapshot_with_events_wakes_waiting_readers():
     ahead, behind = leading(), leading()
     acquire_many(ahead, 9)
     log = EventLog(behind.replica)
-    behind.replica.follow()
+    behind.replica.stop_leading()
     for remembered in (0, 4):
-        waiting = log.wakeup()
+        waiting = log.wait_for_next_event()
 
-        behind.replica.adopt(12, state_of(ahead, remembered))
+        behind.replica.install_state(12, state_of(ahead, remembered))
 
         assert waiting.done() == (remembered == 0), "the second brings nothing new"
 
@@ -183,9 +183,9 @@ async def test_snapshot_with_events_wakes_waiting_readers():
 async def test_cancelled_wakeup_future_is_replaced_for_later_readers():
     stand = leading()
     log = EventLog(stand.replica)
-    log.wakeup().cancel()
+    log.wait_for_next_event().cancel()
 
-    again = log.wakeup()
+    again = log.wait_for_next_event()
     acquire_many(stand, 1)
 
     assert await asyncio.wait_for(again, 1) is None

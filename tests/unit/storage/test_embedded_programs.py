@@ -9,7 +9,7 @@ from gorilla.storage.embedded_programs import (
     EmbeddedPostgresError,
     PostgresNotInstalledError,
     choose_programs,
-    installed,
+    find_installed_versions,
 )
 
 STRANGER = pwd.struct_passwd(("x", "x", 12_345, 12_345, "", "/", "/bin/sh"))
@@ -44,7 +44,7 @@ def test_programs_on_the_path_are_found_with_their_versions(tmp_path, search):
     older, newer = postgres(tmp_path / "a", "98.3"), postgres(tmp_path / "b", "99.0 (Debian 99-1)")
     search(older, newer)
 
-    here = installed(None)
+    here = find_installed_versions(None)
 
     assert (here[98], here[99]) == (older, newer)
 
@@ -53,14 +53,14 @@ def test_postgresql_is_found_through_pg_config(tmp_path, search):
     hidden = postgres(tmp_path / "a", "99.1")
     search(build(tmp_path / "bin", hidden, "pg_config"))
 
-    assert installed(None)[99] == hidden
+    assert find_installed_versions(None)[99] == hidden
 
 
 def test_homebrew_postgresql_is_found_even_if_it_is_not_on_the_path(tmp_path, search):
     keg = postgres(tmp_path / "opt" / "postgresql@99", "99.1")
     search(build(tmp_path / "bin", "", "brew"))
 
-    assert installed(None)[99] == keg
+    assert find_installed_versions(None)[99] == keg
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_homebrew_postgresql_is_found_even_if_it_is_not_on_the_path(tmp_path, se
 def test_prerelease_foreign_and_outdated_versions_are_ignored(tmp_path, search, told):
     search(build(tmp_path / "bin", told))
 
-    assert tmp_path / "bin" not in installed(None).values()
+    assert tmp_path / "bin" not in find_installed_versions(None).values()
 
 
 def test_broken_or_incomplete_installations_are_ignored(tmp_path, search):
@@ -91,7 +91,7 @@ def test_broken_or_incomplete_installations_are_ignored(tmp_path, search):
     search(broken, foreign, client, removed, tmp_path / "missing")
 
     for account in (None, STRANGER):
-        assert 99 not in installed(account)
+        assert 99 not in find_installed_versions(account)
 
 
 def test_installation_inaccessible_to_the_server_account_is_ignored(tmp_path, search):
@@ -99,8 +99,8 @@ def test_installation_inaccessible_to_the_server_account_is_ignored(tmp_path, se
     tmp_path.chmod(0o700)
     search(closed)
 
-    assert 99 in installed(None)
-    assert 99 not in installed(STRANGER)
+    assert 99 in find_installed_versions(None)
+    assert 99 not in find_installed_versions(STRANGER)
 
 
 def test_new_database_uses_the_newest_installed_version_over_the_wheel(tmp_path):

@@ -7,7 +7,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from gorilla.tls.authority import CertificateAuthority, roots
+from gorilla.tls.authority import CertificateAuthority, extract_root_certificates
 
 NOW = datetime(2026, 5, 4, tzinfo=UTC)
 KINDS = {
@@ -68,7 +68,7 @@ def test_issued_certificate_chains_to_the_root_with_any_ca_key_type(kind):
     shown, _ = authority.issue("n1", ("locks.example",), NOW)
     leaf, *between = x509.load_pem_x509_certificates(shown)
 
-    assert authority.trusted == roots(chain) == root
+    assert authority.root_certificate == extract_root_certificates(chain) == root
     assert [one.subject for one in between] == [named("below")]
     for one, signer in ((leaf, between[0]), (between[0], x509.load_pem_x509_certificate(root))):
         one.verify_directly_issued_by(signer)
@@ -89,7 +89,7 @@ def test_unusable_ca_files_raise_an_explanatory_error(company):
     with pytest.raises(ValueError, match="the certificate of CN=root is missing: add it"):
         CertificateAuthority.load(below, key_bytes(key))
     with pytest.raises(ValueError, match="the certificate of CN=root is missing: add it"):
-        roots(below)
+        extract_root_certificates(below)
     with pytest.raises(ValueError, match="belongs to none of the certificates"):
         CertificateAuthority.load(root, key_bytes(key))
     with pytest.raises(ValueError, match="the key has a password"):

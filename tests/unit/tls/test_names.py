@@ -10,7 +10,7 @@ from cryptography.x509.oid import NameOID
 
 from gorilla.domain.limits import IDENTITY_CHARS_MAX
 from gorilla.service.access.authentication import PREFIX
-from gorilla.tls.authority import request
+from gorilla.tls.authority import create_signing_request
 from gorilla.tls.names import NAME_CHARS_MAX, parse_client_certificate
 
 ENDS = datetime(2030, 1, 2, 3, 4, 5, tzinfo=UTC)
@@ -65,7 +65,7 @@ def test_certificate_with_an_unsupported_name_type_keeps_its_common_name():
 
 
 def test_signing_request_for_a_non_ascii_name_omits_alternative_names():
-    made = x509.load_pem_x509_csr(request("Anna Müller", ())[0])
+    made = x509.load_pem_x509_csr(create_signing_request("Anna Müller", ())[0])
 
     assert made.subject.rfc4514_string() == "CN=Anna Müller"
     assert [type(one.value) for one in made.extensions] == [x509.ExtendedKeyUsage]

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.client import Client
-from gorilla.client.transports.tokens import FileTokens, TokenUnavailable
+from gorilla.client.transports.tokens import FileTokenSource, TokenUnavailable
 from gorilla.daemon.command_line import main
 from gorilla.values.files import (
     FILE_BYTES_MAX,
@@ -83,7 +83,7 @@ def test_name_of_an_existing_file_is_never_mistaken_for_a_secret(tmp_path, monke
 def test_a_missing_token_file_can_appear_later_and_its_name_is_not_printed(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with Client("http://127.0.0.1:1", token_file=SECRET) as client:
-        tokens = FileTokens(client.settings.token_file)
+        tokens = FileTokenSource(client.settings.token_file)
 
     with pytest.raises(TokenUnavailable, match="takes the name of a file") as raised:
         tokens.replace_token(None, 1)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.values.labels import find_label_warning, find_lock_name_warning, is_pattern
+from gorilla.values.labels import find_label_warning, find_lock_name_warning, is_glob
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_an_ordinary_label_gets_no_warning(label):
 
 @pytest.mark.parametrize("name", ["gpu/*", "gpu*", "*/0", "g/{1..3}", "g/{a,b}", "g/[0-3]"])
 def test_a_shell_pattern_as_a_lock_name_gets_a_warning(name):
-    assert is_pattern(name)
+    assert is_glob(name)
     assert "not a pattern" in find_lock_name_warning(name)
 
 
@@ -42,7 +42,7 @@ def test_a_shell_pattern_as_a_lock_name_gets_a_warning(name):
     [("a,b", "list"), ("a b", "list"), ("g/0; g/1", "list"), ("g/${N}", "expanded")],
 )
 def test_a_list_or_a_variable_as_a_lock_name_gets_a_warning(name, cause):
-    assert not is_pattern(name)
+    assert not is_glob(name)
     assert cause in find_lock_name_warning(name)
 
 

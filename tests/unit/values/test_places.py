@@ -37,9 +37,9 @@ from gorilla.cli.cluster.certificates import read_certificate_file
 from gorilla.cli.failures import CommandError
 from gorilla.cli.settings import Context, GlobalOptions, config_path, resolve_settings
 from gorilla.cli.token import parse_grant_options
-from gorilla.client.settings import VARIABLES, ClientSettings
+from gorilla.client.settings import ENVIRONMENT_VARIABLES, ClientSettings
 from gorilla.client.transports.tls import make_tls_context
-from gorilla.client.transports.tokens import FileTokens, TokenUnavailable
+from gorilla.client.transports.tokens import FileTokenSource, TokenUnavailable
 from gorilla.config import ConfigError, load_config
 from gorilla.config.sections import (
     SECTIONS,
@@ -88,7 +88,7 @@ class Place(NamedTuple):
 # -- the forms: what is written, and what it means
 
 AUTHORITY = CertificateAuthority.create("ca", datetime.now(UTC))
-CERT, KEY = AUTHORITY.trusted, AUTHORITY.key
+CERT, KEY = AUTHORITY.root_certificate, AUTHORITY.key
 _CERT = x509.load_pem_x509_certificate(CERT)
 _KEY: Any = serialization.load_pem_private_key(KEY, None)
 _PLAIN = serialization.NoEncryption()
@@ -115,7 +115,7 @@ def pasted(pem: bytes) -> dict[object, object]:
         json.dumps(text),
         f"Bag Attributes: büro\n{text}",
         textwrap.indent(
-            CertificateAuthority.create("old", datetime.now(UTC)).trusted.decode(), "# "
+            CertificateAuthority.create("old", datetime.now(UTC)).root_certificate.decode(), "# "
         )
         + text,
     )
@@ -465,7 +465,7 @@ def of_client(key: str, variable: str, text: str) -> object:
         {"GORILLA_CERT_FILE": "there", variable: text}, **given
     )
     if key == "token_file":  # it may be written later, so it is refused when it is needed
-        FileTokens(str(settings.token_file)).replace_token(None, 1)
+        FileTokenSource(str(settings.token_file)).replace_token(None, 1)
     return " ".join(settings.endpoints) if key == "endpoints" else getattr(settings, key)
 
 
@@ -477,7 +477,7 @@ def client_settings() -> Iterator[Place]:
         variable = f"GORILLA_{key.upper()}"
         yield place(f"context {key}", key, partial(of_context, key))
         yield place(f"gorilla {variable}", key, partial(of_variable, key, variable))
-    for variable, (key, _) in VARIABLES.items():
+    for variable, (key, _) in ENVIRONMENT_VARIABLES.items():
         yield place(f"Client {variable}", key, partial(of_client, key, variable))
     for field in dataclasses.fields(ClientSettings):
         if field.type is not float:
@@ -543,13 +543,13 @@ def of_secret_file(key: str, file: str) -> str:
 
 
 def of_token_file(file: str) -> object:
-    tokens = FileTokens(of_command_line("token_file", GORILLA_TOKEN_FILE=file))
+    tokens = FileTokenSource(of_command_line("token_file", GORILLA_TOKEN_FILE=file))
     assert tokens.current() == of_command_line("token", GORILLA_TOKEN_FILE=file)
     return tokens.current()
 
 
 def of_client_token_file(file: str) -> object:
-    tokens = FileTokens(file)
+    tokens = FileTokenSource(file)
     return tokens.current() or tokens.replace_token(None, 1)
 
 

@@ -9,8 +9,8 @@ from gorilla.domain import limits
 from gorilla.domain.commands import SHARED
 from gorilla.wire import bodies, fields, lock_requests as asking, policies
 from gorilla.wire.fields import (
-    Errors,
     FieldRuleError,
+    ValidationErrors,
     parse_free_text,
     parse_keep_place_ms,
     parse_wait_ms,
@@ -29,9 +29,9 @@ from gorilla.wire.problems import InvalidFieldsError
 
 def test_the_wire_limits_equal_those_of_the_lock_table():
     assert bodies.HOLDERS_MAX == limits.SLOTS_MAX
-    assert asking.RESOURCES_MAX == limits.LOCKS_AT_ONCE_MAX
+    assert asking.RESOURCES_MAX == limits.LOCKS_PER_COMMAND_MAX
     assert fields.WAIT_MS_MAX == limits.WAIT_MS_MAX
-    assert fields.KEPT_PLACE_S_MAX * 1_000 == limits.KEPT_PLACE_MS_MAX
+    assert fields.KEPT_PLACE_S_MAX * 1_000 == limits.QUEUE_RESERVATION_MS_MAX
     assert fields.NAME_CHARS_MAX == limits.REASON_CHARS_MAX
     assert policies.OWNERS_MAX == limits.POLICY_OWNERS_MAX
     assert parse_fencing_token(str(limits.FENCING_TOKEN_MAX).encode()) == limits.FENCING_TOKEN_MAX
@@ -104,7 +104,7 @@ def test_a_limit_is_an_integer_from_1_to_1024(raw: bytes):
 
 
 def test_mode_shared_rejects_a_limit_above_one():
-    errors = Errors()
+    errors = ValidationErrors()
 
     assert compute_slots("exclusive", 1, errors) == 1
     assert compute_slots("exclusive", 7, errors) == 7

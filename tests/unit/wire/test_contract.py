@@ -19,7 +19,12 @@ from gorilla.wire.problems import (
     ProblemCode,
     ProblemError,
 )
-from gorilla.wire.times import datetime_to_ms, datetime_to_timestamp, seconds, timestamp
+from gorilla.wire.times import (
+    datetime_to_ms,
+    datetime_to_timestamp,
+    format_timestamp,
+    ms_to_seconds,
+)
 
 TIME = str(Timestamp.__metadata__[0].pattern)
 
@@ -77,7 +82,7 @@ def test_validation_errors_also_appear_in_the_detail():
 @given(st.integers(0, 253_402_300_799_999))
 def test_a_timestamp_is_utc_rounded_down_to_the_second(wall_ms: int):
     expected = datetime.fromtimestamp(wall_ms // 1_000, UTC)
-    assert timestamp(wall_ms) == expected.strftime("%Y-%m-%dT%H:%M:%S").rjust(19, "0")
+    assert format_timestamp(wall_ms) == expected.strftime("%Y-%m-%dT%H:%M:%S").rjust(19, "0")
 
 
 @pytest.mark.parametrize(
@@ -90,23 +95,23 @@ def test_a_timestamp_is_utc_rounded_down_to_the_second(wall_ms: int):
     ],
 )
 def test_timestamps_stay_within_four_digits_of_years(wall_ms: int, text: str):
-    assert timestamp(wall_ms) == text
+    assert format_timestamp(wall_ms) == text
 
 
 @given(st.integers(0, 10**12))
 def test_seconds_are_exact_with_at_most_three_decimals(length_ms: int):
-    encoded = msgspec.json.encode(seconds(length_ms)).decode()
+    encoded = msgspec.json.encode(ms_to_seconds(length_ms)).decode()
     assert "e" not in encoded
     whole, _, rest = encoded.partition(".")
     assert len(rest) <= 3
     assert int(whole) * 1_000 + int(rest.ljust(3, "0")) == length_ms
-    assert isinstance(seconds(length_ms), int) == (length_ms % 1_000 == 0)
+    assert isinstance(ms_to_seconds(length_ms), int) == (length_ms % 1_000 == 0)
 
 
 @given(st.datetimes(timezones=st.just(UTC), min_value=datetime(1970, 1, 1)))  # noqa: DTZ001
 def test_a_datetime_and_its_milliseconds_give_the_same_timestamp(moment: datetime):
     wall_ms = datetime_to_ms(moment)
-    assert datetime_to_timestamp(moment) == timestamp(wall_ms)
+    assert datetime_to_timestamp(moment) == format_timestamp(wall_ms)
     assert datetime.fromtimestamp(wall_ms // 1_000, UTC) == moment.replace(microsecond=0)
 
 

@@ -13,9 +13,9 @@ from gorilla.domain import limits
 from gorilla.wire import fields
 from gorilla.wire.fields import (
     Body,
-    Errors,
     FieldRuleError,
     Query,
+    ValidationErrors,
     bounded_int,
     one_of,
     parse_metadata,
@@ -222,13 +222,13 @@ def _invalid_fields(read: Body | Query) -> list[str]:
 )  # fmt: skip
 def test_a_body_is_one_json_object_in_utf8(body: bytes):
     with pytest.raises(ProblemError) as caught:
-        Body(body, Errors())
+        Body(body, ValidationErrors())
     assert caught.value.code is ProblemCode.INVALID_JSON
 
 
 def test_a_body_with_thousands_of_levels_is_refused_whether_or_not_python_can_decode_it():
     def read(content):
-        errors = Errors()
+        errors = ValidationErrors()
         Body(content, errors).required("a", parse_metadata)
         errors.raise_if_any()
 
@@ -239,13 +239,13 @@ def test_a_body_with_thousands_of_levels_is_refused_whether_or_not_python_can_de
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_body_with_a_byte_order_mark_is_accepted(encoding: str):
-    body = Body('{"owner": "büro"}\r\n'.encode(encoding), Errors())
+    body = Body('{"owner": "büro"}\r\n'.encode(encoding), ValidationErrors())
 
     assert body.required("owner", parse_owner_field) == "büro"
 
 
 def test_every_invalid_and_unknown_field_is_reported():
-    body = Body('{"a": 1, "owner": 7, "ü": 2, "given": "x"}'.encode(), Errors())
+    body = Body('{"a": 1, "owner": 7, "ü": 2, "given": "x"}'.encode(), ValidationErrors())
 
     assert body.required("timeout", parse_timeout_ms) is None
     assert body.required("owner", parse_owner_field) is None
@@ -255,19 +255,21 @@ def test_every_invalid_and_unknown_field_is_reported():
 
 
 def test_an_invalid_optional_field_is_reported():
-    body = Body(b'{"owner": 7}', Errors())
+    body = Body(b'{"owner": 7}', ValidationErrors())
     assert body.optional("owner", parse_owner_field, "y") == "y"
     assert _invalid_fields(body) == ["owner"]
 
 
 def test_valid_body_raises_no_validation_error():
-    body = Body(b' { "timeout" : 5 } ', Errors())
+    body = Body(b' { "timeout" : 5 } ', ValidationErrors())
     assert body.required("timeout", parse_timeout_ms) == 5_000
     body.finish()
 
 
 def test_validation_errors_are_limited_in_number_and_length():
-    body = Body(json.dumps({"x" * 200 + str(n): 0 for n in range(100)}).encode(), Errors())
+    body = Body(
+        json.dumps({"x" * 200 + str(n): 0 for n in range(100)}).encode(), ValidationErrors()
+    )
     with pytest.raises(InvalidFieldsError) as caught:
         body.finish()
     assert len(caught.value.errors) == 32
@@ -276,7 +278,7 @@ def test_validation_errors_are_limited_in_number_and_length():
 
 
 def test_query_parser_applies_defaults_and_reports_invalid_or_unknown_parameters():
-    errors = Errors()
+    errors = ValidationErrors()
     values = {
         "limit": ["5"],
         "consistency": ["stale"],

@@ -12,7 +12,7 @@ from gorilla.wire.history import (
     parse_history_cursor,
     parse_timestamp_ms,
 )
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 
 T_MS = 1_746_353_472_000
 """2025-05-04T10:11:12 in UTC."""
@@ -73,7 +73,7 @@ def test_every_timestamp_that_the_document_allows_is_parsed(text: str) -> None:
 
 @given(st.integers(0, 253_402_300_799))
 def test_a_timestamp_from_a_response_can_be_used_in_a_query(second: int) -> None:
-    assert parse_timestamp_ms(timestamp(second * 1_000)) == second * 1_000
+    assert parse_timestamp_ms(format_timestamp(second * 1_000)) == second * 1_000
 
 
 def test_a_cursor_round_trips_and_malformed_ones_are_rejected() -> None:

@@ -31,14 +31,18 @@ from gorilla.daemon.commands.drill.report import (
     JSON_LOCKS_MAX,
     FailedReport,
     MissingLock,
-    MissingPart,
+    MissingLocksSummary,
     Report,
-    RestorePart,
-    SnapshotPart,
+    RestoreSummary,
+    SnapshotSummary,
     format_json,
     format_text,
 )
-from gorilla.daemon.commands.drill.scratch import ScratchCluster, check_free_space, scratch
+from gorilla.daemon.commands.drill.scratch import (
+    ScratchCluster,
+    check_free_space,
+    scratch_directory,
+)
 from gorilla.daemon.commands.drill.time_limit import TimeLimitError, time_limit
 from gorilla.daemon.commands.local_client import LocalClient
 from gorilla.daemon.commands.settings import Settings, add_config_options
@@ -55,10 +59,10 @@ from gorilla.service.snapshots.archive import (
     StoredSnapshot,
 )
 from gorilla.service.snapshots.drill import (
-    GrantedSince,
-    find_changed_part,
-    granted_since,
-    scratch_state,
+    GrantsSinceSnapshot,
+    build_drill_state,
+    find_grants_since_snapshot,
+    find_part_changed_by_restore,
 )
 from gorilla.service.snapshots.restore import (
     VerifiedSnapshot,
@@ -69,7 +73,7 @@ from gorilla.service.snapshots.restore import (
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.storage.history import PostgresHistory
 from gorilla.storage.snapshots import PostgresSnapshots
-from gorilla.text.quantities import counted, duration
+from gorilla.text.quantities import format_count, format_duration
 from gorilla.wire.bodies import HeldLockBody
 
 STATUS_TIMEOUT_S: Final = 3.0
@@ -120,7 +124,7 @@ class _Backup(msgspec.Struct, frozen=True, kw_only=True):
     read_s: float
     at: datetime
     """When the snapshot was read."""
-    since: GrantedSince | None
+    since: GrantsSinceSnapshot | None
     live: _ClusterStatus | None
 
     @property
@@ -205,8 +209,8 @@ def _run_drill(arguments: argparse.Namespace) -> Report:
             return _restore_and_compare(arguments, settings.config, backup)
     except TimeLimitError:
         raise CommandError(
-            f"the drill did not finish within {duration(arguments.timeout)}, and was stopped; set "
-            "a longer limit with --timeout",
+            f"the drill did not finish within {format_duration(arguments.timeout)}, and was "
+            "stopped; set a longer limit with --timeout",
             Exit.OVERDUE,
         ) from None
     except ArchiveError as error:
@@ -244,9 +248,9 @@ def _read_backup(arguments: argparse.Namespace, settings: Settings) -> _Backup:
     is_idle = backup.live is not None and backup.live.is_idle_since(meta)
     if backup.age_s > limit_s and not is_idle:
         raise CommandError(
-            f"snapshot {meta.id} is {duration(backup.age_s)} old, which is more than "
-            f"{duration(limit_s)}: gorilla doctor shows whether snapshots are failing; to allow "
-            "this age, set --max-age",
+            f"snapshot {meta.id} is {format_duration(backup.age_s)} old, which is more than "
+            f"{format_duration(limit_s)}: gorilla doctor shows whether snapshots are failing; to "
+            "allow this age, set --max-age",
             Exit.TOO_OLD,
         )
     return backup
@@ -262,7 +266,9 @@ async def _load_backup(url: str, arguments: argparse.Namespace, settings: Settin
         read_s = time.monotonic() - start_s
         since = None
         with contextlib.suppress(ArchiveError):
-            since = await granted_since(history, snapshot.meta, snapshot.table.event_counter)
+            since = await find_grants_since_snapshot(
+                history, snapshot.meta, snapshot.table.event_counter
+            )
     finally:
         await archive.close()
         await history.close()
@@ -310,11 +316,13 @@ def _restore_and_compare(
             member.peer_address,
         )
     }
-    with scratch(arguments.scratch or Path(tempfile.gettempdir())) as place:
+    with scratch_directory(arguments.scratch or Path(tempfile.gettempdir())) as place:
         cluster = ScratchCluster(place, arguments.nodes, taken)
-        _print_progress(f"restoring {counted(snapshot.table.held, 'lock')} into {place.directory}")
+        _print_progress(
+            f"restoring {format_count(snapshot.table.held, 'lock')} into {place.directory}"
+        )
         start_s = time.monotonic()
-        first = scratch_state(snapshot.table, hold_ms, SystemClock().wall_ms())
+        first = build_drill_state(snapshot.table, hold_ms, SystemClock().wall_ms())
         check_free_space(place.directory, 2 * arguments.nodes * sum(map(len, first)))
         cluster.restore(first)
         del first
@@ -329,7 +337,7 @@ def _restore_and_compare(
         state = _compare_non_lock_state(snapshot.table, cluster)
     meta = snapshot.meta
     return Report(
-        snapshot=SnapshotPart(
+        snapshot=SnapshotSummary(
             id=meta.id,
             cluster_id=meta.cluster_id,
             cluster_name=backup.cluster_name,
@@ -339,7 +347,7 @@ def _restore_and_compare(
             locks=meta.lock_count,
             size_bytes=meta.size_bytes,
         ),
-        restore=RestorePart(
+        restore=RestoreSummary(
             nodes=arguments.nodes,
             compared_locks=count,
             compared_sessions=len(state.sessions),
@@ -363,7 +371,7 @@ def _compare_non_lock_state(table: LockTable, cluster: ScratchCluster) -> Frozen
 
     """
     state = table.freeze()
-    if changed := find_changed_part(state, cluster.state(cluster.names[-1])):
+    if changed := find_part_changed_by_restore(state, cluster.state(cluster.names[-1])):
         raise CommandError(
             f"the {changed} of the restored cluster differ from those of the snapshot",
             Exit.NOT_RESTORED,
@@ -417,18 +425,18 @@ def _lock_mismatch_error(lock: str) -> CommandError:
     )
 
 
-def _find_missing_locks(backup: _Backup) -> MissingPart:
+def _find_missing_locks(backup: _Backup) -> MissingLocksSummary:
     live, since, meta = backup.live, backup.since, backup.snapshot.meta
     grants = None if live is None else max(0, live.fencing_counter - meta.fencing_counter)
     if grants == 0:
-        return MissingPart(
+        return MissingLocksSummary(
             known_from="cluster", until=backup.at, held_locks=0, is_complete=True, grants=0
         )
     if since is None:
         if live is None:
-            return MissingPart(known_from=None)
-        return MissingPart(known_from="cluster", until=backup.at, grants=grants)
-    return MissingPart(
+            return MissingLocksSummary(known_from=None)
+        return MissingLocksSummary(known_from="cluster", until=backup.at, grants=grants)
+    return MissingLocksSummary(
         known_from="history",
         until=max(meta.taken_at, datetime.fromtimestamp(since.until_ms / 1_000, UTC)),
         held_locks=len(since.holds),

@@ -8,8 +8,8 @@ from typing import Final, Literal
 import msgspec
 
 from gorilla.service.snapshots.archive import format_cluster_name
-from gorilla.text.quantities import duration
-from gorilla.text.unicode import visible, visible_json
+from gorilla.text.quantities import format_duration
+from gorilla.text.unicode import escape_invisible, escape_invisible_in_json
 
 LINE_WIDTH: Final = 98
 TEXT_LOCKS_MAX: Final = 10
@@ -18,7 +18,7 @@ TEXT_LOCKS_MAX: Final = 10
 JSON_LOCKS_MAX: Final = 1_000
 
 
-class SnapshotPart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class SnapshotSummary(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     id: int
     cluster_id: str
     cluster_name: str | None = None
@@ -30,7 +30,7 @@ class SnapshotPart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     size_bytes: int
 
 
-class RestorePart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class RestoreSummary(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """What the drill restored and compared, and how long a real restore would take."""
 
     nodes: int
@@ -55,7 +55,7 @@ class MissingLock(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     fencing_token: int
 
 
-class MissingPart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class MissingLocksSummary(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The locks that a restore would lose, as far as they are known."""
 
     known_from: Literal["history", "cluster"] | None
@@ -74,9 +74,9 @@ class MissingPart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     ok: Literal[True] = True
-    snapshot: SnapshotPart
-    restore: RestorePart
-    missing: MissingPart
+    snapshot: SnapshotSummary
+    restore: RestoreSummary
+    missing: MissingLocksSummary
 
 
 class FailedReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -88,7 +88,12 @@ class FailedReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 def format_json(report: Report | FailedReport) -> str:
-    return visible_json(msgspec.json.format(msgspec.json.encode(report), indent=2).decode()) + "\n"
+    return (
+        escape_invisible_in_json(
+            msgspec.json.format(msgspec.json.encode(report), indent=2).decode()
+        )
+        + "\n"
+    )
 
 
 def format_text(report: Report) -> str:
@@ -107,23 +112,25 @@ def _report_paragraphs(report: Report) -> Iterator[str | list[str]]:
     yield (
         f"Snapshot {snapshot.id} can be restored. It belongs to cluster "
         f"{format_cluster_name(snapshot.cluster_id, snapshot.cluster_name)}. "
-        f"It was taken at {_format_time(snapshot.taken_at)}, {duration(snapshot.age_seconds)} ago. "
-        f"{_format_count(restore.nodes, 'scratch node')} started from it, and "
-        f"{_describe_compared_items(restore)} came back unchanged."
+        f"It was taken at {_format_time(snapshot.taken_at)}, "
+        f"{format_duration(snapshot.age_seconds)} ago. "
+        f"{_format_count(restore.nodes, 'scratch node')} started from it, "
+        f"and {_describe_compared_items(restore)} came back unchanged."
     )
     yield (
-        f"A real restore would take about {duration(restore.total_seconds)} on this machine: "
-        f"{duration(restore.read_seconds)} to read the snapshot, "
-        f"{duration(restore.prepare_seconds)} to prepare the first node, "
-        f"{duration(restore.start_seconds)} to start the nodes. Then the restored locks can be "
-        "extended and released. New locks would be granted after another "
-        f"{duration(restore.hold_seconds)}, or earlier with --hold."
+        f"A real restore would take about {format_duration(restore.total_seconds)} on this "
+        f"machine: {format_duration(restore.read_seconds)} to read the snapshot, "
+        f"{format_duration(restore.prepare_seconds)} to prepare the first node, "
+        f"{format_duration(restore.start_seconds)} to start the nodes. Then the restored locks can "
+        "be extended and released. New locks would be granted after another "
+        f"{format_duration(restore.hold_seconds)}, or earlier with --hold."
     )
     yield _describe_missing_locks(snapshot, missing)
     if missing.locks:
         shown = missing.locks[:TEXT_LOCKS_MAX]
         lines = [
-            f"  {visible(one.resource)}  {visible(one.owner)}  {_format_time(one.granted_at)}"
+            f"  {escape_invisible(one.resource)}  {escape_invisible(one.owner)} "
+            f" {_format_time(one.granted_at)}"
             for one in shown
         ]
         more = (missing.held_locks or 0) - len(shown)
@@ -136,7 +143,7 @@ def _report_paragraphs(report: Report) -> Iterator[str | list[str]]:
     )
 
 
-def _describe_compared_items(restore: RestorePart) -> str:
+def _describe_compared_items(restore: RestoreSummary) -> str:
     """Describe what was compared: the locks, and any sessions, policies and access tokens."""
     rest = (
         (restore.compared_sessions, "session", "sessions"),
@@ -150,11 +157,11 @@ def _describe_compared_items(restore: RestorePart) -> str:
     return f"{', '.join(first)} and {last}" if first else last
 
 
-def _describe_missing_locks(snapshot: SnapshotPart, missing: MissingPart) -> str:
+def _describe_missing_locks(snapshot: SnapshotSummary, missing: MissingLocksSummary) -> str:
     if missing.known_from is None:
         return (
-            f"What happened in the last {duration(snapshot.age_seconds)} would be missing. Neither "
-            "the history nor the cluster was available to say what that includes."
+            f"What happened in the last {format_duration(snapshot.age_seconds)} would be missing. "
+            "Neither the history nor the cluster was available to say what that includes."
         )
     until = "" if missing.until is None else f" (as of {_format_time(missing.until)})"
     if missing.held_locks is None:

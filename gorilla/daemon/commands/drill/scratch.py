@@ -81,7 +81,7 @@ class ScratchDirectory(msgspec.Struct, frozen=True):
 
 
 @contextmanager
-def scratch(parent: Path) -> Iterator[ScratchDirectory]:
+def scratch_directory(parent: Path) -> Iterator[ScratchDirectory]:
     """Create a private directory in ``parent``, and remove it after the block.
 
     Raises:

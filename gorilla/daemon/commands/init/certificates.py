@@ -12,7 +12,11 @@ from gorilla.daemon.commands.certificate import load_authority
 from gorilla.daemon.commands.init.directory import ClusterDirectory
 from gorilla.daemon.commands.init.members import CA_FOLDER
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.tls.authority import CertificateAuthority, request, roots
+from gorilla.tls.authority import (
+    CertificateAuthority,
+    create_signing_request,
+    extract_root_certificates,
+)
 from gorilla.values.pem import read_pem_certificates
 
 NEW_CA_FILE: Final = "ca-new.pem"
@@ -47,10 +51,10 @@ class CertificateIssuer:
         if not self.chain:
             self._authority = CertificateAuthority.create(f"Gorilla {cluster}", self._now)
             files[f"{CA_FOLDER}/ca.key"] = self._authority.key
-            files[f"{CA_FOLDER}/ca.pem"] = self.chain = self._authority.trusted
+            files[f"{CA_FOLDER}/ca.pem"] = self.chain = self._authority.root_certificate
         if "ca.pem" in files:
-            files[NEW_CA_FILE] = roots(self.chain)
-        files["ca.pem"] = files.get("ca.pem", b"") + roots(self.chain)
+            files[NEW_CA_FILE] = extract_root_certificates(self.chain)
+        files["ca.pem"] = files.get("ca.pem", b"") + extract_root_certificates(self.chain)
 
     def issue_for_member(self, member: MemberConfig, hosts: Sequence[str]) -> None:
         stem = f"{member.name}/node"
@@ -86,7 +90,7 @@ class CertificateIssuer:
             issued = self._authority.issue(name, tuple(hosts), self._now)
             files[f"{stem}.pem"], files[key_file] = issued
         else:
-            files[f"{stem}.csr"], files[key_file] = request(name, tuple(hosts))
+            files[f"{stem}.csr"], files[key_file] = create_signing_request(name, tuple(hosts))
 
 
 def unfinished_rotation_error(directory: ClusterDirectory) -> CommandError:
@@ -122,7 +126,7 @@ def _read_chain(certificates: Path | None) -> bytes:
         return b""
     chain = read_pem_certificates(certificates, skips=False)
     try:
-        roots(chain)
+        extract_root_certificates(chain)
     except ValueError as error:
         raise CommandError(f"{certificates} can't be used: {error}") from error
     return chain

@@ -38,7 +38,7 @@ from gorilla.daemon.commands.init.release import refuse_downgrade, release_files
 from gorilla.daemon.commands.settings import DATABASE_URL_VARIABLE
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.service.time import SystemClock, wall_time
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 from gorilla.values.lists import split_items
 from gorilla.values.secrets import read_secret_file
 
@@ -206,7 +206,7 @@ def _change_members(
         raise unfinished_rotation_error(directory)
     members = {member.name: member for member in config.members}
     added = parse_member_argument(arguments.add[0]) if arguments.add else None
-    removed = members.pop(trimmed(arguments.remove[0]), None) if arguments.remove else None
+    removed = members.pop(trim_whitespace(arguments.remove[0]), None) if arguments.remove else None
     if arguments.remove and not (removed and (members or added)):
         names = ", ".join(member.name for member in config.members)
         raise CommandError(f"--remove: name one of {names}, and leave at least one", Exit.USAGE)
@@ -235,15 +235,15 @@ def _database_url(arguments: argparse.Namespace, *, may_use_variable: bool) -> s
     file = arguments.database_url_file
     url = read_secret_file(file) if file else arguments.database_url
     if url is None and may_use_variable:
-        url = trimmed(os.environ.get(DATABASE_URL_VARIABLE, "")) or None
+        url = trim_whitespace(os.environ.get(DATABASE_URL_VARIABLE, "")) or None
     if url is None:
         return ""
     try:
-        read_database_url(trimmed(url))
+        read_database_url(trim_whitespace(url))
     except ValueError as error:
         raise CommandError(str(error), Exit.USAGE) from None
     # Percent-encode quotes, spaces, $, # and \, so that systemd and --env-file read them alike.
-    return quote(trimmed(url), safe="%/:@?&=,+[]", errors="surrogateescape")
+    return quote(trim_whitespace(url), safe="%/:@?&=,+[]", errors="surrogateescape")
 
 
 def _issue_certificates(

@@ -10,7 +10,7 @@ from gorilla.daemon.commands.init.certificates import NEW_CA_FILE
 from gorilla.daemon.commands.init.directory import ClusterDirectory
 from gorilla.daemon.commands.init.members import CA_FOLDER
 from gorilla.daemon.commands.local_client import member_url
-from gorilla.text.shell import command, quoted
+from gorilla.text.shell import shell_join, shell_quote
 
 # ssh appends further arguments to this command, so options of install.sh can follow the line.
 _REMOTE_INSTALL_COMMAND: Final = (
@@ -90,8 +90,10 @@ class InstallInstructions:
     def __init__(self, directory: ClusterDirectory, config: ClusterConfig) -> None:
         self._directory, self._config = directory, config
         self._path = directory.path.resolve()
-        self._here = quoted(self._path)
-        self._endpoints = quoted(",".join(member_url(config, member) for member in config.members))
+        self._here = shell_quote(self._path)
+        self._endpoints = shell_quote(
+            ",".join(member_url(config, member) for member in config.members)
+        )
 
     def readme(self, steps: str) -> str:
         return _README.format(
@@ -107,7 +109,7 @@ class InstallInstructions:
         """Return the instructions that bring the machines up to date with the directory."""
         files = self._directory.files
         requests = "".join(
-            f"    {quoted(self._path / name)}\n"
+            f"    {shell_quote(self._path / name)}\n"
             for name in files
             if name.endswith(".csr") and name.removesuffix("csr") + "pem" not in files
         )
@@ -144,9 +146,9 @@ class InstallInstructions:
         return "".join(self._install_line(member, options) for member in self._config.members)
 
     def _install_line(self, member: MemberConfig, options: str = "") -> str:
-        pack = command("tar", "-cf", "-", "-C", self._path / member.name, ".")
+        pack = shell_join("tar", "-cf", "-", "-C", self._path / member.name, ".")
         login = f"root@{member.http_address.host}"
-        return f"    {pack} | {command('ssh', login, _REMOTE_INSTALL_COMMAND)}{options}\n"
+        return f"    {pack} | {shell_join('ssh', login, _REMOTE_INSTALL_COMMAND)}{options}\n"
 
     def _cli_command_line(self, *arguments: str) -> str:
         beside = Path(sys.executable).with_name("gorilla")
@@ -154,6 +156,6 @@ class InstallInstructions:
         is_on_path = not beside.exists() or (found is not None and beside.samefile(found))
         return (
             f"    GORILLA_TOKEN=$(cat {self._here}/operator.token) "
-            f"{command('gorilla' if is_on_path else beside, *arguments)} "
+            f"{shell_join('gorilla' if is_on_path else beside, *arguments)} "
             f"--ca-file {self._here}/ca.pem --endpoint {self._endpoints}\n"
         )

@@ -9,7 +9,7 @@ from gorilla.config.sections import NAME_PATTERN
 from gorilla.config.values import NAME_FORMAT_HINT
 from gorilla.daemon.commands.certificate import parse_host_argument
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.text.unicode import trimmed
+from gorilla.text.unicode import trim_whitespace
 
 HTTP_PORT: Final = 4_000
 PEER_PORT: Final = 4_100
@@ -24,7 +24,7 @@ _MEMBER_TABLE_PATTERN: Final = re.compile(
 
 
 def parse_name_argument(text: str, argument_label: str) -> str:
-    name = trimmed(text)
+    name = trim_whitespace(text)
     if not re.fullmatch(NAME_PATTERN, name):
         raise CommandError(f"{argument_label} {text!r}: write {NAME_FORMAT_HINT}", Exit.USAGE)
     return name
@@ -47,7 +47,7 @@ def parse_member_argument(text: str) -> MemberConfig:
     http, peer = Address(host, HTTP_PORT), Address(host, PEER_PORT)
     if http.is_wildcard:
         raise CommandError(f"{text!r}: write the address that the others reach", Exit.USAGE)
-    if trimmed(name) == CA_FOLDER:
+    if trim_whitespace(name) == CA_FOLDER:
         raise CommandError(f"{text!r}: the CA's folder has this name; choose another", Exit.USAGE)
     return MemberConfig(
         name=parse_name_argument(name, "the member"), http=str(http), peer=str(peer)

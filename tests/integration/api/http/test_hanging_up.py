@@ -39,11 +39,13 @@ class BlockingHealthHandler:
 
     async def health(self, call):
         self.started += 1
-        assert call.request.hung_up() is call.request.hung_up()
+        assert call.request.disconnect_future() is call.request.disconnect_future()
         allowed = asyncio.ensure_future(self.may_end.wait())
-        await asyncio.wait((call.request.hung_up(), allowed), return_when=asyncio.FIRST_COMPLETED)
-        self.gone += call.request.hung_up().done()
-        self.served += not call.request.hung_up().done()
+        await asyncio.wait(
+            (call.request.disconnect_future(), allowed), return_when=asyncio.FIRST_COMPLETED
+        )
+        self.gone += call.request.disconnect_future().done()
+        self.served += not call.request.disconnect_future().done()
         allowed.cancel()
 
 
@@ -166,7 +168,7 @@ def test_the_disconnect_future_is_already_done_if_the_client_left_earlier(on_loo
             async def health(call):
                 call.request.transport.abort()
                 await asyncio.sleep(0.01)
-                seen.append(call.request.hung_up().done())
+                seen.append(call.request.disconnect_future().done())
                 asked.set()
 
             replace_health_handler(api, health)
@@ -179,7 +181,7 @@ def test_the_disconnect_future_is_already_done_if_the_client_left_earlier(on_loo
 
 async def test_no_explanation_is_computed_for_waiters_that_disconnected(monkeypatch):
     explained = []
-    monkeypatch.setattr(LockRoutes, "_explain_first_blocked", lambda *_: explained.append(1))
+    monkeypatch.setattr(LockRoutes, "_explain_first_blocked_lock", lambda *_: explained.append(1))
     async with running_api() as api:
         await acquired(api.node, "holder")
         body = b'{"owner":"o%03d","timeout":30,"wait":60}'

@@ -233,12 +233,12 @@ async def test_the_listen_error_names_a_port_that_is_in_use() -> None:
         taken.listen()
         port = taken.getsockname()[1]
         with pytest.raises(ListenError, match=f"127.0.0.1:{port} is already in use"):
-            await Api(dependencies(Node())).server().listen("127.0.0.1", port)
+            await Api(dependencies(Node())).create_server().listen("127.0.0.1", port)
 
 
 async def test_the_listen_error_names_an_address_of_another_machine() -> None:
     with pytest.raises(ListenError, match=r"192\.0\.2\.1:0 does not belong to this machine"):
-        await Api(dependencies(Node())).server().listen("192.0.2.1", 0)
+        await Api(dependencies(Node())).create_server().listen("192.0.2.1", 0)
 
 
 DOCUMENT_REQUEST = b"GET /openapi.json HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
@@ -289,7 +289,7 @@ async def test_a_client_that_leaves_its_last_response_unread_is_disconnected():
             200, b" " * WRITE_CHUNK_BYTES
         )  # more than the kernel buffers, less than a drain needs
 
-    server = api.server(answer)
+    server = api.create_server(answer)
     await server.listen("127.0.0.1", 0)
     try:
         server._listener._sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2_048)

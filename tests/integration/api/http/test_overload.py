@@ -10,7 +10,7 @@ import pytest
 import uvloop
 
 from gorilla.api.http import shedding
-from gorilla.service.replication.admission import OVERRUN_INITIAL_LIMIT
+from gorilla.service.replication.admission import OVERLOAD_INITIAL_LIMIT
 from tests.support.api.server import (
     RawResponse,
     RunningApi,
@@ -146,8 +146,8 @@ async def test_health_probe_is_served_on_a_new_connection_under_overload() -> No
 def test_refusals_of_rapid_retries_are_delayed_but_those_of_new_clients_are_not(
     on_loop, monkeypatch, is_opened
 ) -> None:
-    monkeypatch.setattr(shedding, "DELAY_STEP_S", 3_600.0)
-    monkeypatch.setattr(shedding, "DELAY_S_MAX", 3_600.0)
+    monkeypatch.setattr(shedding, "REFUSAL_SPACING_S", 3_600.0)
+    monkeypatch.setattr(shedding, "REFUSAL_DELAY_S_MAX", 3_600.0)
 
     async def test() -> None:
         async with running_api() as api:
@@ -170,7 +170,7 @@ def test_refusals_of_rapid_retries_are_delayed_but_those_of_new_clients_are_not(
             assert (await send_after_connect(api, acquire("b"))).status == 503
         assert not again.done()
 
-        api.connections.shedding.send_delayed()
+        api.connections.shedding.send_delayed_refusals()
         assert (await again).status == 503
 
     on_loop(test)
@@ -198,7 +198,7 @@ def test_disconnected_clients_in_a_burst_are_dropped_and_the_rest_get_responses(
             for caller in gone:
                 caller.close()
             there = [
-                connect_and_acquire(api, f"there-{n}") for n in range(2 * OVERRUN_INITIAL_LIMIT)
+                connect_and_acquire(api, f"there-{n}") for n in range(2 * OVERLOAD_INITIAL_LIMIT)
             ]
             streams = [await asyncio.open_connection(sock=caller) for caller in there]
             answers = [await read_raw(reader) for reader, _ in streams]
@@ -208,7 +208,7 @@ def test_disconnected_clients_in_a_burst_are_dropped_and_the_rest_get_responses(
 
             statuses = Counter(answer.status for answer in answers)
             assert statuses.keys() == {200, 503}
-            assert statuses[200] >= OVERRUN_INITIAL_LIMIT
+            assert statuses[200] >= OVERLOAD_INITIAL_LIMIT
             locks = [c.lock for b in api.node.consensus.offered for _, c in b.commands]
             assert len(locks) == statuses[200]
             assert not [lock for lock in locks if lock.startswith("gone")]

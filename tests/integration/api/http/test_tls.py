@@ -87,8 +87,8 @@ def test_event_stream_works_over_tls_and_closes_when_the_client_disconnects(secu
                     assert (await send_raw(api.port, acquire("db"))).status == 200
                     await reader.readuntil(b"event: acquired")
                     assert b'"resource":"db"' in await reader.readuntil(b"\n\n")
-                assert feed.watching == 1
-            await until(lambda: feed.watching == 0)
+                assert feed.watcher_count == 1
+            await until(lambda: feed.watcher_count == 0)
 
     on_loop(test)
 

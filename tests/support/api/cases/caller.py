@@ -11,7 +11,7 @@ from urllib.parse import quote
 import aiohttp
 
 from gorilla.wire.problems import PROBLEMS, ProblemCode
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 from tests.support.api.server import ApiResponse, ask
 
 Case = Callable[[aiohttp.ClientSession, str], Awaitable[None]]
@@ -86,7 +86,7 @@ def expect_milliseconds(told: Any) -> None:
     if isinstance(told, dict):
         for name in told.keys() - {"metadata", "examples"}:
             if isinstance(told[name], str) and TIMESTAMP.fullmatch(told[name]):
-                assert timestamp(told[f"{name}Ms"]) == told[name]
+                assert format_timestamp(told[f"{name}Ms"]) == told[name]
             expect_milliseconds(told[name])
 
 

@@ -3,7 +3,7 @@
 import aiohttp
 
 from gorilla.wire.problems import ProblemCode
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import format_timestamp
 from tests.support.api.cases.caller import (
     Caller,
     case,
@@ -106,7 +106,7 @@ async def a_holder_sees_a_release_request(session: aiohttp.ClientSession, base_u
     assert (asked.status, asked.json) == (200, {"holders": ["anna"]})
     for seen in (status, extended, shown):
         wish = dict(seen["releaseRequested"])
-        assert wish.pop("at") == timestamp(wish.pop("atMs"))
+        assert wish.pop("at") == format_timestamp(wish.pop("atMs"))
         assert wish == {"by": "bert", "reason": "a deployment waits"}
     expect_bad_fields(await caller.ask("POST", path, json={}), "owner")
     bad = await caller.ask("POST", path, json={"owner": "", "reason": "", "x": 1})

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
-from gorilla.domain.commands import Ending, SaveCheckpoint
+from gorilla.domain.commands import SaveCheckpoint, WorkOutcome
 from gorilla.domain.outcomes import AlreadyDone, Granted, NotFound, Released, Saved
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
 from gorilla.service.locks.service import LockService
@@ -160,21 +160,25 @@ class _Job:
                 return False
         run.has_succeeded = True
         if self._rng.random() < 0.5:
-            answer = yield from self._save(run, secret, STEPS, Ending(True, 0))
+            answer = yield from self._save(run, secret, STEPS, WorkOutcome(True, 0))
         else:
-            answer = yield _Call(lambda locks: locks.finish(LOCK, secret, Ending(True, 0)), 0.3)
+            answer = yield _Call(
+                lambda locks: locks.finish(LOCK, secret, WorkOutcome(True, 0)), 0.3
+            )
         return isinstance(answer, Saved | Released)
 
     def _simulate_fate(self, fate: str, run: JobRun, secret: str, step: int) -> Script:
         self._world.happens(f"nightly: a holder {fate}")
         if fate == "fails":
-            yield _Call(lambda locks: locks.finish(LOCK, secret, Ending(False, 1)), 0.3)
+            yield _Call(lambda locks: locks.finish(LOCK, secret, WorkOutcome(False, 1)), 0.3)
         elif fate == "stalls":
             # It wakes up after its lease has expired, and does not check its clock.
             yield TTL_S + self._rng.uniform(0.0, 0.3)
             yield from self._save(run, secret, step + 1)
 
-    def _save(self, run: JobRun, secret: str, done: int, ending: Ending | None = None) -> Script:
+    def _save(
+        self, run: JobRun, secret: str, done: int, ending: WorkOutcome | None = None
+    ) -> Script:
         """Save a checkpoint; some requests are so slow that the job continues without a
         response."""
         save = Save((run.fencing, next(self._sequences)), self._world.scheduler.now)

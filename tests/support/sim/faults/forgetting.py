@@ -27,17 +27,17 @@ class ObservedFrames(SyncedFrames):
         super().__init__(disk.files if machine.profile.forgets else disk.marks, machine.member_id)
 
     @override
-    def _compare(self, stamp: int) -> None:
+    def _check_for_loss(self, stamp: int) -> None:
         life = self.losses.life
-        super()._compare(stamp)
+        super()._check_for_loss(stamp)
         if self.losses.life != life and not self._machine.has_forgotten:
             self._machine.history.mishaps.append(
                 f"{self._machine.member_id} takes its disk for one that lost something"
             )
 
     @override
-    def relearned(self) -> None:
-        super().relearned()
+    def mark_recovered(self) -> None:
+        super().mark_recovered()
         self._machine.has_forgotten = False
 
 

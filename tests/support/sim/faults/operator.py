@@ -105,7 +105,11 @@ class Operator:
 
     def _take_back(self, node: "SimNode", member: Member) -> None:
         membership = node.process.engine.membership if node.process is not None else None
-        if membership is None or not membership.leads or member.id not in self._world.removed():
+        if (
+            membership is None
+            or not membership.is_serving_leader
+            or member.id not in self._world.removed()
+        ):
             return
         if member.id in {one.id for one in membership.members}:
             return  # a stale leader that still sees it as a member
@@ -160,7 +164,11 @@ class Operator:
 
     def _ask(self, change: Change, node: "SimNode") -> None:
         process = node.process
-        if self._change is not change or process is None or not process.engine.membership.leads:
+        if (
+            self._change is not change
+            or process is None
+            or not process.engine.membership.is_serving_leader
+        ):
             return
         steps: dict[str, Callable[[Change, SimNode, Process], bool]] = {
             "add": self._add,
@@ -212,7 +220,7 @@ class Operator:
     def _add(self, change: Change, node: "SimNode", process: "Process") -> bool:
         """Add the new node as a learner and then as a voter; return whether that is done."""
         membership, member = process.engine.membership, change.member
-        if membership.is_in_force("add", member):
+        if membership.is_change_in_effect("add", member):
             return True
         if member.id not in process.voters() and self._learn(change, node, process):
             membership.change("add", member)
@@ -231,7 +239,7 @@ class Operator:
     def _move(self, change: Change, node: "SimNode", process: "Process") -> bool:
         del node
         membership, member = process.engine.membership, change.member
-        if membership.is_in_force("set", member) or member.id not in process.voters():
+        if membership.is_change_in_effect("set", member) or member.id not in process.voters():
             return True
         if not membership.is_changing:
             membership.change("set", member)

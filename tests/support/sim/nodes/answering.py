@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from gorilla.domain.commands import DropPolicy, Force, ForceOne, LiftGap, Policy, SetPolicy
 from gorilla.domain.outcomes import (
-    Cooling,
+    CoolingDown,
     Deadlock,
     Done,
     Full,
@@ -96,7 +96,7 @@ def _call_service(process: Process, call: Call) -> Awaitable[Any]:
         ),
         RequestKind.LIFT: lambda: submit(LiftGap(lock, owner, "simulated"), key),
         RequestKind.OPEN: lambda: sessions.open(holder=owner, ttl_ms=ttl_ms, key=key),
-        RequestKind.KEEP: lambda: sessions.keep(spec.session, key=key),
+        RequestKind.KEEP: lambda: sessions.keep_alive(spec.session, key=key),
         RequestKind.END: lambda: sessions.end(spec.session, key=key),
         RequestKind.RULE: lambda: submit(SetPolicy(spec.policy or Policy(spec.prefix)), key),
         RequestKind.DROP: lambda: submit(DropPolicy(spec.prefix), key),
@@ -175,7 +175,7 @@ _PLAIN: dict[type, Result] = {
     # While expiry is behind, the table refuses a wait that may close a cycle.
     Full: Result.NOT_NOW,
     Mismatch: Result.NOT_NOW,
-    Cooling: Result.NOT_NOW,
+    CoolingDown: Result.NOT_NOW,
     PolicyRefused: Result.NOT_NOW,
     TimedOut: Result.NOT_NOW,
     WaitEnded: Result.NOT_NOW,

@@ -296,7 +296,7 @@ def _span(call: Call) -> tuple[int, int]:
 
 
 class Connections:
-    """One process's database connection; implements ``service.history_records.History``."""
+    """One process's database connection; implements ``service.history.records.History``."""
 
     def __init__(self, node: "SimNode", events: EventLog, database: Database) -> None:
         self._node = node

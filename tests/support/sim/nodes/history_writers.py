@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from gorilla.daemon.node.replica_sources import ReplicaHistorySource
 from gorilla.service.history import (
     queries as history_reading,
-    turns as history_turns,
     writer as history,
+    writer_order as history_turns,
 )
 from gorilla.service.history.queries import HistoryService
 from gorilla.service.history.records import Retention

@@ -8,7 +8,7 @@ from gorilla.domain.commands import Command, Entry
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.state.snapshot_format import FrozenTable
-from gorilla.domain.table import _EMPTY, Applied, LockTable
+from gorilla.domain.table import _EMPTY_STATE, AppliedEntry, LockTable
 from tests.support.sim.record.history import Effects, History, Step
 
 
@@ -18,15 +18,15 @@ class ObservedTable(LockTable):
     usual_bounds = limits.BOUNDS
     """The limits of every instance that is not given its own."""
 
-    last: Applied
+    last: AppliedEntry
     steps: list[Step]
     heard: tuple[str, ...]
 
-    def __init__(self, frozen: FrozenTable = _EMPTY, bounds: Bounds = limits.BOUNDS) -> None:
+    def __init__(self, frozen: FrozenTable = _EMPTY_STATE, bounds: Bounds = limits.BOUNDS) -> None:
         super().__init__(frozen, self.usual_bounds if bounds is limits.BOUNDS else bounds)
 
     @override
-    def apply(self, entry: Entry) -> Applied:
+    def apply(self, entry: Entry) -> AppliedEntry:
         self.steps = []
         self.heard = tuple(batch.origin for batch in entry.batches)
         self._noted = 0
@@ -52,7 +52,7 @@ class ObservedTable(LockTable):
 def begun(cluster_version: int) -> ObservedTable:
     """Return the initial table of a cluster with this version."""
     return ObservedTable(
-        replace(_EMPTY, marks=replace(_EMPTY.marks, cluster_version=cluster_version))
+        replace(_EMPTY_STATE, marks=replace(_EMPTY_STATE.marks, cluster_version=cluster_version))
     )
 
 

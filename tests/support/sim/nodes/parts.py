@@ -12,13 +12,13 @@ from gorilla.consensus.codec import MembershipChange
 from gorilla.consensus.driver import Driver
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.peers.handshake import PeerInfo
-from gorilla.consensus.ports import Message, Wire
+from gorilla.consensus.ports import Message, PeerTransport
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.membership import Membership
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.domain import codec
-from gorilla.domain.commands import Acquire, AcquireAll, Command, Once, Release, Renew
+from gorilla.domain.commands import Acquire, AcquireAll, Command, IdempotentCommand, Release, Renew
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL
 from gorilla.service.events import EventLog
@@ -123,7 +123,7 @@ def make_member(seed: int, number: int, like: Member | None = None) -> Member:
     return Member(id=id_, name=f"n{number}", peer=f"n{number}:1", http=f"n{number}:2")
 
 
-class _Wire(Wire):
+class _Wire(PeerTransport):
     """Passes the engine's messages to the simulated network."""
 
     def __init__(self, node: "SimNode") -> None:
@@ -161,7 +161,7 @@ class _ObservedProposals(Proposals):
 
 def _log_marker(command: Command) -> bytes | None:
     match command:
-        case Once():
+        case IdempotentCommand():
             return _log_marker(command.command)
         case Acquire() | AcquireAll():
             return command.secret.encode()
@@ -205,8 +205,8 @@ class _ObservedReplica(LockReplica):
         return super().freeze()
 
     @override
-    def adopt(self, index: int, state: object) -> Callable[[], None] | None:
-        freeing = super().adopt(index, state)
+    def install_state(self, index: int, state: object) -> Callable[[], None] | None:
+        freeing = super().install_state(index, state)
         if self.on_load is not None:
             self.on_load()
         return freeing
@@ -306,7 +306,7 @@ class Process:
         self.proposals.resolve(number, outcome)
 
     def _refused(self, offer: int) -> None:
-        self.proposals.refused(offer)
+        self.proposals.on_batch_refused(offer)
 
     def _poke(self) -> None:
         self.proposals.retry_now()
@@ -356,9 +356,9 @@ class Process:
     def hand_over(self, *, is_leaving: bool) -> None:
         """Give up leadership, or become eligible for it again."""
         if is_leaving:
-            self.engine.leave()
+            self.engine.begin_step_down()
         else:
-            self.engine.stay()
+            self.engine.cancel_step_down()
         self.driver.wake()
 
     def compact(self) -> None:

@@ -9,7 +9,7 @@ from gorilla.consensus.journal.log import Log
 from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.journal.records import LogState
 from gorilla.consensus.raft import follower, guards, inbox, leader
-from gorilla.consensus.raft.guards import AckLedger, Append, Conflict, rewrite_append
+from gorilla.consensus.raft.guards import AckTracker, Append, Conflict, rewrite_append
 from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.outbox import Outbox
@@ -46,11 +46,11 @@ def votes_after_a_loss() -> AbstractContextManager[None]:
 def acks_of_any_term() -> AbstractContextManager[None]:
     """Count acknowledgements of an earlier leadership, and beyond the log."""
 
-    def judge(self: Any, peer: str, ack: Any, last_index: int, sent: int) -> Any:
+    def validate_ack(self: Any, peer: str, ack: Any, last_index: int, sent: int) -> Any:
         return original(self, peer, ack | {"term": self.term}, max(last_index, 1 << 60), sent)
 
-    original = AckLedger.judge
-    return replaced(AckLedger, judge=judge)
+    original = AckTracker.validate_ack
+    return replaced(AckTracker, validate_ack=validate_ack)
 
 
 def truncate_on_redundant_append() -> AbstractContextManager[None]:
@@ -94,8 +94,8 @@ def commit_on_snapshot_message() -> AbstractContextManager[None]:
     def heartbeat(message: Any) -> Any:
         return original(message) | {"commit_index": message["index"] + 10}
 
-    original = guards.heartbeat_only
-    return replaced(follower, heartbeat_only=heartbeat)
+    original = guards.reduce_to_heartbeat
+    return replaced(follower, reduce_to_heartbeat=heartbeat)
 
 
 def vote_forgotten() -> AbstractContextManager[None]:
@@ -121,12 +121,12 @@ def commit_index_beyond_proof() -> AbstractContextManager[None]:
 def journal_cleared_at_start() -> AbstractContextManager[None]:
     """Start from the snapshot alone, as the library does unless its log fits exactly (H2)."""
 
-    def align(self: Any, prev: Any, last: Any) -> None:
+    def align_with_snapshot(self: Any, prev: Any, last: Any) -> None:
         self.clear()
         self.add(*prev)
         self.add(*last)
 
-    return replaced(Journal, align=align)
+    return replaced(Journal, align_with_snapshot=align_with_snapshot)
 
 
 def snapshot_not_synced() -> AbstractContextManager[None]:
@@ -164,11 +164,11 @@ def stale_reads() -> AbstractContextManager[None]:
 def reset_ignored() -> AbstractContextManager[None]:
     """Never rewind a follower's next index, even if it reports missing entries (H51)."""
 
-    def take_ack(self: Any, node: Any, ack: Any) -> None:
+    def deliver_ack(self: Any, node: Any, ack: Any) -> None:
         original(self, node, ack | {"reset": False})
 
-    original = RaftCore.take_ack
-    return replaced(RaftCore, take_ack=take_ack)
+    original = RaftCore.deliver_ack
+    return replaced(RaftCore, deliver_ack=deliver_ack)
 
 
 def spared_for_good() -> AbstractContextManager[None]:

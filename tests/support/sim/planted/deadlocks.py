@@ -19,10 +19,10 @@ def every_circle_refused() -> AbstractContextManager[None]:
     """Report every two-party cycle as a deadlock, even if free slots could resolve it."""
 
     def cycle(self: Any, party: Any, steps_max: Any) -> tuple[Link, ...] | None:
-        waiter = self.waiters.of_party(party)[-1]
+        waiter = self.waiters.party_waits(party)[-1]
         for lock in waiter.locks:
             for lease in self.holders(lock):
-                for other in self.waiters.of_party((lease.holder, lease.session)):
+                for other in self.waiters.party_waits((lease.holder, lease.session)):
                     for theirs in other.locks:
                         if any(one.holder == party[0] for one in self.holders(theirs)):
                             first = Link(party[0], lock, lease.holder, holds=True)

@@ -136,8 +136,8 @@ def hole_in_a_stream() -> AbstractContextManager[None]:
             watcher.position = max(watcher.position, self._source.first_number - 1)
         original(self, watcher)
 
-    original = EventFeed._feed
-    return replaced(EventFeed, _feed=feed)
+    original = EventFeed._send_pending_events
+    return replaced(EventFeed, _send_pending_events=feed)
 
 
 def rest_of_a_piece_lost() -> AbstractContextManager[None]:
@@ -158,8 +158,8 @@ def slow_readers_passed_over() -> AbstractContextManager[None]:
             watcher.position = self._source.last_number
         original(self, watcher)
 
-    original = EventFeed._feed
-    return replaced(EventFeed, _feed=feed)
+    original = EventFeed._send_pending_events
+    return replaced(EventFeed, _send_pending_events=feed)
 
 
 def news_not_told() -> AbstractContextManager[None]:

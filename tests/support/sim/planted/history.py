@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from gorilla.service.errors import ArchiveError, StorageUnavailableError
 from gorilla.service.history import queries as history_reading, writer as history
-from gorilla.service.history.queries import Completeness
+from gorilla.service.history.queries import HistoryCompleteness
 from gorilla.service.history.records import HistoryGap, HistoryState, WriterTerm
 from gorilla.service.history.writer import HistoryWriter
 from tests.support.service.history import MemoryHistory
@@ -68,7 +68,7 @@ def holds_not_looked_through() -> AbstractContextManager[None]:
     async def settle(_self: Any, rows: Any, claim: WriterTerm, state: HistoryState) -> Any:
         return await rows.settle(claim, state.number, is_done=True)
 
-    return replaced(HistoryWriter, _settle=settle)
+    return replaced(HistoryWriter, _reconcile_holds=settle)
 
 
 def only_the_first_holds_looked_through() -> AbstractContextManager[None]:
@@ -79,8 +79,8 @@ def only_the_first_holds_looked_through() -> AbstractContextManager[None]:
         at.is_past_open = True
         return after
 
-    original = HistoryWriter._settle_open
-    return replaced(HistoryWriter, _settle_open=settle_open)
+    original = HistoryWriter._reconcile_open_holds
+    return replaced(HistoryWriter, _reconcile_open_holds=settle_open)
 
 
 def holds_looked_through_first() -> AbstractContextManager[None]:
@@ -91,11 +91,14 @@ def holds_looked_through_first() -> AbstractContextManager[None]:
             return await original(self, *given)
 
     def first_ms(self: Any) -> int:
-        return int(self._source.stamped_wall_ms())
+        return int(self._source.last_entry_wall_ms())
 
-    original = HistoryWriter._skip
+    original = HistoryWriter._record_gap
     return replaced(
-        HistoryWriter, _skip=skip, _oldest_event_ms=first_ms, _is_urgent=lambda *_given: False
+        HistoryWriter,
+        _record_gap=skip,
+        _oldest_event_ms=first_ms,
+        _is_next_event_at_risk=lambda *_given: False,
     )
 
 
@@ -141,12 +144,12 @@ def extensions_counted_behind_a_gap() -> AbstractContextManager[None]:
 def complete_up_to_now() -> AbstractContextManager[None]:
     """Report a response as complete up to the node's applied state, written or not."""
 
-    def completeness(found: Any, number: int, at_ms: int) -> Completeness | None:
+    def completeness(found: Any, number: int, at_ms: int) -> HistoryCompleteness | None:
         complete = original(found, number, at_ms)
         return None if complete is None else replace(complete, at_ms=at_ms)
 
-    original = history_reading._completeness
-    return replaced(history_reading, _completeness=completeness)
+    original = history_reading._compute_completeness
+    return replaced(history_reading, _compute_completeness=completeness)
 
 
 def releases_wait_for_the_database() -> AbstractContextManager[None]:

@@ -100,12 +100,12 @@ def any_token_works() -> AbstractContextManager[None]:
 def time_jumps_at_election() -> AbstractContextManager[None]:
     """Let a new leader's cluster time jump ahead of what the state has."""
 
-    def lead(self: Any, term: int) -> None:
+    def start_leading(self: Any, term: int) -> None:
         original(self, term)
         self._cluster_clock.start(self.table.now_ms + 1_500)
 
-    original = LockReplica.lead
-    return replaced(LockReplica, lead=lead)
+    original = LockReplica.start_leading
+    return replaced(LockReplica, start_leading=start_leading)
 
 
 def unknown_told_as_undone() -> AbstractContextManager[None]:

@@ -61,19 +61,27 @@ def membership_of_snapshot_too_new() -> AbstractContextManager[None]:
 def learner_counted() -> AbstractContextManager[None]:
     """Count a learner's acknowledgement as a voter's (H15)."""
 
-    def judge_ack(
-        self: Any, peer: Any, ack: Any, now: float, *, counts: bool, lacks: bool = False
+    def process_ack(
+        self: Any,
+        peer: Any,
+        ack: Any,
+        now: float,
+        *,
+        counts_in_quorum: bool,
+        has_lost_data: bool = False,
     ) -> Any:
-        judged = original(self, peer, ack, now, counts=counts, lacks=lacks)
-        if judged is not None and judged["success"] and not counts:
+        judged = original(
+            self, peer, ack, now, counts_in_quorum=counts_in_quorum, has_lost_data=has_lost_data
+        )
+        if judged is not None and judged["success"] and not counts_in_quorum:
             matches = self._core._SyncObj__raftMatchIndex
             others = sorted(self._core.otherNodes, key=lambda node: (matches[node], node.id))
             for slowest in others[:1]:
                 matches[slowest] = max(matches[slowest], judged["next_node_idx"] - 1)
         return judged
 
-    original = LeaderSide.judge_ack
-    return replaced(LeaderSide, judge_ack=judge_ack)
+    original = LeaderSide.process_ack
+    return replaced(LeaderSide, process_ack=process_ack)
 
 
 def removed_forgotten_at_snapshot() -> AbstractContextManager[None]:
@@ -85,7 +93,9 @@ def removed_forgotten_at_snapshot() -> AbstractContextManager[None]:
 
 def removed_not_told() -> AbstractContextManager[None]:
     """Let a removed member go on as if nothing had happened (H15)."""
-    return replaced(MembershipManager, committed=lambda *_: None, is_removed=lambda *_: False)
+    return replaced(
+        MembershipManager, on_change_committed=lambda *_: None, is_removed=lambda *_: False
+    )
 
 
 def newcomer_counts_itself() -> AbstractContextManager[None]:
@@ -106,7 +116,7 @@ def level_not_checked() -> AbstractContextManager[None]:
 
 def version_raised_too_early() -> AbstractContextManager[None]:
     """Raise the cluster version although a member does not support it."""
-    return replaced(upgrade, _find_obstacle=lambda *_: None)
+    return replaced(upgrade, _find_upgrade_blocker=lambda *_: None)
 
 
 def reads_before_applied() -> AbstractContextManager[None]:
@@ -125,10 +135,10 @@ def torn_frames_taken() -> AbstractContextManager[None]:
 
     def decode_frame(magic: bytes, data: bytes, offset: int, seed: int = 0) -> Any:
         del seed
-        start = offset + records.FRAME.size
+        start = offset + records.FRAME_HEADER_STRUCT.size
         if start > len(data):
             return None
-        found, sequence, length, _ = records.FRAME.unpack_from(data, offset)
+        found, sequence, length, _ = records.FRAME_HEADER_STRUCT.unpack_from(data, offset)
         if found != magic or length > len(data) - start:
             return None
         return records.Frame(sequence, data[start : start + length], start + length)

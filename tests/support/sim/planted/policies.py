@@ -43,16 +43,16 @@ def gap_outlives_its_policy() -> AbstractContextManager[None]:
 def every_failure_excused() -> AbstractContextManager[None]:
     """End the gap after failed work although the policy counts failed runs."""
 
-    def forgive_failed_run(book: WorkingState, lease: Lease) -> None:
-        book.cool(lease.lock, book.now_ms)
+    def waive_gap_after_failure(book: WorkingState, lease: Lease) -> None:
+        book.set_gap_end(lease.lock, book.now_ms)
 
-    return replaced(gaps, forgive_failed_run=forgive_failed_run)
+    return replaced(gaps, waive_gap_after_failure=waive_gap_after_failure)
 
 
 def whoever_is_there_forced() -> AbstractContextManager[None]:
     """Force the release of all holders when only one hold was targeted."""
 
     def force_one(book: WorkingState, command: ForceOne) -> Any:
-        return holding.force(book, Force(command.lock, command.reason, command.by))
+        return holding.force_release(book, Force(command.lock, command.reason, command.by))
 
     return replaced(holding, force_one=force_one)

@@ -73,7 +73,7 @@ def session_end_forgets_waits() -> AbstractContextManager[None]:
     """Release a session's locks when it ends, but leave its waits queued."""
 
     def end_session(self: Any, *args: Any, **more: Any) -> int:
-        with replaced(Waiters, of_session=lambda _self, _session: []):
+        with replaced(Waiters, session_waits=lambda _self, _session: []):
             return original(self, *args, **more)
 
     original = WorkingState.end_session
@@ -119,7 +119,7 @@ def place_given_up_at_once() -> AbstractContextManager[None]:
     def keep_place(self: Any, call: Any, _kept_ms: int) -> None:
         self._propose_best_effort(acquire.Leave(call.ticket, call.secret))
 
-    return replaced(Waits, _keep_place=keep_place)
+    return replaced(Waits, _reserve_queue_position=keep_place)
 
 
 def key_forgotten_at_take_over() -> AbstractContextManager[None]:
@@ -165,7 +165,7 @@ def taken_back_from_its_owner() -> AbstractContextManager[None]:
         elif isinstance(outcome, GrantedAll) and outcome.is_new and not call.has_key:
             self._propose_best_effort(ReleaseAll(call.secret))
 
-    return replaced(Waits, _take_back=take_back)
+    return replaced(Waits, _undo_grant=take_back)
 
 
 def time_promised_again() -> AbstractContextManager[None]:

@@ -14,23 +14,25 @@ from gorilla.domain.state.working_state import WorkingState
 from tests.support.sim.patching import replaced
 from tests.support.sim.planted.queues import frozen_without
 
-_save = results.save
+_save = results.save_checkpoint
 
 
 def lost_holder_saves() -> AbstractContextManager[None]:
     """Accept a checkpoint with any token, as if the current holder had saved it."""
 
-    def save(state: WorkingState, command: SaveCheckpoint) -> Any:
+    def save_checkpoint(state: WorkingState, command: SaveCheckpoint) -> Any:
         for lease in state.records.holders(command.lock):
             command = replace(command, secret=lease.secret, sequence=0)
         return _save(state, command)
 
-    return replaced(results, save=save)
+    return replaced(results, save_checkpoint=save_checkpoint)
 
 
 def delayed_save_undoes() -> AbstractContextManager[None]:
     """Store checkpoints in order of arrival, ignoring their sequence numbers."""
-    return replaced(results, save=lambda state, command: _save(state, replace(command, sequence=0)))
+    return replaced(
+        results, save_checkpoint=lambda state, command: _save(state, replace(command, sequence=0))
+    )
 
 
 def checkpoint_lost_at_snapshot() -> AbstractContextManager[None]:
@@ -45,7 +47,7 @@ def labels_lost_at_snapshot() -> AbstractContextManager[None]:
 
 def label_not_looked_up() -> AbstractContextManager[None]:
     """Grant a request whether or not its label is done."""
-    return replaced(results, already_done=lambda *_args: None)
+    return replaced(results, already_done_refusal=lambda *_args: None)
 
 
 def waiters_run_again() -> AbstractContextManager[None]:

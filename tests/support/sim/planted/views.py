@@ -36,16 +36,18 @@ def wish_lost_at_extension() -> AbstractContextManager[None]:
 def everybody_before_is_in_the_way() -> AbstractContextManager[None]:
     """Name a lock's holder as a waiter's blocker even if the lock has free slots."""
 
-    def at(self: Any, lock: str) -> Any:
-        return self._first_per_owner(self._graph.holders(lock), by_all=True) or original(self, lock)
+    def find_at_lock(self: Any, lock: str) -> Any:
+        return self._first_blocker_per_owner(
+            self._graph.holders(lock), includes_shared=True
+        ) or original(self, lock)
 
-    original = blockers.Blockers.at
-    return replaced(blockers.Blockers, at=at)
+    original = blockers.Blockers.find_at_lock
+    return replaced(blockers.Blockers, find_at_lock=find_at_lock)
 
 
 def chain_not_followed() -> AbstractContextManager[None]:
     """Never report that a holder is itself waiting."""
-    return replaced(explaining, chain=lambda *_: ())
+    return replaced(explaining, find_blocker_chain=lambda *_: ())
 
 
 def stale_told_as_latest() -> AbstractContextManager[None]:

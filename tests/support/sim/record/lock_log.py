@@ -13,11 +13,11 @@ from gorilla.domain.commands import (
     Claim,
     Command,
     DropPolicy,
-    Once,
-    Plain,
+    IdempotentCommand,
     Policy,
     ReleaseFailed,
     SetPolicy,
+    UnkeyedCommand,
     is_for_group,
     requested_locks,
 )
@@ -118,7 +118,7 @@ class State:
     def rule(self, prefix: str, policy: Policy | None) -> None:
         """Set or drop (None) a policy, and recompute running gaps from their original grants."""
         began = {
-            lock: until_ms - self.policy(lock).least_gap_ms
+            lock: until_ms - self.policy(lock).min_gap_ms
             for lock, until_ms in self.cooling.items()
             if until_ms > self.now_ms
         }
@@ -126,7 +126,7 @@ class State:
         if policy is not None:
             self.policies[prefix] = policy
         self.cooling = {
-            lock: began_ms + self.policy(lock).least_gap_ms for lock, began_ms in began.items()
+            lock: began_ms + self.policy(lock).min_gap_ms for lock, began_ms in began.items()
         }
 
     def is_eligible(self, wait: Wait) -> bool:
@@ -161,9 +161,9 @@ class Scene:
     """After a step: the sessions that ended with it, by number."""
 
 
-def unwrap_command(command: Command) -> Plain:
+def unwrap_command(command: Command) -> UnkeyedCommand:
     """Return a command without its idempotency wrapper."""
-    return command.command if isinstance(command, Once) else command
+    return command.command if isinstance(command, IdempotentCommand) else command
 
 
 def new_leases(step: Step) -> tuple[Lease, ...]:
@@ -223,7 +223,7 @@ def _apply_event(state: State, entry: Effects, step: Step, event: Event) -> None
             held = Held(event.lock, event.holder, event.session, event.slots, event.fencing_token)
             state.held.setdefault(event.lock, {})[held.fencing] = held
             state.latest[event.lock] = event.fencing_token
-            if gap_ms := state.policy(event.lock).least_gap_ms:
+            if gap_ms := state.policy(event.lock).min_gap_ms:
                 state.cooling[event.lock] = state.now_ms + gap_ms
         case GapLifted():
             state.cooling.pop(event.lock, None)
@@ -251,7 +251,7 @@ def _new_wait(state: State, entry: Effects, step: Step, event: QueuedEvent) -> W
         command.slots,
         command.secret,
         step.origin,
-        step.command.key if isinstance(step.command, Once) else "",
+        step.command.key if isinstance(step.command, IdempotentCommand) else "",
         entry.now_ms + event.wait_ms,
         entry.at,
         is_for_group(command),
@@ -292,7 +292,7 @@ def _apply_outcome(state: State, step: Step) -> tuple[int, ...]:
     return ()
 
 
-def _apply_policy_effects(state: State, command: Plain, step: Step) -> None:
+def _apply_policy_effects(state: State, command: UnkeyedCommand, step: Step) -> None:
     """Apply policy changes, and end the gaps after failed work that does not count."""
     if isinstance(command, SetPolicy):
         state.rule(command.policy.prefix, command.policy)
@@ -302,13 +302,13 @@ def _apply_policy_effects(state: State, command: Plain, step: Step) -> None:
         for event in step.events:
             assert isinstance(event, ReleasedEvent)
             is_latest = state.latest.get(event.lock) == event.fencing_token
-            if is_latest and not state.policy(event.lock).failures_count:
+            if is_latest and not state.policy(event.lock).has_gap_after_failure:
                 state.cooling.pop(event.lock, None)
 
 
 def _update_repeated_wait(state: State, step: Step, wait: Wait, command: AcquireCommand) -> None:
     """Update a wait whose owner repeated the request, perhaps at another node."""
     wait.secret, wait.origin = command.secret, step.origin
-    wait.key = step.command.key if isinstance(step.command, Once) else ""
+    wait.key = step.command.key if isinstance(step.command, IdempotentCommand) else ""
     allowed = [state.policy(lock).wait_ms_max for lock in wait.locks]
     wait.until_ms = state.now_ms + min(filter(None, (command.wait_ms, *allowed)), default=0)

@@ -8,11 +8,11 @@ from gorilla.domain.commands import (
     Claim,
     Command,
     EndSession,
+    IdempotentCommand,
     Leave,
-    Once,
     OpenSession,
-    Plain,
     Release,
+    UnkeyedCommand,
 )
 from gorilla.domain.events import (
     Acquired,
@@ -86,9 +86,9 @@ class Log:
         heard = ("n0/1",) if steps and steps[0].command is not None else ()
         effects.append(Effects(now_ms / 1_000, len(effects) + 1, now_ms, heard, steps, told))
 
-    def do(self, command: Plain, outcome: Outcome, *events: Event, **more: Any) -> None:
+    def do(self, command: UnkeyedCommand, outcome: Outcome, *events: Event, **more: Any) -> None:
         key = more.pop("key", "")
-        asked: Command = Once(key, b"f", command) if key else command
+        asked: Command = IdempotentCommand(key, b"f", command) if key else command
         self.entry(Step(asked, "n0/1", outcome, events), **more)
 
     def fields(self, lock: str, holder: str) -> tuple[int, int, int, str, str]:
@@ -99,7 +99,7 @@ class Log:
         self,
         command: AnyAcquire,
         *numbers: int,
-        by: Plain | None = None,
+        by: UnkeyedCommand | None = None,
         session: int = 0,
         **more: Any,
     ) -> None:

@@ -104,7 +104,7 @@ async def test_a_session_unknown_to_this_node_is_looked_up_again_after_a_read_ba
         locks, session = api.node.locks, begun.json["id"]
         behind = LockTable()
 
-        async def confirmed_ms():
+        async def wait_for_linearizable_read():
             behind.session = table.session
             return 0
 
@@ -112,8 +112,8 @@ async def test_a_session_unknown_to_this_node_is_looked_up_again_after_a_read_ba
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(behind, "session", lambda _session: None, raising=False)
             patch.setattr(api.node.replica, "table", behind)
-            patch.setattr(locks._reads, "confirmed_ms", confirmed_ms)
-            holder = await locks.holder("w", "", (), session)
+            patch.setattr(locks._reads, "wait_for_linearizable_read", wait_for_linearizable_read)
+            holder = await locks.resolve_holder("w", "", (), session)
 
     assert split_holder(holder) == ("w", "ci")
 

@@ -521,7 +521,7 @@ async def test_until_an_upgrade_is_finalised_callers_can_use_their_locks_but_acq
         path = f"/api/v1/locks/db/{held.lease.secret}"
         extended = await api.ask(TOKEN, "PUT", path, json={"timeout": 60})
         looked = await api.ask(TOKEN, "GET", "/api/v1/cluster")
-        node.replica.raise_to(ACCESS_LEVEL)
+        node.replica.raise_cluster_version(ACCESS_LEVEL)
         released = await api.ask(TOKEN, "DELETE", f"/api/v1/locks/db/{extended.json['token']}")
         granted = await api.acquire(TOKEN, "new")
 

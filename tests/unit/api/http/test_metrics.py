@@ -34,7 +34,7 @@ class CountingCollector(Collector):
 async def test_concurrent_metrics_requests_share_one_fresh_collection():
     registry, looks = CollectorRegistry(auto_describe=False), CountingCollector()
     registry.register(looks)
-    *_, metrics = MonitoringRoutes(None, registry).bound()
+    *_, metrics = MonitoringRoutes(None, registry).bound_routes()
     looks.count = 0
 
     first = await metrics.handler(None)

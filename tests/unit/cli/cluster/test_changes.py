@@ -259,7 +259,7 @@ def stage_counts(stages):
 def test_quorum_and_fault_tolerance_follow_from_the_cluster_size(count, quorum, tolerates):
     stage = Quorum.of(view(count).members)
 
-    assert (stage.needed, stage.tolerates, stage.spare) == (quorum, tolerates, tolerates)
+    assert (stage.needed, stage.tolerates, stage.spare_members) == (quorum, tolerates, tolerates)
     said = report(*stage.members)
     assert (said.quorum, said.tolerates) == (quorum, tolerates)
 
@@ -293,7 +293,7 @@ def test_shrinking_to_two_members_warns_that_no_failure_is_tolerated():
     found = compute_impact(view(3), make_change_spec("remove", "id-n3"), report("n1", "n2"))
 
     assert stage_counts(found.stages) == [("now", 3, 3, 2), ("after it", 2, 2, 2)]
-    assert found.tolerates_less
+    assert found.reduces_fault_tolerance
     assert not found.loses_quorum
     assert found.warnings == (
         "Fewer members may fail than now: none instead of 1.",

@@ -13,7 +13,7 @@ from gorilla.cli.cluster.checks import (
     estimate_clock_rate,
     estimate_wall_clock_offset,
 )
-from gorilla.cli.cluster.evidence import AddressResult, Certificate, RoundTrips, WaitResult
+from gorilla.cli.cluster.evidence import AddressResult, Certificate, RoundTripTimings, WaitResult
 from gorilla.daemon.commands import doctor as examining
 from gorilla.diagnosis.checks import FREE_BYTES_MIN
 from gorilla.diagnosis.findings import Check, Grade, Verdict, build_diagnosis
@@ -37,7 +37,7 @@ from tests.support.cli.doctor_cases import (
 
 
 def test_healthy_cluster_has_only_ok_findings():
-    findings = run_checks(evidence(*three(), trips=RoundTrips(seconds=(0.003, 0.004))))
+    findings = run_checks(evidence(*three(), trips=RoundTripTimings(seconds=(0.003, 0.004))))
 
     assert {one.grade for one in findings} == {Grade.OK}
     assert {one.check for one in findings} >= {
@@ -57,7 +57,7 @@ def test_every_finding_that_is_not_ok_has_a_remedy():
         node("n1", down=("n2", "n3"), draining=True, caught_up=False),
         silent_address("n2"),
         silent_address("n3", given=False),
-        trips=RoundTrips(code="no_quorum", detail="No leader."),
+        trips=RoundTripTimings(code="no_quorum", detail="No leader."),
         has_token=True,
         open_files=("config.toml",),
     )
@@ -404,11 +404,11 @@ def test_single_endpoint_is_a_warning_unless_it_is_a_balancer():
 @pytest.mark.parametrize(
     ("trips", "grade"),
     [
-        (RoundTrips(seconds=(0.002, 0.1)), "ok"),
-        (RoundTrips(seconds=(0.3, 0.3, 0.01)), "warning"),
-        (RoundTrips(code="recovering", detail="Wait."), "bad"),
-        (RoundTrips(code="forbidden", detail="No."), "warning"),
-        (RoundTrips(code="no_quorum", detail="No leader."), "bad"),
+        (RoundTripTimings(seconds=(0.002, 0.1)), "ok"),
+        (RoundTripTimings(seconds=(0.3, 0.3, 0.01)), "warning"),
+        (RoundTripTimings(code="recovering", detail="Wait."), "bad"),
+        (RoundTripTimings(code="forbidden", detail="No."), "warning"),
+        (RoundTripTimings(code="no_quorum", detail="No leader."), "bad"),
     ],
 )
 def test_round_trip_time_is_graded_by_its_median(trips, grade):
@@ -444,7 +444,7 @@ def test_a_slow_network_never_makes_a_clock_look_wrong():
 
 
 def test_clock_rate_limit_equals_the_drift_that_leases_tolerate():
-    assert checks.CLOCK_RATE_ERROR_MAX == limits.CLOCK_RATE_PPM / 1e6
+    assert checks.CLOCK_RATE_ERROR_MAX == limits.CLOCK_DRIFT_PPM / 1e6
 
 
 @pytest.mark.parametrize(("ahead_s", "count"), [(0, 0), (2, 0), (-2, 0), (9, 1), (-9, 1)])

@@ -70,7 +70,7 @@ def test_authentication_error_is_reported_instead_of_no_response():
     error = Unauthenticated(Refusal(code="unauthenticated", status=401, detail="Who are you?"))
     around = query_members(FakeProbe(n1=error, n2=REFUSED))
 
-    assert around.best is None
+    assert around.best_view is None
     assert around.no_view_error() is error
     assert "refused: Who are you?" in render_survey(around)
     assert "No node answers" not in render_survey(around)
@@ -104,7 +104,7 @@ def test_other_nodes_are_waited_for_only_briefly_after_the_leader_responds():
     cluster.close()
 
     assert now_s() - began_s < 0.5 + SLACK_S
-    assert around.best.node == "n1"
+    assert around.best_view.node == "n1"
     assert [one.view is None for one in around.addresses] == [False, True, False]
 
 

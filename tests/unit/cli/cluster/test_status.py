@@ -170,7 +170,7 @@ def test_no_line_is_wider_than_the_terminal(width):
     changed = compute_impact(seen, Change(kind="remove", member="n1"), None)
     views = [
         *format_status(seen),
-        member_table(seen.members, places=True),
+        member_table(seen.members, with_addresses=True),
         *format_plan(changed, None),
     ]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.cli.run.wrapper import PRESSES_WITHIN_S
+from gorilla.cli.run.wrapper import CTRL_C_PRESS_WINDOW_S
 from tests.support.cli.guarded import LOST, beating, beats, is_alive
 from tests.support.cli.terminals import CTRL_C, CTRL_Z, Terminal
 from tests.support.waiting import until
@@ -78,7 +78,7 @@ def test_widely_spaced_presses_of_ctrl_c_kill_nothing(tmp_path):
     terminal = Terminal(tmp_path, *guarded_command(), "sh", "-c", script)
     terminal.wait_for(b"ready")
 
-    for pause_s in (0.3, PRESSES_WITHIN_S, 0.3, 0):
+    for pause_s in (0.3, CTRL_C_PRESS_WINDOW_S, 0.3, 0):
         terminal.type(CTRL_C)
         time.sleep(pause_s)
     (tmp_path / "go").touch()

@@ -7,7 +7,7 @@ import pytest
 
 from gorilla.cli.run.lock import Acquirer, JobOptions
 from gorilla.cli.terminal.output import Output
-from gorilla.client.core.owners import Owners
+from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.errors import LockHeld, OutcomeUnknown, Refusal, Unavailable
 
 
@@ -16,7 +16,7 @@ class FailingClient:
 
     def __init__(self, error: Exception) -> None:
         self.error = error
-        self._registry = SimpleNamespace(owners=Owners("test"))
+        self._registry = SimpleNamespace(owners=OwnerNameGenerator("test"))
 
     def lock(self, *_args, **_options):
         return self

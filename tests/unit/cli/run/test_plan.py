@@ -8,17 +8,17 @@ from hypothesis import given, strategies as st
 
 from gorilla.cli.run.plan import (
     EXTENSION_TIME_S_MIN,
-    REPORT_AFTER_S,
-    SETTLE_S,
+    LATE_SIGNAL_WAIT_S,
+    LEFTOVER_REPORT_DELAY_S,
     DueSignal,
-    LeftoverTracker,
+    LeftoverProcessTracker,
     TerminationPlan,
     TerminationReason,
     TerminationTiming,
     compute_timing,
     fatal_signal,
 )
-from gorilla.client.core.lease import EXTEND_AFTER
+from gorilla.client.core.lease import EXTEND_AFTER_LEASE_FRACTION
 
 TIMING = TerminationTiming(kill_after_s=10, margin_s=1)
 
@@ -27,8 +27,8 @@ def test_one_minute_lease_has_ten_seconds_of_grace_and_a_clock_margin():
     timing = compute_timing(60)
 
     assert (timing.kill_after_s, timing.margin_s) == (10, 1.2)
-    assert timing.term_s(100) == pytest.approx(88.8)
-    assert timing.kill_s(100) == pytest.approx(98.8)
+    assert timing.sigterm_time_s(100) == pytest.approx(88.8)
+    assert timing.sigkill_time_s(100) == pytest.approx(98.8)
 
 
 def test_short_lease_uses_a_quarter_of_its_length_as_grace_period():
@@ -56,8 +56,8 @@ def test_every_accepted_lease_leaves_time_to_extend_before_sigterm(timeout_s, ki
         timing = compute_timing(timeout_s, kill_after_s)
     except ValueError:
         return
-    extends_s = timeout_s * EXTEND_AFTER
-    assert timing.term_s(timeout_s) - extends_s >= EXTENSION_TIME_S_MIN * 0.999
+    extends_s = timeout_s * EXTEND_AFTER_LEASE_FRACTION
+    assert timing.sigterm_time_s(timeout_s) - extends_s >= EXTENSION_TIME_S_MIN * 0.999
     assert timing.margin_s >= 0.02 * timeout_s
 
 
@@ -66,53 +66,58 @@ def test_no_signal_is_due_while_the_lease_is_extended():
 
     for now_s in range(0, 1000, 20):
         plan.extend(now_s + 60)
-        assert plan.due(now_s) is None
-        assert plan.wake_s() == now_s + 49
+        assert plan.due_signal(now_s) is None
+        assert plan.next_wakeup_s() == now_s + 49
 
 
 def test_unextended_lease_causes_one_sigterm_and_then_repeated_sigkill():
     plan = TerminationPlan(TIMING, deadline_s=60)
 
-    assert [plan.due(t) for t in (48.9, 49, 49.1, 58.9)] == [None, DueSignal.TERM, None, None]
+    assert [plan.due_signal(t) for t in (48.9, 49, 49.1, 58.9)] == [
+        None,
+        DueSignal.TERM,
+        None,
+        None,
+    ]
     assert plan.why is TerminationReason.DEADLINE
-    assert plan.wake_s() == 59
-    assert [plan.due(t) for t in (59, 59.1, 61)] == [DueSignal.KILL] * 3
+    assert plan.next_wakeup_s() == 59
+    assert [plan.due_signal(t) for t in (59, 59.1, 61)] == [DueSignal.KILL] * 3
 
 
 def test_late_extension_does_not_cancel_a_termination():
     plan = TerminationPlan(TIMING, deadline_s=60)
-    plan.due(50)
+    plan.due_signal(50)
 
     plan.extend(200)
 
-    assert plan.due(59.9) is None
-    assert plan.due(60) is DueSignal.KILL
+    assert plan.due_signal(59.9) is None
+    assert plan.due_signal(60) is DueSignal.KILL
 
 
 def test_lost_lock_allows_the_full_grace_period_before_sigkill():
     plan = TerminationPlan(TIMING, deadline_s=60)
-    plan.end(5, TerminationReason.LOST)
+    plan.terminate(5, TerminationReason.LOST)
 
-    assert [plan.due(t) for t in (5, 14.9, 15)] == [DueSignal.TERM, None, DueSignal.KILL]
+    assert [plan.due_signal(t) for t in (5, 14.9, 15)] == [DueSignal.TERM, None, DueSignal.KILL]
 
 
 def test_termination_just_before_the_sigterm_time_kills_before_the_lease_ends():
     plan = TerminationPlan(TIMING, deadline_s=60)
-    plan.end(48, TerminationReason.WRAPPER_GONE)
+    plan.terminate(48, TerminationReason.WRAPPER_GONE)
 
-    assert [plan.due(t) for t in (48, 57.9, 58)] == [DueSignal.TERM, None, DueSignal.KILL]
+    assert [plan.due_signal(t) for t in (48, 57.9, 58)] == [DueSignal.TERM, None, DueSignal.KILL]
 
 
 def test_late_wakeup_skips_sigterm_and_kills_at_once():
     plan = TerminationPlan(TIMING, deadline_s=60)
 
-    assert plan.due(59.5) is DueSignal.KILL
+    assert plan.due_signal(59.5) is DueSignal.KILL
 
 
 def test_first_termination_reason_is_kept():
     plan = TerminationPlan(TIMING, deadline_s=60)
-    plan.end(5, TerminationReason.LOST)
-    plan.end(6, TerminationReason.WRAPPER_GONE)
+    plan.terminate(5, TerminationReason.LOST)
+    plan.terminate(6, TerminationReason.WRAPPER_GONE)
 
     assert plan.why is TerminationReason.LOST
 
@@ -130,14 +135,14 @@ def test_sigkill_is_due_before_the_end_of_every_lease_whatever_happened(events):
         if what == "extend" and plan.why is None and now_s < plan.deadline_s:
             plan.extend(now_s + 60)
         elif what == "end":
-            plan.end(now_s, TerminationReason.LOST)
-        step = plan.due(now_s)
+            plan.terminate(now_s, TerminationReason.LOST)
+        step = plan.due_signal(now_s)
         assert (step is DueSignal.KILL) >= (now_s >= plan.deadline_s - TIMING.margin_s)
-        assert plan.wake_s() <= plan.deadline_s - TIMING.margin_s < inf
+        assert plan.next_wakeup_s() <= plan.deadline_s - TIMING.margin_s < inf
 
 
 def make_tracker(*, waits_for_all=False):
-    return LeftoverTracker(waits_for_all=waits_for_all)
+    return LeftoverProcessTracker(waits_for_all=waits_for_all)
 
 
 @pytest.mark.parametrize(
@@ -151,68 +156,72 @@ def test_exit_code_above_128_maps_to_its_fatal_signal(code, number):
 @pytest.mark.parametrize("code", [0, 1, 127, 255])
 def test_leftovers_of_a_command_that_exited_by_itself_are_not_awaited(code):
     run = make_tracker()
-    run.end(10, code)
+    run.record_exit(10, code)
 
-    assert not run.stops_waiting(10)
-    assert run.wake_s() == 10 + SETTLE_S
-    assert run.stops_waiting(10 + SETTLE_S)
+    assert not run.should_stop_waiting(10)
+    assert run.next_wakeup_s() == 10 + LATE_SIGNAL_WAIT_S
+    assert run.should_stop_waiting(10 + LATE_SIGNAL_WAIT_S)
 
 
 @pytest.mark.parametrize("code", [128 + signal.SIGKILL, 128 + signal.SIGTERM])
 def test_leftovers_of_a_killed_command_are_awaited_and_reported_once(code):
     run = make_tracker()
-    run.end(10, code)
+    run.record_exit(10, code)
 
-    assert not run.stops_waiting(1000)
-    assert run.wake_s() == 10 + REPORT_AFTER_S
-    assert [run.is_report_due(t) for t in (10, 10 + REPORT_AFTER_S, 100)] == [False, True, False]
-    assert run.wake_s() == inf
+    assert not run.should_stop_waiting(1000)
+    assert run.next_wakeup_s() == 10 + LEFTOVER_REPORT_DELAY_S
+    assert [run.is_report_due(t) for t in (10, 10 + LEFTOVER_REPORT_DELAY_S, 100)] == [
+        False,
+        True,
+        False,
+    ]
+    assert run.next_wakeup_s() == inf
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT])
 def test_leftovers_are_awaited_after_a_termination_signal_even_on_exit_code_0(number):
     run = make_tracker()
-    run.signalled(5, number)
-    run.end(10, 0)
+    run.record_signal(5, number)
+    run.record_exit(10, 0)
 
-    assert not run.stops_waiting(1000)
+    assert not run.should_stop_waiting(1000)
 
 
 def test_leftover_processes_are_awaited_if_a_signal_arrives_just_after_the_command_exits():
     run = make_tracker()
-    run.end(10, 0)
-    assert not run.stops_waiting(10 + SETTLE_S / 2)
+    run.record_exit(10, 0)
+    assert not run.should_stop_waiting(10 + LATE_SIGNAL_WAIT_S / 2)
 
-    run.signalled(10 + SETTLE_S / 2, signal.SIGTERM)
+    run.record_signal(10 + LATE_SIGNAL_WAIT_S / 2, signal.SIGTERM)
 
-    assert not run.stops_waiting(1000)
+    assert not run.should_stop_waiting(1000)
 
 
 def test_wait_all_awaits_leftovers_without_a_report():
     run = make_tracker(waits_for_all=True)
-    run.end(10, 0)
+    run.record_exit(10, 0)
 
-    assert not run.stops_waiting(1000)
-    assert run.wake_s() == inf
+    assert not run.should_stop_waiting(1000)
+    assert run.next_wakeup_s() == inf
 
 
 def test_second_signal_makes_the_report_due_at_once():
     run = make_tracker()
-    run.signalled(5, signal.SIGINT)
+    run.record_signal(5, signal.SIGINT)
     assert not run.is_report_due(5)
 
-    run.signalled(5.5, signal.SIGINT)
+    run.record_signal(5.5, signal.SIGINT)
     assert run.is_report_due(5.5)
 
-    run.signalled(5.6, signal.SIGINT)
+    run.record_signal(5.6, signal.SIGINT)
     assert not run.is_report_due(100)  # already reported
-    run.end(200, 0)
-    assert run.is_report_due(200 + REPORT_AFTER_S)  # others are left now
+    run.record_exit(200, 0)
+    assert run.is_report_due(200 + LEFTOVER_REPORT_DELAY_S)  # others are left now
 
 
 def test_sighup_to_a_running_command_schedules_no_report():
     run = make_tracker()
-    run.signalled(5, signal.SIGHUP)
-    run.signalled(6, signal.SIGHUP)
+    run.record_signal(5, signal.SIGHUP)
+    run.record_signal(6, signal.SIGHUP)
 
-    assert run.wake_s() == inf
+    assert run.next_wakeup_s() == inf

@@ -6,7 +6,12 @@ from collections import Counter
 import pytest
 
 from gorilla.client import AlreadyHeld, LockHeld
-from gorilla.client.outer_holds import VARIABLE, HeldOutside, OuterHold, encode_outer_holds
+from gorilla.client.outer_holds import (
+    OUTER_HOLDS_VARIABLE,
+    HeldOutside,
+    OuterHold,
+    encode_outer_holds,
+)
 from tests.support.client.memory import Fate, MemoryClient, client, holders
 from tests.support.service.node import on_virtual_time
 
@@ -86,11 +91,11 @@ async def test_wait_is_refused_only_if_outer_holds_block_every_lock(monkeypatch)
     ]
     lock = one.lock_any(GPUS, timeout=30, wait=60)
 
-    monkeypatch.setenv(VARIABLE, encode_outer_holds(around[:1], around[1]))
+    monkeypatch.setenv(OUTER_HOLDS_VARIABLE, encode_outer_holds(around[:1], around[1]))
     with pytest.raises(HeldOutside):
         await lock.acquire()
 
-    monkeypatch.setenv(VARIABLE, encode_outer_holds([], around[0]))
+    monkeypatch.setenv(OUTER_HOLDS_VARIABLE, encode_outer_holds([], around[0]))
     waiting = asyncio.create_task(lock.acquire())
     await asyncio.sleep(5)
     await holds[1].release()

@@ -294,7 +294,7 @@ async def test_new_job_is_refused_at_once_at_the_limit_of_labelled_locks():
 async def test_suspicious_name_or_label_warns_once_and_still_works(
     names, options, warning, caplog, monkeypatch
 ):
-    monkeypatch.setattr(slips, "_warned", set())
+    monkeypatch.setattr(name_warnings, "_logged_warnings", set())
     one = client()
 
     for _ in range(2):
@@ -305,7 +305,7 @@ async def test_suspicious_name_or_label_warns_once_and_still_works(
 
 @on_virtual_time
 async def test_warnings_about_suspicious_names_are_capped(caplog, monkeypatch):
-    monkeypatch.setattr(slips, "_warned", set())
+    monkeypatch.setattr(name_warnings, "_logged_warnings", set())
     one = client()
 
     for number in range(2 * slips.WARNINGS_MAX):

@@ -56,8 +56,8 @@ def test_request_after_its_span_has_ended_sends_no_trace_headers():
 def test_the_client_does_not_import_opentelemetry():
     asked = (
         "import sys, gorilla.client.transports.blocking, gorilla.client.transports.aiohttp\n"
-        "from gorilla.client.transports.common import add_trace\n"
-        "add_trace({})\n"
+        "from gorilla.client.transports.common import add_trace_headers\n"
+        "add_trace_headers({})\n"
         "sys.exit(any(name.startswith('opentelemetry') for name in sys.modules))"
     )
     assert subprocess.run([sys.executable, "-c", asked], check=False).returncode == 0

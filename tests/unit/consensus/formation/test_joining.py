@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from gorilla.consensus.formation.actions import Close, InvitationOutcome, Join, Save, Send
-from gorilla.consensus.formation.messages import Accepted, Formed, Invite, encode
+from gorilla.consensus.formation.messages import ClusterAnnouncement, Invite, InviteAccepted, encode
 from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.peers.handshake import PeerInfo
 from tests.support.consensus.forming import FormationWorld, genesis_of, member, stored
@@ -109,12 +109,12 @@ def test_invitation_is_saved_to_disk_before_it_is_accepted():
     rules = rules_of(DirectoryIdentity(node_id="three", name="n3"))
     rules.linked(info("n1", "one", "c"))
     rules.linked(info("n2", "two", "c"))
-    rules.received("two", encode(Formed("c", VOTERS, None)))
+    rules.received("two", encode(ClusterAnnouncement("c", VOTERS, None)))
 
     saved, answer, closed, joined = rules.received("one", invitation())
 
     assert isinstance(saved, Save)
-    assert answer == Send("one", encode(Accepted()))
+    assert answer == Send("one", encode(InviteAccepted()))
     assert closed == Close("two")
     assert joined == Join(saved.identity)
     assert rules.received("one", invitation()) == [answer]
@@ -199,7 +199,7 @@ def test_initial_membership_is_not_adopted_from_a_node_that_joined_later():
     assert late.received("four", told.message) == []
     assert not late.identity.formed
 
-    founder = encode(Formed("c", first, genesis_of(b"state")))
+    founder = encode(ClusterAnnouncement("c", first, genesis_of(b"state")))
     [fetch] = late.received("two", founder)
     assert fetch.message["type"] == "formation.fetch"
 
@@ -209,7 +209,7 @@ def test_configured_members_from_two_different_clusters_are_reported():
     for name, node_id, cluster_id in (("n1", "one", "c"), ("n2", "two", "d")):
         rules.linked(info(name, node_id, cluster_id))
         voters = (member(name, node_id),)
-        assert rules.received(node_id, encode(Formed(cluster_id, voters, None))) == []
+        assert rules.received(node_id, encode(ClusterAnnouncement(cluster_id, voters, None))) == []
 
     [waiting] = rules.waiting()
 
@@ -219,7 +219,7 @@ def test_configured_members_from_two_different_clusters_are_reported():
 
 
 def test_formed_message_from_an_older_release_is_decoded():
-    message = encode(Formed("c", VOTERS, None))
+    message = encode(ClusterAnnouncement("c", VOTERS, None))
     del message["joined"]
     rules = rules_of(DirectoryIdentity(node_id="three", name="n3"))
     rules.linked(info("n1", "one", "c"))

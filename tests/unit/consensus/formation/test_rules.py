@@ -15,9 +15,9 @@ from gorilla.consensus.formation.actions import (
 from gorilla.consensus.formation.messages import (
     CHUNK_BYTES,
     Chunk,
+    FormationState,
     Promise,
     PromiseRequest,
-    State,
     encode,
 )
 from gorilla.consensus.identity import DirectoryIdentity
@@ -121,7 +121,7 @@ def test_unsolicited_promise_is_ignored(world):
     n1.rules.linked(PeerInfo(name="n2", id="two", version="1", cluster_id=None, protocol=1))
 
     assert n1.rules.received("two", encode(Promise())) == []
-    actions = n1.rules.received("two", encode(State(names=("n1", "n2"), promised_to=None)))
+    actions = n1.rules.received("two", encode(FormationState(names=("n1", "n2"), promised_to=None)))
 
     assert actions == [Send("two", ask("n1", "n2"))]
     assert not n1.rules.identity.formed
@@ -204,7 +204,7 @@ def test_promise_is_given_only_to_the_coordinator_and_for_the_same_member_list(w
 def test_new_cluster_is_saved_to_disk_before_it_is_announced(world):
     rules = world.start("n1", ("n1", "n2")).rules
     rules.linked(unformed("n2", "two"))
-    rules.received("two", encode(State(names=("n1", "n2"), promised_to=None)))
+    rules.received("two", encode(FormationState(names=("n1", "n2"), promised_to=None)))
 
     saved, told, joined = rules.received("two", encode(Promise()))
 
@@ -234,7 +234,7 @@ def test_all_members_record_the_lowest_feature_level_of_the_founders(world):
     for name, level in (("n2", 9), ("n3", 2)):
         info = PeerInfo(name=name, id=name, version="1", cluster_id=None, protocol=1, level=level)
         n1.rules.linked(info)
-        n1.rules.received(name, encode(State(names=NAMES, promised_to=None)))
+        n1.rules.received(name, encode(FormationState(names=NAMES, promised_to=None)))
     n1.rules.received("n2", encode(Promise()))
     saved, told, *_ = n1.rules.received("n3", encode(Promise()))
     n2, first = world.start("n2", NAMES).rules, n1.info()

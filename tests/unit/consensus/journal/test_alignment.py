@@ -36,7 +36,7 @@ def aligned(disk: SimDisk, indexes: range, snapshot: int, term: int = 1, base: i
     journal.setCurrentTerm(1, "n1")
     journal.sync()
     again = reopened(disk)
-    again.align(entry(snapshot - 1, term), entry(snapshot, term))
+    again.align_with_snapshot(entry(snapshot - 1, term), entry(snapshot, term))
     return again
 
 
@@ -91,17 +91,17 @@ def test_align_refuses_a_different_command_at_the_same_index_and_term(disk):
     add(journal, 1, 2, 3)
 
     with pytest.raises(CorruptJournalError, match="differs"):
-        journal.align(entry(1), (b"something else", 2, 1))
+        journal.align_with_snapshot(entry(1), (b"something else", 2, 1))
 
 
 def test_compacted_log_without_a_snapshot_is_refused(journal):
-    journal.expect_no_snapshot()
+    journal.require_complete_log()
     add(journal, 1, 2, 3)
-    journal.expect_no_snapshot()
+    journal.require_complete_log()
     journal.deleteEntriesTo(1)
 
     with pytest.raises(CorruptJournalError, match="starts at entry 2, there is no snapshot"):
-        journal.expect_no_snapshot()
+        journal.require_complete_log()
 
 
 # -- failure
@@ -128,10 +128,10 @@ USES = {
     "last_term": lambda j: j.last_term,
     "term_at": lambda j: j.term_at(1),
     "entries_from": lambda j: j.entries_from(1),
-    "bytes_held": lambda j: j.bytes_held,
+    "bytes_in_memory": lambda j: j.bytes_in_memory,
     "bytes_on_disk": lambda j: j.bytes_on_disk,
-    "align": lambda j: j.align(entry(1), entry(2)),
-    "expect_no_snapshot": lambda j: j.expect_no_snapshot(),
+    "align_with_snapshot": lambda j: j.align_with_snapshot(entry(1), entry(2)),
+    "require_complete_log": lambda j: j.require_complete_log(),
 }
 
 

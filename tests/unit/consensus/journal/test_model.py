@@ -201,7 +201,7 @@ class JournalMachine(RuleBasedStateMachine):
         assert Model.of(self.journal) == self.model.seen()
         assert len(self.journal) == len(self.model.entries)
         assert self.journal.last_index == self.model.last
-        assert self.journal.bytes_held == sum(len(entry[0]) for entry in self.model.entries)
+        assert self.journal.bytes_in_memory == sum(len(entry[0]) for entry in self.model.entries)
         if self.model.entries:
             assert self.journal.first_index == self.model.entries[0][1]
             assert self.journal[-1] == self.model.entries[-1]

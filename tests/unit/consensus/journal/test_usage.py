@@ -294,13 +294,13 @@ def test_retained_bytes_bound_the_retained_entries(disk):
 def test_bytes_held_is_the_total_size_of_the_commands_in_the_log(disk, journal):
     seen = []
     add(journal, 1, 2, 3, 4)
-    seen.append(journal.bytes_held)
+    seen.append(journal.bytes_in_memory)
     journal.deleteEntriesFrom(3)
-    seen.append(journal.bytes_held)
+    seen.append(journal.bytes_in_memory)
     journal.deleteEntriesTo(1)
-    seen.append(journal.bytes_held)
+    seen.append(journal.bytes_in_memory)
     journal.sync()
-    seen.append(reopened(disk).bytes_held)
+    seen.append(reopened(disk).bytes_in_memory)
 
     assert seen == [32, 24, 16, 16]
 

@@ -280,9 +280,9 @@ async def test_draining_member_reports_its_state_again_after_reconnecting(cluste
     await cluster.change(node, DrainMember(member=node.name, draining=True))
     cluster.isolate(node)
     leader = await cluster.leader()
-    assert leader.engine.membership.drained == set()
+    assert leader.engine.membership.draining_peers == set()
     cluster.rejoin(node)
-    await cluster.until(lambda: leader.engine.membership.drained == {node.member.id})
+    await cluster.until(lambda: leader.engine.membership.draining_peers == {node.member.id})
 
 
 async def test_draining_node_can_lead_but_hands_over_as_soon_as_possible(cluster):

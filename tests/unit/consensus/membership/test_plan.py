@@ -7,7 +7,7 @@ from gorilla.consensus.membership.plan import (
     LAG_ENTRIES_MAX,
     LeaderView,
     MemberState,
-    is_in_force,
+    is_change_in_effect,
     pin_replaced_member,
     plan,
     split_resumed_change,
@@ -199,17 +199,17 @@ def replaced(name="c"):
 def test_same_name_replacement_is_complete_only_when_the_member_id_has_changed():
     change = pin_replaced_member(add("c", replaces="c"), [one.member for one in cluster().members])
     assert change.replaces == "id-c"
-    assert not is_in_force(cluster(), change)
-    assert not is_in_force(cluster("ab"), change)
-    assert is_in_force(replaced(), change)
+    assert not is_change_in_effect(cluster(), change)
+    assert not is_change_in_effect(cluster("ab"), change)
+    assert is_change_in_effect(replaced(), change)
 
 
 def test_resumed_change_skips_the_completed_removal():
     change = add(replaces="id-c")
     assert split_resumed_change(cluster(), change) == (change, ())
     assert split_resumed_change(cluster("ab"), change) == (add(), ("remove id-c",))
-    assert is_in_force(cluster("ab"), RemoveMember(member="c"))
-    assert not is_in_force(cluster(), RemoveMember(member="c"))
+    assert is_change_in_effect(cluster("ab"), RemoveMember(member="c"))
+    assert not is_change_in_effect(cluster(), RemoveMember(member="c"))
 
 
 def test_member_with_duplicate_addresses_can_change_one_address_at_a_time():

@@ -54,7 +54,7 @@ async def test_retried_replacement_does_not_mistake_the_old_member_for_the_new_o
         await cluster.until(lambda: leader.engine.membership.learners)
         leader.engine.membership.transfer(other.member.id)
         leader.driver.wake()
-        await cluster.until(lambda: other.engine.membership.leads)
+        await cluster.until(lambda: other.engine.membership.is_serving_leader)
         cluster.unlink(other, leader)
         cluster.link(other, leader)
 
@@ -129,6 +129,6 @@ async def test_a_stopping_leader_waits_until_its_successor_is_elected(cluster):
     leader = await cluster.leader()
     await cluster.acquire(leader, 1)
 
-    await leader.driver.leave(cluster.loop.time() + 10)
+    await leader.driver.transfer_leadership(cluster.loop.time() + 10)
 
     assert leader.driver.view().leader not in (None, leader.member)

@@ -9,7 +9,7 @@ from gorilla.config.values import Secret
 from gorilla.consensus.peers.handshake import (
     AcceptorHandshake,
     DialerHandshake,
-    Established,
+    HandshakeSuccess,
     LinkRefused,
     NodeDescription,
     Reason,
@@ -64,7 +64,7 @@ def test_handshake_succeeds_at_every_step_of_a_secret_rotation(dialler, acceptor
 
     outcomes = run_handshake(knows, STEPS[acceptor])
 
-    assert [type(outcome) for outcome in outcomes] == [Established, Established]
+    assert [type(outcome) for outcome in outcomes] == [HandshakeSuccess, HandshakeSuccess]
 
 
 @pytest.mark.parametrize("known", [OLD, NEW])
@@ -74,7 +74,7 @@ def test_old_release_accepts_a_handshake_only_if_its_secret_comes_first(known):
     reached = run_handshake((known, other), (known,), read=of_first_release)
     turned_down = run_handshake((other, known), (known,), read=of_first_release)
 
-    assert isinstance(reached[0], Established)
+    assert isinstance(reached[0], HandshakeSuccess)
     assert turned_down[0] == LinkRefused(
         Refusal(Reason.AUTHENTICATION_FAILED, "authentication failed"), by_peer=True, peer_name="n1"
     )

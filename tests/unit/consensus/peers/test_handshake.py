@@ -11,8 +11,8 @@ from gorilla.config.values import Secret
 from gorilla.consensus.peers.handshake import (
     AcceptorHandshake,
     DialerHandshake,
-    Established,
     HandshakeError,
+    HandshakeSuccess,
     LinkRefused,
     NodeDescription,
     Reason,
@@ -72,8 +72,8 @@ def test_handshake_with_the_same_secret_exchanges_both_identities():
 
     transcript = run_handshake(dialer, acceptor)
 
-    assert isinstance(dialer.outcome, Established)
-    assert isinstance(acceptor.outcome, Established)
+    assert isinstance(dialer.outcome, HandshakeSuccess)
+    assert isinstance(acceptor.outcome, HandshakeSuccess)
     assert (dialer.outcome.info.name, dialer.outcome.info.id) == ("n1", "id-of-n1")
     assert (acceptor.outcome.info.name, acceptor.outcome.info.version) == ("n2", "1.1.0")
     assert acceptor.outcome.info.cluster_id == "c"
@@ -93,8 +93,8 @@ def test_handshake_succeeds_when_neither_node_has_a_secret():
 
     run_handshake(dialer, acceptor)
 
-    assert isinstance(dialer.outcome, Established)
-    assert isinstance(acceptor.outcome, Established)
+    assert isinstance(dialer.outcome, HandshakeSuccess)
+    assert isinstance(acceptor.outcome, HandshakeSuccess)
 
 
 @pytest.mark.parametrize("wrong", [Secret("another secret"), Secret()])
@@ -230,8 +230,8 @@ def test_newest_common_protocol_version_is_negotiated():
 
     run_handshake(dialer, acceptor)
 
-    assert isinstance(dialer.outcome, Established)
-    assert isinstance(acceptor.outcome, Established)
+    assert isinstance(dialer.outcome, HandshakeSuccess)
+    assert isinstance(acceptor.outcome, HandshakeSuccess)
     assert dialer.outcome.info.protocol == acceptor.outcome.info.protocol == 5
 
 
@@ -296,8 +296,8 @@ def test_arbitrary_messages_without_the_secret_never_establish_a_link(knows_hell
             for message in strange:
                 side.receive(message)
 
-    assert not isinstance(acceptor.outcome, Established)
-    assert not isinstance(dialer.outcome, Established)
+    assert not isinstance(acceptor.outcome, HandshakeSuccess)
+    assert not isinstance(dialer.outcome, HandshakeSuccess)
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.9.9.9", "::1", "localhost"])

@@ -117,7 +117,7 @@ def test_a_diverged_follower_is_caught_up_in_a_few_heartbeats():  # H27
     second = next(n for n in cluster.nodes.values() if n is not old and n.role is Role.LEADER)
     cluster.fill(second, range(1, 60))
     # A leader that comes later begins at the end of its log: all of that is in conflict.
-    second.engine.leave()
+    second.engine.begin_step_down()
     cluster.run(1)
     third = next(n for n in cluster.nodes.values() if n not in (old, second))
     assert third.role is Role.LEADER

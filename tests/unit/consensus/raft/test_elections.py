@@ -136,7 +136,7 @@ def test_a_duplicate_vote_is_counted_once():  # H49
 def test_leaving_leader_transfers_leadership_before_an_election_timeout():
     cluster = Cluster()
     leader = cluster.elect()
-    leader.engine.leave()
+    leader.engine.begin_step_down()
     assert not cluster.acquire(leader, 1)
     cluster.run(0.3)
     assert cluster.leader() is not leader
@@ -146,7 +146,7 @@ def test_leadership_is_handed_over_only_after_in_flight_commands_commit():  # H4
     cluster = Cluster()
     leader = cluster.elect()
     assert cluster.acquire(leader, 1)
-    leader.engine.leave()
+    leader.engine.begin_step_down()
     leader.engine.run_iteration()
     assert leader.sent("timeout_now") == []
     cluster.run(0.5)
@@ -164,7 +164,7 @@ def test_leadership_is_not_handed_over_while_an_entry_is_uncommitted():  # H44
     cluster.settle()
     assert leader.engine._core.match_index(furthest.name) == leader.journal.last_index
 
-    leader.engine.leave()
+    leader.engine.begin_step_down()
     leader.engine.run_iteration()
     assert leader.sent("timeout_now") == []
     cluster.cut.clear()
@@ -180,7 +180,7 @@ def test_no_expiry_entry_is_written_after_the_successor_is_told_to_take_over(): 
     assert cluster.acquire(leader, 1, ttl_ms=300)
     cluster.run(0.2)
 
-    leader.engine.leave()
+    leader.engine.begin_step_down()
     leader.run_until_idle()
     cluster.deliver()
     for follower in cluster.followers():
@@ -210,7 +210,7 @@ def test_only_one_member_is_asked_to_take_over():  # H44
         return message["type"] != "timeout_now"
 
     cluster.filter = withhold
-    leader.engine.leave()
+    leader.engine.begin_step_down()
     cluster.run(0.1)
     cluster.cut.clear()
     cluster.run(0.3)
@@ -226,10 +226,10 @@ def test_lease_expiry_resumes_when_no_member_takes_over():
     leader = cluster.elect()
     cluster.filter = lambda _frm, _to, message: message["type"] != "timeout_now"
     assert cluster.acquire(leader, 1, ttl_ms=300)
-    leader.engine.leave()
+    leader.engine.begin_step_down()
     cluster.run(0.5)
 
-    leader.engine.stay()
+    leader.engine.cancel_step_down()
     cluster.run(0.1)
 
     assert leader.replica.table.next_expiry_ms() is None

@@ -155,16 +155,16 @@ def test_undecodable_snapshot_stops_the_node_with_its_state_unchanged(monkeypatc
 
 def test_large_replaced_state_is_freed_off_the_event_loop(monkeypatch):
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(*(acquire(f"lock-{number}") for number in range(5)))
-    stand.replica.follow()
+    stand.replica.stop_leading()
     old, empty = stand.replica.table, LockTable()
     before = old.digest()
 
-    assert stand.replica.adopt(9, empty) is None
+    assert stand.replica.install_state(9, empty) is None
     monkeypatch.setattr(replicas, "LOCKS_FREED_AT_ONCE_MAX", 4)
-    assert stand.replica.adopt(9, old) is None
-    free = stand.replica.adopt(9, empty)
+    assert stand.replica.install_state(9, old) is None
+    free = stand.replica.install_state(9, empty)
     assert free is not None
     free()
 

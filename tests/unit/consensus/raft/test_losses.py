@@ -143,7 +143,7 @@ def test_torn_sync_marks_and_those_of_another_member_are_ignored():
     frames = SyncedFrames(disk, "a")
     frames.opened(5)
     frames.synced(9)
-    frames.mark()
+    frames.write_sync_mark()
     file = disk.append(MARKS_FILE)
     file.write(b"\xff" * 17)
 
@@ -156,7 +156,7 @@ def test_data_loss_is_remembered_across_restarts_until_recovered():
     disk = SimDisk()
     before = SyncedFrames(disk, "a")
     before.opened(9)
-    before.mark()
+    before.write_sync_mark()
     again = SyncedFrames(disk, "a")
     again.opened(8)
     assert again.is_missing_data
@@ -206,9 +206,9 @@ def test_failure_to_write_a_sync_mark_is_tolerated():
     frames.opened(1)
     disk.fail_at("write", 1)
     frames.synced(2)
-    frames.mark()
+    frames.write_sync_mark()
     frames.synced(3)
-    frames.mark()
+    frames.write_sync_mark()
     assert frames.frame == 3
 
 
@@ -218,7 +218,7 @@ def test_sync_marks_file_stays_within_its_size_limit():
     frames.opened(1)
     for frame in range(2, 12_000):
         frames.synced(frame)
-        frames.mark()
+        frames.write_sync_mark()
     assert len(disk.read(MARKS_FILE)) <= 64 * 1024
     after = SyncedFrames(disk, "a")
     after.opened(11_998)
@@ -276,7 +276,7 @@ def test_close_succeeds_even_if_the_last_sync_mark_cannot_be_written():
     frames = SyncedFrames(disk, "a")
     frames.opened(1)
     frames.synced(2)
-    frames.mark()
+    frames.write_sync_mark()
     frames.synced(3)
     disk.fail_at("write", 1)
     frames.close()

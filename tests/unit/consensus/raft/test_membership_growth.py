@@ -54,7 +54,7 @@ def test_learner_gets_the_log_but_counts_towards_no_quorum():
     committed = leader.engine.view().commit_index
     points = []
     cluster.acquire(leader, 9)
-    leader.engine.read(points.append, cluster.clock.now + 1)
+    leader.engine.request_read(points.append, cluster.clock.now + 1)
     cluster.run(0.5)
 
     # The learner has the entry and answers; no majority does.

@@ -29,7 +29,8 @@ def commit_without_notifying(cluster, leader, follower):
                 to.engine.received(node.name, message)
     leader.run_until_idle()
     assert (
-        leader.engine._leading.notes.due_s < cluster.clock.now + 2 * COMMIT_NOTIFICATION_DELAY_S_MAX
+        leader.engine._leading.notifier.due_s
+        < cluster.clock.now + 2 * COMMIT_NOTIFICATION_DELAY_S_MAX
     )
 
 
@@ -56,14 +57,16 @@ def test_delayed_commit_notification_for_an_inactive_follower_causes_no_busy_loo
 def test_read_is_not_delayed_while_many_leases_expire_in_chunks():
     cluster = Cluster(1)
     leader = cluster.elect()
-    leader.replica.raise_to(2)
+    leader.replica.raise_cluster_version(2)
     cluster.settle()
     fill(cluster, leader, 3_000, 500)
     cluster.clock.now += 700
     began = cluster.clock.now
     seen = []
 
-    leader.engine.read(lambda _: seen.append(cluster.clock.now - began), leader.engine.now() + 5)
+    leader.engine.request_read(
+        lambda _: seen.append(cluster.clock.now - began), leader.engine.now() + 5
+    )
     for _ in range(200):
         if not leader.engine.run_iteration():
             cluster.clock.now += leader.due_in_s

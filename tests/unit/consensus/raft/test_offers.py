@@ -24,7 +24,7 @@ def test_refusal_identifies_the_forwarded_batch():
     cluster = Cluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
-    leader.engine.leave()
+    leader.engine.begin_step_down()
     assert cluster.acquire(follower, 7)
     follower.run_until_idle()
     cluster.deliver()

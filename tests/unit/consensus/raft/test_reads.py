@@ -141,7 +141,7 @@ def test_a_read_waits_for_an_expiry_that_is_due():
     for _ in range(30):
         cluster.clock.now += 0.02
         point_at = cluster.clock.now
-        leader.engine.read(
+        leader.engine.request_read(
             lambda point, at=point_at: seen.append(
                 (at, point.now_ms, leader.replica.table.lease("short"))
             ),

@@ -6,7 +6,7 @@ from gorilla.consensus.raft.library import FailStopError
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.snapshots import shipping as snapshot_shipping
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotMeta
-from gorilla.consensus.snapshots.shipping import Installer
+from gorilla.consensus.snapshots.shipping import SnapshotInstaller
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, lagging_follower, snapshot_piece
@@ -264,7 +264,7 @@ def snapshot_file(index, chunk):
 class ReceivingFollower:
     def __init__(self):
         self.answers, self.installed, self.offloaded = [], [], []
-        self.installer = Installer(
+        self.installer = SnapshotInstaller(
             SnapshotStore(SimDisk()),
             lambda work, done: self.offloaded.append((work, done)),
             lambda peer, message: self.answers.append((peer, message)),

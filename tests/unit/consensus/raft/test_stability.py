@@ -334,7 +334,7 @@ def test_leader_replaced_while_paused_serves_no_stale_response(seconds):
     seen = []
     assert old.role is Role.LEADER
     assert not cluster.acquire(old, 1)
-    old.engine.read(seen.append, old.engine.now() + 0.5)
+    old.engine.request_read(seen.append, old.engine.now() + 0.5)
     assert grants(cluster, new)
     cluster.run(2)
     assert seen == [None]

@@ -5,17 +5,17 @@ from contextlib import nullcontext
 import pytest
 
 from gorilla.consensus.raft.leader import LeaderSide
-from gorilla.domain.versions import SHORTCUTS_LEVEL
+from gorilla.domain.versions import LATENCY_OPTIMISATIONS_LEVEL
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, batch, newcomer, read_on
 from tests.support.sim.patching import replaced
 
 
-def formed(count=3, version=SHORTCUTS_LEVEL):
+def formed(count=3, version=LATENCY_OPTIMISATIONS_LEVEL):
     """Return a steady cluster, its leader and its followers."""
     cluster = Cluster(count)
     leader = cluster.elect()
-    leader.replica.raise_to(version)
+    leader.replica.raise_cluster_version(version)
     cluster.run(0.3)
     cluster.settle()
     assert {node.replica.table.cluster_version for node in cluster.nodes.values()} == {version}
@@ -42,7 +42,9 @@ def test_a_follower_applies_a_command_that_it_forwarded_after_one_round_trip(cou
     assert leader.applied == follower.applied - 1
 
 
-@pytest.mark.parametrize(("count", "version"), [(4, 4), (5, 4), (3, SHORTCUTS_LEVEL - 1)])
+@pytest.mark.parametrize(
+    ("count", "version"), [(4, 4), (5, 4), (3, LATENCY_OPTIMISATIONS_LEVEL - 1)]
+)
 def test_with_more_voters_or_an_unfinished_upgrade_a_follower_waits_for_the_leader(count, version):
     cluster, leader, (follower, *_) = formed(count, version)
 

@@ -15,14 +15,14 @@ from gorilla.daemon.commands.drill.scratch import (
     DIRECTORY_PREFIX,
     ScratchCluster,
     check_free_space,
-    scratch,
+    scratch_directory,
 )
 from gorilla.daemon.commands.drill.time_limit import TimeLimitError, time_limit
 from gorilla.daemon.failures import CommandError, Exit
 
 
 def test_scratch_directory_is_private_and_removed_after_the_block(tmp_path):
-    with scratch(tmp_path) as made:
+    with scratch_directory(tmp_path) as made:
         (made.directory / "file").write_text("x")
         mode = made.directory.stat().st_mode & 0o777
 
@@ -37,9 +37,9 @@ def test_abandoned_scratch_directories_are_removed_but_not_those_in_use(tmp_path
     os.utime(left, (1, 1))
     os.utime(tmp_path / "other", (1, 1))
 
-    with scratch(tmp_path) as used:
+    with scratch_directory(tmp_path) as used:
         os.utime(used.directory, (1, 1))
-        with scratch(tmp_path):
+        with scratch_directory(tmp_path):
             assert used.directory.exists()
             assert not left.exists()
 
@@ -47,7 +47,7 @@ def test_abandoned_scratch_directories_are_removed_but_not_those_in_use(tmp_path
 
 
 def test_scratch_directory_remains_until_the_last_child_has_exited(tmp_path):
-    with pytest.raises(KeyboardInterrupt), scratch(tmp_path) as made:
+    with pytest.raises(KeyboardInterrupt), scratch_directory(tmp_path) as made:
         child = subprocess.Popen(
             [sys.executable, "-c", "input(); open('seen', 'w')"],
             stdin=subprocess.PIPE,
@@ -64,7 +64,7 @@ def test_scratch_directory_remains_until_the_last_child_has_exited(tmp_path):
 
 
 def test_unusable_scratch_parent_is_a_usage_error(tmp_path):
-    absent = scratch(tmp_path / "absent")
+    absent = scratch_directory(tmp_path / "absent")
 
     with pytest.raises(CommandError, match="name another directory with --scratch") as refused:
         absent.__enter__()
@@ -85,7 +85,7 @@ def test_scratch_nodes_use_no_port_of_the_real_cluster(tmp_path, monkeypatch):
     monkeypatch.setattr(scratch_cluster, "PORTS", range(20_000, 20_040))
     taken = set(range(20_000, 20_030))
 
-    with scratch(tmp_path) as made:
+    with scratch_directory(tmp_path) as made:
         config = ScratchCluster(made, 1, taken).config
         with pytest.raises(CommandError, match="no free ports"):
             ScratchCluster(made, 5, taken | {20_030})

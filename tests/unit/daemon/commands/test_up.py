@@ -206,8 +206,8 @@ async def test_a_node_that_was_removed_from_its_cluster_is_not_started_again():
 
 @pytest.fixture
 def without_postgresql(monkeypatch, tmp_path):
-    monkeypatch.setattr("gorilla.storage.embedded_programs.installed", lambda _: {})
-    monkeypatch.setattr("gorilla.storage.embedded_programs.wheel_versions", dict)
+    monkeypatch.setattr("gorilla.storage.embedded_programs.find_installed_versions", lambda _: {})
+    monkeypatch.setattr("gorilla.storage.embedded_programs.find_wheel_versions", dict)
     members = CLOSED_PORTS.format(*free_ports(4))
     return load_config(None, {"GORILLA_MEMBERS": members, "GORILLA_NODE_DATA_DIR": str(tmp_path)})
 

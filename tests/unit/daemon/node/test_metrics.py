@@ -13,7 +13,7 @@ from gorilla.api.http.metrics import RequestMetrics
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.domain.access import AccessToken
 from gorilla.service.access.rights import UnauthenticatedError
-from gorilla.service.audit.trail import DONE
+from gorilla.service.audit.trail import OUTCOME_DONE
 from gorilla.service.time import SystemClock
 from tests.support.api.jobs import JobApi, wall_ms
 from tests.support.daemon.parts import NodeParts
@@ -104,7 +104,7 @@ async def test_refusals_and_audited_actions_are_counted_without_identifying_call
                 UnauthenticatedError("no"), is_enforced=is_enforced, **refused
             )
         act = {"identity": "anna-1", "address": "10.9.8.7", "by": "", "reason": "secret reason"}
-        for outcome in (DONE, "lock_not_found"):
+        for outcome in (OUTCOME_DONE, "lock_not_found"):
             services.audit.trail.add(
                 "forceRelease", target="orders/7", outcome=outcome, request_id="", **act
             )

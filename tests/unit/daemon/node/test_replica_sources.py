@@ -13,15 +13,15 @@ async def test_state_digest_changes_with_a_lock_but_not_with_time_alone():
     source = ReplicaSnapshotSource("n1", node.consensus, node.replica)
     granted = await node.locks.acquire(lock="db", holder="ann", ttl_ms=60_000)
     assert isinstance(granted, Granted)
-    held, written = source.chain(), node.consensus.index
+    held, written = source.state_fingerprint(), node.consensus.index
     await asyncio.sleep(20)
 
-    later = source.chain()
+    later = source.state_fingerprint()
     await node.locks.renew("db", granted.lease.secret, ttl_ms=60_000)
-    renewed = source.chain()
+    renewed = source.state_fingerprint()
     await asyncio.sleep(70)
 
     assert node.consensus.index > written, "time was written meanwhile"
     assert later == held
-    assert len({held, renewed, source.chain()}) == 3
-    assert source.capture().chain == source.chain()
+    assert len({held, renewed, source.state_fingerprint()}) == 3
+    assert source.capture().chain == source.state_fingerprint()

@@ -6,7 +6,7 @@ import pytest
 
 from gorilla.config import load_config
 from gorilla.daemon.node.access import certificate_rules
-from gorilla.domain.access import AccessGrant, NoteAccessTokens, Right
+from gorilla.domain.access import AccessGrant, RecordAccessTokenUse, Right
 from gorilla.service.access.authentication import AccessMode, CertificateRule, CertificateRules
 from gorilla.service.access.rights import NO_PERMISSIONS, Identity, UnauthenticatedError
 from gorilla.service.errors import NotServedError
@@ -37,12 +37,12 @@ async def test_token_expiry_invalidates_its_identity_and_runs_the_end_callbacks(
     token = await created(node, ttl_ms=60_000)
     identity = await access.identify(token)
     ended = []
-    identity.on_end(lambda: ended.append(1))
+    identity.on_invalidated(lambda: ended.append(1))
 
     await asyncio.sleep(59)
-    assert not identity.is_over
+    assert not identity.is_invalidated
     await asyncio.sleep(2)
-    assert identity.is_over
+    assert identity.is_invalidated
     assert ended == [1]
     with pytest.raises(UnauthenticatedError):
         await access.identify(token)
@@ -53,7 +53,7 @@ def test_end_callback_runs_immediately_for_an_invalid_identity():
     identity.end()
     ended = []
 
-    identity.on_end(lambda: ended.append(1))()
+    identity.on_invalidated(lambda: ended.append(1))()
 
     assert ended == [1]
     assert identity.is_idle
@@ -84,7 +84,7 @@ async def test_a_token_unknown_to_this_node_is_looked_up_again_after_a_read_barr
     async def confirm():
         confirmations.append(1)
         await released.wait()
-        return await node.reads.confirmed_ms()
+        return await node.reads.wait_for_linearizable_read()
 
     access = node.access(AccessMode.ENFORCE)
     access._confirm = confirm
@@ -118,7 +118,7 @@ async def test_token_use_is_recorded_once_an_hour():
         await access.identify(token)
         await asyncio.sleep(60)
 
-    assert node.noted == [NoteAccessTokens(("ci",))] * 2
+    assert node.noted == [RecordAccessTokenUse(("ci",))] * 2
 
 
 LOCK = AccessGrant(Right.LOCK, ("a/",))
@@ -187,7 +187,7 @@ async def test_expired_certificate_no_longer_authenticates():
     ended = []
     certificate = shown("ci", ends_wall_ms=node.clock.wall_ms() + 1_000)
     identity = await control.identify(certificate)
-    identity.on_end(lambda: ended.append(True))
+    identity.on_invalidated(lambda: ended.append(True))
 
     node.clock.wall_step_ms += 1_000
     control.sweep()

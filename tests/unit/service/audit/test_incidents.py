@@ -67,7 +67,7 @@ async def test_next_leader_stores_the_loss_of_the_previous_leader():
     setting.consensus.elect(member("n2"))
     setting.connect("n2")
     setting.connect("n2", "n3")
-    assert not setting.archive.trail.unstored(9), "another node leads, and stores it"
+    assert not setting.archive.trail.unstored_records(9), "another node leads, and stores it"
 
     setting.connect("n3")
     setting.consensus.lose_leader()
@@ -97,19 +97,19 @@ async def test_repeated_incidents_are_merged_and_new_records_are_limited(monkeyp
     monkeypatch.setattr(incidents, "INCIDENTS_PER_KIND_MAX", 2)
     setting = IncidentHarness(MemoryAudit())
     for _ in range(5):
-        setting.incidents.deadlock("a", "anna", "bert")
+        setting.incidents.record_deadlock("a", "anna", "bert")
     (counted,) = setting.incidents
     await asyncio.sleep(601)
     for lock in "abcd":
-        setting.incidents.deadlock(lock, "anna", "bert")
+        setting.incidents.record_deadlock(lock, "anna", "bert")
     few = [one.target for one in setting.incidents]
     await asyncio.sleep(3_600)
-    setting.incidents.deadlock("e", "anna", "bert")
+    setting.incidents.record_deadlock("e", "anna", "bert")
 
     assert counted.count == 5
     assert few == ["a", "b"]
     assert [one.target for one in setting.incidents] == ["b", "e"]
-    assert [one.target for one in setting.archive.trail.unstored(9)] == ["a", "a", "b", "e"]
+    assert [one.target for one in setting.archive.trail.unstored_records(9)] == ["a", "a", "b", "e"]
 
 
 @pytest.mark.parametrize("store", [None, MemoryAudit()])
@@ -118,7 +118,7 @@ async def test_lock_filters_apply_only_to_deadlock_incidents(store):
     setting = IncidentHarness(store)
     setting.consensus.elect()
     for lock in ("a/1", "b/1", "b/2"):
-        setting.incidents.deadlock(lock, "anna", "bert")
+        setting.incidents.record_deadlock(lock, "anna", "bert")
 
     everything = [("election", "gorilla-1", ""), *(("deadlock", x, "anna") for x in ("a/1", "b/1"))]
     assert await setting.recorded(seen=("a/", "b/1")) == everything

@@ -11,7 +11,7 @@ from gorilla.service.access.authentication import AccessMode
 from gorilla.service.access.rights import ForbiddenError
 from gorilla.service.audit import trail as audit, trail as refusals
 from gorilla.service.audit.records import AuditKind, AuditQuery
-from gorilla.service.audit.trail import DONE
+from gorilla.service.audit.trail import OUTCOME_DONE
 from tests.support.service.audit import MemoryAudit
 from tests.support.service.node import Node, on_virtual_time
 
@@ -34,7 +34,7 @@ class AuditHarness:
             "address": "10.0.0.1",
             "by": "",
             "reason": "stuck",
-            "outcome": DONE,
+            "outcome": OUTCOME_DONE,
             "request_id": "r1",
             **changed,
         }
@@ -158,7 +158,7 @@ async def test_refusals_of_a_job_with_many_locks_do_not_evict_other_refusals():
 
     counts = {who: sum(one.count for one in found if one.identity == who) for who in IDENTITIES}
     assert counts == {"cron": 1, "worker": 10_000, "other": 10_000}
-    assert len(found) <= 1 + 2 * (2 * refusals.LOCKS_PER_CALLER_MAX + 1)
+    assert len(found) <= 1 + 2 * (2 * refusals.REFUSED_LOCKS_PER_CALLER_MAX + 1)
     assert setting.trail.lost == 0
 
 

@@ -12,7 +12,7 @@ class StampedNode(HistoryNode):
 
     wall_ms = 0
 
-    def stamped_wall_ms(self) -> int:
+    def last_entry_wall_ms(self) -> int:
         return self.wall_ms
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from gorilla.domain.versions import FIRST_LEVEL, SHARED_HISTORY_LEVEL
 from gorilla.service.errors import StorageUnavailableError
-from gorilla.service.history.turns import RANK_MAX, TAKEOVER_DELAY_S, compute_writer_rank
+from gorilla.service.history.turns import TAKEOVER_DELAY_S, WRITERS_AHEAD_MAX, compute_writer_rank
 from gorilla.service.history.writer import POLL_INTERVAL_S, RETRY_S_MAX
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, Role
 from tests.support.service.history import MemoryHistory
@@ -53,10 +53,10 @@ def nodes_ahead(seen: ConsensusView, version: int = SHARED_HISTORY_LEVEL) -> int
 def test_writer_rank_orders_followers_by_name_and_puts_the_leader_last():
     assert [nodes_ahead(view(f"n{number}")) for number in range(1, 6)] == [
         0,
-        RANK_MAX,
+        WRITERS_AHEAD_MAX,
         1,
         2,
-        RANK_MAX,
+        WRITERS_AHEAD_MAX,
     ]
     assert nodes_ahead(view("n2", leader="n1")) == 0
 
@@ -104,7 +104,7 @@ class TwoWriters:
         )
         self.second.node.ahead = 1
         for one in (self.first, self.second):
-            one.node.ahead_with_gap = RANK_MAX + 1
+            one.node.ahead_with_gap = WRITERS_AHEAD_MAX + 1
         self._stop = asyncio.Event()
 
     async def __aenter__(self) -> "TwoWriters":
@@ -206,7 +206,7 @@ async def test_lagging_writer_does_not_close_a_hold_that_it_has_not_applied_yet(
     late.node.seen = len(ahead.maker.made) - 1
     while ("c1", new) not in ahead.history.holds:
         await ahead.writer.attempt()
-    while late.writer._settling is None or not late.writer._settling.is_past_open:
+    while late.writer._reconciling is None or not late.writer._reconciling.is_past_open:
         await late.writer.attempt()
 
     # The grant event is dropped before it is written.

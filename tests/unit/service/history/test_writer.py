@@ -12,8 +12,8 @@ from hypothesis import given, settings, strategies as st
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.history.records import EndedBy, HistoryGap, Retention
 from gorilla.service.history.writer import (
-    BATCH_MAX,
     BATCHES_PER_TRANSACTION_MAX,
+    EVENTS_PER_BATCH_MAX,
     FLUSH_TIMEOUT_S,
     HistoryWriter,
 )
@@ -90,16 +90,19 @@ async def test_a_running_writer_gathers_events_for_half_a_second():
 @on_virtual_time
 async def test_full_batch_is_written_immediately_and_batch_size_is_limited():
     setting = WriterHarness()
-    setting.maker.many(BATCH_MAX)
+    setting.maker.many(EVENTS_PER_BATCH_MAX)
     stop = asyncio.Event()
     started_s = asyncio.get_running_loop().time()
     running = asyncio.create_task(setting.writer.run(stop))
 
-    while setting.writer.health().last_number != 2 * BATCH_MAX:
+    while setting.writer.health().last_number != 2 * EVENTS_PER_BATCH_MAX:
         await asyncio.sleep(0.01)
 
     assert asyncio.get_running_loop().time() - started_s < 0.1
-    assert setting.history.appended == [(1, BATCH_MAX), (BATCH_MAX + 1, 2 * BATCH_MAX)]
+    assert setting.history.appended == [
+        (1, EVENTS_PER_BATCH_MAX),
+        (EVENTS_PER_BATCH_MAX + 1, 2 * EVENTS_PER_BATCH_MAX),
+    ]
     stop.set()
     await running
 
@@ -337,8 +340,8 @@ async def test_writer_uses_larger_transactions_to_catch_up_with_a_slow_database(
     await running
 
     sizes = [last + 1 - first for first, last in setting.history.appended]
-    assert max(sizes) == BATCHES_PER_TRANSACTION_MAX * BATCH_MAX
-    assert behind < 2 * BATCHES_PER_TRANSACTION_MAX * BATCH_MAX
+    assert max(sizes) == BATCHES_PER_TRANSACTION_MAX * EVENTS_PER_BATCH_MAX
+    assert behind < 2 * BATCHES_PER_TRANSACTION_MAX * EVENTS_PER_BATCH_MAX
     assert setting.history.gaps == []
 
 
@@ -432,7 +435,7 @@ async def test_re_elected_leader_restarts_the_reconciliation():
     setting.node.kept = 2
     for _ in range(4):
         await setting.writer.attempt()
-    assert setting.writer._settling.token > first
+    assert setting.writer._reconciling.token > first
 
     # Another node led meanwhile, and this node learned that only when it led again.
     other = WriterHarness(setting.history, setting.maker)
@@ -495,7 +498,7 @@ async def test_new_gap_during_reconciliation_restarts_it():
     setting.node.kept = 2
     for _ in range(3):
         await setting.writer.attempt()
-    assert setting.writer._settling.token > tokens[0]
+    assert setting.writer._reconciling.token > tokens[0]
 
     # This hold is already reconciled, and its end event is dropped before it is written.
     setting.maker.released(tokens[0])
@@ -514,7 +517,7 @@ async def test_hold_that_ends_during_reconciliation_has_an_unknown_extension_cou
     setting.maker.extended(token)
     setting.maker.many(2)
     setting.node.kept = 3
-    while setting.writer._settling is None or not setting.writer._settling.is_past_open:
+    while setting.writer._reconciling is None or not setting.writer._reconciling.is_past_open:
         await setting.writer.attempt()
 
     setting.maker.released(token)

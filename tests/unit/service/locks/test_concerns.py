@@ -9,7 +9,7 @@ import pytest
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.history.records import Hold
 from gorilla.service.locks import concerns
-from gorilla.service.locks.concerns import ConcernKind, ConcernMonitor, usual_duration
+from gorilla.service.locks.concerns import ConcernKind, ConcernMonitor, usual_hold_range
 from gorilla.service.settings import LockSettings
 from tests.support.service.node import Node, on_virtual_time
 
@@ -66,7 +66,7 @@ class ConcernNode(Node):
     [([], None), ([4, 5], None), ([5, 4, 9], (4, 9)), ([4, 49, 5, 0, 5], (4, 5))],
 )
 def test_usual_duration_ignores_a_single_outlier(lengths, usual):
-    assert usual_duration(lengths) == usual
+    assert usual_hold_range(lengths) == usual
 
 
 @on_virtual_time
@@ -133,7 +133,7 @@ async def test_a_holder_is_flagged_as_silent_after_half_its_timeout_without_an_e
     assert await node.swept(scope=("a", "e", "i"), limit=1) == (["alone"], 3)
 
     await node.take("alone")
-    await node.sessions.keep(session.id)
+    await node.sessions.keep_alive(session.id)
     assert await node.swept() == (["elections/a", "shared"], 2)
 
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from gorilla.domain import codec
-from gorilla.domain.commands import Batch, Claim, Command, Once, Release, Stamp
+from gorilla.domain.commands import Batch, Claim, Command, IdempotentCommand, Release, Stamp
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Granted
 from gorilla.service.errors import DrainingError
@@ -34,7 +34,9 @@ async def test_the_first_waiter_claims_before_the_release_is_committed(has_key):
     first, second = await waiting(node, "bob"), await waiting(node, "cay")
     node.consensus.fates.append(Fate.DELAY)
 
-    claims = await preview_entry(node, Once("key", b"print", release) if has_key else release)
+    claims = await preview_entry(
+        node, IdempotentCommand("key", b"print", release) if has_key else release
+    )
     node.consensus.write(of_another_node(release))
     node.consensus.deliver_delayed()
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.domain.commands import Acquire, AcquireAll, Plain
+from gorilla.domain.commands import Acquire, AcquireAll, UnkeyedCommand
 from gorilla.domain.outcomes import (
     Granted,
     GrantedAll,
@@ -22,7 +22,7 @@ from gorilla.service.settings import LockSettings
 from tests.support.service.node import Fate, Node, on_virtual_time
 
 
-async def done(node: Node, command: Plain) -> Outcome:
+async def done(node: Node, command: UnkeyedCommand) -> Outcome:
     return await node.proposals.submit(command, node.loop.time() + 5)
 
 

@@ -16,14 +16,14 @@ from gorilla.domain.outcomes import (
     Renewed,
     TtlTooShort,
 )
-from gorilla.domain.restore import restored
+from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import NoLeaderError, OutcomeUnknownError, StartingError
-from gorilla.service.locks.reads import PAGE_MAX
+from gorilla.service.locks.reads import PAGE_SIZE_MAX
 from gorilla.service.ports import MemberProgress
 from gorilla.service.replication.submission import new_secrets
 from gorilla.service.settings import LockSettings
-from gorilla.service.time import CLOCK_SLEW_MAX
+from gorilla.service.time import CLOCK_SLEW_FRACTION_MAX
 from tests.support.service.node import WALL_START_MS, Fate, Node, member, on_virtual_time
 
 
@@ -136,7 +136,7 @@ async def test_malformed_lease_secret_is_not_found_without_a_proposal(secret):
 
 @on_virtual_time
 async def test_restored_cluster_refuses_grants_with_the_remaining_hold_off():
-    node = Node(table=restored(LockTable(), fencing_floor=0, hold_ms=30_000))
+    node = Node(table=build_restored_table(LockTable(), fencing_floor=0, hold_ms=30_000))
 
     outcome = await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000)
 
@@ -166,7 +166,9 @@ async def test_remaining_time_counts_from_the_response_not_from_the_grant():
     late = await asked
     prompt = await node.locks.renew("db", late.lease.secret, ttl_ms=60_000)
 
-    assert late.remaining_ms == pytest.approx(60_000 - 1_000 / (1 - CLOCK_SLEW_MAX), abs=10)
+    assert late.remaining_ms == pytest.approx(
+        60_000 - 1_000 / (1 - CLOCK_SLEW_FRACTION_MAX), abs=10
+    )
     assert isinstance(prompt, Renewed)
     assert prompt.remaining_ms == 60_000
 
@@ -301,7 +303,7 @@ async def test_the_size_of_a_page_is_bounded(limit, shown):
 
     page = await node.locks.list(limit=limit)
 
-    assert len(page.leases) == shown <= PAGE_MAX
+    assert len(page.leases) == shown <= PAGE_SIZE_MAX
 
 
 # The time of day

@@ -13,7 +13,7 @@ from hypothesis import given, strategies as st
 from gorilla.domain.commands import Acquire, AcquireAll, Policy, Release, SetPolicy
 from gorilla.domain.events import Acquired, WaitEndReason
 from gorilla.domain.outcomes import (
-    Cooling,
+    CoolingDown,
     Granted,
     GrantedAll,
     Held,
@@ -313,7 +313,7 @@ async def test_policy_with_a_non_nfc_prefix_applies_to_every_unicode_form():
         assert stored_prefix(node.replica.table, asked) == APART
     granted = await acquired(node, "ann", COMPOSED)
     await node.locks.release(COMPOSED, granted.lease.secret)
-    assert isinstance(await acquired(node, "ann", APART), Cooling)
+    assert isinstance(await acquired(node, "ann", APART), CoolingDown)
     await request_json(
         node, "POST", f"locks/{quote(COMPOSED)}/lift-gap", owner="eve", reason="test"
     )
@@ -387,7 +387,7 @@ class LaggingNode:
 
     def catch_up(self) -> None:
         state = LockTable.load(self._node.replica.table.freeze().chunks())
-        self._replica.adopt(self._node.consensus.index, state)
+        self._replica.install_state(self._node.consensus.index, state)
 
 
 class RandomOwners:

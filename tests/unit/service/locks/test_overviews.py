@@ -48,7 +48,7 @@ class ObservedReplica:
         ahead = reloaded(self.replica.table)
         for entry in entries:
             ahead.apply(entry)
-        self.replica.adopt(0, reloaded(ahead))
+        self.replica.install_state(0, reloaded(ahead))
 
     def draw_one(self):
         entry = self.draw.entry()
@@ -114,7 +114,7 @@ NAMES = [f"{part}{end}" for part in ("a/", "a/b/", "b:", "b", "é/", "") for end
 @pytest.mark.parametrize("seed", range(sized(3, 10)))
 def test_prefix_counts_follow_acquires_and_releases(seed):
     chance, stand = random.Random(seed), ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     log = EventLog(stand.replica, events_max=20)
     followed = [
         (scope, OverviewStatistics(stand.replica, log, scope))

@@ -36,7 +36,7 @@ async def test_session_lives_for_its_ttl_after_each_heartbeat():
     session_id = alive.session.id
 
     await asyncio.sleep(8)
-    kept = await node.sessions.keep(session_id)
+    kept = await node.sessions.keep_alive(session_id)
     await asyncio.sleep(8)
     still = await node.sessions.show(session_id)
     await asyncio.sleep(3)
@@ -48,7 +48,7 @@ async def test_session_lives_for_its_ttl_after_each_heartbeat():
     assert isinstance(still, SessionView)
     assert 1_990 <= still.remaining_ms <= 2_010
     assert gone == SessionNotFound()
-    assert await node.sessions.keep(session_id) == SessionNotFound()
+    assert await node.sessions.keep_alive(session_id) == SessionNotFound()
     assert await node.sessions.end(session_id) == SessionNotFound()
 
 
@@ -101,7 +101,7 @@ async def test_replayed_session_response_excludes_the_elapsed_time():
 async def test_malformed_session_id_is_not_found_without_a_proposal():
     node = Node()
     for wrong in ("", "x" * 65):
-        assert await node.sessions.keep(wrong) == SessionNotFound()
+        assert await node.sessions.keep_alive(wrong) == SessionNotFound()
         assert await node.sessions.end(wrong) == SessionNotFound()
         assert await node.sessions.show(wrong) == SessionNotFound()
     assert node.consensus.offered == []

@@ -9,7 +9,7 @@ from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Granted, GrantedAll, Held, Replayed
 from gorilla.service.errors import DrainingError, NotServedError
 from gorilla.service.locks.waits import WaitEnded
-from gorilla.service.pacing import CHUNK_WEIGHT
+from gorilla.service.pacing import DEFAULT_WEIGHT_PER_CHUNK
 from gorilla.service.replication.submission import IdempotencyKey
 from tests.support.service.node import Fate, Node, acquired, on_virtual_time, turns, waiting
 
@@ -177,7 +177,7 @@ async def test_draining_node_fails_waiting_calls_definitely():
 @on_virtual_time
 async def test_a_draining_node_dequeues_all_its_waiters_even_if_they_exceed_one_chunk():
     node = Node()
-    locks = [f"db{number}" for number in range(3 * CHUNK_WEIGHT)]
+    locks = [f"db{number}" for number in range(3 * DEFAULT_WEIGHT_PER_CHUNK)]
     for lock in locks:
         await node.locks.acquire(lock=lock, holder="ann", ttl_ms=100_000)
     calls = [await waiting(node, f"bob-{lock}", lock=lock) for lock in locks]

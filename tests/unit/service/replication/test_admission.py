@@ -8,11 +8,11 @@ import pytest
 
 from gorilla.domain import codec
 from gorilla.service.replication.admission import (
+    ADMISSION_LIMIT_MIN,
     DISCONNECTS_THRESHOLD,
-    INTERVAL_S,
-    LIMIT_MIN,
-    OVERRUN_DURATION_S,
-    OVERRUN_INITIAL_LIMIT,
+    MEASUREMENT_INTERVAL_S,
+    OVERLOAD_DURATION_S,
+    OVERLOAD_INITIAL_LIMIT,
     AdmissionControl,
 )
 from tests.support.service.node import Node, acquired, on_virtual_time
@@ -146,8 +146,8 @@ def test_disconnecting_clients_lower_the_target_latency() -> None:
     for _ in range(DISCONNECTS_THRESHOLD):
         admission.record_hang_up(0.0)
     for n in range(300):
-        admission.record_latency(n * INTERVAL_S / 10, 0.2, 20)
-    assert admission.limit == LIMIT_MIN
+        admission.record_latency(n * MEASUREMENT_INTERVAL_S / 10, 0.2, 20)
+    assert admission.limit == ADMISSION_LIMIT_MIN
 
 
 def test_many_disconnects_before_requests_are_read_lower_the_limit_temporarily() -> None:
@@ -155,12 +155,12 @@ def test_many_disconnects_before_requests_are_read_lower_the_limit_temporarily()
     admission.record_unread_hang_ups(5.0, DISCONNECTS_THRESHOLD - 1)
     assert not admission.is_limiting
     admission.record_unread_hang_ups(5.0, DISCONNECTS_THRESHOLD)
-    assert admission.has_room(OVERRUN_INITIAL_LIMIT - 1, 5.5)
-    assert not admission.has_room(OVERRUN_INITIAL_LIMIT, 5.5)
+    assert admission.has_room(OVERLOAD_INITIAL_LIMIT - 1, 5.5)
+    assert not admission.has_room(OVERLOAD_INITIAL_LIMIT, 5.5)
     # An idle period proves nothing here: all requests may still be unread.
     assert admission.has_room(0, 5.5)
     assert admission.is_limiting
-    assert admission.has_room(0, 5.0 + OVERRUN_DURATION_S + 2 * INTERVAL_S)
+    assert admission.has_room(0, 5.0 + OVERLOAD_DURATION_S + 2 * MEASUREMENT_INTERVAL_S)
     assert not admission.is_limiting
 
 

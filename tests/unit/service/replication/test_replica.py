@@ -8,7 +8,7 @@ from gorilla.domain.commands import (
     Batch,
     DropPolicy,
     Entry,
-    Once,
+    IdempotentCommand,
     Policy,
     Release,
     SetPolicy,
@@ -20,9 +20,9 @@ from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Granted
 from gorilla.domain.table import LockTable
 from gorilla.service.replication.replica import (
-    PULSE_PAUSE_MS,
+    EXPIRY_ENTRY_PAUSE_MS,
     RETAINED_DIGESTS_MAX,
-    TIME_MARK_INTERVAL_MS,
+    TIME_ENTRY_INTERVAL_MS,
 )
 from tests.support.domain.builders import raised
 from tests.support.service.replicas import OURS, ReplicaHarness, acquire
@@ -35,7 +35,7 @@ def test_a_new_leader_resumes_cluster_time_from_the_last_applied_entry():
     stand.apply(Entry(1, Stamp(3, 70_000, stand.clock.wall)))
     stand.pass_ms(60_000)
 
-    stand.replica.lead(4)
+    stand.replica.start_leading(4)
     stand.pass_ms(1_234.5)
 
     assert stand.replica.now_ms() == 71_234
@@ -44,7 +44,7 @@ def test_a_new_leader_resumes_cluster_time_from_the_last_applied_entry():
 
 def test_cluster_time_never_goes_back_when_the_clock_does():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.pass_ms(5_000)
     before_ms = stand.replica.now_ms()
 
@@ -56,16 +56,16 @@ def test_cluster_time_never_goes_back_when_the_clock_does():
 
 def test_cluster_time_does_not_advance_without_a_leader():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.pass_ms(1_000)
     stand.propose(acquire("db", ttl_ms=10_000))
-    stand.replica.follow()
+    stand.replica.stop_leading()
 
     stand.pass_ms(3_600_000)
-    stand.replica.lead(2)
+    stand.replica.start_leading(2)
 
     assert stand.replica.now_ms() == 1_000
-    assert not stand.replica.pulse_due()
+    assert not stand.replica.has_unapplied_expiry()
     assert stand.replica.table.lease("db") is not None
 
 
@@ -83,7 +83,7 @@ def test_replica_refuses_to_lead_a_term_older_than_its_state():
     stand.apply(Entry(1, Stamp(5, 100, stand.clock.wall)))
 
     with pytest.raises(AssertionError):
-        stand.replica.lead(4)
+        stand.replica.start_leading(4)
 
 
 # Pulses
@@ -91,19 +91,19 @@ def test_replica_refuses_to_lead_a_term_older_than_its_state():
 
 def test_idle_leader_composes_no_log_entry():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=1_000))
 
     stand.pass_ms(deadline_ms(0, 1_000) - 0.5)
 
     assert stand.compose() is None
-    assert not stand.replica.pulse_due()
-    assert stand.replica.next_pulse_in_s() == 0.001
+    assert not stand.replica.has_unapplied_expiry()
+    assert stand.replica.next_timed_entry_in_s() == 0.001
 
 
 def test_a_due_expiry_produces_one_log_entry_and_stays_due_until_that_is_applied():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=1_000))
     stand.pass_ms(deadline_ms(0, 1_000) + 0.5)
 
@@ -113,16 +113,16 @@ def test_a_due_expiry_produces_one_log_entry_and_stays_due_until_that_is_applied
     assert pulse is not None
     assert pulse.batches == ()
     assert again is None
-    assert stand.replica.pulse_due()
-    assert stand.replica.next_pulse_in_s() is None
+    assert stand.replica.has_unapplied_expiry()
+    assert stand.replica.next_timed_entry_in_s() is None
     stand.apply(pulse)
-    assert not stand.replica.pulse_due()
+    assert not stand.replica.has_unapplied_expiry()
     assert stand.replica.table.held == 0
 
 
 def test_periodic_time_entries_bound_how_much_a_leader_change_extends_a_lease():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=60_000))
     written = 0
     for _ in range(590):
@@ -132,34 +132,34 @@ def test_periodic_time_entries_bound_how_much_a_leader_change_extends_a_lease():
             written += 1
             stand.apply(mark)
 
-    stand.replica.follow()
-    stand.replica.lead(2)
+    stand.replica.stop_leading()
+    stand.replica.start_leading(2)
 
-    assert 59_000 - TIME_MARK_INTERVAL_MS <= stand.replica.now_ms() <= 59_000
-    assert written == 59_000 // TIME_MARK_INTERVAL_MS
+    assert 59_000 - TIME_ENTRY_INTERVAL_MS <= stand.replica.now_ms() <= 59_000
+    assert written == 59_000 // TIME_ENTRY_INTERVAL_MS
 
 
 def test_periodic_time_entry_is_scheduled_on_time_and_does_not_block_reads():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=60_000))
-    stand.pass_ms(TIME_MARK_INTERVAL_MS - 500)
-    soon_s = stand.replica.next_pulse_in_s()
+    stand.pass_ms(TIME_ENTRY_INTERVAL_MS - 500)
+    soon_s = stand.replica.next_timed_entry_in_s()
     stand.pass_ms(500)
 
-    due_s, held_up = stand.replica.next_pulse_in_s(), stand.replica.pulse_due()
+    due_s, held_up = stand.replica.next_timed_entry_in_s(), stand.replica.has_unapplied_expiry()
     mark = stand.compose()
 
     assert (soon_s, due_s, held_up) == (0.5, 0, False)
     assert mark is not None
     assert stand.compose() is None, "one is on its way"
     stand.apply(mark)
-    assert stand.replica.next_pulse_in_s() == TIME_MARK_INTERVAL_MS / 1_000
+    assert stand.replica.next_timed_entry_in_s() == TIME_ENTRY_INTERVAL_MS / 1_000
 
 
 def test_commands_in_flight_make_an_empty_time_entry_unnecessary():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=1_000))
     stand.pass_ms(2_000)
 
@@ -171,7 +171,7 @@ def test_commands_in_flight_make_an_empty_time_entry_unnecessary():
 
 def test_expiry_later_than_the_in_flight_entrys_timestamp_gets_its_own_entry():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=1_000), acquire("other", ttl_ms=2_000))
     stand.pass_ms(deadline_ms(0, 1_000) + 0.5)
     first = stand.compose()
@@ -187,13 +187,13 @@ def test_expiry_later_than_the_in_flight_entrys_timestamp_gets_its_own_entry():
 
 def test_time_entry_lost_in_a_leader_change_is_composed_again():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=1_000))
     stand.pass_ms(5_000)
     lost = stand.compose()
-    stand.replica.follow()
+    stand.replica.stop_leading()
 
-    stand.replica.lead(2)
+    stand.replica.start_leading(2)
     stand.pass_ms(5_000)
 
     assert lost is not None
@@ -202,22 +202,22 @@ def test_time_entry_lost_in_a_leader_change_is_composed_again():
 
 def test_only_the_leader_schedules_entries_that_advance_cluster_time():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=1_000))
     stand.pass_ms(5_000)
 
-    stand.replica.follow()
+    stand.replica.stop_leading()
 
-    assert not stand.replica.pulse_due()
-    assert stand.replica.next_pulse_in_s() is None
+    assert not stand.replica.has_unapplied_expiry()
+    assert stand.replica.next_timed_entry_in_s() is None
 
 
 def test_no_time_entry_is_scheduled_while_no_lock_is_held():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
 
-    assert stand.replica.next_pulse_in_s() is None
-    assert not stand.replica.pulse_due()
+    assert stand.replica.next_timed_entry_in_s() is None
+    assert not stand.replica.has_unapplied_expiry()
 
 
 # Composing
@@ -225,7 +225,7 @@ def test_no_time_entry_is_scheduled_while_no_lock_is_held():
 
 def test_batches_of_all_proposers_are_joined_in_one_entry():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     theirs = Batch("gorilla-2/b", 0, True, ((1, acquire("one")),))
     ours = Batch(OURS, 0, True, ((1, acquire("two")),))
 
@@ -250,16 +250,16 @@ def test_batches_of_all_proposers_are_joined_in_one_entry():
 )
 def test_invalid_batch_is_dropped_and_counted_while_valid_ones_are_written(bad, caplog):
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     good = codec.encode_batch(Batch("gorilla-2/b", 0, True, ((1, acquire("db")),)))
 
-    payload = stand.replica.compose([bad, good])
+    payload = stand.replica.compose_entry([bad, good])
 
     assert payload is not None
     assert [batch.origin for batch in codec.decode_entry(payload).batches] == ["gorilla-2/b"]
     assert stand.replica.batches_refused == 1
     assert "left a batch" in caplog.text
-    assert stand.replica.compose([bad]) is None
+    assert stand.replica.compose_entry([bad]) is None
 
 
 # Applying
@@ -267,7 +267,7 @@ def test_invalid_batch_is_dropped_and_counted_while_valid_ones_are_written(bad, 
 
 def test_replica_reports_outcomes_only_for_commands_that_it_proposed():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("theirs"), origin="gorilla-2/b")
 
     stand.propose(acquire("ours"), first=7)
@@ -278,7 +278,7 @@ def test_replica_reports_outcomes_only_for_commands_that_it_proposed():
 
 def test_an_undecodable_entry_raises_and_changes_nothing():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db"))
     before = stand.replica.table.digest()
 
@@ -291,7 +291,7 @@ def test_an_undecodable_entry_raises_and_changes_nothing():
 
 def test_an_index_is_never_applied_twice():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     entry = stand.propose(acquire("db"))
     stand.index -= 1
 
@@ -303,7 +303,7 @@ def test_watchers_receive_events_with_their_log_index():
     stand = ReplicaHarness()
     seen: list[tuple[int, list[type[Event]]]] = []
     stand.replica.watch(lambda index, events: seen.append((index, [type(e) for e in events])))
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
 
     stand.propose(acquire("db"))
     stand.propose(Release("nothing", "none"), first=2)
@@ -314,7 +314,7 @@ def test_watchers_receive_events_with_their_log_index():
 def test_refused_proposal_is_forwarded_to_the_callback():
     stand = ReplicaHarness()
 
-    stand.replica.refused(17)
+    stand.replica.on_batch_refused(17)
 
     assert stand.refused == [17]
 
@@ -324,42 +324,46 @@ def test_refused_proposal_is_forwarded_to_the_callback():
 
 def test_two_replicas_have_equal_digests_at_equal_indices():
     one, two = ReplicaHarness(), ReplicaHarness()
-    one.replica.lead(1)
+    one.replica.start_leading(1)
     entries = [one.propose(acquire(f"lock-{n}"), first=n) for n in range(1, 6)]
 
     for entry in entries:
         two.apply(entry)
 
-    chains = [one.replica.chain_at(index) for index in range(1, 6)]
-    assert chains == [two.replica.chain_at(index) for index in range(1, 6)]
+    chains = [one.replica.state_digest_at(index) for index in range(1, 6)]
+    assert chains == [two.replica.state_digest_at(index) for index in range(1, 6)]
     assert len(set(chains)) == 5
 
 
 def test_an_index_without_an_entry_has_the_digest_of_the_previous_entry():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("one"))
     stand.index = 4
     stand.propose(acquire("two"), first=2)
 
-    assert stand.replica.chain_at(4) == stand.replica.chain_at(1)
-    assert stand.replica.chain_at(5) == stand.replica.chain_at(99) == stand.replica.table.chain
-    assert stand.replica.chain_at(0) is None
+    assert stand.replica.state_digest_at(4) == stand.replica.state_digest_at(1)
+    assert (
+        stand.replica.state_digest_at(5)
+        == stand.replica.state_digest_at(99)
+        == stand.replica.table.chain
+    )
+    assert stand.replica.state_digest_at(0) is None
 
 
 def test_the_oldest_digests_are_discarded():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     for number in range(1, RETAINED_DIGESTS_MAX + 2):
         stand.propose(Release("nothing", "none"), first=number)
 
-    assert stand.replica.chain_at(1) is None
-    assert stand.replica.chain_at(2) is not None
+    assert stand.replica.state_digest_at(1) is None
+    assert stand.replica.state_digest_at(2) is not None
 
 
 def test_loading_a_snapshot_replaces_the_state():
     source, target = ReplicaHarness(), ReplicaHarness()
-    source.replica.lead(3)
+    source.replica.start_leading(3)
     source.pass_ms(9_000)
     source.propose(acquire("db", ttl_ms=60_000))
     frozen = source.replica.freeze()
@@ -369,17 +373,17 @@ def test_loading_a_snapshot_replaces_the_state():
 
     assert target.replica.applied_index == 12
     assert target.replica.table.held == 1
-    assert target.replica.chain_at(12) == source.replica.chain_at(1)
-    assert target.replica.chain_at(11) is None
-    target.replica.lead(4)
+    assert target.replica.state_digest_at(12) == source.replica.state_digest_at(1)
+    assert target.replica.state_digest_at(11) is None
+    target.replica.start_leading(4)
     assert target.replica.now_ms() == 9_000
 
 
 def test_a_damaged_snapshot_leaves_the_state_unchanged():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db"))
-    stand.replica.follow()
+    stand.replica.stop_leading()
     before = stand.replica.table.digest()
 
     with pytest.raises(FormatError):
@@ -391,27 +395,27 @@ def test_a_damaged_snapshot_leaves_the_state_unchanged():
 
 def test_age_of_the_last_entry_is_measured_by_the_wall_clock_and_is_never_negative():
     stand = ReplicaHarness()
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(acquire("db"))
 
     stand.pass_ms(4_000)
-    later_ms = stand.replica.stamped_ago_ms()
+    later_ms = stand.replica.last_entry_age_ms()
     stand.clock.wall -= 60_000
 
     assert later_ms == 4_000
-    assert stand.replica.stamped_ago_ms() == 0
+    assert stand.replica.last_entry_age_ms() == 0
 
 
 def test_expiries_beyond_one_entry_stay_due_and_block_reads_until_applied():
     stand = ReplicaHarness()
-    stand.replica.adopt(0, LockTable(raised().freeze(), Bounds(entry_ends=2)))
-    stand.replica.lead(1)
+    stand.replica.install_state(0, LockTable(raised().freeze(), Bounds(entry_ends=2)))
+    stand.replica.start_leading(1)
     stand.propose(*(acquire(f"db{n}", ttl_ms=1_000) for n in range(5)))
     stand.pass_ms(deadline_ms(0, 1_000) + 0.5)
 
     held = []
-    while stand.replica.pulse_due():
-        assert stand.replica.next_pulse_in_s() == 0
+    while stand.replica.has_unapplied_expiry():
+        assert stand.replica.next_timed_entry_in_s() == 0
         pulse = stand.compose()
         assert pulse is not None
         assert stand.compose() is None, "one is on its way"
@@ -425,22 +429,22 @@ def test_expiries_beyond_one_entry_stay_due_and_block_reads_until_applied():
 def test_leader_pauses_between_expiry_chunks_unless_a_read_is_waiting():
     stand = ReplicaHarness()
     stand.replica.table = LockTable(raised().freeze(), Bounds(entry_ends=1))
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     stand.propose(*(acquire(f"l{n}") for n in range(4)))
     stand.pass_ms(11_000)
     first = stand.compose()
     assert first is not None
     stand.apply(first)
 
-    assert stand.replica.next_pulse_in_s() == PULSE_PAUSE_MS / 1_000
+    assert stand.replica.next_timed_entry_in_s() == EXPIRY_ENTRY_PAUSE_MS / 1_000
     assert stand.compose() is None
-    assert stand.replica.pulse_due(), "what is over would be seen"
-    assert stand.replica.next_pulse_in_s() == 0
+    assert stand.replica.has_unapplied_expiry(), "what is over would be seen"
+    assert stand.replica.next_timed_entry_in_s() == 0
     second = stand.compose()
     assert second is not None
     stand.apply(second)
-    stand.pass_ms(PULSE_PAUSE_MS + 1)
-    assert stand.replica.next_pulse_in_s() == 0
+    stand.pass_ms(EXPIRY_ENTRY_PAUSE_MS + 1)
+    assert stand.replica.next_timed_entry_in_s() == 0
     assert stand.replica.table.held == 2
 
 
@@ -448,9 +452,9 @@ def cleaned_up(stand: ReplicaHarness) -> int:
     """Apply pulses until the cleanup is done; return their number. No read waits for them."""
     pulses = 0
     while stand.replica.table.next_cleanup_ms() is not None:
-        assert not stand.replica.pulse_due()
+        assert not stand.replica.has_unapplied_expiry()
         assert stand.compose() is None, "nodes rest between portions"
-        stand.pass_ms(stand.replica.next_pulse_in_s() * 1_000 + 0.5)
+        stand.pass_ms(stand.replica.next_timed_entry_in_s() * 1_000 + 0.5)
         pulse = stand.compose()
         assert pulse is not None
         assert stand.compose() is None, "one is on its way"
@@ -462,19 +466,19 @@ def cleaned_up(stand: ReplicaHarness) -> int:
 def test_idle_leader_cleans_up_old_idempotency_keys_and_then_writes_nothing():
     stand = ReplicaHarness()
     stand.replica.table = LockTable(raised().freeze(), Bounds(entry_ends=2))
-    stand.replica.lead(1)
-    stand.propose(*(Once(f"k{n}", b"f", Release("db", "s")) for n in range(5)))
+    stand.replica.start_leading(1)
+    stand.propose(*(IdempotentCommand(f"k{n}", b"f", Release("db", "s")) for n in range(5)))
 
     assert cleaned_up(stand) == 3
 
     assert stand.replica.table.key_count == 0
-    assert stand.replica.next_pulse_in_s() is None
+    assert stand.replica.next_timed_entry_in_s() is None
 
 
 def test_idle_leader_updates_all_gaps_after_a_policy_change():
     stand = ReplicaHarness()
     stand.replica.table = LockTable(raised().freeze(), Bounds(entry_ends=2))
-    stand.replica.lead(1)
+    stand.replica.start_leading(1)
     policy = SetPolicy(Policy("", gap_ms=60_000))
     stand.propose(policy, *(acquire(f"db{n}") for n in range(7)), DropPolicy(""))
 

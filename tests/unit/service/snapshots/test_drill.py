@@ -8,10 +8,10 @@ import pytest
 from gorilla.api.presentation import held_lock_body
 from gorilla.daemon.commands.drill.command import compare_locks
 from gorilla.daemon.commands.drill.report import (
-    MissingPart,
+    MissingLocksSummary,
     Report,
-    RestorePart,
-    SnapshotPart,
+    RestoreSummary,
+    SnapshotSummary,
     format_text,
 )
 from gorilla.daemon.failures import CommandError, Exit
@@ -19,7 +19,11 @@ from gorilla.domain.table import LockTable
 from gorilla.service.history.records import HistoryGap, HistoryStart, WriterTerm, fold_events
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.snapshots.archive import StoredSnapshot
-from gorilla.service.snapshots.drill import find_changed_part, granted_since, scratch_state
+from gorilla.service.snapshots.drill import (
+    build_drill_state,
+    find_grants_since_snapshot,
+    find_part_changed_by_restore,
+)
 from gorilla.service.snapshots.restore import all_leases
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import WALL_MS, EventMaker
@@ -62,7 +66,7 @@ async def written(maker, count=None):
 async def test_a_scratch_cluster_has_the_same_locks_with_leases_that_outlast_the_drill():
     table = table_of(["a", "b", "c"], ttl_ms=1_000)
 
-    state = scratch_state(table, hold_ms=5_000, wall_ms=WALL_MS)
+    state = build_drill_state(table, hold_ms=5_000, wall_ms=WALL_MS)
     made = LockTable.load(state)
 
     assert tuple(made.freeze().chunks()) == state
@@ -86,10 +90,12 @@ async def test_drill_detects_a_missing_added_or_changed_lock(names, first):
 def test_drill_restores_sessions_policies_and_access_tokens(age_ms):
     table = full_table()
 
-    made = LockTable.load(scratch_state(table, hold_ms=5_000, wall_ms=WALL_MS + age_ms)).freeze()
+    made = LockTable.load(
+        build_drill_state(table, hold_ms=5_000, wall_ms=WALL_MS + age_ms)
+    ).freeze()
 
     assert (len(made.sessions), len(made.policies), len(made.access)) == (1, 1, 1)
-    assert find_changed_part(table.freeze(), made) == ""
+    assert find_part_changed_by_restore(table.freeze(), made) == ""
 
 
 @pytest.mark.parametrize("part", ["sessions", "policies", "access"])
@@ -100,7 +106,7 @@ def test_drill_detects_missing_or_changed_state_other_than_locks(part):
     other = msgspec.structs.replace(one, **{name: "bert"})
 
     told = [
-        find_changed_part(taken, msgspec.structs.replace(taken, **{part: found}))
+        find_part_changed_by_restore(taken, msgspec.structs.replace(taken, **{part: found}))
         for found in ([], [other], [one, one])
     ]
 
@@ -114,7 +120,7 @@ async def test_drill_reports_locks_granted_since_the_snapshot_and_still_held():
     maker.released(maker.acquired("over"))
     maker.acquired("later")
 
-    found = await granted_since(await written(maker), taken, last_event=1)
+    found = await find_grants_since_snapshot(await written(maker), taken, last_event=1)
 
     assert found is not None
     assert [hold.resource for hold in found.holds] == ["later"]
@@ -128,8 +134,8 @@ async def test_missing_locks_are_unknown_if_the_history_ends_before_the_snapshot
         maker.acquired()
     taken = snapshot_at(3, 3)
 
-    assert await granted_since(await written(maker, 2), taken, last_event=3) is None
-    assert await granted_since(MemoryHistory(), taken, last_event=3) is None
+    assert await find_grants_since_snapshot(await written(maker, 2), taken, last_event=3) is None
+    assert await find_grants_since_snapshot(MemoryHistory(), taken, last_event=3) is None
 
 
 async def test_missing_locks_are_marked_incomplete_after_a_history_gap():
@@ -139,14 +145,14 @@ async def test_missing_locks_are_marked_incomplete_after_a_history_gap():
     gap = HistoryGap(first_number=2, last_number=9, from_ms=WALL_MS + 10, to_ms=WALL_MS + 90)
     await history.skip(ONE, gap)
 
-    found = await granted_since(history, snapshot_at(1, 1), last_event=1)
+    found = await find_grants_since_snapshot(history, snapshot_at(1, 1), last_event=1)
 
     assert found is not None
     assert not found.is_complete
 
 
 REPORT = Report(
-    snapshot=SnapshotPart(
+    snapshot=SnapshotSummary(
         id=17,
         cluster_id="c1",
         node="n1",
@@ -155,7 +161,7 @@ REPORT = Report(
         locks=1_204,
         size_bytes=1,
     ),
-    restore=RestorePart(
+    restore=RestoreSummary(
         nodes=3,
         compared_locks=1_204,
         compared_sessions=0,
@@ -167,24 +173,27 @@ REPORT = Report(
         total_seconds=4,
         hold_seconds=60,
     ),
-    missing=MissingPart(known_from=None),
+    missing=MissingLocksSummary(known_from=None),
 )
 
 
 @pytest.mark.parametrize(
     ("missing", "sentence"),
     [
-        (MissingPart(known_from=None), "What happened in the last 5m 00s would be missing."),
         (
-            MissingPart(known_from="cluster", held_locks=0, is_complete=True),
+            MissingLocksSummary(known_from=None),
+            "What happened in the last 5m 00s would be missing.",
+        ),
+        (
+            MissingLocksSummary(known_from="cluster", held_locks=0, is_complete=True),
             "No lock would be missing.",
         ),
         (
-            MissingPart(known_from="cluster", grants=1),
+            MissingLocksSummary(known_from="cluster", grants=1),
             "The cluster has granted 1 lock since; a restore would lose those still held.",
         ),
         (
-            MissingPart(known_from="history", held_locks=2),
+            MissingLocksSummary(known_from="history", held_locks=2),
             "A restore would lose at least 2 locks granted since and still held.",
         ),
     ],

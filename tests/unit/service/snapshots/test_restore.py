@@ -21,7 +21,7 @@ from gorilla.domain.outcomes import Granted, Recovering, Released, Renewed
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.snapshots.archive import (
-    SURVIVOR_ID,
+    SURVIVING_MEMBER_SNAPSHOT_ID,
     PostSnapshotHistory,
     SeveralClustersError,
     SnapshotCorruptError,
@@ -244,7 +244,9 @@ async def test_restore_plan_recommends_a_snapshot_that_is_newer_than_the_survivi
     archive, table, index, is_behind
 ):
     source = await load_and_verify(archive, (await store_snapshot(archive, table)).id)
-    meta = msgspec.structs.replace(source.meta, id=SURVIVOR_ID, applied_index=index, chain="other")
+    meta = msgspec.structs.replace(
+        source.meta, id=SURVIVING_MEMBER_SNAPSHOT_ID, applied_index=index, chain="other"
+    )
     survivor = msgspec.structs.replace(source, meta=meta)
 
     plan = await plan_restore(archive, survivor, max_timeout_ms=1, wall_ms=TAKEN_AT_MS)

@@ -319,7 +319,7 @@ async def test_on_demand_snapshot_is_taken_after_a_read_barrier_even_if_the_barr
 ):
     done = []
 
-    async def confirmed_ms():
+    async def wait_for_linearizable_read():
         done.append("confirmed")
         if not has_leader:
             raise NoLeaderError("nobody leads")
@@ -327,7 +327,10 @@ async def test_on_demand_snapshot_is_taken_after_a_read_barrier_even_if_the_barr
     async def take():
         done.append("taken")
 
-    writer, reads = SimpleNamespace(take=take), SimpleNamespace(confirmed_ms=confirmed_ms)
+    writer, reads = (
+        SimpleNamespace(take=take),
+        SimpleNamespace(wait_for_linearizable_read=wait_for_linearizable_read),
+    )
 
     await SnapshotOperationsAdapter(None, writer, reads).take()
 

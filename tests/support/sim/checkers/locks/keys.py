@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from gorilla.domain.commands import (
     AcquireCommand,
     Claim,
-    Once,
+    IdempotentCommand,
 )
 from gorilla.domain.events import LeftEvent, WaitEndReason
 from gorilla.domain.outcomes import (
@@ -24,7 +24,7 @@ from gorilla.domain.outcomes import (
     SessionAlive,
     TimedOut,
 )
-from gorilla.domain.state.idempotency_keys import NOT_KEPT
+from gorilla.domain.state.idempotency_keys import UNSTORED_OUTCOMES
 from tests.support.sim.record.history import History, Result
 from tests.support.sim.record.lock_log import Scene, scenes, unwrap_command
 
@@ -54,7 +54,7 @@ def _superseded(scene: Scene, keys: dict[int, str]) -> str:
     command, outcome = scene.step.command, scene.step.outcome
     if command is None or not isinstance(unwrap_command(command), AcquireCommand):
         return ""
-    own = command.key if isinstance(command, Once) else ""
+    own = command.key if isinstance(command, IdempotentCommand) else ""
     if isinstance(outcome, Queued):
         key, keys[outcome.ticket] = keys.get(outcome.ticket, ""), own
     else:
@@ -70,7 +70,11 @@ def _check_outcome(scene: Scene, answers: dict[str, object]) -> Iterator[str]:
         if key in answers:
             yield f"at {scene.entry.index} key {key} had {answers[key]} and has {outcome}"
         answers[key] = _replay_identity(outcome)
-    if not isinstance(command, Once) or outcome is None or isinstance(outcome, NOT_KEPT):
+    if (
+        not isinstance(command, IdempotentCommand)
+        or outcome is None
+        or isinstance(outcome, UNSTORED_OUTCOMES)
+    ):
         return
     known, essence = answers.get(command.key), _replay_identity(outcome)
     if isinstance(outcome, Replayed):

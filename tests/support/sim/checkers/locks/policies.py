@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 
 from gorilla.domain.commands import Policy
 from gorilla.domain.events import Acquired, Expired, Extended, Forced, QueuedEvent, ReleasedEvent
-from gorilla.domain.limits import CLOCK_RATE_PPM
-from gorilla.domain.outcomes import Cooling, Outcome
+from gorilla.domain.limits import CLOCK_DRIFT_PPM
+from gorilla.domain.outcomes import CoolingDown, Outcome
 from tests.support.sim.record.history import History
 from tests.support.sim.record.lock_log import Scene, State, scenes
 
@@ -92,7 +92,7 @@ def _check_scene(scene: Scene, lives: _HoldLifetimes) -> Iterator[str]:
 
 
 def _check_refusal(state: State, outcome: Outcome | None) -> Iterator[str]:
-    if isinstance(outcome, Cooling):
+    if isinstance(outcome, CoolingDown):
         left_ms = state.cooling.get(outcome.lock, 0) - state.now_ms
         if outcome.remaining_ms != left_ms:
             yield f"refused for a gap that has {left_ms} ms left: {outcome}"
@@ -122,4 +122,4 @@ def _matches_owner(owner: str, pattern: str) -> bool:
 
 def _end_ms(now_ms: int, ttl_ms: int) -> float:
     """Return when a lease of ``ttl_ms`` is over on every clock; 0 lasts with its session."""
-    return now_ms + ttl_ms + math.ceil(ttl_ms * CLOCK_RATE_PPM / _MILLION) if ttl_ms else math.inf
+    return now_ms + ttl_ms + math.ceil(ttl_ms * CLOCK_DRIFT_PPM / _MILLION) if ttl_ms else math.inf

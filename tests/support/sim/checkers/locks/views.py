@@ -13,7 +13,7 @@ from itertools import pairwise
 
 from gorilla.domain.commands import AskRelease
 from gorilla.domain.events import Acquired, Link, ReleaseAsked
-from gorilla.domain.explanations import HOLDERS_SHOWN, Explanation
+from gorilla.domain.explanations import HOLDERS_SHOWN_MAX, Explanation
 from gorilla.domain.outcomes import Lease, ReleaseRequested, Renewed, RenewedAll
 from gorilla.service.locks.reads import LeasePage, LockView
 from gorilla.service.locks.service import FencingCheck
@@ -198,7 +198,7 @@ def _check_explained_holders(state: State, look: Inspection, told: Explanation) 
     rows = _rows(state, look.lock)
     others = [row for row in rows if row[1] != look.owner]
     shown = [(one.holder, one.slots, one.fencing_token) for one in told.holders]
-    if shown != [(row[1], row[3], row[4]) for row in others[:HOLDERS_SHOWN]]:
+    if shown != [(row[1], row[3], row[4]) for row in others[:HOLDERS_SHOWN_MAX]]:
         yield f"is held by {others}"
     if told.held is not bool(rows) or (told.own_ms is None) is (len(others) < len(rows)):
         yield f"is held by {rows}"
