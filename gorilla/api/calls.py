@@ -16,13 +16,13 @@ from gorilla.api.visibility import hide_invisible_locks
 from gorilla.domain.outcomes import Replayed
 from gorilla.service.access.rights import UNRESTRICTED_CALLER
 from gorilla.service.replication.submission import IdempotencyKey
-from gorilla.wire.astray import body_parser_for_query
 from gorilla.wire.fields import Body, FieldRuleError, Query, ValidationErrors
 from gorilla.wire.idempotency import (
     IDEMPOTENCY_KEY_HEADER,
     REPLAYED_HEADER,
     validate_idempotency_key,
 )
+from gorilla.wire.misplaced_query import body_parser_for_query
 from gorilla.wire.problems import InvalidFieldsError, ProblemError
 
 T = TypeVar("T")

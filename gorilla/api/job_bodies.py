@@ -8,8 +8,8 @@ from msgspec import UNSET
 from gorilla.api.presentation import run_body
 from gorilla.domain.holders import owner_of
 from gorilla.domain.state.results import JobRun, parse_label_expression
+from gorilla.service.jobs.monitor import JobCounts, JobView
 from gorilla.service.jobs.states import ActiveRun, JobState, RunListEntry, ScheduleStatus
-from gorilla.service.jobs.watch import JobCounts, JobView
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 

@@ -77,7 +77,7 @@ class RootCommand(CommandGroup):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args[0] not in TOP_LEVEL_COMMANDS and not ctx.resilient_parsing:
-            from gorilla.cli.mistakes import describe_unknown_command  # noqa: PLC0415 - after a mistake
+            from gorilla.cli.suggestions import describe_unknown_command  # noqa: PLC0415 - after a mistake
 
             if message := describe_unknown_command(args[0], self, ctx):
                 ctx.fail(message)
@@ -165,7 +165,7 @@ def _explain_click_error(error: click.ClickException) -> Failure:
     if not isinstance(error, click.UsageError):
         return Failure(message, Exit.IO)
     if isinstance(error, click.NoSuchOption) and error.ctx is not None:
-        from gorilla.cli.mistakes import describe_unknown_option  # noqa: PLC0415 - after a mistake
+        from gorilla.cli.suggestions import describe_unknown_option  # noqa: PLC0415 - after a mistake
 
         message = describe_unknown_option(error.option_name, error.ctx)
     path = error.ctx.command_path if error.ctx is not None else PROGRAM

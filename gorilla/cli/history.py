@@ -9,7 +9,7 @@ import click
 from msgspec import UNSET
 
 from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.horizon import format_incompleteness_warning
+from gorilla.cli.incomplete_records import format_incompleteness_warning
 from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.views import (
     WAIT_END_REASON_TEXTS,

@@ -15,11 +15,11 @@ from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli
 from gorilla.cli.settings import OUTPUT_FORMATS, GlobalOptions, config_path, read_config
 from gorilla.cli.terminal.output import Output, terminal_width
-from gorilla.client.slips import mark_as_warned
+from gorilla.client.name_warnings import mark_as_warned
 from gorilla.text.unicode import trim_whitespace
+from gorilla.values.durations import parse_duration_s
 from gorilla.values.files import parse_path, parse_secret_path
 from gorilla.values.labels import find_lock_name_warning, is_glob
-from gorilla.values.lengths import parse_duration_s
 from gorilla.values.lists import split_items
 from gorilla.values.numbers import parse_integer
 from gorilla.values.prefixes import find_list_warning, find_owner_error, find_prefix_error

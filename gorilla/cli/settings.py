@@ -28,8 +28,8 @@ from gorilla.client.settings import (
 )
 from gorilla.text.shell import shell_quote
 from gorilla.text.unicode import trim_whitespace
+from gorilla.values.durations import parse_duration_s
 from gorilla.values.files import FileError, parse_secret_path, read_text_file
-from gorilla.values.lengths import parse_duration_s
 from gorilla.values.secrets import parse_token, read_token_file
 
 OUTPUT_FORMATS: Final = ("table", "json", "yaml")

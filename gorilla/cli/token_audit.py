@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from gorilla.cli.cluster.probe import ClusterProbe, map_in_parallel, open_probe, query_members
-from gorilla.cli.horizon import format_incompleteness_warning
+from gorilla.cli.incomplete_records import format_incompleteness_warning
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import IntegerRange, LeafCommand, flag, option
 from gorilla.cli.terminal.instants import INSTANT_TYPE, Moment

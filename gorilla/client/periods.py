@@ -44,7 +44,7 @@ _SUGGESTED_PERIOD_BY_WORD: Final = {"hourly": "1h", "daily": "1d", "nightly": "1
 def to_seconds(length: str | float | timedelta) -> float:
     """Convert a duration to seconds: a string like ``15m``, a number, or a ``timedelta``."""
     if isinstance(length, str):
-        from gorilla.values.lengths import parse_duration_s  # noqa: PLC0415  slow to load
+        from gorilla.values.durations import parse_duration_s  # noqa: PLC0415  slow to load
 
         return parse_duration_s(length)
     return length.total_seconds() if isinstance(length, timedelta) else length

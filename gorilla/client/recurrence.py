@@ -7,8 +7,8 @@ from typing import Any, Final
 from msgspec import Struct
 
 from gorilla.client.errors import make_type_error
+from gorilla.client.name_warnings import warn_once
 from gorilla.client.periods import label_of, parse_period, parse_zone, to_seconds, zone_name
-from gorilla.client.slips import warn_once
 from gorilla.text.quantities import MINUTE_S
 from gorilla.wire.schedules import validate_expression_length
 

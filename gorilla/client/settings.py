@@ -271,7 +271,7 @@ def _parse_token(written: str) -> str:
 
 
 def _parse_seconds(written: str) -> float:
-    from gorilla.values.lengths import parse_duration_s
+    from gorilla.values.durations import parse_duration_s
 
     return parse_duration_s(written)
 

@@ -12,8 +12,8 @@ from typing_extensions import override
 
 from gorilla.text.quantities import format_count
 from gorilla.text.unicode import trim_whitespace
+from gorilla.values.durations import parse_duration_s
 from gorilla.values.files import parse_path, parse_secret_path
-from gorilla.values.lengths import parse_duration_s
 from gorilla.values.lists import split_items
 from gorilla.values.numbers import parse_integer
 from gorilla.values.prefixes import find_prefix_error

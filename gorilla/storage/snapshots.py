@@ -26,7 +26,7 @@ from gorilla.service.snapshots.archive import (
     StoredSnapshot,
     TokenChange,
 )
-from gorilla.service.snapshots.floors import fencing_floor
+from gorilla.service.snapshots.fencing_floors import fencing_floor
 from gorilla.service.snapshots.packing import PIECE_BYTES_MAX
 from gorilla.storage.aftermath import read_post_snapshot_history, read_token_changes
 from gorilla.storage.database import (

@@ -4,6 +4,8 @@ from functools import lru_cache
 from typing import Final
 from unicodedata import is_normalized, normalize
 
+from gorilla import keep_old_names
+
 ELECTION_LOCK_PREFIX: Final = "elections/"
 """The name prefix of the locks that are used for leader election."""
 
@@ -40,3 +42,6 @@ def _normal_forms(name: str) -> tuple[str, str, str]:
     """
     decomposed = normalize("NFD", name)
     return name, normalize("NFC", decomposed), decomposed
+
+
+keep_old_names(__name__)

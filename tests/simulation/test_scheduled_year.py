@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from gorilla.domain.rules import results
 from gorilla.domain.state.results import Runs
 from gorilla.domain.state.snapshot_format import FrozenTable
-from gorilla.service.jobs import calendar, states, watch
+from gorilla.service.jobs import calendar, monitor, states
 from gorilla.service.jobs.calendar import Calendar, JobStart
 from gorilla.service.replication import replica
 from gorilla.wire.times import LAST_WALL_MS, format_timestamp
@@ -84,7 +84,7 @@ def nothing_is_ever_missed(patch):
 def remembered_states_never_expire(patch):
     compute_job_status = states.compute_job_status
     patch.setattr(
-        watch,
+        monitor,
         "compute_job_status",
         lambda *given: replace(compute_job_status(*given), until_wall_ms=LAST_WALL_MS),
     )

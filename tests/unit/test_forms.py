@@ -24,7 +24,7 @@ from gorilla.client.settings import split_endpoints, validate_endpoint
 from gorilla.config import ConfigError, load_config, read_env_file
 from gorilla.config.database_url import read_database_url
 from gorilla.service.locks.names import find_name_error
-from gorilla.values.lengths import parse_duration_s
+from gorilla.values.durations import parse_duration_s
 from gorilla.wire.fields import (
     Body,
     FieldRuleError,

@@ -32,8 +32,8 @@ from gorilla.domain.commands import ForgetRuns, RetireJob
 from gorilla.domain.outcomes import Done, NotFound
 from gorilla.domain.versions import JOBS_LEVEL
 from gorilla.service.jobs.calendar import canonical_expression
+from gorilla.service.jobs.monitor import JobSortKey
 from gorilla.service.jobs.states import JobState, JobStatus
-from gorilla.service.jobs.watch import JobSortKey
 from gorilla.service.locks.names import stored_name
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, validate_name_text

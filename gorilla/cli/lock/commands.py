@@ -16,7 +16,6 @@ from gorilla.cli.lock import views
 from gorilla.cli.lock.keeper import start_keeper
 from gorilla.cli.lock.top import top
 from gorilla.cli.lock.watch import watch
-from gorilla.cli.once import add_run_once_options, pop_once_options
 from gorilla.cli.options import (
     HOLDER_LIMIT_OPTION,
     PREFIX_OPTION,
@@ -39,6 +38,7 @@ from gorilla.cli.options import (
     read_secret,
     resolve_lock_mode,
 )
+from gorilla.cli.run_once import add_run_once_options, pop_once_options
 from gorilla.cli.terminal.notices import WaitLog, refuse_endless_wait, warn_if_timeout_lowered
 from gorilla.cli.terminal.tables import Column, Table
 from gorilla.cli.terminal.times import format_timestamp

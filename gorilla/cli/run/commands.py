@@ -8,7 +8,6 @@ import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, explain_error
 from gorilla.cli.invocation import PROGRAM, Cli
-from gorilla.cli.once import add_run_once_options, pop_once_options
 from gorilla.cli.options import (
     HOLDER_LIMIT_OPTION,
     REASON_OPTION,
@@ -27,6 +26,7 @@ from gorilla.cli.run.job import Job, RunOutcome
 from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.run.plan import LEASE_S_DEFAULT
 from gorilla.cli.run.wrapper import WaitAborted
+from gorilla.cli.run_once import add_run_once_options, pop_once_options
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.lock import ELECTION_LEASE_S_DEFAULT, election_lock_name
 from gorilla.client.errors import AlreadyDone, GorillaError, LockLost, OutcomeUnknown, Unavailable

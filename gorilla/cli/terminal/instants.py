@@ -8,7 +8,7 @@ import click
 from typing_extensions import override
 
 from gorilla.cli.terminal.times import wall_now
-from gorilla.values.lengths import find_ambiguity_hint, normalize_duration_text, parse_duration_s
+from gorilla.values.durations import find_ambiguity_hint, normalize_duration_text, parse_duration_s
 
 TIME_EXAMPLES: Final = "use 2025-05-04T03:12:00, 03:12, or 2h for two hours ago"
 

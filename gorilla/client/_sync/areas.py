@@ -142,10 +142,10 @@ class Checkpoints(_Namespace):
 
 
 class Runs(_Namespace):
-    """Operations on runs: the recorded holds for labels (``once_for``, ``once_per``)."""
+    """Operations on runs: the recorded executions of run-once work (``once_for``, ``once_per``)."""
 
     def show(self, resource: str) -> RunsBody:
-        """Return the labels that are done, and the outcome of the last run.
+        """Return the lock's completed run-once labels, and the outcome of its last run.
 
         Raises:
             NotFound: The lock has no recorded label.
@@ -171,12 +171,15 @@ class Runs(_Namespace):
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
-        """Let ``label``, or all labels if None, run again; ``by`` and ``reason`` are recorded."""
+        """Forget a run-once ``label``, or all labels if None, so that the work can run again.
+
+        ``by`` and ``reason`` are recorded.
+        """
         self._send_call(results.forget_runs(resource, label, by, reason, idempotency_key))
 
 
 class Jobs(_Namespace):
-    """Job operations. A job is a lock that was requested with a schedule or a label."""
+    """Operations on jobs: locks that were requested with a schedule or a run-once label."""
 
     def list(
         self,
@@ -345,9 +348,10 @@ class Cluster(_Namespace):
     def end_hold_off(
         self, owner: str, reason: str, *, idempotency_key: str | None = None
     ) -> HoldOffReportBody:
-        """End the hold-off after a restore early; ``owner`` and ``reason`` are recorded.
+        """End the hold-off (the pause in granting locks after a restore) early.
 
-        A lock that was lost in the restore can then be granted while its holder is still working.
+        ``owner`` and ``reason`` are recorded. A lock that was lost in the restore can then be
+        granted while its holder is still working.
         """
         return self._send_call(cluster.end_hold_off(owner, reason, idempotency_key))
 

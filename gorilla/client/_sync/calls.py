@@ -265,7 +265,7 @@ class PlainCalls:
         cursor: str | None = None,
         endpoint: str | None = None,
     ) -> PrefixListBody:
-        """Return the next level of lock name prefixes, up to ``/`` or ``:``, with held lock counts.
+        """List the next level of name prefixes (up to ``/`` or ``:``), with counts of held locks.
 
         Args:
             prefix: Only locks whose names begin with this prefix.

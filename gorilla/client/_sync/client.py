@@ -57,7 +57,7 @@ class Client(HoldFactory, PlainCalls, ClientBase[BlockingIo]):
             token: Bearer token, where one is required.
             token_file: File that contains the token; it is reread, so the token can be replaced.
             token_audience: Audience of the tokens that the client gets from a CI system.
-            ca_file: CA certificates that signed those of the nodes (PEM); by default the system's.
+            ca_file: CA certificates for verifying the nodes (PEM); by default the system's.
             cert_file: The client's own certificate (PEM).
             key_file: The certificate's private key (PEM), if ``cert_file`` does not contain it.
             name: Human-readable name of the client; by default ``host:pid``.
@@ -103,7 +103,7 @@ class Client(HoldFactory, PlainCalls, ClientBase[BlockingIo]):
 
     @cached_property
     def runs(self) -> "areas.Runs":
-        """Operations on runs: the recorded holds for labels."""
+        """Operations on runs: the recorded executions of run-once work."""
         from gorilla.client._sync import areas
 
         return areas.Runs(self._runtimes)

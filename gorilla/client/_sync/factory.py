@@ -63,7 +63,7 @@ class LockFactory:
         return self._make_lock(validate_resources(resources), options, is_group=True)
 
     def lock_any(self, resources: Sequence[str], **options: Unpack[LockOptions]) -> Lock[HeldLock]:
-        """Return a lock that acquires the first free of ``resources``; otherwise as :meth:`lock`.
+        """Like :meth:`lock`, but acquire whichever of ``resources`` is free first.
 
         The hold's ``resource`` names the acquired lock. Locks that this thread already holds are
         skipped.
@@ -85,7 +85,7 @@ class LockFactory:
 
     @abstractmethod
     def _session_or_runtimes(self) -> tuple[SessionBase | None, RuntimeProvider[Any] | None]:
-        """Return (session, None) for locks in a session, or (None, the client's runtimes)."""
+        """Return the session that new locks belong to, or else the client's runtimes."""
 
 
 class HeldSession(LockFactory, SessionBase):

@@ -237,7 +237,7 @@ class Lock(LockBase[L], Holder[L]):
                     is_granted = True
                     return function(*args, **kwargs)
             except AlreadyDone as done:
-                if is_granted:  # raised by the function, for another lock
+                if is_granted:  # the function itself raised it, about another lock
                     raise
                 log.info("%s", done)
                 return None

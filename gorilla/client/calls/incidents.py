@@ -1,5 +1,6 @@
 """Builds the API call that reads incidents."""
 
+from gorilla import keep_old_names
 from gorilla.client.calls.call import Call, build_read_call
 from gorilla.client.calls.options import TimeArgument, format_time_argument
 from gorilla.wire.incidents import IncidentsBody
@@ -28,3 +29,6 @@ def list_page(
         "cursor": cursor,
     }
     return build_read_call("/api/v1/incidents", IncidentsBody, parameters)
+
+
+keep_old_names(__name__)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Required, TypedDict, cast
 
 from gorilla import keep_old_names
 from gorilla.client.errors import make_type_error
-from gorilla.client.slips import warn_if_suspicious_label, warn_if_suspicious_lock_name
+from gorilla.client.name_warnings import warn_if_suspicious_label, warn_if_suspicious_lock_name
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 if TYPE_CHECKING:

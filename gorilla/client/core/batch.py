@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import UNSET
 
+from gorilla import keep_old_names
 from gorilla.client.calls.call import Call, decoder
 from gorilla.client.core.ports import AttemptFailed, HttpResponse, NotSent, ResponseLost
 from gorilla.client.core.refusals import (
@@ -200,3 +201,6 @@ def _attempt_error(
     return OutcomeUnknown(
         f"no definite response, so it may have been done ({endpoint}: {why})", refusal, 1
     )
+
+
+keep_old_names(__name__)

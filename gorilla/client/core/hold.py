@@ -267,7 +267,7 @@ class LockView(HeldView):
     def checkpoint_is_current(self) -> bool:
         """Whether the checkpoint was saved for the same due time or label as this hold's.
 
-        Until an upgrade is finalised, this may be known only for a checkpoint that this hold has saved.
+        Until an upgrade is finalised, this may be known only if this hold saved the checkpoint.
         """
         return self._label is not None and self._checkpoint(self._granted[0]).label == self._label
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from gorilla import keep_old_names
 from gorilla.client.errors import LockLost, LossReason, SessionLost
 
 EXTEND_AFTER_LEASE_FRACTION: Final = 1 / 3
@@ -143,3 +144,6 @@ class Hold(Struct):
             error = kind(self.resource, self.fencing_token, LossReason.RELEASED)
         if error is not None:
             raise error
+
+
+keep_old_names(__name__)

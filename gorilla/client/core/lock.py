@@ -24,7 +24,7 @@ from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.core.session import SessionBase
 from gorilla.client.errors import AlreadyHeld, ForkedError, make_type_error
 from gorilla.client.log import log
-from gorilla.client.slips import warn_if_suspicious_label
+from gorilla.client.name_warnings import warn_if_suspicious_label
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
 from gorilla.wire.names import ELECTION_LOCK_PREFIX, to_nfc
 

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from gorilla.text.unicode import escape_invisible
+from gorilla.values.durations import parse_duration_s
 from gorilla.values.files import parse_path, parse_secret_path
-from gorilla.values.lengths import parse_duration_s
 from gorilla.values.numbers import parse_integer
 
 T = TypeVar("T")

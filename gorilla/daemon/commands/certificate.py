@@ -21,7 +21,7 @@ from gorilla.text.unicode import trim_whitespace
 from gorilla.tls.authority import CertificateAuthority
 from gorilla.tls.strict import find_strictness_warnings_for_cas
 from gorilla.values.addresses import parse_host
-from gorilla.values.lengths import parse_duration_s
+from gorilla.values.durations import parse_duration_s
 from gorilla.values.lists import split_items
 from gorilla.values.pem import read_pem_certificates, read_pem_key
 from gorilla.values.secrets import redact_url

@@ -49,7 +49,7 @@ from gorilla.service.snapshots.restore import (
 from gorilla.service.time import SystemClock
 from gorilla.text.quantities import format_duration
 from gorilla.text.unicode import escape_invisible
-from gorilla.values.lengths import parse_duration_s
+from gorilla.values.durations import parse_duration_s
 from gorilla.wire.times import format_timestamp
 
 if TYPE_CHECKING:

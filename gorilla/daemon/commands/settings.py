@@ -13,7 +13,7 @@ from gorilla.config.loader import load_with_sources
 from gorilla.config.sections import NodeSection
 from gorilla.daemon.commands.arguments import file_path_type, to_path
 from gorilla.daemon.commands.examples import EXAMPLES, find_example_file
-from gorilla.daemon.commands.notes import find_rule_warnings
+from gorilla.daemon.commands.rule_warnings import find_rule_warnings
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.node.tracing import tracing_notes
 from gorilla.text.unicode import trim_whitespace

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from hashlib import blake2b
 
 from gorilla.domain.outcomes import Lease
-from gorilla.service.history.turns import WriterRank, compute_writer_rank
+from gorilla.service.history.writer_order import WriterRank, compute_writer_rank
 from gorilla.service.ports import Consensus, Role
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.snapshots.writer import CapturedState

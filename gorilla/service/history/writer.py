@@ -27,7 +27,7 @@ from gorilla.service.history.records import (
     fold_events,
     hold_from_lease,
 )
-from gorilla.service.history.turns import WriterRank, WriterSchedule
+from gorilla.service.history.writer_order import WriterRank, WriterSchedule
 from gorilla.service.ports import Clock, EventSource
 
 _health_log = logging.getLogger("gorilla.service.history_health")

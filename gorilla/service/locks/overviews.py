@@ -34,7 +34,7 @@ from gorilla.domain.table import TableReader
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.background import is_set_within
 from gorilla.service.errors import OverloadedError
-from gorilla.service.jobs.watch import JobMonitor
+from gorilla.service.jobs.monitor import JobMonitor
 from gorilla.service.locks.abnormal_ends import AbnormalEnd, RecentAbnormalEnds
 from gorilla.service.locks.concerns import SWEEP_PAUSE_S, Concern, ConcernMonitor, QueueSummary
 from gorilla.service.locks.prefixes import NAME_SEGMENT_PATTERN, top_level_prefix

@@ -41,7 +41,7 @@ from gorilla.service.snapshots.archive import (
     format_cluster_list,
     format_cluster_name,
 )
-from gorilla.service.snapshots.floors import fencing_floor
+from gorilla.service.snapshots.fencing_floors import fencing_floor
 from gorilla.service.snapshots.packing import FORMAT_VERSION, PackingError, unpack
 from gorilla.service.snapshots.runs import carry_over_runs, runs_in_progress
 from gorilla.text.quantities import format_count, format_duration

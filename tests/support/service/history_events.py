@@ -18,7 +18,7 @@ from gorilla.domain.events import (
     WaitEndReason,
 )
 from gorilla.domain.outcomes import Lease
-from gorilla.service.history.turns import WriterRank
+from gorilla.service.history.writer_order import WriterRank
 
 WALL_MS = 1_700_000_000_000
 

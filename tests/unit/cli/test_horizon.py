@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 from msgspec import UNSET
 
-from gorilla.cli.horizon import format_incompleteness_warning
+from gorilla.cli.incomplete_records import format_incompleteness_warning
 
 SINCE = "2026-05-04T03:12:00"
 

@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from gorilla.cli.failures import CommandError
-from gorilla.cli.once import pop_once_options
 from gorilla.cli.run import checkpoint_socket
+from gorilla.cli.run_once import pop_once_options
 from gorilla.client import LockLost, LossReason
 from tests.support.cli.invoking import DEAD, gorilla
 

@@ -9,7 +9,7 @@ from hypothesis import given, strategies as st
 from gorilla.cli.terminal.instants import format_instant, parse_moment
 from gorilla.cli.terminal.times import format_api_timestamp, seconds_between
 from gorilla.text.quantities import format_duration
-from gorilla.values.lengths import parse_duration_s
+from gorilla.values.durations import parse_duration_s
 from gorilla.wire.history import parse_timestamp_ms as wire_instant_of
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

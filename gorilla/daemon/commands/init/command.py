@@ -26,7 +26,6 @@ from gorilla.daemon.commands.init.certificates import (
     common_certificate_hosts,
     unfinished_rotation_error,
 )
-from gorilla.daemon.commands.init.companions import render_proxy_and_monitoring_files
 from gorilla.daemon.commands.init.directory import ClusterDirectory
 from gorilla.daemon.commands.init.instructions import InstallInstructions
 from gorilla.daemon.commands.init.members import (
@@ -34,6 +33,7 @@ from gorilla.daemon.commands.init.members import (
     parse_member_argument,
     parse_name_argument,
 )
+from gorilla.daemon.commands.init.proxy_and_monitoring import render_proxy_and_monitoring_files
 from gorilla.daemon.commands.init.release import refuse_downgrade, release_files
 from gorilla.daemon.commands.settings import DATABASE_URL_VARIABLE
 from gorilla.daemon.failures import CommandError, Exit

@@ -10,7 +10,14 @@ from urllib.parse import urlsplit
 import click
 import pytest
 
-from gorilla.client import AlreadyDone, LockLost, QuotaExceeded, Unavailable, recurrence, slips
+from gorilla.client import (
+    AlreadyDone,
+    LockLost,
+    QuotaExceeded,
+    Unavailable,
+    name_warnings,
+    recurrence,
+)
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
 from tests.support.client.memory import Fate, MemoryClient, client, force, holders
@@ -308,7 +315,7 @@ async def test_warnings_about_suspicious_names_are_capped(caplog, monkeypatch):
     monkeypatch.setattr(name_warnings, "_logged_warnings", set())
     one = client()
 
-    for number in range(2 * slips.WARNINGS_MAX):
+    for number in range(2 * name_warnings.WARNINGS_MAX):
         one.locks(["db", f"Smith, {number}"], timeout=30)
 
-    assert len(caplog.messages) == slips.WARNINGS_MAX
+    assert len(caplog.messages) == name_warnings.WARNINGS_MAX

@@ -5,8 +5,12 @@ from typing import Any
 
 from gorilla.domain.versions import FIRST_LEVEL, SHARED_HISTORY_LEVEL
 from gorilla.service.errors import StorageUnavailableError
-from gorilla.service.history.turns import TAKEOVER_DELAY_S, WRITERS_AHEAD_MAX, compute_writer_rank
 from gorilla.service.history.writer import POLL_INTERVAL_S, RETRY_S_MAX
+from gorilla.service.history.writer_order import (
+    TAKEOVER_DELAY_S,
+    WRITERS_AHEAD_MAX,
+    compute_writer_rank,
+)
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, Role
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import EventMaker

@@ -4,7 +4,7 @@ import pytest
 
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.errors import ArchiveError
-from gorilla.service.snapshots.floors import fencing_floor
+from gorilla.service.snapshots.fencing_floors import fencing_floor
 
 NOW_MS = 1_800_000_000_000
 MINUTE_MS = 60_000

@@ -11,10 +11,10 @@ from gorilla.cli.failures import CommandError
 from gorilla.cli.options import TIMEOUT_TYPE, option
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_now
-from gorilla.client.slips import mark_as_warned
+from gorilla.client.name_warnings import mark_as_warned
 from gorilla.text.quantities import MINUTE_S
+from gorilla.values.durations import parse_duration_s
 from gorilla.values.labels import find_label_warning
-from gorilla.values.lengths import parse_duration_s
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
