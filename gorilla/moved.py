@@ -80,7 +80,7 @@ MOVED: Final = {
     "gorilla.client.calls.events:LAST_EVENT_ID": "gorilla.client.core.events:LAST_EVENT_ID_HEADER",
     "gorilla.client.calls.events:watch": "gorilla.client.core.events:build_watch_call",
     "gorilla.client.calls.history:Moment": "gorilla.client.calls.options:TimeArgument",
-    "gorilla.client.calls.history:moment_text": "gorilla.client.calls.history:format_moment",
+    "gorilla.client.calls.history:moment_text": "gorilla.client.calls.options:format_time_argument",
     "gorilla.client.calls.history:on_page": "gorilla.client.calls.history:split_items_and_cursor",
     "gorilla.client.calls.history:page": "gorilla.client.calls.history:list_page",
     "gorilla.client.calls.history:pages": "gorilla.client.calls.history:make_page_call_builder",

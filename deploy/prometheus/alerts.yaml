@@ -132,7 +132,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Locks of {{ $labels.job }} need a look: {{ $value }} {{ $labels.kind }}."
+          summary: "Locks of {{ $labels.job }} need attention: {{ $value }} {{ $labels.kind }}."
           runbook_url: docs/operations/alerts.md#gorillalocksneedalook
 
       # A node that can't tell reports NaN, which max ignores.

@@ -53,7 +53,7 @@ class MembershipService:
 
         """
         if self._stopping:
-            raise DrainingError("this node is stopping; ask another one")
+            raise DrainingError("this node is stopping; try another node")
         if self._pending_changes >= PENDING_CHANGES_MAX:
             message = (
                 f"{PENDING_CHANGES_MAX} changes of the cluster are already waiting on this node"

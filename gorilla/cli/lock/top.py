@@ -320,7 +320,7 @@ def render_page(content: TopContent, width: int | None, *, rows: int, color: boo
     lines = _render_header(content, width)
     concerns = _problem_locks_table(content)
     parts = [
-        ("Need a look", concerns, ""),
+        ("Need attention", concerns, ""),
         ("Most contended", _contended_table(content), "Nobody waits for a lock."),
         ("Longest waits", _waits_table(content), ""),
         ("Longest held", _holds_table(content), "No lock is held."),

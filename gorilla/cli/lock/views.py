@@ -223,7 +223,7 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
                 ("resource", body.resource),
                 ("state", _format_occupancy(body)),
                 (
-                    "needs a look",
+                    "needs attention",
                     Styled(describe_concern(body.concern), "warn") if body.concern else None,
                 ),
                 ("job", None if job is None else _format_job(job)),

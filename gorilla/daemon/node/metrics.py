@@ -334,8 +334,8 @@ METRICS: Final = (
     MetricDeclaration(
         "gauge",
         "lock_concerns",
-        "Locks that need a look (the alarm), by kind: silent, overdue or failed. 0 while this node "
-        "has no leader.",
+        "Locks that need attention (the alarm), by kind: silent, overdue or failed. 0 while this "
+        "node has no leader.",
         lambda node: {
             (kind.value,): count
             for kind, count in node.services.overviews.concerns.counts().items()

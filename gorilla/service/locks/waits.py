@@ -242,7 +242,7 @@ class Waits:
 
         """
         if self._is_closed:
-            raise DrainingError("this node is stopping: ask another one")
+            raise DrainingError("this node is stopping: try another node")
         future: asyncio.Future[Outcome | WaitEnded] = asyncio.get_running_loop().create_future()
         now_s, has_key = self._loop.time(), key is not None
         call = WaitingCall(command, future, now_s, keep_ms=keep_ms, has_key=has_key)
@@ -314,7 +314,7 @@ class Waits:
         else:
             self._leave_queue(call)
         self._set_result(
-            call, DrainingError("this node is stopping; nothing was done: ask another one")
+            call, DrainingError("this node is stopping; nothing was done: try another node")
         )
 
     # Outcomes and turns from the table

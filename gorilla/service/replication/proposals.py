@@ -333,7 +333,7 @@ class Proposals:
         if (fault := find_validation_error(command)) is not None:
             raise ValueError(fault)  # the leader would leave its whole batch out
         if self._draining:
-            raise DrainingError("this node is stopping: ask another one")
+            raise DrainingError("this node is stopping: try another node")
         if deadline_s <= now_s:
             raise OverloadedError("the deadline passed before the command could be proposed")
         if len(self._pending) >= self._bounds.pending_max:

@@ -88,12 +88,12 @@ async def test_every_view_shows_the_post_restore_hold_off_to_a_user_limited_to_a
             await sign_in(page, made.token)
             for place in ("jobs", "past", "cluster", "", "lock/cron/new"):
                 await page.go(f"#/{place}")
-                await page.until("No lock is granted until", "#banner")
+                await page.until("No lock will be granted until", "#banner")
             await page.until("Nobody holds this lock")
             await check_layout(page, tmp_path, "hold-off")
 
             await client.cluster.end_hold_off("olga", "all jobs were restarted")
-            await page.until_gone("No lock is granted")
+            await page.until_gone("No lock will be granted")
             assert console_errors(page) == []
     finally:
         nodes.close()
@@ -113,7 +113,7 @@ async def test_signed_in_user_sees_only_the_locks_that_the_token_allows(nodes, t
         await sign_in(page, nodes.tokens["short"])
         await page.until("The token of 'short' has expired.", "#refusal")
         await sign_in(page, "export GORILLA_TOKEN=x")
-        await page.until("No token has spaces", "#refusal")
+        await page.until("A token can't contain spaces", "#refusal")
         await check_layout(page, tmp_path, "page-refused")
         assert await page.evaluate(f"{STORED_TOKEN} ?? ''") == ""
 
@@ -123,14 +123,16 @@ async def test_signed_in_user_sees_only_the_locks_that_the_token_allows(nodes, t
         assert await page.text(FORM) == ""
         assert len(await page.texts("table[aria-label^=Held] tbody tr")) == 2
         assert await page.text("#seen") == (
-            "Only locks that begin with cron/ or deploy/ are shown: ci-shop does not have the right"
-            " “look” for others."
+            "Only locks that begin with cron/ or deploy/ are shown: ci-shop does not have the"
+            " “look” permission for others."
         )
         await check_layout(page, tmp_path, "page-limited")
 
         await page.evaluate("location.hash = '#/lock/deploy/web'")
         await page.until("anna has held this lock", "#view .lead")
-        assert "ci-shop does not have the right “break” for this lock." in await page.text("#view")
+        assert "ci-shop does not have the “break” permission for this lock." in await page.text(
+            "#view"
+        )
         assert await page.texts("#view button") == []
         await page.evaluate("location.hash = '#/'")
 

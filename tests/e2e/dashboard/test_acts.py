@@ -46,7 +46,7 @@ async def test_force_release_from_the_page_affects_only_the_displayed_holder(tmp
             await press(page, "Force release…")
             told = await page.text(DIALOG)
             assert "<i>anna</i> loses this lock at once. ben is next in the queue." in told
-            assert "it may go on working" in told
+            assert "it may keep working" in told
             assert f"{HOSTILE_NAME} in gorilla" in told
             await check_layout(page, tmp_path, "page-force")
 
@@ -122,7 +122,7 @@ async def test_release_can_be_requested_from_the_page(tmp_path):
         await page.open(f"{url}/#/lock/db")
         await page.until("Request release…", "#view")
         await press(page, "Request release…")
-        assert "Nothing is taken away." in await page.text(DIALOG)
+        assert "The lock is not revoked." in await page.text(DIALOG)
         await page.type("#act [name=reason]", "a hotfix waits")
         await page.type("#act [name=by]", "zoe")
         command = shlex.split(await page.text("#act code"))

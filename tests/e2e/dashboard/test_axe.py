@@ -32,10 +32,10 @@ APPEARANCE_CYCLE = itertools.cycle(APPEARANCES)
 """In ``make ci``, each view is checked with only one size and colour scheme."""
 
 VIEWS = {
-    "now": ("#/", "2 jobs need a look"),
+    "now": ("#/", "2 jobs need attention"),
     "found": ("#/find?q=anna", "reports"),
     "listed": ("#/find?prefix=", "reports"),
-    "shared": ("#/lock/reports", "2 hold this lock"),
+    "shared": ("#/lock/reports", "This lock has 2 holders"),
     "free": ("#/lock/nobody/has/it", "Nobody holds this lock"),
     "failed": ("#/lock/cron/backup", "Checkpoint"),
     "jobs": ("#/jobs", "Missed since"),

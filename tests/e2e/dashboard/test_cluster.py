@@ -79,7 +79,7 @@ async def test_page_of_an_unformed_node_shows_which_members_it_waits_for(tmp_pat
         await asyncio.to_thread(until, lambda: nodes.ask("n1", "/_health"), "it answers")
         async with browser_page() as page:
             await page.open(f"{nodes.url('n1')}/#/cluster")
-            await page.until("This node belongs to no cluster yet.", "#banner")
+            await page.until("This node does not belong to a cluster yet.", "#banner")
             await page.until("it is waiting for n2 and n3", "table[aria-label=Findings]")
             assert "electing" not in await page.text("body")
     finally:
@@ -95,8 +95,10 @@ async def test_cluster_view_shows_other_callers_permissions_only_to_operators(tm
             await page.until("Access token", "#entrance:not([hidden])")
             await page.type("#token", tokens["ci-shop"])
             await page.evaluate("document.querySelector('#entrance').requestSubmit()")
-            await page.until("You are signed in as ci-shop. Your rights: lock: deploy/", "#view")
-            assert "Only operators see what others may do." in await page.text("#view")
+            await page.until(
+                "You are signed in as ci-shop. Your permissions: lock: deploy/", "#view"
+            )
+            assert "Only operators can see the permissions of others." in await page.text("#view")
             asked = [one["url"] for one in page.requests]
             assert not [url for url in asked if "tokens" in url or "snapshots" in url]
             await check_layout(page, tmp_path, "page-rights-own")

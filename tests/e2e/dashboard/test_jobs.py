@@ -47,7 +47,7 @@ async def test_jobs_can_be_summarized_listed_searched_caught_up_and_retired(tmp_
         await run(url, "legacy", 0, onceFor="2026-12-26")
 
         await page.open(f"{url}/")
-        await page.until("3 jobs need a look", "#view h1")
+        await page.until("3 jobs need attention", "#view h1")
         await page.until("1 of 4 scheduled jobs are on time", "#view .summary")
         assert await page.texts("#view .look .lock") == [missed, "cron/load", "cron/hangs"]
 

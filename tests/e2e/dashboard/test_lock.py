@@ -83,7 +83,7 @@ async def test_lock_links_work_for_special_characters_and_for_free_locks(tmp_pat
             await page.evaluate("location.hash = '#/find?prefix='")
             await page.until("deploy/shop", "#view table")
         await page.evaluate("location.hash = '#/lock/..'")
-        await page.until("A browser can't ask for a lock with this name", "#view")
+        await page.until("A browser can't request a lock with this name", "#view")
         assert console_errors(page) == []
 
 
@@ -93,7 +93,7 @@ async def test_invisible_characters_in_owner_names_are_escaped(tmp_path):
         for owner in ("ci", "ci ", "c\u200bi", "\u202eic"):
             await ask(url, "POST", "locks/a", owner=owner, timeout=60, mode="shared")
         await page.open(f"{url}/#/lock/a")
-        await page.until("4 hold this lock; ci has had it longest", "#view .lead")
+        await page.until("4 holders; ci has held it longest", "#view .lead")
         owners = await page.texts("#view summary")
         assert owners == ["ci", r"ci\x20", r"c\u200bi", r"\u202eic"]
         assert console_errors(page) == []
@@ -130,7 +130,7 @@ async def test_lock_view_shows_whether_the_holder_is_alive(tmp_path):
         await ask(url, "POST", "locks/silent", owner="anna", timeout=600)
         await page.until("It extended the lock", "#view .verdict")
         await page.evaluate("location.hash = '#/lock/kept'")
-        await page.until("It keeps the lock with a session", "#view .verdict")
+        await page.until("It holds the lock through a session", "#view .verdict")
         # ben waits for anna's lock, which ben's own waiters should see.
         queue = queueing(url, "silent", "ben", session=session["id"])
         async with entered_in_thread(queue):
@@ -146,7 +146,7 @@ async def test_a_lock_with_many_holders_still_shows_its_queue(tmp_path):
             await ask(url, "POST", "locks/licence", owner=f"sim-{number}", **slots)
         async with entered_in_thread(queueing(url, "licence", "ben")):
             await page.open(f"{url}/#/lock/licence")
-            await page.until("60 hold this lock; sim-0 has had it longest", "#view .lead")
+            await page.until("60 holders; sim-0 has held it longest", "#view .lead")
             assert len(await page.texts("#view summary")) == 24
             assert "36 others hold it, too." in await page.text("#view")
             await check_layout(page, tmp_path, "page-shared")

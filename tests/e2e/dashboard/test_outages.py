@@ -71,10 +71,10 @@ async def test_problem_lock_is_highlighted_only_while_the_node_has_a_quorum(node
     async with browser_page() as page:
         async with entered_in_thread(queueing(url, "deploy%2Fshop", "ci-15", reason="a hotfix")):
             await page.open(f"{url}/")
-            await page.until("1 lock needs a look", "#view h1", within_s=40)
+            await page.until("1 lock needs attention", "#view h1", within_s=40)
             card = await page.text("#view .look")
             assert all(text in card for text in ("Held for", "usually", "ci-14", "a hotfix"))
-            assert await page.evaluate("document.title") == "1 needs a look · gorilla"
+            assert await page.evaluate("document.title") == "1 needs attention · gorilla"
             await check_layout(page, tmp_path, "page-concern")
             await Person(page).click("deploy/shop")
             await page.until("It usually takes", "#view .concern")
@@ -87,9 +87,9 @@ async def test_problem_lock_is_highlighted_only_while_the_node_has_a_quorum(node
                 await page.until("The cluster has no leader now", "#act[open]")
                 assert await page.evaluate("document.querySelector('#act .danger').disabled")
                 assert await page.texts("#view :is(button, .concern, [data-until])") == []
-                assert "Whoever joins" not in await page.text("#view")
+                assert "A new waiter" not in await page.text("#view")
                 await page.go("#/")
-                await page.until("Which of them need a look can't be told now.", "#view")
+                await page.until("can't tell which locks need attention", "#view")
                 assert await page.text("#health.bad") == "No leader"
             await nodes.until_ready()
         await page.until("3 of 3 nodes", "#health.well", within_s=60)
@@ -108,8 +108,8 @@ async def test_force_release_on_a_frozen_node_is_shown_as_unknown_not_failed(nod
         await page.type("#act [name=by]", "zoe")
         with frozen(nodes.processes["n1"].pid):
             await person.press("Enter")
-            await page.until("so this may have been done", "#act[open] [role=alert]")
-            await page.until("This node does not answer. Last seen at", "#banner")
+            await page.until("so this may have taken effect", "#act[open] [role=alert]")
+            await page.until("This node is not responding. Last seen at", "#banner")
             assert "release…" not in await page.text("#view")
         # The node may have dropped the request of a caller that had gone.
         await nodes.until_ready()
@@ -138,7 +138,7 @@ async def test_page_stays_responsive_and_reports_a_frozen_database_once(nodes, s
             assert await page.text("#holds .loading") == "Loading …"
 
             await page.until("The history can't be read", "#holds", within_s=30)
-            await page.until("The database has failed since", "#banner", within_s=30)
+            await page.until("The database has been failing since", "#banner", within_s=30)
             await page.evaluate("paint()")
             assert (await page.text("#holds")).count("can't be read") == 1
             assert (await page.text("#banner")).count("database") == 1

@@ -45,7 +45,10 @@ async def test_the_page_shows_members_leader_and_locks_as_they_change(tmp_path):
         assert len(rows) == 13
         assert [row for row in rows if HOSTILE_NAME in row and "<i>anna</i>" in row]
         await page.until("3 of 3 nodes", "#health.well")
-        assert await page.evaluate("document.querySelector('#health').title") == f"{leader} leads"
+        assert (
+            await page.evaluate("document.querySelector('#health').title")
+            == f"{leader} is the leader"
+        )
         await check_layout(page, tmp_path, "page")
 
         await ask(url, "POST", "locks/zebra", owner="later", timeout=600)
@@ -98,7 +101,7 @@ async def test_page_of_an_isolated_or_dead_node_warns_and_links_to_the_other_nod
         await page.until("This node can't be reached", "#banner")
         await page.until("the data below is out of date", "#banner")
         assert await page.evaluate(links) == pages
-        assert await page.text("#health.bad") == "No answer"
+        assert await page.text("#health.bad") == "No response"
         # The times that are left on the page would not follow the switch.
         assert not await page.evaluate("byId('other-zone').checkVisibility()")
         assert "kept" in await page.text("#view")
@@ -147,9 +150,9 @@ async def test_leader_and_follower_pages_report_a_failing_history_database(tmp_p
                 assert bool(alarm) is bool(told)
             await asyncio.to_thread(server.stop)
             await asyncio.to_thread(acquire, nodes.url(leader), "goes-on")
-            await page.until("The database has failed since", "#banner", within_s=30)
+            await page.until("The database has been failing since", "#banner", within_s=30)
             await page.open(f"{nodes.url(leader)}/")
-            await page.until("The database has failed since", "#banner", within_s=30)
+            await page.until("The database has been failing since", "#banner", within_s=30)
             await page.until("goes-on", "#view")
             assert len(await page.texts("#banner > div")) == 1
             await check_layout(page, tmp_path, "page-history")
@@ -190,9 +193,9 @@ async def test_page_still_renders_when_the_findings_request_fails(tmp_path):
         await page.until("1 of 1 node", "#health.well")
         of_n2 = {"check": "tls", "grade": "bad", "about": "n2", "text": "It ended.", "remedy": ""}
         for number, (answer, health, banner) in enumerate((
-            ("new Response('', {status: 502})", "warn", "has not answered with its"),
+            ("new Response('', {status: 502})", "warn", "did not return its"),
             ("new Response('', {status: 404})", "well", ""),
-            ("Promise.reject(new TypeError())", "warn", "has not answered with its"),
+            ("Promise.reject(new TypeError())", "warn", "did not return its"),
             (f"Response.json({json.dumps({'findings': [of_n2]})})", "warn", "n2: It e"),
         )):  # fmt: skip
             await page.evaluate(ANSWER_FINDINGS.replace("ANSWER", answer))
@@ -204,4 +207,4 @@ async def test_page_still_renders_when_the_findings_request_fails(tmp_path):
         cluster = await ask(url, "GET", "cluster")
         cluster["snapshots"]["failingSince"] = "2026-01-02T03:04:05"
         alarms = await page.evaluate(ALARMS % f"{json.dumps(cluster)}, [], {{status: 404}}")
-        assert "The database has failed since 2026-01-02" in alarms
+        assert "The database has been failing since 2026-01-02" in alarms

@@ -46,19 +46,19 @@ async def test_force_release_stays_visible_among_many_timed_out_waits(tmp_path, 
         await time_out_waiters(url, "crowd", 3)
         await page.open(f"{url}/#/past")
         await page.until(
-            "and 2 others for crowd; the wait was over, 3 times.", "#view", within_s=30
+            "and 2 others waited for crowd; the wait timed out, 3 times.", "#view", within_s=30
         )
         await time_out_waiters(url, "crowd", MANY_WAITERS)
-        await page.until("the wait was over, at least 100 times", "#view", within_s=30)
+        await page.until("the wait timed out, at least 100 times", "#view", within_s=30)
         short = (ask(url, "POST", f"locks/mail%2F{n}", owner="m", timeout=0.1) for n in range(9))
         await asyncio.gather(*short)
         await page.until("Lost: m did not extend 9 locks in mail/ in time.", "#view", within_s=30)
         rows = await page.texts(".timeline b:first-child")
         assert [row for row in rows if row != "mail/"] == [
             "Lost:",
-            "Waited in vain:",
+            "Not acquired:",
             "Forced:",
-            "n1 began to lead",
+            "n1 became the leader",
         ]
         await check_layout(page, tmp_path, "page-past-crowd")
         assert console_errors(page) == []
@@ -87,7 +87,7 @@ async def test_history_view_falls_back_to_local_events_when_the_database_is_down
             await page.until("No lock was lost", "#view")
             await asyncio.to_thread(server.stop)
             await page.until("The history can't be read: database", "#view", within_s=30)
-            await page.until("n1 began to lead", ".timeline")
+            await page.until("n1 became the leader", ".timeline")
             assert (await page.text("#view")).count("can't be read") == 1
             assert "No lock was lost" not in await page.text("#view")
             await check_layout(page, tmp_path, "page-past-unread")
@@ -99,7 +99,7 @@ async def test_history_view_omits_the_no_lock_lost_message_when_data_is_incomple
     async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):
         url = nodes.url("n1")
         await page.open(f"{url}/#/past?at=2020-01-01+03:12")
-        await page.until("Nothing is known of the cluster at this time.", "#view")
+        await page.until("The cluster's state at this time is not known.", "#view")
 
         # As after some months, when the oldest part has been deleted.
         await override_response(page, "history", since="2026-01-01T00:00:00")

@@ -158,7 +158,7 @@ async def test_page_does_not_claim_health_that_the_node_cannot_confirm(url):
 
         await override_response(page, "cluster", caughtUp=False)
         await page.until("This node is catching up", "#banner")
-        await page.until("Which of them need a look can't be told now.", "#view")
+        await page.until("can't tell which locks need attention", "#view")
         quiet = "latelyPart({ mishaps: [] }, { ...shown.cluster, caughtUp: %s }).textContent"
         await page.evaluate("recalled = () => ({}); 0")
         assert "No lock was lost" not in await page.evaluate(quiet % "false")
@@ -180,7 +180,7 @@ async def test_force_release_outcome_is_shown_even_after_the_dialog_is_closed(ur
         await person.click("Force release")
         await person.click("Cancel")
         await page.evaluate("answer(504, 'outcome_unknown')")
-        await page.until("so this may have been done", "#done")
+        await page.until("so this may have taken effect", "#done")
 
 
 @pytest.mark.long
@@ -248,7 +248,7 @@ async def test_lock_view_shows_runs_checkpoint_lock_delay_and_any_lock_waiters(u
         await page.until(f'"<i>": {LARGE_INTEGER}', "#view pre")
         await page.until("gorilla run backup --once-for '<b>26</b>' -- COMMAND", "#view .command")
         await page.go("#/lock/gpu0")
-        await page.until("train lost it and may still be at work, so a policy keeps it", "#view")
+        await page.until("train lost it and may still be working, so a policy keeps it", "#view")
         await page.until("takes this lock or gpu1, whichever is free first", "#view")
         await page.go("#/cluster")
         await page.until("pause after a lost holder: 10 min", "#view")

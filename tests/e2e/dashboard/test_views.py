@@ -55,7 +55,7 @@ async def test_overview_shows_contended_locks_and_search_matches_owner_and_reaso
             await page.evaluate("history.back()")
             await page.until("BATCH-1", "#view h1")
             await page.evaluate("history.back()")
-            await page.until("most waited for first", "#view")
+            await page.until("longest queue first", "#view")
             assert console_errors(page) == []
 
             # A node that is still counting its locks shows the first ones.
@@ -121,7 +121,7 @@ async def test_history_view_shows_holders_and_incidents_at_a_given_time(tmp_path
         await page.until("carla", "table[aria-label=Held]")
         await page.until("zoe took db", "#view")
         await page.evaluate("location.hash = '#/past?at=3+o%27clock'")
-        await page.until("This is not a time.", "#view")
+        await page.until("This is not a valid time.", "#view")
         assert console_errors(page) == []
 
 
@@ -137,17 +137,17 @@ async def test_history_view_shows_leader_changes_and_refused_waits(tmp_path, dat
             refused = await asyncio.to_thread(call, url, "POST", "/api/v1/locks/a", wait)
             assert refused.body["code"] == "deadlock"
         await page.open(f"{url}/#/past")
-        await page.until("ben would have waited for a for ever, behind anna", "#view", within_s=30)
-        await page.until(f"{killed} began to lead", ".timeline")
+        await page.until("ben would have waited for a forever, behind anna", "#view", within_s=30)
+        await page.until(f"{killed} became the leader", ".timeline")
         before = datetime.now(UTC).strftime("%Y-%m-%d %H:%M:%S")
         await asyncio.sleep(1)
 
         nodes.kill(killed)
         await page.until(f"{killed} was lost", "#view", within_s=30)
-        await page.until(f"began to lead after {killed}", "#view", within_s=30)
+        await page.until(f"became the leader after {killed}", "#view", within_s=30)
         await check_layout(page, tmp_path, "page-past-cluster")
         await page.evaluate(f"location.hash = '#/past?' + new URLSearchParams({{at: '{before}'}})")
-        await page.until(f"{killed} was the last to be elected.", "#view", within_s=30)
+        await page.until(f"{killed} was the most recently elected leader.", "#view", within_s=30)
         await page.until(f"{killed} was lost", "#view")
         assert console_errors(page) == []
 
@@ -156,9 +156,9 @@ async def test_history_view_shows_local_events_when_no_database_is_configured(tm
     async with running_page(tmp_path, 1) as (nodes, page):
         await page.open(f"{nodes.url('n1')}/#/past")
         await page.until("keeps no history", "#view")
-        await page.until("n1 began to lead", ".timeline")
+        await page.until("n1 became the leader", ".timeline")
         await page.go(f"#/past?at={datetime.now(UTC) + timedelta(minutes=5):%Y-%m-%dT%H:%M}")
-        await page.until("This time has not come yet.", "#view")
+        await page.until("This time is in the future.", "#view")
         assert console_errors(page) == []
 
 
@@ -174,7 +174,7 @@ async def test_cluster_view_shows_rules_permissions_sessions_and_backups(tmp_pat
         await page.until("worker-3\t1", "table[aria-label=Sessions]")
         await page.until("timeout up to 1 h; up to 1 holder", "table[aria-label=Policies]")
         await page.until("n1", "table[aria-label=Backups]")
-        await page.until("whoever can reach a node may do everything", "#view")
+        await page.until("anyone who can reach a node may do anything", "#view")
         await check_layout(page, tmp_path, "page-cluster-all")
         assert console_errors(page) == []
 

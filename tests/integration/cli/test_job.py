@@ -243,7 +243,7 @@ def test_top_doctor_and_lock_show_report_each_problem_job_once(shell):
     found = doctor_on_jobs(shell)
 
     assert "1 of 4 jobs is on time" in top
-    needing = rows(top.partition("Need a look\n")[2].partition("\n\n")[0])[1:]
+    needing = rows(top.partition("Need attention\n")[2].partition("\n\n")[0])[1:]
     assert [row[0] for row in needing] == ["cron/stopped", "cron/slow", "cron/report"]
     assert needing[0][1] == missed
     assert [one[:2] for one in found] == [

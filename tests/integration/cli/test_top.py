@@ -87,7 +87,7 @@ async def test_top_and_lock_show_say_why_a_lock_needs_attention():
             wait.cancel()
 
     lines = top.render_page(content, 200, rows=40, color=False)
-    assert lines[3] == "Need a look"
+    assert lines[3] == "Need attention"
     assert re.fullmatch(r"deploy +anna has held it for \S+, usually .*s; 1 waiting", lines[5])
     assert re.fullmatch(r"quiet +no sign of life from anna for \S+; 1 waiting", lines[6])
     assert re.fullmatch(r"cron +the run for night failed \(exit code 3\) at .* on carla", lines[7])
