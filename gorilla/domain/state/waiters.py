@@ -350,7 +350,7 @@ def unblocked_waiters(
     before = len(holders)
     alone = bool(holders) and holders[0].slots == EXCLUSIVE
     for waiter in queue.values():
-        if waiter.turn_at and waiter.turn_at != lock:
+        if waiter.turn_at and not waiter.competes_for(lock):  # the first test saves a call
             continue
         if not is_blocked(waiter.slots, before, most, before_alone=alone):
             yield waiter
