@@ -48,8 +48,11 @@ def _no_start_at_zero(history: History) -> Iterator[str]:
 
 
 def _no_success_after_loss(history: History) -> Iterator[str]:
+    # A holder learns of a forced release only from a node. If none served its own release, the
+    # block ends with a warning (docs/safety.md); a scenario that expects the loss still fails.
+    is_knowable = not any("could not be released" in one for one in history.warnings)
     for block in _started(history):
-        if block.is_success and (loss := _loss(history, block)):
+        if block.is_success and (loss := _loss(history, block, counts_forced=is_knowable)):
             yield f"the block ended as a success although {loss}"
 
 
@@ -325,11 +328,11 @@ def _relied_until(block: Block) -> Iterator[float]:
             yield min([at + (remaining or 0), *(stop for stop in stops if stop >= at)])
 
 
-def _loss(history: History, block: Block) -> str | None:
+def _loss(history: History, block: Block, *, counts_forced: bool = True) -> str | None:
     """Return how the block is known to have lost a lock before its work was over."""
     over = min([*block.releasing, block.finished or inf])
     for resource, fencing_token in history.grants_of(block).items():
-        if history.forced.get((resource, fencing_token), inf) < over:
+        if counts_forced and history.forced.get((resource, fencing_token), inf) < over:
             return f"the release of {resource} was forced"
     for rival in _rivals(history, block):
         if rival.at < over and rival.until >= block.started:

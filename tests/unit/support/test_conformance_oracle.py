@@ -47,6 +47,9 @@ GOOD = {
     "a rival after the lease": history(STOPPED, facts=rival(11)),
     "a rival after the work's own release": history(releasing=[7], facts=rival(7.5)),
     "a forced holder within its lease": history(STOPPED, facts=rival(3, forced={("a", 5): 2.5})),
+    "a forced holder that reached no node, and warned": history(
+        facts={"forced": {("a", 5): 7}, "warnings": ["a could not be released (no response)"]}
+    ),
     "a new grant after a forced one": history(facts={"forced": {("a", 4): 0.5}}),
     "a label after a success": history(label="x", facts={"labels_done": {"x"}}),
     "a job that is ok after a success": history(ON_TIME, facts=OK),
