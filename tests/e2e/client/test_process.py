@@ -196,7 +196,6 @@ async def test_ctrl_c_just_as_the_lock_is_granted_releases_it(face: str, place: 
             place.lines.set(State.MUTE, "n1")
             await other.do(first.release)
             await place.until_held(lock)
-            place.lines["n1"].answers_held = 0
             script.signal(signal.SIGINT)
             # The cleanup's request gets its response now; the first connection was closed.
             await asyncio.sleep(0.3)

@@ -18,8 +18,9 @@ from gorilla.client.outer_holds import (
 )
 from tests.support.api.direct import request_json
 from tests.support.api.server import RunningApi, running_api
+from tests.support.selection import sized
 
-LEASE_S = 0.6
+LEASE_S = sized(0.6, 2.0)  # in a long run, heavy tests compete for the processors
 
 
 def holders(api: RunningApi) -> int:

@@ -33,6 +33,7 @@ from tests.support.client.stub_server import (
     stub,
 )
 from tests.support.cluster.local_cluster import free_ports
+from tests.support.selection import sized
 
 LOCK = (
     b'{"id":7,"owner":"o","resource":"a","token":"t","timeout":30,"metadata":[],"createdAt":'
@@ -167,7 +168,8 @@ async def test_garbled_response_leaves_the_outcome_of_a_write_unknown(kind, garb
 async def test_oversized_response_is_rejected(kind):
     head = f"HTTP/1.1 200 OK\r\nContent-Length: {RESPONSE_BODY_BYTES_MAX + 1}\r\n\r\n"
     huge = sends(head.encode() + b"x" * (RESPONSE_BODY_BYTES_MAX + 1))
-    async with stub(huge) as node, open_client(kind, node.url, deadline_s=2.0) as face:
+    deadline_s = sized(2.0, 8.0)  # in a long run, heavy tests compete for the processors
+    async with stub(huge) as node, open_client(kind, node.url, deadline_s=deadline_s) as face:
         with pytest.raises(Unavailable, match=f"more than {RESPONSE_BODY_BYTES_MAX} bytes"):
             await face(lambda c: c.metrics())
 

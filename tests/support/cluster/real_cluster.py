@@ -52,7 +52,9 @@ def running_balancer(nodes: Nodes, shipped: Shipped = HAPROXY) -> Iterator[Balan
         balancer.close()
 
 
-def call(url: str, method: str, path: str, body: object = None) -> Reply:
+def call(
+    url: str, method: str, path: str, body: object = None, timeout_s: float = CALL_S_MAX
+) -> Reply:
     """Send one request; ``path`` must be percent-encoded.
 
     Raises:
@@ -66,7 +68,7 @@ def call(url: str, method: str, path: str, body: object = None) -> Reply:
         method=method,
     )
     try:
-        with urllib.request.urlopen(request, timeout=CALL_S_MAX) as answer:
+        with urllib.request.urlopen(request, timeout=timeout_s) as answer:
             return Reply(answer.status, json.loads(answer.read() or b"{}"), answer.headers)
     except urllib.error.HTTPError as error:
         with error:

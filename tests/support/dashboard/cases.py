@@ -51,7 +51,8 @@ def queueing(url: str, path: str, *owners: str, **more: object) -> Iterator[None
     state = f"/api/v1/locks/{path}"
     for owner in owners:
         body = {"owner": owner, "timeout": 60, "wait": WAITS_S, **more}
-        threads.append(threading.Thread(target=call, args=(url, "POST", state, body)))
+        request = (url, "POST", state, body, 2 * WAITS_S)
+        threads.append(threading.Thread(target=call, args=request))
         threads[-1].start()
         until(lambda: len(call(url, "GET", state).body["waiters"]) == len(threads), "it queues")
     try:

@@ -32,8 +32,6 @@ class Line:
     def __init__(self, target: int) -> None:
         self.port = 0
         self.state = State.OPEN
-        self.answers_held = 0
-        """Chunks of responses that arrived while the proxy was mute."""
         self.connections = 0
         """How many connections were accepted."""
         self._target = target
@@ -56,7 +54,6 @@ class Line:
 
     async def set(self, state: State) -> None:
         was, self.state = self.state, state
-        self.answers_held = 0
         if state is State.DEAD and self._server is not None:
             await self.close()
         elif state is not was and (state is State.SHUT or was is State.DROPPING):
@@ -113,8 +110,6 @@ class Line:
         with contextlib.suppress(OSError):
             while True:
                 piece = await reader.read(CHUNK_BYTES)
-                if is_answer and self.state is State.MUTE:
-                    self.answers_held += 1
                 await self._passable(is_answer=is_answer)
                 if not piece:
                     return

@@ -157,10 +157,11 @@ async def a_token_of_another_resource_is_not_found(
 @case
 async def status_shows_the_lock(session: aiohttp.ClientSession, base_url: str) -> None:
     caller = Caller(session, base_url)
-    lock = await caller.held(metadata={"a": 1})
+    lock = await caller.held(timeout=30, metadata={"a": 1})
     shown = expect_lock(await caller.status(lock["token"]))
 
-    assert 0 < shown["timeout"] <= lock["timeout"]
+    # Both are lower bounds, so a slow grant may have shown less than the status does.
+    assert 0 < shown["timeout"] <= 30
     moving = {"timeout", "expireAt", "expireAtMs"}
     assert {name: shown[name] for name in LOCK_FIELDS - moving} == {
         name: lock[name] for name in LOCK_FIELDS - moving
