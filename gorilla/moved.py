@@ -119,6 +119,7 @@ MOVED: Final = {
     "gorilla.client.core.acquire:LOOK_AGAIN_S": (
         "gorilla.client.core.acquire:GRANT_PROBE_INTERVAL_S"
     ),
+    "gorilla.client.core.acquire:RELEASE_S": "gorilla.client.core.extension:RELEASE_TIMEOUT_S",
     "gorilla.client.core.acquire:UNDONE_S": "gorilla.client.core.acquire:GRANT_PROBE_LEASE_S_MAX",
     "gorilla.client.core.acquire:WAITED_SHARE": (
         "gorilla.client.core.acquire:SLOW_GRANT_LEASE_FRACTION"

@@ -19,9 +19,9 @@ def make_request(method: str, target: str, body: object = None, key: str | None 
         headers=CIMultiDict({} if key is None else {"Idempotency-Key": key}),
         body=b"" if body is None else msgspec.json.encode(body),
         request_id="direct",
-        is_gone=lambda: False,
+        is_disconnected=lambda: False,
         admit=lambda waits: None,
-        hung_up=lambda: asyncio.get_running_loop().create_future(),
+        disconnect_future=lambda: asyncio.get_running_loop().create_future(),
     )
 
 

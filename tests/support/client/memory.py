@@ -123,7 +123,7 @@ class MemoryIo(Io):
         # A caller that gives up cancels the call instead of disconnecting.
         channel: Any = SimpleNamespace(
             read_s=self._loop.time(),
-            hung_up=cache(self._loop.create_future),
+            disconnect_future=cache(self._loop.create_future),
             transport=SimpleNamespace(is_closing=bool, get_extra_info=lambda _: None),
         )
         request_id = self._shared.headers.new_request_id()

@@ -65,5 +65,5 @@ def test_a_field_description_overrides_that_of_its_type_in_the_document():
 
     properties = document["components"]["schemas"]["LockBody"]["properties"]
     assert properties["limit"]["description"].endswith("only if above 1.")
-    assert properties["onceFor"]["description"].startswith("The label of the hold")
+    assert properties["onceFor"]["description"].startswith("The run-once label of the hold")
     assert properties["resource"]["description"] == "The name of the lock."

@@ -10,9 +10,9 @@ from gorilla.cli.terminal.tables import (
     Styled,
     Table,
     colorize,
+    escape_invisible,
     render_view,
     truncate_middle,
-    visible,
     wrap_text,
 )
 
@@ -87,8 +87,8 @@ def test_name_value_pairs_without_a_value_are_omitted():
 
 
 def test_terminal_control_characters_are_escaped():
-    assert visible("a\x1b[2Jb\u202ec\u2028d") == "a\\x1b[2Jb\\u202ec\\u2028d"
-    assert visible("Grüße ✅ 日本") == "Grüße ✅ 日本"
+    assert escape_invisible("a\x1b[2Jb\u202ec\u2028d") == "a\\x1b[2Jb\\u202ec\\u2028d"
+    assert escape_invisible("Grüße ✅ 日本") == "Grüße ✅ 日本"
 
 
 def test_leading_and_trailing_spaces_are_escaped_in_a_table():
@@ -142,7 +142,7 @@ def test_no_line_is_wider_than_the_terminal(rows, width, cuts):
 
 @given(st.text(max_size=80), st.integers(2, 40))
 def test_wrapping_drops_only_white_space(text, width):
-    shown = visible(text)
+    shown = escape_invisible(text)
     pieces = wrap_text(shown, width)
 
     assert all(wcswidth(piece) <= width for piece in pieces)
@@ -151,10 +151,10 @@ def test_wrapping_drops_only_white_space(text, width):
 
 @given(st.text(max_size=80), st.integers(2, 40))
 def test_truncated_text_fits_and_has_an_ellipsis(text, width):
-    shown = truncate_middle(visible(text), width)
+    shown = truncate_middle(escape_invisible(text), width)
 
     assert wcswidth(shown) <= width
-    assert shown == visible(text) or "…" in shown
+    assert shown == escape_invisible(text) or "…" in shown
 
 
 @pytest.mark.parametrize("width", [20, 50])

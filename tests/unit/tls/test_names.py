@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from gorilla.domain.limits import IDENTITY_CHARS_MAX
-from gorilla.service.access.authentication import PREFIX
+from gorilla.service.access.authentication import _CERTIFICATE_NAME_PREFIX
 from gorilla.tls.authority import create_signing_request
 from gorilla.tls.names import NAME_CHARS_MAX, parse_client_certificate
 
@@ -53,7 +53,7 @@ def test_certificate_names_that_are_invalid_in_an_identity_are_omitted():
 
     assert parse_client_certificate(certificate("boss\x1fanna", long)).names == ()
     assert parse_client_certificate(certificate(None)).names == ()
-    assert len(PREFIX) + NAME_CHARS_MAX <= IDENTITY_CHARS_MAX
+    assert len(_CERTIFICATE_NAME_PREFIX) + NAME_CHARS_MAX <= IDENTITY_CHARS_MAX
 
 
 def test_certificate_with_an_unsupported_name_type_keeps_its_common_name():

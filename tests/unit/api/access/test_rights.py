@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from gorilla.api.declaration import PUBLIC, Scope
+from gorilla.api.declaration import PUBLIC_PERMISSION, Scope
 from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
@@ -47,7 +47,7 @@ async def status(api, who, route, lock="a%2Fx"):
 async def test_without_a_token_only_public_routes_are_served():
     async with guarded_api() as api:
         for route in api.api.api.router.routes:
-            is_open = route.permission == PUBLIC
+            is_open = route.permission == PUBLIC_PERMISSION
             assert is_open != route.template.startswith("/api/")
             api.api.api._access._slowdown._failed.clear()
             for who in (None, "gorilla_unknown", "not a token"):
