@@ -427,9 +427,6 @@ def test_a_wrong_command_line_ends_with_exit_code_2_and_the_usage(capsys, argume
             ["run", "-h"],
             {"version", "run", "ports", "settings", "examples", "arguments", "rule_warnings"},
         ),
-            ["run", "-h"],
-            {"version", "run", "ports", "settings", "examples", "arguments", "rule_warnings"},
-        ),
     ],
 )
 def test_only_the_module_of_the_invoked_command_is_imported(arguments, loaded):
