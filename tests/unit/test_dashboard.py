@@ -20,7 +20,7 @@ def test_the_script_never_turns_text_into_html():
         assert dangerous not in script
 
 
-def test_every_address_is_relative_so_that_the_page_works_below_a_path():
+def test_every_url_is_relative_so_that_the_dashboard_works_under_a_path_prefix():
     html, script = dashboard_page().html.decode(), _inline("script")
     assert set(re.findall(r"""["'`](api/v1/[a-z]+)""", script)) >= {
         "api/v1/access",

@@ -86,7 +86,7 @@ def test_log_line_does_not_repeat_a_raft_term_that_its_message_contains():
 
 
 @pytest.mark.parametrize("style", ["text", "json"])
-def test_a_line_has_the_term_and_the_request_that_causes_it(style):
+def test_a_log_line_has_the_raft_term_and_the_id_of_the_current_request(style):
     out = io.StringIO()
     node = set_up_logging("info", style, "n1", out)
 
@@ -106,7 +106,7 @@ def test_a_line_has_the_term_and_the_request_that_causes_it(style):
         assert "requestId" not in json.loads(second)
 
 
-def test_switching_the_level_toggles_debug_logging():
+def test_toggling_debug_logging_twice_restores_the_configured_level():
     out = io.StringIO()
     node = set_up_logging("error", "text", "n1", out)
 

@@ -60,7 +60,7 @@ async def test_an_open_node_warns_at_its_start_if_other_machines_can_reach_it(
 
 @pytest.mark.parametrize(("table", "count"), [(version_1_table, 1), (lambda: None, 0)])
 @on_virtual_time
-async def test_an_enforcing_node_warns_once_if_the_cluster_version_has_no_tokens(
+async def test_a_node_enforcing_access_warns_once_if_the_cluster_version_lacks_token_support(
     table, count, caplog
 ):
     node = Node(table=table(), elected=False)

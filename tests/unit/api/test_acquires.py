@@ -25,7 +25,7 @@ class AcquireClient:
 
 
 @on_virtual_time
-async def test_a_cached_body_uses_the_lock_and_key_of_the_current_request():
+async def test_the_request_body_cache_does_not_reuse_the_lock_name_or_idempotency_key():
     asker = AcquireClient()
     first = await asker.post("a", key="k")
 
@@ -36,7 +36,7 @@ async def test_a_cached_body_uses_the_lock_and_key_of_the_current_request():
 
 
 @on_virtual_time
-async def test_a_cached_body_with_reuse_off_gets_a_new_instance_each_time():
+async def test_identical_acquires_with_reuse_off_exclude_each_other_despite_the_body_cache():
     asker, body = AcquireClient(), BODY | {"reuse": False}
 
     assert [(await asker.post(lock, body))["owner"] for lock in "abc"] == ["job"] * 3

@@ -99,7 +99,7 @@ def test_the_openapi_document_and_auditing_are_derived_from_the_route_declaratio
     assert {"401", "403", "413", "415"} <= set(shown["responses"])
 
 
-def test_a_call_without_a_declared_right_can_not_be_registered():
+def test_a_route_without_a_declared_permission_cannot_be_registered():
     with pytest.raises(TypeError, match="permission"):
         route("GET", "/x", "x")
     with pytest.raises(DeclarationError, match="must declare the right"):

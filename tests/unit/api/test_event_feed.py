@@ -94,7 +94,7 @@ class WatchedNode:
 
 
 @on_virtual_time
-async def test_events_of_many_entries_reach_a_reader_in_one_write():
+async def test_events_of_many_log_entries_are_sent_to_a_stream_in_one_write():
     watched = WatchedNode()
     stream = watched.watch()
     await asyncio.sleep(1)

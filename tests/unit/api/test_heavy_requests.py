@@ -65,7 +65,7 @@ async def test_heavy_request_that_cannot_start_in_time_is_refused_without_effect
 
 
 @on_virtual_time
-async def test_queued_heavy_request_may_outlast_the_deadline_at_the_cost_of_its_wait_time():
+async def test_a_queued_heavy_acquire_is_served_with_the_delay_deducted_from_its_wait_timeout():
     node = Node(bounds=ProposalLimits(resend_after_s=60, resend_after_s_max=60))
     node.consensus.fates.append(Fate.DROP)
 

@@ -29,7 +29,9 @@ async def test_the_overview_reports_abnormal_ends_only_since_the_restore():
 
 @pytest.mark.parametrize("level", [1, 4])
 @on_virtual_time
-async def test_status_explanation_refusal_and_findings_say_when_the_hold_off_ends(level):
+async def test_the_end_time_of_the_hold_off_appears_in_status_explanations_refusals_and_findings(
+    level,
+):
     node = restore(Node(table=raised(level)))
     ends_at = format_timestamp(node.clock.wall_ms() + 300_000)
     await asyncio.sleep(100)
@@ -130,7 +132,7 @@ async def test_a_restored_sessions_keepalive_is_refused_after_the_hold_off_is_en
 
 
 @on_virtual_time
-async def test_an_early_end_leaves_restored_leases_and_lock_delays_in_force():
+async def test_ending_the_hold_off_early_leaves_restored_leases_and_lock_delays_in_force():
     lost = Node()
     await request_json(lost, "PUT", "policies?prefix=slow", lockDelay=30)
     extended = await request_json(lost, "POST", "locks/extended", **ANNA)

@@ -96,7 +96,7 @@ async def test_daily_and_weekly_jobs_with_the_same_label_each_run_once():
 
 
 @on_virtual_time
-async def test_run_of_an_older_client_without_a_period_counts_for_the_shortest_period():
+async def test_a_run_reported_without_a_period_marks_only_the_shortest_matching_period_as_done():
     api, monday = JobApi(), {"onceFor": "2027-03-01"}
     await api.run("2027-03-01 02:00", "both", period=3_600, onceFor="2027-03-01T02:00Z")
     for lock in ("weekly", "both"):
@@ -240,7 +240,7 @@ async def test_a_hanging_run_is_flagged_as_an_overrun_and_the_next_run_as_missed
 
 
 @on_virtual_time
-async def test_rerunning_an_earlier_run_is_not_flagged_as_an_overrun_and_changes_no_setting():
+async def test_rerun_for_an_earlier_due_time_is_not_flagged_as_late_and_keeps_the_grace_period():
     api = JobApi()
     await api.run("2027-03-01 22:00", code=1, **NIGHTLY)
     await api.run("2027-03-02 22:00", grace=60, **NIGHTLY)
@@ -261,7 +261,7 @@ async def test_a_failed_catch_up_run_for_an_earlier_due_time_leaves_the_job_ok()
 
 
 @on_virtual_time
-async def test_a_job_is_still_monitored_after_all_its_labels_are_forgotten():
+async def test_a_job_is_still_reported_as_missed_after_its_run_records_are_deleted():
     api = JobApi()
     for day in (1, 2):
         await api.run(f"2027-03-0{day} 22:00", **NIGHTLY)

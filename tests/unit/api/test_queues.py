@@ -33,7 +33,7 @@ async def wait_inside_outer_hold(api: GuardedApi, who: str, outer: dict, lock: s
     return (await api.ask(who, "POST", path, json=body, headers={OUTER_HOLDS_HEADER: named})).json
 
 
-async def test_an_any_lock_waiter_gets_the_first_free_lock_and_no_failed_wait_is_recorded():
+async def test_a_wait_for_any_of_several_locks_gets_the_first_freed_and_records_no_failed_wait():
     node = Node()
     writer, history = build_history(node, MemoryHistory())
     async with guarded_api(node=node, history=history) as api:
@@ -57,7 +57,7 @@ async def test_an_any_lock_waiter_gets_the_first_free_lock_and_no_failed_wait_is
     assert waits["entries"] == []
 
 
-async def test_a_request_for_any_lock_needs_every_right_and_counts_as_one_lock():
+async def test_acquiring_any_of_several_locks_needs_rights_on_all_but_uses_quota_for_one():
     async with guarded_api(limits={"locks": 1}) as api:
         await api.allow("ci", grant(Right.LOCK, prefixes=("gpu",)))
         asked = [
@@ -106,7 +106,7 @@ async def test_only_the_callers_own_holds_count_as_outer_holds(second, code):
     )
 
 
-async def test_an_explanation_hides_invisible_locks_reached_through_outer_holds():
+async def test_an_explanation_omits_a_forbidden_lock_that_the_holder_awaits_in_a_nested_acquire():
     async with guarded_api() as api:
         await api.allow("a", grant(Right.LOCK, prefixes=("a",)))
         outer = (await api.acquire("root", "a", "job")).json

@@ -21,7 +21,7 @@ async def test_a_forced_release_ends_every_hold():
 
 
 @on_virtual_time
-async def test_holders_are_asked_to_release():
+async def test_a_release_request_is_recorded_on_the_holder_with_its_requester_and_reason():
     node = Node()
     free = await ask(node, "POST", "locks/db/request-release", owner="bob")
     await acquired(node, "ann")
@@ -39,7 +39,7 @@ async def test_holders_are_asked_to_release():
 
 
 @on_virtual_time
-async def test_a_replayed_refusal_has_the_replayed_header():
+async def test_a_refusal_replayed_for_an_idempotency_key_has_the_idempotency_replayed_header():
     node = Node()
 
     first, again = [await ask(node, "DELETE", "locks/db/secret", key="k") for _ in range(2)]

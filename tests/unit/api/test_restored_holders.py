@@ -42,7 +42,9 @@ async def test_a_repeated_acquire_neither_returns_nor_extends_a_restored_lease(
 
 @pytest.mark.parametrize("level", [1, 2, 3])
 @on_virtual_time
-async def test_a_holder_keeps_its_lock_by_its_token_and_can_reuse_it_after_the_hold_off(level):
+async def test_a_restored_holder_can_extend_during_the_hold_off_but_reacquire_only_afterwards(
+    level,
+):
     lost = Node(table=raised(level))
     held = await request_json(lost, "POST", "locks/x", **ANNA)
     node = restore(lost, outage_s=90)
@@ -115,7 +117,7 @@ async def test_without_a_hold_off_a_restored_session_cannot_be_extended_and_expi
 @pytest.mark.parametrize("restores", [1, 2])
 @pytest.mark.parametrize(("outage_s", "expected"), [(50, 200), (101, 404)])
 @on_virtual_time
-async def test_holds_that_may_have_expired_in_the_lost_cluster_are_not_confirmed(
+async def test_a_restored_lease_that_may_have_expired_cannot_be_verified_or_extended(
     outage_s, expected, restores
 ):
     lost = Node()

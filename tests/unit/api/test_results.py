@@ -78,7 +78,7 @@ async def test_the_next_holder_gets_the_checkpoint_and_an_expired_holder_cannot_
 
 
 @on_virtual_time
-async def test_groups_and_sharers_get_the_checkpoint_but_only_an_exclusive_holder_saves():
+async def test_all_holders_receive_the_checkpoint_but_only_an_exclusive_holder_can_save_one():
     api = Api()
     await api.save(await api.acquire(), 1, release=True)
 
@@ -177,7 +177,7 @@ async def test_checkpoints_are_listed_by_prefix_in_pages_and_names_are_compared_
     assert (await api.ask("GET", "checkpoints/be%CC%81"))["resource"] == "bé"
 
 
-async def test_checkpoints_need_the_look_right_to_read_lock_to_save_and_break_to_delete():
+async def test_reading_saving_and_deleting_a_checkpoint_each_require_their_own_right():
     async with guarded_api(limits={"checkpoints": 1}) as api:
         await api.allow("worker", grant(Right.LOCK, prefixes=("a",)))
         await api.allow("reader", grant(Right.LOOK, prefixes=("a",)))
@@ -254,7 +254,7 @@ async def test_success_reported_in_a_release_body_marks_the_label_as_done(body):
 
 @pytest.mark.parametrize("body", [{"exit_code": -9}, {"outcome": "done", "exit_code": 0}])
 @on_virtual_time
-async def test_a_body_with_an_unreadable_outcome_releases_the_lock_without_a_success(body):
+async def test_a_release_with_an_unparsable_outcome_frees_the_lock_but_records_no_success(body):
     api = Api()
     token = (await api.acquire(onceFor="monday"))["token"]
 
@@ -345,7 +345,7 @@ async def test_labelled_acquires_with_the_same_owner_do_not_share_a_hold_by_defa
 
 
 @on_virtual_time
-async def test_at_cluster_version_3_a_group_records_and_checks_its_label_at_all_of_its_locks():
+async def test_at_cluster_version_3_a_group_records_and_checks_its_run_label_on_every_lock():
     api = Api(raised(3))
 
     async def group(*locks: str) -> Any:

@@ -66,7 +66,7 @@ async def test_the_response_says_whether_the_owner_already_had_the_hold(kind):
 @KINDS
 @pytest.mark.parametrize(("first", "second"), [(False, False), (True, False), (False, True)])
 @on_virtual_time
-async def test_a_hold_is_reused_only_if_both_requests_allow_reuse_but_a_retry_succeeds(
+async def test_reacquiring_a_held_lock_needs_reuse_on_both_requests_or_the_same_idempotency_key(
     kind, first, second
 ):
     api = Api()
@@ -171,7 +171,7 @@ async def test_a_policy_that_disables_reuse_overrides_the_request(kind):
     assert ["repeated" in await api.acquire("locks/dd") for _ in "12"] == [False, True]
 
 
-def test_the_lock_table_enforces_a_no_reuse_policy_for_a_lagging_node():
+def test_the_lock_table_itself_refuses_a_repeated_acquire_when_a_policy_disables_reuse():
     table = raised()
     Caller(table).ask(1, SetPolicyV3(PolicyV3("db", reuse=False)))
     caller = Caller(build_restored_table(reloaded(table), fencing_floor=0, hold_ms=0))

@@ -145,7 +145,7 @@ def test_the_document_includes_the_constraints_between_acquire_fields(asked: Sch
     assert jsonschema_rs.is_valid(schema, asked) == is_good
 
 
-def test_every_example_in_the_document_matches_its_schema():
+def test_every_example_in_the_openapi_document_matches_its_schema():
     whole = document()
     parts, count = {"components": whole["components"]}, 0
     validator_for = functools.cache(lambda ref: jsonschema_rs.validator_for(parts | {"$ref": ref}))

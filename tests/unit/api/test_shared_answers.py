@@ -24,7 +24,7 @@ class CountingResponder:
 
 
 @on_virtual_time
-async def test_requests_during_the_cooldown_share_one_computed_response():
+async def test_requests_arriving_just_after_a_computation_share_the_next_computed_response():
     shared, maker = SharedResponses(), CountingResponder()
     loop = asyncio.get_running_loop()
 
@@ -38,7 +38,7 @@ async def test_requests_during_the_cooldown_share_one_computed_response():
 
 
 @on_virtual_time
-async def test_a_response_is_computed_at_once_for_another_key_or_after_the_cooldown():
+async def test_a_response_is_computed_immediately_for_a_new_cache_key_or_after_an_idle_period():
     shared, maker = SharedResponses(), CountingResponder()
     loop = asyncio.get_running_loop()
 

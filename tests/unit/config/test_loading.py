@@ -170,7 +170,7 @@ def test_a_variable_that_resembles_a_setting_is_rejected_with_a_suggestion(tmp_p
     ]
 
 
-def test_an_address_suggestion_uses_the_member_named_in_the_variable(tmp_path):
+def test_the_correction_suggested_for_a_member_port_variable_names_that_member(tmp_path):
     members = "n1=a:1/a:2,n2=b:1/b:2,n3=c:1/c:2"
 
     assert problems(tmp_path, "", GORILLA_MEMBERS=members, GORILLA_N2_PORT="8080") == [

@@ -62,7 +62,7 @@ def test_inconsistent_settings_are_rejected(variable, value, expected):
         ("DATABASE_URL", "postgresql+psycopg:///d?host=/run/x"),
     ],
 )
-def test_settings_at_the_boundary_of_each_relation_are_accepted(variable, value):
+def test_interdependent_settings_are_accepted_at_their_boundary_values(variable, value):
     config = load_config(None, {"GORILLA_MEMBERS": LOCAL, f"GORILLA_{variable}": value})
 
     assert config.members
@@ -205,7 +205,7 @@ def test_invalid_access_and_tls_settings_are_reported_by_key(tmp_path, text, exp
         ("[fe80::1%a]:1", "[fe80::1%b]:1", False),
     ],
 )
-def test_equivalent_duplicate_address_is_noted_and_refused_only_in_a_new_cluster(
+def test_two_spellings_of_one_address_are_an_error_in_a_new_cluster_and_otherwise_a_note(
     first, second, is_same
 ):
     members = f"n1={first}/x:8,n2=y:9/{second}"

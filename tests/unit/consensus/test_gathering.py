@@ -19,7 +19,7 @@ def test_batching_never_delays_a_single_caller() -> None:
         gathering.record_proposed(now)
 
 
-def test_batching_waits_briefly_for_as_many_commands_as_the_last_entry_had() -> None:
+def test_batching_waits_briefly_until_the_batch_is_as_large_as_the_previous_one() -> None:
     gathering = BatchingTimer()
     entry(gathering, 8, 1.0)
 
@@ -35,7 +35,7 @@ def test_batching_waits_briefly_for_as_many_commands_as_the_last_entry_had() -> 
     assert gathering.due_s(is_in_flight=False) <= 4.0
 
 
-def test_batching_waits_briefly_for_the_in_flight_entry() -> None:
+def test_batching_waits_briefly_while_the_previous_entry_is_in_flight() -> None:
     gathering = BatchingTimer()
     entry(gathering, 1, 1.0)
 
@@ -51,7 +51,7 @@ def test_commands_that_did_not_fit_go_into_the_next_entry_without_delay() -> Non
     assert gathering.due_s(is_in_flight=False) <= 1.0
 
 
-def test_leader_delays_an_entry_until_it_has_as_many_commands_as_the_last() -> None:
+def test_leader_briefly_delays_an_entry_that_has_fewer_commands_than_the_previous_entry() -> None:
     cluster = Cluster()
     leader = cluster.elect()
     for number in range(1, 4):

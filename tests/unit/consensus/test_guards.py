@@ -83,7 +83,7 @@ def test_a_conflicting_suffix_is_replaced():
 
 
 @pytest.mark.parametrize("message", [append(1, 0, [3]), append(2, 3, [])])
-def test_a_leader_that_contradicts_a_committed_entry_is_a_conflict(message):
+def test_an_append_that_contradicts_a_committed_entry_is_reported_as_a_conflict(message):
     assert rewrite_append(message, ListLog([0, 1, 1]), committed=2) == Conflict(2)
 
 
@@ -219,7 +219,7 @@ def test_two_majorities_always_share_a_member(count, members):
     assert not (is_majority(count, members) and is_majority(other, members))
 
 
-def test_term_update_message_can_never_win_a_vote():  # H33
+def test_the_vote_request_used_to_update_a_term_never_passes_the_up_to_date_check():  # H33
     message = build_term_update(8)
     assert message["term"] == 8
     assert not is_up_to_date(ListLog([0]), message["last_log_term"], message["last_log_index"])

@@ -20,7 +20,7 @@ def append(commit, *entries):
     return {"type": "append_entries", "commit_index": commit, "entries": list(entries)}
 
 
-def test_follower_with_waiting_callers_is_notified_immediately_without_an_ack(notes):
+def test_follower_with_waiting_callers_is_told_of_a_commit_at_once_and_need_not_acknowledge(notes):
     notes.record_waiters("a", 11)
     told = append(11)
     assert notes.should_send("a", told, 0.001)
@@ -43,7 +43,7 @@ def test_append_with_entries_also_serves_as_the_commit_notification(notes):
     assert not notes.should_send("a", append(11), 0.002)
 
 
-def test_each_awaited_entry_is_notified_when_it_commits(notes):
+def test_a_follower_is_notified_immediately_only_of_the_commits_that_its_callers_await(notes):
     notes.record_waiters("a", 11)
     notes.record_waiters("a", 13)
     assert notes.should_send("a", append(11), 0.001)
@@ -71,7 +71,7 @@ def test_commit_index_is_resent_after_a_reconnection(notes):
     assert "quiet" not in told
 
 
-def test_read_round_carries_the_deferred_notification_and_requests_an_ack(notes):
+def test_a_heartbeat_that_confirms_a_read_also_delivers_the_deferred_commit_notification(notes):
     assert not notes.should_send("b", append(11), 0.001)
     told = append(11)
     assert notes.should_send("b", told, 0.002, needs_ack=True)

@@ -149,7 +149,7 @@ def test_an_unanswered_read_is_resent_and_fails_at_its_deadline():
     assert not reads.has_pending
 
 
-def test_pending_reads_are_bounded_across_sent_and_unsent_requests():
+def test_the_total_of_sent_and_unsent_pending_reads_is_bounded():
     points, reads = [], PendingReads(5)
     for _ in range(PENDING_READS_MAX // 2):
         reads.add(points.append, deadline=9.0)

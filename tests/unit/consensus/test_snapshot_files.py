@@ -152,7 +152,7 @@ def test_an_older_snapshot_is_not_published_over_a_newer_one():
     assert name_of(9) in disk.names()
 
 
-def test_a_snapshot_never_exceeds_the_limit():
+def test_writing_or_receiving_a_snapshot_above_the_size_limit_is_refused():
     disk = SimDisk()
     store = SnapshotStore(disk, bytes_max=1000)
     writer = store.begin(meta_of(2))

@@ -35,7 +35,7 @@ def test_services_disruption_budget_and_network_policy_select_only_the_node_pods
     assert not any(selects(selector, other) for selector in selectors)
 
 
-def test_kubernetes_does_not_replace_pods_by_itself():
+def test_the_stateful_set_uses_the_on_delete_update_strategy():
     """``tests/integration/deploy/test_kubernetes_update.py`` shows why, in ``make ci-long``."""
     [nodes] = manifests("StatefulSet")
 

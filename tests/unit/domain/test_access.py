@@ -149,7 +149,7 @@ def test_at_the_token_limit_the_token_that_expired_first_is_evicted():
     assert [token.name for token in tokens.table.access] == ["a", "c"]
 
 
-def test_recording_a_token_use_does_not_count_as_a_change():
+def test_recording_a_token_use_updates_its_last_use_time_but_not_the_change_counter():
     tokens = Tokens()
     tokens.do(create())
     changes = tokens.table.access.changes

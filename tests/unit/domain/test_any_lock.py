@@ -136,7 +136,7 @@ def test_any_lock_request_skips_locks_that_would_be_refused_individually():
     assert isinstance(line.ask(wants_any("cay", "ab")), PolicyRefused)
 
 
-def test_a_policy_that_refuses_the_reserved_lock_does_not_refuse_the_others():
+def test_an_any_lock_request_can_queue_again_after_a_policy_forbids_its_reserved_lock():
     line = all_held("ab")
     line.ask(wants_any("ann", "ab"))
     line.ask(SetPolicy(Policy("a", owners=("bob",))))
@@ -168,7 +168,7 @@ def test_any_lock_wait_leaves_all_queues_when_its_session_ends():
     assert not line.table.waiters.queues
 
 
-def test_a_cycle_is_a_deadlock_only_if_no_other_lock_can_become_free():
+def test_a_cycle_through_an_any_lock_wait_is_a_deadlock_only_if_all_alternatives_are_blocked():
     line = all_held("abc")
     line.ask(wants("has-b", "a"))
 
@@ -201,7 +201,7 @@ def test_nested_holds_in_opposite_orders_are_a_deadlock_of_their_holders():
     assert isinstance(line.ask(inside(line.table.lease("b"), "in-b", "a")), Queued)
 
 
-def test_an_inner_wait_blocks_only_the_outer_holds_that_it_declares():
+def test_deadlock_detection_links_a_nested_wait_only_to_the_enclosing_holds_that_it_declares():
     line = all_held("ab")
     line.ask(wants("has-a", "other"))
     line.ask(inside(line.table.lease("a"), "in-a", "b"))

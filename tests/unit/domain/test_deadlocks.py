@@ -247,7 +247,7 @@ def test_deadlock_search_examines_an_owner_with_many_waits_once(monkeypatch: pyt
 
 
 @pytest.mark.parametrize("queued", [100, 1_000])
-def test_deadlock_search_scans_a_long_queue_about_twice(queued: int):
+def test_deadlock_search_takes_about_two_steps_per_queued_waiter(queued: int):
     asking = RequestDriver(Bounds(deadlock_steps=2 * queued + 20))
     asking.all(wants("ann", "a"), wants("eve", "b"), wants("cay", "b"))
     asking.all(*(wants(f"w{n}", "a") for n in range(queued)))
@@ -289,7 +289,7 @@ def test_an_owner_deadlocked_by_a_policy_may_wait_for_an_unrelated_lock():
     assert isinstance(asking.all(wants("bob", "y")), Queued)
 
 
-def test_an_owner_deadlocked_by_a_policy_may_not_wait_for_its_blocker_again():
+def test_an_owner_already_deadlocked_by_a_policy_is_refused_another_wait_for_the_same_holder():
     asking = Caller(raised())
     asking.at(1, *(wants(who, "s", 2) for who in ("ann", "cay")), wants("bob", "x"))
     asking.at(1, wants("bob", "y"), wants("bob", "s", 2), wants("ann", "x"))
@@ -299,7 +299,7 @@ def test_an_owner_deadlocked_by_a_policy_may_not_wait_for_its_blocker_again():
     assert isinstance(asking.ask(1, wants("ann", "y")), Deadlock)
 
 
-def test_reported_cycle_omits_a_lock_that_one_of_its_holders_will_release():
+def test_a_reported_deadlock_cycle_omits_a_counted_lock_that_has_an_unblocked_holder():
     asking = RequestDriver()
     asking.all(wants("ann", "x"), wants("bob", "p", 2), wants("cay", "p", 2))
     asking.all(wants("bob", "q", 2), wants("eve", "q", 2), wants("bob", "x"), wants("eve", "x"))

@@ -67,7 +67,7 @@ def test_command_numbers_may_arrive_in_any_order():
     assert table.held == 1
 
 
-def test_a_confirmed_command_is_not_applied_again_and_has_no_outcome():
+def test_a_command_whose_outcome_was_acknowledged_is_ignored_when_it_is_proposed_again():
     table = LockTable()
     table.apply(entry(0, batch((1, acquire()), (2, release()), (3, acquire("x")))))
     table.apply(entry(1, batch(confirmed=2)))
@@ -79,7 +79,7 @@ def test_a_confirmed_command_is_not_applied_again_and_has_no_outcome():
     assert table.unconfirmed_count("n1") == 1
 
 
-def test_a_confirmation_far_beyond_the_stored_outcomes_is_accepted():
+def test_acknowledging_a_very_large_command_number_discards_only_the_outcomes_up_to_it():
     table = LockTable()
     table.apply(entry(0, batch((1, acquire("a")), (1 << 62, acquire("b")))))
 
@@ -92,7 +92,7 @@ def test_a_confirmation_far_beyond_the_stored_outcomes_is_accepted():
     assert table.unconfirmed_count("n1") == 0
 
 
-def test_a_stale_confirmation_does_not_revive_confirmed_commands():
+def test_an_outdated_acknowledgement_does_not_let_an_acknowledged_command_apply_again():
     table = LockTable()
     table.apply(entry(0, batch((1, acquire()))))
     table.apply(entry(1, batch(confirmed=1)))

@@ -70,7 +70,9 @@ def test_dropping_a_policy_applies_the_minimum_gap_of_the_shorter_prefix_instead
     assert caller.table.cooling_until_ms("other") == 60_000
 
 
-def test_a_policy_change_that_keeps_the_gap_length_scans_no_gaps(caller: Caller):
+def test_a_policy_change_that_keeps_the_gap_length_does_not_iterate_over_active_gaps(
+    caller: Caller,
+):
     class Unseen(dict[str, int]):
         items = None  # type: ignore[assignment]
 
@@ -131,7 +133,7 @@ def test_a_policy_change_takes_effect_at_once_although_gaps_are_adjusted_increme
     assert adjusted == [3, 6, 9, 10]
 
 
-def test_a_restore_keeps_gaps_with_pending_policy_changes():
+def test_a_restore_applies_a_pending_policy_change_to_all_active_minimum_gaps():
     caller = with_gaps(10, entry_ends=3)
     caller.ask(1, SetPolicy(Policy("mail/", gap_ms=90_000)))
 
@@ -179,7 +181,7 @@ def test_incrementally_adjusted_gaps_end_at_the_same_time_as_immediately_adjuste
 
 
 @pytest.mark.parametrize("queues_first", [True, False])
-def test_a_waiter_gets_its_turn_at_the_end_of_a_shortened_gap_while_others_are_pending(
+def test_a_waiter_is_woken_when_its_shortened_gap_ends_before_other_gaps_are_adjusted(
     queues_first: bool,
 ):
     caller = with_gaps(10, entry_ends=1)
@@ -226,7 +228,7 @@ def test_a_policy_change_is_refused_while_too_many_earlier_changes_are_pending()
     assert caller.table.policies == [Policy("mail/", gap_ms=90_000)]
 
 
-def test_lifting_a_gap_records_an_event_and_the_next_grant_begins_a_new_gap(caller: Caller):
+def test_lifting_a_minimum_gap_records_an_event_and_the_next_grant_starts_a_new_gap(caller: Caller):
     assert caller.ask(0, LiftGap("db", "eve", "none is there")) == NotFound()
     complete_run(caller)
 

@@ -57,7 +57,7 @@ def test_the_expiry_index_behaves_like_a_sorted_list(steps: list[tuple[str, int]
         assert index.next_ms() == min((x.expires_at_ms for x in live.values()), default=None)
 
 
-def test_a_very_large_bucket_is_sorted_before_the_first_query():
+def test_a_very_large_expiry_bucket_builds_its_heap_before_the_first_query():
     index = ExpiryIndex()
     for token in range(20_000, 0, -1):
         index.add(lease(token, 5_000))
@@ -89,7 +89,7 @@ def test_a_lease_that_expires_on_a_bucket_boundary_is_due_at_that_millisecond():
     assert drained(index, 2_048) == [lease(1, 2_048)]
 
 
-def test_a_lease_whose_deadline_moved_within_a_bucket_takes_its_new_place():
+def test_changing_a_deadline_within_one_expiry_bucket_reorders_the_leases():
     index = ExpiryIndex()
     index.add(lease(1, 100))
     index.add(lease(2, 200))
@@ -114,7 +114,7 @@ def test_stale_heap_entries_in_a_bucket_are_bounded():
     assert bucket.heap is None or len(bucket.heap) < 200
 
 
-def test_stale_bucket_numbers_are_bounded():
+def test_the_expiry_index_keeps_a_bounded_number_of_references_to_emptied_buckets():
     index = ExpiryIndex()
     for token in range(1_000):
         index.add(lease(token, token * 2_000))

@@ -58,7 +58,7 @@ class RequestDriver:
         return outcome
 
 
-def test_a_key_is_executed_once_and_conflicts_with_a_different_request():
+def test_an_idempotency_key_replays_the_same_request_and_refuses_a_different_one():
     asking = RequestDriver()
     first = asking.ask(wants("ann"), "k")
     asking.ask(Release("db", first.lease.secret))
@@ -98,7 +98,7 @@ def test_a_request_beyond_the_key_limits_is_refused_without_effect(bounds, told)
     assert isinstance(asking.ask(wants("ann", "c"), "c", at_ms=KEPT_MS + 10), Granted)
 
 
-def test_a_queued_request_reserves_key_memory_for_its_largest_grant():
+def test_a_queued_request_reserves_idempotency_storage_for_its_largest_possible_outcome():
     asking = RequestDriver(keys_bytes=2_000)
     asking.ask(wants("ann"))
     metadata = b'["' + b"x" * 1_500 + b'"]'

@@ -121,7 +121,7 @@ def test_a_renewal_invalidates_the_previous_secret(caller: Caller):
     assert caller.ask(4, release(secret="s2")) == Released(1)
 
 
-def test_a_renewal_that_names_another_holder_is_refused(caller: Caller):
+def test_a_renewal_with_an_owner_name_other_than_the_holders_is_refused(caller: Caller):
     lease = caller.granted(0, acquire(holder="ann"))
 
     assert caller.ask(1, renew(holder="bob")) == NotHolder("ann")

@@ -71,7 +71,7 @@ def test_no_delay_follows_a_release(command):
     assert isinstance(line.ask(wants("bob", wait_ms=0)), Granted)
 
 
-def test_the_lock_delay_is_explained_to_the_first_waiter_who_is_woken_when_it_ends():
+def test_a_waiter_blocked_by_a_lock_delay_gets_an_explanation_and_is_woken_when_it_ends():
     line = delaying()
     line.ask(wants("ann"))
     line.ask(wants("bob"))
@@ -95,7 +95,7 @@ def test_a_lock_delay_does_not_affect_the_other_holders_of_a_counted_lock():
     assert isinstance(line.ask(renew("db", "s-bob-db")), Renewed)
 
 
-def test_a_delay_outlasts_its_policy_and_a_snapshot_until_it_is_lifted():
+def test_a_lock_delay_survives_dropping_its_policy_and_a_snapshot_but_can_be_lifted():
     line = delaying()
     line.ask(wants("ann"))
     line.do(Force("db", "why"))
@@ -109,7 +109,7 @@ def test_a_delay_outlasts_its_policy_and_a_snapshot_until_it_is_lifted():
     assert isinstance(lifted.events[0], GapLifted)
 
 
-def test_a_lock_with_a_gap_and_a_delay_is_blocked_until_the_later_ends():
+def test_a_lock_with_a_minimum_gap_and_a_lock_delay_is_blocked_until_both_have_ended():
     line = delaying(gap_ms=60_000)
     line.ask(wants("ann"))
     line.do(Force("db", "why"))
@@ -131,7 +131,7 @@ def test_at_the_delay_limit_existing_delays_stay_and_new_grants_are_refused():
     assert not line.table.freeze().delays
 
 
-def test_an_overdue_lease_that_expires_on_demand_also_begins_a_delay():
+def test_an_overdue_lease_expired_by_another_owners_acquire_also_starts_a_lock_delay():
     line = delaying(entry_ends=1)
     for lock in ("db1", "db2", "db3"):
         line.ask(wants("ann", lock))

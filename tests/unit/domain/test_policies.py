@@ -232,7 +232,7 @@ def test_waiters_blocked_only_by_holders_max_get_their_turn_when_it_is_raised(li
     assert ready(line.do(how)) == ["s-bob-s", "s-cay-s"]
 
 
-def test_a_claim_is_refused_if_a_new_policy_forbids_the_owner(line: Line):
+def test_a_woken_waiter_is_refused_the_lock_if_a_new_policy_forbids_its_owner(line: Line):
     line.ask(wants("ann"))
     line.ask(wants("bob"))
     line.ask(wants("cay"))
@@ -248,7 +248,7 @@ def test_a_claim_is_refused_if_a_new_policy_forbids_the_owner(line: Line):
     ]
 
 
-def test_a_waiter_keeps_its_place_if_a_lower_holders_max_cancels_its_turn(line: Line):
+def test_a_woken_waiter_keeps_its_queue_position_if_a_lowered_holder_limit_blocks_it(line: Line):
     for holder in ("ann", "bob", "cay"):
         line.ask(wants(holder, "s", 2))
     line.do(let_go("ann", "s"))
@@ -318,7 +318,7 @@ def test_a_minimum_gap_admits_shared_holders_one_at_a_time(line: Line):
 
 
 @pytest.mark.parametrize("rule", ["gap", "holders"])
-def test_a_non_waiting_retry_blocked_by_a_policy_is_refused_and_keeps_its_place(
+def test_a_retry_without_a_wait_that_a_policy_blocks_is_refused_but_stays_in_the_queue(
     line: Line, rule: str
 ):
     line.ask(wants("ann", "s"))

@@ -64,7 +64,7 @@ def test_a_wait_for_a_pool_examines_the_queue_once_and_not_for_each_lock(is_grou
     assert many - few < 10 * (50 - 10)
 
 
-def test_each_lock_of_a_pool_names_its_own_blockers():
+def test_a_wait_for_any_of_several_locks_reports_the_blockers_of_each_lock_separately():
     caller = Caller(raised())
     caller.at(0, *(Acquire(lock, f"on-{lock}", LONG_MS, lock) for lock in "abc"))
     caller.at(0, AcquireV3(("a", "b", "c"), "ann", LONG_MS, "ann", wait_ms=WAIT_MS))

@@ -89,7 +89,7 @@ def test_the_next_fencing_token_exceeds_any_that_the_lost_cluster_issued(
     assert after.largest_fencing_token("free") == 2
 
 
-def test_a_second_restore_skips_another_epoch(table: LockTable):
+def test_each_restore_advances_the_fencing_and_event_counters_by_one_epoch(table: LockTable):
     twice = build_restored_table(build_restored_table(table, 0, 0), 0, 0)
 
     assert twice.fencing_counter == 2 * FENCING_EPOCH

@@ -81,7 +81,7 @@ def test_only_a_successful_run_marks_its_label_as_done(ending: Command | None, e
     assert isinstance(caller.ask(2_000, once("monday", holder="bob")), Granted)
 
 
-def test_an_unlabelled_success_leaves_a_failed_label_failed():
+def test_a_successful_run_without_a_label_does_not_clear_the_failure_of_a_labelled_run():
     caller = caller_with()
     caller.granted(0, once("monday"))
     caller.granted(2_000, acquire())
@@ -93,7 +93,7 @@ def test_an_unlabelled_success_leaves_a_failed_label_failed():
     assert caller.table.results.failed_run("db").end is RunEnd.LOST
 
 
-def test_a_lock_remembers_its_latest_labels():
+def test_a_lock_remembers_only_its_most_recent_run_labels():
     caller = caller_with(labels_per_lock=2)
     for label in "abc":
         do(caller, 0, label)
@@ -119,7 +119,7 @@ def test_unused_labels_are_forgotten_with_an_event_and_make_room():
     caller.granted(198, once("a", "new"))
 
 
-def test_the_current_hold_keeps_its_label_when_earlier_runs_are_forgotten():
+def test_forgetting_earlier_runs_does_not_forget_the_label_of_the_run_in_progress():
     caller = caller_with()
     do(caller, 0, "a")
     caller.granted(0, once("b"))
@@ -160,7 +160,7 @@ def test_checkpoints_and_runs_survive_a_snapshot_and_a_restore(again):
     assert all(isinstance(caller.ask(1, once(x)), AlreadyDone) for x in ("sunday", "monday"))
 
 
-def test_a_frozen_table_keeps_its_results_and_comparison_detects_later_changes():
+def test_a_frozen_table_is_unaffected_by_later_label_and_checkpoint_changes_which_are_detected():
     caller = busy()
     frozen, digest = caller.table.freeze(), caller.table.digest()
 
@@ -186,6 +186,6 @@ def test_a_frozen_table_keeps_its_results_and_comparison_detects_later_changes()
         (ForgetRuns("db", ""), {"label": "x" * 256}),
     ],
 )
-def test_result_commands_are_validated_and_require_their_feature_level(good, fault):
+def test_checkpoint_and_run_commands_are_validated_and_require_their_cluster_version(good, fault):
     assert (find_validation_error(good), command_level(good)) == (None, RESULTS_LEVEL)
     assert find_validation_error(replace(good, **fault)) is not None

@@ -159,7 +159,9 @@ def test_idempotency_keys_survive_a_snapshot(asking: RequestDriver):
     assert asking.wait("w") == Queued(ticket, 1)
 
 
-def test_a_retried_wait_keeps_its_place_and_the_earlier_call_is_notified(asking: RequestDriver):
+def test_a_retried_wait_keeps_its_queue_position_and_ends_the_earlier_call_as_replaced(
+    asking: RequestDriver,
+):
     asking.ask(wants("ann"))
     queued = asking.wait("k")
     asking.ask(wants("cay", wait_ms=9_000))
@@ -208,7 +210,9 @@ def test_a_wait_replaced_by_a_request_with_another_key_replays_as_timed_out(aski
 
 
 @pytest.mark.parametrize("key", ["m", ""])
-def test_a_late_copy_of_a_replaced_request_is_granted_nothing(asking: RequestDriver, key: str):
+def test_a_delayed_duplicate_of_a_superseded_wait_does_not_acquire_the_lock(
+    asking: RequestDriver, key: str
+):
     asking.ask(wants("ann"))
     asking.wait("k")
     again = wants("bob", wait_ms=3_600_000)
@@ -248,7 +252,7 @@ def test_expired_keys_make_room_for_the_outcome_of_a_wait(asking: RequestDriver)
     assert asking.keys == ["k"]
 
 
-def test_the_last_key_slot_goes_to_the_outcome_of_a_wait_rather_than_its_claim(
+def test_a_nearly_full_key_store_keeps_the_key_of_the_wait_rather_than_of_the_claim_command(
     asking: RequestDriver,
 ):
     asking.ask(wants("ann"))

@@ -123,7 +123,7 @@ def test_a_loaded_table_behaves_exactly_like_the_original():
     assert other.chain == table.chain
 
 
-def test_the_digest_is_the_hash_of_the_chunks():
+def test_the_table_digest_is_the_sha256_of_its_snapshot_bytes():
     table = small_table()
 
     assert table.digest() == sha256(snapshot_bytes(table)).hexdigest()

@@ -245,7 +245,7 @@ async def test_a_follower_does_not_raise_the_version():
 
 
 @on_virtual_time
-async def test_an_allowed_level_is_capped_at_the_supported_level():
+async def test_the_cluster_version_is_never_raised_above_the_highest_supported_version():
     node, ours = upgrading(allowed=9)
 
     ours.step()

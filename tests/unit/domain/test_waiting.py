@@ -79,7 +79,7 @@ def test_the_ttl_of_a_claimed_lock_starts_at_the_claim(line: Line):
     assert granted.lease.waited_ms == line.now_ms - 2
 
 
-def test_an_unclaimed_turn_passes_to_the_next_waiter(line: Line):
+def test_the_next_waiter_is_woken_if_the_first_does_not_claim_the_lock_in_time(line: Line):
     line.ask(wants("ann"))
     line.ask(wants("bob"))
     line.ask(wants("cay"))
@@ -131,7 +131,9 @@ def test_a_wait_times_out_at_its_deadline(line: Line):
     assert [turn.left for turn in applied.turns] == [WaitEndReason.TIMEOUT]
 
 
-def test_a_repeated_request_keeps_its_place_and_the_earlier_call_is_notified(line: Line):
+def test_a_repeated_acquire_keeps_its_queue_position_and_ends_the_earlier_call_as_replaced(
+    line: Line,
+):
     line.ask(wants("ann"))
     line.ask(wants("bob"))
     line.ask(wants("cay"))

@@ -100,7 +100,7 @@ def test_every_import_path_of_a_release_works(version):
 
 
 @pytest.mark.parametrize("version", [one for one in RELEASES if one not in {"0.1.0", "0.2.0"}])
-def test_every_documented_member_of_a_release_exists(version):
+def test_every_client_method_and_attribute_documented_in_an_earlier_release_still_exists(version):
     gone = [
         f"{name}.{member}"
         for name, members in record_of(version)["members"].items()
@@ -110,7 +110,7 @@ def test_every_documented_member_of_a_release_exists(version):
     assert gone == []
 
 
-def test_an_old_path_of_an_exported_type_gives_that_type():
+def test_an_old_import_path_resolves_to_the_same_object_as_the_public_export():
     for path in paths_of("0.1.0"):
         name = path.partition(":")[2]
         if name in {*gorilla.client.__all__, "Lock", "Session"}:

@@ -100,7 +100,7 @@ def test_the_newest_release_fixture_covers_every_section_of_a_version_3_snapshot
         assert any(getattr(table, part) for table in tables), part
 
 
-def test_the_first_release_refuses_a_later_snapshot_by_its_cluster_version(monkeypatch):
+def test_release_0_1_0_refuses_a_newer_snapshot_with_a_cluster_version_error(monkeypatch):
     table = LockTable()
     table.apply(raising(1, 2))
     caller = Caller(table)

@@ -97,7 +97,7 @@ def test_byte_limit_drops_old_events_but_never_the_newest():
     assert few_kept.retained_bytes <= 5_000
 
 
-def test_snapshot_with_overlapping_events_leaves_no_gap():
+def test_installing_a_snapshot_whose_events_overlap_the_event_log_leaves_no_gap():
     ahead, behind = leading(), leading()
     acquire_many(ahead, 6)
     acquire_many(behind, 4)
@@ -110,7 +110,7 @@ def test_snapshot_with_overlapping_events_leaves_no_gap():
     assert numbers(log, after=4) == numbers(EventLog(ahead.replica), after=4)
 
 
-def test_snapshot_without_overlapping_events_resets_the_log():
+def test_installing_a_snapshot_whose_events_do_not_overlap_resets_the_event_log():
     ahead, behind = leading(), leading()
     acquire_many(ahead, 9)
     acquire_many(behind, 4)

@@ -63,7 +63,7 @@ async def test_dry_run_that_times_out_fails_definitely() -> None:
 
 
 @on_virtual_time
-async def test_result_within_the_grace_period_is_still_returned() -> None:
+async def test_a_result_that_arrives_shortly_after_the_timeout_is_still_returned() -> None:
     membership = MemoryMembership()
     membership.hold.clear()
     asyncio.get_running_loop().call_later(30.0 + RESULT_GRACE_S / 2, membership.hold.set)

@@ -29,7 +29,7 @@ def test_rates_come_from_unpaced_runs_and_percentiles_from_paced_runs():
     assert [line for line in found if line.startswith("| 1 ")] == ["| 1 | 300 |", "| 1 | 4.0 |"]
 
 
-def test_entries_per_cycle_include_the_cycles_before_the_measured_period():
+def test_log_entries_per_lock_cycle_are_averaged_over_all_cycles_including_the_warm_up():
     assert "| 16 on one lock | 1.20 |" in lines(run("gorilla", 900, CONTENDED, entries=1200))
 
 

@@ -139,7 +139,7 @@ def test_a_refusal_that_names_an_owner_who_never_held_the_lock_is_reported(story
     assert "linearizable: " in found(story)
 
 
-def test_an_unanswered_acquire_may_explain_a_later_refusal(story):
+def test_a_refusal_naming_the_owner_of_an_unanswered_acquire_is_not_a_violation(story):
     story.says(Kind.ACQUIRE, Result.UNKNOWN, 0.0, "anna")
     story.says(Kind.ACQUIRE, Result.HELD, 3.0, "carl", holder="anna", fencing=1)
 

@@ -150,7 +150,7 @@ def view(waiters: list[str], holders: list[str]) -> dict[str, dict]:
     }
 
 
-def test_a_waiter_who_is_left_in_the_queue_is_found():
+def test_a_waiter_still_queued_at_the_end_of_the_run_is_reported():
     assert list(find_leftovers(view([], ["anna"]), [], set())) == []
     assert "anna is left" in next(find_leftovers(view(["anna"], []), [], set()))
     assert "no view" in next(find_leftovers({"db": None}, [], set()))

@@ -73,7 +73,7 @@ def test_scenario_table_covers_every_pair_of_dimension_values(one, other):
     assert pairs == set(product(VALUES[one], VALUES[other]))
 
 
-def test_every_pair_of_policy_and_hold_kind_has_a_scenario_that_runs_work():
+def test_every_pair_of_policy_and_hold_kind_has_a_scenario_in_which_the_job_starts():
     working = [row for row in PAIRS if {"runs", "succeeds", "fails", "loses"} & set(row.expects)]
 
     assert {(row.kind, row.policy) for row in working} == set(product(KINDS, POLICIES))
@@ -110,12 +110,12 @@ def test_every_scenario_that_injects_a_fault_checks_that_the_fault_occurred():
             assert "struck" in row.verbs, row.name
 
 
-def test_the_canned_grant_for_another_lock_is_well_formed():
+def test_the_fake_response_that_grants_the_wrong_lock_is_a_valid_lock_body():
     """A client that can't decode the grant would pass without comparing the names."""
     assert msgspec.json.decode(ANOTHER_GRANT, type=LockBody).resource == "another"
 
 
-def test_the_chosen_zone_gives_daily_and_two_day_periods_the_same_label_at_any_hour():
+def test_the_test_time_zone_gives_one_day_and_two_day_periods_equal_labels_at_any_hour():
     """With different labels, both would run even on a node that knows nothing of periods."""
     for hour in range(48):
         now = datetime(2025, 5, 4, 0, 59, 59, tzinfo=UTC) + timedelta(hours=hour)

@@ -119,7 +119,7 @@ def test_ca_certificate_that_openssl_skips_is_not_trusted_and_is_logged(
     assert f"{good.ca}: 1 of 2 certificates is not used" in caplog.text
 
 
-def test_an_indented_old_certificate_and_key_are_ignored(tmp_path):
+def test_indented_pem_blocks_in_certificate_and_key_files_are_ignored(tmp_path):
     made = Certificates(tmp_path)
     used = made.issue("n1")
     for old, new in zip(made.issue("old"), used, strict=True):

@@ -33,7 +33,7 @@ def certificate(common: str | None, *names: x509.GeneralName) -> bytes:
     return made.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
 
 
-def test_a_certificate_has_its_names_in_a_fixed_order():
+def test_the_names_of_a_client_certificate_are_parsed_in_a_fixed_order():
     read = parse_client_certificate(
         certificate(
             "Batch 7",

@@ -78,7 +78,9 @@ def test_warning_names_the_extension_that_strict_clients_require(tmp_path, old, 
     assert f"lacks {lacks}:" in warnings_in(tmp_path)[-1]
 
 
-def test_manual_repairs_a_non_strict_ca_without_reissuing_node_certificates(non_strict_ca):
+def test_the_documented_steps_make_a_ca_pass_strict_checks_without_reissuing_certificates(
+    non_strict_ca,
+):
     follow_page(non_strict_ca, "Strict clients")
 
     assert is_strictly_valid(non_strict_ca)

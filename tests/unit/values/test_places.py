@@ -683,7 +683,7 @@ def _home(tmp_path, monkeypatch):
 
 @pytest.mark.usefixtures("_home")
 @pytest.mark.parametrize("place", PLACES, ids=lambda place: f"{place.kind}: {place.name}")
-def test_every_setting_and_option_of_one_kind_parses_values_alike(place):
+def test_all_settings_and_options_of_the_same_value_type_parse_their_input_identically(place):
     kind, _, seconds = place.kind.partition("length ")
     member = '[[member]]\nname = "n1"\nhttp = "127.0.0.1:1"\npeer = "127.0.0.1:2"\n'
     Path("there").write_text(member if place.name == "GORILLA_CONFIG" else TOKEN)
@@ -697,7 +697,7 @@ def test_every_setting_and_option_of_one_kind_parses_values_alike(place):
     assert wrong == []
 
 
-def test_every_file_setting_has_a_test_of_its_content():
+def test_every_setting_that_names_a_file_has_a_test_for_parsing_that_file():
     files = [place.name for place in COLLECTED if place.kind == "file"]
     files.remove("gorillad init --wheel FILE")  # an archive, which no editor has saved
 
@@ -705,7 +705,7 @@ def test_every_file_setting_has_a_test_of_its_content():
     assert [one for one in CONTENTS if not any(re.fullmatch(one, name) for name in files)] == []
 
 
-def test_every_setting_whose_name_suggests_a_kind_of_value_is_covered():
+def test_every_setting_named_like_a_path_address_or_duration_is_in_the_parsing_tests():
     sounds = r"(?i)file|dir|path|cert\b|host|addr|url\b|prefix|timeout|seconds|interval|delay"
     left_out = {one.name for one in COLLECTED if not one.kind and re.search(sounds, one.name)}
 

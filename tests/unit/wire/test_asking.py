@@ -66,12 +66,12 @@ def test_bad_waits_are_refused(raw: bytes):
 @pytest.mark.parametrize(
     ("raw", "expected_ms"), [(b"0", 0), (b"5", 5_000), (b"5.0", 5_000), (b'"4.9"', 4_900)]
 )
-def test_keep_place_accepts_up_to_five_seconds(raw: bytes, expected_ms: int):
+def test_a_queue_position_can_be_reserved_for_up_to_five_seconds(raw: bytes, expected_ms: int):
     assert parse_keep_place_ms(raw) == expected_ms
 
 
 @pytest.mark.parametrize("raw", [b"5.001", b"6", b"1e300", b'"10"', b"-1", b"null", b"true"])
-def test_keep_place_rejects_longer_or_invalid_values(raw: bytes):
+def test_an_invalid_or_too_long_queue_position_reservation_is_rejected(raw: bytes):
     with pytest.raises(FieldRuleError):
         parse_keep_place_ms(raw)
 
@@ -87,7 +87,7 @@ def test_the_mode_is_shared_or_exclusive():
 @pytest.mark.parametrize(
     "raw", [b"0", b"-1", b"1025", b"1.5", b'"1"', b"null", b"1e4", b"1e999999999", b"\xff"]
 )
-def test_a_limit_is_an_integer_from_1_to_1024(raw: bytes):
+def test_a_holder_limit_is_an_integer_from_1_to_1024(raw: bytes):
     assert (
         parse_holder_limit(b"1"),
         parse_holder_limit(b"1024"),

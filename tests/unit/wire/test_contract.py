@@ -60,7 +60,7 @@ def test_every_problem_has_a_unique_title_and_detail():
     assert all(kind.detail.endswith(".") for kind in PROBLEMS.values())
 
 
-def test_every_503_promises_that_nothing_was_done():
+def test_the_detail_of_every_503_problem_says_that_nothing_was_done():
     promises = [kind.detail for kind in PROBLEMS.values() if kind.status == 503]
     assert all("nothing was done" in detail for detail in promises)
 
@@ -158,7 +158,7 @@ def test_unknown_request_fields_are_not_decoded():
         msgspec.json.decode(b'{"owner":"a","timeout":1,"color":2}', type=AcquireBody)
 
 
-def test_a_problem_body_round_trips_what_nodes_send():
+def test_a_problem_body_survives_a_json_round_trip():
     sent = {
         "type": "urn:gorilla:problem:lock_held",
         "title": "Lock held",

@@ -184,7 +184,7 @@ def test_metadata_is_stored_as_compact_json_text(raw: bytes, stored: bytes):
     assert parse_metadata(raw) == stored
 
 
-def test_the_metadata_size_limit_applies_before_wrapping_in_a_list():
+def test_metadata_size_is_checked_as_sent_before_a_scalar_is_wrapped_in_a_list():
     assert len(parse_metadata(b'["' + b"x" * 4_092 + b'"]')) == 4_096
     assert len(parse_metadata(b'"' + b"x" * 4_094 + b'"')) == limits.METADATA_BYTES_MAX
     for too_large in (b'["' + b"x" * 4_093 + b'"]', b'"' + b"x" * 4_095 + b'"'):

@@ -67,7 +67,7 @@ def test_an_invalid_timestamp_is_rejected_with_an_example(text: str) -> None:
 
 
 @given(st.from_regex(re.compile(TIME_PATTERN, re.ASCII), fullmatch=True).map(str.strip))
-def test_every_timestamp_that_the_document_allows_is_parsed(text: str) -> None:
+def test_every_timestamp_that_the_openapi_schema_allows_is_parsed(text: str) -> None:
     assert isinstance(parse_timestamp_ms(text), int)
 
 

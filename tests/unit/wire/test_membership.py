@@ -100,7 +100,7 @@ def test_an_address_is_normalised(text: str, kept: str):
 
 
 @given(st.from_regex(PUBLISHED["pattern"], fullmatch=True))
-def test_every_address_that_the_document_allows_is_accepted(text: str):
+def test_every_address_that_the_openapi_schema_allows_is_accepted(text: str):
     text = text.removesuffix("\n")  # only Python's $ matches before a final newline
     if len(text) <= PUBLISHED["maxLength"]:
         assert parse_member_address(json.dumps(text).encode()) == text
@@ -113,7 +113,7 @@ def test_addresses_and_member_names_must_be_strings(raw: bytes):
             rule(raw)
 
 
-def test_a_member_key_is_an_id_a_name_or_null():
+def test_a_member_reference_is_a_short_printable_string_or_null():
     assert parse_member_key(b'"n1"') == "n1"
     assert parse_member_key(b"null") is None
     for raw in (b'""', b"1", b'"a\\u0000"', json.dumps("a" * 256).encode()):

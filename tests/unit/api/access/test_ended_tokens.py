@@ -118,7 +118,9 @@ async def test_a_session_unknown_to_this_node_is_looked_up_again_after_a_read_ba
     assert split_holder(holder) == ("w", "ci")
 
 
-async def test_revocation_during_a_repeated_acquire_does_not_release_the_existing_hold(monkeypatch):
+async def test_token_revoked_during_a_repeated_acquire_does_not_release_the_lock_already_held(
+    monkeypatch,
+):
     async with guarded_api() as api:
         for name in ("ci", "new"):
             await api.allow(name, grant(Right.LOCK))
@@ -151,7 +153,7 @@ async def test_revocation_during_a_repeated_acquire_does_not_release_the_existin
         ("batch", {}),
     ],
 )
-async def test_revocation_during_an_acquire_releases_the_grant_unless_a_retry_shares_it(
+async def test_token_revoked_during_an_acquire_undoes_the_grant_unless_a_retry_also_received_it(
     path, fields, retry
 ):
     async with guarded_api() as slow, guarded_api(node=slow.node) as other:

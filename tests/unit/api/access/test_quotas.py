@@ -155,7 +155,7 @@ async def test_a_replayed_request_gets_its_first_response_even_at_the_quota():
     assert (new.status, of_another.status) == (429, 429)
 
 
-async def test_resuming_a_reserved_place_does_not_count_against_the_wait_quota():
+async def test_resuming_a_reserved_queue_position_does_not_count_against_the_wait_quota():
     async with guarded_api(limits={"waits": 1}) as api:
         await api.allow("one", grant(Right.LOCK))
         await api.acquire("root", "busy")

@@ -177,7 +177,9 @@ async def test_a_token_can_acquire_only_as_the_owners_that_it_lists():
         ({"may": ["look"], "owners": ["*ci"]}, "number 0 may have a * only as its last character"),
     ],
 )
-async def test_granting_more_than_the_callers_own_rights_names_the_missing_right(given, told):
+async def test_creating_a_token_beyond_the_callers_rights_is_refused_naming_the_missing_right(
+    given, told
+):
     async with guarded_api() as api:
         operates = grant(Right.OPERATE) if "lock" in given["may"] else None
         limited = grant(Right.OPERATE, prefixes=("a/",), owners=("ci-*",))
@@ -310,7 +312,7 @@ async def test_an_explanation_distinguishes_identities_with_the_same_owner_name(
         assert [holder["identity"] for holder in found["holders"]] == ["one"]
 
 
-async def test_an_operator_sees_only_the_configured_rules_within_its_own_rights():
+async def test_an_operator_is_shown_only_the_configured_access_rules_that_its_own_rights_cover():
     lock = grant(Right.LOCK, prefixes=("a/b",))
     rules = (
         ConfiguredRule(kind=RuleKind.TOKEN, name="chief", grant=grant(ALL)),
@@ -412,7 +414,7 @@ async def test_before_cluster_version_3_rotating_an_expired_token_advises_recrea
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
-async def test_even_its_own_identity_needs_rights_on_a_sessions_locks_to_use_the_session(method):
+async def test_a_sessions_creator_cannot_use_it_after_losing_the_rights_to_its_locks(method):
     async with guarded_api() as api:
         await api.allow("ci", team_grant("b", Right.LOCK))
         session = (await api.ask("ci", "POST", SESSIONS, json={"owner": "w", "ttl": 99})).json["id"]
@@ -506,7 +508,7 @@ async def test_no_api_call_is_served_without_a_credential(is_formed):
     assert {REMEDY in one.json["detail"] for one in answers.values()} == {is_formed}
 
 
-async def test_until_an_upgrade_is_finalised_callers_can_use_their_locks_but_acquire_none():
+async def test_enforced_access_at_cluster_version_1_allows_extensions_but_refuses_acquires():
     node = Node(table=version_1_table())
     held = await acquired(node, "w")
     wish = {"owner": "w", "timeout": 30}

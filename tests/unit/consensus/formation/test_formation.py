@@ -167,7 +167,7 @@ def test_member_wiped_during_formation_waits_to_be_added(world):
     assert_one_cluster(n1, n2)
 
 
-def test_members_promised_to_a_wiped_coordinator_report_the_remedy(world):
+def test_members_that_agreed_to_form_with_a_since_wiped_coordinator_report_the_remedy(world):
     n1, n2, n3 = start_all(world)
     connect_to_coordinator(world)
     deliver_until(world, lambda: stored(n2).promised_to and stored(n3).promised_to)
@@ -307,7 +307,7 @@ def test_formation_links_are_closed_once_all_nodes_have_joined(world):
     assert all(not one.lines for one in nodes)
 
 
-def test_node_promised_to_another_coordinator_does_not_form_a_cluster(world):
+def test_node_that_already_agreed_to_another_coordinator_does_not_form_its_own_cluster(world):
     bound = DirectoryIdentity(node_id="one", name="n1", promised_to="two")
     disk = MemoryDisk()
     save(disk, bound)

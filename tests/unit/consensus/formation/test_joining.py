@@ -175,7 +175,7 @@ def test_node_with_a_restored_snapshot_refuses_an_invitation():
     assert not restored.identity.formed
 
 
-def test_objection_to_an_invitation_is_reported_to_the_inviter():
+def test_a_rejected_invitation_is_reported_to_the_inviter_with_the_reason():
     world = FormationWorld()
     alone = world.start("n1", ("n1",))
     alone.rules.linked(info("n3", "three", None))

@@ -50,7 +50,9 @@ def apply_operator_mistake(world, random):
 
 @settings(max_examples=examples(300))
 @given(st.integers(0, 2**32), st.sampled_from([0.0, 0.01, 0.05, 0.2]), st.integers(0, 300))
-def test_two_clusters_never_share_a_data_directory_under_any_schedule(seed, carelessness, steps):
+def test_two_clusters_never_share_a_data_directory_under_random_faults_and_operator_mistakes(
+    seed, carelessness, steps
+):
     random = Random(seed)
     world = FormationWorld()  # its check runs at every write of an identity
     lists = random.choices(LISTS, weights=[8, 2, 2, 2, 2], k=random.randint(1, 2))

@@ -198,7 +198,7 @@ def test_the_commit_index_alone_is_written_once_a_second_at_most(disk, journal):
     assert reopened(disk).getRaftCommitIndex() == 1
 
 
-def test_too_large_commit_index_does_not_commit_later_entries(disk, journal):
+def test_a_too_large_commit_index_does_not_commit_entries_appended_later(disk, journal):
     add(journal, 1, 2)
     journal.setRaftCommitIndex(100)
     journal.sync()
@@ -270,7 +270,7 @@ def test_close_syncs_the_journal_and_makes_it_unusable(disk, journal):
 # -- compaction
 
 
-def test_retained_entries_survive_compaction(disk):
+def test_the_configured_number_of_old_entries_is_retained_after_compaction(disk):
     journal = open_journal(disk, retain_entries=3)
     add(journal, *range(1, 11))
 
@@ -282,7 +282,7 @@ def test_retained_entries_survive_compaction(disk):
     assert held(reopened(disk)) == [6, 7, 8, 9, 10]
 
 
-def test_retained_bytes_bound_the_retained_entries(disk):
+def test_the_entries_retained_after_compaction_are_limited_by_their_total_size(disk):
     journal = open_journal(disk, retain_entries=100, retain_bytes=25)
     add(journal, *range(1, 11))
 
@@ -291,7 +291,7 @@ def test_retained_bytes_bound_the_retained_entries(disk):
     assert held(journal) == [7, 8, 9, 10]
 
 
-def test_bytes_held_is_the_total_size_of_the_commands_in_the_log(disk, journal):
+def test_bytes_in_memory_is_the_total_size_of_the_commands_in_the_log(disk, journal):
     seen = []
     add(journal, 1, 2, 3, 4)
     seen.append(journal.bytes_in_memory)

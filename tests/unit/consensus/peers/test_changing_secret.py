@@ -68,7 +68,7 @@ def test_handshake_succeeds_at_every_step_of_a_secret_rotation(dialler, acceptor
 
 
 @pytest.mark.parametrize("known", [OLD, NEW])
-def test_old_release_accepts_a_handshake_only_if_its_secret_comes_first(known):
+def test_an_old_release_accepts_a_dialer_with_two_secrets_only_if_it_knows_the_first(known):
     other = NEW if known is OLD else OLD
 
     reached = run_handshake((known, other), (known,), read=of_first_release)

@@ -108,7 +108,7 @@ def test_unauthenticated_frame_size_limit_is_exact():
         list(FrameDecoder().messages(encode_frame(beyond)))
 
 
-def test_frame_size_limit_can_be_raised_between_messages_of_one_chunk():
+def test_a_raised_frame_size_limit_applies_to_the_next_message_already_received():
     small, big = {"kind": "proof"}, {"data": b"x" * 100_000}
     decoder = FrameDecoder()
 

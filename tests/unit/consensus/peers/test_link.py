@@ -208,7 +208,7 @@ async def test_large_frames_are_accepted_only_after_authentication(link, pipe):
     assert "exceeds the bound of 4096" in owner(stranger).events[-1]
 
 
-async def test_message_in_the_same_chunk_as_the_handshakes_end_is_delivered(pipe):
+async def test_a_message_received_together_with_the_last_handshake_frame_is_delivered(pipe):
     link = Link(Owner(), AcceptorHandshake(ME, SECRET, lambda _: None), **LIMITS)
     link.connection_made(pipe)
     dialer = DialerHandshake(PEER, SECRET, lambda _: None)

@@ -55,7 +55,7 @@ def test_duplicate_append_drops_no_acknowledged_entry():  # H5
         assert [m["next_node_idx"] for m in follower.sent("next_node_idx")] == [proven + 1]
 
 
-def test_old_append_does_not_commit_entries_beyond_its_match():  # H5
+def test_an_old_append_does_not_commit_entries_after_the_last_index_that_it_matches():  # H5
     cluster = Cluster()
     old = cluster.elect()
     cluster.isolate(old.name)

@@ -95,7 +95,7 @@ def test_leader_without_a_majority_steps_down_and_refuses_commands():  # H43
     assert leader.engine.view().leader is None
 
 
-def test_a_node_adopts_the_higher_term_from_a_stale_term_message():  # H33
+def test_a_node_told_that_its_term_is_stale_adopts_the_higher_term():  # H33
     cluster = Cluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]

@@ -138,7 +138,7 @@ def test_ordinary_power_loss_is_not_reported_as_data_loss():
         assert not any(node.journal.frames.losses.life for node in cluster.nodes.values())
 
 
-def test_torn_sync_marks_and_those_of_another_member_are_ignored():
+def test_partly_written_sync_records_and_those_of_another_member_do_not_indicate_data_loss():
     disk = SimDisk()
     frames = SyncedFrames(disk, "a")
     frames.opened(5)
@@ -170,7 +170,7 @@ def test_data_loss_is_remembered_across_restarts_until_recovered():
     assert segment_name(1) not in disk.names()
 
 
-def test_a_late_acknowledgement_from_before_the_loss_does_not_count():
+def test_a_delayed_acknowledgement_sent_before_a_follower_lost_data_is_ignored():
     cluster = Cluster()
     leader = cluster.elect()
     victim, other = cluster.followers()

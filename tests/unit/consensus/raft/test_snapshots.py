@@ -306,7 +306,7 @@ def test_out_of_order_chunk_makes_the_follower_request_a_rewind():
     assert (answer["offset"], answer["again"]) == (0, True)
 
 
-def test_follower_responds_to_a_new_sender_while_verifying_another_snapshot():
+def test_follower_verifying_a_snapshot_still_responds_to_chunks_from_another_sender():
     receiving = ReceivingFollower()
     one, two = snapshot_file(50, b"one"), snapshot_file(80, b"two")
     receiving.piece("a", 50, one, 0, len(one))

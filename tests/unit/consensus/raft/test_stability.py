@@ -294,7 +294,9 @@ def test_pausing_all_nodes_together_causes_no_election(messages_first, seconds, 
 
 
 @pytest.mark.parametrize("heartbeat_s", [0.01, 0.1, 2.0])
-def test_iterations_run_often_enough_to_detect_pauses_with_any_heartbeat(heartbeat_s):
+def test_engine_wakes_often_enough_to_detect_process_pauses_with_any_heartbeat_interval(
+    heartbeat_s,
+):
     settings = EngineSettings(
         heartbeat_s=heartbeat_s, election_s_min=7, election_s_max=12, fallback_s=10
     )

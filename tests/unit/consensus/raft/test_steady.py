@@ -20,7 +20,7 @@ def steady(count=3):
     return cluster, leader, cluster.followers()[0]
 
 
-def test_replicating_an_entry_triggers_no_housekeeping():
+def test_replicating_an_entry_does_not_trigger_the_engines_periodic_maintenance():
     cluster, _, follower = steady()
     housekeepings = []
     for node in cluster.nodes.values():
@@ -112,7 +112,7 @@ def test_in_flight_entry_is_not_sent_again():  # H51
     assert [one["entries"] for one in leader.sent("append_entries") if one["entries"]] == []
 
 
-def test_replica_with_waiting_calls_previews_each_entry_once_before_it_commits():
+def test_a_replica_that_requests_previews_is_shown_each_entry_once_before_it_commits():
     cluster, leader, follower = steady()
     seen = []
     follower.replica.wants_previews = True
@@ -148,7 +148,7 @@ def test_follower_not_needed_for_quorum_gets_the_entry_with_its_commit_notificat
 
 
 @pytest.mark.parametrize("asker", ["leader", "other"])
-def test_command_from_another_node_resumes_replication_to_a_paused_follower(asker):
+def test_a_command_from_a_second_node_ends_the_deferral_of_appends_to_the_other_follower(asker):
     cluster, leader, follower = steady()
     _, other = cluster.followers()
     assert cluster.acquire(follower, 1)
@@ -206,7 +206,9 @@ def test_all_followers_get_an_entry_at_once_if_leader_and_proposer_are_not_a_maj
         "spared for good",
     ],
 )
-def test_planted_bug_in_a_steady_state_optimization_is_caught(monkeypatch, owner, name, bug, test):
+def test_the_steady_state_tests_detect_each_deliberately_injected_bug(
+    monkeypatch, owner, name, bug, test
+):
     monkeypatch.setattr(owner, name, bug, raising=False)
 
     with pytest.raises(AssertionError):

@@ -86,7 +86,7 @@ def test_a_read_sees_a_write_that_only_a_follower_has_acknowledged(reader, bug):
 
 
 @pytest.mark.parametrize("lost", ["leader", "follower"])
-def test_follower_committed_entry_survives_power_loss_and_the_death_of_either_node(lost):
+def test_an_entry_committed_early_by_a_follower_survives_power_loss_and_either_nodes_death(lost):
     cluster, leader, (follower, third) = formed()
     cluster.isolate(third.name)
     offer_without_acknowledgement(cluster, leader, follower)
@@ -131,7 +131,7 @@ def test_leader_announces_its_copy_as_durable_only_after_its_sync(bug):
     assert (frames[True] > frames[False]) == (bug is nullcontext)
 
 
-def test_a_follower_that_lacks_the_entry_commits_nothing():
+def test_a_follower_does_not_commit_early_an_entry_that_it_has_not_received():
     cluster, leader, (follower, _) = formed()
     cluster.filter = lambda _from, _to, message: not message.get("entries")
     applied = follower.applied
@@ -141,7 +141,7 @@ def test_a_follower_that_lacks_the_entry_commits_nothing():
     assert follower.engine.view().commit_index == applied
 
 
-def test_a_follower_that_has_voted_in_a_later_term_commits_nothing():
+def test_a_follower_that_has_moved_to_a_later_term_does_not_commit_early():
     cluster, leader, (follower, third) = formed()
     assert cluster.acquire(follower, 1)
     cluster.deliver()

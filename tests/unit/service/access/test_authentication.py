@@ -31,7 +31,7 @@ async def test_token_authenticates_as_its_name_and_invalid_tokens_are_refused():
 
 
 @on_virtual_time
-async def test_token_expiry_invalidates_its_identity_and_runs_the_end_callbacks():
+async def test_token_expiry_invalidates_its_identity_and_runs_the_invalidation_callbacks():
     node = Node()
     access = node.access(AccessMode.ENFORCE)
     token = await created(node, ttl_ms=60_000)
@@ -48,7 +48,7 @@ async def test_token_expiry_invalidates_its_identity_and_runs_the_end_callbacks(
         await access.identify(token)
 
 
-def test_end_callback_runs_immediately_for_an_invalid_identity():
+def test_invalidation_callback_runs_immediately_if_the_identity_is_already_invalid():
     identity = Identity("ci", NO_PERMISSIONS)
     identity.end()
     ended = []
@@ -60,7 +60,7 @@ def test_end_callback_runs_immediately_for_an_invalid_identity():
 
 
 @on_virtual_time
-async def test_a_rotated_token_is_valid_for_the_overlap():
+async def test_the_old_secret_of_a_rotated_token_is_valid_until_the_overlap_period_ends():
     node = Node()
     access = node.access(AccessMode.ENFORCE)
     old = await created(node)
@@ -165,7 +165,7 @@ def test_without_a_rule_a_certificate_has_an_identity_and_no_rights():
     assert not rules.authenticate(shown("batch")).permissions.has(Right.LOOK)
 
 
-def test_rules_come_from_the_configuration(tmp_path):
+def test_certificate_rules_in_the_configuration_file_determine_permissions(tmp_path):
     file = tmp_path / "cluster.toml"
     file.write_text(
         '[[member]]\nname = "n1"\nhttp = "127.0.0.1:1"\npeer = "127.0.0.1:2"\n'

@@ -9,7 +9,7 @@ from tests.support.api.access import ALL, grant
 LOOK, LOCK, BREAK, OPERATE = Right
 
 
-def test_every_right_includes_the_right_to_look():
+def test_every_right_implies_the_read_only_look_right():
     for right in Right:
         permissions = Permissions([grant(right, prefixes=("a/",))])
         assert {one for one in Right if permissions.may(one, "a/1")} == {LOOK, right}

@@ -61,7 +61,7 @@ async def test_election_records_new_leader_previous_leader_and_leaderless_time()
 
 
 @on_virtual_time
-async def test_next_leader_stores_the_loss_of_the_previous_leader():
+async def test_a_new_leader_records_an_incident_for_the_unreachable_previous_leader():
     store = MemoryAudit()
     setting = IncidentHarness(store)
     setting.consensus.elect(member("n2"))
@@ -92,7 +92,7 @@ async def test_removed_member_is_not_reported_as_lost():
 
 
 @on_virtual_time
-async def test_repeated_incidents_are_merged_and_new_records_are_limited(monkeypatch):
+async def test_repeated_incidents_are_merged_and_new_incident_records_are_rate_limited(monkeypatch):
     monkeypatch.setattr(incidents, "RECORDS_PER_HOUR_MAX", 3)
     monkeypatch.setattr(incidents, "INCIDENTS_PER_KIND_MAX", 2)
     setting = IncidentHarness(MemoryAudit())

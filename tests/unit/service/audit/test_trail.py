@@ -66,7 +66,7 @@ async def running(archive):
 
 
 @on_virtual_time
-async def test_query_without_a_database_reads_memory_and_reports_that():
+async def test_a_query_without_a_database_returns_in_memory_records_marked_as_local_only():
     setting = AuditHarness()
     setting.act()
     setting.refuse()

@@ -26,7 +26,7 @@ async def complete_until(setting: WriterHarness, wall_ms: int) -> int:
 
 
 @on_virtual_time
-async def test_up_to_date_history_is_complete_until_the_last_entry():
+async def test_an_up_to_date_history_is_reported_complete_up_to_the_time_of_the_last_log_entry():
     setting = WriterHarness()
     setting.maker.many(1)
     await setting.settle()
@@ -44,7 +44,7 @@ async def test_history_is_not_reported_complete_beyond_the_last_entrys_wall_cloc
 
 
 @on_virtual_time
-async def test_lagging_node_reports_completeness_from_the_history_position():
+async def test_a_lagging_node_reports_completeness_up_to_the_last_event_stored_in_the_history():
     setting = WriterHarness()
     setting.maker.many(2)
     await setting.settle()

@@ -76,7 +76,7 @@ def test_a_node_that_is_behind_or_knows_no_leader_writes_nothing():
     assert nodes_ahead(view("n1", role=Role.CANDIDATE)) is None
 
 
-def test_only_the_leader_writes_below_the_shared_history_version():
+def test_only_the_leader_writes_history_at_the_first_cluster_version():
     assert nodes_ahead(view("n1"), FIRST_LEVEL) is None
     assert nodes_ahead(view("n2"), FIRST_LEVEL) == 0
 
@@ -198,7 +198,7 @@ async def test_events_dropped_by_every_node_are_recorded_as_a_gap():
 
 
 @on_virtual_time
-async def test_lagging_writer_does_not_close_a_hold_that_it_has_not_applied_yet():
+async def test_lagging_writer_does_not_mark_a_hold_as_ended_if_it_has_not_seen_the_grant():
     ahead = WriterHarness()
     late = WriterHarness(ahead.history, ahead.maker)
     ahead.maker.many(3)

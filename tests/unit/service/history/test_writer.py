@@ -42,7 +42,7 @@ async def test_leader_writes_every_event_and_tracks_its_position():
 
 
 @on_virtual_time
-async def test_node_without_a_writer_rank_does_not_query_the_database():
+async def test_a_node_not_eligible_to_write_history_does_not_query_the_database():
     setting = WriterHarness()
     setting.maker.many(1)
     setting.history.down = "not to be asked"
@@ -385,7 +385,7 @@ async def test_dropped_events_are_recorded_as_a_gap_and_holds_ending_in_it_as_un
 
 
 @on_virtual_time
-async def test_history_that_begins_late_reports_its_start_and_includes_open_holds():
+async def test_history_started_after_events_were_dropped_records_its_start_and_the_held_locks():
     setting = WriterHarness()
     held = setting.maker.acquired("held")
     setting.maker.many(10)
@@ -471,7 +471,7 @@ async def test_many_holds_are_reconciled_page_by_page():
 
 
 @on_virtual_time
-async def test_returning_writer_catches_up_while_new_events_arrive():
+async def test_a_writer_that_fell_behind_catches_up_while_new_events_arrive():
     setting = WriterHarness()
     for number in range(5):
         setting.maker.acquired(f"held {number}")

@@ -96,7 +96,9 @@ def test_job_start_maps_to_the_latest_due_time_or_to_an_imminent_one(expression,
         ("*/15 * * * *", "2027-03-01 13:15+01:00", "2027-03-01 12:15"),
     ],
 )
-def test_machines_with_one_crontab_share_a_run_in_different_zones(expression, in_berlin, in_utc):
+def test_the_same_cron_line_in_different_time_zones_resolves_to_the_same_run(
+    expression, in_berlin, in_utc
+):
     berlin, _ = JobStart(expression, "Europe/Berlin").resolve(wall_ms(in_berlin))
     utc, _ = JobStart(expression).resolve(wall_ms(in_utc))
 

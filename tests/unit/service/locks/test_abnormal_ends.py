@@ -10,7 +10,9 @@ from tests.support.service.node import Node, acquired, on_virtual_time
 
 
 @on_virtual_time
-async def test_flood_of_expiries_does_not_evict_forced_releases_and_gaps_are_reported(monkeypatch):
+async def test_many_expiries_do_not_evict_forced_releases_and_incomplete_lists_are_marked(
+    monkeypatch,
+):
     monkeypatch.setattr(abnormal_ends, "EVENTS_PER_LIST_MAX", 3)
     node = Node()
     whole, late = (

@@ -209,7 +209,7 @@ async def test_new_node_reads_usual_hold_durations_from_the_history():
 
 
 @on_virtual_time
-async def test_sweep_examines_only_locks_with_waiters_and_pauses_longer_if_there_are_many(
+async def test_the_periodic_check_examines_only_locks_with_waiters_and_slows_down_for_many(
     monkeypatch,
 ):
     node = ConcernNode()

@@ -28,7 +28,7 @@ async def preview_entry(node: Node, command: Command) -> list[Claim]:
 
 @pytest.mark.parametrize("has_key", [False, True])
 @on_virtual_time
-async def test_the_first_waiter_claims_before_the_release_is_committed(has_key):
+async def test_the_first_waiter_proposes_its_claim_before_the_holders_release_is_committed(has_key):
     node = Node()
     release = Release("db", (await acquired(node, "ann")).lease.secret)
     first, second = await waiting(node, "bob"), await waiting(node, "cay")
@@ -46,7 +46,7 @@ async def test_the_first_waiter_claims_before_the_release_is_committed(has_key):
 
 
 @on_virtual_time
-async def test_claim_for_an_uncommitted_release_is_refused_and_the_waiter_stays_queued():
+async def test_a_waiter_stays_queued_if_it_claims_the_lock_for_a_release_that_never_commits():
     node = Node()
     secret = (await acquired(node, "ann")).lease.secret
     first, _ = await waiting(node, "bob"), await waiting(node, "cay")
@@ -85,7 +85,7 @@ async def test_wait_that_expires_during_an_early_claim_is_reported_as_a_timeout(
 
 
 @on_virtual_time
-async def test_draining_node_fails_a_call_whose_early_claim_was_refused():
+async def test_a_draining_node_fails_a_waiting_call_that_claimed_the_lock_before_it_was_free():
     node = Node()
     secret = (await acquired(node, "ann")).lease.secret
     call = await waiting(node, "bob")

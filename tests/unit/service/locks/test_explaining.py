@@ -29,7 +29,7 @@ async def test_explanation_gives_the_holder_the_position_and_an_estimate():
 
 
 @on_virtual_time
-async def test_long_running_hold_is_estimated_only_from_longer_past_holds():
+async def test_remaining_hold_time_is_estimated_only_from_past_holds_that_lasted_longer():
     node = Node()
     for held_s in (1, 1, 1, 8):
         held = await acquired(node, "zoe")

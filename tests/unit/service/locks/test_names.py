@@ -109,7 +109,7 @@ def test_name_error_states_the_character_its_position_and_the_remedy(name: str, 
         "🏴\U000e0067\U000e007f", "+\ufe0f", "\u2800",
     ],
 )  # fmt: skip
-def test_joiner_is_refused_where_it_has_no_visible_effect(name: str):
+def test_a_zero_width_joiner_in_a_name_is_refused_where_it_has_no_visible_effect(name: str):
     assert ERROR_PATTERN.search(find_name_error(name) or "")
 
 
@@ -271,7 +271,7 @@ async def test_wait_for_a_lock_held_under_another_unicode_form_times_out_on_time
 
 
 @on_virtual_time
-async def test_remaining_wait_continues_under_the_nfc_name():
+async def test_a_wait_moved_from_a_non_nfc_name_to_the_nfc_name_keeps_its_original_deadline():
     node = Node()
     old = OldNode(node)
     of_old, of_new = old.holds(APART), old.holds(COMPOSED, "eve")
@@ -353,7 +353,7 @@ async def test_secret_does_not_release_a_lock_with_another_name():
 
 
 @on_virtual_time
-async def test_lock_without_a_legacy_unicode_form_needs_only_one_command():
+async def test_a_non_nfc_name_needs_no_extra_command_if_no_lock_is_held_under_that_spelling():
     node = Node()
 
     granted = await acquired(node, "ann", APART)

@@ -170,7 +170,9 @@ async def test_timeout_without_a_reservation_reports_the_last_queue_position():
 
 @pytest.mark.parametrize("when_s", [1.0, 2.0])
 @on_virtual_time
-async def test_disconnect_gives_up_the_position_even_as_the_wait_times_out(when_s: float):
+async def test_a_caller_that_disconnects_as_its_wait_times_out_loses_its_queue_position(
+    when_s: float,
+):
     node = Node()
     await held(node)
     hung_up = node.loop.create_future()
@@ -237,7 +239,7 @@ async def test_reserved_position_is_dropped_when_its_node_dies():
 
 
 @on_virtual_time
-async def test_wait_shorter_than_its_first_commit_still_reports_its_position():
+async def test_a_wait_that_times_out_before_it_is_committed_still_reports_its_queue_position():
     node = Node()
     await held(node)
 
@@ -248,7 +250,7 @@ async def test_wait_shorter_than_its_first_commit_still_reports_its_position():
 
 
 @on_virtual_time
-async def test_position_lost_with_an_installed_snapshot_is_not_reported_as_reserved():
+async def test_a_queue_position_removed_by_a_snapshot_install_is_not_reported_as_reserved():
     node = Node()
     await held(node)
     call = asyncio.ensure_future(asked(node, "bob"))
@@ -306,7 +308,7 @@ async def test_acquire_without_a_wait_keeps_its_reserved_position_until_the_lock
 
 
 @on_virtual_time
-async def test_policy_limits_the_sum_of_wait_and_reservation():
+async def test_a_policys_maximum_wait_includes_the_time_that_the_queue_position_is_reserved():
     node = Node()
     await held(node)
     await node.commands.submit(SetPolicy(Policy("d", wait_ms_max=8_000)), None)
@@ -340,7 +342,7 @@ async def test_waiter_blocked_by_a_minimum_gap_is_not_reported_as_ready():
 
 
 @on_virtual_time
-async def test_longest_wait_is_shortened_to_fit_the_reservation():
+async def test_wait_time_plus_queue_position_reservation_never_exceeds_the_maximum_wait():
     day_ms = limits.WAIT_MS_MAX
     node = Node(settings=LockSettings(max_wait_ms=day_ms))
     await held(node, ttl_ms=1_000)

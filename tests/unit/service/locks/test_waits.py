@@ -227,7 +227,7 @@ async def test_call_queued_while_its_node_drains_fails_and_leaves_the_queue():
 
 
 @on_virtual_time
-async def test_waiters_turn_survives_a_leaderless_period():
+async def test_a_woken_waiter_still_gets_the_lock_after_a_period_without_a_leader():
     node = Node()
     held = await acquired(node, "ann")
     call = await waiting(node, "bob")
@@ -285,7 +285,7 @@ async def test_waiter_that_missed_its_wakeup_during_a_snapshot_install_still_get
 
 
 @on_virtual_time
-async def test_new_request_of_the_same_owner_replaces_its_wait_in_place():
+async def test_a_second_request_of_a_waiting_owner_takes_over_the_queue_position_of_the_first():
     node = Node()
     held = await acquired(node, "ann")
     older = await waiting(node, "bob")

@@ -104,19 +104,19 @@ def admission_after(moments: list[tuple[float, float, int]]) -> AdmissionControl
     return admission
 
 
-def test_infrequent_commands_do_not_lower_the_limit() -> None:
+def test_infrequent_commands_do_not_lower_the_concurrency_limit() -> None:
     rare = [(10.0 * n, 0.01, pending) for n in range(100) for pending in (3, 2, 1)]
     assert not admission_after(rare).is_limiting
 
 
-def test_single_pause_does_not_lower_the_limit() -> None:
+def test_a_single_latency_spike_does_not_lower_the_concurrency_limit() -> None:
     quick = [(n / 1_000, 0.005, 10) for n in range(1_000)]
     after = [(3.0, 2.0 - n / 1_000, 200 - n) for n in range(190)]
     quick_again = [(3.0 + n / 1_000, 0.005, 10) for n in range(1_000)]
     assert not admission_after(quick + after + quick_again).is_limiting
 
 
-def test_standing_queue_lowers_the_limit_until_it_drains() -> None:
+def test_sustained_high_latency_lowers_the_concurrency_limit_until_latency_recovers() -> None:
     slow = [(n / 100, 1.0, 100) for n in range(300)]
     quick = [(3 + n / 100, 0.01, 2) for n in range(10_000)]
     assert admission_after(slow).limit == 49
@@ -124,7 +124,7 @@ def test_standing_queue_lowers_the_limit_until_it_drains() -> None:
     assert not admission_after(slow + quick).is_limiting
 
 
-def test_idle_period_resets_the_limit() -> None:
+def test_an_idle_period_resets_the_concurrency_limit() -> None:
     stood = admission_after([(n / 100, 1.0, 100 if n < 299 else 1) for n in range(300)])
     assert not stood.has_room(500, 3.0)
     # Slots reserved by slow clients don't count as work.
@@ -133,7 +133,7 @@ def test_idle_period_resets_the_limit() -> None:
     assert stood.has_room(500, 4.0)
 
 
-def test_burst_after_an_idle_period_does_not_lower_the_limit() -> None:
+def test_a_burst_after_an_idle_period_does_not_lower_the_concurrency_limit() -> None:
     alone = [(0.0, 0.01, 1)]
     # The first outcomes arrive after all requests were sent, mostly at once.
     slow = [(10.05, 0.05, 500)] + [(10.3 + n / 1_000, 0.3, 499 - n) for n in range(30)]
@@ -150,7 +150,7 @@ def test_disconnecting_clients_lower_the_target_latency() -> None:
     assert admission.limit == ADMISSION_LIMIT_MIN
 
 
-def test_many_disconnects_before_requests_are_read_lower_the_limit_temporarily() -> None:
+def test_many_clients_disconnecting_unserved_lower_the_concurrency_limit_temporarily() -> None:
     admission = AdmissionControl(10_000)
     admission.record_unread_hang_ups(5.0, DISCONNECTS_THRESHOLD - 1)
     assert not admission.is_limiting

@@ -97,7 +97,7 @@ async def test_acknowledgement_of_outcomes_does_not_advance_past_an_unresolved_c
 
 
 @on_virtual_time
-async def test_only_batches_before_the_first_outcome_register_the_proposer():
+async def test_batches_request_proposer_registration_only_until_the_first_outcome_arrives():
     node = Node()
     node.consensus.fates.append(Fate.DROP)
     lost = submit(node, acquire("one"))
@@ -241,7 +241,7 @@ async def test_pending_commands_are_resent_immediately_to_a_new_leader():
 
 
 @on_virtual_time
-async def test_retry_now_does_not_resend_to_the_same_leader():
+async def test_a_retry_trigger_does_not_resend_a_command_if_the_leader_is_unchanged():
     node = Node()
     node.consensus.fates.append(Fate.DROP)
     task = submit(node, acquire("db"))
@@ -377,7 +377,7 @@ async def test_definitely_failed_command_is_never_applied_by_a_later_leader():
 
 
 @on_virtual_time
-async def test_command_failed_as_unknown_is_never_applied_after_a_later_batch():
+async def test_a_delayed_command_reported_as_unknown_is_not_applied_after_a_later_batch():
     node = Node()
     await submit(node, acquire("first"))
     node.consensus.fate = Fate.DELAY
@@ -447,7 +447,7 @@ async def test_an_invalid_command_does_not_fail_the_other_commands_in_its_batch(
 
 
 @on_virtual_time
-async def test_copies_of_a_command_in_flight_are_limited():
+async def test_a_command_is_resent_a_limited_number_of_times_across_leader_changes():
     node = Node(bounds=ProposalLimits(copies_max=3))
     node.consensus.fate = Fate.DROP
     task = submit(node, acquire("db"), within_s=60.0)
@@ -463,7 +463,7 @@ async def test_copies_of_a_command_in_flight_are_limited():
 
 
 @on_virtual_time
-async def test_new_commands_are_refused_when_too_many_follow_the_oldest_pending_command():
+async def test_new_commands_are_refused_when_too_many_have_overtaken_the_oldest_pending_one():
     node = Node(bounds=ProposalLimits(resend_after_s=100.0, ahead_max=4))
     node.consensus.fates.append(Fate.DROP)
     early = submit(node, acquire("early"), within_s=60.0)

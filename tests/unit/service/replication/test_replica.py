@@ -101,7 +101,7 @@ def test_idle_leader_composes_no_log_entry():
     assert stand.replica.next_timed_entry_in_s() == 0.001
 
 
-def test_a_due_expiry_produces_one_log_entry_and_stays_due_until_that_is_applied():
+def test_an_overdue_lease_produces_one_expiry_entry_and_counts_as_pending_until_it_is_applied():
     stand = ReplicaHarness()
     stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=1_000))
@@ -139,7 +139,7 @@ def test_periodic_time_entries_bound_how_much_a_leader_change_extends_a_lease():
     assert written == 59_000 // TIME_ENTRY_INTERVAL_MS
 
 
-def test_periodic_time_entry_is_scheduled_on_time_and_does_not_block_reads():
+def test_the_periodic_entry_that_advances_cluster_time_is_punctual_and_does_not_block_reads():
     stand = ReplicaHarness()
     stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=60_000))
@@ -169,7 +169,7 @@ def test_commands_in_flight_make_an_empty_time_entry_unnecessary():
     assert stand.compose() is None
 
 
-def test_expiry_later_than_the_in_flight_entrys_timestamp_gets_its_own_entry():
+def test_a_lease_that_expires_after_the_previous_expiry_entry_gets_a_new_entry():
     stand = ReplicaHarness()
     stand.replica.start_leading(1)
     stand.propose(acquire("db", ttl_ms=1_000), acquire("other", ttl_ms=2_000))
@@ -311,7 +311,7 @@ def test_watchers_receive_events_with_their_log_index():
     assert seen == [(1, [Acquired])]
 
 
-def test_refused_proposal_is_forwarded_to_the_callback():
+def test_a_refused_batch_is_reported_to_the_refusal_callback():
     stand = ReplicaHarness()
 
     stand.replica.on_batch_refused(17)
@@ -406,7 +406,7 @@ def test_age_of_the_last_entry_is_measured_by_the_wall_clock_and_is_never_negati
     assert stand.replica.last_entry_age_ms() == 0
 
 
-def test_expiries_beyond_one_entry_stay_due_and_block_reads_until_applied():
+def test_leases_too_many_for_one_entry_expire_over_several_and_block_reads_until_then():
     stand = ReplicaHarness()
     stand.replica.install_state(0, LockTable(raised().freeze(), Bounds(entry_ends=2)))
     stand.replica.start_leading(1)
@@ -475,7 +475,7 @@ def test_idle_leader_cleans_up_old_idempotency_keys_and_then_writes_nothing():
     assert stand.replica.next_timed_entry_in_s() is None
 
 
-def test_idle_leader_updates_all_gaps_after_a_policy_change():
+def test_an_idle_leader_finishes_adjusting_all_minimum_gaps_after_a_policy_change():
     stand = ReplicaHarness()
     stand.replica.table = LockTable(raised().freeze(), Bounds(entry_ends=2))
     stand.replica.start_leading(1)

@@ -63,7 +63,7 @@ async def written(maker, count=None):
     return history
 
 
-async def test_a_scratch_cluster_has_the_same_locks_with_leases_that_outlast_the_drill():
+async def test_the_drill_state_has_the_same_locks_with_leases_that_do_not_expire_during_the_drill():
     table = table_of(["a", "b", "c"], ttl_ms=1_000)
 
     state = build_drill_state(table, hold_ms=5_000, wall_ms=WALL_MS)
@@ -128,7 +128,7 @@ async def test_drill_reports_locks_granted_since_the_snapshot_and_still_held():
     assert found.until_ms == WALL_MS + len(maker.made) * 10
 
 
-async def test_missing_locks_are_unknown_if_the_history_ends_before_the_snapshot():
+async def test_grants_since_a_snapshot_are_unknown_if_the_history_ends_before_the_snapshot():
     maker = EventMaker()
     for _ in range(3):
         maker.acquired()

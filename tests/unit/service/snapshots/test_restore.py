@@ -165,7 +165,9 @@ async def test_the_hold_off_covers_a_session_ttl_above_the_configured_maximum(ar
     assert (await prepared(archive)).hold.ms > 2 * HOUR_MS
 
 
-async def test_without_an_audit_trail_the_operator_is_reminded_of_revoked_tokens(archive, table):
+async def test_without_an_audit_trail_a_restore_warns_that_revoked_tokens_become_valid_again(
+    archive, table
+):
     await store_snapshot(archive, table)
     assert "audit trail" not in (await prepared(archive)).said
     apply(table, 2_000, CreateAccessToken("ci", b"x" * 32, (AccessGrant(1, ("",)),), "root"))
@@ -213,7 +215,7 @@ async def test_the_suggested_hold_off_covers_the_longest_timeout_seen_but_is_not
     assert restore.hold.ms > HOUR_MS
 
 
-async def test_without_any_timeout_no_hold_off_is_proposed(archive):
+async def test_no_hold_off_is_suggested_for_a_snapshot_without_any_lock_timeout(archive):
     await store_snapshot(archive, LockTable())
 
     assert (await prepared(archive)).plan.proposal_s is None
@@ -240,7 +242,7 @@ async def test_restore_plan_reports_up_to_what_time_the_history_is_recorded(
 
 
 @pytest.mark.parametrize(("index", "is_behind"), [(8, True), (10, False)])
-async def test_restore_plan_recommends_a_snapshot_that_is_newer_than_the_surviving_node(
+async def test_the_plan_recommends_an_archived_snapshot_if_it_is_newer_than_the_surviving_node(
     archive, table, index, is_behind
 ):
     source = await load_and_verify(archive, (await store_snapshot(archive, table)).id)
@@ -277,7 +279,9 @@ async def test_second_restore_preserves_the_remaining_hold_off(archive, table):
 
 
 @pytest.mark.parametrize("hold_s", [-1, float("nan"), float("inf"), 1e12])
-async def test_invalid_hold_off_is_refused_before_a_floor_is_reserved(archive, table, hold_s):
+async def test_an_invalid_hold_off_is_refused_before_a_fencing_token_floor_is_reserved(
+    archive, table, hold_s
+):
     await store_snapshot(archive, table)
 
     with pytest.raises(ValueError, match="--hold must be a number of seconds"):
@@ -286,7 +290,9 @@ async def test_invalid_hold_off_is_refused_before_a_floor_is_reserved(archive, t
     assert archive.floors == []
 
 
-async def test_a_damaged_snapshot_is_refused_before_anything_is_reserved(archive, table):
+async def test_a_damaged_snapshot_is_refused_before_a_fencing_token_floor_is_reserved(
+    archive, table
+):
     stored = await store_snapshot(archive, table)
     archive.kept[0] = type(archive.kept[0])(stored, (b"damage",))
 
@@ -348,7 +354,9 @@ async def test_operator_must_choose_if_the_archive_has_several_clusters(archive,
     assert (await choose_snapshot(archive, 7)).snapshot_id == 7
 
 
-async def test_snapshot_of_a_differently_named_cluster_must_be_chosen(archive, table):
+async def test_a_snapshot_of_a_differently_named_cluster_is_used_only_if_selected_explicitly(
+    archive, table
+):
     shop, staging = (
         await store_snapshot(archive, table, "c1"),
         await store_snapshot(archive, table, "c2"),
@@ -365,7 +373,9 @@ async def test_snapshot_of_a_differently_named_cluster_must_be_chosen(archive, t
         await choose_snapshot(archive)
 
 
-async def test_unnamed_cluster_matches_a_configured_name_but_not_a_typo(archive, table):
+async def test_an_unnamed_cluster_matches_the_configured_name_but_not_an_explicitly_given_one(
+    archive, table
+):
     old = await store_snapshot(archive, table, "c1")
     await store_snapshot(archive, table, "c2")
     archive.names["c2"] = "gorilla"

@@ -68,7 +68,7 @@ async def test_a_snapshot_records_where_and_when_it_was_taken(writer, archive, n
     assert stored.taken_at == datetime(1970, 1, 1, 0, 16, 40, tzinfo=UTC)
 
 
-async def test_follower_tracks_the_leaders_snapshots_and_stores_none_unprompted(
+async def test_a_follower_reports_the_leaders_last_snapshot_and_stores_no_periodic_snapshot(
     writer, archive, node, clock
 ):
     leader = SnapshotWriter(archive, NodeState(), clock)
@@ -225,7 +225,9 @@ async def test_writer_without_a_database_is_idle_and_refuses_requests(node, cloc
     assert not writer.health().configured
 
 
-async def test_requests_during_a_store_share_the_next_snapshot(writer, archive, node):
+async def test_snapshot_requests_made_while_one_is_being_stored_share_the_next_snapshot(
+    writer, archive, node
+):
     gate = asyncio.Event()
     entered = asyncio.Event()
     real_store = archive.store
