@@ -20,7 +20,7 @@ def present(load: str) -> dict[str, float]:
     return count(LOADS[load]).figures
 
 
-def test_the_table_of_allowed_costs_lists_exactly_the_defined_loads():
+def test_the_cost_budget_table_lists_exactly_the_defined_workloads():
     assert list(allowed.read()) == list(LOADS)
 
 

@@ -84,7 +84,7 @@ def test_a_release_and_the_next_waiters_grant_are_committed_in_one_log_entry(que
     assert (queue.holder, queue.index) == ("bob", before + 1)
 
 
-def test_an_early_claim_expires_during_a_long_hold_but_the_waiter_stays_queued(queue):
+def test_waiter_stays_queued_when_its_advance_claim_on_the_lock_expires(queue):
     queue.wait(EARLY_BATCH_DELAY_S_MAX)
     assert queue.services(queue.follower).proposals.pending == 0
     assert (queue.holder, queue.bobs.done()) == ("ann", False)
@@ -116,7 +116,7 @@ def test_a_waiter_that_disconnects_while_the_leader_defers_its_claim_gets_no_loc
     assert isinstance(queue.bobs.exception(), ConnectionError)
 
 
-def test_a_claim_dropped_with_its_connection_is_soon_sent_again(queue):
+def test_waiter_gets_the_lock_soon_after_its_node_reconnects_to_the_leader(queue):
     follower = queue.engine(queue.follower).me.id
     queue.engine(queue.leader).disconnected(follower)
     queue.engine(queue.leader).connected(follower, level=FEATURE_LEVEL)
@@ -128,7 +128,7 @@ def test_a_claim_dropped_with_its_connection_is_soon_sent_again(queue):
 
 
 @pytest.mark.parametrize("how", ["hands over", "is deposed"])
-def test_an_outgoing_leader_appends_or_refuses_a_deferred_claim(queue, how):
+def test_an_outgoing_leader_appends_or_refuses_a_waiters_deferred_lock_claim(queue, how):
     engine, counts = queue.engine(queue.leader), queue.services(queue.follower).proposals.counts
     resolved = counts.resolved
     if how == "hands over":
@@ -144,7 +144,7 @@ def test_an_outgoing_leader_appends_or_refuses_a_deferred_claim(queue, how):
     assert not engine._leading._held
 
 
-def test_the_claim_of_a_node_whose_connection_broke_is_dropped(queue):
+def test_waiter_on_a_crashed_follower_is_not_granted_the_released_lock(queue):
     queue.cluster.nodes[queue.follower].machine.kill()
     queue.wait(0.001)
 
@@ -184,9 +184,7 @@ def test_waiters_claim_lost_in_a_leader_crash_is_resent_to_the_next_leader(queue
 
 
 @pytest.mark.parametrize(("hold_s", "entries_max"), [(0, 1.3), (0.005, 1.3), (0.03, 3.05)])
-def test_clients_that_send_idempotency_keys_and_outcomes_get_the_lock_in_fifo_order(
-    hold_s, entries_max
-):
+def test_contending_clients_with_idempotency_keys_get_the_lock_in_fifo_order(hold_s, entries_max):
     order = []
 
     async def work(caller):

@@ -53,7 +53,7 @@ def test_shrinking_leaves_exactly_the_faults_needed_for_the_failure(needed: set[
     assert numbers(left) == needed
 
 
-def test_shrinking_stops_at_its_run_limit_with_faults_that_still_fail():
+def test_shrinking_stops_at_its_run_limit_and_the_result_still_reproduces_the_failure():
     asked: list[int] = []
 
     def breaks(faults: Sequence[Fault]) -> bool:

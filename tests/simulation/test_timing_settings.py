@@ -184,7 +184,7 @@ def test_a_wait_may_last_longer_than_idempotency_keys_are_retained(wait_s):
         waits(trial, "n1", wait_s)
 
 
-def test_a_request_with_the_maximum_wait_and_keep_place_is_granted_after_minutes():
+def test_a_wait_with_the_maximum_settings_is_still_granted_after_five_minutes():
     with running_trial({"locks.max_wait_s": 86_400, "locks.max_timeout_s": 310}, ALONE) as trial:
         trial.acquire("n1", "ann", "db")
         wish = {"owner": "bob", "timeout": 1, "wait": 86_400, "keepPlace": 5}

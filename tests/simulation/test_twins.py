@@ -84,7 +84,7 @@ def run(how: str, seed: int) -> Copies:
 
 @pytest.mark.parametrize("seed", [1, *map(long, range(2, 11))])
 @pytest.mark.parametrize("how", ["request", "policy"])
-def test_same_owner_clients_with_reuse_off_never_overlap_and_receive_every_grant(how, seed):
+def test_clients_with_one_owner_name_and_reuse_off_never_overlap_or_miss_a_grant(how, seed):
     copies = run(how, seed)
 
     assert +copies.faults == {}

@@ -260,7 +260,7 @@ async def take(url: str, last_id: str, count: int) -> list[StreamEvent]:
     return events
 
 
-def test_metrics_count_the_streams_and_how_they_ended(tmp_path):
+def test_metrics_count_open_event_streams_and_ended_streams_by_reason(tmp_path):
     with running_nodes(tmp_path, count=1) as nodes:
         url = nodes.url("n1")
         acquire(url, "db")

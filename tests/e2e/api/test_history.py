@@ -152,9 +152,7 @@ def test_graceful_stop_writes_all_pending_events_to_the_history(tmp_path, server
 
 
 @pytest.mark.long
-def test_restored_cluster_shows_the_lost_clusters_history_and_marks_what_is_unknown(
-    tmp_path, server
-):
+def test_restored_cluster_shows_the_old_history_and_marks_lost_holds_as_unknown(tmp_path, server):
     with running_nodes(tmp_path, count=1, GORILLA_DATABASE_URL=server.url()) as nodes:
         url = nodes.url("n1")
         kept = acquire(url, "kept", "anna")

@@ -107,7 +107,7 @@ def test_members_are_listed_with_their_addresses(nodes):
     assert max(map(len, text.splitlines())) <= 80
 
 
-def test_status_watch_follows_a_transfer_and_leaves_the_last_page_on_screen(nodes):
+def test_status_watch_shows_a_leadership_transfer_and_prints_the_last_status_on_exit(nodes):
     terminal = Terminal("cluster", "status", "--watch", "--interval", "0.2", **endpoints(nodes))
     terminal.wait_for(f"Leader     {wait_for_leader(nodes)}")
     target = a_follower(nodes)

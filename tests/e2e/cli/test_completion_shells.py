@@ -215,7 +215,7 @@ def test_fish_offers_all_matching_locks_contexts_commands_and_files(home, shell)
     assert fish(home, "gorilla --ca-file /etc/hostn") == ["/etc/hostname"]
 
 
-def test_zsh_lists_all_candidates_and_describes_commands(home, shell):
+def test_zsh_lists_all_matching_completions_and_describes_commands(home, shell):
     for typed, listed in (
         ("gorilla lock release orders/", r"orders/1 +orders/2"),
         ("gorilla context use pr", r"preview +prod"),

@@ -147,7 +147,7 @@ def test_doctor_warns_about_a_drained_node(nodes):
     assert told.ran.code == 0
 
 
-def test_load_balancer_is_detected_and_passes_the_wait_check(nodes):
+def test_doctor_detects_a_load_balancer_and_verifies_that_it_does_not_cut_off_waits(nodes):
     with running_balancer(nodes) as balancer:
         told = doctor(balancer.url, "--wait", "1")
 

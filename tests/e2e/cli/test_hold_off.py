@@ -70,7 +70,7 @@ async def test_commands_report_the_post_restore_hold_off_until_an_operator_ends_
         assert [gauge(url) for url in urls] == [0] * 3
 
 
-async def test_job_commands_explain_that_the_post_restore_hold_off_blocks_a_missed_job(
+async def test_job_list_and_show_say_that_no_job_can_start_in_the_hold_off_after_a_restore(
     nodes, tmp_path
 ):
     lost = Node()

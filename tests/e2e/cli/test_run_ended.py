@@ -77,7 +77,7 @@ def test_next_run_starts_only_after_all_processes_of_a_cancelled_run_have_exited
     assert log.read_text().splitlines() == ["old: applies", "old: applied", "new: begins"]
 
 
-def test_wrapper_killed_after_sigterm_leaves_no_process_running_beside_the_next_holder(gorilla):
+def test_killing_the_wrapper_after_sigterm_leaves_no_child_process_running(gorilla):
     # As `docker stop` does with a process that is slow to exit.
     command = beating(gorilla.directory, "stubborn", "daemon", "nest")
     run = gorilla.start("run", "slow", "--timeout", "4", "--", *command)
@@ -95,7 +95,7 @@ def test_wrapper_killed_after_sigterm_leaves_no_process_running_beside_the_next_
     assert not any(map(is_alive, pids))
 
 
-def test_signals_at_any_moment_leave_no_process_running_and_no_lock_held(gorilla):
+def test_sigterm_at_any_moment_leaves_no_process_running_and_no_lock_held(gorilla):
     for moment_ms in MOMENTS_MS:
         run = gorilla.start("run", "moment", "--", "sh", "-c", "echo $$ >> pids; sleep 60; :")
         time.sleep(moment_ms / 1000)

@@ -170,7 +170,7 @@ def test_morning_retry_resumes_the_failed_nightly_run_and_the_next_night_still_r
     assert "has done the run due 2025-05-04 22:00;" in ran[2].stderr
 
 
-def test_nested_run_on_a_lock_pool_inherits_the_jobs_due_time_and_checkpoint(gorilla, ask):
+def test_nested_run_on_any_of_several_locks_inherits_the_jobs_due_time_and_checkpoint(gorilla, ask):
     token = ask("lock", "acquire", "dev/0", "--timeout", "60", "--quiet").out.strip()
     ask("checkpoint", "save", "1", "--lock", "dev/0", f"--lock-token={token}", "--release")
     said = 'echo "$GORILLA_DUE_AT|$GORILLA_CHECKPOINT"'
@@ -195,7 +195,7 @@ def test_jobs_with_a_common_lock_or_different_periods_are_tracked_separately(gor
     assert [one.stdout for one in periods] == ["1d\n", "7d\n", "2d\n"]
 
 
-def test_once_per_warns_if_a_retry_falls_into_the_next_period_even_with_quiet(gorilla):
+def test_once_per_option_warns_of_a_failed_run_in_the_previous_period_even_with_quiet(gorilla):
     line = ("run", "evening", "--once-per", "1d", "--quiet", "--time-zone")
     gorilla(*line, "Etc/GMT+12", "--", "false")
 

@@ -127,7 +127,7 @@ def test_a_forced_release_ends_the_command_at_once(nodes, run, words, resource):
     assert "the command was ended" in err
 
 
-def test_a_release_that_was_forced_before_the_stream_began_is_noticed_too(nodes, monkeypatch):
+def test_forced_release_before_the_event_stream_opens_is_still_noticed(nodes, monkeypatch):
     monkeypatch.setattr("gorilla.cli.run.watchers.STREAM_RETRY_S", 0.1)
     lock, tunnels = acquire(nodes.url("n1"), "early"), Lines(nodes.http)
     settings, lost = (
@@ -148,7 +148,7 @@ def test_a_release_that_was_forced_before_the_stream_began_is_noticed_too(nodes,
     assert is_noticed
 
 
-def test_a_session_that_was_ended_ends_the_command_at_once(nodes, run, tmp_path):
+def test_ending_its_session_terminates_the_command_at_once(nodes, run, tmp_path):
     script = "echo $GORILLA_SESSION > id.new; mv id.new id; exec sleep 60"
     one = run("run", "ended", "--session", "--", "sh", "-c", script, urls=urls_of(nodes))
     wait_until_watched(nodes, "ended")

@@ -61,7 +61,7 @@ async def test_a_lock_outlives_the_leader(program: Program, place: Place):
     assert await place.owners(lock) == []
 
 
-async def test_idle_client_fails_over_from_a_stopped_node(program: Program, place: Place):
+async def test_idle_client_fails_over_from_a_suspended_node(program: Program, place: Place):
     await program.do((await program.do(program.client.lock("a", timeout=2).acquire)).release)
     began_s = now_s()
     place.pause(program.node)

@@ -46,7 +46,7 @@ async def test_release_succeeds_while_an_extension_is_unanswered(place: Place, f
         assert await place.owners(lock) == []
 
 
-async def test_a_lock_outlives_a_partition_from_the_node_of_its_client(
+async def test_lock_stays_held_when_its_client_is_partitioned_from_one_node(
     program: Program, place: Place
 ):
     lock = new_name()

@@ -138,7 +138,7 @@ def test_drill_of_a_live_cluster_reports_restore_time_and_missing_locks(nodes, s
 
 
 @pytest.mark.long
-def test_drill_accepts_an_old_snapshot_only_if_the_cluster_is_idle(nodes, scratch, database):
+def test_drill_accepts_an_old_snapshot_only_if_nothing_has_changed_since(nodes, scratch, database):
     settings = {k: v for k, v in nodes.environment.items() if k.startswith("GORILLA_")}
     acquire(nodes.url("n1"), "kept")
     assert nodes.gorillad("snapshots", "take").returncode == 0
@@ -161,7 +161,7 @@ def test_drill_needs_only_the_database_url(stored, scratch):
     assert json.loads(ran.stdout)["restore"]["comparedLocks"] == 3
 
 
-def test_drill_compares_sessions_policies_and_access_tokens(database, scratch):
+def test_drill_verifies_that_sessions_policies_and_access_tokens_are_restored(database, scratch):
     store(database, full_table())
 
     ran = drill(scratch, GORILLA_DATABASE_URL=database)

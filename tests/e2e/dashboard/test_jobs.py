@@ -36,7 +36,7 @@ async def run(url, name, exit_code, days_ago=0, **fields):
         await ask(url, "DELETE", f"{path}/{held['token']}?exitCode={exit_code}")
 
 
-async def test_jobs_can_be_summarized_listed_searched_caught_up_and_retired(tmp_path):
+async def test_jobs_view_summarizes_lists_searches_and_retires_jobs(tmp_path):
     schedule, missed = daily(), f"cron/{HOSTILE_NAME}"
     async with running_page(tmp_path, 1) as (nodes, page):
         url, person = nodes.url("n1"), Person(page)
@@ -101,7 +101,7 @@ async def test_summary_says_unknown_when_the_node_reports_no_job_status(tmp_path
             assert await page.text("#view h1") == "Locks"
 
 
-async def test_pool_view_lists_free_locks_and_counts_an_any_lock_waiter_once(tmp_path):
+async def test_pool_view_lists_free_locks_and_counts_a_waiter_for_several_locks_once(tmp_path):
     phones = [f"phones/{number}" for number in range(4)]
     async with running_page(tmp_path, 1) as (nodes, page):
         url = nodes.url("n1")

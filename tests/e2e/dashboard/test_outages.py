@@ -62,7 +62,9 @@ def server_pids(server: EmbeddedPostgres) -> list[int]:
     return [first, *(pid for (pid,) in rows)]
 
 
-async def test_problem_lock_is_highlighted_only_while_the_node_has_a_quorum(nodes, tmp_path):
+async def test_lock_that_needs_attention_is_highlighted_only_while_the_node_has_a_quorum(
+    nodes, tmp_path
+):
     url = nodes.url("n1")
     for _ in range(3):
         held = await ask(url, "POST", "locks/deploy%2Fshop", owner="ci-3", timeout=60)

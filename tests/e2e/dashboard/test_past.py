@@ -93,7 +93,7 @@ async def test_history_view_falls_back_to_local_events_when_the_database_is_down
             await check_layout(page, tmp_path, "page-past-unread")
 
 
-async def test_history_view_omits_the_no_lock_lost_message_when_data_is_incomplete(
+async def test_history_view_does_not_claim_that_no_lock_was_lost_if_data_is_incomplete(
     tmp_path, database
 ):
     async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):

@@ -83,7 +83,7 @@ def test_relay_closes_and_frees_connections_to_a_target_that_is_not_listening(re
             assert client.recv(1) == b""
 
 
-def test_benchmark_ports_list_the_followers_before_the_leader():
+def test_benchmark_lists_the_followers_ports_before_the_leaders_port():
     assert SERVICE.followers_first() == [2, 3, 1]
 
 
@@ -96,7 +96,7 @@ def test_benchmark_run_that_bypassed_the_relay_is_rejected(run, evidence):
         check_relayed(SERVICE, run)
 
 
-def test_a_direct_connection_between_nodes_is_refused_unless_it_is_for_elections(relay):
+def test_benchmark_rejects_node_connections_that_bypass_the_relay_except_on_election_ports(relay):
     [port] = relay.targets
     with (
         connected_pair(port, port) as (client, _),

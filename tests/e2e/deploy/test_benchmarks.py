@@ -88,7 +88,7 @@ def test_peers_benchmark_compares_gorilla_with_warmed_up_etcd_and_zookeeper(tmp_
 
 
 @pytest.mark.long
-def test_a_secured_cluster_is_compared_with_an_open_one_and_plotted(tmp_path):
+def test_benchmark_compares_and_plots_a_cluster_with_and_without_tls_and_tokens(tmp_path):
     if not Path("/usr/include/openssl/ssl.h").exists():
         needs.lacks("OpenSSL's headers", "install them (Debian: apt-get install libssl-dev)")
     short = ["--rounds=1", "--seconds=1", "--warm-up-max=1", "--clients=2", "--contenders=2"]
@@ -128,7 +128,7 @@ def test_failover_benchmark_measures_a_short_outage(fault):
 
 
 @pytest.mark.long
-def test_batches_benchmark_prints_a_ratio_for_each_workload():
+def test_batches_benchmark_compares_single_and_batched_requests_for_each_workload():
     lines = run_benchmark("benchmarks.batches", "--rounds", "1", "--locks", "20")
 
     machine, *rows = lines
@@ -175,7 +175,7 @@ def test_dashboard_benchmark_measures_more_load_with_more_open_pages():
         ("watchers --watchers=5 --rounds=1 --seconds=0.5", r"5 watch own: \d"),
     ],
 )
-def test_other_benchmarks_run_to_completion(arguments, last):
+def test_each_remaining_benchmark_runs_to_completion_and_prints_its_result(arguments, last):
     lines = run_benchmark(*f"benchmarks.{arguments}".split())
 
     assert re.search(last, lines[-1]), lines

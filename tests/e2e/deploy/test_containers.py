@@ -50,7 +50,7 @@ def test_a_node_runs_without_root_and_writes_only_to_its_volume(seen: dict[str, 
     assert seen["look"] == {"user": 10001, "read-only": read_only, "pid": 1}
 
 
-def test_ipv6_sockets_fail_only_under_the_kernel_without_ipv6(seen: dict[str, Any]):
+def test_container_can_use_ipv6_unless_a_kernel_without_ipv6_is_simulated(seen: dict[str, Any]):
     assert seen["ipv6"] == (seen["families"] != "kernel-without-ipv6")
 
 

@@ -244,7 +244,7 @@ def install_expired_certificate(site: Site, line: str) -> None:
     assert site.run(line).endswith("n2: ready\n")
 
 
-def test_cluster_is_installed_with_six_commands_and_changed_while_a_job_runs(site):
+def test_six_commands_install_a_cluster_that_is_upgraded_and_resized_while_a_job_runs(site):
     with running_database(site) as url:
         wheel, lines = install_with_six_commands(site, url)
         use_haproxy_and_prometheus(site)

@@ -199,7 +199,7 @@ def test_two_terminal_check_detects_an_example_that_shares_a_lock_hold(node, tmp
     assert left & right
 
 
-def test_every_example_that_names_an_owner_makes_it_unique_or_forbids_reuse():
+def test_every_example_uses_a_unique_owner_name_or_disables_lock_reuse():
     asking = re.compile(r'"?owner"?(: |=)".*\btimeout\b|(timeout=|election\().*owner="')
     pages = [ROOT / "README.md", *DOCS.rglob("*.md")]
     lines = [line for page in pages for line in page.read_text(encoding="utf-8").splitlines()]

@@ -43,7 +43,9 @@ def safety(tmp_path):
 
 @pytest.mark.parametrize("holder_ppm", [-SLEWED_PPM, 0, SLEWED_PPM])
 @pytest.mark.in_turn("holder_ppm")
-def test_lock_is_not_granted_again_while_the_holders_check_still_passes(holder_ppm, safety):
+def test_lock_is_not_granted_again_while_its_holder_still_considers_the_lease_valid(
+    holder_ppm, safety
+):
     clocks = safety.stage.clocks
     clocks.slew(SLEWED_PPM, holder_ppm)
     holder = subprocess.Popen(

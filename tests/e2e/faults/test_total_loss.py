@@ -249,7 +249,7 @@ def test_begin_anew_command_forms_an_empty_cluster_with_higher_fencing_tokens(si
     assert version == FEATURE_LEVEL
 
 
-def test_unformed_node_that_enforces_access_still_reports_why_it_waits(single, database):
+def test_node_without_a_cluster_reports_why_it_waits_even_if_access_is_enforced(single, database):
     execute(database, "INSERT INTO clusters VALUES ('lost', 'gorilla')")
     single.environment["GORILLA_ACCESS_MODE"] = "enforce"
     start_and_wait(single, "no cluster is formed")

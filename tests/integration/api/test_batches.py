@@ -57,9 +57,7 @@ async def test_only_batch_operations_without_an_outcome_are_reported_as_unknown(
     assert codes(given) == ["outcome_unknown", "invalid_request", "lock_not_found"]
 
 
-async def test_an_overloaded_node_refuses_single_acquires_of_a_batch_but_serves_extensions() -> (
-    None
-):
+async def test_overloaded_node_serves_a_batchs_extensions_and_refuses_excess_acquires() -> None:
     async with running_api() as api:
         held = await send_batch(api, *map(acquire, range(20)))
         admission = api.node.proposals.admission

@@ -216,7 +216,7 @@ async def test_maximum_number_of_maximum_length_names_takes_bounded_work(name_of
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["acquireAnyLock", "acquireLocks"])
-async def test_burst_of_waits_for_64_held_locks_and_later_reads_take_bounded_work(name):
+async def test_burst_of_waits_on_64_held_locks_takes_bounded_work_and_so_do_later_reads(name):
     jobs, pool = 300, [f"gpu/{number}" for number in range(RESOURCES_MAX)]
     async with probing() as probe, contextlib.AsyncExitStack() as stack:
         guarded, waiters = probe.guarded, probe.guarded.node.replica.table.waiters
@@ -249,7 +249,7 @@ async def test_search_in_heavily_accented_owners_and_reasons_runs_in_bounded_ste
         assert (await probe.send(probe.samples["searchLocks"], "accents")).status == 200
 
 
-async def test_batch_of_rarely_due_schedules_is_processed_over_several_loop_iterations():
+async def test_batch_with_rarely_matching_cron_schedules_is_spread_over_loop_iterations():
     async with probing() as probe:
         single = probe.samples["acquireLock"].having(("body", "timeZone"), "Europe/Berlin")
         operations = [
@@ -265,7 +265,7 @@ async def test_batch_of_rarely_due_schedules_is_processed_over_several_loop_iter
 
 @pytest.mark.long
 @pytest.mark.parametrize("days", ["1 29 2 */7", "1 29 2 *", "* 29 2 *"])
-async def test_showing_a_job_with_rarely_due_missed_schedules_takes_bounded_work(days):
+async def test_showing_a_job_with_rarely_matching_cron_schedules_takes_bounded_work(days):
     async with probing() as probe:
         single = probe.samples["acquireLock"].having(("body", "timeZone"), "Europe/Berlin")
         for minute in range(SCHEDULES_PER_LOCK_MAX):

@@ -85,7 +85,7 @@ async def test_a_resumed_tls_session_has_the_same_identity(secured):
     assert found == [(False, True), (True, True), (True, True)]
 
 
-async def test_a_certificate_may_manage_tokens(secured):
+async def test_client_certificate_with_the_required_right_can_create_access_tokens(secured):
     async with api_for(secured, AccessMode.WARN) as api:
         path, body = "/api/v1/access/tokens", b'{"name":"t","grants":[{"may":["lock"]}]}'
         assert (await ask(secured, api, "boss", "POST", path, body=body)).status == 201

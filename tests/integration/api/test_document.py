@@ -92,7 +92,7 @@ def _methods_by_path(document: dict[str, Any]) -> dict[str, set[str]]:
     return {path: set(methods) for path, methods in document["paths"].items()}
 
 
-async def test_every_documented_call_is_served_and_no_other_method() -> None:
+async def test_each_path_accepts_its_documented_methods_and_returns_405_for_others() -> None:
     every = {"get", "put", "post", "delete", "patch", "options", "trace"}
     async with membership_api() as api:
         for path, methods in (PATHS | MEMBERSHIP_PATHS).items():
@@ -243,7 +243,7 @@ async def test_every_field_on_the_docs_page_has_a_type_and_a_meaning() -> None:
 
 
 @pytest.mark.parametrize("path", ["/", "/docs"])
-async def test_pages_are_compressed_for_clients_that_accept_gzip(path: str) -> None:
+async def test_html_pages_are_compressed_for_clients_that_accept_gzip(path: str) -> None:
     async with running_api() as api:
         plain = await api.ask("GET", path, headers={"Accept-Encoding": "gzip;q=0, br"})
         small = await api.ask("GET", path, headers={"Accept-Encoding": "br, gzip"})

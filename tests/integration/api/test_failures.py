@@ -249,7 +249,7 @@ async def test_node_that_has_not_caught_up_reports_that_it_is_starting() -> None
         expect_problem(await api.ask("GET", "/_ready"), ProblemCode.STARTING)
 
 
-async def test_the_readiness_check_names_match_those_that_the_api_maps_to_codes() -> None:
+async def test_readiness_checks_have_the_names_that_the_api_maps_to_error_codes() -> None:
     """The API maps names of checks to codes; a renamed check must fail here."""
     readiness = Node().cluster.readiness()
     assert {check.name for check in readiness.checks} == {

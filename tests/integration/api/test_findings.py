@@ -111,7 +111,7 @@ async def test_the_findings_reflect_the_nodes_own_metrics_and_readiness(kind):
     assert (drained.verdict, grades["ready"], grades["disk"]) == ("warnings", "warning", "ok")
 
 
-async def test_look_permission_on_any_prefix_suffices_to_read_the_findings():
+async def test_read_permission_on_any_prefix_suffices_to_get_the_cluster_findings():
     async with guarded_api() as api:
         await api.allow("some", grant(Right.LOOK, prefixes=("a/",)))
         allowed = await api.ask("some", "GET", "/api/v1/cluster/findings")
@@ -120,7 +120,7 @@ async def test_look_permission_on_any_prefix_suffices_to_read_the_findings():
     assert (allowed.status, unknown.status) == (200, 401)
 
 
-async def test_a_limit_that_is_nearly_used_up_is_reported_with_the_largest_prefix():
+async def test_nearly_exhausted_capacity_limit_is_reported_with_the_prefix_that_uses_most():
     bounds = Bounds(labelled_locks=10, checkpoints=11, checkpoints_bytes=1_000)
     async with guarded_api(node=Node(table=LockTable(raised().freeze(), bounds))) as api:
         await api.allow("b", grant(Right.LOOK, prefixes=("b/",)))

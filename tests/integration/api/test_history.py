@@ -161,7 +161,7 @@ async def test_the_response_says_up_to_which_event_the_history_is_complete() -> 
     assert written["gaps"] == []
 
 
-async def test_a_gap_is_reported_and_a_hold_that_ended_in_it_is_uncertain() -> None:
+async def test_gap_in_the_history_is_reported_and_a_hold_that_ended_in_it_is_uncertain() -> None:
     async with running_history_api() as past:
         maker = EventMaker()
         lost = maker.acquired("nightly-report")

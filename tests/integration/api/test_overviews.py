@@ -80,7 +80,7 @@ async def test_a_search_finds_a_part_of_a_name_an_owner_or_a_reason():
         assert await found("q=nothing") == ([], True)
 
 
-async def test_the_search_finds_the_lock_that_somebody_waits_for(monkeypatch):
+async def test_search_finds_a_lock_by_the_owner_or_reason_of_one_of_its_waiters(monkeypatch):
     monkeypatch.setattr(lock_search, "LEASES_PER_STEP", 1)
     async with guarded_api() as api:
         await api.allow("shop", grant(Right.LOOK, prefixes=("shop/",)))
@@ -241,7 +241,7 @@ async def test_failed_job_is_flagged_until_it_runs_again_for_callers_who_may_see
     assert (later["concerns"], later["concernCount"]) == ([], 0)
 
 
-async def test_silent_holder_is_not_flagged_if_its_waiters_accept_any_lock_of_a_pool():
+async def test_holder_that_stops_extending_is_not_flagged_if_its_waiters_accept_other_locks():
     async with running_api() as api:
         watch = api.node.concerns
         watch.settings = ConcernSettings(after_ms=1)
@@ -295,7 +295,7 @@ async def test_child_prefixes_are_paginated_and_count_only_locks_visible_to_the_
         assert await below("some", "t/") == {"t/a/": 1, "t/c:": 1}
 
 
-async def test_a_wait_for_any_of_several_locks_is_listed_once_and_is_not_called_stuck():
+async def test_wait_for_any_of_several_locks_is_listed_once_and_not_reported_as_stuck():
     phones = [f"phones/{number}" for number in range(4)]
     async with guarded_api() as api:
         await api.allow("some", grant(Right.LOOK, prefixes=("phones/2", "phones/3")))
@@ -331,7 +331,7 @@ async def test_a_wait_for_any_of_several_locks_is_listed_once_and_is_not_called_
     assert "takes whichever of 4 locks is free first" in why["sentence"]
 
 
-async def test_free_locks_are_recently_used_locks_that_a_new_requester_would_get(monkeypatch):
+async def test_free_locks_route_lists_recently_used_locks_that_can_be_acquired_now(monkeypatch):
     monkeypatch.setattr(overviews, "LEASES_PER_STEP", 2)
     async with guarded_api() as api:
         await api.allow("some", grant(Right.LOOK, prefixes=("gpu/b/", "gpu/held")))

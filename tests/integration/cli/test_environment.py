@@ -70,7 +70,7 @@ def test_jobs_pythonpath_does_not_shadow_gorillas_modules(url, job):
     assert run_installed(url, *command, cwd=job, python=module) == (0, "None None\n", "")
 
 
-def test_modules_loaded_by_the_jobs_sitecustomize_are_not_used(url, job):
+def test_gorilla_does_not_use_modules_preloaded_by_the_jobs_sitecustomize(url, job):
     for name in ("msgspec", "secrets"):
         (job / name / "__init__.py" if (job / name).is_dir() else job / f"{name}.py").write_text("")
     (job / "sitecustomize.py").write_text("import secrets, msgspec")

@@ -59,7 +59,7 @@ def test_force_release_with_a_fencing_token_ends_only_that_hold(shell):
     assert shell(*FORCE, "--fencing-token", ann, "--yes").code == Exit.NOT_FOUND
 
 
-def test_lifting_the_minimum_gap_between_grants_appears_in_the_events(shell):
+def test_waiving_the_minimum_gap_between_grants_emits_an_event(shell):
     shell.done("policy", "set", "a", "--min-gap", "30d", "--failed-runs-do-not-count")
     shell.done("lock", "release", "a", shell.token("a", "--owner", "ann"))
     lift = ("lock", "lift-gap", "a", "--reason", "the wrong month", "--by", "eve")

@@ -251,7 +251,7 @@ def test_a_session_holds_locks_until_it_is_ended(shell):
     assert gone.code == Exit.NOT_FOUND
 
 
-def test_session_keep_watch_sends_heartbeats_until_the_session_ends(shell):
+def test_session_keep_command_with_watch_sends_heartbeats_until_the_session_ends(shell):
     session = shell.done("session", "open", "--ttl", "15", "--quiet").strip()
     lock = shell.json("session", "show", session)
     with started("session", "keep", session, "--watch", **shell.environment) as keeper:
@@ -302,7 +302,7 @@ def test_the_history_says_who_held_a_lock_and_how_it_ended(served, shell):
     assert cut.err == "These are the latest 1; --limit N shows more.\n"
 
 
-def test_the_history_says_whether_the_work_for_a_label_succeeded(served, shell):
+def test_history_shows_whether_each_labelled_job_run_succeeded(served, shell):
     for code in ("3", "0"):
         token = shell.token("a", "--once-for", "day 1")
         shell.done("checkpoint", "save", code, "--lock", "a", "--lock-token", token)

@@ -91,7 +91,7 @@ def test_job_list_shows_the_worst_first_and_summarizes_all_jobs(shell, monkeypat
 
 
 @pytest.mark.usefixtures("night")
-def test_job_list_check_requires_a_scheduled_job_and_includes_filtered_out_jobs(shell):
+def test_job_list_check_ignores_the_state_filter_and_fails_without_a_scheduled_job(shell):
     def check(*options):
         return shell("job", "list", "--check", *options).code
 
@@ -133,7 +133,7 @@ def repeat(shell, jobs, lock, at):
     return given
 
 
-def test_suggested_command_puts_a_missed_or_failed_job_back_on_time(shell, night):
+def test_running_the_suggested_command_returns_a_missed_or_failed_job_to_state_ok(shell, night):
     night.run("2027-03-03 21:00", "it's *", 1, grace=7200, **NIGHTLY)
     night.set_time("2027-03-04 08:10")
 
@@ -157,7 +157,7 @@ def test_job_show_suggests_rerunning_an_unscheduled_job_by_its_label(shell, jobs
     assert shell("job", "list", "--check").code == Exit.CONFLICT
 
 
-def test_retiring_a_missed_schedule_leaves_the_jobs_active_schedule(shell, jobs):
+def test_retiring_a_jobs_missed_schedule_does_not_affect_its_active_schedule(shell, jobs):
     jobs.run("2027-03-06 21:00", "backup", **NIGHTLY)
     jobs.run("2027-03-07 03:00", "backup", **WEEKLY)
     jobs.run("2027-03-07 21:00", "backup", **NIGHTLY)

@@ -133,7 +133,7 @@ def test_several_locks_are_acquired_all_or_none(shell):
     assert [one["resource"] for one in shell.json("lock", "list")] == ["c"]
 
 
-def test_limit_admits_that_many_holders_and_refuses_a_shared_request(shell):
+def test_semaphore_admits_holders_up_to_its_limit_and_refuses_a_shared_request(shell):
     shell.token("gpu", "--limit", "2")
     shell.token("gpu", "--limit", "2")
 
@@ -227,7 +227,7 @@ def kept_alive(lines, keep_alive, *arguments):
     return started(*words, "--endpoint", lines.urls[0])
 
 
-def test_acquire_waits_through_an_outage_and_warns_if_a_policy_shortens_keep_alive(shell, lines):
+def test_acquire_waits_out_an_outage_and_warns_if_a_policy_caps_the_keep_alive_time(shell, lines):
     shell.done("policy", "set", "", "--max-lifetime", "1h")
     shell.done("policy", "set", "a", "--max-lifetime", "4")
     lines.set(State.DEAD, "n1")
@@ -337,7 +337,7 @@ def test_lock_is_released_if_its_token_cannot_be_printed(shell, resources):
 
 
 @pytest.mark.parametrize("shared_by", ["--owner", "--session"])
-def test_possibly_shared_lock_stays_held_if_its_token_cannot_be_printed(shell, shared_by):
+def test_reused_lock_is_not_released_if_its_token_cannot_be_printed(shell, shared_by):
     name = shell.done("session", "open", "--ttl", "60", "--quiet").strip()
     token = shell.token("a", shared_by, name)
 
@@ -372,7 +372,7 @@ def test_checkpoint_save_with_a_lock_token_uses_the_time_as_its_sequence_number(
     assert "clock" in behind.err
 
 
-def test_a_new_policy_names_the_holds_that_it_ends_or_shortens(shell):
+def test_policy_set_lists_the_holds_that_the_new_policy_ends_or_shortens(shell):
     shell.done("policy", "set", "job/free/", "--no-rules")
     for name, timeout in {"job/long": 600, "job/short": 20, "job/free/1": 600, "x": 600}.items():
         shell.token(name, "--owner", "me", timeout=str(timeout))
@@ -390,7 +390,7 @@ def test_a_new_policy_names_the_holds_that_it_ends_or_shortens(shell):
     assert re.fullmatch(r"ends within (4m \d+s|5m 0\ds)", short_end)
 
 
-def test_policy_set_checks_every_page_of_holds_and_lists_a_limited_number(shell, monkeypatch):
+def test_policy_set_checks_all_pages_of_held_locks_but_truncates_its_report(shell, monkeypatch):
     monkeypatch.setattr("gorilla.cli.policy.PAGE_SIZE", 2)
     monkeypatch.setattr("gorilla.cli.policy.LOCKS_LISTED_MAX", 3)
     shell.token(*(f"job/{number}" for number in range(7)))

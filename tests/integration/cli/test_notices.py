@@ -57,7 +57,7 @@ def test_nested_campaign_for_the_same_election_is_refused(shell):
 
 
 @pytest.mark.parametrize("kind", [("--shared",), ("--limit", "2")])
-def test_nested_run_gets_a_shared_lock_or_a_free_slot_of_its_enclosing_run(shell, kind):
+def test_nested_run_can_share_the_shared_lock_or_semaphore_of_its_enclosing_run(shell, kind):
     assert run(shell, "r", *kind, "--", *GORILLA, "run", "r", *kind, "--", "echo", "inner").out == (
         "inner\n"
     )
@@ -123,7 +123,7 @@ def test_long_wait_is_logged_repeatedly_but_an_election_wait_only_on_changes(
     assert len(lines[True]) == 1
 
 
-def test_abandoned_wait_is_not_logged(served, monkeypatch):
+def test_wait_is_not_logged_after_the_client_has_hung_up(served, monkeypatch):
     monkeypatch.setattr(notices, "FIRST_LOG_DELAY_S", 0.01)
     stderr = io.StringIO()
     client = Client(served.url)
@@ -138,7 +138,7 @@ def test_abandoned_wait_is_not_logged(served, monkeypatch):
 @pytest.mark.parametrize(
     "arguments", [("lock", "show", "x"), ("lock", "acquire", "x", "--timeout", "5", "--wait", "1")]
 )
-def test_missing_response_is_announced_during_the_retries(arguments):
+def test_command_reports_that_no_node_has_responded_yet_while_it_retries(arguments):
     begun = "gorilla: no answer yet from http://127.0.0.1:1; trying for up to 4 s.\n"
 
     ran = gorilla(*arguments, "--endpoint", DEAD, "--deadline", "4")
@@ -150,7 +150,7 @@ def test_missing_response_is_announced_during_the_retries(arguments):
     terminal.end()
 
 
-def test_lowered_timeout_is_reported_with_its_rule_even_with_quiet(shell):
+def test_timeout_capped_by_a_limit_or_policy_gives_a_warning_even_with_quiet(shell):
     by_cluster = (
         "'a' is held for 1d 00h, not 3d 00h: the cluster allows no more (locks.max_timeout_s)."
     )
@@ -172,7 +172,7 @@ def test_lowered_timeout_is_reported_with_its_rule_even_with_quiet(shell):
     assert shell("lock", "acquire", "b/3", "--timeout", "20", "--quiet").err == ""
 
 
-def test_shortened_wait_with_an_idempotency_key_is_reported(shell):
+def test_wait_capped_by_a_policy_is_reported_when_an_idempotency_key_is_given(shell):
     shell.done("policy", "set", "d/", "--max-wait", "1")
     shell.token("d/1")
 

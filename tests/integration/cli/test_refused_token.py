@@ -80,7 +80,7 @@ async def test_doctor_warns_of_tokens_that_expire_soon():
     ("left_days", "ttl_days", "grades"),
     [(8, 90, []), (6, 90, ["warning"]), (1, 2, ["note"]), (0.4, 2, ["warning"]), (-1, 90, [])],
 )
-def test_doctor_warns_if_a_token_has_less_than_a_week_and_a_quarter_of_its_ttl_left(
+def test_doctor_warns_of_a_token_with_under_a_week_and_under_a_quarter_of_its_ttl_left(
     left_days, ttl_days, grades
 ):
     token = TokenBody(

@@ -50,7 +50,7 @@ async def member(mode=AccessMode.WARN, *others):
         yield api
 
 
-async def test_audit_lists_callers_that_would_be_refused_with_a_create_command():
+async def test_audit_lists_unauthorized_callers_and_suggests_a_token_create_command():
     async with member() as api:
         await api.allow("ci", grant(Right.LOOK))
         for lock in ("deploy%2Fshop", "deploy%2Fdocs", "deploy%2Fshop"):
@@ -140,7 +140,7 @@ async def test_lock_show_and_explain_include_the_identity_of_holders_and_waiters
     assert "held by deploy-7 (shop)" in explained
 
 
-async def test_audit_warns_about_a_time_before_the_start_of_the_trail():
+async def test_audit_warns_if_since_is_earlier_than_the_start_of_the_audit_trail():
     async with member() as api:
         earlier = await run_audit(api, "--acts", "--since", "2001-01-01")
         later = await run_audit(api, "--acts", "--since", "2999-01-01")

@@ -96,7 +96,7 @@ async def test_top_and_lock_show_say_why_a_lock_needs_attention():
     )
 
 
-async def test_a_wait_for_any_of_four_locks_is_shown_once():
+async def test_top_shows_a_wait_for_any_of_several_locks_only_once():
     pool = [f"gpu/{number}" for number in range(4)]
     async with running_api() as api, open_client("blocking", api.base_url) as face:
         for lock in pool:

@@ -110,7 +110,7 @@ async def test_hold_of_a_collected_lock_object_is_logged_and_expires(
         assert holders(api) == 0
 
 
-async def test_dropped_hold_is_detected_without_a_garbage_collection(
+async def test_unreferenced_hold_is_logged_as_unreleased_even_with_gc_disabled(
     caplog: pytest.LogCaptureFixture,
 ):
     async with running_api() as api:
@@ -187,7 +187,7 @@ async def test_releasing_a_lost_lock_raises_lock_lost():
             await lock.release()
 
 
-async def test_hold_that_was_used_and_then_dropped_is_logged_and_expires(
+async def test_hold_that_is_garbage_collected_after_use_is_logged_and_expires(
     caplog: pytest.LogCaptureFixture,
 ):
     async with running_api() as api, AsyncClient(api.base_url) as client:
@@ -213,7 +213,7 @@ async def test_grant_shorter_than_requested_logs_one_warning(caplog: pytest.LogC
         assert "granted for 1d 00h at a time, not for the requested 3d 00h" in told
 
 
-async def test_wait_for_a_lock_of_an_outer_hold_is_refused(monkeypatch: pytest.MonkeyPatch):
+async def test_wait_for_a_lock_held_by_an_enclosing_run_is_refused(monkeypatch: pytest.MonkeyPatch):
     async with (
         running_api() as api,
         AsyncClient(api.base_url) as run,

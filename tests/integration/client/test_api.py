@@ -229,7 +229,7 @@ async def test_callers_idempotency_key_replays_the_first_response(kind):
     assert (again.token, again.timeout) == (first.token, 0)
 
 
-async def test_cluster_with_a_full_key_table_still_serves_writes(kind):
+async def test_cluster_with_a_full_idempotency_key_table_still_serves_writes(kind):
     node = Node(table=LockTable(bounds=Bounds(keys=2)))
     async with running_api(node) as api, open_client(kind, api.base_url) as face:
         for _ in range(3):

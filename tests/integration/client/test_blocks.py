@@ -71,7 +71,7 @@ async def test_block_releases_its_own_hold_whichever_thread_exits_it():
         assert not places.locked()
 
 
-async def test_block_with_a_lost_lock_does_not_release_the_next_holder():
+async def test_with_block_that_lost_its_lock_does_not_release_the_next_holders_lock():
     async with running_api() as api, threads(2) as (one, two), blocking(api) as client:
         lock = client.lock("db", timeout=30)
         lost, works = request(lock), request(lock)
@@ -87,7 +87,7 @@ async def test_block_with_a_lost_lock_does_not_release_the_next_holder():
         assert holders(api) == []
 
 
-async def test_exit_from_an_unrelated_thread_releases_nothing_until_all_blocks_have_exited():
+async def test_exit_from_an_unrelated_thread_releases_nothing_until_all_with_blocks_exit():
     async with running_api() as api, threads(3) as (one, two, three), blocking(api) as client:
         places = client.semaphore("db", limit=2, timeout=1)
         await one(places.__enter__)
@@ -125,14 +125,14 @@ async def test_exit_stack_releases_its_own_hold_from_another_thread():
         assert holders(api) == []
 
 
-async def test_dropped_exit_stack_keeps_its_lock():
+async def test_lock_stays_held_when_its_exit_stack_is_garbage_collected():
     async with running_api() as api, threads(1) as (one,), blocking(api) as client:
         held = await one(contextlib.ExitStack().enter_context, client.lock("db", timeout=0.5))
         await asyncio.sleep(1)
         assert holders(api) == [held.fencing_token]
 
 
-async def test_second_acquire_in_one_thread_waits_for_the_first_hold():
+async def test_second_acquire_in_one_thread_waits_until_the_first_is_released():
     async with running_api() as api, threads(2) as (one, two), blocking(api) as client:
         lock = client.lock("db", timeout=30, wait=20)
         first = await one(lock.acquire)

@@ -88,7 +88,7 @@ async def run(program: str, url: str) -> subprocess.CompletedProcess[str]:
     return done
 
 
-async def test_first_lock_imports_little_and_a_short_hold_stays_within_its_call_budget():
+async def test_client_imports_few_modules_and_makes_few_function_calls_per_short_hold():
     async with running_api() as api:
         before = api.server.requests
         modules, calls, wakeups = json.loads((await run(PROGRAM, api.base_url)).stdout)

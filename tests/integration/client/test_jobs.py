@@ -72,7 +72,7 @@ async def test_checkpoints_are_saved_during_concurrent_extensions_and_the_job_ru
             assert await asyncio.to_thread(work, client) == ["ran", None]
 
 
-async def test_checkpoint_beyond_the_identity_quota_is_not_retried(kind):
+async def test_checkpoint_save_that_exceeds_the_callers_quota_is_not_retried(kind):
     async with (
         guarded_api(limits={"checkpoints": 1}) as guarded,
         open_client(kind, guarded.api.base_url, token=guarded.tokens["root"]) as face,
@@ -87,7 +87,7 @@ async def test_checkpoint_beyond_the_identity_quota_is_not_retried(kind):
         assert guarded.api.server.requests == before + 1
 
 
-async def test_deadlock_through_an_outer_hold_is_detected(kind, monkeypatch):
+async def test_deadlock_involving_a_lock_held_by_an_enclosing_run_is_detected(kind, monkeypatch):
     async with running_api() as api, open_client(kind, api.base_url) as face:
         a = await face(lambda c: c.acquire("a", owner="outer", timeout=60))
         await face(lambda c: c.acquire("b", owner="other", timeout=60))
@@ -170,7 +170,7 @@ async def test_scheduled_acquire_with_the_same_idempotency_key_returns_the_same_
     assert first.token == again.token
 
 
-async def test_blocking_job_counts_as_done_only_if_it_exits_with_code_0():
+async def test_job_on_the_blocking_client_counts_as_done_only_if_it_exits_with_code_0():
     def work(client: Client) -> None:
         started_at = datetime(2020, 5, 4, tzinfo=UTC)
         lock = client.lock("job", timeout=60, schedule="@daily", started_at=started_at)

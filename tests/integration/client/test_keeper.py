@@ -53,7 +53,7 @@ async def test_locks_are_extended_and_released_at_a_node_without_the_batch_route
 
 
 @pytest.mark.parametrize("kind", FACES)
-async def test_a_client_is_closed_in_time_though_the_node_that_it_talked_to_is_gone(kind):
+async def test_closing_a_client_releases_its_locks_through_another_node_if_its_node_is_gone(kind):
     async with running_api() as other, contextlib.AsyncExitStack() as first:
         api = await first.enter_async_context(running_api(other.node))
         async with open_client(kind, api.base_url, other.base_url) as face:

@@ -192,7 +192,7 @@ async def test_waiters_keep_their_queue_order_across_long_polls(kind):
 
 
 @pytest.mark.parametrize("key", [None, "own"])
-async def test_client_wait_slot_of_a_reserved_queue_position_is_not_given_to_another_wait(
+async def test_waiter_that_keeps_its_queue_position_also_keeps_its_client_concurrency_slot(
     kind, key
 ):
     async with (

@@ -345,7 +345,9 @@ print(next(working))
 @pytest.mark.parametrize(
     ("script", "said"), [(SCRIPT_LEAVES, "told\n"), (SCRIPT_SUSPENDED, "working\n")]
 )
-async def test_exiting_child_and_unfinished_block_print_no_spurious_warnings(script, said):
+async def test_child_process_exit_and_unfinished_with_block_print_no_spurious_warnings(
+    script, said
+):
     async with running_api() as api:
         done = await asyncio.to_thread(
             subprocess.run,
@@ -395,7 +397,7 @@ async def test_many_threads_may_use_one_client():
         assert api.node.replica.table.fencing_counter == 40
 
 
-def test_lease_clock_is_never_behind_the_clock_that_counts_suspend_time():
+def test_lease_clock_is_never_behind_clock_boottime():
     from gorilla.client.core import clock  # noqa: PLC0415
 
     boot = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)

@@ -29,7 +29,7 @@ def one_name(monkeypatch):
 
 @pytest.mark.parametrize("kind", FACES)
 @pytest.mark.parametrize("act", [NO_QUORUM, is_silent], ids=["503", "hung"])
-async def test_client_tries_each_address_of_a_name_and_stays_with_one_that_works(kind, act):
+async def test_client_tries_each_ip_address_of_a_host_name_and_stays_with_one_that_works(kind, act):
     nodes = [Stub(act), Stub(act), Stub()]
     async with contextlib.AsyncExitStack() as stack:
         port = 0

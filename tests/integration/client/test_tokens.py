@@ -122,7 +122,7 @@ async def test_wait_continues_while_short_lived_oidc_tokens_are_renewed(kind, mo
         assert (await waiting).owner == "job"
 
 
-async def test_many_callers_share_one_token(kind, monkeypatch):
+async def test_concurrent_requests_fetch_the_oidc_token_only_once(kind, monkeypatch):
     async with job(monkeypatch) as (issuer, _api, url), open_client(kind, url) as face:
 
         def acquire(number):

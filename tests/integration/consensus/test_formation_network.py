@@ -80,7 +80,7 @@ async def test_a_restored_state_is_shipped_to_the_empty_nodes():
 
 
 @on_both_loops
-async def test_genesis_file_in_the_coordinators_directory_is_distributed():
+async def test_genesis_file_on_the_coordinators_disk_is_sent_to_the_other_members():
     async with forming_cluster("n1", "n2") as cluster:
         disk = MemoryDisk({GENESIS_FILE: STATE})
         machines = [cluster.machine("n1", disk), cluster.machine("n2")]
@@ -288,7 +288,7 @@ async def test_invitation_fails_if_the_lost_link_is_not_restored_in_time():
 
 
 @on_both_loops
-async def test_new_node_is_reached_by_dialing_even_if_it_does_not_list_the_leader():
+async def test_new_node_can_be_dialled_by_a_member_that_is_missing_from_its_member_list():
     async with forming_cluster(*NAMES) as cluster:
         founders, _ = await a_cluster_and_a_newcomer(cluster)
         cluster.members["n5"] = Member(id="", name="n5", peer=f"{LOOPBACK}:1", http="")

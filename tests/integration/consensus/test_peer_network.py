@@ -310,7 +310,7 @@ async def test_added_member_is_connected_and_a_removed_member_stays_disconnected
 
 
 @on_both_loops
-async def test_node_is_linked_even_if_the_peers_membership_lacks_it():
+async def test_node_connects_to_a_peer_whose_outdated_membership_does_not_list_it():
     async with cluster_of("n1", "n2", started=["n1"]) as cluster:
         lagging = (cluster.membership["n1"],)
         cluster.networks["n1"].follow_membership(lambda: lagging)
@@ -323,7 +323,7 @@ async def test_node_is_linked_even_if_the_peers_membership_lacks_it():
 
 
 @on_both_loops
-async def test_lower_named_node_dials_when_the_higher_named_does_not_know_it():
+async def test_node_with_the_lower_name_dials_a_peer_whose_membership_does_not_list_it():
     async with cluster_of("n1", "n2", started=["n2"]) as cluster:
         lagging = (cluster.membership["n2"],)
         cluster.networks["n2"].follow_membership(lambda: lagging)

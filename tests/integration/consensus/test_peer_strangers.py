@@ -113,7 +113,7 @@ async def test_removed_node_reports_its_rejection_once_a_handler_is_attached():
 
 
 @on_both_loops
-async def test_removed_member_with_an_open_link_is_not_offered_as_a_new_node():
+async def test_connected_but_removed_member_is_not_treated_as_a_node_waiting_to_join():
     async with cluster_of("n1", "n2") as cluster:
         await until_all_linked(cluster)
         network = cluster.networks["n1"]

@@ -222,7 +222,7 @@ async def test_expired_certificate_is_refused_with_a_remedy(issued, wait_for_log
 
 
 @on_both_loops
-async def test_a_member_without_a_certificate_is_refused_even_in_tls(issued):
+async def test_peer_that_uses_tls_without_a_client_certificate_is_refused(issued):
     async with cluster_of("n1", "n2", started=["n2"]) as cluster:
         network, _ = await cluster.start("n1", tls=issued.tls("n1"))
         context = ssl.create_default_context(cafile=issued.ca)

@@ -329,7 +329,7 @@ async def test_only_event_streams_are_retried_on_another_node_after_a_503(balanc
         assert len(balanced.asked()) == 6
 
 
-async def test_haproxy_routes_by_the_header_that_counts_a_clients_denied_requests(tmp_path):
+async def test_haproxy_picks_the_node_by_the_auth_failure_count_header(tmp_path):
     async with balancing(HAPROXY, HAPROXY.text(), tmp_path) as balanced:
         await balanced.start_nodes(2)
         async with asyncio.timeout(DEADLINE_S):

@@ -78,7 +78,7 @@ def test_nothing_is_installed_if_postgresql_is_present(requested, monkeypatch, t
     assert requested == []
 
 
-def test_root_in_a_private_directory_skips_conda_forge_and_installs_the_wheel(
+def test_root_in_a_private_directory_installs_postgresql_from_a_wheel_not_conda_forge(
     environment, requested
 ):
     data = make_data_directory(99, ".gorilla")

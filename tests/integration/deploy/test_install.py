@@ -27,14 +27,14 @@ def test_pip_settings_are_translated_for_uv_with_pips_precedence():
     }
 
 
-def test_uv_is_not_used_if_it_lacks_a_pip_setting():
+def test_uv_is_not_used_if_a_pip_setting_has_no_uv_equivalent():
     assert uv_variables("install.no-index='true'\n") is None
 
 
 @pytest.mark.parametrize(
     ("lines", "expected"), [("# why\ntorch<3", {}), ("PyJWT<2", None), ("-c more.txt", None)]
 )
-def test_uv_is_not_used_if_constraints_may_affect_a_locked_package(tmp_path, lines, expected):
+def test_uv_is_not_used_if_pip_constraints_may_affect_a_pinned_package(tmp_path, lines, expected):
     (tmp_path / "constraints.txt").write_text(lines)
 
     assert uv_variables(f"global.constraint='{tmp_path}/constraints.txt'\n") == expected

@@ -209,7 +209,9 @@ def test_an_installed_node_is_configured_without_the_source_tree(
 
 
 @pytest.mark.long
-def test_installed_nodes_run_a_job_without_a_file_or_the_source_tree(server: VirtualEnvironment):
+def test_installed_nodes_run_a_job_without_a_config_file_or_the_source_tree(
+    server: VirtualEnvironment,
+):
     with reachable_directory() as directory:
         cluster = LocalCluster(directory, is_configured=False)
         cluster.program = [server.programs / "gorillad"]
@@ -246,7 +248,9 @@ def test_man_pages_are_installed_under_share_man(server: VirtualEnvironment, pag
 
 
 @pytest.mark.long
-def test_init_repacks_the_wheel_that_was_installed_unless_a_file_was_changed(wheel, tmp_path):
+def test_init_rebuilds_the_installed_wheel_and_fails_if_an_installed_file_was_modified(
+    wheel, tmp_path
+):
     server = VirtualEnvironment(environment_with(wheel, tmp_path / "venv", "server"))
 
     code, _, err = server.run("gorillad", "init", "n1=10.0.0.1", f"--directory={tmp_path}/first")

@@ -137,7 +137,7 @@ def test_update_respects_the_disruption_budget(locks):
     assert locks.machines.deleted == []
 
 
-def test_manifests_can_be_applied_over_a_rolling_update_statefulset(locks):
+def test_manifests_can_update_a_statefulset_created_with_the_rolling_update_strategy(locks):
     shipped = (locks.directory / STATEFULSET.name).read_text()
     earlier = yaml.safe_load(shipped)
     del earlier["spec"]["updateStrategy"]

@@ -140,7 +140,7 @@ def is_waiting_for_a_lock(place: str, process: int) -> bool:
 
 @RECIPES
 @pytest.mark.parametrize("first", [OLD, NEW])
-def test_a_blocked_write_rechecks_the_token_after_the_other_transaction(
+def test_a_blocked_write_rechecks_the_fencing_token_after_the_other_writer_commits(
     orders: str, write: Write, first: int
 ):
     second = OLD + NEW - first
@@ -183,7 +183,7 @@ def test_the_older_of_two_concurrent_writers_never_wins(orders: str, write: Writ
     assert len(older) == ROUNDS
 
 
-def test_a_blocked_write_gets_a_serialization_failure_at_serializable(orders: str):
+def test_a_blocked_write_fails_to_serialize_under_serializable_isolation(orders: str):
     with two_connections(orders) as (one, other), ThreadPoolExecutor(1) as pool:
         other.isolation_level = psycopg.IsolationLevel.SERIALIZABLE
         other.execute("SELECT 1 FROM orders")
@@ -248,7 +248,7 @@ def test_sqlite_accepts_the_statements_unchanged():
 
 
 @pytest.mark.needs("curl")
-def test_concurrent_s3_publishers_leave_the_pointer_at_the_newest_token(tmp_path: Path):
+def test_concurrent_s3_publishers_leave_the_version_with_the_highest_token_current(tmp_path: Path):
     [recipe, *_] = [block for block in blocks_of(PAGE, "sh") if "publish()" in block.code]
     lives = []
     with running_object_store() as store:

@@ -194,7 +194,7 @@ async def test_accepted_token_is_refused_after_it_expires():
     assert (held.status, ended.status, replayed.status, renewed.status) == (200, 401, 401, 200)
 
 
-async def test_an_expired_token_releases_its_lock_in_the_grace_period_and_acquires_none():
+async def test_expired_oidc_token_can_release_its_lock_in_the_grace_period_but_not_acquire():
     async with running_issuer() as issuer:
         node = Node()
         node.clock = OffsetClock()

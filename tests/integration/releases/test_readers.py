@@ -179,7 +179,7 @@ def test_released_clients_can_decode_any_data_that_a_node_accepts(find_decode_er
     assert find_decode_errors(asyncio.run(record_lock_lifecycle(**values))) == []
 
 
-async def test_long_requester_name_is_truncated_but_its_identity_is_not():
+async def test_long_owner_name_in_a_release_request_is_truncated_but_the_identity_is_kept():
     async with recording() as caller:
         await caller.ask("POST", "locks/db", {"owner": "w", "timeout": 600})
         await caller.ask("POST", "locks/db/request-release", {"owner": "a" * 251})
@@ -188,7 +188,7 @@ async def test_long_requester_name_is_truncated_but_its_identity_is_not():
     assert holder["releaseRequested"]["by"] == f"{'a' * 249}… (op)"
 
 
-async def test_released_clients_can_decode_an_untruncated_requester_of_an_old_release(
+async def test_released_clients_can_decode_an_overlong_requester_name_stored_by_an_old_node(
     find_decode_errors,
 ):
     by = f"{'a' * 255} (op)"
@@ -208,7 +208,7 @@ async def test_released_clients_can_decode_an_untruncated_requester_of_an_old_re
 
 
 @pytest.mark.parametrize(("count", "is_whole"), [(3_800, True), (4_096, False)])
-async def test_large_session_lists_every_lock_and_omits_metadata_if_necessary(
+async def test_large_session_response_lists_every_lock_but_omits_oversized_metadata(
     find_decode_errors, count, is_whole
 ):
     metadata = ["x" * 4_000]

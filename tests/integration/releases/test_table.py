@@ -45,7 +45,9 @@ def generate_log(seed: int, level: int, seen: Counter[str]) -> Log:
 
 # The logs for the newest release pass through the earlier cluster versions too.
 @pytest.mark.parametrize("version", [*map(long, OLDER), NEWEST])
-def test_every_log_entry_has_the_same_effects_as_in_a_release(version, tmp_path_factory):
+def test_every_log_entry_has_the_same_effects_as_in_each_published_version(
+    version, tmp_path_factory
+):
     place, level = released_build(version, tmp_path_factory), RELEASES[version].level
     seen: Counter[str] = Counter()
 

@@ -96,7 +96,7 @@ async def test_audit_queries_filter_and_paginate(history):
     assert (len(second.records), second.has_more) == (2, False)
 
 
-async def test_old_and_surplus_records_are_deleted_and_those_of_other_clusters_stay(history):
+async def test_pruning_deletes_old_and_excess_audit_records_but_spares_other_live_clusters(history):
     audit = PostgresAudit(history)
     now_ms = 4_000_000_000_000
     mine = WriterTerm("mine", 1)
@@ -152,7 +152,7 @@ async def test_history_works_on_the_previous_schema_until_it_is_migrated(empty_d
     assert len(after) == 2
 
 
-async def test_schema_without_outcomes_is_writable_and_reports_no_failed_holds(empty_database):
+async def test_schema_without_job_outcomes_is_writable_and_finds_no_failed_jobs(empty_database):
     migrating.upgrade(empty_database, "0003")
     history = PostgresHistory(empty_database)
     try:
@@ -174,7 +174,9 @@ async def test_previous_release_can_write_to_the_migrated_database(database):
     assert execute(database, "SELECT identity FROM history_holds") == [(None,)]
 
 
-async def test_incidents_are_separate_from_the_trail_and_filtered_by_visible_locks(history):
+async def test_incidents_are_queried_separately_from_audited_actions_and_filtered_by_prefix(
+    history,
+):
     audit = PostgresAudit(history)
     act = record()
     led = record(2_000, kind=AuditKind.ELECTION, target="n2", by="n1", last_ms=5_000)

@@ -83,7 +83,7 @@ async def lost(database):
     await made.close()
 
 
-async def test_finished_runs_of_every_kind_and_job_states_survive_a_restore(lost):
+async def test_finished_job_runs_and_job_states_survive_a_restore(lost):
     began = await lost.start("spanning", onceFor="v1")
     await lost.snapshot()
     await lost.finish(began)
@@ -140,7 +140,7 @@ async def test_forgotten_labels_and_retired_jobs_stay_removed_after_a_restore(lo
     assert await api.run(at, "again", **NIGHTLY) == DONE
 
 
-async def test_restore_reports_unfinished_runs_and_proposes_to_wait_for_the_longest_timeout(lost):
+async def test_restore_reports_unfinished_runs_and_proposes_a_hold_off_of_the_longest_lease(lost):
     await lost.start("before", onceFor="a", timeout=5)
     await lost.snapshot()
     for number in range(25):
@@ -185,7 +185,7 @@ async def test_restore_reports_the_runs_that_do_not_fit_in_a_full_lock_table(los
 
 
 @pytest.mark.parametrize(("name", "expected"), [("shop", DONE), ("staging", "ran")])
-async def test_restore_carries_over_runs_of_a_successor_cluster_but_not_of_a_renamed_copy(
+async def test_restore_keeps_job_runs_of_a_successor_cluster_but_not_of_a_renamed_copy(
     lost, database, name, expected
 ):
     await lost.snapshot()
@@ -202,7 +202,7 @@ async def test_restore_carries_over_runs_of_a_successor_cluster_but_not_of_a_ren
 
 
 @pytest.mark.long
-async def test_labels_are_carried_over_with_the_schema_and_cluster_version_of_0_3_0(
+async def test_completed_job_runs_survive_a_restore_of_a_0_3_0_cluster_and_schema(
     empty_database,
 ):
     migrating.upgrade(empty_database, "0004")

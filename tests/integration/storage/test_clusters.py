@@ -111,7 +111,7 @@ async def test_cluster_name_is_recorded_again_after_loading_an_older_database_du
     assert [one.name for one in await archive.clusters()] == ["shop"]
 
 
-async def test_recorded_predecessor_is_unaffected_by_the_fencing_tokens_of_another_restore(
+async def test_restored_cluster_replaces_its_recorded_predecessor_despite_another_restore(
     archive, database
 ):
     lost, other = await run(archive, "lost", "shop"), await run(archive, "other", "staging")
@@ -175,7 +175,7 @@ async def test_older_schema_can_be_queried_and_records_the_cluster_name_once_mig
         ("another", "done", True),
     ],
 )
-async def test_restore_reapplies_possible_token_revocations_of_its_own_cluster_lineage(
+async def test_restore_reapplies_later_token_revocations_of_its_cluster_and_its_successors(
     archive, database, cluster, outcome, is_back
 ):
     taken = await asyncio.to_thread(store, database, full_table())

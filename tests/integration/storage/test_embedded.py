@@ -167,7 +167,7 @@ def test_server_that_is_not_ready_in_time_is_stopped(directory):
     assert server_processes(directory) == []
 
 
-def test_first_directory_inaccessible_to_the_server_account_is_identified(directory):
+def test_search_finds_the_first_parent_directory_that_an_account_cannot_enter(directory):
     closed = directory.parent / "closed"
     inner = closed / "inner"
     inner.mkdir(parents=True)
@@ -251,7 +251,7 @@ def place_for(directory, *parents):
     return choose_directory(directory / ".gorilla" / "postgresql", STRANGER, parents)
 
 
-def test_root_can_start_the_server_below_a_directory_its_account_cannot_enter(closed, parent):
+def test_root_can_start_postgresql_under_a_directory_closed_to_the_server_account(closed, parent):
     wanted = closed / ".gorilla" / "postgresql"
     first, second = (EmbeddedPostgres(wanted, settings=FAST, parents=[parent]) for _ in range(2))
 
@@ -342,7 +342,7 @@ def test_lack_of_a_fallback_location_is_reported_in_one_line_with_a_remedy(close
     assert "\n" not in str(refused.value)
 
 
-def test_existing_data_and_foreign_links_are_not_modified(closed, parent):
+def test_choosing_a_fallback_directory_modifies_no_existing_data_or_user_symlink(closed, parent):
     own = closed / "own"
     (own / ".gorilla" / "postgresql" / "data").mkdir(parents=True)
     linked = closed / "linked"

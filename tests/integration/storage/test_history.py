@@ -278,7 +278,9 @@ async def write_all(history: PostgresHistory, node: HistoryNode) -> None:
     raise AssertionError("the writer found no end")
 
 
-async def test_history_without_its_cursor_restarts_and_adopts_the_existing_rows(history, database):
+async def test_history_writer_recovers_from_a_deleted_cursor_and_keeps_the_existing_rows(
+    history, database
+):
     maker = EventMaker()
     maker.acquired("held")
     maker.many(2)
@@ -469,7 +471,7 @@ async def test_only_one_of_two_concurrent_history_initialisations_takes_effect(t
     assert execute(database, "SELECT number, term FROM history_cursors") == [(1, 1)]
 
 
-async def test_state_shows_progress_while_another_writer_has_not_committed(two):
+async def test_last_write_time_advances_while_another_writers_transaction_is_open(two):
     await two.second.begin(WriterTerm("c1", 1), BEGINNING)
     two.first.arm()
     async with asyncio.timeout(DEADLINE_S):

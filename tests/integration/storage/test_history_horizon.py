@@ -106,7 +106,9 @@ async def test_history_start_time_accounts_for_rows_deleted_before_the_migration
     assert await since_ms(history) == never_ms
 
 
-async def test_history_start_time_of_a_restored_cluster_includes_its_predecessor(history, database):
+async def test_history_of_a_restored_cluster_starts_where_its_predecessors_history_starts(
+    history, database
+):
     fill(database, "lost")
     execute(
         database,

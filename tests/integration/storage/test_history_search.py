@@ -66,7 +66,9 @@ def fill(database: str, rows: int) -> None:
     )
 
 
-async def test_page_reads_few_rows_after_a_restore_and_under_any_collation(history, database):
+async def test_paginated_query_reads_few_rows_after_a_restore_and_under_any_collation(
+    history, database
+):
     other = "SELECT collname FROM pg_collation WHERE collname ~ '^en[-_]US(-x-icu|.utf8)$'"
     # If the server has no such collation, the default one is tested.
     for (collation,) in execute(database, other)[:1]:
@@ -120,7 +122,9 @@ async def test_restored_cluster_sees_the_old_audit_trail_before_writing_any_hist
     assert [record.id for record in page.records] == [2, 1]
 
 
-async def test_time_queries_and_pruning_read_few_more_rows_than_they_return(history, database):
+async def test_time_queries_and_pruning_scan_a_number_of_rows_proportional_to_their_result(
+    history, database
+):
     large_history.fill(database, 10_000)
     night_ms = time.time_ns() // 1_000_000 - 30_000_000
     of_lock = HistoryQuery(at_ms=night_ms, resource="team-1/lock-1")

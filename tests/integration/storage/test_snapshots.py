@@ -165,7 +165,7 @@ async def test_empty_archive_has_no_latest_snapshot(archive):
     assert await archive.latest() is None
 
 
-async def test_retention_keeps_the_newest_states_of_every_cluster(archive, database):
+async def test_retention_keeps_the_newest_snapshots_of_every_cluster(archive, database):
     for index in (1, 2, 3, 4):
         await stored(archive, applied_index=index)
     await stored(archive, cluster_id="other")
@@ -204,7 +204,7 @@ async def test_concurrent_restores_get_distinct_fencing_floors(archive, database
     assert min(floors) - kept.fencing_counter >= FENCING_EPOCH
 
 
-async def test_fencing_floor_exceeds_the_counters_of_all_clusters_and_earlier_restores(archive):
+async def test_fencing_floor_exceeds_every_stored_fencing_counter_and_earlier_floor(archive):
     first = await stored(archive, fencing_counter=5)
     floor = await archive.reserve_fencing_floor(first.id, node="n1", hold_ms=1)
     grown = floor + 5 * FENCING_EPOCH
@@ -215,7 +215,7 @@ async def test_fencing_floor_exceeds_the_counters_of_all_clusters_and_earlier_re
     assert again > grown
 
 
-async def test_fencing_floor_exceeds_those_of_restores_missing_from_an_older_dump(
+async def test_fencing_floor_still_increases_after_the_database_is_reset_to_an_older_dump(
     archive, database
 ):
     kept = await stored(archive)

@@ -112,7 +112,7 @@ def test_an_entry_applied_before_a_majority_has_it_is_detected(
 @pytest.mark.parametrize(
     ("holders", "memberships"), [("a", ["a"]), ("ab", ["abc"]), ("ab", ["abcd", "abc"])]
 )
-def test_an_entry_held_by_a_majority_of_a_current_membership_is_accepted(
+def test_a_commit_replicated_to_a_majority_of_a_current_membership_is_accepted(
     holders: str, memberships: list[str]
 ):
     history = History(commits=[committed(holders, memberships)])

@@ -85,7 +85,9 @@ def test_an_event_that_names_the_wrong_holder_of_a_token_is_detected():
 
 
 @pytest.mark.parametrize(("kind", "is_found"), [(Expired, False), (ReleasedEvent, True)])
-def test_an_entry_without_a_command_may_only_cause_expiries(kind, is_found: bool):
+def test_an_event_other_than_an_expiry_in_an_entry_without_a_command_is_detected(
+    kind, is_found: bool
+):
     log = Log()
     log.grant(ANN, 1)
     log.entry(Step(None, "", None, (kind(*log.fields("r", "ann"), 1),)))
@@ -321,7 +323,7 @@ def test_a_stream_must_carry_exactly_the_events_that_match_its_filter(wanted, to
 
 
 @pytest.mark.parametrize(("owner", "is_found"), [("", True), ("ann", False)])
-def test_a_stream_filtered_by_owner_needs_no_membership_events(owner: str, is_found: bool):
+def test_a_stream_filtered_by_owner_may_omit_membership_events(owner: str, is_found: bool):
     log = four_events()
     log.number += 1
     log.do(Claim(1, "s"), Done(), MembersChanged(log.number, 0, 0, ("n0",)))

@@ -254,9 +254,7 @@ def test_holds_may_be_reconciled_after_another_node_appended_the_events():
 
 
 @pytest.mark.parametrize(("looked_at", "is_found"), [(7, False), (4, True)])
-def test_reconciling_holds_from_a_lookup_that_predates_another_write_is_detected(
-    looked_at: int, is_found: bool
-):
+def test_reconciling_open_holds_from_a_stale_lookup_is_detected(looked_at: int, is_found: bool):
     history = history_with_gap()
     writes = history.recorded.writes
     writes[-1] = replace_write(writes[-1], looked_at=looked_at)
@@ -313,7 +311,7 @@ def test_a_query_must_return_the_failed_waits_at_the_requested_time():
     assert not told(history_with_gap(), asked), "that is in a gap"
 
 
-def test_a_response_may_be_inexact_within_a_reported_gap_or_where_history_is_incomplete():
+def test_an_inexact_response_is_accepted_in_a_reported_gap_or_incomplete_period():
     asked = HistoryQuery(resource="a", at_ms=WALL_MS + 45)
 
     assert not told(complete_history(), asked, gaps=[GAP])

@@ -82,7 +82,7 @@ def test_an_owner_with_an_unanswered_release_does_not_count_as_a_holder():
 # Acknowledged
 
 
-def test_grant_unknown_to_a_later_status_request_is_detected():
+def test_a_granted_lock_that_a_later_status_request_does_not_find_is_detected():
     builder = HistoryBuilder()
     builder.grant("a", 1, "t1", until=10.0)
     builder.show("a", Kind.STATUS, "t1", Result.NOT_FOUND)

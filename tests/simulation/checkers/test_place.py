@@ -24,7 +24,9 @@ def queued(kept_ms: int = 0, kept_from: float = 0.002) -> Log:
 
 
 @pytest.mark.parametrize("why", [WaitEndReason.HUNG_UP])
-def test_a_reserved_queue_place_that_its_node_gives_up_early_is_detected(why: WaitEndReason):
+def test_a_queue_position_dropped_by_its_node_before_its_reservation_ends_is_detected(
+    why: WaitEndReason,
+):
     log = queued(kept_ms=500)
     log.leave(2, why, after_ms=100)
 
@@ -34,7 +36,7 @@ def test_a_reserved_queue_place_that_its_node_gives_up_early_is_detected(why: Wa
 @pytest.mark.parametrize(
     "why", [WaitEndReason.HUNG_UP, WaitEndReason.TIMEOUT, WaitEndReason.SESSION_ENDED]
 )
-def test_a_queue_place_given_up_after_its_reservation_is_accepted(why: WaitEndReason):
+def test_a_queue_position_dropped_after_its_reservation_ends_is_accepted(why: WaitEndReason):
     log = queued(kept_ms=500)
     log.leave(2, why, after_ms=500)
 
@@ -43,7 +45,7 @@ def test_a_queue_place_given_up_after_its_reservation_is_accepted(why: WaitEndRe
 
 @pytest.mark.parametrize("why", [WaitEndReason.TIMEOUT, WaitEndReason.UNCLAIMED])
 @pytest.mark.parametrize("is_calm", [False, True])
-def test_a_queue_place_expired_early_by_the_table_is_detected_only_without_faults(
+def test_early_expiry_of_a_reserved_queue_position_is_a_violation_in_fault_free_runs(
     why: WaitEndReason, is_calm: bool
 ):
     log = queued(kept_ms=500)

@@ -131,7 +131,7 @@ def test_the_minimum_gap_between_grants_follows_the_current_policy_unless_lifted
 
 
 @pytest.mark.parametrize("gap_ms", [300, -300])
-def test_failed_work_ends_the_minimum_gap_only_if_the_policy_exempts_failures(gap_ms: int):
+def test_failed_job_waives_the_minimum_gap_between_grants_only_if_the_policy_says_so(gap_ms: int):
     log = ruled(gap_ms=gap_ms)
     log.grant(ANN, 1)
     log.do(ReleaseFailed("r", "s"), Released(1), ReleasedEvent(*log.fields("r", "ann"), 1))
@@ -224,7 +224,7 @@ def test_a_refused_or_replayed_set_policy_command_has_no_effect(outcome):
 
 
 @pytest.mark.parametrize("rules", [{"gap_ms": 5_000}, {"holders_max": 1}, {}])
-def test_a_waiter_with_a_free_slot_must_get_its_turn_unless_a_policy_blocks_it(rules):
+def test_a_waiter_left_queued_despite_a_free_slot_is_detected_unless_a_policy_blocks_it(rules):
     log = ruled(**rules)
     log.grant(acquire("ann", slots=COUNTED), 1)
     log.queue(acquire("bob", slots=COUNTED), 1)

@@ -162,7 +162,7 @@ def test_a_lock_group_that_overtakes_in_one_of_its_queues_is_detected():
     assert objections(queue_order.check, log.history)
 
 
-def test_shared_and_counted_waiters_with_room_for_all_may_claim_in_any_order():
+def test_shared_and_semaphore_waiters_that_all_fit_may_be_granted_in_any_order():
     log = Log()
     log.queue(sharing("ann"), 1)
     log.queue(sharing("bob"), 2, 2)
@@ -200,7 +200,7 @@ def test_a_grant_to_a_waiter_that_left_the_queue_is_detected(why: WaitEndReason)
     assert objections(claims.check, log.history)
 
 
-def test_a_claim_granted_with_the_wrong_secret_is_detected():
+def test_a_grant_to_a_waiter_that_presents_the_wrong_secret_is_detected():
     log = Log()
     log.queue(ANN, 1)
     log.claim(1, 1, secret="other")
@@ -208,7 +208,7 @@ def test_a_claim_granted_with_the_wrong_secret_is_detected():
     assert objections(claims.check, log.history)
 
 
-def test_a_grant_without_a_command_is_detected():
+def test_a_grant_in_a_log_entry_without_a_command_is_detected():
     log = Log()
     log.queue(ANN, 1)
     begun = Acquired(*log.fields("r", "ann"), 1, 1_000)

@@ -50,7 +50,7 @@ def test_a_waiter_still_queued_long_after_its_node_went_silent_is_detected():
     assert objections(left_behind.check, log.history)
 
 
-def test_an_unclaimed_turn_that_never_expires_is_detected():
+def test_a_waiter_that_stays_queued_long_after_missing_its_turn_is_detected():
     log = Log()
     log.queue(acquire("ann", wait_ms=60_000), 1, turns=(1,))
     log.do(CAY, Queued(9, 9), after_ms=3_000)
@@ -240,7 +240,7 @@ def test_a_partial_group_grant_and_a_response_that_contradicts_the_log_are_detec
     assert objections(several.check, other.history)
 
 
-def test_a_claim_that_grants_only_part_of_a_group_is_detected():
+def test_a_waiter_granted_only_part_of_its_lock_group_is_detected():
     log = Log()
     log.queue(acquire("ann", "r", "s"), 1)
     log.claim(1, 1)
@@ -248,7 +248,7 @@ def test_a_claim_that_grants_only_part_of_a_group_is_detected():
     assert objections(several.check, log.history)
 
 
-def test_a_grant_missing_from_its_outcome_and_a_falling_fencing_token_are_detected():
+def test_a_grant_reported_as_queued_and_a_decreasing_fencing_token_are_detected():
     silent, falling = Log(), Log()
     begun = Acquired(*silent.fields("r", "ann"), 1, 1_000)
     silent.do(ANN, Queued(1, 1), begun)

@@ -18,7 +18,7 @@ def make_histogram(lengths):
 
 
 @given(LENGTHS, st.sampled_from(QUANTILES))
-def test_a_quantile_is_exact_to_a_hundredth_and_never_too_small(lengths, part):
+def test_a_quantile_is_within_one_percent_and_never_underestimated(lengths, part):
     exact = sorted(lengths)[math.ceil(part * len(lengths)) - 1]
 
     told = make_histogram(lengths).quantile(part)

@@ -116,7 +116,7 @@ def test_gorilla_options_are_not_completed_after_the_wrapped_command():
     assert offered("run", "a", "pg_dump") == set()
 
 
-def test_an_option_with_a_long_dash_is_not_taken_for_the_name_of_a_lock():
+def test_an_option_typed_with_an_em_dash_is_not_parsed_as_a_lock_name():
     ran = gorilla("lock", "acquire", "x", "\u2014shared")
 
     assert (ran.code, "write --shared" in ran.err) == (2, True)

@@ -62,7 +62,7 @@ def test_fish_word_is_unquoted_as_fish_does(word, plain):
     assert unquote_fish_word(word) == plain
 
 
-def test_the_value_of_an_option_is_offered_with_its_option_in_fish(monkeypatch):
+def test_fish_completion_of_an_option_value_includes_the_option_name(monkeypatch):
     shell = FishCompleter(root, {}, "gorilla", "_GORILLA_COMPLETE")
 
     monkeypatch.setenv(WORDS_VARIABLE, "gorilla\x1f--output=ya")

@@ -56,7 +56,7 @@ def test_json_and_yaml_output_is_never_truncated():
 
 
 @pytest.mark.parametrize("form", ["json", "yaml"])
-def test_a_number_is_shown_as_it_was_typed(form):
+def test_numbers_in_metadata_retain_their_trailing_zeros(form):
     output, out, _ = outputs(form)
 
     output.show({"metadata": msgspec.Raw(b'[4.10, {"v": -1.50}]')}, NameValueList([]))
@@ -126,7 +126,7 @@ def test_streamed_items_are_one_line_or_one_yaml_document_each():
     assert list(yaml.safe_load_all(shown["yaml"])) == [{"a": 1}, {"a": 2}]
 
 
-def test_messages_go_to_stderr_and_remarks_only_to_a_terminal():
+def test_messages_go_to_stderr_and_optional_hints_only_to_a_terminal():
     output, out, err = outputs()
     at_terminal, _, screen = outputs(tty=True)
 

@@ -201,11 +201,13 @@ def test_a_value_that_begins_with_a_dash_is_saved(value):
         (["--"], 2, []),
     ],
 )
-def test_exit_code_0_under_a_run_means_that_the_exact_value_was_saved(arguments, code, saved):
+def test_checkpoint_save_inside_gorilla_run_succeeds_only_if_it_saved_the_exact_value(
+    arguments, code, saved
+):
     assert save_under_a_run(*arguments) == (code, saved)
 
 
-def test_a_process_that_the_wrapper_does_not_trust_is_refused(monkeypatch):
+def test_checkpoint_save_from_another_users_process_is_refused(monkeypatch):
     with checkpoint_socket.serve_checkpoint_saves(["a"], print) as variable:
         address = json.loads(variable[checkpoint_socket.SOCKETS_VARIABLE])["a"]
         # The kernel's report for an untrusted peer: not a descendant, and another user.
@@ -215,7 +217,7 @@ def test_a_process_that_the_wrapper_does_not_trust_is_refused(monkeypatch):
             checkpoint_socket.request_save(address, "a", msgspec.Raw(b"1"))
 
 
-def test_checkpoint_save_needs_the_secret_besides_the_socket_name(monkeypatch):
+def test_checkpoint_socket_refuses_a_save_with_the_wrong_secret(monkeypatch):
     saved, names, bind = [], [], socket.socket.bind
     monkeypatch.setattr(socket.socket, "bind", lambda one, to: (names.append(to), bind(one, to)))
 

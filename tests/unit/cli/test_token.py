@@ -45,13 +45,13 @@ def test_suggested_command_shortens_or_omits_the_prefix_for_too_many_directories
     assert command(*many) == ["--may", "lock"]
 
 
-def test_each_right_has_its_own_prefixes():
+def test_suggested_command_lists_the_prefixes_separately_for_each_permission():
     operates = record("", right="operate")
 
     assert command(operates, record("a/1")) == ["--may", "lock:a/", "--may", "operate"]
 
 
-def test_suggested_command_omits_look_where_another_right_implies_it():
+def test_suggested_command_omits_the_read_permission_if_another_permission_implies_it():
     looks = record("a/1", right="look")
 
     assert command(record(right="look"), record("a/1")) == ["--may", "lock:a/"]
@@ -73,7 +73,7 @@ def test_unauthenticated_callers_are_grouped_by_address():
     assert [caller.addresses for caller in callers] == [("1.1.1.1",), ("2.2.2.2",)]
 
 
-def test_a_record_from_several_members_counts_once():
+def test_an_audit_record_returned_by_several_members_counts_once():
     same = [record(count=3), record(count=5), record(count=4), record(number=2, count=7)]
 
     assert sorted(one.count for one in merge_records(same)) == [5, 7]

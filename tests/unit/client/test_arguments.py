@@ -51,7 +51,7 @@ def test_client_accepts_a_list_of_endpoints_unless_it_is_empty(face):
         ("ttl", lambda c: c.session("30")),
     ],
 )
-def test_a_wrong_type_names_its_argument(name, use):
+def test_type_error_names_the_argument_that_has_the_wrong_type(name, use):
     with Client(URLS[0]) as one, pytest.raises(TypeError, match=f"^{name}: must be ") as caught:
         use(one)
 

@@ -35,14 +35,14 @@ def promises(form: str = r"test_\w+") -> list[tuple[str, list[str]]]:
     return [(promise, re.findall(form, comment)) for promise, _, comment in parts]
 
 
-def test_documented_promises_cite_exactly_the_behaviour_tests_that_exist():
+def test_documented_guarantees_cite_exactly_the_behaviour_tests_that_exist():
     named = [name for _, names in promises() for name in names]
 
     assert sorted(named) == sorted(parameters_by_test())
     assert len(named) > 30
 
 
-def test_every_promise_has_a_test():
+def test_every_documented_guarantee_has_a_test():
     assert [promise for promise, names in promises(rf"test_\w+|{SCENARIO}") if not names] == []
 
 
@@ -53,7 +53,7 @@ def test_every_scenario_that_the_page_names_is_in_the_conformance_suite():
     assert named <= {row.name for row in TABLE}
 
 
-def test_a_promise_is_tested_on_both_clients_unless_it_is_for_asyncio_only():
+def test_each_guarantee_is_tested_on_both_clients_unless_it_is_for_asyncio_only():
     parameters = parameters_by_test()
 
     for promise, names in promises():

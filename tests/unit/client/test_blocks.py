@@ -28,7 +28,7 @@ def test_each_thread_exits_its_most_recently_entered_block():
     assert [table.pop_entered(actor) for actor in ("t1", "t2", "t1")] == [["c"], ["b"], ["a"]]
 
 
-def test_only_open_block_can_be_exited_from_another_thread():
+def test_a_with_block_can_be_exited_from_another_thread_if_no_other_is_open():
     table = make_table(("t1", "a"))
 
     assert table.pop_entered("t2") == ["a"]
@@ -52,7 +52,7 @@ def test_ambiguous_exit_releases_nothing_until_all_blocks_have_exited(
     assert table.pop_entered("t2") == ["b", "c"]
 
 
-def test_exclusive_hold_is_not_released_if_an_earlier_block_may_be_exiting():
+def test_exclusive_lock_is_not_released_if_it_is_unclear_which_with_block_exits():
     """The first block has lost its lock, or there would be no second; but it may still run."""
     table = make_table(("t1", "lost"), ("t2", "held"), is_exclusive=True)
 

@@ -91,7 +91,7 @@ async def test_block_with_a_lost_lock_attempts_its_cleanup_only_briefly():
 
 
 @on_virtual_time
-async def test_rest_of_a_group_is_released_after_an_unanswered_extension():
+async def test_group_that_lost_one_lock_releases_the_others_after_an_unanswered_extension():
     one = MemoryClient(Node())
     extended: list[object] = []
     wanted = one.locks(["a", "b"], timeout=60, on_extended=extended.append)
@@ -142,7 +142,7 @@ async def test_hanging_callback_does_not_prevent_the_block_from_exiting():
     await asyncio.wait(tasks())
 
 
-def test_client_can_be_closed_after_hang_up_while_an_acquire_is_pending():
+def test_close_succeeds_after_the_client_hung_up_with_an_acquire_pending():
     """The thread that waited for a lock notices late; that must not make ``close()`` fail."""
     client = Client("http://127.0.0.1:1")
     client._registry.reserve(("db",), "anna")

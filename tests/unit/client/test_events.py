@@ -150,7 +150,7 @@ def test_last_id_advances_only_over_consumed_events():
     assert len(io.attempts) == 1
 
 
-def test_positions_are_yielded_on_request_without_duplicates():
+def test_position_events_are_yielded_without_duplicates_if_requested():
     first = stream(frame(5, "position"), frame(9, "position"), b"")
     io = ScriptedIo([first, stream(frame(9, "position"), frame(10))])
     watch = make_watch(io, positions=True)
@@ -158,7 +158,7 @@ def test_positions_are_yielded_on_request_without_duplicates():
     assert numbers(take(watch, 3)) == [5, 9, 10]
 
 
-def test_positions_are_hidden_by_default_but_still_used_for_resuming():
+def test_position_events_are_hidden_by_default_but_still_used_for_resuming():
     first = stream(frame(5, "position"), frame(6), frame(9, "position"), b"")
     io = ScriptedIo([first, stream(frame(9, "position"), frame(12, "gap"))])
     watch = make_watch(io)

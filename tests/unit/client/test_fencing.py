@@ -54,7 +54,7 @@ class Model:
     steps=st.lists(st.tuples(st.sampled_from(RESOURCES), st.integers(0, 4)), max_size=80),
 )
 @settings(max_examples=examples(300))
-def test_guard_never_admits_a_stale_token_and_refuses_a_holder_only_after_eviction(
+def test_guard_never_admits_a_stale_token_and_refuses_a_valid_one_only_after_eviction(
     bound: int, steps: list[tuple[str, int]]
 ):
     guard, model = FencingGuard(resources_max=bound), Model()
@@ -100,7 +100,7 @@ def test_refusal_names_the_stale_token_and_the_smallest_valid_token():
     guard.admit("orders/43", 6)
 
 
-def test_evicted_token_becomes_the_floor_for_untracked_resources():
+def test_evicted_token_becomes_the_minimum_token_for_untracked_resources():
     guard = FencingGuard(resources_max=2)
     for resource, token in [("a", 10), ("b", 3), ("c", 14)]:
         guard.admit(resource, token)
@@ -122,7 +122,7 @@ def test_least_recently_used_resource_is_evicted_first():
     assert not guard.try_admit("b", 2)
 
 
-def test_guard_started_from_a_floor_refuses_tokens_that_its_predecessor_would():
+def test_guard_restarted_with_the_largest_token_as_its_floor_refuses_older_tokens():
     before = FencingGuard()
     before.admit("a", 7)
     before.admit("b", 9)
@@ -186,7 +186,7 @@ class Blocks:
         self.acting[resource].remove(token)
 
 
-def test_threads_act_in_the_order_of_their_grants_and_never_two_holders_at_once():
+def test_guard_admits_threads_in_fencing_token_order_and_one_holder_at_a_time():
     guard, blocks, numbers = FencingGuard(resources_max=2), Blocks(), itertools.count(1)
     turn = threading.Lock()
 

@@ -75,7 +75,7 @@ async def test_a_lock_in_a_session_expires_at_the_maximum_lifetime_set_by_its_po
 
 
 @on_virtual_time
-async def test_group_granted_after_a_wait_in_a_session_expires_with_its_shortest_lock():
+async def test_lock_group_granted_after_a_wait_in_a_session_expires_with_its_shortest_lease():
     one = client()
     await set_policy(one, "db", maxLifetime=16)
     await request_json(one.io.node, "POST", "locks/db", owner="rival", timeout=9)
@@ -88,7 +88,7 @@ async def test_group_granted_after_a_wait_in_a_session_expires_with_its_shortest
 
 
 @on_virtual_time
-async def test_the_end_of_a_session_reports_no_loss_of_its_locks():
+async def test_closing_a_session_does_not_call_on_lost_for_its_locks():
     one, losses = client(), []
     async with one.session(ttl=15) as session:
         held = await session.lock("db", on_lost=losses.append).acquire()
@@ -99,7 +99,7 @@ async def test_the_end_of_a_session_reports_no_loss_of_its_locks():
 
 
 @on_virtual_time
-async def test_releasing_an_unconfirmed_session_lock_still_frees_it():
+async def test_releasing_a_session_lock_that_is_presumed_lost_still_frees_it():
     one = client()
     async with one.session(ttl=15) as session:
         held = await session.lock("db").acquire()
@@ -129,7 +129,7 @@ async def test_max_lifetime_ends_a_lock_in_a_session(extend):
 
 @pytest.mark.parametrize("cause", ["max_lifetime", "extend"])
 @on_virtual_time
-async def test_group_lease_follows_its_shortest_lock_after_timeout_too_short(cause):
+async def test_group_lease_is_capped_by_the_shortest_timeout_that_a_policy_allows(cause):
     one = client()
     await set_policy(one, "db", maxTimeout=4)
     lifetime_s = 100 if cause == "max_lifetime" else None
@@ -286,7 +286,7 @@ async def start_rival_wait(one, owner):
 @pytest.mark.parametrize("options", [{}, {"mode": "exclusive", "once_for": "today"}])
 @pytest.mark.parametrize("cause", ["unheard grant", "failed release"])
 @on_virtual_time
-async def test_a_leftover_hold_causes_no_deadlock(cause, options):
+async def test_lock_left_held_by_a_failed_release_or_acquire_causes_no_deadlock(cause, options):
     one = client()
     lock = one.lock("a", timeout=600, wait=0, **options)
     held = await lock.acquire() if cause == "failed release" else None
@@ -315,7 +315,7 @@ async def test_a_real_deadlock_is_reported_and_releases_nothing(options):
 
 
 @on_virtual_time
-async def test_a_deadlock_through_a_lock_whose_handle_was_dropped_releases_nothing():
+async def test_deadlock_error_does_not_release_a_session_lock_whose_handle_was_discarded():
     one = client()
     async with one.session(ttl=60) as session:
         await session.lock("a").acquire()
@@ -333,7 +333,7 @@ async def test_a_deadlock_through_a_lock_whose_handle_was_dropped_releases_nothi
 
 
 @on_virtual_time
-async def test_deadlock_through_another_programs_grant_to_the_same_owner_releases_nothing():
+async def test_deadlock_error_does_not_release_another_programs_lock_with_the_same_owner():
     one = client()
     owner = one._registry.owners.current()
     await request_json(one.io.node, "POST", "locks/a", owner=owner, timeout=600)
@@ -347,7 +347,7 @@ async def test_deadlock_through_another_programs_grant_to_the_same_owner_release
 
 
 @on_virtual_time
-async def test_unlabelled_hold_does_not_inherit_the_label_of_an_unanswered_grant():
+async def test_plain_acquire_does_not_inherit_the_job_label_of_a_grant_whose_response_was_lost():
     one = client()
     one.io.fate = always(Fate.UNANSWERED)
     with pytest.raises(OutcomeUnknown):
@@ -400,7 +400,7 @@ async def test_a_wait_outlasts_an_outage_and_warns_once_a_minute(options, caplog
 
 
 @on_virtual_time
-async def test_wait_that_times_out_in_an_outage_reports_an_earlier_unknown_outcome():
+async def test_wait_that_times_out_in_an_outage_raises_outcome_unknown_after_a_lost_response():
     one = client()
     fates = iter([Fate.UNANSWERED])
     one.io.fate = lambda _call: next(fates, Fate.NOT_SENT)
@@ -440,7 +440,7 @@ async def test_lock_any_gets_a_lock_released_by_another_task_of_the_same_session
 
 @pytest.mark.parametrize("secret", ["token", "group"])
 @on_virtual_time
-async def test_waiting_for_the_lock_held_through_gorilla_lock_token_raises_already_held(
+async def test_waiting_for_a_lock_whose_token_is_in_the_environment_raises_already_held(
     secret, monkeypatch
 ):
     one = client()

@@ -50,7 +50,7 @@ async def test_a_lock_is_extended_in_the_background_until_its_block_ends():
 
 
 @on_virtual_time
-async def test_remaining_counts_from_when_the_request_was_sent():
+async def test_remaining_lease_time_is_measured_from_when_the_request_was_sent():
     one = client()
     held = await one.lock("db", timeout=30, extend=False).acquire()
     await asyncio.sleep(12)
@@ -137,7 +137,7 @@ async def test_unanswered_extension_is_retried_under_one_key_and_keeps_the_lock(
 
 
 @on_virtual_time
-async def test_an_explicit_extension_that_was_cut_off_does_not_lose_the_token():
+async def test_lock_can_be_released_after_an_explicit_extension_with_an_unknown_outcome():
     one = client()
     held = await one.lock("db", timeout=30, extend=False).acquire()
     one.io.fate = lambda call: Fate.LATE if extends(call) else Fate.SERVED
@@ -151,7 +151,7 @@ async def test_an_explicit_extension_that_was_cut_off_does_not_lose_the_token():
 
 
 @on_virtual_time
-async def test_replayed_timeout_too_short_does_not_lengthen_the_lease():
+async def test_remaining_time_is_not_overstated_after_an_unanswered_shortening_of_the_lease():
     one = client()
     held = await one.lock("db", timeout=30, extend=False).acquire()
     one.io.fate = lambda call: Fate.UNANSWERED if extends(call) else Fate.SERVED
@@ -286,7 +286,7 @@ async def test_failed_release_is_only_logged_by_a_block_but_raised_by_release(
 
 
 @on_virtual_time
-async def test_held_lock_is_refused_to_its_own_task_and_to_other_tasks():
+async def test_acquiring_a_held_lock_fails_in_the_holding_task_and_in_other_tasks():
     one = client()
     async with one.lock("db", timeout=30):
         with pytest.raises(AlreadyHeld):

@@ -190,7 +190,7 @@ async def test_cancellation_during_the_status_read_after_a_wait_releases_the_gra
 
 
 @on_virtual_time
-async def test_cancelled_release_is_completed_by_a_cleanup():
+async def test_cancelled_release_is_completed_in_the_background():
     one = MemoryClient(Node())
     held = await one.lock("db", timeout=600).acquire()
 
@@ -299,7 +299,7 @@ async def test_unreleased_lock_ends_with_its_session_without_a_warning():
 
 @pytest.mark.parametrize("lose", ["forgotten", "lost", "unreleased"])
 @on_virtual_time
-async def test_new_hold_gets_a_new_fencing_token_even_if_the_old_hold_is_left_over(lose: str):
+async def test_reacquiring_a_lock_that_was_never_released_gets_a_new_fencing_token(lose: str):
     """The earlier holder may still be writing somewhere with the old fencing token."""
     one = MemoryClient(Node())
     lock = one.lock("db", timeout=30)
@@ -407,7 +407,7 @@ async def test_own_leftover_hold_in_another_mode_causes_no_conflict(
 
 
 @on_virtual_time
-async def test_leftover_hold_of_a_named_owner_raises_a_mode_conflict():
+async def test_unreleased_lock_of_an_explicitly_named_owner_causes_a_mode_conflict():
     """Another program may hold the lock under that owner name."""
     one = client()
     await leave_unconfirmed_hold(one, one.lock("a", timeout=600, owner="anna"))
@@ -424,7 +424,7 @@ async def test_hold_of_another_owner_with_another_limit_still_conflicts():
             await asyncio.ensure_future(one.lock("a", timeout=60, limit=3).acquire())
 
 
-def test_memory_of_fencing_tokens_and_uncertain_releases_is_bounded():
+def test_caches_of_seen_fencing_tokens_and_unconfirmed_releases_are_bounded():
     numbers, uncertain = SeenFencingTokens(), UncertainReleases()
     for number in range(1, SEEN_FENCING_TOKENS_MAX + 101):
         numbers.add(f"lock-{number}", "anna", number)

@@ -412,7 +412,7 @@ async def test_cancelled_close_still_releases_all_locks():
 
 
 @on_virtual_time
-async def test_lease_much_shorter_than_requested_is_due_before_it_expires():
+async def test_lease_much_shorter_than_requested_is_due_for_extension_before_it_expires():
     one = client()
     lock = await one.lock("short", timeout=3_600, owner="me").acquire()
     lock._hold.expires_s = lock._hold.sent_s + 5.0
@@ -537,7 +537,9 @@ def test_each_call_of_a_batch_has_its_own_outcome():
         (ok(b'{"results":[{"status":204}]}'), OutcomeUnknown),
     ],
 )
-def test_batch_failure_is_definite_only_if_nothing_was_done(answer: Any, kind: type):
+def test_failed_batch_has_an_unknown_outcome_unless_it_certainly_had_no_effect(
+    answer: Any, kind: type
+):
     found, moves_on = outcomes(answer, 2)
 
     assert [type(outcome) for outcome in found] == [kind] * 2

@@ -87,7 +87,7 @@ def test_queueing_time_counts_towards_neither_the_lease_nor_the_attempt_timeout(
     assert (attempt.timeout_s, limit.granted) == (6.0, 0)
 
 
-def test_reserved_slot_is_taken_once_by_its_waiter_or_expires():
+def test_reserved_wait_permit_is_usable_once_and_only_by_its_waiter_until_it_expires():
     io = QueueingIo()
     limits = ConcurrencyLimits(io)
     for waiter in ("back", "gone"):

@@ -75,7 +75,7 @@ def test_outer_hold_with_the_same_fencing_token_in_another_cluster_is_ignored():
     refuse_if_blocked([replace(OUTER, granted_at="2025-05-04T10:11:13")], state(7), EXCLUSIVE)
 
 
-def test_only_the_innermost_outer_holds_are_passed_to_a_command():
+def test_list_of_enclosing_runs_locks_is_capped_and_keeps_the_innermost():
     environment: dict[str, str] = {}
     for number in range(OUTER_HOLDS_MAX + 5):
         inner = replace(OUTER, fencing_token=number)

@@ -26,7 +26,7 @@ async def test_dir_of_a_hold_lists_only_what_the_reference_documents():
 
 
 @on_virtual_time
-async def test_every_member_of_an_earlier_release_resolves_with_a_deprecation_warning():
+async def test_formerly_public_attributes_resolve_with_a_deprecation_warning():
     one = client()
     async with one.session(ttl=30) as session, one.lock("db", timeout=30) as lock:
         for held, own in ((session, ["adopt", "hold"]), (lock, ["cancels"])):

@@ -135,7 +135,7 @@ def test_call_that_no_node_serves_raises_unavailable_with_the_last_reason():
 
 @pytest.mark.parametrize("nodes", [(A,), NODES])
 @pytest.mark.parametrize("took_s", [0.6, 2.0, 5.0])
-def test_final_attempt_is_skipped_if_it_would_only_make_the_outcome_unknown(nodes, took_s):
+def test_final_attempt_is_skipped_if_too_little_time_is_left_for_a_response(nodes, took_s):
     """A node without a quorum looks for a leader for a while before it responds."""
     io = ScriptedIo([Step(problem(Code.NO_QUORUM, retry_after=1), took_s)])
 
@@ -204,7 +204,7 @@ def test_read_without_any_response_raises_unavailable():
         (Code.IDEMPOTENCY_CONFLICT, errors.IdempotencyConflict),
     ],
 )
-def test_refusal_stored_under_the_key_is_definite_after_a_lost_response(code, kind):
+def test_refusal_stored_under_the_idempotency_key_is_definite_after_a_lost_response(code, kind):
     with pytest.raises(kind):
         send_call(ScriptedIo([lost(), problem(code)]))
 
@@ -219,7 +219,7 @@ def test_refusal_stored_under_the_key_is_definite_after_a_lost_response(code, ki
         problem("brand_new", 409),
     ],
 )
-def test_refusal_not_stored_under_the_key_leaves_an_earlier_attempt_unknown(refusal):
+def test_refusal_not_stored_under_the_idempotency_key_leaves_a_lost_attempt_unknown(refusal):
     io = ScriptedIo([lost(), refusal])
 
     with pytest.raises(OutcomeUnknown) as caught:
@@ -238,7 +238,7 @@ def test_policy_refusal_is_definite_after_a_lost_response():
     assert caught.value.policy is not None
 
 
-def test_change_without_a_key_is_not_retried_after_an_uncertain_attempt():
+def test_membership_change_is_not_retried_after_an_attempt_with_an_unknown_outcome():
     io = ScriptedIo([refused(), problem(Code.STARTING), lost(), ok()])
 
     with pytest.raises(OutcomeUnknown):
@@ -343,7 +343,7 @@ def test_many_clients_begin_at_different_nodes():
 KEY_TABLE_FULL = problem(Code.QUOTA_EXCEEDED, retry_after=5, bound="idempotency_keys_max")
 
 
-def test_writes_omit_their_key_for_a_while_when_the_key_table_is_full(caplog):
+def test_writes_omit_the_idempotency_key_for_a_while_when_the_key_table_is_full(caplog):
     io = ScriptedIo([KEY_TABLE_FULL, ok()])
     nodes = endpoints(A)
 
@@ -367,7 +367,7 @@ def test_after_a_lost_response_without_an_idempotency_key_only_success_is_defini
     assert send_call(ScriptedIo([KEY_TABLE_FULL, lost(), ok()])).value is None
 
 
-def test_non_idempotent_call_is_not_retried_without_its_key():
+def test_non_idempotent_call_is_not_retried_without_its_idempotency_key():
     for call in (locks.force_release("a", "why"), sessions.open("o", 3)):
         io = ScriptedIo([KEY_TABLE_FULL, lost(), ok()])
         with pytest.raises(OutcomeUnknown):
@@ -383,7 +383,7 @@ def test_non_idempotent_call_is_not_retried_without_its_key():
     ],
     ids=["after an uncertain attempt", "a key of the caller's own"],
 )
-def test_key_is_never_omitted_after_an_uncertain_attempt_or_if_the_caller_chose_it(script, call):
+def test_idempotency_key_is_kept_after_a_lost_response_or_if_the_caller_chose_it(script, call):
     io = ScriptedIo(script)
 
     with pytest.raises((OutcomeUnknown, errors.QuotaExceeded)):
@@ -546,7 +546,7 @@ def test_wait_with_an_unknown_outcome_is_retried_unchanged():
     assert io.attempts[1].timeout_s == 135.0 - 45.0, "it may wait there for all of it once more"
 
 
-def test_wait_under_the_callers_key_is_never_shortened():
+def test_wait_is_not_shortened_on_retry_if_the_caller_chose_the_idempotency_key():
     io = ScriptedIo([Step(problem(Code.DRAINING), 45.0), ok(LOCK)])
 
     acquire_with_wait(io, 120.0, key="mine")
@@ -592,7 +592,7 @@ def test_acquire_without_a_wait_omits_the_wait_field():
     assert msgspec.json.decode(call.body or b"") == {"owner": "o", "timeout": 30}
 
 
-def test_wait_replaced_by_its_own_delayed_attempt_is_retried():
+def test_wait_superseded_by_its_own_delayed_attempt_is_retried():
     replaced = problem(Code.WAIT_REPLACED)
     io = ScriptedIo([lost(), replaced, ok(LOCK)])
 
@@ -601,7 +601,7 @@ def test_wait_replaced_by_its_own_delayed_attempt_is_retried():
     assert len({attempt.call.key for attempt in io.attempts}) == 1
 
 
-def test_wait_replaced_by_another_caller_raises():
+def test_wait_superseded_by_another_caller_raises_wait_replaced():
     replaced = problem(Code.WAIT_REPLACED)
 
     with pytest.raises(errors.WaitReplaced):

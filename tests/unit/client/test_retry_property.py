@@ -163,5 +163,5 @@ def check_requests(io: ScriptedIo, uncertain: list[int], kind: str, wait_s: floa
         assert uncertain == [len(sent) - 1], "asked again without a key"
 
 
-def test_every_refusal_stored_under_a_key_is_a_404_or_409():
+def test_every_refusal_stored_under_an_idempotency_key_is_a_404_or_409():
     assert {PROBLEMS[code].status for code in REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY} == {404, 409}

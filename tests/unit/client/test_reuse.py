@@ -105,7 +105,7 @@ async def test_waiters_with_one_owner_name_keep_their_order_across_long_polls(ho
 
 
 @on_virtual_time
-async def test_interrupted_acquire_releases_its_own_grant_but_not_that_of_the_same_owner():
+async def test_interrupted_acquire_releases_its_own_grant_but_not_another_programs():
     one, other = two_programs()
     options = await without_reuse(one, "request")
     async with one.lock("theirs", **options):
@@ -138,7 +138,7 @@ async def test_deadlock_between_programs_with_one_owner_name_is_detected(how):
 
 
 @on_virtual_time
-async def test_grant_reported_as_new_is_used_even_with_an_old_fencing_token():
+async def test_grant_from_a_reset_cluster_is_accepted_although_its_fencing_token_repeats():
     one = client()
     async with one.lock("db", timeout=30) as before:
         number = before.fencing_token

@@ -204,7 +204,7 @@ def test_long_polls_shrink_to_the_wait_limit_of_the_cluster():
     assert io.now_s() == 1_095.0
 
 
-def test_long_polls_never_exceed_the_setting_after_a_fallback_for_an_older_node():
+def test_long_polls_keep_their_configured_length_after_a_fallback_for_an_older_node():
     io = ScriptedIo(
         [
             UNKNOWN_FIELD,
@@ -264,7 +264,7 @@ def test_long_wait_survives_an_outage():
 
 
 @pytest.mark.parametrize("ask", [acquire_as_lock, acquire_as_plain_call])
-def test_outage_fails_a_wait_only_after_the_wait_plus_one_deadline(ask):
+def test_wait_in_an_outage_fails_only_after_the_wait_time_and_within_one_more_deadline(ask):
     for wait_s in (20.0, 3_600.0):
         io = ScriptedIo([refused()])
         with pytest.raises(errors.Unavailable):

@@ -73,7 +73,7 @@ def test_a_program_that_runs_for_hours_always_has_a_valid_token():
     assert 10 * 3_600 / LIFETIME_S < len(runner.given) <= 10 * 3_600 / (LIFETIME_S / 2)
 
 
-def test_after_a_long_sleep_the_refused_token_is_replaced():
+def test_refused_token_is_fetched_again_only_after_enough_time_has_passed():
     runner = Runner()
     tokens = runner.tokens()
     first = tokens.replace_token(None, 1)
@@ -87,7 +87,7 @@ def test_after_a_long_sleep_the_refused_token_is_replaced():
     assert runner.asked == 2
 
 
-def test_unavailable_runner_is_retried_only_after_a_delay():
+def test_token_request_to_an_unavailable_ci_runner_is_retried_only_after_a_delay():
     runner = Runner()
     runner.is_down = True
     tokens = runner.tokens()

@@ -187,7 +187,7 @@ async def test_expect_100_continue_gets_an_interim_response() -> None:
         assert (answer.status, answer.json["owner"]) == (200, "anna")
 
 
-async def test_a_request_may_come_byte_by_byte() -> None:
+async def test_a_request_sent_byte_by_byte_is_served() -> None:
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         for byte in _acquire(BODY, LENGTH, b"Content-Type: application/json"):
             writer.write(bytes([byte]))
@@ -254,7 +254,9 @@ async def test_bytes_beyond_ascii_must_be_percent_encoded(name: bytes) -> None:
         (b"OPTIONS *", 404),
     ],
 )
-async def test_absolute_and_asterisk_form_targets_are_handled(target: bytes, status: int) -> None:
+async def test_absolute_form_and_asterisk_form_request_targets_get_the_expected_status(
+    target: bytes, status: int
+) -> None:
     async with running_api() as api:
         answer = await send_raw(api.port, target + b" HTTP/1.1\r\n" + HOST + b"\r\n")
         assert answer.status == status
@@ -276,7 +278,7 @@ async def test_websocket_upgrade_header_is_ignored() -> None:
         assert (await read_raw(reader)).status == 200
 
 
-async def test_http_1_0_is_served_and_closed_unless_asked_otherwise() -> None:
+async def test_http_1_0_connection_is_closed_unless_keep_alive_is_requested() -> None:
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         writer.write(b"GET /_health HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
         kept = await read_raw(reader)

@@ -179,7 +179,7 @@ def test_the_disconnect_future_is_already_done_if_the_client_left_earlier(on_loo
     on_loop(test)
 
 
-async def test_no_explanation_is_computed_for_waiters_that_disconnected(monkeypatch):
+async def test_no_conflict_explanation_is_computed_for_waiters_that_disconnected(monkeypatch):
     explained = []
     monkeypatch.setattr(LockRoutes, "_explain_first_blocked_lock", lambda *_: explained.append(1))
     async with running_api() as api:

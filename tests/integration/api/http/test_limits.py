@@ -60,7 +60,7 @@ async def test_incomplete_headers_of_a_second_request_time_out() -> None:
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_incomplete_headers_sent_together_with_the_connect_time_out(new_loop) -> None:
+def test_incomplete_headers_sent_right_after_connecting_time_out(new_loop) -> None:
     limits = HttpLimits(head_s_max=0.05, sweep_s=0.01)
 
     async def begin() -> None:

@@ -83,7 +83,7 @@ def test_all_pending_connections_are_opened_within_a_few_loop_iterations(new_loo
         assert runner.run(test()) <= 10
 
 
-async def test_an_acquire_is_refused_unparsed_and_nothing_is_proposed() -> None:
+async def test_overloaded_node_refuses_an_acquire_without_parsing_or_proposing_it() -> None:
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         await asyncio.sleep(0.02)
         simulate_overload(api)
@@ -233,7 +233,7 @@ async def test_extensions_releases_and_reads_are_served_under_overload() -> None
         assert (renewed.status, statuses) == (200, [200, 200, 204])
 
 
-async def test_an_acquire_that_needs_the_parser_is_also_refused_under_overload() -> None:
+async def test_an_acquire_outside_the_fast_path_is_also_refused_under_overload() -> None:
     node = Node()
     async with running_api(node) as api:
         node.consensus.fate = Fate.DELAY
@@ -248,7 +248,7 @@ async def test_an_acquire_that_needs_the_parser_is_also_refused_under_overload()
         await asyncio.gather(*held)
 
 
-async def test_an_acquire_with_wait_is_admitted_when_a_plain_one_is_refused() -> None:
+async def test_overloaded_node_admits_a_waiting_acquire_but_refuses_a_non_waiting_one() -> None:
     async with running_api() as api:
         simulate_overload(api, 1)
         api.node.proposals.admission.reserved = 1

@@ -129,7 +129,9 @@ def limit_buffer(monkeypatch, bytes_max: int) -> None:
 
 
 @pytest.mark.parametrize("bytes_max", [10_000, 10], ids=["reading goes on", "reading pauses"])
-async def test_a_request_that_arrives_during_another_is_served_next(monkeypatch, bytes_max):
+async def test_a_request_that_arrives_while_another_is_in_flight_is_served_next(
+    monkeypatch, bytes_max
+):
     limit_buffer(monkeypatch, bytes_max)
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         consensus = api.node.consensus

@@ -361,7 +361,7 @@ def test_removing_or_draining_the_leader_warns_of_the_leadership_transfer():
         assert "n1 leads: it hands over leadership first" in " ".join(found.warnings)
 
 
-def test_change_that_keeps_the_membership_has_a_single_stage():
+def test_move_transfer_and_drain_show_a_single_quorum_stage():
     for kind in ("move", "transfer", "drain", "undrain"):
         found = compute_impact(view(3), make_change_spec(kind, "n2"), None)
 

@@ -75,7 +75,7 @@ def test_each_silent_endpoint_has_a_finding_and_the_verdict_is_unreachable():
     assert build_diagnosis(findings, reached=False).verdict is Verdict.UNREACHABLE
 
 
-def test_down_member_is_bad_but_one_unreachable_only_from_here_is_a_warning():
+def test_down_member_is_a_problem_but_one_that_only_the_cli_cannot_reach_is_a_warning():
     down = {"down": ("n3",)}
     bad = found(check_cluster(evidence(node("n1", **down), silent_address("n3"))), Check.REACHABLE)
     hidden = evidence(node("n1"), node("n2"), silent_address("n3", given=False))
@@ -147,7 +147,7 @@ def test_without_a_majority_the_remedy_is_a_restore_not_a_replacement():
     assert "cluster replace" not in remedies
 
 
-def test_a_majority_without_a_leader_is_graded_bad():
+def test_a_majority_without_a_leader_is_reported_as_a_problem():
     told = found(check_cluster(evidence(node("n1", leader=None))), Check.QUORUM)
 
     assert told == [
@@ -163,7 +163,7 @@ def test_starting_node_does_not_trigger_the_advice_to_add_members():
     ]
 
 
-def test_two_leaders_are_bad_in_one_term_and_a_warning_in_different_terms():
+def test_two_leaders_are_a_problem_in_the_same_term_and_a_warning_in_different_terms():
     same = evidence(node("n1"), node("n2", leader="n2"))
     later = evidence(node("n1"), node("n2", leader="n2", term=8))
 
@@ -175,7 +175,7 @@ def test_two_leaders_are_bad_in_one_term_and_a_warning_in_different_terms():
     ]
 
 
-def test_replica_states_that_differ_at_one_log_index_are_graded_bad():
+def test_replica_states_that_differ_at_one_log_index_are_reported_as_a_problem():
     told = found(check_cluster(evidence(node("n1"), node("n2", chain="cd"))), Check.AGREEMENT)
     elsewhere = evidence(node("n1"), node("n2", chain="cd", applied_index=99))
 
@@ -183,7 +183,7 @@ def test_replica_states_that_differ_at_one_log_index_are_graded_bad():
     assert found(check_cluster(elsewhere), Check.AGREEMENT)[0][0] == "ok"
 
 
-def test_endpoints_of_two_different_clusters_are_graded_bad():
+def test_endpoints_of_two_different_clusters_are_reported_as_a_problem():
     told = found(check_cluster(evidence(node("n1"), node("n2", cluster_id="c2"))), Check.AGREEMENT)
 
     assert ("bad", "clusters", "The addresses belong to 2 clusters: n1 and n2.") in told
@@ -213,7 +213,7 @@ def test_mixed_versions_are_reported_as_an_unfinished_upgrade():
     assert told[0][2] == "An upgrade is not finished: n1, n2 1.0.0; n3 1.1.0."
 
 
-def test_unused_feature_level_of_all_members_is_reported_as_an_unfinalised_upgrade():
+def test_cluster_version_below_what_all_members_support_is_an_unfinalised_upgrade():
     second = {name: {"feature_level": 2} for name in ("n1", "n2", "n3")}
     one_old = {**second, "n3": {"feature_level": 1}}
     unknown = {**second, "n3": {"feature_level": None}}
@@ -233,7 +233,7 @@ def test_lag_above_a_thousand_entries_is_a_warning():
     assert told == [("warning", "n2", "It is 1001 entries behind the leader.")]
 
 
-def test_a_drained_node_is_a_warning_and_an_unready_one_bad():
+def test_a_drained_node_is_a_warning_and_an_unready_node_is_a_problem():
     drained = evidence(node("n1", draining=True))
     unready = AddressResult(
         **{**struct_fields(node("n1")), "ready": False, "unready": "No leader."}
@@ -337,7 +337,7 @@ def test_node_without_tls_in_a_tls_cluster_is_a_warning():
     ]
 
 
-def test_member_address_gets_no_balancer_finding():
+def test_endpoints_that_are_member_addresses_are_not_reported_as_load_balancers():
     assert found(check_endpoints(evidence(*three())), Check.BALANCER) == []
 
 
@@ -428,7 +428,7 @@ def test_round_trip_time_is_graded_by_its_median(trips, grade):
         (5.0, "warning"),
     ],
 )
-def test_clock_rate_that_differs_by_more_than_a_thousandth_is_bad(uptime, grade):
+def test_clock_drift_above_0_1_percent_is_reported_as_a_problem(uptime, grade):
     told = found(check_machines(evidence(node("n1", late={"uptime": uptime}))), Check.CLOCK)
 
     assert [one[0] for one in told] == [grade]
@@ -448,7 +448,7 @@ def test_clock_rate_limit_equals_the_drift_that_leases_tolerate():
 
 
 @pytest.mark.parametrize(("ahead_s", "count"), [(0, 0), (2, 0), (-2, 0), (9, 1), (-9, 1)])
-def test_a_wall_clock_that_is_off_is_a_warning(ahead_s, count):
+def test_wall_clock_skew_is_reported_as_a_warning(ahead_s, count):
     seen = evidence(node("n1", date_s=WALL_S + ahead_s))
 
     told = [one for one in found(check_machines(seen), Check.CLOCK) if "wall clock" in one[2]]

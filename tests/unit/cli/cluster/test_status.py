@@ -198,7 +198,7 @@ def test_a_plan_shows_steps_the_quorum_before_and_after_and_warnings():
     )
 
 
-def test_a_plan_that_loses_the_quorum_says_so_in_its_row():
+def test_plan_table_shows_no_quorum_for_a_change_that_loses_the_quorum():
     found = compute_impact(view(3, down=("n3",)), Change(kind="remove", member="n2"), None)
 
     assert "after it  n1, n3      1 of 2       2  no quorum" in render_views(
@@ -235,7 +235,7 @@ def test_member_recovering_lost_data_has_no_vote_and_is_not_counted_as_up():
     assert list(alarms(seen)) == ["The disk of n2 has lost confirmed data: run gorilla doctor."]
 
 
-def test_hold_off_is_an_alarm_and_is_shown_as_unknown_for_an_old_node():
+def test_hold_off_after_a_restore_is_an_alarm_or_unknown_if_the_node_is_too_old():
     running = HoldOffBody(ends_at="2030-01-01T00:00:00", ends_at_ms=1, remaining=9, sentence="No.")
 
     status = build_status(view(3, hold_off=running))

@@ -112,7 +112,7 @@ def test_lost_lock_terminates_the_command_with_the_configured_grace_period(tmp_p
     assert "the lock is lost; the command is asked to stop" in run.read_stderr()
 
 
-def test_fork_storm_across_sessions_is_killed_completely(tmp_path):
+def test_all_processes_of_a_rapidly_forking_command_are_killed_if_the_wrapper_dies(tmp_path):
     place = tmp_path / "beats"
     with running(tmp_path, *beating(tmp_path, "stubborn", "storm"), **LEASE) as run:
         facts = run.facts()

@@ -91,9 +91,7 @@ def test_run_of_a_killed_command_ends_when_the_last_descendant_exits(victim, pla
     assert run.read_stderr().count("the lock is held until these processes end") == 1
 
 
-def test_descendants_are_awaited_if_the_command_is_signalled_just_before_the_wrapper(
-    place, tmp_path
-):
+def test_descendants_are_awaited_if_sigterm_reaches_the_command_before_the_wrapper(place, tmp_path):
     # As `systemctl stop` does: it signals every process, in the order in which it finds them.
     script = f"trap 'exit 0' TERM; echo $$ > command; {step_command(place)} & wait"
     with running(tmp_path, "sh", "-c", script) as run:

@@ -47,7 +47,7 @@ def test_a_child_that_survives_the_command_is_killed_before_the_lease_ends(has_w
 
 
 @pytest.mark.parametrize("victim", ["wrapper", "guard"])
-def test_the_group_is_killed_if_the_wrapper_or_the_guard_is_killed(victim, tmp_path):
+def test_the_process_group_is_killed_if_the_wrapper_or_the_guard_is_killed(victim, tmp_path):
     command = shell_with_stubborn_child(tmp_path)
     with running(tmp_path, *command, without_linux=True, kill_after_s=0.1) as run:
         child = wait_for_child(run)

@@ -33,7 +33,9 @@ class FailingClient:
         (LockHeld(Refusal(code="lock_held", status=409, detail="ann has it")), False),
     ],
 )
-def test_unknown_outcome_reports_how_long_the_lock_may_stay_held(error, is_told: bool):
+def test_acquire_with_an_unknown_outcome_reports_how_long_the_lock_may_stay_held(
+    error, is_told: bool
+):
     stderr = io.StringIO()
     options = JobOptions(resource="report", timeout=60.0, wait=0.0, owner="ann", mode="exclusive")
     acquirer = Acquirer(FailingClient(error), options, lambda _lost: None, Output(stderr=stderr))

@@ -101,7 +101,7 @@ def test_lost_lock_allows_the_full_grace_period_before_sigkill():
     assert [plan.due_signal(t) for t in (5, 14.9, 15)] == [DueSignal.TERM, None, DueSignal.KILL]
 
 
-def test_termination_just_before_the_sigterm_time_kills_before_the_lease_ends():
+def test_termination_late_in_the_lease_still_sends_sigkill_before_the_lease_ends():
     plan = TerminationPlan(TIMING, deadline_s=60)
     plan.terminate(48, TerminationReason.WRAPPER_GONE)
 
@@ -154,7 +154,7 @@ def test_exit_code_above_128_maps_to_its_fatal_signal(code, number):
 
 
 @pytest.mark.parametrize("code", [0, 1, 127, 255])
-def test_leftovers_of_a_command_that_exited_by_itself_are_not_awaited(code):
+def test_leftover_processes_of_a_command_that_exited_by_itself_are_not_awaited(code):
     run = make_tracker()
     run.record_exit(10, code)
 
@@ -164,7 +164,7 @@ def test_leftovers_of_a_command_that_exited_by_itself_are_not_awaited(code):
 
 
 @pytest.mark.parametrize("code", [128 + signal.SIGKILL, 128 + signal.SIGTERM])
-def test_leftovers_of_a_killed_command_are_awaited_and_reported_once(code):
+def test_leftover_processes_of_a_killed_command_are_awaited_and_reported_once(code):
     run = make_tracker()
     run.record_exit(10, code)
 
@@ -179,7 +179,7 @@ def test_leftovers_of_a_killed_command_are_awaited_and_reported_once(code):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT])
-def test_leftovers_are_awaited_after_a_termination_signal_even_on_exit_code_0(number):
+def test_leftover_processes_are_awaited_after_a_termination_signal_even_on_exit_code_0(number):
     run = make_tracker()
     run.record_signal(5, number)
     run.record_exit(10, 0)
@@ -197,7 +197,7 @@ def test_leftover_processes_are_awaited_if_a_signal_arrives_just_after_the_comma
     assert not run.should_stop_waiting(1000)
 
 
-def test_wait_all_awaits_leftovers_without_a_report():
+def test_wait_all_option_awaits_leftover_processes_without_reporting_them():
     run = make_tracker(waits_for_all=True)
     run.record_exit(10, 0)
 
@@ -205,7 +205,7 @@ def test_wait_all_awaits_leftovers_without_a_report():
     assert run.next_wakeup_s() == inf
 
 
-def test_second_signal_makes_the_report_due_at_once():
+def test_second_ctrl_c_reports_the_running_processes_at_once():
     run = make_tracker()
     run.record_signal(5, signal.SIGINT)
     assert not run.is_report_due(5)
@@ -219,7 +219,7 @@ def test_second_signal_makes_the_report_due_at_once():
     assert run.is_report_due(200 + LEFTOVER_REPORT_DELAY_S)  # others are left now
 
 
-def test_sighup_to_a_running_command_schedules_no_report():
+def test_sighup_to_a_running_command_schedules_no_report_of_running_processes():
     run = make_tracker()
     run.record_signal(5, signal.SIGHUP)
     run.record_signal(6, signal.SIGHUP)

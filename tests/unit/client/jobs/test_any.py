@@ -39,7 +39,9 @@ async def test_workers_never_hold_the_same_device_at_once():
 
 @pytest.mark.parametrize("in_session", [False, True])
 @on_virtual_time
-async def test_holder_gets_another_lock_and_never_waits_for_its_own(in_session):
+async def test_nested_lock_any_gets_a_different_lock_and_never_waits_for_one_that_it_holds(
+    in_session,
+):
     one = client()
     async with one.session(30) as session:
         maker = session if in_session else one

@@ -80,7 +80,7 @@ async def test_two_tasks_that_save_continuously_alternate():
 
 
 @on_virtual_time
-async def test_save_recovers_the_token_from_an_unanswered_extension():
+async def test_checkpoint_can_be_saved_after_an_extension_with_an_unknown_outcome():
     one = client()
     async with one.lock("db", timeout=30, extend=False) as held:
         await asyncio.sleep(1)
@@ -157,7 +157,7 @@ async def test_invalid_checkpoint_is_refused_locally_and_the_lock_stays_held(val
 
 
 @on_virtual_time
-async def test_release_beyond_the_checkpoint_quota_frees_the_lock_without_marking_it_done():
+async def test_release_over_the_checkpoint_quota_frees_the_lock_but_does_not_complete_the_job():
     table = LockTable(raised().freeze(), bounds=Bounds(checkpoints=1))
     one = MemoryClient(Node(table=table))
     async with one.lock("first", timeout=30) as held:

@@ -141,7 +141,7 @@ async def test_sys_exit_0_in_a_job_that_lost_its_lock_raises_lock_lost():
 
 
 @on_virtual_time
-async def test_success_is_recorded_after_an_outage_longer_than_the_plain_release_deadline():
+async def test_job_success_is_recorded_after_an_outage_longer_than_the_usual_release_deadline():
     one = client()
     async with one.lock("db", timeout=30, once_for="night"):
         back_s = one.io.now_s() + 10
@@ -151,7 +151,7 @@ async def test_success_is_recorded_after_an_outage_longer_than_the_plain_release
 
 
 @on_virtual_time
-async def test_failure_to_record_a_success_is_logged_and_does_not_block_the_next_label(caplog):
+async def test_failure_to_record_a_jobs_success_is_logged_and_does_not_block_its_next_run(caplog):
     one = client()
     async with one.lock("db", timeout=300, once_for="night"):
         one.io.fate = lambda _call: Fate.NOT_SENT
@@ -194,7 +194,7 @@ async def test_unless_done_computes_the_label_per_call_and_skips_completed_perio
 
 
 @on_virtual_time
-async def test_unless_done_propagates_already_done_from_another_lock():
+async def test_unless_done_decorator_propagates_an_already_done_error_of_another_lock():
     one = client()
     inner = one.lock("inner", timeout=30, once_for="night")
     async with inner:

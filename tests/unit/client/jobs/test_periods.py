@@ -96,7 +96,7 @@ def test_an_unknown_time_zone_is_refused_with_an_example(name):
         (parse_period, "@hourly", "write 1h, not @hourly"),
     ],
 )
-def test_near_miss_is_refused_with_a_suggested_correction(read, text, remedy):
+def test_misspelled_time_zone_or_period_is_refused_with_a_suggested_correction(read, text, remedy):
     with pytest.raises(ValueError, match=remedy):
         read(text)
 
@@ -134,7 +134,7 @@ def test_machine_time_zone_is_resolved_to_an_iana_name(variable, name, set_machi
     assert zone_name(None) == name
 
 
-def test_zone_file_mounted_over_another_is_identified_by_its_offsets(tmp_path, set_machine_zone):
+def test_misnamed_time_zone_file_is_identified_by_its_utc_offsets(tmp_path, set_machine_zone):
     """Helsinki has the same offsets as Cairo on most days, and changes them on other days."""
     mounted = tmp_path / "zoneinfo" / "Europe" / "Helsinki"
     mounted.parent.mkdir(parents=True)

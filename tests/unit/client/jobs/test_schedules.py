@@ -70,7 +70,7 @@ async def test_a_decorated_job_computes_its_start_time_on_each_call(clock):
 
 
 @on_virtual_time
-async def test_wait_that_outlasts_the_next_due_time_keeps_its_original_due_time(clock):
+async def test_job_that_waits_into_the_next_period_keeps_its_original_due_time(clock):
     one = client()
     blocker = await MemoryClient(one.io.node).lock("db", timeout=30).acquire()
     waiting = asyncio.ensure_future(one.lock("db", **NIGHTLY).acquire())
@@ -88,7 +88,7 @@ async def test_wait_that_outlasts_the_next_due_time_keeps_its_original_due_time(
 
 
 @on_virtual_time
-async def test_jobs_in_a_session_that_share_a_second_lock_both_run():
+async def test_two_scheduled_jobs_in_a_session_each_run_once_although_they_share_a_lock():
     one, ran = client(), []
     async with one.session(30) as session:
         for name in ("vacuum", "backup", "vacuum"):
@@ -128,7 +128,7 @@ async def test_checkpoint_is_current_only_if_it_was_saved_for_the_same_due_time(
 
 
 @on_virtual_time
-async def test_unlabelled_success_does_not_complete_the_due_time_of_an_unanswered_grant():
+async def test_plain_lock_release_does_not_complete_a_job_whose_grant_response_was_lost():
     one = client(deadline_s=2)
     one.io.fate = lambda _call: Fate.UNANSWERED
     with pytest.raises(Exception, match="may have been done"):

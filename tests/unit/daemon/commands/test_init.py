@@ -125,7 +125,7 @@ def test_init_refuses_to_overwrite_an_existing_directory(made, capsys):
     assert (made / "operator.token").read_text() == before
 
 
-def test_certificate_command_issues_with_the_ca_of_init_and_never_overwrites(made, capsys):
+def test_certificate_command_signs_with_the_ca_that_init_created_and_never_overwrites(made, capsys):
     authority = [f"--ca-cert={made}/authority/ca.pem", f"--ca-key={made}/authority/ca.key"]
     asked = ["certificate", "n4", "10.0.0.4", "--directory", str(made), *authority]
 
@@ -222,7 +222,9 @@ def test_refresh_copies_edited_files_to_every_node_directory_and_replaces_the_wh
         (None, ["--refresh", "--wheel", "gorilla-shop/ca.pem"], "name a file like"),
     ],
 )
-def test_a_refused_update_changes_nothing(made, capsys, edited, arguments, expected):
+def test_a_refused_update_of_the_generated_directory_changes_no_file(
+    made, capsys, edited, arguments, expected
+):
     if edited:
         (made / edited).write_text((made / edited).read_text() + "by hand\n")
     before = contents(made)

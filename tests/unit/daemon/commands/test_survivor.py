@@ -51,7 +51,7 @@ def write_member(directory, *, last: int, snapshot: int = 0) -> None:
 
 
 @pytest.mark.parametrize(("last", "snapshot"), [(6, 0), (6, 4), (3, 6)])
-def test_survivor_replay_applies_every_entry_once_even_beyond_the_commit_index(
+def test_reading_a_surviving_nodes_log_applies_each_entry_once_even_if_uncommitted(
     tmp_path, last, snapshot
 ):
     write_member(tmp_path, last=last, snapshot=snapshot)

@@ -119,7 +119,7 @@ async def test_refusals_and_audited_actions_are_counted_without_identifying_call
         assert private not in text
 
 
-async def test_access_exposed_is_set_for_an_open_node_on_a_public_address():
+async def test_access_exposed_metric_is_1_for_a_public_address_without_access_control():
     async with NodeParts() as local, NodeParts(GORILLA_MEMBER_N1_BIND_HTTP="0.0.0.0:1") as public:
         assert (local.metric("access_exposed"), public.metric("access_exposed")) == (0, 1)
 

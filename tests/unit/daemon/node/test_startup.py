@@ -16,7 +16,7 @@ def disk(tmp_path):
         yield disk
 
 
-def test_progress_is_based_on_bytes_read_and_counts_snapshot_bytes_twice(disk):
+def test_startup_progress_is_based_on_bytes_read_and_counts_snapshot_bytes_twice(disk):
     reading = StartProgress(disk, lambda: False)
     assert reading.percent() == 0
 

@@ -70,7 +70,7 @@ async def test_certificate_expiry_and_a_rejected_renewal_are_reported(tmp_path):
 
 
 @pytest.mark.parametrize("what", ["certificate", "authority of the nodes"])
-async def test_expired_certificate_or_ca_raises_the_alarm_and_is_not_used(tmp_path, what):
+async def test_expired_certificate_or_ca_is_reported_and_not_used(tmp_path, what):
     long_ago = datetime.now(UTC) - timedelta(days=20 * 365)
     made, old = Certificates(tmp_path), Certificates(tmp_path / "old", began=long_ago)
     cert, key = made.issue("n1")

@@ -60,7 +60,7 @@ def test_without_the_packages_a_node_says_what_to_install_and_sends_nothing(monk
     assert start_tracing("n1", "1.0.0", int) is None
 
 
-def test_an_endpoint_without_a_scheme_or_the_grpc_protocol_produces_a_warning():
+def test_grpc_protocol_or_an_endpoint_without_a_scheme_produces_a_warning():
     without_scheme = {"OTEL_EXPORTER_OTLP_ENDPOINT": "collector:4318"}
     grpc = {**ENDPOINT, "OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"}
 
