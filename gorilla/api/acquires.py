@@ -43,7 +43,7 @@ class ParsedAcquire(msgspec.Struct):
     due: DueTime | None = None
 
 
-class AcquireReader:
+class AcquireRequestParser:
     """Parses acquire requests, and caches valid bodies: a job sends the same body each time."""
 
     def __init__(self, heavy: HeavyRequestThrottle) -> None:
@@ -55,7 +55,9 @@ class AcquireReader:
     async def add_period_or_due_time(self, call: Call, parsed: ParsedAcquire, wall_ms: int) -> None:
         """Add the period header or the schedule's due time to an acquire for run-once work."""
         if parsed.start is None:
-            parsed.period_s = call.header(PERIOD_HEADER_PARAMETER.name, parse_period_header, 0)
+            parsed.period_s = call.parse_header(
+                PERIOD_HEADER_PARAMETER.name, parse_period_header, 0
+            )
             return
         # Evaluating a rare schedule takes milliseconds, so a batch of them must not share one
         # iteration of the event loop.
@@ -148,12 +150,12 @@ def _parse_label_fields(call: Call, body: Body, parsed: ParsedAcquire) -> None:
             call.errors.add(name, f"requires schedule: give a cron expression, or leave {name} out")
     elif body.has("onceFor"):
         call.errors.add("schedule", "makes the label, so leave out onceFor")
-    parsed.once_for = call.field("onceFor", "")
+    parsed.once_for = call.parse_body_field("onceFor", "")
     start = JobStart(
-        call.field("schedule", ""),
-        call.field("timeZone", "UTC"),
-        call.field("grace", 0),
-        call.field("startedAt", None),
+        call.parse_body_field("schedule", ""),
+        call.parse_body_field("timeZone", "UTC"),
+        call.parse_body_field("grace", 0),
+        call.parse_body_field("startedAt", None),
     )
     parsed.start = start if start.expression else None
     if not (parsed.once_for or parsed.start):

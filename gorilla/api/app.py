@@ -64,7 +64,7 @@ class Api:
             else:
                 response = await call.respond()
             if access is not None and access.is_on and not route.writes:
-                access.recheck_after_read(call)
+                access.recheck_token_after_read(call)
         except Exception as error:
             response = problem_response(
                 problem_for_error(error, request.request_id), request.request_id

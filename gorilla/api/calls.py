@@ -130,19 +130,21 @@ class Call:
             elif source is _SOURCE_PATH:
                 value = self.parse_path_parameter(name)
             elif source is _SOURCE_QUERY:
-                value = self.parameter(name)
+                value = self.parse_query_parameter(name)
             else:
                 if self._query is not None:
-                    self.finish_query()
+                    self.report_unknown_query_parameters()
                 if route.body is not None and self._body is None:
                     await self.body()  # the key's fingerprint needs the body, too
                 if source is _SOURCE_IDEMPOTENCY_KEY:
                     value = self.parse_idempotency_key()
                 else:
-                    value = self.field(name, argument.default, is_required=argument.is_required)
+                    value = self.parse_body_field(
+                        name, argument.default, is_required=argument.is_required
+                    )
             values.append(value)
         if self._query is not None:
-            self.finish_query()
+            self.report_unknown_query_parameters()
         if self._body is not None:
             self._body.finish()
         elif self.errors:
@@ -167,7 +169,7 @@ class Call:
             self._query = Query(parse_query(self.query_text), self.errors)
         return self._query
 
-    def parameter(self, name: str) -> Any:  # noqa: ANN401  whatever its rule returns
+    def parse_query_parameter(self, name: str) -> Any:  # noqa: ANN401  whatever its rule returns
         """Parse and consume a declared query parameter."""
         declared = self.route.query[name]
         if declared.required:
@@ -177,13 +179,13 @@ class Call:
             return declared.default
         return self.query().optional(name, declared.rule, declared.default)
 
-    def finish_query(self) -> None:
+    def report_unknown_query_parameters(self) -> None:
         """Record unconsumed query parameters as unknown, unless the route ignores them."""
         if self.route.strict_query:
             self.query().note_unknown()
             self._query = Query({}, self.errors)
 
-    def header(self, name: str, rule: Callable[[str], T], default: T) -> T:
+    def parse_header(self, name: str, rule: Callable[[str], T], default: T) -> T:
         given = self.headers.getall(name, ())
         if not given:
             return default
@@ -208,13 +210,15 @@ class Call:
             # A route without parameters ignores the query, except for body fields in it.
             read: Callable[[bytes, ValidationErrors], Body] = Body
             if self.query_text and not route.query:
-                is_after_name = route.template.endswith("{resource}")
-                read = body_parser_for_query(self.query_text, is_after_name=is_after_name)
+                path_ends_with_lock = route.template.endswith("{resource}")
+                read = body_parser_for_query(
+                    self.query_text, path_ends_with_lock=path_ends_with_lock
+                )
             content = self.content if route.body_required else self.content or b"{}"
             self._body = read(content, self.errors)
         return self._body
 
-    def field(self, name: str, default: T, *, is_required: bool = False) -> T:
+    def parse_body_field(self, name: str, default: T, *, is_required: bool = False) -> T:
         """Parse and consume a body field with its declared rule; the body must have been read."""
         assert self._body is not None
         rule = self.route.rules[name]
@@ -226,7 +230,7 @@ class Call:
     def parse_idempotency_key(self) -> IdempotencyKey | None:
         """Return the idempotency key and request fingerprint, or None; read the body first."""
         key = (
-            self.header(IDEMPOTENCY_KEY_HEADER, validate_idempotency_key, None)
+            self.parse_header(IDEMPOTENCY_KEY_HEADER, validate_idempotency_key, None)
             if IDEMPOTENCY_KEY_HEADER in self.headers
             else None
         )
@@ -246,14 +250,14 @@ class Call:
 
     # Methods for handlers
 
-    def admit(self, *, waits: bool) -> None:
+    def admit_acquire(self, *, may_wait: bool) -> None:
         """Apply admission control to a new acquire, before any work is done for it.
 
         Raises:
             OverloadedError: The node can't serve another acquire in time.
 
         """
-        self.request.admit(waits=waits)
+        self.request.admit_acquire(may_wait=may_wait)
 
     def unwrap_replayed(self, outcome: object) -> object:
         """Strip the ``Replayed`` wrapper from an outcome, and mark the response as replayed."""
@@ -262,12 +266,12 @@ class Call:
             return outcome.outcome
         return outcome
 
-    def expect_outcome(self, outcome: object, kind: type[T]) -> T:
-        """Return a command's outcome if it has the type ``kind``, or else raise it as a problem."""
-        if isinstance(outcome, kind):
+    def expect_outcome(self, outcome: object, expected_type: type[T]) -> T:
+        """Return a command's outcome if it has the expected type, or else raise it as a problem."""
+        if isinstance(outcome, expected_type):
             return outcome
         outcome = self.unwrap_replayed(outcome)
-        if isinstance(outcome, kind):
+        if isinstance(outcome, expected_type):
             return outcome
         raise refusal_problem(outcome)
 

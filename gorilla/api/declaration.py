@@ -15,7 +15,7 @@ follow from the declaration::
             example={"owner": "anna", "reason": "the run failed"},
             problems=(Code.NOT_FOUND, *WRITE_PROBLEMS),
         )
-        async def lift_gap(
+        async def lift_policy_min_gap(
             self, call: Call, resource: str, owner: str, reason: str, key: Key | None
         ) -> None:
             ...
@@ -121,7 +121,7 @@ class ArgumentSource(Enum):
     READER = auto()
 
 
-class Argument(msgspec.Struct, frozen=True):
+class HandlerArgument(msgspec.Struct, frozen=True):
     """A handler argument, and the part of the request that it comes from."""
 
     source: ArgumentSource
@@ -132,7 +132,7 @@ class Argument(msgspec.Struct, frozen=True):
     read: Handler | None = None
 
 
-class Links(msgspec.Struct, frozen=True):
+class OpenApiLinks(msgspec.Struct, frozen=True):
     """OpenAPI links: the operations that can follow a response, and their parameters."""
 
     operation_ids: tuple[str, ...]
@@ -148,7 +148,7 @@ class SuccessSpec(msgspec.Struct, frozen=True, kw_only=True):
     description: str
     body: type[msgspec.Struct] | None
     media_type: str | None
-    links: Links | None
+    links: OpenApiLinks | None
     events: tuple[type[msgspec.Struct], ...]
 
 
@@ -160,7 +160,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     operation_id: str
     permission: RequiredPermission
     handler: Handler
-    arguments: tuple[Argument, ...]
+    arguments: tuple[HandlerArgument, ...]
     path_names: tuple[str, ...]
     path_parameter_indexes: Mapping[str, int]
     """The index of each path parameter in ``path_names``, by name."""
@@ -214,7 +214,7 @@ class Routes:
             for one in self.declared_routes()
         )
 
-    def _with_bound_reader(self, argument: Argument) -> Argument:
+    def _with_bound_reader(self, argument: HandlerArgument) -> HandlerArgument:
         if argument.read is None or argument.read not in vars(type(self)).values():
             return argument
         return replace(argument, read=MethodType(argument.read, self))
@@ -247,7 +247,7 @@ def route(
     encoded: type[msgspec.Struct] | None = None,
     media_type: str | None = None,
     events: tuple[type[msgspec.Struct], ...] = (),
-    links: Links | None = None,
+    links: OpenApiLinks | None = None,
     problems: tuple[Code, ...] = (),
     tag: str = "",
     common_rank: int = 0,
@@ -344,21 +344,21 @@ def route(
     return declare
 
 
-def _find_declaration_error(declared: Route) -> str | None:
-    permission = declared.permission
-    if declared.writes and permission.right is None:
+def _find_declaration_error(declared_route: Route) -> str | None:
+    permission = declared_route.permission
+    if declared_route.writes and permission.right is None:
         return "changes something, so it needs a right"
-    if permission.scope is Scope.LOCK and declared.path_names[:1] != ("resource",):
+    if permission.scope is Scope.LOCK and declared_route.path_names[:1] != ("resource",):
         return "needs a right to the lock in its path, but has none there"
-    if permission.scope is Scope.SOME and "resource" in declared.path_names:
+    if permission.scope is Scope.SOME and "resource" in declared_route.path_names:
         return "is about the lock in its path, but a right to any other lock would do: Scope.LOCK"
-    if declared.in_batch and (declared.is_audited or permission.in_every_mode):
+    if declared_route.in_batch and (declared_route.is_audited or permission.in_every_mode):
         return "can't be in a batch, whose caller is checked less strictly"
-    if unknown := set(declared.path_names) - PATH_PARAMETERS.keys():
+    if unknown := set(declared_route.path_names) - PATH_PARAMETERS.keys():
         return f"has unknown parameters in its path: {sorted(unknown)}"
-    if not any(one.source is ArgumentSource.READER for one in declared.arguments):
-        given = {*declared.path_names, *declared.query, *declared.rules}
-        if unread := given - {one.name for one in declared.arguments}:
+    if not any(one.source is ArgumentSource.READER for one in declared_route.arguments):
+        given = {*declared_route.path_names, *declared_route.query, *declared_route.rules}
+        if unread := given - {one.name for one in declared_route.arguments}:
             return f"does not read {sorted(unread)}"
     return None
 
@@ -368,22 +368,22 @@ def _resolve_argument(
     path_names: tuple[str, ...],
     query: tuple[Parameter, ...],
     body: type[msgspec.Struct] | None,
-) -> Argument:
+) -> HandlerArgument:
     for marker in get_args(handler_parameter.annotation):
         if isinstance(marker, Reader):
-            return Argument(ArgumentSource.READER, read=marker.read)
+            return HandlerArgument(ArgumentSource.READER, read=marker.read)
     name = _UNIT_SUFFIX_REGEX.sub("", handler_parameter.name)
     if name == "key":
-        return Argument(ArgumentSource.KEY)
+        return HandlerArgument(ArgumentSource.KEY)
     if name in path_names:
-        return Argument(ArgumentSource.PATH, name)
+        return HandlerArgument(ArgumentSource.PATH, name)
     for parameter in query:
         if name == (parameter.argument or parameter.name):
             if handler_parameter.default is not handler_parameter.empty:
                 raise DeclarationError(
                     f"the default of {handler_parameter.name} belongs in its Parameter"
                 )
-            return Argument(ArgumentSource.QUERY, parameter.name)
+            return HandlerArgument(ArgumentSource.QUERY, parameter.name)
     for field in () if body is None else fields(body):
         if name == field.name:
             if not field.required and field.default is not msgspec.UNSET:
@@ -393,7 +393,7 @@ def _resolve_argument(
                 if handler_parameter.default is handler_parameter.empty
                 else handler_parameter.default
             )
-            return Argument(ArgumentSource.BODY, field.encode_name, field.required, default)
+            return HandlerArgument(ArgumentSource.BODY, field.encode_name, field.required, default)
     raise DeclarationError(f"the argument {handler_parameter.name} is not declared")
 
 

@@ -34,7 +34,7 @@ class SnapshotOperations(Protocol):
         ...
 
 
-class Page(Protocol):
+class HtmlPage(Protocol):
     """A self-contained HTML page."""
 
     @property
@@ -62,7 +62,7 @@ class ApiDependencies(msgspec.Struct, frozen=True, kw_only=True):
     sessions: SessionService
     cluster: ClusterService
     registry: CollectorRegistry
-    dashboard: Page
+    dashboard: HtmlPage
     snapshots: SnapshotOperations | None = None
     """The snapshot operations, or None if no database is configured."""
     history: HistoryService | None = None

@@ -82,7 +82,7 @@ def lock_body(
         resource=lease.lock,
         token=lease.secret,
         timeout=ms_to_seconds(max(0 if may_be_over else 1, remaining_ms)),
-        metadata=_present_metadata(lease.metadata),
+        metadata=_metadata_for_response(lease.metadata),
         created_at=created_at,
         created_at_ms=created_ms,
         updated_at=created_at if updated_ms == created_ms else format_timestamp(updated_ms),
@@ -110,7 +110,7 @@ def with_checkpoint(body: LockBody, checkpoints: Mapping[str, Checkpoint]) -> Lo
     )
 
 
-def with_label(body: LockBody, table: TableReader) -> LockBody:
+def with_run_once_label(body: LockBody, table: TableReader) -> LockBody:
     """Add the run-once label and due time, if any, to the body of a hold that is still current."""
     work, lease = table.results.work.get(body.resource), table.lease(body.resource)
     if work is None or lease is None or lease.fencing_token != body.fencing_token:
@@ -191,7 +191,7 @@ def held_lock_body(view: LeaseView) -> HeldLockBody:
         identity=UNSET if owner == lease.holder else identity_of(lease.holder) or UNSET,
         resource=lease.lock,
         timeout=ms_to_seconds(max(1, view.remaining_ms)),
-        metadata=_present_metadata(lease.metadata),
+        metadata=_metadata_for_response(lease.metadata),
         created_at=format_timestamp(lease.created_wall_ms),
         created_at_ms=lease.created_wall_ms,
         updated_at=format_timestamp(lease.updated_wall_ms),
@@ -232,16 +232,16 @@ def _release_request_body(lease: Lease) -> ReleaseRequestBody | UnsetType:
     if request is None:
         return UNSET
     return ReleaseRequestBody(
-        by=truncate_requester(request.by),
+        by=truncate_requester_name(request.by),
         reason=request.reason or UNSET,
         at=format_timestamp(request.wall_ms),
         at_ms=request.wall_ms,
     )
 
 
-def truncate_requester(by: str) -> str:
+def truncate_requester_name(requester: str) -> str:
     """Truncate a requester's name to the maximum owner length; release 0.2.0 stored longer ones."""
-    return by[:NAME_CHARS_MAX]
+    return requester[:NAME_CHARS_MAX]
 
 
 def queue_body(queue: QueueSummary) -> QueueBody:
@@ -256,7 +256,7 @@ def queue_body(queue: QueueSummary) -> QueueBody:
     )
 
 
-def concern_body(concern: Concern) -> ConcernBody:
+def lock_concern_body(concern: Concern) -> ConcernBody:
     hold, usual = concern.hold, concern.usual
     return ConcernBody(
         resource=concern.lock,
@@ -285,7 +285,7 @@ def lock_state_body(view: LockView, concern: Concern | None = None) -> LockState
         fencing_token=view.fencing_token,
         checkpoint=UNSET if view.checkpoint is None else checkpoint_body(view.checkpoint),
         last_run=UNSET if view.last_run is None else run_body(view.last_run),
-        concern=UNSET if concern is None else concern_body(concern),
+        concern=UNSET if concern is None else lock_concern_body(concern),
     )
     return fit_state_to_response(body)
 
@@ -301,13 +301,13 @@ def fit_state_to_response(body: LockStateBody) -> LockStateBody:
     return body
 
 
-def _present_metadata(stored: bytes) -> msgspec.Raw:
+def _metadata_for_response(metadata_json: bytes) -> msgspec.Raw:
     """Return stored metadata, as a JSON string if it is nested too deeply for clients to parse."""
-    if len(stored) > 2 * RESPONSE_METADATA_DEPTH_MAX and exceeds_depth(
-        stored, RESPONSE_METADATA_DEPTH_MAX
+    if len(metadata_json) > 2 * RESPONSE_METADATA_DEPTH_MAX and exceeds_depth(
+        metadata_json, RESPONSE_METADATA_DEPTH_MAX
     ):
-        return msgspec.Raw(msgspec.json.encode([stored.decode()]))
-    return msgspec.Raw(stored)
+        return msgspec.Raw(msgspec.json.encode([metadata_json.decode()]))
+    return msgspec.Raw(metadata_json)
 
 
 def _mode_or_unset(slots: int) -> Literal["shared"] | UnsetType:
@@ -338,9 +338,11 @@ def _waiter_body(view: WaiterView) -> WaiterBody:
     )
 
 
-def explanation_body(found: Explanation, hold_off: HoldOffBody | None = None) -> ExplanationBody:
+def explanation_body(
+    explanation: Explanation, hold_off: HoldOffBody | None = None
+) -> ExplanationBody:
     """Build the body that explains why a lock is not available."""
-    estimate = None if found.estimate_ms is None else ms_to_seconds(found.estimate_ms)
+    estimate = None if explanation.estimate_ms is None else ms_to_seconds(explanation.estimate_ms)
     holders = (
         ExplainedHolderBody(
             owner=holder.holder,
@@ -354,35 +356,39 @@ def explanation_body(found: Explanation, hold_off: HoldOffBody | None = None) ->
             fencing_token=holder.fencing_token,
             mode=_mode_or_unset(holder.slots),
             limit=_limit_or_unset(holder.slots),
-            waits_for=tuple(map(link_body, holder.waits_for)),
+            waits_for=tuple(map(wait_chain_link_body, holder.waits_for)),
         )
-        for holder in found.holders
+        for holder in explanation.holders
     )
     return ExplanationBody(
-        resource=found.lock,
-        owner=found.owner,
-        held=found.held,
-        position=found.position,
-        ready=found.ready,
-        ahead=found.ahead,
+        resource=explanation.lock,
+        owner=explanation.owner,
+        held=explanation.held,
+        position=explanation.position,
+        ready=explanation.ready,
+        ahead=explanation.ahead,
         holders=tuple(holders),
-        has_it_for=UNSET if found.own_ms is None else ms_to_seconds(found.own_ms),
-        first_waits_for=tuple(map(link_body, found.first_waits_for)) or UNSET,
-        cooling=ms_to_seconds(found.cooling_ms) if found.cooling_ms else UNSET,
-        lock_delay=delay_body(found.lost_by, found.delay_ms) if found.delay_ms else UNSET,
+        has_it_for=UNSET if explanation.own_ms is None else ms_to_seconds(explanation.own_ms),
+        first_waits_for=tuple(map(wait_chain_link_body, explanation.first_waits_for)) or UNSET,
+        cooling=ms_to_seconds(explanation.cooling_ms) if explanation.cooling_ms else UNSET,
+        lock_delay=lock_delay_body(explanation.lost_by, explanation.delay_ms)
+        if explanation.delay_ms
+        else UNSET,
         hold_off=hold_off or UNSET,
         estimate=max(estimate, hold_off.remaining)
         if hold_off and estimate is not None
         else estimate,
-        sentence=f"{found.sentence} {hold_off.sentence}" if hold_off else found.sentence,
+        sentence=f"{explanation.sentence} {hold_off.sentence}"
+        if hold_off
+        else explanation.sentence,
     )
 
 
-def delay_body(owner: str, remaining_ms: int) -> LockDelayBody:
+def lock_delay_body(owner: str, remaining_ms: int) -> LockDelayBody:
     return LockDelayBody(owner=owner, remaining=ms_to_seconds(remaining_ms))
 
 
-def link_body(link: Link) -> LinkBody:
+def wait_chain_link_body(link: Link) -> LinkBody:
     return LinkBody(owner=link.waiter, waits_for=link.lock, held_by=link.holder, holds=link.holds)
 
 
@@ -393,7 +399,7 @@ def session_body(session: Session, remaining_ms: int, *, may_be_over: bool = Fal
         number=session.number,
         owner=owner_of(session.holder),
         ttl=ms_to_seconds(session.ttl_ms),
-        metadata=_present_metadata(session.metadata),
+        metadata=_metadata_for_response(session.metadata),
         created_at=format_timestamp(session.created_wall_ms),
         created_at_ms=session.created_wall_ms,
         updated_at=format_timestamp(session.updated_wall_ms),

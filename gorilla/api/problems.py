@@ -4,7 +4,7 @@ import logging
 from functools import singledispatch
 from typing import Final
 
-from gorilla.api.presentation import delay_body, link_body, run_body
+from gorilla.api.presentation import lock_delay_body, run_body, wait_chain_link_body
 from gorilla.api.router import ESCAPE_SLASH_HINT
 from gorilla.domain.commands import SHARED
 from gorilla.domain.events import Link, WaitEndReason
@@ -110,7 +110,7 @@ _CONFLICT_MESSAGES: Final = {
 }
 
 
-_LOST_WAIT_MESSAGES: Final = {
+_MESSAGES_BY_WAIT_END_REASON: Final = {
     WaitEndReason.NODE_LOST: "This node lost contact with the cluster while the request waited, so "
     "the request lost its place in the queue; nothing was done: try again.",
     WaitEndReason.UNCLAIMED: "The request's turn came and passed while this node had no contact "
@@ -286,15 +286,15 @@ def _recovering_problem(outcome: Recovering) -> ProblemError:
 
 @refusal_problem.register
 def _deadlock_problem(outcome: Deadlock) -> ProblemError:
-    words = "; ".join(map(_describe_link, outcome.cycle)) or "you can't see all of it"
+    words = "; ".join(map(_describe_wait_chain_link, outcome.cycle)) or "you can't see all of it"
     return ProblemError(
         ProblemCode.DEADLOCK,
         f"Waiting would cause a deadlock: {words}. Release what you hold, then start again.",
-        extra={"cycle": list(map(link_body, outcome.cycle))},
+        extra={"cycle": list(map(wait_chain_link_body, outcome.cycle))},
     )
 
 
-def _describe_link(link: Link) -> str:
+def _describe_wait_chain_link(link: Link) -> str:
     how = "holds" if link.holds else "queued for earlier"
     return f"{link.waiter!r} waits for {link.lock!r}, which {link.holder!r} {how}"
 
@@ -355,7 +355,7 @@ def _cooling_down_problem(outcome: CoolingDown) -> ProblemError:
 
 
 @refusal_problem.register
-def _already_done_problem(outcome: AlreadyDone) -> ProblemError:
+def _run_already_done_problem(outcome: AlreadyDone) -> ProblemError:
     done = run_body(outcome.run)
     return ProblemError(
         ProblemCode.ALREADY_DONE,
@@ -372,7 +372,7 @@ def _checkpoint_outdated_problem(_outcome: StaleCheckpoint) -> ProblemError:
 @refusal_problem.register
 def _lock_delay_problem(outcome: InLockDelay) -> ProblemError:
     left = ms_to_seconds(outcome.remaining_ms)
-    delay = delay_body(outcome.holder, outcome.remaining_ms)
+    delay = lock_delay_body(outcome.holder, outcome.remaining_ms)
     return ProblemError(
         ProblemCode.COOLING_DOWN,
         f"{outcome.holder!r} lost {outcome.lock!r} without a release, and may still be at work. "
@@ -388,7 +388,7 @@ def _session_not_found_problem(_outcome: SessionNotFound) -> ProblemError:
 
 
 @refusal_problem.register
-def _key_conflict_problem(_outcome: KeyConflict) -> ProblemError:
+def _idempotency_conflict_problem(_outcome: KeyConflict) -> ProblemError:
     return ProblemError(ProblemCode.IDEMPOTENCY_CONFLICT)
 
 
@@ -433,4 +433,6 @@ def _wait_ended_problem(outcome: WaitEnded) -> ProblemError:
         return ProblemError(ProblemCode.WAIT_REPLACED)
     if outcome.why is WaitEndReason.SESSION_ENDED:
         return ProblemError(ProblemCode.SESSION_NOT_FOUND)
-    return ProblemError(ProblemCode.NO_QUORUM, _LOST_WAIT_MESSAGES[outcome.why], retry_after_s=1.0)
+    return ProblemError(
+        ProblemCode.NO_QUORUM, _MESSAGES_BY_WAIT_END_REASON[outcome.why], retry_after_s=1.0
+    )

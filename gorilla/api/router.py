@@ -45,7 +45,7 @@ Segments = Sequence[str]
 _SegmentSelector = Callable[[Segments], Segments]
 
 
-class _TemplateShape(msgspec.Struct):
+class _PathTemplateGroup(msgspec.Struct):
     """The path templates with the same number of segments and the same parameter positions."""
 
     pick_literals: _SegmentSelector
@@ -116,9 +116,9 @@ class Router:
         return {}
 
 
-def _group_templates(templates: dict[str, dict[str, Route]]) -> dict[int, list[_TemplateShape]]:
+def _group_templates(templates: dict[str, dict[str, Route]]) -> dict[int, list[_PathTemplateGroup]]:
     """Group the templates into shapes, by segment count and in matching order."""
-    shapes: dict[tuple[bool, ...], _TemplateShape] = {}
+    shapes: dict[tuple[bool, ...], _PathTemplateGroup] = {}
     for template, methods in templates.items():
         segments = template.split("/")
         form = tuple(segment.startswith("{") for segment in segments)
@@ -128,9 +128,9 @@ def _group_templates(templates: dict[str, dict[str, Route]]) -> dict[int, list[_
         parameters = _make_segment_selector(
             [at for at, is_parameter in enumerate(form) if is_parameter]
         )
-        shape = shapes.setdefault(form, _TemplateShape(literals, parameters, {}))
+        shape = shapes.setdefault(form, _PathTemplateGroup(literals, parameters, {}))
         shape.templates[literals(segments)] = methods
-    by_length: dict[int, list[_TemplateShape]] = {}
+    by_length: dict[int, list[_PathTemplateGroup]] = {}
     # A template with a literal segment comes before one with a parameter in its place.
     for form in sorted(shapes, key=sum):
         by_length.setdefault(len(form), []).append(shapes[form])

@@ -56,7 +56,7 @@ _CANONICAL_NAMES: Final = frozenset(_NAMES_BY_LOWERCASE.values())
 async def parse_outcome(call: Call) -> WorkOutcome | None:
     """Parse the work's outcome from a strictly validated query; return None if there is none."""
     return (
-        _combine_outcome(*(call.parameter(one.name) for one in OUTCOME_PARAMETERS))
+        _combine_outcome(*(call.parse_query_parameter(one.name) for one in OUTCOME_PARAMETERS))
         if call.query_text
         else None
     )
@@ -82,14 +82,14 @@ async def parse_outcome_leniently(call: Call) -> WorkOutcome | None:
 
 
 def _find_outcome_aliases(
-    others: list[tuple[str, list[str]]], given: Mapping[str, object]
+    candidates: list[tuple[str, list[str]]], query_parameters: Mapping[str, object]
 ) -> dict[str, list[str]]:
     """Return outcome parameters given under aliases, by canonical name; {} if any is invalid."""
     found = {
         exact: values
-        for name, values in reversed(others)
+        for name, values in reversed(candidates)
         if (exact := _NAMES_BY_LOWERCASE.get(name.lower().replace("_", "").replace("-", "")))
-        and exact not in given
+        and exact not in query_parameters
     }
     errors = ValidationErrors()
     query = Query(dict(found), errors)
@@ -102,7 +102,7 @@ async def _read_body_as_query(call: Call) -> dict[str, list[str]]:
     """Return the fields of a JSON or form body as query parameters, or {} for other bodies."""
     with suppress(ProblemError, ValueError, RecursionError):
         body = (
-            await call.request.read(is_any_type=True)
+            await call.request.read(allow_non_json=True)
             if call.buffered_body is None
             else call.buffered_body
         )

@@ -27,7 +27,7 @@ def hide_invisible_locks(body: S, may_see: MaySee) -> S:
     The body's own lock is never removed: the caller named it in the request.
     """
     changes: dict[str, object] = {}
-    for field in _nested_fields_with_locks(type(body)):
+    for field in _nested_fields_with_lock_names(type(body)):
         value = shown = getattr(body, field.name)
         if isinstance(value, msgspec.Struct):
             shown = hide_invisible_locks(value, may_see)
@@ -45,24 +45,24 @@ def hide_invisible_locks(body: S, may_see: MaySee) -> S:
 def _is_item_visible(item: str | msgspec.Struct, may_see: MaySee) -> bool:
     if isinstance(item, str):
         return may_see(item)
-    values = (getattr(item, field.name) for field in _fields_with_locks(type(item)))
+    values = (getattr(item, field.name) for field in _fields_with_lock_names(type(item)))
     return all(may_see(value) for value in values if isinstance(value, str))
 
 
 @cache
-def _fields_with_locks(kind: type[msgspec.Struct]) -> tuple[FieldInfo, ...]:
-    return tuple(field for field in fields(kind) if _contains_lock_names(field.type))
+def _fields_with_lock_names(struct_type: type[msgspec.Struct]) -> tuple[FieldInfo, ...]:
+    return tuple(field for field in fields(struct_type) if _contains_lock_names(field.type))
 
 
 @cache
-def _nested_fields_with_locks(kind: type[msgspec.Struct]) -> tuple[FieldInfo, ...]:
+def _nested_fields_with_lock_names(struct_type: type[msgspec.Struct]) -> tuple[FieldInfo, ...]:
     """Return the fields that can contain lock names, except plain ``Resource`` fields."""
-    return tuple(field for field in _fields_with_locks(kind) if field.type != Resource)
+    return tuple(field for field in _fields_with_lock_names(struct_type) if field.type != Resource)
 
 
 def _contains_lock_names(annotation: object) -> bool:
     if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
-        return bool(_fields_with_locks(annotation))
+        return bool(_fields_with_lock_names(annotation))
     return annotation is _LOCK_NAME_ANNOTATION or any(
         map(_contains_lock_names, get_args(annotation))
     )

@@ -140,9 +140,9 @@ class TrustedIssuer:
         except jwt.PyJWTError as error:
             raise self._token_rejected_error(str(error)) from error
 
-    def _token_rejected_error(self, why: str) -> UnauthenticatedError:
+    def _token_rejected_error(self, reason: str) -> UnauthenticatedError:
         return UnauthenticatedError(
-            f"The token of issuer {self._config.name} is not accepted: {why.rstrip('.')}."
+            f"The token of issuer {self._config.name} is not accepted: {reason.rstrip('.')}."
         )
 
 

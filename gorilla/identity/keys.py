@@ -47,10 +47,11 @@ class IssuerKeys:
     def __iter__(self) -> Iterator[PyJWK]:
         return iter(self._keys)
 
-    def reuse_unchanged_keys(self, earlier: "IssuerKeys") -> "IssuerKeys":
-        """Return this key set, reusing the key objects of ``earlier`` for unchanged keys."""
+    def reuse_unchanged_keys(self, previous_keys: "IssuerKeys") -> "IssuerKeys":
+        """Return this key set, reusing the key objects of ``previous_keys`` for unchanged keys."""
         return IssuerKeys(
-            next((one for one in earlier if _is_same_key(one, key)), key) for key in self._keys
+            next((one for one in previous_keys if _is_same_key(one, key)), key)
+            for key in self._keys
         )
 
     def find(self, key_id: object, algorithm: object) -> PyJWK | None:
@@ -166,7 +167,7 @@ class KeyUrl:
         return await _fetch(self._url)
 
 
-class DiscoveredKeys:
+class OidcDiscoveryKeySource:
     """A JWK set whose URL the issuer publishes, as OpenID Connect Discovery describes."""
 
     refresh_s = KeyUrl.refresh_s
@@ -194,7 +195,7 @@ class DiscoveredKeys:
 
 def choose_key_source(config: IssuerConfig) -> KeySource:
     if not config.keys:
-        return DiscoveredKeys(config.issuer)
+        return OidcDiscoveryKeySource(config.issuer)
     return KeyUrl(config.keys) if is_url(config.keys) else KeyFile(config.keys)
 
 
@@ -327,11 +328,11 @@ class KeyCache:
         """Load the keys from the source; on failure, keep the previous keys."""
         if self._reading is None:
             self._tried_s = self._clock.monotonic()
-            self._reading = asyncio.create_task(self._read())
+            self._reading = asyncio.create_task(self._load_from_source())
         # The caller may be cancelled while other callers still need the keys.
         await asyncio.shield(self._reading)
 
-    async def _read(self) -> None:
+    async def _load_from_source(self) -> None:
         began_wall_ms = self._clock.wall_ms()
         try:
             keys = parse_key_set(await self._source.read())
@@ -352,8 +353,8 @@ class KeyCache:
         finally:
             self._reading = None
 
-    def _record_load_failure(self, why: str) -> None:
-        self.fault = why
+    def _record_load_failure(self, reason: str) -> None:
+        self.fault = reason
         now_s = self._clock.monotonic()
         if now_s - self._logged_s < OUTAGE_LOG_INTERVAL_S:
             return
@@ -363,4 +364,4 @@ class KeyCache:
             if self._keys
             else "its tokens can't be checked until then"
         )
-        log.warning("the keys of issuer %s can't be read (%s); %s", self.name, why, effect)
+        log.warning("the keys of issuer %s can't be read (%s); %s", self.name, reason, effect)

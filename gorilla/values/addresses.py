@@ -140,7 +140,7 @@ def canonical_hosts(host: str) -> frozenset[str]:
     return frozenset({str(_parse_ip(name) or name)})
 
 
-def parse_host(written: str, *, may_be_pattern: bool = False) -> str:
+def parse_host(raw_host: str, *, may_be_pattern: bool = False) -> str:
     """Parse a host without a port; return the form that a client compares with a certificate.
 
     Args:
@@ -151,7 +151,7 @@ def parse_host(written: str, *, may_be_pattern: bool = False) -> str:
         ValueError: The host is invalid; the message has the remedy.
 
     """
-    text = trim_whitespace(written)
+    text = trim_whitespace(raw_host)
     _reject_url_or_whitespace(text, "only the name or the IP address")
     if _parse_ip(inner := text.removeprefix("[").removesuffix("]")) is not None:
         return inner

@@ -35,7 +35,7 @@ _COMPOUND_DURATION_PATTERN: Final = (
 _ISO_8601_PATTERN: Final = rf"P((?:{_NUMBER_PATTERN}[DW])*)(?:T((?:{_NUMBER_PATTERN}[HMS])+))?"
 _HH_MM_SS_PATTERN: Final = r"([0-9]+):([0-5][0-9]):([0-5][0-9](?:\.[0-9]+)?)"
 
-_AMBIGUOUS_FORMS: Final = (
+_AMBIGUOUS_DURATION_HINTS: Final = (
     (r"-.*", "it is negative"),
     (r"[0-9]+:[0-9]+", "hours or minutes? Use 1h30m or 1m30s"),
     (
@@ -77,7 +77,9 @@ def parse_duration_s(text: str) -> float:
 
 def find_ambiguity_hint(text: str) -> str:
     """Return a hint if ``text`` is an ambiguous or negative duration; otherwise return ""."""
-    return next((remedy for doubt, remedy in _AMBIGUOUS_FORMS if re.fullmatch(doubt, text)), "")
+    return next(
+        (remedy for doubt, remedy in _AMBIGUOUS_DURATION_HINTS if re.fullmatch(doubt, text)), ""
+    )
 
 
 def _with_unit_suffixes(text: str) -> str:

@@ -16,13 +16,15 @@ NOT_A_FILE_NAME_MESSAGE: Final = (
     " because it may be a secret"
 )
 
-_WORD_PATTERN: Final = r"(?:[A-Z]{1,15}|[A-Za-z]\d?[a-z]|[a-z]{0,15}(?:[A-Z][a-z]{2,14})*)\d{0,4}"
+_FILE_NAME_WORD_PATTERN: Final = (
+    r"(?:[A-Z]{1,15}|[A-Za-z]\d?[a-z]|[a-z]{0,15}(?:[A-Z][a-z]{2,14})*)\d{0,4}"
+)
 _PLAUSIBLE_FILE_NAME_PATTERN: Final = rf"""(?x)
       .{{0,15}}                             # too short for a secret
     | .*\.\w{{1,8}}["']?                    # has an extension
     | ["']?(?:\.+|~[\w-]*|\w:|\\)[/\\].*    # begins like a path
     | ["']?/(?:[a-z]{{3,}}/|.*[-_. ]).*     # so does base64, but it hardly goes on like this
-    | ["']?{_WORD_PATTERN}(?:[-_/+=.@]{_WORD_PATTERN})*["']?"""
+    | ["']?{_FILE_NAME_WORD_PATTERN}(?:[-_/+=.@]{_FILE_NAME_WORD_PATTERN})*["']?"""
 
 
 class FileError(ValueError):
@@ -44,14 +46,14 @@ class FileError(ValueError):
         return isinstance(self.__cause__, FileNotFoundError)
 
 
-def parse_path(written: str | os.PathLike[str]) -> str:
+def parse_path(raw_path: str | os.PathLike[str]) -> str:
     """Parse the path of a file or directory, which need not exist; ``~`` is the home directory.
 
     Raises:
         ValueError: The path is in quotes, or its ``~`` is unknown or ambiguous.
 
     """
-    text = os.fspath(written)
+    text = os.fspath(raw_path)
     if text != trim_whitespace(text) and not os.path.lexists(text):
         text = trim_whitespace(text)
     if re.fullmatch(r"([\"']).*\1|[“„].*[”“]", text):
@@ -75,16 +77,16 @@ def parse_path(written: str | os.PathLike[str]) -> str:
     return path
 
 
-def parse_secret_path(written: str | os.PathLike[str]) -> str:
+def parse_secret_path(raw_path: str | os.PathLike[str]) -> str:
     """Parse the path of a file that may hold a secret; the result is safe to show in messages.
 
     Raises:
         ValueError: As :func:`parse_path`, or the value looks like the file's content.
 
     """
-    if looks_like_secret(written):
+    if looks_like_secret(raw_path):
         raise ValueError(NOT_A_FILE_NAME_MESSAGE)
-    return parse_path(written)
+    return parse_path(raw_path)
 
 
 def looks_like_secret(name: str | os.PathLike[str]) -> bool:

@@ -5,7 +5,7 @@ import re
 from gorilla.text.unicode import trim_whitespace
 
 
-def parse_integer(written: str) -> int:
+def parse_integer(text: str) -> int:
     """Parse an integer: ``57``, ``#57``, ``4.0``.
 
     Raises:
@@ -13,6 +13,6 @@ def parse_integer(written: str) -> int:
 
     """
     try:
-        return int(re.sub(r"\A#|\.00?\Z", "", trim_whitespace(written)))
+        return int(re.sub(r"\A#|\.00?\Z", "", trim_whitespace(text)))
     except ValueError:
-        raise ValueError(f"{written!r} is not a whole number; write only digits") from None
+        raise ValueError(f"{text!r} is not a whole number; write only digits") from None

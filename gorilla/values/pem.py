@@ -57,58 +57,61 @@ class _EncryptedKeyError(FileError):
     """The private key has a password."""
 
 
-def read_der_certificates(name: str | Path) -> list[bytes]:
+def read_der_certificates(file_name: str | Path) -> list[bytes]:
     """Return the certificates of a file in their order, each in DER.
 
     Raises:
         FileError: The file can't be read, has no certificate, or has a damaged one.
 
     """
-    return [der for _, der in _read_blocks(name, _CERTIFICATE_LABEL_PATTERN, "certificate")]
+    return [der for _, der in _read_blocks(file_name, _CERTIFICATE_LABEL_PATTERN, "certificate")]
 
 
-def read_pem_certificates(name: str | Path, *, skips: bool = True) -> bytes:
+def read_pem_certificates(file_name: str | Path, *, skips: bool = True) -> bytes:
     """Return a file's certificates as normalized PEM; raises as :func:`read_der_certificates`.
 
     If ``skips`` is false, the result includes the certificates that
     :func:`describe_skipped_certificates` reports.
     """
-    blocks = _read_blocks(name, _CERTIFICATE_LABEL_PATTERN, "certificate", skips=skips)
+    blocks = _read_blocks(file_name, _CERTIFICATE_LABEL_PATTERN, "certificate", skips=skips)
     return b"".join(_encode_block(*block) for block in blocks)
 
 
 def describe_skipped_certificates(*names: str) -> Iterator[str]:
     """Yield a warning for each file with a certificate that is skipped but not commented out."""
-    for name in filter(None, dict.fromkeys(names)):
+    for file_name in filter(None, dict.fromkeys(names)):
         with contextlib.suppress(FileError):  # reported when the file is loaded
-            data = read_small_file(name)
+            data = read_small_file(file_name)
             there = _count_blocks(_CERTIFICATE_LABEL_PATTERN, _decode_without_comments(data))
             if (
                 skipped := there
                 - _count_blocks(
                     _CERTIFICATE_LABEL_PATTERN,
-                    _select_usable_text(data, _CERTIFICATE_LABEL_PATTERN),
+                    _select_well_formed_pem(data, _CERTIFICATE_LABEL_PATTERN),
                 )
             ) > 0:
                 yield (
-                    f"{name}: {skipped} of {there} certificates {'is' if skipped == 1 else 'are'} "
+                    f"{file_name}: {skipped} of {there} certificates "
+                    f"{'is' if skipped == 1 else 'are'} "
                     "not used: to use one, write its -----BEGIN alone on a line, not indented, in "
                     "UTF-8; to disable one, put # before its lines"
                 )
 
 
-def read_pem_key(name: str | Path) -> bytes:
+def read_pem_key(file_name: str | Path) -> bytes:
     """Return the first private key of a file as normalized PEM.
 
     Raises:
         FileError: The file can't be read, has no key, or has a damaged or encrypted one.
 
     """
-    return _encode_block(*_read_blocks(name, f"(?!OPENSSH){_KEY_LABEL_PATTERN}", "private key")[0])
+    return _encode_block(
+        *_read_blocks(file_name, f"(?!OPENSSH){_KEY_LABEL_PATTERN}", "private key")[0]
+    )
 
 
 @contextlib.contextmanager
-def normalized_ca_file(name: str) -> Iterator[str]:
+def normalized_ca_file(file_name: str) -> Iterator[str]:
     """Yield a path from which OpenSSL can load the normalized CA certificates of a file.
 
     Raises:
@@ -116,15 +119,15 @@ def normalized_ca_file(name: str) -> Iterator[str]:
 
     """
     try:
-        with _in_memory_file(read_pem_certificates(name), name) as file:
+        with _in_memory_file(read_pem_certificates(file_name), file_name) as file:
             yield file
     except OSError as error:
-        raise FileError(name, "has a damaged certificate; copy it again") from error
+        raise FileError(file_name, "has a damaged certificate; copy it again") from error
 
 
-def load_ca_file(context: ssl.SSLContext, name: str) -> None:
+def load_ca_file(context: ssl.SSLContext, file_name: str) -> None:
     """Add the certificates of a file to the certificate authorities that ``context`` trusts."""
-    with normalized_ca_file(name) as file:
+    with normalized_ca_file(file_name) as file:
         context.load_verify_locations(file)
 
 
@@ -171,14 +174,14 @@ def load_certificate_and_key(
 
 
 def _read_blocks(
-    name: str | Path, label_pattern: str, description: str, *, skips: bool = True
+    file_name: str | Path, label_pattern: str, description: str, *, skips: bool = True
 ) -> list[tuple[str, bytes]]:
     """Return the label and DER bytes of each matching PEM block; raise if there is none."""
-    data = read_small_file(name)
-    text = _select_usable_text(data, label_pattern) if skips else _decode_without_comments(data)
+    data = read_small_file(file_name)
+    text = _select_well_formed_pem(data, label_pattern) if skips else _decode_without_comments(data)
     markers = list(re.finditer(_PEM_BOUNDARY_PATTERN, text))
     found = [
-        (begin[2], _decode_block(name, description, text, begin, end))
+        (begin[2], _decode_block(file_name, description, text, begin, end))
         for begin, end in pairwise([*markers, None])
         if begin and begin[1] == "BEGIN" and re.fullmatch(label_pattern, begin[2])
     ]
@@ -196,10 +199,10 @@ def _read_blocks(
         if any(re.fullmatch(kind, one) for one in labels)
     )
     instead = next(known, f"lacks the line -----BEGIN {description.upper()}-----")
-    raise FileError(name, f"has no {description} in PEM form: it {instead}")
+    raise FileError(file_name, f"has no {description} in PEM form: it {instead}")
 
 
-def _select_usable_text(data: bytes, label_pattern: str) -> str:
+def _select_well_formed_pem(data: bytes, label_pattern: str) -> str:
     """Return the well-formed PEM blocks if any has a matching label, or else the whole text."""
     plain = _decode_without_comments(b"\n".join(re.findall(_WELL_FORMED_BLOCK_PATTERN, data)))
     return plain if _count_blocks(label_pattern, plain) else _decode_without_comments(data)
@@ -222,18 +225,22 @@ def _decode_without_comments(data: bytes) -> str:
 
 
 def _decode_block(
-    name: str | Path, description: str, text: str, begin: re.Match[str], end: re.Match[str] | None
+    file_name: str | Path,
+    description: str,
+    text: str,
+    begin: re.Match[str],
+    end: re.Match[str] | None,
 ) -> bytes:
     if end is None or end.groups() != ("END", begin[2]):
-        raise FileError(name, f"has a {description} without its line -----END; copy it again")
+        raise FileError(file_name, f"has a {description} without its line -----END; copy it again")
     body = text[begin.end() : end.start()]
     if "ENCRYPTED" in begin[2] or "4,ENCRYPTED" in body:
         fault = "is encrypted with a password; store the key without one: openssl pkey -in FILE"
-        raise _EncryptedKeyError(name, fault)
+        raise _EncryptedKeyError(file_name, fault)
     try:
         return base64.b64decode(re.sub(r"\\[nr]|\\(?=/)|\s", "", body), validate=True)
     except ValueError:
-        raise FileError(name, f"has a damaged {description}; copy it again") from None
+        raise FileError(file_name, f"has a damaged {description}; copy it again") from None
 
 
 def _encode_block(label: str, der: bytes) -> bytes:
@@ -248,7 +255,7 @@ def _in_memory_file(content: bytes, original: str) -> Iterator[str]:
     On a system without ``/dev/fd``, yield the original file instead.
     """
     with contextlib.ExitStack() as stack:
-        name = original
+        file_name = original
         with contextlib.suppress(OSError):
             if hasattr(os, "memfd_create"):
                 handle = writer = os.memfd_create("pem")
@@ -262,5 +269,5 @@ def _in_memory_file(content: bytes, original: str) -> Iterator[str]:
                 if writer != handle:
                     os.close(writer)
             if is_whole and Path(f"/dev/fd/{handle}").exists():
-                name = f"/dev/fd/{handle}"
-        yield name
+                file_name = f"/dev/fd/{handle}"
+        yield file_name

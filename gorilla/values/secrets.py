@@ -7,7 +7,7 @@ from gorilla.text.unicode import trim_whitespace
 from gorilla.values.files import FileError, read_text_file
 
 
-def read_secret_file(name: str | Path) -> str:
+def read_secret_file(file_name: str | Path) -> str:
     """Return all the text of a file, without the white space around it.
 
     Comments and quotes are not removed: nodes of earlier releases must read the same secret.
@@ -16,20 +16,20 @@ def read_secret_file(name: str | Path) -> str:
         FileError: The file can't be read, or is empty.
 
     """
-    secret = trim_whitespace(read_text_file(name))
+    secret = trim_whitespace(read_text_file(file_name))
     if not secret:
-        raise FileError(name, "is empty; write the secret into it")
+        raise FileError(file_name, "is empty; write the secret into it")
     return secret
 
 
-def parse_token(written: str) -> str:
+def parse_token(text: str) -> str:
     """Parse a pasted token, stripping quotes, a ``Bearer`` prefix and surrounding white space.
 
     Raises:
         ValueError: The token can't be sent in an HTTP header.
 
     """
-    token = trim_whitespace(written)
+    token = trim_whitespace(text)
     if quoted := re.fullmatch(r"([\"'])(.+)\1", token):
         token = trim_whitespace(quoted[2])
     token = re.sub(r"(?i)\A(?:Authorization: *)?Bearer +", "", token)
@@ -38,14 +38,14 @@ def parse_token(written: str) -> str:
     return token
 
 
-def read_token_file(name: str | Path) -> str:
+def read_token_file(file_name: str | Path) -> str:
     """Return the token in a file.
 
     Raises:
         FileError: The file can't be read, or contains anything besides the token.
 
     """
-    secret = read_secret_file(name)
+    secret = read_secret_file(file_name)
     try:
         token = parse_token(secret)
     except ValueError:
@@ -53,7 +53,7 @@ def read_token_file(name: str | Path) -> str:
     if not token or " " in token:
         found = describe_stray_text(secret)
         more = f", but it has {found}" if found else ""
-        raise FileError(name, f"must hold one word, the token{more}")
+        raise FileError(file_name, f"must hold one word, the token{more}")
     return token
 
 
@@ -69,10 +69,10 @@ def describe_stray_text(secret: str) -> str:
     return "several lines" if "\n" in secret.strip() else ""
 
 
-def describe_secret_file_warning(name: str | Path, secret: str) -> str:
+def describe_secret_file_warning(file_name: str | Path, secret: str) -> str:
     """Return a warning if a secret's file seems to contain other text too, or an empty string."""
     found = describe_stray_text(secret)
-    return found and f"{name} has {found}, and all of its text is used as the secret"
+    return found and f"{file_name} has {found}, and all of its text is used as the secret"
 
 
 def redact_url(url: str) -> str:

@@ -202,8 +202,8 @@ def parse_timestamp_ms(text: str) -> int:
     return instant_ms - _parse_utc_offset_ms(text[_WHOLE_SECOND_TIMESTAMP_CHARS:])
 
 
-def _parse_utc_offset_ms(rest: str) -> int:
-    found = re.search(r"([+-])([0-9]{2}):([0-9]{2})$", rest)
+def _parse_utc_offset_ms(timestamp_suffix: str) -> int:
+    found = re.search(r"([+-])([0-9]{2}):([0-9]{2})$", timestamp_suffix)
     if found is None:
         return 0
     length_ms = (int(found[2]) * 60 + int(found[3])) * 60_000

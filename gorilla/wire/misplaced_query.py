@@ -14,15 +14,15 @@ T = TypeVar("T")
 
 
 def body_parser_for_query(
-    query: str, *, is_after_name: bool = False
+    query: str, *, path_ends_with_lock: bool = False
 ) -> Callable[[bytes, ValidationErrors], Body]:
     """Return a body parser that rejects misplaced input in an otherwise ignored ``query``.
 
-    ``is_after_name`` is True if the path ends with the name of a lock.
+    ``path_ends_with_lock`` is True if the path ends with the name of a lock.
     """
     # Only a month, a date or a path counts as part of a name, because programs also send flags and
     # cache-busting numbers.
-    is_name = is_after_name and bool(re.fullmatch(r"\d{4}(?:-\d\d){1,2}|[^=/]*/[^=]*", query))
+    is_name = path_ends_with_lock and bool(re.fullmatch(r"\d{4}(?:-\d\d){1,2}|[^=/]*/[^=]*", query))
     return partial(_BodyWithQuery, query, is_name=is_name)
 
 

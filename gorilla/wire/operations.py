@@ -155,16 +155,16 @@ def _require_json_object(raw: bytes) -> bytes:
     return raw
 
 
-def read_operation(number: int, raw: msgspec.Raw, errors: ValidationErrors) -> Operation | None:
+def read_operation(index: int, raw: msgspec.Raw, errors: ValidationErrors) -> Operation | None:
     """Parse one operation; if it is invalid, record its errors and return None.
 
     Args:
-        number: Its index in the batch.
+        index: Its index in the batch.
         raw: Its raw JSON.
         errors: Collects the validation errors of the whole batch.
 
     """
-    name = f"operations[{number}]"
+    name = f"operations[{index}]"
     try:
         body = Body(bytes(raw), _OperationErrors(errors, name))
     except ProblemError:

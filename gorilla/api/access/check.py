@@ -54,7 +54,7 @@ class AccessCheck:
         """
         permission, control = call.route.permission, self._control
         if permission.in_every_mode:
-            await self._admit_with_forced_enforcement(call)
+            await self._authorise_in_every_access_mode(call)
             return
         if permission.right is None:
             return
@@ -71,7 +71,7 @@ class AccessCheck:
         if is_enforced and permission.stores_identity:
             control.require_identities()
 
-    def admit_operation(self, call: Call) -> None:
+    def authorise_batch_operation(self, call: Call) -> None:
         """Authorise one operation of a batch, with the caller of the whole batch."""
         permission = call.route.permission
         if not self.is_on or permission.right is None or permission.in_every_mode:
@@ -85,7 +85,7 @@ class AccessCheck:
         if identity and permission.stores_identity:
             self._control.require_identities()
 
-    def recheck_after_read(self, call: Call) -> None:
+    def recheck_token_after_read(self, call: Call) -> None:
         """Check the caller's token again after a read, since it may have been revoked.
 
         Raises:
@@ -95,7 +95,7 @@ class AccessCheck:
         if not call.route.permission.in_grace:
             call.caller.check_valid()
 
-    async def _admit_with_forced_enforcement(self, call: Call) -> None:
+    async def _authorise_in_every_access_mode(self, call: Call) -> None:
         credential = read_unique_credential(call)
         if call.route.permission.right is None:
             call.errors = (
@@ -174,18 +174,18 @@ def _require_access_right(call: Call) -> None:
 
 def read_unique_credential(call: Call) -> Credential | None:
     """Return the call's credential; a duplicate header is a validation error and is ignored."""
-    return _read_credential(call, lambda name: call.header(name, str, None))
+    return _read_credential(call, lambda name: call.parse_header(name, str, None))
 
 
-def _read_credential(call: Call, header: Callable[[str], str | None]) -> Credential | None:
-    given = header("Authorization")
+def _read_credential(call: Call, get_header: Callable[[str], str | None]) -> Credential | None:
+    given = get_header("Authorization")
     return (None if given is None else parse_bearer_token(given)) or _read_client_certificate(
-        call, header
+        call, get_header
     )
 
 
 def _read_client_certificate(
-    call: Call, header: Callable[[str], str | None]
+    call: Call, get_header: Callable[[str], str | None]
 ) -> ClientCertificate | None:
     """Return the connection's verified client certificate, or None.
 
@@ -195,8 +195,8 @@ def _read_client_certificate(
     transport = call.request.transport
     if transport is None or not transport.get_extra_info("peercert"):
         return None
-    origin = header("Origin")
-    if origin is not None and origin != f"https://{header('Host')}":
+    origin = get_header("Origin")
+    if origin is not None and origin != f"https://{get_header('Host')}":
         return None
     return parse_client_certificate(
         transport.get_extra_info("ssl_object").getpeercert(binary_form=True)

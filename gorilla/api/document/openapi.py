@@ -165,9 +165,9 @@ def _add_descriptions(schema: Schema, body: type[WireBody]) -> None:
         schema["properties"][json_names[name]]["description"] = text
 
 
-def _build_stream_schema(parts: tuple[type[msgspec.Struct], ...]) -> Schema:
+def _build_stream_schema(event_types: tuple[type[msgspec.Struct], ...]) -> Schema:
     """Return the schema of the events in a stream, with ``type`` as the discriminator."""
-    references = {part.__struct_config__.tag: _schema_reference(part) for part in parts}
+    references = {part.__struct_config__.tag: _schema_reference(part) for part in event_types}
     return {
         "title": _STREAM_SCHEMA_NAME,
         "description": "The data of one event of the stream.",

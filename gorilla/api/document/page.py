@@ -86,12 +86,14 @@ _BOLD_PATTERN: Final = re.compile(r"\*\*([^*]+)\*\*")
 _PROBLEM_SEPARATOR: Final = re.compile(r" (?=`\w+`: )")
 
 
-def render_docs_page(document: dict[str, Any], first: Sequence[str], frame_style: str) -> bytes:
+def render_docs_page(
+    document: dict[str, Any], first_operation_ids: Sequence[str], frame_style: str
+) -> bytes:
     """Render an OpenAPI document as a complete HTML page.
 
     Args:
         document: The document.
-        first: The ids of the operations to show first.
+        first_operation_ids: The ids of the operations to show first.
         frame_style: The colours and the header of the page at ``/``, as CSS.
 
     """
@@ -119,7 +121,7 @@ def render_docs_page(document: dict[str, Any], first: Sequence[str], frame_style
         ]
     parts += [
         "<h2>Everyday calls</h2>",
-        *(_render_operation(*calls[name], document) for name in first),
+        *(_render_operation(*calls[name], document) for name in first_operation_ids),
     ]
     for tag in document["tags"]:
         title = escape(tag["name"].capitalize())
@@ -127,7 +129,7 @@ def render_docs_page(document: dict[str, Any], first: Sequence[str], frame_style
         parts += [
             _render_operation(*call, document)
             for name, call in calls.items()
-            if tag["name"] in call[2]["tags"] and name not in first
+            if tag["name"] in call[2]["tags"] and name not in first_operation_ids
         ]
     parts += ["<h2>For all calls</h2>", *(f"<p>{escape(rule)}</p>" for rule in rules)]
     parts += [
@@ -195,11 +197,11 @@ def _success_response(operation: dict[str, Any]) -> dict[str, Any]:
     return next(response for status, response in operation["responses"].items() if status < "300")
 
 
-def _render_table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+def _render_table(column_headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Render an HTML table from cells that are already HTML; return "" if there are no rows."""
     if not rows:
         return ""
-    head = "".join(f'<th scope="col">{escape(one)}</th>' for one in heads)
+    head = "".join(f'<th scope="col">{escape(one)}</th>' for one in column_headings)
     body = "".join(f"<tr><td>{'</td><td>'.join(cells)}</td></tr>" for cells in rows)
     return f"<table><tr>{head}</tr>{body}</table>"
 

@@ -19,7 +19,7 @@ from gorilla.api.events.frames import (
     FrameEncoder,
     history_gap_frame,
     position_frame,
-    unknown_gap_frame,
+    unknown_event_id_frame,
 )
 from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import StreamEndReason, StreamResponse
@@ -30,7 +30,7 @@ from gorilla.service.events import EventService, StreamStart
 ITERATION_BUDGET_S: Final = 0.002
 """Time budget for writing to watchers in one iteration of the event loop."""
 
-ROUND_PAUSE_S_MAX: Final = 0.1
+SEND_ROUND_PAUSE_S_MAX: Final = 0.1
 """Longest pause between two rounds of sending events to the watchers."""
 
 CHUNK_EVENTS_MAX: Final = 256
@@ -83,7 +83,7 @@ class Watcher:
         self.heartbeat_due = False
 
 
-class FeedCounts(msgspec.Struct):
+class EventStreamCounters(msgspec.Struct):
     """Counts of opened and ended event streams, and of bytes sent, since the node started."""
 
     opened: int = 0
@@ -98,7 +98,7 @@ class EventFeed:
 
     def __init__(self, events: EventService, limits: HttpLimits) -> None:
         self.events = events
-        self.counts = FeedCounts()
+        self.counts = EventStreamCounters()
         self._source = events.source
         self._limits = limits
         self._loop = asyncio.get_running_loop()
@@ -145,7 +145,7 @@ class EventFeed:
         """Start a stream; its first frame gives the start position, or reports missed events."""
         first, number = self._source.first_number, start.number
         if start.unknown is not None:
-            opening = unknown_gap_frame(start.unknown, number)
+            opening = unknown_event_id_frame(start.unknown, number)
         elif number + 1 < first:
             opening = history_gap_frame(number, first)
             number = first - 1
@@ -154,7 +154,7 @@ class EventFeed:
         self.add(stream, event_filter, number, opening)
 
     def add(
-        self, stream: StreamResponse, event_filter: EventFilter, position: int, first: bytes
+        self, stream: StreamResponse, event_filter: EventFilter, position: int, first_frame: bytes
     ) -> None:
         """Add an open stream to the feed.
 
@@ -162,7 +162,7 @@ class EventFeed:
             stream: The stream.
             event_filter: The filter of its events.
             position: The number of the event before the first one to send.
-            first: The first frame to send.
+            first_frame: The first frame to send.
 
         """
         watcher = self._watchers[stream] = Watcher(stream, event_filter, position)
@@ -171,15 +171,15 @@ class EventFeed:
             RECONNECT_DELAY_MS_MIN
             + self.counts.opened * RECONNECT_DELAY_STEP_MS % RECONNECT_DELAY_SPREAD_MS
         )
-        self._write(watcher, b"retry: %d\n\n%b" % (retry_ms, first))
+        self._write(watcher, b"retry: %d\n\n%b" % (retry_ms, first_frame))
         stream.on_writable(partial(self._schedule_watcher, watcher))
         self._schedule_watcher(watcher)
         self._sweeping.start()
 
-    def remove(self, stream: StreamResponse, why: StreamEndReason) -> None:
+    def remove(self, stream: StreamResponse, reason: StreamEndReason) -> None:
         """Remove a stream that has ended."""
         del self._watchers[stream]
-        self.counts.ended[why] += 1
+        self.counts.ended[reason] += 1
         if not self._watchers:
             self._sweeping.stop()
             self._unready_since_s = None
@@ -227,7 +227,7 @@ class EventFeed:
         self._is_round_running = False
         self._chunks.clear()
         now_s = self._loop.time()
-        self._next_round_s = now_s + min(ROUND_PAUSE_S_MAX, now_s - self._round_s)
+        self._next_round_s = now_s + min(SEND_ROUND_PAUSE_S_MAX, now_s - self._round_s)
         self._schedule_send_round()
 
     def _schedule_send_round(self) -> None:

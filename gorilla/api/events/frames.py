@@ -7,7 +7,7 @@ import msgspec
 from msgspec import UNSET
 
 from gorilla.api.http.responses import encode_json
-from gorilla.api.presentation import link_body, truncate_requester
+from gorilla.api.presentation import truncate_requester_name, wait_chain_link_body
 from gorilla.api.visibility import hide_invisible_locks
 from gorilla.domain.events import (
     Acquired,
@@ -163,10 +163,10 @@ class FrameEncoder:
         return encode_event_frame(event.number, EVENT_TYPE_NAMES[type(event)], body)
 
 
-def encode_event_frame(number: int, name: str, body: msgspec.Struct) -> bytes:
+def encode_event_frame(event_id: int, name: str, body: msgspec.Struct) -> bytes:
     """Encode one event of the stream."""
     # JSON has no line breaks of its own, so one line of data is enough.
-    return b"id: %d\nevent: %b\ndata: %b\n\n" % (number, name.encode(), encode_json(body))
+    return b"id: %d\nevent: %b\ndata: %b\n\n" % (event_id, name.encode(), encode_json(body))
 
 
 def position_frame(number: int) -> bytes:
@@ -177,18 +177,18 @@ def position_frame(number: int) -> bytes:
     return encode_event_frame(number, "position", PositionEventBody(number=number))
 
 
-def history_gap_frame(after: int, first: int) -> bytes:
-    """Return the frame that reports the events between ``after`` and ``first`` as missing."""
-    detail = _HISTORY_GAP_MESSAGE.format(from_=after + 1, to=first - 1)
-    body = GapEventBody(from_=after + 1, to=first - 1, reason="history", detail=detail)
-    return encode_event_frame(first - 1, "gap", body)
+def history_gap_frame(last_seen_id: int, oldest_id: int) -> bytes:
+    """Return the frame that reports the events between the two ids as missing."""
+    detail = _HISTORY_GAP_MESSAGE.format(from_=last_seen_id + 1, to=oldest_id - 1)
+    body = GapEventBody(from_=last_seen_id + 1, to=oldest_id - 1, reason="history", detail=detail)
+    return encode_event_frame(oldest_id - 1, "gap", body)
 
 
-def unknown_gap_frame(after: int, last: int) -> bytes:
+def unknown_event_id_frame(last_seen_id: int, newest_id: int) -> bytes:
     """Return the gap frame for a client that resumes from an id beyond the newest event."""
-    detail = _UNKNOWN_ID_MESSAGE.format(to=after)
-    body = GapEventBody(from_=last + 1, to=after, reason="unknown_id", detail=detail)
-    return encode_event_frame(last, "gap", body)
+    detail = _UNKNOWN_ID_MESSAGE.format(to=last_seen_id)
+    body = GapEventBody(from_=newest_id + 1, to=last_seen_id, reason="unknown_id", detail=detail)
+    return encode_event_frame(newest_id, "gap", body)
 
 
 def event_body(event: Event) -> EventBody:
@@ -203,7 +203,7 @@ def event_body(event: Event) -> EventBody:
     if isinstance(event, QueuedEvent | LeftEvent):
         return _wait_event_body(event)
     if isinstance(event, GapLifted):
-        common = {**_common_fields(event), "owner": truncate_requester(event.holder)}
+        common = {**_common_fields(event), "owner": truncate_requester_name(event.holder)}
         return GapLiftedEventBody(**common, reason=event.reason)
     if isinstance(event, CheckpointSaved | CheckpointDeleted | LabelForgotten):
         return _checkpoint_or_label_event_body(event)
@@ -245,7 +245,7 @@ def _wait_event_body(event: QueuedEvent | LeftEvent) -> EventBody:
         blocked_by=event.blocked_by,
         reason=event.reason or UNSET,
         held=UNSET if event.held is None else _blocking_hold_body(event.held),
-        chain=tuple(map(link_body, event.chain)) or UNSET,
+        chain=tuple(map(wait_chain_link_body, event.chain)) or UNSET,
     )
 
 

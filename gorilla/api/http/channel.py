@@ -19,7 +19,7 @@ WRITE_CHUNK_BYTES: Final = 32 * 1024
 """Longer bodies are written in chunks of this size."""
 
 
-class Channel(asyncio.Protocol):
+class ByteChannel(asyncio.Protocol):
     """A connection that one task at a time reads from and writes to."""
 
     __slots__ = (
@@ -70,7 +70,7 @@ class Channel(asyncio.Protocol):
         self.transport = self.on_writable = None
         if self._hung_up is not None and not self._hung_up.done():
             self._hung_up.set_result(None)
-        self.wake()
+        self.wake_waiting_task()
 
     @override
     def data_received(self, data: bytes) -> None:
@@ -80,7 +80,7 @@ class Channel(asyncio.Protocol):
         self.buffer += data
         if len(self.buffer) > BUFFER_BYTES_MAX:
             self.pause_reading()
-        self.wake()
+        self.wake_waiting_task()
 
     @override
     def pause_writing(self) -> None:
@@ -89,7 +89,7 @@ class Channel(asyncio.Protocol):
     @override
     def resume_writing(self) -> None:
         self.is_full = False
-        self.wake()
+        self.wake_waiting_task()
         if self.on_writable is not None:
             self.on_writable()
 
@@ -109,15 +109,15 @@ class Channel(asyncio.Protocol):
                 self._hung_up.set_result(None)
         return self._hung_up
 
-    async def receive(self) -> None:
-        """Wait until the buffer may have grown, or until :meth:`wake`.
+    async def wait_for_data(self) -> None:
+        """Wait until the buffer may have grown, or until :meth:`wake_waiting_task`.
 
         Raises:
             ConnectionResetError: The connection is lost.
 
         """
         self._resume_reading()
-        await self._wait()
+        await self._wait_until_woken()
 
     def pause_reading(self) -> None:
         if not self._is_reading_paused and not self.is_disconnected():
@@ -130,7 +130,7 @@ class Channel(asyncio.Protocol):
         if len(self.buffer) <= BUFFER_BYTES_MAX:
             self._resume_reading()
 
-    def wake(self) -> None:
+    def wake_waiting_task(self) -> None:
         """Wake the task that is waiting to read or write, so that it rechecks its condition."""
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
@@ -140,19 +140,19 @@ class Channel(asyncio.Protocol):
         if self.transport is not None and not self.transport.is_closing():
             self.transport.write(data)
 
-    async def drain(self, rest: bytes = b"") -> None:
-        """Write ``rest`` with flow control, and wait until the write buffer has drained.
+    async def drain(self, remaining_data: bytes = b"") -> None:
+        """Write ``remaining_data`` with flow control, and wait until the write buffer has drained.
 
         Raises:
             ConnectionResetError: The client disconnected, or read too slowly and was disconnected.
 
         """
-        unsent = memoryview(rest)
+        unsent = memoryview(remaining_data)
         try:
             async with asyncio.timeout(self.limits.reader_s_max):
                 while unsent or self.is_full:
                     if self.is_full or self.is_disconnected():
-                        await self._wait()
+                        await self._wait_until_woken()
                     else:
                         self.write(unsent[:WRITE_CHUNK_BYTES])
                         unsent = unsent[WRITE_CHUNK_BYTES:]
@@ -172,7 +172,7 @@ class Channel(asyncio.Protocol):
         if self.transport is not None:
             self.transport.abort()
 
-    async def _wait(self) -> None:
+    async def _wait_until_woken(self) -> None:
         if self.is_disconnected():
             raise ConnectionResetError("the client is gone")
         self._waiter = self.loop.create_future()

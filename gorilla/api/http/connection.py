@@ -9,10 +9,16 @@ from typing import TYPE_CHECKING, Final, cast
 
 from typing_extensions import override
 
-from gorilla.api.http.channel import BUFFER_BYTES_MAX, WRITE_CHUNK_BYTES, Channel
+from gorilla.api.http.channel import BUFFER_BYTES_MAX, WRITE_CHUNK_BYTES, ByteChannel
 from gorilla.api.http.limits import REFUSED_CONNECTIONS_MAX, HttpLimits
 from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
-from gorilla.api.http.parsing import HEAD_END, Head, Parser, parser_factory, read_plain_head
+from gorilla.api.http.parsing import (
+    HEAD_END,
+    AiohttpRequestParser,
+    RequestHead,
+    parser_factory,
+    read_plain_head,
+)
 from gorilla.api.http.request import BodyReader, Handler, Request
 from gorilla.api.http.responses import (
     CLOSE_HEADER,
@@ -74,11 +80,12 @@ class Connections:
     def new_protocol(self, *, is_reserved: bool = False) -> asyncio.Protocol:
         """Create the protocol of a new connection, which is counted until ``connection_lost``.
 
-        With ``is_reserved``, the connection owns a reservation made by :meth:`LoadShedder.reserve`.
+        With ``is_reserved``, the connection owns a reservation made by
+        :meth:`LoadShedder.reserve_capacity`.
         """
         if self.count >= self.limits.connections_max:
             if is_reserved:
-                self.shedding.release()
+                self.shedding.release_capacity()
             return RefusedConnection(self, self._respond_over_limit)
         connection = Connection(self, is_reserved=is_reserved)
         self.open.add(connection)
@@ -93,7 +100,9 @@ class Connections:
         self._sweeping.stop()
         for refused in list(self.refused):
             refused.abort()
-        serving = {task: one for one in list(self.open) if (task := one.stop()) is not None}
+        serving = {
+            task: one for one in list(self.open) if (task := one.close_after_response()) is not None
+        }
         if serving:
             _, late = await asyncio.wait(serving, timeout=grace_s)
             for task in late:
@@ -109,13 +118,13 @@ class Connections:
     def _check_deadlines(self) -> None:
         now_s = self._loop.time()
         for connection in [one for one in self.open if one.deadline_s <= now_s]:
-            connection.expire()
+            connection.handle_deadline()
         for refused, since_s in list(self.refused.items()):
             if now_s - since_s > self.limits.linger_s:
                 refused.abort()
 
 
-class Connection(Channel):
+class Connection(ByteChannel):
     """One client's connection. A task serves one request; later bytes wait in the buffer."""
 
     __slots__ = (
@@ -148,9 +157,9 @@ class Connection(Channel):
         """Whether the connection is closed after the next response."""
         self._is_waiting_for_body = False
         self._task: asyncio.Task[None] | None = None
-        self._head: Head | None = None
+        self._head: RequestHead | None = None
         """The head of the request in flight."""
-        self._parser: Parser | None = None
+        self._parser: AiohttpRequestParser | None = None
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -164,7 +173,7 @@ class Connection(Channel):
         if self._head is not None and self._hung_up is None:
             self._shared.shedding.admission.record_hang_up(self.loop.time())
         super().connection_lost(exc)
-        self._release_reservation()
+        self._release_reserved_capacity()
         self.delayed = None
         # Commands in flight have their own limit. Other work is bounded by the connection limit.
         if self._parser is None:
@@ -179,11 +188,11 @@ class Connection(Channel):
         self.buffer += data
         self._start_next_request()
 
-    def expire(self) -> None:
+    def handle_deadline(self) -> None:
         """Handle the deadline: close an idle connection, or start a request whose body is late."""
         if self._is_waiting_for_body and not self.is_disconnected():
             self._is_waiting_for_body = False
-            self._task = self.loop.create_task(self._serve(read_plain_head(self.buffer)))
+            self._task = self.loop.create_task(self._serve_request(read_plain_head(self.buffer)))
         elif self._task is None and self.is_closed:
             self.abort()  # the client does not read the rest of its last response
         elif self._task is None:
@@ -194,7 +203,7 @@ class Connection(Channel):
         self.deadline_s = self.loop.time() + self.limits.reader_s_max
         super().close()
 
-    def stop(self) -> asyncio.Task[None] | None:
+    def close_after_response(self) -> asyncio.Task[None] | None:
         """Close after the current response, or at once if idle; return the serving task, if any."""
         self._is_last = True
         if self._task is None or (self._head is None and HEAD_END not in self.buffer):
@@ -217,7 +226,7 @@ class Connection(Channel):
         is_whole = head is None or head.size + (head.body_size or 0) <= len(buffer)
         if is_whole or self._is_waiting_for_body:
             self._is_waiting_for_body = False
-            self._task = self.loop.create_task(self._serve(head))
+            self._task = self.loop.create_task(self._serve_request(head))
         else:
             self._is_waiting_for_body = True
             self.deadline_s = self.loop.time() + BODY_WAIT_S_MAX
@@ -229,22 +238,22 @@ class Connection(Channel):
         shedding = self._shared.shedding
         # Reserving for a request that is not an acquire is harmless: the reservation ends when the
         # handler starts.
-        self._is_reserved = shedding.reserve()
+        self._is_reserved = shedding.reserve_capacity()
         refusal = None if self._is_reserved else shedding.encode_overload_response(self.buffer)
         if refusal is None:
             return False
         self.buffer.clear()
         self._is_new = self._is_waiting_for_body = False
         self.deadline_s = self.read_s + self.limits.keep_alive_s
-        shedding.refuse(self, refusal)
+        shedding.send_or_delay_refusal(self, refusal)
         return True
 
-    def _release_reservation(self) -> None:
+    def _release_reserved_capacity(self) -> None:
         if self._is_reserved:
             self._is_reserved = False
-            self._shared.shedding.release()
+            self._shared.shedding.release_capacity()
 
-    async def _serve(self, head: Head | None) -> None:
+    async def _serve_request(self, head: RequestHead | None) -> None:
         """Serve one request; if ``head`` is None, aiohttp parses it first."""
         shared, buffer, is_reusable = self._shared, self.buffer, False
         try:
@@ -253,7 +262,7 @@ class Connection(Channel):
             self._head = head
             shared.requests += 1
             if self._is_reserved:
-                self._release_reservation()
+                self._release_reserved_capacity()
             body = reader = None
             end = head.size + (head.body_size or 0)
             if head.body_size == 0 or (self._parser is None and len(buffer) >= end):
@@ -276,7 +285,7 @@ class Connection(Channel):
             common = shared.headers.format_lines(request_id)
             if isinstance(response, StreamResponse):
                 await response.run(self, head, common)
-            elif (rest := self._send(response, head, common)) or self.is_full:
+            elif (rest := self._send_response(response, head, common)) or self.is_full:
                 await self.drain(rest)
             self._head = None
             is_read = reader is None or await reader.discard()
@@ -288,17 +297,21 @@ class Connection(Channel):
         finally:
             self._finish_request(is_reusable=is_reusable)
 
-    async def _parse_head(self) -> Head:
+    async def _parse_head(self) -> RequestHead:
         deadline_s = self.deadline_s if self._is_new else self.read_s + self.limits.head_s_max
-        self._parser = Parser(self._shared.new_parser(), self)
+        self._parser = AiohttpRequestParser(self._shared.new_parser(), self)
         return await self._parser.read_head(deadline_s)
 
-    def _send(self, response: Response, head: Head, common: str) -> bytes:
+    def _send_response(
+        self, response: Response, head: RequestHead, common_header_lines: str
+    ) -> bytes:
         """Write a response. A long body is returned instead, to be sent with flow control."""
         if self._is_last or response.is_last or not head.keep_alive:
-            data = response.encode_head(common, CLOSE_HEADER)
+            data = response.encode_head(common_header_lines, CLOSE_HEADER)
         else:
-            data = response.encode_head(common, KEEP_ALIVE_HEADER if head.is_http_1_0 else "")
+            data = response.encode_head(
+                common_header_lines, KEEP_ALIVE_HEADER if head.is_http_1_0 else ""
+            )
         content = b"" if head.method == "HEAD" else response.content
         if content and len(content) > WRITE_CHUNK_BYTES:
             self.write(data)
@@ -311,7 +324,7 @@ class Connection(Channel):
         self._task = self._head = self._hung_up = None
         self._is_new = False
         if self._parser is not None:
-            self._parser.release()
+            self._parser.stop_aiohttp_handler()
             self._parser = None
         if self.transport is None:
             self._shared.open.discard(self)

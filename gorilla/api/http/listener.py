@@ -54,7 +54,7 @@ PARKED_IDLE_S_MAX: Final = 5.0
 into an ordinary connection."""
 
 
-class Listener:
+class SocketListener:
     """Listens on all addresses of a host."""
 
     def __init__(self, connections: Connections, bound: asyncio.Server, tls: Tls | None) -> None:
@@ -68,7 +68,9 @@ class Listener:
         self._shedding = connections.shedding
         self._bound = bound
         self._loop = asyncio.get_running_loop()
-        self._tls = None if tls is None else TlsAcceptor(connections, tls, self._park_or_open)
+        self._tls = (
+            None if tls is None else TlsAcceptor(connections, tls, self._open_or_defer_connection)
+        )
         self._accepted: deque[socket.socket] = deque()
         self._parked: set[_ParkedSocket] = set()
         self._opening: set[asyncio.Task[None]] = set()
@@ -89,16 +91,16 @@ class Listener:
         # The sockets are duplicated, because the event loop manages the server's own.
         self._sockets = [socket.socket(fileno=os.dup(one.fileno())) for one in bound.sockets]
         self.port: int = self._sockets[0].getsockname()[1]
-        for listening in self._sockets:
-            listening.setblocking(False)  # noqa: FBT003  the library's own signature
-            listening.listen(BACKLOG)
-            self._loop.add_reader(listening, self._accept, listening)
+        for server_socket in self._sockets:
+            server_socket.setblocking(False)  # noqa: FBT003  the library's own signature
+            server_socket.listen(BACKLOG)
+            self._loop.add_reader(server_socket, self._accept_pending_sockets, server_socket)
 
-    def stop(self) -> None:
+    def stop_accepting(self) -> None:
         """Stop accepting connections; existing ones stay open."""
-        for listening in self._sockets:
-            self._loop.remove_reader(listening)
-            listening.close()
+        for server_socket in self._sockets:
+            self._loop.remove_reader(server_socket)
+            server_socket.close()
         self._sockets.clear()
         self._bound.close()
 
@@ -112,29 +114,29 @@ class Listener:
         while self._accepted:
             self._accepted.pop().close()
 
-    def _accept(self, listening: socket.socket) -> None:
+    def _accept_pending_sockets(self, server_socket: socket.socket) -> None:
         """Move the kernel's backlog into our own queue, so that the newest can be served first."""
         for _ in range(ACCEPTS_PER_ITERATION_MAX):
             try:
-                connected, _address = listening.accept()
+                client_socket, _address = server_socket.accept()
             except (BlockingIOError, InterruptedError, ConnectionError):
                 break
             except OSError as error:
-                self._pause(listening, error)
+                self._pause_accepting(server_socket, error)
                 break
-            connected.setblocking(False)  # noqa: FBT003  the library's own signature
-            self._accepted.append(connected)
+            client_socket.setblocking(False)  # noqa: FBT003  the library's own signature
+            self._accepted.append(client_socket)
         self._dispatching.start_now()
 
-    def _pause(self, listening: socket.socket, error: OSError) -> None:
+    def _pause_accepting(self, server_socket: socket.socket, error: OSError) -> None:
         """Stop accepting for a moment: trying again at once would keep the node busy."""
         log.warning("can't accept more connections at the moment: %s", error.strerror or error)
-        self._loop.remove_reader(listening)
-        self._loop.call_later(ACCEPT_PAUSE_S, self._resume, listening)
+        self._loop.remove_reader(server_socket)
+        self._loop.call_later(ACCEPT_PAUSE_S, self._resume_accepting, server_socket)
 
-    def _resume(self, listening: socket.socket) -> None:
-        if listening in self._sockets:
-            self._loop.add_reader(listening, self._accept, listening)
+    def _resume_accepting(self, server_socket: socket.socket) -> None:
+        if server_socket in self._sockets:
+            self._loop.add_reader(server_socket, self._accept_pending_sockets, server_socket)
 
     def _open_accepted_sockets(self) -> None:
         """Open the newest connections first, as their clients are furthest from timing out.
@@ -145,75 +147,77 @@ class Listener:
         is_burst = len(accepted) > DISCONNECT_CHECK_THRESHOLD
         while accepted and opened < OPENS_PER_ITERATION_MAX:
             taken += 1
-            connected = accepted.pop() if taken % OPEN_OLDEST_EVERY_NTH else accepted.popleft()
-            if is_burst and has_hung_up(connected.fileno()):
-                connected.close()
+            client_socket = accepted.pop() if taken % OPEN_OLDEST_EVERY_NTH else accepted.popleft()
+            if is_burst and has_hung_up(client_socket.fileno()):
+                client_socket.close()
                 gone += 1
             elif self._tls is not None:
-                self._tls.accept_socket(connected)
+                self._tls.accept_socket(client_socket)
                 opened += 1
             else:
-                opened += self._park_or_open(connected)
+                opened += self._open_or_defer_connection(client_socket)
         if gone:
             self._shedding.admission.record_unread_hang_ups(self._loop.time(), gone)
 
-    def _park_or_open(self, connected: socket.socket) -> bool:
+    def _open_or_defer_connection(self, client_socket: socket.socket) -> bool:
         """Open a non-TLS socket and return True; under overload, defer opening (park it)."""
         connections = self._connections
         has_room = connections.count < connections.limits.connections_max
         if not (has_room and self._shedding.admission.is_limiting):
-            self._open(connected)
+            self._open_connection(client_socket)
             return True
-        parked = _ParkedSocket(connected, self._loop.time(), self._close_parked_socket)
+        parked = _ParkedSocket(client_socket, self._loop.time(), self._close_parked_socket)
         self._parked.add(parked)
-        connections.unopened.add(connected)
+        connections.unopened.add(client_socket)
         self._sweeping.start()
-        self._loop.add_reader(connected, self._handle_parked_request, parked)
+        self._loop.add_reader(client_socket, self._handle_parked_request, parked)
         self._handle_parked_request(parked)  # the request has usually arrived by now
         return False
 
-    def _open(self, connected: socket.socket, *, is_reserved: bool = False) -> None:
+    def _open_connection(self, client_socket: socket.socket, *, is_reserved: bool = False) -> None:
         protocol = self._connections.new_protocol(is_reserved=is_reserved)
-        opening = self._loop.create_task(self._connect(connected, protocol))
+        opening = self._loop.create_task(self._attach_protocol(client_socket, protocol))
         self._opening.add(opening)
         opening.add_done_callback(self._opening.discard)
 
-    async def _connect(self, connected: socket.socket, protocol: asyncio.Protocol) -> None:
+    async def _attach_protocol(
+        self, client_socket: socket.socket, protocol: asyncio.Protocol
+    ) -> None:
         try:
-            await self._loop.connect_accepted_socket(lambda: protocol, connected)
+            await self._loop.connect_accepted_socket(lambda: protocol, client_socket)
         except OSError as error:
             protocol.connection_lost(error)
-            connected.close()
+            client_socket.close()
 
     # Parked sockets.
 
-    def _handle_parked_request(self, parked: "_ParkedSocket") -> None:
+    def _handle_parked_request(self, parked_socket: "_ParkedSocket") -> None:
         """Reply directly on a socket parked under overload, or open a connection to serve it."""
         shedding = self._shedding
         try:
-            data = parked.socket.recv(PLAIN_REQUEST_BYTES_MAX + 1, socket.MSG_PEEK)
+            data = parked_socket.socket.recv(PLAIN_REQUEST_BYTES_MAX + 1, socket.MSG_PEEK)
         except (BlockingIOError, InterruptedError):
             return
         except OSError:
             data = b""
         if not data:
-            if parked.delayed is not None:
+            if parked_socket.delayed is not None:
                 shedding.admission.record_hang_up(self._loop.time())
-            self._close_parked_socket(parked)
-        elif parked.delayed is not None:
+            self._close_parked_socket(parked_socket)
+        elif parked_socket.delayed is not None:
             # The client pipelined another request, and responses must stay in order.
-            parked.write(parked.delayed)
-            self._open_parked_socket(parked)
+            parked_socket.write(parked_socket.delayed)
+            self._open_parked_socket(parked_socket)
         elif shedding.is_health_probe(data):
-            parked.consume(data)
-            parked.write(shedding.encode_health_response())
-        elif shedding.reserve():
-            self._open_parked_socket(parked, is_reserved=True)
+            parked_socket.discard_peeked_request(data)
+            parked_socket.write(shedding.encode_health_response())
+        elif shedding.reserve_capacity():
+            self._open_parked_socket(parked_socket, is_reserved=True)
         elif (refusal := shedding.encode_overload_response(data)) is not None:
-            parked.consume(data)
-            shedding.refuse(parked, refusal)
+            parked_socket.discard_peeked_request(data)
+            shedding.send_or_delay_refusal(parked_socket, refusal)
         else:
-            self._open_parked_socket(parked)
+            self._open_parked_socket(parked_socket)
 
     def _open_idle_sockets(self) -> None:
         idle_since_s = self._loop.time() - PARKED_IDLE_S_MAX
@@ -221,22 +225,24 @@ class Listener:
             if parked.delayed is None and max(parked.since_s, parked.refused_s) < idle_since_s:
                 self._open_parked_socket(parked)
 
-    def _open_parked_socket(self, parked: "_ParkedSocket", *, is_reserved: bool = False) -> None:
-        if self._untrack_parked_socket(parked):
-            self._open(parked.socket, is_reserved=is_reserved)
+    def _open_parked_socket(
+        self, parked_socket: "_ParkedSocket", *, is_reserved: bool = False
+    ) -> None:
+        if self._untrack_parked_socket(parked_socket):
+            self._open_connection(parked_socket.socket, is_reserved=is_reserved)
 
-    def _close_parked_socket(self, parked: "_ParkedSocket") -> None:
-        if self._untrack_parked_socket(parked):
-            parked.socket.close()
+    def _close_parked_socket(self, parked_socket: "_ParkedSocket") -> None:
+        if self._untrack_parked_socket(parked_socket):
+            parked_socket.socket.close()
 
-    def _untrack_parked_socket(self, parked: "_ParkedSocket") -> bool:
+    def _untrack_parked_socket(self, parked_socket: "_ParkedSocket") -> bool:
         """Stop tracking a parked socket; return False if it was no longer parked."""
-        if parked not in self._parked:
+        if parked_socket not in self._parked:
             return False
-        parked.delayed = None
-        self._parked.remove(parked)
-        self._connections.unopened.remove(parked.socket)
-        self._loop.remove_reader(parked.socket)
+        parked_socket.delayed = None
+        self._parked.remove(parked_socket)
+        self._connections.unopened.remove(parked_socket.socket)
+        self._loop.remove_reader(parked_socket.socket)
         return True
 
 
@@ -244,15 +250,15 @@ class _ParkedSocket:
     __slots__ = ("_close", "delayed", "refused_s", "since_s", "socket")
 
     def __init__(
-        self, connected: socket.socket, now_s: float, close: Callable[["_ParkedSocket"], None]
+        self, client_socket: socket.socket, now_s: float, close: Callable[["_ParkedSocket"], None]
     ) -> None:
-        self.socket = connected
+        self.socket = client_socket
         self.since_s = now_s
         self.refused_s = float("-inf")
         self.delayed: bytes | None = None
         self._close = close
 
-    def consume(self, request: bytes) -> None:
+    def discard_peeked_request(self, request: bytes) -> None:
         """Read and discard a request that has so far only been peeked at."""
         with contextlib.suppress(OSError):
             # If the client disconnects at this moment, sending the response fails and shows it.

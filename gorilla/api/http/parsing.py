@@ -23,7 +23,7 @@ from aiohttp.http import HttpProcessingError
 from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 
-from gorilla.api.http.channel import Channel
+from gorilla.api.http.channel import ByteChannel
 from gorilla.api.http.limits import (
     HEADER_BYTES_MAX,
     HEADERS_MAX,
@@ -43,7 +43,7 @@ _HEADERS_TOO_LARGE_MESSAGE: Final = (
 Headers = CIMultiDictProxy[str]
 
 
-class Head(msgspec.Struct, gc=False):
+class RequestHead(msgspec.Struct, gc=False):
     """The request line and the headers of a request."""
 
     method: str
@@ -83,7 +83,7 @@ _FAST_PATH_MEDIA_TYPES: Final = {"application/json", "application/json; charset=
 _FAST_PATH_METHODS: Final = {method.encode(): method for method in ("GET", "POST", "PUT", "DELETE")}
 
 
-def read_plain_head(buffer: bytes | bytearray) -> Head | None:
+def read_plain_head(buffer: bytes | bytearray) -> RequestHead | None:
     """Parse a simple request head at the start of ``buffer``; return None if it needs aiohttp."""
     found = _FAST_PATH_HEAD_REGEX.match(buffer, 0, PLAIN_REQUEST_BYTES_MAX)
     plain = None if found is None else _parse_plain_headers(found[3])
@@ -91,7 +91,9 @@ def read_plain_head(buffer: bytes | bytearray) -> Head | None:
         return None
     headers, body_size, request_id = plain
     target = found[2].decode()
-    return Head(_FAST_PATH_METHODS[found[1]], target, headers, found.end(), body_size, request_id)
+    return RequestHead(
+        _FAST_PATH_METHODS[found[1]], target, headers, found.end(), body_size, request_id
+    )
 
 
 @lru_cache(maxsize=1_024)
@@ -133,7 +135,7 @@ request target kill aiohttp's task."""
 
 
 def parser_factory() -> Callable[[], asyncio.Protocol]:
-    """Return a factory for the aiohttp protocols that :class:`Parser` drives."""
+    """Return a factory for the aiohttp protocols that :class:`AiohttpRequestParser` drives."""
     return web.Server(
         _deliver_to_parser,
         handler_cancellation=True,
@@ -147,14 +149,14 @@ def parser_factory() -> Callable[[], asyncio.Protocol]:
     )
 
 
-class Parser(asyncio.Transport):
+class AiohttpRequestParser(asyncio.Transport):
     """Parses one request with aiohttp, by acting as the transport of an aiohttp protocol.
 
     aiohttp is never given a response to send. So if it writes or closes, it has rejected the
     request.
     """
 
-    def __init__(self, protocol: asyncio.Protocol, channel: Channel) -> None:
+    def __init__(self, protocol: asyncio.Protocol, channel: ByteChannel) -> None:
         super().__init__({})
         self._protocol = protocol
         self._channel = channel
@@ -162,7 +164,7 @@ class Parser(asyncio.Transport):
         self._is_released = False
         protocol.connection_made(self)
 
-    async def read_head(self, deadline_s: float) -> Head:
+    async def read_head(self, deadline_s: float) -> RequestHead:
         """Read the head at the beginning of the channel's buffer, by ``deadline_s`` (loop time).
 
         Raises:
@@ -191,8 +193,8 @@ class Parser(asyncio.Transport):
         if is_chunked and (request.content.is_eof() or "Content-Length" in request.headers):
             raise self._malformed_error(size)  # the end of the body would be ambiguous
         if not is_chunked:
-            self.release()
-        return Head(
+            self.stop_aiohttp_handler()
+        return RequestHead(
             request.method,
             request.raw_path,
             request.headers,
@@ -204,7 +206,7 @@ class Parser(asyncio.Transport):
             _find_head_error(request),
         )
 
-    def decode(self, chunks: bytes, content_size: int, *, is_last: bool) -> bytes:
+    def decode_chunks(self, chunks: bytes, content_size: int, *, is_last: bool) -> bytes:
         """Decode the next part of a chunked body, which must contain data or be the final part.
 
         aiohttp may fail silently, and then buffers all further input. Only the missing content or
@@ -228,17 +230,17 @@ class Parser(asyncio.Transport):
             raise BrokenRequestError(INVALID_CODING_MESSAGE)
         return content
 
-    def release(self) -> None:
+    def stop_aiohttp_handler(self) -> None:
         """Stop aiohttp's handler and its tasks."""
         if not self._is_released:
             self._is_released = True
             self._protocol.connection_lost(None)
 
-    def finish(self, request: web.BaseRequest | None) -> None:
+    def set_parse_result(self, request: web.BaseRequest | None) -> None:
         """Deliver aiohttp's parsed request, or None if aiohttp rejected it."""
         if not self._parsed.done():
             self._parsed.set_result(request)
-            self._channel.wake()
+            self._channel.wake_waiting_task()
 
     async def _feed_head(self) -> int:
         """Feed the head to aiohttp as it arrives, so garbage is rejected early; return its size."""
@@ -257,7 +259,7 @@ class Parser(asyncio.Transport):
                 return size
             if size > LINE_BYTES_MAX + HEADER_BYTES_MAX:
                 raise self._malformed_error(size, _HEADERS_TOO_LARGE_MESSAGE)
-            await self._channel.receive()
+            await self._channel.wait_for_data()
         raise self._malformed_error(fed)
 
     def _malformed_error(
@@ -272,11 +274,11 @@ class Parser(asyncio.Transport):
 
     @override
     def write(self, data: Any) -> None:
-        self.finish(None)
+        self.set_parse_result(None)
 
     @override
     def close(self) -> None:
-        self.finish(None)
+        self.set_parse_result(None)
 
     @override
     def is_closing(self) -> bool:
@@ -292,9 +294,9 @@ class Parser(asyncio.Transport):
 
 
 async def _deliver_to_parser(request: web.BaseRequest) -> web.StreamResponse:
-    """Hand a request to its :class:`Parser`, and block aiohttp's handler until it is released."""
+    """Hand a request to its parser, and block aiohttp's handler until it is released."""
     if request.transport is not None:
-        cast("Parser", request.transport).finish(request)
+        cast("AiohttpRequestParser", request.transport).set_parse_result(request)
     never: asyncio.Future[web.StreamResponse] = asyncio.get_running_loop().create_future()
     return await never
 

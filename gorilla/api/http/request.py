@@ -7,9 +7,14 @@ from typing import Final
 
 import msgspec
 
-from gorilla.api.http.channel import Channel
+from gorilla.api.http.channel import ByteChannel
 from gorilla.api.http.limits import HEADER_BYTES_MAX, LINE_BYTES_MAX
-from gorilla.api.http.parsing import INVALID_CODING_MESSAGE, Head, Headers, Parser
+from gorilla.api.http.parsing import (
+    INVALID_CODING_MESSAGE,
+    AiohttpRequestParser,
+    Headers,
+    RequestHead,
+)
 from gorilla.api.http.responses import BrokenRequestError, Response
 from gorilla.api.http.shedding import LoadShedder
 from gorilla.wire.fields import BODY_BYTES_MAX
@@ -32,11 +37,11 @@ class Request(msgspec.Struct):
     body: bytes | None
     """The body, or None if it still has to be fetched with :meth:`read`."""
     _reader: "BodyReader | None"
-    _channel: Channel
+    _channel: ByteChannel
     _shedding: LoadShedder
 
-    async def read(self, *, is_any_type: bool = False) -> bytes:
-        """Return the body, which may be empty. With ``is_any_type``, it need not be JSON.
+    async def read(self, *, allow_non_json: bool = False) -> bytes:
+        """Return the body, which may be empty. With ``allow_non_json``, it need not be JSON.
 
         Raises:
             ProblemError: The body is too large, too slow, malformed, or not declared as JSON.
@@ -44,17 +49,17 @@ class Request(msgspec.Struct):
         """
         if self.body is None:
             assert self._reader is not None
-            self.body = await self._reader.read(is_any_type=is_any_type)
+            self.body = await self._reader.read(allow_non_json=allow_non_json)
         return self.body
 
-    def admit(self, *, waits: bool) -> None:
+    def admit_acquire(self, *, may_wait: bool) -> None:
         """Apply admission control to a new acquire; its handler calls this before any work.
 
         Raises:
             OverloadedError: The node can't serve another acquire in time.
 
         """
-        self._shedding.check(self._channel, waits=waits)
+        self._shedding.require_capacity(self._channel, may_wait=may_wait)
 
     def disconnect_future(self) -> asyncio.Future[None]:
         """Return a future, the same on every call, that completes when the client disconnects.
@@ -92,7 +97,9 @@ class BodyReader:
     end.
     """
 
-    def __init__(self, head: Head, channel: Channel, parser: Parser | None) -> None:
+    def __init__(
+        self, head: RequestHead, channel: ByteChannel, parser: AiohttpRequestParser | None
+    ) -> None:
         self._head = head
         self._channel = channel
         self._parser = parser
@@ -108,14 +115,14 @@ class BodyReader:
         """Return whether the whole body has been consumed from the buffer."""
         return not (self._left or self._next_line or self._is_broken)
 
-    async def read(self, *, is_any_type: bool = False) -> bytes:
+    async def read(self, *, allow_non_json: bool = False) -> bytes:
         """Read and return the whole body, as :meth:`Request.read` describes."""
         head, channel = self._head, self._channel
         if (head.body_size or 0) > BODY_BYTES_MAX:
             raise BrokenRequestError(code=ProblemCode.BODY_TOO_LARGE)
-        if not is_any_type:
+        if not allow_non_json:
             _check_media_type(head.headers)
-        body = bytearray(self._consume())
+        body = bytearray(self._consume_buffered_content())
         if not self._is_complete():
             if head.headers.get("Expect", "").lower() == "100-continue" and not head.is_http_1_0:
                 channel.write(b"HTTP/1.1 100 Continue\r\n\r\n")
@@ -123,8 +130,8 @@ class BodyReader:
             try:
                 async with asyncio.timeout(time_s_max):
                     while not self._is_complete() and len(body) <= BODY_BYTES_MAX:
-                        await channel.receive()
-                        body += self._consume()
+                        await channel.wait_for_data()
+                        body += self._consume_buffered_content()
             except TimeoutError as error:
                 detail = f"The body did not arrive within {time_s_max:g} s."
                 raise BrokenRequestError(detail) from error
@@ -145,16 +152,16 @@ class BodyReader:
             return False
         try:
             if not self._is_complete():
-                self._consume()
+                self._consume_buffered_content()
             async with asyncio.timeout(self._channel.limits.linger_s):
                 while not self._is_complete():
-                    await self._channel.receive()
-                    self._consume()
+                    await self._channel.wait_for_data()
+                    self._consume_buffered_content()
         except (TimeoutError, BrokenRequestError):
             return False
         return True
 
-    def _consume(self) -> bytes:
+    def _consume_buffered_content(self) -> bytes:
         """Consume and return the body content that has arrived so far."""
         buffer = self._channel.buffer
         try:
@@ -162,18 +169,22 @@ class BodyReader:
             data = bytes(buffer[:size])
             del buffer[:size]
             self._channel.resume_reading_if_room()
-            return self._decode(data, content_size) if self._head.body_size is None else data
+            return (
+                self._decode_chunked_data(data, content_size)
+                if self._head.body_size is None
+                else data
+            )
         except BrokenRequestError:
             self._is_broken = True
             raise
 
-    def _decode(self, data: bytes, content_size: int) -> bytes:
+    def _decode_chunked_data(self, data: bytes, content_size: int) -> bytes:
         assert self._parser is not None
         self._undecoded += data
         is_last = self._is_complete()
         if content_size or is_last:
             chunks, self._undecoded = bytes(self._undecoded), bytearray()
-            return self._parser.decode(chunks, content_size, is_last=is_last)
+            return self._parser.decode_chunks(chunks, content_size, is_last=is_last)
         if len(self._undecoded) > HEADER_BYTES_MAX:
             raise BrokenRequestError(INVALID_CODING_MESSAGE)
         return b""

@@ -77,11 +77,11 @@ class Response:
         self.more_headers = headers
         self.is_last = close
 
-    def encode_head(self, common: str, connection: str = "") -> bytes:
+    def encode_head(self, common_header_lines: str, connection: str = "") -> bytes:
         """Serialise the status line and the headers.
 
         Args:
-            common: The header lines of every response, from :meth:`CommonHeaders.format_lines`.
+            common_header_lines: The result of :meth:`CommonHeaders.format_lines`.
             connection: The line of the Connection header, if there is one.
 
         """
@@ -90,7 +90,7 @@ class Response:
             own = f"Content-Type: {self.media_type}\r\nContent-Length: {len(self.content)}\r\n"
         for name, value in self.more_headers:
             own += f"{name}: {value}\r\n"
-        return f"{_STATUS_LINES[self.status]}{common}{own}{connection}\r\n".encode()
+        return f"{_STATUS_LINES[self.status]}{common_header_lines}{own}{connection}\r\n".encode()
 
 
 def problem_response(problem: ProblemError, request_id: str) -> Response:

@@ -4,7 +4,7 @@ import asyncio
 
 from gorilla.api.http.connection import Connections
 from gorilla.api.http.limits import HttpLimits
-from gorilla.api.http.listener import Listener
+from gorilla.api.http.listener import SocketListener
 from gorilla.api.http.metrics import RequestMetrics
 from gorilla.api.http.request import Handler
 from gorilla.api.http.tls import Tls
@@ -41,7 +41,7 @@ class HttpServer:
         self.port = 0
         """The actual listening port, also if port 0 was requested."""
         self._connections = Connections(handler, node, limits, metrics, proposals)
-        self._listener: Listener | None = None
+        self._listener: SocketListener | None = None
 
     @property
     def connections(self) -> int:
@@ -70,7 +70,7 @@ class HttpServer:
                 reuse_port=False,
                 start_serving=False,
             )
-            self._listener = Listener(self._connections, bound, tls)
+            self._listener = SocketListener(self._connections, bound, tls)
         except OSError as error:
             where = Address(host, port)
             raise ListenError(
@@ -90,12 +90,12 @@ class HttpServer:
     def stop_listening(self) -> None:
         """Stop accepting connections; existing ones stay open."""
         if self._listener is not None:
-            self._listener.stop()
+            self._listener.stop_accepting()
 
     async def close(self, grace_s: float) -> None:
         """Stop listening, give requests in flight ``grace_s`` seconds, then cancel the rest."""
         self._connections.shedding.send_delayed_refusals()
         if self._listener is not None:
-            self._listener.stop()
+            self._listener.stop_accepting()
             self._listener.close()
         await self._connections.close(grace_s)

@@ -15,7 +15,7 @@ import time
 from collections import deque
 from typing import Final, Protocol
 
-from gorilla.api.http.channel import Channel
+from gorilla.api.http.channel import ByteChannel
 from gorilla.api.http.limits import PLAIN_REQUEST_BYTES_MAX
 from gorilla.api.http.metrics import RequestMetrics
 from gorilla.api.http.responses import (
@@ -115,18 +115,18 @@ class LoadShedder:
             lambda: self._delayed,
         )
 
-    def reserve(self) -> bool:
+    def reserve_capacity(self) -> bool:
         """Reserve capacity for an acquire before it is parsed; return False if none is left."""
         if not self.admission.has_room(self._proposals.pending, time.monotonic()):
             return False
         self.admission.reserved += 1
         return True
 
-    def release(self) -> None:
-        """Release the capacity that was taken with :meth:`reserve`."""
+    def release_capacity(self) -> None:
+        """Release the capacity that was taken with :meth:`reserve_capacity`."""
         self.admission.reserved -= 1
 
-    def check(self, channel: Channel, *, waits: bool) -> None:
+    def require_capacity(self, channel: ByteChannel, *, may_wait: bool) -> None:
         """Refuse a parsed acquire if there is no capacity, it is stale, or its client has left.
 
         Raises:
@@ -137,7 +137,7 @@ class LoadShedder:
         if pending < ADMISSION_LIMIT_MIN:
             return
         now_s = time.monotonic()
-        if not admission.has_room(pending, now_s, waits=waits):
+        if not admission.has_room(pending, now_s, waits=may_wait):
             raise OverloadedError(_OVERLOADED_MESSAGE)
         if not admission.clients_await_responses(now_s):
             transport = channel.transport
@@ -147,7 +147,7 @@ class LoadShedder:
                 or has_hung_up(transport.get_extra_info("socket").fileno())
             ):
                 raise OverloadedError("the caller has gone; nothing was done")
-            if now_s - channel.read_s > STALE_ACQUIRE_AGE_S and not waits:
+            if now_s - channel.read_s > STALE_ACQUIRE_AGE_S and not may_wait:
                 raise OverloadedError(_OVERLOADED_MESSAGE)
 
     def encode_overload_response(self, data: bytes | bytearray) -> bytes | None:
@@ -184,7 +184,7 @@ class LoadShedder:
         common = self._headers.format_lines(self._headers.new_request_id())
         return self._health.encode_head(common, connection) + self._health.content
 
-    def refuse(self, client: SheddableConnection, refusal: bytes) -> None:
+    def send_or_delay_refusal(self, client: SheddableConnection, refusal: bytes) -> None:
         """Send a refusal: at once, or with a delay if the client retried too early."""
         now_s = self._loop.time()
         is_early = now_s - client.refused_s < RETRY_AFTER_S_DEFAULT

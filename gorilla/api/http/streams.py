@@ -6,9 +6,9 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import Final
 
-from gorilla.api.http.channel import Channel
+from gorilla.api.http.channel import ByteChannel
 from gorilla.api.http.limits import UNREAD_BYTES_MAX
-from gorilla.api.http.parsing import Head
+from gorilla.api.http.parsing import RequestHead
 from gorilla.api.http.responses import CLOSE_HEADER, Response
 
 EVENT_STREAM_MEDIA_TYPE: Final = "text/event-stream"
@@ -53,7 +53,7 @@ class StreamResponse(Response):
         self._opened = opened
         self._closed = closed
         self._ended: asyncio.Future[StreamEndReason] | None = None
-        self._channel: Channel | None = None
+        self._channel: ByteChannel | None = None
         self._is_chunked = True
 
     @property
@@ -82,13 +82,13 @@ class StreamResponse(Response):
         else:
             transport.write(data)
 
-    def end(self, why: StreamEndReason) -> None:
-        """Close the stream for the reason ``why``, if it is open."""
+    def end(self, reason: StreamEndReason) -> None:
+        """Close the stream for the given reason, if it is open."""
         if self._ended is not None and not self._ended.done():
-            self._ended.set_result(why)
+            self._ended.set_result(reason)
 
-    async def run(self, channel: Channel, request: Head, common: str) -> None:
-        """Send the head with the ``common`` header lines, and wait until the stream has ended.
+    async def run(self, channel: ByteChannel, request: RequestHead, common_headers: str) -> None:
+        """Send the head with the ``common_headers`` lines, and wait until the stream has ended.
 
         Raises:
             ConnectionResetError: The client has disconnected, or did not read for too long.
@@ -98,21 +98,21 @@ class StreamResponse(Response):
         coding = "Transfer-Encoding: chunked\r\n" if self._is_chunked else ""
         more = "".join(f"{name}: {value}\r\n" for name, value in self.more_headers)
         own = f"Content-Type: {self.media_type}\r\n{coding}{more}"
-        channel.write(f"HTTP/1.1 200 OK\r\n{common}{own}{CLOSE_HEADER}\r\n".encode())
+        channel.write(f"HTTP/1.1 200 OK\r\n{common_headers}{own}{CLOSE_HEADER}\r\n".encode())
         if request.method == "HEAD" or channel.transport is None or channel.is_disconnected():
             return
         _limit_buffers(channel.transport)
         self._channel = channel
         self._ended = ended = channel.loop.create_future()
         channel.disconnect_future().add_done_callback(lambda _: self.end(StreamEndReason.GONE))
-        why = StreamEndReason.STOPPED
+        reason = StreamEndReason.STOPPED
         self._opened(self)
         try:
-            why = await ended
+            reason = await ended
         finally:
             channel.on_writable = None
-            self._closed(self, why)
-        if why in {StreamEndReason.GONE, StreamEndReason.SLOW}:
+            self._closed(self, reason)
+        if reason in {StreamEndReason.GONE, StreamEndReason.SLOW}:
             channel.abort()
             raise ConnectionResetError("the client is gone, or does not read")
         if self._is_chunked:

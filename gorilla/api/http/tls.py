@@ -82,13 +82,13 @@ class TlsAcceptor:
         self._logged_count = 0
         self._logged_s = float("-inf")
 
-    def accept_socket(self, connected: socket.socket) -> None:
+    def accept_socket(self, client_socket: socket.socket) -> None:
         connections = self._connections
         if connections.count >= connections.limits.connections_max + REFUSED_CONNECTIONS_MAX:
-            connected.close()
+            client_socket.close()
             return
-        connections.unopened.add(connected)
-        task = self._loop.create_task(self._detect_protocol(connected))
+        connections.unopened.add(client_socket)
+        task = self._loop.create_task(self._detect_protocol(client_socket))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -97,55 +97,55 @@ class TlsAcceptor:
         for task in self._tasks:
             task.cancel()
 
-    async def _detect_protocol(self, connected: socket.socket) -> None:
+    async def _detect_protocol(self, client_socket: socket.socket) -> None:
         """Route a socket to TLS or plain HTTP by its first byte; close it if none arrives."""
         is_connected = is_plain = False
         try:
-            first = await self._wait_for_first_byte(connected)
+            first = await self._wait_for_first_byte(client_socket)
             if first == TLS_FIRST_BYTE:
-                is_connected = await self._do_handshake(connected)
+                is_connected = await self._do_handshake(client_socket)
             elif first is not None:
                 self._tls.counts.plain += 1
                 is_plain = not self._tls.is_required
                 if not is_plain:
                     refused = RefusedConnection(self._connections, self._tls_required_response)
-                    await self._loop.connect_accepted_socket(lambda: refused, connected)
+                    await self._loop.connect_accepted_socket(lambda: refused, client_socket)
                     is_connected = True
         except OSError as error:
             log.debug("a new connection is lost: %s", error)
         finally:
-            self._connections.unopened.discard(connected)
+            self._connections.unopened.discard(client_socket)
             if is_plain:
-                self._without_tls(connected)
+                self._without_tls(client_socket)
             elif not is_connected:
-                connected.close()
+                client_socket.close()
 
-    async def _wait_for_first_byte(self, connected: socket.socket) -> int | None:
+    async def _wait_for_first_byte(self, client_socket: socket.socket) -> int | None:
         """Peek at the first byte, waiting at most as long as the header timeout."""
-        first = _peek_first_byte(connected)
+        first = _peek_first_byte(client_socket)
         if first is None:
             readable = self._loop.create_future()
-            self._loop.add_reader(connected, _resolve_future_if_pending, readable)
+            self._loop.add_reader(client_socket, _resolve_future_if_pending, readable)
             try:
                 await asyncio.wait((readable,), timeout=self._connections.limits.head_s_max)
             finally:
-                self._loop.remove_reader(connected)
-            first = _peek_first_byte(connected)
+                self._loop.remove_reader(client_socket)
+            first = _peek_first_byte(client_socket)
         return first[0] if first else None
 
-    async def _do_handshake(self, connected: socket.socket) -> bool:
+    async def _do_handshake(self, client_socket: socket.socket) -> bool:
         """Wait for a free handshake slot, do the handshake and start serving; return success."""
-        address = _peer_address(connected)
+        address = _peer_address(client_socket)
         slot = self._loop.create_future()
         self._queue.append(slot)
         self._pacing.start()
         await slot
         try:
-            if has_hung_up(connected.fileno()):
+            if has_hung_up(client_socket.fileno()):
                 return False
             await self._loop.connect_accepted_socket(
-                partial(_HandshakeProtocol, self._connections, connected),
-                connected,
+                partial(_HandshakeProtocol, self._connections, client_socket),
+                client_socket,
                 ssl=self._tls.files.server,
                 ssl_handshake_timeout=HANDSHAKE_S_MAX,
                 ssl_shutdown_timeout=SHUTDOWN_S_MAX,
@@ -183,9 +183,9 @@ class TlsAcceptor:
 class _HandshakeProtocol(asyncio.Protocol):
     """A placeholder protocol that hands over to the server's protocol after the TLS handshake."""
 
-    def __init__(self, connections: Connections, connected: socket.socket) -> None:
+    def __init__(self, connections: Connections, client_socket: socket.socket) -> None:
         self._connections = connections
-        self._socket = connected
+        self._socket = client_socket
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -197,10 +197,10 @@ class _HandshakeProtocol(asyncio.Protocol):
         protocol.connection_made(transport)
 
 
-def _peek_first_byte(connected: socket.socket) -> bytes | None:
+def _peek_first_byte(client_socket: socket.socket) -> bytes | None:
     """Return the first byte without consuming it; None if none has arrived yet."""
     try:
-        return connected.recv(1, socket.MSG_PEEK)
+        return client_socket.recv(1, socket.MSG_PEEK)
     except (BlockingIOError, InterruptedError):
         return None
     except OSError:
@@ -212,9 +212,9 @@ def _resolve_future_if_pending(future: "asyncio.Future[None]") -> None:
         future.set_result(None)
 
 
-def _peer_address(connected: socket.socket) -> str:
+def _peer_address(client_socket: socket.socket) -> str:
     try:
-        return str(connected.getpeername()[0])
+        return str(client_socket.getpeername()[0])
     except OSError:
         return "a client that has gone"
 

@@ -53,15 +53,19 @@ def _kind_parameter(description: str, kinds: tuple[AuditKind, ...]) -> Parameter
 
 async def _parse_audit_query(kinds: tuple[AuditKind, ...], call: Call) -> AuditQuery:
     """Parse the query of the audit and incident routes; ``kinds`` is the default filter."""
-    kind, from_ms, to_ms = call.parameter("kind"), call.parameter("from"), call.parameter("to")
+    kind, from_ms, to_ms = (
+        call.parse_query_parameter("kind"),
+        call.parse_query_parameter("from"),
+        call.parse_query_parameter("to"),
+    )
     if from_ms is not None and to_ms is not None and from_ms > to_ms:
         call.errors.add("from", "must not be after to")
     return AuditQuery(
         kinds=kinds if kind is None else (AuditKind(kind),),
         from_ms=from_ms,
         to_ms=to_ms,
-        limit=call.parameter("limit"),
-        before=call.parameter("cursor"),
+        limit=call.parse_query_parameter("limit"),
+        before=call.parse_query_parameter("cursor"),
     )
 
 

@@ -32,7 +32,7 @@ _NO_WAIT_MESSAGE: Final = (
 )
 
 
-class _OperationCall(Call):
+class _BatchOperationCall(Call):
     """One operation of a batch, with its own body and key but the batch's connection and caller."""
 
     __slots__ = ()
@@ -48,10 +48,10 @@ class _OperationCall(Call):
         self.buffered_body = operation.body
 
     @override
-    def admit(self, *, waits: bool) -> None:
-        if waits:
+    def admit_acquire(self, *, may_wait: bool) -> None:
+        if may_wait:
             raise InvalidFieldsError([FieldError("wait", _NO_WAIT_MESSAGE)])
-        super().admit(waits=False)
+        super().admit_acquire(may_wait=False)
 
 
 async def _parse_operations(call: Call) -> list[Operation]:
@@ -114,10 +114,10 @@ class BatchRoutes(Routes):
         started_s = time.monotonic()
         template = UNKNOWN_ROUTE
         try:
-            call = _OperationCall(batch, operation, self._router)
+            call = _BatchOperationCall(batch, operation, self._router)
             template = call.route.template
             if self._access is not None:
-                self._access.admit_operation(call)
+                self._access.authorise_batch_operation(call)
             response = await (call.respond() if call.route.in_batch else _reject_unbatchable_call())
         except Exception as error:
             request_id = batch.request.request_id

@@ -147,7 +147,9 @@ class ClusterRoutes(Routes):
         for metric in self._registry.restricted_registry(_HEALTH_CHECK_METRICS).collect():
             yield from ((one.name, one.value) for one in metric.samples if not one.labels)
 
-    def _find_nearly_reached_limits(self, seen: tuple[str, ...] | None) -> Iterator[LimitUsage]:
+    def _find_nearly_reached_limits(
+        self, visible_prefixes: tuple[str, ...] | None
+    ) -> Iterator[LimitUsage]:
         results, bounds = self._replica.table.results, self._replica.table.bounds
         runs, saved = results.runs, results.checkpoints
         for name, of, used, most in (
@@ -164,7 +166,9 @@ class ClusterRoutes(Routes):
                 continue
             size_of = self._checkpoint_size if name == _CHECKPOINT_BYTES_LIMIT_NAME else None
             prefix, share = largest_prefix(of.names, size_of)
-            is_hidden = prefix and seen is not None and not prefix.startswith(seen)
+            is_hidden = (
+                prefix and visible_prefixes is not None and not prefix.startswith(visible_prefixes)
+            )
             yield LimitUsage(
                 name=name,
                 noun="job" if of is runs else "checkpoint",

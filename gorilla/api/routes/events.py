@@ -37,8 +37,8 @@ _EVENT_TYPE_PATTERN: Final = f"({'|'.join(EVENT_BODIES)})"
 
 async def _parse_last_event_id(call: Call) -> int | None:
     # A browser repeats its URL when it reconnects, so the header is the newer of the two.
-    in_query: int | None = call.parameter("lastEventId")
-    return call.header(LAST_EVENT_ID, parse_event_number, in_query)
+    in_query: int | None = call.parse_query_parameter("lastEventId")
+    return call.parse_header(LAST_EVENT_ID, parse_event_number, in_query)
 
 
 class EventRoutes(Routes):

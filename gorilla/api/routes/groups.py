@@ -3,7 +3,14 @@
 from typing import Annotated, Final
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import WRITE_PROBLEMS, Links, Reader, RequiredPermission, Routes, route
+from gorilla.api.declaration import (
+    WRITE_PROBLEMS,
+    OpenApiLinks,
+    Reader,
+    RequiredPermission,
+    Routes,
+    route,
+)
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.presentation import group_body
 from gorilla.api.run_outcomes import OUTCOME_PARAMETERS, parse_outcome_leniently
@@ -19,7 +26,9 @@ _GROUP_PATH: Final = "/api/v1/groups/{group}"
 
 _HOLDER_PERMISSION: Final = RequiredPermission(Right.LOCK, in_grace=True, rate_limited=False)
 
-GROUP_LINKS: Final = Links(("extendGroup", "releaseGroup"), {"group": "$response.body#/group"})
+GROUP_LINKS: Final = OpenApiLinks(
+    ("extendGroup", "releaseGroup"), {"group": "$response.body#/group"}
+)
 
 
 class GroupRoutes(Routes):
@@ -70,7 +79,7 @@ class GroupRoutes(Routes):
         call: Call,
         group: str,
         key: IdempotencyKey | None,
-        ending: Annotated[WorkOutcome | None, Reader(parse_outcome_leniently)],
+        work_outcome: Annotated[WorkOutcome | None, Reader(parse_outcome_leniently)],
     ) -> None:
         """Release several locks at once.
 
@@ -80,10 +89,10 @@ class GroupRoutes(Routes):
             The locks are released.
         """
         await self._authorise_group(call.caller, group)
-        if ending is None:
+        if work_outcome is None:
             outcome = await self._locks.release_all(group, key=key)
         else:
-            outcome = await self._locks.finish("", group, ending, key=key)
+            outcome = await self._locks.finish("", group, work_outcome, key=key)
         call.expect_outcome(_require_group_found(call, outcome), ReleasedAll)
 
     async def _authorise_group(self, caller: Caller, group: str) -> None:

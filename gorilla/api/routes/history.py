@@ -15,7 +15,7 @@ from gorilla.api.parameters import (
     page_size_parameter,
     time_parameter,
 )
-from gorilla.api.presentation import truncate_requester
+from gorilla.api.presentation import truncate_requester_name
 from gorilla.service.errors import ArchiveNotConfiguredError
 from gorilla.service.history.queries import NOT_CONFIGURED_MESSAGE, HistoryResult
 from gorilla.service.history.records import (
@@ -38,28 +38,32 @@ from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.results import FAILED, SUCCEEDED
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 
-_ENDED_NO: Final = "no"
-_ENDED_YES: Final = "yes"
-_ENDED_FILTER_CHOICES: Final = (_ENDED_NO, _ENDED_YES, *(way.value for way in EndedBy))
+_FILTER_NOT_ENDED: Final = "no"
+_FILTER_ENDED: Final = "yes"
+_ENDED_FILTER_CHOICES: Final = (_FILTER_NOT_ENDED, _FILTER_ENDED, *(way.value for way in EndedBy))
 _ENTRY_KINDS: Final = tuple(kind.value for kind in EntryKind)
 
 
 async def _parse_history_query(call: Call) -> HistoryQuery:
-    from_ms, to_ms, ended = call.parameter("from"), call.parameter("to"), call.parameter("ended")
+    from_ms, to_ms, ended = (
+        call.parse_query_parameter("from"),
+        call.parse_query_parameter("to"),
+        call.parse_query_parameter("ended"),
+    )
     query = HistoryQuery(
-        kind=EntryKind(call.parameter("kind")),
-        resource=call.parameter("resource"),
-        owner=call.parameter("owner"),
-        prefix=call.parameter("prefix"),
+        kind=EntryKind(call.parse_query_parameter("kind")),
+        resource=call.parse_query_parameter("resource"),
+        owner=call.parse_query_parameter("owner"),
+        prefix=call.parse_query_parameter("prefix"),
         seen=call.caller.visible_prefixes,
         from_ms=from_ms,
         to_ms=to_ms,
-        at_ms=call.parameter("at"),
-        is_ended=None if ended is None else ended != _ENDED_NO,
-        ended_by=None if ended in {None, _ENDED_NO, _ENDED_YES} else EndedBy(ended),
-        outcome=call.parameter("outcome"),
-        limit=call.parameter("limit"),
-        before=call.parameter("cursor"),
+        at_ms=call.parse_query_parameter("at"),
+        is_ended=None if ended is None else ended != _FILTER_NOT_ENDED,
+        ended_by=None if ended in {None, _FILTER_NOT_ENDED, _FILTER_ENDED} else EndedBy(ended),
+        outcome=call.parse_query_parameter("outcome"),
+        limit=call.parse_query_parameter("limit"),
+        before=call.parse_query_parameter("cursor"),
     )
     if from_ms is not None and to_ms is not None and from_ms > to_ms:
         call.errors.add("from", "must not be after to")
@@ -143,7 +147,7 @@ def _history_body(result: HistoryResult, query: HistoryQuery) -> HistoryBody:
         ),
         since=_optional_timestamp(found.began_ms),
         since_ms=found.began_ms,
-        gaps=tuple(map(_gap_body, found.gaps)),
+        gaps=tuple(map(_history_gap_body, found.gaps)),
         missing_migration=found.missing_migration,
     )
 
@@ -152,7 +156,7 @@ def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
     slots, seen_ms = hold.slots, hold.last_seen_ms
     return HoldEntryBody(
         resource=hold.resource,
-        owner=truncate_requester(hold.owner),  # for a lifted gap, the caller who lifted it
+        owner=truncate_requester_name(hold.owner),  # for a lifted gap, the caller who lifted it
         identity=hold.identity or UNSET,
         fencing_token=hold.fencing_token,
         cluster_id=hold.cluster_id,
@@ -201,7 +205,7 @@ def _wait_body(wait: EndedWait) -> WaitEntryBody:
     )
 
 
-def _gap_body(gap: HistoryGap) -> HistoryGapBody:
+def _history_gap_body(gap: HistoryGap) -> HistoryGapBody:
     return HistoryGapBody(
         from_=format_timestamp(gap.from_ms),
         from_ms=gap.from_ms,

@@ -13,14 +13,14 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from gorilla.api.acquires import AcquireReader, ParsedAcquire
+from gorilla.api.acquires import AcquireRequestParser, ParsedAcquire
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
     LOOK_AT_LOCK_PERMISSION,
     LOOK_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
-    Links,
+    OpenApiLinks,
     Reader,
     RequiredPermission,
     Routes,
@@ -43,7 +43,7 @@ from gorilla.api.presentation import (
     lock_body,
     lock_state_body,
     with_checkpoint,
-    with_label,
+    with_run_once_label,
 )
 from gorilla.api.problems import refusal_problem, token_refusal_problem
 from gorilla.api.routes.groups import GROUP_LINKS
@@ -96,7 +96,7 @@ _HOLDER_PERMISSION: Final = RequiredPermission(
     Right.LOCK, Scope.LOCK, in_grace=True, rate_limited=False
 )
 
-_LEASE_LINKS: Final = Links(
+_LEASE_LINKS: Final = OpenApiLinks(
     ("getLock", "extendLock", "releaseLock"),
     {"resource": "$response.body#/resource", "token": "$response.body#/token"},
 )
@@ -126,7 +126,7 @@ class LockRoutes(Routes):
 
     def __init__(self, deps: ApiDependencies) -> None:
         self._locks = deps.locks
-        self._reader = AcquireReader(HeavyRequestThrottle(deps.commands))
+        self._reader = AcquireRequestParser(HeavyRequestThrottle(deps.commands))
         self._concerns = deps.overviews.concerns
         self._incidents = None if deps.audit is None else deps.audit.trail.incidents
 
@@ -135,7 +135,9 @@ class LockRoutes(Routes):
         parsed = await self._reader.read(call)
         locks, owner, session = parsed.locks, parsed.holder, parsed.session
         if parsed.wait_ms:
-            parsed.outer = call.header(OUTER_HOLDS_HEADER_PARAMETER.name, parse_outer_holds, ())
+            parsed.outer = call.parse_header(
+                OUTER_HOLDS_HEADER_PARAMETER.name, parse_outer_holds, ()
+            )
         if parsed.once_for or parsed.start:
             await self._reader.add_period_or_due_time(call, parsed, self._locks.replica.wall_ms())
         if parsed.reuse is False or not self._locks.allows_reuse(locks):
@@ -187,10 +189,10 @@ class LockRoutes(Routes):
             The lock is granted.
         """
         granted = await self._acquire_or_raise(call, parsed, Granted)
-        lease, repeated = granted.lease, _repeated_field(granted, parsed)
+        lease, repeated = granted.lease, _repeated_grant_flag(granted, parsed)
         body = lock_body(lease, granted.remaining_ms, may_be_over=call.replayed, repeated=repeated)
         if parsed.once_for:
-            body = with_label(body, self._locks.replica.table)
+            body = with_run_once_label(body, self._locks.replica.table)
         checkpoints = self._locks.replica.table.results.checkpoints.items
         return with_checkpoint(body, checkpoints) if checkpoints else body
 
@@ -268,13 +270,15 @@ class LockRoutes(Routes):
             All of the locks are granted.
         """
         granted = await self._acquire_or_raise(call, parsed, GrantedAll)
-        leases, repeated = granted.leases, _repeated_field(granted, parsed)
+        leases, repeated = granted.leases, _repeated_grant_flag(granted, parsed)
         body = group_body(
             leases, granted.remaining_ms, may_be_over=call.replayed, repeated=repeated
         )
         table = self._locks.replica.table
         checkpoints = table.results.checkpoints.items
-        locks = tuple(with_checkpoint(with_label(lock, table), checkpoints) for lock in body.locks)
+        locks = tuple(
+            with_checkpoint(with_run_once_label(lock, table), checkpoints) for lock in body.locks
+        )
         return msgspec.structs.replace(body, locks=locks)
 
     @route(
@@ -329,7 +333,7 @@ class LockRoutes(Routes):
         resource: str,
         token: str,
         key: IdempotencyKey | None,
-        ending: Annotated[WorkOutcome | None, Reader(parse_outcome_leniently)],
+        work_outcome: Annotated[WorkOutcome | None, Reader(parse_outcome_leniently)],
     ) -> None:
         """Release a lock.
 
@@ -338,11 +342,11 @@ class LockRoutes(Routes):
         Returns:
             The lock is released.
         """
-        if ending is None:
+        if work_outcome is None:
             outcome = call.unwrap_replayed(await self._locks.release(resource, token, key=key))
         else:
             outcome = call.unwrap_replayed(
-                await self._locks.finish(resource, token, ending, key=key)
+                await self._locks.finish(resource, token, work_outcome, key=key)
             )
         if not isinstance(outcome, Released):
             raise token_refusal_problem(outcome, token)
@@ -369,7 +373,7 @@ class LockRoutes(Routes):
             raise token_refusal_problem(found, token)
         body = lock_body(found.lease, found.remaining_ms, found.expires_wall_ms)
         table = self._locks.replica.table
-        return with_checkpoint(with_label(body, table), table.results.checkpoints.items)
+        return with_checkpoint(with_run_once_label(body, table), table.results.checkpoints.items)
 
     @route(
         "GET",
@@ -448,7 +452,7 @@ class LockRoutes(Routes):
         problems=READ_PROBLEMS,
         common_rank=5,
     )
-    async def explain(
+    async def explain_lock(
         self, call: Call, resource: str, owner: str | None, stale: bool
     ) -> ExplanationBody:
         """Explain why a lock is not available.
@@ -471,7 +475,7 @@ class LockRoutes(Routes):
         caller, request = call.caller, call.request
         if caller is not UNRESTRICTED_CALLER:
             await self._authorise_acquire(caller, parsed)
-        call.admit(waits=bool(parsed.wait_ms))
+        call.admit_acquire(may_wait=bool(parsed.wait_ms))
         acquiring = self._locks.acquire(
             lock=parsed.locks if parsed.is_group or parsed.is_any else parsed.locks[0],
             holder=parsed.holder,
@@ -520,23 +524,33 @@ class LockRoutes(Routes):
                 UsageKind.LOCKS, self._count_additional_locks(parsed), is_repeat
             )
 
-    def _count_additional_locks(self, parsed: ParsedAcquire) -> int:
+    def _count_additional_locks(self, acquire_request: ParsedAcquire) -> int:
         """Return how many additional locks the holder would have if the request is granted."""
-        new = self._locks.count_unheld(parsed.holder, parsed.locks)
-        return int(new == len(parsed.locks)) if parsed.is_any else new
+        new = self._locks.count_unheld(acquire_request.holder, acquire_request.locks)
+        return int(new == len(acquire_request.locks)) if acquire_request.is_any else new
 
-    def _count_additional_waits(self, parsed: ParsedAcquire) -> int:
-        return int(not self._locks.has_queue_position(parsed.holder, parsed.session, parsed.locks))
+    def _count_additional_waits(self, acquire_request: ParsedAcquire) -> int:
+        return int(
+            not self._locks.has_queue_position(
+                acquire_request.holder, acquire_request.session, acquire_request.locks
+            )
+        )
 
     def _run_within_quota(
-        self, caller: Caller, parsed: ParsedAcquire, acquiring: Coroutine[Any, Any, object]
+        self,
+        caller: Caller,
+        acquire_request: ParsedAcquire,
+        acquire_coroutine: Coroutine[Any, Any, object],
     ) -> Coroutine[Any, Any, object]:
-        quota = UsageKind.WAITS if parsed.wait_ms else UsageKind.LOCKS
+        quota = UsageKind.WAITS if acquire_request.wait_ms else UsageKind.LOCKS
         more = partial(
-            self._count_additional_waits if parsed.wait_ms else self._count_additional_locks, parsed
+            self._count_additional_waits
+            if acquire_request.wait_ms
+            else self._count_additional_locks,
+            acquire_request,
         )
         return caller.within_quota(
-            quota, more, acquiring, partial(self._locks.is_repeat, parsed.key)
+            quota, more, acquire_coroutine, partial(self._locks.is_repeat, acquire_request.key)
         )
 
     def _acquire_problem(self, call: Call, parsed: ParsedAcquire, outcome: object) -> ProblemError:
@@ -558,7 +572,7 @@ class LockRoutes(Routes):
         if isinstance(outcome, Held | Reserved):
             problem = _clarify_same_owner_conflict(problem, outcome, parsed.holder)
         if isinstance(outcome, Held) and parsed.slots == SHARED and not replayed:
-            problem = self._mention_slots_limit(problem, outcome.lock or parsed.locks[0])
+            problem = self._add_holder_limit_to_problem(problem, outcome.lock or parsed.locks[0])
         is_gone = isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP
         if isinstance(outcome, Held | Reserved | WaitEnded) and not (replayed or is_gone):
             named = "" if isinstance(outcome, WaitEnded) else outcome.lock
@@ -570,14 +584,14 @@ class LockRoutes(Routes):
             problem.args = (f"None of the {len(parsed.locks)} locks is free. {problem}",)
         return problem
 
-    def _explanation_body(self, found: Explanation) -> ExplanationBody:
+    def _explanation_body(self, explanation: Explanation) -> ExplanationBody:
         replica = self._locks.replica
         is_restored = replica.table.was_restored
         return explanation_body(
-            found, describe_hold_off(replica, found.lock) if is_restored else None
+            explanation, describe_hold_off(replica, explanation.lock) if is_restored else None
         )
 
-    def _mention_slots_limit(self, problem: ProblemError, lock: str) -> ProblemError:
+    def _add_holder_limit_to_problem(self, problem: ProblemError, lock: str) -> ProblemError:
         """Mention the ``slots_max`` limit in the error if it is why a shared lock is full."""
         table = self._locks.replica.table
         holding = table.holders(stored_name(table, lock))
@@ -603,7 +617,7 @@ class LockRoutes(Routes):
         return first
 
 
-def _repeated_field(granted: Granted | GrantedAll, parsed: ParsedAcquire) -> bool | UnsetType:
+def _repeated_grant_flag(granted: Granted | GrantedAll, parsed: ParsedAcquire) -> bool | UnsetType:
     """Return the response's ``repeated`` field; a false value is omitted for older clients."""
     if not granted.is_new:
         return True
@@ -635,11 +649,11 @@ def _clarify_same_owner_conflict(
     return ProblemError(problem.code, detail, extra=problem.extra)
 
 
-def _attach_explanation(problem: ProblemError, shown: ExplanationBody) -> None:
+def _attach_explanation(problem: ProblemError, explanation: ExplanationBody) -> None:
     """Add a lock explanation to an error response, and the first holder if none is named yet."""
-    problem.extra["explain"] = shown
-    if "holder" not in problem.extra and shown.holders:
-        first = shown.holders[0]
+    problem.extra["explain"] = explanation
+    if "holder" not in problem.extra and explanation.holders:
+        first = explanation.holders[0]
         problem.extra["holder"] = HolderBody(
             owner=first.owner,
             expire_at=first.until,

@@ -78,8 +78,12 @@ _ADDRESS_RULES: Final = {"peer": parse_member_address, "http": parse_member_addr
 
 
 async def _parse_change_options(call: Call) -> tuple[bool, bool, float]:
-    options = call.parameter("dry_run"), call.parameter("force"), call.parameter("timeout")
-    call.finish_query()
+    options = (
+        call.parse_query_parameter("dry_run"),
+        call.parse_query_parameter("force"),
+        call.parse_query_parameter("timeout"),
+    )
+    call.report_unknown_query_parameters()
     return options
 
 
@@ -89,7 +93,7 @@ _ChangeOptions = Annotated[tuple[bool, bool, float], Reader(_parse_change_option
 async def _parse_new_addresses(call: Call) -> tuple[str | None, str | None]:
     if (await call.body()).is_empty:
         call.errors.add("peer", "is required, unless http is given")
-    return call.field("peer", None), call.field("http", None)
+    return call.parse_body_field("peer", None), call.parse_body_field("http", None)
 
 
 class MembershipRoutes(Routes):
@@ -109,7 +113,7 @@ class MembershipRoutes(Routes):
         example={"name": "n4", "peer": "10.0.0.7:4100", "http": "10.0.0.7:4000"},
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
-    async def add(
+    async def add_member(
         self,
         _call: Call,
         options: _ChangeOptions,
@@ -137,7 +141,9 @@ class MembershipRoutes(Routes):
         query=_CHANGE_PARAMETERS,
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
-    async def remove(self, _call: Call, id_: str, options: _ChangeOptions) -> ChangeReportBody:
+    async def remove_member(
+        self, _call: Call, id_: str, options: _ChangeOptions
+    ) -> ChangeReportBody:
         """Remove a member.
 
         The member loses its vote and its node stops. Its id can never be used by a member again. A
@@ -160,7 +166,7 @@ class MembershipRoutes(Routes):
         example={"peer": "10.0.0.8:4100"},
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
-    async def move(
+    async def change_member_addresses(
         self,
         _call: Call,
         id_: str,
@@ -188,7 +194,7 @@ class MembershipRoutes(Routes):
         example={"to": "n2"},
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
-    async def transfer(
+    async def transfer_leadership(
         self, _call: Call, options: _ChangeOptions, to: str | None
     ) -> ChangeReportBody:
         """Transfer leadership.
@@ -209,7 +215,9 @@ class MembershipRoutes(Routes):
         query=_CHANGE_PARAMETERS,
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
-    async def drain(self, _call: Call, id_: str, options: _ChangeOptions) -> ChangeReportBody:
+    async def drain_member(
+        self, _call: Call, id_: str, options: _ChangeOptions
+    ) -> ChangeReportBody:
         """Drain a member.
 
         The member's /_ready reports that it is not ready, so load balancers send it no requests,
@@ -228,7 +236,9 @@ class MembershipRoutes(Routes):
         query=_CHANGE_PARAMETERS,
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
-    async def undrain(self, _call: Call, id_: str, options: _ChangeOptions) -> ChangeReportBody:
+    async def undrain_member(
+        self, _call: Call, id_: str, options: _ChangeOptions
+    ) -> ChangeReportBody:
         """Stop draining a member.
 
         The member's /_ready reports its real state again.
@@ -246,7 +256,12 @@ class MembershipRoutes(Routes):
         query=tuple(one for one in _CHANGE_PARAMETERS if one.name != "force"),
         problems=(Code.CHANGE_REFUSED, *WRITE_PROBLEMS),
     )
-    async def finalise(self, _call: Call, dry_run: bool, timeout: float) -> ChangeReportBody:  # noqa: ASYNC109  parameters of the query
+    async def finalise_upgrade(
+        self,
+        _call: Call,
+        dry_run: bool,
+        timeout: float,  # noqa: ASYNC109  a parameter of the query
+    ) -> ChangeReportBody:
         """Finalise an upgrade.
 
         Raises the cluster version to the feature level of this node. Afterwards, no member can go

@@ -32,7 +32,7 @@ class MonitoringRoutes(Routes):
         self._shared = SharedResponses(RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_S_MAX)
 
     @route("GET", "/_health", "getHealth", PUBLIC_PERMISSION, while_starting=True)
-    async def health(self, _call: Call) -> HealthBody:
+    async def get_health(self, _call: Call) -> HealthBody:
         """Check whether the process is alive.
 
         200 as long as the process can respond at all.
@@ -54,7 +54,7 @@ class MonitoringRoutes(Routes):
         while_starting=True,
         problems=(Code.NO_QUORUM, Code.STARTING, Code.DRAINING, Code.NOT_LEADER),
     )
-    async def ready(self, _call: Call, verbose: str | None, role: str | None) -> ReadyBody:
+    async def get_readiness(self, _call: Call, verbose: str | None, role: str | None) -> ReadyBody:
         """Check whether the node is ready for requests.
 
         200 if the node knows a leader, has caught up and is not stopping.
@@ -79,7 +79,7 @@ class MonitoringRoutes(Routes):
         while_starting=True,
         media_type=METRICS_MEDIA_TYPE,
     )
-    async def metrics(self, _call: Call) -> Response:
+    async def get_metrics(self, _call: Call) -> Response:
         """Metrics.
 
         The node's metrics, for Prometheus.
@@ -88,20 +88,20 @@ class MonitoringRoutes(Routes):
             Metrics.
         """
         return Response(
-            200, await self._shared.get_or_compute(None, self._collect), METRICS_MEDIA_TYPE
+            200, await self._shared.get_or_compute(None, self._render_metrics), METRICS_MEDIA_TYPE
         )
 
-    async def _collect(self) -> bytes:
+    async def _render_metrics(self) -> bytes:
         return generate_latest(self._registry)
 
 
-def _not_ready_problem(failed: list[CheckBody], extra: dict[str, object]) -> ProblemError:
-    names = {check.name for check in failed}
+def _not_ready_problem(failed_checks: list[CheckBody], extra: dict[str, object]) -> ProblemError:
+    names = {check.name for check in failed_checks}
     if "not_draining" in names:
         code = Code.DRAINING
     elif "leader_known" in names:
         code = Code.NO_QUORUM
     else:
         code = Code.STARTING
-    detail = "Not ready: " + "; ".join(check.detail for check in failed) + "."
+    detail = "Not ready: " + "; ".join(check.detail for check in failed_checks) + "."
     return ProblemError(code, detail, extra=extra)

@@ -19,7 +19,7 @@ from gorilla.api.parameters import (
     name_parameter,
     page_size_parameter,
 )
-from gorilla.api.presentation import concern_body, held_lock_body, queue_body
+from gorilla.api.presentation import held_lock_body, lock_concern_body, queue_body
 from gorilla.api.shared_responses import SharedResponses
 from gorilla.service.locks.overviews import RANKING_LIMIT_DEFAULT, RANKING_LIMIT_MAX
 from gorilla.text.unicode import trim_whitespace
@@ -36,7 +36,7 @@ from gorilla.wire.overviews import (
 from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.times import format_timestamp
 
-FREE_LOCKS_PAUSE_S_MAX: Final = 4.0
+FREE_LOCKS_RECOMPUTE_PAUSE_S_MAX: Final = 4.0
 """Longest pause between two computations of the same list of free locks. Computing it for 100,000
 names takes 0.2 s."""
 
@@ -47,7 +47,7 @@ class OverviewRoutes(Routes):
     def __init__(self, deps: ApiDependencies) -> None:
         self._overviews = deps.overviews
         self._shared = SharedResponses()
-        self._shared_free = SharedResponses(pause=20, pause_s_max=FREE_LOCKS_PAUSE_S_MAX)
+        self._shared_free = SharedResponses(pause=20, pause_s_max=FREE_LOCKS_RECOMPUTE_PAUSE_S_MAX)
 
     @route(
         "GET",
@@ -243,7 +243,7 @@ class OverviewRoutes(Routes):
             prefixes=_prefix_count_bodies(found.prefixes),
             queues=tuple(map(queue_body, found.queues)),
             leaders=_prefix_count_bodies(found.leaders),
-            concerns=UNSET if concerns is None else tuple(map(concern_body, concerns[0])),
+            concerns=UNSET if concerns is None else tuple(map(lock_concern_body, concerns[0])),
             concern_count=UNSET if concerns is None else concerns[1],
             mishaps=cast("AbnormalEndBodies", mishaps),
             mishaps_since=UNSET if since_ms is None else format_timestamp(since_ms),

@@ -9,7 +9,7 @@ from typing import Final
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import PUBLIC_PERMISSION, Route, Routes, route
-from gorilla.api.dependencies import Page
+from gorilla.api.dependencies import HtmlPage
 from gorilla.api.document.openapi import build_openapi_document
 from gorilla.api.document.page import render_docs_page
 from gorilla.api.http.responses import JSON_MEDIA_TYPE, Response, encode_json
@@ -26,27 +26,27 @@ class _WebPage:
         self._html = html
         self._compressed = gzip.compress(html, mtime=0)
         self._headers = (
-            ("Content-Security-Policy", _security_policy(html, allowed)),
+            ("Content-Security-Policy", _content_security_policy(html, allowed)),
             ("Referrer-Policy", "no-referrer"),
             ("Vary", "Accept-Encoding"),
         )
 
     def respond(self, call: Call) -> Response:
-        if not _ACCEPTS_GZIP_REGEX.search(call.header("Accept-Encoding", str, "")):
+        if not _ACCEPTS_GZIP_REGEX.search(call.parse_header("Accept-Encoding", str, "")):
             return Response(200, self._html, _HTML_MEDIA_TYPE, headers=self._headers)
         headers = (*self._headers, ("Content-Encoding", "gzip"))
         return Response(200, self._compressed, _HTML_MEDIA_TYPE, headers=headers)
 
 
-def _security_policy(html: bytes, allowed: Sequence[str]) -> str:
-    """Build a Content-Security-Policy for the page's inline script and style, plus ``allowed``."""
+def _content_security_policy(html: bytes, extra_directives: Sequence[str]) -> str:
+    """Build a Content-Security-Policy that allows the page's inline script and style."""
     inline = {
         tag.decode(): hashlib.sha256(text).digest()
         for tag, text in _INLINE_STYLE_OR_SCRIPT_REGEX.findall(html)
     }
     own = [f"{tag}-src 'sha256-{base64.b64encode(inline[tag]).decode()}'" for tag in sorted(inline)]
     never = ("base-uri 'none'", "form-action 'none'", "frame-ancestors 'none'")
-    return "; ".join(["default-src 'none'", *own, *allowed, *never])
+    return "; ".join(["default-src 'none'", *own, *extra_directives, *never])
 
 
 def _render_api_documents(
@@ -61,7 +61,7 @@ def _render_api_documents(
 class DocumentRoutes(Routes):
     tag = "people"
 
-    def __init__(self, routes: Sequence[Route], version: str, dashboard: Page) -> None:
+    def __init__(self, routes: Sequence[Route], version: str, dashboard: HtmlPage) -> None:
         self._openapi, self._docs = _render_api_documents(routes, version, dashboard.frame_style)
 
     @route(
@@ -73,7 +73,7 @@ class DocumentRoutes(Routes):
         media_type=JSON_MEDIA_TYPE,
         tag="machines",
     )
-    async def openapi(self, _call: Call) -> Response:
+    async def get_openapi_document(self, _call: Call) -> Response:
         """This document.
 
         The API as OpenAPI 3.1.
@@ -91,7 +91,7 @@ class DocumentRoutes(Routes):
         while_starting=True,
         media_type=_HTML_MEDIA_TYPE,
     )
-    async def docs(self, call: Call) -> Response:
+    async def get_docs_page(self, call: Call) -> Response:
         """This document as a page.
 
         Every call of the API, as a web page.
@@ -105,7 +105,7 @@ class DocumentRoutes(Routes):
 class DashboardRoutes(Routes):
     tag = "people"
 
-    def __init__(self, page: Page) -> None:
+    def __init__(self, page: HtmlPage) -> None:
         self._page = _WebPage(page.html, "connect-src 'self'", "img-src data:")
 
     @route(
@@ -116,7 +116,7 @@ class DashboardRoutes(Routes):
         while_starting=True,
         media_type=_HTML_MEDIA_TYPE,
     )
-    async def dashboard(self, call: Call) -> Response:
+    async def get_dashboard_page(self, call: Call) -> Response:
         """Dashboard.
 
         Members, leader and held locks, live.

@@ -77,28 +77,31 @@ class PolicyRoutes(Routes):
 
     async def _read_policy(self, call: Call) -> Policy:
         table = self._replica.table
-        prefix = stored_prefix(table, call.parameter("prefix"))
-        call.finish_query()
+        prefix = stored_prefix(table, call.parse_query_parameter("prefix"))
+        call.report_unknown_query_parameters()
         is_new = all(policy.prefix != prefix for policy in table.policies)
         if is_new and (error := find_new_prefix_error(prefix)) is not None:
             call.errors.add("prefix", error)
         await call.body()
         policy = Policy(
             prefix,
-            ttl_ms_max=call.field("maxTimeout", 0),
-            lifetime_ms_max=call.field("maxLifetime", 0),
-            wait_ms_max=min(call.field("maxWait", 0), WAIT_MS_MAX),
-            holders_max=call.field("maxHolders", 0),
-            gap_ms=call.field("minGap", 0),
-            owners=call.field("owners", ()),
+            ttl_ms_max=call.parse_body_field("maxTimeout", 0),
+            lifetime_ms_max=call.parse_body_field("maxLifetime", 0),
+            wait_ms_max=min(call.parse_body_field("maxWait", 0), WAIT_MS_MAX),
+            holders_max=call.parse_body_field("maxHolders", 0),
+            gap_ms=call.parse_body_field("minGap", 0),
+            owners=call.parse_body_field("owners", ()),
         )
-        reuse, delay_ms = call.field("reuse", None) is not False, call.field("lockDelay", 0)
+        reuse, delay_ms = (
+            call.parse_body_field("reuse", None) is not False,
+            call.parse_body_field("lockDelay", 0),
+        )
         if delay_ms or not reuse:
             policy = PolicyV3(**asdict(policy), reuse=reuse, lock_delay_ms=delay_ms)
         for owner in policy.owners:
             if error := find_owner_error(owner):
                 call.errors.add("owners", f"has {owner!r}: {error}")
-        counts: bool | None = call.field("failedRunsCount", None)
+        counts: bool | None = call.parse_body_field("failedRunsCount", None)
         if counts is not None and not policy.gap_ms:
             call.errors.add(
                 "failedRunsCount", "requires minGap: set minGap too, or leave failedRunsCount out"

@@ -40,7 +40,7 @@ from gorilla.wire.times import ms_to_seconds
 
 _LOCK_PATH: Final = "/api/v1/locks/{resource}"
 
-_BREAK_PERMISSION: Final = RequiredPermission(Right.BREAK, Scope.LOCK)
+_BREAK_LOCK_PERMISSION: Final = RequiredPermission(Right.BREAK, Scope.LOCK)
 
 _NOT_HELD_MESSAGE: Final = "Nobody holds the lock."
 
@@ -149,12 +149,12 @@ class RepairRoutes(Routes):
         "POST",
         f"{_LOCK_PATH}/lift-gap",
         "liftGap",
-        _BREAK_PERMISSION,
+        _BREAK_LOCK_PERMISSION,
         body=LiftGapBody,
         example={"owner": "anna", "reason": "the run failed"},
         problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
-    async def lift_gap(
+    async def lift_policy_min_gap(
         self, call: Call, resource: str, owner: str, reason: str, key: IdempotencyKey | None
     ) -> None:
         """End the delay (gap) before a lock's next grant.
@@ -179,7 +179,7 @@ class RepairRoutes(Routes):
         "POST",
         f"{_LOCK_PATH}/request-release",
         "requestRelease",
-        _BREAK_PERMISSION,
+        _BREAK_LOCK_PERMISSION,
         body=AskReleaseBody,
         example={"owner": "anna", "reason": "a deployment waits"},
         problems=(Code.LOCK_NOT_FOUND, *WRITE_PROBLEMS),

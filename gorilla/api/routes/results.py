@@ -50,7 +50,7 @@ from gorilla.wire.times import LAST_WALL_MS, format_timestamp
 _CHECKPOINTS_PATH: Final = "/api/v1/checkpoints"
 _RUNS_PATH: Final = "/api/v1/runs"
 
-_BREAK_PERMISSION: Final = RequiredPermission(Right.BREAK, Scope.LOCK)
+_BREAK_LOCK_PERMISSION: Final = RequiredPermission(Right.BREAK, Scope.LOCK)
 
 _CURSOR_PARAMETER: Final = name_parameter("cursor", "The cursor of the previous page, unchanged.")
 AUDIT_PARAMETERS: Final = (
@@ -98,7 +98,7 @@ class ResultRoutes(Routes):
         call: Call,
         resource: str,
         token: str,
-        ending: Annotated[WorkOutcome | None, Reader(parse_outcome)],
+        work_outcome: Annotated[WorkOutcome | None, Reader(parse_outcome)],
         checkpoint: bytes,
         sequence: int = 0,
         release: bool = False,
@@ -114,7 +114,7 @@ class ResultRoutes(Routes):
         Returns:
             The checkpoint is saved.
         """
-        if ending is not None and not release:
+        if work_outcome is not None and not release:
             call.errors.add("release", "must be true if the query says how the work ended")
             call.errors.raise_if_any()
         value = b"" if checkpoint == _JSON_NULL else checkpoint
@@ -123,7 +123,7 @@ class ResultRoutes(Routes):
         def count_new_checkpoints() -> int:
             return int(bool(value) and lock not in self._replica.table.results.checkpoints.items)
 
-        command = SaveCheckpoint(resource, token, value, sequence, release, ending)
+        command = SaveCheckpoint(resource, token, value, sequence, release, work_outcome)
         saving = self._locks.save_checkpoint(command, key)
         is_repeat = partial(self._locks.is_repeat, key)
         outcome = call.unwrap_replayed(
@@ -202,7 +202,7 @@ class ResultRoutes(Routes):
         "DELETE",
         f"{_CHECKPOINTS_PATH}/{{resource}}",
         "deleteCheckpoint",
-        _BREAK_PERMISSION,
+        _BREAK_LOCK_PERMISSION,
         query=AUDIT_PARAMETERS,
         problems=(Code.CHECKPOINT_NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
@@ -283,7 +283,7 @@ class ResultRoutes(Routes):
         "DELETE",
         f"{_RUNS_PATH}/{{resource}}",
         "forgetRuns",
-        _BREAK_PERMISSION,
+        _BREAK_LOCK_PERMISSION,
         query=(_LABEL_PARAMETER, *AUDIT_PARAMETERS),
         problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )

@@ -8,7 +8,7 @@ from gorilla.api.declaration import (
     OPERATE_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
-    Links,
+    OpenApiLinks,
     RequiredPermission,
     Routes,
     route,
@@ -37,7 +37,7 @@ _SESSION_PATH: Final = f"{_SESSIONS_PATH}/{{session}}"
 
 _HOLDER_PERMISSION: Final = RequiredPermission(Right.LOCK, in_grace=True, rate_limited=False)
 
-_SESSION_LINKS: Final = Links(
+_SESSION_LINKS: Final = OpenApiLinks(
     ("keepSession", "showSession", "endSession"), {"session": "$response.body#/id"}
 )
 
