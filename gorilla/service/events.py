@@ -80,8 +80,8 @@ class EventLog:
         """Estimated memory of the retained events."""
         return self._bytes
 
-    def after(self, number: int, limit: int) -> Sequence[Event]:
-        start = max(number + 1, self._first)
+    def after(self, event_number: int, limit: int) -> Sequence[Event]:
+        start = max(event_number + 1, self._first)
         count = min(self._last + 1 - start, limit)
         if count <= 0:
             return ()
@@ -122,23 +122,23 @@ class EventLog:
             self._bytes += size
         self._last = events[-1].number
         if self._bytes > self._bytes_max:
-            self._drop_before(self._last, self._bytes_max)
+            self._drop_events_before(self._last, self._bytes_max)
         if self._waiting is not None:
             self._wake_watchers()
 
-    def _drop_before(self, number: int, bytes_left: int = 0) -> None:
-        """Drop events before ``number``, oldest first, until at most ``bytes_left`` remain."""
-        while self._first < number and self._bytes > bytes_left:
+    def _drop_events_before(self, event_number: int, bytes_max: int = 0) -> None:
+        """Drop events before ``event_number``, oldest first, until at most ``bytes_max`` remain."""
+        while self._first < event_number and self._bytes > bytes_max:
             slot = self._first % self._length
             self._ring[slot] = None
             self._bytes -= self._sizes[slot]
             self._first += 1
 
-    def _reset_to(self, number: int) -> None:
-        """Drop all events, and expect the next event to have ``number``."""
-        self._drop_before(self._last + 1)
-        self._first = number
-        self._last = number - 1
+    def _reset_to(self, event_number: int) -> None:
+        """Drop all events, and expect the next event to have ``event_number``."""
+        self._drop_events_before(self._last + 1)
+        self._first = event_number
+        self._last = event_number - 1
 
     def _wake_watchers(self) -> None:
         waiting, self._waiting = self._waiting, None

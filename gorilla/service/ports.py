@@ -51,8 +51,8 @@ class EventSource(Protocol):
         """Number of the last event applied on this node; 0 before the first."""
         ...
 
-    def after(self, number: int, limit: int) -> Sequence[Event]:
-        """Return up to ``limit`` events after event ``number``, oldest first.
+    def after(self, event_number: int, limit: int) -> Sequence[Event]:
+        """Return up to ``limit`` events after event ``event_number``, oldest first.
 
         The result starts at ``first_number`` if earlier events have been dropped.
         """

@@ -18,7 +18,7 @@ from gorilla.service.time import EventLoop
 
 T = TypeVar("T")
 
-IsRepeat = Callable[[], Awaitable[bool]]
+IsRepeatedRequest = Callable[[], Awaitable[bool]]
 """A callback that returns whether a request is a retry with the same idempotency key. A retry needs
 no quota: refusing it would wrongly report that nothing was done although the first attempt took
 effect."""
@@ -87,7 +87,7 @@ class Quotas:
         """For each identity, the loop time at which its burst allowance is full again."""
 
     async def require_quota(
-        self, kind: UsageKind, identity: str, extra_usage: int, is_repeat: IsRepeat
+        self, kind: UsageKind, identity: str, extra_usage: int, is_repeat: IsRepeatedRequest
     ) -> None:
         """Check that the identity's current usage plus ``extra_usage`` fits its quota.
 
@@ -108,7 +108,7 @@ class Quotas:
         identity: str,
         extra_usage: Callable[[], int],
         request: Coroutine[Any, Any, T],
-        is_repeat: IsRepeat,
+        is_repeat: IsRepeatedRequest,
     ) -> T:
         """Await ``request`` with quota reserved for it, and return its outcome.
 
@@ -132,7 +132,10 @@ class Quotas:
                 self._release_reservation(key, amount)
 
     async def _wait_for_quota(
-        self, key: tuple[UsageKind, str], extra_usage: Callable[[], int], is_repeat: IsRepeat
+        self,
+        key: tuple[UsageKind, str],
+        extra_usage: Callable[[], int],
+        is_repeat: IsRepeatedRequest,
     ) -> int:
         """Wait until the request is certain to fit the quota; return the amount to reserve."""
         most, until_s = self._limits[key[0]], self._loop.time() + IN_FLIGHT_WAIT_S_MAX

@@ -24,7 +24,7 @@ from gorilla.domain.limits import OWNER_CHARS_MAX
 from gorilla.domain.state.policies import matches_owner_patterns
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.domain.table import LockTable
-from gorilla.service.access.quotas import IsRepeat, Quotas
+from gorilla.service.access.quotas import IsRepeatedRequest, Quotas
 from gorilla.service.errors import AccessError
 from gorilla.wire.names import to_nfc, unicode_spellings
 
@@ -297,17 +297,17 @@ class Caller:
         """Call ``callback`` when the credential becomes invalid; return a function to undo this."""
         return self.identity.on_invalidated(callback) if self._is_enforced else _noop
 
-    def resolve_when_invalid(self, ended: "asyncio.Future[None]") -> "asyncio.Future[None]":
-        """Return the future ``ended``, set up to resolve when the credential becomes invalid."""
+    def resolve_when_invalid(self, future: "asyncio.Future[None]") -> "asyncio.Future[None]":
+        """Return ``future``, set up to resolve when the credential becomes invalid."""
         if self._is_enforced:
 
             def end() -> None:
-                if not ended.done():
-                    ended.set_result(None)
+                if not future.done():
+                    future.set_result(None)
 
             cancel = self.identity.on_invalidated(end)
-            ended.add_done_callback(lambda _: cancel())
-        return ended
+            future.add_done_callback(lambda _: cancel())
+        return future
 
     def format_actor(self, by: str) -> str:
         """Return the actor's name to record: ``by``, followed by the authenticated identity.
@@ -362,7 +362,9 @@ class Caller:
         # A session may have thousands of locks, and almost every name passes the quick test.
         for lock in locks:
             if not (lock.startswith(prefixes) or permissions.may(right, lock)):
-                self._refuse_stored_name(ForbiddenError(self.identity.name, right, lock), right)
+                self._refuse_hiding_lock_name(
+                    ForbiddenError(self.identity.name, right, lock), right
+                )
                 return
 
     def require_session(self, holder: str, locks: Sequence[str]) -> None:
@@ -381,7 +383,9 @@ class Caller:
         if not locks and identity_of(holder) not in {"", name}:
             self._refuse(ForbiddenError(name, Right.LOCK, where="the session of another identity"))
 
-    async def require_quota(self, kind: UsageKind, extra_usage: int, is_repeat: IsRepeat) -> None:
+    async def require_quota(
+        self, kind: UsageKind, extra_usage: int, is_repeat: IsRepeatedRequest
+    ) -> None:
         """Check that the caller's current usage plus ``extra_usage`` fits its quota.
 
         Raises:
@@ -396,7 +400,7 @@ class Caller:
         kind: UsageKind,
         extra_usage: Callable[[], int],
         request: Coroutine[Any, Any, T],
-        is_repeat: IsRepeat,
+        is_repeat: IsRepeatedRequest,
     ) -> Coroutine[Any, Any, T]:
         """Wrap ``request`` so that it raises ``LimitReachedError`` beyond the quota.
 
@@ -432,7 +436,7 @@ class Caller:
                 self.identity.name, right, prefix, owner, owners if owner else ()
             )
             if are_stored:
-                self._refuse_stored_name(error, right)
+                self._refuse_hiding_lock_name(error, right)
             else:
                 self._refuse(error)
 
@@ -446,7 +450,7 @@ class Caller:
         if self.is_invalidated:
             self._refuse(UnauthenticatedError("The token was revoked, or has expired."))
 
-    def _refuse_stored_name(self, error: ForbiddenError, right: Right) -> None:
+    def _refuse_hiding_lock_name(self, error: ForbiddenError, right: Right) -> None:
         """Refuse the request, without naming a lock that the caller may not see."""
         may_see = self.may_see
         if may_see is None or not error.lock or may_see(error.lock):

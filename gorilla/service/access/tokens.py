@@ -100,12 +100,12 @@ class TokenService:
         return tuple(self._replica.table.access)
 
     async def page(
-        self, present: Callable[[AccessToken], T | None], after: str, limit: int
+        self, to_item: Callable[[AccessToken], T | None], after: str, limit: int
     ) -> tuple[tuple[T, ...], bool]:
         """Return a page of tokens sorted by name, and whether more follow.
 
         Args:
-            present: Returns the form in which a token is shown, or None to leave it out.
+            to_item: Returns the form in which a token is shown, or None to leave it out.
             after: Only tokens whose names come after this one.
             limit: Maximum number of tokens to return.
 
@@ -115,7 +115,7 @@ class TokenService:
 
         def step() -> bool:
             some = tuple(islice(left, TOKENS_PER_LISTING_STEP))
-            found.extend(one for one in map(present, some) if one is not None)
+            found.extend(one for one in map(to_item, some) if one is not None)
             return len(some) < TOKENS_PER_LISTING_STEP or len(found) > limit
 
         await self._scans.run_steps(step)

@@ -94,17 +94,19 @@ class AuditArchive:
             await self._wakeup.wait()
             await is_set_within(stop, BATCH_DELAY_S)
             self._wakeup.clear()
-            await self.attempt()
+            await self.try_write_pending()
             if self._alarm.last_failed:
                 await is_set_within(stop, self._alarm.retry_s())
                 self._wakeup.set()
-        await self.attempt()
+        await self.try_write_pending()
 
-    async def attempt(self) -> None:
+    async def try_write_pending(self) -> None:
         """Write all pending records; a failure raises the alarm, and is retried later."""
-        await self._alarm.attempt(self._write_all(), WRITE_TIMEOUT_S, "writing the audit trail")
+        await self._alarm.attempt(
+            self._write_all_batches(), WRITE_TIMEOUT_S, "writing the audit trail"
+        )
 
-    async def _write_all(self) -> None:
+    async def _write_all_batches(self) -> None:
         while await self.write():
             continue
 

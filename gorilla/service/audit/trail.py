@@ -48,7 +48,7 @@ UNSTORED_RECORDS_MAX: Final = 10_000
 """Maximum number of records queued for the database; beyond it, the oldest is dropped."""
 
 
-class Refusal(msgspec.Struct, kw_only=True):
+class DeniedRequestGroup(msgspec.Struct, kw_only=True):
     """A group of identical refused requests, with their count."""
 
     id: int
@@ -82,19 +82,22 @@ class Refusals:
     """
 
     def __init__(
-        self, clock: Clock, on_add: Callable[[], object], on_forget: Callable[[Refusal], object]
+        self,
+        clock: Clock,
+        on_add: Callable[[], object],
+        on_forget: Callable[[DeniedRequestGroup], object],
     ) -> None:
         """Start empty; ``on_forget`` is called with each refusal that is evicted."""
         self._clock = clock
         self._on_add = on_add
         self._on_forget = on_forget
-        self._groups: dict[tuple[object, ...], Refusal] = {}
+        self._groups: dict[tuple[object, ...], DeniedRequestGroup] = {}
         self._locks: dict[tuple[object, ...], set[str]] = {}
         """For each caller and operation, the locks that are counted separately."""
         self.total: Counter[tuple[str, bool]] = Counter()
         """Number of requests by operation, and by whether the refusal was enforced."""
 
-    def __iter__(self) -> Iterator[Refusal]:
+    def __iter__(self) -> Iterator[DeniedRequestGroup]:
         """Yield the refusals, most recent first."""
         return reversed(self._groups.values())
 
@@ -119,7 +122,7 @@ class Refusals:
         if refusal is None:
             if len(self._groups) >= REFUSAL_GROUPS_MAX:
                 self._evict(next(iter(self._groups)))
-            refusal = Refusal(
+            refusal = DeniedRequestGroup(
                 id=new_record_id(),
                 identity=identity,
                 address=address,
@@ -160,7 +163,7 @@ class Refusals:
                 del self._locks[tuple(call)]
         self._on_forget(refusal)
 
-    def _log(self, refusal: Refusal, request_id: str) -> None:
+    def _log(self, refusal: DeniedRequestGroup, request_id: str) -> None:
         done = "refused" if refusal.is_enforced else "would refuse"
         more = refusal.count - refusal.logged_count - 1
         again = f" (and {more} times since the last line)" if more else ""
@@ -272,13 +275,13 @@ class AuditTrail:
         self._unstored[record.id] = record
         self._on_unstored()
 
-    def _on_refusal_evicted(self, refusal: Refusal) -> None:
+    def _on_refusal_evicted(self, refusal: DeniedRequestGroup) -> None:
         if not self._is_stored:
             self.lost += 1
         elif refusal.count > refusal.stored_count:
             self._queue_for_storage(self._to_audit_record(refusal))
 
-    def _to_audit_record(self, refusal: Refusal) -> AuditRecord:
+    def _to_audit_record(self, refusal: DeniedRequestGroup) -> AuditRecord:
         return AuditRecord(
             id=refusal.id,
             node=self._node,
@@ -295,7 +298,7 @@ class AuditTrail:
         )
 
 
-def _refusal_log_fields(refusal: Refusal) -> dict[str, object]:
+def _refusal_log_fields(refusal: DeniedRequestGroup) -> dict[str, object]:
     return {
         "event": "refused" if refusal.is_enforced else "would_refuse",
         "identity": refusal.identity,

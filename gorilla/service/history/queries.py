@@ -99,10 +99,8 @@ class HistoryService:
         return HistoryResult(found=found, complete=_compute_completeness(found, number, at_ms))
 
 
-def _compute_completeness(
-    found: HistoryPage, number: int, at_ms: int
-) -> HistoryCompleteness | None:
-    state = found.state
+def _compute_completeness(page: HistoryPage, number: int, at_ms: int) -> HistoryCompleteness | None:
+    state = page.state
     if state is None:
         return None
     # If every event is written, the history is complete up to this node's last applied entry. But a

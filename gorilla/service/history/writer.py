@@ -27,7 +27,7 @@ from gorilla.service.history.records import (
     fold_events,
     hold_from_lease,
 )
-from gorilla.service.history.writer_order import WriterRank, WriterSchedule
+from gorilla.service.history.writer_order import WriterRank, WriterTakeoverPolicy
 from gorilla.service.ports import Clock, EventSource
 
 _health_log = logging.getLogger("gorilla.service.history_health")
@@ -163,7 +163,7 @@ class HistoryWriter:
             retry_s=(RETRY_S_MIN, RETRY_S_MAX),
         )
         self._lag = _EventLossLogger(clock)
-        self._schedule = WriterSchedule(events, clock)
+        self._schedule = WriterTakeoverPolicy(events, clock)
         self._rank: WriterRank | None = None
         self._state: HistoryState | None = None
         self._is_confirmed = False
@@ -186,7 +186,7 @@ class HistoryWriter:
         try:
             while not stop.is_set():
                 if not await self.attempt():
-                    await self._pause(stopped)
+                    await self._wait_before_next_step(stopped)
             while await self.attempt() or self._is_behind():
                 continue
         finally:
@@ -197,7 +197,7 @@ class HistoryWriter:
         has_more = await self._alarm.attempt(self.step(), STEP_TIMEOUT_S, "history step")
         if has_more is None:
             self._events_per_write = self._batch_max
-            self._lag.note_failure(self._alarm.last_error)
+            self._lag.record_failure(self._alarm.last_error)
         return bool(has_more)
 
     async def step(self) -> bool:
@@ -218,16 +218,16 @@ class HistoryWriter:
         if state is None or is_read:
             state = await self._read_state(history, writer, rank)
         else:
-            state = await self._write_next(history, writer, state)
+            state = await self._write_next_change(history, writer, state)
         self._alarm.record_database_response()
         self._state, self._is_confirmed = state, state is not None and state.term <= rank.term
         if not self._is_confirmed or (is_read and self._defers_to_other_writer()):
             # Another node is writing; poll again later.
             self._alarm.clear()
-            self._lag.note_other_writer()
+            self._lag.record_other_writer()
             return False
         if not self._has_immediate_work():
-            self._lag.note_caught_up(self._events.last_number, self._written_total)
+            self._lag.record_caught_up(self._events.last_number, self._written_total)
         is_idle = self._schedule.is_idle(state)
         has_more = (
             await self._prune(history, writer, rank, may_clear_alarm=is_idle)
@@ -260,7 +260,7 @@ class HistoryWriter:
         rank, state = self._rank, self._state
         if rank is None or state is None:
             return False
-        return not self._schedule.is_idle(state) and not self._schedule.may_write(
+        return not self._schedule.is_idle(state) and not self._schedule.may_write_events(
             rank, state.number
         )
 
@@ -281,7 +281,7 @@ class HistoryWriter:
             or state.unsettled_ms is not None
             or self._schedule.has_gap(state.number)
             # The nodes ahead of this one have timed out.
-            or (rank.ahead > 0 and self._schedule.may_write(rank, state.number))
+            or (rank.ahead > 0 and self._schedule.may_write_events(rank, state.number))
         )
 
     def _is_next_event_at_risk(self, state: HistoryState) -> bool:
@@ -296,8 +296,8 @@ class HistoryWriter:
         """Read the history's position; None if another node has yet to begin the history."""
         last_number = self._events.last_number
         state = await history.state(writer.cluster_id)
-        self._schedule.note_read(rank, state)
-        if state is None and self._schedule.may_write(rank, 0):
+        self._schedule.record_read(rank, state)
+        if state is None and self._schedule.may_write_events(rank, 0):
             state = await self._begin_history(history, writer)
         if state is None or self._state is None or state.number != self._state.number:
             self._reconciling = None
@@ -315,11 +315,11 @@ class HistoryWriter:
         )
         return await history.begin(writer, start)
 
-    async def _write_next(
+    async def _write_next_change(
         self, history: History, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         if self._schedule.is_idle(state):
-            self._schedule.note_idle()
+            self._schedule.restart_takeover_timer()
             return state
         if self._schedule.has_gap(state.number):
             after = await self._record_gap(history, writer, state)
@@ -328,7 +328,7 @@ class HistoryWriter:
         else:
             events = self._events.after(state.number, self._events_per_write)
             after = await self._append(history, writer, state, events)
-        self._schedule.note_write(after)
+        self._schedule.record_write(after)
         return after
 
     async def _append(
@@ -367,7 +367,7 @@ class HistoryWriter:
         if after.number != gap.last_number or after.term != writer.term:
             return after
         self._gaps_total += 1
-        self._lag.note_gap(gap, self._events.last_number, self._written_total)
+        self._lag.record_gap(gap, self._events.last_number, self._written_total)
         return await self._append(history, writer, after, events) if events else after
 
     async def _reconcile_holds(
@@ -434,7 +434,7 @@ class HistoryWriter:
         events = self._events.after(self._events.first_number - 1, 1)
         return events[0].wall_ms if events else self._source.last_entry_wall_ms()
 
-    async def _pause(self, stopped: "asyncio.Task[Literal[True]]") -> None:
+    async def _wait_before_next_step(self, stopped: "asyncio.Task[Literal[True]]") -> None:
         if self._alarm.last_failed:
             await asyncio.wait((stopped,), timeout=self._alarm.retry_s())
         elif not self._is_confirmed:
@@ -466,7 +466,7 @@ class _EventLossLogger:
         self._lost = 0
         self._warned_s: float | None = None
 
-    def note_caught_up(self, last_number: int, written: int) -> None:
+    def record_caught_up(self, last_number: int, written: int) -> None:
         """Record that the history is up to date, except for the batch being collected.
 
         Args:
@@ -479,14 +479,14 @@ class _EventLossLogger:
         self._since = self._clock.monotonic(), last_number, written
         self._failure, self._lost, self._warned_s = None, 0, None
 
-    def note_failure(self, why: str | None) -> None:
-        self._failure = why
+    def record_failure(self, reason: str | None) -> None:
+        self._failure = reason
 
-    def note_other_writer(self) -> None:
+    def record_other_writer(self) -> None:
         """Record that another node is writing, so this node can't measure the write rate."""
         self._since = self._failure = None
 
-    def note_gap(self, gap: HistoryGap, last_number: int, written: int) -> None:
+    def record_gap(self, gap: HistoryGap, last_number: int, written: int) -> None:
         """Count events that were dropped before being written, and log the cause (rate-limited)."""
         self._lost += gap.last_number + 1 - gap.first_number
         now_s, since = self._clock.monotonic(), self._since

@@ -63,7 +63,7 @@ def compute_writer_rank(view: ConsensusView, cluster_version: int) -> WriterRank
     )
 
 
-class WriterSchedule:
+class WriterTakeoverPolicy:
     """Decides whether this node writes the history, or leaves that to a higher-priority node.
 
     A node that took over continues to write until another node does, which it checks before each
@@ -88,28 +88,28 @@ class WriterSchedule:
         # The history already has events that this node has yet to apply.
         return self._events.last_number < state.number
 
-    def note_idle(self) -> None:
+    def restart_takeover_timer(self) -> None:
         """Record that there was nothing to write, which restarts the takeover timer."""
         self._progress_s = self._clock.monotonic()
 
-    def note_read(self, rank: WriterRank, state: HistoryState | None) -> None:
+    def record_read(self, rank: WriterRank, state: HistoryState | None) -> None:
         """Record the history's state after a read; ``state`` is None if it has not begun."""
         number, written_ms = (0, 0) if state is None else (state.number, state.written_ms)
         if number != self._number:
             self._wrote_last = False
         if written_ms != self._written_ms or self.is_idle(state):
-            self.note_idle()
+            self.restart_takeover_timer()
         self._number, self._written_ms = number, written_ms
         ahead = rank.ahead_with_gap if self.has_gap(number) else rank.ahead
         is_overdue = self._clock.monotonic() - self._progress_s >= ahead * TAKEOVER_DELAY_S
         self._may_take_over = not self.is_idle(state) and (self._wrote_last or is_overdue)
 
-    def note_write(self, state: HistoryState) -> None:
-        self.note_idle()
+    def record_write(self, state: HistoryState) -> None:
+        self.restart_takeover_timer()
         self._number, self._written_ms = state.number, state.written_ms
         self._wrote_last, self._may_take_over = True, False
 
-    def may_write(self, rank: WriterRank, number: int) -> bool:
+    def may_write_events(self, rank: WriterRank, number: int) -> bool:
         """Return whether this node may write the events after ``number``."""
         is_able = self._wrote_last or not self.has_gap(number)
         return self._may_take_over or (rank.ahead == 0 and is_able)
@@ -118,6 +118,6 @@ class WriterSchedule:
         """Return whether this node considers itself the current history writer."""
         return rank.ahead == 0 or self._wrote_last
 
-    def has_gap(self, number: int) -> bool:
-        """Return whether this node has dropped the event that comes right after ``number``."""
-        return self._events.first_number > number + 1
+    def has_gap(self, event_number: int) -> bool:
+        """Return whether this node has dropped the event right after ``event_number``."""
+        return self._events.first_number > event_number + 1

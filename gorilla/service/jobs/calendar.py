@@ -85,8 +85,8 @@ def canonical_expression(expression: str) -> str:
     return " ".join(fields).upper()
 
 
-def _names_to_numbers(field: str, names: str, first: int) -> str:
-    for number, name in enumerate(names.split(), first):
+def _names_to_numbers(field: str, names: str, first_number: int) -> str:
+    for number, name in enumerate(names.split(), first_number):
         field = re.sub(rf"\b{name}\b", str(number), field)
     return field
 
@@ -148,9 +148,9 @@ class Calendar:
         suffix = "Z" if is_utc else local.strftime("%z") if local.fold else ""
         return scheduled_label(text + suffix, self.expression)
 
-    def grace_ms(self, due_ms: int, stated_ms: int) -> int:
-        """Return the grace period of a due time: ``stated_ms`` if set, or else the default."""
-        return stated_ms or min(
+    def grace_ms(self, due_ms: int, configured_ms: int) -> int:
+        """Return the grace period of a due time: ``configured_ms`` if set, or else the default."""
+        return configured_ms or min(
             DEFAULT_GRACE_MS, int(GRACE_FRACTION_MAX * (self.after(due_ms) - due_ms))
         )
 
@@ -172,32 +172,32 @@ def get_calendar(expression: str, zone: str) -> Calendar:
 
 
 @lru_cache(maxsize=_DUE_TIME_CACHE_SIZE)
-def _first_due_after(calendar: Calendar, second: int) -> int:
-    if second * 1_000 >= LAST_WALL_MS:
+def _first_due_after(calendar: Calendar, epoch_s: int) -> int:
+    if epoch_s * 1_000 >= LAST_WALL_MS:
         return LAST_WALL_MS
     if calendar.is_wildcard:
-        return _nearest_due_across_offsets(calendar, second + 1, 1) or LAST_WALL_MS
-    times = CronSim(calendar.expression, datetime.fromtimestamp(second, calendar.zone))
+        return _nearest_due_across_offsets(calendar, epoch_s + 1, 1) or LAST_WALL_MS
+    times = CronSim(calendar.expression, datetime.fromtimestamp(epoch_s, calendar.zone))
     # In the repeated hour when daylight saving ends, the library may return a time that is past.
-    later = (due_ms for due_ms in map(datetime_to_ms, times) if due_ms > second * 1_000)
+    later = (due_ms for due_ms in map(datetime_to_ms, times) if due_ms > epoch_s * 1_000)
     return next(later, LAST_WALL_MS)
 
 
 @lru_cache(maxsize=_DUE_TIME_CACHE_SIZE)
-def _last_due_up_to(calendar: Calendar, second: int) -> int:
+def _last_due_up_to(calendar: Calendar, epoch_s: int) -> int:
     if calendar.is_wildcard:
-        return max(0, _nearest_due_across_offsets(calendar, second, -1))
-    moment = datetime.fromtimestamp(second + 1, calendar.zone)
+        return max(0, _nearest_due_across_offsets(calendar, epoch_s, -1))
+    moment = datetime.fromtimestamp(epoch_s + 1, calendar.zone)
     times = map(datetime_to_ms, CronSim(calendar.expression, moment, reverse=True))
-    due_ms = next((due_ms for due_ms in times if due_ms <= second * 1_000), 0)
+    due_ms = next((due_ms for due_ms in times if due_ms <= epoch_s * 1_000), 0)
     # Searching backwards through a repeated hour, the library skips the hour's first occurrence.
-    while due_ms > 0 and (next_ms := calendar.after(due_ms)) <= second * 1_000:
+    while due_ms > 0 and (next_ms := calendar.after(due_ms)) <= epoch_s * 1_000:
         due_ms = next_ms
     return max(0, due_ms)
 
 
-def _nearest_due_across_offsets(calendar: Calendar, second: int, step: int) -> int:
-    """Return the first due time from ``second`` in the direction ``step`` (±1), or 0 if none.
+def _nearest_due_across_offsets(calendar: Calendar, epoch_s: int, direction: int) -> int:
+    """Return the first due time from ``epoch_s`` in ``direction`` (±1), or 0 if none.
 
     The cron library is given one fixed UTC offset at a time. Given the time zone itself, it loops
     forever at a clock change that is not on the hour, as in Pacific/Chatham.
@@ -210,18 +210,18 @@ def _nearest_due_across_offsets(calendar: Calendar, second: int, step: int) -> i
         return offset_at(at) != offset
 
     for _ in range(_CLOCK_CHANGES_MAX):
-        offset = offset_at(second)
-        moment = datetime.fromtimestamp(second - step, timezone(offset))
-        due = next(CronSim(calendar.expression, moment, reverse=step < 0), None)
+        offset = offset_at(epoch_s)
+        moment = datetime.fromtimestamp(epoch_s - direction, timezone(offset))
+        due = next(CronSim(calendar.expression, moment, reverse=direction < 0), None)
         if due is None:
             break
         due_s = int(due.timestamp())
-        probes = chain(range(second, due_s, step * _OFFSET_PROBE_INTERVAL_S), [due_s])
+        probes = chain(range(epoch_s, due_s, direction * _OFFSET_PROBE_INTERVAL_S), [due_s])
         changed = next((probe for probe in probes if has_changed(probe)), None)
         if changed is None:
             return due_s * 1_000
-        span = range(second, changed + step, step)
-        second = span[bisect_left(span, 1, key=has_changed)]
+        span = range(epoch_s, changed + direction, direction)
+        epoch_s = span[bisect_left(span, 1, key=has_changed)]
     return 0
 
 

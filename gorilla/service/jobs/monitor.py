@@ -201,13 +201,15 @@ class JobMonitor:
         await self._steps.run_iterator(describe())
         return JobPage(views, len(found) > limit, counts, now_ms)
 
-    async def build_bodies(self, page: JobPage, body_of: Callable[[JobView], T]) -> tuple[T, ...]:
+    async def build_bodies(
+        self, page: JobPage, build_body: Callable[[JobView], T]
+    ) -> tuple[T, ...]:
         """Build the response body of each job on ``page``, yielding to other requests."""
         bodies: list[T] = []
 
         def make() -> Iterator[int]:
             for view in page.jobs:
-                bodies.append(body_of(view))
+                bodies.append(build_body(view))
                 yield _SCAN_COST_PER_STATUS * (1 + len(view.status.schedules))
 
         await self._steps.run_iterator(make())

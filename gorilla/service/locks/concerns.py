@@ -27,7 +27,7 @@ from gorilla.service.pacing import ScanScheduler
 from gorilla.service.ports import Consensus
 from gorilla.service.time import EventLoop
 
-PAST_HOLDS_MIN: Final = 3
+PAST_HOLDS_FOR_ESTIMATE_MIN: Final = 3
 """Minimum number of past holds needed to estimate a lock's usual hold duration."""
 
 HOLDS_TO_TRIM_OUTLIERS_MIN: Final = 5
@@ -37,7 +37,7 @@ hung hold does not mask the next."""
 OVERDUE_HOLD_FACTOR: Final = 3
 """A hold is overdue once it lasts this many times the longest usual duration."""
 
-UNEXTENDED_TTL_FRACTION: Final = 0.5
+SILENT_HOLDER_TTL_FRACTION: Final = 0.5
 """A holder counts as silent once this fraction of its lease's timeout has passed without an
 extension. Clients normally extend after a third of the timeout."""
 
@@ -110,7 +110,7 @@ def summarise_queue(table: TableReader, lock: str) -> QueueSummary | None:
 def usual_hold_range(lengths_ms: Sequence[int]) -> UsualHoldRange | None:
     """Return the range of usual hold durations; None if too few holds are known."""
     ordered = sorted(lengths_ms)
-    if len(ordered) < PAST_HOLDS_MIN:
+    if len(ordered) < PAST_HOLDS_FOR_ESTIMATE_MIN:
         return None
     kept = ordered[1:-1] if len(ordered) >= HOLDS_TO_TRIM_OUTLIERS_MIN else ordered
     return kept[0], kept[-1]
@@ -147,16 +147,20 @@ def find_concern(
 
 
 def _holder_silence_ms(
-    table: TableReader, lease: Lease, usual: UsualHoldRange | None, settings: ConcernSettings
+    table: TableReader, lease: Lease, usual_range: UsualHoldRange | None, settings: ConcernSettings
 ) -> int:
     """Return the time since a holder's last extension, or 0 if it is no cause for concern."""
     kept = table.session_of(lease) or lease
     silent_ms = table.now_ms - (kept.expires_at_ms - deadline_ms(0, kept.ttl_ms))
-    if silent_ms < max(settings.after_ms, UNEXTENDED_TTL_FRACTION * kept.ttl_ms):
+    if silent_ms < max(settings.after_ms, SILENT_HOLDER_TTL_FRACTION * kept.ttl_ms):
         return 0
     # Many holders request a long timeout and never extend; allow them their usual duration.
     is_never_extended = not lease.session and lease.updated_wall_ms == lease.created_wall_ms
-    return 0 if is_never_extended and usual is not None and silent_ms <= usual[1] else silent_ms
+    return (
+        0
+        if is_never_extended and usual_range is not None and silent_ms <= usual_range[1]
+        else silent_ms
+    )
 
 
 class ConcernMonitor:
@@ -241,9 +245,9 @@ class ConcernMonitor:
         return max(SWEEP_PAUSE_S, steps * SWEEP_PAUSE_PER_STEP_S)
 
     def _examine_contended_locks(
-        self, found: dict[str, ConcernKind], long_holds: dict[str, int]
+        self, concern_kinds: dict[str, ConcernKind], long_holds: dict[str, int]
     ) -> Iterator[int]:
-        """Fill ``found`` with concerns, and ``long_holds``; yield each lock's scan cost."""
+        """Fill ``concern_kinds`` with concerns, and ``long_holds``; yield each lock's scan cost."""
         for lock in self._iter_contended_locks():
             table = self._locks.replica.table
             holders = table.holders(lock)
@@ -253,8 +257,10 @@ class ConcernMonitor:
                 continue
             if len(long_holds) < CONCERNS_PER_SWEEP_MAX:
                 long_holds[lock] = holders[0].fencing_token
-            if len(found) < CONCERNS_PER_SWEEP_MAX and (concern := self._evaluate_lock(lock)):
-                found[lock] = concern.kind
+            if len(concern_kinds) < CONCERNS_PER_SWEEP_MAX and (
+                concern := self._evaluate_lock(lock)
+            ):
+                concern_kinds[lock] = concern.kind
 
     def _find_locks_with_failed_runs(self, failed: list[str]) -> Iterator[int]:
         """Fill ``failed`` with idle locks whose last run failed; yield each lock's work cost."""

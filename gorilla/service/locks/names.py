@@ -67,11 +67,11 @@ def find_new_prefix_error(prefix: str) -> str | None:
     return find_name_error(prefix.rstrip(" ") or prefix) or find_prefix_error(prefix)
 
 
-def _describe_invalid_character(name: str, at: int) -> str:
-    character = name[at]
+def _describe_invalid_character(name: str, position: int) -> str:
+    character = name[position]
     if not character.isspace():
         rule, remedy = "must not contain invisible characters", "leave it out"
-    elif name[:at].strip() and name[at:].strip():
+    elif name[:position].strip() and name[position:].strip():
         rule, remedy = (
             "must not contain white space other than ordinary spaces",
             "type a space instead",
@@ -79,12 +79,12 @@ def _describe_invalid_character(name: str, at: int) -> str:
     else:
         rule, remedy = "must not begin or end with white space", "leave it out"
     called = f"U+{ord(character):04X} {character_name(character, '')}".rstrip()
-    return f"{rule}: character {at + 1} of {len(name)} is {called}; {remedy}"
+    return f"{rule}: character {position + 1} of {len(name)} is {called}; {remedy}"
 
 
-def _affects_rendering(name: str, at: int) -> bool:
-    """Return whether the invisible character at ``at`` changes how its neighbours are rendered."""
-    character, before, after = name[at], name[:at], name[at + 1 : at + 2]
+def _affects_rendering(name: str, position: int) -> bool:
+    """Return whether the invisible character at ``position`` alters its neighbours' rendering."""
+    character, before, after = name[position], name[:position], name[position + 1 : position + 2]
     if character == _EMOJI_VARIATION_SELECTOR:
         return after == _COMBINING_KEYCAP or _is_emoji(before[-1:])
     if character == _ZERO_WIDTH_JOINER and _is_emoji(
@@ -96,7 +96,7 @@ def _affects_rendering(name: str, at: int) -> bool:
     if character == _ZERO_WIDTH_JOINER and after and combining(after) == _VIRAMA_COMBINING_CLASS:
         return True
     with contextlib.suppress(ValueError):  # beside a character that Unicode doesn't have yet
-        return idna.valid_contextj(name, at)
+        return idna.valid_contextj(name, position)
     return False
 
 
@@ -123,7 +123,7 @@ def stored_name(table: TableReader, lock: str) -> str:
     """Return the spelling of ``lock`` that is in use, or else the spelling for new leases."""
     if lock.isascii():
         return lock
-    used = (name for name in unicode_spellings(lock) if _is_used(table, name))
+    used = (name for name in unicode_spellings(lock) if _is_lock_in_use(table, name))
     return next(used, None) or name_for_new_leases(table, lock)
 
 
@@ -158,12 +158,12 @@ def spellings_to_try(table: TableReader, locks: tuple[str, ...]) -> list[tuple[s
     for lock in locks:
         granted = name_for_new_leases(table, lock)
         others = (name for name in unicode_spellings(lock) if name != granted)
-        ways.append([*(name for name in others if _is_used(table, name)), granted])
+        ways.append([*(name for name in others if _is_lock_in_use(table, name)), granted])
     longest = max(map(len, ways))
     return [tuple(way[min(at, len(way) - 1)] for way in ways) for at in range(longest)]
 
 
-def make_probe_release(outcome: object) -> Release | ReleaseAll | None:
+def make_probe_lease_release(outcome: object) -> Release | ReleaseAll | None:
     """Return the command that releases a probe lease, or None if ``outcome`` granted none.
 
     The probe lease may belong to another request of the same owner, because an owner that acquires
@@ -182,7 +182,7 @@ def _normalise_if_it_fits(name: str) -> str:
     return grown if len(grown) <= LOCK_NAME_CHARS_MAX else name
 
 
-def _is_used(table: TableReader, name: str) -> bool:
+def _is_lock_in_use(table: TableReader, name: str) -> bool:
     """Return whether ``name`` has a holder or a waiter, or a policy delays its next grant."""
     is_cooling = table.cooling_until_ms(name) > table.now_ms
     return bool(table.holders(name) or table.waiters.queue(name)) or is_cooling

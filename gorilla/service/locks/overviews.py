@@ -81,7 +81,7 @@ _CHARS_PER_SCAN_COST_UNIT: Final = 8
 LeaseOrWaiter = TypeVar("LeaseOrWaiter", Lease, Waiter)
 
 
-class Overview(msgspec.Struct, frozen=True, kw_only=True):
+class LockOverview(msgspec.Struct, frozen=True, kw_only=True):
     """Statistics of the held locks, with top lists such as most waited for and longest held."""
 
     locks: int
@@ -202,14 +202,14 @@ class Ranking(Generic[K]):
     def drop(self, key: K) -> None:
         self._ranks.pop(key, None)
 
-    def first(self, count: int, without: tuple[str, ...] = ()) -> list[Rank]:
+    def first(self, count: int, excluded_prefixes: tuple[str, ...] = ()) -> list[Rank]:
         """Return the ``count`` smallest ranks, or all retained ranks if there are fewer.
 
-        Names that begin with one of ``without`` are left out.
+        Names that begin with one of ``excluded_prefixes`` are left out.
         """
         ranks: Iterable[Rank] = self._ranks.values()
-        if without:
-            ranks = (rank for rank in ranks if not rank[1].startswith(without))
+        if excluded_prefixes:
+            ranks = (rank for rank in ranks if not rank[1].startswith(excluded_prefixes))
         return nsmallest(count, ranks)
 
     def _truncate(self) -> None:
@@ -254,7 +254,7 @@ class OverviewStatistics:
         self._phases = [self._scan_waiters, self._scan_names]
         """Stack of the remaining phases of the initial scan; each returns whether it is done."""
         if self._covers_all_locks:
-            self._phases.append(self._scan_table_parts)
+            self._phases.append(self._scan_table_partitions)
 
     @property
     def locks(self) -> int:
@@ -305,7 +305,7 @@ class OverviewStatistics:
 
     # The first scan
 
-    def _scan_table_parts(self) -> bool:
+    def _scan_table_partitions(self) -> bool:
         leases: list[Lease] = []
         while self._part < PARTITION_COUNT and len(leases) < 2 * LEASES_PER_STEP:
             leases += self._table.partition(self._part)
@@ -529,7 +529,7 @@ class OverviewService:
         limit: int = RANKING_LIMIT_DEFAULT,
         visible_prefixes: tuple[str, ...] | None = None,
         with_leaders: bool = True,
-    ) -> Overview:
+    ) -> LockOverview:
         """Return the overview of the locks that start with ``prefix``.
 
         If no statistics are cached for these locks, or they are outdated, this scans all of the
@@ -563,7 +563,7 @@ class OverviewService:
         queues = tuple(islice(_distinct_queues(table, queued, visible_prefixes), limit))
         waited_for = map(table.holders, dict.fromkeys(queue.lock for queue in queues))
         oldest = map(self._find_ranked_lease, statistics.holds.first(limit, without))
-        return Overview(
+        return LockOverview(
             locks=statistics.locks,
             holds=statistics.hold_count,
             waiting=statistics.waiting,

@@ -96,7 +96,7 @@ class LockReader:
     def __init__(self, reads: ReadPoints, replica: LockReplica) -> None:
         self._reads = reads
         self.replica = replica
-        self.hold_times = HoldTimes()
+        self.hold_times = WaitTimeEstimator()
         replica.watch(self.hold_times.on_events)
 
     def find_name_error_for(self, lock: str, holder: str) -> str | None:
@@ -293,7 +293,7 @@ class LockReader:
         return LeaseView(lease, left_ms, now_ms + offset_ms + left_ms)
 
 
-class HoldTimes:
+class WaitTimeEstimator:
     """Recent hold durations per lock, and the waiting times estimated from them.
 
     This data is not replicated. It comes from the events that this node saw, so it is empty after a

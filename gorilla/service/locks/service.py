@@ -49,7 +49,7 @@ from gorilla.service.access.rights import resolve_holder_name
 from gorilla.service.errors import GorillaError, NotServedError, UpgradeUnfinishedError
 from gorilla.service.locks.names import (
     PROBE_LEASE_PREFIX,
-    make_probe_release,
+    make_probe_lease_release,
     name_for_new_leases,
     spellings_to_try,
     stored_name,
@@ -240,12 +240,14 @@ class LockService(LockReader):
             command, names = Acquire(lock, *terms), lock
         else:
             command, names = AcquireAll(lock, *terms), "".join(lock)
-        if self.replica.table.was_restored and (delay_ms := await self._reuse_delay_ms(command)):
+        if self.replica.table.was_restored and (
+            delay_ms := await self._restored_lease_reuse_delay_ms(command)
+        ):
             return Recovering(delay_ms)
         acquire = self._acquire if names.isascii() else self._acquire_under_unicode_forms
         return await acquire(command, keep_ms, key, hung_up, is_gone)
 
-    async def _reuse_delay_ms(self, command: AcquireCommand) -> int:
+    async def _restored_lease_reuse_delay_ms(self, command: AcquireCommand) -> int:
         """Return how long to refuse an acquire that would reuse a lease from a restore, or 0."""
         # A lagging replica is safe to read: no lease becomes a restored lease later.
         names = [name for lock in requested_locks(command) for name in unicode_spellings(lock)]
@@ -312,7 +314,7 @@ class LockService(LockReader):
                 # Under the other spelling, the schedule would register a job that never runs.
                 passing = replace(passing, due=None)
             outcome = await self._acquire(passing, keep_ms, None, hung_up, is_gone)
-            release = make_probe_release(outcome)
+            release = make_probe_lease_release(outcome)
             if release is None:
                 return outcome
             deadline_s = self._loop.time() + self._settings.request_deadline_s

@@ -102,7 +102,7 @@ class WaitResult(msgspec.Struct, frozen=True):
     """Loop time (seconds) of the request or of the claim."""
 
 
-class WaitingCall:
+class WaitingAcquire:
     """The state of one waiting acquire request, from its first command to its result."""
 
     __slots__ = (
@@ -196,8 +196,8 @@ class Waits:
         self._replica = replica
         self._loop = loop
         self._deadline_s = request_deadline_s
-        self._calls: dict[str, WaitingCall] = {}
-        self._kept: dict[str, WaitingCall] = {}
+        self._calls: dict[str, WaitingAcquire] = {}
+        self._kept: dict[str, WaitingAcquire] = {}
         """Finished calls whose queue positions are reserved for their owners' next requests."""
         self._leaving = ThrottledQueue(loop, "leaving queues", self._propose_best_effort)
         """Throttles ``Leave`` commands: thousands of callers may disconnect at once, and each
@@ -245,7 +245,7 @@ class Waits:
             raise DrainingError("this node is stopping: try another node")
         future: asyncio.Future[Outcome | WaitEnded] = asyncio.get_running_loop().create_future()
         now_s, has_key = self._loop.time(), key is not None
-        call = WaitingCall(command, future, now_s, keep_ms=keep_ms, has_key=has_key)
+        call = WaitingAcquire(command, future, now_s, keep_ms=keep_ms, has_key=has_key)
         self._calls[call.secret] = call
         try:
             self._propose(
@@ -269,7 +269,7 @@ class Waits:
             self._remove_call(call)
 
     async def _await_result(
-        self, call: WaitingCall, hung_up: "asyncio.Future[None] | None"
+        self, call: WaitingAcquire, hung_up: "asyncio.Future[None] | None"
     ) -> None:
         """Wait for the call's result; leave the queue on a disconnect or a timeout."""
         timeout_s = self._call_deadline_s(call) - self._loop.time()
@@ -291,7 +291,7 @@ class Waits:
         self._leave_queue(call)
         self._end_wait(call, WaitEndReason.HUNG_UP if gone else WaitEndReason.TIMEOUT)
 
-    def _call_deadline_s(self, call: WaitingCall) -> float:
+    def _call_deadline_s(self, call: WaitingAcquire) -> float:
         """Return the loop time at which this node times out a call if the table has not done so."""
         return call.wait_deadline_s + self._deadline_s
 
@@ -308,7 +308,7 @@ class Waits:
             if not (call.ticket is None or call.is_claiming or call.future.done()):
                 self._end_for_drain(call)
 
-    def _end_for_drain(self, call: WaitingCall) -> None:
+    def _end_for_drain(self, call: WaitingAcquire) -> None:
         if call.keep_ms:
             self._reserve_queue_position(call, call.keep_ms)
         else:
@@ -319,7 +319,7 @@ class Waits:
 
     # Outcomes and turns from the table
 
-    def _on_first_outcome(self, call: WaitingCall, outcome: Outcome | GorillaError) -> None:
+    def _on_first_outcome(self, call: WaitingAcquire, outcome: Outcome | GorillaError) -> None:
         """Handle the outcome of the first command: a final result, or a queue position."""
         if not isinstance(outcome, Queued):
             if call.is_left:
@@ -339,7 +339,7 @@ class Waits:
         # A replayed outcome may be older than the turn, so check the state.
         self._loop.call_soon(partial(self._sync_call_with_table, call))
 
-    def _read_queue_times(self, call: WaitingCall) -> None:
+    def _read_queue_times(self, call: WaitingAcquire) -> None:
         """Read the call's times from the table; set a timer if its position is to be reserved."""
         assert call.ticket is not None
         now_s, table = self._loop.time(), self._replica.table
@@ -352,7 +352,7 @@ class Waits:
                 max(now_s, call.wait_deadline_s), partial(self._on_wait_timeout, call)
             )
 
-    def _on_wait_timeout(self, call: WaitingCall) -> None:
+    def _on_wait_timeout(self, call: WaitingAcquire) -> None:
         call.is_over = True
         self._sync_call_with_table(call)
 
@@ -366,7 +366,7 @@ class Waits:
                 elif turn.secret not in self._kept:
                     self._propose_best_effort(Leave(turn.ticket, turn.secret))
             elif turn.left in _MAYBE_ALREADY_DONE_REASONS and (
-                done := self._find_already_done(call)
+                done := self._find_already_done_outcome(call)
             ):
                 self._set_result(call, done)
             elif turn.left is not None:
@@ -408,7 +408,7 @@ class Waits:
         if len(waiter.locks) == 1:
             self._claim(call)
 
-    def _find_already_done(self, call: WaitingCall) -> AlreadyDone | None:
+    def _find_already_done_outcome(self, call: WaitingAcquire) -> AlreadyDone | None:
         """Return ``AlreadyDone`` if a run with the call's label has succeeded, or else None."""
         command, table = call.command, self._replica.table
         if not isinstance(command, AcquireV3):
@@ -425,7 +425,7 @@ class Waits:
         for call in list(self._calls.values()):
             self._sync_call_with_table(call)
 
-    def _sync_call_with_table(self, call: WaitingCall) -> None:
+    def _sync_call_with_table(self, call: WaitingAcquire) -> None:
         if call.ticket is None or call.is_left or call.is_claiming or call.future.done():
             return
         waiter = self._replica.table.wait(call.ticket, call.secret)
@@ -442,7 +442,7 @@ class Waits:
 
     # Claiming, keeping a place, leaving
 
-    def _claim(self, call: WaitingCall) -> None:
+    def _claim(self, call: WaitingAcquire) -> None:
         if call.is_claiming or call.is_left or call.future.done():
             return
         assert call.ticket is not None
@@ -453,7 +453,7 @@ class Waits:
         except NotServedError as error:
             self._retry_claim(call, error)
 
-    def _retry_claim(self, call: WaitingCall, error: NotServedError) -> None:
+    def _retry_claim(self, call: WaitingAcquire, error: NotServedError) -> None:
         """Retry a claim that no leader accepted, for as long as the caller waits."""
         call.is_claiming = False
         again_s = self._loop.time() + CLAIM_RETRY_DELAY_S
@@ -463,7 +463,7 @@ class Waits:
             return
         self._loop.call_at(again_s, partial(self._sync_call_with_table, call))
 
-    def _on_claim(self, call: WaitingCall, outcome: Outcome | GorillaError) -> None:
+    def _on_claim(self, call: WaitingAcquire, outcome: Outcome | GorillaError) -> None:
         if isinstance(outcome, Granted | GrantedAll):
             if call.is_left or call.future.done():
                 self._undo_grant(call, outcome)
@@ -489,24 +489,24 @@ class Waits:
         else:
             self._set_result(call, outcome)
 
-    def _reserve_queue_position(self, call: WaitingCall, kept_ms: int) -> None:
-        """Reserve the call's position for ``kept_ms``, or until its owner's next request."""
+    def _reserve_queue_position(self, call: WaitingAcquire, reserved_ms: int) -> None:
+        """Reserve the call's position for ``reserved_ms``, or until its owner's next request."""
         self._kept[call.secret] = call
-        until_s = self._loop.time() + kept_ms / 1_000
+        until_s = self._loop.time() + reserved_ms / 1_000
         self._loop.call_at(until_s, partial(self._on_reservation_expired, call))
 
-    def _on_reservation_expired(self, call: WaitingCall) -> None:
+    def _on_reservation_expired(self, call: WaitingAcquire) -> None:
         """Leave the queue if the expired reservation has its turn; else the table expires it."""
         waiter = self._replica.table.wait(call.ticket or 0, call.secret)
         if waiter is not None and waiter.claim_by_ms:
             self._give_up_queue_position(call)
         self._kept.pop(call.secret, None)
 
-    def _give_up_queue_position(self, call: WaitingCall) -> None:
+    def _give_up_queue_position(self, call: WaitingAcquire) -> None:
         if self._kept.pop(call.secret, None) is not None:
             self._propose_best_effort(Leave(call.ticket or 0, call.secret))
 
-    def _leave_queue(self, call: WaitingCall) -> None:
+    def _leave_queue(self, call: WaitingAcquire) -> None:
         """Leave the queue because the caller no longer waits."""
         if call.is_left:
             return
@@ -519,16 +519,16 @@ class Waits:
             else:
                 self._throttle_heavy_command(call, partial(self._propose_best_effort, leave))
 
-    def _throttle_heavy_command(self, call: WaitingCall, propose: Callable[[], None]) -> None:
+    def _throttle_heavy_command(self, call: WaitingAcquire, propose: Callable[[], None]) -> None:
         """Rate-limit the ``Claim`` or ``Leave`` of a wait for many locks; both weigh the same."""
         claim = Claim(call.ticket or 0, call.secret)
         self._heavy.add(propose, estimate_weight(self._replica.table, claim))
 
-    def _undo_grant(self, call: WaitingCall, outcome: object) -> None:
+    def _undo_grant(self, call: WaitingAcquire, outcome: object) -> None:
         if (command := make_undo_command(outcome, has_key=call.has_key)) is not None:
             self._propose_best_effort(command)
 
-    def _end_wait(self, call: WaitingCall, why: WaitEndReason, kept_ms: int = 0) -> None:
+    def _end_wait(self, call: WaitingAcquire, why: WaitEndReason, kept_ms: int = 0) -> None:
         waited_ms, place = call.waited_ms(self._loop.time()), None
         if why is WaitEndReason.TIMEOUT:
             # The table ended the wait by cluster time, which counts whole milliseconds.
@@ -536,7 +536,7 @@ class Waits:
             place = self._queue_position(call, kept_ms)
         self._set_result(call, WaitEnded(why, waited_ms, place))
 
-    def _queue_position(self, call: WaitingCall, kept_ms: int) -> QueuePosition | None:
+    def _queue_position(self, call: WaitingAcquire, kept_ms: int) -> QueuePosition | None:
         """Return the call's queue position; this also works just after the call left the queue."""
         if call.ticket is None:
             return None
@@ -549,7 +549,7 @@ class Waits:
         until_ms = self._replica.now_ms() + kept_ms
         return QueuePosition(position, kept_ms, until_ms + table.wall_offset_ms)
 
-    def _set_result(self, call: WaitingCall, result: Outcome | WaitEnded | GorillaError) -> None:
+    def _set_result(self, call: WaitingAcquire, result: Outcome | WaitEnded | GorillaError) -> None:
         if call.future.done():
             return
         if isinstance(result, GorillaError):
@@ -557,7 +557,7 @@ class Waits:
         else:
             call.future.set_result(result)
 
-    def _remove_call(self, call: WaitingCall) -> None:
+    def _remove_call(self, call: WaitingAcquire) -> None:
         if self._calls.get(call.secret) is call:
             del self._calls[call.secret]
         if not self._calls:

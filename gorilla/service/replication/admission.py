@@ -96,15 +96,15 @@ class AdmissionControl:
         """Whether the admission limit is currently lowered because of recent overload."""
         return self.limit < self.most
 
-    def has_room(self, pending: int, now_s: float, *, waits: bool = False) -> bool:
-        """Return whether another acquire is admitted while ``pending`` commands are in flight.
+    def has_room(self, pending_count: int, now_s: float, *, waits: bool = False) -> bool:
+        """Return whether another acquire is admitted with ``pending_count`` commands in flight.
 
         An acquire that is willing to wait for its lock (``waits``) has a higher limit.
         """
-        if not pending:
+        if not pending_count:
             self._reset_if_idle(now_s)
         limit = min(self.limit * WAITING_ACQUIRE_LIMIT_FACTOR, self.most) if waits else self.limit
-        return pending + self.reserved < limit
+        return pending_count + self.reserved < limit
 
     def clients_await_responses(self, now_s: float) -> bool:
         """Return whether clients are waiting for their responses rather than timing out."""
@@ -126,29 +126,29 @@ class AdmissionControl:
             if not self.is_limiting:
                 self.limit = OVERLOAD_INITIAL_LIMIT
 
-    def record_latency(self, now_s: float, took_s: float, pending: int) -> None:
+    def record_latency(self, now_s: float, latency_s: float, pending_count: int) -> None:
         """Record the latency of a command that got its outcome.
 
         Args:
             now_s: Loop time (seconds).
-            took_s: Seconds since the command was submitted.
-            pending: Commands without an outcome, this one included.
+            latency_s: Seconds since the command was submitted.
+            pending_count: Commands without an outcome, this one included.
 
         """
         if self._emptied_s is not None:
-            self._reset_if_idle(now_s - took_s)
-            self._idle_s += max(0.0, now_s - took_s - max(self._emptied_s, self._begun_s))
+            self._reset_if_idle(now_s - latency_s)
+            self._idle_s += max(0.0, now_s - latency_s - max(self._emptied_s, self._begun_s))
             self._emptied_s = None
         passed_s = now_s - self._begun_s
         if passed_s >= MEASUREMENT_INTERVAL_S:
-            self._adjust_limit(now_s, passed_s - self._idle_s, pending)
+            self._adjust_limit(now_s, passed_s - self._idle_s, pending_count)
             self._begun_s = now_s
             self._idle_s = 0.0
             self._count = 0
-            self._min_latency_s = took_s
+            self._min_latency_s = latency_s
         self._count += 1
-        self._min_latency_s = min(self._min_latency_s, took_s)
-        if pending <= 1:
+        self._min_latency_s = min(self._min_latency_s, latency_s)
+        if pending_count <= 1:
             self._emptied_s = now_s
 
     def _reset_if_idle(self, now_s: float) -> None:
@@ -163,14 +163,16 @@ class AdmissionControl:
         self._count = 0
         self._min_latency_s = float("inf")
 
-    def _adjust_limit(self, now_s: float, busy_s: float, pending: int) -> None:
+    def _adjust_limit(self, now_s: float, busy_s: float, pending_count: int) -> None:
         """Lower or raise the admission limit according to the last interval's command latency."""
         if not self._count:
             return
         long_s = (
             TARGET_LATENCY_S if self.clients_await_responses(now_s) else DISCONNECT_TARGET_LATENCY_S
         )
-        times_too_long = int(max(self._min_latency_s, pending * busy_s / self._count) / long_s)
+        times_too_long = int(
+            max(self._min_latency_s, pending_count * busy_s / self._count) / long_s
+        )
         self._queue_score = self._queue_score + min(times_too_long, 3) if times_too_long else 0
         if self._queue_score >= OVERLOAD_SCORE_THRESHOLD:
             answered_in_time = int(self._count / max(busy_s, MEASUREMENT_INTERVAL_S) * long_s)

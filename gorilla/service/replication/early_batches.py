@@ -63,7 +63,7 @@ class EarlyBatchDetector:
         return found.pop() if len(found) == 1 else BatchUrgency.NOW
 
     def _command_urgency(self, command: UnkeyedCommand, now_ms: int) -> BatchUrgency:
-        if isinstance(command, Claim) and self._is_early_claim(command):
+        if isinstance(command, Claim) and self._is_premature_claim(command):
             return BatchUrgency.AFTER_LATER_BATCH
         if isinstance(command, ReleaseCommand):
             self._track_release(command)
@@ -79,7 +79,7 @@ class EarlyBatchDetector:
                 self._released.clear()
             self._released[release.lock] = release.secret
 
-    def _is_early_claim(self, claim: Claim) -> bool:
+    def _is_premature_claim(self, claim: Claim) -> bool:
         """Return whether the claim would be refused even after the releases accepted so far."""
         table = self._table
         waiter = table.wait(claim.ticket, claim.secret)

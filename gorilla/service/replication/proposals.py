@@ -71,7 +71,7 @@ SCAN_PAUSE_PER_COMMAND_S: Final = 2e-6
 """Minimum pause between two scans for due commands, per pending command (seconds). Nearly all
 commands are resolved long before they are due, so their due times are not kept sorted."""
 
-_GET_NUMBER: Final = attrgetter("number")
+_GET_COMMAND_NUMBER: Final = attrgetter("number")
 _GET_NUMBER_AND_COMMAND: Final = attrgetter("number", "command")
 
 
@@ -130,8 +130,8 @@ class Proposal(msgspec.Struct, eq=False):
     refused. Unless this is empty, the command may still be applied."""
     sent_to: LeaderKey | None = None
 
-    def remove_offer(self, offer: int) -> None:
-        self.offers = tuple(other for other in self.offers if other != offer)
+    def forget_batch(self, batch_number: int) -> None:
+        self.offers = tuple(other for other in self.offers if other != batch_number)
 
     @property
     def is_in_flight(self) -> bool:
@@ -179,7 +179,7 @@ class Proposals:
         self._pending: dict[int, Proposal] = {}
         self._queue: dict[int, Proposal] = {}
         self._in_flight = 0
-        self._next_offer = first_offer_number(origin)
+        self._next_offer = first_batch_number(origin)
         self._offers: dict[int, _SentBatch] = {}
         self._leader: LeaderKey | None = None
         self._flush_is_scheduled = False
@@ -248,13 +248,13 @@ class Proposals:
             self._schedule_flush()
         return pending
 
-    def abandon(self, pending: Proposal) -> None:
+    def abandon(self, proposal: Proposal) -> None:
         """Drop a command whose caller no longer waits; do nothing if it is already resolved.
 
         A command that was sent may still be applied; an unsent one never will be.
         """
-        if self._pending.get(pending.number) is pending:
-            self._remove_proposal(pending)
+        if self._pending.get(proposal.number) is proposal:
+            self._remove_proposal(proposal)
 
     def send_heartbeat(self) -> None:
         """Send the lock table a best-effort heartbeat from this process.
@@ -300,12 +300,12 @@ class Proposals:
         for pending in refused.commands:
             if offer not in pending.offers:
                 continue
-            pending.remove_offer(offer)
+            pending.forget_batch(offer)
             if not pending.offers:
                 self._in_flight -= 1
                 pending.grace_ends_s = now_s + self._bounds.leader_grace_s
             if pending.number not in self._queue:
-                self._set_due(pending, min(now_s + self._bounds.retry_s, pending.fails_at_s))
+                self._set_due_time(pending, min(now_s + self._bounds.retry_s, pending.fails_at_s))
 
     async def drain(self, timeout_s: float) -> int:
         """Refuse new commands and wait for the pending ones, at most ``timeout_s`` seconds.
@@ -344,9 +344,9 @@ class Proposals:
 
     # Sending
 
-    def _enqueue(self, pending: Proposal) -> None:
-        self._queue[pending.number] = pending
-        self._set_due(pending, pending.fails_at_s)
+    def _enqueue(self, proposal: Proposal) -> None:
+        self._queue[proposal.number] = proposal
+        self._set_due_time(proposal, proposal.fails_at_s)
 
     def _schedule_flush(self) -> None:
         if self._queue and not self._flush_is_scheduled:
@@ -377,7 +377,7 @@ class Proposals:
 
     def _send_batch(self, commands: Sequence[Proposal]) -> bool:
         """Send ``commands`` as one batch, split if too large; return whether all were sent."""
-        commands = sorted(commands, key=_GET_NUMBER)
+        commands = sorted(commands, key=_GET_COMMAND_NUMBER)
         numbered = tuple(map(_GET_NUMBER_AND_COMMAND, commands))
         batch = Batch(self.origin, self._advance_confirmed_number(), self._opening, numbered)
         payload = codec.encode_batch(batch)
@@ -393,9 +393,9 @@ class Proposals:
         self.counts.offers += 1
         return True
 
-    def _mark_in_flight(self, offer: int, commands: Sequence[Proposal]) -> None:
+    def _mark_in_flight(self, batch_number: int, commands: Sequence[Proposal]) -> None:
         now_s, bounds = self._loop.time(), self._bounds
-        self._offers[offer] = _SentBatch(commands)
+        self._offers[batch_number] = _SentBatch(commands)
         for pending in commands:
             del self._queue[pending.number]
             silence_s = bounds.resend_after_s
@@ -405,17 +405,17 @@ class Proposals:
                 silence_s = min(silence_s * 2 ** len(pending.offers), bounds.resend_after_s_max)
             else:
                 self._in_flight += 1
-            pending.offers += (offer,)
+            pending.offers += (batch_number,)
             pending.sent_to = self._leader
             resend_s = now_s + silence_s
             pending.due_s = min(pending.deadline_s, resend_s)
             if pending.due_s < self._timer_s:
                 self._set_timer(pending.due_s)
 
-    def _unmark_in_flight(self, offer: int) -> None:
+    def _unmark_in_flight(self, batch_number: int) -> None:
         """Undo :meth:`_mark_in_flight` for a batch that could not be sent."""
-        for pending in self._offers.pop(offer).commands:
-            pending.remove_offer(offer)
+        for pending in self._offers.pop(batch_number).commands:
+            pending.forget_batch(batch_number)
             if pending.offers:
                 self.counts.offered_again -= 1
             else:
@@ -432,11 +432,11 @@ class Proposals:
             if pending.offers and pending.sent_to != self._leader:
                 self._queue_for_resend(pending)
 
-    def _queue_for_resend(self, pending: Proposal) -> None:
-        if len(pending.offers) < self._bounds.copies_max:
-            self._enqueue(pending)
+    def _queue_for_resend(self, proposal: Proposal) -> None:
+        if len(proposal.offers) < self._bounds.copies_max:
+            self._enqueue(proposal)
         else:
-            self._set_due(pending, pending.fails_at_s)
+            self._set_due_time(proposal, proposal.fails_at_s)
 
     def _advance_confirmed_number(self) -> int:
         while self._confirmed + 1 < self._next_number and self._confirmed + 1 not in self._pending:
@@ -445,16 +445,16 @@ class Proposals:
 
     # Reopening
 
-    def _handle_unknown_origin(self, pending: Proposal) -> None:
+    def _handle_unknown_origin(self, proposal: Proposal) -> None:
         """Requeue or fail a command rejected because the table had no record of this process."""
         self.counts.forgotten += 1
         self._forgotten = True
-        if len(pending.offers) > 1:
-            self._fail_command(pending)
+        if len(proposal.offers) > 1:
+            self._fail_command(proposal)
             return
-        self._remove_from_offers(pending)
-        pending.grace_ends_s = self._loop.time() + self._bounds.leader_grace_s
-        self._enqueue(pending)
+        self._remove_from_sent_batches(proposal)
+        proposal.grace_ends_s = self._loop.time() + self._bounds.leader_grace_s
+        self._enqueue(proposal)
         self._schedule_flush()
 
     def _reregister_if_due(self) -> None:
@@ -475,8 +475,8 @@ class Proposals:
 
     # Timeouts and failure
 
-    def _set_due(self, pending: Proposal, due_s: float) -> None:
-        pending.due_s = due_s
+    def _set_due_time(self, proposal: Proposal, due_s: float) -> None:
+        proposal.due_s = due_s
         self._set_timer(due_s)
 
     def _set_timer(self, due_s: float) -> None:
@@ -505,38 +505,38 @@ class Proposals:
             min([proposal.due_s for proposal in self._pending.values()], default=math.inf)
         )
 
-    def _fail_command(self, pending: Proposal) -> None:
+    def _fail_command(self, proposal: Proposal) -> None:
         """Fail a command, with an unknown outcome if a copy of it may still be in flight."""
-        exposed = pending.is_in_flight
-        self._remove_proposal(pending)
+        exposed = proposal.is_in_flight
+        self._remove_proposal(proposal)
         if exposed:
             self.counts.unknown += 1
-            pending.done(OutcomeUnknownError(self._loop.time() - pending.submitted_s))
+            proposal.done(OutcomeUnknownError(self._loop.time() - proposal.submitted_s))
         else:
             self.counts.undone += 1
-            pending.done(_make_definite_error(self._consensus.view()))
+            proposal.done(_make_not_served_error(self._consensus.view()))
 
-    def _remove_proposal(self, pending: Proposal) -> None:
+    def _remove_proposal(self, proposal: Proposal) -> None:
         """Stop tracking a command that no caller awaits, so that its number can be confirmed."""
-        self._remove_from_offers(pending)
-        del self._pending[pending.number]
-        if pending.number in self._queue:
-            del self._queue[pending.number]
+        self._remove_from_sent_batches(proposal)
+        del self._pending[proposal.number]
+        if proposal.number in self._queue:
+            del self._queue[proposal.number]
         if self._drained is not None and not self._pending and not self._drained.done():
             self._drained.set_result(None)
 
-    def _remove_from_offers(self, pending: Proposal) -> None:
+    def _remove_from_sent_batches(self, proposal: Proposal) -> None:
         """Remove a command from the sent batches that carried it, and drop the emptied batches."""
-        self._in_flight -= bool(pending.offers)
-        for number in pending.offers:
+        self._in_flight -= bool(proposal.offers)
+        for number in proposal.offers:
             offer = self._offers[number]
             offer.unresolved -= 1
             if not offer.unresolved:
                 del self._offers[number]
-        pending.offers = ()
+        proposal.offers = ()
 
 
-def first_offer_number(origin: str) -> int:
+def first_batch_number(origin: str) -> int:
     """Return the number of a process's first batch, far from the numbers of other processes.
 
     The leader may still respond to an offer from this node's previous process.
@@ -544,7 +544,7 @@ def first_offer_number(origin: str) -> int:
     return int.from_bytes(blake2b(origin.encode(), digest_size=6).digest(), "big")
 
 
-def _make_definite_error(view: ConsensusView) -> NotServedError:
+def _make_not_served_error(view: ConsensusView) -> NotServedError:
     """Return the definite error for a command that no leader accepted in time."""
     if view.leader is None:
         return NoLeaderError("no leader took the command in time; nothing was done")

@@ -52,7 +52,7 @@ LOCKS_FREED_AT_ONCE_MAX: Final = 2_000
 """Maximum number of locks in a replaced state that is deallocated in one step; 100,000 would take
 50 ms."""
 
-Watcher = Callable[[int, Sequence[Event]], None]
+EventCallback = Callable[[int, Sequence[Event]], None]
 """Callback with the log index of an entry and the events that it caused; it must not raise."""
 
 
@@ -115,7 +115,7 @@ class LockReplica:
         self._rests_until_ms = 0
         self._applied_s = clock.monotonic()
         self._chains: deque[tuple[int, bytes]] = deque(maxlen=RETAINED_DIGESTS_MAX)
-        self._watchers: list[Watcher] = []
+        self._watchers: list[EventCallback] = []
         self._on_adopted: list[Callable[[], None]] = []
         self._on_turns: Callable[[Sequence[Turn]], None] | None = None
         self._on_release: Callable[[ReleaseCommand], None] | None = None
@@ -288,7 +288,9 @@ class LockReplica:
                 self._resolve(number, outcome)
         if self.table.access.changes != self._access_changes:
             self._notify_access_watchers()
-        self.decided_remote_waits = bool(applied.turns) and self._deliver_turns(applied.turns)
+        self.decided_remote_waits = bool(applied.turns) and self._notify_waiters_of_turns(
+            applied.turns
+        )
         if applied.events:
             if self.wants_previews and self._on_events is not None:
                 self._on_events(applied.events)
@@ -316,7 +318,7 @@ class LockReplica:
         if expiry_ms is not None and expiry_ms <= self.table.now_ms:
             self._rests_until_ms = self._cluster_clock.now_ms() + EXPIRY_ENTRY_PAUSE_MS
 
-    def _deliver_turns(self, turns: Sequence[Turn]) -> bool:
+    def _notify_waiters_of_turns(self, turns: Sequence[Turn]) -> bool:
         """Notify this process's waiters of their turns; return whether other processes had any."""
         mine = [turn for turn in turns if turn.origin == self._origin]
         if mine and self._on_turns is not None:
@@ -369,7 +371,7 @@ class LockReplica:
     def subscribe_to_waiter_updates(
         self,
         on_turns: Callable[[Sequence[Turn]], None],
-        adopted: Callable[[], None],
+        on_snapshot_installed: Callable[[], None],
         on_release: Callable[[ReleaseCommand], None] | None = None,
         on_events: Callable[[Sequence[Event]], None] | None = None,
     ) -> None:
@@ -377,14 +379,14 @@ class LockReplica:
 
         Args:
             on_turns: Called after the outcomes of the same entry; it must not raise.
-            adopted: Called when the state was replaced as a whole, as turns may have been missed.
+            on_snapshot_installed: Called when the state was replaced, as turns may be missed.
             on_release: Called, while ``wants_previews``, with releases that are not committed yet.
             on_events: Called, while ``wants_previews``, with the events of each applied entry.
 
         """
         assert self._on_turns is None
         self._on_turns, self._on_release, self._on_events = on_turns, on_release, on_events
-        self._on_adopted.append(adopted)
+        self._on_adopted.append(on_snapshot_installed)
 
     def watch_access(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever the rights of access tokens may have changed."""
@@ -396,18 +398,20 @@ class LockReplica:
         for callback in self._on_access:
             callback()
 
-    def watch(self, watcher: Watcher, adopted: Callable[[], None] | None = None) -> None:
+    def watch(
+        self, watcher: EventCallback, on_snapshot_installed: Callable[[], None] | None = None
+    ) -> None:
         """Call ``watcher`` with the events of every entry from now on.
 
         Args:
             watcher: Not called for the events contained in an installed snapshot.
-            adopted: Called after a snapshot has replaced ``table``; it must not raise.
+            on_snapshot_installed: Called after a snapshot replaces ``table``; it must not raise.
 
         """
         assert len(self._watchers) < WATCHERS_MAX
         self._watchers.append(watcher)
-        if adopted is not None:
-            self._on_adopted.append(adopted)
+        if on_snapshot_installed is not None:
+            self._on_adopted.append(on_snapshot_installed)
 
     def _record_applied(self, index: int) -> None:
         self.applied_index = index

@@ -112,30 +112,30 @@ class Submitter:
         return await self.submit(command, key, is_gone)
 
 
-def deduct_elapsed(outcome: T, passed_s: float) -> T:
-    """Return ``outcome`` with ``passed_s`` deducted from its lease's or session's time left."""
+def deduct_elapsed(outcome: T, elapsed_s: float) -> T:
+    """Return ``outcome`` with ``elapsed_s`` deducted from its lease's or session's time left."""
     match outcome:
         case Released():
             pass  # half of all outcomes, and each failing pattern is slow
         case Granted() | Renewed() | GrantedAll() | RenewedAll() | SessionAlive():
-            left_ms = _remaining_at_response_ms(outcome.remaining_ms, passed_s)
+            left_ms = _remaining_at_response_ms(outcome.remaining_ms, elapsed_s)
             if left_ms != outcome.remaining_ms:
                 return replace(outcome, remaining_ms=left_ms)
         case Replayed():
-            return replace(outcome, outcome=deduct_elapsed(outcome.outcome, passed_s))
+            return replace(outcome, outcome=deduct_elapsed(outcome.outcome, elapsed_s))
         case _:
             pass
     return outcome
 
 
-def _remaining_at_response_ms(remaining_ms: int, passed_s: float) -> int:
+def _remaining_at_response_ms(remaining_ms: int, elapsed_s: float) -> int:
     """Return a lease's remaining time at the moment when the response is sent (milliseconds).
 
     ``remaining_ms`` counts from the entry's stamp. The stamp came after the request, so at most the
-    time since the request has passed (``passed_s``, by the event loop's clock, which may be
+    time since the request has passed (``elapsed_s``, by the event loop's clock, which may be
     slewed). A lease lasts a little longer than promised. Half of that surplus covers a prompt
     response, so that it shows exactly the requested time.
     """
-    passed_ms = math.ceil(passed_s / (1 - CLOCK_SLEW_FRACTION_MAX) * 1_000)
+    passed_ms = math.ceil(elapsed_s / (1 - CLOCK_SLEW_FRACTION_MAX) * 1_000)
     spare_ms = (deadline_ms(0, remaining_ms) - remaining_ms) // 2
     return remaining_ms if passed_ms <= spare_ms else max(0, remaining_ms - passed_ms)

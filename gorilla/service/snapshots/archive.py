@@ -259,30 +259,34 @@ class SnapshotArchive(Protocol):
         ...
 
 
-def clusters_by_name(known: Sequence[KnownCluster], name: str | None) -> list[KnownCluster]:
+def clusters_by_name(clusters: Sequence[KnownCluster], name: str | None) -> list[KnownCluster]:
     """Return the clusters named ``name`` (any name if None) that no later cluster replaced.
 
     Releases before 0.3.0 recorded no name. Their clusters match any name, unless the operator chose
     a name that the database knows.
     """
-    names = {cluster.id: cluster.name for cluster in known}
+    names = {cluster.id: cluster.name for cluster in clusters}
     replaced = {
         cluster.replaces
-        for cluster in known
+        for cluster in clusters
         # A cluster restored under another name does not replace the original.
         if cluster.name is None or names.get(cluster.replaces or "") in (None, cluster.name)
     }
-    left = [cluster for cluster in known if cluster.id not in replaced]
+    left = [cluster for cluster in clusters if cluster.id not in replaced]
     if name is None:
         return left
     own = [cluster for cluster in left if (cluster.name or DEFAULT_CLUSTER_NAME) == name]
     return own or [cluster for cluster in left if cluster.name is None]
 
 
-def clusters_by_id(known: Sequence[KnownCluster], wanted: str) -> list[KnownCluster]:
-    """Return the clusters whose id is ``wanted`` or begins with it."""
-    is_enough = len(wanted) >= SHORT_CLUSTER_ID_CHARS
-    return [one for one in known if one.id == wanted or (is_enough and one.id.startswith(wanted))]
+def find_clusters_by_id(clusters: Sequence[KnownCluster], id_prefix: str) -> list[KnownCluster]:
+    """Return the clusters whose id is ``id_prefix`` or begins with it."""
+    is_enough = len(id_prefix) >= SHORT_CLUSTER_ID_CHARS
+    return [
+        one
+        for one in clusters
+        if one.id == id_prefix or (is_enough and one.id.startswith(id_prefix))
+    ]
 
 
 def format_cluster_name(cluster_id: str, name: str | None) -> str:

@@ -39,7 +39,7 @@ def fencing_floor(
         ArchiveError: No fencing tokens are left under ``below``.
 
     """
-    reached = (counter + _tokens_issued_bound(at_ms, now_ms) for counter, at_ms in known)
+    reached = (counter + _max_tokens_issued_since(at_ms, now_ms) for counter, at_ms in known)
     highest = max(
         max(now_ms, _EARLIEST_PLAUSIBLE_WALL_MS) * FENCING_TOKENS_PER_MS_MAX, at_least, *reached
     )
@@ -53,7 +53,7 @@ def fencing_floor(
     return highest + 1
 
 
-def _tokens_issued_bound(at_ms: int, now_ms: int) -> int:
+def _max_tokens_issued_since(at_ms: int, now_ms: int) -> int:
     if at_ms <= now_ms:
         return (now_ms - at_ms) * FENCING_TOKENS_PER_MS_MAX
     # A clock was wrong, so the elapsed time is unknown. This bound still increases over time.

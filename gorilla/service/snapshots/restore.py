@@ -35,9 +35,9 @@ from gorilla.service.snapshots.archive import (
     StoredSnapshot,
     TokenChange,
     TokenOperation,
-    clusters_by_id,
     clusters_by_name,
     describe_cluster,
+    find_clusters_by_id,
     format_cluster_list,
     format_cluster_name,
 )
@@ -166,7 +166,7 @@ async def choose_snapshot(
         matching = clusters_by_name(stored, name)
     else:
         # A mistyped choice must not find a cluster whose name is not known.
-        matching = clusters_by_id(stored, cluster) or [
+        matching = find_clusters_by_id(stored, cluster) or [
             candidate for candidate in clusters_by_name(stored, cluster) if candidate.name
         ]
     if not matching:
@@ -294,12 +294,14 @@ def _format_time_with_age(at_ms: int, wall_ms: int) -> str:
     return f"{format_timestamp(at_ms)} UTC, {format_duration((wall_ms - at_ms) / 1_000)} ago"
 
 
-def _describe_newer_snapshots(known: Sequence[KnownCluster], meta: StoredSnapshot) -> list[str]:
+def _describe_newer_snapshots(
+    known_clusters: Sequence[KnownCluster], meta: StoredSnapshot
+) -> list[str]:
     """Return a warning for each newer snapshot of this cluster or of its successor."""
     return [
         f"The database has a NEWER state, of cluster {describe_cluster(candidate)}. To restore "
         f"that instead, use --snapshot {candidate.newest.id}."
-        for candidate in known
+        for candidate in known_clusters
         if candidate.newest is not None
         and (
             (candidate.newest.term, candidate.newest.applied_index)

@@ -159,7 +159,7 @@ class SnapshotWriter:
         """
         if self._archive is None or not self._source.cluster_id():
             return
-        reading = self._read_newest(self._archive)
+        reading = self._read_newest_snapshot(self._archive)
         if not await self._alarm.attempt(reading, READ_TIMEOUT_S, "snapshot step"):
             return
         if not self._source.leads() or not self._has_unstored_changes():
@@ -219,7 +219,7 @@ class SnapshotWriter:
             last_duration_s=self._last_duration_s,
         )
 
-    async def _read_newest(self, archive: SnapshotArchive) -> bool:
+    async def _read_newest_snapshot(self, archive: SnapshotArchive) -> bool:
         self._newest = await archive.latest(self._source.cluster_id())
         await self._register_cluster_name(archive)
         return True
