@@ -14,12 +14,12 @@ from gorilla.cli.failures import (
     SINGLE_ENDPOINT_HINT,
     CommandError,
     Exit,
-    Failure,
+    ExplainedError,
     OutputClosed,
     explain_error,
     troubleshooting_hints,
 )
-from gorilla.cli.invocation import COMPLETE_VARIABLE, PROGRAM, Cli
+from gorilla.cli.invocation import COMPLETION_ENV_VARIABLE, PROGRAM, Cli
 from gorilla.cli.options import CommandGroup
 from gorilla.cli.terminal.output import Output, discard_stdout
 from gorilla.cli.terminal.signals import INTERRUPTS
@@ -93,9 +93,9 @@ class RootCommand(CommandGroup):
         self, args: Sequence[str] | None = None, prog_name: str | None = None, **_: object
     ) -> NoReturn:
         """Run one command and exit the process with its exit code."""
-        _prepare_streams()
+        _escape_unencodable_stdio()
         name = prog_name or PROGRAM
-        if instruction := os.environ.get(COMPLETE_VARIABLE):
+        if instruction := os.environ.get(COMPLETION_ENV_VARIABLE):
             from gorilla.cli.completion import complete  # noqa: PLC0415 - at TAB only
 
             sys.exit(complete(self, name, instruction))
@@ -132,7 +132,7 @@ def root() -> None:
     """
 
 
-def _explain_with_advice(cli: Cli, error: BaseException) -> Failure:
+def _explain_with_advice(cli: Cli, error: BaseException) -> ExplainedError:
     """Explain ``error``, and add troubleshooting advice if no node responded."""
     failure = _explain_error(error)
     has_response = getattr(error, "refusal", None) is not None
@@ -146,7 +146,7 @@ def _explain_with_advice(cli: Cli, error: BaseException) -> Failure:
     return failure._replace(sentence=" ".join([failure.sentence, *advice]))
 
 
-def _explain_error(error: BaseException) -> Failure:
+def _explain_error(error: BaseException) -> ExplainedError:
     if isinstance(error, click.Abort | EOFError):
         return explain_error(KeyboardInterrupt())
     if isinstance(error, click.ClickException):
@@ -158,22 +158,22 @@ def _explain_error(error: BaseException) -> Failure:
     return explain_error(error)
 
 
-def _explain_click_error(error: click.ClickException) -> Failure:
+def _explain_click_error(error: click.ClickException) -> ExplainedError:
     message = error.format_message().strip()
     if isinstance(error, getattr(click.exceptions, "NoArgsIsHelpError", ())):
-        return Failure(message, Exit.USAGE)
+        return ExplainedError(message, Exit.USAGE)
     if not isinstance(error, click.UsageError):
-        return Failure(message, Exit.IO)
+        return ExplainedError(message, Exit.IO)
     if isinstance(error, click.NoSuchOption) and error.ctx is not None:
         from gorilla.cli.suggestions import describe_unknown_option  # noqa: PLC0415 - after a mistake
 
         message = describe_unknown_option(error.option_name, error.ctx)
     path = error.ctx.command_path if error.ctx is not None else PROGRAM
     sentence = message if message.endswith("?") else f"{message.rstrip('.')}."
-    return Failure(f"{sentence} See: {path} --help", Exit.USAGE)
+    return ExplainedError(f"{sentence} See: {path} --help", Exit.USAGE)
 
 
-def _report_failure(failure: Failure, *, color: bool | None) -> int:
+def _report_failure(failure: ExplainedError, *, color: bool | None) -> int:
     """Report a failure on stderr, after flushing stdout if possible."""
     out = Output(color=color)
     try:
@@ -191,7 +191,7 @@ def _report_failure(failure: Failure, *, color: bool | None) -> int:
     return int(failure.code)
 
 
-def _prepare_streams() -> None:
+def _escape_unencodable_stdio() -> None:
     """Make stdout and stderr escape characters that they can't encode, instead of failing."""
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)

@@ -178,10 +178,10 @@ T = TypeVar("T")
 class Workload(ABC):
     """The operation that one benchmark client repeats, and the lock that the client holds."""
 
-    def __init__(self, run: str, number: int) -> None:
-        """Create the workload of client ``number``; ``run`` is the benchmark run's unique name."""
-        self.resource = f"{LOCK_PREFIX}{run}/{number}"
-        self.owner = f"bench-{run}-{number}"
+    def __init__(self, run: str, client_index: int) -> None:
+        """Create one client's workload; ``run`` is the benchmark run's unique name."""
+        self.resource = f"{LOCK_PREFIX}{run}/{client_index}"
+        self.owner = f"bench-{run}-{client_index}"
         self._token = ""
 
     @abstractmethod
@@ -212,9 +212,9 @@ class AcquireReleaseWorkload(Workload):
 class ContendedWorkload(Workload):
     """Waits for a lock that all clients use, acquires it and releases it."""
 
-    def __init__(self, run: str, number: int) -> None:
+    def __init__(self, run: str, client_index: int) -> None:
         """Create one benchmark client; all clients of the run use the same lock."""
-        super().__init__(run, number)
+        super().__init__(run, client_index)
         self.resource = f"{LOCK_PREFIX}{run}/wanted"
 
     @override
@@ -244,8 +244,8 @@ class ExtendWorkload(Workload):
 class SessionWorkload(Workload):
     """Opens a session, acquires a lock in it, and ends the session."""
 
-    def __init__(self, run: str, number: int) -> None:
-        super().__init__(run, number)
+    def __init__(self, run: str, client_index: int) -> None:
+        super().__init__(run, client_index)
         self._session = ""
 
     @override
@@ -372,7 +372,7 @@ class _BenchRun:
         with self._thread_lock:
             self._tally.record_failure(kind)
 
-    def iter_progress_sleeps(self) -> Iterator[float]:
+    def drive_and_yield_sleeps(self) -> Iterator[float]:
         """Drive the run from warm-up to end, yielding the seconds to sleep between steps."""
         yield WARM_UP_S
         self._begins_s = time.perf_counter()
@@ -405,7 +405,9 @@ class _BenchRun:
         )
 
 
-def run_load(settings: ClientSettings, load: LoadSpec, progress: ProgressCallback) -> BenchResult:
+def run_benchmark_load(
+    settings: ClientSettings, load: LoadSpec, progress: ProgressCallback
+) -> BenchResult:
     """Run one benchmark, and return its results.
 
     Raises:
@@ -448,7 +450,7 @@ async def _run_in_tasks(bench_run: _BenchRun, settings: ClientSettings) -> None:
         for client in bench_run.clients
     ]
     try:
-        for pause_s in bench_run.iter_progress_sleeps():
+        for pause_s in bench_run.drive_and_yield_sleeps():
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await wakeup.wait()
@@ -481,7 +483,7 @@ def _run_in_threads(bench_run: _BenchRun, settings: ClientSettings) -> None:
     with _handle_stop_signals(bench_run, wakeup):
         for thread in threads:
             thread.start()
-        for pause_s in bench_run.iter_progress_sleeps():
+        for pause_s in bench_run.drive_and_yield_sleeps():
             with suppress(queue.Empty):
                 wakeup.get(timeout=pause_s)
         bench_run.end()
@@ -579,18 +581,18 @@ def bench(
     they expire within 10 s. If the cluster is in use, or on other machines, you are asked to
     confirm first.
     """
-    _confirm_load(cli, yes=yes)
+    _confirm_benchmark(cli, yes=yes)
     loads = [
         LoadSpec(workload=workload, connections=count, seconds=seconds)
         for workload in dict.fromkeys(workloads)
         for count in connections
     ]
-    figures, ended_by = _run_loads(cli, loads)
+    figures, ended_by = _run_benchmark_loads(cli, loads)
     cli.out.show(figures, Table(_COLUMNS, [_format_result_row(result) for result in figures]))
     return 128 + ended_by if ended_by else 0
 
 
-def _confirm_load(cli: Cli, *, yes: bool) -> None:
+def _confirm_benchmark(cli: Cli, *, yes: bool) -> None:
     """Ask for confirmation, unless the cluster is local and idle."""
     client = cli.client()
     view = client.cluster.status()
@@ -619,7 +621,7 @@ def _is_loopback(url: str) -> bool:
         return False
 
 
-def _run_loads(cli: Cli, loads: Sequence[LoadSpec]) -> tuple[list[BenchResult], int]:
+def _run_benchmark_loads(cli: Cli, loads: Sequence[LoadSpec]) -> tuple[list[BenchResult], int]:
     """Run each load; return the results and the interrupting signal's number, or 0 if none came."""
     if not uses_asyncio():
         cli.out.warn("aiohttp is not installed, so threads generate the load")
@@ -628,7 +630,7 @@ def _run_loads(cli: Cli, loads: Sequence[LoadSpec]) -> tuple[list[BenchResult], 
     for load in loads:
         shown.begin(load)
         try:
-            found.append(run_load(cli.client().settings, load, shown))
+            found.append(run_benchmark_load(cli.client().settings, load, shown))
         except BenchInterrupted as ended:
             shown.clear()
             cli.out.say("Stopped early: the last run is incomplete.", "warn")

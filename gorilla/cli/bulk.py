@@ -19,7 +19,7 @@ def require_name_or_prefix(resource: str | None, prefix: str | None) -> None:
         raise CommandError("Give either RESOURCE or a --prefix that is not empty.")
 
 
-def remove_all(
+def remove_each_with_progress(
     out: Output, names: Sequence[str], remove: Callable[[str], None], verb: str, noun: str
 ) -> None:
     """Call ``remove`` for each name until a call fails; always report how many succeeded."""

@@ -13,11 +13,11 @@ import click
 import msgspec
 from typing_extensions import override
 
-from gorilla.cli.bulk import remove_all, require_name_or_prefix
+from gorilla.cli.bulk import remove_each_with_progress, require_name_or_prefix
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli, current_user
 from gorilla.cli.options import (
-    ARGUMENT_ESCAPE,
+    ARGUMENT_ESCAPE_PREFIX,
     PREFIX_OPTION,
     YES_OPTION,
     CommandGroup,
@@ -89,7 +89,8 @@ class _SaveCommand(LeafCommand):
         if len(values) > 1:  # such as `-5 -ojson`; click reports anything else
             values = [at for at in values if not args[at].startswith(("-o", "--"))]
         shielded = [
-            f"{ARGUMENT_ESCAPE}{word}" if at in values else word for at, word in enumerate(args)
+            f"{ARGUMENT_ESCAPE_PREFIX}{word}" if at in values else word
+            for at, word in enumerate(args)
         ]
         return super().parse_args(ctx, shielded if len(values) == 1 else args)
 
@@ -139,7 +140,7 @@ def save(
     value from stdin. VALUE may begin with a dash. Put `--` before a value that could be the name of
     an option.
     """
-    value = value.removeprefix(ARGUMENT_ESCAPE)
+    value = value.removeprefix(ARGUMENT_ESCAPE_PREFIX)
     if value == "-" == lock_token:
         raise CommandError(f"Only one of the two can come from stdin: use {TOKEN_VARIABLE}.")
     name, saved = _resolve_lock_name(resource, "--lock RESOURCE"), _encode_value_argument(value)
@@ -174,24 +175,24 @@ def save(
         raise CommandError(f"{str(error).rstrip('.')}.") from error
 
 
-def _resolve_lock_name(given: str | None, usage_hint: str) -> str:
-    name = checkpoint_socket.default_checkpoint_lock() if given is None else given
+def _resolve_lock_name(lock_name: str | None, usage_hint: str) -> str:
+    name = checkpoint_socket.default_checkpoint_lock() if lock_name is None else lock_name
     if not name:
         raise CommandError(f"This is not under gorilla run, so name the lock: {usage_hint}.")
     return name
 
 
-def _encode_value_argument(typed: str) -> msgspec.Raw:
+def _encode_value_argument(argument: str) -> msgspec.Raw:
     """Encode the VALUE argument as JSON; reject empty, oversized or malformed JSON-like input."""
-    text = _read_value_from_stdin() if typed == "-" else typed
+    text = _read_value_from_stdin() if argument == "-" else argument
     if len(text.encode(errors="replace")) > INPUT_BYTES_MAX:
         raise CommandError("VALUE is too large: a checkpoint has at most 4 KiB.")
     if not text.strip():
         raise CommandError("VALUE is empty. To remove the checkpoint, save null.")
     value = json_or_text(text)
     if isinstance(value, str) and text.lstrip().startswith(("{", "[")):
-        raise CommandError(_explain_invalid_json(text, is_piped=typed == "-"))
-    if text == typed and text.startswith("@") and os.path.isfile(text[1:]):  # noqa: PTH113 - any text
+        raise CommandError(_explain_invalid_json(text, is_piped=argument == "-"))
+    if text == argument and text.startswith("@") and os.path.isfile(text[1:]):  # noqa: PTH113 - any text
         Output().warn(
             f"{text!r} is saved as that text. To save the file: gorilla checkpoint save - < FILE"
         )
@@ -243,9 +244,11 @@ def show(cli: Cli, /, resource: str | None, *, quiet: bool) -> None:
     elif cli.out.form != "table":
         cli.out.show(body.checkpoint)
     else:
-        text = _checkpoint_text(body)
+        text = _checkpoint_json_text(body)
         text = msgspec.json.decode(text, type=str) if text.startswith('"') else text
-        cli.out.write(f"{escape_invisible_in_lines(text) if cli.out.on_terminal else text}\n")
+        cli.out.write(
+            f"{escape_invisible_in_lines(text) if cli.out.is_stdout_terminal else text}\n"
+        )
 
 
 @checkpoint.command("list", examples=["gorilla checkpoint list --prefix import/"])
@@ -296,13 +299,13 @@ def delete(
         if not names:
             raise CommandError(f"No lock below {prefix} has a checkpoint.", Exit.NOT_FOUND)
         cli.confirm(f"Delete {format_count(len(names), 'checkpoint')} below {prefix}?", yes=yes)
-        remove_all(cli.out, names, remove, "Deleted", "checkpoint")
+        remove_each_with_progress(cli.out, names, remove, "Deleted", "checkpoint")
         return
 
     def question() -> str:
         body = checkpoints.get(resource)
         return (
-            f"Delete {_checkpoint_text(body)}, saved by {body.saved_by} "
+            f"Delete {_checkpoint_json_text(body)}, saved by {body.saved_by} "
             f"at {format_timestamp(body.saved_at)} UTC?"
         )
 
@@ -311,7 +314,7 @@ def delete(
     cli.out.say(f"Deleted the checkpoint of {resource}.")
 
 
-def _checkpoint_text(body: CheckpointBody) -> str:
+def _checkpoint_json_text(body: CheckpointBody) -> str:
     return bytes(body.checkpoint).decode()
 
 
@@ -319,7 +322,7 @@ def _format_checkpoint(body: CheckpointBody) -> NameValueList:
     return NameValueList(
         [
             ("resource", body.resource),
-            ("checkpoint", _checkpoint_text(body)),
+            ("checkpoint", _checkpoint_json_text(body)),
             ("saved", f"{format_timestamp(body.saved_at)} UTC"),
             ("by", body.saved_by),
             ("fencing token", body.fencing_token),
@@ -328,4 +331,9 @@ def _format_checkpoint(body: CheckpointBody) -> NameValueList:
 
 
 def _format_checkpoint_row(body: CheckpointBody) -> Sequence[Cell]:
-    return body.resource, format_timestamp(body.saved_at), body.saved_by, _checkpoint_text(body)
+    return (
+        body.resource,
+        format_timestamp(body.saved_at),
+        body.saved_by,
+        _checkpoint_json_text(body),
+    )

@@ -19,7 +19,7 @@ from click.shell_completion import (
 )
 from typing_extensions import override
 
-from gorilla.cli.invocation import COMPLETE_VARIABLE, PROGRAM, Cli
+from gorilla.cli.invocation import COMPLETION_ENV_VARIABLE, PROGRAM, Cli
 from gorilla.cli.options import CommandGroup
 
 # -- bash
@@ -242,7 +242,7 @@ def unquote_fish_word(word: str) -> str:
 
 def complete(root: click.Command, program: str, instruction: str) -> int:
     """Print the completions that a shell has requested; return the exit code."""
-    return shell_complete(root, {}, program, COMPLETE_VARIABLE, instruction)
+    return shell_complete(root, {}, program, COMPLETION_ENV_VARIABLE, instruction)
 
 
 _INSTALL_INSTRUCTIONS: Final = {
@@ -278,7 +278,7 @@ def _add_shell_command(shell: str) -> None:
         found = get_completion_class(shell)
         assert found is not None
         root = click.get_current_context().find_root().command
-        text = found(root, {}, PROGRAM, COMPLETE_VARIABLE).source()
+        text = found(root, {}, PROGRAM, COMPLETION_ENV_VARIABLE).source()
         lines = "\n".join(f"#   {line}" for line in _INSTALL_INSTRUCTIONS[shell])
         # zsh expects the #compdef mark on the first line.
         mark, _, rest = text.partition("\n") if text.startswith("#compdef") else ("", "", text)

@@ -34,7 +34,7 @@ from gorilla.values.files import read_text_file
 
 NAME_CHARS_MAX: Final = 100
 _TOKEN_CHARS_SHOWN: Final = 4
-_TRAILING_COMMENTS: Final = re.compile(r"^(?:[ \t]*(?:#.*|\r)?\n)*\Z", re.MULTILINE)
+_TRAILING_COMMENTS_PATTERN: Final = re.compile(r"^(?:[ \t]*(?:#.*|\r)?\n)*\Z", re.MULTILINE)
 """Matches the comments and blank lines at the end of a TOML table."""
 
 
@@ -176,24 +176,24 @@ def _mask_token(token: str | None) -> str | None:
     return f"{shown}…({len(token)} characters)"
 
 
-def _build_context(given: GlobalOptions, token_file: str | None) -> Context:
-    if not given.endpoints:
+def _build_context(options: GlobalOptions, token_file: str | None) -> Context:
+    if not options.endpoints:
         raise CommandError("A context needs at least one --endpoint.")
-    if given.token is not None and token_file is not None:
+    if options.token is not None and token_file is not None:
         raise CommandError("Give --token or --token-file, not both.")
     try:
-        endpoints = tuple(map(validate_endpoint, split_endpoints(*given.endpoints)))
+        endpoints = tuple(map(validate_endpoint, split_endpoints(*options.endpoints)))
     except ValueError as error:
         raise CommandError(f"{error}.") from error
     return Context(
         endpoints=endpoints,
-        token=given.token,
+        token=options.token,
         token_file=_absolute_path(token_file),
-        ca_file=_absolute_path(given.ca_file),
-        cert_file=_absolute_path(given.cert_file),
-        key_file=_absolute_path(given.key_file),
-        deadline=given.deadline,
-        output=given.output,
+        ca_file=_absolute_path(options.ca_file),
+        cert_file=_absolute_path(options.cert_file),
+        key_file=_absolute_path(options.key_file),
+        deadline=options.deadline,
+        output=options.output,
     )
 
 
@@ -222,14 +222,15 @@ def _format_setting_value(value: object) -> Cell:
 # -- writing the file
 
 
-def _save_config_file(path: Path, wanted: ConfigFile) -> None:
-    """Write ``wanted`` to the config file atomically, readable only by the file's owner.
+def _save_config_file(path: Path, new_config: ConfigFile) -> None:
+    """Write ``new_config`` to the config file atomically, readable only by the file's owner.
 
     Raises:
-        CommandError: ``wanted`` is invalid, or the file can't be written; the old one is unchanged.
+        CommandError: ``new_config`` is invalid, or the file can't be written; the old one is
+            unchanged.
 
     """
-    text = edit_config_text(read_text_file(path) if path.exists() else "", wanted, path)
+    text = edit_config_text(read_text_file(path) if path.exists() else "", new_config, path)
     # A symbolic link is preserved, and its target is replaced.
     target = path.resolve()
     try:
@@ -254,26 +255,26 @@ def _write_atomically(target: Path, data: bytes) -> None:
         raise
 
 
-def edit_config_text(text: str, wanted: ConfigFile, path: Path) -> str:
-    """Return the config file's text, edited to match ``wanted``, with its comments preserved.
+def edit_config_text(text: str, new_config: ConfigFile, path: Path) -> str:
+    """Return the config file's text, edited to match ``new_config``, with its comments preserved.
 
-    If the layout is so unusual that the edited text would not parse as ``wanted``, the text is
+    If the layout is so unusual that the edited text would not parse as ``new_config``, the text is
     generated from scratch.
 
     Raises:
-        CommandError: ``wanted`` is invalid.
+        CommandError: ``new_config`` is invalid.
 
     """
-    regenerated = _apply_changes("", ConfigFile(), wanted)
+    regenerated = _apply_changes_to_toml("", ConfigFile(), new_config)
     parse_config(regenerated, path)
     try:
-        text = _apply_changes(text, parse_config(text, path), wanted)
-        return text if parse_config(text, path) == wanted else regenerated
+        text = _apply_changes_to_toml(text, parse_config(text, path), new_config)
+        return text if parse_config(text, path) == new_config else regenerated
     except (CommandError, ValueError):  # tomlkit also raises ValueError
         return regenerated
 
 
-def _apply_changes(text: str, old: ConfigFile, new: ConfigFile) -> str:
+def _apply_changes_to_toml(text: str, old: ConfigFile, new: ConfigFile) -> str:
     import tomlkit  # noqa: PLC0415 - only for writing
 
     document = tomlkit.parse(text if not text or text.endswith("\n") else f"{text}\n")
@@ -302,5 +303,5 @@ def _remove_table(tables: Any, name: str) -> None:
     removed, following = tables[name], [tables[one] for one in names[names.index(name) + 1 :]]
     del tables[name]
     if isinstance(removed, TomlTable) and following and isinstance(following[0], TomlTable):
-        comments = _TRAILING_COMMENTS.search(removed.as_string())
+        comments = _TRAILING_COMMENTS_PATTERN.search(removed.as_string())
         following[0].trivia.indent = (comments[0] if comments else "") + following[0].trivia.indent

@@ -6,7 +6,7 @@ from typing import Final
 import click
 
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.commands import LIST_LIMIT_DEFAULT, page_size
+from gorilla.cli.lock.commands import LIST_LIMIT_DEFAULT, page_size_for_limit
 from gorilla.cli.lock.views import (
     format_lock_state,
     format_time_left,
@@ -43,7 +43,9 @@ def election() -> None:
 @click.pass_obj
 def list_(cli: Cli, /, *, limit: int, stale: bool) -> None:
     """List the elections that have a leader."""
-    locks = cli.client().list_locks(prefix=ELECTION_LOCK_PREFIX, page=page_size(limit), stale=stale)
+    locks = cli.client().list_locks(
+        prefix=ELECTION_LOCK_PREFIX, page=page_size_for_limit(limit), stale=stale
+    )
     count = cli.out.show_all(
         islice(locks, limit),
         _COLUMNS,

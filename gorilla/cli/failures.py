@@ -100,39 +100,41 @@ class OutputClosed(Exception):  # noqa: N818 - nobody did anything wrong
     """The reader of the output has closed it."""
 
 
-class Failure(NamedTuple):
+class ExplainedError(NamedTuple):
     """The message and the exit code of an error."""
 
     sentence: str
     code: Exit
 
 
-def explain_error(error: BaseException) -> Failure:
+def explain_error(error: BaseException) -> ExplainedError:
     """Return the error message, including advice, and the exit code for an exception."""
     # Client errors come last, so that a command that fails before any request does not import the
     # client.
     if isinstance(error, CommandError):
-        return Failure(str(error), error.code)
+        return ExplainedError(str(error), error.code)
     if isinstance(error, KeyboardInterrupt):
-        return Failure("Interrupted.", Exit.INTERRUPTED)
+        return ExplainedError("Interrupted.", Exit.INTERRUPTED)
     if isinstance(error, OutputClosed | BrokenPipeError):
-        return Failure("", Exit.CLOSED_PIPE)
+        return ExplainedError("", Exit.CLOSED_PIPE)
     if isinstance(error, ModuleNotFoundError) and error.name in CLI_EXTRA_PACKAGES:
         from gorilla.text.extras import install_command  # noqa: PLC0415 - not on the way of a command
 
-        return Failure(f"{error.name} is not installed: {install_command('cli')}", Exit.USAGE)
+        return ExplainedError(
+            f"{error.name} is not installed: {install_command('cli')}", Exit.USAGE
+        )
     if isinstance(error, OSError):
-        return Failure(_describe_os_error(error), Exit.IO)
+        return ExplainedError(_describe_os_error(error), Exit.IO)
     for one in (error, error.__context__):
         if isinstance(one, UnicodeEncodeError) and not one.object.isprintable():
             # Arguments may be any bytes, but requests to a cluster are text.
-            return Failure(f"{one.object!a} can't be sent: it is not UTF-8.", Exit.USAGE)
+            return ExplainedError(f"{one.object!a} can't be sent: it is not UTF-8.", Exit.USAGE)
     if isinstance(error, ValueError | TypeError) and (
         found := re.match(_ARGUMENT_ERROR_PATTERN, str(error))
     ):
         name = _POSITIONAL_METAVARS.get(found[1], f"--{found[1].replace('_', '-')}")
-        return Failure(f"{name}: {str(error)[found.end() :].rstrip('.')}.", Exit.USAGE)
-    return _explain_client_error(error) or Failure(
+        return ExplainedError(f"{name}: {str(error)[found.end() :].rstrip('.')}.", Exit.USAGE)
+    return _explain_client_error(error) or ExplainedError(
         f"This is a bug: {type(error).__name__}: {error}. Set GORILLA_DEBUG=1 to see where.",
         Exit.SOFTWARE,
     )
@@ -165,17 +167,17 @@ def _describe_os_error(error: OSError) -> str:
     return f"{error.filename}: {why}." if error.filename is not None else f"{why}."
 
 
-def _explain_client_error(error: BaseException) -> Failure | None:
+def _explain_client_error(error: BaseException) -> ExplainedError | None:
     from gorilla.client import errors, outer_holds  # noqa: PLC0415 - see explain_error
 
     if not isinstance(error, errors.GorillaError):
         return None
     table: list[tuple[type[GorillaError], Exit, Callable[..., str]]] = [
-        (errors.LockLost, Exit.LOST, _describe_plain_error),
+        (errors.LockLost, Exit.LOST, _describe_generic_error),
         (errors.Unavailable, Exit.UNAVAILABLE, _describe_unavailable),
         (errors.OutcomeUnknown, Exit.UNKNOWN, _describe_unknown_outcome),
-        (outer_holds.HeldOutside, Exit.USAGE, _describe_plain_error),
-        (errors.AlreadyHeld, Exit.CONFLICT, _describe_plain_error),
+        (outer_holds.HeldOutside, Exit.USAGE, _describe_generic_error),
+        (errors.AlreadyHeld, Exit.CONFLICT, _describe_generic_error),
         (errors.AlreadyDone, Exit.CONFLICT, _describe_already_done_error),
         (errors.InvalidRequest, Exit.USAGE, _describe_invalid_request),
         (errors.Unauthenticated, Exit.DENIED, _describe_unauthenticated),
@@ -192,11 +194,11 @@ def _explain_client_error(error: BaseException) -> Failure | None:
     ]
     for kind, code, words in table:
         if isinstance(error, kind):
-            return Failure(words(error), code)
+            return ExplainedError(words(error), code)
     return None
 
 
-def _describe_plain_error(error: "GorillaError") -> str:
+def _describe_generic_error(error: "GorillaError") -> str:
     return _as_sentence(str(error))
 
 
@@ -209,7 +211,7 @@ def describe_label(label: str) -> str:
 def _describe_already_done_error(error: "AlreadyDone") -> str:
     done = error.done
     if done is None or describe_label(done.label) == repr(done.label):
-        return _describe_plain_error(error)
+        return _describe_generic_error(error)
     ended = done.at.replace("T", " ")
     return f"{done.owner!r} has done {describe_label(done.label)}; it ended at {ended} UTC."
 

@@ -14,7 +14,7 @@ from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.views import (
     WAIT_END_REASON_TEXTS,
     format_outcome,
-    owner_with_identity,
+    format_owner_with_identity,
     unset_to_none,
 )
 from gorilla.cli.options import (
@@ -25,7 +25,7 @@ from gorilla.cli.options import (
     limit_option,
     option,
 )
-from gorilla.cli.terminal.instants import INSTANT_TYPE, Moment, format_instant
+from gorilla.cli.terminal.instants import INSTANT_TYPE, ParsedTime, format_instant
 from gorilla.cli.terminal.tables import Cell, Column, Styled, join_nonempty
 from gorilla.cli.terminal.times import format_api_timestamp, format_timestamp
 from gorilla.text.quantities import format_duration
@@ -82,9 +82,9 @@ def history(
     cli: Cli,
     /,
     *,
-    since: Moment | None,
-    until: Moment | None,
-    at: Moment | None,
+    since: ParsedTime | None,
+    until: ParsedTime | None,
+    at: ParsedTime | None,
     waits: bool,
     cluster: bool,
     limit: int,
@@ -112,7 +112,7 @@ def history(
             raise click.UsageError("--cluster goes with --prefix, --since, --until, --at, --limit.")
         _show_incidents(cli, times, filters["prefix"], limit)
     else:
-        _show_entries(cli, times, {**filters, "kind": "wait" if waits else None}, limit)
+        _show_holds_or_waits(cli, times, {**filters, "kind": "wait" if waits else None}, limit)
 
 
 def _fetch_pages(
@@ -133,7 +133,7 @@ def _fetch_pages(
 
 
 def _resolve_time_range(
-    since: Moment | None, until: Moment | None, at: Moment | None
+    since: ParsedTime | None, until: ParsedTime | None, at: ParsedTime | None
 ) -> dict[str, datetime]:
     """Return the query's time bounds by name; ``--at`` with a whole day becomes a range."""
     given = {"at": at, "since": since, "until": until}
@@ -188,10 +188,13 @@ _STYLED_END_CAUSES: Final = {
 }
 
 
-def _show_entries(
-    cli: Cli, times: Mapping[str, datetime], filters: Mapping[str, str | None], limit: int
+def _show_holds_or_waits(
+    cli: Cli, time_range: Mapping[str, datetime], filters: Mapping[str, str | None], limit: int
 ) -> None:
-    query = {**filters, **{name: format_api_timestamp(moment) for name, moment in times.items()}}
+    query = {
+        **filters,
+        **{name: format_api_timestamp(moment) for name, moment in time_range.items()},
+    }
     request, pages = cli.client().history_page, list[HistoryBody]()
 
     def entries() -> Iterator[HoldEntryBody | WaitEntryBody]:
@@ -223,23 +226,24 @@ def _show_entries(
     # Nodes of release 0.3.0 send no ``missingMigration``, and their ``since`` ignores pruning.
     since = UNSET if last.missing_migration is UNSET else last.since
     unknown = format_incompleteness_warning(
-        "the history", since, times.get("at") or times.get("since")
+        "the history", since, time_range.get("at") or time_range.get("since")
     )
     if not count:
         cli.out.say(f"Nothing {'that is left ' if unknown else ''}in the history matches.")
-    if times:
+    if time_range:
         # A program that reads JSON or YAML may also capture stderr, and needs no echo of its own
         # query.
         say = cli.out.say if cli.out.form == "table" else cli.out.say_on_terminal
         period = (
-            f"{_TIME_OPTION_PREPOSITIONS[name]} {format_instant(times[name])}" for name in times
+            f"{_TIME_OPTION_PREPOSITIONS[name]} {format_instant(time_range[name])}"
+            for name in time_range
         )
         say(f"Looked {' '.join(period)}.")
     if last.cursor is not None:
         cli.out.say(f"These are the latest {count}; --limit N shows more.")
-    if unknown and (times or last.cursor is None):
+    if unknown and (time_range or last.cursor is None):
         cli.out.say(unknown, "warn")
-    for remark in _gap_warnings(pages):
+    for remark in _format_history_gap_warnings(pages):
         cli.out.say(remark, "warn")
 
 
@@ -251,7 +255,7 @@ def _format_hold_row(entry: HoldEntryBody) -> Sequence[Cell]:
         if (held := unset_to_none(entry.held)) is None
         else format_duration(held),
         entry.resource,
-        owner_with_identity(entry),
+        format_owner_with_identity(entry),
         entry.fencing_token,
         _format_hold_end(entry),
     )
@@ -299,7 +303,7 @@ def _format_hold_end(entry: HoldEntryBody) -> Cell:
     return Styled(join_nonempty(parts), "bad" if entry.outcome == FAILED else style)
 
 
-def _gap_warnings(pages: Sequence[HistoryBody]) -> list[str]:
+def _format_history_gap_warnings(pages: Sequence[HistoryBody]) -> list[str]:
     """Return warnings about gaps in the history during the requested period."""
     remarks = []
     complete = pages[0].complete_up_to
@@ -344,11 +348,13 @@ _INCIDENT_STYLES: Final = {
 
 
 def _show_incidents(
-    cli: Cli, times: Mapping[str, datetime], prefix: str | None, limit: int
+    cli: Cli, time_range: Mapping[str, datetime], prefix: str | None, limit: int
 ) -> None:
     """Show the cluster incidents of a period, or the last election before the ``--at`` time."""
-    query = {name: format_api_timestamp(moment) for name, moment in times.items() if name != "at"}
-    at = times.get("at")
+    query = {
+        name: format_api_timestamp(moment) for name, moment in time_range.items() if name != "at"
+    }
+    at = time_range.get("at")
     if at is not None:
         query, limit = query | {"until": format_api_timestamp(at), "kind": "election"}, 1
     found = _fetch_pages(
@@ -374,9 +380,9 @@ def _show_incidents(
     if last.source == "node":
         cli.out.say(f"One node answered with what it saw: {unset_to_none(last.detail)}.", "warn")
     unknown = format_incompleteness_warning(
-        "the record of incidents", last.complete_since, at or times.get("since")
+        "the record of incidents", last.complete_since, at or time_range.get("since")
     )
-    if unknown and (times or last.cursor is None):
+    if unknown and (time_range or last.cursor is None):
         cli.out.say(unknown, "warn")
 
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from gorilla.client import Client
 
 PROGRAM: Final = "gorilla"
-COMPLETE_VARIABLE: Final = "_GORILLA_COMPLETE"
+COMPLETION_ENV_VARIABLE: Final = "_GORILLA_COMPLETE"
 
 
 class Cli:
@@ -74,7 +74,7 @@ class Cli:
             context.find_root().call_on_close(close)
 
     def _new_client(self, changes: dict[str, object]) -> "Client":
-        from gorilla.cli.terminal.notices import AnnouncingClient  # noqa: PLC0415 - loads the client, help must be fast
+        from gorilla.cli.terminal.notices import SlowResponseNoticeClient  # noqa: PLC0415 - loads the client, help must be fast
 
         settings = self.settings
         fields: dict[str, Any] = {
@@ -90,7 +90,7 @@ class Cli:
         }
         endpoints = fields.pop("endpoints", settings.endpoints)
         try:
-            return AnnouncingClient(*endpoints, say=self.out.say, **fields)
+            return SlowResponseNoticeClient(*endpoints, say=self.out.say, **fields)
         except (ValueError, OSError) as error:
             raise CommandError(f"{str(error).rstrip('.')}.") from error
 

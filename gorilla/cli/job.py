@@ -8,14 +8,14 @@ from typing import Final
 
 import click
 
-from gorilla.cli.bulk import remove_all, require_name_or_prefix
+from gorilla.cli.bulk import remove_each_with_progress, require_name_or_prefix
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli, current_user
 from gorilla.cli.lock.views import (
+    format_job_counts,
     format_job_state,
     format_outcome,
     format_run,
-    job_summary,
     unset_to_none,
 )
 from gorilla.cli.options import (
@@ -114,7 +114,7 @@ def list_(
     count = cli.out.show_all(listed, _JOB_COLUMNS, partial(_format_job_row, first.as_of))
     if next(found, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
-    cli.out.say(f"{job_summary(first.counts)}.")
+    cli.out.say(f"{format_job_counts(first.counts)}.")
     if first.counts.missed:
         _warn_of_hold_off(cli)
     if check and (first.counts.missed or first.counts.failed):
@@ -205,7 +205,9 @@ def retire(
         f"Retire {format_count(len(names), 'job')} below {prefix} ({scheduled} with a schedule)?"
     )
     cli.confirm(question, yes=yes)
-    remove_all(cli.out, names, partial(client.jobs.retire, by=by, reason=reason), "Retired", "job")
+    remove_each_with_progress(
+        cli.out, names, partial(client.jobs.retire, by=by, reason=reason), "Retired", "job"
+    )
 
 
 def _format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:

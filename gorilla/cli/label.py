@@ -10,7 +10,7 @@ import click
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli, current_user
 from gorilla.cli.job import complete_job_names
-from gorilla.cli.lock.views import format_run, format_run_outcome, job_summary, unset_to_none
+from gorilla.cli.lock.views import format_job_counts, format_run, format_run_outcome, unset_to_none
 from gorilla.cli.options import PREFIX_OPTION, YES_OPTION, CommandGroup, flag, limit_option, option
 from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Table, View
 from gorilla.cli.terminal.times import format_timestamp
@@ -69,15 +69,17 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everythi
         _warn_of_problem_jobs(cli, prefix, count)
 
 
-def _warn_of_problem_jobs(cli: Cli, prefix: str | None, listed: int) -> None:
+def _warn_of_problem_jobs(cli: Cli, prefix: str | None, listed_count: int) -> None:
     """Warn about missed or failed jobs that a list of each lock's last run does not reveal."""
     with suppress(RequestRefused):  # release 0.3.0 does not support schedules
         counts = cli.client().jobs.page(prefix, limit=1).counts
-        if counts.missed or (counts.scheduled and counts.failed > listed):
+        if counts.missed or (counts.scheduled and counts.failed > listed_count):
             listing = shell_join(
                 "gorilla", "job", "list", *(["--prefix", prefix] if prefix else [])
             )
-            cli.out.warn(f"{job_summary(counts)}. This list has only last runs; see {listing}")
+            cli.out.warn(
+                f"{format_job_counts(counts)}. This list has only last runs; see {listing}"
+            )
 
 
 @label.command("show", examples=["gorilla label show cron/backup"])

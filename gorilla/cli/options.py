@@ -61,7 +61,7 @@ _MISREAD_AS_HELP_PATTERN: Final = re.compile(r"-[a-z]*h.*", re.DOTALL)
 TYPOGRAPHIC_DASHES: Final = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
 """The dashes into which chat programs and word processors convert ``--``."""
 
-ARGUMENT_ESCAPE: Final = "\0"
+ARGUMENT_ESCAPE_PREFIX: Final = "\0"
 """A character that is prepended to an argument so that click does not parse the argument as
 options. No real argument can contain it."""
 
@@ -188,10 +188,10 @@ class MultiChoice(_ChoiceType):
 
 
 def split_choices(
-    _ctx: click.Context, _param: click.Parameter, given: Sequence[str]
+    _ctx: click.Context, _param: click.Parameter, values: Sequence[str]
 ) -> tuple[str, ...]:
     """Split the values of a :class:`MultiChoice` option into single words (a click callback)."""
-    return split_items(*given)
+    return split_items(*values)
 
 
 class _SecretType(_TextType):
@@ -201,21 +201,21 @@ class _SecretType(_TextType):
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> str:
-        return str(value).removeprefix(ARGUMENT_ESCAPE)
+        return str(value).removeprefix(ARGUMENT_ESCAPE_PREFIX)
 
 
 SECRET_TYPE: Final = _SecretType()
 """Argument type for a lock token or a session id, for use in a :class:`CommandWithSecret`."""
 
 
-def read_secret(given: str | None, variable: str, description: str) -> str:
+def read_secret(argument: str | None, variable: str, description: str) -> str:
     """Return a secret from the command line, from stdin (``-``), or else from ``variable``.
 
     Raises:
         CommandError: The secret is missing or invalid; the message calls it ``description``.
 
     """
-    text = given if given is not None else os.environ.get(variable, "")
+    text = argument if argument is not None else os.environ.get(variable, "")
     if text == "-":
         text = sys.stdin.readline(TOKEN_CHARS_MAX + _SECRET_EXTRA_READ_CHARS) if sys.stdin else ""
     if not trim_whitespace(text):
@@ -262,28 +262,28 @@ def json_or_text(text: str) -> object:
 
 
 def complete_context_names(
-    _context: click.Context, _parameter: click.Parameter, start: str
+    _context: click.Context, _parameter: click.Parameter, incomplete: str
 ) -> list[str]:
     try:
         file = read_config(config_path(os.environ))
     except CommandError:
         return []
-    return sorted(name for name in file.contexts if name.startswith(start))
+    return sorted(name for name in file.contexts if name.startswith(incomplete))
 
 
 Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
-def make_lock_completer(find: "Callable[[Client, str], Iterable[Any]]") -> Completer:
-    """Return a shell completer that offers the lock names that ``find`` returns for a prefix."""
+def make_lock_completer(find_locks: "Callable[[Client, str], Iterable[Any]]") -> Completer:
+    """Return a shell completer for the lock names that ``find_locks`` returns for a prefix."""
 
-    def names(context: click.Context, _parameter: click.Parameter, start: str) -> list[str]:
+    def names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
         cli = context.ensure_object(Cli)
         try:
             with cli.client(
                 deadline_s=COMPLETION_TIMEOUT_S, attempt_s=COMPLETION_TIMEOUT_S
             ) as client:
-                found = itertools.islice(find(client, start), COMPLETIONS_MAX)
+                found = itertools.islice(find_locks(client, incomplete), COMPLETIONS_MAX)
                 return list(dict.fromkeys(one.resource for one in found))
         except Exception:  # errors can't be reported during a completion
             return []
@@ -299,13 +299,13 @@ complete_lock_names: Final = make_lock_completer(
 # -- options
 
 
-class Decorator(Protocol):
+class CommandDecorator(Protocol):
     def __call__(self, command: _F, /) -> _F: ...
 
 
 def option(
     spec: str, text: str, kind: object = None, *, to: str = "", **settings: Any
-) -> Decorator:
+) -> CommandDecorator:
     """Declare an option as its help shows it: ``option("-t, --timeout SECONDS", "…", TIMEOUT)``.
 
     Args:
@@ -323,14 +323,14 @@ def option(
     )
 
 
-def flag(spec: str, text: str, **settings: Any) -> Decorator:
+def flag(spec: str, text: str, **settings: Any) -> CommandDecorator:
     """Declare an option without a value."""
     return option(spec, text, is_flag=True, **settings)
 
 
-def limit_option(default: int, most: int | None = None) -> Decorator:
+def limit_option(default: int, maximum: int | None = None) -> CommandDecorator:
     """Declare ``--limit`` of a command that shows a list."""
-    return option("--limit N", "Show at most this many.", IntegerRange(1, most), default=default)
+    return option("--limit N", "Show at most this many.", IntegerRange(1, maximum), default=default)
 
 
 def _parse_option_spec(spec: str) -> tuple[list[str], str | None]:
@@ -545,7 +545,7 @@ class CommandWithSecret(LeafCommand):
         known = {name for one in options for name in one.opts}
         with_value = {name for one in options if not one.is_flag for name in one.opts}
         shielded = [
-            f"{ARGUMENT_ESCAPE}{arg}"
+            f"{ARGUMENT_ESCAPE_PREFIX}{arg}"
             if _DASH_PREFIXED_SECRET_PATTERN.fullmatch(arg)
             and arg not in known
             and before not in with_value

@@ -161,17 +161,17 @@ def _warn_of_shortened_holds(cli: Cli, prefix: str) -> None:
         )
 
 
-def _describe_policy_effect(policy: PolicyBody, held: HeldLockBody) -> str | None:
+def _describe_policy_effect(policy: PolicyBody, hold: HeldLockBody) -> str | None:
     """Describe how a policy will shorten this hold; other holders of the lock may last longer."""
     # The list does not say whether a hold in a session has a timeout of its own.
-    unless = ", unless it lasts as long as its session" if held.session else ""
+    unless = ", unless it lasts as long as its session" if hold.session else ""
     if policy.max_lifetime:
-        age_s = seconds_between(held.created_at, held.expire_at) - held.timeout
+        age_s = seconds_between(hold.created_at, hold.expire_at) - hold.timeout
         return (
-            f"ends within {format_duration(max(held.timeout, policy.max_lifetime - age_s))}{unless}"
+            f"ends within {format_duration(max(hold.timeout, policy.max_lifetime - age_s))}{unless}"
         )
-    timeout_s = seconds_between(held.updated_at, held.expire_at)
-    if policy.max_timeout and (held.holders or timeout_s > policy.max_timeout + 1):  # whole seconds
+    timeout_s = seconds_between(hold.updated_at, hold.expire_at)
+    if policy.max_timeout and (hold.holders or timeout_s > policy.max_timeout + 1):  # whole seconds
         return (
             f"is extended by at most {format_exact_duration(policy.max_timeout)} at a time{unless}"
         )

@@ -10,7 +10,7 @@ import click
 from gorilla.cli.failures import CommandError
 from gorilla.cli.options import TIMEOUT_TYPE, option
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.times import wall_now
+from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.client.name_warnings import mark_as_warned
 from gorilla.text.quantities import MINUTE_S
 from gorilla.values.durations import parse_duration_s
@@ -93,9 +93,9 @@ def add_run_once_options(command: _F) -> _F:
 
 
 def pop_once_options(
-    given: dict[str, Any], *, is_exclusive: bool, is_any: bool, has_idempotency_key: bool = False
+    options: dict[str, Any], *, is_exclusive: bool, is_any: bool, has_idempotency_key: bool = False
 ) -> dict[str, Any]:
-    """Remove the run-once options from ``given``, and return them as arguments for the client.
+    """Remove the run-once options from ``options``, and return them as arguments for the client.
 
     Call this before waiting for the lock, so that a job that waits past midnight still counts for
     the day on which it started. With ``has_idempotency_key``, the request must
@@ -109,7 +109,7 @@ def pop_once_options(
     once = {
         name: value
         for name in (*_RUN_ONCE_OPTIONS, *_OPTION_DEPENDENCIES)
-        if (value := given.pop(name)) is not None
+        if (value := options.pop(name)) is not None
     }
     kinds = [name for name in _RUN_ONCE_OPTIONS if name in once]
     for name, needed in _OPTION_DEPENDENCIES.items():
@@ -133,7 +133,7 @@ def pop_once_options(
     if "once_for" in once:
         _check_label(once["once_for"])
         return once
-    now = wall_now()
+    now = wall_clock_now()
     from gorilla.client.recurrence import pop_and_parse_recurrence  # noqa: PLC0415 - most runs have none
 
     zone = pop_and_parse_recurrence(once | {"started_at": now}).zone

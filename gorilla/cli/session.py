@@ -98,7 +98,7 @@ def keep(cli: Cli, /, session_id: str | None, *, watch: bool) -> int:
     body = cli.client().sessions.keep(secret)
     cli.out.show(body, _format_session(body, with_id=False))
     if watch:
-        return _keep_alive(cli, secret, body)
+        return _send_heartbeats(cli, secret, body)
     return Exit.OK
 
 
@@ -159,7 +159,7 @@ def _read_session_id(given_id: str | None) -> str:
     return read_secret(given_id, SESSION_VARIABLE, "the id of the session")
 
 
-def _keep_alive(cli: Cli, secret_id: str, body: SessionBody) -> int:
+def _send_heartbeats(cli: Cli, secret_id: str, body: SessionBody) -> int:
     """Send heartbeats until Ctrl-C, or until the session has ended."""
     client, pause = cli.client(), threading.Event()
     cli.out.say_on_terminal("Press Ctrl-C to stop. The session then lives on for its ttl.")

@@ -187,20 +187,20 @@ def _convert_table(path: Path, table: object, kind: type[_T], key_prefix: str) -
         ) from error
 
 
-def _describe_key_error(message: str, known: list[str]) -> str:
+def _describe_key_error(message: str, known_keys: list[str]) -> str:
     """Describe an invalid key; for an unknown key, suggest the most similar known key."""
     what, _, place = message.partition(" - at `$")
     if "unknown field" not in what:
         return f"{place.strip('`.') or 'it'}: {what[:1].lower()}{what[1:]}."
     unknown = what.split("`")[1]
-    return f"{unknown}: unknown key; {_suggest_name(unknown, known, 'keys')}"
+    return f"{unknown}: unknown key; {_suggest_name(unknown, known_keys, 'keys')}"
 
 
-def _suggest_name(unknown: str, known: Sequence[str], plural_noun: str) -> str:
+def _suggest_name(unknown_name: str, known_names: Sequence[str], plural_noun: str) -> str:
     import difflib  # noqa: PLC0415 - only for a mistake
 
-    near = difflib.get_close_matches(unknown, known, 1)
-    return f"did you mean {near[0]}?" if near else f"known {plural_noun}: {', '.join(known)}."
+    near = difflib.get_close_matches(unknown_name, known_names, 1)
+    return f"did you mean {near[0]}?" if near else f"known {plural_noun}: {', '.join(known_names)}."
 
 
 def _validate_context(path: Path, name: str, context: Context) -> None:
@@ -219,7 +219,7 @@ def _validate_context(path: Path, name: str, context: Context) -> None:
         )
 
 
-def resolve_settings(given: GlobalOptions, environ: Mapping[str, str]) -> Settings:
+def resolve_settings(options: GlobalOptions, environ: Mapping[str, str]) -> Settings:
     """Resolve each setting from the options, environment, context and defaults, in that order.
 
     If a context was selected only by ``current``, its token and key are used only for its own
@@ -231,10 +231,10 @@ def resolve_settings(given: GlobalOptions, environ: Mapping[str, str]) -> Settin
     """
     path = config_path(environ)
     file = read_config(path)
-    name, chosen_by = _select_context(given, environ, path, file)
+    name, chosen_by = _select_context(options, environ, path, file)
     context = file.contexts.get(name or "", Context())
     in_context = f"context {name}"
-    endpoints = _resolve_endpoints(given, environ, context, in_context)
+    endpoints = _resolve_endpoints(options, environ, context, in_context)
     if (
         chosen_by == _SOURCE_CURRENT_CONTEXT
         and endpoints.source != "default"
@@ -246,7 +246,7 @@ def resolve_settings(given: GlobalOptions, environ: Mapping[str, str]) -> Settin
 
     def first(field: str, default: object = None) -> SourcedValue:
         variable = f"GORILLA_{field.upper()}"
-        if value := getattr(given, field):
+        if value := getattr(options, field):
             return SourcedValue(value, f"option --{field.replace('_', '-')}")
         if value := trim_whitespace(environ.get(variable, "")):
             return SourcedValue(value, f"environment {variable}")
@@ -281,10 +281,10 @@ def resolve_settings(given: GlobalOptions, environ: Mapping[str, str]) -> Settin
 
 
 def _select_context(
-    given: GlobalOptions, environ: Mapping[str, str], path: Path, file: ConfigFile
+    options: GlobalOptions, environ: Mapping[str, str], path: Path, file: ConfigFile
 ) -> tuple[str | None, str]:
     for name, source in (
-        (given.context, "option --context"),
+        (options.context, "option --context"),
         (environ.get("GORILLA_CONTEXT"), "environment GORILLA_CONTEXT"),
         (file.current, _SOURCE_CURRENT_CONTEXT),
     ):
@@ -296,15 +296,15 @@ def _select_context(
 
 
 def _resolve_endpoints(
-    given: GlobalOptions, environ: Mapping[str, str], context: Context, in_context: str
+    options: GlobalOptions, environ: Mapping[str, str], context: Context, context_source: str
 ) -> SourcedValue:
-    if given.endpoints:
-        return SourcedValue(split_endpoints(*given.endpoints), "option --endpoint")
+    if options.endpoints:
+        return SourcedValue(split_endpoints(*options.endpoints), "option --endpoint")
     for variable in ("GORILLA_ENDPOINTS", "GORILLA_ENDPOINT"):
         if text := trim_whitespace(environ.get(variable, "")):
             return SourcedValue(split_endpoints(text), f"environment {variable}")
     if context.endpoints:
-        return SourcedValue(context.endpoints, in_context)
+        return SourcedValue(context.endpoints, context_source)
     return SourcedValue((ENDPOINT_DEFAULT,), "default")
 
 

@@ -35,7 +35,7 @@ from gorilla.wire.cluster import SnapshotBody
 from gorilla.wire.problems import ProblemCode
 
 LIST_LIMIT_DEFAULT: Final = 20
-LIMIT_MAX: Final = 1_000
+LIST_LIMIT_MAX: Final = 1_000
 SERVER_PROGRAM: Final = "gorillad"
 
 _SERVER_ONLY_PACKAGE: Final = "pysyncobj"
@@ -54,7 +54,7 @@ def snapshot() -> None:
 
 
 @snapshot.command("list", examples=["gorilla snapshot list", "gorilla snapshot list --limit 3"])
-@limit_option(LIST_LIMIT_DEFAULT, LIMIT_MAX)
+@limit_option(LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX)
 @click.pass_obj
 def list_(cli: Cli, limit: int) -> None:
     """List the snapshots, newest first."""

@@ -11,7 +11,7 @@ from gorilla.cli.cluster.probe import ClusterProbe, map_in_parallel, open_probe,
 from gorilla.cli.incomplete_records import format_incompleteness_warning
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import IntegerRange, LeafCommand, flag, option
-from gorilla.cli.terminal.instants import INSTANT_TYPE, Moment
+from gorilla.cli.terminal.instants import INSTANT_TYPE, ParsedTime
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
 from gorilla.cli.terminal.times import format_api_timestamp
 from gorilla.client.calls import access
@@ -58,7 +58,7 @@ class _MemberAuditPages(msgspec.Struct, kw_only=True):
 )
 @click.pass_obj
 def audit(
-    cli: Cli, /, since: Moment | None, identity: str | None, *, acts: bool, limit: int
+    cli: Cli, /, since: ParsedTime | None, identity: str | None, *, acts: bool, limit: int
 ) -> None:
     """Show callers that lack a required right, and the command that would grant it.
 

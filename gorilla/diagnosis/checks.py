@@ -26,7 +26,7 @@ from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, Cluste
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
 """Free disk space below which the disk check is graded bad, as in ``gorillad doctor``."""
 
-FREE_BYTES_LOW: Final = 1024 * 1024 * 1024
+FREE_DISK_WARNING_BYTES: Final = 1024 * 1024 * 1024
 
 FSYNC_MEAN_S_MAX: Final = 0.05
 """Average time of a durable write above which a disk is reported as slow (seconds)."""
@@ -35,20 +35,20 @@ OPEN_FILES_FRACTION_MAX: Final = 0.8
 """Fraction of its open-file limit that a process may use without a warning."""
 
 LIMIT_SHARE_WARNING: Final = 0.8
-LIMIT_SHARE_BAD: Final = 0.99
+LIMIT_USAGE_CRITICAL_FRACTION: Final = 0.99
 
-CERTIFICATE_DAYS_BAD: Final = 7
+CERTIFICATE_EXPIRY_CRITICAL_DAYS: Final = 7
 
 _BYTES_PER_MIB: Final = 1024 * 1024
 
-HISTORY_BEHIND_MAX: Final = 8_192
+HISTORY_LAG_WARNING_EVENTS: Final = 8_192
 """Number of events by which the history may lag without a warning."""
 
 
 _TWO_MEMBER_CLUSTER_SIZE: Final = 2
 
 
-STARTING_REMEDY: Final = (
+NODE_STARTING_REMEDY: Final = (
     "Its log has the details. If it is waiting for another node, look at that one."
 )
 
@@ -86,7 +86,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
 # -- a node
 
 
-def check_ready(report: NodeReport) -> Iterator[Finding]:
+def check_node_ready(report: NodeReport) -> Iterator[Finding]:
     """Yield a finding on whether the node is ready for requests."""
     about, view = report.about, report.view
     if view.draining:
@@ -104,7 +104,7 @@ def check_ready(report: NodeReport) -> Iterator[Finding]:
         yield ok_finding(Check.READY, about, "It is ready.")
 
 
-def check_machine(report: NodeReport) -> Iterator[Finding]:
+def check_node_resources(report: NodeReport) -> Iterator[Finding]:
     """Yield findings on a node's disk, open files and background tasks."""
     yield from _check_disk(report.about, report.figures)
     yield from _check_open_files(report.about, report.figures)
@@ -117,16 +117,16 @@ def check_machine(report: NodeReport) -> Iterator[Finding]:
         )
 
 
-def check_node_access(about: str, health: AccessHealthBody, cluster_version: int) -> Finding:
+def check_node_access(subject: str, health: AccessHealthBody, cluster_version: int) -> Finding:
     """Return a finding on the node's access control mode."""
-    if unfinished := problems.describe_unfinished_access(health, cluster_version):
+    if unfinished := problems.describe_access_limits_in_upgrade(health, cluster_version):
         grade = bad_finding if health.setting == "enforce" else warning_finding
         remedy = "Finalise the upgrade: gorilla cluster finalise (docs/operations/access.md)."
-        return grade(Check.ACCESS, about, f"It {unfinished}.", remedy)
+        return grade(Check.ACCESS, subject, f"It {unfinished}.", remedy)
     if health.exposed:
         return note_finding(
             Check.ACCESS,
-            about,
+            subject,
             f"{problems.describe_open_access('it')}.",
             "Turn on access control: docs/operations/access.md.",
         )
@@ -136,27 +136,30 @@ def check_node_access(about: str, health: AccessHealthBody, cluster_version: int
         text = "Requests without the right are served, and logged (access.mode is warn)."
     else:
         text = "Requests without the right are refused."
-    return ok_finding(Check.ACCESS, about, text)
+    return ok_finding(Check.ACCESS, subject, text)
 
 
-def check_expiry(about: str, ends: datetime, now: datetime) -> Finding:
+def check_certificate_expiry(subject: str, expires_at: datetime, now: datetime) -> Finding:
     """Return a finding on how long a certificate remains valid."""
-    left_s = (ends - now).total_seconds()
-    text = (
-        f"Its certificate {problems.describe_certificate_expiry(left_s, f'{ends:%Y-%m-%d %H:%M}')}."
+    left_s = (expires_at - now).total_seconds()
+    expiry = problems.describe_certificate_expiry(left_s, f"{expires_at:%Y-%m-%d %H:%M}")
+    text = f"Its certificate {expiry}."
+    if left_s >= problems.CERTIFICATE_EXPIRY_WARNING_DAYS * problems.DAY_S:
+        return ok_finding(Check.TLS, subject, text)
+    grade = (
+        bad_finding
+        if left_s < CERTIFICATE_EXPIRY_CRITICAL_DAYS * problems.DAY_S
+        else warning_finding
     )
-    if left_s >= problems.CERTIFICATE_DAYS_LOW * problems.DAY_S:
-        return ok_finding(Check.TLS, about, text)
-    grade = bad_finding if left_s < CERTIFICATE_DAYS_BAD * problems.DAY_S else warning_finding
-    return grade(Check.TLS, about, text, "Renew the certificate.")
+    return grade(Check.TLS, subject, text, "Renew the certificate.")
 
 
-def check_renewal(about: str, health: CertificateHealthBody) -> Iterator[Finding]:
+def check_certificate_renewal(subject: str, health: CertificateHealthBody) -> Iterator[Finding]:
     """Yield a finding if the node can't use its renewed certificate."""
-    if refused := problems.describe_refused_renewal(health):
+    if refused := problems.describe_refused_certificate(health):
         yield bad_finding(
             Check.TLS,
-            about,
+            subject,
             f"It {refused}: the earlier one is still used.",
             "The log of the node says what is wrong with the files (tls.cert_file, tls.key_file,"
             " tls.client_ca_file, tls.peer_ca_file).",
@@ -165,7 +168,7 @@ def check_renewal(about: str, health: CertificateHealthBody) -> Iterator[Finding
 
 def _not_ready_remedy(view: ClusterBody) -> str:
     if not view.cluster_id and view.starting is not None:
-        return STARTING_REMEDY
+        return NODE_STARTING_REMEDY
     if not view.cluster_id:
         return f"Add it: gorilla cluster replace {view.node} (or add, if it was never a member)."
     if any(member.relearning for member in view.members if member.name == view.node):
@@ -175,34 +178,34 @@ def _not_ready_remedy(view: ClusterBody) -> str:
     return "Wait for it to catch up. If it does not, check its log."
 
 
-def _check_disk(about: str, metrics: Mapping[str, float]) -> Iterator[Finding]:
+def _check_disk(subject: str, metrics: Mapping[str, float]) -> Iterator[Finding]:
     free = metrics.get("gorilla_data_free_bytes")
     if free is not None and not math.isnan(free):
         text = f"{free / _BYTES_PER_MIB:,.0f} MiB are free on the disk with its data."
         remedy = "Make room outside the data directory (docs/operations/disk-trouble.md)."
         if free < FREE_BYTES_MIN:
-            yield bad_finding(Check.DISK, about, text, remedy)
-        elif free < FREE_BYTES_LOW:
-            yield warning_finding(Check.DISK, about, text, remedy)
+            yield bad_finding(Check.DISK, subject, text, remedy)
+        elif free < FREE_DISK_WARNING_BYTES:
+            yield warning_finding(Check.DISK, subject, text, remedy)
         else:
-            yield ok_finding(Check.DISK, about, text)
+            yield ok_finding(Check.DISK, subject, text)
     count = metrics.get("gorilla_journal_sync_seconds_count", 0)
     mean_s = metrics.get("gorilla_journal_sync_seconds_sum", 0) / count if count else 0.0
     if mean_s > FSYNC_MEAN_S_MAX:
         yield warning_finding(
             Check.DISK,
-            about,
+            subject,
             f"Its disk takes {mean_s * 1e3:.0f} ms on average to make a write durable.",
             "Every change of a lock waits for that: use a faster disk, or one for Gorilla alone.",
         )
 
 
-def _check_open_files(about: str, metrics: Mapping[str, float]) -> Iterator[Finding]:
+def _check_open_files(subject: str, metrics: Mapping[str, float]) -> Iterator[Finding]:
     used, most = metrics.get("process_open_fds"), metrics.get("process_max_fds")
     if used is not None and most and used > OPEN_FILES_FRACTION_MAX * most:
         yield warning_finding(
             Check.RESOURCES,
-            about,
+            subject,
             f"It has {used:.0f} of at most {most:.0f} files and connections open.",
             "Raise LimitNOFILE of its service, or find out who opens so many connections.",
         )
@@ -211,7 +214,7 @@ def _check_open_files(about: str, metrics: Mapping[str, float]) -> Iterator[Find
 # -- the cluster
 
 
-def check_view(view: ClusterBody) -> Iterator[Finding]:
+def check_cluster_view(view: ClusterBody) -> Iterator[Finding]:
     """Yield findings on paused grants after a restore, versions, disk losses and the database."""
     if view.hold_off:
         remedy = "Wait, or first stop the old holders: docs/operations/backup-and-restore.md."
@@ -235,7 +238,9 @@ def _near_limit_finding(usage: LimitUsage) -> Finding:
         listing += ["--prefix", usage.prefix]
     removal = "job retire" if usage.noun == "job" else "checkpoint delete"
     remedy = f"See {shell_join(*listing)}, and remove what is unused: gorilla {removal} --prefix."
-    grade = bad_finding if usage.used >= LIMIT_SHARE_BAD * usage.most else warning_finding
+    grade = (
+        bad_finding if usage.used >= LIMIT_USAGE_CRITICAL_FRACTION * usage.most else warning_finding
+    )
     return grade(Check.LIMITS, usage.name, f"{text}.", remedy)
 
 
@@ -254,7 +259,7 @@ def _partitioned_finding(view: ClusterBody) -> Finding:
         f"It can't see {unseen}, so it can't grant, extend or release locks.",
         "Look at the others. If they see each other, locks work there: repair the network to this "
         f"node. If they don't, start them: {len(view.members) // 2 + 1} of {len(view.members)} "
-        f"must be up. If their disks are lost, {problems.RESCUE_REMEDY}.",
+        f"must be up. If their disks are lost, {problems.RESTORE_FROM_SURVIVOR_REMEDY}.",
     )
 
 
@@ -335,7 +340,7 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
         return
     about, count, quorum = view.name, len(view.members), Quorum.of(view.members)
     if view.starting is not None and is_starting_without_leader(view):
-        text = f"{view.node} {problems.describe_starting(view.starting)}."
+        text = f"{view.node} {problems.describe_node_starting(view.starting)}."
         yield warning_finding(Check.QUORUM, about, text, "Check again when it has started.")
         return
     figures = f"{quorum.up} of {count} members are up and {quorum.needed} are needed"
@@ -345,7 +350,8 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
             about,
             f"{problems.NO_QUORUM_TEXT}, so all requests fail: {figures}, "
             f"according to {view.node}.",
-            f"Start the members that are down. If their disks are lost, {problems.RESCUE_REMEDY}.",
+            "Start the members that are down. If their disks are lost, "
+            f"{problems.RESTORE_FROM_SURVIVOR_REMEDY}.",
         )
     elif view.leader is None:
         yield bad_finding(
@@ -364,16 +370,16 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
     yield from _check_cluster_size(about, count)
 
 
-def _check_cluster_size(about: str, count: int) -> Iterator[Finding]:
+def _check_cluster_size(subject: str, count: int) -> Iterator[Finding]:
     if count == 1:
         text = "It has one member, whose disk holds the only copy of the locks."
-        yield warning_finding(Check.QUORUM, about, text, "Add two members (gorilla cluster add).")
+        yield warning_finding(Check.QUORUM, subject, text, "Add two members (gorilla cluster add).")
     elif count == _TWO_MEMBER_CLUSTER_SIZE:
         text = "It has two members, and stops working if either of them fails."
-        yield warning_finding(Check.QUORUM, about, text, "Add a third one (gorilla cluster add).")
+        yield warning_finding(Check.QUORUM, subject, text, "Add a third one (gorilla cluster add).")
     elif count % 2 == 0:
         text = f"Its {count} members tolerate no more losses than {count - 1} would."
-        yield warning_finding(Check.QUORUM, about, text, "Add one, or remove one.")
+        yield warning_finding(Check.QUORUM, subject, text, "Add one, or remove one.")
 
 
 def _check_versions(view: ClusterBody) -> Iterator[Finding]:
@@ -389,7 +395,7 @@ def _check_versions(view: ClusterBody) -> Iterator[Finding]:
     else:
         text = f"Every connected member runs {next(iter(versions), view.version)}."
         yield ok_finding(Check.VERSIONS, view.name, text)
-    if lowest := problems.finalisable_level(view):
+    if lowest := problems.finalisable_cluster_version(view):
         yield warning_finding(
             Check.VERSIONS,
             view.name,
@@ -447,7 +453,7 @@ def _check_database(view: ClusterBody) -> Iterator[Finding]:
         return
     if failing := problems.describe_history_failure(view):
         yield bad_finding(Check.DATABASE, "history", f"{failing}.", repair)
-    elif history.behind is not None and history.behind > HISTORY_BEHIND_MAX:
+    elif history.behind is not None and history.behind > HISTORY_LAG_WARNING_EVENTS:
         text = f"{history.behind} events are not in the history yet."
         yield warning_finding(
             Check.DATABASE,
@@ -475,14 +481,14 @@ def _run_node_checks(report: NodeReport) -> Iterator[Finding]:
     else:
         yield from _check_connections(view)
         yield from check_quorum(view)
-    yield from check_view(view)
-    yield from check_ready(report)
+    yield from check_cluster_view(view)
+    yield from check_node_ready(report)
     yield from check_lag(view, (report,))
-    yield from check_machine(report)
+    yield from check_node_resources(report)
     yield from map(_near_limit_finding, report.near_limits)
-    if access := problems.access_health(view):
+    if access := problems.find_access_health(view):
         yield check_node_access(about, access, view.cluster_version)
     if view.certificate is not None:
         ends = datetime.fromisoformat(view.certificate.ends_at)
-        yield check_expiry(about, ends, ends - timedelta(seconds=view.certificate.left))
-        yield from check_renewal(about, view.certificate)
+        yield check_certificate_expiry(about, ends, ends - timedelta(seconds=view.certificate.left))
+        yield from check_certificate_renewal(about, view.certificate)

@@ -21,10 +21,10 @@ MEMBER_SILENCE_S_MAX: Final = 2.0
 LAG_ENTRIES_MAX: Final = 1_000
 """Maximum number of log entries by which a healthy member may lag."""
 
-FINALISE_COMMAND_LEVEL: Final = 4
+FINALISE_COMMAND_FEATURE_LEVEL: Final = 4
 """The feature level of the first release that has ``gorilla cluster finalise``."""
 
-CERTIFICATE_DAYS_LOW: Final = 30
+CERTIFICATE_EXPIRY_WARNING_DAYS: Final = 30
 DAY_S: Final = 24 * 3_600
 
 NO_QUORUM_TEXT: Final = "There is no quorum"
@@ -32,7 +32,7 @@ NO_LEADER_TEXT: Final = "No leader is known"
 NOT_CAUGHT_UP_TEXT: Final = "has not caught up"
 RECOVERING_DATA_TEXT: Final = "is recovering data that its disk lost, and does not vote"
 LOST_DATA_TEXT: Final = "has lost confirmed data"
-RESCUE_REMEDY: Final = (
+RESTORE_FROM_SURVIVOR_REMEDY: Final = (
     "keep the data directory of a surviving member, and restore from it with gorillad restore"
     " --from (docs/operations/backup-and-restore.md)"
 )
@@ -96,7 +96,7 @@ def members_by_version(view: ClusterBody) -> dict[str, list[str]]:
     }
 
 
-def finalisable_level(view: ClusterBody) -> int | None:
+def finalisable_cluster_version(view: ClusterBody) -> int | None:
     """Return the cluster version that all members support, if it is above the present one."""
     levels = [member.feature_level for member in view.members]
     lowest = min((level or 0 for level in levels), default=0)
@@ -105,11 +105,11 @@ def finalisable_level(view: ClusterBody) -> int | None:
 
 def format_finalise_instruction(level: int) -> str:
     """Return the instruction for finalising an upgrade: a command, or a setting in old releases."""
-    is_old = level < FINALISE_COMMAND_LEVEL
+    is_old = level < FINALISE_COMMAND_FEATURE_LEVEL
     return f"set cluster.finalise_level to {level}" if is_old else "gorilla cluster finalise"
 
 
-def access_health(view: ClusterBody) -> AccessHealthBody | None:
+def find_access_health(view: ClusterBody) -> AccessHealthBody | None:
     """Return a node's access control status; None for an old node, or one that is starting."""
     return None if view.access is UNSET or not has_loaded_state(view) else view.access
 
@@ -117,7 +117,7 @@ def access_health(view: ClusterBody) -> AccessHealthBody | None:
 # -- problems
 
 
-def describe_starting(progress: str) -> str:
+def describe_node_starting(progress: str) -> str:
     return f"is starting: {progress}"
 
 
@@ -137,19 +137,19 @@ def describe_history_failure(view: ClusterBody) -> str:
     return f"{view.node} has failed to write the history since {since} UTC; locks still work"
 
 
-def describe_certificate_expiry(left_s: float, when: str) -> str:
+def describe_certificate_expiry(left_s: float, expires_at: str) -> str:
     """Describe when a certificate expires, or when it expired."""
     if left_s <= 0:
-        return f"ended on {when} UTC"
-    return f"ends in {left_s / DAY_S:.0f} days, on {when} UTC"
+        return f"ended on {expires_at} UTC"
+    return f"ends in {left_s / DAY_S:.0f} days, on {expires_at} UTC"
 
 
-def describe_refused_renewal(health: CertificateHealthBody) -> str:
+def describe_refused_certificate(health: CertificateHealthBody) -> str:
     since = health.refused_since
     return f"can't use its renewed certificate since {since} UTC" if since else ""
 
 
-def describe_unfinished_access(health: AccessHealthBody, cluster_version: int) -> str:
+def describe_access_limits_in_upgrade(health: AccessHealthBody, cluster_version: int) -> str:
     """Describe how access control is limited until the upgrade is finalised, or return ""."""
     if health.mode != health.setting:  # only a node of release 0.2.0 reports this
         return f"does not check callers yet, although access.mode is {health.setting}"
@@ -180,17 +180,17 @@ def describe_health_problems(
         problem = RECOVERING_DATA_TEXT if member.relearning else describe_lag(member)
         if member.name not in progress and (problem or not is_up(member)):
             yield f"{member.name} {problem}" if is_up(member) else f"{member.name} can't be reached"
-    yield from (f"{node} {describe_starting(progress[node])}" for node in sorted(progress))
+    yield from (f"{node} {describe_node_starting(progress[node])}" for node in sorted(progress))
     if view.starting is None and not view.caught_up:
         yield f"{view.node} {NOT_CAUGHT_UP_TEXT}"
 
 
 def alarms(
     view: ClusterBody,
-    others: Iterable[ClusterBody] = (),
+    other_views: Iterable[ClusterBody] = (),
     startup_progress: Mapping[str, str] | None = None,
 ) -> Iterator[str]:
-    """Yield a sentence for each problem; ``others`` are the views of other nodes."""
+    """Yield a sentence for each problem; ``other_views`` are the views of other nodes."""
     quorum = Quorum.of(view.members)
     if quorum.spare_members < 0 and not is_starting_without_leader(view):
         yield f"{NO_QUORUM_TEXT}: {quorum.up} up, {quorum.needed} needed. All requests fail."
@@ -206,23 +206,23 @@ def alarms(
         for text in (describe_snapshot_failure(view), describe_history_failure(view))
         if text
     )
-    by_node = {other.node: other for other in others if other.node != view.node}
+    by_node = {other.node: other for other in other_views if other.node != view.node}
     for each in (view, *(by_node[node] for node in sorted(by_node))):
-        yield from _node_local_alarms(each)
+        yield from _iter_node_local_alarms(each)
     if len(versions := members_by_version(view)) > 1:
         yield f"Versions are mixed ({', '.join(versions)}): finish the upgrade."
 
 
-def _node_local_alarms(view: ClusterBody) -> Iterator[str]:
+def _iter_node_local_alarms(view: ClusterBody) -> Iterator[str]:
     """Yield the alarms that only the node itself can report: certificate and access control."""
     if certificate := view.certificate:
-        if certificate.left < CERTIFICATE_DAYS_LOW * DAY_S:
+        if certificate.left < CERTIFICATE_EXPIRY_WARNING_DAYS * DAY_S:
             end = describe_certificate_expiry(certificate.left, certificate.ends_at)
             yield f"The certificate of {view.node} {end}: renew it."
-        if refused := describe_refused_renewal(certificate):
+        if refused := describe_refused_certificate(certificate):
             yield f"{view.node} {refused}: see its log."
-    if access := access_health(view):
-        if unfinished := describe_unfinished_access(access, view.cluster_version):
+    if access := find_access_health(view):
+        if unfinished := describe_access_limits_in_upgrade(access, view.cluster_version):
             yield f"{view.node} {unfinished}: finalise the upgrade."
         elif access.exposed:
             yield f"{describe_open_access(view.node)} (docs/operations/access.md)."

@@ -18,18 +18,18 @@ from gorilla.cli.cluster.evidence import (
     Sample,
 )
 from gorilla.cli.failures import DEFAULT_ENDPOINT_HINT, error_code
-from gorilla.cli.lock.views import describe_job_problem, job_summary
+from gorilla.cli.lock.views import describe_job_problem, format_job_counts
 from gorilla.client.errors import GorillaError
 from gorilla.diagnosis.checks import (
-    STARTING_REMEDY,
-    check_expiry,
+    NODE_STARTING_REMEDY,
+    check_certificate_expiry,
+    check_certificate_renewal,
+    check_cluster_view,
     check_lag,
-    check_machine,
     check_node_access,
+    check_node_ready,
+    check_node_resources,
     check_quorum,
-    check_ready,
-    check_renewal,
-    check_view,
     member_down_remedy,
 )
 from gorilla.diagnosis.findings import (
@@ -42,7 +42,7 @@ from gorilla.diagnosis.findings import (
     ok_finding,
     warning_finding,
 )
-from gorilla.diagnosis.problems import access_health, describe_starting, is_up
+from gorilla.diagnosis.problems import describe_node_starting, find_access_health, is_up
 from gorilla.text.quantities import format_duration
 from gorilla.text.shell import shell_join, shell_quote
 from gorilla.wire.access import EXPIRY_WARNING_S, is_expiring
@@ -50,7 +50,7 @@ from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.problems import ProblemCode
 
 
-def check_all(evidence: Evidence) -> Diagnosis:
+def run_all_checks(evidence: Evidence) -> Diagnosis:
     checks = (
         check_endpoints,
         check_cluster,
@@ -106,7 +106,7 @@ def check_endpoints(evidence: Evidence) -> Iterator[Finding]:
         if address.given and address.is_balancer:
             yield from _check_balancer(evidence, address)
         if address.waited is not None:
-            yield _check_long_wait(address)
+            yield _check_long_wait_not_cut_off(address)
     yield from _check_certificates(evidence)
     if evidence.trips is not None:
         yield _check_round_trips(evidence.trips)
@@ -175,7 +175,7 @@ def _check_balancer(evidence: Evidence, address: AddressResult) -> Iterator[Find
         )
 
 
-def _check_long_wait(address: AddressResult) -> Finding:
+def _check_long_wait_not_cut_off(address: AddressResult) -> Finding:
     waited = address.waited
     assert waited is not None
     if (
@@ -240,7 +240,7 @@ def _check_certificate(subject: str, certificate: Certificate, now: datetime) ->
         return warning_finding(
             Check.TLS, subject, "The expiry date of its certificate can't be read."
         )
-    return check_expiry(subject, certificate.ends, now)
+    return check_certificate_expiry(subject, certificate.ends, now)
 
 
 def _check_reported_certificate(address: AddressResult, now: datetime) -> Iterator[Finding]:
@@ -249,8 +249,8 @@ def _check_reported_certificate(address: AddressResult, now: datetime) -> Iterat
     if health is None:
         return
     if address.certificate is None:
-        yield check_expiry(address.label, now + timedelta(seconds=health.left), now)
-    yield from check_renewal(address.label, health)
+        yield check_certificate_expiry(address.label, now + timedelta(seconds=health.left), now)
+    yield from check_certificate_renewal(address.label, health)
 
 
 _ROUND_TRIP_REMEDIES: Final = {
@@ -291,11 +291,11 @@ def check_cluster(evidence: Evidence) -> Iterator[Finding]:
     if view is None:
         return
     yield from check_quorum(view)
-    yield from check_view(view)
+    yield from check_cluster_view(view)
     yield from _check_nodes_agree(evidence)
     reports = [address.report for address in evidence.nodes]
     for report in reports:
-        yield from check_ready(report)
+        yield from check_node_ready(report)
     yield from check_lag(view, reports)
 
 
@@ -317,8 +317,8 @@ def _check_reachability(evidence: Evidence) -> Iterator[Finding]:
             yield bad_finding(
                 Check.READY,
                 address.label,
-                f"It {describe_starting(address.startup_progress)}.",
-                STARTING_REMEDY,
+                f"It {describe_node_starting(address.startup_progress)}.",
+                NODE_STARTING_REMEDY,
             )
         elif address.member is None:
             is_default = evidence.settings.source.startswith("default")
@@ -385,7 +385,7 @@ def _check_nodes_agree(evidence: Evidence) -> Iterator[Finding]:
     views = [view for view in seen if view is not None and view.cluster_id]
     if not views:
         return
-    found = [*_check_same_cluster(views), *_check_same_leader(views), *_check_same_state(views)]
+    found = [*_check_same_cluster(views), *_check_same_leader(views), *_check_replicas_agree(views)]
     if found:
         yield from found
         return
@@ -444,7 +444,7 @@ def _describe_known_leader(view: ClusterBody) -> str:
     return "knows no leader" if view.leader is None else f"says that {view.leader.name} leads"
 
 
-def _check_same_state(views: list[ClusterBody]) -> Iterator[Finding]:
+def _check_replicas_agree(views: list[ClusterBody]) -> Iterator[Finding]:
     chains: dict[tuple[str, int], dict[str, str]] = defaultdict(dict)
     for view in views:
         chains[view.cluster_id, view.applied_index].setdefault(view.chain, view.node)
@@ -464,7 +464,7 @@ CLOCK_RATE_ERROR_MAX: Final = 0.001
 """Largest allowed relative difference between the rates of two clocks. To allow for it, the cluster
 holds each lease this fraction longer than it promised."""
 
-CLOCK_RATE_PRECISION: Final = 0.003
+CLOCK_RATE_UNCERTAINTY_MAX: Final = 0.003
 """Relative measurement error of a clock rate above which the doctor's finding mentions the
 error."""
 
@@ -478,7 +478,7 @@ once a second."""
 WALL_CLOCK_OFFSET_S_MAX: Final = 2.0
 
 
-class Bounds(NamedTuple):
+class MeasurementBounds(NamedTuple):
     """The lower and upper bound of a measured value."""
 
     low: float
@@ -490,10 +490,10 @@ def check_machines(evidence: Evidence) -> Iterator[Finding]:
     for address in evidence.nodes:
         yield from _check_clock_rate(address)
         yield from _check_wall_clock(address)
-        yield from check_machine(address.report)
+        yield from check_node_resources(address.report)
 
 
-def estimate_clock_rate(first: Sample, last: Sample) -> Bounds | None:
+def estimate_clock_rate(first: Sample, last: Sample) -> MeasurementBounds | None:
     """Return the rate of a node's clock relative to ours, or None if the node has restarted.
 
     The result is a range, because the node read its clock at an unknown time between request and
@@ -506,19 +506,19 @@ def estimate_clock_rate(first: Sample, last: Sample) -> Bounds | None:
     )
     if gone_s < 0 or shortest_s <= 0:
         return None
-    return Bounds(
+    return MeasurementBounds(
         (gone_s - UPTIME_RESOLUTION_S) / longest_s, (gone_s + UPTIME_RESOLUTION_S) / shortest_s
     )
 
 
-def estimate_wall_clock_offset(samples: tuple[Sample, ...]) -> Bounds | None:
+def estimate_wall_clock_offset(samples: tuple[Sample, ...]) -> MeasurementBounds | None:
     """Return by how many seconds a node's wall clock is ahead of this machine's."""
     low, high = -float("inf"), float("inf")
     for sample in samples:
         if sample.date_s is not None:
             low = max(low, sample.date_s - sample.responded_at_s)
             high = min(high, sample.date_s + DATE_HEADER_UNCERTAINTY_S - sample.requested_at_s)
-    return None if low == -float("inf") else Bounds(low, high)
+    return None if low == -float("inf") else MeasurementBounds(low, high)
 
 
 def _check_clock_rate(address: AddressResult) -> Iterator[Finding]:
@@ -546,7 +546,7 @@ def _check_clock_rate(address: AddressResult) -> Iterator[Finding]:
         )
         return
     off = max(abs(rate.low - 1), abs(rate.high - 1))
-    exact = "" if off <= CLOCK_RATE_PRECISION else f", measured to within {off:.1%}"
+    exact = "" if off <= CLOCK_RATE_UNCERTAINTY_MAX else f", measured to within {off:.1%}"
     yield ok_finding(
         Check.CLOCK, address.label, f"Its clock runs as fast as this machine's{exact}."
     )
@@ -573,10 +573,12 @@ def _check_wall_clock(address: AddressResult) -> Iterator[Finding]:
 
 def check_access(evidence: Evidence) -> Iterator[Finding]:
     """Yield the findings about the access control of each node."""
-    known = [access_health(address.view) for address in evidence.nodes if address.view is not None]
+    known = [
+        find_access_health(address.view) for address in evidence.nodes if address.view is not None
+    ]
     is_enforced = any(health is not None and health.mode == "enforce" for health in known)
     for address in evidence.nodes:
-        health = None if address.view is None else access_health(address.view)
+        health = None if address.view is None else find_access_health(address.view)
         if address.view is None or health is None:
             continue
         if is_enforced and health.mode == health.setting != "enforce":
@@ -630,7 +632,7 @@ def check_jobs(evidence: Evidence) -> Iterator[Finding]:
             yield warning_finding(Check.JOBS, "jobs", text, "Try again: gorilla job list.")
     elif page is not None and page.jobs:
         yield warning_finding(
-            Check.JOBS, "jobs", f"{job_summary(page.counts)}.", "gorilla job list"
+            Check.JOBS, "jobs", f"{format_job_counts(page.counts)}.", "gorilla job list"
         )
         for job in page.jobs:
             problem, remedy = (
@@ -641,4 +643,4 @@ def check_jobs(evidence: Evidence) -> Iterator[Finding]:
                 Check.JOBS, job.resource, f"{problem[0].upper()}{problem[1:]}.", remedy
             )
     elif page is not None and page.counts.scheduled:
-        yield ok_finding(Check.JOBS, "jobs", f"{job_summary(page.counts)}.")
+        yield ok_finding(Check.JOBS, "jobs", f"{format_job_counts(page.counts)}.")

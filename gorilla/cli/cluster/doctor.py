@@ -17,7 +17,7 @@ import msgspec
 
 from gorilla.cli.cluster.certificates import fetch_server_certificate, read_certificate_file
 from gorilla.cli.cluster.checks import (
-    check_all,
+    run_all_checks,
 )
 from gorilla.cli.cluster.evidence import (
     AddressResult,
@@ -105,7 +105,7 @@ def doctor(
     warning); 69 no node responded; 77 every node that responded refused your token.
     """
     evidence = _collect_evidence(cli, seconds, wait_s, no_lock=no_lock)
-    diagnosis = check_all(evidence)
+    diagnosis = run_all_checks(evidence)
     shown = [
         finding
         for finding in diagnosis.findings
@@ -139,7 +139,7 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
         time.sleep(seconds)
         addresses = collector.resample(addresses)
     if wait_s:
-        addresses = [_add_wait_result(cli, address, wait_s) for address in addresses]
+        addresses = [_add_long_wait_probe_result(cli, address, wait_s) for address in addresses]
     caller, tokens = collector.fetch_tokens(addresses)
     return Evidence(
         settings=_summarize_client_settings(cli, client),
@@ -155,38 +155,38 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
 
 
 def _fetch_problem_jobs(
-    cli: Cli, responding: Sequence[AddressResult]
+    cli: Cli, addresses: Sequence[AddressResult]
 ) -> JobListBody | GorillaError | None:
-    if not responding:
+    if not addresses:
         return None
-    if all(address.view is None or address.view.leader is None for address in responding):
+    if all(address.view is None or address.view.leader is None for address in addresses):
         return Unavailable("no node knows a leader")
     try:
         client = cli.client(
-            endpoints=_responding_endpoints(cli, responding), deadline_s=TEST_REQUEST_TIMEOUT_S
+            endpoints=_responding_endpoints(cli, addresses), deadline_s=TEST_REQUEST_TIMEOUT_S
         )
         return client.jobs.page(state="problem", limit=JOBS_LISTED_MAX)
     except GorillaError as error:
         return error
 
 
-def _responding_endpoints(cli: Cli, responding: Sequence[AddressResult]) -> tuple[str, ...]:
+def _responding_endpoints(cli: Cli, addresses: Sequence[AddressResult]) -> tuple[str, ...]:
     # A member's address does not show whether it uses TLS.
     return (
-        tuple(address.url for address in responding if address.given)
+        tuple(address.url for address in addresses if address.given)
         or cli.client().settings.endpoints
     )
 
 
-def _measure_round_trips(cli: Cli, responding: Sequence[AddressResult]) -> RoundTripTimings:
+def _measure_round_trips(cli: Cli, addresses: Sequence[AddressResult]) -> RoundTripTimings:
     """Time lock round trips through the endpoints that responded."""
-    through = _responding_endpoints(cli, responding)
-    if all(address.view is None or address.view.leader is None for address in responding):
+    through = _responding_endpoints(cli, addresses)
+    if all(address.view is None or address.view.leader is None for address in addresses):
         return time_single_round_trip(cli.client().settings, through[0])
     return time_round_trips(cli.client(endpoints=through))
 
 
-def _add_wait_result(cli: Cli, address: AddressResult, wait_s: float) -> AddressResult:
+def _add_long_wait_probe_result(cli: Cli, address: AddressResult, wait_s: float) -> AddressResult:
 
     if not (address.given and address.samples):
         return address
@@ -375,8 +375,8 @@ class EvidenceCollector:
             address = msgspec.structs.replace(address, certificate=certificate)
         try:
             # The first request opens the connection, so that the second one is quick.
-            self._sample(url)
-            return msgspec.structs.replace(address, samples=(self._sample(url),))
+            self._sample_cluster_view(url)
+            return msgspec.structs.replace(address, samples=(self._sample_cluster_view(url),))
         except _SAMPLING_ERRORS as error:
             return _mark_address_failed(address, error)
 
@@ -384,7 +384,7 @@ class EvidenceCollector:
         if not address.samples:
             return address
         try:
-            samples = (*address.samples, self._sample(address.url))
+            samples = (*address.samples, self._sample_cluster_view(address.url))
         except _SAMPLING_ERRORS as error:
             return _mark_address_failed(address, error)
         is_ready, unready = self._fetch_readiness(address.url)
@@ -397,7 +397,7 @@ class EvidenceCollector:
             nodes=self._discover_nodes(address.url),
         )
 
-    def _sample(self, url: str) -> Sample:
+    def _sample_cluster_view(self, url: str) -> Sample:
         found = self._probe.sample(url, REQUEST_TIMEOUT_S)
         if isinstance(found, Sample):
             return found

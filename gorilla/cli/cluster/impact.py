@@ -61,23 +61,23 @@ def compute_impact(
     without = Quorum.of([member for member in view.members if member.name != leaving])
     stages = {"now": now}
     if change.kind == "add":
-        stages["after it"] = _quorum_with_new_member(now, change.member, report)
+        stages["after it"] = _quorum_after_adding(now, change.member, report)
     elif change.kind == "replace":
         stages["for a moment"] = without
-        stages["after it"] = _quorum_with_new_member(without, change.member, report)
+        stages["after it"] = _quorum_after_adding(without, change.member, report)
     elif change.kind == "remove":
         stages["after it"] = without
     warnings = (*_quorum_warnings(tuple(stages.values())), *_member_warnings(view, change))
     return ChangeImpact(stages=stages, warnings=warnings)
 
 
-def _quorum_with_new_member(
-    remaining: Quorum, name: str, report: ChangeReportBody | None
+def _quorum_after_adding(
+    current_quorum: Quorum, name: str, report: ChangeReportBody | None
 ) -> Quorum:
-    if report is not None and len(report.members) == len(remaining.members):
-        return remaining  # the node is already a member, so nothing changes
+    if report is not None and len(report.members) == len(current_quorum.members):
+        return current_quorum  # the node is already a member, so nothing changes
     # A new member catches up before it joins the quorum, so it is counted as up.
-    return Quorum(members=tuple(sorted((*remaining.members, name))), up=remaining.up + 1)
+    return Quorum(members=tuple(sorted((*current_quorum.members, name))), up=current_quorum.up + 1)
 
 
 def _resolve_member_name(view: ClusterBody, key: str) -> str:
@@ -189,13 +189,13 @@ def format_plan(
     if report is not None and report.steps:
         steps = [f"  {number}. {step}" for number, step in enumerate(report.steps, start=1)]
         views.append("\n".join(["Steps:", *steps]))
-    views.append(_stages_table(impact.stages))
+    views.append(_build_quorum_stages_table(impact.stages))
     if warnings and impact.warnings:
         views.append("\n".join(f"! {text}" for text in impact.warnings))
     return views
 
 
-def _stages_table(stages: Mapping[str, Quorum]) -> Table:
+def _build_quorum_stages_table(stages: Mapping[str, Quorum]) -> Table:
     columns = [
         Column(""),
         Column("MEMBERS", flexible=True),
@@ -206,7 +206,7 @@ def _stages_table(stages: Mapping[str, Quorum]) -> Table:
     return Table(columns, [_format_stage_row(*stage) for stage in stages.items()])
 
 
-def _format_stage_row(when: str, stage: Quorum) -> list[Cell]:
+def _format_stage_row(stage_name: str, stage: Quorum) -> list[Cell]:
     spare_members: Cell = stage.spare_members
     if stage.spare_members <= 0:
         spare_members = Styled(
@@ -214,7 +214,7 @@ def _format_stage_row(when: str, stage: Quorum) -> list[Cell]:
             "bad" if stage.spare_members else "warn",
         )
     up = f"{stage.up} of {len(stage.members)}"
-    return [when, ", ".join(stage.members), up, stage.needed, spare_members]
+    return [stage_name, ", ".join(stage.members), up, stage.needed, spare_members]
 
 
 def format_change_report(report: ChangeReportBody, leader: str | None = None) -> list[View]:

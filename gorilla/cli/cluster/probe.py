@@ -165,14 +165,16 @@ def query_members(
     ``progress`` receives messages if this takes a while, and an empty text at the end.
     """
     within_s = min(ENDPOINT_TIMEOUT_S, probe.deadline_s)
-    results = _query_all(probe, probe.endpoints, within_s, progress)
+    results = _query_addresses_in_parallel(probe, probe.endpoints, within_s, progress)
     best_view = Survey(addresses=tuple(results)).best_view
     if best_view is not None and best_view.role != "leader":
-        urls = list(_follow_up_urls(results, best_view))
-        found = _query_all(probe, urls, min(MEMBER_TIMEOUT_S, probe.deadline_s), progress)
+        urls = list(_iter_follow_up_urls(results, best_view))
+        found = _query_addresses_in_parallel(
+            probe, urls, min(MEMBER_TIMEOUT_S, probe.deadline_s), progress
+        )
         results += [one for one in found if _is_new_result(one, results)]
     progress("")
-    return Survey(addresses=tuple(_deduplicate(results)))
+    return Survey(addresses=tuple(_deduplicate_results(results)))
 
 
 def fetch_leader_view(
@@ -195,13 +197,13 @@ def fetch_leader_view(
         pause(RETRY_PAUSE_S)
 
 
-def _query_all(
-    probe: ClusterProbe, urls: Sequence[str], within_s: float, progress: Callable[[str], object]
+def _query_addresses_in_parallel(
+    probe: ClusterProbe, urls: Sequence[str], timeout_s: float, progress: Callable[[str], object]
 ) -> list[AddressResult]:
     """Query all addresses at once; late responses count as missing."""
     began_s = now_s()
-    until_s = began_s + within_s
-    queries = ParallelMap(urls, lambda url: _query_address(probe, url, within_s))
+    until_s = began_s + timeout_s
+    queries = ParallelMap(urls, lambda url: _query_address(probe, url, timeout_s))
     is_led = False
     while queries.left and (left_s := until_s - now_s()) > 0:
         queries.wait(min(left_s, PROGRESS_INTERVAL_S))
@@ -231,7 +233,7 @@ def _is_leader(address: AddressResult) -> bool:
     return address.view is not None and address.view.role == "leader"
 
 
-def _follow_up_urls(results: Sequence[AddressResult], view: ClusterBody) -> Iterator[str]:
+def _iter_follow_up_urls(results: Sequence[AddressResult], view: ClusterBody) -> Iterator[str]:
     """Yield more URLs to query: members that are not endpoints, and possible load balancers."""
     queried = {address.url for address in results}
     responding = {address.view.node for address in results if address.view is not None}
@@ -253,7 +255,7 @@ def _is_new_result(result: AddressResult, results: Sequence[AddressResult]) -> b
     return result.view.node not in {other.view.node for other in results if other.view is not None}
 
 
-def _deduplicate(results: Sequence[AddressResult]) -> Iterator[AddressResult]:
+def _deduplicate_results(results: Sequence[AddressResult]) -> Iterator[AddressResult]:
     seen = set()
     for address in results:
         key = (address.url, None if address.view is None else address.view.node)
@@ -405,9 +407,9 @@ class ParallelMap(Generic[T, R]):
                 self._results.put((place, None, error))
 
 
-def map_in_parallel(items: Iterable[T], work: Callable[[T], R]) -> list[R]:
-    """Apply ``work`` to all items in parallel; ``work`` must enforce its own timeout."""
-    working = ParallelMap(items, work)
+def map_in_parallel(items: Iterable[T], function: Callable[[T], R]) -> list[R]:
+    """Apply ``function`` to all items in parallel; ``function`` must enforce its own timeout."""
+    working = ParallelMap(items, function)
     while working.left:
         working.wait()
     return [one for one in working.found if one is not None]

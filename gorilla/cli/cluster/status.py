@@ -10,16 +10,16 @@ from gorilla.cli.cluster.evidence import AddressResult, Survey
 from gorilla.cli.cluster.impact import ID_CHARS_SHOWN
 from gorilla.cli.cluster.probe import ClusterProbe, query_members
 from gorilla.cli.failures import CommandError, Exit, explain_error
-from gorilla.cli.terminal.live import LiveDisplay, Poller
+from gorilla.cli.terminal.live import InterruptiblePoller, LiveDisplay
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Styled, Table, View
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.diagnosis.problems import (
-    RESCUE_REMEDY,
+    RESTORE_FROM_SURVIVOR_REMEDY,
     Quorum,
     alarms,
     describe_health_problems,
-    finalisable_level,
+    finalisable_cluster_version,
     format_finalise_instruction,
     is_starting_without_leader,
     is_up,
@@ -60,7 +60,7 @@ class UnavailableStatus(msgspec.Struct, frozen=True, kw_only=True, rename="camel
     asked: tuple[QueriedAddress, ...] = ()
 
 
-class Status(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class ClusterStatusDocument(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The status document for ``-o json``: derived values, and the node's complete view."""
 
     quorum: int
@@ -75,7 +75,7 @@ class Status(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     asked: tuple[QueriedAddress, ...] = ()
 
 
-def build_status_document(survey: Survey) -> Status | UnavailableStatus:
+def build_status_document(survey: Survey) -> ClusterStatusDocument | UnavailableStatus:
     """Return the status document for JSON or YAML output."""
     if survey.best_view is None:
         sentence = explain_error(survey.no_view_error()).sentence
@@ -85,7 +85,9 @@ def build_status_document(survey: Survey) -> Status | UnavailableStatus:
     return build_status(survey.best_view, survey.addresses)
 
 
-def build_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) -> Status:
+def build_status(
+    view: ClusterBody, addresses: Sequence[AddressResult] = ()
+) -> ClusterStatusDocument:
     """Derive the status from the most reliable cluster view and the results of all addresses."""
     quorum = Quorum.of(view.members)
     names = {member.http: member.name for member in view.members}
@@ -94,7 +96,7 @@ def build_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) -> 
         for address in addresses
     }
     starts = {node: words for node, words in said.items() if node and words}
-    return Status(
+    return ClusterStatusDocument(
         quorum=quorum.needed,
         up=quorum.up,
         tolerates=quorum.tolerates,
@@ -128,7 +130,7 @@ def format_survey(survey: Survey) -> list[View]:
         or not survey.has_leader
         or any(address.view is None for address in addresses)
     ):
-        views.append(responses_table(addresses))
+        views.append(build_responses_table(addresses))
     remedy = no_leader_remedy(survey)
     return [*views, remedy] if remedy else views
 
@@ -152,7 +154,7 @@ def format_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) ->
         unknown = f"unknown: the cluster was restored, and {view.node} is too old to report it"
         pairs.append(("Hold-off", Styled(unknown, "warn")))
     pairs += [("Alarm" if not at else "", Styled(text, "bad")) for at, text in enumerate(raised)]
-    note = _follower_view_note(view)
+    note = _format_follower_view_caveat(view)
     return [
         NameValueList(pairs),
         member_table(view.members, with_addresses=False),
@@ -191,7 +193,7 @@ def _format_versions(view: ClusterBody) -> str:
         f"{', '.join(members_by_version(view)) or view.version}; "
         f"cluster version {view.cluster_version}"
     )
-    level = finalisable_level(view)
+    level = finalisable_cluster_version(view)
     return (
         f"{text}, can be finalised to {level} ({format_finalise_instruction(level)})"
         if level
@@ -222,7 +224,7 @@ def _format_history_health(view: ClusterBody) -> Cell:
     return "kept" if behind is None else f"kept, {format_count(behind, 'event')} behind"
 
 
-def _follower_view_note(view: ClusterBody) -> str:
+def _format_follower_view_caveat(view: ClusterBody) -> str:
     if view.role == "leader":
         return ""
     return f"{view.node} reports this, but only the leader knows how far behind each member is."
@@ -319,7 +321,7 @@ def no_leader_remedy(survey: Survey) -> str:
     return (
         f"Without a quorum, all requests fail. Start {_join_with_or(down)}, or "
         f"repair the network to it: {more} must be up. Only if their disks are lost for good, "
-        f"{RESCUE_REMEDY}."
+        f"{RESTORE_FROM_SURVIVOR_REMEDY}."
     )
 
 
@@ -327,7 +329,7 @@ def _join_with_or(names: Sequence[str]) -> str:
     return " or ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
 
 
-def responses_table(addresses: Sequence[AddressResult]) -> Table:
+def build_responses_table(addresses: Sequence[AddressResult]) -> Table:
     """Return a table of the queried addresses, and the leader that each one reports."""
     columns = [
         Column("ASKED", flexible=True),
@@ -366,7 +368,7 @@ def watch(probe: ClusterProbe, out: Output, interval_s: float) -> int:
         The number of the signal that stopped the display.
 
     """
-    results = Poller(lambda: query_members(probe), interval_s)
+    results = InterruptiblePoller(lambda: query_members(probe), interval_s)
     with results, LiveDisplay(out, keeps_last=True) as pages:
         for survey in results:
             pages.show(build_status_document(survey), out.render(format_survey(survey)))

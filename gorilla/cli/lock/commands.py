@@ -216,7 +216,7 @@ def acquire(
         )
     until_s = now_s() + options["wait"]
     acquire_with = partial(
-        _acquire_and_show, cli, resources + alternatives, until_s, is_any=is_any, quiet=quiet
+        _acquire_and_show_locks, cli, resources + alternatives, until_s, is_any=is_any, quiet=quiet
     )
     if keep_alive is None:
         if while_pid is not None:
@@ -261,14 +261,14 @@ def _retry_during_outage(cli: Cli, call: Callable[[], T], until_s: float) -> T:
             time.sleep(_RETRY_PAUSE_S)
 
 
-def _warn_of_max_lifetime(cli: Cli, granted: LockBody | GroupBody, keep_alive_s: float) -> None:
+def _warn_of_max_lifetime(cli: Cli, grant: LockBody | GroupBody, keep_alive_s: float) -> None:
     """Warn if a policy's maximum lifetime will end the lock before ``--keep-alive`` runs out."""
     try:
         policies = cli.client().policies.list().policies
     except GorillaError as error:
         cli.out.warn(f"A policy may end the lock early: {explain_error(error).sentence}")
         return
-    for one in granted.locks if isinstance(granted, GroupBody) else [granted]:
+    for one in grant.locks if isinstance(grant, GroupBody) else [grant]:
         matching = (policy for policy in policies if one.resource.startswith(policy.prefix))
         policy = max(matching, key=lambda policy: len(policy.prefix), default=None)
         if policy and policy.max_lifetime and policy.max_lifetime < keep_alive_s:
@@ -279,7 +279,7 @@ def _warn_of_max_lifetime(cli: Cli, granted: LockBody | GroupBody, keep_alive_s:
             )
 
 
-def _acquire_and_show(
+def _acquire_and_show_locks(
     cli: Cli,
     resources: Sequence[str],
     until_s: float,
@@ -316,7 +316,7 @@ def _acquire_and_show(
             "is intended."
         )
     try:
-        _show_granted(cli, granted, quiet=quiet, with_name=is_any)
+        _show_granted_locks(cli, granted, quiet=quiet, with_name=is_any)
         cli.out.flush()
     except (OutputClosed, CommandError):  # the token could not be printed
         # Another job with the same owner, session or key may share this grant, even if it is new.
@@ -329,7 +329,9 @@ def _acquire_and_show(
         else:
             cli.client().release(granted.resource, granted.token)
         raise
-    warn_if_timeout_lowered(cli.client(), cli.out, options["timeout"], _first_to_expire(granted))
+    warn_if_timeout_lowered(
+        cli.client(), cli.out, options["timeout"], _first_lock_to_expire(granted)
+    )
     return granted
 
 
@@ -380,25 +382,25 @@ def _acquire_locks(
             raise
 
 
-def _show_granted(
-    cli: Cli, granted: LockBody | GroupBody, *, quiet: bool, with_name: bool = False
+def _show_granted_locks(
+    cli: Cli, grant: LockBody | GroupBody, *, quiet: bool, with_name: bool = False
 ) -> None:
-    if quiet and with_name and isinstance(granted, LockBody):
-        both = {"token": granted.token, "resource": granted.resource}
+    if quiet and with_name and isinstance(grant, LockBody):
+        both = {"token": grant.token, "resource": grant.resource}
         cli.out.show_next(both, " ".join(both.values()))
     elif quiet:
-        token = granted.group if isinstance(granted, GroupBody) else granted.token
+        token = grant.group if isinstance(grant, GroupBody) else grant.token
         cli.out.show(token, token)
-    elif isinstance(granted, GroupBody):
-        cli.out.show(granted, *views.format_lock_group(granted))
+    elif isinstance(grant, GroupBody):
+        cli.out.show(grant, *views.format_lock_group(grant))
     else:
-        cli.out.show(granted, views.format_own_lock(granted))
+        cli.out.show(grant, views.format_own_lock(grant))
 
 
-def _first_to_expire(granted: LockBody | GroupBody) -> LockBody:
-    if isinstance(granted, GroupBody):
-        return min(granted.locks, key=lambda one: one.timeout)
-    return granted
+def _first_lock_to_expire(grant: LockBody | GroupBody) -> LockBody:
+    if isinstance(grant, GroupBody):
+        return min(grant.locks, key=lambda one: one.timeout)
+    return grant
 
 
 @lock.command(
@@ -473,8 +475,8 @@ def extend(
     else:
         name, secret = _require_lock_and_token(resource, token)
         granted = cli.client().extend(name, secret, timeout, owner=owner)
-    _show_granted(cli, granted, quiet=quiet)
-    warn_if_timeout_lowered(cli.client(), cli.out, timeout, _first_to_expire(granted))
+    _show_granted_locks(cli, granted, quiet=quiet)
+    warn_if_timeout_lowered(cli.client(), cli.out, timeout, _first_lock_to_expire(granted))
 
 
 @lock.command(
@@ -525,7 +527,9 @@ def list_(
 ) -> None:
     """List the locks that are held, sorted by name."""
     most = None if everything else limit
-    found = cli.client().list_locks(prefix=prefix, owner=owner, page=page_size(most), stale=stale)
+    found = cli.client().list_locks(
+        prefix=prefix, owner=owner, page=page_size_for_limit(most), stale=stale
+    )
     count = cli.out.show_all(islice(found, most), views.LIST_COLUMNS, views.format_list_row)
     if not count:
         cli.out.say_on_terminal("No such lock is held." if prefix or owner else "No lock is held.")
@@ -533,7 +537,7 @@ def list_(
         cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
 
 
-def page_size(limit: int | None) -> int:
+def page_size_for_limit(limit: int | None) -> int:
     """Return the page size for a listing: one more than the limit, to detect further locks."""
     return PAGE_SIZE_MAX if limit is None else min(limit + 1, PAGE_SIZE_MAX)
 
@@ -635,7 +639,7 @@ def force_release(
     cli.confirm(question, yes=yes)
     by = by or current_user()
     if meant:
-        body = _force_release_each(cli, client, resource, reason, by, meant)
+        body = _force_release_holds(cli, client, resource, reason, by, meant)
     else:
         body = client.force_release(resource, reason=reason, by=by)
     columns = [Column("RELEASED", flexible=True), Column("FENCING", right=True)]
@@ -648,7 +652,7 @@ def force_release(
         )
 
 
-def _force_release_each(
+def _force_release_holds(
     cli: Cli, client: Client, resource: str, reason: str, by: str, tokens: Sequence[int]
 ) -> ForcedBody:
     """Force-release the holds with these fencing tokens; fail only if all have already ended."""

@@ -35,7 +35,7 @@ HEARTBEAT_RETRY_S: Final = 1.0
 _LOCK_ACQUIRED_MESSAGE: Final = b"!\n"
 
 
-class _SessionMessage(msgspec.Struct, frozen=True):
+class _SessionHandover(msgspec.Struct, frozen=True):
     secret: str
     ttl_s: float
 
@@ -72,7 +72,7 @@ def start_keeper(
     def open_session() -> "SessionBody":
         session = cli.client().sessions.open(ttl_s, owner)
         _send_to_keeper(
-            keeper, msgspec.json.encode(_SessionMessage(session.id, session.ttl)) + b"\n"
+            keeper, msgspec.json.encode(_SessionHandover(session.id, session.ttl)) + b"\n"
         )
         if is_timeout_lowered(ttl_s, session.ttl):
             cli.out.warn(
@@ -127,7 +127,7 @@ def _run_keeper(cli: Cli, read_end: int, keep_alive_s: float, while_pid: int | N
         with os.fdopen(0, "rb", buffering=0) as command:
             line: bytes | None = command.readline()
             while line:
-                session = msgspec.json.decode(line, type=_SessionMessage)
+                session = msgspec.json.decode(line, type=_SessionHandover)
                 line = _keep_session_alive(
                     cli, session, command, keep_alive_s, is_watched_pid_alive
                 )
@@ -149,7 +149,7 @@ def _close_inherited_files(read_end: int) -> None:
 
 def _keep_session_alive(
     cli: Cli,
-    session: _SessionMessage,
+    session: _SessionHandover,
     command: BinaryIO,
     keep_alive_s: float,
     is_watched_pid_alive: Callable[[], bool],

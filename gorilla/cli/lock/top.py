@@ -14,11 +14,11 @@ from msgspec import UNSET, UnsetType
 from gorilla.cli.failures import Exit, explain_error
 from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.views import (
-    describe_concern,
     describe_job_problem,
+    describe_lock_concern,
+    format_job_counts,
     format_time_left,
     hold_duration_s,
-    job_summary,
     unset_to_none,
 )
 from gorilla.cli.options import (
@@ -28,7 +28,7 @@ from gorilla.cli.options import (
     flag,
     option,
 )
-from gorilla.cli.terminal.live import LiveDisplay, Poller
+from gorilla.cli.terminal.live import InterruptiblePoller, LiveDisplay
 from gorilla.cli.terminal.output import WIDTH_DEFAULT, Output
 from gorilla.cli.terminal.tables import (
     Cell,
@@ -39,7 +39,7 @@ from gorilla.cli.terminal.tables import (
     colorize,
     render_view,
 )
-from gorilla.cli.terminal.times import format_api_timestamp, parse_timestamp, wall_now
+from gorilla.cli.terminal.times import format_api_timestamp, parse_timestamp, wall_clock_now
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused, Unavailable
 from gorilla.text.quantities import format_count, format_duration
@@ -58,7 +58,7 @@ from gorilla.wire.overviews import OverviewBody
 
 # -- the statistics
 
-SAMPLES_MAX: Final = 4_096
+DURATION_SAMPLES_MAX: Final = 4_096
 """Maximum number of hold durations, and of wait durations, that are retained; the oldest are
 dropped first.
 """
@@ -106,7 +106,7 @@ class DurationStats(WireBody, frozen=True, kw_only=True):
     wait_longest: float | None
 
 
-class TopContent(WireBody, frozen=True, kw_only=True):
+class TopPageData(WireBody, frozen=True, kw_only=True):
     """The data on one page of ``lock top``, with the most important entries first."""
 
     cluster: ClusterBody
@@ -167,7 +167,7 @@ def _add_sample(
     samples: dict[int, tuple[str, float]], key: int, resource: str, seconds: float
 ) -> None:
     samples.setdefault(key, (resource, seconds))
-    while len(samples) > SAMPLES_MAX:
+    while len(samples) > DURATION_SAMPLES_MAX:
         del samples[next(iter(samples))]
 
 
@@ -182,7 +182,7 @@ def _median(values: Sequence[float]) -> float | None:
     return sorted(values)[len(values) // 2] if values else None
 
 
-def most_contended(locks: Iterable[HeldLockBody], count: int) -> list[str]:
+def most_contended_lock_names(locks: Iterable[HeldLockBody], count: int) -> list[str]:
     """Return the names of the locks with the most waiters."""
     waiting = {lock.resource: unset_to_none(lock.waiting) or 0 for lock in locks}
     names = sorted(
@@ -197,7 +197,7 @@ def build_top_content(
     states: Sequence[LockStateBody],
     samples: DurationSamples,
     now: datetime,
-) -> TopContent:
+) -> TopPageData:
     """Assemble the content of a page.
 
     Args:
@@ -211,7 +211,7 @@ def build_top_content(
     """
     states = list(_drop_duplicate_waiters(states))
     waits = [one for state in states for one in _build_wait_entries(state, now)]
-    return TopContent(
+    return TopPageData(
         cluster=cluster,
         contended=tuple(_build_contended_lock(state, now) for state in states if state.waiters),
         waits=tuple(sorted(waits, key=lambda one: (-one.waited, one.resource, one.position))),
@@ -289,7 +289,7 @@ def _cluster_time(state: LockStateBody, now: datetime) -> datetime:
     return now
 
 
-def _truncate_sections(content: TopContent) -> TopContent:
+def _truncate_sections(content: TopPageData) -> TopPageData:
     """Return the content for JSON or YAML output, with each section truncated."""
     parts = ("contended", "waits", "holds", "lengths")
     first = {part: getattr(content, part)[:ROWS_PER_SECTION] for part in parts}
@@ -315,20 +315,24 @@ _REASON_COLUMN: Final = Column("REASON", flexible=True)
 _NAME_COLUMNS: Final = (Column("RESOURCE", flexible=True), Column("OWNER", flexible=True))
 
 
-def render_page(content: TopContent, width: int | None, *, rows: int, color: bool) -> list[str]:
+def render_page(content: TopPageData, width: int | None, *, rows: int, color: bool) -> list[str]:
     """Render a page as lines, with at most ``rows`` table rows in all."""
     lines = _render_header(content, width)
-    concerns = _problem_locks_table(content)
+    concerns = _build_problem_locks_table(content)
     parts = [
         ("Need attention", concerns, ""),
-        ("Most contended", _contended_table(content), "Nobody waits for a lock."),
-        ("Longest waits", _waits_table(content), ""),
-        ("Longest held", _holds_table(content), "No lock is held."),
-        ("Recent holds and waits", _durations_table(content), "No lock was released recently."),
+        ("Most contended", _build_contended_locks_table(content), "Nobody waits for a lock."),
+        ("Longest waits", _build_waits_table(content), ""),
+        ("Longest held", _build_holds_table(content), "No lock is held."),
+        (
+            "Recent holds and waits",
+            _build_durations_table(content),
+            "No lock was released recently.",
+        ),
     ]
     rows -= _SECTION_HEADER_LINES if concerns.rows else 0
     if content.jobs and content.jobs.counts.scheduled:
-        summary = render_view(job_summary(content.jobs.counts), width)
+        summary = render_view(format_job_counts(content.jobs.counts), width)
         lines += summary
         rows -= len(summary)
     shares = allocate_fair_shares([len(table.rows) for _, table, _ in parts], rows)
@@ -341,7 +345,7 @@ def render_page(content: TopContent, width: int | None, *, rows: int, color: boo
     return lines
 
 
-def _render_header(content: TopContent, width: int | None) -> list[str]:
+def _render_header(content: TopPageData, width: int | None) -> list[str]:
     cluster = content.cluster
     connected = sum(
         1 for member in cluster.members if member.connected or member.name == cluster.node
@@ -349,14 +353,14 @@ def _render_header(content: TopContent, width: int | None) -> list[str]:
     leader = "no leader" if cluster.leader is None else f"leader {cluster.leader.name}"
     first = (
         f"{cluster.name or 'gorilla'}  {leader}  "
-        f"{connected} of {len(cluster.members)} members  {wall_now():%H:%M:%S} UTC"
+        f"{connected} of {len(cluster.members)} members  {wall_clock_now():%H:%M:%S} UTC"
     )
     sessions = format_count(cluster.sessions, "session")
     second = f"{cluster.held} held  {cluster.waiting} waiting  {sessions}"
     return [*render_view(first, width), *render_view(second, width)]
 
 
-def _problem_locks_table(content: TopContent) -> Table:
+def _build_problem_locks_table(content: TopPageData) -> Table:
     jobs = content.jobs.problems if content.jobs else ()
     # A job whose last run failed is both a problem job and a concern (a lock that needs attention);
     # the concern has more details of that run.
@@ -367,12 +371,12 @@ def _problem_locks_table(content: TopContent) -> Table:
         concern for concern in content.concerns if (concern.resource, concern.kind) not in shown
     )
     whys = [(job.resource, describe_job_problem(job)) for job in jobs]
-    whys += ((concern.resource, describe_concern(concern)) for concern in concerns)
+    whys += ((concern.resource, describe_lock_concern(concern)) for concern in concerns)
     rows: list[list[Cell]] = [[resource, Styled(why, "warn")] for resource, why in whys]
     return Table((Column("RESOURCE", flexible=True), Column("WHY", flexible=True)), rows, cuts=True)
 
 
-def _contended_table(content: TopContent) -> Table:
+def _build_contended_locks_table(content: TopPageData) -> Table:
     columns = (
         Column("RESOURCE", flexible=True),
         Column("HOLDER", flexible=True),
@@ -405,7 +409,7 @@ def _format_holder(name: str | None, count: int) -> Cell:
     return name if count == 1 else f"{name} and {count - 1} more"
 
 
-def _waits_table(content: TopContent) -> Table:
+def _build_waits_table(content: TopPageData) -> Table:
     columns = (
         *_NAME_COLUMNS,
         Column("#", right=True),
@@ -425,7 +429,7 @@ def _waits_table(content: TopContent) -> Table:
     return Table(columns, rows, cuts=True)
 
 
-def _holds_table(content: TopContent) -> Table:
+def _build_holds_table(content: TopPageData) -> Table:
     columns = (
         *_NAME_COLUMNS,
         Column("HELD", right=True),
@@ -445,7 +449,7 @@ def _holds_table(content: TopContent) -> Table:
     return Table(columns, rows, cuts=True)
 
 
-def _durations_table(content: TopContent) -> Table:
+def _build_durations_table(content: TopPageData) -> Table:
     columns = (
         Column("RESOURCE", flexible=True),
         Column("HOLDS", right=True),
@@ -486,7 +490,7 @@ unavailable."""
 HOLDS_SHOWN_MAX: Final = 100
 """The largest number of holds on a page."""
 
-WAIT_QUEUES_MAX: Final = 20
+WAIT_QUEUES_FETCHED_MAX: Final = 20
 """The largest number of locks whose queues are requested."""
 
 HISTORY_ENTRIES_MAX: Final = 1_000
@@ -505,7 +509,7 @@ class TopCollector:
 
     def load_history(self) -> None:
         """Load recent hold and wait durations from the history, if it is available."""
-        since = format_api_timestamp(wall_now() - HISTORY_WINDOW)
+        since = format_api_timestamp(wall_clock_now() - HISTORY_WINDOW)
         try:
             entries = self._client.history(prefix=self._prefix, since=since)
             for entry in itertools.islice(entries, HISTORY_ENTRIES_MAX):
@@ -533,13 +537,13 @@ class TopCollector:
                 else:
                     return
 
-    def collect(self) -> TopContent:
+    def collect(self) -> TopPageData:
         cluster = self._client.cluster.status()
         waited_for, holds, overview = self._fetch_top_locks()
-        names = most_contended(waited_for, WAIT_QUEUES_MAX)
+        names = most_contended_lock_names(waited_for, WAIT_QUEUES_FETCHED_MAX)
         states = [self._client.show(name, stale=True) for name in names]
         with self._thread_lock:
-            content = build_top_content(cluster, holds, states, self._samples, wall_now())
+            content = build_top_content(cluster, holds, states, self._samples, wall_clock_now())
         if overview is None:
             return content
         concerns = unset_to_none(overview.concerns) or ()
@@ -598,25 +602,25 @@ def top(cli: Cli, /, prefix: str | None, *, once: bool, interval: float) -> int:
             cli.out.show(_truncate_sections(content))
         return Exit.OK
     collector.follow_events()
-    return 128 + _show_repeatedly(collector, cli.out, interval)
+    return 128 + _refresh_page_until_signal(collector, cli.out, interval)
 
 
-def _show_repeatedly(collector: TopCollector, out: Output, interval_s: float) -> int:
+def _refresh_page_until_signal(collector: TopCollector, out: Output, interval_s: float) -> int:
     """Refresh the page until a signal arrives, and return the signal number.
 
     On a terminal, an error is shown above the last page.
     """
 
-    def collect() -> TopContent | GorillaError:
+    def collect() -> TopPageData | GorillaError:
         try:
             return collector.collect()
         except (RequestRefused, Unavailable) as error:
             return error
 
-    last: TopContent | None = None
-    with Poller(collect, interval_s) as results, LiveDisplay(out) as pages:
+    last: TopPageData | None = None
+    with InterruptiblePoller(collect, interval_s) as results, LiveDisplay(out) as pages:
         for found in results:
-            if isinstance(found, TopContent):
+            if isinstance(found, TopPageData):
                 last = found
             if pages.is_in_place:
                 failure = explain_error(found).sentence if isinstance(found, GorillaError) else ""
@@ -628,7 +632,7 @@ def _show_repeatedly(collector: TopCollector, out: Output, interval_s: float) ->
     return results.ended_by
 
 
-def _render_plain_page(content: TopContent, out: Output) -> str:
+def _render_plain_page(content: TopPageData, out: Output) -> str:
     return "\n".join(
         render_page(
             content, out.table_width, rows=ROWS_PER_SECTION * SECTION_COUNT, color=out.color
@@ -636,7 +640,7 @@ def _render_plain_page(content: TopContent, out: Output) -> str:
     )
 
 
-def _render_screen(content: TopContent | None, failure: str, *, color: bool) -> str:
+def _render_screen(content: TopPageData | None, failure: str, *, color: bool) -> str:
     width, height = shutil.get_terminal_size((WIDTH_DEFAULT, TERMINAL_HEIGHT_DEFAULT))
     lines = render_view(failure, width) if failure else []
     if content is not None:

@@ -111,7 +111,7 @@ def format_lock_group(body: GroupBody) -> tuple[View, ...]:
     )
 
 
-def owner_with_identity(
+def format_owner_with_identity(
     entry: HeldLockBody | WaiterBody | ExplainedHolderBody | HoldEntryBody,
 ) -> str:
     """Format an owner with its authenticated identity: ``deploy-7 (ci-shop)``."""
@@ -122,7 +122,7 @@ def owner_with_identity(
 def format_list_row(lock: HeldLockBody) -> Sequence[Cell]:
     return (
         lock.resource,
-        owner_with_identity(lock),
+        format_owner_with_identity(lock),
         lock.fencing_token,
         format_duration(hold_duration_s(lock)),
         format_time_left(lock.timeout),
@@ -187,7 +187,7 @@ def describe_job_problem(job: JobBody) -> str:
     return "; ".join(parts)
 
 
-def job_summary(counts: JobCountsBody) -> str:
+def format_job_counts(counts: JobCountsBody) -> str:
     """Return a sentence without a full stop, such as ``11 of 12 jobs are on time: 1 missed``."""
     total = counts.missed + counts.failed + counts.running + counts.pending + counts.ok
     unscheduled = total + counts.unscheduled - counts.scheduled
@@ -224,7 +224,7 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
                 ("state", _format_occupancy(body)),
                 (
                     "needs attention",
-                    Styled(describe_concern(body.concern), "warn") if body.concern else None,
+                    Styled(describe_lock_concern(body.concern), "warn") if body.concern else None,
                 ),
                 ("job", None if job is None else _format_job(job)),
                 ("largest fencing token", body.fencing_token or "none is remembered"),
@@ -239,9 +239,9 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
         )
     ]
     if body.holders:
-        views.append(_holders_table(body.holders))
+        views.append(_build_holders_table(body.holders))
     if body.waiters:
-        views.append(_waiters_table(body.waiters))
+        views.append(_build_waiters_table(body.waiters))
     if more := unset_to_none(body.more_waiters):
         views.append(f"{more} more wait behind these.")
     return tuple(views)
@@ -252,7 +252,7 @@ def _format_job(job: JobBody) -> Styled:
     return Styled(describe_job_problem(job) or text, style)
 
 
-def describe_concern(concern: ConcernBody) -> str:
+def describe_lock_concern(concern: ConcernBody) -> str:
     """Describe why a lock needs attention."""
     run, queue = unset_to_none(concern.run), unset_to_none(concern.queue)
     if run is not None:
@@ -284,7 +284,7 @@ def _format_occupancy(body: LockStateBody) -> Cell:
     return f"held by {count} of {body.limit}" if body.limit > 1 else "held"
 
 
-def _holders_table(holders: Sequence[HeldLockBody]) -> Table:
+def _build_holders_table(holders: Sequence[HeldLockBody]) -> Table:
     columns = (
         Column("HOLDER", flexible=True),
         Column("FENCING", right=True),
@@ -297,7 +297,7 @@ def _holders_table(holders: Sequence[HeldLockBody]) -> Table:
         columns,
         [
             [
-                owner_with_identity(holder),
+                format_owner_with_identity(holder),
                 holder.fencing_token,
                 format_duration(hold_duration_s(holder)),
                 format_time_left(holder.timeout),
@@ -309,7 +309,7 @@ def _holders_table(holders: Sequence[HeldLockBody]) -> Table:
     )
 
 
-def _waiters_table(waiters: Sequence[WaiterBody]) -> Table:
+def _build_waiters_table(waiters: Sequence[WaiterBody]) -> Table:
     columns = (
         Column("#", right=True),
         Column("WAITER", flexible=True),
@@ -321,7 +321,7 @@ def _waiters_table(waiters: Sequence[WaiterBody]) -> Table:
         [
             [
                 waiter.position,
-                owner_with_identity(waiter),
+                format_owner_with_identity(waiter),
                 format_timestamp(waiter.since),
                 _format_waiter_note(waiter),
             ]
@@ -408,7 +408,7 @@ def format_explanation_tree(body: ExplanationBody) -> str:
         reason = unset_to_none(holder.reason)
         left = format_duration(holder.remaining)
         held = (
-            f"held by {owner_with_identity(holder)} "
+            f"held by {format_owner_with_identity(holder)} "
             f"since {format_timestamp(holder.since)}, {left} left"
         )
         branches.append(

@@ -141,15 +141,15 @@ def _follow_events(cli: Cli, stream: Events) -> Iterator[StreamBody]:
 
 def format_event(event: StreamBody, out: Output) -> str:
     """Format an event: in columns on a terminal, otherwise on one line with its date."""
-    cells = _event_cells(event)
-    if not out.on_terminal:
+    cells = _build_event_cells(event)
+    if not out.is_stdout_terminal:
         day = getattr(event, "at", "")[:_ISO_DATE_LENGTH]
         whole = COLUMN_GAP.join(cell.text for cell in map(sanitize_cell, cells) if cell.text)
         return f"{day} {whole}".lstrip()
     return "\n".join(render_row(cells, _column_widths(out.width), color=out.color))
 
 
-def _event_cells(event: StreamBody) -> list[Styled]:
+def _build_event_cells(event: StreamBody) -> list[Styled]:
     if isinstance(event, PositionEventBody):
         return []
     if isinstance(event, GapEventBody):

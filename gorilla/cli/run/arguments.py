@@ -20,7 +20,9 @@ GORILLA_ONLY_OPTIONS: Final = frozenset({"--no-wait", "--pass-token", "--wait-al
 """Options that are distinctive of ``gorilla``. If one of them follows the wrapped command, and all
 other options there are valid for ``gorilla`` too, the user probably misplaced them."""
 
-SAFETY_OPTIONS: Final = frozenset({"--max-runtime", "--once-for", "--once-per", "--schedule"})
+JOB_SAFEGUARD_OPTIONS: Final = frozenset(
+    {"--max-runtime", "--once-for", "--once-per", "--schedule"}
+)
 """Options of ``gorilla`` that protect a job. Passing one to the wrapped command by mistake would
 silently disable that protection, so it causes a warning."""
 
@@ -121,23 +123,25 @@ class CommandWithProgram(LeafCommand):
             advice = self._suggest_correction(ctx, ctx.meta[_ORIGINAL_ARGS_KEY])
             raise CommandError(f"{error} {advice}".rstrip(), error.code) from error
 
-    def _suggest_correction(self, ctx: click.Context, typed: Sequence[str]) -> str:
+    def _suggest_correction(self, ctx: click.Context, original_args: Sequence[str]) -> str:
         """Return a hint on what the user may have meant, if the command does not exist."""
         options, words = self._options_by_name(ctx), ctx.params["command"]
-        before = typed[: len(typed) - len(words) + 1]
+        before = original_args[: len(original_args) - len(words) + 1]
         if dashed := [word for word in before if word.startswith(TYPOGRAPHIC_DASHES)]:
             meant = END_OF_OPTIONS + dashed[0].lstrip("".join(TYPOGRAPHIC_DASHES) + "-")
             return f"{dashed[0]} has a long dash; write: {meant}"
-        own = list(_parse_words(typed, options))
-        names = [typed[word.at] for word in own if not word.name]
+        own = list(_parse_words(original_args, options))
+        names = [original_args[word.at] for word in own if not word.name]
         if not names:
             return (
                 f"If the name before {END_OF_OPTIONS} is missing, "
-                f"write: {_suggest_usage_with_lock_name(ctx, typed)}"
+                f"write: {_suggest_usage_with_lock_name(ctx, original_args)}"
             )
         if len(names) > 1 and END_OF_OPTIONS in words and "--and" in options:
             names = [
-                word.value or typed[word.at] for word in own if word.name in {"", "--and", "--or"}
+                word.value or original_args[word.at]
+                for word in own
+                if word.name in {"", "--and", "--or"}
             ]
             is_any = any(word.name == "--or" for word in own)
             joiner, what = (" --or ", "any of several") if is_any else (" --and ", "several")
@@ -174,8 +178,8 @@ def _reject_missing_arguments(
         raise click.UsageError(message, ctx)
 
 
-def _suggest_usage_with_lock_name(ctx: click.Context, typed: Sequence[str]) -> str:
-    return f"{ctx.command_path} NAME {shell_join(*typed[typed.index(END_OF_OPTIONS) :])}"
+def _suggest_usage_with_lock_name(ctx: click.Context, args: Sequence[str]) -> str:
+    return f"{ctx.command_path} NAME {shell_join(*args[args.index(END_OF_OPTIONS) :])}"
 
 
 def _find_misplaced_options(
@@ -183,7 +187,7 @@ def _find_misplaced_options(
 ) -> tuple[str, ...]:
     """Return the options after the command that are clearly meant for ``gorilla``."""
     names = (word.name for word in _parse_words(words[1:], options) if word.option is not None)
-    protecting = tuple(dict.fromkeys(name for name in names if name in SAFETY_OPTIONS))
+    protecting = tuple(dict.fromkeys(name for name in names if name in JOB_SAFEGUARD_OPTIONS))
     return tuple(dict.fromkeys(_find_legacy_trailing_options(words, options, ctx) + protecting))
 
 

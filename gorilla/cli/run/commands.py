@@ -22,7 +22,7 @@ from gorilla.cli.options import (
     resolve_lock_mode,
 )
 from gorilla.cli.run.arguments import CommandWithProgram
-from gorilla.cli.run.job import Job, RunOutcome
+from gorilla.cli.run.job import LockedJob, RunOutcome
 from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.run.plan import LEASE_S_DEFAULT
 from gorilla.cli.run.wrapper import WaitAborted
@@ -169,7 +169,7 @@ def run(
     once = pop_once_options(given, is_exclusive=is_exclusive, is_any=is_any)
     given["outlives_outages"] = bool(once) if given["wait"] is None else given["wait"] > 0
     options = _build_job_options(cli, others=others, is_any=is_any, once=once, mode=mode, **given)
-    with Job(cli, command, options) as job:
+    with LockedJob(cli, command, options) as job:
         try:
             lock = job.acquire()
         except WaitAborted as signalled:
@@ -232,8 +232,8 @@ def elect(
     options = _build_job_options(
         cli, resource=resource, outlives_outages=True, is_election=True, **given
     )
-    with Job(cli, command, options) as job:
-        return _campaign(cli, job, once=once, restart=restart)
+    with LockedJob(cli, command, options) as job:
+        return _campaign_for_leadership(cli, job, once=once, restart=restart)
 
 
 def _build_job_options(cli: Cli, owner: str | None, **fields: Any) -> JobOptions:
@@ -244,7 +244,7 @@ def _build_job_options(cli: Cli, owner: str | None, **fields: Any) -> JobOptions
     return msgspec.structs.replace(options, session=session)
 
 
-def _campaign(cli: Cli, job: Job, *, once: bool, restart: bool) -> int:
+def _campaign_for_leadership(cli: Cli, job: LockedJob, *, once: bool, restart: bool) -> int:
     """Campaign and lead until the run is over; return the exit code."""
     pause_s = CAMPAIGN_PAUSE_S_MIN
     try:
@@ -262,7 +262,7 @@ def _campaign(cli: Cli, job: Job, *, once: bool, restart: bool) -> int:
         return 128 + signalled.number
 
 
-def _lead_one_term(cli: Cli, job: Job) -> RunOutcome | None:
+def _lead_one_term(cli: Cli, job: LockedJob) -> RunOutcome | None:
     """Campaign and lead for one term; return None after a transient failure."""
     cli.out.say_on_terminal("Campaigning.")
     try:

@@ -39,10 +39,10 @@ from gorilla.cli.run.processes import (
     SIGNALS_IGNORED_BY_GUARD,
     Command,
     CommandNotStarted,
-    Process,
+    ProcessInfo,
     ProcessTree,
     format_processes,
-    sample_descendants,
+    list_first_descendants,
     start_command,
 )
 from gorilla.cli.run.protocol import (
@@ -164,7 +164,7 @@ class _GuardLoop:
                 self._receive()
             self._wakeup.drain()
             if self._tree is not None:
-                self._supervise(self._tree)
+                self._supervise_process_tree(self._tree)
 
     def _next_wakeup_s(self) -> float:
         if self._plan is None or self._tree is None:
@@ -193,9 +193,9 @@ class _GuardLoop:
                 self._plan.terminate(now_s(), TerminationReason.WRAPPER_GONE)
             return
         for message in messages:
-            self._handle(message)
+            self._handle_wrapper_message(message)
 
-    def _handle(self, message: ToGuard) -> None:
+    def _handle_wrapper_message(self, message: ToGuard) -> None:
         match message:
             case Start():
                 self._start_command(message)
@@ -218,7 +218,7 @@ class _GuardLoop:
         elif not message.has_group:
             (tree.signal_group if message.to_group else tree.signal_command)(message.number)
         if message.number in TERMINATION_SIGNALS:
-            tree.continue_stopped()
+            tree.resume_stopped_processes()
 
     def _start_command(self, message: Start) -> None:
         overdue_s = inf if message.max_runtime_s is None else now_s() + message.max_runtime_s
@@ -245,7 +245,7 @@ class _GuardLoop:
 
     # -- actions
 
-    def _supervise(self, tree: ProcessTree) -> None:
+    def _supervise_process_tree(self, tree: ProcessTree) -> None:
         assert self._plan is not None
         tree.poll_exits()
         if self._finish_if_all_exited(tree):
@@ -258,7 +258,7 @@ class _GuardLoop:
         elif step is DueSignal.KILL:
             self._kill(tree, self._plan)
         elif self._plan.why is None and self._leftovers.is_report_due(now_s()):
-            self._link.send(LeftoversNotice(sample_descendants(os.getpid()), tree.code))
+            self._link.send(LeftoversNotice(list_first_descendants(os.getpid()), tree.code))
 
     def _finish_if_all_exited(self, tree: ProcessTree) -> bool:
         """If the command and all awaited descendants have exited, report it and return True."""
@@ -268,7 +268,7 @@ class _GuardLoop:
         self._leftovers.record_exit(now_s(), tree.code)
         # Only "no children left" is reliable, because process lists change while they are read.
         if tree.is_only_command_left() and tree.reap_command():
-            rest: tuple[Process, ...] = ()
+            rest: tuple[ProcessInfo, ...] = ()
         elif self._plan.why is None and self._leftovers.should_stop_waiting(now_s()):
             rest = tree.list_leftover_processes()
             tree.reap_command()
@@ -290,7 +290,7 @@ class _GuardLoop:
             and not self._is_stuck_reported
         ):
             self._is_stuck_reported = True
-            self._report_unkillable_processes(sample_descendants(os.getpid()))
+            self._report_unkillable_processes(list_first_descendants(os.getpid()))
 
     def _report_termination(self, plan: TerminationPlan) -> None:
         assert plan.why is not None
@@ -300,7 +300,7 @@ class _GuardLoop:
         else:
             self._link.send(EndingNotice(plan.why))
 
-    def _report_unkillable_processes(self, processes: tuple[Process, ...]) -> None:
+    def _report_unkillable_processes(self, processes: tuple[ProcessInfo, ...]) -> None:
         if self._is_wrapper_gone:
             _print_message(
                 "still running after SIGKILL, and nothing more can be done: "

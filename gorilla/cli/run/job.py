@@ -12,7 +12,7 @@ from gorilla.cli.invocation import PROGRAM, Cli
 from gorilla.cli.run.checkpoint_socket import serve_checkpoint_saves
 from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.lock import (
-    OPTIONAL_VARIABLES,
+    OPTIONAL_ENVIRONMENT_VARIABLES,
     AcquiredLock,
     Acquirer,
     CommandResult,
@@ -64,7 +64,7 @@ class RunOutcome(msgspec.Struct, frozen=True):
     was_lost: bool = False
 
 
-class Job:
+class LockedJob:
     """A command that can be run repeatedly under a lock, supervised by a guard process."""
 
     def __init__(self, cli: Cli, words: tuple[str, ...], options: JobOptions) -> None:
@@ -78,7 +78,7 @@ class Job:
             compute_timing(options.timeout, options.kill_after)
         except ValueError as error:
             raise CommandError(f"--timeout: {error}.") from error
-        _check_command(words)
+        _require_executable_command(words)
         # Mute the client's log: our own messages report what happened, even while the clients are
         # closed after the job.
         log.mute()
@@ -89,7 +89,9 @@ class Job:
         self._token_watcher: TokenWatcher | None = None
         self._was_granted = False
         inherited = {
-            name: os.environ.pop(name) for name in OPTIONAL_VARIABLES if name in os.environ
+            name: os.environ.pop(name)
+            for name in OPTIONAL_ENVIRONMENT_VARIABLES
+            if name in os.environ
         }
         has_terminal = has_controlling_terminal()
         self._has_terminal = has_terminal
@@ -141,7 +143,7 @@ class Job:
             CommandError: The command can't be executed.
 
         """
-        watcher = self._watch_revocation(lock)
+        watcher = self._start_revocation_watcher(lock)
         try:
             with serve_checkpoint_saves(
                 (hold.resource for hold in lock.holds), lock.save_checkpoint
@@ -167,7 +169,7 @@ class Job:
             raise _build_exec_error(self._words[0], ended.number)
         return self._report_outcome(ended, lock.held.resource, lost_later, extension_error)
 
-    def _watch_revocation(self, lock: AcquiredLock) -> RevocationWatcher:
+    def _start_revocation_watcher(self, lock: AcquiredLock) -> RevocationWatcher:
         """Watch for a forced release, unless frequent extensions would detect it as fast."""
         holds = {hold.resource: hold.fencing_token for hold in lock.holds}
         watcher = RevocationWatcher(self._cli.client().settings, self._options.owner, holds)
@@ -175,12 +177,12 @@ class Job:
             watcher.start(self.wrapper.handle_lock_lost)
         return watcher
 
-    def _build_command_result(self, ended: Ended | NotStarted) -> CommandResult:
+    def _build_command_result(self, exit_report: Ended | NotStarted) -> CommandResult:
         """Return the command's result for the release; success is reported only if certain."""
-        code = int(_exit_code(ended))
+        code = int(_wrapper_exit_code(exit_report))
         if code == Exit.OK and self.wrapper.termination_signal is not None:
             return CommandResult()  # a command that was asked to stop may be unfinished
-        if isinstance(ended, Ended) and ended.is_killed and ended.why is None:
+        if isinstance(exit_report, Ended) and exit_report.is_killed and exit_report.why is None:
             name = signal_name(code - 128)
             if name.isalnum():
                 return CommandResult(signal=name)
@@ -212,31 +214,35 @@ class Job:
         return None
 
     def _report_outcome(
-        self, ended: Ended, name: str, lost: LockLost | None, extension_error: Exception | None
+        self,
+        exit_report: Ended,
+        name: str,
+        lost: LockLost | None,
+        extension_error: Exception | None,
     ) -> RunOutcome:
-        if ended.rest:
+        if exit_report.rest:
             self.say(
                 "the command has ended, but these processes still run without the lock: "
-                f"{format_processes(ended.rest)}"
+                f"{format_processes(exit_report.rest)}"
             )
-        if ended.why in {TerminationReason.DEADLINE, TerminationReason.LOST}:
+        if exit_report.why in {TerminationReason.DEADLINE, TerminationReason.LOST}:
             what = f"{lost}" if lost is not None else f"{name!r} was about to expire"
-            before = "was not started" if ended.code is None else "was ended"
+            before = "was not started" if exit_report.code is None else "was ended"
             why = ""
-            if ended.why is TerminationReason.DEADLINE and isinstance(
+            if exit_report.why is TerminationReason.DEADLINE and isinstance(
                 extension_error, RequestRefused
             ):
                 why = f". {explain_error(extension_error).sentence.rstrip('.')}"
             self.say(f"{what}; the command {before}{why}")
             return RunOutcome(Exit.LOST, was_lost=True)
-        code = _exit_code(ended)
-        if lost is not None and ended.why is None:
+        code = _wrapper_exit_code(exit_report)
+        if lost is not None and exit_report.why is None:
             self.say(
                 f"{lost}; by then, or shortly after, the command had exited by itself with code "
                 f"{code}"
             )
             return RunOutcome(Exit.LOST, was_lost=True)
-        if ended.why is None:
+        if exit_report.why is None:
             self._report_fatal_signal(code)
         self._propagate_interrupt(code)
         return RunOutcome(code)
@@ -258,14 +264,16 @@ class Job:
             INTERRUPTS.ends_by_interrupt = True
 
 
-def _exit_code(ended: Ended | NotStarted) -> int:
+def _wrapper_exit_code(exit_report: Ended | NotStarted) -> int:
     """Return this program's exit code for the way in which the command ended."""
-    if isinstance(ended, NotStarted):
-        return Exit.NOT_COMMAND if ended.number in _NOT_FOUND_ERRNOS else Exit.NOT_EXECUTABLE
-    return _EXIT_CODES_BY_REASON.get(ended.why, Exit.LOST if ended.code is None else ended.code)
+    if isinstance(exit_report, NotStarted):
+        return Exit.NOT_COMMAND if exit_report.number in _NOT_FOUND_ERRNOS else Exit.NOT_EXECUTABLE
+    return _EXIT_CODES_BY_REASON.get(
+        exit_report.why, Exit.LOST if exit_report.code is None else exit_report.code
+    )
 
 
-def _check_command(words: tuple[str, ...]) -> None:
+def _require_executable_command(words: tuple[str, ...]) -> None:
     """Fail before waiting for the lock if the command is missing or not executable."""
     program = words[0]
     if find_executable(program) is not None:
@@ -275,9 +283,9 @@ def _check_command(words: tuple[str, ...]) -> None:
     raise _build_exec_error(program, errno.ENOENT)
 
 
-def _build_exec_error(program: str, number: int) -> CommandError:
-    code = Exit(_exit_code(NotStarted(number)))
-    path = find_executable(program) if number in _NOT_FOUND_ERRNOS else None
+def _build_exec_error(program: str, error_number: int) -> CommandError:
+    code = Exit(_wrapper_exit_code(NotStarted(error_number)))
+    path = find_executable(program) if error_number in _NOT_FOUND_ERRNOS else None
     if path is not None and (line := read_first_line(path)).startswith(b"#!"):
         remedy = "save it with Unix line endings" if line.endswith(b"\r\n") else "correct that line"
         named_there = os.fsdecode(line[2:].strip(b" \t\n").partition(b" ")[0])
@@ -285,4 +293,4 @@ def _build_exec_error(program: str, number: int) -> CommandError:
             f"{program}: its first line names {named_there!r}, which does not exist; {remedy}."
         )
         return CommandError(message, code)
-    return CommandError(f"{program}: {os.strerror(number)}.", code)
+    return CommandError(f"{program}: {os.strerror(error_number)}.", code)

@@ -50,7 +50,7 @@ CHECKPOINT_VARIABLES: Final = (
     "GORILLA_CHECKPOINT_SAVED_AT",
     "GORILLA_CHECKPOINT_SAVED_BY",
 )
-OPTIONAL_VARIABLES: Final = (
+OPTIONAL_ENVIRONMENT_VARIABLES: Final = (
     *CHECKPOINT_VARIABLES,
     CHECKPOINT_LOCK_VARIABLE,
     DUE_AT_VARIABLE,
@@ -61,10 +61,10 @@ OPTIONAL_VARIABLES: Final = (
 """Environment variables that not every run sets. A command must not inherit their values from an
 enclosing run with another lock."""
 
-FRESH_LEASE_FRACTION: Final = 0.9
-FRESH_LEASE_AGE_S: Final = 10.0
-"""A lease is extended before the command starts if less than ``FRESH_LEASE_FRACTION`` of it is
-left, or if more than ``FRESH_LEASE_AGE_S`` seconds of it have passed."""
+FRESH_LEASE_LEFT_FRACTION_MIN: Final = 0.9
+FRESH_LEASE_AGE_S_MAX: Final = 10.0
+"""A lease is extended before the command starts if less than ``FRESH_LEASE_LEFT_FRACTION_MIN`` of
+it is left, or if more than ``FRESH_LEASE_AGE_S_MAX`` seconds of it have passed."""
 
 ACQUIRE_RETRY_S: Final = 1.0
 """Seconds to pause before the acquisition is retried."""
@@ -195,13 +195,13 @@ def _to_json(value: object) -> str:
     return msgspec.json.encode(value).decode()
 
 
-def _list_holds(held: HeldLock) -> tuple[OuterHold, ...]:
-    if isinstance(held, HeldGroup):
-        found = [(lock.resource, lock.fencing_token, lock.created_at) for lock in held.locks]
+def _to_outer_holds(held_lock: HeldLock) -> tuple[OuterHold, ...]:
+    if isinstance(held_lock, HeldGroup):
+        found = [(lock.resource, lock.fencing_token, lock.created_at) for lock in held_lock.locks]
     else:
-        found = [(held.resource, held.fencing_token, held.granted_at)]
+        found = [(held_lock.resource, held_lock.fencing_token, held_lock.granted_at)]
     return tuple(
-        OuterHold(resource=resource, owner=held.owner, fencing_token=number, granted_at=at)
+        OuterHold(resource=resource, owner=held_lock.owner, fencing_token=number, granted_at=at)
         for resource, number, at in found
     )
 
@@ -278,7 +278,7 @@ class Acquirer:
         try:
             if self._session is not None:
                 self._session_s = self._session.remaining()
-            return self._prepare_granted_lock(self._wait_for_lock())
+            return self._refresh_lease_and_plan_timing(self._wait_for_lock())
         except BaseException:
             _end_session(self._session)
             raise
@@ -321,44 +321,44 @@ class Acquirer:
             return False
         return True
 
-    def _prepare_granted_lock(self, held: HeldLock) -> AcquiredLock:
+    def _refresh_lease_and_plan_timing(self, held_lock: HeldLock) -> AcquiredLock:
         """Compute the signal timing for the granted lease; release the lock if that fails."""
         options = self._options
         try:
-            holds = _list_holds(held)
-            timeout_s = self._refresh_lease(held)
+            holds = _to_outer_holds(held_lock)
+            timeout_s = self._refresh_lease(held_lock)
             timing = _compute_termination_timing(timeout_s, options.kill_after)
         except BaseException:
             with contextlib.suppress(GorillaError):  # the first error is the one that is reported
-                held.release(failed=True)
+                held_lock.release(failed=True)
             raise
         if is_timeout_lowered(options.timeout, timeout_s):
             rule = describe_limiting_rule(self._client, holds[0].resource, timeout_s)
             self._out.warn(
-                f"{held.resource!r} is held for {format_duration(timeout_s)} after each extension, "
-                f"not {format_duration(options.timeout)}: {rule}."
+                f"{held_lock.resource!r} is held for {format_duration(timeout_s)} after each "
+                f"extension, not {format_duration(options.timeout)}: {rule}."
             )
-        if failed := held._granted[0].failed_run:  # noqa: SLF001  only the grant names it
+        if failed := held_lock._granted[0].failed_run:  # noqa: SLF001  only the grant names it
             self._out.warn(
-                f"this run is for {held.label!r}, so a later start in that period is skipped. The "
-                f"run for {failed.label!r} failed and stays undone: repeat it with --once-for "
+                f"this run is for {held_lock.label!r}, so a later start in that period is skipped. "
+                f"The run for {failed.label!r} failed and stays undone: repeat it with --once-for "
                 f"{failed.label}. With --schedule, a repeat counts for the right run."
             )
-        return AcquiredLock(held, self._session, holds, timeout_s, timing)
+        return AcquiredLock(held_lock, self._session, holds, timeout_s, timing)
 
-    def _refresh_lease(self, held: HeldLock) -> float:
+    def _refresh_lease(self, held_lock: HeldLock) -> float:
         """Extend the lease if it is no longer fresh, and return its length in seconds."""
         wanted_s = self._options.timeout
-        fresh_s = max(FRESH_LEASE_FRACTION * wanted_s, wanted_s - FRESH_LEASE_AGE_S)
+        fresh_s = max(FRESH_LEASE_LEFT_FRACTION_MIN * wanted_s, wanted_s - FRESH_LEASE_AGE_S_MAX)
         session = self._session
-        if session is None and held.remaining() < fresh_s:
+        if session is None and held_lock.remaining() < fresh_s:
             try:
-                held.extend()
+                held_lock.extend()
             except Unavailable as error:  # Unavailable would claim that nothing was done
-                detail = f"{held.resource!r} was granted, but could not be extended: {error}"
+                detail = f"{held_lock.resource!r} was granted, but could not be extended: {error}"
                 raise OutcomeUnknown(detail, error.refusal, error.attempts) from error
-        granted_s = held.remaining()
-        if session is not None and granted_s >= FRESH_LEASE_FRACTION * session.remaining():
+        granted_s = held_lock.remaining()
+        if session is not None and granted_s >= FRESH_LEASE_LEFT_FRACTION_MIN * session.remaining():
             # A session is renewed during the wait for its lock, so the lease length is the
             # session's initial length, unless a policy ends the lock sooner.
             granted_s = self._session_s
@@ -367,12 +367,12 @@ class Acquirer:
     def _wait_for_lock(self) -> HeldLock:
         options = self._options
         if options.wait == 0:
-            return self._request(0)
+            return self._send_acquire_request(0)
         if not options.is_election:
             # Try without waiting first, to report an unreachable cluster or the current holder
             # early.
             try:
-                return self._request(0)
+                return self._send_acquire_request(0)
             except (LockHeld, CoolingDown) as error:
                 refuse_endless_wait(
                     self._client, options.resources, options.mode, is_any=options.is_any
@@ -382,7 +382,7 @@ class Acquirer:
                     self._out.say_on_terminal(f"Waiting{until}. {explain_error(error).sentence}")
         wait_s = None if options.wait is None else self._remaining_wait_s()
         if options.quiet:
-            return self._request(wait_s)
+            return self._send_acquire_request(wait_s)
         with WaitLog(
             self._client,
             self._out,
@@ -391,9 +391,9 @@ class Acquirer:
             is_any=options.is_any,
             only_changes=options.is_election,
         ):
-            return self._request(wait_s)
+            return self._send_acquire_request(wait_s)
 
-    def _request(self, wait_s: float | None) -> HeldLock:
+    def _send_acquire_request(self, wait_s: float | None) -> HeldLock:
         options, scope = self._options, self._session or self._client
         if options.is_any:
             return scope.lock_any(options.resources, **self._lock_options(wait_s)).acquire()

@@ -18,15 +18,15 @@ from gorilla.client.core.lease import EXTEND_AFTER_LEASE_FRACTION
 LEASE_S_DEFAULT: Final = 60.0
 """Default length of a lease, in seconds."""
 
-MARGIN_S_MIN: Final = 0.5
-MARGIN_FRACTION: Final = 0.02
+LEASE_END_MARGIN_S_MIN: Final = 0.5
+LEASE_END_MARGIN_FRACTION: Final = 0.02
 """The safety margin before the end of a lease, as a minimum and as a fraction of the lease. It
 covers the different rates of two clocks, and the delay until a process wakes up."""
 
 KILL_AFTER_S_MAX: Final = 10.0
-KILL_AFTER_FRACTION: Final = 1 / 4
-"""The default time between SIGTERM and SIGKILL is ``KILL_AFTER_FRACTION`` of the lease, but at most
-``KILL_AFTER_S_MAX`` seconds."""
+KILL_AFTER_LEASE_FRACTION: Final = 1 / 4
+"""The default time between SIGTERM and SIGKILL is ``KILL_AFTER_LEASE_FRACTION`` of the lease, but
+at most ``KILL_AFTER_S_MAX`` seconds."""
 
 EXTENSION_TIME_S_MIN: Final = 0.5
 """Minimum time in seconds that must be left for a lease extension to complete before the command
@@ -65,19 +65,22 @@ def compute_timing(timeout_s: float, kill_after_s: float | None = None) -> Termi
         ValueError: The lease is too short; the message says which length is sufficient.
 
     """
-    margin_s = max(MARGIN_S_MIN, MARGIN_FRACTION * timeout_s)
+    margin_s = max(LEASE_END_MARGIN_S_MIN, LEASE_END_MARGIN_FRACTION * timeout_s)
     grace_s = (
-        min(KILL_AFTER_S_MAX, KILL_AFTER_FRACTION * timeout_s)
+        min(KILL_AFTER_S_MAX, KILL_AFTER_LEASE_FRACTION * timeout_s)
         if kill_after_s is None
         else kill_after_s
     )
     spare_s = timeout_s * (1 - EXTEND_AFTER_LEASE_FRACTION) - grace_s - margin_s
     if spare_s < EXTENSION_TIME_S_MIN:
-        share = 1 - EXTEND_AFTER_LEASE_FRACTION - MARGIN_FRACTION
+        share = 1 - EXTEND_AFTER_LEASE_FRACTION - LEASE_END_MARGIN_FRACTION
         fixed_s = EXTENSION_TIME_S_MIN + (0.0 if kill_after_s is None else kill_after_s)
         if kill_after_s is None:
-            share -= KILL_AFTER_FRACTION
-        least_s = max(fixed_s / share, (fixed_s + MARGIN_S_MIN) / (share + MARGIN_FRACTION))
+            share -= KILL_AFTER_LEASE_FRACTION
+        least_s = max(
+            fixed_s / share,
+            (fixed_s + LEASE_END_MARGIN_S_MIN) / (share + LEASE_END_MARGIN_FRACTION),
+        )
         raise ValueError(
             f"{timeout_s:g} s is too short to extend the lock before the command must be ended "
             f"({grace_s:g} s from SIGTERM to SIGKILL, {margin_s:g} s for differing clocks): "
@@ -231,10 +234,10 @@ class LeftoverProcessTracker:
         was_ended = self._code is not None and fatal_signal(self._code) is not None
         return self._waits_for_all or self._is_signalled or was_ended
 
-    def record_signal(self, now_s: float, number: int) -> None:
+    def record_signal(self, now_s: float, signum: int) -> None:
         """Record that a termination signal was sent to the command or its descendants."""
         is_again, self._is_signalled = self._is_signalled, True
-        if self._is_reported or (number == signal.SIGHUP and self._code is None):
+        if self._is_reported or (signum == signal.SIGHUP and self._code is None):
             return  # many programs reload their configuration on SIGHUP
         # A second signal shows that the sender is impatient, so report immediately.
         self._report_at_s = min(

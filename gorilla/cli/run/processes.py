@@ -64,16 +64,18 @@ class InheritedState(msgspec.Struct, frozen=True):
             niceness=os.getpriority(os.PRIO_PROCESS, 0),
         )
 
-    def environment(self, given: Mapping[str, str]) -> dict[str, str]:
+    def environment(self, variables: Mapping[str, str]) -> dict[str, str]:
         """Return the command's environment, with systemd's process id variables updated.
 
         Args:
-            given: The intended variables. In a systemd variable, the wrapper's process id is
+            variables: The intended variables. In a systemd variable, the wrapper's process id is
                 replaced by the command's.
 
         """
-        own = {n: str(os.getpid()) for n in _SYSTEMD_PID_VARIABLES if given.get(n) == str(self.pid)}
-        found = {**given, **own}
+        own = {
+            n: str(os.getpid()) for n in _SYSTEMD_PID_VARIABLES if variables.get(n) == str(self.pid)
+        }
+        found = {**variables, **own}
         if own:
             found.pop(_SYSTEMD_PIDFD_VARIABLE, None)
         return found
@@ -205,7 +207,7 @@ STATE_STOPPED: Final = "T"
 handles no signal until it continues."""
 
 
-class Process(msgspec.Struct, frozen=True):
+class ProcessInfo(msgspec.Struct, frozen=True):
     """A process in the command's process tree, as listed in messages."""
 
     pid: int
@@ -215,7 +217,7 @@ class Process(msgspec.Struct, frozen=True):
     process can't be killed."""
 
 
-def format_processes(processes: tuple[Process, ...]) -> str:
+def format_processes(processes: tuple[ProcessInfo, ...]) -> str:
     """Format a list of processes for a message."""
     if not processes:
         return "something that /proc does not show"
@@ -223,7 +225,7 @@ def format_processes(processes: tuple[Process, ...]) -> str:
     return ", ".join(_format_process(one) for one in processes[:PROCESSES_LISTED_MAX]) + more
 
 
-def _format_process(process: Process) -> str:
+def _format_process(process: ProcessInfo) -> str:
     return f"{process.name} ({process.pid}{', stopped' if process.state == STATE_STOPPED else ''})"
 
 
@@ -298,18 +300,18 @@ def _is_in_group(pid: int, group: int) -> bool:
     return stat is not None and stat.group == group
 
 
-def _signal_descendant(pid: int, number: int, root: int) -> None:
+def _signal_descendant(pid: int, signum: int, root: int) -> None:
     """Send a signal to a descendant of ``root``, never to a process that has reused its id."""
     with contextlib.suppress(OSError):  # the process has ended, or belongs to somebody else
         if sys.platform == "linux" and hasattr(os, "pidfd_open"):
             file = os.pidfd_open(pid)
             try:
                 if is_descendant(pid, root):
-                    signal.pidfd_send_signal(file, number)
+                    signal.pidfd_send_signal(file, signum)
             finally:
                 os.close(file)
         else:
-            os.kill(pid, number)
+            os.kill(pid, signum)
 
 
 def is_descendant(pid: int, root: int) -> bool:
@@ -359,43 +361,43 @@ class ProcessTree:
 
     # -- signals
 
-    def signal_command(self, number: int) -> None:
+    def signal_command(self, signum: int) -> None:
         if not self._is_reaped:
             with contextlib.suppress(OSError):
-                os.kill(self.command, number)
+                os.kill(self.command, signum)
 
-    def signal_group(self, number: int) -> None:
+    def signal_group(self, signum: int) -> None:
         """Send a signal to the command and its descendants in the same process group."""
         if self._has_own_group():
-            self._signal_own_group(number)
+            self._signal_own_group(signum)
             return
         # List all processes before signalling any: children of a dead parent move elsewhere in the
         # tree.
         members = [pid for pid in iter_descendants(self._root) if _is_in_group(pid, self._group)]
-        self.signal_command(number)
+        self.signal_command(signum)
         for pid in members:
             if pid != self.command:
-                _signal_descendant(pid, number, self._root)
+                _signal_descendant(pid, signum, self._root)
 
-    def signal_all(self, number: int) -> None:
+    def signal_all(self, signum: int) -> None:
         """Send a signal to all processes of the tree, as far as that is permitted."""
         everyone = list(iter_descendants(self._root))
         if self._has_own_group():
-            self._signal_own_group(number)
+            self._signal_own_group(signum)
             everyone = [pid for pid in everyone if not _is_in_group(pid, self._group)]
         elif not everyone:  # /proc is unavailable
-            self.signal_command(number)
+            self.signal_command(signum)
         for pid in everyone:
-            _signal_descendant(pid, number, self._root)
+            _signal_descendant(pid, signum, self._root)
 
-    def signal_outside_group(self, number: int) -> None:
+    def signal_outside_group(self, signum: int) -> None:
         """Send a signal to all processes outside the command's process group."""
         for pid in [
             pid for pid in iter_descendants(self._root) if not _is_in_group(pid, self._group)
         ]:
-            _signal_descendant(pid, number, self._root)
+            _signal_descendant(pid, signum, self._root)
 
-    def continue_stopped(self) -> None:
+    def resume_stopped_processes(self) -> None:
         """Send SIGCONT to stopped processes, which handle no other signal until then."""
         if not self.is_listed:
             self.signal_all(signal.SIGCONT)
@@ -413,11 +415,11 @@ class ProcessTree:
             self._own_group = None
         return self._own_group is not None
 
-    def _signal_own_group(self, number: int) -> None:
+    def _signal_own_group(self, signum: int) -> None:
         # killpg signals all members at once, so none can fork in between.
         assert self._own_group is not None
         with contextlib.suppress(OSError):
-            os.killpg(self._own_group, number)
+            os.killpg(self._own_group, signum)
 
     # -- exits
 
@@ -460,7 +462,7 @@ class ProcessTree:
         """Return whether the command has ended and nothing else seems to be left."""
         return self.code is not None and set(list_children(self._root)) <= {self.command}
 
-    def list_leftover_processes(self) -> tuple[Process, ...]:
+    def list_leftover_processes(self) -> tuple[ProcessInfo, ...]:
         """Return the living processes other than the command, as many as a message can list."""
         living = iter_living_descendants(self._root)
         return tuple(
@@ -481,15 +483,15 @@ def has_children() -> bool:
     return True
 
 
-def iter_living_descendants(root: int) -> Iterator[Process]:
+def iter_living_descendants(root: int) -> Iterator[ProcessInfo]:
     """Yield the descendants of ``root``, except zombies."""
     for pid in iter_descendants(root):
         stat = _read_proc_stat(pid)
         if stat is not None and stat.state not in "ZX":
-            yield Process(pid, stat.name, stat.state)
+            yield ProcessInfo(pid, stat.name, stat.state)
 
 
-def sample_descendants(root: int) -> tuple[Process, ...]:
+def list_first_descendants(root: int) -> tuple[ProcessInfo, ...]:
     """Return up to ``PROCESSES_LISTED_MAX`` + 1 living descendants of ``root``, for a message."""
     return tuple(islice(iter_living_descendants(root), PROCESSES_LISTED_MAX + 1))
 

@@ -8,7 +8,7 @@ from typing import Final, Generic, TypeVar
 import msgspec
 
 from gorilla.cli.run.plan import TerminationReason, TerminationTiming
-from gorilla.cli.run.processes import Process
+from gorilla.cli.run.processes import ProcessInfo
 from gorilla.client.core.clock import CrossProcessTime
 
 LINE_BYTES_MAX: Final = 256 * 1024
@@ -76,7 +76,7 @@ class EndingNotice(Message, frozen=True):
 class LeftoversNotice(Message, frozen=True):
     """From the guard: after a signal, the lock stays held until these processes exit."""
 
-    who: tuple[Process, ...]
+    who: tuple[ProcessInfo, ...]
     code: int | None
     """The exit code of the command, or None if it is still running."""
 
@@ -84,7 +84,7 @@ class LeftoversNotice(Message, frozen=True):
 class Stuck(Message, frozen=True):
     """From the guard: these processes survived SIGKILL, or we are not permitted to kill them."""
 
-    who: tuple[Process, ...]
+    who: tuple[ProcessInfo, ...]
 
 
 class Ended(Message, frozen=True):
@@ -93,7 +93,7 @@ class Ended(Message, frozen=True):
     code: int | None
     """The exit code of the command, or None if it was never started."""
     why: TerminationReason | None = None
-    rest: tuple[Process, ...] = ()
+    rest: tuple[ProcessInfo, ...] = ()
     """The processes that the command left running."""
     is_killed: bool = False
     """Whether a signal killed the command itself."""

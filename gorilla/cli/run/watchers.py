@@ -93,11 +93,12 @@ class RevocationWatcher:
             try:
                 for event in stream:
                     if self._is_hold_end_event(event):
-                        self._report(_describe_revocation(event), on_lost)
+                        self._report_lock_lost(_describe_revocation(event), on_lost)
                         return
                     # A stream does not report what happened before its start, or in a gap.
                     if (is_first or _event_type(event) == "gap") and self._has_hold_ended(client):
-                        self._report(None, on_lost)  # an event with the reason may still follow
+                        # An event with the reason may still follow.
+                        self._report_lock_lost(None, on_lost)
                     is_first = False
             except Unavailable as error:
                 if error.code == ProblemCode.OVERLOADED:
@@ -119,7 +120,7 @@ class RevocationWatcher:
         hold = getattr(event, "resource", None), getattr(event, "fencing_token", None)
         return _event_type(event) in _HOLD_END_EVENT_TYPES and hold in self._holds.items()
 
-    def _report(self, message: str | None, on_lost: Callable[[], object]) -> None:
+    def _report_lock_lost(self, message: str | None, on_lost: Callable[[], object]) -> None:
         with self._thread_lock:
             if self._stopped.is_set():
                 return

@@ -25,11 +25,11 @@ from gorilla.cli.run.plan import (
     signal_name,
 )
 from gorilla.cli.run.processes import (
-    Process,
+    ProcessInfo,
     format_processes,
     kill_all_descendants,
+    list_first_descendants,
     parent_pid,
-    sample_descendants,
 )
 from gorilla.cli.run.protocol import (
     End,
@@ -64,9 +64,13 @@ GUARD_GRACE_S: Final = 5.0
 """Seconds after the maximum runtime by which the guard process must have begun to terminate the
 command; otherwise the wrapper kills the command itself."""
 
-GROUP_SIGNALS: Final = TERMINATION_SIGNALS | {signal.SIGTSTP, signal.SIGCONT, signal.SIGWINCH}
+PROCESS_GROUP_SIGNALS: Final = TERMINATION_SIGNALS | {
+    signal.SIGTSTP,
+    signal.SIGCONT,
+    signal.SIGWINCH,
+}
 """Signals for the whole process group, as a terminal sends them. Others go only to the command."""
-FORWARDED_SIGNALS: Final = GROUP_SIGNALS | {signal.SIGUSR1, signal.SIGUSR2}
+FORWARDED_SIGNALS: Final = PROCESS_GROUP_SIGNALS | {signal.SIGUSR1, signal.SIGUSR2}
 
 
 class WaitAborted(Exception):  # noqa: N818 - a signal asked for it
@@ -195,7 +199,7 @@ class Wrapper:
 
     def run(
         self,
-        remaining: Callable[[], float],
+        lease_remaining: Callable[[], float],
         timeout_s: float,
         timing: TerminationTiming,
         added: dict[str, str],
@@ -220,7 +224,7 @@ class Wrapper:
         """
         self._timing = timing
         self._end, self._is_loss_reported, self._command = None, False, 0
-        self.deadline_s = now_s() + remaining()
+        self.deadline_s = now_s() + lease_remaining()
         start = Start(
             to_cross_process_time(self.deadline_s), timing, added, waits_for_all, max_runtime_s
         )
@@ -228,23 +232,23 @@ class Wrapper:
         self._overdue_s = inf if max_runtime_s is None else now_s() + max_runtime_s
         while (
             end := self._handle_next_event(
-                remaining, min(LEASE_CHECK_INTERVAL_S_MAX, timeout_s / 20)
+                lease_remaining, min(LEASE_CHECK_INTERVAL_S_MAX, timeout_s / 20)
             )
         ) is None:
             continue
         return end
 
     def _handle_next_event(
-        self, remaining: Callable[[], float], interval_s: float
+        self, lease_remaining: Callable[[], float], interval_s: float
     ) -> Ended | NotStarted | None:
         """Wait for the next event and handle it; return the final message if the run is over."""
-        self._check_lease(remaining)
-        ready = self._selector.wait_until(min(now_s() + interval_s, self._takeover_time_s()))
+        self._check_lease(lease_remaining)
+        ready = self._selector.wait_until(min(now_s() + interval_s, self._guard_takeover_time_s()))
         for received in self._read_signals(ready):
             self._forward_signal(received)
         if self._guard.link.fileno() in ready:
             self._receive()
-        if self._end is None and now_s() >= self._takeover_time_s():
+        if self._end is None and now_s() >= self._guard_takeover_time_s():
             is_late = now_s() >= self._overdue_s + GUARD_GRACE_S
             self._take_over_from_guard(
                 TerminationReason.OVERDUE if is_late else TerminationReason.DEADLINE
@@ -263,10 +267,10 @@ class Wrapper:
 
     # -- the lease
 
-    def _check_lease(self, remaining: Callable[[], float]) -> None:
+    def _check_lease(self, lease_remaining: Callable[[], float]) -> None:
         """Send the guard the current lease deadline, or report that the lock is lost."""
         try:
-            deadline_s = now_s() + remaining()
+            deadline_s = now_s() + lease_remaining()
         except LockLost:
             if not self._is_loss_reported:
                 self._is_loss_reported = True
@@ -276,7 +280,7 @@ class Wrapper:
             self.deadline_s = deadline_s
             self._guard.link.send(Extend(to_cross_process_time(deadline_s)))
 
-    def _takeover_time_s(self) -> float:
+    def _guard_takeover_time_s(self) -> float:
         """Return when the wrapper must kill the command itself because the guard is late."""
         timing = self._timing
         killed_s = timing.sigkill_time_s(self.deadline_s) + timing.margin_s / 4
@@ -303,7 +307,7 @@ class Wrapper:
             if not is_reported and now_s() > began_s + UNKILLABLE_REPORT_DELAY_S:
                 is_reported = True
                 self._say(_TAKEOVER_MESSAGES[why])
-                self._report_unkillable_processes(sample_descendants(os.getpid()))
+                self._report_unkillable_processes(list_first_descendants(os.getpid()))
         waiting.close()
         if not is_reported:
             self._say(_TAKEOVER_MESSAGES[why])
@@ -317,9 +321,9 @@ class Wrapper:
             self._take_over_from_guard(TerminationReason.GUARD_GONE)
             return
         for message in messages:
-            self._handle(message)
+            self._handle_guard_message(message)
 
-    def _handle(self, message: FromGuard) -> None:
+    def _handle_guard_message(self, message: FromGuard) -> None:
         match message:
             case Ended() | NotStarted():
                 self._end = message
@@ -341,13 +345,15 @@ class Wrapper:
             case Started(pid):
                 self._command = pid
 
-    def _report_unkillable_processes(self, processes: tuple[Process, ...]) -> None:
+    def _report_unkillable_processes(self, processes: tuple[ProcessInfo, ...]) -> None:
         self._say(
             "still running after SIGKILL, and nothing more can be done: "
             f"{format_processes(processes)}"
         )
 
-    def _report_leftover_processes(self, processes: tuple[Process, ...], code: int | None) -> None:
+    def _report_leftover_processes(
+        self, processes: tuple[ProcessInfo, ...], code: int | None
+    ) -> None:
         number = None if code is None else fatal_signal(code)
         if code is None:
             what = "the command was asked to stop"
@@ -381,7 +387,7 @@ class Wrapper:
         has_group = is_key and self._command != 0
         if not has_group or received.number in TERMINATION_SIGNALS:
             self._guard.link.send(
-                Forward(received.number, received.number in GROUP_SIGNALS, has_group)
+                Forward(received.number, received.number in PROCESS_GROUP_SIGNALS, has_group)
             )
         if is_key and received.number == signal.SIGINT:
             self._count_ctrl_c()

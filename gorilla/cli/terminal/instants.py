@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 from typing_extensions import override
 
-from gorilla.cli.terminal.times import wall_now
+from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.values.durations import find_ambiguity_hint, normalize_duration_text, parse_duration_s
 
 TIME_EXAMPLES: Final = "use 2025-05-04T03:12:00, 03:12, or 2h for two hours ago"
@@ -64,7 +64,7 @@ _NAMED_ZONE_PATTERN: Final = re.compile(
 )
 
 
-class Moment(NamedTuple):
+class ParsedTime(NamedTuple):
     """A point in time, or a period of one whole second or day, in UTC."""
 
     begins: datetime
@@ -76,7 +76,7 @@ class Moment(NamedTuple):
         return self.ends is not None and self.ends - self.begins > _SECOND
 
 
-def parse_moment(text: str, now: datetime) -> Moment:
+def parse_moment(text: str, now: datetime) -> ParsedTime:
     """Parse a point in time, in UTC unless the text has an offset.
 
     Examples: ``2025-05-04T03:12:00``, ``2025-05-04 03:12:00 UTC``, ``2025-05-04``, ``yesterday
@@ -89,18 +89,20 @@ def parse_moment(text: str, now: datetime) -> Moment:
     typed = normalize_duration_text(text)
     try:
         typed = _normalize_date(typed, now)
-        return _parse_normalized(typed, now)
+        return _parse_normalized_time(typed, now)
     except (ValueError, OverflowError) as error:
         remedy = _suggest_correction(typed)
         advice = f": {remedy}" if remedy else f"; {TIME_EXAMPLES}"
         raise ValueError(f"{text!r} is not a time{advice}") from error
 
 
-def _normalize_date(typed: str, now: datetime) -> str:
+def _normalize_date(time_text: str, now: datetime) -> str:
     """Rewrite a date printed by another program (month names, weekdays) as ``2025-05-04``."""
-    first, _, after = typed.partition(" ")
+    first, _, after = time_text.partition(" ")
     weekday = _find_name_index(first.removesuffix(","), _WEEKDAYS)
-    text = re.sub(rf"\A{_COMPACT_ISO_PATTERN}", r"\1-\2-\3T\4:\5:\6", after if weekday else typed)
+    text = re.sub(
+        rf"\A{_COMPACT_ISO_PATTERN}", r"\1-\2-\3T\4:\5:\6", after if weekday else time_text
+    )
     found = next(
         filter(None, (re.fullmatch(form, text, _REGEX_FLAGS) for form in _NAMED_MONTH_PATTERNS)),
         None,
@@ -113,7 +115,7 @@ def _normalize_date(typed: str, now: datetime) -> str:
     if weekday:
         dated = re.match(r"\d{4}-\d+-\d+", text)
         if dated is None or _parse_date(dated[0], now).isoweekday() != weekday:
-            raise ValueError(typed)
+            raise ValueError(time_text)
     return text
 
 
@@ -122,26 +124,28 @@ def _find_name_index(word: str, names: tuple[str, ...]) -> int:
     return next((at for at, name in enumerate(names, 1) if word.lower() in {name, name[:3]}), 0)
 
 
-def _parse_normalized(typed: str, now: datetime) -> Moment:
-    if typed.lower() == "now":
-        return Moment(now)
-    if found := _INSTANT_PATTERN.fullmatch(typed):
+def _parse_normalized_time(time_text: str, now: datetime) -> ParsedTime:
+    if time_text.lower() == "now":
+        return ParsedTime(now)
+    if found := _INSTANT_PATTERN.fullmatch(time_text):
         begins = _build_instant(found, now).astimezone(UTC)
         is_second = found["second"] and not found["fraction"]
-        return Moment(begins, begins + (_SECOND - _API_TIME_RESOLUTION) if is_second else None)
-    if found := _WHOLE_DAY_PATTERN.fullmatch(typed):
+        return ParsedTime(begins, begins + (_SECOND - _API_TIME_RESOLUTION) if is_second else None)
+    if found := _WHOLE_DAY_PATTERN.fullmatch(time_text):
         zone = _parse_zone(found["zone"])
         day = _parse_date(found["date"], now.astimezone(zone))
         begins = datetime(day.year, day.month, day.day, tzinfo=zone).astimezone(UTC)
-        return Moment(begins, begins + (_DAY - _API_TIME_RESOLUTION))
-    if found := _UNIX_TIME_PATTERN.fullmatch(typed):
+        return ParsedTime(begins, begins + (_DAY - _API_TIME_RESOLUTION))
+    if found := _UNIX_TIME_PATTERN.fullmatch(time_text):
         begins = datetime.fromtimestamp(int(found[1]), UTC)
         if found[2]:
-            return Moment(begins + int(found[2]) * _API_TIME_RESOLUTION)
-        return Moment(begins, begins + (_SECOND - _API_TIME_RESOLUTION))
-    if found := _RELATIVE_TIME_PATTERN.fullmatch(typed):
-        return Moment(now - timedelta(seconds=parse_duration_s(found[1] or found[2] or found[3])))
-    raise ValueError(typed)
+            return ParsedTime(begins + int(found[2]) * _API_TIME_RESOLUTION)
+        return ParsedTime(begins, begins + (_SECOND - _API_TIME_RESOLUTION))
+    if found := _RELATIVE_TIME_PATTERN.fullmatch(time_text):
+        return ParsedTime(
+            now - timedelta(seconds=parse_duration_s(found[1] or found[2] or found[3]))
+        )
+    raise ValueError(time_text)
 
 
 def _build_instant(match: re.Match[str], now: datetime) -> datetime:
@@ -159,36 +163,38 @@ def _build_instant(match: re.Match[str], now: datetime) -> datetime:
     return moment if match["date"] or moment <= now else moment - _DAY
 
 
-def _parse_date(typed: str, zoned_now: datetime) -> date:
-    if typed[0].isdigit():
-        return date(*map(int, re.split(r"\D", typed)))
-    return zoned_now.date() - (_DAY if typed.lower() == "yesterday" else timedelta())
+def _parse_date(time_text: str, zoned_now: datetime) -> date:
+    if time_text[0].isdigit():
+        return date(*map(int, re.split(r"\D", time_text)))
+    return zoned_now.date() - (_DAY if time_text.lower() == "yesterday" else timedelta())
 
 
-def _parse_zone(typed: str | None) -> timezone:
-    found = _SIGNED_OFFSET_PATTERN.search(typed or "")
+def _parse_zone(time_text: str | None) -> timezone:
+    found = _SIGNED_OFFSET_PATTERN.search(time_text or "")
     if found is None:
         return UTC
     ahead = timedelta(hours=int(found[2]), minutes=int(found[3] or 0))
     ahead = -ahead if found[1] == "-" else ahead
     if not _UTC_OFFSET_RANGE[0] <= ahead <= _UTC_OFFSET_RANGE[1] or ahead % timedelta(minutes=15):
-        raise ValueError(typed)
+        raise ValueError(time_text)
     return timezone(ahead)
 
 
-def _suggest_correction(typed: str) -> str:
+def _suggest_correction(time_text: str) -> str:
     """Return a hint for an ambiguous time, or an empty string if the text is meaningless."""
-    if found := _YEAR_LAST_PATTERN.fullmatch(typed):
+    if found := _YEAR_LAST_PATTERN.fullmatch(time_text):
         first, _, second, year = found.groups()
         days = dict.fromkeys(((second, first), (first, second)))
         readings = [
             day for month, number in days if (day := _iso_date_or_empty(year, month, number))
         ]
         return f"use {' or '.join(readings)}" if readings else ""
-    if _RELATIVE_TIME_PATTERN.fullmatch(typed) and (remedy := find_ambiguity_hint(typed)):
+    if _RELATIVE_TIME_PATTERN.fullmatch(time_text) and (remedy := find_ambiguity_hint(time_text)):
         return remedy
     return (
-        "use an offset from UTC, as in 03:12+01:00" if _NAMED_ZONE_PATTERN.fullmatch(typed) else ""
+        "use an offset from UTC, as in 03:12+01:00"
+        if _NAMED_ZONE_PATTERN.fullmatch(time_text)
+        else ""
     )
 
 
@@ -210,7 +216,7 @@ def format_instant(moment: datetime) -> str:
 
 
 if TYPE_CHECKING:
-    _MomentType = click.ParamType[Moment]
+    _MomentType = click.ParamType[ParsedTime]
 else:
     _MomentType = click.ParamType  # older versions of click take no parameter
 
@@ -221,9 +227,9 @@ class _InstantType(_MomentType):
     @override
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
-    ) -> Moment:
+    ) -> ParsedTime:
         try:
-            return parse_moment(str(value), wall_now())
+            return parse_moment(str(value), wall_clock_now())
         except ValueError as error:
             self.fail(str(error), param, ctx)
 

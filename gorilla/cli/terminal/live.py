@@ -35,7 +35,7 @@ class LiveDisplay:
 
     def __init__(self, out: Output, *, keeps_last: bool = False) -> None:
         """With ``keeps_last``, the last page stays on the normal screen afterwards."""
-        self.is_in_place = out.form == "table" and out.on_terminal
+        self.is_in_place = out.form == "table" and out.is_stdout_terminal
         self._out = out
         self._keeps_last = keeps_last
         self._last_page = ""
@@ -67,12 +67,12 @@ class LiveDisplay:
         return f"{line}\n" if is_full else f"{line}{_ERASE_LINE}\n"
 
 
-class _Result(NamedTuple, Generic[T]):
+class _PollResult(NamedTuple, Generic[T]):
     value: T | None
     error: BaseException | None
 
 
-class Poller(Generic[T]):
+class InterruptiblePoller(Generic[T]):
     """Calls a function at an interval and yields its results, until a signal arrives.
 
     The function runs in its own thread, so Ctrl-C takes effect at once, but never while a result is
@@ -88,7 +88,7 @@ class Poller(Generic[T]):
         self._function = function
         self._interval_s = interval_s
         # A signal handler may add an item while the queue is read, which only SimpleQueue allows.
-        self._results = queue.SimpleQueue[_Result[T] | int]()
+        self._results = queue.SimpleQueue[_PollResult[T] | int]()
         self._call_requests = queue.SimpleQueue[None]()
         self._previous_handlers: dict[
             int, signal.Handlers | Callable[[int, FrameType | None], object]
@@ -124,7 +124,7 @@ class Poller(Generic[T]):
             if self.ended_by:
                 return
 
-    def _next_result(self, until_s: float) -> _Result[T] | None:
+    def _next_result(self, until_s: float) -> _PollResult[T] | None:
         """Return the next result, or None after a signal or at ``until_s``."""
         if self.ended_by:
             return None
@@ -135,15 +135,15 @@ class Poller(Generic[T]):
             return None
         return None if isinstance(found, int) else found
 
-    def _handle_signal(self, number: int, _frame: FrameType | None) -> None:
-        signal.signal(number, signal.SIG_DFL)
-        self.ended_by = number
-        self._results.put(number)
+    def _handle_signal(self, signum: int, _frame: FrameType | None) -> None:
+        signal.signal(signum, signal.SIG_DFL)
+        self.ended_by = signum
+        self._results.put(signum)
 
     def _run(self) -> None:
         while True:
             self._call_requests.get()
             try:
-                self._results.put(_Result(self._function(), None))
+                self._results.put(_PollResult(self._function(), None))
             except BaseException as error:  # raised again by the iterator
-                self._results.put(_Result(None, error))
+                self._results.put(_PollResult(None, error))

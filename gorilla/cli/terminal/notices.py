@@ -29,7 +29,7 @@ NO_RESPONSE_NOTICE_DELAY_S: Final = 1.0
 """Seconds without a response after which the notice appears."""
 
 
-class AnnouncingClient(Client):
+class SlowResponseNoticeClient(Client):
     """A client that prints a notice if its first request gets no response for a while."""
 
     def __init__(
@@ -47,10 +47,10 @@ class AnnouncingClient(Client):
     @override
     def _watch(self, wait_s: float) -> AbstractContextManager[object]:
         """Print a notice if the first call is slow, unless that call waits for a lock."""
-        return nullcontext() if self._is_first_call_over or wait_s else self._announce_if_slow()
+        return nullcontext() if self._is_first_call_over or wait_s else self._print_notice_if_slow()
 
     @contextmanager
-    def _announce_if_slow(self) -> Iterator[None]:
+    def _print_notice_if_slow(self) -> Iterator[None]:
         timer = threading.Timer(NO_RESPONSE_NOTICE_DELAY_S, self._print_no_response_notice)
         timer.daemon = True
         timer.start()
@@ -135,12 +135,12 @@ class WaitLog:
                 self._log_wait_reason(why)
             before = holders
 
-    def _log_wait_reason(self, why: str) -> None:
+    def _log_wait_reason(self, reason: str) -> None:
         waited_s = now_s() - self._began_s
         so_far = "" if waited_s < LOG_INTERVAL_S else f", {format_duration(waited_s)} so far"
         with self._thread_lock:
             if not self._stopped.is_set():
-                self._out.say(f"gorilla: waiting for {self.name}{so_far}. {why}")
+                self._out.say(f"gorilla: waiting for {self.name}{so_far}. {reason}")
 
 
 def refuse_endless_wait(

@@ -91,7 +91,7 @@ class Output:
         return stream is not None and not stream.isatty()
 
     @property
-    def on_terminal(self) -> bool:
+    def is_stdout_terminal(self) -> bool:
         """Whether data goes to a terminal."""
         return self.stdout.isatty()
 
@@ -103,12 +103,12 @@ class Output:
     @property
     def width(self) -> int:
         """The width at which prose is wrapped, in terminal cells."""
-        return terminal_width(self.stdout) if self.on_terminal else WIDTH_DEFAULT
+        return terminal_width(self.stdout) if self.is_stdout_terminal else WIDTH_DEFAULT
 
     @property
     def table_width(self) -> int | None:
         """The maximum width of a table in cells, or None if stdout is not a terminal."""
-        return self.width if self.on_terminal else None
+        return self.width if self.is_stdout_terminal else None
 
     def show(self, data: object, *views: View) -> None:
         """Show a result: ``views`` for table output, or the complete ``data`` as JSON or YAML.

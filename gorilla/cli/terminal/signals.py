@@ -67,15 +67,15 @@ class InterruptHandler:
             _die_of_signal(signal.SIGINT)
         os._exit(code)
 
-    def _handle_sigterm(self, number: int, _frame: "FrameType | None") -> NoReturn:
+    def _handle_sigterm(self, signum: int, _frame: "FrameType | None") -> NoReturn:
         if self.is_over:
-            _die_of_signal(number)
-        sys.exit(128 + number)
+            _die_of_signal(signum)
+        sys.exit(128 + signum)
 
-    def _handle_sigint(self, number: int, _frame: "FrameType | None") -> NoReturn:
+    def _handle_sigint(self, signum: int, _frame: "FrameType | None") -> NoReturn:
         if self.is_over:
-            _die_of_signal(number)
-        signal.signal(number, signal.SIG_DFL)
+            _die_of_signal(signum)
+        signal.signal(signum, signal.SIG_DFL)
         self._set_alarm(CLEANUP_S_MAX)
         raise KeyboardInterrupt
 
@@ -98,10 +98,10 @@ class InterruptHandler:
         raise KeyboardInterrupt
 
 
-def _die_of_signal(number: int) -> None:
+def _die_of_signal(signum: int) -> None:
     """Terminate the process immediately by the signal's default action."""
-    signal.signal(number, signal.SIG_DFL)
-    os.kill(os.getpid(), number)
+    signal.signal(signum, signal.SIG_DFL)
+    os.kill(os.getpid(), signum)
 
 
 INTERRUPTS: Final = InterruptHandler()

@@ -140,13 +140,13 @@ def _column_widths(
     return natural
 
 
-def allocate_fair_shares(wanted: Sequence[int], room: int) -> list[int]:
-    """Split ``room`` by max-min fairness: small demands are met, and large ones share the rest."""
-    shares = [0] * len(wanted)
-    order = sorted(range(len(wanted)), key=lambda place: wanted[place])
+def allocate_fair_shares(demands: Sequence[int], capacity: int) -> list[int]:
+    """Split ``capacity`` by max-min fairness: small demands are met, large ones share the rest."""
+    shares = [0] * len(demands)
+    order = sorted(range(len(demands)), key=lambda place: demands[place])
     for done, place in enumerate(order):
-        shares[place] = min(wanted[place], room // (len(order) - done))
-        room -= shares[place]
+        shares[place] = min(demands[place], capacity // (len(order) - done))
+        capacity -= shares[place]
     return shares
 
 

@@ -10,7 +10,7 @@ def format_api_timestamp(moment: datetime) -> str:
     return moment.astimezone(UTC).replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
 
 
-def wall_now() -> datetime:
+def wall_clock_now() -> datetime:
     """Return the time on this machine's wall clock, for display only: no lease depends on it."""
     return datetime.now(UTC)  # noqa: TID251 - for "2h ago" of somebody who looks back
 
