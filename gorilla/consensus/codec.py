@@ -14,13 +14,13 @@ from gorilla.service.ports import Member
 
 REGULAR_ENTRY_TYPE: Final = 0
 NO_OP: Final = 1
-MEMBERSHIP: Final = 2
-KNOWN_ENTRY_TYPES: Final = frozenset((REGULAR_ENTRY_TYPE, NO_OP, MEMBERSHIP))
+MEMBERSHIP_ENTRY_TYPE: Final = 2
+KNOWN_ENTRY_TYPES: Final = frozenset((REGULAR_ENTRY_TYPE, NO_OP, MEMBERSHIP_ENTRY_TYPE))
 
 PAYLOAD_PREFIX: Final = bytes((REGULAR_ENTRY_TYPE,)) + b"P"
 """The prefix of the payload in a regular entry."""
 
-_MEMBERSHIP_PREFIX: Final = bytes((MEMBERSHIP,))
+_MEMBERSHIP_PREFIX: Final = bytes((MEMBERSHIP_ENTRY_TYPE,))
 _MEMBERSHIP_TAG: Final = b"R"
 _FORMAT_VERSION: Final = 1
 CHANGE_KINDS: Final = ("add", "rem", "set")

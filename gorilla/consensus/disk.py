@@ -173,7 +173,7 @@ class DirectoryDisk:
         """Called in the reading thread with the size of each chunk read (bytes)."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if beside_node:
-            self._lock_fd = _lock_while_node_runs(directory)
+            self._lock_fd = _lock_against_other_commands(directory)
             return
         self._lock_fd = _lock_directory(directory)
         self._drop_page_cache()
@@ -325,7 +325,7 @@ def _lock_directory(directory: Path) -> int:
     return fd
 
 
-def _lock_while_node_runs(directory: Path) -> int:
+def _lock_against_other_commands(directory: Path) -> int:
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -17,7 +17,7 @@ from gorilla.service.ports import ConsensusView, ReadPoint, Role
 
 log = logging.getLogger(__name__)
 
-READ_GRACE_S: Final = 0.1
+READ_DEADLINE_GRACE_S: Final = 0.1
 """Extra time after a read's deadline in which the engine can still time it out (seconds)."""
 
 REMOVED_EXIT_DELAY_S: Final = 0.5
@@ -135,7 +135,7 @@ class Driver:
                 or self._has_changed
                 or engine.leadership != self._reported_leadership
             ):
-                self._report_changes()
+                self._notify_state_watchers()
             self._is_behind = more and engine.is_behind
             if more:
                 self._schedule()
@@ -162,7 +162,7 @@ class Driver:
         else:
             self._schedule()
 
-    def _report_changes(self) -> None:
+    def _notify_state_watchers(self) -> None:
         for predicate, met in self._conditions:
             if not met.done() and predicate():
                 met.set_result(None)
@@ -330,7 +330,7 @@ class Driver:
         self.engine.request_read(done, self.engine.now() + left)
         self.wake()
         # A running engine times the read out itself, but a stopping node runs no iterations.
-        await asyncio.wait((future,), timeout=max(0.0, left) + READ_GRACE_S)
+        await asyncio.wait((future,), timeout=max(0.0, left) + READ_DEADLINE_GRACE_S)
         point = future.result() if future.done() else None
         if point is None:
             raise NoLeaderError("no leader confirmed the read in time; nothing was changed")

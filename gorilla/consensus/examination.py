@@ -32,7 +32,7 @@ from gorilla.consensus.journal.losses import (
     count_missing_frames,
     is_missing_data,
     load_losses,
-    read_last_mark,
+    read_last_synced_position,
 )
 from gorilla.consensus.journal.recovery import RecoveredJournal, read_journal
 from gorilla.consensus.journal.segments import segment_numbers
@@ -115,9 +115,9 @@ class DirectoryExamination:
         return self.findings
 
     def _add_finding(
-        self, grade: Severity, place: str, text: str, remedy: str = ""
+        self, severity: Severity, place: str, text: str, remedy: str = ""
     ) -> DirectoryFinding:
-        finding = DirectoryFinding(grade, place, text, remedy)
+        finding = DirectoryFinding(severity, place, text, remedy)
         self.findings.append(finding)
         return finding
 
@@ -181,7 +181,7 @@ class DirectoryExamination:
                 )
             return None
         try:
-            mark = read_last_mark(
+            mark = read_last_synced_position(
                 self._disk, identity.node_id
             )  # read first: a running node keeps writing
             losses = load_losses(self._disk)
@@ -199,12 +199,12 @@ class DirectoryExamination:
         self._report_losses(losses, count_missing_frames(losses, mark, found.sequence))
         return found
 
-    def _report_losses(self, losses: DataLossRecord, missing: int) -> None:
+    def _report_losses(self, losses: DataLossRecord, missing_frames: int) -> None:
         """Report synced journal frames that are missing now or were lost earlier."""
-        if missing:
+        if missing_frames:
             text = (
-                f"{missing} frames are missing that the disk had confirmed: after its start, the "
-                "node gets them from the other members, and does not vote until then"
+                f"{missing_frames} frames are missing that the disk had confirmed: after its "
+                "start, the node gets them from the other members, and does not vote until then"
             )
             self._add_finding(Severity.TROUBLE, "journal", text, CHECK_DISK_ADVICE)
         elif losses.count:

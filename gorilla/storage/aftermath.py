@@ -38,7 +38,7 @@ from gorilla.storage.tables import (
 )
 from gorilla.wire.problems import ProblemCode
 
-REPLAYED_ROWS_MAX: Final = 100_000
+REPLAYED_JOB_RUNS_MAX: Final = 100_000
 """Maximum number of job runs, and of their removals, that a restore replays (the newest)."""
 
 HOLDS_SEARCHED_MAX: Final = 1_000_000
@@ -60,14 +60,14 @@ async def read_token_changes(
     """
     if not await has_table(connection, audit):
         return None
-    ids = await _read_restored_cluster_ids(connection, cluster_id)
+    cluster_ids = await _read_restored_cluster_ids(connection, cluster_id)
     acts = await _read_audited_actions(
-        connection, [cluster_id, *ids], from_ms, [act.value for act in TokenOperation]
+        connection, [cluster_id, *cluster_ids], from_ms, [act.value for act in TokenOperation]
     )
     changes = [
         TokenChange(TokenOperation(x.operation), x.target, datetime_to_ms(x.first_at)) for x in acts
     ]
-    return changes if changes or ids else None
+    return changes if changes or cluster_ids else None
 
 
 async def read_post_snapshot_history(
@@ -78,31 +78,37 @@ async def read_post_snapshot_history(
     connection.info[SCHEMA_REVISION_SQL.name] = revision
     if revision < OUTCOMES_REVISION:
         return None
-    ids = await _read_restored_cluster_ids(connection, snapshot.cluster_id)
-    if not ids:
+    cluster_ids = await _read_restored_cluster_ids(connection, snapshot.cluster_id)
+    if not cluster_ids:
         return None
     # Ignore runs in a restored copy with another name: they did not do this cluster's work.
-    named = await connection.execute(select(clusters).where(clusters.c.cluster_id.in_(ids)))
+    named = await connection.execute(select(clusters).where(clusters.c.cluster_id.in_(cluster_ids)))
     names = {row.cluster_id: row.name for row in named}
     own = names.get(snapshot.cluster_id)
-    ids = [one for one in ids if own is None or names.get(one, own) == own]
+    cluster_ids = [one for one in cluster_ids if own is None or names.get(one, own) == own]
     encoding = str(await connection.scalar(select(func.current_setting("server_encoding"))))
-    runs = await _read_job_runs(connection, ids, revision, snapshot.fencing_counter, tokens)
+    runs = await _read_job_runs(connection, cluster_ids, revision, snapshot.fencing_counter, tokens)
     from_ms = snapshot.taken_ms - CLOCK_SKEW_ALLOWANCE_MS
     acts = await _read_audited_actions(
-        connection, ids, from_ms, (FORGET_RUNS_OPERATION, RETIRE_JOB_OPERATION), REPLAYED_ROWS_MAX
+        connection,
+        cluster_ids,
+        from_ms,
+        (FORGET_RUNS_OPERATION, RETIRE_JOB_OPERATION),
+        REPLAYED_JOB_RUNS_MAX,
     )
-    states = (await connection.execute(select(cursors).where(cursors.c.cluster_id.in_(ids)))).all()
-    gap = select(gaps).where(gaps.c.cluster_id.in_(ids), gaps.c.last_number > last_event)
+    states = (
+        await connection.execute(select(cursors).where(cursors.c.cluster_id.in_(cluster_ids)))
+    ).all()
+    gap = select(gaps).where(gaps.c.cluster_id.in_(cluster_ids), gaps.c.last_number > last_event)
     state = next(one for one in states if one.cluster_id == snapshot.cluster_id)
     has_gap = state.began_number > last_event + 1 or await connection.scalar(select(gap.exists()))
-    has_gap = has_gap or await _is_pruned_since(connection, states, snapshot.taken_ms)
-    hold_count, longest_ms = await _read_longest_lease_timeout(connection, ids, revision)
+    has_gap = has_gap or await _may_have_pruned_history_since(connection, states, snapshot.taken_ms)
+    hold_count, longest_ms = await _read_longest_lease_timeout(connection, cluster_ids, revision)
     # A hold that was restored has a row in each cluster; the one with an outcome comes last.
     records = (row_to_record(Hold, row, encoding) for row in reversed(runs))
     return PostSnapshotHistory(
         until_ms=max(datetime_to_ms(one.at) for one in states),
-        is_complete=not has_gap and max(len(runs), len(acts)) < REPLAYED_ROWS_MAX,
+        is_complete=not has_gap and max(len(runs), len(acts)) < REPLAYED_JOB_RUNS_MAX,
         runs=list({hold.fencing_token: hold for hold in records}.values()),
         run_removals=[
             RunRemoval(
@@ -121,15 +127,15 @@ async def read_post_snapshot_history(
     )
 
 
-async def _is_pruned_since(
-    connection: AsyncConnection, states: Sequence["Row[Any]"], since_ms: int
+async def _may_have_pruned_history_since(
+    connection: AsyncConnection, history_states: Sequence["Row[Any]"], since_ms: int
 ) -> bool:
     """Return whether holds or audit records that ended after ``since_ms`` may have been pruned."""
     horizons_ms = [
         await read_pruning_horizon_ms(
             connection, row.cluster_id, row_to_record(HistoryState, row), DEFAULT_KEEP_ROWS, kinds
         )
-        for row in states
+        for row in history_states
         for kinds in ((), (AuditKind.ACT,))
     ]
     return max(horizons_ms) > since_ms
@@ -147,7 +153,7 @@ async def _read_restored_cluster_ids(connection: AsyncConnection, cluster_id: st
 
 async def _read_audited_actions(
     connection: AsyncConnection,
-    ids: Sequence[str],
+    cluster_ids: Sequence[str],
     from_ms: int,
     operations: Sequence[str],
     limit: int | None = None,
@@ -156,7 +162,7 @@ async def _read_audited_actions(
     wanted = (
         select(audit)
         .where(
-            audit.c.cluster_id.in_(ids),
+            audit.c.cluster_id.in_(cluster_ids),
             audit.c.first_at >= ms_to_datetime(from_ms),
             audit.c.kind == AuditKind.ACT.value,
             audit.c.operation.in_(operations),
@@ -171,28 +177,28 @@ async def _read_audited_actions(
 
 async def _read_job_runs(
     connection: AsyncConnection,
-    ids: Sequence[str],
+    cluster_ids: Sequence[str],
     revision: int,
-    after: int,
+    after_token: int,
     tokens: Collection[int],
 ) -> Sequence["Row[Any]"]:
-    """Return the holds of job runs whose fencing token is above ``after`` or in ``tokens``."""
+    """Return the job runs' holds whose fencing token is above ``after_token`` or in ``tokens``."""
     token = holds.c.fencing_token
     wanted = (
         select(*hold_columns(revision))
         .where(
-            holds.c.cluster_id.in_(ids),
+            holds.c.cluster_id.in_(cluster_ids),
             holds.c.once_for.is_not(None),
-            or_(token > after, token == any_(literal(list(tokens), ARRAY(BigInteger)))),
+            or_(token > after_token, token == any_(literal(list(tokens), ARRAY(BigInteger)))),
         )
         .order_by(desc(token), holds.c.outcome.is_(None))
-        .limit(REPLAYED_ROWS_MAX)
+        .limit(REPLAYED_JOB_RUNS_MAX)
     )
     return (await connection.execute(wanted)).all()
 
 
 async def _read_longest_lease_timeout(
-    connection: AsyncConnection, ids: Sequence[str], revision: int
+    connection: AsyncConnection, cluster_ids: Sequence[str], revision: int
 ) -> tuple[int, int]:
     """Return how many holds were searched, and their longest timeout (milliseconds)."""
     # Earlier releases and tables have only the last deadline, which gives a lower bound.
@@ -202,7 +208,7 @@ async def _read_longest_lease_timeout(
         timeout_ms = func.coalesce(holds.c.timeout_ms, timeout_ms)
     latest = (
         select(timeout_ms.label("ms"))
-        .where(holds.c.cluster_id.in_(ids))
+        .where(holds.c.cluster_id.in_(cluster_ids))
         .order_by(desc(holds.c.fencing_token))
         .limit(HOLDS_SEARCHED_MAX)
         .subquery()

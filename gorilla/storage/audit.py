@@ -69,7 +69,7 @@ class PostgresAudit:
             rows: list[Row[Any]] = []
             for one in lineage:  # only within one cluster does the index give the order
                 rows += await connection.execute(wanted.where(audit.c.cluster_id == one))
-            since_ms = await history_search.complete_since_ms(
+            since_ms = await history_search.read_complete_since_ms(
                 connection, parts, self._history.keep_rows, query.kinds
             )
         rows.sort(key=attrgetter("first_at", "id"), reverse=True)

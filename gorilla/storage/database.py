@@ -76,7 +76,7 @@ waited for a lock sees the previous holder's writes."""
 READ_ONLY_SQLSTATE: Final = "25006"
 """SQLSTATE of a write that a standby, or a server in read-only mode, refuses."""
 
-OWN_DATABASE_HINT: Final = (
+DEDICATED_DATABASE_HINT: Final = (
     "create a database or a schema for Gorilla alone, and set it in GORILLA_DATABASE_URL "
     "(docs/operations/database.md#requirements)"
 )
@@ -134,7 +134,7 @@ def refuse_foreign_database(connection: Connection) -> None:
 def make_foreign_database_error(connection: Connection, revision: str) -> ForeignDatabaseError:
     return ForeignDatabaseError(
         f"database {format_url(connection.engine.url)} has another program's table alembic_version "
-        f"(revision {revision!r}), and was not changed: {OWN_DATABASE_HINT}"
+        f"(revision {revision!r}), and was not changed: {DEDICATED_DATABASE_HINT}"
     )
 
 
@@ -243,7 +243,9 @@ _REASONS_BY_SQLSTATE: Final = {
     "28P01": "refuses the user or password: check GORILLA_DATABASE_URL",
     "3D000": "does not exist on the server: create it first",
     "42501": "does not give this user the required rights on the tables",
-    "42P07": f"has another program's table with the name of one of Gorilla's: {OWN_DATABASE_HINT}",
+    "42P07": (
+        f"has another program's table with the name of one of Gorilla's: {DEDICATED_DATABASE_HINT}"
+    ),
     "53100": "has no disk space left",
     "57014": "took longer than the statement timeout",
     "55P03": "is waiting for a lock that another connection holds",

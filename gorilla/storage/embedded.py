@@ -29,7 +29,7 @@ from urllib.parse import quote
 import psycopg
 
 from gorilla.storage.embedded_programs import (
-    OWN_SERVER_HINT,
+    EXTERNAL_SERVER_HINT,
     EmbeddedPostgresError,
     EmbeddedPostgresInUseError,
     ensure_programs_accessible,
@@ -47,11 +47,11 @@ SOCKET_PATH_BYTES_MAX: Final = 100
 
 _PORT: Final = 5432  # only part of the socket file's name: nothing listens on TCP
 
-FALLBACK_PARENTS: Final = (Path("/var/lib"), Path("/var/tmp"))  # noqa: S108 - mkdtemp makes what is inside
+FALLBACK_PARENT_DIRS: Final = (Path("/var/lib"), Path("/var/tmp"))  # noqa: S108 - mkdtemp makes what is inside
 """Where a fallback data directory can be created; the first suitable parent is used."""
 
 FALLBACK_NAME_PREFIX: Final = "gorilla-embedded-"
-LINK_FILE: Final = "linked-from"
+SYMLINK_RECORD_FILE: Final = "linked-from"
 """The file in a fallback directory that contains the path of the link to it. ``make clean`` removes
 only directories that name its own link."""
 
@@ -78,7 +78,7 @@ class EmbeddedPostgres:
         *,
         timeout_s: float = 60.0,
         settings: Mapping[str, str] | None = None,
-        parents: Sequence[Path] = FALLBACK_PARENTS,
+        parents: Sequence[Path] = FALLBACK_PARENT_DIRS,
     ) -> None:
         self._wanted = directory
         self._parents = parents
@@ -288,7 +288,7 @@ def _lock(path: Path) -> int:
         os.close(handle)
         raise EmbeddedPostgresInUseError(
             f"{path.parent} is in use by another process: stop that process first, "
-            f"{OWN_SERVER_HINT}"
+            f"{EXTERNAL_SERVER_HINT}"
         ) from error
     return handle
 
@@ -347,7 +347,7 @@ def choose_directory(
     Args:
         wanted: The requested directory. It may already be a link, created here or by the user.
         account: The account that must be able to enter the directory, or None for the current user.
-        parents: Where a fallback directory can be created, such as :data:`FALLBACK_PARENTS`.
+        parents: Where a fallback directory can be created, such as :data:`FALLBACK_PARENT_DIRS`.
 
     Raises:
         EmbeddedPostgresError: The account can't enter ``wanted``, and either ``wanted`` is not
@@ -366,7 +366,8 @@ def choose_directory(
     if here.is_symlink() or any(here.iterdir()):
         raise EmbeddedPostgresError(
             f"PostgreSQL can't run as root, account {account.pw_name} can't enter {closed}, and "
-            f"{here} already exists: move it away (it contains the snapshots), {OWN_SERVER_HINT}"
+            f"{here} already exists: move it away (it contains the snapshots), "
+            f"{EXTERNAL_SERVER_HINT}"
         )
     return _replace_with_link(here, _make_fallback_directory(account, parents))
 
@@ -376,20 +377,20 @@ def _remove_stale_link(link: Path) -> None:
     place = link.resolve()
     if not place.name.startswith(FALLBACK_NAME_PREFIX):
         return  # not made here
-    recorded = _read_link_path(place)
+    recorded = _read_recorded_symlink(place)
     if recorded == link:
         return
     if recorded is None or (recorded.is_symlink() and recorded.resolve() == place):
         link.unlink()
     else:  # this tree was moved
-        (place / LINK_FILE).write_text(str(link))
+        (place / SYMLINK_RECORD_FILE).write_text(str(link))
 
 
-def _read_link_path(place: Path) -> Path | None:
+def _read_recorded_symlink(fallback: Path) -> Path | None:
     """Return the symlink recorded in a fallback data directory; None if it is not ours."""
     with contextlib.suppress(OSError):
-        if place.stat().st_uid == os.geteuid():
-            return Path((place / LINK_FILE).read_text())
+        if fallback.stat().st_uid == os.geteuid():
+            return Path((fallback / SYMLINK_RECORD_FILE).read_text())
     return None
 
 
@@ -406,7 +407,8 @@ def _make_fallback_directory(account: pwd.struct_passwd, parents: Sequence[Path]
     tried = " or ".join(str(parent) for parent in parents)
     raise EmbeddedPostgresError(
         f"PostgreSQL can't run as root, account {account.pw_name} can't enter the data directory, "
-        f"and there is no other place for it in {tried}: run as another user, {OWN_SERVER_HINT}"
+        f"and there is no other place for it in {tried}: run as another user, "
+        f"{EXTERNAL_SERVER_HINT}"
     )
 
 
@@ -414,13 +416,13 @@ def _is_noexec(directory: Path) -> bool:
     return bool(os.statvfs(directory).f_flag & getattr(os, "ST_NOEXEC", 0))  # macOS lacks it
 
 
-def _replace_with_link(here: Path, place: Path) -> Path:
-    """Replace the empty directory ``here`` with a link to ``place``."""
+def _replace_with_link(directory: Path, fallback: Path) -> Path:
+    """Replace the empty ``directory`` with a link to ``fallback``."""
     try:
-        (place / LINK_FILE).write_text(str(here))
-        here.rmdir()
-        here.symlink_to(place)
+        (fallback / SYMLINK_RECORD_FILE).write_text(str(directory))
+        directory.rmdir()
+        directory.symlink_to(fallback)
     except BaseException:
-        shutil.rmtree(place)
+        shutil.rmtree(fallback)
         raise
-    return place
+    return fallback

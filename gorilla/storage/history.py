@@ -206,7 +206,7 @@ class PostgresHistory(Database):
                 "began_number": start.number + 1,
                 "began_at": None if start.is_whole else at,
                 "unsettled_since": None if start.is_whole else at,
-                "predecessor": await history_search.predecessor(
+                "predecessor": await history_search.find_predecessor_cluster(
                     connection, writer.cluster_id, start.fencing_floor
                 ),
             }

@@ -63,7 +63,7 @@ async def prune(
     surplus = min(left - old_waits, has_holds + has_waits - keep.rows)
     if surplus <= 0:
         return old_holds, old_waits
-    of_waits = await _count_waits_among_oldest(connection, cluster_id, surplus)
+    of_waits = await _count_waits_in_oldest_rows(connection, cluster_id, surplus)
     ended = holds.c.ended_at.is_not(None)
     more_holds = await _delete(connection, holds, cluster_id, ended, surplus - of_waits)
     more_waits = await _delete(connection, waits, cluster_id, None, of_waits)
@@ -81,7 +81,9 @@ def pruning_order_column(connection: AsyncConnection, table: Table) -> "ColumnEl
     return holds.c.granted_at if table is holds else waits.c.began_at
 
 
-async def _count_waits_among_oldest(connection: AsyncConnection, cluster_id: str, rows: int) -> int:
+async def _count_waits_in_oldest_rows(
+    connection: AsyncConnection, cluster_id: str, rows: int
+) -> int:
     """Count the waits among the ``rows`` oldest finished holds and waits, to prune both evenly."""
     of_each = (
         select(
@@ -110,15 +112,15 @@ async def prune_inactive_clusters(
     )
     left = rows_max
     for other in (await connection.execute(wanted)).scalars().all():
-        gone_holds = await _delete(connection, holds, other, None, left)
-        left -= gone_holds
-        gone_waits = await _delete(connection, waits, other, None, left)
-        left -= gone_waits
+        pruned_holds = await _delete(connection, holds, other, None, left)
+        left -= pruned_holds
+        pruned_waits = await _delete(connection, waits, other, None, left)
+        left -= pruned_waits
         if left > 0:
             for table in (gaps, cursors):
                 await connection.execute(delete(table).where(table.c.cluster_id == other))
-        elif gone_holds or gone_waits:
-            await _mark_partly_deleted(connection, other, gone_holds, gone_waits)
+        elif pruned_holds or pruned_waits:
+            await _mark_history_partly_pruned(connection, other, pruned_holds, pruned_waits)
     return rows_max - left
 
 
@@ -182,16 +184,16 @@ async def _prune_audit_kinds(
     return gone.rowcount
 
 
-async def _mark_partly_deleted(
-    connection: AsyncConnection, cluster_id: str, gone_holds: int, gone_waits: int
+async def _mark_history_partly_pruned(
+    connection: AsyncConnection, cluster_id: str, pruned_holds: int, pruned_waits: int
 ) -> None:
     """Flag a partly pruned history as needing reconciliation, in case its cluster writes again."""
     changing = (
         update(cursors)
         .where(cursors.c.cluster_id == cluster_id)
         .values(
-            hold_count=cursors.c.hold_count - gone_holds,
-            wait_count=cursors.c.wait_count - gone_waits,
+            hold_count=cursors.c.hold_count - pruned_holds,
+            wait_count=cursors.c.wait_count - pruned_waits,
             unsettled_since=func.coalesce(cursors.c.unsettled_since, cursors.c.at),
         )
     )

@@ -149,7 +149,7 @@ async def find(
     else:
         columns = hold_columns(revision)
         rows = await _read_rows(connection, holds, lineage, query, encoding, columns)
-        parts = {part.cluster_id: part for part in lineage}
+        parts = {cluster.cluster_id: cluster for cluster in lineage}
         found = (row_to_record(Hold, row, encoding) for row in rows[: query.limit])
         entries = tuple(_end_hold_if_cluster_lost(hold, parts[hold.cluster_id]) for hold in found)
     return HistoryPage(
@@ -157,12 +157,12 @@ async def find(
         entries=entries,
         has_more=len(rows) > query.limit,
         gaps=await _read_gaps(connection, lineage, query),
-        began_ms=await complete_since_ms(connection, lineage, keep_rows),
+        began_ms=await read_complete_since_ms(connection, lineage, keep_rows),
         missing_migration=missing_migration(revision),
     )
 
 
-async def complete_since_ms(
+async def read_complete_since_ms(
     connection: AsyncConnection,
     lineage: Sequence[_ClusterInRestoreChain],
     keep_rows: int,
@@ -178,11 +178,11 @@ async def complete_since_ms(
     first = lineage[-1].state
     # If the first one has a predecessor, the history of that predecessor is gone.
     since_ms = _history_start_ms(first) if first.predecessor else first.began_ms or 0
-    for part in lineage:
+    for cluster in lineage:
         pruned_ms = await read_pruning_horizon_ms(
-            connection, part.cluster_id, part.state, keep_rows, kinds
+            connection, cluster.cluster_id, cluster.state, keep_rows, kinds
         )
-        since_ms = max(since_ms, min(pruned_ms, part.until_ms or pruned_ms))
+        since_ms = max(since_ms, min(pruned_ms, cluster.until_ms or pruned_ms))
     return since_ms or None
 
 
@@ -191,11 +191,13 @@ async def read_lineage(
 ) -> list[_ClusterInRestoreChain]:
     """Return a cluster, unless it has no history yet, and the clusters it was restored from."""
     lineage = await _read_restore_chain(connection, cluster_id)
-    lost = None if lineage else await predecessor(connection, cluster_id, fencing_counter)
+    lost = (
+        None if lineage else await find_predecessor_cluster(connection, cluster_id, fencing_counter)
+    )
     return lineage if lost is None else await _read_restore_chain(connection, lost)
 
 
-async def predecessor(
+async def find_predecessor_cluster(
     connection: AsyncConnection, cluster_id: str, fencing_counter: int
 ) -> str | None:
     """Return the id of the cluster that ``cluster_id`` was restored from, or None if unknown."""
@@ -227,7 +229,7 @@ async def _read_restore_chain(
     until_ms = 0
     while wanted is not None and len(lineage) <= ANCESTORS_MAX:
         state = await read_state(connection, wanted)
-        if state is None or any(part.cluster_id == wanted for part in lineage):
+        if state is None or any(cluster.cluster_id == wanted for cluster in lineage):
             break
         lineage.append(_ClusterInRestoreChain(wanted, state, until_ms))
         wanted, until_ms = state.predecessor, _history_start_ms(state)
@@ -254,16 +256,17 @@ async def _read_rows(
     began, number = _sort_key(table)
     prefixes = _indexed_prefixes(connection, query, encoding)
     rows: list[Row[Any]] = []
-    for at, part in enumerate(lineage):
+    for at, cluster in enumerate(lineage):
         wanted = select(*columns).where(
-            *_cluster_conditions(table, part, lineage[:at]), *_time_conditions(table, part, query)
+            *_cluster_conditions(table, cluster, lineage[:at]),
+            *_time_conditions(table, cluster, query),
         )
         if query.before is not None:
             at_ms, last = query.before
             wanted = wanted.where(tuple_(began, number) < tuple_(ms_to_datetime(at_ms), last))
         few = None
         if prefixes:
-            few = await _find_by_name_index(connection, table, part.cluster_id, prefixes)
+            few = await _find_by_name_index(connection, table, cluster.cluster_id, prefixes)
         order = began
         if few is None:
             wanted = wanted.where(*_prefix_conditions(table, query, encoding))
@@ -287,7 +290,7 @@ async def _read_rows(
     return rows[: query.limit + 1]
 
 
-def _select_long_lasting_rows(wanted: "Select[Any]", table: Table, at_ms: int) -> "Select[Any]":
+def _select_long_lasting_rows(base_query: "Select[Any]", table: Table, at_ms: int) -> "Select[Any]":
     """Return a query for long holds or waits, with a separate time range per duration bucket."""
     began, number = _sort_key(table)
     earliest = [
@@ -297,7 +300,7 @@ def _select_long_lasting_rows(wanted: "Select[Any]", table: Table, at_ms: int) -
         column("class", Integer), column("earliest", DateTime(timezone=True)), name="classes"
     ).data(list(enumerate([*earliest, ms_to_datetime(0)], 1)))
     own_class = literal_column(duration_bucket_sql(began.name), Integer)
-    found = wanted.where(
+    found = base_query.where(
         own_class > 0, own_class == classes.c["class"], began >= classes.c.earliest
     ).lateral()
     newest_first = found.c[began.name].desc(), found.c[number.name].desc()
@@ -311,18 +314,18 @@ def _sort_key(table: Table) -> "tuple[ColumnElement[Any], ColumnElement[Any]]":
 
 
 def _cluster_conditions(
-    table: Table, part: _ClusterInRestoreChain, after: Sequence[_ClusterInRestoreChain]
+    table: Table, cluster: _ClusterInRestoreChain, later_clusters: Sequence[_ClusterInRestoreChain]
 ) -> "list[ColumnElement[bool]]":
     """Return SQL conditions for a cluster's rows, excluding rows continued after a restore."""
-    conditions = [table.c.cluster_id == part.cluster_id]
-    if after:
-        conditions.append(_sort_key(table)[0] < ms_to_datetime(part.until_ms))
-    if after and table is holds:
+    conditions = [table.c.cluster_id == cluster.cluster_id]
+    if later_clusters:
+        conditions.append(_sort_key(table)[0] < ms_to_datetime(cluster.until_ms))
+    if later_clusters and table is holds:
         # The restore brought the hold back, and its row continues in the later cluster.
         later = holds.alias("later")
         conditions.append(
             ~exists().where(
-                later.c.cluster_id.in_([one.cluster_id for one in after]),
+                later.c.cluster_id.in_([one.cluster_id for one in later_clusters]),
                 later.c.fencing_token == holds.c.fencing_token,
             )
         )
@@ -330,14 +333,14 @@ def _cluster_conditions(
 
 
 def _time_conditions(
-    table: Table, part: _ClusterInRestoreChain, query: HistoryQuery
+    table: Table, cluster: _ClusterInRestoreChain, query: HistoryQuery
 ) -> "list[ColumnElement[bool]]":
     """Return conditions for the query's time range and its ``is_ended`` filter."""
     began, _ = _sort_key(table)
     ended: ColumnElement[Any] = table.c.ended_at
-    if part.until_ms:
+    if cluster.until_ms:
         # A hold of a lost cluster ended with the cluster, as far as anybody knows.
-        ended = func.coalesce(ended, ms_to_datetime(part.until_ms))
+        ended = func.coalesce(ended, ms_to_datetime(cluster.until_ms))
     conditions = []
     if query.to_ms is not None:
         conditions.append(began <= ms_to_datetime(query.to_ms))
@@ -392,7 +395,7 @@ async def _read_gaps(
     low_ms, high_ms = query.from_ms, query.to_ms
     if query.at_ms is not None:
         low_ms = high_ms = query.at_ms
-    ids = [part.cluster_id for part in lineage]
+    ids = [cluster.cluster_id for cluster in lineage]
     wanted = select(history_gaps).where(history_gaps.c.cluster_id.in_(ids))
     if low_ms is not None:
         wanted = wanted.where(history_gaps.c.to_at >= ms_to_datetime(low_ms))
@@ -423,11 +426,11 @@ def _gap_before_restore(
     )
 
 
-def _end_hold_if_cluster_lost(hold: Hold, part: _ClusterInRestoreChain) -> Hold:
+def _end_hold_if_cluster_lost(hold: Hold, cluster: _ClusterInRestoreChain) -> Hold:
     """Return ``hold``, marked as ended if it was still open when its cluster was lost."""
-    if hold.ended_ms is None and part.until_ms:
-        hold.ended_ms, hold.ended_by = max(part.until_ms, hold.granted_ms), EndedBy.UNKNOWN
-        hold.last_seen_ms = max(hold.granted_ms, min(part.state.at_ms, hold.ended_ms))
+    if hold.ended_ms is None and cluster.until_ms:
+        hold.ended_ms, hold.ended_by = max(cluster.until_ms, hold.granted_ms), EndedBy.UNKNOWN
+        hold.last_seen_ms = max(hold.granted_ms, min(cluster.state.at_ms, hold.ended_ms))
     return hold
 
 

@@ -270,7 +270,7 @@ async def _read_pieces(
 
 
 async def _verify_pieces(
-    connection: AsyncConnection, snapshot_id: int, sent: Sequence[bytes]
+    connection: AsyncConnection, snapshot_id: int, sent_pieces: Sequence[bytes]
 ) -> None:
     """Verify that the pieces stored on the server have the digests of those that were sent."""
     wanted = (
@@ -279,7 +279,7 @@ async def _verify_pieces(
         .order_by(snapshot_pieces.c.number)
     )
     has = [bytes(digest) for digest in (await connection.execute(wanted)).scalars()]
-    if has != await asyncio.to_thread(_digests, sent):
+    if has != await asyncio.to_thread(_digests, sent_pieces):
         raise SnapshotCorruptError("the database did not get all data: nothing was stored")
 
 

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.asymmetric.types import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-CA_DAYS: Final = 3_650
-CERTIFICATE_DAYS: Final = 825
+CA_VALIDITY_DAYS: Final = 3_650
+CERTIFICATE_VALIDITY_DAYS: Final = 825
 """The longest certificate lifetime that all TLS libraries accept (days)."""
 
 _BACKDATING_PERIOD: Final = timedelta(hours=1)
@@ -43,14 +43,16 @@ class CertificateAuthority:
         self._certificate = chain[0]
 
     @classmethod
-    def create(cls, name: str, now: datetime, days: int = CA_DAYS) -> "CertificateAuthority":
+    def create(
+        cls, name: str, now: datetime, days: int = CA_VALIDITY_DAYS
+    ) -> "CertificateAuthority":
         """Create a self-signed root CA with the common name ``name``."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _build_subject(name)
         certificate = (
             _create_certificate_builder(subject, subject, key.public_key(), now, days)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(_build_key_usage(signs=True), critical=True)
+            .add_extension(_build_key_usage(is_ca=True), critical=True)
             .sign(key, hashes.SHA256())
         )
         return cls(key, [certificate])
@@ -97,12 +99,16 @@ class CertificateAuthority:
         """The CA's private key (PEM)."""
         return _encode_private_key(self._key)
 
-    def ends_at(self, now: datetime, days: int = CERTIFICATE_DAYS) -> datetime:
+    def ends_at(self, now: datetime, days: int = CERTIFICATE_VALIDITY_DAYS) -> datetime:
         """Return when a certificate issued at ``now`` expires; never later than the CA's chain."""
         return min(now + timedelta(days=days), *(cert.not_valid_after_utc for cert in self._chain))
 
     def issue(
-        self, name: str, hosts: tuple[str, ...], now: datetime, days: int = CERTIFICATE_DAYS
+        self,
+        name: str,
+        hosts: tuple[str, ...],
+        now: datetime,
+        days: int = CERTIFICATE_VALIDITY_DAYS,
     ) -> tuple[bytes, bytes]:
         """Issue a certificate that is valid for both server and client authentication.
 
@@ -123,7 +129,7 @@ class CertificateAuthority:
                 _build_subject(name), self._certificate.subject, key.public_key(), now, days
             )
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_build_key_usage(signs=False), critical=True)
+            .add_extension(_build_key_usage(is_ca=False), critical=True)
             .add_extension(_SERVER_AND_CLIENT_USAGE, critical=False)
             .add_extension(self._build_key_identifier(), critical=False)
         )
@@ -236,15 +242,15 @@ def _create_certificate_builder(
     )
 
 
-def _build_key_usage(*, signs: bool) -> x509.KeyUsage:
+def _build_key_usage(*, is_ca: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,
         key_encipherment=False,
         data_encipherment=False,
         key_agreement=False,
-        key_cert_sign=signs,
-        crl_sign=signs,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
         encipher_only=False,
         decipher_only=False,
     )

@@ -112,7 +112,7 @@ def explain_promise_to_other_coordinator(identity: DirectoryIdentity) -> str:
     )
 
 
-def explain_restored_twice(name: str) -> str:
+def explain_restore_on_two_members(name: str) -> str:
     """Explain that a snapshot was restored both on this node and on member ``name``."""
     return (
         f"a state was restored both here and on {name}: stop one of the two, empty its data "
@@ -128,7 +128,7 @@ def explain_member_list_mismatch(theirs: tuple[str, ...], ours: tuple[str, ...])
     )
 
 
-def explain_formed_without_directory(formed: ClusterAnnouncement, me: DirectoryIdentity) -> str:
+def explain_directory_not_in_cluster(formed: ClusterAnnouncement, me: DirectoryIdentity) -> str:
     """Explain that the cluster was formed without this data directory."""
     return (
         f"a cluster ({formed.cluster_id}) was formed without this data directory of {me.name}: "

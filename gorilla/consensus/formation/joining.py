@@ -43,10 +43,12 @@ def find_objection_to_invitation(
             f"{me.name} accepts an invitation only from a member of the cluster, and only while it "
             "is not a member itself"
         )
-    return _find_conflicting_commitment(me, genesis)
+    return _find_commitment_to_other_cluster(me, genesis)
 
 
-def _find_conflicting_commitment(me: DirectoryIdentity, genesis: GenesisRef | None) -> str | None:
+def _find_commitment_to_other_cluster(
+    me: DirectoryIdentity, genesis: GenesisRef | None
+) -> str | None:
     if me.promised_to is not None:
         return (
             f"{me.name} has agreed to form another cluster; empty its data directory (it holds no "

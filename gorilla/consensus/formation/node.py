@@ -28,7 +28,7 @@ from gorilla.consensus.formation.messages import Chunk, encode
 from gorilla.consensus.formation.rules import GENESIS_BYTES_MAX, Formation
 from gorilla.consensus.identity import GENESIS_FILE, DirectoryIdentity, GenesisRef, save
 from gorilla.consensus.peers.handshake import PeerInfo
-from gorilla.consensus.peers.network import LINK_LOST, FormationLinks
+from gorilla.consensus.peers.network import LINK_LOST, FormationLinkHandler
 from gorilla.consensus.ports import Disk, Message
 from gorilla.service.ports import Member
 
@@ -56,7 +56,7 @@ class FormationNetwork(Protocol):
         """Record that this node now belongs to a cluster."""
         ...
 
-    def serve_formation(self, formation: FormationLinks) -> None:
+    def serve_formation(self, formation: FormationLinkHandler) -> None:
         """Send ``formation`` the events of every link where either node has no cluster yet."""
         ...
 
@@ -139,24 +139,24 @@ async def form_or_join_cluster(
         return identity
     run.start()
     try:
-        return await _report_until_joined(run, disk, options)
+        return await _report_progress_until_joined(run, disk, options)
     finally:
         run.stop()
 
 
-async def _report_until_joined(
-    run: "_FormationRunner", disk: Disk, options: FormationOptions
+async def _report_progress_until_joined(
+    runner: "_FormationRunner", disk: Disk, options: FormationOptions
 ) -> DirectoryIdentity:
     shown: tuple[AwaitedMember, ...] = ()
-    while not run.joined.done():
-        await run.wait_for_progress(PROGRESS_CHECK_INTERVAL_S)
+    while not runner.joined.done():
+        await runner.wait_for_progress(PROGRESS_CHECK_INTERVAL_S)
         why = None
-        if run.awaits_approval and options.objection is not None:
+        if runner.awaits_approval and options.objection is not None:
             why = None if GENESIS_FILE in disk.names() else await options.objection()
             if why is None:
-                run.approve(await asyncio.to_thread(describe_genesis, disk))
-        waiting = run.waiting() if why is None else (why,)
-        if waiting and waiting != shown and not run.joined.done():
+                runner.approve(await asyncio.to_thread(describe_genesis, disk))
+        waiting = runner.waiting() if why is None else (why,)
+        if waiting and waiting != shown and not runner.joined.done():
             shown = waiting
             if why is None:
                 whom = ", ".join(f"{awaited.name} ({awaited.reason})" for awaited in waiting)
@@ -167,7 +167,7 @@ async def _report_until_joined(
                 options.progress(waiting)
     if options.progress is not None:
         options.progress(())
-    return run.joined.result()
+    return runner.joined.result()
 
 
 def _validate_member_list(identity: DirectoryIdentity, members: Sequence[Member]) -> None:

@@ -36,13 +36,13 @@ from gorilla.consensus.formation.actions import (
     Send,
     ServeChunk,
     StoreChunk,
-    explain_formed_without_directory,
+    explain_directory_not_in_cluster,
     explain_member_list_mismatch,
     explain_outdated_directory,
     explain_oversized_genesis,
     explain_promise_to_other_coordinator,
     explain_promise_to_other_directory,
-    explain_restored_twice,
+    explain_restore_on_two_members,
 )
 from gorilla.consensus.formation.joining import (
     build_joined_identity,
@@ -247,7 +247,7 @@ class Formation:
             case Invite() | InviteAccepted():
                 actions = self._dispatch_join_message(link, body)
             case ClusterAnnouncement():
-                actions = self._handle_formed(link, body)
+                actions = self._handle_cluster_announcement(link, body)
             case GenesisChunkRequest() | Chunk():
                 actions = self._dispatch_genesis_message(link, body)
         return actions
@@ -264,7 +264,7 @@ class Formation:
         self, link: FormationPeer, body: GenesisChunkRequest | Chunk
     ) -> list[Action]:
         return (
-            self._handle_fetch(link, body)
+            self._handle_chunk_request(link, body)
             if isinstance(body, GenesisChunkRequest)
             else self._handle_chunk(link, body)
         )
@@ -332,7 +332,7 @@ class Formation:
             return explain_member_list_mismatch(link.state.names, self._names)
         if link.state.promised_to not in (None, self.identity.node_id):
             return explain_promise_to_other_directory(link.info.name, self.identity.name)
-        return explain_restored_twice(link.info.name) if link.state.has_genesis else None
+        return explain_restore_on_two_members(link.info.name) if link.state.has_genesis else None
 
     def _explain_missing_promise(self, name: str) -> str | None:
         absent = self._explain_why_member_is_not_ready(name)
@@ -364,7 +364,9 @@ class Formation:
         self.identity = msgspec.structs.replace(self.identity, promised_to=peer)
         return [Save(self.identity), promise]
 
-    def _handle_formed(self, link: FormationPeer, formed: ClusterAnnouncement) -> list[Action]:
+    def _handle_cluster_announcement(
+        self, link: FormationPeer, formed: ClusterAnnouncement
+    ) -> list[Action]:
         link.formed = True
         if self.identity.formed:
             return [Close(link.info.id)]  # the peer will reconnect as a member
@@ -385,7 +387,7 @@ class Formation:
     def _find_adoption_error(self, formed: ClusterAnnouncement) -> str | None:
         me = self.identity
         if not any(member.id == me.node_id and member.name == me.name for member in formed.members):
-            return explain_formed_without_directory(formed, me)
+            return explain_directory_not_in_cluster(formed, me)
         if me.promised_to != formed.members[0].id:
             return explain_outdated_directory(formed, me)
         if formed.genesis is not None and formed.genesis.size > self._genesis_bytes_max:
@@ -422,14 +424,14 @@ class Formation:
             return [Close(peer), *self._adopt_or_fetch_genesis()]
         return [keep, CommitGenesis(), *self._adopt_cluster(fetching.offer)]
 
-    def _adopt_cluster(self, offer: ClusterAnnouncement) -> list[Action]:
+    def _adopt_cluster(self, announcement: ClusterAnnouncement) -> list[Action]:
         self._fetching = None
         self.identity = msgspec.structs.replace(
             self.identity,
-            cluster_id=offer.cluster_id,
-            members=offer.members,
-            genesis=offer.genesis,
-            level=offer.level,
+            cluster_id=announcement.cluster_id,
+            members=announcement.members,
+            genesis=announcement.genesis,
+            level=announcement.level,
         )
         return [Save(self.identity), *self._announce_cluster(), Join(self.identity)]
 
@@ -490,11 +492,13 @@ class Formation:
         )
         return Send(peer, encode(formed))
 
-    def _handle_fetch(self, link: FormationPeer, fetch: GenesisChunkRequest) -> list[Action]:
+    def _handle_chunk_request(
+        self, link: FormationPeer, request: GenesisChunkRequest
+    ) -> list[Action]:
         genesis = self.identity.genesis
-        if not self.identity.formed or genesis is None or not 0 <= fetch.offset < genesis.size:
+        if not self.identity.formed or genesis is None or not 0 <= request.offset < genesis.size:
             return [Close(link.info.id)]
-        return [ServeChunk(link.info.id, fetch.offset)]
+        return [ServeChunk(link.info.id, request.offset)]
 
     def _other_member_names(self) -> list[str]:
         return [name for name in self._names if name != self.identity.name]

@@ -30,7 +30,7 @@ from gorilla.consensus.journal.records import (
     encode_record,
 )
 from gorilla.consensus.journal.recovery import RecoveryReport, recover
-from gorilla.consensus.journal.segments import Segments
+from gorilla.consensus.journal.segments import SegmentWriter
 from gorilla.consensus.ports import Disk
 from gorilla.consensus.remedies import describe_disk_error
 
@@ -53,7 +53,7 @@ class Journal(LibraryJournal):
     def __init__(
         self,
         log: Log,
-        segments: Segments,
+        segments: SegmentWriter,
         recovered: RecoveryReport,
         *,
         retain_entries: int,
@@ -106,7 +106,7 @@ class Journal(LibraryJournal):
                 remedy.
             JournalFailedError: The disk refused a write or a sync.
         """
-        segments = Segments(disk, node, segment_bytes, on_sync, frames)
+        segments = SegmentWriter(disk, node, segment_bytes, on_sync, frames)
         try:
             found = recover(disk, node, must_exist=must_exist)
             if found.number:
@@ -384,7 +384,7 @@ class Journal(LibraryJournal):
             self.before_forget()
 
     def _drop_entries_below(self, first: int) -> None:
-        self.log.forget(first)
+        self.log.compact(first)
         self._queue_record(Forget(first))
 
     def _find_first_retained(self, position: int) -> int:

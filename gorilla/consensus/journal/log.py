@@ -125,7 +125,7 @@ class Log:
         self.last_index, self.last_term = first - 1, entries[-1][2] if entries else 0
         self.commit = min(self.commit, first - 1)
 
-    def forget(self, first: int) -> None:
+    def compact(self, first: int) -> None:
         """Drop the entries below index ``first``; the last entry of the log always stays."""
         if not self.first_index < first <= self.last_index:
             raise JournalInvariantError(
@@ -180,6 +180,6 @@ class Log:
             case Reset():
                 self.reset()
             case Forget(first):
-                self.forget(first)
+                self.compact(first)
             case Close():
                 raise JournalInvariantError("a closing record among others")

@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 LOSSES_FILE: Final = "losses.json"
 MARKS_FILE: Final = "synced.marks"
-FORMAT: Final = 1
+FORMAT_VERSION: Final = 1
 
 _INCARNATION_SHIFT: Final = 48
 """Bit offset in a stamp of the incarnation (``DataLossRecord.life``). The frame number fills
@@ -41,7 +41,7 @@ _MARKS_FILE_BYTES_MAX: Final = 64 * 1024
 class DataLossRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The stored record of how often this node's disk has lost synced journal data."""
 
-    format: int = FORMAT
+    format: int = FORMAT_VERSION
     life: int = 0
     """The journal's incarnation number. Incremented when synced frames are found missing, and again
     when the member has recovered, so it is odd while data is missing."""
@@ -70,8 +70,8 @@ def load_losses(disk: ReadableDisk) -> DataLossRecord:
         losses = msgspec.json.decode(disk.read(LOSSES_FILE), type=DataLossRecord)
     except (msgspec.MsgspecError, ValueError) as error:
         raise CorruptJournalError(LOSSES_FILE, 0, str(error)) from error
-    if losses.format != FORMAT:
-        problem = f"it has format {losses.format}, but this program knows format {FORMAT}"
+    if losses.format != FORMAT_VERSION:
+        problem = f"it has format {losses.format}, but this program knows format {FORMAT_VERSION}"
         raise CorruptJournalError(LOSSES_FILE, 0, problem, NEWER_RELEASE_ADVICE)
     return losses
 
@@ -81,24 +81,26 @@ def is_missing_data(incarnation: int) -> bool:
     return incarnation % 2 == 1
 
 
-def extract_incarnation(stamp: int) -> int:
+def extract_incarnation(synced_position: int) -> int:
     """Return the journal's incarnation number, the upper bits of a synced position (stamp)."""
-    return stamp >> _INCARNATION_SHIFT
+    return synced_position >> _INCARNATION_SHIFT
 
 
-def read_last_mark(disk: ReadableDisk, node: str) -> int:
+def read_last_synced_position(disk: ReadableDisk, node: str) -> int:
     """Return the last synced journal position that ``node`` recorded in its marks file, or 0."""
     if MARKS_FILE not in disk.names():
         return 0
     data, seed = disk.read(MARKS_FILE), _checksum_seed(node)
     whole = len(data) - len(data) % _SYNC_MARK_STRUCT.size
     found = _SYNC_MARK_STRUCT.iter_unpack(data[:whole])
-    return max((stamp for stamp, check in found if check == _mark_checksum(stamp, seed)), default=0)
+    return max(
+        (stamp for stamp, check in found if check == _position_checksum(stamp, seed)), default=0
+    )
 
 
-def count_missing_frames(losses: DataLossRecord, mark: int, frame: int) -> int:
-    """Return how many frames were synced after ``frame``, according to the position ``mark``."""
-    return max(0, mark - (losses.life << _INCARNATION_SHIFT | frame))
+def count_missing_frames(losses: DataLossRecord, synced_position: int, last_frame: int) -> int:
+    """Return how many frames were synced after ``last_frame``, according to ``synced_position``."""
+    return max(0, synced_position - (losses.life << _INCARNATION_SHIFT | last_frame))
 
 
 class SyncedFrames:
@@ -136,7 +138,7 @@ class SyncedFrames:
         """
         self.synced(frame)
         if self._disk is not None:
-            self._check_for_loss(read_last_mark(self._disk, self._node))
+            self._check_for_loss(read_last_synced_position(self._disk, self._node))
 
     def synced(self, frame: int) -> None:
         """Record that the journal is synced up to frame number ``frame``."""
@@ -156,7 +158,9 @@ class SyncedFrames:
             if self._marks is None or self._marks.size() >= _MARKS_FILE_BYTES_MAX:
                 self._marks = self._start_marks_file(self._marks_disk)
             self._marks.write(
-                _SYNC_MARK_STRUCT.pack(self.stamp, _mark_checksum(self.stamp, self._checksum_seed))
+                _SYNC_MARK_STRUCT.pack(
+                    self.stamp, _position_checksum(self.stamp, self._checksum_seed)
+                )
             )
         except OSError as error:
             self._marks_disk = None
@@ -195,12 +199,12 @@ class SyncedFrames:
             elif member in members and stamp > others.get(member, 0):
                 others[member] = stamp
 
-    def record_stamp(self, member: str, stamp: int) -> int | None:
+    def record_stamp(self, member: str, position: int) -> int | None:
         """Record a member's synced position; return its incarnation number, or None if stale."""
         known = self._others.get(member, 0)
-        if stamp > known:
-            self._others[member] = stamp
-        life = stamp >> _INCARNATION_SHIFT
+        if position > known:
+            self._others[member] = position
+        life = position >> _INCARNATION_SHIFT
         return life if life >= known >> _INCARNATION_SHIFT else None
 
     def retain_members(self, members: Collection[str]) -> None:
@@ -259,5 +263,5 @@ def _checksum_seed(node: str) -> int:
     return zlib.crc32(node.encode())
 
 
-def _mark_checksum(stamp: int, seed: int) -> int:
-    return zlib.crc32(stamp.to_bytes(8, "little"), seed)
+def _position_checksum(position: int, seed: int) -> int:
+    return zlib.crc32(position.to_bytes(8, "little"), seed)

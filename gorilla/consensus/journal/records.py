@@ -36,8 +36,8 @@ _SEGMENT_HEADER_STRUCT: Final = struct.Struct("<HQQQQQ?HH")
 _RECORD_HEADER_STRUCT: Final = struct.Struct("<IB")
 _ENTRY_HEADER_STRUCT: Final = struct.Struct("<IBQQ")
 _COMMIT_RECORD_STRUCT: Final = struct.Struct("<IBQ")
-_TWO_U64: Final = struct.Struct("<QQ")
-_ONE_U64: Final = struct.Struct("<Q")
+_UINT64_PAIR_STRUCT: Final = struct.Struct("<QQ")
+_UINT64_STRUCT: Final = struct.Struct("<Q")
 _TERM_RECORD_STRUCT: Final = struct.Struct("<Q?")
 
 _KIND_ENTRY: Final = 1
@@ -45,7 +45,7 @@ _KIND_TRUNCATE: Final = 2
 _KIND_TERM: Final = 3
 _KIND_COMMIT: Final = 4
 _KIND_RESET: Final = 5
-_KIND_FORGET: Final = 6
+_KIND_COMPACT: Final = 6
 _KIND_CLOSE: Final = 7
 
 JournalEntry = tuple[bytes, int, int]
@@ -210,12 +210,13 @@ def decode_header(payload: bytes) -> Header:
 def encode_entry(command: bytes, index: int, term: int) -> bytes:
     """Encode a log entry's record without building an ``Append``, as a fast path."""
     return (
-        _ENTRY_HEADER_STRUCT.pack(len(command) + _TWO_U64.size, _KIND_ENTRY, index, term) + command
+        _ENTRY_HEADER_STRUCT.pack(len(command) + _UINT64_PAIR_STRUCT.size, _KIND_ENTRY, index, term)
+        + command
     )
 
 
 def encode_commit(index: int) -> bytes:
-    return _COMMIT_RECORD_STRUCT.pack(_ONE_U64.size, _KIND_COMMIT, index)
+    return _COMMIT_RECORD_STRUCT.pack(_UINT64_STRUCT.size, _KIND_COMMIT, index)
 
 
 def encode_record(record: Record) -> bytes:
@@ -225,22 +226,22 @@ def encode_record(record: Record) -> bytes:
         case SetCommit(index):
             return encode_commit(index)
         case Truncate(first):
-            kind, body = _KIND_TRUNCATE, _ONE_U64.pack(first)
+            kind, body = _KIND_TRUNCATE, _UINT64_STRUCT.pack(first)
         case SetTerm(term, vote):
             kind, body = (
                 _KIND_TERM,
                 _TERM_RECORD_STRUCT.pack(term, vote is not None) + (vote or "").encode(),
             )
         case Forget(first):
-            kind, body = _KIND_FORGET, _ONE_U64.pack(first)
+            kind, body = _KIND_COMPACT, _UINT64_STRUCT.pack(first)
         case _:
             kind, body = _KIND_RESET if isinstance(record, Reset) else _KIND_CLOSE, b""
     return _RECORD_HEADER_STRUCT.pack(len(body), kind) + body
 
 
 def _decode_append(body: bytes) -> Record:
-    index, term = _TWO_U64.unpack_from(body)
-    return Append(body[_TWO_U64.size :], index, term)
+    index, term = _UINT64_PAIR_STRUCT.unpack_from(body)
+    return Append(body[_UINT64_PAIR_STRUCT.size :], index, term)
 
 
 def _decode_term(body: bytes) -> Record:
@@ -250,11 +251,11 @@ def _decode_term(body: bytes) -> Record:
 
 _DECODERS: Final[dict[int, Callable[[bytes], Record]]] = {
     _KIND_ENTRY: _decode_append,
-    _KIND_TRUNCATE: lambda body: Truncate(*_ONE_U64.unpack(body)),
+    _KIND_TRUNCATE: lambda body: Truncate(*_UINT64_STRUCT.unpack(body)),
     _KIND_TERM: _decode_term,
-    _KIND_COMMIT: lambda body: SetCommit(*_ONE_U64.unpack(body)),
+    _KIND_COMMIT: lambda body: SetCommit(*_UINT64_STRUCT.unpack(body)),
     _KIND_RESET: lambda _body: Reset(),
-    _KIND_FORGET: lambda body: Forget(*_ONE_U64.unpack(body)),
+    _KIND_COMPACT: lambda body: Forget(*_UINT64_STRUCT.unpack(body)),
     _KIND_CLOSE: lambda _body: Close(),
 }
 

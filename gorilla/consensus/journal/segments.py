@@ -53,7 +53,7 @@ class ClosedSegment(NamedTuple):
     """File size in bytes."""
 
 
-class Segments:
+class SegmentWriter:
     """Writes frames to the journal's segment files, syncing each frame before the next."""
 
     def __init__(

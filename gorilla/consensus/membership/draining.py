@@ -13,7 +13,7 @@ from gorilla.consensus.ports import Message
 log = logging.getLogger(__name__)
 
 
-class Draining:
+class DrainTracker:
     """Tracks whether this node is draining, and which peers report that they are."""
 
     def __init__(

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from gorilla.consensus.driver import Driver
-from gorilla.consensus.membership.draining import Draining
+from gorilla.consensus.membership.draining import DrainTracker
 from gorilla.consensus.membership.messages import (
     ChangeDone,
     ChangeRefused,
@@ -67,7 +67,7 @@ class ChangeExecutor:
         engine: Engine,
         driver: Driver,
         access: PeerAccess,
-        draining: Draining,
+        draining: DrainTracker,
         upgrade: UpgradePort,
         loop: asyncio.AbstractEventLoop,
     ) -> None:
@@ -150,14 +150,14 @@ class ChangeExecutor:
                     return ChangeDone(Plan((), members).report(done=True))
                 change, done = split_resumed_change(cluster, change)
             try:
-                plan_ = plan(cluster, change, force=request.force)
+                change_plan = plan(cluster, change, force=request.force)
             except ChangeRefusedError as error:
                 raise ChangeRefusedError(
                     error.reason, append_completed_steps(error, done)
                 ) from error
             if request.dry_run:
-                return ChangeDone(plan_.report(done=False))
-            return await self._execute_plan(plan_, deadline_s, done)
+                return ChangeDone(change_plan.report(done=False))
+            return await self._execute_plan(change_plan, deadline_s, done)
 
     async def _finalise_upgrade(
         self, change: FinaliseUpgrade, deadline_s: float, *, dry_run: bool
@@ -234,17 +234,21 @@ class ChangeExecutor:
     # -- executing a plan
 
     async def _execute_plan(
-        self, plan_: Plan, deadline_s: float, done: tuple[str, ...]
+        self, change_plan: Plan, deadline_s: float, completed_steps: tuple[str, ...]
     ) -> ChangeResponse:
-        """Execute the steps of a plan; ``done`` lists those completed by an earlier leader."""
-        for number, step in enumerate(plan_.steps, 1):
-            log.info("change of the cluster, step %d of %d: %s", number, len(plan_.steps), step)
+        """Execute the steps of a plan; ``completed_steps`` are those of an earlier leader."""
+        for number, step in enumerate(change_plan.steps, 1):
+            log.info(
+                "change of the cluster, step %d of %d: %s", number, len(change_plan.steps), step
+            )
             try:
                 completed = await self._execute_step(step, deadline_s)
             except (ChangeRefusedError, MembershipChangeRefusedError) as error:
                 if self._engine.membership.is_serving_leader:
                     reason = getattr(error, "reason", Why.NOT_NOW)
-                    raise ChangeRefusedError(reason, append_completed_steps(error, done)) from error
+                    raise ChangeRefusedError(
+                        reason, append_completed_steps(error, completed_steps)
+                    ) from error
                 completed = False  # the next leader continues the change
             if not completed:
                 return (
@@ -252,10 +256,12 @@ class ChangeExecutor:
                     if number > 1 or not isinstance(step, AddLearner)
                     else NotLeader()
                 )
-            done += (str(step),)
-            if isinstance(step, HandOver) and number < len(plan_.steps):
-                return LeadershipMoved(done)
-        return ChangeDone(msgspec.structs.replace(plan_.report(done=True), steps=done))
+            completed_steps += (str(step),)
+            if isinstance(step, HandOver) and number < len(change_plan.steps):
+                return LeadershipMoved(completed_steps)
+        return ChangeDone(
+            msgspec.structs.replace(change_plan.report(done=True), steps=completed_steps)
+        )
 
     async def _execute_step(self, step: Step, deadline_s: float) -> bool:
         """Execute one step of a plan; return whether it was seen to complete."""
@@ -352,6 +358,10 @@ def _has_leader_changed(request: ChangeRequest, cluster: LeaderView) -> bool:
     return wants_any and request.led_by is not None and request.led_by != cluster.leader
 
 
-def append_completed_steps(error: Exception | str, done: tuple[str, ...]) -> str:
+def append_completed_steps(error: Exception | str, completed_steps: tuple[str, ...]) -> str:
     """Add the steps already taken to the message of a refused change."""
-    return f"{error} (done before that: {'; '.join(done)})" if done else str(error)
+    return (
+        f"{error} (done before that: {'; '.join(completed_steps)})"
+        if completed_steps
+        else str(error)
+    )

@@ -282,7 +282,7 @@ def _plan_address_change(cluster: LeaderView, change: MoveMember) -> Plan:
     moving = find_member(cluster, change.member).member
     peer, http = change.peer or moving.peer, change.http or moving.http
     others = tuple(state for state in cluster.members if state.member is not moving)
-    _check_addresses_unused(others, peer=peer, http=http, before=moving)
+    _check_addresses_unused(others, peer=peer, http=http, current_member=moving)
     moved = msgspec.structs.replace(moving, peer=peer, http=http)
     steps = () if moved == moving else (Propose("set", moved),)
     return Plan(steps, (*(state.member for state in others), moved))
@@ -334,10 +334,10 @@ def _choose_successor(cluster: LeaderView, target: MemberState | None, *, force:
 
 
 def _check_addresses_unused(
-    members: tuple[MemberState, ...], *, peer: str, http: str, before: Member | None = None
+    members: tuple[MemberState, ...], *, peer: str, http: str, current_member: Member | None = None
 ) -> None:
     """Reject changed addresses that are in use. Old releases allowed duplicates, which may stay."""
-    new = {peer, http} - ({before.peer, before.http} if before else set())
+    new = {peer, http} - ({current_member.peer, current_member.http} if current_member else set())
     if peer == http or (new and is_same_address(peer, http)):
         _refuse(Why.EXISTS, f"peer and http are both {peer}: a member needs an address for each")
     for member in (state.member for state in members):

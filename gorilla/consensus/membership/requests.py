@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from gorilla.consensus.driver import Driver
-from gorilla.consensus.membership.draining import Draining
+from gorilla.consensus.membership.draining import DrainTracker
 from gorilla.consensus.membership.leader import ChangeExecutor, append_completed_steps
 from gorilla.consensus.membership.messages import (
     CHANGE_REQUEST,
@@ -83,7 +83,7 @@ class ClusterChanges:
         self._numbers = rng.getrandbits(48)
         self._waiting: dict[int, tuple[str, Change, asyncio.Future[ChangeResponse | None]]] = {}
         self._serving: set[asyncio.Task[None]] = set()
-        self.draining = Draining(
+        self.draining = DrainTracker(
             engine.send, engine.membership.draining_peers, self._on_draining_changed
         )
         self._on_drain = on_drain
@@ -197,11 +197,15 @@ class ClusterChanges:
         self._serving.add(task)
         task.add_done_callback(self._serving.discard)
 
-    async def _serve_change_request(self, peer: str, number: int, request: ChangeRequest) -> None:
-        self._send_response(peer, number, await self._leading.execute(request))
+    async def _serve_change_request(
+        self, peer: str, request_id: int, request: ChangeRequest
+    ) -> None:
+        self._send_response(peer, request_id, await self._leading.execute(request))
 
-    def _send_response(self, peer: str, number: int, response: ChangeResponse) -> None:
-        self._engine.send(peer, {"type": CHANGE_RESPONSE, "id": number, "answer": encode(response)})
+    def _send_response(self, peer: str, request_id: int, response: ChangeResponse) -> None:
+        self._engine.send(
+            peer, {"type": CHANGE_RESPONSE, "id": request_id, "answer": encode(response)}
+        )
         self._driver.wake()
 
     def _receive_response(self, _peer: str, message: Message) -> None:

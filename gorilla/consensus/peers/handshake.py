@@ -238,7 +238,7 @@ class Handshake(ABC):
         return self._refuse(Reason.AUTHENTICATION_FAILED, AUTHENTICATION_FAILED_TEXT)
 
     def _handle_refusal(self, message: Message) -> None:
-        body = _convert(message, _RefusedBody)
+        body = _parse_message(message, _RefusedBody)
         role = f"{self._other_role} refuses"
         proved = body.proof is not None and self._verify_signature(
             body.proof, role, body.reason, body.text
@@ -281,7 +281,7 @@ class DialerHandshake(Handshake):
         return self._handle_welcome(message)
 
     def _handle_challenge(self, message: Message) -> Sequence[Message]:
-        challenge = _convert(message, _Challenge)
+        challenge = _parse_message(message, _Challenge)
         if not self.me.protocol_min <= challenge.protocol <= self.me.protocol_max:
             raise HandshakeError(f"it chose protocol {challenge.protocol}, which was not offered")
         self._transcript.append(message)
@@ -294,7 +294,7 @@ class DialerHandshake(Handshake):
 
     def _handle_welcome(self, message: Message) -> Sequence[Message]:
         assert self._peer is not None
-        if not self._verify_signature(_convert(message, _Proof).proof, self._other_role):
+        if not self._verify_signature(_parse_message(message, _Proof).proof, self._other_role):
             return self._refuse_unauthenticated()
         info = _build_peer_info(self._peer, self._protocol)
         refusal = self._admit(info)
@@ -329,7 +329,7 @@ class AcceptorHandshake(Handshake):
         return ()
 
     def _handle_hello(self, message: Message) -> Sequence[Message]:
-        hello = _convert(message, _Hello)
+        hello = _parse_message(message, _Hello)
         self._transcript.append(message)
         self._peer = hello
         protocol = min(hello.protocol_max, self.me.protocol_max)
@@ -341,7 +341,7 @@ class AcceptorHandshake(Handshake):
 
     def _handle_proof(self, message: Message) -> Sequence[Message]:
         assert self._info is not None
-        body = _convert(message, _Proof)
+        body = _parse_message(message, _Proof)
         proofs = (body.proof,) if body.another is None else (body.proof, body.another)
         if not any(self._verify_signature(proof, self._other_role) for proof in proofs):
             return self._refuse_unauthenticated()
@@ -388,7 +388,7 @@ def _explain_no_common_protocol(acceptor: NodeDescription, dialer: NodeDescripti
     )
 
 
-def _convert(message: Message, kind: type[_T]) -> _T:
+def _parse_message(message: Message, kind: type[_T]) -> _T:
     try:
         return msgspec.convert(message, kind)
     except msgspec.ValidationError as error:

@@ -232,7 +232,7 @@ class Link(asyncio.Protocol):
 
     # The owner's side.
 
-    def write_to(self, transport: asyncio.Transport) -> None:
+    def set_transport(self, transport: asyncio.Transport) -> None:
         """Send all further data through ``transport``, which wraps the connection in TLS."""
         self._transport = transport
 

@@ -79,7 +79,7 @@ class PeerHandler(Protocol):
         ...
 
 
-class FormationLinks(Protocol):
+class FormationLinkHandler(Protocol):
     """Callbacks for links on which at least one of the two nodes has no cluster yet."""
 
     def linked(self, info: PeerInfo) -> None:
@@ -218,7 +218,7 @@ class PeerNetwork:
         self._learners: tuple[Member, ...] = ()
         """Nodes that are dialled although they are not members yet."""
         self._handler = handler
-        self._formation: FormationLinks | None = None
+        self._formation: FormationLinkHandler | None = None
         self._server: asyncio.Server | None = None
         self._heartbeat: RecurringTimer | None = None
         self._is_closing = False
@@ -299,7 +299,7 @@ class PeerNetwork:
         self._refusals.clear()  # so that the new handler is told of them
         self._wake_all_dialers()
 
-    def serve_formation(self, formation: FormationLinks) -> None:
+    def serve_formation(self, formation: FormationLinkHandler) -> None:
         """Send ``formation`` the events of every link where either node has no cluster yet."""
         self._formation = formation
         self._wake_all_dialers()
@@ -411,7 +411,7 @@ class PeerNetwork:
             raise InviteError(f"{joiner.name} does not join: {objection}")
 
     async def _invite(
-        self, formation: FormationLinks, joiner: Member, members: Sequence[Member]
+        self, formation: FormationLinkHandler, joiner: Member, members: Sequence[Member]
     ) -> str | None:
         """Send one invitation; return the node's reason for refusing, or None if it accepts."""
         link = self._current.get(joiner.id)
@@ -587,7 +587,7 @@ class PeerNetwork:
             return
         peer = link.info.id
         del self._current[peer]
-        level = logging.DEBUG if self._closed_after_formation(link, why) else logging.INFO
+        level = logging.DEBUG if self._was_closed_to_rejoin_as_member(link, why) else logging.INFO
         logger.log(level, "link with %s lost: %s", link.info.name, why)
         self._wake_dialer(link.info.name)
         if self._is_closing:
@@ -599,7 +599,7 @@ class PeerNetwork:
             assert self._handler is not None
             self._handler.disconnected(peer)
 
-    def _closed_after_formation(self, link: Link, why: str) -> bool:
+    def _was_closed_to_rejoin_as_member(self, link: Link, why: str) -> bool:
         """Return whether a bootstrap link closed so that both nodes can reconnect as members."""
         assert link.info is not None
         if not link.formation:

@@ -221,7 +221,7 @@ class SecureStream(asyncio.Transport, asyncio.Protocol):
     def wrap_connection(self, connection: asyncio.Transport) -> None:
         """Start TLS on an open connection whose link is already registered."""
         self._connection = connection
-        self._link.write_to(self)
+        self._link.set_transport(self)
 
     # The protocol of the connection.
 

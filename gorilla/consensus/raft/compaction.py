@@ -181,7 +181,7 @@ class Compactor:
         """Return whether a snapshot may start: none is running and no retry delay is pending."""
         return self._job is None and self._monotonic() >= self._not_before
 
-    def step(self) -> bool:
+    def write_next_chunk(self) -> bool:
         """Encode and write the next snapshot chunk; return whether more work is ready."""
         job = self._job
         if job is None or job.is_syncing or job.outcome is not None:
@@ -256,7 +256,7 @@ class Compactor:
 
     # -- called by PySyncObj
 
-    def prepare(self, position: SnapshotPosition) -> None:
+    def set_loaded_position(self, position: SnapshotPosition) -> None:
         """Set the result of the next :meth:`deserialize`; the replica already holds that state."""
         self._prepared = position
         self.snapshot_index = position.last[1]
@@ -293,7 +293,7 @@ class Compactor:
         self._job.commands = self.commands
 
     def deserialize(self) -> tuple[None, LogEntry, LogEntry, list[Node]]:
-        """Return the snapshot position set by :meth:`prepare`, in PySyncObj's format."""
+        """Return the position set by :meth:`set_loaded_position`, in PySyncObj's format."""
         prepared = self._prepared
         assert prepared is not None, "a snapshot is prepared before the library loads it"
         members: list[Node] = [MemberNode(member) for member in prepared.members]

@@ -23,7 +23,7 @@ from gorilla.consensus.raft.settings import EngineSettings
 LEADER_LOST_PRE_VOTE_DELAY_S: Final = (0.02, 0.15)
 """Delay from the loss of the leader's connection to the pre-vote: minimum, maximum (seconds)."""
 
-BACKLOG_ELECTION_DELAY_S: Final = 1.5
+APPLY_BACKLOG_ELECTION_DELAY_S: Final = 1.5
 """Extra election delay of a node that has a backlog to apply and could not serve (seconds)."""
 
 PRE_VOTE_RETRY_S: Final = (0.25, 0.5)
@@ -99,11 +99,11 @@ class Election:
 
     @staticmethod
     def _has_heard_majority_since(
-        heard: Mapping[str, float], peers: Sequence[str], since: float
+        last_contact: Mapping[str, float], peers: Sequence[str], since: float
     ) -> bool:
         ahead = 1  # members heard from, including this node, minus the others
         for peer in peers:
-            ahead += 1 if peer in heard and heard[peer] > since else -1
+            ahead += 1 if peer in last_contact and last_contact[peer] > since else -1
         return ahead > 0
 
     def is_leader_alive(self, now: float, peers: Sequence[str]) -> bool:
@@ -124,7 +124,7 @@ class Election:
     @property
     def next_pre_vote_at(self) -> float:
         """The time of the next pre-vote if no leader makes contact (this node's clock, seconds)."""
-        extra_delay_s = self.extra_delay_s + BACKLOG_ELECTION_DELAY_S * self._core.is_behind
+        extra_delay_s = self.extra_delay_s + APPLY_BACKLOG_ELECTION_DELAY_S * self._core.is_behind
         return min(self._core.election_deadline, self._retry_at) + extra_delay_s
 
     def _schedule_retry(self, now: float) -> None:
@@ -135,7 +135,7 @@ class Election:
         if self._leader_lost:
             self._retry_at = now + self._rng.uniform(*PRE_VOTE_RETRY_S)
 
-    def before_tick(self, now: float, peers: Sequence[str]) -> None:
+    def run_pre_vote_phase(self, now: float, peers: Sequence[str]) -> None:
         """Hold back PySyncObj's election until a majority has granted the pre-vote."""
         core = self._core
         if core.leads:

@@ -28,11 +28,11 @@ from gorilla.consensus.raft.compaction import (
     read_local_snapshot,
 )
 from gorilla.consensus.raft.election import Election
-from gorilla.consensus.raft.follower import FollowerSide
+from gorilla.consensus.raft.follower import FollowerRole
 from gorilla.consensus.raft.inbox import Inbox
 from gorilla.consensus.raft.leader import CommitNotifier, LeaderSide
 from gorilla.consensus.raft.library import GuardedTransport, RaftCore
-from gorilla.consensus.raft.links import Links
+from gorilla.consensus.raft.links import ConnectedPeers
 from gorilla.consensus.raft.membership import Membership, MembershipLog, Voters
 from gorilla.consensus.raft.membership_changes import MembershipManager
 from gorilla.consensus.raft.offers import Offer
@@ -97,7 +97,7 @@ class Engine:
         self._outbox = Outbox(wire, journal)
         self.send = self._send = self._outbox.put
         self._subscribed: dict[str, Callable[[str, Message], None]] = {}
-        self._links = Links(monotonic)
+        self._links = ConnectedPeers(monotonic)
         self._reads = PendingReads(random.getrandbits(48))
         self._was_leader = self._is_steady = False
         self._housekeeping_due_s = -math.inf
@@ -127,9 +127,13 @@ class Engine:
 
     # -- composition
 
-    def _start_core(self, me: str, found: LocalState | None, joining: Member | None) -> None:
+    def _start_core(
+        self, me: str, local_snapshot: LocalState | None, joining: Member | None
+    ) -> None:
         # Must come first: PySyncObj would discard a journal that doesn't match the snapshot (H2).
-        position = load_local_snapshot(found, self._replica, self.journal, self._membership_log)
+        position = load_local_snapshot(
+            local_snapshot, self._replica, self.journal, self._membership_log
+        )
         committed = self._compactor.replays_to = self.journal.getRaftCommitIndex()
         self._voters = Voters(self._membership_log, me, joining, committed, self.journal.frames)
         others = tuple(self._voters.members.values())
@@ -148,7 +152,9 @@ class Engine:
             on_change=self._membership_log.mark_changed,
         )
         if position is not None:
-            self._compactor.prepare(SnapshotPosition(position.last, position.previous, others))
+            self._compactor.set_loaded_position(
+                SnapshotPosition(position.last, position.previous, others)
+            )
             self._core.load_initial_snapshot()
         if not others and self._voters.is_voter:
             self._core.election_deadline = 0.0  # a sole voter campaigns immediately
@@ -165,7 +171,7 @@ class Engine:
             send,
             CommitNotifier(settings.heartbeat_s),
         )
-        self._following = FollowerSide(
+        self._following = FollowerRole(
             core,
             self.journal,
             self._compactor,
@@ -336,7 +342,7 @@ class Engine:
             term = core.raftCurrentTerm
             if not leading.is_open and core.log.term_at(core.raftLastApplied) == term:
                 leading.open(term)
-            leading.schedule_expiry_pulse(now)
+            leading.schedule_expiry_entry(now)
         # A snapshot is due, or entries that reads were waiting for have been applied.
         if applies and (self._compactor.is_due(core.raftLastApplied) or leading.rounds.waiting):
             self.request_housekeeping()
@@ -392,7 +398,7 @@ class Engine:
         core = self._core
         self._handle_state_change()
         if self._voters.is_voter:
-            self._election.before_tick(now, self._voters.ids)
+            self._election.run_pre_vote_phase(now, self._voters.ids)
         self._send_read_requests(now)
         if self._compactor.is_due(core.raftLastApplied):
             core.forceLogCompaction()
@@ -402,7 +408,7 @@ class Engine:
         core, leading, settings = self._core, self._leading, self._settings
         self._election.forced = False
         self._complete_reads(now)
-        more = self._compactor.step()
+        more = self._compactor.write_next_chunk()
         if core.leads:
             leading.shipper.step(now, core.raftCurrentTerm)
             leading.hand_over(self._voters.ids, self._links, self._voters.get_node)
@@ -414,7 +420,7 @@ class Engine:
         )
         self._housekeeping_due_s = min(due_s, now + pause_s, now + settings.iteration_interval_s)
         self.leadership = (core.raftCurrentTerm, self.known_leader(now))
-        is_busy = more or self._reads.has_pending or (core.leads and not leading.is_steady)
+        is_busy = more or self._reads.has_pending or (core.leads and not leading.is_in_steady_state)
         self._is_steady = self.leadership[1] is not None and not is_busy
         return more
 

@@ -4,7 +4,7 @@ import logging
 from collections.abc import Callable
 
 from gorilla.consensus.codec import (
-    MEMBERSHIP,
+    MEMBERSHIP_ENTRY_TYPE,
     PAYLOAD_PREFIX,
     MemberNode,
     UnreadableEntryError,
@@ -32,7 +32,7 @@ log = logging.getLogger("gorilla.consensus.follower")
 DeliverToLibrary = Callable[[MemberNode, Message], None]
 
 
-class FollowerSide:
+class FollowerRole:
     """Handles the appends and snapshots that a follower receives from the leader."""
 
     def __init__(
@@ -104,7 +104,7 @@ class FollowerSide:
             check_command(command)
         except UnreadableEntryError as error:
             raise FailStopError(f"the leader sent {error}: upgrade this node first") from error
-        if command[0] == MEMBERSHIP:
+        if command[0] == MEMBERSHIP_ENTRY_TYPE:
             self._membership.mark_changed()
 
     def prepare_ack(self, message: Message) -> Message | None:
@@ -150,7 +150,7 @@ class FollowerSide:
 
     # -- snapshots
 
-    def install(self, peer: MemberNode, message: Message) -> None:
+    def handle_snapshot_chunk(self, peer: MemberNode, message: Message) -> None:
         """Handle a snapshot chunk from the leader; it also counts as a heartbeat (H1)."""
         self._to_library(peer, reduce_to_heartbeat(message))
         if message["index"] <= self.commit_index:
@@ -185,8 +185,10 @@ class FollowerSide:
                 self._offload(free_old, _raise_if_failed)
             membership = decode_membership(meta.members)
             self._membership.replace(membership, meta.index)
-            self._compactor.prepare(SnapshotPosition(meta.last, meta.previous, membership.members))
-            self._core.install(meta.index)
+            self._compactor.set_loaded_position(
+                SnapshotPosition(meta.last, meta.previous, membership.members)
+            )
+            self._core.reset_to_snapshot(meta.index)
             log.info("snapshot %d installed", meta.index)
         leader = self._core.leader_id
         if leader is not None:

@@ -7,14 +7,14 @@ from gorilla.consensus.codec import MemberNode
 from gorilla.consensus.journal.losses import is_missing_data
 from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.election import Election
-from gorilla.consensus.raft.follower import FollowerSide
+from gorilla.consensus.raft.follower import FollowerRole
 from gorilla.consensus.raft.guards import VoteCounter, build_term_update
 from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import FailStopError, RaftCore
 from gorilla.consensus.raft.membership import RemovedError, Voters
 from gorilla.consensus.raft.offers import Offer
 from gorilla.consensus.raft.reads import PendingReads
-from gorilla.consensus.raft.relearning import LossRecovery
+from gorilla.consensus.raft.relearning import DataLossRecovery
 from gorilla.service.ports import Member, ReadPoint
 
 log = logging.getLogger("gorilla.consensus.inbox")
@@ -31,7 +31,7 @@ class Inbox:
         core: RaftCore,
         election: Election,
         leading: LeaderSide,
-        following: FollowerSide,
+        following: FollowerRole,
         reads: PendingReads,
         *,
         voters: Voters,
@@ -55,7 +55,7 @@ class Inbox:
         self._on_refused = on_refused
         self._votes = VoteCounter()
         self._frames = voters.frames
-        self._loss_recovery = LossRecovery(core, leading, voters.frames, send)
+        self._loss_recovery = DataLossRecovery(core, leading, voters.frames, send)
         self._handlers: dict[str, Handler] = {
             "append_entries": self._on_append,
             "install": self._on_snapshot_chunk,
@@ -67,10 +67,10 @@ class Inbox:
             "prevoted": self._on_pre_vote,
             "stale": self._adopt_later_term,
             "timeout_now": self._on_timeout_now,
-            "relearned": self._on_recovered,
+            "relearned": self._on_loss_recovery_finished,
             "removed": self._on_removed,
-            "offer": self._on_offer,
-            "refused": self._on_offer_refused,
+            "offer": self._on_forwarded_batch,
+            "refused": self._on_batch_refused,
             "read": self._on_read_request,
             "read_reply": self._on_read_reply,
         }
@@ -123,7 +123,7 @@ class Inbox:
 
     def _on_snapshot_chunk(self, peer: MemberNode, message: Message) -> None:
         if self._accept_leader_message(peer, message):
-            self._following.install(peer, message)
+            self._following.handle_snapshot_chunk(peer, message)
 
     def _on_timeout_now(self, peer: MemberNode, message: Message) -> None:
         is_leaders = (
@@ -133,7 +133,7 @@ class Inbox:
             self._election.forced = True
             self._to_library(peer, message)
 
-    def _on_recovered(self, _peer: MemberNode, message: Message) -> None:
+    def _on_loss_recovery_finished(self, _peer: MemberNode, message: Message) -> None:
         is_now = message["term"] == self._core.raftCurrentTerm
         if is_now and self._frames.is_missing_data and message["life"] == self._frames.losses.life:
             self._frames.mark_recovered()
@@ -189,10 +189,10 @@ class Inbox:
             if keepalive is not None:
                 self._to_library(peer, keepalive)
 
-    def _on_offer(self, peer: MemberNode, message: Message) -> None:
+    def _on_forwarded_batch(self, peer: MemberNode, message: Message) -> None:
         offer = Offer(peer.id, message["id"], message["batch"])
         if not self._leading.accept_offer(offer, self._core.now, self._voters.ids):
-            self._leading.refuse(offer)
+            self._leading.refuse_batch(offer)
 
     def _on_read_request(self, peer: MemberNode, message: Message) -> None:
         number = message["id"]
@@ -208,7 +208,7 @@ class Inbox:
 
     # -- responses to this node's requests
 
-    def _on_offer_refused(self, _peer: MemberNode, message: Message) -> None:
+    def _on_batch_refused(self, _peer: MemberNode, message: Message) -> None:
         self._on_refused(message["id"])
 
     def _on_read_reply(self, _peer: MemberNode, message: Message) -> None:

@@ -13,10 +13,10 @@ from gorilla.consensus.raft.election import Election
 from gorilla.consensus.raft.guards import AckTracker, is_majority
 from gorilla.consensus.raft.library import FailStopError, GuardedTransport, RaftCore
 from gorilla.consensus.raft.offers import (
-    HELD_OFFERS_MAX,
+    HELD_BATCHES_MAX,
     NEVER,
     BatchingTimer,
-    HeldOffer,
+    HeldBatch,
     Offer,
     OfferQueue,
 )
@@ -86,7 +86,7 @@ class CommitNotifier:
         """Return whether clients of ``peer`` are waiting for an entry to commit."""
         return bool(self._followers[peer].awaited)
 
-    def record_self_commit(self, peer: str, index: int) -> None:
+    def record_commit_by_follower(self, peer: str, index: int) -> None:
         """Record that ``peer`` will commit up to ``index`` by itself and needs no notification."""
         follower = self._followers[peer]
         follower.awaited.clear()
@@ -173,7 +173,7 @@ class LeaderSide:
         self.ledger = AckTracker()
         self.rounds = ReadIndexRounds()
         self.offers = OfferQueue()
-        self._held: list[HeldOffer] = []
+        self._held: list[HeldBatch] = []
         self._dropped: dict[str, list[Offer]] = {}
         """For each peer, the held-back batches that were dropped when its connection broke. They
         are refused when the peer reconnects."""
@@ -210,7 +210,7 @@ class LeaderSide:
         return self.is_leaving or self.successor is not None
 
     @property
-    def is_steady(self) -> bool:
+    def is_in_steady_state(self) -> bool:
         """Whether the leader is serving, with no snapshot transfer, read or handover pending."""
         is_busy = (
             self._parked or self.rounds.waiting or self.rounds.running or self._is_handing_over
@@ -242,7 +242,7 @@ class LeaderSide:
         self._batching = BatchingTimer()
         self._pulse_s, self._vouched = NEVER, 0
         for offer in [held.offer for held in self._held] + self.offers.take_all():
-            self.refuse(offer)
+            self.refuse_batch(offer)
         self._held.clear()
         self._dropped.clear()
         self.rounds.abandon()
@@ -270,7 +270,7 @@ class LeaderSide:
         message["seq"] = self.sent
         message["chain"] = [applied, self._replica.state_digest_at(applied)]
         if message["entries"][1:]:  # a single entry is small, and ends PySyncObj's loop
-            self._pause_if_over_limit(peer, message)
+            self._pause_follower_at_byte_limit(peer, message)
         return message
 
     def send_commit_index(self, now: float) -> None:
@@ -299,9 +299,11 @@ class LeaderSide:
             # once.
             if (is_urgent or self.notifier.has_waiters(peer.id)) and core.isNodeConnected(peer):
                 self._vouched = index
-                self.notifier.record_self_commit(peer.id, index)
+                self.notifier.record_commit_by_follower(peer.id, index)
                 self.sent += 1
-                self._send(peer.id, build_vouching_append(core.raftCurrentTerm, index, self.sent))
+                self._send(
+                    peer.id, build_leader_synced_append(core.raftCurrentTerm, index, self.sent)
+                )
 
     def notify_all_on_commit(self, index: int) -> None:
         """Notify all followers as soon as ``index`` commits, as any may have a waiting client."""
@@ -309,7 +311,7 @@ class LeaderSide:
         self.notifier.mark_urgent(index)
         self._sent_commit_index = 0
 
-    def _pause_if_over_limit(self, peer: MemberNode, message: Message) -> None:
+    def _pause_follower_at_byte_limit(self, peer: MemberNode, message: Message) -> None:
         """Pause a follower that has reached its byte limit for this iteration.
 
         PySyncObj would send its whole log at once, and start over when that overloads the link.
@@ -319,7 +321,7 @@ class LeaderSide:
         if total >= ITERATION_BYTES_MAX:
             self._pause(peer)  # ends PySyncObj's loop
 
-    def _defer_other_followers(self, sources: set[str | None], now: float) -> None:
+    def _defer_followers_without_waiters(self, sources: set[str | None], now: float) -> None:
         """Defer replication to followers without waiting clients if the others form a quorum.
 
         A node responds to its callers only after it has written their entry. If all callers are at
@@ -330,7 +332,7 @@ class LeaderSide:
         if sources == self._deferred_for:
             return
         self._resume()
-        if None in sources or not self.is_steady or self._replica.has_waits:
+        if None in sources or not self.is_in_steady_state or self._replica.has_waits:
             return
         voters = self._core.otherNodes
         others = [peer for peer in voters if peer.id not in sources]
@@ -382,7 +384,7 @@ class LeaderSide:
     def handle_reconnect(self, peer: str) -> None:
         """Reject the batches dropped when the peer last disconnected, so that it resends them."""
         for offer in self._dropped.pop(peer, ()):
-            self.refuse(offer)
+            self.refuse_batch(offer)
 
     def forget(self, peer: MemberNode) -> None:
         """Discard the state of a peer that is no longer a member.
@@ -453,18 +455,18 @@ class LeaderSide:
 
     # -- offers
 
-    def accept_offer(self, offer: Offer, now: float, peers: Sequence[str]) -> bool:
+    def accept_offer(self, submitted: Offer, now: float, peers: Sequence[str]) -> bool:
         """Queue a batch of commands for the log; return False if this node can't accept it now."""
         if not self.is_open or self._is_handing_over or not self._election.has_quorum(now, peers):
             return False
         urgency = (
-            self._replica.urgency(offer.batch) if self._replica.has_waits else BatchUrgency.NOW
+            self._replica.urgency(submitted.batch) if self._replica.has_waits else BatchUrgency.NOW
         )
-        number = offer.number
-        for batch, weight in self._replica.split_by_cost(offer.batch):
-            part = Offer(offer.source, number, batch, weight)
-            if urgency is BatchUrgency.AFTER_LATER_BATCH and len(self._held) < HELD_OFFERS_MAX:
-                self._held.append(HeldOffer(part, now + EARLY_BATCH_DELAY_S_MAX))
+        number = submitted.number
+        for batch, weight in self._replica.split_by_cost(submitted.batch):
+            part = Offer(submitted.source, number, batch, weight)
+            if urgency is BatchUrgency.AFTER_LATER_BATCH and len(self._held) < HELD_BATCHES_MAX:
+                self._held.append(HeldBatch(part, now + EARLY_BATCH_DELAY_S_MAX))
             elif not self.offers.put(part):
                 return number is None
             elif (
@@ -494,16 +496,16 @@ class LeaderSide:
                 self._batching.record_queued(0, now)
                 self._hands_lock_over = may_stay
             else:
-                self.refuse(item.offer)
+                self.refuse_batch(item.offer)
 
-    def refuse(self, offer: Offer) -> None:
+    def refuse_batch(self, submitted: Offer) -> None:
         """Notify the node that submitted a batch that it was rejected and is not in the log."""
-        if offer.number is None:
+        if submitted.number is None:
             return
-        if offer.source is None:
-            self._replica.on_batch_refused(offer.number)
+        if submitted.source is None:
+            self._replica.on_batch_refused(submitted.number)
         else:
-            self._send(offer.source, {"type": "refused", "id": offer.number})
+            self._send(submitted.source, {"type": "refused", "id": submitted.number})
 
     def _batch_due_s(self) -> float:
         """Return when the queued batches are due to be written (this node's clock, seconds)."""
@@ -522,7 +524,7 @@ class LeaderSide:
         """
         return len(self.offers) - self.offers.deferrable > 1 and now < self._batch_due_s()
 
-    def schedule_expiry_pulse(self, now: float) -> None:
+    def schedule_expiry_entry(self, now: float) -> None:
         """Recompute when the next pulse (an entry that lets leases expire) is due."""
         pulse_in_s = self._replica.next_timed_entry_in_s()
         self._pulse_s = NEVER if pulse_in_s is None else now + pulse_in_s
@@ -560,14 +562,14 @@ class LeaderSide:
             index = self._log.last_index + 1
             self._batching.record_proposed(now, index, queued_weight - self.offers.weight)
             sources = {offer.source for offer in offers} or {None}
-            self._defer_other_followers(sources, now)
+            self._defer_followers_without_waiters(sources, now)
             for source in sources:
                 if source is not None:
                     self.notifier.record_waiters(source, index)
             self.may_vouch = self._replica.allows_fast_paths
             self._core.write(payload)
         if now >= self._pulse_s:
-            self.schedule_expiry_pulse(now)
+            self.schedule_expiry_entry(now)
 
     def hand_over(self, peers: Sequence[str], linked: Container[str], get_node: NodeLookup) -> None:
         """Tell the successor to campaign, once no batch is queued and every entry is committed.
@@ -603,7 +605,7 @@ class LeaderSide:
             self._core.send_appends_next_tick()
 
 
-def build_vouching_append(term: int, index: int, number: int) -> Message:
+def build_leader_synced_append(term: int, index: int, sequence: int) -> Message:
     """Build an empty append that reports that the leader has synced its entry at ``index``."""
     return {
         "type": "append_entries",
@@ -612,7 +614,7 @@ def build_vouching_append(term: int, index: int, number: int) -> Message:
         "prevLogTerm": term,
         "entries": [],
         "commit_index": index - 1,
-        "seq": number,
+        "seq": sequence,
         "chain": [0, None],
         "quiet": True,
         "vouched": True,

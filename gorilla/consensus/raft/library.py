@@ -19,7 +19,7 @@ from pysyncobj.transport import Transport
 from typing_extensions import override
 
 from gorilla.consensus.codec import (
-    MEMBERSHIP,
+    MEMBERSHIP_ENTRY_TYPE,
     NO_OP,
     PAYLOAD_PREFIX,
     LogCodec,
@@ -308,7 +308,7 @@ class RaftCore(SyncObj):
         self.is_changing_membership = True
         node = MemberNode(member)
         command = LogCodec.dumps([kind, member.id, node])
-        self._applyCommand(command, None, MEMBERSHIP)
+        self._applyCommand(command, None, MEMBERSHIP_ENTRY_TYPE)
 
     def hand_over(self, to: MemberNode) -> None:
         """Transfer leadership to a member that has the whole log, by telling it to campaign."""
@@ -380,7 +380,7 @@ class RaftCore(SyncObj):
 
     @override
     def _applyCommand(self, command: bytes, callback: Any, commandType: int | None = None) -> None:
-        if commandType == MEMBERSHIP and not self.is_changing_membership:
+        if commandType == MEMBERSHIP_ENTRY_TYPE and not self.is_changing_membership:
             raise FailStopError("a membership change bypassed the membership procedure")
         super()._applyCommand(command, callback, commandType)
 
@@ -432,17 +432,17 @@ class RaftCore(SyncObj):
 
     def load_initial_snapshot(self) -> None:
         """At start-up, load the snapshot's log position; the journal must already be aligned."""
-        self._load(clear=False)
+        self._load_snapshot(clear=False)
 
-    def install(self, index: int) -> None:
+    def reset_to_snapshot(self, index: int) -> None:
         """Reset PySyncObj's log to a received snapshot that is already durable and applied."""
-        self._load(clear=True)
+        self._load_snapshot(clear=True)
         self._SyncObj__raftCommitIndex = max(index, self.raftCommitIndex)
         self._SyncObj__raftLog.setRaftCommitIndex(self.raftCommitIndex)
         if self.raftLastApplied != index:
             raise FailStopError(f"snapshot {index} was not taken: applied {self.raftLastApplied}")
 
-    def _load(self, *, clear: bool) -> None:
+    def _load_snapshot(self, *, clear: bool) -> None:
         # PySyncObj swallows every exception while loading, so the result is checked afterwards.
         expected = self._snapshots.deserialize()[1][1]
         self._SyncObj__loadDumpFile(clear)

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 
-class Links:
+class ConnectedPeers:
     """The connected members, each with its last contact, software version and drain state."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

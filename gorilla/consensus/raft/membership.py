@@ -211,7 +211,7 @@ def change_in_flight(entries: Iterable[LogEntry], committed: int) -> bool:
 
 log = logging.getLogger("gorilla.consensus.voters")
 
-_UNRECOVERABLE_MEMBERS_MAX: Final = 2
+_UNRECOVERABLE_CLUSTER_SIZE_MAX: Final = 2
 """Largest cluster size at which a member's lost data can't be recovered from the others."""
 
 
@@ -261,7 +261,7 @@ class Voters:
             self._is_missing_data
             and not was_lossy
             and mine
-            and len(newest.members) <= _UNRECOVERABLE_MEMBERS_MAX
+            and len(newest.members) <= _UNRECOVERABLE_CLUSTER_SIZE_MAX
         ):
             # Based on the surviving log, which may lack members that joined later.
             log.error(

@@ -7,7 +7,7 @@ from gorilla.consensus.journal import Journal
 from gorilla.consensus.ports import SendMessage
 from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import RaftCore
-from gorilla.consensus.raft.links import Links
+from gorilla.consensus.raft.links import ConnectedPeers
 from gorilla.consensus.raft.membership import (
     CHANGE_IN_PROGRESS_MESSAGE,
     MembershipChangeRefusedError,
@@ -37,7 +37,7 @@ class MembershipManager:
         membership: MembershipLog,
         voters: Voters,
         leading: LeaderSide,
-        links: Links,
+        links: ConnectedPeers,
         *,
         send: SendMessage,
     ) -> None:

@@ -32,14 +32,14 @@ class OfferQueue(deque[Offer]):
     deferrable = 0
     """Number of batches at the front of the queue that can wait to share a later batch's entry."""
 
-    def put(self, offer: Offer) -> bool:
+    def put(self, submitted: Offer) -> bool:
         """Queue a batch; return False if the queue is full or the batch is too large."""
-        size = len(offer.batch)
+        size = len(submitted.batch)
         if size > ENTRY_BATCH_BYTES or self._bytes + size > QUEUE_BYTES_MAX:
             return False
-        self.append(offer)
+        self.append(submitted)
         self._bytes += size
-        self.weight += offer.weight
+        self.weight += submitted.weight
         return True
 
     def take(self) -> list[Offer]:
@@ -63,11 +63,11 @@ class OfferQueue(deque[Offer]):
         return offers
 
 
-HELD_OFFERS_MAX: Final = 64
+HELD_BATCHES_MAX: Final = 64
 """Maximum number of batches held back at a time; further batches are queued immediately."""
 
 
-class HeldOffer(msgspec.Struct, frozen=True):
+class HeldBatch(msgspec.Struct, frozen=True):
     """A batch that the leader holds back until a later batch arrives or ``until_s`` passes."""
 
     offer: Offer

@@ -87,7 +87,7 @@ class ReadIndexRounds:
             confirm(None)
 
 
-class _Request(msgspec.Struct):
+class _PendingRead(msgspec.Struct):
     done: OnReadPoint
     deadline: float
 
@@ -97,9 +97,9 @@ class PendingReads:
 
     def __init__(self, first_number: int) -> None:
         """Start request numbers at a random value, so that stale responses don't match."""
-        self._unsent: list[_Request] = []
-        self._sent: dict[int, tuple[float, list[_Request]]] = {}
-        self._confirmed: list[tuple[ReadPoint, _Request]] = []
+        self._unsent: list[_PendingRead] = []
+        self._sent: dict[int, tuple[float, list[_PendingRead]]] = {}
+        self._confirmed: list[tuple[ReadPoint, _PendingRead]] = []
         self._number = first_number
 
     def add(self, done: OnReadPoint, deadline: float) -> None:
@@ -109,7 +109,7 @@ class PendingReads:
         if count >= PENDING_READS_MAX:
             done(None)
         else:
-            self._unsent.append(_Request(done, deadline))
+            self._unsent.append(_PendingRead(done, deadline))
 
     @property
     def has_unsent(self) -> bool:
@@ -154,9 +154,9 @@ class PendingReads:
 
     def expire(self, now: float) -> None:
         """Fail all reads whose deadline has passed."""
-        late: list[_Request] = []
+        late: list[_PendingRead] = []
 
-        def keep(requests: Sequence[_Request]) -> list[_Request]:
+        def keep(requests: Sequence[_PendingRead]) -> list[_PendingRead]:
             late.extend(request for request in requests if request.deadline <= now)
             return [request for request in requests if request.deadline > now]
 

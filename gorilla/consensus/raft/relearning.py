@@ -17,7 +17,7 @@ from gorilla.consensus.raft.library import RaftCore
 log = logging.getLogger("gorilla.consensus.relearning")
 
 
-class LossRecovery:
+class DataLossRecovery:
     """Handles acknowledgements from members that are recovering from data loss."""
 
     def __init__(

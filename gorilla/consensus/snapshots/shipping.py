@@ -182,17 +182,17 @@ class SnapshotInstaller:
         """Store one snapshot chunk, and acknowledge how many bytes have arrived."""
         source = (peer, message["index"], message["total"])
         if self._is_finishing:
-            self._acknowledge(peer, message, again=False)
+            self._acknowledge(peer, message, needs_resend=False)
             return
         if self._receiver is None or source != self._source:
             self._begin(source)
-        data, again = message["data"], False
+        data, needs_resend = message["data"], False
         if data and message["offset"] == self._offset and self._receiver is not None:
             self._receiver.write(message["offset"], data)
             self._offset += len(data)
         elif message["offset"] > self._offset:
-            again = True
-        self._acknowledge(peer, message, again=again)
+            needs_resend = True
+        self._acknowledge(peer, message, needs_resend=needs_resend)
         if self._offset == message["total"]:
             self._finish()
 
@@ -202,7 +202,7 @@ class SnapshotInstaller:
         self._receiver = self._store.receive(total)
         self._offset = 0
 
-    def _acknowledge(self, peer: str, message: Message, *, again: bool) -> None:
+    def _acknowledge(self, peer: str, message: Message, *, needs_resend: bool) -> None:
         is_this = (peer, message["index"], message["total"]) == self._source
         self._send(
             peer,
@@ -211,7 +211,7 @@ class SnapshotInstaller:
                 "term": message["term"],
                 "index": message["index"],
                 "offset": self._offset if is_this else 0,
-                "again": again,
+                "again": needs_resend,
             },
         )
 
