@@ -52,17 +52,17 @@ OPTION_CHOICES: Final = {
 }
 """Options that have only a few valid values."""
 
-_INTEGER: Final = r"\s*[+-]?\d+\s*"
+_INTEGER_PATTERN: Final = r"\s*[+-]?\d+\s*"
 _NUMERIC_OPTIONS: Final = {
     "connect_timeout": r"\s*[+-]?\d+(\.\d*)?\s*",  # the driver drops the fraction
-    "keepalives": _INTEGER,
-    "keepalives_idle": _INTEGER,
-    "keepalives_interval": _INTEGER,
-    "keepalives_count": _INTEGER,
-    "tcp_user_timeout": _INTEGER,
+    "keepalives": _INTEGER_PATTERN,
+    "keepalives_idle": _INTEGER_PATTERN,
+    "keepalives_interval": _INTEGER_PATTERN,
+    "keepalives_count": _INTEGER_PATTERN,
+    "tcp_user_timeout": _INTEGER_PATTERN,
 }
 
-_SCHEME: Final = re.compile(r"postgres(?:ql)?(?:\+\w+)?://", re.IGNORECASE)
+_SCHEME_PATTERN: Final = re.compile(r"postgres(?:ql)?(?:\+\w+)?://", re.IGNORECASE)
 _HOST: Final = r"(?:\[[^\]/?@]+\]|[^\[\]:,/?@]*)(?::\d*)?"
 _URL_TAIL_PATTERN: Final = (
     rf"(?P<hosts>{_HOST}(?:,{_HOST})*)(?:/(?P<dbname>[^?@]*))?(?:\?(?P<options>.*))?"
@@ -92,7 +92,7 @@ def read_database_url(text: str) -> dict[str, str]:
 
     """
     text = text.strip()
-    scheme = _SCHEME.match(text)
+    scheme = _SCHEME_PATTERN.match(text)
     if scheme is None:
         raise ValueError(f"the database URL is not a PostgreSQL URL: write {EXAMPLE_URL}")
     for form in _URL_PATTERNS:

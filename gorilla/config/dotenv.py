@@ -81,7 +81,7 @@ def read_env_file(path: Path, environ: Mapping[str, str] | None = None) -> EnvFi
     except FileError as error:
         raise ConfigError([Problem(str(path), "", error.fault)]) from error
     parser = _EnvFileParser(text, environ or {})
-    parser.run()
+    parser.parse()
     if parser.problems:
         raise ConfigError(parser.problems, str(path))
     return EnvFile(parser.values, parser.altered)
@@ -100,7 +100,7 @@ class _EnvFileParser:
         self.altered: set[str] = set()
         self._name = ""
 
-    def run(self) -> None:
+    def parse(self) -> None:
         offset = 0
         while offset < len(self.text):
             try:
@@ -130,7 +130,7 @@ class _EnvFileParser:
         name = self._name = begin[1]
         self.altered.discard(name)
         try:
-            self.values[name], end = self._parse_value(begin.end(), spaced=bool(begin[2]))
+            self.values[name], end = self._parse_value(begin.end(), follows_space=bool(begin[2]))
         except _LineError:
             if name.startswith(PREFIX):
                 raise
@@ -138,7 +138,7 @@ class _EnvFileParser:
             self.values[name] = self.text[begin.end() : end].strip()
         return end
 
-    def _parse_value(self, offset: int, *, spaced: bool) -> tuple[str, int]:
+    def _parse_value(self, offset: int, *, follows_space: bool) -> tuple[str, int]:
         quote = self.text[offset : offset + 1]
         if quote in _QUOTED_VALUE_PATTERNS:
             return self._parse_quoted(offset, quote)
@@ -148,7 +148,7 @@ class _EnvFileParser:
             )
         end = self._line_end(offset)
         # The space before the value counts, so that a comment after an empty value is recognised.
-        value = _COMMENT.sub("", " " * spaced + self.text[offset:end], count=1).strip()
+        value = _COMMENT.sub("", " " * follows_space + self.text[offset:end], count=1).strip()
         return self._expand(value, _VARIABLE_REFERENCE), end
 
     def _parse_quoted(self, offset: int, quote: str) -> tuple[str, int]:

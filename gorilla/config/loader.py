@@ -31,10 +31,10 @@ from gorilla.config.sections import (
 from gorilla.config.values import (
     PREFIX,
     ConfigError,
+    InvalidSettingError,
     Problem,
     Secret,
     Setting,
-    ValueProblemError,
     has_surrounding_whitespace,
     list_settings,
     read_value,
@@ -96,7 +96,7 @@ def load_config(
 def load_with_sources(
     path: Path | None,
     environ: Mapping[str, str],
-    places: Mapping[str, str] | None = None,
+    env_file_by_variable: Mapping[str, str] | None = None,
     *,
     only_database: bool = False,
 ) -> LoadedConfig:
@@ -105,7 +105,7 @@ def load_with_sources(
     Args:
         path: The TOML file, or None to use the environment and the defaults alone.
         environ: The environment; only ``GORILLA_…`` is read. An empty variable counts as not set.
-        places: For each variable that came from a ``.env`` file, that file.
+        env_file_by_variable: For each variable that came from a ``.env`` file, that file.
         only_database: Whether to ignore all of the file except its section ``database``.
 
     Raises:
@@ -116,8 +116,8 @@ def load_with_sources(
     if only_database:
         document = {"database": document.get("database", {})}
     given = {k: v for k, v in environ.items() if k.startswith(PREFIX) and trim_whitespace(v)}
-    loader = _Loader(document, given, str(path), places or {})
-    config = loader.config()
+    loader = _ConfigLoader(document, given, str(path), env_file_by_variable or {})
+    config = loader.build_config()
     problems = loader.problems or find_relation_problems(config)
     if problems:
         raise ConfigError(problems, str(path or ""))
@@ -142,10 +142,10 @@ def _find_overrides(config: ClusterConfig, sources: Mapping[str, str]) -> Iterat
 
 
 def _find_section_overrides(
-    where: str, values: msgspec.Struct, sources: Mapping[str, str]
+    key_prefix: str, values: msgspec.Struct, sources: Mapping[str, str]
 ) -> Iterator[SettingOverride]:
-    for setting in list_settings(where, type(values)):
-        value, key = getattr(values, setting.name), f"{where}.{setting.name}"
+    for setting in list_settings(key_prefix, type(values)):
+        value, key = getattr(values, setting.name), f"{key_prefix}.{setting.name}"
         # A table's name is already part of the key, and its rules are listed under their own keys.
         if (
             value != setting.default
@@ -170,7 +170,7 @@ def _read_toml(path: Path) -> dict[str, Any]:
     raise ConfigError([Problem(str(path), "", remedy)])
 
 
-class _Loader:
+class _ConfigLoader:
     """Builds the configuration from a TOML document and the environment, collecting problems."""
 
     def __init__(
@@ -178,12 +178,12 @@ class _Loader:
         document: dict[str, Any],
         variables: dict[str, str],
         file: str,
-        places: Mapping[str, str],
+        env_file_by_variable: Mapping[str, str],
     ) -> None:
         self.document = document
         self.variables = variables
         self.file = file
-        self.places = places
+        self.env_file_by_variable = env_file_by_variable
         self.problems: list[Problem] = []
         self.known_variables: set[str] = set(ENVIRONMENT_ONLY_VARIABLES)
         self.sources: dict[str, str] = {}
@@ -192,7 +192,7 @@ class _Loader:
         self.ignored: list[str] = []
         self.notes: list[str] = []
 
-    def config(self) -> ClusterConfig:
+    def build_config(self) -> ClusterConfig:
         # Problems are listed in this order.
         cluster = self._parse_section("cluster")
         found: dict[str, Any] = {"members": self._parse_members()}
@@ -207,7 +207,7 @@ class _Loader:
         self.problems += self._find_unknown_keys()
         return ClusterConfig(**found)
 
-    def _table(self, name: str) -> dict[str, Any]:
+    def _get_toml_table(self, name: str) -> dict[str, Any]:
         table = self.document.get(name, {})
         return table if isinstance(table, dict) else {}
 
@@ -216,11 +216,13 @@ class _Loader:
             self.problems.append(Problem(name, "", f"must be a table: [{name}]"))
         struct, lists = SECTIONS[name], _ACCESS_TABLE_TYPES if name == "access" else ()
         return struct(
-            **self._parse_values(list_settings(name, struct), self._table(name), name, lists)
+            **self._parse_values(
+                list_settings(name, struct), self._get_toml_table(name), name, lists
+            )
         )
 
     def _parse_access_rules(self) -> AccessRules:
-        access = self._table("access")
+        access = self._get_toml_table("access")
         found: dict[str, Any] = {
             key: self._parse_table_array(
                 kind, access.get(key, []), f"access.{key}", f"access.{key}"
@@ -232,16 +234,16 @@ class _Loader:
         return rules
 
     def _parse_table_array(
-        self, kind: type[msgspec.Struct], given: object, key: str, header: str
+        self, struct_type: type[msgspec.Struct], raw_tables: object, key: str, header: str
     ) -> tuple[msgspec.Struct, ...]:
         """Parse the ``[[header]]`` tables and return the valid ones; variables can't set them."""
-        if not _is_table_array(given):
+        if not _is_table_array(raw_tables):
             self.problems.append(Problem(key, "", f"must be tables: [[{header}]]"))
             return ()
-        settings = [one for one in list_settings("", kind) if one.name != "rule"]
-        lists = ["rule"] if kind is IssuerConfig else []
+        settings = [one for one in list_settings("", struct_type) if one.name != "rule"]
+        lists = ["rule"] if struct_type is IssuerConfig else []
         found = []
-        for number, table in enumerate(given, start=1):
+        for number, table in enumerate(raw_tables, start=1):
             where, before = (
                 f"{key} {trim_whitespace(str(table.get('name', number)))}",
                 len(self.problems),
@@ -264,53 +266,53 @@ class _Loader:
                     )
                     self.problems.append(Problem(where, "", remedy))
             if len(self.problems) == before:
-                found.append(kind(**values))
+                found.append(struct_type(**values))
         return tuple(found)
 
     def _parse_values(
         self,
         settings: list[Setting],
         table: dict[str, Any],
-        where: str,
-        lists: Collection[str] = (),
+        key_prefix: str,
+        table_array_keys: Collection[str] = (),
     ) -> dict[str, Any]:
-        """Parse the settings that are set; ``lists`` are the keys of nested table arrays."""
-        known = {*lists, *(setting.name for setting in settings)}
+        """Parse the settings that are set; ``table_array_keys`` name nested table arrays."""
+        known = {*table_array_keys, *(setting.name for setting in settings)}
         self.problems += [
-            unknown_key_problem(f"{where}.{k}", k, known) for k in table if k not in known
+            unknown_key_problem(f"{key_prefix}.{k}", k, known) for k in table if k not in known
         ]
         values: dict[str, object] = {}
         for setting in settings:
             if setting.section:
                 self.known_variables.add(setting.variable)
             try:
-                value = self._parse_value(setting, table, where)
-            except ValueProblemError as error:
+                value = self._parse_value(setting, table, key_prefix)
+            except InvalidSettingError as error:
                 self.problems.append(error.problem)
             else:
                 if value is not msgspec.NODEFAULT:
                     values[setting.name] = value
         return values
 
-    def _parse_value(self, setting: Setting, table: dict[str, Any], where: str) -> object:
+    def _parse_value(self, setting: Setting, table: dict[str, Any], key_prefix: str) -> object:
         """Parse a setting from its variable or table; return NODEFAULT if it is not set."""
-        key = f"{where}.{setting.name}"
+        key = f"{key_prefix}.{setting.name}"
         if setting.section and setting.variable in self.variables:
             raw = self.variables[setting.variable]
             self.sources[key] = self._describe_source(setting.variable)
             return read_value(setting, raw, setting.variable)
         if setting.name in table:
-            by_variable = where.startswith("member ") and MEMBERS_VARIABLE in self.variables
+            by_variable = key_prefix.startswith("member ") and MEMBERS_VARIABLE in self.variables
             self.sources[key] = (
                 self._describe_source(MEMBERS_VARIABLE) if by_variable else self.file
             )
             return read_value(setting, table[setting.name], key)
         if setting.default is msgspec.NODEFAULT:
-            raise ValueProblemError(Problem(key, "", "is missing"))
+            raise InvalidSettingError(Problem(key, "", "is missing"))
         return msgspec.NODEFAULT
 
     def _describe_source(self, variable: str) -> str:
-        return f"{self.places.get(variable, 'environment')}: {variable}"
+        return f"{self.env_file_by_variable.get(variable, 'environment')}: {variable}"
 
     def _parse_members(self) -> tuple[MemberConfig, ...]:
         if MEMBERS_VARIABLE in self.variables:
@@ -422,7 +424,7 @@ program."""
 _PEER_WORDS: Final = frozenset({"PEER", "RAFT"})
 _DATABASE_WORDS: Final = frozenset({"DATABASE", "DB", "PG", "POSTGRES", "POSTGRESQL"})
 _CONTAINER_IMAGE_WORDS: Final = frozenset({"HOME", "REVISION", "SHA256", "VERSION"})
-_SIMILARITY_MIN: Final = 0.6
+_SUGGESTION_SIMILARITY_MIN: Final = 0.6
 _SUGGESTION_OVERRIDES: Final = {
     "TLS_ENABLED": f"{PREFIX}TLS_CERT_FILE, which turns TLS on",
     "TLS_CA_FILE": f"{PREFIX}TLS_CLIENT_CA_FILE or {PREFIX}TLS_PEER_CA_FILE",
@@ -432,7 +434,7 @@ similar setting name would be the wrong suggestion."""
 
 
 def _classify_unknown_variables(
-    variables: Mapping[str, str], known: Collection[str]
+    variables: Mapping[str, str], known_variables: Collection[str]
 ) -> tuple[list[Problem], list[str]]:
     """Separate mistyped settings from variables of other programs.
 
@@ -448,12 +450,12 @@ def _classify_unknown_variables(
     problems, ignored = [], []
     for name in sorted(variables):
         if (
-            name in known
+            name in known_variables
             or name in CLIENT_VARIABLES
             or _is_kubernetes_variable(name, variables[name])
         ):
             continue
-        suggestion = _suggest_setting(name, known)
+        suggestion = _suggest_setting(name, known_variables)
         if suggestion:
             remedy = f"there is no such key; did you mean {suggestion}?"
             problems.append(Problem(name, "", remedy))
@@ -468,7 +470,7 @@ def _is_kubernetes_variable(name: str, value: str) -> bool:
     return _KUBERNETES_VARIABLE.fullmatch(name) is not None
 
 
-def _suggest_setting(name: str, known: Collection[str]) -> str:
+def _suggest_setting(name: str, known_variables: Collection[str]) -> str:
     """Return the setting that a name resembles, or an empty string."""
     bare = name.removeprefix(PREFIX)
     words = bare.split("_")
@@ -477,11 +479,11 @@ def _suggest_setting(name: str, known: Collection[str]) -> str:
     ):  # usually the port that compose publishes
         return ""
     if _ADDRESS_WORDS.intersection(words):
-        return _suggest_address_setting(set(words) - _ADDRESS_WORDS, known)
+        return _suggest_address_setting(set(words) - _ADDRESS_WORDS, known_variables)
     if suggestion := _SUGGESTION_OVERRIDES.get(bare):
         return suggestion
-    settings = sorted(one.removeprefix(PREFIX) for one in known)
-    near = difflib.get_close_matches(bare, settings, n=1, cutoff=_SIMILARITY_MIN)
+    settings = sorted(one.removeprefix(PREFIX) for one in known_variables)
+    near = difflib.get_close_matches(bare, settings, n=1, cutoff=_SUGGESTION_SIMILARITY_MIN)
     # Prefer a setting in the section that the name starts with to a closer match elsewhere.
     section = [one for one in settings if one.startswith(f"{words[0]}_")]
     if section and not (near and near[0].endswith(f"_{bare}")):
@@ -489,7 +491,7 @@ def _suggest_setting(name: str, known: Collection[str]) -> str:
     return f"{PREFIX}{near[0]}" if near else ""
 
 
-def _suggest_address_setting(words: Collection[str], known: Collection[str]) -> str:
+def _suggest_address_setting(words: Collection[str], known_variables: Collection[str]) -> str:
     """Return the address setting that a variable's other ``words`` suggest, or an empty string."""
     if _DATABASE_WORDS.intersection(words):
         return f"{PREFIX}DATABASE_URL"
@@ -497,7 +499,7 @@ def _suggest_address_setting(words: Collection[str], known: Collection[str]) -> 
     begin, end = f"{PREFIX}MEMBER_", f"_{key}"
     members = sorted(
         one.removeprefix(begin).removesuffix(end)
-        for one in known
+        for one in known_variables
         if one.startswith(begin) and one.endswith(end) and "_BIND_" not in one
     )
     named = [one for one in members if set(one.split("_")) <= set(words)]

@@ -95,15 +95,15 @@ class ConfigError(Exception):
         super().__init__("\n".join([f"{count}{where}", *(f"  {p}" for p in problems)]))
 
 
-def unknown_key_problem(key: str, name: str, known: Iterable[str]) -> Problem:
+def unknown_key_problem(key: str, name: str, known_keys: Iterable[str]) -> Problem:
     """Return the error for an unknown key, suggesting the most similar known key."""
-    candidates = sorted(known)
+    candidates = sorted(known_keys)
     near = difflib.get_close_matches(name, candidates, n=1, cutoff=0.6)
     hint = f"did you mean {near[0]}?" if near else f"the known keys are {', '.join(candidates)}"
     return Problem(key, "", f"there is no such key; {hint}")
 
 
-class ValueProblemError(Exception):
+class InvalidSettingError(Exception):
     def __init__(self, problem: Problem) -> None:
         super().__init__(str(problem))
         self.problem = problem
@@ -158,7 +158,7 @@ def read_value(setting: Setting, raw: object, source: str) -> object:
     """Parse a setting's raw value from a file or variable; numbers and booleans may be strings.
 
     Raises:
-        ValueProblemError: The value is invalid, or out of bounds.
+        InvalidSettingError: The value is invalid, or out of bounds.
 
     """
     if setting.is_secret and isinstance(raw, str):
@@ -171,9 +171,11 @@ def read_value(setting: Setting, raw: object, source: str) -> object:
         meant, is_text = _normalise_value(setting, raw), isinstance(raw, str)
         return msgspec.convert(meant, Annotated[setting.type, setting.meta], strict=not is_text)
     except msgspec.ValidationError as error:
-        raise ValueProblemError(Problem(source, shown, _describe_valid_values(setting))) from error
+        raise InvalidSettingError(
+            Problem(source, shown, _describe_valid_values(setting))
+        ) from error
     except ValueError as error:
-        raise ValueProblemError(Problem(source, "" if is_path else shown, str(error))) from None
+        raise InvalidSettingError(Problem(source, "" if is_path else shown, str(error))) from None
 
 
 def _normalise_value(setting: Setting, raw: object) -> object:

@@ -34,7 +34,7 @@ class UnknownVersionError(FormatError):
         self.version = version
 
 
-class _Version(msgspec.Struct, frozen=True, array_like=True):
+class _EntryVersionPrefix(msgspec.Struct, frozen=True, array_like=True):
     """The first field of an entry of any version."""
 
     version: int
@@ -43,7 +43,7 @@ class _Version(msgspec.Struct, frozen=True, array_like=True):
 _encoder: Final = msgspec.msgpack.Encoder()
 _batch_decoder: Final = msgspec.msgpack.Decoder(Batch)
 _entry_decoder: Final = msgspec.msgpack.Decoder(Entry)
-_version_decoder: Final = msgspec.msgpack.Decoder(_Version)
+_version_decoder: Final = msgspec.msgpack.Decoder(_EntryVersionPrefix)
 
 
 def encode_batch(batch: Batch) -> bytes:

@@ -108,32 +108,33 @@ def reuse_delay_ms(
 
 
 def _restore_scalars(
-    old: StateScalars, fencing_floor: int, hold_ms: int, wall_offset_ms: int
+    old_scalars: StateScalars, fencing_floor: int, hold_ms: int, wall_offset_ms: int
 ) -> StateScalars:
     fencing_counter = fencing_floor
     if (
-        not max(old.fencing_counter, limits.FENCING_EPOCH)
+        not max(old_scalars.fencing_counter, limits.FENCING_EPOCH)
         < fencing_floor
         < limits.FENCING_TOKEN_MAX
     ):
-        fencing_counter = _next_fencing_epoch(max(old.fencing_counter, fencing_floor))
+        fencing_counter = _next_fencing_epoch(max(old_scalars.fencing_counter, fencing_floor))
     return msgspec.structs.replace(
-        old,
+        old_scalars,
         term=0,  # The new cluster counts its terms from the start.
         wall_offset_ms=wall_offset_ms,
         fencing_counter=fencing_counter,
         # Two restores of one snapshot must not share event numbers either: watchers resume by them.
         event_counter=(
             fencing_counter
-            if old.event_counter < fencing_counter
-            else _next_fencing_epoch(old.event_counter)
+            if old_scalars.event_counter < fencing_counter
+            else _next_fencing_epoch(old_scalars.event_counter)
         ),
-        session_counter=_next_fencing_epoch(old.session_counter),
+        session_counter=_next_fencing_epoch(old_scalars.session_counter),
         members_index=0,
         members=(),
-        hold_until_ms=old.now_ms + min(hold_ms, limits.CLUSTER_MS_MAX),
+        hold_until_ms=old_scalars.now_ms + min(hold_ms, limits.CLUSTER_MS_MAX),
         chain=blake2b(
-            old.chain + fencing_counter.to_bytes(8, "big"), digest_size=_RUNNING_DIGEST_BYTES
+            old_scalars.chain + fencing_counter.to_bytes(8, "big"),
+            digest_size=_RUNNING_DIGEST_BYTES,
         ).digest(),
     )
 

@@ -28,7 +28,7 @@ from gorilla.domain.commands import (
 from gorilla.domain.structs import DurationMs, Record, TtlMs
 
 
-def _with_limits(hint: object, substitutes: Mapping[object, object]) -> object:
+def _add_limit_checks(hint: object, substitutes: Mapping[object, object]) -> object:
     """Return a type with the same encoding as ``hint`` that decodes only within the limits.
 
     A type that is a key of ``substitutes`` is replaced by its value, wherever it occurs.
@@ -39,33 +39,37 @@ def _with_limits(hint: object, substitutes: Mapping[object, object]) -> object:
     if origin is Annotated:
         base, (low, high) = parts
         meta = Meta(ge=low, le=high) if base is int else Meta(min_length=low, max_length=high)
-        return Annotated[_with_limits(base, substitutes), meta]
+        return Annotated[_add_limit_checks(base, substitutes), meta]
     if origin in {Union, UnionType}:
-        return reduce(or_, (_with_limits(part, substitutes) for part in parts))
+        return reduce(or_, (_add_limit_checks(part, substitutes) for part in parts))
     if origin is tuple:
-        return GenericAlias(tuple, tuple(_with_limits(part, substitutes) for part in parts))
+        return GenericAlias(tuple, tuple(_add_limit_checks(part, substitutes) for part in parts))
     if not (isinstance(hint, type) and issubclass(hint, Record)):
         return hint
     fields = [
-        (field.name, cast("type", _with_limits(field.type, substitutes)))
+        (field.name, cast("type", _add_limit_checks(field.type, substitutes)))
         for field in msgspec.structs.fields(hint)
     ]
     tag = hint.__struct_config__.tag
     return msgspec.defstruct(hint.__name__, fields, bases=(Record,), tag=tag, frozen=True)
 
 
-def _make_decoders(kinds: object) -> tuple[Callable[[bytes], object], Callable[[bytes], Batch]]:
-    """Return command and batch decoders that accept ``kinds``, with or without idempotency key."""
-    command = or_(kinds, _with_limits(IdempotentCommand, {UnkeyedCommand: kinds}))
-    batch = _with_limits(Batch, {Command: command})
+def _make_decoders(
+    command_types: object,
+) -> tuple[Callable[[bytes], object], Callable[[bytes], Batch]]:
+    """Return command and batch decoders for ``command_types``, with or without idempotency key."""
+    command = or_(
+        command_types, _add_limit_checks(IdempotentCommand, {UnkeyedCommand: command_types})
+    )
+    batch = _add_limit_checks(Batch, {Command: command})
     return msgspec.msgpack.Decoder(command).decode, msgspec.msgpack.Decoder(batch).decode
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode_command, _decode_batch = _make_decoders(_with_limits(UnkeyedCommand, {}))
+_decode_command, _decode_batch = _make_decoders(_add_limit_checks(UnkeyedCommand, {}))
 # An acquire with a ttl can't be inconsistent, so these decoders are a complete validation.
 _decode_plain_command, _decode_plain_batch = _make_decoders(
-    _with_limits(Acquire | Release | Renew | Claim, {DurationMs: _with_limits(TtlMs, {})})
+    _add_limit_checks(Acquire | Release | Renew | Claim, {DurationMs: _add_limit_checks(TtlMs, {})})
 )
 
 

@@ -86,24 +86,24 @@ def acquire(
     plain = plain and lock not in state.delays.ends.due_ms
     if plain and lock not in state.waiters.queues and lock not in state.records:
         return state.grant_refusal() or grant_fast_path(state, command)
-    return _handle_request(state, command, (lock,), origin, request_key)
+    return _apply_acquire_command(state, command, (lock,), origin, request_key)
 
 
 def acquire_all(
     state: WorkingState, command: AcquireAll, origin: str, request_key: RequestKey = NO_REQUEST_KEY
 ) -> UnreplayedOutcome:
     """Grant several locks together, queue for them, or return the refusal."""
-    return _handle_request(state, command, command.locks, origin, request_key)
+    return _apply_acquire_command(state, command, command.locks, origin, request_key)
 
 
 def acquire_v3(
     state: WorkingState, command: AcquireV3, origin: str, request_key: RequestKey = NO_REQUEST_KEY
 ) -> UnreplayedOutcome:
     """Like :func:`acquire_all`, but also for any-of requests, outer holds and run-once labels."""
-    return _handle_request(state, command, command.locks, origin, request_key)
+    return _apply_acquire_command(state, command, command.locks, origin, request_key)
 
 
-def _handle_request(
+def _apply_acquire_command(
     state: WorkingState,
     command: AcquireCommand,
     locks: tuple[str, ...],
@@ -146,7 +146,7 @@ def _handle_request(
         if request.is_any:
             request = replace(request, locks=_eligible_locks(state, request))
         if isinstance(command, AcquireV4):
-            request = _start_job(state, command, request)
+            request = _record_job_start(state, command, request)
     outcome = (
         policy_refusal(state, request)
         or (request.once_for and results.already_done_refusal(state, request))
@@ -159,7 +159,7 @@ def _handle_request(
     return outcome
 
 
-def _start_job(state: WorkingState, command: AcquireV4, request: Waiter) -> Waiter:
+def _record_job_start(state: WorkingState, command: AcquireV4, request: Waiter) -> Waiter:
     """Return the request with the job's period or due time added, and record the job's start."""
     due_wall_ms = 0 if command.due is None else command.due.wall_ms
     request = replace(request, period_s=command.period_s, due_wall_ms=due_wall_ms)
@@ -205,22 +205,22 @@ def _eligible_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
 
 def _regrant_own_leases(state: WorkingState, request: Waiter) -> UnreplayedOutcome | None:
     """Grant the caller's existing leases again, extended if needed; None if it holds none."""
-    own = []
+    held_leases = []
     for lock in request.locks:
         record = state.records.get(lock)
         lease = None if record is None else record.find_holder_lease(*request.party)
         if lease is not None:
-            own.append(lease)
-    if not own:
+            held_leases.append(lease)
+    if not held_leases:
         return None
-    refusal = _reuse_refusal(state, request, own) or _find_conflict_with_own_leases(
-        state, request, own
+    refusal = _reuse_policy_refusal(state, request, held_leases) or _find_conflict_with_own_leases(
+        state, request, held_leases
     )
     if refusal is not None:
         return refusal
     leases = tuple(
-        _mark_received_by_owner(state, _extend_if_shorter(state, lease, request.ttl_ms))
-        for lease in own
+        _mark_lease_known_to_holder(state, _extend_if_shorter(state, lease, request.ttl_ms))
+        for lease in held_leases
     )
     left_ms = min(map(state.remaining_ms, leases))
     if request.is_group:
@@ -228,20 +228,22 @@ def _regrant_own_leases(state: WorkingState, request: Waiter) -> UnreplayedOutco
     return Granted(leases[0], left_ms, is_new=False)
 
 
-def _reuse_refusal(state: WorkingState, request: Waiter, own: list[Lease]) -> Held | None:
+def _reuse_policy_refusal(
+    state: WorkingState, request: Waiter, held_leases: list[Lease]
+) -> Held | None:
     """Refuse a reacquire that a policy forbids, which the proposing node may not have known yet."""
     if state.policies.forbid_reuse and not instance_of(request.holder):
-        for lease in own:
+        for lease in held_leases:
             if not state.policies.for_lock(lease.lock).reuse:
                 return held_refusal(state, lease, lease.lock if request.is_group else "")
     return None
 
 
 def _find_conflict_with_own_leases(
-    state: WorkingState, request: Waiter, own: list[Lease]
+    state: WorkingState, request: Waiter, held_leases: list[Lease]
 ) -> Mismatch | None:
     """Return how the request conflicts with the leases that the caller already holds, or None."""
-    for lease in own:
+    for lease in held_leases:
         if lease.slots != request.slots:
             return Mismatch(
                 lease.lock, _classify_slot_conflict(lease.slots, request.slots), lease.slots
@@ -249,50 +251,52 @@ def _find_conflict_with_own_leases(
         is_labelled = request.once_for and lease.lock in results.labelled_locks(state, request)
         if is_labelled and request.once_for != state.results.label_of(lease.lock):
             return Mismatch(lease.lock, MismatchKind.LABEL, lease.slots)
-    if len(own) < len(request.locks):
-        return Mismatch(own[0].lock, MismatchKind.PARTLY_HELD, own[0].slots)
-    if request.is_group and not _is_one_group(state, own):
-        return Mismatch(own[0].lock, MismatchKind.HELD_APART, own[0].slots)
+    if len(held_leases) < len(request.locks):
+        return Mismatch(held_leases[0].lock, MismatchKind.PARTLY_HELD, held_leases[0].slots)
+    if request.is_group and not _are_exactly_one_group(state, held_leases):
+        return Mismatch(held_leases[0].lock, MismatchKind.HELD_APART, held_leases[0].slots)
     return None
 
 
-def _is_one_group(state: WorkingState, own: list[Lease]) -> bool:
+def _are_exactly_one_group(state: WorkingState, leases: list[Lease]) -> bool:
     """Return whether these leases are exactly one group, so that they end together."""
-    group = own[0].group
-    return bool(group) and {lease.lock for lease in own} == {
+    group = leases[0].group
+    return bool(group) and {lease.lock for lease in leases} == {
         lease.lock for lease in state.group_leases(group)
     }
 
 
-def _classify_slot_conflict(held: int, requested: int) -> MismatchKind:
-    if held == SHARED and requested == EXCLUSIVE:
+def _classify_slot_conflict(held_slots: int, requested_slots: int) -> MismatchKind:
+    if held_slots == SHARED and requested_slots == EXCLUSIVE:
         return MismatchKind.UPGRADE
-    if held == EXCLUSIVE and requested == SHARED:
+    if held_slots == EXCLUSIVE and requested_slots == SHARED:
         return MismatchKind.DOWNGRADE
     return MismatchKind.SLOTS
 
 
-def _extend_if_shorter(state: WorkingState, own: Lease, ttl_ms: int) -> Lease:
-    """Return ``own``, extended to ``ttl_ms`` from now if it would expire earlier.
+def _extend_if_shorter(state: WorkingState, lease: Lease, ttl_ms: int) -> Lease:
+    """Return ``lease``, extended to ``ttl_ms`` from now if it would expire earlier.
 
     A ttl of 0 means as long as the session, unless a policy limits the lifetime.
     """
-    if not ttl_ms and own.session and not state.policies.for_lock(own.lock).lifetime_ms_max:
-        return extend_to_session(state, own)
-    if not ttl_ms or deadline_ms(state.now_ms, clamped_ttl(ttl_ms)) <= own.expires_at_ms:
-        return own
-    if is_too_late_to_extend(state, own, ttl_ms):
-        return own
-    return extend_lease(state, own, own.secret, ttl_ms, restored=own.restored, group=own.group)
+    if not ttl_ms and lease.session and not state.policies.for_lock(lease.lock).lifetime_ms_max:
+        return extend_to_session(state, lease)
+    if not ttl_ms or deadline_ms(state.now_ms, clamped_ttl(ttl_ms)) <= lease.expires_at_ms:
+        return lease
+    if is_too_late_to_extend(state, lease, ttl_ms):
+        return lease
+    return extend_lease(
+        state, lease, lease.secret, ttl_ms, restored=lease.restored, group=lease.group
+    )
 
 
-def _mark_received_by_owner(state: WorkingState, own: Lease) -> Lease:
+def _mark_lease_known_to_holder(state: WorkingState, lease: Lease) -> Lease:
     """Mark a lease as known to its owner, so that :class:`UndoGrant` no longer ends it."""
-    if own.is_known:
-        return own
-    lease = replace(own, is_known=True)
-    state.replace(own, lease)
-    return lease
+    if lease.is_known:
+        return lease
+    marked = replace(lease, is_known=True)
+    state.replace(lease, marked)
+    return marked
 
 
 def _find_slot_mismatch(state: WorkingState, request: Waiter) -> Mismatch | None:
@@ -384,7 +388,7 @@ def _take_over_wait(state: WorkingState, wait: Waiter, request: Waiter) -> Unrep
     state.update(taken)
     if wait.claim_by_ms:
         return claim(state, Claim(taken.ticket, taken.secret))
-    return Queued(taken.ticket, position(state, taken))
+    return Queued(taken.ticket, queue_position(state, taken))
 
 
 def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedRefusal | None:
@@ -432,7 +436,7 @@ def _queue_request(state: WorkingState, request: Waiter) -> UnreplayedOutcome:
         return Deadlock(cycle) if cycle else Full("deadlock_steps_max")
     blockers = Blockers(state.graph, waiter, _BLOCKERS_SHOWN_MAX)
     for lock in waiter.locks:
-        _record_queued(state, waiter, lock, blockers)
+        _record_queued_event(state, waiter, lock, blockers)
     # The new waiter is last in each queue.
     lengths = [len(state.waiters.queue(lock)) for lock in waiter.locks]
     return Queued(waiter.ticket, max(lengths) if waiter.is_group else min(lengths))
@@ -480,7 +484,9 @@ def _is_outer_hold_contended(state: WorkingState, waiter: Waiter) -> bool:
     return any(lock in waiter.locks or state.waiters.queue(lock) for lock, _ in waiter.outer)
 
 
-def _record_queued(state: WorkingState, waiter: Waiter, lock: str, blockers: Blockers) -> None:
+def _record_queued_event(
+    state: WorkingState, waiter: Waiter, lock: str, blockers: Blockers
+) -> None:
     found = blockers.find_at_lock(lock)
     first = next(iter(found.values()), None)
     state.record(
@@ -518,7 +524,7 @@ def claim(state: WorkingState, command: Claim) -> UnreplayedOutcome:
         state.update(replace(waiter, claim_by_ms=0, turn_at=""))
         for lock in waiter.locks if waiter.turn_at else ():
             state.mark_for_wake(lock)
-        return Queued(waiter.ticket, position(state, waiter))
+        return Queued(waiter.ticket, queue_position(state, waiter))
     chosen = replace(waiter, locks=(waiter.turn_at,)) if waiter.turn_at else waiter
     refusal = policy_refusal(state, chosen) or capacity_refusal(state, chosen)
     if refusal is not None:
@@ -576,11 +582,11 @@ def capacity_refusal(state: WorkingState, request: Waiter) -> Recovering | Full 
         begun = sum(bool(state.policies.for_lock(lock).gap_ms) for lock in request.locks)
         if begun and state.is_full(lambda: len(state.gaps) + begun > state.bounds.gaps):
             return Full("gaps_max")
-        return _delay_refusal(state, request)
+        return _lock_delay_refusal(state, request)
     return refusal
 
 
-def _delay_refusal(state: WorkingState, request: Waiter) -> Recovering | Full | None:
+def _lock_delay_refusal(state: WorkingState, request: Waiter) -> Recovering | Full | None:
     delay_ms = max(state.policies.for_lock(lock).lock_delay_ms for lock in request.locks)
     if not delay_ms:
         return None
@@ -646,7 +652,7 @@ def grant(state: WorkingState, request: Waiter) -> Granted | GrantedAll:
         else [request.secret]
     )
     leases = tuple(
-        _grant_one(state, request, lock, secret, group)
+        _create_lease(state, request, lock, secret, group)
         for lock, secret in zip(request.locks, secrets, strict=True)
     )
     left_ms = min(map(state.remaining_ms, leases))
@@ -655,7 +661,9 @@ def grant(state: WorkingState, request: Waiter) -> Granted | GrantedAll:
     return Granted(leases[0], left_ms, is_new=True)
 
 
-def _grant_one(state: WorkingState, request: Waiter, lock: str, secret: str, group: str) -> Lease:
+def _create_lease(
+    state: WorkingState, request: Waiter, lock: str, secret: str, group: str
+) -> Lease:
     policy = state.policies.for_lock(lock) if state.policies.by_prefix else NO_POLICY
     now_ms, wall_ms = state.now_ms, state.wall_ms
     ttl_ms = policy.lifetime_ms_max
@@ -716,6 +724,6 @@ def clamped_ttl(ttl_ms: int) -> int:
     return max(1, min(ttl_ms, limits.TTL_MS_MAX))
 
 
-def position(state: WorkingState, waiter: Waiter) -> int:
+def queue_position(state: WorkingState, waiter: Waiter) -> int:
     """Return the waiter's queue position, starting at 1; see :meth:`Waiters.overall_position`."""
     return state.waiters.overall_position(waiter.ticket, waiter.locks, is_group=waiter.is_group)

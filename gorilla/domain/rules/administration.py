@@ -40,9 +40,9 @@ def set_policy(state: WorkingState, command: SetPolicy) -> UnreplayedOutcome:
         return Full("policies_max")
     if (refusal := gaps.policy_change_refusal(state)) is not None:
         return refusal
-    before_ms = gaps.gap_length_ms(state, policy.prefix)
+    old_gap_ms = gaps.gap_length_ms(state, policy.prefix)
     state.set_policy(policy, policy.prefix)
-    gaps.apply_policy_change(state, policy.prefix, before_ms)
+    gaps.apply_policy_change(state, policy.prefix, old_gap_ms)
     return Done()
 
 
@@ -51,9 +51,9 @@ def drop_policy(state: WorkingState, command: DropPolicy) -> UnreplayedOutcome:
         return NotFound()
     if (refusal := gaps.policy_change_refusal(state)) is not None:
         return refusal
-    before_ms = gaps.gap_length_ms(state, command.prefix)
+    old_gap_ms = gaps.gap_length_ms(state, command.prefix)
     state.set_policy(None, command.prefix)
-    gaps.apply_policy_change(state, command.prefix, before_ms)
+    gaps.apply_policy_change(state, command.prefix, old_gap_ms)
     return Done()
 
 
@@ -100,7 +100,9 @@ def create_token(state: WorkingState, command: CreateAccessToken) -> UnreplayedO
             state.wall_ms,
             command.ttl_ms,
             _expiry_wall_ms(state.wall_ms, command.ttl_ms),
-            former=() if known is None else _former_secrets(state, known, excluded=command.digest),
+            former=()
+            if known is None
+            else _former_secrets(state, known, excluded_digest=command.digest),
         )
     )
     return Done()
@@ -126,7 +128,7 @@ def rotate_token(state: WorkingState, command: RotateAccessToken) -> UnreplayedO
             ends_wall_ms=_expiry_wall_ms(state.wall_ms, known.ttl_ms),
             old_digest=old_digest,
             old_ends_wall_ms=old_ends_ms if command.overlap_ms else 0,
-            former=_former_secrets(state, known, excluded=old_digest),
+            former=_former_secrets(state, known, excluded_digest=old_digest),
         )
     )
     return Done()
@@ -148,21 +150,21 @@ def record_token_use(state: WorkingState, command: RecordAccessTokenUse) -> Unre
 
 
 def _former_secrets(
-    state: WorkingState, replaced: AccessToken, *, excluded: bytes
+    state: WorkingState, rotated_token: AccessToken, *, excluded_digest: bytes
 ) -> tuple[tuple[bytes, int], ...]:
-    """Return a rotated token's old secrets that are in their grace period, minus ``excluded``."""
+    """Return a rotated token's old secrets that are in their grace period, except one digest."""
     if state.cluster_version < FORMER_SECRETS_LEVEL:
         return ()
     now_ms = state.wall_ms
     secrets = (
-        *replaced.former,
-        (replaced.old_digest, min(now_ms, replaced.old_ends_wall_ms)),
-        (replaced.digest, min(now_ms, replaced.ends_wall_ms or now_ms)),
+        *rotated_token.former,
+        (rotated_token.old_digest, min(now_ms, rotated_token.old_ends_wall_ms)),
+        (rotated_token.digest, min(now_ms, rotated_token.ends_wall_ms or now_ms)),
     )
     return tuple(
         (digest, ended_ms)
         for digest, ended_ms in secrets
-        if digest not in {b"", excluded} and now_ms < ended_ms + TOKEN_GRACE_MS
+        if digest not in {b"", excluded_digest} and now_ms < ended_ms + TOKEN_GRACE_MS
     )[-FORMER_SECRETS_MAX:]
 
 

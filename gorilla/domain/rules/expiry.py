@@ -52,13 +52,13 @@ def expire_due(state: WorkingState) -> None:
         state.wake_waiters()
 
 
-def _expire_up_to(state: WorkingState, most: int) -> None:
-    """Expire up to ``most`` due leases and as many other due items, or all if ``most`` is 0."""
+def _expire_up_to(state: WorkingState, count_max: int) -> None:
+    """Expire up to ``count_max`` due leases and as many other due items; 0 means all."""
     ended = 0
-    while (not most or ended < most) and _end_next_lease(state):
+    while (not count_max or ended < count_max) and _end_next_lease(state):
         ended += 1
     ended = 0
-    while (not most or ended < most) and (places := _end_next_timer(state)):
+    while (not count_max or ended < count_max) and (places := _end_next_timer(state)):
         ended += places
 
 
@@ -75,13 +75,13 @@ def next_due_ms(state: WorkingState) -> int:
     return _next_timer_ms(state, NEVER_MS if lease_ms is None else lease_ms)
 
 
-def _next_timer_ms(state: WorkingState, first_ms: int) -> int:
-    """Return the next deadline of a wait, session, gap or delay, or ``first_ms`` if earlier."""
+def _next_timer_ms(state: WorkingState, latest_ms: int) -> int:
+    """Return the next deadline of a wait, session, gap or delay, or ``latest_ms`` if earlier."""
     for deadlines in (state.timers, state.gaps.current, state.delays.ends):
         due_ms = deadlines.next_ms() if deadlines.due_ms else None
-        if due_ms is not None and due_ms < first_ms:
-            first_ms = due_ms
-    return first_ms
+        if due_ms is not None and due_ms < latest_ms:
+            latest_ms = due_ms
+    return latest_ms
 
 
 def _end_next_lease(state: WorkingState) -> bool:
@@ -158,7 +158,7 @@ class _OverdueExpirer:
         """Expire the overdue items at the locks and in the session of ``command``."""
         inner = command.command if isinstance(command, IdempotentCommand) else command
         if isinstance(inner, AcquireCommand | KeepSessionAlive | EndSession | OpenSession):
-            self._end_session(self._state.sessions.get(inner.session))
+            self._end_session_if_overdue(self._state.sessions.get(inner.session))
         self.expire_at_locks(self._affected_locks(inner))
         self._state.wake_waiters()
 
@@ -212,10 +212,10 @@ class _OverdueExpirer:
         if state.cluster_version >= BOUNDED_DEQUEUES_LEVEL:
             self._examined.update(queue)
         for number in sorted(filter(state.sessions.has, sessions)):
-            self._end_session(state.sessions.by_number(number))
+            self._end_session_if_overdue(state.sessions.by_number(number))
         return state.event_counter > before
 
-    def _end_session(self, session: Session | None) -> None:
+    def _end_session_if_overdue(self, session: Session | None) -> None:
         """End a session, with its leases and waits, if it is overdue."""
         if session is not None and session.expires_at_ms <= self._state.now_ms:
             self._state.end_session(session, WaitEndReason.SESSION_ENDED, expired=True)

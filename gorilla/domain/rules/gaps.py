@@ -19,16 +19,16 @@ def gap_length_ms(state: WorkingState, prefix: str) -> int:
     return state.policies.for_lock(prefix).min_gap_ms
 
 
-def apply_policy_change(state: WorkingState, prefix: str, before_ms: int) -> None:
+def apply_policy_change(state: WorkingState, prefix: str, old_gap_ms: int) -> None:
     """Adjust the active gaps under ``prefix`` to a changed policy.
 
     Args:
         state: The state, in which the policy of ``prefix`` has just been set or dropped.
         prefix: The prefix of the policy.
-        before_ms: The result of :func:`gap_length_ms` before the change.
+        old_gap_ms: The result of :func:`gap_length_ms` before the change.
 
     """
-    longer_ms = gap_length_ms(state, prefix) - before_ms
+    longer_ms = gap_length_ms(state, prefix) - old_gap_ms
     if not longer_ms or state.cluster_version < GAP_LIFT_AND_FORCE_ONE_LEVEL:
         return
     others = (policy.prefix for policy in state.policies if policy.prefix != prefix)

@@ -143,13 +143,13 @@ def force_one(state: WorkingState, command: ForceOne) -> UnreplayedOutcome:
     return held_refusal(state, leases[-1]) if leases else Revoked((), ())
 
 
-def held_refusal(state: WorkingState, lease: Lease, named: str = "") -> Held:
-    """Return the refusal caused by ``lease``; ``named`` is its lock if several were requested."""
+def held_refusal(state: WorkingState, lease: Lease, reported_lock: str = "") -> Held:
+    """Return the refusal caused by ``lease``, with its lock if several were requested."""
     left_ms = state.remaining_ms(lease)
     wall_ms = lease.expires_wall_ms
     if state.ends_ms(lease) != lease.expires_at_ms:
         wall_ms = state.wall_ms + left_ms
-    return Held(owner_of(lease.holder), lease.fencing_token, wall_ms, left_ms, named)
+    return Held(owner_of(lease.holder), lease.fencing_token, wall_ms, left_ms, reported_lock)
 
 
 def ask_release(state: WorkingState, command: AskRelease) -> UnreplayedOutcome:
@@ -174,61 +174,61 @@ def is_too_late_to_extend(state: WorkingState, lease: Lease, ttl_ms: int) -> boo
 
 
 def extend_lease(
-    state: WorkingState, old: Lease, secret: str, ttl_ms: int, *, restored: bool, group: str
+    state: WorkingState, old_lease: Lease, secret: str, ttl_ms: int, *, restored: bool, group: str
 ) -> Lease:
-    """Replace ``old`` by a lease that runs for ``ttl_ms`` from now, and never ends earlier.
+    """Replace ``old_lease`` by a lease that runs for ``ttl_ms`` from now, and never ends earlier.
 
     A lease that lasts as long as its session continues to do so. A policy may lower the ttl.
     """
-    if old.expires_at_ms == limits.NEVER_MS:
+    if old_lease.expires_at_ms == limits.NEVER_MS:
         ttl_ms, expires_at_ms = 0, limits.NEVER_MS
-        expires_wall_ms = state.wall_ms + state.remaining_ms(old)
+        expires_wall_ms = state.wall_ms + state.remaining_ms(old_lease)
     else:
-        ttl_ms = _effective_ttl(state, old, ttl_ms)
+        ttl_ms = _effective_ttl(state, old_lease, ttl_ms)
         # With equal remaining times, rounding may make the new deadline earlier.
-        expires_at_ms = max(old.expires_at_ms, deadline_ms(state.now_ms, ttl_ms))
+        expires_at_ms = max(old_lease.expires_at_ms, deadline_ms(state.now_ms, ttl_ms))
         expires_wall_ms = state.wall_ms + ttl_ms
     lease = Lease(
-        old.lock,
-        old.holder,
+        old_lease.lock,
+        old_lease.holder,
         secret,
-        old.fencing_token,
+        old_lease.fencing_token,
         ttl_ms,
         expires_at_ms,
-        old.metadata,
-        old.created_wall_ms,
+        old_lease.metadata,
+        old_lease.created_wall_ms,
         state.wall_ms,
         expires_wall_ms,
         restored,
-        old.slots,
-        old.session,
+        old_lease.slots,
+        old_lease.session,
         group,
-        old.granted_ms,
-        old.waited_ms,
-        old.reason,
-        old.release_request,
+        old_lease.granted_ms,
+        old_lease.waited_ms,
+        old_lease.reason,
+        old_lease.release_request,
         # An extension proves that the holder received the grant.
         True,  # noqa: FBT003
     )
-    state.replace(old, lease)
+    state.replace(old_lease, lease)
     fields = state.next_event_fields(lease.lock, lease.holder)
     state.record(Extended(*fields, lease.fencing_token, ttl_ms))
     return lease
 
 
-def extend_to_session(state: WorkingState, old: Lease) -> Lease:
+def extend_to_session(state: WorkingState, old_lease: Lease) -> Lease:
     """Make a lease last as long as its session, whatever timeout it had."""
-    if old.expires_at_ms == limits.NEVER_MS:
-        return old
-    left_ms = remaining_ms(state.now_ms, state.sessions.by_number(old.session).expires_at_ms)
+    if old_lease.expires_at_ms == limits.NEVER_MS:
+        return old_lease
+    left_ms = remaining_ms(state.now_ms, state.sessions.by_number(old_lease.session).expires_at_ms)
     lease = msgspec.structs.replace(
-        old,
+        old_lease,
         ttl_ms=0,
         expires_at_ms=limits.NEVER_MS,
         updated_wall_ms=state.wall_ms,
         expires_wall_ms=state.wall_ms + left_ms,
     )
-    state.replace(old, lease)
+    state.replace(old_lease, lease)
     fields = state.next_event_fields(lease.lock, lease.holder)
     state.record(Extended(*fields, lease.fencing_token, 0))
     return lease

@@ -65,7 +65,7 @@ def execute_once(
             locks = len(request.locks)
         size = estimate_grant_bytes(request, locks)
     elif known is not None:
-        _end_wait(state, known)
+        _end_wait_of_refused_retry(state, known)
     state.keys.store(key, command.fingerprint, outcome, state.now_ms, granted_bytes=size)
     return outcome
 
@@ -98,11 +98,11 @@ def _choose_storage_key(state: WorkingState, command: IdempotentCommand) -> str:
     return own if is_taken else command.key
 
 
-def _end_wait(state: WorkingState, known: KeyRecord) -> None:
+def _end_wait_of_refused_retry(state: WorkingState, key_record: KeyRecord) -> None:
     """End the wait of a request whose retry was refused, since a key has only one outcome."""
-    assert isinstance(known.outcome, Queued)
-    wait = state.waiters.get(known.outcome.ticket)
-    if wait is not None and wait.key == known.key:
+    assert isinstance(key_record.outcome, Queued)
+    wait = state.waiters.get(key_record.outcome.ticket)
+    if wait is not None and wait.key == key_record.key:
         state.leave(wait, WaitEndReason.REPLACED)
 
 

@@ -65,7 +65,7 @@ def save_checkpoint(state: WorkingState, command: SaveCheckpoint) -> UnreplayedO
     lease = state.records.find(command.lock, command.secret)
     if lease is None:
         return NotFound()
-    refusal = _save_refusal(state, lease, command)
+    refusal = _checkpoint_save_refusal(state, lease, command)
     if refusal is not None:
         return refusal
     lock, token = lease.lock, lease.fencing_token
@@ -79,11 +79,11 @@ def save_checkpoint(state: WorkingState, command: SaveCheckpoint) -> UnreplayedO
         CheckpointSaved(*state.next_event_fields(lock, lease.holder), token, len(command.value))
     )
     if command.releases:
-        _release(state, lease, command.ending)
+        _release_with_outcome(state, lease, command.ending)
     return Saved(lease.holder, token, state.wall_ms)
 
 
-def _save_refusal(
+def _checkpoint_save_refusal(
     state: WorkingState, lease: Lease, command: SaveCheckpoint
 ) -> UnreplayedOutcome | None:
     results, lock = state.results, lease.lock
@@ -135,12 +135,12 @@ def finish_run(state: WorkingState, command: Finish) -> UnreplayedOutcome:
     if not leases:
         return NotFound()
     for lease in leases:
-        _release(state, lease, command.ending)
+        _release_with_outcome(state, lease, command.ending)
     tokens = tuple(lease.fencing_token for lease in leases)
     return Released(*tokens) if command.lock else ReleasedAll(tokens)
 
 
-def _release(state: WorkingState, lease: Lease, ending: WorkOutcome | None) -> None:
+def _release_with_outcome(state: WorkingState, lease: Lease, ending: WorkOutcome | None) -> None:
     state.end(lease)
     if ending is None:
         state.record_end(lease, expired=False)

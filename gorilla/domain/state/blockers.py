@@ -73,7 +73,7 @@ class Blockers:
         for a counted lock below its limit. So a holder or earlier waiter does not always block
         later waiters.
         """
-        self._examine_queue(lock)
+        self._cache_waiters_ahead(lock)
         slots, holders, most = self._waiter.slots, self._graph.holders(lock), self._graph.most(lock)
         before = len(holders) + len(self._ahead)
         # An exclusive holder is the lock's only holder.
@@ -103,7 +103,7 @@ class Blockers:
             self._chains[key] = find_blocker_chain(graph, blocker, lock)
         return self._chains[key]
 
-    def _examine_queue(self, lock: str) -> None:
+    def _cache_waiters_ahead(self, lock: str) -> None:
         front = [*islice(self._graph.waiters.queue(lock).values(), WAITERS_EXAMINED_MAX)]
         if front == self._front and lock not in self._turns:
             return
@@ -116,12 +116,12 @@ class Blockers:
         self._owners = {}
 
     def _first_blocker_per_owner(
-        self, line: Iterable[Lease | Waiter], *, includes_shared: bool
+        self, holders_or_waiters: Iterable[Lease | Waiter], *, includes_shared: bool
     ) -> dict[str, Blocker]:
         """Return one blocker per owner, up to the limit; optionally only exclusive blockers."""
         found: dict[str, Blocker] = {}
         room = self._owners_max
-        for one in line:
+        for one in holders_or_waiters:
             owner = owner_of(one.holder) if SEPARATOR in one.holder else one.holder
             if owner not in found and (includes_shared or one.slots == EXCLUSIVE):
                 found[owner], room = ((one.holder, one.session), type(one) is Lease), room - 1
@@ -138,8 +138,8 @@ def _waits_blocking_release(graph: WaitGraph, party: Party, lock: str) -> Iterat
             yield from graph.waiters.waits_nested_in(lease)
 
 
-def _first_blocker(graph: WaitGraph, party: Party, at: str) -> tuple[Party, Link] | None:
-    waits = _waits_blocking_release(graph, party, at)
+def _first_blocker(graph: WaitGraph, party: Party, held_lock: str) -> tuple[Party, Link] | None:
+    waits = _waits_blocking_release(graph, party, held_lock)
     wanted = (
         (waiter, lock) for waiter in waits for lock in waiter.locks if waiter.competes_for(lock)
     )

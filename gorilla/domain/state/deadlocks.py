@@ -46,14 +46,14 @@ class StepBudget:
     def __init__(self, left: int) -> None:
         self.left = left
 
-    def take(self, places: int = 1) -> None:
+    def take(self, steps: int = 1) -> None:
         """Consume one step for each holder or waiter examined.
 
         Raises:
             SearchTooLargeError: The budget is exhausted.
 
         """
-        self.left -= places
+        self.left -= steps
         if self.left < 0:
             raise SearchTooLargeError
 
@@ -83,14 +83,14 @@ class WaitGraph(msgspec.Struct, frozen=True):
             SearchTooLargeError: The step budget is exhausted.
 
         """
-        return _Search(self, steps).cycle(party)
+        return _DeadlockSearch(self, steps).cycle(party)
 
 
 _DeadlockedNode = Party | int
 """A deadlocked graph node: a party (owner and session), or the ticket of a wait inside a hold."""
 
 
-class _Search:
+class _DeadlockSearch:
     """The working state of one deadlock search."""
 
     def __init__(self, graph: WaitGraph, steps: StepBudget) -> None:
@@ -102,7 +102,7 @@ class _Search:
         """For each party: the reachable locks that it holds or waits for."""
         self._missing: dict[int, int] = {}
         """For each ticket of a reachable wait: the number of locks that it still needs."""
-        self._lines: dict[str, list[_QueuePlace]] = {}
+        self._lines: dict[str, list[_StuckHolderOrWaiter]] = {}
         self._looked: dict[tuple[str, bool], int] = {}
         """How many of each lock's holders and waiters have been examined: for waits that everybody
         ahead blocks (True), and for waits that only exclusive parties block (False)."""
@@ -221,17 +221,17 @@ class _Search:
         the holder limit below the current number of holders can.
         """
         last = self._waits[start][-1]
-        came_by: dict[_DeadlockedNode, tuple[_DeadlockedNode, Link]] = {}
+        predecessors: dict[_DeadlockedNode, tuple[_DeadlockedNode, Link]] = {}
         unseen: deque[tuple[_DeadlockedNode, list[Waiter]]] = deque([(start, [last])])
         while unseen:
             node, waits = unseen.popleft()
             for blocker, link in self._stuck_blockers(waits, stuck):
-                if blocker in came_by:
+                if blocker in predecessors:
                     continue
                 if blocker in {start, last.ticket}:
-                    came_by[start] = (node, link)
-                    return self._trace_cycle(start, came_by)
-                came_by[blocker] = (node, link)
+                    predecessors[start] = (node, link)
+                    return self._trace_cycle(start, predecessors)
+                predecessors[blocker] = (node, link)
                 unseen.append((blocker, self._get_node_waits(blocker)))
         return None
 
@@ -243,12 +243,12 @@ class _Search:
         return [inner]
 
     def _trace_cycle(
-        self, start: Party, came_by: Mapping[_DeadlockedNode, tuple[_DeadlockedNode, Link]]
+        self, start: Party, predecessors: Mapping[_DeadlockedNode, tuple[_DeadlockedNode, Link]]
     ) -> tuple[Link, ...]:
-        node, link = came_by[start]
+        node, link = predecessors[start]
         links = [link]
         while node != start:
-            node, link = came_by[node]
+            node, link = predecessors[node]
             links.append(link)
         links.reverse()
         # A nested wait is attributed to the holder of its outer hold.
@@ -283,7 +283,7 @@ class _Search:
 
     def _stuck_holders_and_waiters(
         self, lock: str, stuck: Mapping[Party, None]
-    ) -> list["_QueuePlace"]:
+    ) -> list["_StuckHolderOrWaiter"]:
         """Return the ``stuck`` holders of a lock and then its ``stuck`` waiters, in order."""
         line = self._lines.get(lock)
         if line is None:
@@ -300,12 +300,12 @@ class _Search:
             alone = False
             for ticket, one, kept_by in places:
                 if kept_by:
-                    line.append(_QueuePlace(ticket, one.holder, kept_by, one.slots, alone))
+                    line.append(_StuckHolderOrWaiter(ticket, one.holder, kept_by, one.slots, alone))
                     alone = alone or one.slots == EXCLUSIVE
         return line
 
 
-class _QueuePlace(msgspec.Struct, frozen=True, gc=False):
+class _StuckHolderOrWaiter(msgspec.Struct, frozen=True, gc=False):
     """A deadlocked holder or waiter of one lock."""
 
     ticket: int

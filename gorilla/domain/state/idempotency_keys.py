@@ -18,7 +18,7 @@ _encoder: Final = msgspec.msgpack.Encoder()
 REQUEST_DIGEST_BYTES: Final = 16
 """Size of the request's digest in a fingerprint; a digest of the caller's identity may follow."""
 
-_GRANT_BYTES: Final = 256
+_GRANT_OVERHEAD_BYTES: Final = 256
 """Encoded size of a grant, excluding the fields copied from its request."""
 
 
@@ -36,14 +36,14 @@ class KeyRecord(Record, frozen=True, gc=True):
     have."""
 
 
-def is_same_request(known: bytes, requested: bytes) -> bool:
+def is_same_request(stored_fingerprint: bytes, new_fingerprint: bytes) -> bool:
     """Return whether two fingerprints are of the same request by the same caller.
 
     While access control is being turned on or off, only one of two attempts may have an identity.
     """
-    if len(known) == len(requested):
-        return known == requested
-    shorter, longer = sorted((known, requested), key=len)
+    if len(stored_fingerprint) == len(new_fingerprint):
+        return stored_fingerprint == new_fingerprint
+    shorter, longer = sorted((stored_fingerprint, new_fingerprint), key=len)
     return len(shorter) == REQUEST_DIGEST_BYTES and longer.startswith(shorter)
 
 
@@ -97,10 +97,10 @@ class IdempotencyKeyStore:
             return None
         return record
 
-    def remove_expired(self, now_ms: int, most: int) -> int:
-        """Remove up to ``most`` keys that have expired at ``now_ms``; return how many."""
+    def remove_expired(self, now_ms: int, count_max: int) -> int:
+        """Remove up to ``count_max`` keys that have expired at ``now_ms``; return how many."""
         forgotten = 0
-        while self._records and forgotten < most:
+        while self._records and forgotten < count_max:
             oldest = next(iter(self._records.values()))
             if now_ms - oldest.at_ms <= self._bounds.key_kept_ms:
                 break
@@ -163,13 +163,13 @@ class IdempotencyKeyStore:
         if record is None:
             if self.capacity_refusal() is None:
                 self.store(key, fingerprint, outcome, now_ms)
-        elif _is_wait(record, ticket):
+        elif _is_queued_with_ticket(record, ticket):
             self.store(key, fingerprint, outcome, now_ms)
 
     def forget_wait(self, key: str, ticket: int) -> None:
         """Forget ``key`` if it belongs to the wait of ``ticket``, which ended without a grant."""
         record = self._records.get(key)
-        if record is not None and _is_wait(record, ticket):
+        if record is not None and _is_queued_with_ticket(record, ticket):
             self._forget(key)
 
     def copy_records(self) -> list[KeyRecord]:
@@ -182,10 +182,10 @@ class IdempotencyKeyStore:
             self._bytes -= record.size
 
 
-def estimate_grant_bytes(request: msgspec.Struct, locks: int) -> int:
-    """Return the maximum encoded size of a grant of ``locks`` leases; each repeats the request."""
-    return locks * (len(_encoder.encode(request)) + _GRANT_BYTES)
+def estimate_grant_bytes(request: msgspec.Struct, lock_count: int) -> int:
+    """Return the maximum encoded size of a grant, in which each lease repeats the request."""
+    return lock_count * (len(_encoder.encode(request)) + _GRANT_OVERHEAD_BYTES)
 
 
-def _is_wait(record: KeyRecord, ticket: int) -> bool:
+def _is_queued_with_ticket(record: KeyRecord, ticket: int) -> bool:
     return isinstance(record.outcome, Queued) and record.outcome.ticket == ticket

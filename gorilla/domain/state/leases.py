@@ -15,7 +15,7 @@ BLOCK_NAMES_MAX: Final = 1_024
 _PENDING_CHANGES_MAX: Final = 4_096
 """Maximum number of deferred changes; applying them takes about 10 ms with a million names."""
 
-_LAST_CHARACTER: Final = chr(sys.maxunicode)
+_HIGHEST_UNICODE_CHARACTER: Final = chr(sys.maxunicode)
 
 
 class SortedNames:
@@ -87,7 +87,7 @@ class SortedNames:
 
     def _locate_prefix_end(self, prefix: str) -> tuple[int, int]:
         """Return the block and offset of the first name after all that start with ``prefix``."""
-        rest = prefix.rstrip(_LAST_CHARACTER)
+        rest = prefix.rstrip(_HIGHEST_UNICODE_CHARACTER)
         if not rest:
             return len(self._blocks), 0
         return self._locate(rest[:-1] + chr(ord(rest[-1]) + 1))
@@ -125,12 +125,12 @@ class SortedNames:
             self._lasts.insert(at, block[half - 1])
             self._is_shared.insert(at, False)
 
-    def _writable_block(self, at: int) -> list[str]:
-        """Return the block at ``at`` for modification, copying it first if it is shared."""
-        if self._is_shared[at]:
-            self._is_shared[at] = False
-            self._blocks[at] = self._blocks[at].copy()
-        return self._blocks[at]
+    def _writable_block(self, index: int) -> list[str]:
+        """Return the block at ``index`` for modification, copying it first if it is shared."""
+        if self._is_shared[index]:
+            self._is_shared[index] = False
+            self._blocks[index] = self._blocks[index].copy()
+        return self._blocks[index]
 
 
 class LockRecord(Record, frozen=True):
@@ -210,12 +210,12 @@ class LockRecords:
             self._writable_partition(hash(record.lock) & _PARTITION_MASK)[record.lock] = record
             self.held += len(record.holders)
 
-    def _writable_partition(self, at: int) -> _Partition:
-        """Return the partition at ``at`` for modification, copying it first if it is shared."""
-        if not self._is_own[at]:
-            self._is_own[at] = True
-            self._parts[at] = self._parts[at].copy()
-        return self._parts[at]
+    def _writable_partition(self, index: int) -> _Partition:
+        """Return the partition at ``index`` for modification, copying it first if it is shared."""
+        if not self._is_own[index]:
+            self._is_own[index] = True
+            self._parts[index] = self._parts[index].copy()
+        return self._parts[index]
 
     def get(self, lock: str) -> LockRecord | None:
         """Return the record of a lock in use, or None when it is free."""
@@ -325,7 +325,7 @@ _STALE_ENTRIES_MAX: Final = 64
 """Number of stale entries that a heap may always contain without being rebuilt."""
 
 
-class _Bucket:
+class _ExpiryBucket:
     """The leases that expire in one interval, by fencing token; sorted only on demand."""
 
     __slots__ = ("heap", "leases")
@@ -375,7 +375,7 @@ class ExpiryIndex:
     """
 
     def __init__(self) -> None:
-        self._buckets: dict[int, _Bucket] = {}
+        self._buckets: dict[int, _ExpiryBucket] = {}
         self._order: list[int] = []
         """Heap of bucket numbers; numbers of deleted buckets are dropped when they reach the
         top."""
@@ -384,7 +384,7 @@ class ExpiryIndex:
         """Add a lease that is not in the index."""
         number = lease.expires_at_ms >> _BUCKET_BITS
         if number not in self._buckets:
-            self._buckets[number] = _Bucket()
+            self._buckets[number] = _ExpiryBucket()
             heappush(self._order, number)
             if len(self._order) > 2 * len(self._buckets) + _STALE_ENTRIES_MAX:
                 self._order = sorted(self._buckets)

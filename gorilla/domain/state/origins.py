@@ -22,16 +22,16 @@ class Origin(msgspec.Struct):
     outcomes: dict[int, Outcome]
     """Outcomes by command number, all above ``confirmed``, in the order in which they arose."""
 
-    def confirm(self, confirmed: int) -> None:
-        """Forget the outcomes up to ``confirmed``; a smaller value than before has no effect."""
+    def confirm(self, command_number: int) -> None:
+        """Forget the outcomes up to ``command_number``; a lower number than before is ignored."""
         before, outcomes = self.confirmed, self.outcomes
-        if confirmed <= before:
+        if command_number <= before:
             return
-        self.confirmed = confirmed
-        if confirmed - before > len(outcomes):
-            self.outcomes = {n: outcome for n, outcome in outcomes.items() if n > confirmed}
+        self.confirmed = command_number
+        if command_number - before > len(outcomes):
+            self.outcomes = {n: outcome for n, outcome in outcomes.items() if n > command_number}
             return
-        for number in range(before + 1, confirmed + 1):
+        for number in range(before + 1, command_number + 1):
             if number in outcomes:
                 del outcomes[number]
 

@@ -21,7 +21,7 @@ class Policies:
         """Whether any policy limits the number of holders."""
         self.forbid_reuse = False
         """Whether any policy forbids an owner to reuse its hold."""
-        self._rebuild_summary()
+        self._recompute_lengths_and_flags()
 
     def __len__(self) -> int:
         return len(self.by_prefix)
@@ -44,14 +44,14 @@ class Policies:
 
     def set(self, policy: Policy) -> None:
         self.by_prefix[policy.prefix] = policy
-        self._rebuild_summary()
+        self._recompute_lengths_and_flags()
 
     def drop(self, prefix: str) -> None:
         """Remove the policy of ``prefix``, which must exist."""
         del self.by_prefix[prefix]
-        self._rebuild_summary()
+        self._recompute_lengths_and_flags()
 
-    def _rebuild_summary(self) -> None:
+    def _recompute_lengths_and_flags(self) -> None:
         self._lengths = sorted({len(prefix) for prefix in self.by_prefix}, reverse=True)
         self.limits_holders = any(policy.holders_max for policy in self.by_prefix.values())
         self.forbid_reuse = not all(policy.reuse for policy in self.by_prefix.values())
@@ -67,6 +67,6 @@ def matches_owner_patterns(owners: tuple[str, ...], owner: str) -> bool:
     )
 
 
-def apply_cap(value: int, most: int) -> int:
-    """Return ``value``, capped at ``most``; 0 means no cap."""
-    return min(value, most) if most else value
+def apply_cap(value: int, cap: int) -> int:
+    """Return ``value``, capped at ``cap``; 0 means no cap."""
+    return min(value, cap) if cap else value

@@ -114,27 +114,27 @@ class RunInProgress(Record, frozen=True):
     """The due time from which the label is derived, or 0 if there is none."""
 
 
-Item = TypeVar("Item", Checkpoint, Runs)
+LockItem = TypeVar("LockItem", Checkpoint, Runs)
 
 
-class _FrozenItems(Collection[Item]):
+class _FrozenItems(Collection[LockItem]):
     """Items at one moment, in order of their locks. Any thread may read them."""
 
-    def __init__(self, names: Sequence[Sequence[str]], items: dict[str, Item]) -> None:
+    def __init__(self, names: Sequence[Sequence[str]], items: dict[str, LockItem]) -> None:
         self._names = names
-        self._items: dict[str, Item] = items
+        self._items: dict[str, LockItem] = items
 
     def __len__(self) -> int:
         return len(self._items)
 
-    def __iter__(self) -> Iterator[Item]:
+    def __iter__(self) -> Iterator[LockItem]:
         return (self._items[name] for block in self._names for name in block)
 
     def __contains__(self, item: object) -> bool:
         return item in self._items.values()
 
 
-class PerLockMap(Generic[Item]):
+class PerLockMap(Generic[LockItem]):
     """A mapping from locks to checkpoints or runs, with a sorted index of the locks.
 
     Attributes:
@@ -143,12 +143,12 @@ class PerLockMap(Generic[Item]):
 
     """
 
-    def __init__(self, items: Iterable[Item]) -> None:
+    def __init__(self, items: Iterable[LockItem]) -> None:
         """Index ``items``, which must be sorted by lock."""
-        self.items: dict[str, Item] = {item.lock: item for item in items}
+        self.items: dict[str, LockItem] = {item.lock: item for item in items}
         self.names = SortedNames(list(self.items))
 
-    def set(self, item: Item) -> None:
+    def set(self, item: LockItem) -> None:
         if item.lock not in self.items:
             self.names.add(item.lock)
         self.items[item.lock] = item
@@ -157,7 +157,7 @@ class PerLockMap(Generic[Item]):
         del self.items[lock]
         self.names.remove(lock)
 
-    def freeze(self) -> Collection[Item]:
+    def freeze(self) -> Collection[LockItem]:
         """Return an immutable copy of the items."""
         return _FrozenItems(self.names.freeze(), self.items.copy())
 
@@ -249,15 +249,15 @@ class Results:
             self.failed.add(lock)
 
 
-def _append_run(runs: tuple[JobRun, ...], new: JobRun, most: int) -> tuple[JobRun, ...]:
+def _append_run(runs: tuple[JobRun, ...], new_run: JobRun, count_max: int) -> tuple[JobRun, ...]:
     """Append a run; at the limit, drop the oldest run of the largest series.
 
     This prevents a job that runs every minute from evicting the runs of a monthly job on the same
     lock. The run for the latest due time is retained too, however many earlier due times are caught
     up afterwards.
     """
-    runs = (*runs, new)
-    if len(runs) <= most:
+    runs = (*runs, new_run)
+    if len(runs) <= count_max:
         return runs
     series = [run.series for run in runs]
     largest = Counter(series).most_common(1)[0][0]

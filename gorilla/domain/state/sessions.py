@@ -28,8 +28,8 @@ class Sessions:
         """Return the session of ``number``, which must exist."""
         return self._sessions[self._ids[number]]
 
-    def has(self, number: int) -> bool:
-        return number in self._ids
+    def has(self, session_number: int) -> bool:
+        return session_number in self._ids
 
     def add(self, session: Session) -> None:
         self._sessions[session.id] = session
@@ -54,12 +54,12 @@ class Sessions:
         if not leases:
             del self._leases[lease.session]
 
-    def lease_count(self, number: int) -> int:
-        return len(self._leases.get(number, ()))
+    def lease_count(self, session_number: int) -> int:
+        return len(self._leases.get(session_number, ()))
 
-    def leases(self, number: int) -> list[tuple[int, str]]:
+    def leases(self, session_number: int) -> list[tuple[int, str]]:
         """Return (fencing token, lock) of the leases in a session, the oldest first."""
-        return sorted(self._leases.get(number, {}).items())
+        return sorted(self._leases.get(session_number, {}).items())
 
     def first(self, count: int) -> list[Session]:
         """Return the first ``count`` sessions in order of their numbers."""

@@ -58,7 +58,7 @@ _OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int]]] = {
 """Number of fields of each struct in format versions 1 and 2, and in version 3."""
 _MAGIC: Final = "gorilla-table"
 _CHUNK_BYTES: Final = 256 * 1024
-_ITEMS_PER_STEP: Final = 1_000
+_ITEMS_BETWEEN_PAUSES: Final = 1_000
 _FRAME_BYTES_MAX: Final = 1024 * 1024
 _LENGTH_BYTES: Final = 4
 _DECODE_ERRORS: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
@@ -177,7 +177,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     def steps(self) -> Iterator[bytes | None]:
         """Like :meth:`chunks`, but also yield None after every millisecond or two of work."""
         running = blake2b(digest_size=32)
-        for chunk in chain([self._header()], *self._sections()):
+        for chunk in chain([self._encode_header()], *self._encode_sections()):
             if chunk is None:
                 yield None
                 continue
@@ -193,7 +193,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             running.update(chunk)
         return running.hexdigest()
 
-    def _header(self) -> bytes:
+    def _encode_header(self) -> bytes:
         policies_v3 = sum(isinstance(policy, PolicyV3) for policy in self.policies)
         counts: tuple[int, ...] = (
             len(self.records),
@@ -218,7 +218,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             (_MAGIC, version, self.marks, counts + added[min(version, _FORMAT_V3_FEATURE_LEVEL)])
         )
 
-    def _sections(self) -> Iterator[Iterator[bytes | None]]:
+    def _encode_sections(self) -> Iterator[Iterator[bytes | None]]:
         yield _encode_items(self.records)
         yield _encode_items(self.fencing_tokens)
         yield _encode_items(
@@ -267,7 +267,7 @@ def read(chunks: Iterable[bytes]) -> FrozenTable:
 
     """
     try:
-        return _Reader(chunks).table()
+        return _SnapshotDecoder(chunks).decode_table()
     except _DECODE_ERRORS as error:
         raise MalformedSnapshotError(f"not a snapshot: {error}") from error
 
@@ -287,7 +287,7 @@ def _encode_items(items: Iterable[object]) -> Iterator[bytes | None]:
             pending, size = [], 0
         pending.append(encoded)
         size += len(encoded)
-        if number % _ITEMS_PER_STEP == 0:
+        if number % _ITEMS_BETWEEN_PAUSES == 0:
             yield None
     if pending:
         yield _encode_array(pending)
@@ -296,7 +296,7 @@ def _encode_items(items: Iterable[object]) -> Iterator[bytes | None]:
 def _encode_sorted_items(items: GapEnds | Collection[LockDelay]) -> Iterator[bytes | None]:
     """Like :func:`_encode_items`, but sorted by lock, incrementally to avoid a long pause."""
     rest, runs = iter(items), []
-    while run := sorted(islice(rest, _ITEMS_PER_STEP)):
+    while run := sorted(islice(rest, _ITEMS_BETWEEN_PAUSES)):
         runs.append(run)
         yield None
     yield from _encode_items(merge(*runs))
@@ -314,7 +314,7 @@ def _encode_array(encoded: list[bytes]) -> bytes:
     return head + b"".join(encoded)
 
 
-class _Reader:
+class _SnapshotDecoder:
     """A snapshot decoder that accepts the bytes in chunks of any size."""
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
@@ -322,8 +322,8 @@ class _Reader:
         self._buffer = bytearray()
         self._running = blake2b(digest_size=32)
 
-    def table(self) -> FrozenTable:
-        header = self._header()
+    def decode_table(self) -> FrozenTable:
+        header = self._read_header()
         counts = chain(header.counts, repeat(0))
         records = self._read_section(_records_decoder, next(counts), _deduplicate_values)
         fencing_tokens = self._read_section(_fencing_tokens_decoder, next(counts))
@@ -370,7 +370,7 @@ class _Reader:
             work=work,
         )
 
-    def _header(self) -> _Header:
+    def _read_header(self) -> _Header:
         frame = self._read_frame()
         preamble = _preamble_decoder.decode(frame)
         if preamble.magic != _MAGIC:

@@ -9,14 +9,14 @@ from gorilla.domain.structs import Record
 WAIT: Final = 0
 SESSION: Final = 1
 
-Key = TypeVar("Key", tuple[int, int], str)
+TimerKey = TypeVar("TimerKey", tuple[int, int], str)
 """A timer's key: (``WAIT`` or ``SESSION``, its number), or the lock of a gap or a delay."""
 
 _STALE_ENTRIES_MAX: Final = 64
 """Number of stale entries that the heap may always contain without being rebuilt."""
 
 
-class Timers(Generic[Key]):
+class Timers(Generic[TimerKey]):
     """One deadline for each key, in order of (deadline, key).
 
     Attributes:
@@ -24,20 +24,20 @@ class Timers(Generic[Key]):
 
     """
 
-    def __init__(self, deadlines: Iterable[tuple[Key, int]] = ()) -> None:
-        self.due_ms: dict[Key, int] = dict(deadlines)
-        self._heap: list[tuple[int, Key]] = []
+    def __init__(self, deadlines: Iterable[tuple[TimerKey, int]] = ()) -> None:
+        self.due_ms: dict[TimerKey, int] = dict(deadlines)
+        self._heap: list[tuple[int, TimerKey]] = []
         """Heap of (deadline, key); outdated entries are dropped when they reach the top."""
-        self._rebuild()
+        self._rebuild_heap()
 
-    def set(self, key: Key, due_ms: int) -> None:
+    def set(self, key: TimerKey, due_ms: int) -> None:
         """Set or replace the deadline of ``key``; ``due_ms`` is cluster time."""
         self.due_ms[key] = due_ms
         heappush(self._heap, (due_ms, key))
         if len(self._heap) > 2 * len(self.due_ms) + _STALE_ENTRIES_MAX:
-            self._rebuild()
+            self._rebuild_heap()
 
-    def discard(self, key: Key) -> bool:
+    def discard(self, key: TimerKey) -> bool:
         return self.due_ms.pop(key, None) is not None
 
     def next_ms(self) -> int | None:
@@ -49,11 +49,11 @@ class Timers(Generic[Key]):
             heappop(self._heap)
         return None
 
-    def next_key(self) -> Key | None:
+    def next_key(self) -> TimerKey | None:
         """Return the key of the earliest deadline, or None when there is none."""
         return None if self.next_ms() is None else self._heap[0][1]
 
-    def pop_due(self, now_ms: int) -> Key | None:
+    def pop_due(self, now_ms: int) -> TimerKey | None:
         """Remove and return the first key whose deadline has come, or None."""
         first_ms = self.next_ms()
         if first_ms is None or first_ms > now_ms:
@@ -62,7 +62,7 @@ class Timers(Generic[Key]):
         del self.due_ms[key]
         return key
 
-    def _rebuild(self) -> None:
+    def _rebuild_heap(self) -> None:
         self._heap = [(due_ms, key) for key, due_ms in self.due_ms.items()]
         heapify(self._heap)
 

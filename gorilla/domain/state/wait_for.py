@@ -120,7 +120,7 @@ class WaitForGraph:
         else:
             yield from self._graph.parties_delaying_release(lock)
 
-    def find_cycle(self, waiter: Waiter, before: Sequence[Edge]) -> tuple[Link, ...] | None:
+    def find_cycle(self, waiter: Waiter, edges_ahead: Sequence[Edge]) -> tuple[Link, ...] | None:
         """Return a cycle that ``waiter`` would close, or None.
 
         An empty cycle means that only the full search in ``deadlocks`` can decide.
@@ -130,19 +130,19 @@ class WaitForGraph:
 
         """
         if (
-            len(before) == 1
-            and before[0][0] != waiter.party
-            and self._has_no_alternatives(waiter, before[0][1])
+            len(edges_ahead) == 1
+            and edges_ahead[0][0] != waiter.party
+            and self._has_no_alternatives(waiter, edges_ahead[0][1])
         ):
-            if self._already_waits_for(waiter, *before[0]):
+            if self._already_waits_for(waiter, *edges_ahead[0]):
                 return None
-            cycle = self._find_two_party_cycle(waiter, *before[0])
+            cycle = self._find_two_party_cycle(waiter, *edges_ahead[0])
             if cycle is not None:
                 return cycle
         # If the steps ran out before, the graph may be incomplete.
         self._steps.take(0)
         for _ in range(2):
-            path = self._shortest_cycle(waiter.party, before)
+            path = self._shortest_cycle(waiter.party, edges_ahead)
             if path is None:
                 return None
             links = self._verify_cycle(waiter, path)
@@ -196,14 +196,14 @@ class WaitForGraph:
         finally:
             self._steps.left -= granted - max(0, steps.left)
 
-    def add_waiter(self, waiter: Waiter, before: Sequence[Edge]) -> None:
-        """Add the edges of ``waiter``, which is now queued behind the parties in ``before``."""
+    def add_waiter(self, waiter: Waiter, edges_ahead: Sequence[Edge]) -> None:
+        """Add the edges of ``waiter``, now queued behind the parties in ``edges_ahead``."""
         party = waiter.party
         if party in self._known:
             with suppress(SearchTooLargeError):
                 for lock in waiter.locks:
                     self._add_queue_edges(lock)
-        for other, lock in before:
+        for other, lock in edges_ahead:
             if lock in self._walked:
                 self._add_edge(party, other, lock)
 
@@ -241,31 +241,31 @@ class WaitForGraph:
             self._known.add(party)
         return self._edges.get(party, {})
 
-    def _shortest_cycle(self, start: Party, before: Sequence[Edge]) -> list[Edge] | None:
-        """Return the shortest cycle through ``start`` that begins with an edge in ``before``.
+    def _shortest_cycle(self, start: Party, edges_ahead: Sequence[Edge]) -> list[Edge] | None:
+        """Return the shortest cycle through ``start`` that begins with an edge in ``edges_ahead``.
 
         Each edge names the party that waits, and the lock. Return None if there is no cycle.
         """
-        came_by: dict[Party, Edge] = {}
-        for party, lock in before:
-            came_by.setdefault(party, (start, lock))
-        unseen = deque(came_by)
+        predecessors: dict[Party, Edge] = {}
+        for party, lock in edges_ahead:
+            predecessors.setdefault(party, (start, lock))
+        unseen = deque(predecessors)
         # A party outside ``_closed`` can't be reached from a party inside it.
         passed = set() if start in self._closed else self._closed
-        while unseen and start not in came_by:
+        while unseen and start not in predecessors:
             party = unseen.popleft()
             others = {} if party in passed else self._outgoing_edges(party)
             self._steps.take(len(others))
             for other, lock in others.items():
-                if other not in came_by:
-                    came_by[other] = (party, lock)
+                if other not in predecessors:
+                    predecessors[other] = (party, lock)
                     unseen.append(other)
-        if start not in came_by:
-            self._closed.update(came_by)
+        if start not in predecessors:
+            self._closed.update(predecessors)
             return None
-        path = [came_by[start]]
+        path = [predecessors[start]]
         while path[-1][0] != start:
-            path.append(came_by[path[-1][0]])
+            path.append(predecessors[path[-1][0]])
         return path[::-1]
 
     def _verify_cycle(self, waiter: Waiter, path: Sequence[Edge]) -> tuple[Link, ...] | None:

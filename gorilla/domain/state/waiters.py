@@ -194,13 +194,13 @@ class Waiters:
         found = {ticket for lock in wanted for ticket in self.queue(lock) if ticket in tickets}
         return [self._waiters[ticket] for ticket in sorted(found)]
 
-    def session_waits(self, number: int) -> list[Waiter]:
+    def session_waits(self, session_number: int) -> list[Waiter]:
         """Return the waits in a session, of all holder instances, in order of tickets."""
-        return [self._waiters[ticket] for ticket in self._of_session.get(number, ())]
+        return [self._waiters[ticket] for ticket in self._of_session.get(session_number, ())]
 
-    def origin_waits(self, origin: str, most: int | None = None) -> list[Waiter]:
-        """Return the waiters of a node process in order of tickets, or the first ``most``."""
-        tickets = sorted(self._of_origin.get(origin, ()))[:most]
+    def origin_waits(self, origin: str, count_max: int | None = None) -> list[Waiter]:
+        """Return the waiters of a node process in order of tickets, or the first ``count_max``."""
+        tickets = sorted(self._of_origin.get(origin, ()))[:count_max]
         return [self._waiters[ticket] for ticket in tickets]
 
     def waits_nested_in(self, lease: Lease) -> list[Waiter]:
@@ -279,9 +279,9 @@ class Waiters:
         queue = self.queues[lock]
         return queue[next(reversed(queue))]
 
-    def _adjust_count_with_waiters_behind(self, waiter: Waiter, by: int) -> None:
+    def _adjust_count_with_waiters_behind(self, waiter: Waiter, delta: int) -> None:
         party = waiter.party
-        count = self._ahead.get(party, 0) + by
+        count = self._ahead.get(party, 0) + delta
         if count:
             self._ahead[party] = count
         else:
@@ -328,23 +328,23 @@ def _remove_from_index(index: dict[K, dict[int, V]], key: K, ticket: int) -> Non
         del index[key]
 
 
-def is_blocked(slots: int, before: int, most: int, *, before_alone: bool) -> bool:
+def is_blocked(slots: int, ahead_count: int, holders_max: int, *, before_alone: bool) -> bool:
     """Return whether the holders and earlier waiters of a lock block a request.
 
     Args:
         slots: The slots of the request.
-        before: Number of holders and earlier waiters.
-        most: The maximum number of holders of the lock, regardless of their slots.
+        ahead_count: Number of holders and earlier waiters.
+        holders_max: The maximum number of holders of the lock, regardless of their slots.
         before_alone: Whether any of them holds or requests the lock exclusively.
 
     """
     if slots == SHARED:
-        return before_alone or before >= most
-    return before >= min(slots, most)
+        return before_alone or ahead_count >= holders_max
+    return ahead_count >= min(slots, holders_max)
 
 
 def unblocked_waiters(
-    lock: str, holders: tuple[Lease, ...], queue: Mapping[int, Waiter], most: int
+    lock: str, holders: tuple[Lease, ...], queue: Mapping[int, Waiter], holders_max: int
 ) -> Iterator[Waiter]:
     """Yield the waiters of a lock that no holder and no earlier waiter blocks."""
     before = len(holders)
@@ -352,11 +352,13 @@ def unblocked_waiters(
     for waiter in queue.values():
         if waiter.turn_at and not waiter.competes_for(lock):  # the first test saves a call
             continue
-        if not is_blocked(waiter.slots, before, most, before_alone=alone):
+        if not is_blocked(waiter.slots, before, holders_max, before_alone=alone):
             yield waiter
         before += 1
         alone = alone or waiter.slots == EXCLUSIVE
         # Nobody further back can be next: this waiter wants the lock exclusively, or every slot is
         # taken.
-        if alone or before >= (min(waiter.slots, most) if waiter.slots != SHARED else most):
+        if alone or before >= (
+            min(waiter.slots, holders_max) if waiter.slots != SHARED else holders_max
+        ):
             return

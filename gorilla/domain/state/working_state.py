@@ -56,10 +56,10 @@ class IdentityUsage:
         """Return how many resources of one kind an identity has."""
         return self._counts.get((kind, identity), 0)
 
-    def adjust_count(self, kind: UsageKind, holder: str, by: int) -> None:
-        """Add ``by``, which may be negative, to the count of the holder's identity."""
+    def adjust_count(self, kind: UsageKind, holder: str, delta: int) -> None:
+        """Add ``delta``, which may be negative, to the count of the holder's identity."""
         key = (kind, identity_of(holder))
-        count = self._counts.get(key, 0) + by
+        count = self._counts.get(key, 0) + delta
         if count:
             self._counts[key] = count
         else:
@@ -173,11 +173,11 @@ class WorkingState:
         if self.delays.discard(lock):
             self.mark_for_wake(lock)
 
-    def _begin_lock_delay(self, lost: Lease) -> None:
+    def _begin_lock_delay(self, lost_lease: Lease) -> None:
         """Begin the policy's lock delay after a lost lease, whose holder may still be working."""
-        delay_ms = self.policies.for_lock(lost.lock).lock_delay_ms
+        delay_ms = self.policies.for_lock(lost_lease.lock).lock_delay_ms
         if delay_ms:
-            self.delays.begin(lost.lock, self.now_ms + delay_ms, owner_of(lost.holder))
+            self.delays.begin(lost_lease.lock, self.now_ms + delay_ms, owner_of(lost_lease.holder))
 
     def set_gap_end(self, lock: str, until_ms: int) -> None:
         """Block new grants of ``lock`` until ``until_ms``; if that has passed, end its gap."""
@@ -191,25 +191,25 @@ class WorkingState:
         if lock not in self.gaps.current.due_ms:
             self.set_gap_end(lock, self.gaps.until_ms(lock))
 
-    def grant_refusal(self, grants: int = 1) -> Recovering | Full | None:
-        """Return the cluster-wide reason why ``grants`` more leases can't be granted, or None."""
+    def grant_refusal(self, lease_count: int = 1) -> Recovering | Full | None:
+        """Return the cluster-wide reason to refuse ``lease_count`` more leases, or None."""
         if self.now_ms < self.hold_until_ms:
             return Recovering(self.hold_until_ms - self.now_ms)
-        most = self.bounds.locks - grants
+        most = self.bounds.locks - lease_count
         if self.records.held > most and self.is_full(partial(self._has_more_leases_than, most)):
             return Full("locks_max")
-        if self.fencing_counter + grants > self.bounds.fencing_token:
+        if self.fencing_counter + lease_count > self.bounds.fencing_token:
             return Full("fencing_token_max")
         return None
 
-    def _has_more_leases_than(self, most: int) -> bool:
-        return self.records.held > most
+    def _has_more_leases_than(self, count: int) -> bool:
+        return self.records.held > count
 
-    def is_full(self, is_reached: Callable[[], bool]) -> bool:
+    def is_full(self, is_limit_reached: Callable[[], bool]) -> bool:
         """Return whether a limit is still reached after expiring overdue items to make room."""
         if self.overdue is None:
-            return is_reached()
-        return not self.overdue.make_room(is_reached)
+            return is_limit_reached()
+        return not self.overdue.make_room(is_limit_reached)
 
     # Leases
 
@@ -389,10 +389,10 @@ class WorkingState:
             locks, self.touched = self.touched, {}
             for lock in locks:
                 if not self.is_cooling(lock):
-                    self._wake(lock)
+                    self._wake_waiters_of_lock(lock)
             self._is_next_group = None
 
-    def _wake(self, lock: str) -> None:
+    def _wake_waiters_of_lock(self, lock: str) -> None:
         if self.overdue is not None:
             if self.overdue.expire_at_locks((lock,)):
                 self._is_next_group = None
@@ -466,9 +466,9 @@ class WorkingState:
         self.update(replace(waiter, claim_by_ms=claim_by_ms, turn_at=turn_at))
         self.turns.append(Turn(waiter.origin, waiter.ticket, waiter.secret, None))
 
-    def _adjust_contended_count(self, lease: Lease, by: int) -> None:
+    def _adjust_contended_count(self, lease: Lease, delta: int) -> None:
         party = (lease.holder, lease.session)
-        count = self._contended.get(party, 0) + by
+        count = self._contended.get(party, 0) + delta
         if count:
             self._contended[party] = count
         else:
@@ -476,11 +476,13 @@ class WorkingState:
 
     # Sessions, policies
 
-    def end_session(self, session: Session, left: WaitEndReason, *, expired: bool) -> int:
+    def end_session(
+        self, session: Session, wait_end_reason: WaitEndReason, *, expired: bool
+    ) -> int:
         """End ``session`` with its leases and waits; return the number of leases."""
         self.timers.discard((timers.SESSION, session.number))
         for waiter in self.waiters.session_waits(session.number):
-            self.end_or_defer_wait(waiter, left)
+            self.end_or_defer_wait(waiter, wait_end_reason)
         ended = 0
         for token, lock in self.sessions.leases(session.number):
             for lease in self.records.holders(lock):
