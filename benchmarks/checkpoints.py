@@ -20,9 +20,9 @@ from gorilla.domain.commands import (
     Command,
     DueTime,
     Entry,
-    Finish,
+    EntryStamp,
+    ReleaseWithOutcome,
     SaveCheckpoint,
-    Stamp,
     WorkOutcome,
 )
 from gorilla.domain.limits import Bounds
@@ -35,7 +35,7 @@ T = TypeVar("T")
 SIZES: Final = ((10_000, 100), (10_000, 4_096), (100_000, 100), (100_000, 640))
 """Checkpoints and the bytes of each; the last reaches both limits."""
 
-_STAMP: Final = Stamp(1, 1, 1_700_000_000_000)
+_STAMP: Final = EntryStamp(1, 1, 1_700_000_000_000)
 _PER_ENTRY: Final = 1_000
 _SAVES: Final = 10_000
 _LABELS: Final = 20_000
@@ -101,7 +101,7 @@ def _labels() -> Iterator[Command]:
         due = DueTime("0 22 * * *", "Europe/Berlin", 0, due_ms, due_ms, due_ms - 1)
         label = scheduled_label(f"2025-05-04T{n:05}", due.expression)
         yield AcquireV4((lock,), owner, 600_000, "secret", once_for=label, due=due)
-        yield Finish(lock, "secret", WorkOutcome(succeeded=True, exit_code=0))
+        yield ReleaseWithOutcome(lock, "secret", WorkOutcome(succeeded=True, exit_code=0))
 
 
 def _grown(commands: Iterator[Command]) -> tuple[_Feeder, int]:

@@ -14,9 +14,9 @@ from gorilla.domain.commands import (
     Batch,
     Command,
     Entry,
+    EntryStamp,
     IdempotentCommand,
     OpenSession,
-    Stamp,
 )
 from gorilla.domain.table import LockTable
 
@@ -83,7 +83,7 @@ def _bytes_per(count: int, make: Callable[[int], Command], before: Sequence[Comm
 
 
 def _entry(batch: Batch) -> Entry:
-    return Entry(ENTRY_VERSION, Stamp(1, 1, 1_700_000_000_000), (batch,))
+    return Entry(ENTRY_VERSION, EntryStamp(1, 1, 1_700_000_000_000), (batch,))
 
 
 if __name__ == "__main__":

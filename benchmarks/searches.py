@@ -31,7 +31,7 @@ from gorilla.service.history.records import (
     Retention,
     WriterTerm,
 )
-from gorilla.service.history.writer import EVENTS_PER_BATCH_MAX, PRUNED_ROWS_MAX
+from gorilla.service.history.writer import EVENTS_PER_BATCH_MAX, PRUNED_ROWS_PER_STEP_MAX
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from gorilla.storage.history import PostgresHistory
@@ -119,8 +119,8 @@ async def costs(url: str, rows: int) -> dict[str, str]:
     work = {name: partial(search, history, queries) for name, queries in searches.items()} | {
         f"write {EVENTS_PER_BATCH_MAX:,} short holds": partial(write, history, is_long=False),
         f"grant, then end {EVENTS_PER_BATCH_MAX:,} holds": partial(write, history, is_long=True),
-        f"prune {PRUNED_ROWS_MAX:,} rows": partial(
-            history.prune, WRITER, Retention(days=30, rows=rows // 2), PRUNED_ROWS_MAX
+        f"prune {PRUNED_ROWS_PER_STEP_MAX:,} rows": partial(
+            history.prune, WRITER, Retention(days=30, rows=rows // 2), PRUNED_ROWS_PER_STEP_MAX
         ),
     }
     try:

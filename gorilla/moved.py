@@ -113,8 +113,9 @@ MOVED: Final = {
     "gorilla.client.closing:LOOK_S": "gorilla.client.core.extension:MUTEX_POLL_INTERVAL_S",
     "gorilla.client.closing:let_all_go": "gorilla.client.core.shutdown:release_all",
     "gorilla.client.connections": "gorilla.client.transports.blocking",
-    "gorilla.client.connections:Pool": "gorilla.client.transports.connections:Pool",
-    "gorilla.client.connections:TlsPool": "gorilla.client.transports.connections:Pool",
+    "gorilla.client.connections:Attempt": "gorilla.client.transports.blocking:InFlightRequest",
+    "gorilla.client.connections:Pool": "gorilla.client.transports.connections:ConnectionPool",
+    "gorilla.client.connections:TlsPool": "gorilla.client.transports.connections:ConnectionPool",
     "gorilla.client.core.acquire:HEARD_S": "gorilla.client.core.acquire:ASSUME_QUEUED_AFTER_S",
     "gorilla.client.core.acquire:LOOK_AGAIN_S": (
         "gorilla.client.core.acquire:GRANT_PROBE_INTERVAL_S"
@@ -136,6 +137,7 @@ MOVED: Final = {
         "gorilla.client.core.retry:RESPONSE_TIME_SAFETY_FACTOR"
     ),
     "gorilla.client.core.batch:BATCH": "gorilla.client.core.batch:BATCH_PATH",
+    "gorilla.client.core.batch:Batch": "gorilla.client.core.batch:BatchBuilder",
     "gorilla.client.core.batching": "gorilla.client.core.keeper",
     "gorilla.client.core.batching:ALONE_S": "gorilla.client.core.batch:BATCHING_SUSPENSION_S",
     "gorilla.client.core.batching:Gathering": "gorilla.client.core.batch:BatchSender",
@@ -149,7 +151,10 @@ MOVED: Final = {
     "gorilla.client.core.blocks:entered_block": "gorilla.client.core.blocks:find_entering_block",
     "gorilla.client.core.blocks:leaves_block": "gorilla.client.core.blocks:bind_exit_per_block",
     "gorilla.client.core.cleanup:About": "gorilla.client.core.cleanup:LockKeys",
-    "gorilla.client.core.cleanup:BackgroundCleanup": "gorilla.client._async.tasks:TaskCleanup",
+    "gorilla.client.core.cleanup:BackgroundCleanup": (
+        "gorilla.client._async.tasks:TaskCleanupRunner"
+    ),
+    "gorilla.client.core.cleanup:Cleanup": "gorilla.client.core.cleanup:CleanupRunner",
     "gorilla.client.core.cleanup:DOUBTS_MAX": "gorilla.client.core.cleanup:UNCERTAIN_RELEASES_MAX",
     "gorilla.client.core.cleanup:ERRAND_S": "gorilla.client.core.cleanup:CLEANUP_TIMEOUT_S",
     "gorilla.client.core.cleanup:Errand": "gorilla.client.core.cleanup:JobCoroutine",
@@ -171,6 +176,7 @@ MOVED: Final = {
     "gorilla.client.core.clock:shared": "gorilla.client.core.clock:to_cross_process_time",
     "gorilla.client.core.clock:steady_s": "gorilla.client.core.clock:raw_clock_s",
     "gorilla.client.core.endpoints": "gorilla.client.core.retry",
+    "gorilla.client.core.endpoints:Endpoints": "gorilla.client.core.retry:EndpointSelector",
     "gorilla.client.core.endpoints:KEYS_SPARED_S": (
         "gorilla.client.core.retry:OMIT_IDEMPOTENCY_KEYS_FOR_S"
     ),
@@ -191,7 +197,8 @@ MOVED: Final = {
     "gorilla.client.core.events:Following": "gorilla.client.core.events:EventWatch",
     "gorilla.client.core.events:SILENCE_S": "gorilla.client.core.events:STREAM_IDLE_TIMEOUT_S",
     "gorilla.client.core.handover": "gorilla.client.core.acquire",
-    "gorilla.client.core.handover:Beginning": "gorilla.client.core.acquire:Acquisition",
+    "gorilla.client.core.handover:Beginning": "gorilla.client.core.acquire:PendingAcquisition",
+    "gorilla.client.core.hold:Callbacks": "gorilla.client.core.hold:HoldCallbacks",
     "gorilla.client.core.hold:HoldRequest": "gorilla.client.core.hold:HoldSpec",
     "gorilla.client.core.hold:Registered": "gorilla.client.core.hold:HoldRegistry",
     "gorilla.client.core.keepalive": "gorilla.client.core.extension",
@@ -199,18 +206,20 @@ MOVED: Final = {
         "gorilla.client.core.keeper:EXTENSION_RETRY_DELAY_S_MAX"
     ),
     "gorilla.client.core.keepalive:ATTEMPTS": "gorilla.client.core.extension:ATTEMPTS_PER_LEASE",
-    "gorilla.client.core.keepalive:Keeper": "gorilla.client.core.keeper:Keeper",
+    "gorilla.client.core.keepalive:Extension": "gorilla.client.core.extension:HoldExtender",
+    "gorilla.client.core.keepalive:Keeper": "gorilla.client.core.keeper:LeaseKeeper",
     "gorilla.client.core.keepalive:STEP": (
         "gorilla.client.core.keeper:BATCH_INTERVAL_LEASE_FRACTION"
     ),
     "gorilla.client.core.kinds": "gorilla.client.core.extension",
-    "gorilla.client.core.kinds:Group": "gorilla.client.core.extension:GroupKind",
-    "gorilla.client.core.kinds:Kind": "gorilla.client.core.extension:HoldKind",
-    "gorilla.client.core.kinds:Life": "gorilla.client.core.extension:SessionKind",
-    "gorilla.client.core.kinds:OneLock": "gorilla.client.core.extension:SingleLockKind",
+    "gorilla.client.core.kinds:Group": "gorilla.client.core.extension:GroupCallBuilder",
+    "gorilla.client.core.kinds:Kind": "gorilla.client.core.extension:HoldCallBuilder",
+    "gorilla.client.core.kinds:Life": "gorilla.client.core.extension:SessionCallBuilder",
+    "gorilla.client.core.kinds:OneLock": "gorilla.client.core.extension:SingleLockCallBuilder",
     "gorilla.client.core.lease:EXTEND_AFTER": (
         "gorilla.client.core.lease:EXTEND_AFTER_LEASE_FRACTION"
     ),
+    "gorilla.client.core.lease:Hold": "gorilla.client.core.lease:LeaseTracker",
     "gorilla.client.core.lock:LOOK_S": "gorilla.client.core.lock:RESERVATION_RETRY_INTERVAL_S",
     "gorilla.client.core.options": "gorilla.client.core.lock",
     "gorilla.client.core.options:ELECTIONS": "gorilla.client.core.lock:ELECTION_LOCK_PREFIX",
@@ -219,6 +228,9 @@ MOVED: Final = {
     "gorilla.client.core.options:lock_of_election": "gorilla.client.core.lock:election_lock_name",
     "gorilla.client.core.owners:Locks": "gorilla.client.core.cleanup:LockKeys",
     "gorilla.client.core.owners:Owners": "gorilla.client.core.owners:OwnerNameGenerator",
+    "gorilla.client.core.owners:Registry": "gorilla.client.core.owners:ActiveHoldRegistry",
+    "gorilla.client.core.pages:Cursor": "gorilla.client.core.pages:CursorPaginator",
+    "gorilla.client.core.pages:Pages": "gorilla.client.core.pages:Paginator",
     "gorilla.client.core.pages:each": "gorilla.client.core.pages:iterate_items",
     "gorilla.client.core.pages:each_now": "gorilla.client.core.pages:iterate_items_blocking",
     "gorilla.client.core.patience": "gorilla.client.core.acquire",
@@ -276,6 +288,9 @@ MOVED: Final = {
     "gorilla.client.core.retry:WAIT_S_MIN": "gorilla.client.core.retry:LOCK_WAIT_S_MIN",
     "gorilla.client.core.retry:ask": "gorilla.client.core.retry:send_with_retries",
     "gorilla.client.core.runner": "gorilla.client.core.ports",
+    "gorilla.client.core.session:SessionHolder": (
+        "gorilla.client.core.session:SessionContextManagerBase"
+    ),
     "gorilla.client.core.session:WantedSession": "gorilla.client.core.session:SessionSpec",
     "gorilla.client.core.setup": "gorilla.client.core.runtime",
     "gorilla.client.core.shutdown:ASKING_S": (
@@ -284,6 +299,9 @@ MOVED: Final = {
     "gorilla.client.core.shutdown:LOOK_S": "gorilla.client.core.extension:MUTEX_POLL_INTERVAL_S",
     "gorilla.client.core.shutdown:let_all_go": "gorilla.client.core.shutdown:release_all",
     "gorilla.client.core.view": "gorilla.client.core.hold",
+    "gorilla.client.core.view:GroupView": "gorilla.client.core.hold:HeldGroupView",
+    "gorilla.client.core.view:HeldView": "gorilla.client.core.hold:HoldView",
+    "gorilla.client.core.view:LockView": "gorilla.client.core.hold:HeldLockView",
     "gorilla.client.core.wait:AT_ONCE": "gorilla.client.core.wait:NO_WAIT",
     "gorilla.client.core.wait:KEEP_PLACE": "gorilla.client.core.wait:KEEP_PLACE_FIELD",
     "gorilla.client.core.wait:SLICE_S_MIN": "gorilla.client.core.wait:LONG_POLL_S_MIN",
@@ -295,12 +313,16 @@ MOVED: Final = {
     "gorilla.client.core.wait:ask": "gorilla.client.core.wait:send_long_poll",
     "gorilla.client.core.wait:sliced": "gorilla.client.core.wait:with_long_poll",
     "gorilla.client.core.with_blocks": "gorilla.client.core.holder",
+    "gorilla.client.core.with_blocks:HolderBase": (
+        "gorilla.client.core.holder:HoldContextManagerBase"
+    ),
     "gorilla.client.ending": "gorilla.client.core.hold",
     "gorilla.client.ending:HeldBase": "gorilla.client.core.hold:HoldBase",
     "gorilla.client.ending:Registered": "gorilla.client.core.hold:HoldRegistry",
     "gorilla.client.ending:WhatToHold": "gorilla.client.core.hold:HoldSpec",
-    "gorilla.client.ending:Wishes": "gorilla.client.core.hold:Callbacks",
+    "gorilla.client.ending:Wishes": "gorilla.client.core.hold:HoldCallbacks",
     "gorilla.client.endpoints": "gorilla.client.core.retry",
+    "gorilla.client.endpoints:Endpoints": "gorilla.client.core.retry:EndpointSelector",
     "gorilla.client.endpoints:KEYS_SPARED_S": (
         "gorilla.client.core.retry:OMIT_IDEMPOTENCY_KEYS_FOR_S"
     ),
@@ -317,8 +339,8 @@ MOVED: Final = {
     "gorilla.client.errands:Doubts": "gorilla.client.core.cleanup:UncertainReleases",
     "gorilla.client.errands:ERRAND_S": "gorilla.client.core.cleanup:CLEANUP_TIMEOUT_S",
     "gorilla.client.errands:Errand": "gorilla.client.core.cleanup:JobCoroutine",
-    "gorilla.client.errands:Errands": "gorilla.client.core.cleanup:Cleanup",
-    "gorilla.client.errands:ErrandsLater": "gorilla.client._async.tasks:TaskCleanup",
+    "gorilla.client.errands:Errands": "gorilla.client.core.cleanup:CleanupRunner",
+    "gorilla.client.errands:ErrandsLater": "gorilla.client._async.tasks:TaskCleanupRunner",
     "gorilla.client.errands:NUMBERS_MAX": "gorilla.client.core.cleanup:SEEN_FENCING_TOKENS_MAX",
     "gorilla.client.errands:Numbers": "gorilla.client.core.cleanup:SeenFencingTokens",
     "gorilla.client.errands:about": "gorilla.client.core.cleanup:lock_keys",
@@ -333,10 +355,15 @@ MOVED: Final = {
     "gorilla.client.events_reading:Told": "gorilla.client.core.events:ServerEvent",
     "gorilla.client.events_reading:TooLargeError": "gorilla.client.core.events:EventTooLargeError",
     "gorilla.client.held": "gorilla.client.core.hold",
+    "gorilla.client.held:GroupView": "gorilla.client.core.hold:HeldGroupView",
+    "gorilla.client.held:HeldView": "gorilla.client.core.hold:HoldView",
+    "gorilla.client.held:LockView": "gorilla.client.core.hold:HeldLockView",
     "gorilla.client.holding": "gorilla.client.core.lease",
     "gorilla.client.holding:EXTEND_AFTER": "gorilla.client.core.lease:EXTEND_AFTER_LEASE_FRACTION",
+    "gorilla.client.holding:Hold": "gorilla.client.core.lease:LeaseTracker",
     "gorilla.client.holding:Standing": "gorilla.client.core.lease:LeaseState",
     "gorilla.client.http_aiohttp": "gorilla.client.transports.aiohttp",
+    "gorilla.client.http_aiohttp:Attempt": "gorilla.client.transports.aiohttp:InFlightRequest",
     "gorilla.client.http_urllib3": "gorilla.client.transports.blocking",
     "gorilla.client.http_urllib3:CLOSED": "gorilla.client.transports.common:CLIENT_CLOSED_MESSAGE",
     "gorilla.client.http_urllib3:CONNECTIONS_KEPT": (
@@ -345,21 +372,24 @@ MOVED: Final = {
     "gorilla.client.keeping": "gorilla.client.core.extension",
     "gorilla.client.keeping:AGAIN_S": "gorilla.client.core.keeper:EXTENSION_RETRY_DELAY_S_MAX",
     "gorilla.client.keeping:ATTEMPTS": "gorilla.client.core.extension:ATTEMPTS_PER_LEASE",
-    "gorilla.client.keeping:Keeper": "gorilla.client.core.keeper:Keeper",
+    "gorilla.client.keeping:Extension": "gorilla.client.core.extension:HoldExtender",
+    "gorilla.client.keeping:Keeper": "gorilla.client.core.keeper:LeaseKeeper",
     "gorilla.client.keeping_async": "gorilla.client._async.keeper",
-    "gorilla.client.keeping_async:KeepingTask": "gorilla.client._async.keeper:TaskKeeper",
+    "gorilla.client.keeping_async:KeepingTask": "gorilla.client._async.keeper:TaskLeaseKeeper",
     "gorilla.client.keeping_async:SLICE_S": "gorilla.client.core.keeper:TICK_INTERVAL_S_MAX",
     "gorilla.client.keeping_async:STOPPED_S": "gorilla.client._async.keeper:JOIN_TIMEOUT_S",
     "gorilla.client.keeping_blocking": "gorilla.client.core.hold",
-    "gorilla.client.keeping_blocking:KeepingThread": "gorilla.client._sync.keeper:ThreadKeeper",
+    "gorilla.client.keeping_blocking:KeepingThread": (
+        "gorilla.client._sync.keeper:ThreadLeaseKeeper"
+    ),
     "gorilla.client.keeping_blocking:SLICE_S": "gorilla.client.core.keeper:TICK_INTERVAL_S_MAX",
     "gorilla.client.keeping_blocking:STOPPED_S": "gorilla.client._sync.keeper:JOIN_TIMEOUT_S",
     "gorilla.client.keeping_blocking:TURN_S": "gorilla.client.core.hold:MUTEX_WAIT_S",
     "gorilla.client.kinds": "gorilla.client.core.extension",
-    "gorilla.client.kinds:Group": "gorilla.client.core.extension:GroupKind",
-    "gorilla.client.kinds:Kind": "gorilla.client.core.extension:HoldKind",
-    "gorilla.client.kinds:Life": "gorilla.client.core.extension:SessionKind",
-    "gorilla.client.kinds:OneLock": "gorilla.client.core.extension:SingleLockKind",
+    "gorilla.client.kinds:Group": "gorilla.client.core.extension:GroupCallBuilder",
+    "gorilla.client.kinds:Kind": "gorilla.client.core.extension:HoldCallBuilder",
+    "gorilla.client.kinds:Life": "gorilla.client.core.extension:SessionCallBuilder",
+    "gorilla.client.kinds:OneLock": "gorilla.client.core.extension:SingleLockCallBuilder",
     "gorilla.client.lengths": "gorilla.values.durations",
     "gorilla.client.lengths:EXAMPLES": "gorilla.values.durations:DURATION_FORMAT_HINT",
     "gorilla.client.lengths:doubt_in": "gorilla.values.durations:find_ambiguity_hint",
@@ -385,13 +415,18 @@ MOVED: Final = {
     "gorilla.client.options:described": "gorilla.client.core.lock:parse_options",
     "gorilla.client.outer_holds:HOLDS_MAX": "gorilla.client.outer_holds:OUTER_HOLDS_MAX",
     "gorilla.client.outer_holds:VARIABLE": "gorilla.client.outer_holds:OUTER_HOLDS_VARIABLE",
-    "gorilla.client.outer_holds:holds_of": "gorilla.client.outer_holds:filter_holds",
-    "gorilla.client.outer_holds:refuse_endless": "gorilla.client.outer_holds:refuse_if_blocked",
+    "gorilla.client.outer_holds:holds_of": "gorilla.client.outer_holds:filter_holds_by_resource",
+    "gorilla.client.outer_holds:refuse_endless": (
+        "gorilla.client.outer_holds:refuse_if_blocked_by_outer_hold"
+    ),
     "gorilla.client.outer_holds:with_inner": "gorilla.client.outer_holds:encode_outer_holds",
     "gorilla.client.owners": "gorilla.client.core.owners",
     "gorilla.client.owners:Holding": "gorilla.client.core.owners:RegisteredHold",
     "gorilla.client.owners:Owners": "gorilla.client.core.owners:OwnerNameGenerator",
+    "gorilla.client.owners:Registry": "gorilla.client.core.owners:ActiveHoldRegistry",
     "gorilla.client.paging": "gorilla.client.core.pages",
+    "gorilla.client.paging:Cursor": "gorilla.client.core.pages:CursorPaginator",
+    "gorilla.client.paging:Pages": "gorilla.client.core.pages:Paginator",
     "gorilla.client.paging:each": "gorilla.client.core.pages:iterate_items",
     "gorilla.client.patience": "gorilla.client.core.acquire",
     "gorilla.client.patience:PAUSE_S_MAX": "gorilla.client.core.wait:OUTAGE_BACKOFF_S_MAX",
@@ -462,6 +497,9 @@ MOVED: Final = {
     "gorilla.client.transport:place_of": "gorilla.client.transports.common:split_endpoint",
     "gorilla.client.transport:tls_of": "gorilla.client.transports.tls:make_tls_context",
     "gorilla.client.transport:until_dead": "gorilla.client.transports.common:probe_until_dead",
+    "gorilla.client.transports.aiohttp:Attempt": (
+        "gorilla.client.transports.aiohttp:InFlightRequest"
+    ),
     "gorilla.client.transports.common:DEAD": "gorilla.client.transports.common:NODE_DEAD_MESSAGE",
     "gorilla.client.transports.common:KEPT_S": "gorilla.client.transports.common:IDLE_TIMEOUT_S",
     "gorilla.client.transports.common:PROBED_WAIT_S": (
@@ -484,8 +522,15 @@ MOVED: Final = {
     "gorilla.client.transports.common:until_dead": (
         "gorilla.client.transports.common:probe_until_dead"
     ),
-    "gorilla.client.transports.connections:Attempt": "gorilla.client.transports.blocking:Attempt",
-    "gorilla.client.transports.connections:TlsPool": "gorilla.client.transports.connections:Pool",
+    "gorilla.client.transports.connections:Attempt": (
+        "gorilla.client.transports.blocking:InFlightRequest"
+    ),
+    "gorilla.client.transports.connections:Pool": (
+        "gorilla.client.transports.connections:ConnectionPool"
+    ),
+    "gorilla.client.transports.connections:TlsPool": (
+        "gorilla.client.transports.connections:ConnectionPool"
+    ),
     "gorilla.client.transports.dns:CONNECT_S_LEAST": (
         "gorilla.client.transports.dns:CONNECT_TIMEOUT_S_MIN"
     ),
@@ -567,7 +612,9 @@ MOVED: Final = {
     "gorilla.wire.events:types_of": "gorilla.wire.events:parse_event_types",
     "gorilla.wire.exposure": "gorilla.wire.cluster",
     "gorilla.wire.exposure:Mode": "gorilla.wire.cluster:AccessMode",
+    "gorilla.wire.fields:Body": "gorilla.wire.fields:JsonBodyParser",
     "gorilla.wire.fields:Errors": "gorilla.wire.fields:ValidationErrors",
+    "gorilla.wire.fields:Query": "gorilla.wire.fields:QueryParser",
     "gorilla.wire.fields:bool_of": "gorilla.wire.fields:parse_json_bool",
     "gorilla.wire.fields:each_of": "gorilla.wire.fields:validate_each",
     "gorilla.wire.fields:int_of": "gorilla.wire.fields:json_int_rule",

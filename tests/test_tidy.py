@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.service.errors import ChangeRefusal
+from gorilla.service.errors import ChangeRefusalReason
 from gorilla.wire.problems import PROBLEMS, ProblemCode
 
 ROOT = Path(__file__).parents[1]
@@ -262,5 +262,5 @@ def test_every_decision_record_has_the_four_standard_sections():
 def test_membership_page_documents_every_refusal_reason():
     page = (ROOT / "docs" / "operations" / "membership.md").read_text(encoding="utf-8")
     assert re.findall(r"^\| `([a-z_]+)` \|", page, re.MULTILINE) == [
-        one.value for one in ChangeRefusal
+        one.value for one in ChangeRefusalReason
     ]

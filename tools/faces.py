@@ -33,8 +33,8 @@ NAMES: Final = {
     "AsyncIo": "BlockingIo",
     "CancellingHold": "HoldBase",
     "iterate_items": "iterate_items_blocking",
-    "TaskCleanup": "Cleanup",
-    "TaskKeeper": "ThreadKeeper",
+    "TaskCleanupRunner": "CleanupRunner",
+    "TaskLeaseKeeper": "ThreadLeaseKeeper",
     "TaskLockBase": "LockBase",
     "TaskOwnerNameGenerator": "OwnerNameGenerator",
 }
@@ -44,8 +44,8 @@ IMPORTS: Final = {
     "import AsyncExitBase, CancellingHold, TaskLockBase, check_decorated\n": (
         "import ExitBase, check_decorated\nfrom gorilla.client.core.lock import LockBase\n"
     ),
-    "from gorilla.client._async.tasks import TaskCleanup, TaskOwnerNameGenerator\n": (
-        "from gorilla.client.core.cleanup import Cleanup\n"
+    "from gorilla.client._async.tasks import TaskCleanupRunner, TaskOwnerNameGenerator\n": (
+        "from gorilla.client.core.cleanup import CleanupRunner\n"
         "from gorilla.client.core.owners import OwnerNameGenerator\n"
     ),
 }

@@ -13,7 +13,7 @@ from typing import Final
 
 from gorilla.consensus.restored_state import write_genesis
 from gorilla.domain import codec
-from gorilla.domain.commands import Stamp
+from gorilla.domain.commands import EntryStamp
 from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
@@ -37,7 +37,7 @@ def main() -> None:
     for first in range(1, int(locks) + 1, PER_ENTRY):
         batch = acquires(first, min(PER_ENTRY, int(locks) + 1 - first), int(seconds) * 1_000)
         entry = codec.encode_entry(
-            Stamp(1, 1, wall_ms), [batch], FEATURE_LEVEL if first == 1 else 0
+            EntryStamp(1, 1, wall_ms), [batch], FEATURE_LEVEL if first == 1 else 0
         )
         table.apply(codec.decode_entry(entry))
     write_genesis(

@@ -6,14 +6,14 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.fingerprints import CACHED_BODIES_MAX, CACHED_BODY_BYTES_MAX
 from gorilla.api.parameters import PERIOD_HEADER_PARAMETER
 from gorilla.domain.commands import DueTime
-from gorilla.service.jobs.calendar import JobStart, ScheduleError
+from gorilla.service.jobs.calendar import ScheduledJobStart, ScheduleError
 from gorilla.service.replication.heavy_requests import HeavyRequestThrottle
 from gorilla.service.replication.submission import IdempotencyKey
-from gorilla.wire.fields import Body, FieldRuleError, parse_wait_ms
+from gorilla.wire.fields import FieldRuleError, JsonBodyParser, parse_wait_ms
 from gorilla.wire.lock_requests import EXCLUSIVE, RESOURCES_MAX, AcquireAnyBody, compute_slots
 from gorilla.wire.schedules import parse_period_header
 
@@ -39,7 +39,7 @@ class ParsedAcquire(msgspec.Struct):
     outer: tuple[tuple[str, int, int], ...] = ()
     once_for: str = ""
     period_s: int = 0
-    start: JobStart | None = None
+    start: ScheduledJobStart | None = None
     due: DueTime | None = None
 
 
@@ -52,7 +52,9 @@ class AcquireRequestParser:
         """Parsed single-lock requests, by their raw body."""
         self._schedule_lock = asyncio.Lock()
 
-    async def add_period_or_due_time(self, call: Call, parsed: ParsedAcquire, wall_ms: int) -> None:
+    async def add_period_or_due_time(
+        self, call: ApiCall, parsed: ParsedAcquire, wall_ms: int
+    ) -> None:
         """Add the period header or the schedule's due time to an acquire for run-once work."""
         if parsed.start is None:
             parsed.period_s = call.parse_header(
@@ -68,7 +70,7 @@ class AcquireRequestParser:
             except ScheduleError as error:
                 call.errors.add(error.field, str(error))
 
-    async def read(self, call: Call) -> ParsedAcquire:
+    async def read(self, call: ApiCall) -> ParsedAcquire:
         if not call.segments:
             body = await call.body()
             weight = _estimate_resources_cost(body)
@@ -93,13 +95,13 @@ class AcquireRequestParser:
         return parsed
 
 
-def _estimate_resources_cost(body: Body) -> int:
+def _estimate_resources_cost(body: JsonBodyParser) -> int:
     """Estimate the processing cost of the ``resources`` list from its size, without parsing it."""
     names = bytes(body.unconsumed.get("resources", b""))
     return min(names.count(b",") + 1, RESOURCES_MAX) + len(names) // _NAME_BYTES_PER_COST_UNIT
 
 
-def _peek_wait_ms(body: Body) -> int:
+def _peek_wait_ms(body: JsonBodyParser) -> int:
     """Return the body's ``wait`` field without consuming it, or 0 if it is absent or invalid."""
     try:
         return parse_wait_ms(bytes(body.unconsumed.get("wait", b"0")))
@@ -107,7 +109,7 @@ def _peek_wait_ms(body: Body) -> int:
         return 0
 
 
-def _parse_acquire(call: Call, body: Body, locks: tuple[str, ...]) -> ParsedAcquire:
+def _parse_acquire(call: ApiCall, body: JsonBodyParser, locks: tuple[str, ...]) -> ParsedAcquire:
     """Parse an acquire body; if ``locks`` is empty, the names come from ``resources``."""
     errors, rules, has_list = call.errors, call.route.rules, not locks
     is_any = call.route.body is AcquireAnyBody
@@ -144,14 +146,14 @@ def _parse_acquire(call: Call, body: Body, locks: tuple[str, ...]) -> ParsedAcqu
     return parsed
 
 
-def _parse_label_fields(call: Call, body: Body, parsed: ParsedAcquire) -> None:
+def _parse_label_fields(call: ApiCall, body: JsonBodyParser, parsed: ParsedAcquire) -> None:
     if not body.has("schedule"):
         for name in filter(body.has, ("timeZone", "grace", "startedAt")):
             call.errors.add(name, f"requires schedule: give a cron expression, or leave {name} out")
     elif body.has("onceFor"):
         call.errors.add("schedule", "makes the label, so leave out onceFor")
     parsed.once_for = call.parse_body_field("onceFor", "")
-    start = JobStart(
+    start = ScheduledJobStart(
         call.parse_body_field("schedule", ""),
         call.parse_body_field("timeZone", "UTC"),
         call.parse_body_field("grace", 0),

@@ -6,7 +6,7 @@ from typing import NoReturn
 
 from gorilla.api.access.audited_actions import run_audited
 from gorilla.api.access.check import AccessCheck
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import Route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
@@ -56,9 +56,9 @@ class Api:
                 self._may_be_starting = self._deps.cluster.require_started()
             if route.writes and not route.takes_key and IDEMPOTENCY_KEY_HEADER in request.headers:
                 _reject_idempotency_key(route)
-            call = Call(request, route, path, segments, query)
+            call = ApiCall(request, route, path, segments, query)
             if access is not None and (access.is_on or route.permission.in_every_mode):
-                await access.admit(call)
+                await access.authorise_call(call)
             if route.is_audited and self._trail is not None:
                 response = await run_audited(call, self._trail)
             else:

@@ -16,7 +16,7 @@ from gorilla.api.visibility import hide_invisible_locks
 from gorilla.domain.outcomes import Replayed
 from gorilla.service.access.rights import UNRESTRICTED_CALLER
 from gorilla.service.replication.submission import IdempotencyKey
-from gorilla.wire.fields import Body, FieldRuleError, Query, ValidationErrors
+from gorilla.wire.fields import FieldRuleError, JsonBodyParser, QueryParser, ValidationErrors
 from gorilla.wire.idempotency import (
     IDEMPOTENCY_KEY_HEADER,
     REPLAYED_HEADER,
@@ -36,7 +36,7 @@ _SOURCE_QUERY: Final = ArgumentSource.QUERY
 _SOURCE_IDEMPOTENCY_KEY: Final = ArgumentSource.KEY
 
 
-class Call:
+class ApiCall:
     """A request together with its matched route.
 
     The methods that parse part of the request add validation errors to ``errors``, and return a
@@ -88,8 +88,8 @@ class Call:
         self.buffered_body = request.body
         self.content = b""
         self.replayed = self.closes_connection = False
-        self._query: Query | None = None
-        self._body: Body | None = None
+        self._query: QueryParser | None = None
+        self._body: JsonBodyParser | None = None
         self._response_headers: tuple[tuple[str, str], ...] = ()
 
     async def respond(self) -> Response:
@@ -164,9 +164,9 @@ class Call:
             self.errors.add(parameter.reported_as or name, str(error))
             return ""
 
-    def query(self) -> Query:
+    def query(self) -> QueryParser:
         if self._query is None:
-            self._query = Query(parse_query(self.query_text), self.errors)
+            self._query = QueryParser(parse_query(self.query_text), self.errors)
         return self._query
 
     def parse_query_parameter(self, name: str) -> Any:  # noqa: ANN401  whatever its rule returns
@@ -182,8 +182,8 @@ class Call:
     def report_unknown_query_parameters(self) -> None:
         """Record unconsumed query parameters as unknown, unless the route ignores them."""
         if self.route.strict_query:
-            self.query().note_unknown()
-            self._query = Query({}, self.errors)
+            self.query().report_unknown_parameters()
+            self._query = QueryParser({}, self.errors)
 
     def parse_header(self, name: str, rule: Callable[[str], T], default: T) -> T:
         given = self.headers.getall(name, ())
@@ -195,7 +195,7 @@ class Call:
         value = self.errors.check(name, rule, given[0])
         return default if value is None else value
 
-    async def body(self) -> Body:
+    async def body(self) -> JsonBodyParser:
         """Read the body on first use, and return it split into fields.
 
         Raises:
@@ -208,7 +208,7 @@ class Call:
                 await self.request.read() if self.buffered_body is None else self.buffered_body
             )
             # A route without parameters ignores the query, except for body fields in it.
-            read: Callable[[bytes, ValidationErrors], Body] = Body
+            read: Callable[[bytes, ValidationErrors], JsonBodyParser] = JsonBodyParser
             if self.query_text and not route.query:
                 path_ends_with_lock = route.template.endswith("{resource}")
                 read = body_parser_for_query(

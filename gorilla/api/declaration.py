@@ -3,20 +3,20 @@
 Validation, the access check, batches, the audit trail, response filtering and the API document all
 follow from the declaration::
 
-    class RepairRoutes(Routes):
+    class RepairRoutes(RouteGroup):
         tag = "locks"
 
         @route(
             "POST",
             "/api/v1/locks/{resource}/lift-gap",
             "liftGap",
-            RequiredPermission(Right.BREAK, Scope.LOCK),
+            RequiredPermission(Right.BREAK, PermissionScope.LOCK),
             body=LiftGapBody,
             example={"owner": "anna", "reason": "the run failed"},
             problems=(Code.NOT_FOUND, *WRITE_PROBLEMS),
         )
         async def lift_policy_min_gap(
-            self, call: Call, resource: str, owner: str, reason: str, key: Key | None
+            self, call: ApiCall, resource: str, owner: str, reason: str, key: Key | None
         ) -> None:
             ...
 
@@ -27,7 +27,7 @@ The arguments after ``call`` are parsed from the request in order, which is also
 validation errors are reported. The handler runs only if there are none. An argument's name selects
 a path or query parameter, a body field, or the idempotency ``key``; the name may end with a unit
 (``ttl_ms``), or with ``_``. An omitted field gives the argument's default, or None; a parameter has
-its own default. An argument that combines several fields has a :class:`Reader`.
+its own default. An argument that combines several fields has a :class:`ArgumentReader`.
 
 The handler returns the response body, or None for 204, or a ``Response`` of another media type.
 """
@@ -42,7 +42,7 @@ from typing import Any, ClassVar, Final, get_args
 import msgspec
 from msgspec.structs import fields, replace
 
-from gorilla.api.parameters import PATH_PARAMETERS, Parameter
+from gorilla.api.parameters import PATH_PARAMETERS, RequestParameter
 from gorilla.domain.access import Right
 from gorilla.wire.fields import ParsedBy
 from gorilla.wire.problems import ProblemCode as Code
@@ -62,7 +62,7 @@ BODY_PROBLEMS: Final = (Code.INVALID_JSON, Code.BODY_TOO_LARGE, Code.UNSUPPORTED
 _UNIT_SUFFIX_REGEX: Final = re.compile(r"_(ms|s|)$")
 
 
-class Scope(StrEnum):
+class PermissionScope(StrEnum):
     """The locks on which a caller must have a route's required right."""
 
     LOCK = "lock"
@@ -76,7 +76,7 @@ class RequiredPermission(msgspec.Struct, frozen=True):
     """The right that a route requires, and how its caller is checked."""
 
     right: Right | None
-    scope: Scope = Scope.SOME
+    scope: PermissionScope = PermissionScope.SOME
     hint: str = ""
     """A hint that is prepended to the message of a 403 response, for callers who may have meant
     another route."""
@@ -98,12 +98,12 @@ class RequiredPermission(msgspec.Struct, frozen=True):
 
 PUBLIC_PERMISSION: Final = RequiredPermission(None)
 """The permission of routes that need no credential; they reveal no lock and change nothing."""
-LOOK_PERMISSION: Final = RequiredPermission(Right.LOOK)
-LOOK_AT_LOCK_PERMISSION: Final = RequiredPermission(Right.LOOK, Scope.LOCK)
-OPERATE_PERMISSION: Final = RequiredPermission(Right.OPERATE, Scope.ALL)
+READ_SOME_LOCKS_PERMISSION: Final = RequiredPermission(Right.LOOK)
+READ_NAMED_LOCK_PERMISSION: Final = RequiredPermission(Right.LOOK, PermissionScope.LOCK)
+OPERATE_PERMISSION: Final = RequiredPermission(Right.OPERATE, PermissionScope.ALL)
 
 
-class Reader(msgspec.Struct, frozen=True):
+class ArgumentReader(msgspec.Struct, frozen=True):
     """``Annotated`` marker for a handler argument that a custom function parses from the call.
 
     ``read`` is a coroutine function, or an async method of the handler's class, that takes the
@@ -164,8 +164,8 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     path_names: tuple[str, ...]
     path_parameter_indexes: Mapping[str, int]
     """The index of each path parameter in ``path_names``, by name."""
-    query: Mapping[str, Parameter]
-    headers: tuple[Parameter, ...]
+    query: Mapping[str, RequestParameter]
+    headers: tuple[RequestParameter, ...]
     strict_query: bool
     body: type[msgspec.Struct] | None
     body_required: bool
@@ -189,7 +189,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     tag: str
 
 
-class Routes:
+class RouteGroup:
     """Base class for a group of related routes; the API document lists them under ``tag``."""
 
     tag: ClassVar[str]
@@ -220,7 +220,7 @@ class Routes:
         return replace(argument, read=MethodType(argument.read, self))
 
 
-class DeclarationError(TypeError):
+class RouteDeclarationError(TypeError):
     """A route's declaration is invalid."""
 
 
@@ -230,8 +230,8 @@ def route(
     operation_id: str,
     permission: RequiredPermission,
     *,
-    query: tuple[Parameter, ...] = (),
-    headers: tuple[Parameter, ...] = (),
+    query: tuple[RequestParameter, ...] = (),
+    headers: tuple[RequestParameter, ...] = (),
     strict_query: bool = True,
     body: type[msgspec.Struct] | None = None,
     body_required: bool = True,
@@ -252,7 +252,7 @@ def route(
     tag: str = "",
     common_rank: int = 0,
 ) -> Callable[[Handler], Route]:
-    """Declare a method of a :class:`Routes` subclass as an API endpoint.
+    """Declare a method of a :class:`RouteGroup` subclass as an API endpoint.
 
     Args:
         method: The HTTP method.
@@ -283,13 +283,13 @@ def route(
             first.
 
     Raises:
-        DeclarationError: The permission is missing, or the arguments are inconsistent.
+        RouteDeclarationError: The permission is missing, or the arguments are inconsistent.
 
     """
 
     def declare(handler: Handler) -> Route:
         if not isinstance(permission, RequiredPermission):
-            raise DeclarationError(f"{operation_id} must declare the right that it needs")
+            raise RouteDeclarationError(f"{operation_id} must declare the right that it needs")
         signature = inspect.signature(handler)
         path_names = tuple(re.findall(r"{(\w+)}", template))
         arguments = tuple(
@@ -338,7 +338,7 @@ def route(
             tag=tag,
         )
         if (error := _find_declaration_error(declared)) is not None:
-            raise DeclarationError(f"{operation_id} {error}")
+            raise RouteDeclarationError(f"{operation_id} {error}")
         return declared
 
     return declare
@@ -348,10 +348,10 @@ def _find_declaration_error(declared_route: Route) -> str | None:
     permission = declared_route.permission
     if declared_route.writes and permission.right is None:
         return "changes something, so it needs a right"
-    if permission.scope is Scope.LOCK and declared_route.path_names[:1] != ("resource",):
+    if permission.scope is PermissionScope.LOCK and declared_route.path_names[:1] != ("resource",):
         return "needs a right to the lock in its path, but has none there"
-    if permission.scope is Scope.SOME and "resource" in declared_route.path_names:
-        return "is about the lock in its path, but a right to any other lock would do: Scope.LOCK"
+    if permission.scope is PermissionScope.SOME and "resource" in declared_route.path_names:
+        return "is about the lock in its path, but a right to any other lock would do: scope LOCK"
     if declared_route.in_batch and (declared_route.is_audited or permission.in_every_mode):
         return "can't be in a batch, whose caller is checked less strictly"
     if unknown := set(declared_route.path_names) - PATH_PARAMETERS.keys():
@@ -366,11 +366,11 @@ def _find_declaration_error(declared_route: Route) -> str | None:
 def _resolve_argument(
     handler_parameter: inspect.Parameter,
     path_names: tuple[str, ...],
-    query: tuple[Parameter, ...],
+    query: tuple[RequestParameter, ...],
     body: type[msgspec.Struct] | None,
 ) -> HandlerArgument:
     for marker in get_args(handler_parameter.annotation):
-        if isinstance(marker, Reader):
+        if isinstance(marker, ArgumentReader):
             return HandlerArgument(ArgumentSource.READER, read=marker.read)
     name = _UNIT_SUFFIX_REGEX.sub("", handler_parameter.name)
     if name == "key":
@@ -380,21 +380,23 @@ def _resolve_argument(
     for parameter in query:
         if name == (parameter.argument or parameter.name):
             if handler_parameter.default is not handler_parameter.empty:
-                raise DeclarationError(
-                    f"the default of {handler_parameter.name} belongs in its Parameter"
+                raise RouteDeclarationError(
+                    f"the default of {handler_parameter.name} belongs in its RequestParameter"
                 )
             return HandlerArgument(ArgumentSource.QUERY, parameter.name)
     for field in () if body is None else fields(body):
         if name == field.name:
             if not field.required and field.default is not msgspec.UNSET:
-                raise DeclarationError(f"the default of {name} belongs at the handler's argument")
+                raise RouteDeclarationError(
+                    f"the default of {name} belongs at the handler's argument"
+                )
             default = (
                 None
                 if handler_parameter.default is handler_parameter.empty
                 else handler_parameter.default
             )
             return HandlerArgument(ArgumentSource.BODY, field.encode_name, field.required, default)
-    raise DeclarationError(f"the argument {handler_parameter.name} is not declared")
+    raise RouteDeclarationError(f"the argument {handler_parameter.name} is not declared")
 
 
 def _collect_field_rules(
@@ -404,7 +406,7 @@ def _collect_field_rules(
     for field in fields(body):
         rule = overrides.get(field.encode_name) or _find_field_rule(field.type)
         if rule is None:
-            raise DeclarationError(f"{body.__name__}.{field.name} has no rule")
+            raise RouteDeclarationError(f"{body.__name__}.{field.name} has no rule")
         rules[field.encode_name] = rule
     return rules
 

@@ -17,8 +17,8 @@ from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.membership import MembershipService
-from gorilla.service.replication.read_points import ReadPoints
-from gorilla.service.replication.submission import Submitter
+from gorilla.service.replication.read_points import ReadBarrier
+from gorilla.service.replication.submission import CommandSubmitter
 from gorilla.service.snapshots.archive import StoredSnapshot
 
 
@@ -55,8 +55,8 @@ class ApiDependencies(msgspec.Struct, frozen=True, kw_only=True):
     """This node's name, for the ``X-Gorilla-Node`` header."""
     version: str
     """Release of this node, as the API document and the cluster view show it."""
-    commands: Submitter
-    reads: ReadPoints
+    commands: CommandSubmitter
+    reads: ReadBarrier
     locks: LockService
     overviews: OverviewService
     sessions: SessionService

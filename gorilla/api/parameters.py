@@ -38,7 +38,7 @@ class PathParameter(msgspec.Struct, frozen=True):
     """The field name in validation errors, if it differs from the parameter's name."""
 
 
-class Parameter(msgspec.Struct, frozen=True):
+class RequestParameter(msgspec.Struct, frozen=True):
     """A query parameter or a request header."""
 
     name: str
@@ -103,58 +103,62 @@ PATH_PARAMETERS: Final = {
 }
 
 
-def name_parameter(name: str, description: str, *, required: bool = False) -> Parameter:
+def name_parameter(name: str, description: str, *, required: bool = False) -> RequestParameter:
     """Return a parameter for the name of a lock or an owner, or a part of one."""
     schema = {**_PREFIX_SCHEMA, "minLength": 1}
-    return Parameter(name, description, validate_name_text, schema, required=required)
+    return RequestParameter(name, description, validate_name_text, schema, required=required)
 
 
-def text_parameter(name: str, description: str, *, required: bool = False) -> Parameter:
-    return Parameter(
+def text_parameter(name: str, description: str, *, required: bool = False) -> RequestParameter:
+    return RequestParameter(
         name, description, validate_name_text, _text_schema(NAME_CHARS_MAX), "", required
     )
 
 
 def prefix_parameter(
     name: str, description: str, *, default: str | None = "", required: bool = False
-) -> Parameter:
+) -> RequestParameter:
     """Return a parameter for a name or a prefix, which may be empty."""
-    return Parameter(name, description, validate_prefix_text, _PREFIX_SCHEMA, default, required)
+    return RequestParameter(
+        name, description, validate_prefix_text, _PREFIX_SCHEMA, default, required
+    )
 
 
-def flag_parameter(name: str, description: str) -> Parameter:
+def flag_parameter(name: str, description: str) -> RequestParameter:
     schema = {"type": "boolean", "default": False}
-    return Parameter(name, description, parse_query_flag, schema, default=False)
+    return RequestParameter(name, description, parse_query_flag, schema, default=False)
 
 
 def choice_parameter(
     name: str, description: str, choices: tuple[str, ...], default: str | None = None
-) -> Parameter:
+) -> RequestParameter:
     schema = {"type": "string", "enum": list(choices), **({"default": default} if default else {})}
-    return Parameter(name, description, one_of(*choices), schema, default)
+    return RequestParameter(name, description, one_of(*choices), schema, default)
 
 
-def time_parameter(name: str, description: str) -> Parameter:
+def time_parameter(name: str, description: str) -> RequestParameter:
     """Return a timestamp parameter, parsed as milliseconds since 1970."""
-    return Parameter(
+    return RequestParameter(
         name, description, parse_timestamp_ms, {"type": "string", "pattern": TIME_PATTERN}
     )
 
 
-def cursor_parameter(description: str) -> Parameter:
+def cursor_parameter(description: str) -> RequestParameter:
     """Return the ``cursor`` parameter for pages that come from the database."""
-    return Parameter(
+    return RequestParameter(
         "cursor", description, parse_history_cursor, {"type": "string", "pattern": CURSOR_PATTERN}
     )
 
 
-def limit_parameter(description: str, maximum: int, default: int | None) -> Parameter:
+def limit_parameter(description: str, maximum: int, default: int | None) -> RequestParameter:
     schema = {"type": "integer", "minimum": 1, "maximum": maximum}
     shown = {} if default is None else {"default": default}
-    return Parameter("limit", description, bounded_int(1, maximum), {**schema, **shown}, default)
+    return RequestParameter(
+        "limit", description, bounded_int(1, maximum), {**schema, **shown}, default
+    )
 
 
-def page_size_parameter(item_name: str) -> Parameter:
+def page_size_parameter(item_name: str) -> RequestParameter:
     return limit_parameter(
         f"The maximum number of {item_name} to return.", PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT
     )
@@ -162,7 +166,7 @@ def page_size_parameter(item_name: str) -> Parameter:
 
 PREFIX_PARAMETER: Final = prefix_parameter("prefix", "Only locks whose names begin with this.")
 
-PERIOD_HEADER_PARAMETER: Final = Parameter(
+PERIOD_HEADER_PARAMETER: Final = RequestParameter(
     schedules.PERIOD_HEADER,
     "With onceFor: the length in seconds of the period that the label names. Runs for different "
     "periods don't count for each other, although a day and a week may have the same label. It is "
@@ -173,7 +177,7 @@ PERIOD_HEADER_PARAMETER: Final = Parameter(
     place="header",
 )
 
-OUTER_HOLDS_HEADER_PARAMETER: Final = Parameter(
+OUTER_HOLDS_HEADER_PARAMETER: Final = RequestParameter(
     outer_holds.OUTER_HOLDS_HEADER,
     "With wait: the holds that can't end before this request does, such as that of an enclosing "
     "gorilla run. Their holders count as waiting for it, so a deadlock through them is refused. "
@@ -195,7 +199,7 @@ AGE_HEADER: Final = "X-Gorilla-Age-Ms"
 _CONSISTENCY_LEVELS: Final = ("linearizable", "stale")
 _validate_consistency = one_of(*_CONSISTENCY_LEVELS)
 
-CONSISTENCY_PARAMETER: Final = Parameter(
+CONSISTENCY_PARAMETER: Final = RequestParameter(
     "consistency",
     "linearizable: the current state, confirmed by a majority. stale: an immediate read of the "
     f"node's local state; the header {AGE_HEADER} gives its approximate age.",

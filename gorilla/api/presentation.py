@@ -10,15 +10,15 @@ from msgspec.structs import replace
 from gorilla.api.http.responses import encode_json
 from gorilla.domain import lease_clock
 from gorilla.domain.commands import SHARED, Policy
-from gorilla.domain.events import Link
+from gorilla.domain.events import WaitLink
 from gorilla.domain.explanations import Explanation
-from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR, identity_of, owner_of
 from gorilla.domain.limits import NEVER_MS
-from gorilla.domain.outcomes import Lease, Run, Session
+from gorilla.domain.outcomes import FinishedRun, Lease, Session
 from gorilla.domain.state.results import Checkpoint
 from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.domain.table import TableReader
-from gorilla.service.locks.concerns import Concern, QueueSummary
+from gorilla.service.locks.concerns import LockConcern, QueueSummary
 from gorilla.service.locks.reads import LeaseView, LockView, WaiterView
 from gorilla.service.locks.sessions import ListedSession, SessionView
 from gorilla.wire.bodies import (
@@ -78,7 +78,7 @@ def lock_body(
     created_at = format_timestamp(created_ms)
     body = LockBody(
         id=lease.fencing_token,
-        owner=owner_of(holder) if SEPARATOR in holder else holder,
+        owner=owner_of(holder) if HOLDER_PART_SEPARATOR in holder else holder,
         resource=lease.lock,
         token=lease.secret,
         timeout=ms_to_seconds(max(0 if may_be_over else 1, remaining_ms)),
@@ -116,7 +116,11 @@ def with_run_once_label(body: LockBody, table: TableReader) -> LockBody:
     if work is None or lease is None or lease.fencing_token != body.fencing_token:
         return body
     failed = table.results.failed_run(body.resource) if work.period_s else None
-    if failed is not None and failed.label != work.label and failed.series == work.period_s:
+    if (
+        failed is not None
+        and failed.label != work.label
+        and failed.schedule_or_period == work.period_s
+    ):
         body = replace(body, failed_run=run_body(failed))
     return replace(
         body,
@@ -138,7 +142,7 @@ def checkpoint_body(checkpoint: Checkpoint) -> CheckpointBody:
     )
 
 
-def run_body(run: Run) -> RunBody:
+def run_body(run: FinishedRun) -> RunBody:
     return RunBody(
         label=run.label,
         owner=owner_of(run.holder),
@@ -256,7 +260,7 @@ def queue_body(queue: QueueSummary) -> QueueBody:
     )
 
 
-def lock_concern_body(concern: Concern) -> ConcernBody:
+def lock_concern_body(concern: LockConcern) -> ConcernBody:
     hold, usual = concern.hold, concern.usual
     return ConcernBody(
         resource=concern.lock,
@@ -269,11 +273,11 @@ def lock_concern_body(concern: Concern) -> ConcernBody:
         usual_min=UNSET if usual is None else ms_to_seconds(usual[0]),
         usual_max=UNSET if usual is None else ms_to_seconds(usual[1]),
         queue=UNSET if concern.queue is None else queue_body(concern.queue),
-        run=run_body(hold) if isinstance(hold, Run) else UNSET,
+        run=run_body(hold) if isinstance(hold, FinishedRun) else UNSET,
     )
 
 
-def lock_state_body(view: LockView, concern: Concern | None = None) -> LockStateBody:
+def lock_state_body(view: LockView, concern: LockConcern | None = None) -> LockStateBody:
     body = LockStateBody(
         resource=view.lock,
         held=view.held,
@@ -287,10 +291,10 @@ def lock_state_body(view: LockView, concern: Concern | None = None) -> LockState
         last_run=UNSET if view.last_run is None else run_body(view.last_run),
         concern=UNSET if concern is None else lock_concern_body(concern),
     )
-    return fit_state_to_response(body)
+    return trim_waiters_to_response_limit(body)
 
 
-def fit_state_to_response(body: LockStateBody) -> LockStateBody:
+def trim_waiters_to_response_limit(body: LockStateBody) -> LockStateBody:
     """Drop waiters from the end of a lock's state until it fits the response size limit."""
     while body.waiters and (excess := len(encode_json(body)) - RESPONSE_BYTES_MAX) > 0:
         kept = list(body.waiters)
@@ -388,7 +392,7 @@ def lock_delay_body(owner: str, remaining_ms: int) -> LockDelayBody:
     return LockDelayBody(owner=owner, remaining=ms_to_seconds(remaining_ms))
 
 
-def wait_chain_link_body(link: Link) -> LinkBody:
+def wait_chain_link_body(link: WaitLink) -> LinkBody:
     return LinkBody(owner=link.waiter, waits_for=link.lock, held_by=link.holder, holds=link.holds)
 
 

@@ -7,30 +7,30 @@ from typing import Final
 from gorilla.api.presentation import lock_delay_body, run_body, wait_chain_link_body
 from gorilla.api.router import ESCAPE_SLASH_HINT
 from gorilla.domain.commands import SHARED
-from gorilla.domain.events import Link, WaitEndReason
+from gorilla.domain.events import WaitEndReason, WaitLink
 from gorilla.domain.outcomes import (
     AlreadyDone,
     CoolingDown,
     Deadlock,
-    Full,
     Held,
+    HoldMismatch,
     InLockDelay,
+    InRestoreHoldOff,
     KeyConflict,
-    Mismatch,
+    LimitReached,
     MismatchKind,
     NotFound,
     NotHolder,
     PolicyRefused,
     PolicyRule,
-    Recovering,
-    Reserved,
+    ReservedForWaiter,
     SessionNotFound,
     StaleCheckpoint,
     TimedOut,
     TtlTooShort,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE
-from gorilla.service.access.quotas import LimitReachedError, RateExceededError
+from gorilla.service.access.quotas import QuotaExceededError, RateExceededError
 from gorilla.service.access.rights import ForbiddenError
 from gorilla.service.errors import (
     AccessError,
@@ -47,7 +47,7 @@ from gorilla.service.errors import (
 )
 from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import SECRET_CHARS
-from gorilla.service.snapshots.archive import MaybeStoredError
+from gorilla.service.snapshots.archive import StoreOutcomeUnknownError
 from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import HolderBody
 from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody
@@ -136,7 +136,7 @@ def problem_for_error(error: Exception, request_id: str) -> ProblemError:
                 code for kind, code in _CODES_BY_NOT_SERVED_ERROR if isinstance(error, kind)
             )
             return ProblemError(code, str(error), retry_after_s=error.retry_after_s)
-        case AccessError() | LimitReachedError():
+        case AccessError() | QuotaExceededError():
             return _access_problem(error)
         case MemberNotFoundError() | ChangeRefusedError() | UpgradeUnfinishedError():
             return _cluster_change_problem(error)
@@ -148,8 +148,8 @@ def problem_for_error(error: Exception, request_id: str) -> ProblemError:
             return ProblemError(ProblemCode.INTERNAL)
 
 
-def _access_problem(error: AccessError | LimitReachedError) -> ProblemError:
-    if isinstance(error, LimitReachedError):
+def _access_problem(error: AccessError | QuotaExceededError) -> ProblemError:
+    if isinstance(error, QuotaExceededError):
         is_rate = isinstance(error, RateExceededError)
         code = ProblemCode.RATE_LIMITED if is_rate else ProblemCode.QUOTA_EXCEEDED
         extra: dict[str, object] = {"bound": error.setting} if error.setting else {}
@@ -176,7 +176,7 @@ def _unknown_outcome_or_archive_problem(error: OutcomeUnknownError | ArchiveErro
         return ProblemError(ProblemCode.OUTCOME_UNKNOWN, str(error))
     why = str(error)
     why = why if why.endswith("?") else f"{why}."  # the message may be a question
-    if isinstance(error, MaybeStoredError):
+    if isinstance(error, StoreOutcomeUnknownError):
         detail = f"The snapshot may or may not have been stored: {why}"
         return ProblemError(ProblemCode.OUTCOME_UNKNOWN, detail)
     return ProblemError(ProblemCode.ARCHIVE_UNAVAILABLE, f"Nothing was done: {why}")
@@ -233,7 +233,7 @@ def _lock_held_problem(outcome: Held) -> ProblemError:
 
 
 @refusal_problem.register
-def _lock_reserved_problem(outcome: Reserved) -> ProblemError:
+def _lock_reserved_problem(outcome: ReservedForWaiter) -> ProblemError:
     return ProblemError(
         ProblemCode.LOCK_HELD,
         f"{outcome.holder!r} queued for {outcome.lock!r} earlier and comes first: queue too "
@@ -264,7 +264,7 @@ def _timeout_too_short_problem(outcome: TtlTooShort) -> ProblemError:
 
 
 @refusal_problem.register
-def _limit_reached_problem(outcome: Full) -> ProblemError:
+def _limit_reached_problem(outcome: LimitReached) -> ProblemError:
     shared = "" if outcome.bound in _PER_ITEM_LIMIT_NAMES else "; all callers share it"
     detail = f"The cluster's limit {outcome.bound} is reached{shared}."
     if outcome.bound in _LIMITS_REPORTED_AS_OVERLOAD:
@@ -278,7 +278,7 @@ def _limit_reached_problem(outcome: Full) -> ProblemError:
 
 
 @refusal_problem.register
-def _recovering_problem(outcome: Recovering) -> ProblemError:
+def _recovering_problem(outcome: InRestoreHoldOff) -> ProblemError:
     # Retry-After is capped: clients wait for all of it, but an operator may end the hold-off early.
     retry_after_s = min(outcome.remaining_ms / 1_000, LIMIT_RETRY_AFTER_S)
     return ProblemError(ProblemCode.RECOVERING, retry_after_s=retry_after_s)
@@ -294,13 +294,13 @@ def _deadlock_problem(outcome: Deadlock) -> ProblemError:
     )
 
 
-def _describe_wait_chain_link(link: Link) -> str:
+def _describe_wait_chain_link(link: WaitLink) -> str:
     how = "holds" if link.holds else "queued for earlier"
     return f"{link.waiter!r} waits for {link.lock!r}, which {link.holder!r} {how}"
 
 
 @refusal_problem.register
-def _mode_conflict_problem(outcome: Mismatch) -> ProblemError:
+def _mode_conflict_problem(outcome: HoldMismatch) -> ProblemError:
     is_shared = outcome.slots == SHARED
     conflict = ConflictBody(
         resource=outcome.lock,
@@ -317,7 +317,7 @@ def _mode_conflict_problem(outcome: Mismatch) -> ProblemError:
     return ProblemError(ProblemCode.MODE_CONFLICT, detail, extra={"conflict": conflict})
 
 
-def _describe_slots_conflict(outcome: Mismatch) -> str:
+def _describe_slots_conflict(outcome: HoldMismatch) -> str:
     if outcome.slots == EXCLUSIVE:
         how = "mode exclusive and limit 1"
     else:

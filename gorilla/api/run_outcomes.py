@@ -6,11 +6,11 @@ from typing import Any, Final
 
 import msgspec
 
-from gorilla.api.calls import Call
-from gorilla.api.parameters import Parameter, choice_parameter, flag_parameter
+from gorilla.api.calls import ApiCall
+from gorilla.api.parameters import RequestParameter, choice_parameter, flag_parameter
 from gorilla.api.router import parse_query
 from gorilla.domain.commands import WorkOutcome
-from gorilla.wire.fields import Query, ValidationErrors
+from gorilla.wire.fields import QueryParser, ValidationErrors
 from gorilla.wire.problems import ProblemError
 from gorilla.wire.results import (
     EXIT_CODE_MAX,
@@ -33,13 +33,13 @@ OUTCOME_PARAMETERS: Final = (
         "failedRunsCount false. It is recorded from cluster version 3 on.",
         (SUCCEEDED, FAILED),
     ),
-    Parameter(
+    RequestParameter(
         "exitCode",
         "The exit code of the work. Without outcome, 0 means succeeded, and any other failed.",
         parse_exit_code,
         {"type": "integer", "minimum": 0, "maximum": EXIT_CODE_MAX},
     ),
-    Parameter(
+    RequestParameter(
         "signal",
         "The signal that ended the work, such as SIGTERM. Without outcome, it means failed.",
         validate_signal_name,
@@ -53,7 +53,7 @@ _NAMES_BY_LOWERCASE: Final = {one.name.lower(): one.name for one in OUTCOME_PARA
 _CANONICAL_NAMES: Final = frozenset(_NAMES_BY_LOWERCASE.values())
 
 
-async def parse_outcome(call: Call) -> WorkOutcome | None:
+async def parse_outcome(call: ApiCall) -> WorkOutcome | None:
     """Parse the work's outcome from a strictly validated query; return None if there is none."""
     return (
         _combine_outcome(*(call.parse_query_parameter(one.name) for one in OUTCOME_PARAMETERS))
@@ -62,7 +62,7 @@ async def parse_outcome(call: Call) -> WorkOutcome | None:
     )
 
 
-async def parse_outcome_leniently(call: Call) -> WorkOutcome | None:
+async def parse_outcome_leniently(call: ApiCall) -> WorkOutcome | None:
     """Parse a release's reported outcome, also accepting it in the body or under alias names.
 
     Returns None if no outcome is reported. A release accepts unknown parameters and any body, so an
@@ -75,7 +75,7 @@ async def parse_outcome_leniently(call: Call) -> WorkOutcome | None:
     if call.buffered_body != b"" or not given.keys() <= _CANONICAL_NAMES:
         others = [*given.items(), *(await _read_body_as_query(call)).items()]
         given = _find_outcome_aliases(others, given) | given
-    query = Query(given, call.errors)
+    query = QueryParser(given, call.errors)
     return _combine_outcome(
         *[query.optional(one.name, one.rule, one.default) for one in OUTCOME_PARAMETERS]
     )
@@ -92,13 +92,13 @@ def _find_outcome_aliases(
         and exact not in query_parameters
     }
     errors = ValidationErrors()
-    query = Query(dict(found), errors)
+    query = QueryParser(dict(found), errors)
     for one in OUTCOME_PARAMETERS:
         query.optional(one.name, one.rule, one.default)
     return {} if errors else found
 
 
-async def _read_body_as_query(call: Call) -> dict[str, list[str]]:
+async def _read_body_as_query(call: ApiCall) -> dict[str, list[str]]:
     """Return the fields of a JSON or form body as query parameters, or {} for other bodies."""
     with suppress(ProblemError, ValueError, RecursionError):
         body = (

@@ -24,7 +24,7 @@ class _RecomputePause:
         self.next_response: asyncio.Task[bytes] | None = None
 
 
-class SharedResponses:
+class ResponseCoalescer:
     """Rate-limits an expensive response, and shares it among identical requests.
 
     No response is older than its request: a request that arrives during the pause after a response

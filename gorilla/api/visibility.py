@@ -12,7 +12,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import FieldInfo, fields, replace
 
-from gorilla.service.access.rights import MaySee
+from gorilla.service.access.rights import LockVisibilityCheck
 from gorilla.wire.bodies import Resource
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -21,7 +21,7 @@ _LOCK_NAME_ANNOTATION: Final = get_args(Resource)[-1]
 """The annotation that distinguishes lock names from other names."""
 
 
-def hide_invisible_locks(body: S, may_see: MaySee) -> S:
+def hide_invisible_locks(body: S, may_see: LockVisibilityCheck) -> S:
     """Return ``body`` without the list items that name a lock hidden from the caller.
 
     The body's own lock is never removed: the caller named it in the request.
@@ -42,7 +42,7 @@ def hide_invisible_locks(body: S, may_see: MaySee) -> S:
     return replace(body, **changes) if changes else body
 
 
-def _is_item_visible(item: str | msgspec.Struct, may_see: MaySee) -> bool:
+def _is_item_visible(item: str | msgspec.Struct, may_see: LockVisibilityCheck) -> bool:
     if isinstance(item, str):
         return may_see(item)
     values = (getattr(item, field.name) for field in _fields_with_lock_names(type(item)))

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 
 INTERNAL_ERROR_EXIT_CODE = 70
-"""The exit code of an internal failure, ``Exit.SOFTWARE``. Python's default exit code of 1 is not
-used, because ``gorilla`` exits with 1 when a lock is held."""
+"""The exit code of an internal failure, ``ExitCode.SOFTWARE``. Python's default exit code of 1 is
+not used, because ``gorilla`` exits with 1 when a lock is held."""
 
 GC_THRESHOLD_OBJECTS = 100_000
 """Threshold of the garbage collector: more objects than startup allocates. Almost none of them are
@@ -25,7 +25,7 @@ def main() -> "NoReturn":
     """Run ``gorilla``, or tell the user which missing package to install."""
     if sys.platform == "win32":
         sys.stderr.write(f"gorilla: {WINDOWS_UNSUPPORTED_MESSAGE}\n")
-        sys.exit(2)  # Exit.USAGE
+        sys.exit(2)  # ExitCode.USAGE
     try:
         gc.set_threshold(GC_THRESHOLD_OBJECTS)
         put_own_modules_first()

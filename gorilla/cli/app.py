@@ -13,16 +13,16 @@ from gorilla.cli.failures import (
     DEFAULT_ENDPOINT_HINT,
     SINGLE_ENDPOINT_HINT,
     CommandError,
-    Exit,
+    ExitCode,
     ExplainedError,
     OutputClosed,
     explain_error,
     troubleshooting_hints,
 )
-from gorilla.cli.invocation import COMPLETION_ENV_VARIABLE, PROGRAM, Cli
+from gorilla.cli.invocation import COMPLETION_ENV_VARIABLE, PROGRAM, CliState
 from gorilla.cli.options import CommandGroup
 from gorilla.cli.terminal.output import Output, discard_stdout
-from gorilla.cli.terminal.signals import INTERRUPTS
+from gorilla.cli.terminal.signals import INTERRUPT_HANDLER
 
 
 class _LazyCommand(NamedTuple):
@@ -102,13 +102,13 @@ class RootCommand(CommandGroup):
         sys.exit(self._invoke_for_exit_code(sys.argv[1:] if args is None else list(args), name))
 
     def _invoke_for_exit_code(self, args: list[str], name: str) -> int:
-        cli = Cli()
+        cli = CliState()
         try:
             with self.make_context(name, args, obj=cli) as context:
                 result = self.invoke(context)
                 # Nothing is left to release, so an interrupt during the remaining clean-up is
                 # harmless.
-                INTERRUPTS.is_over = True
+                INTERRUPT_HANDLER.is_over = True
             if sys.stdout is not None:
                 Output().flush()
         except click.exceptions.Exit as ended:
@@ -119,7 +119,7 @@ class RootCommand(CommandGroup):
             return _report_failure(
                 _explain_with_advice(cli, error), color=False if "--no-color" in args else None
             )
-        return int(result) if isinstance(result, int) else Exit.OK
+        return int(result) if isinstance(result, int) else ExitCode.OK
 
 
 @click.group(PROGRAM, cls=RootCommand, context_settings={"help_option_names": ["-h", "--help"]})
@@ -132,16 +132,16 @@ def root() -> None:
     """
 
 
-def _explain_with_advice(cli: Cli, error: BaseException) -> ExplainedError:
+def _explain_with_advice(cli: CliState, error: BaseException) -> ExplainedError:
     """Explain ``error``, and add troubleshooting advice if no node responded."""
     failure = _explain_error(error)
     has_response = getattr(error, "refusal", None) is not None
-    if failure.code not in {Exit.UNAVAILABLE, Exit.UNKNOWN} or has_response:
+    if failure.code not in {ExitCode.UNAVAILABLE, ExitCode.UNKNOWN} or has_response:
         return failure
     advice = troubleshooting_hints(error)
-    if failure.code is Exit.UNAVAILABLE and cli.has_default_endpoint:
+    if failure.code is ExitCode.UNAVAILABLE and cli.has_default_endpoint:
         advice.append(DEFAULT_ENDPOINT_HINT)
-    elif failure.code is Exit.UNAVAILABLE and advice and cli.has_one_endpoint:
+    elif failure.code is ExitCode.UNAVAILABLE and advice and cli.has_one_endpoint:
         advice.append(SINGLE_ENDPOINT_HINT)
     return failure._replace(sentence=" ".join([failure.sentence, *advice]))
 
@@ -161,16 +161,16 @@ def _explain_error(error: BaseException) -> ExplainedError:
 def _explain_click_error(error: click.ClickException) -> ExplainedError:
     message = error.format_message().strip()
     if isinstance(error, getattr(click.exceptions, "NoArgsIsHelpError", ())):
-        return ExplainedError(message, Exit.USAGE)
+        return ExplainedError(message, ExitCode.USAGE)
     if not isinstance(error, click.UsageError):
-        return ExplainedError(message, Exit.IO)
+        return ExplainedError(message, ExitCode.IO)
     if isinstance(error, click.NoSuchOption) and error.ctx is not None:
         from gorilla.cli.suggestions import describe_unknown_option  # noqa: PLC0415 - after a mistake
 
         message = describe_unknown_option(error.option_name, error.ctx)
     path = error.ctx.command_path if error.ctx is not None else PROGRAM
     sentence = message if message.endswith("?") else f"{message.rstrip('.')}."
-    return ExplainedError(f"{sentence} See: {path} --help", Exit.USAGE)
+    return ExplainedError(f"{sentence} See: {path} --help", ExitCode.USAGE)
 
 
 def _report_failure(failure: ExplainedError, *, color: bool | None) -> int:
@@ -181,7 +181,7 @@ def _report_failure(failure: ExplainedError, *, color: bool | None) -> int:
             out.flush()
     except (OutputClosed, CommandError):
         discard_stdout()
-    if failure.code is Exit.INTERRUPTED:
+    if failure.code is ExitCode.INTERRUPTED:
         # The terminal shows ^C on the current line, so start a new line.
         out.say_on_terminal("")
     if "\n" in failure.sentence:
@@ -201,17 +201,17 @@ def _escape_unencodable_stdio() -> None:
 
 def main() -> NoReturn:
     try:
-        INTERRUPTS.install()
+        INTERRUPT_HANDLER.install()
         code = _run_root_command()
     except KeyboardInterrupt:
         # Ctrl-C arrived while the result was being reported; the user does not want to wait for
         # that.
-        code = Exit.INTERRUPTED
-    INTERRUPTS.exit(code)
+        code = ExitCode.INTERRUPTED
+    INTERRUPT_HANDLER.exit(code)
 
 
 def _run_root_command() -> int:
     try:
         root.main(prog_name=PROGRAM)
     except SystemExit as ended:
-        return ended.code if isinstance(ended.code, int) else Exit.OK
+        return ended.code if isinstance(ended.code, int) else ExitCode.OK

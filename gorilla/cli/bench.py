@@ -26,12 +26,19 @@ import msgspec
 from typing_extensions import override
 
 from gorilla.cli.failures import CommandError, error_code
-from gorilla.cli.invocation import Cli
-from gorilla.cli.options import YES_OPTION, LeafCommand, MultiChoice, Seconds, option, split_choices
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
+from gorilla.cli.invocation import CliState
+from gorilla.cli.options import (
+    YES_OPTION,
+    DurationType,
+    LeafCommand,
+    MultiChoice,
+    option,
+    split_choices,
+)
+from gorilla.cli.terminal.tables import Cell, Column, StyledText, Table
 from gorilla.client.calls import Call, locks, sessions
 from gorilla.client.core.ports import Io, run_now
-from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.errors import GorillaError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
@@ -338,7 +345,7 @@ class _BenchRun:
     def new_requester(self, io: Io) -> Requester:
         """Return a requester for one client, starting at a random endpoint to spread the load."""
         rng = random.Random(os.urandom(16))  # noqa: S311 - no secret
-        return Requester(io, Endpoints(self._settings.endpoints, rng), self._settings)
+        return Requester(io, EndpointSelector(self._settings.endpoints, rng), self._settings)
 
     async def run_client(self, client: Workload, io: Io) -> None:
         """Repeat one client's operation until the run is over, then release its lock or session."""
@@ -551,7 +558,7 @@ def _validate_run_seconds(_ctx: click.Context, _param: click.Parameter, value: f
 @option(
     "--seconds SECONDS",
     "Length of each run.",
-    Seconds(least=0.5),
+    DurationType(least=0.5),
     default=RUN_DURATION_S_DEFAULT,
     callback=_validate_run_seconds,
 )
@@ -567,7 +574,12 @@ def _validate_run_seconds(_ctx: click.Context, _param: click.Parameter, value: f
 @YES_OPTION
 @click.pass_obj
 def bench(
-    cli: Cli, connections: tuple[int, ...], seconds: float, workloads: tuple[str, ...], *, yes: bool
+    cli: CliState,
+    connections: tuple[int, ...],
+    seconds: float,
+    workloads: tuple[str, ...],
+    *,
+    yes: bool,
 ) -> int:
     """Put load on the cluster, and measure how long operations take.
 
@@ -592,7 +604,7 @@ def bench(
     return 128 + ended_by if ended_by else 0
 
 
-def _confirm_benchmark(cli: Cli, *, yes: bool) -> None:
+def _confirm_benchmark(cli: CliState, *, yes: bool) -> None:
     """Ask for confirmation, unless the cluster is local and idle."""
     client = cli.client()
     view = client.cluster.status()
@@ -621,7 +633,7 @@ def _is_loopback(url: str) -> bool:
         return False
 
 
-def _run_benchmark_loads(cli: Cli, loads: Sequence[LoadSpec]) -> tuple[list[BenchResult], int]:
+def _run_benchmark_loads(cli: CliState, loads: Sequence[LoadSpec]) -> tuple[list[BenchResult], int]:
     """Run each load; return the results and the interrupting signal's number, or 0 if none came."""
     if not uses_asyncio():
         cli.out.warn("aiohttp is not installed, so threads generate the load")
@@ -642,7 +654,7 @@ def _run_benchmark_loads(cli: Cli, loads: Sequence[LoadSpec]) -> tuple[list[Benc
 class _ProgressDisplay:
     """Shows the progress of a run: a live line on a terminal, otherwise one line at its start."""
 
-    def __init__(self, cli: Cli) -> None:
+    def __init__(self, cli: CliState) -> None:
         self._out = cli.out
         self._live = sys.stderr is not None and sys.stderr.isatty()
 
@@ -689,5 +701,5 @@ def _format_result_row(result: BenchResult) -> list[Cell]:
         f"{result.p99_ms:.1f}",
         f"{result.p999_ms:.1f}",
         f"{result.max_ms:.1f}",
-        Styled(failed, "bad") if failed else Styled("none", "dim"),
+        StyledText(failed, "bad") if failed else StyledText("none", "dim"),
     ]

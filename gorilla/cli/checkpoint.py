@@ -14,8 +14,8 @@ import msgspec
 from typing_extensions import override
 
 from gorilla.cli.bulk import remove_each_with_progress, require_name_or_prefix
-from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.invocation import Cli, current_user
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.options import (
     ARGUMENT_ESCAPE_PREFIX,
     PREFIX_OPTION,
@@ -24,10 +24,10 @@ from gorilla.cli.options import (
     LeafCommand,
     complete_lock_names,
     flag,
-    json_or_text,
     limit_option,
     make_lock_completer,
     option,
+    parse_json_or_keep_text,
     read_secret,
 )
 from gorilla.cli.run import checkpoint_socket
@@ -129,7 +129,7 @@ def checkpoint() -> None:
 @flag("--release", "Outside gorilla run: release the lock in the same step.")
 @click.pass_obj
 def save(
-    cli: Cli, /, value: str, resource: str | None, lock_token: str | None, *, release: bool
+    cli: CliState, /, value: str, resource: str | None, lock_token: str | None, *, release: bool
 ) -> None:
     """Save VALUE as the checkpoint of a lock that you hold.
 
@@ -169,7 +169,7 @@ def save(
         raise CommandError(
             "The checkpoint was not saved: this hold has saved a later one. If that came from "
             "another machine, compare the clocks.",
-            Exit.CONFLICT,
+            ExitCode.CONFLICT,
         ) from error
     except ValueError as error:
         raise CommandError(f"{str(error).rstrip('.')}.") from error
@@ -189,7 +189,7 @@ def _encode_value_argument(argument: str) -> msgspec.Raw:
         raise CommandError("VALUE is too large: a checkpoint has at most 4 KiB.")
     if not text.strip():
         raise CommandError("VALUE is empty. To remove the checkpoint, save null.")
-    value = json_or_text(text)
+    value = parse_json_or_keep_text(text)
     if isinstance(value, str) and text.lstrip().startswith(("{", "[")):
         raise CommandError(_explain_invalid_json(text, is_piped=argument == "-"))
     if text == argument and text.startswith("@") and os.path.isfile(text[1:]):  # noqa: PTH113 - any text
@@ -230,7 +230,7 @@ def _read_value_from_stdin() -> str:
 @click.argument("resource", required=False, shell_complete=_CHECKPOINT_NAME_COMPLETER)
 @flag("-q, --quiet", "Print only the value, and a text without its quotes.")
 @click.pass_obj
-def show(cli: Cli, /, resource: str | None, *, quiet: bool) -> None:
+def show(cli: CliState, /, resource: str | None, *, quiet: bool) -> None:
     """Show the checkpoint of a lock, who saved it, and when.
 
     Under gorilla run, RESOURCE is its lock unless you name another. If there is no checkpoint, the
@@ -256,7 +256,7 @@ def show(cli: Cli, /, resource: str | None, *, quiet: bool) -> None:
 @limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all checkpoints, however many there are.", to="everything")
 @click.pass_obj
-def list_(cli: Cli, /, prefix: str | None, limit: int, *, everything: bool) -> None:
+def list_(cli: CliState, /, prefix: str | None, limit: int, *, everything: bool) -> None:
     """List the checkpoints, sorted by lock name."""
     found = cli.client().checkpoints.list(prefix)
     count = cli.out.show_all(
@@ -278,7 +278,7 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, everything: bool) -> N
 @YES_OPTION
 @click.pass_obj
 def delete(
-    cli: Cli,
+    cli: CliState,
     /,
     resource: str | None,
     prefix: str | None,
@@ -297,7 +297,7 @@ def delete(
     if resource is None:
         names = [one.resource for one in checkpoints.list(prefix)]
         if not names:
-            raise CommandError(f"No lock below {prefix} has a checkpoint.", Exit.NOT_FOUND)
+            raise CommandError(f"No lock below {prefix} has a checkpoint.", ExitCode.NOT_FOUND)
         cli.confirm(f"Delete {format_count(len(names), 'checkpoint')} below {prefix}?", yes=yes)
         remove_each_with_progress(cli.out, names, remove, "Deleted", "checkpoint")
         return

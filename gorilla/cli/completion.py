@@ -19,7 +19,7 @@ from click.shell_completion import (
 )
 from typing_extensions import override
 
-from gorilla.cli.invocation import COMPLETION_ENV_VARIABLE, PROGRAM, Cli
+from gorilla.cli.invocation import COMPLETION_ENV_VARIABLE, PROGRAM, CliState
 from gorilla.cli.options import CommandGroup
 
 # -- bash
@@ -172,7 +172,7 @@ class ZshCompleter(ZshComplete):
 
 # -- fish
 
-WORDS_VARIABLE: Final = "GORILLA_COMPLETED_WORDS"
+FISH_WORDS_ENV_VARIABLE: Final = "GORILLA_COMPLETED_WORDS"
 WORD_SEPARATOR: Final = "\x1f"
 
 _ESCAPABLE_CHARS_BY_QUOTE: Final = {"'": "'\\", '"': '"$\\'}
@@ -208,7 +208,7 @@ class FishCompleter(FishComplete):
 
     @override
     def get_completion_args(self) -> tuple[list[str], str]:
-        *words, last = os.environ.get(WORDS_VARIABLE, "").split(WORD_SEPARATOR)
+        *words, last = os.environ.get(FISH_WORDS_ENV_VARIABLE, "").split(WORD_SEPARATOR)
         return words[1:], unquote_fish_word(last)
 
     @override
@@ -274,7 +274,7 @@ def _add_shell_command(shell: str) -> None:
         examples=[line for line in _INSTALL_INSTRUCTIONS[shell] if not line.startswith("#")],
     )
     @click.pass_obj
-    def script(cli: Cli) -> None:
+    def script(cli: CliState) -> None:
         found = get_completion_class(shell)
         assert found is not None
         root = click.get_current_context().find_root().command

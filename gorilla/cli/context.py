@@ -9,8 +9,8 @@ from typing import Any, Final
 import click
 import msgspec
 
-from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import CliState
 from gorilla.cli.options import (
     FILE_TYPE,
     CommandGroup,
@@ -28,7 +28,7 @@ from gorilla.cli.settings import (
     parse_config,
     read_config,
 )
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
+from gorilla.cli.terminal.tables import Cell, Column, StyledText, Table
 from gorilla.client.settings import split_endpoints, validate_endpoint
 from gorilla.values.files import read_text_file
 
@@ -59,7 +59,7 @@ _NAME_ARGUMENT: Final = click.argument(
 
 @context.command("list", examples=["gorilla context list"])
 @click.pass_obj
-def list_(cli: Cli, /) -> None:
+def list_(cli: CliState, /) -> None:
     """List the contexts; a star marks the current one."""
     path, file = _read_config_file()
     data = [
@@ -70,9 +70,9 @@ def list_(cli: Cli, /) -> None:
         data,
         [Column(""), Column("NAME", flexible=True), Column("ENDPOINTS", flexible=True)],
         lambda one: [
-            Styled("*", "good") if one["current"] else "",
+            StyledText("*", "good") if one["current"] else "",
             one["name"],
-            ", ".join(one["endpoints"]) or Styled("none", "dim"),
+            ", ".join(one["endpoints"]) or StyledText("none", "dim"),
         ],
     )
     if not count:
@@ -82,7 +82,7 @@ def list_(cli: Cli, /) -> None:
 @context.command("use", examples=["gorilla context use prod"])
 @_NAME_ARGUMENT
 @click.pass_obj
-def use(cli: Cli, /, name: str) -> None:
+def use(cli: CliState, /, name: str) -> None:
     """Make a context the current one."""
     path, file = _read_config_file()
     _require_context(path, file, name)
@@ -93,7 +93,7 @@ def use(cli: Cli, /, name: str) -> None:
 @context.command("show", examples=["gorilla context show", "gorilla context show prod -o json"])
 @click.argument("name", required=False, shell_complete=complete_context_names)
 @click.pass_obj
-def show(cli: Cli, /, name: str | None) -> None:
+def show(cli: CliState, /, name: str | None) -> None:
     """Show the settings that commands use, and where each value comes from.
 
     NAME is the context to show; the default is the one that commands would use. Tokens are masked.
@@ -107,7 +107,7 @@ def show(cli: Cli, /, name: str | None) -> None:
     }
     values["token"] = SourcedValue(_mask_token(settings.text("token")), values["token"].source)
     rows: list[list[Cell]] = [
-        [name, _format_setting_value(one.value), Styled(one.source, "dim")]
+        [name, _format_setting_value(one.value), StyledText(one.source, "dim")]
         for name, one in values.items()
     ]
     cli.out.show(
@@ -137,7 +137,7 @@ def show(cli: Cli, /, name: str | None) -> None:
 @flag("--replace", "Replace an existing context of that name.")
 @click.pass_obj
 def add(
-    cli: Cli, /, name: str, token_file: str | None, *, make_current: bool, replace: bool
+    cli: CliState, /, name: str, token_file: str | None, *, make_current: bool, replace: bool
 ) -> None:
     """Add a context from the options --endpoint, --token, --ca-file and so on.
 
@@ -158,7 +158,7 @@ def add(
 @context.command("remove", examples=["gorilla context remove old"])
 @_NAME_ARGUMENT
 @click.pass_obj
-def remove(cli: Cli, /, name: str) -> None:
+def remove(cli: CliState, /, name: str) -> None:
     """Remove a context from the config file."""
     path, file = _read_config_file()
     _require_context(path, file, name)
@@ -208,12 +208,12 @@ def _read_config_file() -> tuple[Path, ConfigFile]:
 
 def _require_context(path: Path, file: ConfigFile, name: str) -> None:
     if name not in file.contexts:
-        raise CommandError(describe_missing_context(path, name, "given", file), Exit.NOT_FOUND)
+        raise CommandError(describe_missing_context(path, name, "given", file), ExitCode.NOT_FOUND)
 
 
 def _format_setting_value(value: object) -> Cell:
     if value is None:
-        return Styled("none", "dim")
+        return StyledText("none", "dim")
     if isinstance(value, float):
         return f"{value:g}"
     return ", ".join(map(str, value)) if isinstance(value, tuple) else str(value)
@@ -238,7 +238,9 @@ def _save_config_file(path: Path, new_config: ConfigFile) -> None:
         _write_atomically(target, text.encode())
     except OSError as error:
         why = error.strerror or str(error)
-        raise CommandError(f"{path} can't be written: {why}. It is unchanged.", Exit.IO) from error
+        raise CommandError(
+            f"{path} can't be written: {why}. It is unchanged.", ExitCode.IO
+        ) from error
 
 
 def _write_atomically(target: Path, data: bytes) -> None:

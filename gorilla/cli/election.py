@@ -5,7 +5,7 @@ from typing import Final
 
 import click
 
-from gorilla.cli.invocation import Cli
+from gorilla.cli.invocation import CliState
 from gorilla.cli.lock.commands import LIST_LIMIT_DEFAULT, page_size_for_limit
 from gorilla.cli.lock.views import (
     format_lock_state,
@@ -41,7 +41,7 @@ def election() -> None:
 @limit_option(LIST_LIMIT_DEFAULT)
 @STALE_OPTION
 @click.pass_obj
-def list_(cli: Cli, /, *, limit: int, stale: bool) -> None:
+def list_(cli: CliState, /, *, limit: int, stale: bool) -> None:
     """List the elections that have a leader."""
     locks = cli.client().list_locks(
         prefix=ELECTION_LOCK_PREFIX, page=page_size_for_limit(limit), stale=stale
@@ -76,7 +76,7 @@ def _complete_election_names(
 @click.argument("name", shell_complete=_complete_election_names)
 @STALE_OPTION
 @click.pass_obj
-def show(cli: Cli, /, name: str, *, stale: bool) -> None:
+def show(cli: CliState, /, name: str, *, stale: bool) -> None:
     """Show the leader, and the candidates in queue order."""
     body = cli.client().show(ELECTION_LOCK_PREFIX + name, stale=stale)
     cli.out.show(body, *format_lock_state(body))

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 from gorilla.wire.problems import PROBLEMS, ProblemCode
 
 
-class Exit(IntEnum):
+class ExitCode(IntEnum):
     OK = 0
     CONFLICT = 1
     USAGE = 2
@@ -52,22 +52,26 @@ class Exit(IntEnum):
 
 
 _EXIT_CODE_MEANINGS: Final = {
-    Exit.OK: "Done.",
-    Exit.CONFLICT: "The lock is held, a wait for it timed out, or another condition was not met.",
-    Exit.USAGE: "The command line, a setting or a value in the request must be corrected first.",
-    Exit.REFUSED: "The cluster refused the request for a reason that has no code of its own.",
-    Exit.NOT_FOUND: "There is no such lock, token, session, member, checkpoint or label.",
-    Exit.UNAVAILABLE: "No node could serve the request before the deadline; nothing was done.",
-    Exit.SOFTWARE: "The program itself failed, which is a bug.",
-    Exit.IO: "The output or a local file could not be written or read.",
-    Exit.UNKNOWN: "The outcome is unknown; it is safe to repeat the request.",
-    Exit.DENIED: "The cluster does not know who you are, or does not permit this.",
-    Exit.LOST: "The lock was lost while the command ran, and the command was terminated.",
-    Exit.OVERDUE: "The command ran for longer than `--max-runtime`, and was terminated.",
-    Exit.NOT_EXECUTABLE: "The command to run can't be executed.",
-    Exit.NOT_COMMAND: "The command to run was not found.",
-    Exit.INTERRUPTED: "Ctrl-C.",
-    Exit.CLOSED_PIPE: "The reader of the output closed it (`gorilla lock list | head -1`).",
+    ExitCode.OK: "Done.",
+    ExitCode.CONFLICT: (
+        "The lock is held, a wait for it timed out, or another condition was not met."
+    ),
+    ExitCode.USAGE: (
+        "The command line, a setting or a value in the request must be corrected first."
+    ),
+    ExitCode.REFUSED: "The cluster refused the request for a reason that has no code of its own.",
+    ExitCode.NOT_FOUND: "There is no such lock, token, session, member, checkpoint or label.",
+    ExitCode.UNAVAILABLE: "No node could serve the request before the deadline; nothing was done.",
+    ExitCode.SOFTWARE: "The program itself failed, which is a bug.",
+    ExitCode.IO: "The output or a local file could not be written or read.",
+    ExitCode.UNKNOWN: "The outcome is unknown; it is safe to repeat the request.",
+    ExitCode.DENIED: "The cluster does not know who you are, or does not permit this.",
+    ExitCode.LOST: "The lock was lost while the command ran, and the command was terminated.",
+    ExitCode.OVERDUE: "The command ran for longer than `--max-runtime`, and was terminated.",
+    ExitCode.NOT_EXECUTABLE: "The command to run can't be executed.",
+    ExitCode.NOT_COMMAND: "The command to run was not found.",
+    ExitCode.INTERRUPTED: "Ctrl-C.",
+    ExitCode.CLOSED_PIPE: "The reader of the output closed it (`gorilla lock list | head -1`).",
 }
 
 DEFAULT_ENDPOINT_HINT: Final = (
@@ -91,7 +95,7 @@ _POSITIONAL_METAVARS: Final = {"resource": "RESOURCE", "resources": "RESOURCE", 
 class CommandError(Exception):
     """A command can't continue; the message says why and what to do."""
 
-    def __init__(self, message: str, code: Exit = Exit.USAGE) -> None:
+    def __init__(self, message: str, code: ExitCode = ExitCode.USAGE) -> None:
         super().__init__(message)
         self.code = code
 
@@ -104,7 +108,7 @@ class ExplainedError(NamedTuple):
     """The message and the exit code of an error."""
 
     sentence: str
-    code: Exit
+    code: ExitCode
 
 
 def explain_error(error: BaseException) -> ExplainedError:
@@ -114,29 +118,29 @@ def explain_error(error: BaseException) -> ExplainedError:
     if isinstance(error, CommandError):
         return ExplainedError(str(error), error.code)
     if isinstance(error, KeyboardInterrupt):
-        return ExplainedError("Interrupted.", Exit.INTERRUPTED)
+        return ExplainedError("Interrupted.", ExitCode.INTERRUPTED)
     if isinstance(error, OutputClosed | BrokenPipeError):
-        return ExplainedError("", Exit.CLOSED_PIPE)
+        return ExplainedError("", ExitCode.CLOSED_PIPE)
     if isinstance(error, ModuleNotFoundError) and error.name in CLI_EXTRA_PACKAGES:
         from gorilla.text.extras import install_command  # noqa: PLC0415 - not on the way of a command
 
         return ExplainedError(
-            f"{error.name} is not installed: {install_command('cli')}", Exit.USAGE
+            f"{error.name} is not installed: {install_command('cli')}", ExitCode.USAGE
         )
     if isinstance(error, OSError):
-        return ExplainedError(_describe_os_error(error), Exit.IO)
+        return ExplainedError(_describe_os_error(error), ExitCode.IO)
     for one in (error, error.__context__):
         if isinstance(one, UnicodeEncodeError) and not one.object.isprintable():
             # Arguments may be any bytes, but requests to a cluster are text.
-            return ExplainedError(f"{one.object!a} can't be sent: it is not UTF-8.", Exit.USAGE)
+            return ExplainedError(f"{one.object!a} can't be sent: it is not UTF-8.", ExitCode.USAGE)
     if isinstance(error, ValueError | TypeError) and (
         found := re.match(_ARGUMENT_ERROR_PATTERN, str(error))
     ):
         name = _POSITIONAL_METAVARS.get(found[1], f"--{found[1].replace('_', '-')}")
-        return ExplainedError(f"{name}: {str(error)[found.end() :].rstrip('.')}.", Exit.USAGE)
+        return ExplainedError(f"{name}: {str(error)[found.end() :].rstrip('.')}.", ExitCode.USAGE)
     return _explain_client_error(error) or ExplainedError(
         f"This is a bug: {type(error).__name__}: {error}. Set GORILLA_DEBUG=1 to see where.",
-        Exit.SOFTWARE,
+        ExitCode.SOFTWARE,
     )
 
 
@@ -172,25 +176,25 @@ def _explain_client_error(error: BaseException) -> ExplainedError | None:
 
     if not isinstance(error, errors.GorillaError):
         return None
-    table: list[tuple[type[GorillaError], Exit, Callable[..., str]]] = [
-        (errors.LockLost, Exit.LOST, _describe_generic_error),
-        (errors.Unavailable, Exit.UNAVAILABLE, _describe_unavailable),
-        (errors.OutcomeUnknown, Exit.UNKNOWN, _describe_unknown_outcome),
-        (outer_holds.HeldOutside, Exit.USAGE, _describe_generic_error),
-        (errors.AlreadyHeld, Exit.CONFLICT, _describe_generic_error),
-        (errors.AlreadyDone, Exit.CONFLICT, _describe_already_done_error),
-        (errors.InvalidRequest, Exit.USAGE, _describe_invalid_request),
-        (errors.Unauthenticated, Exit.DENIED, _describe_unauthenticated),
-        (errors.Forbidden, Exit.DENIED, _describe_refusal),
-        (errors.NotFound, Exit.NOT_FOUND, _describe_not_found),
-        (errors.LockHeld, Exit.CONFLICT, _describe_lock_held),
-        (errors.WaitTimeout, Exit.CONFLICT, _describe_lock_held),
-        (errors.Deadlock, Exit.CONFLICT, _describe_deadlock),
-        (errors.CoolingDown, Exit.CONFLICT, _describe_refusal),
-        (errors.WaitReplaced, Exit.CONFLICT, _describe_refusal),
-        (errors.ServerError, Exit.REFUSED, _describe_server_error),
-        (errors.UnexpectedAnswer, Exit.REFUSED, _describe_unexpected_response),
-        (errors.RequestRefused, Exit.REFUSED, _describe_refusal),
+    table: list[tuple[type[GorillaError], ExitCode, Callable[..., str]]] = [
+        (errors.LockLost, ExitCode.LOST, _describe_generic_error),
+        (errors.Unavailable, ExitCode.UNAVAILABLE, _describe_unavailable),
+        (errors.OutcomeUnknown, ExitCode.UNKNOWN, _describe_unknown_outcome),
+        (outer_holds.HeldOutside, ExitCode.USAGE, _describe_generic_error),
+        (errors.AlreadyHeld, ExitCode.CONFLICT, _describe_generic_error),
+        (errors.AlreadyDone, ExitCode.CONFLICT, _describe_already_done_error),
+        (errors.InvalidRequest, ExitCode.USAGE, _describe_invalid_request),
+        (errors.Unauthenticated, ExitCode.DENIED, _describe_unauthenticated),
+        (errors.Forbidden, ExitCode.DENIED, _describe_refusal),
+        (errors.NotFound, ExitCode.NOT_FOUND, _describe_not_found),
+        (errors.LockHeld, ExitCode.CONFLICT, _describe_lock_held),
+        (errors.WaitTimeout, ExitCode.CONFLICT, _describe_lock_held),
+        (errors.Deadlock, ExitCode.CONFLICT, _describe_deadlock),
+        (errors.CoolingDown, ExitCode.CONFLICT, _describe_refusal),
+        (errors.WaitReplaced, ExitCode.CONFLICT, _describe_refusal),
+        (errors.ServerError, ExitCode.REFUSED, _describe_server_error),
+        (errors.UnexpectedAnswer, ExitCode.REFUSED, _describe_unexpected_response),
+        (errors.RequestRefused, ExitCode.REFUSED, _describe_refusal),
     ]
     for kind, code, words in table:
         if isinstance(error, kind):

@@ -8,9 +8,9 @@ from typing import Final, TypeVar
 import click
 from msgspec import UNSET
 
-from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.incomplete_records import format_incompleteness_warning
-from gorilla.cli.invocation import Cli
+from gorilla.cli.invocation import CliState
 from gorilla.cli.lock.views import (
     WAIT_END_REASON_TEXTS,
     format_outcome,
@@ -26,7 +26,7 @@ from gorilla.cli.options import (
     option,
 )
 from gorilla.cli.terminal.instants import INSTANT_TYPE, ParsedTime, format_instant
-from gorilla.cli.terminal.tables import Cell, Column, Styled, join_nonempty
+from gorilla.cli.terminal.tables import Cell, Column, StyledText, join_nonempty
 from gorilla.cli.terminal.times import format_api_timestamp, format_timestamp
 from gorilla.text.quantities import format_duration
 from gorilla.wire.history import HistoryBody, HistoryGapBody, HoldEntryBody, WaitEntryBody
@@ -79,7 +79,7 @@ _TIME_OPTION_PREPOSITIONS: Final = {"at": "at", "since": "from", "until": "up to
 @limit_option(LIST_LIMIT_DEFAULT)
 @click.pass_obj
 def history(
-    cli: Cli,
+    cli: CliState,
     /,
     *,
     since: ParsedTime | None,
@@ -180,16 +180,16 @@ _HISTORY_LAG_EVENTS_MAX: Final = 1_000
 """The history is reported as behind if more than this many recent events are missing from it."""
 
 _STYLED_END_CAUSES: Final = {
-    "released": Styled("released", ""),
-    "expired": Styled("expired", "warn"),
-    "forced": Styled("forced", "bad"),
-    "session": Styled("session", "warn"),
-    "unknown": Styled("unknown", "bad"),
+    "released": StyledText("released", ""),
+    "expired": StyledText("expired", "warn"),
+    "forced": StyledText("forced", "bad"),
+    "session": StyledText("session", "warn"),
+    "unknown": StyledText("unknown", "bad"),
 }
 
 
 def _show_holds_or_waits(
-    cli: Cli, time_range: Mapping[str, datetime], filters: Mapping[str, str | None], limit: int
+    cli: CliState, time_range: Mapping[str, datetime], filters: Mapping[str, str | None], limit: int
 ) -> None:
     query = {
         **filters,
@@ -202,7 +202,9 @@ def _show_holds_or_waits(
             pages.append(page)
             wanted = filters["outcome"]
             if wanted and any(getattr(entry, "outcome", None) != wanted for entry in page.entries):
-                raise CommandError("This node does not know --outcome: upgrade it.", Exit.REFUSED)
+                raise CommandError(
+                    "This node does not know --outcome: upgrade it.", ExitCode.REFUSED
+                )
             yield from page.entries
 
     is_narrow = (cli.out.table_width or _WIDE_TERMINAL_COLUMNS_MIN) < _WIDE_TERMINAL_COLUMNS_MIN
@@ -250,8 +252,8 @@ def _show_holds_or_waits(
 def _format_hold_row(entry: HoldEntryBody) -> Sequence[Cell]:
     return (
         format_timestamp(entry.granted_at),
-        Styled("still", "good") if entry.ended_at is None else format_timestamp(entry.ended_at),
-        Styled("still", "good")
+        StyledText("still", "good") if entry.ended_at is None else format_timestamp(entry.ended_at),
+        StyledText("still", "good")
         if (held := unset_to_none(entry.held)) is None
         else format_duration(held),
         entry.resource,
@@ -300,7 +302,7 @@ def _format_hold_end(entry: HoldEntryBody) -> Cell:
         f"waited {format_duration(waited)}" if waited else "",
         f"for: {reason}" if reason else "",
     ]
-    return Styled(join_nonempty(parts), "bad" if entry.outcome == FAILED else style)
+    return StyledText(join_nonempty(parts), "bad" if entry.outcome == FAILED else style)
 
 
 def _format_history_gap_warnings(pages: Sequence[HistoryBody]) -> list[str]:
@@ -348,7 +350,7 @@ _INCIDENT_STYLES: Final = {
 
 
 def _show_incidents(
-    cli: Cli, time_range: Mapping[str, datetime], prefix: str | None, limit: int
+    cli: CliState, time_range: Mapping[str, datetime], prefix: str | None, limit: int
 ) -> None:
     """Show the cluster incidents of a period, or the last election before the ``--at`` time."""
     query = {
@@ -403,7 +405,7 @@ def _format_incident_row(incident: IncidentBody) -> Sequence[Cell]:
     ]
     return (
         format_timestamp(incident.last_at),
-        Styled(incident.kind.replace("_", " "), _INCIDENT_STYLES.get(incident.kind, "")),
+        StyledText(incident.kind.replace("_", " "), _INCIDENT_STYLES.get(incident.kind, "")),
         name,
         join_nonempty(parts),
     )

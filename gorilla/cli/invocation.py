@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.settings import GlobalOptions, Settings, resolve_settings
 from gorilla.cli.terminal.output import Output
 from gorilla.text.unicode import escape_invisible
@@ -21,7 +21,7 @@ PROGRAM: Final = "gorilla"
 COMPLETION_ENV_VARIABLE: Final = "_GORILLA_COMPLETE"
 
 
-class Cli:
+class CliState:
     """The shared state of a command: settings, client and output."""
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ class Cli:
             raise CommandError("Confirmation is needed, but there is no terminal: add --yes.")
         text = question if isinstance(question, str) else question()
         if not click.confirm(escape_invisible(text), err=True):
-            raise CommandError("Nothing was done.", Exit.CONFLICT)
+            raise CommandError("Nothing was done.", ExitCode.CONFLICT)
 
     @property
     def has_default_endpoint(self) -> bool:

@@ -9,8 +9,8 @@ from typing import Final
 import click
 
 from gorilla.cli.bulk import remove_each_with_progress, require_name_or_prefix
-from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.invocation import Cli, current_user
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.lock.views import (
     format_job_counts,
     format_job_state,
@@ -27,7 +27,7 @@ from gorilla.cli.options import (
     make_lock_completer,
     option,
 )
-from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Styled, Table, View
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList, StyledText, Table, View
 from gorilla.cli.terminal.times import format_exact_duration, format_timestamp, seconds_between
 from gorilla.client.errors import GorillaError
 from gorilla.text.quantities import HOUR_S, format_count, format_duration
@@ -90,7 +90,14 @@ def job() -> None:
 @flag("--all", "List all jobs, however many there are.", to="everything")
 @click.pass_obj
 def list_(
-    cli: Cli, /, prefix: str | None, state: str | None, limit: int, *, check: bool, everything: bool
+    cli: CliState,
+    /,
+    prefix: str | None,
+    state: str | None,
+    limit: int,
+    *,
+    check: bool,
+    everything: bool,
 ) -> int:
     """List jobs, the worst first.
 
@@ -118,20 +125,20 @@ def list_(
     if first.counts.missed:
         _warn_of_hold_off(cli)
     if check and (first.counts.missed or first.counts.failed):
-        return Exit.CONFLICT
+        return ExitCode.CONFLICT
     if check and not first.counts.scheduled:
         raise CommandError(
             "No job with a schedule was found, so nothing was checked. Check the prefix and your "
             "rights; a job is known from its first gorilla run --schedule.",
-            Exit.NOT_FOUND,
+            ExitCode.NOT_FOUND,
         )
-    return Exit.OK
+    return ExitCode.OK
 
 
 @job.command("show", examples=["gorilla job show cron/backup"])
 @click.argument("resource", shell_complete=complete_job_names)
 @click.pass_obj
-def show(cli: Cli, /, resource: str) -> None:
+def show(cli: CliState, /, resource: str) -> None:
     """Show a job's schedules and recent runs, and how to repeat a run."""
     body = cli.client().jobs.show(resource)
     facts: list[tuple[str, Cell]] = [
@@ -149,7 +156,7 @@ def show(cli: Cli, /, resource: str) -> None:
         _warn_of_hold_off(cli)
 
 
-def _warn_of_hold_off(cli: Cli) -> None:
+def _warn_of_hold_off(cli: CliState) -> None:
     """Warn if grants are paused after a restore (the hold-off), which explains missed jobs."""
     with suppress(GorillaError):  # the listing and its exit code matter more
         if hold_off := cli.client().cluster.status().hold_off:
@@ -172,7 +179,7 @@ def _warn_of_hold_off(cli: Cli) -> None:
 @YES_OPTION
 @click.pass_obj
 def retire(
-    cli: Cli,
+    cli: CliState,
     /,
     *,
     resource: str | None,
@@ -200,7 +207,7 @@ def retire(
     scheduled = client.jobs.page(prefix, limit=1).counts.scheduled
     names = [one.resource for one in client.runs.list(prefix, page=PAGE_SIZE_MAX)]
     if not names:
-        raise CommandError(f"No job's name begins with {prefix!r}.", Exit.NOT_FOUND)
+        raise CommandError(f"No job's name begins with {prefix!r}.", ExitCode.NOT_FOUND)
     question = (
         f"Retire {format_count(len(names), 'job')} below {prefix} ({scheduled} with a schedule)?"
     )
@@ -215,7 +222,7 @@ def _format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
     return (
         format_job_state(body),
         body.resource,
-        "; ".join(map(_format_listed_schedule, body.schedules)) or Styled("none", "dim"),
+        "; ".join(map(_format_listed_schedule, body.schedules)) or StyledText("none", "dim"),
         "none" if success is None else f"{format_duration(seconds_between(success.at, as_of))} ago",
         format_timestamp(
             min(
@@ -246,7 +253,7 @@ def _format_schedule(schedule: ScheduleBody) -> NameValueList:
     return NameValueList(
         [
             *facts,
-            ("state", Styled(f"{text} (due {format_timestamp(schedule.due_at)} UTC)", style)),
+            ("state", StyledText(f"{text} (due {format_timestamp(schedule.due_at)} UTC)", style)),
             ("grace", format_duration(schedule.grace)),
             ("next due", f"{format_timestamp(schedule.next_due_at)} UTC"),
             ("started by", schedule.started_by),
@@ -258,7 +265,7 @@ def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
     took_s = unset_to_none(run.duration)
     return (
         run.label,
-        Styled(format_outcome(run), _OUTCOME_STYLES.get(run.outcome, "bad")),
+        StyledText(format_outcome(run), _OUTCOME_STYLES.get(run.outcome, "bad")),
         "" if run.outcome in {"running", "missed"} else format_timestamp(run.at),
         "" if took_s is None else format_duration(took_s),
         unset_to_none(run.owner) or "",

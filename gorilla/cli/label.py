@@ -8,7 +8,7 @@ from typing import Final
 import click
 
 from gorilla.cli.failures import CommandError
-from gorilla.cli.invocation import Cli, current_user
+from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.job import complete_job_names
 from gorilla.cli.lock.views import format_job_counts, format_run, format_run_outcome, unset_to_none
 from gorilla.cli.options import PREFIX_OPTION, YES_OPTION, CommandGroup, flag, limit_option, option
@@ -55,7 +55,9 @@ def label() -> None:
 @limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all locks, however many there are.", to="everything")
 @click.pass_obj
-def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everything: bool) -> None:
+def list_(
+    cli: CliState, /, prefix: str | None, limit: int, *, failed: bool, everything: bool
+) -> None:
     """List the locks that have labels, each with its last run."""
     found = cli.client().runs.list(prefix, failed=failed)
     count = cli.out.show_all(
@@ -69,7 +71,7 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everythi
         _warn_of_problem_jobs(cli, prefix, count)
 
 
-def _warn_of_problem_jobs(cli: Cli, prefix: str | None, listed_count: int) -> None:
+def _warn_of_problem_jobs(cli: CliState, prefix: str | None, listed_count: int) -> None:
     """Warn about missed or failed jobs that a list of each lock's last run does not reveal."""
     with suppress(RequestRefused):  # release 0.3.0 does not support schedules
         counts = cli.client().jobs.page(prefix, limit=1).counts
@@ -85,7 +87,7 @@ def _warn_of_problem_jobs(cli: Cli, prefix: str | None, listed_count: int) -> No
 @label.command("show", examples=["gorilla label show cron/backup"])
 @_RESOURCE_ARGUMENT
 @click.pass_obj
-def show(cli: Cli, /, resource: str) -> None:
+def show(cli: CliState, /, resource: str) -> None:
     """Show the labels that are done for a lock, newest first."""
     body = cli.client().runs.show(resource)
     cli.out.show(body, *_format_labels(body))
@@ -102,7 +104,7 @@ def show(cli: Cli, /, resource: str) -> None:
 @YES_OPTION
 @click.pass_obj
 def forget(
-    cli: Cli,
+    cli: CliState,
     /,
     *,
     resource: str,

@@ -12,7 +12,7 @@ import msgspec
 from typing_extensions import override
 
 from gorilla.cli.failures import CommandError
-from gorilla.cli.invocation import Cli
+from gorilla.cli.invocation import CliState
 from gorilla.cli.settings import OUTPUT_FORMATS, GlobalOptions, config_path, read_config
 from gorilla.cli.terminal.output import Output, terminal_width
 from gorilla.client.name_warnings import mark_as_warned
@@ -72,7 +72,7 @@ _SECRET_EXTRA_READ_CHARS: Final = 5
 # -- types of values
 
 
-class Seconds(_NumberType):
+class DurationType(_NumberType):
     """A duration option of at least ``least`` seconds, and above ``more_than`` if that is given."""
 
     name = "seconds"
@@ -96,10 +96,10 @@ class Seconds(_NumberType):
         return int(seconds) if seconds == int(seconds) else seconds
 
 
-TIMEOUT_TYPE: Final = Seconds(more_than=0)
+TIMEOUT_TYPE: Final = DurationType(more_than=0)
 """Option type for a duration greater than 0, such as the length of a lease or a deadline."""
 
-WAIT_TYPE: Final = Seconds()
+WAIT_TYPE: Final = DurationType()
 """Option type for a maximum wait time, which may be 0 for no waiting."""
 
 
@@ -233,7 +233,7 @@ _JSON_DEPTH_MAX: Final = 500
 differ."""
 
 
-def json_or_text(text: str) -> object:
+def parse_json_or_keep_text(text: str) -> object:
     """Return valid JSON verbatim, so that 4.10 does not become 4.1, and other text as a string.
 
     Raises:
@@ -278,7 +278,7 @@ def make_lock_completer(find_locks: "Callable[[Client, str], Iterable[Any]]") ->
     """Return a shell completer for the lock names that ``find_locks`` returns for a prefix."""
 
     def names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-        cli = context.ensure_object(Cli)
+        cli = context.ensure_object(CliState)
         try:
             with cli.client(
                 deadline_s=COMPLETION_TIMEOUT_S, attempt_s=COMPLETION_TIMEOUT_S
@@ -376,14 +376,14 @@ def resolve_lock_mode(*, shared: bool, limit: int | None) -> str:
 
 
 def _global_option(spec: str, text: str, *, to: str = "", **settings: Any) -> click.Option:
-    """Return an option that every command accepts; its value is stored in ``Cli.given``."""
+    """Return an option that every command accepts; its value is stored in ``CliState.given``."""
     names, metavar = _parse_option_spec(spec)
     field = to or names[-1].removeprefix("--").replace("-", "_")
     assert field in GlobalOptions.__struct_fields__
 
     def store(context: click.Context, _parameter: click.Parameter, value: object) -> None:
         # An option after the subcommand overrides the same option before it.
-        cli = context.ensure_object(Cli)
+        cli = context.ensure_object(CliState)
         if value is not None and value != () and value is not False:
             setattr(cli.given, field, value)
 

@@ -7,8 +7,8 @@ from typing import Any, Final
 import click
 from msgspec import UNSET, UnsetType
 
-from gorilla.cli.failures import CommandError, Exit, explain_error
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import CommandError, ExitCode, explain_error
+from gorilla.cli.invocation import CliState
 from gorilla.cli.options import (
     STRICT_OWNER_TYPE,
     STRICT_PREFIX_TYPE,
@@ -19,15 +19,15 @@ from gorilla.cli.options import (
     flag,
     option,
 )
-from gorilla.cli.terminal.tables import Cell, Column, Styled
+from gorilla.cli.terminal.tables import Cell, Column, StyledText
 from gorilla.cli.terminal.times import format_exact_duration, seconds_between
 from gorilla.client.errors import GorillaError, NotFound
 from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import HOLDERS_MAX, HeldLockBody
 from gorilla.wire.policies import PolicyBody
 
-LOCKS_CHECKED_MAX: Final = 100_000
-LOCKS_LISTED_MAX: Final = 100
+AFFECTED_LOCKS_CHECKED_MAX: Final = 100_000
+AFFECTED_LOCKS_LISTED_MAX: Final = 100
 """How many held locks are checked against a new policy, and how many of them the warning lists."""
 PAGE_SIZE: Final = 1_000
 
@@ -45,7 +45,7 @@ def policy() -> None:
 )
 @option("--resource NAME", "Show only the policy that applies to this lock.")
 @click.pass_obj
-def list_(cli: Cli, resource: str | None) -> None:
+def list_(cli: CliState, resource: str | None) -> None:
     """List the policies."""
     found = cli.client().policies.list(resource).policies
     count = cli.out.show_all(found, _COLUMNS, _format_policy_row)
@@ -100,7 +100,7 @@ def list_(cli: Cli, resource: str | None) -> None:
 @flag("--no-rules", "Set a policy without rules, to exempt its prefix.")
 @click.pass_obj
 def set_(
-    cli: Cli, /, *, prefix: str, owners: tuple[str, ...], no_rules: bool, **rules: Any
+    cli: CliState, /, *, prefix: str, owners: tuple[str, ...], no_rules: bool, **rules: Any
 ) -> None:
     """Set the rules for all locks whose names begin with PREFIX; '' means all locks.
 
@@ -125,14 +125,14 @@ def set_(
         _try_warn_of_shortened_holds(cli, made.prefix)
 
 
-def _try_warn_of_shortened_holds(cli: Cli, prefix: str) -> None:
+def _try_warn_of_shortened_holds(cli: CliState, prefix: str) -> None:
     try:
         _warn_of_shortened_holds(cli, prefix)
     except GorillaError as error:  # the policy has changed, so the command has succeeded
         cli.out.warn(f"The effect on current holds is unknown: {explain_error(error).sentence}")
 
 
-def _warn_of_shortened_holds(cli: Cli, prefix: str) -> None:
+def _warn_of_shortened_holds(cli: CliState, prefix: str) -> None:
     """Warn about current holds under ``prefix`` that the applicable policy will shorten."""
     client = cli.client()
     policies = client.policies.list().policies
@@ -146,18 +146,21 @@ def _warn_of_shortened_holds(cli: Cli, prefix: str) -> None:
     found = client.list_locks(prefix=prefix or None, page=PAGE_SIZE)
     lines = [
         f"  {one.resource!r}, held by {one.owner!r}{' and others' if one.holders else ''}: {effect}"
-        for one in islice(found, LOCKS_CHECKED_MAX)
+        for one in islice(found, AFFECTED_LOCKS_CHECKED_MAX)
         if not one.resource.startswith(longer) and (effect := _describe_policy_effect(made, one))
     ]
     if lines:
         cli.out.warn(f"The policy for {made.prefix!r} now limits current holds, and may end jobs:")
         more = (
-            [f"  and {len(lines) - LOCKS_LISTED_MAX} more"] if len(lines) > LOCKS_LISTED_MAX else []
+            [f"  and {len(lines) - AFFECTED_LOCKS_LISTED_MAX} more"]
+            if len(lines) > AFFECTED_LOCKS_LISTED_MAX
+            else []
         )
-        cli.out.say("\n".join(lines[:LOCKS_LISTED_MAX] + more))
+        cli.out.say("\n".join(lines[:AFFECTED_LOCKS_LISTED_MAX] + more))
     if next(found, None) is not None:
         cli.out.warn(
-            f"Only the first {LOCKS_CHECKED_MAX:,} held locks were checked against the policy."
+            f"Only the first {AFFECTED_LOCKS_CHECKED_MAX:,} held locks were checked "
+            "against the policy."
         )
 
 
@@ -181,7 +184,7 @@ def _describe_policy_effect(policy: PolicyBody, hold: HeldLockBody) -> str | Non
 @policy.command("drop", examples=["gorilla policy drop deploy/"])
 @click.argument("prefix")
 @click.pass_obj
-def drop(cli: Cli, prefix: str) -> None:
+def drop(cli: CliState, prefix: str) -> None:
     """Drop the policy of PREFIX; from now on, the next shorter matching prefix applies.
 
     A gap that the policy required ends immediately. If the shorter prefix limits current holds, a
@@ -190,7 +193,7 @@ def drop(cli: Cli, prefix: str) -> None:
     try:
         cli.client().policies.drop(prefix)
     except NotFound as error:
-        raise CommandError(f"There is no policy for {prefix!r}.", Exit.NOT_FOUND) from error
+        raise CommandError(f"There is no policy for {prefix!r}.", ExitCode.NOT_FOUND) from error
     cli.out.say(f"Dropped the policy for {prefix!r}.")
     _try_warn_of_shortened_holds(cli, prefix)
 
@@ -208,13 +211,13 @@ _COLUMNS: Final[Sequence[Column]] = (
 
 
 def _format_policy_row(policy: PolicyBody) -> list[Cell]:
-    owners: Cell = Styled("anybody", "dim")
+    owners: Cell = StyledText("anybody", "dim")
     if policy.owners is not UNSET:
         owners = ", ".join(policy.owners)
     if policy.reuse is False:
         owners = f"{'anybody' if policy.owners is UNSET else owners} (no reuse)"
     return [
-        policy.prefix or Styled("all locks", "dim"),
+        policy.prefix or StyledText("all locks", "dim"),
         _format_optional_duration(policy.max_timeout),
         _format_optional_duration(policy.max_lifetime),
         _format_optional_duration(policy.max_wait),

@@ -58,7 +58,7 @@ def _parse_period(ctx: click.Context, _option: click.Parameter, text: str | None
 
 
 def add_run_once_options(command: _F) -> _F:
-    """Declare the options that :func:`pop_once_options` reads."""
+    """Declare the options that :func:`pop_run_once_options` reads."""
     for declare in (
         option(
             "--once-per PERIOD",
@@ -92,7 +92,7 @@ def add_run_once_options(command: _F) -> _F:
     return command
 
 
-def pop_once_options(
+def pop_run_once_options(
     options: dict[str, Any], *, is_exclusive: bool, is_any: bool, has_idempotency_key: bool = False
 ) -> dict[str, Any]:
     """Remove the run-once options from ``options``, and return them as arguments for the client.

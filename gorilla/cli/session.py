@@ -5,8 +5,8 @@ from typing import Final
 
 import click
 
-from gorilla.cli.failures import Exit, explain_error
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import ExitCode, explain_error
+from gorilla.cli.invocation import CliState
 from gorilla.cli.lock.keeper import HEARTBEATS_PER_TTL
 from gorilla.cli.lock.views import format_metadata, format_time_left, hold_duration_s, unset_to_none
 from gorilla.cli.options import (
@@ -16,8 +16,8 @@ from gorilla.cli.options import (
     CommandWithSecret,
     IntegerRange,
     flag,
-    json_or_text,
     option,
+    parse_json_or_keep_text,
     read_secret,
 )
 from gorilla.cli.terminal.notices import is_timeout_lowered
@@ -66,9 +66,11 @@ def session() -> None:
 )
 @flag("-q, --quiet", "Print only the id.")
 @click.pass_obj
-def open_(cli: Cli, /, ttl: float, owner: str | None, metadata: str | None, *, quiet: bool) -> None:
+def open_(
+    cli: CliState, /, ttl: float, owner: str | None, metadata: str | None, *, quiet: bool
+) -> None:
     """Open a session, and print its id, which is a secret."""
-    value = None if metadata is None else json_or_text(metadata)
+    value = None if metadata is None else parse_json_or_keep_text(metadata)
     body = cli.client().sessions.open(
         ttl, cli.new_owner_name() if owner is None else owner, metadata=value
     )
@@ -92,14 +94,14 @@ def open_(cli: Cli, /, ttl: float, owner: str | None, metadata: str | None, *, q
 @_ID_ARGUMENT
 @flag("--watch", "Keep it alive until you press Ctrl-C.")
 @click.pass_obj
-def keep(cli: Cli, /, session_id: str | None, *, watch: bool) -> int:
+def keep(cli: CliState, /, session_id: str | None, *, watch: bool) -> int:
     """Keep a session alive by restarting its ttl."""
     secret = _read_session_id(session_id)
     body = cli.client().sessions.keep(secret)
     cli.out.show(body, _format_session(body, with_id=False))
     if watch:
         return _send_heartbeats(cli, secret, body)
-    return Exit.OK
+    return ExitCode.OK
 
 
 @session.command(
@@ -107,7 +109,7 @@ def keep(cli: Cli, /, session_id: str | None, *, watch: bool) -> int:
 )
 @_ID_ARGUMENT
 @click.pass_obj
-def show(cli: Cli, /, session_id: str | None) -> None:
+def show(cli: CliState, /, session_id: str | None) -> None:
     """Show a session, the locks that it holds, and those that it waits for."""
     body = cli.client().sessions.show(_read_session_id(session_id))
     cli.out.show(body, *_format_session_state(body))
@@ -118,7 +120,7 @@ def show(cli: Cli, /, session_id: str | None) -> None:
 )
 @option("--limit N", "Show at most this many.", IntegerRange(1, SESSIONS_LISTED_MAX), default=100)
 @click.pass_obj
-def list_(cli: Cli, /, limit: int) -> None:
+def list_(cli: CliState, /, limit: int) -> None:
     """List the oldest sessions.
 
     Their ids are secrets, so they are not shown.
@@ -149,7 +151,7 @@ def list_(cli: Cli, /, limit: int) -> None:
 )
 @_ID_ARGUMENT
 @click.pass_obj
-def end(cli: Cli, /, session_id: str | None) -> None:
+def end(cli: CliState, /, session_id: str | None) -> None:
     """End a session, and release all its locks."""
     cli.client().sessions.end(_read_session_id(session_id))
     cli.out.say("Ended.")
@@ -159,7 +161,7 @@ def _read_session_id(given_id: str | None) -> str:
     return read_secret(given_id, SESSION_VARIABLE, "the id of the session")
 
 
-def _send_heartbeats(cli: Cli, secret_id: str, body: SessionBody) -> int:
+def _send_heartbeats(cli: CliState, secret_id: str, body: SessionBody) -> int:
     """Send heartbeats until Ctrl-C, or until the session has ended."""
     client, pause = cli.client(), threading.Event()
     cli.out.say_on_terminal("Press Ctrl-C to stop. The session then lives on for its ttl.")
@@ -173,9 +175,9 @@ def _send_heartbeats(cli: Cli, secret_id: str, body: SessionBody) -> int:
                 cli.out.warn(explain_error(error).sentence)
             except SessionNotFound as error:
                 cli.out.say(f"gorilla: {error.detail}", "bad")
-                return Exit.LOST
+                return ExitCode.LOST
     except KeyboardInterrupt:
-        return Exit.INTERRUPTED
+        return ExitCode.INTERRUPTED
 
 
 def _format_session(body: SessionBody, *, with_id: bool = True) -> NameValueList:

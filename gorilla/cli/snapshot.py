@@ -15,8 +15,8 @@ from typing import Final, NoReturn
 
 import click
 
-from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import CliState
 from gorilla.cli.options import (
     DIRECTORY_TYPE,
     FILE_TYPE,
@@ -56,7 +56,7 @@ def snapshot() -> None:
 @snapshot.command("list", examples=["gorilla snapshot list", "gorilla snapshot list --limit 3"])
 @limit_option(LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX)
 @click.pass_obj
-def list_(cli: Cli, limit: int) -> None:
+def list_(cli: CliState, limit: int) -> None:
     """List the snapshots, newest first."""
     with _translate_database_errors():
         found = cli.client().snapshots.list(limit).snapshots
@@ -67,7 +67,7 @@ def list_(cli: Cli, limit: int) -> None:
 
 @snapshot.command("create", examples=["gorilla snapshot create"])
 @click.pass_obj
-def create(cli: Cli) -> None:
+def create(cli: CliState) -> None:
     """Store a snapshot now, for example before an upgrade. This may take a while."""
     client = cli.client()
     # Storing may take long, so first check with a quick read that some node has a state to store.
@@ -87,7 +87,7 @@ def _translate_database_errors() -> Iterator[None]:
     except Unavailable as error:
         if error.code != ProblemCode.ARCHIVE_UNAVAILABLE or error.refusal is None:
             raise
-        raise CommandError(error.refusal.detail, Exit.UNAVAILABLE) from error
+        raise CommandError(error.refusal.detail, ExitCode.UNAVAILABLE) from error
 
 
 _COLUMNS: Final[Sequence[Column]] = (
@@ -184,7 +184,7 @@ def verify(snapshot_id: str, **source: str | None) -> None:
 @option("--timeout SECONDS", "Give up after this time.", WAIT_TYPE, default="30m")
 @click.pass_obj
 def drill(
-    cli: Cli,
+    cli: CliState,
     /,
     *,
     snapshot_id: str,
@@ -212,7 +212,7 @@ def drill(
         raise CommandError(
             f"{SERVER_PROGRAM}, which runs the scratch cluster, is not installed here: "
             f"{install_command('server')}",
-            Exit.NOT_COMMAND,
+            ExitCode.NOT_COMMAND,
         )
     _exec_gorillad(
         ["snapshots", "drill", *_snapshot_source_arguments(**source), *more, "--", snapshot_id]
@@ -288,11 +288,11 @@ def _exec_gorillad(arguments: list[str]) -> NoReturn:
         raise CommandError(
             f"{SERVER_PROGRAM} is not installed here, and only it can reach the database and "
             f"the disk. On a node's machine, run: {SERVER_PROGRAM} {' '.join(arguments)}",
-            Exit.NOT_COMMAND,
+            ExitCode.NOT_COMMAND,
         )
     try:
         os.execv(program, [str(program), *arguments])  # noqa: S606 - no shell is meant
     except OSError as error:
         raise CommandError(
-            f"{program} can't be run: {error.strerror}.", Exit.NOT_EXECUTABLE
+            f"{program} can't be run: {error.strerror}.", ExitCode.NOT_EXECUTABLE
         ) from error

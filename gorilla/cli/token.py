@@ -7,8 +7,8 @@ from typing import Final, TypeVar
 import click
 from msgspec import UNSET
 
-from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import CliState
 from gorilla.cli.options import (
     STRICT_OWNER_TYPE,
     STRICT_PREFIX_TYPE,
@@ -17,7 +17,7 @@ from gorilla.cli.options import (
     CommandGroup,
     option,
 )
-from gorilla.cli.terminal.tables import Cell, Column, Styled
+from gorilla.cli.terminal.tables import Cell, Column, StyledText
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.cli.token_audit import audit
 from gorilla.client import Grant
@@ -71,7 +71,7 @@ def token() -> None:
 @option("--ttl SECONDS", "How long the token is valid, such as 90d.", TIMEOUT_TYPE)
 @click.pass_obj
 def create(
-    cli: Cli,
+    cli: CliState,
     name: str,
     rights: tuple[str, ...],
     prefixes: tuple[str, ...],
@@ -88,7 +88,7 @@ def create(
 
 @token.command("list", examples=["gorilla token list"])
 @click.pass_obj
-def list_(cli: Cli) -> None:
+def list_(cli: CliState) -> None:
     """List the tokens that you may manage, with their rights."""
     if not cli.out.show_all(cli.client().tokens.list().tokens, _COLUMNS, _format_token_row):
         cli.out.say("There are no tokens that you may manage.")
@@ -97,7 +97,7 @@ def list_(cli: Cli) -> None:
 @token.command("show", examples=["gorilla token show ci-shop"])
 @click.argument("name")
 @click.pass_obj
-def show(cli: Cli, name: str) -> None:
+def show(cli: CliState, name: str) -> None:
     """Show the rights of a token, who created it, and when it was last used."""
     cli.out.show_all(
         [_send_token_request(cli.client().tokens.show, name)], _COLUMNS, _format_token_row
@@ -111,7 +111,7 @@ def show(cli: Cli, name: str) -> None:
 @click.argument("name")
 @option("--overlap SECONDS", "How long the old token stays valid. Default: 1h.", WAIT_TYPE)
 @click.pass_obj
-def rotate(cli: Cli, name: str, overlap: float | None) -> None:
+def rotate(cli: CliState, name: str, overlap: float | None) -> None:
     """Replace a token by a new one with the same rights, and print it.
 
     After the overlap, the old token can still extend and release locks for 24 hours, but can do
@@ -123,7 +123,7 @@ def rotate(cli: Cli, name: str, overlap: float | None) -> None:
 @token.command("revoke", examples=["gorilla token revoke ci-shop"])
 @click.argument("name")
 @click.pass_obj
-def revoke(cli: Cli, name: str) -> None:
+def revoke(cli: CliState, name: str) -> None:
     """Revoke a token: every node refuses it at once.
 
     Its waits are cancelled. Its locks can no longer be extended, and become free when they expire.
@@ -151,7 +151,7 @@ def revoke(cli: Cli, name: str) -> None:
 
 @token.command("whoami", examples=["gorilla token whoami"])
 @click.pass_obj
-def whoami(cli: Cli) -> None:
+def whoami(cli: CliState) -> None:
     """Show who you are to the cluster, and what you may do."""
     caller = cli.client().tokens.whoami()
     if cli.out.form == "table":
@@ -189,7 +189,7 @@ def parse_grant_options(
     return grants
 
 
-def _try_list_tokens(cli: Cli) -> TokenListBody | None:
+def _try_list_tokens(cli: CliState) -> TokenListBody | None:
     """Return the list of tokens, or None on an error, so that a revocation still succeeds."""
     try:
         return cli.client().tokens.list()
@@ -209,7 +209,7 @@ def find_descendant_tokens(name: str, tokens: Iterable[TokenBody]) -> list[str]:
     return sorted(found)
 
 
-def _show_new_token(cli: Cli, token: TokenBody) -> None:
+def _show_new_token(cli: CliState, token: TokenBody) -> None:
     """Print a new token, with nothing else on stdout, so that a script can capture it."""
     until = (
         "" if token.expire_at is UNSET else f", valid until {format_timestamp(token.expire_at)} UTC"
@@ -220,7 +220,7 @@ def _show_new_token(cli: Cli, token: TokenBody) -> None:
     _warn_of_configured_token(cli, token)
 
 
-def _warn_of_configured_token(cli: Cli, token: TokenBody) -> None:
+def _warn_of_configured_token(cli: CliState, token: TokenBody) -> None:
     """Warn if a node's config file defines a token of the same name, which remains valid."""
     if token.configured_on is not UNSET:
         cli.out.warn(
@@ -235,7 +235,7 @@ def _send_token_request(request: Callable[..., _T], name: str, **options: object
     try:
         return request(name, **options)
     except NotFound as error:
-        raise CommandError(error.detail, Exit.NOT_FOUND) from error
+        raise CommandError(error.detail, ExitCode.NOT_FOUND) from error
 
 
 _COLUMNS: Final[Sequence[Column]] = (
@@ -258,15 +258,15 @@ def _format_token_row(token: TokenBody) -> list[Cell]:
     return [
         token.name,
         _format_grants(token.grants),
-        Styled("never", "dim") if token.expire_at is UNSET else token.expire_at,
-        Styled("never", "dim") if token.used_at is UNSET else token.used_at,
+        StyledText("never", "dim") if token.expire_at is UNSET else token.expire_at,
+        StyledText("never", "dim") if token.used_at is UNSET else token.used_at,
         token.created_at,
         token.created_by,
     ]
 
 
 def _format_grant_row(grant: GrantBody) -> list[Cell]:
-    anyone: Cell = Styled("anybody", "dim")
+    anyone: Cell = StyledText("anybody", "dim")
     return [
         ", ".join(grant.may),
         ", ".join(prefix or "all locks" for prefix in grant.prefixes),

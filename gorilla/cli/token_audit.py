@@ -9,10 +9,10 @@ from msgspec import UNSET, UnsetType
 
 from gorilla.cli.cluster.probe import ClusterProbe, map_in_parallel, open_probe, query_members
 from gorilla.cli.incomplete_records import format_incompleteness_warning
-from gorilla.cli.invocation import Cli
+from gorilla.cli.invocation import CliState
 from gorilla.cli.options import IntegerRange, LeafCommand, flag, option
 from gorilla.cli.terminal.instants import INSTANT_TYPE, ParsedTime
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
+from gorilla.cli.terminal.tables import Cell, Column, StyledText, Table
 from gorilla.cli.terminal.times import format_api_timestamp
 from gorilla.client.calls import access
 from gorilla.client.calls.access import AuditQuery
@@ -58,7 +58,7 @@ class _MemberAuditPages(msgspec.Struct, kw_only=True):
 )
 @click.pass_obj
 def audit(
-    cli: Cli, /, since: ParsedTime | None, identity: str | None, *, acts: bool, limit: int
+    cli: CliState, /, since: ParsedTime | None, identity: str | None, *, acts: bool, limit: int
 ) -> None:
     """Show callers that lack a required right, and the command that would grant it.
 
@@ -84,7 +84,7 @@ def audit(
         cli.out.say(remark, "warn")
 
 
-def _show_refused_callers(cli: Cli, records: list[AuditRecordBody], limit: int) -> None:
+def _show_refused_callers(cli: CliState, records: list[AuditRecordBody], limit: int) -> None:
     callers = group_by_caller(records)[:limit]
     if not callers:
         cli.out.show([])
@@ -100,7 +100,7 @@ def _show_refused_callers(cli: Cli, records: list[AuditRecordBody], limit: int) 
 
 
 def _collect_records(
-    cli: Cli, query: AuditQuery, *, acts: bool
+    cli: CliState, query: AuditQuery, *, acts: bool
 ) -> tuple[list[AuditRecordBody], list[str], str | UnsetType | None]:
     """Return the members' audit records, warnings, and the time since which they are complete."""
     probe = open_probe(cli)
@@ -264,7 +264,7 @@ def format_caller_rows(caller: RefusedCaller) -> Iterator[Sequence[Cell]]:
             lack.right or "a valid token",
             ", ".join(prefix or "all locks" for prefix in lack.prefixes) or "any lock",
             str(lack.count),
-            Styled(str(lack.refused), "bad" if lack.refused else "dim"),
+            StyledText(str(lack.refused), "bad" if lack.refused else "dim"),
             lack.since,
         ]
 
@@ -278,7 +278,7 @@ def format_action_row(record: AuditRecordBody) -> Sequence[Cell]:
         record.address or "",
         record.operation,
         record.target or "",
-        Styled(record.outcome or "", "good" if is_done else "warn"),
+        StyledText(record.outcome or "", "good" if is_done else "warn"),
         record.reason or "",
     ]
 

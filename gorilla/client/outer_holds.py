@@ -73,7 +73,9 @@ def build_outer_holds_header() -> dict[str, str]:
     return {OUTER_HOLDS_HEADER: value} if value else {}
 
 
-def filter_holds(resources: Iterable[str], holds: Iterable[OuterHold]) -> list[OuterHold]:
+def filter_holds_by_resource(
+    resources: Iterable[str], holds: Iterable[OuterHold]
+) -> list[OuterHold]:
     """Return the ``holds`` whose lock is one of ``resources``."""
     wanted = set(map(to_nfc, resources))
     return [hold for hold in holds if to_nfc(hold.resource) in wanted]
@@ -86,7 +88,7 @@ def read_exported_lock_token() -> str:
 
 def may_be_held_by_enclosing_process(resources: Iterable[str]) -> bool:
     """Return whether an enclosing process may hold one of these locks; sends no request."""
-    return bool(read_exported_lock_token() or filter_holds(resources, outer_holds()))
+    return bool(read_exported_lock_token() or filter_holds_by_resource(resources, outer_holds()))
 
 
 def encode_outer_holds(holds: Iterable[OuterHold], inner: OuterHold) -> str:
@@ -113,7 +115,9 @@ class HeldOutside(AlreadyHeld):
         )
 
 
-def refuse_if_blocked(holds: Iterable[OuterHold], state: LockStateBody, mode: str) -> None:
+def refuse_if_blocked_by_outer_hold(
+    holds: Iterable[OuterHold], state: LockStateBody, mode: str
+) -> None:
     """Refuse to wait for a lock that can't become free until this program exits.
 
     Args:

@@ -120,7 +120,7 @@ def zone_name(zone: tzinfo | None) -> str:
     hours, rest_s = divmod(min(distinct), HOUR_S)
     if len(distinct) == 1 and not rest_s and hours in _ETC_GMT_OFFSET_HOURS:
         return f"Etc/GMT{-hours:+d}"  # POSIX inverts the sign in these names
-    if found := _search_zone(
+    if found := _find_zone_by_offsets(
         offsets, tuple((at_s, _offset_s(zone, at_s)) for at_s in _ZONE_SAMPLE_TIMES_S)
     ):
         return found
@@ -182,7 +182,7 @@ def _known_zones() -> list[str]:
 
 
 @lru_cache(maxsize=8)
-def _search_zone(offsets: _UtcOffsetSamples, history: _UtcOffsetSamples) -> str | None:
+def _find_zone_by_offsets(offsets: _UtcOffsetSamples, history: _UtcOffsetSamples) -> str | None:
     """Return the known zone that has these ``offsets``, and best matches ``history``."""
 
     def likeness(name: str) -> int:

@@ -248,32 +248,32 @@ def _validate_name(name: str) -> str:
     return name
 
 
-def _parse_existing_path(written: str) -> str:
+def _parse_existing_path(text: str) -> str:
     from gorilla.values.files import parse_secret_path
 
-    path = parse_secret_path(written)
+    path = parse_secret_path(text)
     if not os.path.isfile(path):  # noqa: PTH113  pathlib is slow to load
-        raise ValueError(f"there is no file {written}")
+        raise ValueError(f"there is no file {text}")
     return path
 
 
-def _parse_token_path(written: str) -> str:
+def _parse_token_path(text: str) -> str:
     """Parse the path of a token file, which may not exist yet and may have any name."""
     from gorilla.values.files import looks_like_secret, parse_secret_path
 
-    return written if looks_like_secret(written) else parse_secret_path(written)
+    return text if looks_like_secret(text) else parse_secret_path(text)
 
 
-def _parse_token(written: str) -> str:
+def _parse_token(text: str) -> str:
     from gorilla.values.secrets import parse_token
 
-    return parse_token(written)
+    return parse_token(text)
 
 
-def _parse_seconds(written: str) -> float:
+def _parse_seconds(text: str) -> float:
     from gorilla.values.durations import parse_duration_s
 
-    return parse_duration_s(written)
+    return parse_duration_s(text)
 
 
 _FIELD_PARSERS: Final[dict[str, Callable[[str], str]]] = {

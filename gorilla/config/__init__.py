@@ -3,15 +3,15 @@
 from gorilla.config.dotenv import read_env_file
 from gorilla.config.loader import load_config
 from gorilla.config.sections import ClusterConfig, MemberConfig
-from gorilla.config.values import ConfigError, Problem, Secret
+from gorilla.config.values import ConfigError, ConfigProblem, Secret
 from gorilla.values.addresses import Address
 
 __all__ = [
     "Address",
     "ClusterConfig",
     "ConfigError",
+    "ConfigProblem",
     "MemberConfig",
-    "Problem",
     "Secret",
     "load_config",
     "read_env_file",

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from gorilla.config.values import PREFIX, ConfigError, Problem
+from gorilla.config.values import ENV_VAR_PREFIX, ConfigError, ConfigProblem
 from gorilla.values.files import FileError, read_text_file
 
 _ASSIGNMENT_START: Final = re.compile(
@@ -32,11 +32,11 @@ _QUOTED_VALUE_PATTERNS: Final = {
 }
 _TYPOGRAPHIC_QUOTES: Final = "“”„‘’‚«»"  # noqa: RUF001 - they look like quotes, which is the trouble
 _COMMENT: Final = re.compile(r"\s#.*")
-_NAME_WITHOUT_VALUE: Final = re.compile(rf"\s*(?:export\s+)?{PREFIX}\w+\s*(?:#.*)?$")
-_MALFORMED_ASSIGNMENT: Final = re.compile(rf"[^\w#=]*(?:\w+\s+)?({PREFIX}\w+)")
+_NAME_WITHOUT_VALUE: Final = re.compile(rf"\s*(?:export\s+)?{ENV_VAR_PREFIX}\w+\s*(?:#.*)?$")
+_MALFORMED_ASSIGNMENT: Final = re.compile(rf"[^\w#=]*(?:\w+\s+)?({ENV_VAR_PREFIX}\w+)")
 # The syntax for a variable in PowerShell, and in a systemd unit.
 _POWERSHELL_OR_SYSTEMD_ASSIGNMENT: Final = re.compile(
-    rf"[^\S\n]*(?:\$env:|Environment=[\"']?)({PREFIX}\w+)[^\S\n]*=", re.IGNORECASE
+    rf"[^\S\n]*(?:\$env:|Environment=[\"']?)({ENV_VAR_PREFIX}\w+)[^\S\n]*=", re.IGNORECASE
 )
 
 _VARIABLE_REFERENCE: Final = re.compile(
@@ -79,7 +79,7 @@ def read_env_file(path: Path, environ: Mapping[str, str] | None = None) -> EnvFi
     try:
         text = read_text_file(path)
     except FileError as error:
-        raise ConfigError([Problem(str(path), "", error.fault)]) from error
+        raise ConfigError([ConfigProblem(str(path), "", error.fault)]) from error
     parser = _EnvFileParser(text, environ or {})
     parser.parse()
     if parser.problems:
@@ -96,7 +96,7 @@ class _EnvFileParser:
         self.text = text
         self.environ = environ
         self.values: dict[str, str] = {}
-        self.problems: list[Problem] = []
+        self.problems: list[ConfigProblem] = []
         self.altered: set[str] = set()
         self._name = ""
 
@@ -107,7 +107,7 @@ class _EnvFileParser:
                 end = self._parse_statement(offset)
             except _LineError as error:
                 line = self.text.count("\n", 0, offset) + 1
-                self.problems.append(Problem(f"line {line}", "", str(error)))
+                self.problems.append(ConfigProblem(f"line {line}", "", str(error)))
                 end = self._line_end(offset)
             offset = end + 1
 
@@ -132,7 +132,7 @@ class _EnvFileParser:
         try:
             self.values[name], end = self._parse_value(begin.end(), follows_space=bool(begin[2]))
         except _LineError:
-            if name.startswith(PREFIX):
+            if name.startswith(ENV_VAR_PREFIX):
                 raise
             end = self._line_end(offset)
             self.values[name] = self.text[begin.end() : end].strip()

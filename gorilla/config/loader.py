@@ -11,9 +11,9 @@ from typing import Any, Final, TypeGuard
 import msgspec
 
 from gorilla.config.relations import (
+    find_access_rule_problems,
+    find_cross_setting_problems,
     find_equivalent_addresses,
-    find_relation_problems,
-    find_rule_problems,
     iter_grant_tables,
 )
 from gorilla.config.sections import (
@@ -29,10 +29,10 @@ from gorilla.config.sections import (
     TokenConfig,
 )
 from gorilla.config.values import (
-    PREFIX,
+    ENV_VAR_PREFIX,
     ConfigError,
+    ConfigProblem,
     InvalidSettingError,
-    Problem,
     Secret,
     Setting,
     has_surrounding_whitespace,
@@ -115,10 +115,12 @@ def load_with_sources(
     document = _read_toml(path) if path is not None else {}
     if only_database:
         document = {"database": document.get("database", {})}
-    given = {k: v for k, v in environ.items() if k.startswith(PREFIX) and trim_whitespace(v)}
+    given = {
+        k: v for k, v in environ.items() if k.startswith(ENV_VAR_PREFIX) and trim_whitespace(v)
+    }
     loader = _ConfigLoader(document, given, str(path), env_file_by_variable or {})
     config = loader.build_config()
-    problems = loader.problems or find_relation_problems(config)
+    problems = loader.problems or find_cross_setting_problems(config)
     if problems:
         raise ConfigError(problems, str(path or ""))
     overrides = _find_overrides(config, loader.sources)
@@ -167,7 +169,7 @@ def _read_toml(path: Path) -> dict[str, Any]:
             )
     except tomllib.TOMLDecodeError as error:
         remedy = f"is not valid TOML: {error}"
-    raise ConfigError([Problem(str(path), "", remedy)])
+    raise ConfigError([ConfigProblem(str(path), "", remedy)])
 
 
 class _ConfigLoader:
@@ -184,7 +186,7 @@ class _ConfigLoader:
         self.variables = variables
         self.file = file
         self.env_file_by_variable = env_file_by_variable
-        self.problems: list[Problem] = []
+        self.problems: list[ConfigProblem] = []
         self.known_variables: set[str] = set(ENVIRONMENT_ONLY_VARIABLES)
         self.sources: dict[str, str] = {}
         """The source of each setting that is set: the TOML file, or a variable and where it was
@@ -213,7 +215,7 @@ class _ConfigLoader:
 
     def _parse_section(self, name: str) -> Any:  # noqa: ANN401 - its class in SECTIONS
         if not isinstance(self.document.get(name, {}), dict):
-            self.problems.append(Problem(name, "", f"must be a table: [{name}]"))
+            self.problems.append(ConfigProblem(name, "", f"must be a table: [{name}]"))
         struct, lists = SECTIONS[name], _ACCESS_TABLE_TYPES if name == "access" else ()
         return struct(
             **self._parse_values(
@@ -230,7 +232,7 @@ class _ConfigLoader:
             for key, kind in _ACCESS_TABLE_TYPES.items()
         }
         rules = AccessRules(**found)
-        self.problems += find_rule_problems(rules)
+        self.problems += find_access_rule_problems(rules)
         return rules
 
     def _parse_table_array(
@@ -238,7 +240,7 @@ class _ConfigLoader:
     ) -> tuple[msgspec.Struct, ...]:
         """Parse the ``[[header]]`` tables and return the valid ones; variables can't set them."""
         if not _is_table_array(raw_tables):
-            self.problems.append(Problem(key, "", f"must be tables: [[{header}]]"))
+            self.problems.append(ConfigProblem(key, "", f"must be tables: [[{header}]]"))
             return ()
         settings = [one for one in list_settings("", struct_type) if one.name != "rule"]
         lists = ["rule"] if struct_type is IssuerConfig else []
@@ -264,7 +266,7 @@ class _ConfigLoader:
                     remedy = (
                         f"needs 1 to {RULES_MAX} tables [[{header}.rule]], which give the rights"
                     )
-                    self.problems.append(Problem(where, "", remedy))
+                    self.problems.append(ConfigProblem(where, "", remedy))
             if len(self.problems) == before:
                 found.append(struct_type(**values))
         return tuple(found)
@@ -308,7 +310,7 @@ class _ConfigLoader:
             )
             return read_value(setting, table[setting.name], key)
         if setting.default is msgspec.NODEFAULT:
-            raise InvalidSettingError(Problem(key, "", "is missing"))
+            raise InvalidSettingError(ConfigProblem(key, "", "is missing"))
         return msgspec.NODEFAULT
 
     def _describe_source(self, variable: str) -> str:
@@ -320,7 +322,9 @@ class _ConfigLoader:
         else:
             tables = self.document.get("member", [])
         if not _is_table_array(tables):
-            self.problems.append(Problem("member", "", "write each node as a table: [[member]]"))
+            self.problems.append(
+                ConfigProblem("member", "", "write each node as a table: [[member]]")
+            )
             return ()
         found = [self._parse_member(number, table) for number, table in enumerate(tables, start=1)]
         return tuple(member for member in found if member is not None)
@@ -331,14 +335,14 @@ class _ConfigLoader:
             http, slash, peer = addresses.partition("/")
             if "://" in addresses:
                 remedy = "leave out http://; write name=host:port/host:port"
-                self.problems.append(Problem(MEMBERS_VARIABLE, repr(part), remedy))
+                self.problems.append(ConfigProblem(MEMBERS_VARIABLE, repr(part), remedy))
                 continue
             if not equals or not slash:
                 remedy = (
                     "write name=http/peer, like n1=10.0.0.1:4000/10.0.0.1:4100, with commas "
                     "between members"
                 )
-                self.problems.append(Problem(MEMBERS_VARIABLE, repr(part), remedy))
+                self.problems.append(ConfigProblem(MEMBERS_VARIABLE, repr(part), remedy))
                 continue
             yield {"name": name, "http": http, "peer": peer}
 
@@ -359,7 +363,7 @@ class _ConfigLoader:
         }
         return member
 
-    def _find_unknown_keys(self) -> Iterator[Problem]:
+    def _find_unknown_keys(self) -> Iterator[ConfigProblem]:
         sections = {*SECTIONS, "member"}
         for name in self.document:
             if name not in sections:
@@ -374,14 +378,14 @@ class _ConfigLoader:
             return section
         if getattr(section, name):
             remedy = f"set either this or cluster.{name}, not both"
-            self.problems.append(Problem(key, "", remedy))
+            self.problems.append(ConfigProblem(key, "", remedy))
             return section
         try:
             text = read_secret_file(file)
         except FileError as error:
             # The value may be the secret itself, so show it only if it looks like a path.
             shown = repr(file) if "/" in file or "." in file else ""
-            self.problems.append(Problem(key, shown, error.fault))
+            self.problems.append(ConfigProblem(key, shown, error.fault))
             return section
         if note := describe_secret_file_warning(file, text):
             self.notes.append(f"{key}: {note}; keep it the same on every node")
@@ -426,8 +430,8 @@ _DATABASE_WORDS: Final = frozenset({"DATABASE", "DB", "PG", "POSTGRES", "POSTGRE
 _CONTAINER_IMAGE_WORDS: Final = frozenset({"HOME", "REVISION", "SHA256", "VERSION"})
 _SUGGESTION_SIMILARITY_MIN: Final = 0.6
 _SUGGESTION_OVERRIDES: Final = {
-    "TLS_ENABLED": f"{PREFIX}TLS_CERT_FILE, which turns TLS on",
-    "TLS_CA_FILE": f"{PREFIX}TLS_CLIENT_CA_FILE or {PREFIX}TLS_PEER_CA_FILE",
+    "TLS_ENABLED": f"{ENV_VAR_PREFIX}TLS_CERT_FILE, which turns TLS on",
+    "TLS_CA_FILE": f"{ENV_VAR_PREFIX}TLS_CLIENT_CA_FILE or {ENV_VAR_PREFIX}TLS_PEER_CA_FILE",
 }
 """Suggested settings for variable names that are common in other programs, and for which the most
 similar setting name would be the wrong suggestion."""
@@ -435,7 +439,7 @@ similar setting name would be the wrong suggestion."""
 
 def _classify_unknown_variables(
     variables: Mapping[str, str], known_variables: Collection[str]
-) -> tuple[list[Problem], list[str]]:
+) -> tuple[list[ConfigProblem], list[str]]:
     """Separate mistyped settings from variables of other programs.
 
     Args:
@@ -458,7 +462,7 @@ def _classify_unknown_variables(
         suggestion = _suggest_setting(name, known_variables)
         if suggestion:
             remedy = f"there is no such key; did you mean {suggestion}?"
-            problems.append(Problem(name, "", remedy))
+            problems.append(ConfigProblem(name, "", remedy))
         else:
             ignored.append(name)
     return problems, ignored
@@ -472,7 +476,7 @@ def _is_kubernetes_variable(name: str, value: str) -> bool:
 
 def _suggest_setting(name: str, known_variables: Collection[str]) -> str:
     """Return the setting that a name resembles, or an empty string."""
-    bare = name.removeprefix(PREFIX)
+    bare = name.removeprefix(ENV_VAR_PREFIX)
     words = bare.split("_")
     if (
         words[-1] in _CONTAINER_IMAGE_WORDS or bare == "PORT"
@@ -482,21 +486,21 @@ def _suggest_setting(name: str, known_variables: Collection[str]) -> str:
         return _suggest_address_setting(set(words) - _ADDRESS_WORDS, known_variables)
     if suggestion := _SUGGESTION_OVERRIDES.get(bare):
         return suggestion
-    settings = sorted(one.removeprefix(PREFIX) for one in known_variables)
+    settings = sorted(one.removeprefix(ENV_VAR_PREFIX) for one in known_variables)
     near = difflib.get_close_matches(bare, settings, n=1, cutoff=_SUGGESTION_SIMILARITY_MIN)
     # Prefer a setting in the section that the name starts with to a closer match elsewhere.
     section = [one for one in settings if one.startswith(f"{words[0]}_")]
     if section and not (near and near[0].endswith(f"_{bare}")):
         near = difflib.get_close_matches(bare, section, n=1, cutoff=0.0)
-    return f"{PREFIX}{near[0]}" if near else ""
+    return f"{ENV_VAR_PREFIX}{near[0]}" if near else ""
 
 
 def _suggest_address_setting(words: Collection[str], known_variables: Collection[str]) -> str:
     """Return the address setting that a variable's other ``words`` suggest, or an empty string."""
     if _DATABASE_WORDS.intersection(words):
-        return f"{PREFIX}DATABASE_URL"
+        return f"{ENV_VAR_PREFIX}DATABASE_URL"
     key = "PEER" if _PEER_WORDS.intersection(words) else "HTTP"
-    begin, end = f"{PREFIX}MEMBER_", f"_{key}"
+    begin, end = f"{ENV_VAR_PREFIX}MEMBER_", f"_{key}"
     members = sorted(
         one.removeprefix(begin).removesuffix(end)
         for one in known_variables

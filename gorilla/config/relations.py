@@ -15,7 +15,7 @@ from gorilla.config.sections import (
     IssuerConfig,
     MemberConfig,
 )
-from gorilla.config.values import Problem, is_url
+from gorilla.config.values import ConfigProblem, is_url
 from gorilla.values.addresses import Address, is_same_address, parse_configured_address
 from gorilla.values.lists import split_items
 from gorilla.values.prefixes import find_prefix_error
@@ -25,8 +25,8 @@ MEMBERS_MAX: Final = 9
 SECRET_CHARS_MIN: Final = 16
 
 
-def find_relation_problems(config: ClusterConfig) -> list[Problem]:
-    checks: tuple[Callable[[ClusterConfig], Iterator[Problem]], ...] = (
+def find_cross_setting_problems(config: ClusterConfig) -> list[ConfigProblem]:
+    checks: tuple[Callable[[ClusterConfig], Iterator[ConfigProblem]], ...] = (
         _check_members,
         _check_members_unique,
         _check_secret,
@@ -39,13 +39,13 @@ def find_relation_problems(config: ClusterConfig) -> list[Problem]:
     return [problem for check in checks for problem in check(config)]
 
 
-def _check_members(config: ClusterConfig) -> Iterator[Problem]:
+def _check_members(config: ClusterConfig) -> Iterator[ConfigProblem]:
     if not config.members:
-        yield Problem(
+        yield ConfigProblem(
             "member", "", "list every node of the cluster as a [[member]] (three or five)"
         )
     if len(config.members) > MEMBERS_MAX:
-        yield Problem(
+        yield ConfigProblem(
             "member", str(len(config.members)), f"a cluster has at most {MEMBERS_MAX} members"
         )
     for member in config.members:
@@ -53,7 +53,7 @@ def _check_members(config: ClusterConfig) -> Iterator[Problem]:
             yield from _check_address(member, key)
 
 
-def _check_address(member: MemberConfig, key: str) -> Iterator[Problem]:
+def _check_address(member: MemberConfig, key: str) -> Iterator[ConfigProblem]:
     text: str = getattr(member, key)
     if not text and key.startswith("bind"):
         return
@@ -61,10 +61,10 @@ def _check_address(member: MemberConfig, key: str) -> Iterator[Problem]:
     try:
         address = parse_configured_address(text)
     except ValueError as error:
-        yield Problem(name, repr(text), str(error))
+        yield ConfigProblem(name, repr(text), str(error))
         return
     if address.is_wildcard and not key.startswith("bind"):
-        yield Problem(
+        yield ConfigProblem(
             name,
             repr(text),
             f"nobody can connect to {address.host}; write an address that others can reach here, "
@@ -72,13 +72,13 @@ def _check_address(member: MemberConfig, key: str) -> Iterator[Problem]:
         )
 
 
-def _check_members_unique(config: ClusterConfig) -> Iterator[Problem]:
+def _check_members_unique(config: ClusterConfig) -> Iterator[ConfigProblem]:
     seen: dict[str, str] = {}
     for member in config.members:
         for key, value in (("name", member.name), ("http", member.http), ("peer", member.peer)):
             mark = f"{'name' if key == 'name' else 'address'} {value}"
             if mark in seen:
-                yield Problem(
+                yield ConfigProblem(
                     f"member {member.name}: {key}",
                     repr(value),
                     f"is already the {seen[mark]}; choose another one",
@@ -86,7 +86,7 @@ def _check_members_unique(config: ClusterConfig) -> Iterator[Problem]:
             seen.setdefault(mark, f"{key} of member {member.name}")
 
 
-def find_equivalent_addresses(config: ClusterConfig) -> Iterator[Problem]:
+def find_equivalent_addresses(config: ClusterConfig) -> Iterator[ConfigProblem]:
     """Yield a problem for each address that duplicates an earlier one written differently.
 
     Only a new configuration is rejected for such duplicates: a node that already ran with them must
@@ -100,22 +100,24 @@ def find_equivalent_addresses(config: ClusterConfig) -> Iterator[Problem]:
     for (owner, use, earlier), (name, key, text) in itertools.combinations(addresses, 2):
         if text != earlier and is_same_address(text, earlier):
             remedy = f"is the same address as {earlier}, the {use} of member {owner}"
-            yield Problem(f"member {name}: {key}", repr(text), f"{remedy}; choose another one")
+            yield ConfigProblem(
+                f"member {name}: {key}", repr(text), f"{remedy}; choose another one"
+            )
 
 
-def _check_secret(config: ClusterConfig) -> Iterator[Problem]:
+def _check_secret(config: ClusterConfig) -> Iterator[ConfigProblem]:
     secret = config.cluster.secret
     if secret and len(secret.reveal()) < SECRET_CHARS_MIN:
-        yield Problem(
+        yield ConfigProblem(
             "cluster.secret", "", f"is too short; use at least {SECRET_CHARS_MIN} characters"
         )
     if config.cluster.secret_previous and not secret:
-        yield Problem("cluster.secret_previous", "", "needs cluster.secret, the new one")
+        yield ConfigProblem("cluster.secret_previous", "", "needs cluster.secret, the new one")
     if secret:
         return
     open_to_others = [m.name for m in config.members if not _peer_bind_or_loopback(m).is_loopback]
     if open_to_others:
-        yield Problem(
+        yield ConfigProblem(
             "cluster.secret",
             "",
             "must be set, because other machines can reach the peer port of "
@@ -130,10 +132,10 @@ def _peer_bind_or_loopback(member: MemberConfig) -> Address:
         return Address("localhost", 1)  # reported as a separate problem
 
 
-def _check_election_timing(config: ClusterConfig) -> Iterator[Problem]:
+def _check_election_timing(config: ClusterConfig) -> Iterator[ConfigProblem]:
     timing = config.consensus
     if timing.election_timeout_ms_min <= 3 * timing.heartbeat_interval_ms:
-        yield Problem(
+        yield ConfigProblem(
             "consensus.election_timeout_ms_min",
             str(timing.election_timeout_ms_min),
             f"must exceed 3 x consensus.heartbeat_interval_ms ({timing.heartbeat_interval_ms}); "
@@ -141,7 +143,7 @@ def _check_election_timing(config: ClusterConfig) -> Iterator[Problem]:
         )
     spread = timing.election_timeout_ms_max - timing.election_timeout_ms_min
     if spread < 2 * timing.heartbeat_interval_ms:
-        yield Problem(
+        yield ConfigProblem(
             "consensus.election_timeout_ms_max",
             str(timing.election_timeout_ms_max),
             f"must exceed consensus.election_timeout_ms_min ({timing.election_timeout_ms_min}) by "
@@ -150,7 +152,7 @@ def _check_election_timing(config: ClusterConfig) -> Iterator[Problem]:
         )
     longest = 2 * timing.election_timeout_ms_max
     if not timing.election_timeout_ms_min <= timing.leader_fallback_ms <= longest:
-        yield Problem(
+        yield ConfigProblem(
             "consensus.leader_fallback_ms",
             str(timing.leader_fallback_ms),
             "must be between consensus.election_timeout_ms_min and 2 x "
@@ -158,45 +160,47 @@ def _check_election_timing(config: ClusterConfig) -> Iterator[Problem]:
         )
 
 
-def _check_limits(config: ClusterConfig) -> Iterator[Problem]:
+def _check_limits(config: ClusterConfig) -> Iterator[ConfigProblem]:
     locks, journal = config.locks, config.journal
     for prefix in split_items(locks.leader_prefixes):
         if error := find_prefix_error(prefix):
-            yield Problem("locks.leader_prefixes", repr(prefix), error)
+            yield ConfigProblem("locks.leader_prefixes", repr(prefix), error)
     if locks.request_deadline_s <= locks.leader_grace_s:
-        yield Problem(
+        yield ConfigProblem(
             "locks.request_deadline_s",
             f"{locks.request_deadline_s:g}",
             f"must exceed locks.leader_grace_s ({locks.leader_grace_s:g})",
         )
     if journal.retain_entries >= journal.compact_entries:
-        yield Problem(
+        yield ConfigProblem(
             "journal.retain_entries",
             str(journal.retain_entries),
             f"must be less than journal.compact_entries ({journal.compact_entries})",
         )
 
 
-def _check_database_url(config: ClusterConfig) -> Iterator[Problem]:
+def _check_database_url(config: ClusterConfig) -> Iterator[ConfigProblem]:
     url = config.database.url
     if not url:
         return
     try:
         read_database_url(url.reveal())
     except ValueError as error:
-        yield Problem("database.url", "", f"{error} (value not shown)")
+        yield ConfigProblem("database.url", "", f"{error} (value not shown)")
 
 
-def _check_tls(config: ClusterConfig) -> Iterator[Problem]:
+def _check_tls(config: ClusterConfig) -> Iterator[ConfigProblem]:
     tls = config.tls
     if bool(tls.cert_file) != bool(tls.key_file):
         missing = "key_file" if tls.cert_file else "cert_file"
-        yield Problem(f"tls.{missing}", "", "is missing: a certificate and its key go together")
+        yield ConfigProblem(
+            f"tls.{missing}", "", "is missing: a certificate and its key go together"
+        )
     if tls.cert_file:
         return
     for key in ("client_ca_file", "peer_ca_file", "required"):
         if getattr(tls, key):
-            yield Problem(f"tls.{key}", "", "needs tls.cert_file and tls.key_file")
+            yield ConfigProblem(f"tls.{key}", "", "needs tls.cert_file and tls.key_file")
 
 
 # -- access
@@ -224,19 +228,19 @@ PUBLIC_ISSUER_OWNER_CLAIMS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyT
 token's owner."""
 
 
-def find_rule_problems(rules: AccessRules) -> Iterator[Problem]:
+def find_access_rule_problems(rules: AccessRules) -> Iterator[ConfigProblem]:
     """Yield the problems in the access rules' issuer names and lock prefixes."""
     names = [issuer.name for issuer in rules.issuer]
     if CERTIFICATE_IDENTITY_PREFIX in names:
         remedy = "choose another name: identities of client certificates begin with it"
-        yield Problem("access.issuer", repr(CERTIFICATE_IDENTITY_PREFIX), remedy)
+        yield ConfigProblem("access.issuer", repr(CERTIFICATE_IDENTITY_PREFIX), remedy)
     for name in sorted({name for name in names if names.count(name) > 1}):
-        yield Problem("access.issuer", repr(name), "each issuer needs a name of its own")
+        yield ConfigProblem("access.issuer", repr(name), "each issuer needs a name of its own")
     for where, grant in iter_grant_tables(rules):
         for prefix in grant.prefixes:
             # Other mistakes only cause a note: a node that already ran with them must still start.
             if prefix.endswith("*") and (error := find_prefix_error(prefix)):
-                yield Problem(f"{where}.prefixes", repr(prefix), error)
+                yield ConfigProblem(f"{where}.prefixes", repr(prefix), error)
 
 
 def iter_grant_tables(rules: AccessRules) -> Iterator[tuple[str, GrantConfig]]:
@@ -248,29 +252,29 @@ def iter_grant_tables(rules: AccessRules) -> Iterator[tuple[str, GrantConfig]]:
     yield from ((f"access.certificate {one.name}", one) for one in rules.certificate)
 
 
-def _check_issuers(config: ClusterConfig) -> Iterator[Problem]:
+def _check_issuers(config: ClusterConfig) -> Iterator[ConfigProblem]:
     seen: dict[str, str] = {}
     for issuer in config.rules.issuer:
         key = f"access.issuer {issuer.name}"
         if issuer.issuer in seen:
             remedy = f"is the issuer of {seen[issuer.issuer]} too; write all rules there"
-            yield Problem(f"{key}.issuer", repr(issuer.issuer), remedy)
+            yield ConfigProblem(f"{key}.issuer", repr(issuer.issuer), remedy)
         seen.setdefault(issuer.issuer, issuer.name)
         yield from _check_key_source(issuer, key)
         yield from _check_public_issuer_rules(issuer, key)
 
 
-def _check_key_source(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
+def _check_key_source(issuer: IssuerConfig, key: str) -> Iterator[ConfigProblem]:
     if issuer.keys:
         if is_url(issuer.keys) and not is_safe_key_url(issuer.keys):
             remedy = "must begin with https://, or an attacker could replace the keys in transit"
-            yield Problem(f"{key}.keys", repr(redact_url(issuer.keys)), remedy)
+            yield ConfigProblem(f"{key}.keys", repr(redact_url(issuer.keys)), remedy)
     elif not is_safe_key_url(issuer.issuer):
         remedy = "is not an https:// URL for key discovery; set keys to their URL or file"
-        yield Problem(f"{key}.issuer", repr(issuer.issuer), remedy)
+        yield ConfigProblem(f"{key}.issuer", repr(issuer.issuer), remedy)
 
 
-def _check_public_issuer_rules(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
+def _check_public_issuer_rules(issuer: IssuerConfig, key: str) -> Iterator[ConfigProblem]:
     """Yield a problem for each rule that any user of a public issuer could satisfy."""
     owners = PUBLIC_ISSUER_OWNER_CLAIMS.get(issuer.issuer)
     if owners is None:
@@ -281,7 +285,7 @@ def _check_public_issuer_rules(issuer: IssuerConfig, key: str) -> Iterator[Probl
                 f"everybody can get tokens of {issuer.issuer}: add a claim that only your jobs"
                 f" have, such as {owners[0]}"
             )
-            yield Problem(f"{key}.rule {number}.claims", "", remedy)
+            yield ConfigProblem(f"{key}.rule {number}.claims", "", remedy)
 
 
 def _identifies_one_owner(value: object) -> bool:

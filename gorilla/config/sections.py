@@ -295,7 +295,7 @@ class TlsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
 
 
 class SnapshotsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Snapshots in PostgreSQL, from which you can restore if all nodes are lost."""
+    """Snapshots in PostgreSQL, to restore the cluster from if all nodes are lost."""
 
     interval_s: Annotated[float, Meta(ge=1, le=86_400)] = 60.0
     """How often the leader stores a snapshot, if anything has changed."""

@@ -18,7 +18,7 @@ from gorilla.values.lists import split_items
 from gorilla.values.numbers import parse_integer
 from gorilla.values.prefixes import find_prefix_error
 
-PREFIX: Final = "GORILLA_"
+ENV_VAR_PREFIX: Final = "GORILLA_"
 """The prefix of all environment variables that are settings."""
 
 SHOWN_VALUE_CHARS_MAX: Final = 60
@@ -60,7 +60,7 @@ class Secret:
         return hash(self._value)
 
 
-class Problem(msgspec.Struct, frozen=True):
+class ConfigProblem(msgspec.Struct, frozen=True):
     """One configuration error. ``value`` is empty if there is none or if it must not be shown."""
 
     key: str
@@ -87,7 +87,7 @@ class ConfigError(Exception):
 
     """
 
-    def __init__(self, problems: Sequence[Problem], source: str = "") -> None:
+    def __init__(self, problems: Sequence[ConfigProblem], source: str = "") -> None:
         self.problems = tuple(problems)
         self.source = source
         where = f" in {source}" if source else ""
@@ -95,16 +95,16 @@ class ConfigError(Exception):
         super().__init__("\n".join([f"{count}{where}", *(f"  {p}" for p in problems)]))
 
 
-def unknown_key_problem(key: str, name: str, known_keys: Iterable[str]) -> Problem:
+def unknown_key_problem(key: str, name: str, known_keys: Iterable[str]) -> ConfigProblem:
     """Return the error for an unknown key, suggesting the most similar known key."""
     candidates = sorted(known_keys)
     near = difflib.get_close_matches(name, candidates, n=1, cutoff=0.6)
     hint = f"did you mean {near[0]}?" if near else f"the known keys are {', '.join(candidates)}"
-    return Problem(key, "", f"there is no such key; {hint}")
+    return ConfigProblem(key, "", f"there is no such key; {hint}")
 
 
 class InvalidSettingError(Exception):
-    def __init__(self, problem: Problem) -> None:
+    def __init__(self, problem: ConfigProblem) -> None:
         super().__init__(str(problem))
         self.problem = problem
 
@@ -129,7 +129,7 @@ class Setting(msgspec.Struct, frozen=True):
     @property
     def variable(self) -> str:
         """The name of the environment variable for this setting."""
-        return f"{PREFIX}{self.section}_{self.name}".upper()
+        return f"{ENV_VAR_PREFIX}{self.section}_{self.name}".upper()
 
     @property
     def unit_s(self) -> float | None:
@@ -172,10 +172,12 @@ def read_value(setting: Setting, raw: object, source: str) -> object:
         return msgspec.convert(meant, Annotated[setting.type, setting.meta], strict=not is_text)
     except msgspec.ValidationError as error:
         raise InvalidSettingError(
-            Problem(source, shown, _describe_valid_values(setting))
+            ConfigProblem(source, shown, _describe_valid_values(setting))
         ) from error
     except ValueError as error:
-        raise InvalidSettingError(Problem(source, "" if is_path else shown, str(error))) from None
+        raise InvalidSettingError(
+            ConfigProblem(source, "" if is_path else shown, str(error))
+        ) from None
 
 
 def _normalise_value(setting: Setting, raw: object) -> object:

@@ -13,9 +13,9 @@ from pysyncobj.node import Node
 from gorilla.service.ports import Member
 
 REGULAR_ENTRY_TYPE: Final = 0
-NO_OP: Final = 1
+NO_OP_ENTRY_TYPE: Final = 1
 MEMBERSHIP_ENTRY_TYPE: Final = 2
-KNOWN_ENTRY_TYPES: Final = frozenset((REGULAR_ENTRY_TYPE, NO_OP, MEMBERSHIP_ENTRY_TYPE))
+KNOWN_ENTRY_TYPES: Final = frozenset((REGULAR_ENTRY_TYPE, NO_OP_ENTRY_TYPE, MEMBERSHIP_ENTRY_TYPE))
 
 PAYLOAD_PREFIX: Final = bytes((REGULAR_ENTRY_TYPE,)) + b"P"
 """The prefix of the payload in a regular entry."""

@@ -11,8 +11,8 @@ from typing import Final, Self
 
 from gorilla.consensus.ports import AppendFile, Disk
 
-LOCK_NAME: Final = "lock"
-PART_SUFFIX: Final = ".part"
+LOCK_FILE_NAME: Final = "lock"
+PARTIAL_FILE_SUFFIX: Final = ".part"
 """Suffix of a file that is still being written, or that a crash left unfinished."""
 
 _READ_CHUNK_BYTES: Final = 1024 * 1024
@@ -28,9 +28,9 @@ class AtomicFile:
 
     def __init__(self, disk: Disk, name: str) -> None:
         self._disk, self._name = disk, name
-        if name + PART_SUFFIX in disk.names():
-            disk.remove(name + PART_SUFFIX)
-        self.part = disk.append(name + PART_SUFFIX)
+        if name + PARTIAL_FILE_SUFFIX in disk.names():
+            disk.remove(name + PARTIAL_FILE_SUFFIX)
+        self.part = disk.append(name + PARTIAL_FILE_SUFFIX)
 
     def commit(self) -> None:
         """Sync and close the file, then durably rename it to its final name."""
@@ -38,7 +38,7 @@ class AtomicFile:
             self.part.sync()
         finally:
             self.part.close()
-        self._disk.rename(self._name + PART_SUFFIX, self._name)
+        self._disk.rename(self._name + PARTIAL_FILE_SUFFIX, self._name)
         self._disk.sync_directory()
 
 
@@ -201,7 +201,7 @@ class DirectoryDisk:
             return sorted(
                 entry.name
                 for entry in entries
-                if entry.name != LOCK_NAME and entry.is_file(follow_symlinks=False)
+                if entry.name != LOCK_FILE_NAME and entry.is_file(follow_symlinks=False)
             )
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
@@ -282,7 +282,7 @@ def validate_file_name(name: str) -> None:
     Raises:
         ValueError: The name is invalid. This is a bug in the caller: names are never user input.
     """
-    if name in ("", ".", "..", LOCK_NAME) or "/" in name or "\0" in name:
+    if name in ("", ".", "..", LOCK_FILE_NAME) or "/" in name or "\0" in name:
         raise ValueError(f"{name!r} is not a plain file name")
 
 
@@ -293,7 +293,7 @@ def is_in_use(directory: Path) -> bool:
         OSError: The lock file can't be read.
     """
     try:
-        with (directory / LOCK_NAME).open("rb") as file:
+        with (directory / LOCK_FILE_NAME).open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         return True
@@ -303,7 +303,7 @@ def is_in_use(directory: Path) -> bool:
 
 
 def _lock_directory(directory: Path) -> int:
-    path = directory / LOCK_NAME
+    path = directory / LOCK_FILE_NAME
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -8,8 +8,8 @@ from typing import Final
 
 import msgspec
 
-from gorilla.consensus.peers.handshake import PeerInfo, Reason
-from gorilla.consensus.ports import Message, Offload
+from gorilla.consensus.peers.handshake import PeerInfo, RefusalReason
+from gorilla.consensus.ports import BlockingWorkRunner, Message
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.membership import RemovedError
 from gorilla.service.errors import NoLeaderError
@@ -39,12 +39,12 @@ TIMER_DELAY_S_MIN: Final = 0.001
 AwaitedCondition = tuple[Callable[[], bool], "asyncio.Future[None]"]
 
 
-class Driver:
+class EngineDriver:
     """Schedules the engine's iterations, and is its interface for the service and the network."""
 
     def __init__(
         self,
-        build: Callable[[Offload], Engine],
+        build: Callable[[BlockingWorkRunner], Engine],
         *,
         on_change: Callable[[], None],
         on_failure: Callable[[BaseException], None],
@@ -136,7 +136,7 @@ class Driver:
                 or engine.leadership != self._reported_leadership
             ):
                 self._notify_state_watchers()
-            self._is_behind = more and engine.is_behind
+            self._is_behind = more and engine.has_unapplied_entries
             if more:
                 self._schedule()
             elif engine.due_s < self._timer_s:
@@ -251,7 +251,7 @@ class Driver:
     def offload(
         self, work: Callable[[], None], done: Callable[[BaseException | None], None]
     ) -> None:
-        """Run ``work`` in a thread, then ``done`` on the loop: see ``consensus.ports.Offload``."""
+        """Run ``work`` in a thread, then ``done`` on the loop: see ``BlockingWorkRunner``."""
         future = self._loop.run_in_executor(None, work)
         self._offloaded.add(future)
         future.add_done_callback(self._offloaded.discard)
@@ -283,7 +283,7 @@ class Driver:
 
     def refused(self, peer_name: str, reason: str, text: str) -> None:
         """Stop this node if a peer refused it because it was removed from the cluster."""
-        if reason == Reason.REMOVED and not self._is_stopped:
+        if reason == RefusalReason.REMOVED and not self._is_stopped:
             self._fail(RemovedError(f"{peer_name} refuses this node: {text}"))
 
     def received(self, peer_id: str, message: Message) -> None:
@@ -312,8 +312,8 @@ class Driver:
         )
         return msgspec.structs.replace(view, progress=progress)
 
-    def offer(self, offer: int, batch: bytes) -> bool:
-        taken = not self._is_stopped and self.engine.offer(offer, batch)
+    def submit_batch(self, batch_number: int, batch: bytes) -> bool:
+        taken = not self._is_stopped and self.engine.submit_batch(batch_number, batch)
         if taken and not self.engine.can_defer_iteration():
             self._schedule()
         return taken

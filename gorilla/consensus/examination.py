@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from gorilla.consensus.disk import PART_SUFFIX
+from gorilla.consensus.disk import PARTIAL_FILE_SUFFIX
 from gorilla.consensus.identity import (
     GENESIS_FILE,
     IDENTITY_FILE,
@@ -27,7 +27,7 @@ from gorilla.consensus.journal import CorruptJournalError
 from gorilla.consensus.journal.log import Log
 from gorilla.consensus.journal.losses import (
     LOSSES_FILE,
-    MARKS_FILE,
+    SYNC_MARKS_FILE,
     DataLossRecord,
     count_missing_frames,
     is_missing_data,
@@ -342,7 +342,7 @@ class DirectoryExamination:
 
     def _report_leftover_files(self, names: list[str]) -> None:
         for name in names:
-            if name.endswith(PART_SUFFIX):
+            if name.endswith(PARTIAL_FILE_SUFFIX):
                 why = (
                     "being written"
                     if self._in_use
@@ -354,7 +354,7 @@ class DirectoryExamination:
 
 
 def _is_gorilla_file(name: str) -> bool:
-    return name in {LOSSES_FILE, MARKS_FILE, OPERATOR_KEY_FILE} or bool(
+    return name in {LOSSES_FILE, SYNC_MARKS_FILE, OPERATOR_KEY_FILE} or bool(
         _SEGMENT_NAME_PATTERN.fullmatch(name) or _SNAPSHOT_NAME_PATTERN.fullmatch(name)
     )
 

@@ -59,9 +59,9 @@ class ConsensusGate:
             unformed=self._unformed,
         )
 
-    def offer(self, offer: int, batch: bytes) -> bool:
+    def submit_batch(self, batch_number: int, batch: bytes) -> bool:
         """Submit a batch of commands to the leader; return False while the node is starting."""
-        return self._inner is not None and self._inner.offer(offer, batch)
+        return self._inner is not None and self._inner.submit_batch(batch_number, batch)
 
     async def read_point(self, deadline_s: float) -> ReadPoint:
         """Wait until a linearizable read may be served.

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.consensus.disk import PART_SUFFIX, write_atomically
+from gorilla.consensus.disk import PARTIAL_FILE_SUFFIX, write_atomically
 from gorilla.consensus.ports import Disk, ReadableDisk
 from gorilla.consensus.remedies import NEWER_RELEASE_ADVICE, REPLACE_MEMBER_ADVICE
 from gorilla.service.ports import Member
@@ -21,15 +21,15 @@ IDENTITY_FILE: Final = "identity.json"
 OPERATOR_KEY_FILE: Final = "operator.key"
 """The local operator's credential: ``gorillad`` uses it to show that it can read the directory."""
 GENESIS_FILE: Final = "genesis.snap"
-FORMAT: Final = 1
+FORMAT_VERSION: Final = 1
 
 _FILES_ALLOWED_WITHOUT_IDENTITY: Final = frozenset(
     {
         GENESIS_FILE,
-        GENESIS_FILE + PART_SUFFIX,
-        IDENTITY_FILE + PART_SUFFIX,
+        GENESIS_FILE + PARTIAL_FILE_SUFFIX,
+        IDENTITY_FILE + PARTIAL_FILE_SUFFIX,
         OPERATOR_KEY_FILE,
-        OPERATOR_KEY_FILE + PART_SUFFIX,
+        OPERATOR_KEY_FILE + PARTIAL_FILE_SUFFIX,
     }
 )
 
@@ -132,10 +132,10 @@ def load(disk: ReadableDisk) -> DirectoryIdentity:
         file = msgspec.json.decode(disk.read(IDENTITY_FILE), type=_IdentityFile)
     except (msgspec.MsgspecError, ValueError) as error:
         raise _unreadable_identity_error(str(error)) from error
-    if file.format != FORMAT:
+    if file.format != FORMAT_VERSION:
         raise IdentityError(
             f"{IDENTITY_FILE} has format {file.format}, but this version of Gorilla reads format "
-            f"{FORMAT}",
+            f"{FORMAT_VERSION}",
             NEWER_RELEASE_ADVICE,
         )
     if zlib.crc32(file.identity) != file.crc32:
@@ -157,7 +157,7 @@ def save(disk: Disk, identity: DirectoryIdentity) -> None:
     if IDENTITY_FILE in disk.names():
         _require_fixed_fields_unchanged(load(disk), identity)
     body = msgspec.json.encode(identity)
-    file = _IdentityFile(format=FORMAT, crc32=zlib.crc32(body), identity=msgspec.Raw(body))
+    file = _IdentityFile(format=FORMAT_VERSION, crc32=zlib.crc32(body), identity=msgspec.Raw(body))
     write_atomically(disk, IDENTITY_FILE, [msgspec.json.encode(file) + b"\n"])
 
 

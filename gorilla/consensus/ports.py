@@ -76,7 +76,7 @@ class PeerTransport(Protocol):
         ...
 
 
-class Offload(Protocol):
+class BlockingWorkRunner(Protocol):
     """Runs blocking work off the event loop; the simulation runs it in a later iteration."""
 
     def __call__(

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from gorilla.consensus.codec import NO_OP, LogEntry
+from gorilla.consensus.codec import NO_OP_ENTRY_TYPE, LogEntry
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError, write_atomically
 from gorilla.consensus.identity import (
     GENESIS_FILE,
@@ -77,7 +77,9 @@ def write_genesis_file(disk: Disk, chunks: Iterable[bytes]) -> None:
     write_atomically(disk, GENESIS_FILE, [_MAGIC, *pack_chunks(chunks).pieces])
 
 
-def seed_snapshot(disk: Disk, store: SnapshotStore, identity: DirectoryIdentity) -> bool:
+def create_snapshot_from_genesis(
+    disk: Disk, store: SnapshotStore, identity: DirectoryIdentity
+) -> bool:
     """Create the first local snapshot from the restored state, if needed; return whether it did.
 
     It is safe to interrupt: the log does not exist until the snapshot is published.
@@ -106,7 +108,7 @@ def seed_snapshot(disk: Disk, store: SnapshotStore, identity: DirectoryIdentity)
 
 
 def _build_genesis_metadata(identity: DirectoryIdentity) -> SnapshotMeta:
-    no_op = bytes((NO_OP,))
+    no_op = bytes((NO_OP_ENTRY_TYPE,))
     previous: LogEntry = (no_op, GENESIS_INDEX - 1, 0)
     last: LogEntry = (no_op, GENESIS_INDEX, 0)
     return SnapshotMeta(

@@ -20,7 +20,7 @@ hardly any garbage, and even more at startup. Scanning this many objects takes a
 def main(argv: "Sequence[str] | None" = None) -> int:
     if sys.platform == "win32":
         sys.stderr.write(f"gorillad: {WINDOWS_UNSUPPORTED_MESSAGE}\n")
-        return 2  # Exit.USAGE
+        return 2  # ExitCode.USAGE
     if argv is None:
         put_own_modules_first()
         gc.set_threshold(GC_THRESHOLD_OBJECTS)

@@ -16,7 +16,7 @@ from typing_extensions import override
 
 from gorilla.config import ConfigError
 from gorilla.daemon.commands.version import print_version
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.logs import is_json_logging
 from gorilla.service.errors import GorillaError
 from gorilla.text.extras import install_command
@@ -105,18 +105,18 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _report_missing_package(error.name)
     if arguments.incomplete is not None:
         arguments.incomplete.print_help(sys.stderr)
-        sys.exit(Exit.USAGE)
+        sys.exit(ExitCode.USAGE)
     _escape_unencodable_output()
     try:
         return int(arguments.run(arguments))
     except ConfigError as error:
-        return _report_failure(error, Exit.USAGE)
+        return _report_failure(error, ExitCode.USAGE)
     except CommandError as error:
         return _report_failure(error, error.code)
     except (GorillaError, FileError, OSError) as error:
-        return _report_failure(error, Exit.FAILED)
+        return _report_failure(error, ExitCode.FAILED)
     except KeyboardInterrupt:
-        return _report_failure("interrupted", Exit.FAILED)
+        return _report_failure("interrupted", ExitCode.FAILED)
 
 
 def parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
@@ -131,8 +131,8 @@ def parser() -> argparse.ArgumentParser:
     return _build_parser(COMMANDS)
 
 
-def _build_parser(loaded: Container[str]) -> argparse.ArgumentParser:
-    """Return a parser that lists all commands, with arguments only for those in ``loaded``.
+def _build_parser(loaded_commands: Container[str]) -> argparse.ArgumentParser:
+    """Return a parser that lists all commands, with arguments only for ``loaded_commands``.
 
     Among the parsed arguments, ``incomplete`` is the parser that still expects a command, or None.
     """
@@ -149,7 +149,7 @@ def _build_parser(loaded: Container[str]) -> argparse.ArgumentParser:
         command.set_defaults(incomplete=None if declare else command)
         if declare is None:
             groups[path] = command.add_subparsers(title="actions", dest="action", metavar="ACTION")
-        elif path in loaded:
+        elif path in loaded_commands:
             pkgutil.resolve_name(f"gorilla.daemon.commands.{declare}")(command)
     return top
 
@@ -179,10 +179,12 @@ def _escape_unencodable_output() -> None:
 
 
 def _report_missing_package(package: str | None) -> int:
-    return _report_failure(f"{package} is not installed: {install_command('server')}", Exit.USAGE)
+    return _report_failure(
+        f"{package} is not installed: {install_command('server')}", ExitCode.USAGE
+    )
 
 
-def _report_failure(error: Exception | str, code: Exit) -> int:
+def _report_failure(error: Exception | str, code: ExitCode) -> int:
     lines = str(error).splitlines() or [type(error).__name__]
     if is_json_logging():
         for line in lines:

@@ -9,7 +9,7 @@ import msgspec
 
 from gorilla.diagnosis import problems
 from gorilla.diagnosis.findings import (
-    Check,
+    CheckCategory,
     Diagnosis,
     Finding,
     bad_finding,
@@ -18,7 +18,7 @@ from gorilla.diagnosis.findings import (
     ok_finding,
     warning_finding,
 )
-from gorilla.diagnosis.problems import Quorum, is_starting_without_leader, is_up
+from gorilla.diagnosis.problems import QuorumStatus, is_starting_without_leader, is_up
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import shell_join
 from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
@@ -34,7 +34,7 @@ FSYNC_MEAN_S_MAX: Final = 0.05
 OPEN_FILES_FRACTION_MAX: Final = 0.8
 """Fraction of its open-file limit that a process may use without a warning."""
 
-LIMIT_SHARE_WARNING: Final = 0.8
+LIMIT_USAGE_WARNING_FRACTION: Final = 0.8
 LIMIT_USAGE_CRITICAL_FRACTION: Final = 0.99
 
 CERTIFICATE_EXPIRY_CRITICAL_DAYS: Final = 7
@@ -80,7 +80,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     figures: Mapping[str, float] = {}
     """The available values of the node's unlabelled metrics, by metric name."""
     near_limits: tuple[LimitUsage, ...] = ()
-    """The limits of which at least ``LIMIT_SHARE_WARNING`` is used."""
+    """The limits of which at least ``LIMIT_USAGE_WARNING_FRACTION`` is used."""
 
 
 # -- a node
@@ -91,17 +91,20 @@ def check_node_ready(report: NodeReport) -> Iterator[Finding]:
     about, view = report.about, report.view
     if view.draining:
         yield warning_finding(
-            Check.READY,
+            CheckCategory.READY,
             about,
             "It is drained: load balancers send it no requests.",
             f"When the work on it is done: gorilla cluster undrain {view.node}.",
         )
     elif report.ready is False:
         yield bad_finding(
-            Check.READY, about, f"It is not ready: {report.unready}", _not_ready_remedy(view)
+            CheckCategory.READY,
+            about,
+            f"It is not ready: {report.unready}",
+            _not_ready_remedy(view),
         )
     elif report.ready:
-        yield ok_finding(Check.READY, about, "It is ready.")
+        yield ok_finding(CheckCategory.READY, about, "It is ready.")
 
 
 def check_node_resources(report: NodeReport) -> Iterator[Finding]:
@@ -110,7 +113,7 @@ def check_node_resources(report: NodeReport) -> Iterator[Finding]:
     yield from _check_open_files(report.about, report.figures)
     if report.figures.get("gorilla_background_failing"):
         yield bad_finding(
-            Check.BACKGROUND,
+            CheckCategory.BACKGROUND,
             report.about,
             "Some of its background work failed in the last ten minutes, and is tried again.",
             'Search its log for "background work failed": that names the work and the error.',
@@ -122,10 +125,10 @@ def check_node_access(subject: str, health: AccessHealthBody, cluster_version: i
     if unfinished := problems.describe_access_limits_in_upgrade(health, cluster_version):
         grade = bad_finding if health.setting == "enforce" else warning_finding
         remedy = "Finalise the upgrade: gorilla cluster finalise (docs/operations/access.md)."
-        return grade(Check.ACCESS, subject, f"It {unfinished}.", remedy)
+        return grade(CheckCategory.ACCESS, subject, f"It {unfinished}.", remedy)
     if health.exposed:
         return note_finding(
-            Check.ACCESS,
+            CheckCategory.ACCESS,
             subject,
             f"{problems.describe_open_access('it')}.",
             "Turn on access control: docs/operations/access.md.",
@@ -136,7 +139,7 @@ def check_node_access(subject: str, health: AccessHealthBody, cluster_version: i
         text = "Requests without the right are served, and logged (access.mode is warn)."
     else:
         text = "Requests without the right are refused."
-    return ok_finding(Check.ACCESS, subject, text)
+    return ok_finding(CheckCategory.ACCESS, subject, text)
 
 
 def check_certificate_expiry(subject: str, expires_at: datetime, now: datetime) -> Finding:
@@ -145,20 +148,20 @@ def check_certificate_expiry(subject: str, expires_at: datetime, now: datetime) 
     expiry = problems.describe_certificate_expiry(left_s, f"{expires_at:%Y-%m-%d %H:%M}")
     text = f"Its certificate {expiry}."
     if left_s >= problems.CERTIFICATE_EXPIRY_WARNING_DAYS * problems.DAY_S:
-        return ok_finding(Check.TLS, subject, text)
+        return ok_finding(CheckCategory.TLS, subject, text)
     grade = (
         bad_finding
         if left_s < CERTIFICATE_EXPIRY_CRITICAL_DAYS * problems.DAY_S
         else warning_finding
     )
-    return grade(Check.TLS, subject, text, "Renew the certificate.")
+    return grade(CheckCategory.TLS, subject, text, "Renew the certificate.")
 
 
 def check_certificate_renewal(subject: str, health: CertificateHealthBody) -> Iterator[Finding]:
     """Yield a finding if the node can't use its renewed certificate."""
     if refused := problems.describe_refused_certificate(health):
         yield bad_finding(
-            Check.TLS,
+            CheckCategory.TLS,
             subject,
             f"It {refused}: the earlier one is still used.",
             "The log of the node says what is wrong with the files (tls.cert_file, tls.key_file,"
@@ -184,16 +187,16 @@ def _check_disk(subject: str, metrics: Mapping[str, float]) -> Iterator[Finding]
         text = f"{free / _BYTES_PER_MIB:,.0f} MiB are free on the disk with its data."
         remedy = "Make room outside the data directory (docs/operations/disk-trouble.md)."
         if free < FREE_BYTES_MIN:
-            yield bad_finding(Check.DISK, subject, text, remedy)
+            yield bad_finding(CheckCategory.DISK, subject, text, remedy)
         elif free < FREE_DISK_WARNING_BYTES:
-            yield warning_finding(Check.DISK, subject, text, remedy)
+            yield warning_finding(CheckCategory.DISK, subject, text, remedy)
         else:
-            yield ok_finding(Check.DISK, subject, text)
+            yield ok_finding(CheckCategory.DISK, subject, text)
     count = metrics.get("gorilla_journal_sync_seconds_count", 0)
     mean_s = metrics.get("gorilla_journal_sync_seconds_sum", 0) / count if count else 0.0
     if mean_s > FSYNC_MEAN_S_MAX:
         yield warning_finding(
-            Check.DISK,
+            CheckCategory.DISK,
             subject,
             f"Its disk takes {mean_s * 1e3:.0f} ms on average to make a write durable.",
             "Every change of a lock waits for that: use a faster disk, or one for Gorilla alone.",
@@ -204,7 +207,7 @@ def _check_open_files(subject: str, metrics: Mapping[str, float]) -> Iterator[Fi
     used, most = metrics.get("process_open_fds"), metrics.get("process_max_fds")
     if used is not None and most and used > OPEN_FILES_FRACTION_MAX * most:
         yield warning_finding(
-            Check.RESOURCES,
+            CheckCategory.RESOURCES,
             subject,
             f"It has {used:.0f} of at most {most:.0f} files and connections open.",
             "Raise LimitNOFILE of its service, or find out who opens so many connections.",
@@ -218,7 +221,7 @@ def check_cluster_view(view: ClusterBody) -> Iterator[Finding]:
     """Yield findings on paused grants after a restore, versions, disk losses and the database."""
     if view.hold_off:
         remedy = "Wait, or first stop the old holders: docs/operations/backup-and-restore.md."
-        yield bad_finding(Check.HOLD_OFF, view.name, view.hold_off.sentence, remedy)
+        yield bad_finding(CheckCategory.HOLD_OFF, view.name, view.hold_off.sentence, remedy)
     yield from _check_versions(view)
     yield from _check_disk_losses(view)
     if view.cluster_id:  # a node outside a cluster stores nothing
@@ -241,7 +244,7 @@ def _near_limit_finding(usage: LimitUsage) -> Finding:
     grade = (
         bad_finding if usage.used >= LIMIT_USAGE_CRITICAL_FRACTION * usage.most else warning_finding
     )
-    return grade(Check.LIMITS, usage.name, f"{text}.", remedy)
+    return grade(CheckCategory.LIMITS, usage.name, f"{text}.", remedy)
 
 
 def _is_partitioned(view: ClusterBody) -> bool:
@@ -254,7 +257,7 @@ def _partitioned_finding(view: ClusterBody) -> Finding:
     """Return the finding for a node that can't reach a majority of the members."""
     unseen = " and ".join(member.name for member in view.members if not is_up(member))
     return bad_finding(
-        Check.REACHABLE,
+        CheckCategory.REACHABLE,
         view.node,
         f"It can't see {unseen}, so it can't grant, extend or release locks.",
         "Look at the others. If they see each other, locks work there: repair the network to this "
@@ -270,16 +273,18 @@ def _check_connections(view: ClusterBody) -> Iterator[Finding]:
         if not other.connected:
             text = f"{view.node} has no connection to it."
             yield bad_finding(
-                Check.REACHABLE, other.name, text, member_down_remedy(other.name, view)
+                CheckCategory.REACHABLE, other.name, text, member_down_remedy(other.name, view)
             )
     if others and all(other.connected for other in others):
-        yield ok_finding(Check.REACHABLE, view.node, "It is connected to every other member.")
+        yield ok_finding(
+            CheckCategory.REACHABLE, view.node, "It is connected to every other member."
+        )
 
 
 def member_down_remedy(member: str, view: ClusterBody | None) -> str:
     """Return advice for a member that is down; replacing it is suggested only with a quorum."""
     start = "Start it, or check its log: its process may be hanging."
-    if view is None or not view.cluster_id or Quorum.of(view.members).spare_members < 0:
+    if view is None or not view.cluster_id or QuorumStatus.of(view.members).spare_members < 0:
         return start
     return f"{start} If its disk is lost: gorilla cluster replace {member}."
 
@@ -294,7 +299,9 @@ def check_lag(view: ClusterBody, reports: Iterable[NodeReport]) -> Iterator[Find
         most = max((member.lag or 0 for member in connected), default=0)
         text = f"No connected member is more than {most} entries behind the leader."
         yield ok_finding(
-            Check.LAG, view.name, text if most else "Every connected member has all entries."
+            CheckCategory.LAG,
+            view.name,
+            text if most else "Every connected member has all entries.",
         )
 
 
@@ -306,7 +313,7 @@ def _check_caught_up(report: NodeReport) -> Iterator[Finding]:
             f": it still has {format_count(behind, 'entry', 'entries')} to apply" if behind else ""
         )
         yield warning_finding(
-            Check.LAG,
+            CheckCategory.LAG,
             report.about,
             f"It {problems.NOT_CAUGHT_UP_TEXT}{left}.",
             "Check again. If this does not improve, its disk or processor is too slow.",
@@ -316,14 +323,14 @@ def _check_caught_up(report: NodeReport) -> Iterator[Finding]:
 def _check_member_lag(member: MemberBody, view: ClusterBody) -> Iterator[Finding]:
     if lagging := problems.describe_lag(member):
         yield warning_finding(
-            Check.LAG,
+            CheckCategory.LAG,
             member.name,
             f"It {lagging} the leader.",
             "Check again. If this does not improve, its disk or network is too slow.",
         )
     if not is_up(member):
         yield warning_finding(
-            Check.LAG,
+            CheckCategory.LAG,
             member.name,
             f"It is connected, but {view.node} has not heard from "
             f"it for {member.heard or 0:.0f} s.",
@@ -338,15 +345,15 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
     """
     if not view.cluster_id:
         return
-    about, count, quorum = view.name, len(view.members), Quorum.of(view.members)
+    about, count, quorum = view.name, len(view.members), QuorumStatus.of(view.members)
     if view.starting is not None and is_starting_without_leader(view):
         text = f"{view.node} {problems.describe_node_starting(view.starting)}."
-        yield warning_finding(Check.QUORUM, about, text, "Check again when it has started.")
+        yield warning_finding(CheckCategory.QUORUM, about, text, "Check again when it has started.")
         return
     figures = f"{quorum.up} of {count} members are up and {quorum.needed} are needed"
     if quorum.spare_members < 0:
         yield bad_finding(
-            Check.QUORUM,
+            CheckCategory.QUORUM,
             about,
             f"{problems.NO_QUORUM_TEXT}, so all requests fail: {figures}, "
             f"according to {view.node}.",
@@ -355,7 +362,7 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
         )
     elif view.leader is None:
         yield bad_finding(
-            Check.QUORUM,
+            CheckCategory.QUORUM,
             about,
             f"{problems.NO_LEADER_TEXT}, though {figures}.",
             "Check again in a few seconds. If there is still none, check the logs of the members.",
@@ -366,20 +373,26 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
             if quorum.spare_members == 0
             else f"{quorum.spare_members} more may fail"
         )
-        yield ok_finding(Check.QUORUM, about, f"{view.leader.name} leads; {figures}, so {more}.")
+        yield ok_finding(
+            CheckCategory.QUORUM, about, f"{view.leader.name} leads; {figures}, so {more}."
+        )
     yield from _check_cluster_size(about, count)
 
 
 def _check_cluster_size(subject: str, count: int) -> Iterator[Finding]:
     if count == 1:
         text = "It has one member, whose disk holds the only copy of the locks."
-        yield warning_finding(Check.QUORUM, subject, text, "Add two members (gorilla cluster add).")
+        yield warning_finding(
+            CheckCategory.QUORUM, subject, text, "Add two members (gorilla cluster add)."
+        )
     elif count == _TWO_MEMBER_CLUSTER_SIZE:
         text = "It has two members, and stops working if either of them fails."
-        yield warning_finding(Check.QUORUM, subject, text, "Add a third one (gorilla cluster add).")
+        yield warning_finding(
+            CheckCategory.QUORUM, subject, text, "Add a third one (gorilla cluster add)."
+        )
     elif count % 2 == 0:
         text = f"Its {count} members tolerate no more losses than {count - 1} would."
-        yield warning_finding(Check.QUORUM, subject, text, "Add one, or remove one.")
+        yield warning_finding(CheckCategory.QUORUM, subject, text, "Add one, or remove one.")
 
 
 def _check_versions(view: ClusterBody) -> Iterator[Finding]:
@@ -387,17 +400,17 @@ def _check_versions(view: ClusterBody) -> Iterator[Finding]:
     if len(versions) > 1:
         parts = "; ".join(f"{', '.join(names)} {v}" for v, names in versions.items())
         yield warning_finding(
-            Check.VERSIONS,
+            CheckCategory.VERSIONS,
             view.name,
             f"An upgrade is not finished: {parts}.",
             "Upgrade the next node, or go back: docs/operations/upgrading.md.",
         )
     else:
         text = f"Every connected member runs {next(iter(versions), view.version)}."
-        yield ok_finding(Check.VERSIONS, view.name, text)
+        yield ok_finding(CheckCategory.VERSIONS, view.name, text)
     if lowest := problems.finalisable_cluster_version(view):
         yield warning_finding(
-            Check.VERSIONS,
+            CheckCategory.VERSIONS,
             view.name,
             f"The cluster version is {view.cluster_version}, but every member supports {lowest}.",
             "When all is well, finalise the upgrade: "
@@ -410,7 +423,7 @@ def _check_disk_losses(view: ClusterBody) -> Iterator[Finding]:
     for member in view.members:
         if member.relearning:
             yield bad_finding(
-                Check.DISK,
+                CheckCategory.DISK,
                 member.name,
                 f"It {problems.RECOVERING_DATA_TEXT} until a majority "
                 "without it has confirmed everything.",
@@ -419,7 +432,7 @@ def _check_disk_losses(view: ClusterBody) -> Iterator[Finding]:
         elif member.disk_losses:
             times = "once" if member.disk_losses == 1 else f"{member.disk_losses} times"
             yield warning_finding(
-                Check.DISK,
+                CheckCategory.DISK,
                 member.name,
                 f"Its disk {problems.LOST_DATA_TEXT} {times}. All of it has been recovered.",
                 "Check that disk for errors, and whether an old image of it was restored. To clear"
@@ -433,36 +446,36 @@ def _check_database(view: ClusterBody) -> Iterator[Finding]:
     repair = f"Repair the database, or the network to it; the log of {view.node} has the error."
     if not snapshots.configured:
         yield warning_finding(
-            Check.DATABASE,
+            CheckCategory.DATABASE,
             "snapshots",
             "No database is configured: if every disk is lost, nothing can be restored.",
             "Set database.url on every node (docs/operations/backup-and-restore.md).",
         )
     elif failing := problems.describe_snapshot_failure(view):
-        yield bad_finding(Check.DATABASE, "snapshots", f"{failing}.", repair)
+        yield bad_finding(CheckCategory.DATABASE, "snapshots", f"{failing}.", repair)
     elif snapshots.stored_at is None:
         text = f"{view.node} knows of no stored snapshot."
         yield warning_finding(
-            Check.DATABASE, "snapshots", text, "Store one: gorilla snapshot create."
+            CheckCategory.DATABASE, "snapshots", text, "Store one: gorilla snapshot create."
         )
     else:
         yield ok_finding(
-            Check.DATABASE, "snapshots", f"The newest is from {snapshots.stored_at} UTC."
+            CheckCategory.DATABASE, "snapshots", f"The newest is from {snapshots.stored_at} UTC."
         )
     if not history.configured:
         return
     if failing := problems.describe_history_failure(view):
-        yield bad_finding(Check.DATABASE, "history", f"{failing}.", repair)
+        yield bad_finding(CheckCategory.DATABASE, "history", f"{failing}.", repair)
     elif history.behind is not None and history.behind > HISTORY_LAG_WARNING_EVENTS:
         text = f"{history.behind} events are not in the history yet."
         yield warning_finding(
-            Check.DATABASE,
+            CheckCategory.DATABASE,
             "history",
             text,
             "The database is too slow, or was down: the nodes' logs say which.",
         )
     else:
-        yield ok_finding(Check.DATABASE, "history", "It is being written.")
+        yield ok_finding(CheckCategory.DATABASE, "history", "It is being written.")
 
 
 # -- all findings of a node that need no requests to the others

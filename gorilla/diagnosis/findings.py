@@ -6,7 +6,7 @@ from enum import StrEnum
 import msgspec
 
 
-class Grade(StrEnum):
+class FindingSeverity(StrEnum):
     """The severity of a finding."""
 
     OK = "ok"
@@ -19,7 +19,7 @@ class Grade(StrEnum):
     """Action is required."""
 
 
-class Check(StrEnum):
+class CheckCategory(StrEnum):
     """The subjects of the doctor's checks, in the order of the report."""
 
     SETTINGS = "settings"
@@ -46,8 +46,8 @@ class Check(StrEnum):
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
     """One result of a check."""
 
-    check: Check
-    grade: Grade
+    check: CheckCategory
+    grade: FindingSeverity
     about: str
     """The node, address or component that the finding is about."""
     text: str
@@ -56,7 +56,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     """What to do; empty if there is nothing to do."""
 
 
-class Verdict(StrEnum):
+class DiagnosisVerdict(StrEnum):
     """The overall result of all findings."""
 
     HEALTHY = "healthy"
@@ -68,35 +68,41 @@ class Verdict(StrEnum):
 class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     """All findings with their verdict; the document that ``gorilla doctor -o json`` prints."""
 
-    verdict: Verdict
+    verdict: DiagnosisVerdict
     findings: tuple[Finding, ...]
 
 
-def ok_finding(check: Check, about: str, text: str) -> Finding:
-    return Finding(check=check, grade=Grade.OK, about=about, text=text)
+def ok_finding(check: CheckCategory, about: str, text: str) -> Finding:
+    return Finding(check=check, grade=FindingSeverity.OK, about=about, text=text)
 
 
-def note_finding(check: Check, about: str, text: str, remedy: str) -> Finding:
-    return Finding(check=check, grade=Grade.NOTE, about=about, text=text, remedy=remedy)
+def note_finding(check: CheckCategory, about: str, text: str, remedy: str) -> Finding:
+    return Finding(check=check, grade=FindingSeverity.NOTE, about=about, text=text, remedy=remedy)
 
 
-def warning_finding(check: Check, about: str, text: str, remedy: str = "") -> Finding:
-    return Finding(check=check, grade=Grade.WARNING, about=about, text=text, remedy=remedy)
+def warning_finding(check: CheckCategory, about: str, text: str, remedy: str = "") -> Finding:
+    return Finding(
+        check=check, grade=FindingSeverity.WARNING, about=about, text=text, remedy=remedy
+    )
 
 
-def bad_finding(check: Check, about: str, text: str, remedy: str) -> Finding:
-    return Finding(check=check, grade=Grade.BAD, about=about, text=text, remedy=remedy)
+def bad_finding(check: CheckCategory, about: str, text: str, remedy: str) -> Finding:
+    return Finding(check=check, grade=FindingSeverity.BAD, about=about, text=text, remedy=remedy)
 
 
 def build_diagnosis(findings: Sequence[Finding], *, reached: bool) -> Diagnosis:
     """Sort the findings and derive the verdict; ``reached`` says whether any node responded."""
-    order = list(Check)
+    order = list(CheckCategory)
     ordered = tuple(sorted(findings, key=lambda one: order.index(one.check)))
     grades = {one.grade for one in ordered}
     if not reached:
-        verdict = Verdict.UNREACHABLE
-    elif Grade.BAD in grades:
-        verdict = Verdict.BAD
+        verdict = DiagnosisVerdict.UNREACHABLE
+    elif FindingSeverity.BAD in grades:
+        verdict = DiagnosisVerdict.BAD
     else:
-        verdict = Verdict.WARNINGS if Grade.WARNING in grades else Verdict.HEALTHY
+        verdict = (
+            DiagnosisVerdict.WARNINGS
+            if FindingSeverity.WARNING in grades
+            else DiagnosisVerdict.HEALTHY
+        )
     return Diagnosis(verdict=verdict, findings=ordered)

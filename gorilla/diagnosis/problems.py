@@ -62,7 +62,7 @@ def is_starting_without_leader(view: ClusterBody) -> bool:
     return view.starting is not None and view.leader is None
 
 
-class Quorum(msgspec.Struct, frozen=True, kw_only=True):
+class QuorumStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A set of members, with the number that are up and vote, and the majority needed."""
 
     members: tuple[str, ...]
@@ -185,13 +185,13 @@ def describe_health_problems(
         yield f"{view.node} {NOT_CAUGHT_UP_TEXT}"
 
 
-def alarms(
+def iter_alarm_messages(
     view: ClusterBody,
     other_views: Iterable[ClusterBody] = (),
     startup_progress: Mapping[str, str] | None = None,
 ) -> Iterator[str]:
     """Yield a sentence for each problem; ``other_views`` are the views of other nodes."""
-    quorum = Quorum.of(view.members)
+    quorum = QuorumStatus.of(view.members)
     if quorum.spare_members < 0 and not is_starting_without_leader(view):
         yield f"{NO_QUORUM_TEXT}: {quorum.up} up, {quorum.needed} needed. All requests fail."
     for text in describe_health_problems(view, startup_progress):

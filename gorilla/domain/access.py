@@ -16,7 +16,7 @@ from gorilla.domain.structs import (
     Name,
     Operator,
     Prefix,
-    Record,
+    ReplicatedStruct,
 )
 
 DIGEST_BYTES: Final = 32
@@ -45,7 +45,7 @@ def parse_rights(names: Iterable[str]) -> int:
     return int(rights)
 
 
-class AccessGrant(Record, frozen=True):
+class AccessGrant(ReplicatedStruct, frozen=True):
     """A set of rights to the locks under the given prefixes."""
 
     rights: int
@@ -57,7 +57,7 @@ class AccessGrant(Record, frozen=True):
     ``*``. If empty, any owner is allowed."""
 
 
-class AccessToken(Record, frozen=True, gc=True):
+class AccessToken(ReplicatedStruct, frozen=True, gc=True):
     """The immutable record of an access token. Times are wall-clock times; 0 means never."""
 
     name: str
@@ -86,7 +86,7 @@ class AccessToken(Record, frozen=True, gc=True):
         return 0 < self.ends_wall_ms <= wall_ms
 
 
-class CreateAccessToken(Record, frozen=True, tag=22):
+class CreateAccessToken(ReplicatedStruct, frozen=True, tag=22):
     """Add an access token. A name can be reused once its token has expired."""
 
     feature_level: ClassVar[int] = 2
@@ -98,7 +98,7 @@ class CreateAccessToken(Record, frozen=True, tag=22):
     ttl_ms: DurationMs = 0
 
 
-class RotateAccessToken(Record, frozen=True, tag=23):
+class RotateAccessToken(ReplicatedStruct, frozen=True, tag=23):
     """Replace a token by a new one with the same name, rights and lifetime."""
 
     feature_level: ClassVar[int] = 2
@@ -109,7 +109,7 @@ class RotateAccessToken(Record, frozen=True, tag=23):
     """How long the previous token remains valid."""
 
 
-class RevokeAccessToken(Record, frozen=True, tag=24):
+class RevokeAccessToken(ReplicatedStruct, frozen=True, tag=24):
     """Revoke an access token, including its secret from before the last rotation."""
 
     feature_level: ClassVar[int] = 2
@@ -117,7 +117,7 @@ class RevokeAccessToken(Record, frozen=True, tag=24):
     name: Identity
 
 
-class RecordAccessTokenUse(Record, frozen=True, tag=25):
+class RecordAccessTokenUse(ReplicatedStruct, frozen=True, tag=25):
     """Record that the named access tokens were used recently."""
 
     feature_level: ClassVar[int] = 2

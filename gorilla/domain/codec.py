@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.domain.commands import ENTRY_VERSION, Batch, Entry, Stamp
+from gorilla.domain.commands import ENTRY_VERSION, Batch, Entry, EntryStamp
 from gorilla.domain.validation import find_validation_error
 
 _DECODE_ERRORS: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
@@ -63,7 +63,7 @@ def decode_batch(data: bytes) -> Batch:
         raise MalformedEntryError(f"not a batch: {error}") from error
 
 
-def encode_entry(stamp: Stamp, batches: Sequence[bytes], raises_to: int = 0) -> bytes:
+def encode_entry(stamp: EntryStamp, batches: Sequence[bytes], raises_to: int = 0) -> bytes:
     """Return an encoded entry with the given encoded batches.
 
     Args:

@@ -27,7 +27,7 @@ from gorilla.domain.structs import (
     Operator,
     Prefix,
     Reason,
-    Record,
+    ReplicatedStruct,
     RequestedLocks,
     Secret,
     SecretOrEmpty,
@@ -43,7 +43,7 @@ ENTRY_VERSION: Final = 1
 """Version of the log entry format; an entry of a later version stops the node (never skipped)."""
 
 
-class Acquire(Record, frozen=True, tag=1):
+class Acquire(ReplicatedStruct, frozen=True, tag=1):
     """Grant ``lock`` to ``holder``, queue for it, or refuse it."""
 
     lock: LockName
@@ -69,14 +69,14 @@ class Acquire(Record, frozen=True, tag=1):
         return _find_missing_ttl(self)
 
 
-class Release(Record, frozen=True, tag=2):
+class Release(ReplicatedStruct, frozen=True, tag=2):
     """End the lease of ``lock`` that carries ``secret``."""
 
     lock: LockName
     secret: Secret
 
 
-class Renew(Record, frozen=True, tag=3):
+class Renew(ReplicatedStruct, frozen=True, tag=3):
     """Extend the lease that carries ``secret``, and replace that secret with ``new_secret``."""
 
     lock: LockName
@@ -87,7 +87,7 @@ class Renew(Record, frozen=True, tag=3):
     """If given, the lease must have this holder."""
 
 
-class AcquireAll(Record, frozen=True, tag=4):
+class AcquireAll(ReplicatedStruct, frozen=True, tag=4):
     """Grant all of ``locks`` to ``holder`` at once, or none. Fields as in :class:`Acquire`.
 
     The lease of the lock at position *n* carries the secret ``secret.n``; ``secret`` itself is
@@ -110,7 +110,7 @@ class AcquireAll(Record, frozen=True, tag=4):
         return _find_repeated_lock(self.locks) or _find_missing_ttl(self)
 
 
-class AcquireV3(Record, frozen=True, tag=50):
+class AcquireV3(ReplicatedStruct, frozen=True, tag=50):
     """An acquire with the added fields of cluster version 3; see :class:`Acquire` for the others.
 
     This is a separate command because a new field would change the encoding of every acquire. A
@@ -147,7 +147,7 @@ class AcquireV3(Record, frozen=True, tag=50):
         return _find_repeated_lock(self.locks) or _find_missing_ttl(self)
 
 
-class DueTime(Record, frozen=True):
+class DueTime(ReplicatedStruct, frozen=True):
     """The scheduled (cron) time that a job's start belongs to, computed by the proposing node."""
 
     expression: Annotated[str, InclusiveBounds(1)]
@@ -197,7 +197,7 @@ def is_for_group(command: AcquireCommand) -> bool:
     return command.is_group if isinstance(command, AcquireV3) else isinstance(command, AcquireAll)
 
 
-class Claim(Record, frozen=True, tag=5):
+class ClaimTurn(ReplicatedStruct, frozen=True, tag=5):
     """Claim the locks of a waiter whose turn has come, confirming that its caller still waits."""
 
     ticket: int
@@ -205,14 +205,14 @@ class Claim(Record, frozen=True, tag=5):
     """The secret of the acquire command that was queued."""
 
 
-class Leave(Record, frozen=True, tag=6):
+class LeaveQueue(ReplicatedStruct, frozen=True, tag=6):
     """Remove a waiter from its queues, because its caller has disconnected."""
 
     ticket: int
     secret: Secret
 
 
-class OpenSession(Record, frozen=True, tag=7):
+class OpenSession(ReplicatedStruct, frozen=True, tag=7):
     """Open a session, whose leases last for as long as it is kept alive."""
 
     session: Secret
@@ -222,19 +222,19 @@ class OpenSession(Record, frozen=True, tag=7):
     metadata: Metadata = b"[]"
 
 
-class KeepSessionAlive(Record, frozen=True, tag=8):
+class KeepSessionAlive(ReplicatedStruct, frozen=True, tag=8):
     """A keepalive: restart the session's ttl."""
 
     session: Secret
 
 
-class EndSession(Record, frozen=True, tag=9):
+class EndSession(ReplicatedStruct, frozen=True, tag=9):
     """Close a session, releasing its leases and cancelling its waits."""
 
     session: Secret
 
 
-class Force(Record, frozen=True, tag=10):
+class ForceRelease(ReplicatedStruct, frozen=True, tag=10):
     """Force-release every lease of ``lock``, regardless of its holder."""
 
     lock: LockName
@@ -243,7 +243,7 @@ class Force(Record, frozen=True, tag=10):
     """The operator's name, for the history."""
 
 
-class AskRelease(Record, frozen=True, tag=11):
+class AskRelease(ReplicatedStruct, frozen=True, tag=11):
     """Ask the holders of ``lock`` to release it; they see this on their next read or renewal."""
 
     lock: LockName
@@ -251,13 +251,13 @@ class AskRelease(Record, frozen=True, tag=11):
     reason: Reason = ""
 
 
-class ReleaseAll(Record, frozen=True, tag=12):
+class ReleaseAll(ReplicatedStruct, frozen=True, tag=12):
     """Release the remaining leases that :class:`AcquireAll` granted under ``secret``."""
 
     secret: Secret
 
 
-class RenewAll(Record, frozen=True, tag=13):
+class RenewAll(ReplicatedStruct, frozen=True, tag=13):
     """Extend all leases of the group ``secret``, or none; ``new_secret`` replaces the secret."""
 
     secret: Secret
@@ -266,7 +266,7 @@ class RenewAll(Record, frozen=True, tag=13):
     holder: Holder | None = None
 
 
-class Policy(Record, frozen=True):
+class Policy(ReplicatedStruct, frozen=True):
     """Rules for locks whose names start with ``prefix``; only the longest matching prefix counts.
 
     0 means no rule, and an empty ``owners`` allows everybody.
@@ -309,7 +309,7 @@ class Policy(Record, frozen=True):
         return self.gap_ms >= 0
 
 
-class SetPolicy(Record, frozen=True, tag=14):
+class SetPolicy(ReplicatedStruct, frozen=True, tag=14):
     """Set ``policy``, which replaces an earlier one of the same prefix."""
 
     policy: Policy
@@ -330,13 +330,13 @@ class SetPolicyV3(SetPolicy, frozen=True, tag=40, gc=False):
     policy: PolicyV3
 
 
-class DropPolicy(Record, frozen=True, tag=15):
-    """Remove the policy of exactly this prefix."""
+class DropPolicy(ReplicatedStruct, frozen=True, tag=15):
+    """Remove the policy for this exact prefix."""
 
     prefix: Prefix
 
 
-class RecordMembers(Record, frozen=True, tag=16):
+class RecordMembers(ReplicatedStruct, frozen=True, tag=16):
     """Record the cluster's new membership, so that watchers get an event."""
 
     index: int
@@ -346,7 +346,7 @@ class RecordMembers(Record, frozen=True, tag=16):
     """The members' names, sorted."""
 
 
-class UndoGrant(Record, frozen=True, tag=18):
+class UndoGrant(ReplicatedStruct, frozen=True, tag=18):
     """Undo a grant whose caller has disconnected, unless its owner has acquired it again since.
 
     An owner that has reacquired the lease knows about it, so the lease remains.
@@ -357,7 +357,7 @@ class UndoGrant(Record, frozen=True, tag=18):
     secret: Secret
 
 
-class ReleaseFailed(Record, frozen=True, tag=19):
+class ReleaseAfterFailure(ReplicatedStruct, frozen=True, tag=19):
     """Release a lease after failed work; some policies then waive the gap before the next grant."""
 
     feature_level: ClassVar[int] = 2
@@ -367,7 +367,7 @@ class ReleaseFailed(Record, frozen=True, tag=19):
     secret: Secret
 
 
-class ForceOne(Record, frozen=True, tag=20):
+class ForceReleaseOne(ReplicatedStruct, frozen=True, tag=20):
     """Force-release only the lease of ``lock`` that has ``fencing_token``."""
 
     feature_level: ClassVar[int] = 2
@@ -379,7 +379,7 @@ class ForceOne(Record, frozen=True, tag=20):
     """The operator's name, for the history."""
 
 
-class LiftGap(Record, frozen=True, tag=21):
+class LiftGap(ReplicatedStruct, frozen=True, tag=21):
     """End the gap between grants, and any lock delay, so that ``lock`` can be granted now."""
 
     feature_level: ClassVar[int] = 2
@@ -390,13 +390,13 @@ class LiftGap(Record, frozen=True, tag=21):
     reason: Reason
 
 
-class EndHoldOff(Record, frozen=True, tag=70):
+class EndHoldOff(ReplicatedStruct, frozen=True, tag=70):
     """End the hold-off (no grants after a restore) as early as acknowledged keepalives allow."""
 
     feature_level: ClassVar[int] = 4
 
 
-class WorkOutcome(Record, frozen=True):
+class WorkOutcome(ReplicatedStruct, frozen=True):
     """The outcome of the work done under a lock, as reported by its holder."""
 
     succeeded: bool
@@ -404,7 +404,7 @@ class WorkOutcome(Record, frozen=True):
     signal: Annotated[str, InclusiveBounds(0, limits.SIGNAL_CHARS_MAX)] = ""
 
 
-class Finish(Record, frozen=True, tag=41):
+class ReleaseWithOutcome(ReplicatedStruct, frozen=True, tag=41):
     """Release a lease and record the outcome of its work; a success marks its label as done."""
 
     feature_level: ClassVar[int] = 3
@@ -415,7 +415,7 @@ class Finish(Record, frozen=True, tag=41):
     ending: WorkOutcome
 
 
-class SaveCheckpoint(Record, frozen=True, tag=42):
+class SaveCheckpoint(ReplicatedStruct, frozen=True, tag=42):
     """Replace the checkpoint of ``lock``, if ``secret`` belongs to its exclusive lease."""
 
     feature_level: ClassVar[int] = 3
@@ -432,7 +432,7 @@ class SaveCheckpoint(Record, frozen=True, tag=42):
     """The outcome to record with the release."""
 
 
-class DeleteCheckpoint(Record, frozen=True, tag=43):
+class DeleteCheckpoint(ReplicatedStruct, frozen=True, tag=43):
     """Remove the checkpoint of ``lock``, whoever holds it."""
 
     feature_level: ClassVar[int] = 3
@@ -442,7 +442,7 @@ class DeleteCheckpoint(Record, frozen=True, tag=43):
     reason: Reason = ""
 
 
-class ForgetRuns(Record, frozen=True, tag=44):
+class ForgetRuns(ReplicatedStruct, frozen=True, tag=44):
     """Delete the recorded runs of ``lock`` for ``label``, so that the work can run again."""
 
     feature_level: ClassVar[int] = 3
@@ -467,12 +467,12 @@ UnkeyedCommand = (
     | AcquireAll
     | AcquireV3
     | AcquireV4
-    | Claim
-    | Leave
+    | ClaimTurn
+    | LeaveQueue
     | OpenSession
     | KeepSessionAlive
     | EndSession
-    | Force
+    | ForceRelease
     | AskRelease
     | ReleaseAll
     | RenewAll
@@ -481,11 +481,11 @@ UnkeyedCommand = (
     | DropPolicy
     | RecordMembers
     | UndoGrant
-    | ReleaseFailed
-    | ForceOne
+    | ReleaseAfterFailure
+    | ForceReleaseOne
     | LiftGap
     | EndHoldOff
-    | Finish
+    | ReleaseWithOutcome
     | SaveCheckpoint
     | DeleteCheckpoint
     | ForgetRuns
@@ -497,7 +497,7 @@ UnkeyedCommand = (
 )
 
 
-class IdempotentCommand(Record, frozen=True, tag=17):
+class IdempotentCommand(ReplicatedStruct, frozen=True, tag=17):
     """Execute ``command`` at most once for ``key``; a repeat returns the first outcome.
 
     Unlike an origin's command numbers, the idempotency key is chosen by the client. It is therefore
@@ -518,7 +518,7 @@ class IdempotentCommand(Record, frozen=True, tag=17):
 Command = UnkeyedCommand | IdempotentCommand
 
 
-class Stamp(Record, frozen=True):
+class EntryStamp(ReplicatedStruct, frozen=True):
     """The term and timestamps that the leader assigns to an entry; ``now_ms`` is cluster time."""
 
     term: int
@@ -527,7 +527,7 @@ class Stamp(Record, frozen=True):
     """Milliseconds since 1970 (UTC) on the leader's wall clock; no decision depends on it."""
 
 
-class Batch(Record, frozen=True, gc=True):
+class Batch(ReplicatedStruct, frozen=True, gc=True):
     """The numbered commands of one origin (a proposing node process).
 
     An origin numbers its commands 1, 2, 3, … and may propose one again after a failover: the
@@ -554,11 +554,11 @@ class Batch(Record, frozen=True, gc=True):
         return None
 
 
-class Entry(Record, frozen=True, gc=True):
+class Entry(ReplicatedStruct, frozen=True, gc=True):
     """A log entry: the leader's timestamps and command batches. An empty entry advances time."""
 
     version: int
-    stamp: Stamp
+    stamp: EntryStamp
     batches: tuple[Batch, ...] = ()
     raises_to: int = 0
     """The cluster version from this entry on (see ``versions``); 0 leaves it as it is."""

@@ -9,11 +9,11 @@ from enum import StrEnum
 
 import msgspec
 
-from gorilla.domain.holders import SEPARATOR, owner_of
-from gorilla.domain.structs import Record
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR, owner_of
+from gorilla.domain.structs import ReplicatedStruct
 
 
-class Link(Record, frozen=True):
+class WaitLink(ReplicatedStruct, frozen=True):
     """A link in a chain of waits: ``holder`` blocks ``waiter`` at ``lock``."""
 
     waiter: str
@@ -23,13 +23,13 @@ class Link(Record, frozen=True):
     """Whether ``holder`` holds the lock; otherwise ``holder`` is ahead in the queue."""
 
 
-def make_link(waiter: str, lock: str, holder: str, holds: bool) -> Link:  # noqa: FBT001  as in Link
+def make_link(waiter: str, lock: str, holder: str, holds: bool) -> WaitLink:  # noqa: FBT001  as in Link
     """Return a link that names owners only, without identities or instances."""
-    if SEPARATOR in waiter:
+    if HOLDER_PART_SEPARATOR in waiter:
         waiter = owner_of(waiter)
-    if SEPARATOR in holder:
+    if HOLDER_PART_SEPARATOR in holder:
         holder = owner_of(holder)
-    return Link(waiter, lock, holder, holds)
+    return WaitLink(waiter, lock, holder, holds)
 
 
 class WaitEndReason(StrEnum):
@@ -84,7 +84,7 @@ class Acquired(_LockEventBase, frozen=True, tag=1, gc=False):
 
 
 class Extended(_LockEventBase, frozen=True, tag=2, gc=False):
-    """A lease was renewed, or extended by a repeated acquire of its holder: ``ttl_ms`` from now."""
+    """A lease was extended to ``ttl_ms`` from now, by a renewal or by a repeated acquire."""
 
     fencing_token: int
     ttl_ms: int
@@ -108,7 +108,7 @@ class Expired(_LockEventBase, frozen=True, tag=4, gc=False):
     """Number of the session that expired, or 0 if the lease itself expired."""
 
 
-class Forced(_LockEventBase, frozen=True, tag=5, gc=False):
+class ForceReleasedEvent(_LockEventBase, frozen=True, tag=5, gc=False):
     """An operator ended a lease."""
 
     fencing_token: int
@@ -141,7 +141,7 @@ class QueuedEvent(_LockEventBase, frozen=True, tag=6, gc=False):
     reason: str = ""
     held: HoldRecord | None = None
     """The hold that ends first, unless it is extended."""
-    chain: tuple[Link, ...] = ()
+    chain: tuple[WaitLink, ...] = ()
     """The chain of blockers of the first owner in ``blocked_by``, if that owner is waiting too."""
 
 
@@ -178,13 +178,13 @@ class GapLifted(_LockEventBase, frozen=True, tag=10, gc=False):
     reason: str
 
 
-class AcquiredOnce(Acquired, frozen=True, tag=40, gc=False):
+class AcquiredWithLabel(Acquired, frozen=True, tag=40, gc=False):
     """A new lease with a run-once label; a subclass, so ``Acquired`` is encoded as before."""
 
     label: str = ""
 
 
-class AcquiredJob(AcquiredOnce, frozen=True, tag=60, gc=False):
+class AcquiredJob(AcquiredWithLabel, frozen=True, tag=60, gc=False):
     """A new lease for a periodic or scheduled job, from cluster version 4 on.
 
     The history stores these fields, so that a restore can carry the run over.
@@ -196,7 +196,7 @@ class AcquiredJob(AcquiredOnce, frozen=True, tag=60, gc=False):
     grace_ms: int = 0
 
 
-class Finished(ReleasedEvent, frozen=True, tag=41, gc=False):
+class ReleasedWithOutcome(ReleasedEvent, frozen=True, tag=41, gc=False):
     """A holder released a lease and reported the outcome of its work."""
 
     succeeded: bool = False
@@ -234,14 +234,14 @@ LockEvent = (
     | Extended
     | ReleasedEvent
     | Expired
-    | Forced
+    | ForceReleasedEvent
     | QueuedEvent
     | LeftEvent
     | ReleaseAsked
     | GapLifted
-    | AcquiredOnce
+    | AcquiredWithLabel
     | AcquiredJob
-    | Finished
+    | ReleasedWithOutcome
     | CheckpointSaved
     | CheckpointDeleted
     | LabelForgotten

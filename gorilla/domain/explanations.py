@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.domain.events import Link
+from gorilla.domain.events import WaitLink
 from gorilla.domain.holders import identity_of, instance_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.outcomes import Lease
@@ -31,7 +31,7 @@ class ExplainedHolder(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     fencing_token: int
     slots: int
-    waits_for: tuple[Link, ...]
+    waits_for: tuple[WaitLink, ...]
     """The chain of waits from this holder: the lock that it waits for, the lock that the holder of
     that lock waits for, and so on."""
 
@@ -60,7 +60,7 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     """The number of other holders, of which only some are listed."""
     first: str = ""
     """The owner at the head of the queue, if anybody is ahead."""
-    first_waits_for: tuple[Link, ...] = ()
+    first_waits_for: tuple[WaitLink, ...] = ()
     """The chain of blockers of the first waiter, which may wait for more than this lock."""
     cooling_ms: int = 0
     """Time until the lock's policy allows the next grant, after a gap or a lock delay."""
@@ -101,11 +101,13 @@ def explain(
         (own if is_own else others).append(lease)
     first = next(iter(queue.values())) if ahead else None
     holders = tuple(_explain_holder(table, lease, now_ms) for lease in others[:HOLDERS_SHOWN_MAX])
-    _, delay_until_ms, lost_by = table.delay(lock) or (lock, 0, "")
+    _, delay_until_ms, lost_by = table.lock_delay(lock) or (lock, 0, "")
     choosing = mine or first
     # The other locks of a wait for any one of several are alternatives, not obstacles.
     blockers = (
-        () if first is None or first.is_any else find_blocker_chain(table.graph, first.party, lock)
+        ()
+        if first is None or first.is_any
+        else find_blocker_chain(table.wait_graph, first.party, lock)
     )
     explanation = Explanation(
         lock=lock,
@@ -117,7 +119,9 @@ def explain(
         ready=mine is not None and table.has_turn(mine, lock),
         ahead=ahead,
         holders=holders,
-        own_ms=max((remaining_ms(now_ms, table.ends_ms(lease)) for lease in own), default=None),
+        own_ms=max(
+            (remaining_ms(now_ms, table.lease_end_ms(lease)) for lease in own), default=None
+        ),
         others=len(others),
         first="" if first is None else owner_of(first.holder),
         first_waits_for=blockers,
@@ -142,12 +146,14 @@ def hide_forbidden_locks(explanation: Explanation, may_see: Callable[[str], bool
     return msgspec.structs.replace(explanation, sentence=_format_explanation(explanation))
 
 
-def filter_visible_links(links: Iterable[Link], may_see: Callable[[str], bool]) -> tuple[Link, ...]:
+def filter_visible_links(
+    links: Iterable[WaitLink], may_see: Callable[[str], bool]
+) -> tuple[WaitLink, ...]:
     return tuple(link for link in links if may_see(link.lock))
 
 
 def _explain_holder(table: TableReader, lease: Lease, now_ms: int) -> ExplainedHolder:
-    left_ms = remaining_ms(now_ms, table.ends_ms(lease))
+    left_ms = remaining_ms(now_ms, table.lease_end_ms(lease))
     return ExplainedHolder(
         holder=owner_of(lease.holder),
         identity=identity_of(lease.holder),
@@ -159,7 +165,7 @@ def _explain_holder(table: TableReader, lease: Lease, now_ms: int) -> ExplainedH
         reason=lease.reason,
         fencing_token=lease.fencing_token,
         slots=lease.slots,
-        waits_for=find_blocker_chain(table.graph, (lease.holder, lease.session), lease.lock),
+        waits_for=find_blocker_chain(table.wait_graph, (lease.holder, lease.session), lease.lock),
     )
 
 
@@ -197,7 +203,7 @@ def _format_explanation(explanation: Explanation) -> str:
     return " ".join(words)
 
 
-def _format_link(link: Link) -> str:
+def _format_link(link: WaitLink) -> str:
     how = "holds" if link.holds else "queued for earlier"
     return f"{link.waiter!r} itself waits for {link.lock!r}, which {link.holder!r} {how}."
 

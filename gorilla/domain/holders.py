@@ -10,7 +10,7 @@ then competes with all other requests of the same owner (docs/adr/0027-instances
 
 from typing import Final
 
-SEPARATOR: Final = "\x1f"
+HOLDER_PART_SEPARATOR: Final = "\x1f"
 """Separates the parts of a holder. Hot paths test for it before they call :func:`owner_of`."""
 
 INSTANCE_CHARS: Final = 24
@@ -20,22 +20,22 @@ INSTANCE_CHARS: Final = 24
 def make_holder(owner: str, identity: str, instance: str = "") -> str:
     """Join the parts into a holder; without an identity or an instance, that is just the owner."""
     if instance:
-        return SEPARATOR.join((owner, identity, instance))
-    return f"{owner}{SEPARATOR}{identity}" if identity else owner
+        return HOLDER_PART_SEPARATOR.join((owner, identity, instance))
+    return f"{owner}{HOLDER_PART_SEPARATOR}{identity}" if identity else owner
 
 
 def owner_of(holder: str) -> str:
-    return holder.partition(SEPARATOR)[0] if SEPARATOR in holder else holder
+    return holder.partition(HOLDER_PART_SEPARATOR)[0] if HOLDER_PART_SEPARATOR in holder else holder
 
 
 def identity_of(holder: str) -> str:
     """Return the identity of a holder; empty if it has none."""
-    return holder.partition(SEPARATOR)[2].partition(SEPARATOR)[0]
+    return holder.partition(HOLDER_PART_SEPARATOR)[2].partition(HOLDER_PART_SEPARATOR)[0]
 
 
 def instance_of(holder: str) -> str:
     """Return the instance id of a holder, or an empty string if it has none."""
-    return holder.partition(SEPARATOR)[2].partition(SEPARATOR)[2]
+    return holder.partition(HOLDER_PART_SEPARATOR)[2].partition(HOLDER_PART_SEPARATOR)[2]
 
 
 def with_instance(holder: str, instance: str) -> str:
@@ -45,8 +45,8 @@ def with_instance(holder: str, instance: str) -> str:
 
 def split_holder(holder: str) -> tuple[str, str]:
     """Return the owner and the identity of a holder."""
-    owner, _, identity = holder.partition(SEPARATOR)
-    return owner, identity.partition(SEPARATOR)[0]
+    owner, _, identity = holder.partition(HOLDER_PART_SEPARATOR)
+    return owner, identity.partition(HOLDER_PART_SEPARATOR)[0]
 
 
 def matches_holder(holder: str, owner: str, identity: str) -> bool:

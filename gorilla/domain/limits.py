@@ -18,7 +18,7 @@ SECRET_CHARS_MAX: Final = 64
 
 LOCKS_MAX: Final = 2_000_000
 """Maximum number of locks held at once; more are refused with
-:class:`~gorilla.domain.outcomes.Full`."""
+:class:`~gorilla.domain.outcomes.LimitReached`."""
 
 REMEMBERED_FENCING_TOKENS_MAX: Final = 100_000
 """Maximum number of free locks whose largest fencing token is remembered; the oldest are forgotten
@@ -38,7 +38,7 @@ ORIGIN_CHARS_MAX: Final = 128
 
 COMMANDS_PER_BATCH_MAX: Final = 4_096
 
-FENCING_EPOCH: Final = 1 << 40
+FENCING_EPOCH_SIZE: Final = 1 << 40
 """How many fencing tokens a restore skips: more than a cluster issues between two snapshots."""
 
 FENCING_TOKEN_MAX: Final = (1 << 53) - 1
@@ -64,10 +64,10 @@ WAITERS_MAX: Final = 200_000
 
 WAITERS_PER_LOCK_MAX: Final = 10_000
 
-CLAIM_MS_MAX: Final = 5_000
+TURN_CLAIM_MS_MAX: Final = 5_000
 """Cluster time that a waiter's node has to claim a lock once it is the waiter's turn."""
 
-QUEUE_RESERVATION_MS_MAX: Final = CLAIM_MS_MAX
+QUEUE_RESERVATION_MS_MAX: Final = TURN_CLAIM_MS_MAX
 """Maximum time for which a place in the queue is reserved for the owner's next request. This does
 not exceed the time to claim a turn, so a lock is idle no longer than when a node dies
 (docs/adr/0017-places-kept-between-requests.md)."""
@@ -77,7 +77,7 @@ WAITER_ORIGIN_IDLE_MS_MAX: Final = 5_000
 
 DEADLOCK_STEPS_MAX: Final = 50_000
 """Maximum number of waiters and holders that deadlock detection examines for one wait (about 20
-ms). A wait that needs more is refused with :class:`~gorilla.domain.outcomes.Full`."""
+ms). A wait that needs more is refused with :class:`~gorilla.domain.outcomes.LimitReached`."""
 
 ENTRY_DEADLOCK_STEPS_MAX: Final = 200_000
 """Maximum deadlock search steps for all waits of one entry together (some 50 ms), from cluster
@@ -103,16 +103,16 @@ SESSION_LEASES_MAX: Final = 10_000
 """Maximum leases in one session: they all end in one entry (about 20 ms), on every node."""
 
 IDEMPOTENCY_KEYS_MAX: Final = 500_000
-"""Maximum idempotency keys stored. A new key is refused with ``Full``; none is evicted early."""
+"""Maximum idempotency keys stored. A new key gets ``LimitReached``; none is evicted early."""
 
 IDEMPOTENCY_KEYS_BYTES_MAX: Final = 128 * 1024 * 1024
 """Maximum total encoded size of the outcomes stored with idempotency keys. A waiting request counts
 as its largest possible grant. In memory, the outcomes take up to about twice this size."""
 
-KEY_RETENTION_MS: Final = 660_000
+IDEMPOTENCY_KEY_RETENTION_MS: Final = 660_000
 """Cluster time for which an idempotency key is retained: ten minutes, plus a minute's margin."""
 
-KEY_CLEANUP_DELAY_MS: Final = 10_000
+IDEMPOTENCY_KEY_CLEANUP_DELAY_MS: Final = 10_000
 """How long an expired key may remain before an entry is written just to remove it; the delay lets
 one entry remove many keys."""
 
@@ -124,7 +124,7 @@ POLICY_OWNERS_MAX: Final = 64
 
 GAPS_MAX: Final = 1_000_000
 """Maximum number of locks in a gap (a policy's minimum time between grants), from cluster version 3
-on. No gap is ever dropped: a grant that would begin another is refused with ``Full``."""
+on. No gap is ever dropped: a grant that would begin another is refused with ``LimitReached``."""
 
 GAP_CHANGES_MAX: Final = POLICIES_MAX
 """Maximum number of policy changes still being applied to active gaps between grants. With very
@@ -165,7 +165,7 @@ LOCK_DELAY_MS_MAX: Final = 3_600_000
 
 LOCK_DELAYS_MAX: Final = 1_000_000
 """Maximum active lock delays. None is ever dropped or skipped: at this limit, a grant that could
-lead to another delay is refused with ``Full``."""
+lead to another delay is refused with ``LimitReached``."""
 
 OUTER_HOLDS_MAX: Final = 64
 """Maximum number of already held locks (outer holds) that one request may declare."""
@@ -220,7 +220,7 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True):
     slots: int = SLOTS_MAX
     waiters: int = WAITERS_MAX
     waiters_per_lock: int = WAITERS_PER_LOCK_MAX
-    claim_ms: int = CLAIM_MS_MAX
+    claim_ms: int = TURN_CLAIM_MS_MAX
     waiter_origin_idle_ms: int = WAITER_ORIGIN_IDLE_MS_MAX
     deadlock_steps: int = DEADLOCK_STEPS_MAX
     entry_deadlock_steps: int = ENTRY_DEADLOCK_STEPS_MAX
@@ -230,7 +230,7 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True):
     session_leases: int = SESSION_LEASES_MAX
     keys: int = IDEMPOTENCY_KEYS_MAX
     keys_bytes: int = IDEMPOTENCY_KEYS_BYTES_MAX
-    key_kept_ms: int = KEY_RETENTION_MS
+    key_kept_ms: int = IDEMPOTENCY_KEY_RETENTION_MS
     policies: int = POLICIES_MAX
     gaps: int = GAPS_MAX
     gap_changes: int = GAP_CHANGES_MAX
@@ -247,5 +247,5 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True):
 BOUNDS: Final = Bounds()
 """The limits on every node of every cluster; replicas only stay identical with equal limits."""
 
-assert LOCKS_MAX < FENCING_EPOCH
+assert LOCKS_MAX < FENCING_EPOCH_SIZE
 assert TTL_MS_MAX < FENCING_TOKEN_MAX

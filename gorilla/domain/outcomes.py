@@ -4,8 +4,8 @@ from enum import StrEnum
 
 import msgspec
 
-from gorilla.domain.events import Link, WaitEndReason
-from gorilla.domain.structs import Record
+from gorilla.domain.events import WaitEndReason, WaitLink
+from gorilla.domain.structs import ReplicatedStruct
 
 
 class MismatchKind(StrEnum):
@@ -32,7 +32,7 @@ class PolicyRule(StrEnum):
     HOLDERS = "holders_max"
 
 
-class ReleaseRequest(Record, frozen=True):
+class ReleaseRequest(ReplicatedStruct, frozen=True):
     """A request that the holder release its lock."""
 
     by: str
@@ -40,7 +40,7 @@ class ReleaseRequest(Record, frozen=True):
     wall_ms: int
 
 
-class Lease(Record, frozen=True):
+class Lease(ReplicatedStruct, frozen=True):
     """The right of ``holder`` to ``lock`` until ``expires_at_ms``. Immutable."""
 
     lock: str
@@ -76,7 +76,7 @@ class Lease(Record, frozen=True):
     grant."""
 
 
-class Granted(Record, frozen=True, tag=1):
+class Granted(ReplicatedStruct, frozen=True, tag=1):
     """The caller has the lease: a new grant, or its existing lease if ``is_new`` is false."""
 
     lease: Lease
@@ -84,18 +84,18 @@ class Granted(Record, frozen=True, tag=1):
     is_new: bool
 
 
-class Renewed(Record, frozen=True, tag=2):
+class Renewed(ReplicatedStruct, frozen=True, tag=2):
     """The lease was renewed, under its new secret."""
 
     lease: Lease
     remaining_ms: int
 
 
-class Released(Record, frozen=True, tag=3):
+class Released(ReplicatedStruct, frozen=True, tag=3):
     fencing_token: int
 
 
-class Held(Record, frozen=True, tag=4):
+class Held(ReplicatedStruct, frozen=True, tag=4):
     """Refused: the lock is held. Of several holders, this describes the one that expires first."""
 
     holder: str
@@ -106,42 +106,42 @@ class Held(Record, frozen=True, tag=4):
     """The lock that is held, if several were requested."""
 
 
-class NotFound(Record, frozen=True, tag=5):
+class NotFound(ReplicatedStruct, frozen=True, tag=5):
     """Refused: the secret belongs to no live lease of that lock."""
 
 
-class NotHolder(Record, frozen=True, tag=6):
+class NotHolder(ReplicatedStruct, frozen=True, tag=6):
     """Refused: the caller named a holder, and the lease has another one."""
 
     holder: str
 
 
-class TtlTooShort(Record, frozen=True, tag=7):
+class TtlTooShort(ReplicatedStruct, frozen=True, tag=7):
     """Refused: a renewal may not end earlier than the lease already does."""
 
     remaining_ms: int
 
 
-class Full(Record, frozen=True, tag=8):
+class LimitReached(ReplicatedStruct, frozen=True, tag=8):
     """Refused: a limit is reached. ``bound`` is its name in ``limits``, in lower case."""
 
     bound: str
 
 
-class Recovering(Record, frozen=True, tag=9):
+class InRestoreHoldOff(ReplicatedStruct, frozen=True, tag=9):
     """Refused: after a restore, nothing is granted until all lost grants must have expired."""
 
     remaining_ms: int
 
 
-class OriginForgotten(Record, frozen=True, tag=10):
+class OriginForgotten(ReplicatedStruct, frozen=True, tag=10):
     """Not applied: the origin (proposing process) is no longer tracked, so this may be a repeat.
 
     This is never presented as a refusal, since the effect of an earlier copy is unknown.
     """
 
 
-class GrantedAll(Record, frozen=True, tag=11):
+class GrantedAll(ReplicatedStruct, frozen=True, tag=11):
     """The caller has all of the leases, in the order of the request."""
 
     leases: tuple[Lease, ...]
@@ -150,22 +150,22 @@ class GrantedAll(Record, frozen=True, tag=11):
     is_new: bool
 
 
-class Queued(Record, frozen=True, tag=12):
-    """The request was queued; a :class:`Turn` with this ticket will report the result."""
+class Queued(ReplicatedStruct, frozen=True, tag=12):
+    """The request was queued; a :class:`WaiterNotification` with this ticket reports the result."""
 
     ticket: int
     position: int
     """Position in the queue, starting at 1; for a group of locks, the largest."""
 
 
-class Deadlock(Record, frozen=True, tag=13):
+class Deadlock(ReplicatedStruct, frozen=True, tag=13):
     """Refused: a wait would close this cycle of owners that wait for each other."""
 
-    cycle: tuple[Link, ...]
+    cycle: tuple[WaitLink, ...]
     """The links from the caller back to the caller."""
 
 
-class Mismatch(Record, frozen=True, tag=14):
+class HoldMismatch(ReplicatedStruct, frozen=True, tag=14):
     """Refused: the request conflicts with the mode in which the lock is held or waited for."""
 
     lock: str
@@ -174,7 +174,7 @@ class Mismatch(Record, frozen=True, tag=14):
     """The ``slots`` of the lock's holders or waiters."""
 
 
-class PolicyRefused(Record, frozen=True, tag=15):
+class PolicyRefused(ReplicatedStruct, frozen=True, tag=15):
     """Refused by the policy of a prefix."""
 
     prefix: str
@@ -183,14 +183,14 @@ class PolicyRefused(Record, frozen=True, tag=15):
     """The limit of the rule: a number of holders, or milliseconds."""
 
 
-class CoolingDown(Record, frozen=True, tag=16):
+class CoolingDown(ReplicatedStruct, frozen=True, tag=16):
     """Refused: the policy's minimum time between two grants of the lock has not elapsed."""
 
     lock: str
     remaining_ms: int
 
 
-class InLockDelay(Record, frozen=True, tag=50):
+class InLockDelay(ReplicatedStruct, frozen=True, tag=50):
     """Refused: ``holder`` lost the lock, and the policy's lock delay has not elapsed."""
 
     lock: str
@@ -198,7 +198,7 @@ class InLockDelay(Record, frozen=True, tag=50):
     holder: str
 
 
-class Session(Record, frozen=True):
+class Session(ReplicatedStruct, frozen=True):
     """A session, whose leases last for as long as it is kept alive. Immutable."""
 
     id: str
@@ -214,51 +214,51 @@ class Session(Record, frozen=True):
     expires_wall_ms: int
 
 
-class SessionAlive(Record, frozen=True, tag=17):
+class SessionAlive(ReplicatedStruct, frozen=True, tag=17):
     """The session is alive, and expires after ``remaining_ms`` without a keepalive."""
 
     session: Session
     remaining_ms: int
 
 
-class SessionNotFound(Record, frozen=True, tag=18):
+class SessionNotFound(ReplicatedStruct, frozen=True, tag=18):
     """Refused: the session never existed, was closed or expired; its leases and waits are gone."""
 
 
-class SessionEnded(Record, frozen=True, tag=19):
+class SessionEnded(ReplicatedStruct, frozen=True, tag=19):
     """The session was closed, which released ``released`` leases."""
 
     released: int
 
 
-class Revoked(Record, frozen=True, tag=20):
+class ForceReleased(ReplicatedStruct, frozen=True, tag=20):
     """The leases of these holders were force-released; there are none if the lock was free."""
 
     holders: tuple[str, ...]
     fencing_tokens: tuple[int, ...]
 
 
-class ReleaseRequested(Record, frozen=True, tag=21):
+class ReleaseRequested(ReplicatedStruct, frozen=True, tag=21):
     """These holders were asked to release the lock; there are none if the lock is free."""
 
     holders: tuple[str, ...]
 
 
-class KeyConflict(Record, frozen=True, tag=22):
+class KeyConflict(ReplicatedStruct, frozen=True, tag=22):
     """Refused: the idempotency key was used for another request."""
 
 
-class WaitAlreadyEnded(Record, frozen=True, tag=23):
+class WaitAlreadyEnded(ReplicatedStruct, frozen=True, tag=23):
     """The wait with this ticket has already ended."""
 
 
-class ReleasedAll(Record, frozen=True, tag=24):
+class ReleasedAll(ReplicatedStruct, frozen=True, tag=24):
     """The leases with these fencing tokens have ended."""
 
     fencing_tokens: tuple[int, ...]
 
 
-class RenewedAll(Record, frozen=True, tag=25):
+class RenewedAll(ReplicatedStruct, frozen=True, tag=25):
     """The leases were renewed, under new secrets."""
 
     leases: tuple[Lease, ...]
@@ -266,26 +266,26 @@ class RenewedAll(Record, frozen=True, tag=25):
     """Remaining time of the lease that expires first."""
 
 
-class Reserved(Record, frozen=True, tag=28):
+class ReservedForWaiter(ReplicatedStruct, frozen=True, tag=28):
     """Refused: no holder blocks ``lock``, but ``holder`` is ahead in its queue."""
 
     lock: str
     holder: str
 
 
-class TimedOut(Record, frozen=True, tag=29):
+class TimedOut(ReplicatedStruct, frozen=True, tag=29):
     """Refused: the wait timed out before the waiter's turn came."""
 
     waited_ms: int
 
 
-class Done(Record, frozen=True, tag=26):
+class Done(ReplicatedStruct, frozen=True, tag=26):
     """The command succeeded; ``changed`` is false if it left the state unchanged."""
 
     changed: bool = True
 
 
-class Saved(Record, frozen=True, tag=40):
+class CheckpointStored(ReplicatedStruct, frozen=True, tag=40):
     """The checkpoint was saved. The value is omitted, because outcomes are stored in the state."""
 
     holder: str
@@ -293,11 +293,11 @@ class Saved(Record, frozen=True, tag=40):
     wall_ms: int
 
 
-class StaleCheckpoint(Record, frozen=True, tag=41):
+class StaleCheckpoint(ReplicatedStruct, frozen=True, tag=41):
     """Refused: the lease has already saved a checkpoint with a higher sequence number."""
 
 
-class RunEnd(StrEnum):
+class RunEndStatus(StrEnum):
     """How a run (work under a run-once label) ended."""
 
     SUCCEEDED = "succeeded"
@@ -308,7 +308,7 @@ class RunEnd(StrEnum):
     """The lease was released without reporting an outcome."""
 
 
-class Run(Record, frozen=True):
+class FinishedRun(ReplicatedStruct, frozen=True):
     """The record of a finished run: a hold of a lock under a run-once label."""
 
     label: str
@@ -316,16 +316,16 @@ class Run(Record, frozen=True):
     fencing_token: int
     wall_ms: int
     """When the run ended."""
-    end: RunEnd
+    end: RunEndStatus
     exit_code: int | None = None
     signal: str = ""
 
 
-class AlreadyDone(Record, frozen=True, tag=42):
+class AlreadyDone(ReplicatedStruct, frozen=True, tag=42):
     """Refused: ``run`` has already succeeded for the requested label."""
 
     lock: str
-    run: Run
+    run: FinishedRun
 
 
 UnreplayedOutcome = (
@@ -336,35 +336,35 @@ UnreplayedOutcome = (
     | NotFound
     | NotHolder
     | TtlTooShort
-    | Full
-    | Recovering
+    | LimitReached
+    | InRestoreHoldOff
     | OriginForgotten
     | GrantedAll
     | Queued
     | Deadlock
-    | Mismatch
+    | HoldMismatch
     | PolicyRefused
     | CoolingDown
     | InLockDelay
     | SessionAlive
     | SessionNotFound
     | SessionEnded
-    | Revoked
+    | ForceReleased
     | ReleaseRequested
     | KeyConflict
     | WaitAlreadyEnded
     | ReleasedAll
     | RenewedAll
     | Done
-    | Reserved
+    | ReservedForWaiter
     | TimedOut
-    | Saved
+    | CheckpointStored
     | StaleCheckpoint
     | AlreadyDone
 )
 
 
-class Replayed(Record, frozen=True, tag=27):
+class Replayed(ReplicatedStruct, frozen=True, tag=27):
     """The outcome of the first command with this idempotency key; nothing was executed again.
 
     A lease in it has its original values, but ``remaining_ms`` is current (0: it has ended).
@@ -376,7 +376,7 @@ class Replayed(Record, frozen=True, tag=27):
 Outcome = UnreplayedOutcome | Replayed
 
 
-class Turn(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class WaiterNotification(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A message to the node of a waiting caller: the waiter's turn has come, or the wait ended."""
 
     origin: str

@@ -99,7 +99,7 @@ def reuse_delay_ms(
     session = table.session(session_id)
     party = (holder, 0 if session is None else session.number)
     until_ms = (
-        max(table.hold_until_ms, table.ends_ms(lease) if lease.restored else 0)
+        max(table.hold_until_ms, table.lease_end_ms(lease) if lease.restored else 0)
         for lock in locks
         for lease in table.holders(lock)
         if (lease.holder, lease.session) == party
@@ -112,7 +112,7 @@ def _restore_scalars(
 ) -> StateScalars:
     fencing_counter = fencing_floor
     if (
-        not max(old_scalars.fencing_counter, limits.FENCING_EPOCH)
+        not max(old_scalars.fencing_counter, limits.FENCING_EPOCH_SIZE)
         < fencing_floor
         < limits.FENCING_TOKEN_MAX
     ):
@@ -144,7 +144,7 @@ def _restore_record(
 ) -> LockRecord:
     leases = (
         msgspec.structs.replace(lease, secret=_revoke_secret(lease.secret), group="")
-        if table.ends_ms(lease) <= lost_ms
+        if table.lease_end_ms(lease) <= lost_ms
         else lease
         for lease in record.holders
     )
@@ -158,8 +158,8 @@ def _revoke_secret(secret: str) -> str:
 
 
 def _next_fencing_epoch(number: int) -> int:
-    """Return the smallest multiple of ``FENCING_EPOCH`` above ``number``."""
-    jumped = (number // limits.FENCING_EPOCH + 1) * limits.FENCING_EPOCH
+    """Return the smallest multiple of ``FENCING_EPOCH_SIZE`` above ``number``."""
+    jumped = (number // limits.FENCING_EPOCH_SIZE + 1) * limits.FENCING_EPOCH_SIZE
     if jumped > limits.FENCING_TOKEN_MAX:
         raise ValueError("no fencing tokens are left for a restored cluster")
     return jumped

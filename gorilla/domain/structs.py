@@ -8,7 +8,9 @@ from gorilla.domain import limits
 from gorilla.domain.holders import INSTANCE_CHARS
 
 
-class Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class ReplicatedStruct(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False
+):
     """A value stored in the log, in a snapshot or in the running digest.
 
     Fields are encoded by position, so new ones are appended with a default and never reordered. A

@@ -21,38 +21,38 @@ from gorilla.domain.commands import (
     AcquireV3,
     AskRelease,
     Batch,
-    Claim,
+    ClaimTurn,
     Command,
     DeleteCheckpoint,
     DropPolicy,
     EndHoldOff,
     EndSession,
     Entry,
-    Finish,
-    Force,
-    ForceOne,
+    EntryStamp,
+    ForceRelease,
+    ForceReleaseOne,
     ForgetRuns,
     IdempotentCommand,
     KeepSessionAlive,
-    Leave,
+    LeaveQueue,
     LiftGap,
     OpenSession,
     Policy,
     RecordMembers,
     Release,
+    ReleaseAfterFailure,
     ReleaseAll,
-    ReleaseFailed,
+    ReleaseWithOutcome,
     Renew,
     RenewAll,
     SaveCheckpoint,
     SetPolicy,
-    Stamp,
     UndoGrant,
     UnkeyedCommand,
 )
 from gorilla.domain.events import Event, WaitEndReason
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Lease, Outcome, Session, Turn, UnreplayedOutcome
+from gorilla.domain.outcomes import Lease, Outcome, Session, UnreplayedOutcome, WaiterNotification
 from gorilla.domain.rules import (
     acquire,
     administration,
@@ -89,7 +89,7 @@ class TableReader:
 
     def __init__(self, state: WorkingState) -> None:
         self._state = state
-        self.was_restored = state.fencing_counter >= limits.FENCING_EPOCH
+        self.was_restored = state.fencing_counter >= limits.FENCING_EPOCH_SIZE
         """Whether the cluster was created by a restore. A plain attribute for speed: every acquire
         reads it."""
         self.access = state.access
@@ -144,21 +144,21 @@ class TableReader:
         return self._state.session_counter
 
     @property
-    def held(self) -> int:
+    def lease_count(self) -> int:
         """Number of leases."""
         return self._state.records.held
 
     @property
-    def graph(self) -> WaitGraph:
+    def wait_graph(self) -> WaitGraph:
         """The graph of holders and waiters, for searches."""
-        return self._state.graph
+        return self._state.wait_graph
 
     @property
     def session_count(self) -> int:
         return len(self._state.sessions)
 
     @property
-    def key_count(self) -> int:
+    def idempotency_key_count(self) -> int:
         return len(self._state.keys)
 
     @property
@@ -166,7 +166,7 @@ class TableReader:
         return len(self._state.gaps)
 
     @property
-    def delay_count(self) -> int:
+    def lock_delay_count(self) -> int:
         return len(self._state.delays)
 
     @property
@@ -197,27 +197,27 @@ class TableReader:
         """Return the leases of ``lock`` in order of their grants."""
         return self._state.records.holders(lock)
 
-    def ends_ms(self, lease: Lease) -> int:
+    def lease_end_ms(self, lease: Lease) -> int:
         """Return the cluster time at which a lease ends, by itself or with its session."""
-        return self._state.ends_ms(lease)
+        return self._state.lease_end_ms(lease)
 
     def cooling_until_ms(self, lock: str) -> int:
         """Return the cluster time before which ``lock`` is not granted again, or 0 if none."""
         return self._state.cooling_until_ms(lock)
 
-    def delay(self, lock: str) -> LockDelay | None:
+    def lock_delay(self, lock: str) -> LockDelay | None:
         """Return the lock delay of ``lock``, which may have just elapsed, or None."""
         return self._state.delays.get(lock)
 
-    def find(self, lock: str, secret: str) -> Lease | None:
+    def find_lease(self, lock: str, secret: str) -> Lease | None:
         """Return the lease of ``lock`` that has ``secret``, or None."""
-        return self._state.records.find(lock, secret)
+        return self._state.records.find_lease(lock, secret)
 
-    def knows_request(self, key: str, fingerprint: bytes) -> bool:
+    def is_repeated_request(self, key: str, fingerprint: bytes) -> bool:
         """Return whether the request with this idempotency key and fingerprint was made before."""
         return idempotency.is_repeated_request(self._state, key, fingerprint)
 
-    def group(self, secret: str) -> list[Lease]:
+    def group_leases(self, secret: str) -> list[Lease]:
         """Return the leases of the group with this secret, in order of their fencing tokens."""
         return self._state.group_leases(secret)
 
@@ -228,10 +228,10 @@ class TableReader:
     def session_of(self, lease: Lease) -> Session | None:
         return self._state.sessions.by_number(lease.session) if lease.session else None
 
-    def first_sessions(self, count: int) -> list[tuple[Session, int]]:
+    def oldest_sessions(self, count: int) -> list[tuple[Session, int]]:
         """Return the first ``count`` sessions, each with the number of its leases."""
         sessions = self._state.sessions
-        return [(one, sessions.lease_count(one.number)) for one in sessions.first(count)]
+        return [(one, sessions.lease_count(one.number)) for one in sessions.oldest(count)]
 
     def session_locks(self, session: Session) -> list[str]:
         """Return the names of the locks that a session holds."""
@@ -244,7 +244,7 @@ class TableReader:
             found += [lease for lease in self.holders(lock) if lease.fencing_token == token]
         return found
 
-    def wait(self, ticket: int, secret: str) -> Waiter | None:
+    def find_waiter(self, ticket: int, secret: str) -> Waiter | None:
         """Return the waiter with this ticket and secret, or None."""
         waiter = self._state.waiters.get(ticket)
         return None if waiter is None or waiter.secret != secret else waiter
@@ -252,7 +252,9 @@ class TableReader:
     def has_turn(self, waiter: Waiter, lock: str) -> bool:
         """Return whether ``waiter`` would get ``lock`` by claiming now, under current policies."""
         return (
-            waiter.competes_for(lock) and bool(waiter.claim_by_ms) and self._state.is_next(waiter)
+            waiter.competes_for(lock)
+            and bool(waiter.claim_by_ms)
+            and self._state.is_grantable(waiter)
         )
 
     def leases(self, prefix: str = "", after: str = "", limit: int = 100) -> list[Lease]:
@@ -267,28 +269,28 @@ class TableReader:
         """
         return _take_page(self._state.records.leases(prefix, after), max(0, limit))
 
-    def names(self, prefix: str = "", after: str = "", limit: int = 100) -> list[str]:
+    def held_lock_names(self, prefix: str = "", after: str = "", limit: int = 100) -> list[str]:
         """Return the names of up to ``limit`` held locks in order; arguments as in :meth:`leases`.
 
         This is many times faster than :meth:`leases`, which has to find each record.
         """
-        return list(islice(self._state.records.names(prefix, after), limit))
+        return list(islice(self._state.records.held_lock_names(prefix, after), limit))
 
-    def partition(self, number: int) -> list[Lease]:
+    def partition_leases(self, number: int) -> list[Lease]:
         """Return the leases in one hash partition, 0 to ``leases.PARTITION_COUNT`` - 1.
 
         Reading partition by partition is the fastest way to visit all leases. A lock stays in the
         same partition for the life of the process, even if the table is replaced.
         """
-        return self._state.records.partition(number)
+        return self._state.records.partition_leases(number)
 
-    def count(self, prefix: str = "") -> int:
+    def count_held_locks(self, prefix: str = "") -> int:
         """Return how many held locks start with ``prefix``, without iterating over them."""
         return self._state.records.count(prefix)
 
-    def unheld_names(self) -> list[str]:
+    def recently_freed_locks(self) -> list[str]:
         """Return the names of the locks that were held most recently and have no holder now."""
-        return self._state.records.unheld_names()
+        return self._state.records.recently_freed_locks()
 
     def largest_fencing_token(self, lock: str) -> int | None:
         """Return the largest fencing token granted for ``lock``; None if it is not remembered."""
@@ -319,7 +321,7 @@ class AppliedEntry(msgspec.Struct, frozen=True):
     """(origin, command number, outcome) in entry order; commands that were already confirmed are
     omitted."""
     events: list[Event]
-    turns: list[Turn] = []
+    turns: list[WaiterNotification] = []
     """Notifications, in order, for the nodes whose waiters have their turn or whose waits ended."""
 
 
@@ -373,7 +375,7 @@ class LockTable(TableReader):
             MalformedSnapshotError: The bytes are truncated, damaged, or not a snapshot.
 
         """
-        frozen = snapshot_format.read(chunks)
+        frozen = snapshot_format.decode_snapshot(chunks)
         require_support(frozen.marks.cluster_version, supported)
         return cls(frozen, bounds)
 
@@ -432,13 +434,13 @@ class LockTable(TableReader):
         if state.gaps.aside:
             return state.now_ms
         old_ms = state.keys.next_expiry_ms() if state.keys.expires_incrementally else None
-        return None if old_ms is None else old_ms + limits.KEY_CLEANUP_DELAY_MS
+        return None if old_ms is None else old_ms + limits.IDEMPOTENCY_KEY_CLEANUP_DELAY_MS
 
     def unconfirmed_count(self, origin: str) -> int:
         """Return the number of outcomes stored for a proposing process until it confirms them."""
         return self._origins.unconfirmed_count(origin)
 
-    # Applying
+    # Applying log entries
 
     def apply(self, entry: Entry) -> AppliedEntry:
         """Apply one committed entry and return its effects. This never refuses and never raises.
@@ -472,7 +474,7 @@ class LockTable(TableReader):
             gaps.shorten_legacy_gaps(state)
             state.wake_waiters()
 
-    def _advance_time(self, stamp: Stamp) -> None:
+    def _advance_time(self, stamp: EntryStamp) -> None:
         """Advance cluster time, and end what is due before anything else happens."""
         state = self._state
         if stamp.term != state.term:
@@ -495,13 +497,13 @@ class LockTable(TableReader):
             if self._heartbeat_deadline_ms(origin) <= state.now_ms:
                 waiters = state.waiters.origin_waits(origin, most)
                 for waiter in filter(state.reserve_wait_removal, waiters):
-                    state.leave(waiter, WaitEndReason.NODE_LOST)
+                    state.end_wait(waiter, WaitEndReason.NODE_LOST)
                 most = None if most is None else most - len(waiters)
         state.wake_waiters()
 
     def _heartbeat_deadline_ms(self, origin: str) -> int:
         """Return the cluster time at which ``origin`` counts as lost without a heartbeat."""
-        used_ms = self._origins.used_ms(origin)
+        used_ms = self._origins.last_batch_ms(origin)
         return 0 if used_ms is None else used_ms + self.bounds.waiter_origin_idle_ms
 
     def _apply_batch(self, batch: Batch, outcomes: list[tuple[str, int, Outcome]]) -> None:
@@ -553,10 +555,10 @@ class LockTable(TableReader):
                 return held_locks.release(state, command)
             case Renew():
                 return held_locks.renew(state, command)
-            case Claim():
-                return acquire.claim(state, command)
-            case Leave():
-                return acquire.leave(state, command)
+            case ClaimTurn():
+                return acquire.claim_turn(state, command)
+            case LeaveQueue():
+                return acquire.leave_queue(state, command)
             case AcquireV3():
                 return acquire.acquire_v3(state, command, origin, request_key)
             case KeepSessionAlive():
@@ -569,7 +571,7 @@ class LockTable(TableReader):
                 return held_locks.release_all(state, command)
             case RenewAll():
                 return held_locks.renew_all(state, command)
-            case Force():
+            case ForceRelease():
                 return held_locks.force_release(state, command)
             case AskRelease():
                 return held_locks.ask_release(state, command)
@@ -581,15 +583,15 @@ class LockTable(TableReader):
                 return administration.record_members(state, command)
             case UndoGrant():
                 return held_locks.undo_grant(state, command)
-            case ReleaseFailed():
+            case ReleaseAfterFailure():
                 return held_locks.release_failed(state, command)
-            case ForceOne():
+            case ForceReleaseOne():
                 return held_locks.force_one(state, command)
             case LiftGap():
                 return gaps.lift_gap(state, command)
             case EndHoldOff():
                 return hold_off.end_hold_off(state)
-            case Finish():
+            case ReleaseWithOutcome():
                 return results.finish_run(state, command)
             case SaveCheckpoint():
                 return results.save_checkpoint(state, command)

@@ -18,14 +18,14 @@ from msgspec import Meta
 from gorilla.domain.commands import (
     Acquire,
     Batch,
-    Claim,
+    ClaimTurn,
     Command,
     IdempotentCommand,
     Release,
     Renew,
     UnkeyedCommand,
 )
-from gorilla.domain.structs import DurationMs, Record, TtlMs
+from gorilla.domain.structs import DurationMs, ReplicatedStruct, TtlMs
 
 
 def _add_limit_checks(hint: object, substitutes: Mapping[object, object]) -> object:
@@ -44,14 +44,14 @@ def _add_limit_checks(hint: object, substitutes: Mapping[object, object]) -> obj
         return reduce(or_, (_add_limit_checks(part, substitutes) for part in parts))
     if origin is tuple:
         return GenericAlias(tuple, tuple(_add_limit_checks(part, substitutes) for part in parts))
-    if not (isinstance(hint, type) and issubclass(hint, Record)):
+    if not (isinstance(hint, type) and issubclass(hint, ReplicatedStruct)):
         return hint
     fields = [
         (field.name, cast("type", _add_limit_checks(field.type, substitutes)))
         for field in msgspec.structs.fields(hint)
     ]
     tag = hint.__struct_config__.tag
-    return msgspec.defstruct(hint.__name__, fields, bases=(Record,), tag=tag, frozen=True)
+    return msgspec.defstruct(hint.__name__, fields, bases=(ReplicatedStruct,), tag=tag, frozen=True)
 
 
 def _make_decoders(
@@ -69,7 +69,9 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_command, _decode_batch = _make_decoders(_add_limit_checks(UnkeyedCommand, {}))
 # An acquire with a ttl can't be inconsistent, so these decoders are a complete validation.
 _decode_plain_command, _decode_plain_batch = _make_decoders(
-    _add_limit_checks(Acquire | Release | Renew | Claim, {DurationMs: _add_limit_checks(TtlMs, {})})
+    _add_limit_checks(
+        Acquire | Release | Renew | ClaimTurn, {DurationMs: _add_limit_checks(TtlMs, {})}
+    )
 )
 
 
@@ -117,7 +119,7 @@ def _resolve_field_path(value: object, path: str) -> str:
     """Translate the positions in a decoder's error, such as ``$[3]``, to ``Acquire.ttl_ms``."""
     name = type(value).__name__
     for position in map(int, re.findall(r"\d+", path)):
-        if isinstance(value, Record):
+        if isinstance(value, ReplicatedStruct):
             is_tagged = value.__struct_config__.tag is not None
             if is_tagged and position == 0:
                 break

@@ -53,7 +53,7 @@ OWNER_INSTANCES_LEVEL: Final = 3
 """From this level on, requests of one owner can be separate holders (instances), and a policy may
 require that."""
 
-RESULTS_LEVEL: Final = 3
+WORK_RESULTS_LEVEL: Final = 3
 """From this level on, locks have checkpoints and labels, and a release may report an outcome."""
 
 ANY_LOCK_LEVEL: Final = 3

@@ -14,11 +14,11 @@ from gorilla.domain.commands import (
     AcquireAll,
     AcquireV3,
     Batch,
-    Claim,
+    ClaimTurn,
     Command,
     EndSession,
     IdempotentCommand,
-    Leave,
+    LeaveQueue,
     Renew,
     RenewAll,
 )
@@ -39,11 +39,11 @@ def estimate_weight(table: TableReader, command: Command) -> int:
             return 1
         case AcquireAll() | AcquireV3():
             return _acquire_weight(table, command) or 1
-        case Claim() | Leave():
-            waiter = table.wait(command.ticket, command.secret)
+        case ClaimTurn() | LeaveQueue():
+            waiter = table.find_waiter(command.ticket, command.secret)
             return 1 if waiter is None else _acquire_weight(table, waiter)
         case RenewAll():
-            leases = table.group(command.secret)
+            leases = table.group_leases(command.secret)
             return sum(_holders_weight(table, lease.lock) for lease in leases) or 1
         case _:
             return sum(_wake_weight(table, lock) for lock in _locks_freed_by(table, command)) or 1
@@ -55,7 +55,9 @@ def _locks_freed_by(table: TableReader, command: Command) -> list[str]:
         session = table.session(command.session)
         return [] if session is None else table.session_locks(session)
     lock = getattr(command, "lock", "")
-    return [lock] if lock else [one.lock for one in table.group(getattr(command, "secret", ""))]
+    return (
+        [lock] if lock else [one.lock for one in table.group_leases(getattr(command, "secret", ""))]
+    )
 
 
 def _wake_weight(table: TableReader, lock: str) -> int:

@@ -19,10 +19,10 @@ from gorilla.service.access.authentication import CredentialVerifier, VerifiedCr
 from gorilla.service.access.rights import (
     Identity,
     Permissions,
-    TokenEndedError,
+    TokenNoLongerValidError,
     UnauthenticatedError,
 )
-from gorilla.service.background import is_set_within
+from gorilla.service.background import wait_for_event
 from gorilla.service.errors import NotServedError
 from gorilla.service.ports import Clock
 
@@ -87,7 +87,7 @@ class TrustedIssuer:
         ends_ms = (int(claims["exp"]) + int(self._leeway_s)) * 1_000
         if is_expired:
             message = f"The token of {identity!r} has expired."
-            raise TokenEndedError(message, Identity(identity, permissions, ends_ms))
+            raise TokenNoLongerValidError(message, Identity(identity, permissions, ends_ms))
         return VerifiedCredential(
             identity=identity, permissions=permissions, ends_wall_ms=ends_ms, key=key
         )
@@ -158,7 +158,7 @@ class TrustedIssuers(CredentialVerifier):
             for config in configs
         }
 
-    def watch_keys(self, on_retired: Callable[[object], object]) -> None:
+    def set_key_retired_callback(self, on_retired: Callable[[object], object]) -> None:
         """Register ``on_retired``, to be called with each key that an issuer withdraws."""
         for issuer in self._issuers.values():
             issuer.keys.on_retired = on_retired
@@ -202,10 +202,10 @@ class TrustedIssuers(CredentialVerifier):
         caches = [issuer.keys for issuer in self._issuers.values()]
         while caches and not stop.is_set():
             await asyncio.gather(
-                *(keys.read() for keys in caches if keys.seconds_until_refresh <= 0)
+                *(keys.refresh() for keys in caches if keys.seconds_until_refresh <= 0)
             )
             due_s = min(keys.seconds_until_refresh for keys in caches)
-            await is_set_within(stop, min(max(REFRESH_CHECK_S_MIN, due_s), REFRESH_CHECK_S_MAX))
+            await wait_for_event(stop, min(max(REFRESH_CHECK_S_MIN, due_s), REFRESH_CHECK_S_MAX))
 
 
 def grants_for_claims(

@@ -140,7 +140,7 @@ class KeySource(Protocol):
         ...
 
 
-class KeyFile:
+class FileKeySource:
     """A JWK set in a local file that is updated externally."""
 
     refresh_s = 60.0
@@ -156,7 +156,7 @@ class KeyFile:
             raise KeysUnavailableError(str(error)) from error
 
 
-class KeyUrl:
+class UrlKeySource:
     refresh_s = 3_600.0
     retry_s = 30.0
 
@@ -170,8 +170,8 @@ class KeyUrl:
 class OidcDiscoveryKeySource:
     """A JWK set whose URL the issuer publishes, as OpenID Connect Discovery describes."""
 
-    refresh_s = KeyUrl.refresh_s
-    retry_s = KeyUrl.retry_s
+    refresh_s = UrlKeySource.refresh_s
+    retry_s = UrlKeySource.retry_s
 
     def __init__(self, issuer: str) -> None:
         self._issuer = issuer
@@ -196,7 +196,7 @@ class OidcDiscoveryKeySource:
 def choose_key_source(config: IssuerConfig) -> KeySource:
     if not config.keys:
         return OidcDiscoveryKeySource(config.issuer)
-    return KeyUrl(config.keys) if is_url(config.keys) else KeyFile(config.keys)
+    return UrlKeySource(config.keys) if is_url(config.keys) else FileKeySource(config.keys)
 
 
 async def _fetch(url: str) -> bytes:
@@ -321,10 +321,10 @@ class KeyCache:
         since_s = self._clock.monotonic() - self._tried_s
         if self._reading is not None or since_s >= retry_s:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self.read(), KEY_LOAD_WAIT_S_MAX)
+                await asyncio.wait_for(self.refresh(), KEY_LOAD_WAIT_S_MAX)
         return self._keys
 
-    async def read(self) -> None:
+    async def refresh(self) -> None:
         """Load the keys from the source; on failure, keep the previous keys."""
         if self._reading is None:
             self._tried_s = self._clock.monotonic()

@@ -125,7 +125,7 @@ async def run_with_stop_grace(
         working.cancel()
 
 
-async def is_set_within(event: asyncio.Event, timeout_s: float) -> bool:
+async def wait_for_event(event: asyncio.Event, timeout_s: float) -> bool:
     """Wait up to ``timeout_s`` seconds for ``event``; return whether it is set."""
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(event.wait(), timeout_s)

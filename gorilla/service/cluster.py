@@ -98,7 +98,7 @@ class ClusterService:
             caught_up=view.caught_up,
             starting=self._describe_startup_delay(),
             draining=self._stopping or self._drained,
-            held=table.held,
+            held=table.lease_count,
             waiting=len(table.waiters),
             sessions=table.session_count,
             fencing_counter=table.fencing_counter,
@@ -176,7 +176,7 @@ class ClusterService:
         """Report this node as not ready to load balancers; it still serves requests."""
         self._stopping = True
 
-    def drain(self, draining: bool) -> None:  # noqa: FBT001  a callback's one argument
+    def set_drained(self, draining: bool) -> None:  # noqa: FBT001  a callback's one argument
         """Set whether an operator has drained this node, so that load balancers avoid it."""
         self._drained = draining
 

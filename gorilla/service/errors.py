@@ -39,7 +39,7 @@ class OverloadedError(NotServedError):
     """A bounded queue is full, so the request is rejected."""
 
 
-class ChangeRefusal(StrEnum):
+class ChangeRefusalReason(StrEnum):
     """Reasons to refuse a change of the cluster; the docs explain them to operators."""
 
     UNDER_WAY = "under_way"

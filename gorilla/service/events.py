@@ -15,7 +15,7 @@ import msgspec
 from gorilla.domain.commands import RecordMembers
 from gorilla.domain.events import Event
 from gorilla.domain.limits import RECORDED_MEMBERS_MAX
-from gorilla.service.background import is_set_within
+from gorilla.service.background import wait_for_event
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import DrainingError, GorillaError, NoLeaderError, StartingError
 from gorilla.service.ports import Consensus, EventSource, Role
@@ -65,7 +65,7 @@ class EventLog:
         self._last = 0
         self._waiting: asyncio.Future[None] | None = None
         self._reload()
-        replica.watch(self._on_applied, self._reload)
+        replica.subscribe_to_events(self._on_applied, self._reload)
 
     @property
     def first_number(self) -> int:
@@ -199,7 +199,7 @@ class EventService:
         raise StartingError("; ".join(failed.values()))
 
 
-class MemberRecorder:
+class MembershipRecorder:
     """Background task that turns each membership change into an event.
 
     Consensus changes the membership without a lock command. So the leader compares the membership
@@ -215,13 +215,13 @@ class MemberRecorder:
     async def run(self, stop: asyncio.Event) -> None:
         while not stop.is_set():
             try:
-                await self.step()
+                await self.record_if_changed()
             except GorillaError as error:
                 # Nothing depends on this record, and the next step retries in a second.
                 _log.debug("the members could not be recorded: %s", error)
-            await is_set_within(stop, MEMBERS_CHECK_INTERVAL_S)
+            await wait_for_event(stop, MEMBERS_CHECK_INTERVAL_S)
 
-    async def step(self) -> None:
+    async def record_if_changed(self) -> None:
         """On the leader, record the membership if it differs from the recorded one.
 
         Raises:

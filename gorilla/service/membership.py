@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 PENDING_CHANGES_MAX: Final = 8
 """Maximum number of pending changes on a node; the leader makes one at a time anyway."""
 
-RESULT_GRACE_S: Final = 1.0
+CHANGE_RESULT_GRACE_S: Final = 1.0
 """Time after a change's deadline during which its result is still awaited."""
 
 
@@ -77,7 +77,7 @@ class MembershipService:
     ) -> ChangeReport:
         deadline_s = self._loop.time() + timeout_s
         try:
-            async with asyncio.timeout_at(deadline_s + RESULT_GRACE_S):
+            async with asyncio.timeout_at(deadline_s + CHANGE_RESULT_GRACE_S):
                 return await self._membership.change(
                     change, force=force, dry_run=dry_run, deadline_s=deadline_s
                 )

@@ -97,12 +97,12 @@ class Replica(Protocol):
         ...
 
     @property
-    def decided_remote_waits(self) -> bool:
+    def last_entry_woke_remote_waiter(self) -> bool:
         """Whether the last applied entry ended a wait at another node or gave a waiter its turn."""
         ...
 
     @property
-    def has_waits(self) -> bool:
+    def has_lock_waiters(self) -> bool:
         """Whether any lock has waiters, in which case a new entry may be urgent for any node."""
         ...
 
@@ -112,7 +112,7 @@ class Replica(Protocol):
         ...
 
     @property
-    def wants_previews(self) -> bool:
+    def wants_uncommitted_entries(self) -> bool:
         """Whether the replica needs uncommitted entries, because callers wait at this node."""
         ...
 
@@ -162,8 +162,8 @@ class Replica(Protocol):
         """Return the state digest as of log index ``index``; None if it is no longer retained."""
         ...
 
-    def on_batch_refused(self, offer: int) -> None:
-        """Handle the leader's refusal of the batch numbered ``offer``; nothing was appended."""
+    def on_batch_refused(self, batch_number: int) -> None:
+        """Handle the leader's refusal of batch ``batch_number``; nothing was appended."""
         ...
 
     def freeze(self) -> FrozenState:
@@ -270,7 +270,7 @@ class ReadPoint(msgspec.Struct, frozen=True):
 class Consensus(Protocol):
     def view(self) -> ConsensusView: ...
 
-    def offer(self, offer: int, batch: bytes) -> bool:
+    def submit_batch(self, batch_number: int, batch: bytes) -> bool:
         """Send one encoded ``Batch`` to the leader, which may be this node or a peer.
 
         Returns:

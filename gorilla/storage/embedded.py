@@ -41,7 +41,7 @@ from gorilla.storage.embedded_programs import (
     set_owner,
 )
 
-DATABASE: Final = "gorilla"
+DATABASE_NAME: Final = "gorilla"
 SOCKET_PATH_BYTES_MAX: Final = 100
 """Maximum length of a Unix socket's path; macOS allows 104 bytes, and Linux 108."""
 
@@ -103,7 +103,7 @@ class EmbeddedPostgres:
         self._account = account = server_account(self.data)
         programs = find_programs(self.data, account)
         try:
-            self._set_directory(choose_directory(self._wanted, account, self._parents))
+            self._set_directory(choose_data_directory(self._wanted, account, self._parents))
             self._lock = _lock(self.directory / "lock")
             runs = find_server_url(self.directory) is not None  # a server of an earlier run
             self._programs = ensure_programs_accessible(
@@ -123,7 +123,7 @@ class EmbeddedPostgres:
             raise
         return self.url()
 
-    def url(self, database: str = DATABASE) -> str:
+    def url(self, database: str = DATABASE_NAME) -> str:
         """Return the SQLAlchemy URL of a database of this server, which must be running."""
         host = _read_socket_directory(self.data)
         assert host is not None, "not running"
@@ -166,7 +166,7 @@ class EmbeddedPostgres:
         fresh.mkdir(mode=0o700)
         set_owner(fresh, self._account)
         options = ("--no-locale", "--encoding=UTF8", "--auth=trust")
-        self._run("initdb", *options, f"--username={DATABASE}", f"--pgdata={fresh}")
+        self._run("initdb", *options, f"--username={DATABASE_NAME}", f"--pgdata={fresh}")
         fresh.rename(self.data)
 
     def _spawn(self, sockets: Path) -> None:
@@ -229,8 +229,8 @@ class EmbeddedPostgres:
         assert host is not None
         with _connect(host, "postgres") as connection:
             known = "SELECT 1 FROM pg_database WHERE datname = %s"
-            if connection.execute(known, (DATABASE,)).fetchone() is None:
-                connection.execute(f"CREATE DATABASE {DATABASE}")
+            if connection.execute(known, (DATABASE_NAME,)).fetchone() is None:
+                connection.execute(f"CREATE DATABASE {DATABASE_NAME}")
 
     def _run(self, program: str, *arguments: str) -> None:
         """Run one of the server's programs and wait for it to exit."""
@@ -265,17 +265,22 @@ def find_server_url(directory: Path) -> str | None:
             row = connection.execute("SHOW data_directory").fetchone()
     except psycopg.OperationalError:
         return None
-    return _url(host, DATABASE) if row is not None and Path(row[0]) == data else None
+    return _url(host, DATABASE_NAME) if row is not None and Path(row[0]) == data else None
 
 
 def _url(host: str, database: str) -> str:
     # Every reader decodes %20 as a space. A plus stays a plus for libpq, but not for SQLAlchemy.
-    return f"postgresql+psycopg://{DATABASE}@/{database}?host={quote(host, safe='')}"
+    return f"postgresql+psycopg://{DATABASE_NAME}@/{database}?host={quote(host, safe='')}"
 
 
 def _connect(host: str, database: str) -> "psycopg.Connection[tuple[Any, ...]]":
     return psycopg.connect(
-        host=host, port=_PORT, user=DATABASE, dbname=database, autocommit=True, connect_timeout=10
+        host=host,
+        port=_PORT,
+        user=DATABASE_NAME,
+        dbname=database,
+        autocommit=True,
+        connect_timeout=10,
     )
 
 
@@ -339,7 +344,7 @@ def _stop_process(process: "subprocess.Popen[bytes]", timeout_s: float) -> None:
 # Choosing the data directory
 
 
-def choose_directory(
+def choose_data_directory(
     wanted: Path, account: pwd.struct_passwd | None, parents: Sequence[Path]
 ) -> Path:
     """Create and return the data directory: ``wanted`` if possible, or else a fallback.

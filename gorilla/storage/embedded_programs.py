@@ -52,7 +52,7 @@ class EmbeddedPostgresInUseError(EmbeddedPostgresError):
     """Another process has locked the database directory; its server may already be running."""
 
 
-# The account
+# The system account that runs PostgreSQL
 
 
 def server_account(data: Path) -> pwd.struct_passwd | None:

@@ -1,4 +1,4 @@
-"""The lock history in PostgreSQL: implements ``service.history.records.History``."""
+"""The lock history in PostgreSQL: implements ``service.history.records.HistoryStore``."""
 
 import logging
 from collections.abc import AsyncIterator, Sequence
@@ -233,7 +233,7 @@ class PostgresHistory(Database):
                 waits=waits,
             )
 
-    async def skip(self, writer: WriterTerm, gap: HistoryGap) -> HistoryState:
+    async def record_gap(self, writer: WriterTerm, gap: HistoryGap) -> HistoryState:
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
             state = await _lock_cursor(connection, writer)
             if state.number != gap.first_number - 1 or state.term > writer.term:
@@ -274,7 +274,7 @@ class PostgresHistory(Database):
                 (row.fencing_token, unescape_for_encoding(row.resource, encoding)) for row in rows
             ]
 
-    async def settle(
+    async def reconcile_holds(
         self,
         writer: WriterTerm,
         after: int,

@@ -34,13 +34,13 @@ from sqlalchemy import (
 )
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.service.audit.records import AuditKind
 from gorilla.service.history.records import (
     GAPS_PER_QUERY_MAX,
     EndedBy,
     EndedWait,
-    EntryKind,
+    HistoryEntryKind,
     HistoryGap,
     HistoryPage,
     HistoryQuery,
@@ -141,9 +141,11 @@ async def find(
         )
     entries: tuple[Hold, ...] | tuple[EndedWait, ...]
     rows: Sequence[Row[Any]]
-    if query.outcome and (query.kind is EntryKind.WAIT or revision < COLUMN_REVISIONS["outcome"]):
+    if query.outcome and (
+        query.kind is HistoryEntryKind.WAIT or revision < COLUMN_REVISIONS["outcome"]
+    ):
         rows, entries = (), ()
-    elif query.kind is EntryKind.WAIT:
+    elif query.kind is HistoryEntryKind.WAIT:
         rows = await _read_rows(connection, waits, lineage, query, encoding, waits.c)
         entries = tuple(row_to_record(EndedWait, row, encoding) for row in rows[: query.limit])
     else:
@@ -204,7 +206,7 @@ async def find_predecessor_cluster(
     floor = restores.c.fencing_floor
     wanted = (
         select(restores)
-        .where(floor <= fencing_counter, floor > fencing_counter - FENCING_EPOCH)
+        .where(floor <= fencing_counter, floor > fencing_counter - FENCING_EPOCH_SIZE)
         .order_by(floor.desc())
         .limit(1)
     )

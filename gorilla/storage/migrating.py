@@ -84,7 +84,7 @@ def read_current_revision(url: str) -> str | None:
         return _read_revision(connection)
 
 
-def is_current(url: str) -> bool:
+def is_schema_current(url: str) -> bool:
     """Return whether the database has exactly this release's schema, not an earlier or later one.
 
     Raises:

@@ -12,18 +12,18 @@ from sqlalchemy import Row, delete, desc, func, insert, or_, select, text
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
+from gorilla.domain.limits import FENCING_EPOCH_SIZE, FENCING_TOKEN_MAX
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.snapshots.archive import (
     SURVIVING_MEMBER_SNAPSHOT_ID,
     KnownCluster,
     LoadedSnapshot,
-    MaybeStoredError,
     PostSnapshotHistory,
     SnapshotCorruptError,
     SnapshotInfo,
     SnapshotNotFoundError,
     StoredSnapshot,
+    StoreOutcomeUnknownError,
     TokenChange,
 )
 from gorilla.service.snapshots.fencing_floors import fencing_floor
@@ -74,7 +74,7 @@ class PostgresSnapshots(Database):
                 is_complete = True
         except StorageUnavailableError as error:
             if is_complete:
-                raise MaybeStoredError(f"{error}, after all data was sent") from error
+                raise StoreOutcomeUnknownError(f"{error}, after all data was sent") from error
             raise
         return StoredSnapshot(id=number, **msgspec.structs.asdict(meta))
 
@@ -325,7 +325,7 @@ async def _clusters_with_snapshots(connection: AsyncConnection) -> list[KnownClu
 
     def replaced_by(row: "Row[Any]") -> str | None:
         at = bisect_right(made, row.fencing_counter, key=lambda one: one.fencing_floor)
-        is_near = at > 0 and row.fencing_counter - made[at - 1].fencing_floor < FENCING_EPOCH
+        is_near = at > 0 and row.fencing_counter - made[at - 1].fencing_floor < FENCING_EPOCH_SIZE
         earlier = linked.get(row.cluster_id) or (made[at - 1].cluster_id if is_near else None)
         return earlier if earlier in lost and earlier != row.cluster_id else None
 

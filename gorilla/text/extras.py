@@ -12,7 +12,7 @@ from typing import Final
 
 from gorilla.text.shell import shell_join, shell_quote
 
-DISTRIBUTION: Final = "gorilla-lock"
+DISTRIBUTION_NAME: Final = "gorilla-lock"
 
 
 def install_command(extra: str) -> str:
@@ -20,7 +20,7 @@ def install_command(extra: str) -> str:
     from importlib import metadata  # noqa: PLC0415 - slow to load, and rarely needed
 
     try:
-        declared = metadata.requires(DISTRIBUTION) or []
+        declared = metadata.requires(DISTRIBUTION_NAME) or []
     except metadata.PackageNotFoundError:
         declared = []
     # Without metadata, this is a checkout that was never installed.
@@ -36,7 +36,7 @@ def _find_requirements(declared: Sequence[str], extra: str) -> Iterator[str]:
         if found is None:
             continue
         requirement, marker = found.groups()
-        if own := re.match(rf"{DISTRIBUTION}\[(.+)\]", requirement):
+        if own := re.match(rf"{DISTRIBUTION_NAME}\[(.+)\]", requirement):
             for included in own[1].split(","):
                 yield from _find_requirements(declared, included.strip())
         elif marker:

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 from cryptography import x509
 
-from gorilla.values.files import FileError, stat_signature
+from gorilla.values.files import FileError, file_change_signature
 from gorilla.values.pem import (
     describe_skipped_certificates,
     load_ca_file,
@@ -130,7 +130,7 @@ class CertificateFiles:
         return True
 
     def _stat_files(self) -> tuple[object, ...]:
-        return stat_signature(self._cert_file, self._key_file, self._ca_file)
+        return file_change_signature(self._cert_file, self._key_file, self._ca_file)
 
     def _read(self) -> tuple[Certificates, Certificates]:
         """Read and check the node's certificate, and read the trusted CA certificates."""

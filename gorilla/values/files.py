@@ -133,7 +133,7 @@ def read_text_file(name: str | Path) -> str:
         raise FileError(name, f"can't be read: it is {error}") from error
 
 
-def stat_signature(*names: str | None) -> tuple[object, ...]:
+def file_change_signature(*names: str | None) -> tuple[object, ...]:
     """Return a value that changes whenever one of the files does, following symbolic links."""
     found: list[object] = []
     for name in filter(None, names):

@@ -67,13 +67,15 @@ def read_der_certificates(file_name: str | Path) -> list[bytes]:
     return [der for _, der in _read_blocks(file_name, _CERTIFICATE_LABEL_PATTERN, "certificate")]
 
 
-def read_pem_certificates(file_name: str | Path, *, skips: bool = True) -> bytes:
+def read_pem_certificates(file_name: str | Path, *, skip_malformed: bool = True) -> bytes:
     """Return a file's certificates as normalized PEM; raises as :func:`read_der_certificates`.
 
-    If ``skips`` is false, the result includes the certificates that
+    If ``skip_malformed`` is false, the result includes the certificates that
     :func:`describe_skipped_certificates` reports.
     """
-    blocks = _read_blocks(file_name, _CERTIFICATE_LABEL_PATTERN, "certificate", skips=skips)
+    blocks = _read_blocks(
+        file_name, _CERTIFICATE_LABEL_PATTERN, "certificate", skip_malformed=skip_malformed
+    )
     return b"".join(_encode_block(*block) for block in blocks)
 
 
@@ -132,11 +134,11 @@ def load_ca_file(context: ssl.SSLContext, file_name: str) -> None:
 
 
 def load_certificate_and_key(
-    context: ssl.SSLContext, cert_file: str, key_file: str, *, may_ask: bool = False
+    context: ssl.SSLContext, cert_file: str, key_file: str, *, may_prompt_for_password: bool = False
 ) -> None:
     """Load a certificate, its intermediate certificates and its private key into ``context``.
 
-    With ``may_ask``, OpenSSL asks at the terminal for the password of an encrypted key.
+    With ``may_prompt_for_password``, OpenSSL asks at the terminal for an encrypted key's password.
 
     Raises:
         FileError: A file can't be used, or the two don't belong together.
@@ -146,7 +148,7 @@ def load_certificate_and_key(
     try:
         key = read_pem_key(key_file)
     except _EncryptedKeyError as error:
-        if not may_ask:
+        if not may_prompt_for_password:
             raise
         try:
             return context.load_cert_chain(cert_file, key_file)
@@ -174,11 +176,15 @@ def load_certificate_and_key(
 
 
 def _read_blocks(
-    file_name: str | Path, label_pattern: str, description: str, *, skips: bool = True
+    file_name: str | Path, label_pattern: str, description: str, *, skip_malformed: bool = True
 ) -> list[tuple[str, bytes]]:
     """Return the label and DER bytes of each matching PEM block; raise if there is none."""
     data = read_small_file(file_name)
-    text = _select_well_formed_pem(data, label_pattern) if skips else _decode_without_comments(data)
+    text = (
+        _select_well_formed_pem(data, label_pattern)
+        if skip_malformed
+        else _decode_without_comments(data)
+    )
     markers = list(re.finditer(_PEM_BOUNDARY_PATTERN, text))
     found = [
         (begin[2], _decode_block(file_name, description, text, begin, end))

@@ -51,13 +51,13 @@ def read_token_file(file_name: str | Path) -> str:
     except ValueError:
         token = ""
     if not token or " " in token:
-        found = describe_stray_text(secret)
+        found = describe_stray_text_in_secret(secret)
         more = f", but it has {found}" if found else ""
         raise FileError(file_name, f"must hold one word, the token{more}")
     return token
 
 
-def describe_stray_text(secret: str) -> str:
+def describe_stray_text_in_secret(secret: str) -> str:
     """Describe text that seems to be in a secret by mistake, such as a comment; empty if none."""
     if re.search(r"\A#.*\n|\s#", secret):
         return "a comment"
@@ -71,7 +71,7 @@ def describe_stray_text(secret: str) -> str:
 
 def describe_secret_file_warning(file_name: str | Path, secret: str) -> str:
     """Return a warning if a secret's file seems to contain other text too, or an empty string."""
-    found = describe_stray_text(secret)
+    found = describe_stray_text_in_secret(secret)
     return found and f"{file_name} has {found}, and all of its text is used as the secret"
 
 

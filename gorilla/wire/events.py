@@ -80,7 +80,7 @@ class AcquiredEventBody(
     expire_at_ms: Milliseconds | UnsetType = UNSET
     session: SessionNumber | UnsetType = UNSET
     waited: Seconds
-    """Seconds for which the request was queued."""
+    """Time that the request spent in the queue (seconds)."""
     ticket: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
     """The number of the wait that preceded the grant; absent if the owner did not wait."""
     reason: Reason | UnsetType = UNSET

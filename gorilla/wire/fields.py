@@ -219,7 +219,7 @@ def parse_json_string(raw: bytes) -> str:
     return value
 
 
-class Body:
+class JsonBodyParser:
     """The JSON object in a request body; each field is consumed once.
 
     ``null`` counts as an absent field, unless the field's rule accepts it as a value.
@@ -311,7 +311,7 @@ def _parse_json_object(body: bytes) -> dict[str, msgspec.Raw]:
         raise ProblemError(ProblemCode.INVALID_JSON, detail) from error
 
 
-class Query:
+class QueryParser:
     """The parameters of a query string; each is consumed once."""
 
     __slots__ = ("_errors", "_values")
@@ -343,14 +343,14 @@ class Query:
         value = self._errors.check(name, rule, values[0])
         return default if value is None else value
 
-    def note_unknown(self) -> None:
+    def report_unknown_parameters(self) -> None:
         """Record a validation error for each parameter that was not consumed."""
         for name in self._values:
             self._errors.add(name, "is not a known parameter")
 
     def finish(self) -> None:
         """Record the unconsumed parameters as unknown, and raise if there is any error."""
-        self.note_unknown()
+        self.report_unknown_parameters()
         self._errors.raise_if_any()
 
 

@@ -8,14 +8,14 @@ from typing import TypeVar
 from typing_extensions import override
 
 from gorilla import keep_old_names
-from gorilla.wire.fields import Body, ValidationErrors
+from gorilla.wire.fields import JsonBodyParser, ValidationErrors
 
 T = TypeVar("T")
 
 
 def body_parser_for_query(
     query: str, *, path_ends_with_lock: bool = False
-) -> Callable[[bytes, ValidationErrors], Body]:
+) -> Callable[[bytes, ValidationErrors], JsonBodyParser]:
     """Return a body parser that rejects misplaced input in an otherwise ignored ``query``.
 
     ``path_ends_with_lock`` is True if the path ends with the name of a lock.
@@ -26,7 +26,7 @@ def body_parser_for_query(
     return partial(_BodyWithQuery, query, is_name=is_name)
 
 
-class _BodyWithQuery(Body):
+class _BodyWithQuery(JsonBodyParser):
     """The body of a request that also has a query.
 
     A body field that appears in the query is rejected, not ignored. Anything else in the query,

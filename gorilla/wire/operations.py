@@ -9,8 +9,8 @@ from typing_extensions import override
 from gorilla import keep_old_names
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, WireBody
 from gorilla.wire.fields import (
-    Body,
     FieldRuleError,
+    JsonBodyParser,
     ParsedBy,
     ValidationErrors,
     one_of,
@@ -166,7 +166,7 @@ def read_operation(index: int, raw: msgspec.Raw, errors: ValidationErrors) -> Op
     """
     name = f"operations[{index}]"
     try:
-        body = Body(bytes(raw), _OperationErrors(errors, name))
+        body = JsonBodyParser(bytes(raw), _OperationErrors(errors, name))
     except ProblemError:
         errors.add(name, "must be an object with a method and a path")
         return None

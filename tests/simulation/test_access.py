@@ -66,13 +66,13 @@ def test_a_restarted_node_rejects_a_token_revoked_while_it_was_down(seed):
 
 def open_while(is_unsure):
     """Plant a bug: a node skips authentication while ``is_unsure(table)`` is true."""
-    admit = AccessCheck.admit
+    admit = AccessCheck.authorise_call
 
     async def lenient(self, *asked):
         if not is_unsure(self._control._replica.table):
             await admit(self, *asked)
 
-    return replaced(AccessCheck, admit=lenient)
+    return replaced(AccessCheck, authorise_call=lenient)
 
 
 @pytest.mark.parametrize("scenario", [upgrade, restore])

@@ -4,8 +4,8 @@ import logging
 
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.daemon.node import metrics, process as daemon
-from gorilla.daemon.node.services import Services
-from gorilla.service.events import MemberRecorder
+from gorilla.daemon.node.services import NodeServices
+from gorilla.service.events import MembershipRecorder
 from tests.support.sim.patching import replaced
 from tests.support.virtual.callers import Caller
 from tests.support.virtual.nodes import VirtualCluster
@@ -34,7 +34,10 @@ def test_failing_background_work_is_retried_and_shows_in_log_metrics_and_finding
         logging.disable(logging.NOTSET)
         assert grades(cluster) == []
 
-        with replaced(PeerNetwork, _disconnect_removed=fail), replaced(MemberRecorder, step=fail):
+        with (
+            replaced(PeerNetwork, _disconnect_removed=fail),
+            replaced(MembershipRecorder, record_if_changed=fail),
+        ):
             time.run(time.now + 10)
 
         for work in ("heartbeat of peer links", "record of the members"):
@@ -45,7 +48,7 @@ def test_failing_background_work_is_retried_and_shows_in_log_metrics_and_finding
             assert caplog.text.count(f"background work failed and is tried again: {work}") == 1
         assert "ValueError: unforeseen" in caplog.text
         assert grades(cluster) == ["bad"]
-        with replaced(metrics, FAILING_WINDOW_S=20):
+        with replaced(metrics, TASK_FAILURE_WINDOW_S=20):
             time.run(time.now + 21)
             assert grades(cluster) == []
 
@@ -55,7 +58,7 @@ def test_an_error_at_the_end_of_an_engine_iteration_stops_the_node():
 
     with (
         replaced(daemon, fail_stop=stopped_by.append),
-        replaced(Services, on_cluster_change=fail),
+        replaced(NodeServices, on_cluster_change=fail),
         VirtualCluster(["n1"], lambda *_: 0.001),
     ):
         assert [str(error) for error in stopped_by] == ["unforeseen"]

@@ -28,12 +28,12 @@ def turn_reserves_every_lock():
         with replaced(Waiter, competes_for=competes_for):
             return original(state, command)
 
-    original, competes_for = acquire.claim, Waiter.competes_for
-    return both(replaced(Waiter, competes_for=lambda *_: True), replaced(acquire, claim=claim))
+    original, competes_for = acquire.claim_turn, Waiter.competes_for
+    return both(replaced(Waiter, competes_for=lambda *_: True), replaced(acquire, claim_turn=claim))
 
 
 def first_lock_granted_whichever_is_free():
-    return replaced(WorkingState, _is_next_at=lambda *_: True)
+    return replaced(WorkingState, _is_grantable_at=lambda *_: True)
 
 
 def place_lost_between_requests():
@@ -46,13 +46,15 @@ def own_lock_not_recognised():
 
     original = acquire._regrant_own_leases
     return replaced(
-        acquire, _eligible_locks=lambda _state, asked: asked.locks, _regrant_own_leases=renew_own
+        acquire,
+        _eligible_any_of_locks=lambda _state, asked: asked.locks,
+        _regrant_own_leases=renew_own,
     )
 
 
 def no_delay_after(is_forgotten):
     def delay_after(state, lease):
-        is_expired = state.ends_ms(lease) <= state.now_ms
+        is_expired = state.lease_end_ms(lease) <= state.now_ms
         if not is_forgotten(is_expired, bool(lease.session)):
             original(state, lease)
 
@@ -73,12 +75,12 @@ def no_delay_after_force():
 
 
 def delay_after_a_release():
-    def record_end(state, lease, **more):
+    def record_lease_end(state, lease, **more):
         original(state, lease, **more)
         state._begin_lock_delay(lease)
 
-    original = WorkingState.record_end
-    return replaced(WorkingState, record_end=record_end)
+    original = WorkingState.record_lease_end
+    return replaced(WorkingState, record_lease_end=record_lease_end)
 
 
 @pytest.mark.parametrize(

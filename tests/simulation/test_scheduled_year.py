@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.rules import results
-from gorilla.domain.state.results import Runs
+from gorilla.domain.state.results import RunHistory
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.service.jobs import calendar, monitor, states
-from gorilla.service.jobs.calendar import Calendar, JobStart
+from gorilla.service.jobs.calendar import CronSchedule, ScheduledJobStart
 from gorilla.service.replication import replica
 from gorilla.wire.times import LAST_WALL_MS, format_timestamp
 from tests.support.scheduled_year import ViolationError, Year
@@ -40,13 +40,13 @@ async def test_every_scheduled_run_in_a_year_succeeds_once_or_is_reported_as_a_p
 
 
 def label_from_the_day_of_the_start(patch):
-    resolve = JobStart.resolve
+    resolve = ScheduledJobStart.resolve
 
     def by_day(start, now_ms):
         _, due = resolve(start, now_ms)
         return f"{format_timestamp(due.started_wall_ms)[:10]} [{due.expression}]", due
 
-    patch.setattr(JobStart, "resolve", by_day)
+    patch.setattr(ScheduledJobStart, "resolve", by_day)
 
 
 def no_allowance_for_early_starts(patch):
@@ -54,8 +54,10 @@ def no_allowance_for_early_starts(patch):
 
 
 def zone_is_ignored(patch):
-    resolve = JobStart.resolve
-    patch.setattr(JobStart, "resolve", lambda start, now: resolve(replace(start, zone="UTC"), now))
+    resolve = ScheduledJobStart.resolve
+    patch.setattr(
+        ScheduledJobStart, "resolve", lambda start, now: resolve(replace(start, zone="UTC"), now)
+    )
 
 
 def label_is_the_moment_in_every_zone(patch):
@@ -66,7 +68,7 @@ def schedules_share_their_labels(patch):
     def by_time(runs, label, _period_s=0):
         return next((run for run in runs.done if run.label[:16] == label[:16]), None)
 
-    patch.setattr(Runs, "find_successful_run", by_time)
+    patch.setattr(RunHistory, "find_successful_run", by_time)
 
 
 def shared_lock_has_the_label(patch):
@@ -74,11 +76,11 @@ def shared_lock_has_the_label(patch):
 
 
 def no_grace(patch):
-    patch.setattr(Calendar, "grace_ms", lambda *_: 1)
+    patch.setattr(CronSchedule, "grace_ms", lambda *_: 1)
 
 
 def nothing_is_ever_missed(patch):
-    patch.setattr(Calendar, "grace_ms", lambda *_: LAST_WALL_MS)
+    patch.setattr(CronSchedule, "grace_ms", lambda *_: LAST_WALL_MS)
 
 
 def remembered_states_never_expire(patch):

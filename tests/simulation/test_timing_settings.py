@@ -10,7 +10,7 @@ import pytest
 from gorilla.config import ClusterConfig, load_config
 from gorilla.config.sections import SECTIONS
 from gorilla.daemon.node import services
-from gorilla.domain.limits import KEY_RETENTION_MS
+from gorilla.domain.limits import IDEMPOTENCY_KEY_RETENTION_MS
 from tests.support.service.archive import MemoryArchive
 from tests.support.sim.patching import replaced
 from tests.support.virtual.callers import Caller, Reply
@@ -117,7 +117,7 @@ def running_trial(settings: dict[str, float], names: tuple[str, ...] = NAMES) ->
     sections = {name: getattr(config, name) for name in {key.split(".")[0] for key in settings}}
     archive = Archive()
     with (
-        replaced(services, _archive=lambda _config: archive),
+        replaced(services, _make_snapshot_archive=lambda _config: archive),
         VirtualCluster(names, lambda *_: ONE_WAY_S, sync_s=0, **sections) as cluster,
     ):
         yield Trial(cluster, config, archive)
@@ -177,7 +177,8 @@ def test_locks_waits_and_a_failover_work_with_all_settings_at_their_maximum():
 
 
 @pytest.mark.parametrize(
-    "wait_s", [KEY_RETENTION_MS / 1_000 + 10, pytest.param(86_400, marks=pytest.mark.long)]
+    "wait_s",
+    [IDEMPOTENCY_KEY_RETENTION_MS / 1_000 + 10, pytest.param(86_400, marks=pytest.mark.long)],
 )
 def test_a_wait_may_last_longer_than_idempotency_keys_are_retained(wait_s):
     with running_trial({"locks.max_wait_s": 86_400, "locks.max_timeout_s": 10**6}, ALONE) as trial:

@@ -95,5 +95,5 @@ def test_planted_bug_that_ignores_the_reuse_option_is_detected():
     async def same(_self, owner, _key):
         return owner
 
-    with replaced(LockService, owner_instance=same):
+    with replaced(LockService, make_unique_owner=same):
         assert run("request", 1).faults["two at work"]

@@ -241,7 +241,7 @@ class Year:
     async def _locks_of(self, group: str) -> list[str]:
         while self._api is None:
             await asyncio.sleep(300)
-        return [lease.lock for lease in self._api.node.replica.table.group(group)]
+        return [lease.lock for lease in self._api.node.replica.table.group_leases(group)]
 
     # The reports
 

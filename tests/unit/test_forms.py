@@ -16,7 +16,7 @@ import pytest
 
 from gorilla.api.routes.membership import parse_member_address
 from gorilla.cli.failures import CommandError
-from gorilla.cli.options import json_or_text
+from gorilla.cli.options import parse_json_or_keep_text
 from gorilla.cli.settings import read_config
 from gorilla.cli.terminal.instants import parse_moment
 from gorilla.cli.terminal.times import format_api_timestamp
@@ -26,8 +26,8 @@ from gorilla.config.database_url import read_database_url
 from gorilla.service.locks.names import find_name_error
 from gorilla.values.durations import parse_duration_s
 from gorilla.wire.fields import (
-    Body,
     FieldRuleError,
+    JsonBodyParser,
     ValidationErrors,
     parse_owner_field,
     parse_timeout_ms,
@@ -73,7 +73,7 @@ def of_command_line(written: bytes, place: Path) -> str:
 
 
 def of_body(written: bytes, _place: Path) -> str:
-    body = Body(written, ValidationErrors())
+    body = JsonBodyParser(written, ValidationErrors())
     owner, timeout_ms = (
         body.required("owner", parse_owner_field),
         body.required("timeout", parse_timeout_ms),
@@ -136,7 +136,9 @@ READERS: dict[str, Reader] = {
     "length": lambda written, _: f"{parse_duration_s(written.decode()):.12g}",
     "time": of_time,
     "endpoint": of_endpoints,
-    "metadata": lambda written, _: msgspec.json.encode(json_or_text(written.decode())).decode(),
+    "metadata": lambda written, _: msgspec.json.encode(
+        parse_json_or_keep_text(written.decode())
+    ).decode(),
 }
 
 CONFIGURATION = f"""

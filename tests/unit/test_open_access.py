@@ -7,12 +7,12 @@ import logging
 import pytest
 
 from gorilla.cli.cluster.checks import check_access
-from gorilla.cli.cluster.doctor import _exit_code, _summarize_diagnosis
+from gorilla.cli.cluster.doctor import _diagnosis_exit_code, _summarize_diagnosis
 from gorilla.cli.cluster.status import build_status
-from gorilla.cli.failures import Exit
-from gorilla.daemon.node.access import READY_POLL_INTERVAL_S, warn_about_access
-from gorilla.diagnosis.findings import Check, build_diagnosis
-from gorilla.diagnosis.problems import alarms
+from gorilla.cli.failures import ExitCode
+from gorilla.daemon.node.access import READY_POLL_INTERVAL_S, warn_about_access_settings
+from gorilla.diagnosis.findings import CheckCategory, build_diagnosis
+from gorilla.diagnosis.problems import iter_alarm_messages
 from gorilla.service.access.authentication import AccessMode
 from gorilla.values.addresses import parse_address
 from gorilla.wire.cluster import AccessHealthBody
@@ -49,7 +49,7 @@ async def test_an_open_node_warns_at_its_start_if_other_machines_can_reach_it(
     node = Node()
 
     bind = parse_address(address)
-    warn_about_access(
+    warn_about_access_settings(
         node.access(AccessMode.OPEN, is_public=not bind.is_loopback), bind, node.cluster
     )
 
@@ -65,7 +65,9 @@ async def test_a_node_enforcing_access_warns_once_if_the_cluster_version_lacks_t
 ):
     node = Node(table=table(), elected=False)
 
-    warn_about_access(node.access(AccessMode.ENFORCE), parse_address("127.0.0.1:1"), node.cluster)
+    warn_about_access_settings(
+        node.access(AccessMode.ENFORCE), parse_address("127.0.0.1:1"), node.cluster
+    )
     await asyncio.sleep(10 * READY_POLL_INTERVAL_S)
     assert warnings_of(caplog) == []  # it does not know the cluster version yet
     node.consensus.elect()
@@ -96,7 +98,7 @@ async def test_the_cluster_endpoint_reports_exposed_open_access(mode, is_public,
 
 def test_open_access_raises_a_status_alarm_but_the_cluster_stays_healthy():
     def told(access, **more):
-        return list(alarms(view(access=access, **more)))
+        return list(iter_alarm_messages(view(access=access, **more)))
 
     assert told(OPEN) == [
         "Access is open: whoever can reach n1 may break every lock (docs/operations/access.md)."
@@ -107,7 +109,9 @@ def test_open_access_raises_a_status_alarm_but_the_cluster_stays_healthy():
     assert told(ENFORCED, cluster_version=1) == [
         "n1 enforces access, and grants no locks at cluster version 1: finalise the upgrade."
     ]
-    assert told(LOCAL) == told(ENFORCED, cluster_version=2) == list(alarms(view())) == []
+    assert (
+        told(LOCAL) == told(ENFORCED, cluster_version=2) == list(iter_alarm_messages(view())) == []
+    )
     assert len(told(PENDING, starting="it has read 3 % of its data")) == 1  # that it is starting
     assert build_status(view(access=OPEN)).healthy
 
@@ -127,7 +131,7 @@ def test_the_doctor_warns_of_an_open_node_among_enforcing_nodes():
         node(name, access=one, cluster_version=2) for name, one in (("n1", ENFORCED), ("n2", LOCAL))
     ]
 
-    assert [one[:2] for one in found(check_access(evidence(*nodes)), Check.ACCESS)] == [
+    assert [one[:2] for one in found(check_access(evidence(*nodes)), CheckCategory.ACCESS)] == [
         ("ok", "n1"),
         ("warning", "n2"),
     ]
@@ -137,19 +141,21 @@ def test_the_doctor_notes_open_access_without_changing_its_exit_code():
     findings = list(check_access(evidence(*three(access=OPEN))))
     judged = build_diagnosis(findings, reached=True)
 
-    assert [one[:2] for one in found(findings, Check.ACCESS)] == [
+    assert [one[:2] for one in found(findings, CheckCategory.ACCESS)] == [
         ("note", "n1"), ("note", "n2"), ("note", "n3"),
     ]  # fmt: skip
     assert all("docs/operations/access.md" in one.remedy for one in findings)
-    assert _exit_code(judged, strict=True) is Exit.OK
+    assert _diagnosis_exit_code(judged, strict=True) is ExitCode.OK
     assert _summarize_diagnosis(judged) == "All is well, with 3 notes."
 
 
 def test_the_doctor_reports_an_access_mode_that_the_cluster_version_does_not_support():
     for access in (PENDING, ENFORCED):
         findings = check_access(evidence(*three(access=access, cluster_version=1)))
-        assert {one[0] for one in found(findings, Check.ACCESS)} == {"bad"}
-    assert [one[0] for one in found(check_access(evidence(*three())), Check.ACCESS)] == []
+        assert {one[0] for one in found(findings, CheckCategory.ACCESS)} == {"bad"}
+    assert [one[0] for one in found(check_access(evidence(*three())), CheckCategory.ACCESS)] == []
     for access in (LOCAL, ENFORCED):
-        told = found(check_access(evidence(*three(access=access, cluster_version=2))), Check.ACCESS)
+        told = found(
+            check_access(evidence(*three(access=access, cluster_version=2))), CheckCategory.ACCESS
+        )
         assert [one[0] for one in told] == ["ok"] * 3

@@ -32,7 +32,7 @@ from gorilla.client.calls.options import (
     Rules,
 )
 from gorilla.client.core import refusals
-from gorilla.client.core.hold import GroupView, HeldView, LockView
+from gorilla.client.core.hold import HeldGroupView, HeldLockView, HoldView
 from gorilla.client.core.lock import AsyncLockOptions, LockBase, LockOptions
 from gorilla.client.core.runtime import ClientBase
 from gorilla.client.core.session import SessionBase
@@ -122,7 +122,7 @@ SECTIONS: Final = (
     Section(
         "HeldLock",
         "held.",
-        (Part(HeldView), Part(LockView), Part(HeldLock)),
+        (Part(HoldView), Part(HeldLockView), Part(HeldLock)),
         (ReleaseOptions,),
         note="`held.owner` is its owner. Its tokens and `remaining()` raise `LockLost` once it is\n"
         "lost, and `ForkedError` in another process.",
@@ -130,7 +130,7 @@ SECTIONS: Final = (
     Section(
         "HeldGroup",
         "held.",
-        (Part(HeldGroup), Part(GroupView)),
+        (Part(HeldGroup), Part(HeldGroupView)),
         note="It has every member of `HeldLock`; its `fencing_token` is the largest.",
     ),
     Section("Session", "session.", (Part(Session, ("open",)),)),
@@ -140,7 +140,7 @@ SECTIONS: Final = (
         (
             Part(HeldSession),
             Part(SessionBase, ("id", "number")),
-            Part(HeldView),
+            Part(HoldView),
         ),
         note="`session.owner` is its owner. `session.lock`, `session.semaphore`, `session.locks`\n"
         "and `session.lock_any` work as on a client, in this session.",

@@ -6,7 +6,7 @@ from typing import Final
 import click
 
 from gorilla.cli.app import root
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from gorilla.cli.invocation import PROGRAM
 from gorilla.cli.options import GLOBAL_OPTIONS, LeafCommand
 from tools.docs.commands import commands_of, options_of, paragraphs_of, usage_of
@@ -61,7 +61,7 @@ Errors are one or two sentences on stderr; `GORILLA_DEBUG=1` adds the traceback.
 
 def page() -> str:
     """Return ``docs/reference/cli.md``."""
-    codes = ((str(int(code)), f"`{code.name}`", code.meaning) for code in Exit)
+    codes = ((str(int(code)), f"`{code.name}`", code.meaning) for code in ExitCode)
     context = click.Context(root, info_name=PROGRAM)
     sections = (block for below in commands_of(root, context) for block in _section(*below, 2))
     return page_of(

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import click
 
 from gorilla.cli.app import root
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from gorilla.cli.invocation import PROGRAM
 from gorilla.cli.options import GLOBAL_OPTIONS, LeafCommand
 from gorilla.daemon.command_line import parser
@@ -30,7 +30,7 @@ def gorilla() -> str:
     for command, inner in _verbs(root, context):
         _verb(page, command, inner)
     page.heading("EXIT STATUS")
-    page.entries((str(int(code)), code.meaning) for code in Exit)
+    page.entries((str(int(code)), code.meaning) for code in ExitCode)
     page.heading("FILES")
     page.entries([("~/.config/gorilla/config.toml", "The clusters that you work with.")])
     page.heading("SEE ALSO")

@@ -16,7 +16,7 @@ from typing import Final
 from gorilla.config import ConfigError
 from gorilla.daemon.command_line import parse_arguments
 from gorilla.daemon.commands.database import embedded_directory
-from gorilla.daemon.commands.settings import Settings
+from gorilla.daemon.commands.settings import CommandSettings
 from gorilla.storage.embedded_programs import (
     EmbeddedPostgresError,
     find_inaccessible_directory,
@@ -46,7 +46,7 @@ def main(arguments: Sequence[str]) -> None:
 
 def embedded_data_directory(arguments: Sequence[str]) -> Path | None:
     """Return the data directory of ``gorillad up ARGUMENTS``; None if a database is configured."""
-    config = Settings(parse_arguments(["up", *arguments])).config
+    config = CommandSettings(parse_arguments(["up", *arguments])).config
     return None if config.database.url else embedded_directory(config) / "data"
 
 

@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.api.calls import Call, decode_segment_if_valid
+from gorilla.api.calls import ApiCall, decode_segment_if_valid
 from gorilla.api.http.responses import Response
 from gorilla.api.problems import problem_for_error
 from gorilla.api.router import parse_query
@@ -24,7 +24,7 @@ _SUBTARGET_PARAMETERS: Final = ("label", "schedule")
 them with the reason."""
 
 
-async def run_audited(call: Call, trail: AuditTrail) -> Response:
+async def run_audited(call: ApiCall, trail: AuditTrail) -> Response:
     """Run an authorised call of an audited action, and record its outcome in the audit trail."""
     request_id = call.request.request_id
     before = log_request_id.set(request_id)
@@ -44,7 +44,7 @@ async def run_audited(call: Call, trail: AuditTrail) -> Response:
     return response
 
 
-def _record_action(trail: AuditTrail, call: Call, outcome: str) -> None:
+def _record_action(trail: AuditTrail, call: ApiCall, outcome: str) -> None:
     body, query = _extract_string_fields(call)
     given = body | query
     if given.get("dry_run") == "true":
@@ -63,7 +63,7 @@ def _record_action(trail: AuditTrail, call: Call, outcome: str) -> None:
     )
 
 
-def _extract_string_fields(call: Call) -> tuple[dict[str, str], dict[str, str]]:
+def _extract_string_fields(call: ApiCall) -> tuple[dict[str, str], dict[str, str]]:
     """Return the string fields of the body and of the query, without validating them."""
     body: dict[str, str] = {}
     query: dict[str, str] = {}

@@ -9,8 +9,8 @@ from functools import lru_cache, partial
 from typing import Final
 
 from gorilla.api.access.slowdown import FailedAuthSlowdown
-from gorilla.api.calls import Call
-from gorilla.api.declaration import Scope
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import PermissionScope
 from gorilla.api.router import decode_percent
 from gorilla.service.access.authentication import AccessControl, AccessMode, Credential
 from gorilla.service.access.rights import (
@@ -26,8 +26,8 @@ from gorilla.tls.names import ClientCertificate, parse_client_certificate
 from gorilla.wire.fields import FieldRuleError, ValidationErrors, validate_name_text
 
 # Looking up an enum member costs as much as a function call.
-_SCOPE_LOCK: Final = Scope.LOCK
-_SCOPE_ALL: Final = Scope.ALL
+_SCOPE_LOCK: Final = PermissionScope.LOCK
+_SCOPE_ALL: Final = PermissionScope.ALL
 
 
 class AccessCheck:
@@ -44,7 +44,7 @@ class AccessCheck:
         self.is_on = control.mode is not AccessMode.OPEN
         self._is_enforced = control.mode is AccessMode.ENFORCE
 
-    async def admit(self, call: Call) -> None:
+    async def authorise_call(self, call: ApiCall) -> None:
         """Authenticate the caller of ``call``, and check the right that its route requires.
 
         Raises:
@@ -69,9 +69,9 @@ class AccessCheck:
         call.caller = Caller(identity, record, is_enforced=is_enforced, quotas=limits)
         _require_access_right(call)
         if is_enforced and permission.stores_identity:
-            control.require_identities()
+            control.require_identity_support()
 
-    def authorise_batch_operation(self, call: Call) -> None:
+    def authorise_batch_operation(self, call: ApiCall) -> None:
         """Authorise one operation of a batch, with the caller of the whole batch."""
         permission = call.route.permission
         if not self.is_on or permission.right is None or permission.in_every_mode:
@@ -83,9 +83,9 @@ class AccessCheck:
             self._control.quotas.require_within_rate(identity)
         _require_access_right(call)
         if identity and permission.stores_identity:
-            self._control.require_identities()
+            self._control.require_identity_support()
 
-    def recheck_token_after_read(self, call: Call) -> None:
+    def recheck_token_after_read(self, call: ApiCall) -> None:
         """Check the caller's token again after a read, since it may have been revoked.
 
         Raises:
@@ -95,7 +95,7 @@ class AccessCheck:
         if not call.route.permission.in_grace:
             call.caller.check_valid()
 
-    async def _authorise_in_every_access_mode(self, call: Call) -> None:
+    async def _authorise_in_every_access_mode(self, call: ApiCall) -> None:
         credential = read_unique_credential(call)
         if call.route.permission.right is None:
             call.errors = (
@@ -110,7 +110,7 @@ class AccessCheck:
         _require_access_right(call)
 
     async def _authenticate(
-        self, call: Call, credential: Credential | None, *, is_enforced: bool
+        self, call: ApiCall, credential: Credential | None, *, is_enforced: bool
     ) -> tuple[Identity, str]:
         """Return the caller's identity, and the error message if warn mode ignored a failure."""
         route, control = call.route, self._control
@@ -118,10 +118,10 @@ class AccessCheck:
             if is_enforced and route.is_audited and not route.permission.skips_revocation_check:
                 # The action can't be undone if this node learns too late that the token was
                 # revoked.
-                return await control.identify_confirmed(credential), ""
+                return await control.identify_linearizably(credential), ""
             return await control.identify(credential), ""
         except UnauthenticatedError as error:
-            if route.permission.in_grace and (expired := control.identity_in_grace_period(error)):
+            if route.permission.in_grace and (expired := control.find_grace_period_identity(error)):
                 return expired, ""
             if not is_enforced:
                 # The audit record then also names the missing right.
@@ -136,7 +136,7 @@ class AccessCheck:
             return ANONYMOUS_IDENTITY, ""  # in warn mode, an issuer outage refuses no request
 
     def _record_refusal(
-        self, call: Call, identity: str, error: AccessError, *, is_enforced: bool, why: str = ""
+        self, call: ApiCall, identity: str, error: AccessError, *, is_enforced: bool, why: str = ""
     ) -> None:
         self._control.refusals.add(
             error,
@@ -149,7 +149,7 @@ class AccessCheck:
         )
 
 
-def _require_access_right(call: Call) -> None:
+def _require_access_right(call: ApiCall) -> None:
     """Check that the caller has the route's access right: on the named lock, any lock, or all.
 
     Raises:
@@ -172,12 +172,12 @@ def _require_access_right(call: Call) -> None:
         raise
 
 
-def read_unique_credential(call: Call) -> Credential | None:
+def read_unique_credential(call: ApiCall) -> Credential | None:
     """Return the call's credential; a duplicate header is a validation error and is ignored."""
     return _read_credential(call, lambda name: call.parse_header(name, str, None))
 
 
-def _read_credential(call: Call, get_header: Callable[[str], str | None]) -> Credential | None:
+def _read_credential(call: ApiCall, get_header: Callable[[str], str | None]) -> Credential | None:
     given = get_header("Authorization")
     return (None if given is None else parse_bearer_token(given)) or _read_client_certificate(
         call, get_header
@@ -185,7 +185,7 @@ def _read_credential(call: Call, get_header: Callable[[str], str | None]) -> Cre
 
 
 def _read_client_certificate(
-    call: Call, get_header: Callable[[str], str | None]
+    call: ApiCall, get_header: Callable[[str], str | None]
 ) -> ClientCertificate | None:
     """Return the connection's verified client certificate, or None.
 

@@ -15,7 +15,12 @@ from gorilla.api.document.schemas import (
     extract_shared_schemas,
     simplify_schema,
 )
-from gorilla.api.parameters import AGE_HEADER, CONSISTENCY_PARAMETER, PATH_PARAMETERS, Parameter
+from gorilla.api.parameters import (
+    AGE_HEADER,
+    CONSISTENCY_PARAMETER,
+    PATH_PARAMETERS,
+    RequestParameter,
+)
 from gorilla.wire.bodies import WireBody
 from gorilla.wire.idempotency import (
     IDEMPOTENCY_KEY_HEADER,
@@ -228,7 +233,7 @@ def _path_parameter(name: str) -> dict[str, object]:
     }
 
 
-def _query_parameter(parameter: Parameter) -> dict[str, object]:
+def _query_parameter(parameter: RequestParameter) -> dict[str, object]:
     return {
         "name": parameter.name,
         "in": parameter.place,

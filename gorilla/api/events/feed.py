@@ -141,7 +141,9 @@ class EventFeed:
                 "(http.max_watchers)"
             )
 
-    def open(self, stream: StreamResponse, event_filter: EventFilter, start: StreamStart) -> None:
+    def start_stream(
+        self, stream: StreamResponse, event_filter: EventFilter, start: StreamStart
+    ) -> None:
         """Start a stream; its first frame gives the start position, or reports missed events."""
         first, number = self._source.first_number, start.number
         if start.unknown is not None:
@@ -151,9 +153,9 @@ class EventFeed:
             number = first - 1
         else:
             opening = position_frame(number)
-        self.add(stream, event_filter, number, opening)
+        self.add_watcher(stream, event_filter, number, opening)
 
-    def add(
+    def add_watcher(
         self, stream: StreamResponse, event_filter: EventFilter, position: int, first_frame: bytes
     ) -> None:
         """Add an open stream to the feed.
@@ -189,7 +191,7 @@ class EventFeed:
         for stream in list(self._watchers):
             stream.end(StreamEndReason.STOPPED)
 
-    # Rounds
+    # Rounds of sending events to the watchers
 
     def _schedule_watcher(self, watcher: Watcher) -> None:
         self._enqueue_watcher(watcher)
@@ -289,7 +291,7 @@ class EventFeed:
         watcher.heartbeat_due = False
         self.counts.sent_bytes += len(data)
 
-    # The sweep
+    # The periodic check of all watchers
 
     def _sweep_watchers(self) -> None:
         """Drop slow watchers, schedule heartbeats, and close all streams if unready too long."""

@@ -12,14 +12,13 @@ from gorilla.api.visibility import hide_invisible_locks
 from gorilla.domain.events import (
     Acquired,
     AcquiredJob,
-    AcquiredOnce,
+    AcquiredWithLabel,
     CheckpointDeleted,
     CheckpointSaved,
     Event,
     Expired,
     Extended,
-    Finished,
-    Forced,
+    ForceReleasedEvent,
     GapLifted,
     HoldRecord,
     LabelForgotten,
@@ -29,6 +28,7 @@ from gorilla.domain.events import (
     QueuedEvent,
     ReleaseAsked,
     ReleasedEvent,
+    ReleasedWithOutcome,
     WaitEndReason,
 )
 from gorilla.domain.holders import owner_of
@@ -63,14 +63,14 @@ EVENT_TYPE_NAMES: Final[dict[type[msgspec.Struct], str]] = {
     Extended: "extended",
     ReleasedEvent: "released",
     Expired: "expired",
-    Forced: "forced",
+    ForceReleasedEvent: "forced",
     QueuedEvent: "queued",
     LeftEvent: "left",
     ReleaseAsked: "release_requested",
     GapLifted: "gap_lifted",
-    AcquiredOnce: "acquired",
+    AcquiredWithLabel: "acquired",
     AcquiredJob: "acquired",
-    Finished: "released",
+    ReleasedWithOutcome: "released",
     CheckpointSaved: "checkpoint_saved",
     CheckpointDeleted: "checkpoint_deleted",
     LabelForgotten: "label_forgotten",
@@ -261,7 +261,7 @@ def _blocking_hold_body(hold: HoldRecord) -> HeldBody:
 
 
 def _hold_event_body(
-    event: Acquired | Extended | ReleasedEvent | Expired | Forced | ReleaseAsked,
+    event: Acquired | Extended | ReleasedEvent | Expired | ForceReleasedEvent | ReleaseAsked,
 ) -> EventBody:
     common = {**_common_fields(event), "fencing_token": event.fencing_token}
     match event:
@@ -274,12 +274,12 @@ def _hold_event_body(
                 session=event.session or UNSET,
                 waited=ms_to_seconds(event.waited_ms),
                 ticket=event.ticket or UNSET,
-                once_for=event.label if isinstance(event, AcquiredOnce) else UNSET,
+                once_for=event.label if isinstance(event, AcquiredWithLabel) else UNSET,
                 reason=event.reason or UNSET,
             )
         case Extended():
             return ExtendedEventBody(**common, **_expiry_fields(event))
-        case Finished():
+        case ReleasedWithOutcome():
             return ReleasedEventBody(
                 **common,
                 held=ms_to_seconds(event.held_ms),
@@ -293,7 +293,7 @@ def _hold_event_body(
             return shape(
                 **common, held=ms_to_seconds(event.held_ms), session=event.session or UNSET
             )
-        case Forced():
+        case ForceReleasedEvent():
             return ForcedEventBody(
                 **common,
                 held=ms_to_seconds(event.held_ms),

@@ -16,8 +16,8 @@ from gorilla.api.http.parsing import (
     HEAD_END,
     AiohttpRequestParser,
     RequestHead,
+    parse_fast_path_head,
     parser_factory,
-    read_plain_head,
 )
 from gorilla.api.http.request import BodyReader, Handler, Request
 from gorilla.api.http.responses import (
@@ -42,7 +42,7 @@ BODY_WAIT_S_MAX: Final = 0.5
 arrives. Many clients send the body separately, and waiting inside the handler costs more."""
 
 
-class Connections:
+class ConnectionRegistry:
     """All connections of a server, and their shared state."""
 
     def __init__(
@@ -91,7 +91,7 @@ class Connections:
         self.open.add(connection)
         return connection
 
-    def start_sweeping(self) -> None:
+    def start_deadline_checks(self) -> None:
         self._sweeping.start_now()
 
     async def close(self, grace_s: float) -> None:
@@ -141,7 +141,7 @@ class Connection(ByteChannel):
         "refused_s",
     )
 
-    def __init__(self, connections: Connections, *, is_reserved: bool) -> None:
+    def __init__(self, connections: ConnectionRegistry, *, is_reserved: bool) -> None:
         super().__init__(connections.limits)
         self.deadline_s = self.loop.time() + self.limits.head_s_max
         """When the connection's idle timeout expires (loop time); a serving task has its own
@@ -192,7 +192,9 @@ class Connection(ByteChannel):
         """Handle the deadline: close an idle connection, or start a request whose body is late."""
         if self._is_waiting_for_body and not self.is_disconnected():
             self._is_waiting_for_body = False
-            self._task = self.loop.create_task(self._serve_request(read_plain_head(self.buffer)))
+            self._task = self.loop.create_task(
+                self._serve_request(parse_fast_path_head(self.buffer))
+            )
         elif self._task is None and self.is_closed:
             self.abort()  # the client does not read the rest of its last response
         elif self._task is None:
@@ -222,7 +224,7 @@ class Connection(ByteChannel):
             self.write(refusal)
         elif self._shared.shedding.admission.is_limiting and self._shed_if_overloaded():
             return
-        head = read_plain_head(buffer)
+        head = parse_fast_path_head(buffer)
         is_whole = head is None or head.size + (head.body_size or 0) <= len(buffer)
         if is_whole or self._is_waiting_for_body:
             self._is_waiting_for_body = False
@@ -348,7 +350,7 @@ class RefusedConnection(asyncio.Protocol):
     connection, and the client might lose the response.
     """
 
-    def __init__(self, connections: Connections, respond: Callable[[bytes], bytes]) -> None:
+    def __init__(self, connections: ConnectionRegistry, respond: Callable[[bytes], bytes]) -> None:
         self._refused = connections.refused
         self._respond = respond
         self._transport: asyncio.Transport | None = None

@@ -13,11 +13,11 @@ cookie of a host, and a login proxy in front of the nodes adds up to 12 kB."""
 
 HEADERS_MAX: Final = 100
 
-PLAIN_REQUEST_BYTES_MAX: Final = 4_096
+FAST_PATH_REQUEST_BYTES_MAX: Final = 4_096
 """Size limit for the fast paths: a request head parsed without aiohttp, or a whole request shed
 without parsing."""
 
-UNREAD_BYTES_MAX: Final = 64 * 1024
+SEND_BUFFER_BYTES_MAX: Final = 64 * 1024
 """Amount of unsent data above which a client counts as a slow reader."""
 
 REFUSED_CONNECTIONS_MAX: Final = 1_024

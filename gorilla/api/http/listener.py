@@ -20,10 +20,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from gorilla.api.http.connection import Connections
-from gorilla.api.http.limits import PLAIN_REQUEST_BYTES_MAX
+from gorilla.api.http.connection import ConnectionRegistry
+from gorilla.api.http.limits import FAST_PATH_REQUEST_BYTES_MAX
 from gorilla.api.http.shedding import has_hung_up
-from gorilla.api.http.tls import Tls, TlsAcceptor
+from gorilla.api.http.tls import ServerTlsConfig, TlsAcceptor
 from gorilla.service.background import RecurringTimer
 
 log = logging.getLogger("gorilla.api.listener")
@@ -35,21 +35,21 @@ can't connect for a second or more, even if the node has time for them."""
 ACCEPTS_PER_ITERATION_MAX: Final = 1_024
 """Maximum number of connections accepted in one iteration of the event loop."""
 
-OPENS_PER_ITERATION_MAX: Final = 128
+CONNECTIONS_OPENED_PER_ITERATION_MAX: Final = 128
 """Maximum number of connections opened in one iteration; more would block the loop too long."""
 
-OPEN_OLDEST_EVERY_NTH: Final = 4
+OPEN_OLDEST_SOCKET_EVERY_NTH: Final = 4
 """Every Nth pending connection to be opened is the oldest one, so that none starves; otherwise the
 newest is opened first."""
 
-DISCONNECT_CHECK_THRESHOLD: Final = 8
+DISCONNECT_CHECK_ABOVE_PENDING_SOCKETS: Final = 8
 """Number of pending connections above which each is checked for a client disconnect before it is
 opened."""
 
 ACCEPT_PAUSE_S: Final = 0.1
 """Pause in accepting when the process lacks the resources for another connection."""
 
-PARKED_IDLE_S_MAX: Final = 5.0
+PARKED_SOCKET_IDLE_S_MAX: Final = 5.0
 """Idle time after which a parked socket (accepted under overload, but not yet served) is turned
 into an ordinary connection."""
 
@@ -57,7 +57,9 @@ into an ordinary connection."""
 class SocketListener:
     """Listens on all addresses of a host."""
 
-    def __init__(self, connections: Connections, bound: asyncio.Server, tls: Tls | None) -> None:
+    def __init__(
+        self, connections: ConnectionRegistry, bound: asyncio.Server, tls: ServerTlsConfig | None
+    ) -> None:
         """Accept connections on the sockets of a server that does not accept them itself.
 
         Raises:
@@ -144,10 +146,12 @@ class SocketListener:
         Some of the oldest are opened in between, so that none starves.
         """
         accepted, taken, opened, gone = self._accepted, 0, 0, 0
-        is_burst = len(accepted) > DISCONNECT_CHECK_THRESHOLD
-        while accepted and opened < OPENS_PER_ITERATION_MAX:
+        is_burst = len(accepted) > DISCONNECT_CHECK_ABOVE_PENDING_SOCKETS
+        while accepted and opened < CONNECTIONS_OPENED_PER_ITERATION_MAX:
             taken += 1
-            client_socket = accepted.pop() if taken % OPEN_OLDEST_EVERY_NTH else accepted.popleft()
+            client_socket = (
+                accepted.pop() if taken % OPEN_OLDEST_SOCKET_EVERY_NTH else accepted.popleft()
+            )
             if is_burst and has_hung_up(client_socket.fileno()):
                 client_socket.close()
                 gone += 1
@@ -157,7 +161,7 @@ class SocketListener:
             else:
                 opened += self._open_or_defer_connection(client_socket)
         if gone:
-            self._shedding.admission.record_unread_hang_ups(self._loop.time(), gone)
+            self._shedding.admission.record_disconnects_before_read(self._loop.time(), gone)
 
     def _open_or_defer_connection(self, client_socket: socket.socket) -> bool:
         """Open a non-TLS socket and return True; under overload, defer opening (park it)."""
@@ -195,7 +199,7 @@ class SocketListener:
         """Reply directly on a socket parked under overload, or open a connection to serve it."""
         shedding = self._shedding
         try:
-            data = parked_socket.socket.recv(PLAIN_REQUEST_BYTES_MAX + 1, socket.MSG_PEEK)
+            data = parked_socket.socket.recv(FAST_PATH_REQUEST_BYTES_MAX + 1, socket.MSG_PEEK)
         except (BlockingIOError, InterruptedError):
             return
         except OSError:
@@ -220,7 +224,7 @@ class SocketListener:
             self._open_parked_socket(parked_socket)
 
     def _open_idle_sockets(self) -> None:
-        idle_since_s = self._loop.time() - PARKED_IDLE_S_MAX
+        idle_since_s = self._loop.time() - PARKED_SOCKET_IDLE_S_MAX
         for parked in list(self._parked):
             if parked.delayed is None and max(parked.since_s, parked.refused_s) < idle_since_s:
                 self._open_parked_socket(parked)

@@ -25,10 +25,10 @@ from typing_extensions import override
 
 from gorilla.api.http.channel import ByteChannel
 from gorilla.api.http.limits import (
+    FAST_PATH_REQUEST_BYTES_MAX,
     HEADER_BYTES_MAX,
     HEADERS_MAX,
     LINE_BYTES_MAX,
-    PLAIN_REQUEST_BYTES_MAX,
 )
 from gorilla.api.http.responses import BrokenRequestError
 from gorilla.wire.fields import BODY_BYTES_MAX
@@ -62,7 +62,7 @@ class RequestHead(msgspec.Struct, gc=False):
     """Why the request is rejected although it could be parsed; None if it is acceptable."""
 
 
-# Plain heads.
+# Simple request heads, which are parsed here.
 
 _FAST_PATH_HEAD_REGEX: Final = re.compile(
     rb"(GET|POST|PUT|DELETE) "
@@ -83,10 +83,10 @@ _FAST_PATH_MEDIA_TYPES: Final = {"application/json", "application/json; charset=
 _FAST_PATH_METHODS: Final = {method.encode(): method for method in ("GET", "POST", "PUT", "DELETE")}
 
 
-def read_plain_head(buffer: bytes | bytearray) -> RequestHead | None:
+def parse_fast_path_head(buffer: bytes | bytearray) -> RequestHead | None:
     """Parse a simple request head at the start of ``buffer``; return None if it needs aiohttp."""
-    found = _FAST_PATH_HEAD_REGEX.match(buffer, 0, PLAIN_REQUEST_BYTES_MAX)
-    plain = None if found is None else _parse_plain_headers(found[3])
+    found = _FAST_PATH_HEAD_REGEX.match(buffer, 0, FAST_PATH_REQUEST_BYTES_MAX)
+    plain = None if found is None else _parse_fast_path_headers(found[3])
     if found is None or plain is None:
         return None
     headers, body_size, request_id = plain
@@ -97,7 +97,7 @@ def read_plain_head(buffer: bytes | bytearray) -> RequestHead | None:
 
 
 @lru_cache(maxsize=1_024)
-def _parse_plain_headers(lines: bytes) -> tuple[Headers, int, str | None] | None:
+def _parse_fast_path_headers(lines: bytes) -> tuple[Headers, int, str | None] | None:
     """Return the headers, body size and request id, or None if the headers need aiohttp.
 
     The result is cached, as most requests of a client have the same headers.
@@ -122,7 +122,7 @@ def _parse_plain_headers(lines: bytes) -> tuple[Headers, int, str | None] | None
     )
 
 
-# All other heads.
+# Other request heads, which aiohttp parses.
 
 _BARE_LINE_FEED: Final = re.compile(rb"[^\r]\n")
 _HEAD_IGNORED_BY_AIOHTTP: Final = re.compile(rb"PRI |[^ ]+ *\r\n")

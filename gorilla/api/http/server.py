@@ -2,12 +2,12 @@
 
 import asyncio
 
-from gorilla.api.http.connection import Connections
+from gorilla.api.http.connection import ConnectionRegistry
 from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.listener import SocketListener
 from gorilla.api.http.metrics import RequestMetrics
 from gorilla.api.http.request import Handler
-from gorilla.api.http.tls import Tls
+from gorilla.api.http.tls import ServerTlsConfig
 from gorilla.service.replication.proposals import Proposals
 from gorilla.values.addresses import Address, describe_listen_error, listening_host
 
@@ -40,20 +40,20 @@ class HttpServer:
         """
         self.port = 0
         """The actual listening port, also if port 0 was requested."""
-        self._connections = Connections(handler, node, limits, metrics, proposals)
+        self._connections = ConnectionRegistry(handler, node, limits, metrics, proposals)
         self._listener: SocketListener | None = None
 
     @property
-    def connections(self) -> int:
+    def connection_count(self) -> int:
         """Number of connected clients."""
         return self._connections.count
 
     @property
-    def requests(self) -> int:
+    def request_count(self) -> int:
         """Number of requests since the start."""
         return self._connections.requests
 
-    async def listen(self, host: str, port: int, tls: Tls | None = None) -> None:
+    async def listen(self, host: str, port: int, tls: ServerTlsConfig | None = None) -> None:
         """Start serving; ``port`` 0 picks a free port, and without ``tls`` only HTTP is served.
 
         Raises:
@@ -77,7 +77,7 @@ class HttpServer:
                 f"the HTTP address {where} {describe_listen_error(where, error)}"
             ) from error
         self.port = self._listener.port
-        self._connections.start_sweeping()
+        self._connections.start_deadline_checks()
 
     def ask_clients_to_reconnect(self) -> None:
         """Keep serving, but ask each client to reconnect, so that it reaches another node.

@@ -16,7 +16,7 @@ from collections import deque
 from typing import Final, Protocol
 
 from gorilla.api.http.channel import ByteChannel
-from gorilla.api.http.limits import PLAIN_REQUEST_BYTES_MAX
+from gorilla.api.http.limits import FAST_PATH_REQUEST_BYTES_MAX
 from gorilla.api.http.metrics import RequestMetrics
 from gorilla.api.http.responses import (
     RETRY_AFTER_S_DEFAULT,
@@ -117,7 +117,7 @@ class LoadShedder:
 
     def reserve_capacity(self) -> bool:
         """Reserve capacity for an acquire before it is parsed; return False if none is left."""
-        if not self.admission.has_room(self._proposals.pending, time.monotonic()):
+        if not self.admission.can_admit(self._proposals.pending, time.monotonic()):
             return False
         self.admission.reserved += 1
         return True
@@ -137,7 +137,7 @@ class LoadShedder:
         if pending < ADMISSION_LIMIT_MIN:
             return
         now_s = time.monotonic()
-        if not admission.has_room(pending, now_s, waits=may_wait):
+        if not admission.can_admit(pending, now_s, waits=may_wait):
             raise OverloadedError(_OVERLOADED_MESSAGE)
         if not admission.clients_await_responses(now_s):
             transport = channel.transport
@@ -158,7 +158,9 @@ class LoadShedder:
             if the acquire has ``wait``, since such a client can tolerate a delay.
 
         """
-        found = _SIMPLE_ACQUIRE_REGEX.match(data) if len(data) <= PLAIN_REQUEST_BYTES_MAX else None
+        found = (
+            _SIMPLE_ACQUIRE_REGEX.match(data) if len(data) <= FAST_PATH_REQUEST_BYTES_MAX else None
+        )
         if found is None or len(data) != found.end() + int(found[2]):
             return None
         if data.find(b'"wait"', found.end()) >= 0:

@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import Final
 
 from gorilla.api.http.channel import ByteChannel
-from gorilla.api.http.limits import UNREAD_BYTES_MAX
+from gorilla.api.http.limits import SEND_BUFFER_BYTES_MAX
 from gorilla.api.http.parsing import RequestHead
 from gorilla.api.http.responses import CLOSE_HEADER, Response
 
@@ -122,11 +122,11 @@ class StreamResponse(Response):
 
 def _limit_buffers(transport: asyncio.Transport) -> None:
     """Limit the send buffers, so that slow or vanished clients are detected early."""
-    transport.set_write_buffer_limits(high=UNREAD_BYTES_MAX)
+    transport.set_write_buffer_limits(high=SEND_BUFFER_BYTES_MAX)
     connected = transport.get_extra_info("socket")
     if connected is None or connected.family not in {socket.AF_INET, socket.AF_INET6}:
         return
-    connected.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNREAD_BYTES_MAX)
+    connected.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES_MAX)
     if hasattr(socket, "TCP_USER_TIMEOUT"):
         connected.setsockopt(
             socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_S_MAX * 1_000

@@ -19,8 +19,8 @@ from typing import Final, cast
 import msgspec
 from typing_extensions import override
 
-from gorilla.api.http.connection import Connections, RefusedConnection
-from gorilla.api.http.limits import REFUSED_CONNECTIONS_MAX, UNREAD_BYTES_MAX
+from gorilla.api.http.connection import ConnectionRegistry, RefusedConnection
+from gorilla.api.http.limits import REFUSED_CONNECTIONS_MAX, SEND_BUFFER_BYTES_MAX
 from gorilla.api.http.responses import BrokenRequestError
 from gorilla.api.http.shedding import has_hung_up
 from gorilla.service.background import RecurringTimer
@@ -51,10 +51,10 @@ class TlsCounts(msgspec.Struct):
     failed: int = 0
     """Handshakes that failed."""
     file_checks: int = 0
-    """Checks of the certificate files for changes."""
+    """Number of times the certificate files were checked for changes."""
 
 
-class Tls(msgspec.Struct, frozen=True):
+class ServerTlsConfig(msgspec.Struct, frozen=True):
     """The TLS configuration of an HTTP server, and its counters."""
 
     files: CertificateFiles
@@ -67,7 +67,10 @@ class TlsAcceptor:
     """Detects whether new sockets speak TLS or plain HTTP, and paces their handshakes."""
 
     def __init__(
-        self, connections: Connections, tls: Tls, without_tls: Callable[[socket.socket], object]
+        self,
+        connections: ConnectionRegistry,
+        tls: ServerTlsConfig,
+        without_tls: Callable[[socket.socket], object],
     ) -> None:
         """Pass the sockets that speak HTTP to ``without_tls``, unless TLS is required."""
         self._connections = connections
@@ -183,7 +186,7 @@ class TlsAcceptor:
 class _HandshakeProtocol(asyncio.Protocol):
     """A placeholder protocol that hands over to the server's protocol after the TLS handshake."""
 
-    def __init__(self, connections: Connections, client_socket: socket.socket) -> None:
+    def __init__(self, connections: ConnectionRegistry, client_socket: socket.socket) -> None:
         self._connections = connections
         self._socket = client_socket
 
@@ -191,7 +194,7 @@ class _HandshakeProtocol(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._connections.unopened.discard(self._socket)
         # The default limit for TLS transports is eight times as high.
-        cast("asyncio.Transport", transport).set_write_buffer_limits(high=UNREAD_BYTES_MAX)
+        cast("asyncio.Transport", transport).set_write_buffer_limits(high=SEND_BUFFER_BYTES_MAX)
         protocol = self._connections.new_protocol()
         transport.set_protocol(protocol)
         protocol.connection_made(transport)

@@ -1,7 +1,7 @@
 """The API's routes, one module per subject; ``gorilla.api.declaration`` explains their form."""
 
 from gorilla.api.access.check import AccessCheck
-from gorilla.api.declaration import Route, Routes
+from gorilla.api.declaration import Route, RouteGroup
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.http.metrics import RequestMetrics
 from gorilla.api.routes.audit import AuditRoutes, IncidentRoutes
@@ -58,5 +58,5 @@ def all_routes(
     return (*first, *documents.bound_routes(), *last, *batch.bound_routes())
 
 
-def _bind_routes(*subjects: Routes | None) -> tuple[Route, ...]:
+def _bind_routes(*subjects: RouteGroup | None) -> tuple[Route, ...]:
     return tuple(route for one in subjects if one is not None for route in one.bound_routes())

@@ -6,18 +6,18 @@ from typing import Annotated, Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
-    LOOK_PERMISSION,
     READ_PROBLEMS,
-    Reader,
+    READ_SOME_LOCKS_PERMISSION,
+    ArgumentReader,
+    PermissionScope,
     RequiredPermission,
-    Routes,
-    Scope,
+    RouteGroup,
     route,
 )
 from gorilla.api.parameters import (
-    Parameter,
+    RequestParameter,
     choice_parameter,
     cursor_parameter,
     page_size_parameter,
@@ -47,11 +47,11 @@ _TIME_RANGE_PARAMETERS: Final = (
 _CURSOR_PARAMETER: Final = cursor_parameter("The cursor of the previous page, unchanged.")
 
 
-def _kind_parameter(description: str, kinds: tuple[AuditKind, ...]) -> Parameter:
+def _kind_parameter(description: str, kinds: tuple[AuditKind, ...]) -> RequestParameter:
     return choice_parameter("kind", description, tuple(kind.value for kind in kinds))
 
 
-async def _parse_audit_query(kinds: tuple[AuditKind, ...], call: Call) -> AuditQuery:
+async def _parse_audit_query(kinds: tuple[AuditKind, ...], call: ApiCall) -> AuditQuery:
     """Parse the query of the audit and incident routes; ``kinds`` is the default filter."""
     kind, from_ms, to_ms = (
         call.parse_query_parameter("kind"),
@@ -69,7 +69,7 @@ async def _parse_audit_query(kinds: tuple[AuditKind, ...], call: Call) -> AuditQ
     )
 
 
-class AuditRoutes(Routes):
+class AuditRoutes(RouteGroup):
     tag = "access"
 
     def __init__(self, archive: AuditArchive, node: str) -> None:
@@ -80,7 +80,7 @@ class AuditRoutes(Routes):
         "GET",
         "/api/v1/access/audit",
         "listAudit",
-        RequiredPermission(Right.OPERATE, Scope.ALL, in_every_mode=True),
+        RequiredPermission(Right.OPERATE, PermissionScope.ALL, in_every_mode=True),
         query=(
             *_TIME_RANGE_PARAMETERS,
             prefix_parameter(
@@ -94,9 +94,9 @@ class AuditRoutes(Routes):
     )
     async def list_audit(
         self,
-        _call: Call,
+        _call: ApiCall,
         identity: str | None,
-        query: Annotated[AuditQuery, Reader(partial(_parse_audit_query, TRAIL_KINDS))],
+        query: Annotated[AuditQuery, ArgumentReader(partial(_parse_audit_query, TRAIL_KINDS))],
     ) -> AuditBody:
         """Read the audit trail.
 
@@ -122,7 +122,7 @@ class AuditRoutes(Routes):
         )
 
 
-class IncidentRoutes(Routes):
+class IncidentRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, archive: AuditArchive) -> None:
@@ -132,7 +132,7 @@ class IncidentRoutes(Routes):
         "GET",
         "/api/v1/incidents",
         "listIncidents",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             *_TIME_RANGE_PARAMETERS,
             _kind_parameter("Incidents of one kind.", INCIDENT_KINDS),
@@ -145,9 +145,9 @@ class IncidentRoutes(Routes):
     )
     async def list_incidents(
         self,
-        call: Call,
+        call: ApiCall,
         prefix: str,
-        query: Annotated[AuditQuery, Reader(partial(_parse_audit_query, INCIDENT_KINDS))],
+        query: Annotated[AuditQuery, ArgumentReader(partial(_parse_audit_query, INCIDENT_KINDS))],
     ) -> IncidentsBody:
         """List elections, lost members and deadlocks.
 

@@ -15,8 +15,15 @@ from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 
 from gorilla.api.access.check import AccessCheck
-from gorilla.api.calls import Call
-from gorilla.api.declaration import READ_PROBLEMS, Reader, RequiredPermission, Route, Routes, route
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import (
+    READ_PROBLEMS,
+    ArgumentReader,
+    RequiredPermission,
+    Route,
+    RouteGroup,
+    route,
+)
 from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
 from gorilla.api.http.responses import Response, problem_response
 from gorilla.api.problems import problem_for_error
@@ -32,12 +39,12 @@ _NO_WAIT_MESSAGE: Final = (
 )
 
 
-class _BatchOperationCall(Call):
+class _BatchOperationCall(ApiCall):
     """One operation of a batch, with its own body and key but the batch's connection and caller."""
 
     __slots__ = ()
 
-    def __init__(self, batch: Call, operation: Operation, router: Router) -> None:
+    def __init__(self, batch: ApiCall, operation: Operation, router: Router) -> None:
         path, query = split_target(operation.path)
         found, segments = router.find(operation.method, path)
         super().__init__(batch.request, found, path, segments, query)
@@ -54,13 +61,13 @@ class _BatchOperationCall(Call):
         super().admit_acquire(may_wait=False)
 
 
-async def _parse_operations(call: Call) -> list[Operation]:
+async def _parse_operations(call: ApiCall) -> list[Operation]:
     given = (await call.body()).required("operations", call.route.rules["operations"]) or ()
     operations = [read_operation(number, one, call.errors) for number, one in enumerate(given)]
     return [operation for operation in operations if operation is not None]
 
 
-class BatchRoutes(Routes):
+class BatchRoutes(RouteGroup):
     tag = "batches"
 
     def __init__(
@@ -94,7 +101,9 @@ class BatchRoutes(Routes):
         problems=READ_PROBLEMS,
     )
     async def run_batch(
-        self, call: Call, operations: Annotated[list[Operation], Reader(_parse_operations)]
+        self,
+        call: ApiCall,
+        operations: Annotated[list[Operation], ArgumentReader(_parse_operations)],
     ) -> ResultsBody:
         """Send many operations in one request.
 
@@ -109,7 +118,7 @@ class BatchRoutes(Routes):
         call.closes_connection = any(response.is_last for response in responses)
         return ResultsBody(results=tuple(map(_result_body, responses)))
 
-    async def _run_operation(self, batch: Call, operation: Operation) -> Response:
+    async def _run_operation(self, batch: ApiCall, operation: Operation) -> Response:
         """Handle one operation; every failure becomes a problem response."""
         started_s = time.monotonic()
         template = UNKNOWN_ROUTE

@@ -7,18 +7,23 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
-    LOOK_PERMISSION,
     OPERATE_PERMISSION,
+    READ_SOME_LOCKS_PERMISSION,
+    PermissionScope,
     RequiredPermission,
-    Routes,
-    Scope,
+    RouteGroup,
     route,
 )
 from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
 from gorilla.api.parameters import page_size_parameter
-from gorilla.diagnosis.checks import LIMIT_SHARE_WARNING, LimitUsage, NodeReport, diagnose_node
+from gorilla.diagnosis.checks import (
+    LIMIT_USAGE_WARNING_FRACTION,
+    LimitUsage,
+    NodeReport,
+    diagnose_node,
+)
 from gorilla.domain.access import Right
 from gorilla.service.errors import ArchiveNotConfiguredError
 from gorilla.service.locks.prefixes import largest_prefix
@@ -44,7 +49,7 @@ _HEALTH_CHECK_METRICS: Final = (
 _CHECKPOINT_BYTES_LIMIT_NAME: Final = "checkpoint bytes"
 
 
-class ClusterRoutes(Routes):
+class ClusterRoutes(RouteGroup):
     tag = "cluster"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -54,8 +59,8 @@ class ClusterRoutes(Routes):
         self._replica = deps.commands.replica
         self._snapshots = deps.snapshots
 
-    @route("GET", "/api/v1/cluster", "getCluster", LOOK_PERMISSION, while_starting=True)
-    async def get_cluster(self, _call: Call) -> ClusterBody:
+    @route("GET", "/api/v1/cluster", "getCluster", READ_SOME_LOCKS_PERMISSION, while_starting=True)
+    async def get_cluster(self, _call: ApiCall) -> ClusterBody:
         """Get the cluster's status.
 
         Members, leader, term and progress, as this node sees them. This also works without a
@@ -75,7 +80,7 @@ class ClusterRoutes(Routes):
         while_starting=True,
         problems=(Code.ARCHIVE_UNAVAILABLE,),
     )
-    async def list_snapshots(self, _call: Call, limit: int) -> SnapshotListBody:
+    async def list_snapshots(self, _call: ApiCall, limit: int) -> SnapshotListBody:
         """List snapshots.
 
         Snapshots in the database, the latest first.
@@ -90,11 +95,11 @@ class ClusterRoutes(Routes):
         "POST",
         "/api/v1/snapshots",
         "takeSnapshot",
-        RequiredPermission(Right.OPERATE, Scope.ALL, skips_revocation_check=True),
+        RequiredPermission(Right.OPERATE, PermissionScope.ALL, skips_revocation_check=True),
         status=201,
         problems=(Code.ARCHIVE_UNAVAILABLE, Code.STARTING, Code.OUTCOME_UNKNOWN),
     )
-    async def take_snapshot(self, _call: Call) -> SnapshotBody:
+    async def take_snapshot(self, _call: ApiCall) -> SnapshotBody:
         """Take a snapshot.
 
         Stores this node's state in the database now. Takes no body.
@@ -112,8 +117,14 @@ class ClusterRoutes(Routes):
             )
             raise ProblemError(Code.OUTCOME_UNKNOWN, detail) from error
 
-    @route("GET", "/api/v1/cluster/findings", "listFindings", LOOK_PERMISSION, while_starting=True)
-    async def list_findings(self, call: Call) -> FindingsBody:
+    @route(
+        "GET",
+        "/api/v1/cluster/findings",
+        "listFindings",
+        READ_SOME_LOCKS_PERMISSION,
+        while_starting=True,
+    )
+    async def list_findings(self, call: ApiCall) -> FindingsBody:
         """Run the health checks.
 
         Returns the findings of gorilla doctor that the responding node can determine by itself,
@@ -140,7 +151,9 @@ class ClusterRoutes(Routes):
         if access is None:
             return view
         mode = access.mode
-        health = AccessHealthBody(mode=mode.value, setting=mode.value, exposed=access.is_exposed)
+        health = AccessHealthBody(
+            mode=mode.value, setting=mode.value, exposed=access.is_public_without_auth
+        )
         return replace(view, access=health)
 
     def _metric_values(self) -> Iterator[tuple[str, float]]:
@@ -162,7 +175,7 @@ class ClusterRoutes(Routes):
                 bounds.checkpoints_bytes,
             ),
         ):
-            if used < LIMIT_SHARE_WARNING * most:
+            if used < LIMIT_USAGE_WARNING_FRACTION * most:
                 continue
             size_of = self._checkpoint_size if name == _CHECKPOINT_BYTES_LIMIT_NAME else None
             prefix, share = largest_prefix(of.names, size_of)

@@ -2,15 +2,21 @@
 
 from typing import TYPE_CHECKING, Annotated, Final
 
-from gorilla.api.calls import Call
-from gorilla.api.declaration import LOOK_PERMISSION, READ_PROBLEMS, Reader, Routes, route
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import (
+    READ_PROBLEMS,
+    READ_SOME_LOCKS_PERMISSION,
+    ArgumentReader,
+    RouteGroup,
+    route,
+)
 from gorilla.api.events.feed import EventFeed
 from gorilla.api.events.frames import EventFilter
 from gorilla.api.http.responses import Response
 from gorilla.api.http.streams import EVENT_STREAM_MEDIA_TYPE, StreamEndReason, StreamResponse
 from gorilla.api.parameters import (
     PREFIX_PARAMETER,
-    Parameter,
+    RequestParameter,
     name_parameter,
 )
 from gorilla.wire.events import (
@@ -35,13 +41,13 @@ _EVENT_NUMBER_SCHEMA: Final[dict[str, object]] = {
 _EVENT_TYPE_PATTERN: Final = f"({'|'.join(EVENT_BODIES)})"
 
 
-async def _parse_last_event_id(call: Call) -> int | None:
+async def _parse_last_event_id(call: ApiCall) -> int | None:
     # A browser repeats its URL when it reconnects, so the header is the newer of the two.
     in_query: int | None = call.parse_query_parameter("lastEventId")
     return call.parse_header(LAST_EVENT_ID, parse_event_number, in_query)
 
 
-class EventRoutes(Routes):
+class EventRoutes(RouteGroup):
     tag = "events"
 
     def __init__(self, feed: EventFeed) -> None:
@@ -51,24 +57,24 @@ class EventRoutes(Routes):
         "GET",
         "/api/v1/events",
         "watchEvents",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             name_parameter("owner", "Only holds and waits of this owner."),
-            Parameter(
+            RequestParameter(
                 "types",
                 "Types of events, separated by commas; default: all.",
                 parse_event_types,
                 {"type": "string", "pattern": f"^{_EVENT_TYPE_PATTERN}(,{_EVENT_TYPE_PATTERN})*$"},
             ),
-            Parameter(
+            RequestParameter(
                 "lastEventId",
                 "The same as the header Last-Event-ID, for readers that can't set headers. The "
                 "header takes precedence.",
                 parse_event_number,
                 _EVENT_NUMBER_SCHEMA,
             ),
-            Parameter(
+            RequestParameter(
                 LAST_EVENT_ID,
                 "The id of the last event that you received; the stream continues after it. "
                 "Default: from now on.",
@@ -83,11 +89,11 @@ class EventRoutes(Routes):
     )
     async def watch(
         self,
-        call: Call,
+        call: ApiCall,
         prefix: str,
         owner: str | None,
         types: frozenset[str] | None,
-        after: Annotated[int | None, Reader(_parse_last_event_id)],
+        after: Annotated[int | None, ArgumentReader(_parse_last_event_id)],
     ) -> Response:
         """Watch events.
 
@@ -112,7 +118,7 @@ class EventRoutes(Routes):
         cancel: list[Callable[[], None]] = []
 
         def opened(stream: StreamResponse) -> None:
-            self._feed.open(stream, wanted, start)
+            self._feed.start_stream(stream, wanted, start)
             cancel.append(call.caller.on_invalidated(lambda: stream.end(StreamEndReason.STOPPED)))
 
         def closed(stream: StreamResponse, why: StreamEndReason) -> None:

@@ -2,13 +2,13 @@
 
 from typing import Annotated, Final
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
     WRITE_PROBLEMS,
+    ArgumentReader,
     OpenApiLinks,
-    Reader,
     RequiredPermission,
-    Routes,
+    RouteGroup,
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
@@ -31,7 +31,7 @@ GROUP_LINKS: Final = OpenApiLinks(
 )
 
 
-class GroupRoutes(Routes):
+class GroupRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -48,7 +48,12 @@ class GroupRoutes(Routes):
         problems=(Code.LOCK_NOT_FOUND, Code.NOT_OWNER, Code.TIMEOUT_TOO_SHORT, *WRITE_PROBLEMS),
     )
     async def extend(
-        self, call: Call, group: str, timeout_ms: int, owner: str | None, key: IdempotencyKey | None
+        self,
+        call: ApiCall,
+        group: str,
+        timeout_ms: int,
+        owner: str | None,
+        key: IdempotencyKey | None,
     ) -> GroupBody:
         """Extend several locks at once.
 
@@ -76,10 +81,10 @@ class GroupRoutes(Routes):
     )
     async def release(
         self,
-        call: Call,
+        call: ApiCall,
         group: str,
         key: IdempotencyKey | None,
-        work_outcome: Annotated[WorkOutcome | None, Reader(parse_outcome_leniently)],
+        work_outcome: Annotated[WorkOutcome | None, ArgumentReader(parse_outcome_leniently)],
     ) -> None:
         """Release several locks at once.
 
@@ -101,7 +106,7 @@ class GroupRoutes(Routes):
             caller.require_each(Right.LOCK, await self._locks.group_locks(group))
 
 
-def _require_group_found(call: Call, outcome: object) -> object:
+def _require_group_found(call: ApiCall, outcome: object) -> object:
     if isinstance(call.unwrap_replayed(outcome), NotFound):
         detail = "The group does not belong to any lock that is still held."
         raise ProblemError(Code.LOCK_NOT_FOUND, detail)

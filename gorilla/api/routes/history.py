@@ -4,8 +4,14 @@ from typing import Annotated, Final
 
 from msgspec import UNSET
 
-from gorilla.api.calls import Call
-from gorilla.api.declaration import LOOK_PERMISSION, READ_PROBLEMS, Reader, Routes, route
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import (
+    READ_PROBLEMS,
+    READ_SOME_LOCKS_PERMISSION,
+    ArgumentReader,
+    RouteGroup,
+    route,
+)
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.parameters import (
     PREFIX_PARAMETER,
@@ -21,7 +27,7 @@ from gorilla.service.history.queries import NOT_CONFIGURED_MESSAGE, HistoryResul
 from gorilla.service.history.records import (
     EndedBy,
     EndedWait,
-    EntryKind,
+    HistoryEntryKind,
     HistoryGap,
     HistoryQuery,
     Hold,
@@ -41,17 +47,17 @@ from gorilla.wire.times import format_timestamp, ms_to_seconds
 _FILTER_NOT_ENDED: Final = "no"
 _FILTER_ENDED: Final = "yes"
 _ENDED_FILTER_CHOICES: Final = (_FILTER_NOT_ENDED, _FILTER_ENDED, *(way.value for way in EndedBy))
-_ENTRY_KINDS: Final = tuple(kind.value for kind in EntryKind)
+_ENTRY_KINDS: Final = tuple(kind.value for kind in HistoryEntryKind)
 
 
-async def _parse_history_query(call: Call) -> HistoryQuery:
+async def _parse_history_query(call: ApiCall) -> HistoryQuery:
     from_ms, to_ms, ended = (
         call.parse_query_parameter("from"),
         call.parse_query_parameter("to"),
         call.parse_query_parameter("ended"),
     )
     query = HistoryQuery(
-        kind=EntryKind(call.parse_query_parameter("kind")),
+        kind=HistoryEntryKind(call.parse_query_parameter("kind")),
         resource=call.parse_query_parameter("resource"),
         owner=call.parse_query_parameter("owner"),
         prefix=call.parse_query_parameter("prefix"),
@@ -70,7 +76,7 @@ async def _parse_history_query(call: Call) -> HistoryQuery:
     return query
 
 
-class HistoryRoutes(Routes):
+class HistoryRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -80,7 +86,7 @@ class HistoryRoutes(Routes):
         "GET",
         "/api/v1/history",
         "listHistory",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             name_parameter("resource", "The lock's name."),
             name_parameter("owner", "Who held the lock, or waited for it."),
@@ -103,7 +109,7 @@ class HistoryRoutes(Routes):
                 "kind",
                 "hold: holds of locks. wait: waits that ended without the lock.",
                 _ENTRY_KINDS,
-                EntryKind.HOLD.value,
+                HistoryEntryKind.HOLD.value,
             ),
             cursor_parameter("The cursor of the previous page, unchanged."),
             page_size_parameter("entries"),
@@ -111,7 +117,7 @@ class HistoryRoutes(Routes):
         problems=(Code.ARCHIVE_UNAVAILABLE, *READ_PROBLEMS),
     )
     async def list_history(
-        self, _call: Call, query: Annotated[HistoryQuery, Reader(_parse_history_query)]
+        self, _call: ApiCall, query: Annotated[HistoryQuery, ArgumentReader(_parse_history_query)]
     ) -> HistoryBody:
         """Query the history.
 

@@ -2,8 +2,8 @@
 
 import logging
 
-from gorilla.api.calls import Call
-from gorilla.api.declaration import OPERATE_PERMISSION, WRITE_PROBLEMS, Routes, route
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import OPERATE_PERMISSION, WRITE_PROBLEMS, RouteGroup, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.domain.commands import EndHoldOff
 from gorilla.domain.outcomes import Done
@@ -15,7 +15,7 @@ from gorilla.wire.problems import ProblemCode as Code
 log = logging.getLogger(__name__)
 
 
-class HoldOffRoutes(Routes):
+class HoldOffRoutes(RouteGroup):
     tag = "cluster"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -32,7 +32,7 @@ class HoldOffRoutes(Routes):
         problems=(Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
     async def end_hold_off(
-        self, call: Call, owner: str, reason: str, key: IdempotencyKey | None
+        self, call: ApiCall, owner: str, reason: str, key: IdempotencyKey | None
     ) -> HoldOffReportBody:
         """End the hold-off after a restore.
 

@@ -5,15 +5,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
-    LOOK_AT_LOCK_PERMISSION,
-    LOOK_PERMISSION,
+    READ_NAMED_LOCK_PERMISSION,
     READ_PROBLEMS,
+    READ_SOME_LOCKS_PERMISSION,
     WRITE_PROBLEMS,
+    PermissionScope,
     RequiredPermission,
-    Routes,
-    Scope,
+    RouteGroup,
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
@@ -21,7 +21,7 @@ from gorilla.api.job_bodies import job_body, job_counts_body
 from gorilla.api.parameters import (
     CONSISTENCY_PARAMETER,
     PREFIX_PARAMETER,
-    Parameter,
+    RequestParameter,
     choice_parameter,
     page_size_parameter,
     text_parameter,
@@ -59,7 +59,7 @@ def _parse_schedule_parameter(text: str) -> str:
     return canonical_expression(validate_name_text(text))[:NAME_CHARS_MAX] or text
 
 
-_CURSOR_PARAMETER: Final = Parameter(
+_CURSOR_PARAMETER: Final = RequestParameter(
     "cursor",
     "The cursor of the previous page, unchanged. A job whose state changes between two pages may "
     "be in both, or in neither.",
@@ -73,7 +73,7 @@ _SCHEDULE_PARAMETER: Final = replace(
 )
 
 
-class JobRoutes(Routes):
+class JobRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -85,7 +85,7 @@ class JobRoutes(Routes):
         "GET",
         _JOBS_PATH,
         "listJobs",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             choice_parameter(
@@ -101,7 +101,7 @@ class JobRoutes(Routes):
     )
     async def list_jobs(
         self,
-        call: Call,
+        call: ApiCall,
         prefix: str,
         state: str | None,
         limit: int,
@@ -137,7 +137,7 @@ class JobRoutes(Routes):
         )
         last = page.jobs[-1].status if page.has_more else None
         return JobListBody(
-            jobs=await self._jobs.build_bodies(page, job_body),
+            jobs=await self._jobs.build_response_bodies(page, job_body),
             counts=job_counts_body(page.counts),
             as_of=format_timestamp(now_ms),
             as_of_ms=now_ms,
@@ -148,11 +148,11 @@ class JobRoutes(Routes):
         "GET",
         _JOB_PATH,
         "showJob",
-        LOOK_AT_LOCK_PERMISSION,
+        READ_NAMED_LOCK_PERMISSION,
         query=(CONSISTENCY_PARAMETER,),
         problems=(Code.NOT_FOUND, *READ_PROBLEMS),
     )
-    async def show_job(self, call: Call, resource: str, stale: bool) -> JobBody:
+    async def show_job(self, call: ApiCall, resource: str, stale: bool) -> JobBody:
         """Get a job.
 
         Shows whether the job is on time, how its latest runs ended, and when it is due next.
@@ -171,13 +171,13 @@ class JobRoutes(Routes):
         "DELETE",
         _JOB_PATH,
         "retireJob",
-        RequiredPermission(Right.BREAK, Scope.LOCK),
+        RequiredPermission(Right.BREAK, PermissionScope.LOCK),
         query=(_SCHEDULE_PARAMETER, *AUDIT_PARAMETERS),
         problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
     async def retire_job(
         self,
-        call: Call,
+        call: ApiCall,
         resource: str,
         schedule: str,
         by: str,

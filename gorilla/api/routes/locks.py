@@ -14,17 +14,17 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from gorilla.api.acquires import AcquireRequestParser, ParsedAcquire
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
-    LOOK_AT_LOCK_PERMISSION,
-    LOOK_PERMISSION,
+    READ_NAMED_LOCK_PERMISSION,
     READ_PROBLEMS,
+    READ_SOME_LOCKS_PERMISSION,
     WRITE_PROBLEMS,
+    ArgumentReader,
     OpenApiLinks,
-    Reader,
+    PermissionScope,
     RequiredPermission,
-    Routes,
-    Scope,
+    RouteGroup,
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
@@ -58,11 +58,11 @@ from gorilla.domain.outcomes import (
     Granted,
     GrantedAll,
     Held,
+    InRestoreHoldOff,
     NotHolder,
-    Recovering,
     Released,
     Renewed,
-    Reserved,
+    ReservedForWaiter,
 )
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.service.access.rights import UNRESTRICTED_CALLER, Caller
@@ -93,7 +93,7 @@ _LOCK_PATH: Final = f"{_LOCKS_PATH}/{{resource}}"
 _LEASE_PATH: Final = f"{_LOCK_PATH}/{{token}}"
 
 _HOLDER_PERMISSION: Final = RequiredPermission(
-    Right.LOCK, Scope.LOCK, in_grace=True, rate_limited=False
+    Right.LOCK, PermissionScope.LOCK, in_grace=True, rate_limited=False
 )
 
 _LEASE_LINKS: Final = OpenApiLinks(
@@ -121,7 +121,7 @@ _ACQUIRE_PROBLEMS: Final = (
 _NO_FREE_LOCK_PROBLEMS: Final = (Code.LOCK_HELD, Code.COOLING_DOWN)
 
 
-class LockRoutes(Routes):
+class LockRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -130,7 +130,7 @@ class LockRoutes(Routes):
         self._concerns = deps.overviews.concerns
         self._incidents = None if deps.audit is None else deps.audit.trail.incidents
 
-    async def _read_acquire(self, call: Call) -> ParsedAcquire:
+    async def _read_acquire(self, call: ApiCall) -> ParsedAcquire:
         """Parse an acquire request, and resolve the parts that depend on the lock table."""
         parsed = await self._reader.read(call)
         locks, owner, session = parsed.locks, parsed.holder, parsed.session
@@ -140,8 +140,8 @@ class LockRoutes(Routes):
             )
         if parsed.once_for or parsed.start:
             await self._reader.add_period_or_due_time(call, parsed, self._locks.replica.wall_ms())
-        if parsed.reuse is False or not self._locks.allows_reuse(locks):
-            parsed.holder = await self._locks.owner_instance(owner, parsed.key)
+        if parsed.reuse is False or not self._locks.allows_reacquire(locks):
+            parsed.holder = await self._locks.make_unique_owner(owner, parsed.key)
             if parsed.key is None:
                 parsed.keep_ms = 0  # no later request could resume its place in the queue
         if call.caller is not UNRESTRICTED_CALLER or self._locks.replica.has_tokens:
@@ -162,7 +162,7 @@ class LockRoutes(Routes):
         "POST",
         _LOCK_PATH,
         "acquireLock",
-        RequiredPermission(Right.LOCK, Scope.LOCK, stores_identity=True),
+        RequiredPermission(Right.LOCK, PermissionScope.LOCK, stores_identity=True),
         headers=(OUTER_HOLDS_HEADER_PARAMETER, PERIOD_HEADER_PARAMETER),
         body=AcquireBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
@@ -174,7 +174,7 @@ class LockRoutes(Routes):
         common_rank=1,
     )
     async def acquire(
-        self, call: Call, parsed: Annotated[ParsedAcquire, Reader(_read_acquire)]
+        self, call: ApiCall, parsed: Annotated[ParsedAcquire, ArgumentReader(_read_acquire)]
     ) -> LockBody:
         """Acquire a lock.
 
@@ -210,7 +210,7 @@ class LockRoutes(Routes):
     )
     async def extend(
         self,
-        call: Call,
+        call: ApiCall,
         resource: str,
         token: str,
         timeout_ms: int,
@@ -259,7 +259,7 @@ class LockRoutes(Routes):
         problems=_ACQUIRE_PROBLEMS,
     )
     async def acquire_group(
-        self, call: Call, parsed: Annotated[ParsedAcquire, Reader(_read_acquire)]
+        self, call: ApiCall, parsed: Annotated[ParsedAcquire, ArgumentReader(_read_acquire)]
     ) -> GroupBody:
         """Acquire several locks at once.
 
@@ -300,7 +300,7 @@ class LockRoutes(Routes):
         problems=_ACQUIRE_PROBLEMS,
     )
     async def acquire_any(
-        self, call: Call, parsed: Annotated[ParsedAcquire, Reader(_read_acquire)]
+        self, call: ApiCall, parsed: Annotated[ParsedAcquire, ArgumentReader(_read_acquire)]
     ) -> LockBody:
         """Acquire any one of several locks.
 
@@ -329,11 +329,11 @@ class LockRoutes(Routes):
     )
     async def release(
         self,
-        call: Call,
+        call: ApiCall,
         resource: str,
         token: str,
         key: IdempotencyKey | None,
-        work_outcome: Annotated[WorkOutcome | None, Reader(parse_outcome_leniently)],
+        work_outcome: Annotated[WorkOutcome | None, ArgumentReader(parse_outcome_leniently)],
     ) -> None:
         """Release a lock.
 
@@ -355,11 +355,11 @@ class LockRoutes(Routes):
         "GET",
         _LEASE_PATH,
         "getLock",
-        RequiredPermission(Right.LOCK, Scope.LOCK, in_grace=True),
+        RequiredPermission(Right.LOCK, PermissionScope.LOCK, in_grace=True),
         in_batch=True,
         problems=(Code.LOCK_NOT_FOUND, *READ_PROBLEMS),
     )
-    async def get_lock(self, _call: Call, resource: str, token: str) -> LockBody:
+    async def get_lock(self, _call: ApiCall, resource: str, token: str) -> LockBody:
         """Get a lock that you hold.
 
         Shows the remaining time of the hold that the token belongs to; the token of the lock's
@@ -379,7 +379,7 @@ class LockRoutes(Routes):
         "GET",
         _LOCKS_PATH,
         "listLocks",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             name_parameter("owner", "Only locks of this owner."),
@@ -392,7 +392,7 @@ class LockRoutes(Routes):
     )
     async def list_locks(
         self,
-        call: Call,
+        call: ApiCall,
         prefix: str,
         owner: str | None,
         limit: int,
@@ -422,12 +422,12 @@ class LockRoutes(Routes):
         "GET",
         _LOCK_PATH,
         "showLock",
-        LOOK_AT_LOCK_PERMISSION,
+        READ_NAMED_LOCK_PERMISSION,
         query=(CONSISTENCY_PARAMETER,),
         problems=READ_PROBLEMS,
         common_rank=4,
     )
-    async def show_lock(self, call: Call, resource: str, stale: bool) -> LockStateBody:
+    async def show_lock(self, call: ApiCall, resource: str, stale: bool) -> LockStateBody:
         """Inspect any lock.
 
         Shows who holds the lock, without tokens, and whether it needs attention. A lock that was
@@ -444,7 +444,7 @@ class LockRoutes(Routes):
         "GET",
         f"{_LOCK_PATH}/explain",
         "explainLock",
-        LOOK_AT_LOCK_PERMISSION,
+        READ_NAMED_LOCK_PERMISSION,
         query=(
             name_parameter("owner", "The waiting owner; default: a new one."),
             CONSISTENCY_PARAMETER,
@@ -453,7 +453,7 @@ class LockRoutes(Routes):
         common_rank=5,
     )
     async def explain_lock(
-        self, call: Call, resource: str, owner: str | None, stale: bool
+        self, call: ApiCall, resource: str, owner: str | None, stale: bool
     ) -> ExplanationBody:
         """Explain why a lock is not available.
 
@@ -470,7 +470,7 @@ class LockRoutes(Routes):
         call.set_age_header(age_ms, stale=stale)
         return self._explanation_body(found)
 
-    async def _acquire_or_raise(self, call: Call, parsed: ParsedAcquire, kind: type[G]) -> G:
+    async def _acquire_or_raise(self, call: ApiCall, parsed: ParsedAcquire, kind: type[G]) -> G:
         """Acquire a lock or a group and return the grant, or raise the problem for its refusal."""
         caller, request = call.caller, call.request
         if caller is not UNRESTRICTED_CALLER:
@@ -493,7 +493,7 @@ class LockRoutes(Routes):
             outer=parsed.outer,
             key=parsed.key,
             # Only waiting requests are watched for a disconnect.
-            hung_up=caller.resolve_when_invalid(request.disconnect_future())
+            hung_up=caller.resolve_on_invalidation(request.disconnect_future())
             if parsed.wait_ms
             else None,
             is_gone=request.is_disconnected,
@@ -519,14 +519,14 @@ class LockRoutes(Routes):
             parsed.outer = tuple(hold for hold in parsed.outer if caller.may(Right.LOCK, hold[0]))
             # The grant may come much later, so these locks are not counted as pending for the
             # quota.
-            is_repeat = partial(self._locks.is_repeat, parsed.key)
+            is_repeat = partial(self._locks.is_repeated_request, parsed.key)
             await caller.require_quota(
                 UsageKind.LOCKS, self._count_additional_locks(parsed), is_repeat
             )
 
     def _count_additional_locks(self, acquire_request: ParsedAcquire) -> int:
         """Return how many additional locks the holder would have if the request is granted."""
-        new = self._locks.count_unheld(acquire_request.holder, acquire_request.locks)
+        new = self._locks.count_locks_not_held(acquire_request.holder, acquire_request.locks)
         return int(new == len(acquire_request.locks)) if acquire_request.is_any else new
 
     def _count_additional_waits(self, acquire_request: ParsedAcquire) -> int:
@@ -549,11 +549,16 @@ class LockRoutes(Routes):
             else self._count_additional_locks,
             acquire_request,
         )
-        return caller.within_quota(
-            quota, more, acquire_coroutine, partial(self._locks.is_repeat, acquire_request.key)
+        return caller.run_within_quota(
+            quota,
+            more,
+            acquire_coroutine,
+            partial(self._locks.is_repeated_request, acquire_request.key),
         )
 
-    def _acquire_problem(self, call: Call, parsed: ParsedAcquire, outcome: object) -> ProblemError:
+    def _acquire_problem(
+        self, call: ApiCall, parsed: ParsedAcquire, outcome: object
+    ) -> ProblemError:
         """Return the problem for a refused acquire, with an explanation if the lock is busy."""
         caller, replayed = call.caller, call.replayed
         if isinstance(outcome, Deadlock):
@@ -565,16 +570,16 @@ class LockRoutes(Routes):
         if isinstance(outcome, NotHolder):
             return ProblemError(Code.NOT_OWNER, "The session belongs to another owner.")
         problem = refusal_problem(outcome)
-        if isinstance(outcome, Recovering):
+        if isinstance(outcome, InRestoreHoldOff):
             hold_off = describe_hold_off(self._locks.replica, refused_ms=outcome.remaining_ms)
             assert hold_off is not None
             problem.args, problem.extra["holdOff"] = (hold_off.sentence,), hold_off
-        if isinstance(outcome, Held | Reserved):
+        if isinstance(outcome, Held | ReservedForWaiter):
             problem = _clarify_same_owner_conflict(problem, outcome, parsed.holder)
         if isinstance(outcome, Held) and parsed.slots == SHARED and not replayed:
             problem = self._add_holder_limit_to_problem(problem, outcome.lock or parsed.locks[0])
         is_gone = isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP
-        if isinstance(outcome, Held | Reserved | WaitEnded) and not (replayed or is_gone):
+        if isinstance(outcome, Held | ReservedForWaiter | WaitEnded) and not (replayed or is_gone):
             named = "" if isinstance(outcome, WaitEnded) else outcome.lock
             found = self._explain_first_blocked_lock(
                 (named,) if named else parsed.locks, parsed, caller
@@ -629,7 +634,7 @@ def _repeated_grant_flag(granted: Granted | GrantedAll, parsed: ParsedAcquire) -
 
 
 def _clarify_same_owner_conflict(
-    problem: ProblemError, outcome: Held | Reserved, holder: str
+    problem: ProblemError, outcome: Held | ReservedForWaiter, holder: str
 ) -> ProblemError:
     """Reword the error message if the lock is blocked by an owner with the caller's own name."""
     owner = holders.owner_of(holder)
@@ -638,7 +643,7 @@ def _clarify_same_owner_conflict(
     if holders.instance_of(holder):
         how = "holds the lock" if isinstance(outcome, Held) else "queued for the lock earlier"
         detail = f"Another job with the owner name {owner!r} {how}, and reuse is off."
-    elif isinstance(outcome, Reserved):
+    elif isinstance(outcome, ReservedForWaiter):
         detail = (
             f"{owner!r} already queues for {outcome.lock!r}, in another job, in another session or "
             "together with other locks, and that request comes first: let it end, or queue too "

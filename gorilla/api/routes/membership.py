@@ -2,9 +2,15 @@
 
 from typing import Annotated, Final
 
-from gorilla.api.calls import Call
-from gorilla.api.declaration import OPERATE_PERMISSION, WRITE_PROBLEMS, Reader, Routes, route
-from gorilla.api.parameters import Parameter, flag_parameter
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import (
+    OPERATE_PERMISSION,
+    WRITE_PROBLEMS,
+    ArgumentReader,
+    RouteGroup,
+    route,
+)
+from gorilla.api.parameters import RequestParameter, flag_parameter
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import (
@@ -46,7 +52,7 @@ _CHANGE_PARAMETERS: Final = (
         "true: skip the checks that members are up and have caught up. This can leave the cluster "
         "without a quorum. No other check is skipped.",
     ),
-    Parameter(
+    RequestParameter(
         "timeout",
         "How long to wait for the change (seconds). A new member needs the time to catch up.",
         seconds_rule(CHANGE_S_MIN, CHANGE_S_MAX),
@@ -77,7 +83,7 @@ def parse_member_address(raw: bytes) -> str:
 _ADDRESS_RULES: Final = {"peer": parse_member_address, "http": parse_member_address}
 
 
-async def _parse_change_options(call: Call) -> tuple[bool, bool, float]:
+async def _parse_change_options(call: ApiCall) -> tuple[bool, bool, float]:
     options = (
         call.parse_query_parameter("dry_run"),
         call.parse_query_parameter("force"),
@@ -87,16 +93,16 @@ async def _parse_change_options(call: Call) -> tuple[bool, bool, float]:
     return options
 
 
-_ChangeOptions = Annotated[tuple[bool, bool, float], Reader(_parse_change_options)]
+_ChangeOptions = Annotated[tuple[bool, bool, float], ArgumentReader(_parse_change_options)]
 
 
-async def _parse_new_addresses(call: Call) -> tuple[str | None, str | None]:
+async def _parse_new_addresses(call: ApiCall) -> tuple[str | None, str | None]:
     if (await call.body()).is_empty:
         call.errors.add("peer", "is required, unless http is given")
     return call.parse_body_field("peer", None), call.parse_body_field("http", None)
 
 
-class MembershipRoutes(Routes):
+class MembershipRoutes(RouteGroup):
     tag = "cluster"
 
     def __init__(self, membership: MembershipService) -> None:
@@ -115,7 +121,7 @@ class MembershipRoutes(Routes):
     )
     async def add_member(
         self,
-        _call: Call,
+        _call: ApiCall,
         options: _ChangeOptions,
         name: str,
         peer: str,
@@ -142,7 +148,7 @@ class MembershipRoutes(Routes):
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def remove_member(
-        self, _call: Call, id_: str, options: _ChangeOptions
+        self, _call: ApiCall, id_: str, options: _ChangeOptions
     ) -> ChangeReportBody:
         """Remove a member.
 
@@ -168,10 +174,10 @@ class MembershipRoutes(Routes):
     )
     async def change_member_addresses(
         self,
-        _call: Call,
+        _call: ApiCall,
         id_: str,
         options: _ChangeOptions,
-        addresses: Annotated[tuple[str | None, str | None], Reader(_parse_new_addresses)],
+        addresses: Annotated[tuple[str | None, str | None], ArgumentReader(_parse_new_addresses)],
     ) -> ChangeReportBody:
         """Change a member's addresses.
 
@@ -195,7 +201,7 @@ class MembershipRoutes(Routes):
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def transfer_leadership(
-        self, _call: Call, options: _ChangeOptions, to: str | None
+        self, _call: ApiCall, options: _ChangeOptions, to: str | None
     ) -> ChangeReportBody:
         """Transfer leadership.
 
@@ -216,7 +222,7 @@ class MembershipRoutes(Routes):
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def drain_member(
-        self, _call: Call, id_: str, options: _ChangeOptions
+        self, _call: ApiCall, id_: str, options: _ChangeOptions
     ) -> ChangeReportBody:
         """Drain a member.
 
@@ -237,7 +243,7 @@ class MembershipRoutes(Routes):
         problems=_MEMBERSHIP_CHANGE_PROBLEMS,
     )
     async def undrain_member(
-        self, _call: Call, id_: str, options: _ChangeOptions
+        self, _call: ApiCall, id_: str, options: _ChangeOptions
     ) -> ChangeReportBody:
         """Stop draining a member.
 
@@ -258,7 +264,7 @@ class MembershipRoutes(Routes):
     )
     async def finalise_upgrade(
         self,
-        _call: Call,
+        _call: ApiCall,
         dry_run: bool,
         timeout: float,  # noqa: ASYNC109  a parameter of the query
     ) -> ChangeReportBody:

@@ -5,11 +5,11 @@ from typing import Final
 from msgspec import UNSET
 from prometheus_client import CollectorRegistry, generate_latest
 
-from gorilla.api.calls import Call
-from gorilla.api.declaration import PUBLIC_PERMISSION, Routes, route
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import PUBLIC_PERMISSION, RouteGroup, route
 from gorilla.api.http.responses import Response
-from gorilla.api.parameters import Parameter, choice_parameter
-from gorilla.api.shared_responses import SharedResponses
+from gorilla.api.parameters import RequestParameter, choice_parameter
+from gorilla.api.shared_responses import ResponseCoalescer
 from gorilla.service.cluster import ClusterService
 from gorilla.wire.cluster import CheckBody, HealthBody, ReadyBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
@@ -23,16 +23,16 @@ needs no token and blocks the event loop, so without a pause one client could ke
 RECOMPUTE_PAUSE_S_MAX: Final = 0.5
 
 
-class MonitoringRoutes(Routes):
+class MonitoringRoutes(RouteGroup):
     tag = "machines"
 
     def __init__(self, cluster: ClusterService, registry: CollectorRegistry) -> None:
         self._cluster = cluster
         self._registry = registry
-        self._shared = SharedResponses(RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_S_MAX)
+        self._shared = ResponseCoalescer(RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_S_MAX)
 
     @route("GET", "/_health", "getHealth", PUBLIC_PERMISSION, while_starting=True)
-    async def get_health(self, _call: Call) -> HealthBody:
+    async def get_health(self, _call: ApiCall) -> HealthBody:
         """Check whether the process is alive.
 
         200 as long as the process can respond at all.
@@ -48,13 +48,17 @@ class MonitoringRoutes(Routes):
         "getReadiness",
         PUBLIC_PERMISSION,
         query=(
-            Parameter("verbose", "If set, the response lists checks.", str, {"type": "string"}),
+            RequestParameter(
+                "verbose", "If set, the response lists checks.", str, {"type": "string"}
+            ),
             choice_parameter("role", "leader: 200 only on the leader.", ("leader",)),
         ),
         while_starting=True,
         problems=(Code.NO_QUORUM, Code.STARTING, Code.DRAINING, Code.NOT_LEADER),
     )
-    async def get_readiness(self, _call: Call, verbose: str | None, role: str | None) -> ReadyBody:
+    async def get_readiness(
+        self, _call: ApiCall, verbose: str | None, role: str | None
+    ) -> ReadyBody:
         """Check whether the node is ready for requests.
 
         200 if the node knows a leader, has caught up and is not stopping.
@@ -79,7 +83,7 @@ class MonitoringRoutes(Routes):
         while_starting=True,
         media_type=METRICS_MEDIA_TYPE,
     )
-    async def get_metrics(self, _call: Call) -> Response:
+    async def get_metrics(self, _call: ApiCall) -> Response:
         """Metrics.
 
         The node's metrics, for Prometheus.

@@ -6,8 +6,8 @@ from typing import Final, cast
 
 from msgspec import UNSET, UnsetType
 
-from gorilla.api.calls import Call
-from gorilla.api.declaration import LOOK_PERMISSION, Routes, route
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import READ_SOME_LOCKS_PERMISSION, RouteGroup, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.events.frames import event_body
 from gorilla.api.http.responses import Response, encode_json
@@ -20,7 +20,7 @@ from gorilla.api.parameters import (
     page_size_parameter,
 )
 from gorilla.api.presentation import held_lock_body, lock_concern_body, queue_body
-from gorilla.api.shared_responses import SharedResponses
+from gorilla.api.shared_responses import ResponseCoalescer
 from gorilla.service.locks.overviews import RANKING_LIMIT_DEFAULT, RANKING_LIMIT_MAX
 from gorilla.text.unicode import trim_whitespace
 from gorilla.wire.jobs import JobSummaryBody
@@ -41,19 +41,21 @@ FREE_LOCKS_RECOMPUTE_PAUSE_S_MAX: Final = 4.0
 names takes 0.2 s."""
 
 
-class OverviewRoutes(Routes):
+class OverviewRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
         self._overviews = deps.overviews
-        self._shared = SharedResponses()
-        self._shared_free = SharedResponses(pause=20, pause_s_max=FREE_LOCKS_RECOMPUTE_PAUSE_S_MAX)
+        self._shared = ResponseCoalescer()
+        self._shared_free = ResponseCoalescer(
+            pause=20, pause_s_max=FREE_LOCKS_RECOMPUTE_PAUSE_S_MAX
+        )
 
     @route(
         "GET",
         "/api/v1/overview",
         "getOverview",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             limit_parameter(
@@ -69,7 +71,7 @@ class OverviewRoutes(Routes):
         encoded=OverviewBody,
         problems=(Code.STARTING, Code.OVERLOADED),
     )
-    async def get_overview(self, call: Call, prefix: str, limit: int, leaders: str) -> Response:
+    async def get_overview(self, call: ApiCall, prefix: str, limit: int, leaders: str) -> Response:
         """Get an overview of the held locks.
 
         Shows how many locks are held, which need attention, which have the most waiters, which are
@@ -92,7 +94,7 @@ class OverviewRoutes(Routes):
         "GET",
         "/api/v1/prefixes",
         "listPrefixes",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             limit_parameter(
@@ -105,7 +107,7 @@ class OverviewRoutes(Routes):
         problems=(Code.STARTING,),
     )
     async def list_prefixes(
-        self, call: Call, prefix: str, limit: int, cursor: str | None
+        self, call: ApiCall, prefix: str, limit: int, cursor: str | None
     ) -> PrefixListBody:
         """List the prefixes below a prefix.
 
@@ -125,7 +127,7 @@ class OverviewRoutes(Routes):
         "GET",
         "/api/v1/free-locks",
         "listFreeLocks",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             limit_parameter(
@@ -135,7 +137,7 @@ class OverviewRoutes(Routes):
         encoded=FreeLocksBody,
         problems=(Code.STARTING,),
     )
-    async def list_free_locks(self, call: Call, prefix: str, limit: int) -> Response:
+    async def list_free_locks(self, call: ApiCall, prefix: str, limit: int) -> Response:
         """List the free locks that were used recently.
 
         The cluster remembers the 100,000 names that became free most recently, and no name that was
@@ -155,14 +157,14 @@ class OverviewRoutes(Routes):
         "GET",
         "/api/v1/search",
         "searchLocks",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             name_parameter("q", "The search text.", required=True),
             page_size_parameter("locks"),
         ),
         problems=(Code.STARTING,),
     )
-    async def search(self, call: Call, q: str, limit: int) -> SearchBody:
+    async def search(self, call: ApiCall, q: str, limit: int) -> SearchBody:
         """Search the held locks.
 
         Finds held locks whose name, owner or reason contains a text, or that have a waiter whose
@@ -185,7 +187,9 @@ class OverviewRoutes(Routes):
         return SearchBody(
             locks=locks,
             is_complete=found.is_complete and not (jobs and jobs.has_more),
-            jobs=UNSET if jobs is None else await self._overviews.jobs.build_bodies(jobs, job_body),
+            jobs=UNSET
+            if jobs is None
+            else await self._overviews.jobs.build_response_bodies(jobs, job_body),
         )
 
     async def _encode_free_locks(
@@ -212,10 +216,10 @@ class OverviewRoutes(Routes):
     async def _job_summary(
         self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None
     ) -> JobSummaryBody | UnsetType:
-        page = await self._overviews.jobs.problems(prefix, limit, visible_prefixes)
+        page = await self._overviews.jobs.list_problem_jobs(prefix, limit, visible_prefixes)
         if page is None:
             return UNSET
-        problems = await self._overviews.jobs.build_bodies(page, job_body)
+        problems = await self._overviews.jobs.build_response_bodies(page, job_body)
         return JobSummaryBody(counts=job_counts_body(page.counts), problems=problems)
 
     async def _encode_overview(

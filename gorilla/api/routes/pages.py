@@ -7,8 +7,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from gorilla.api.calls import Call
-from gorilla.api.declaration import PUBLIC_PERMISSION, Route, Routes, route
+from gorilla.api.calls import ApiCall
+from gorilla.api.declaration import PUBLIC_PERMISSION, Route, RouteGroup, route
 from gorilla.api.dependencies import HtmlPage
 from gorilla.api.document.openapi import build_openapi_document
 from gorilla.api.document.page import render_docs_page
@@ -31,7 +31,7 @@ class _WebPage:
             ("Vary", "Accept-Encoding"),
         )
 
-    def respond(self, call: Call) -> Response:
+    def respond(self, call: ApiCall) -> Response:
         if not _ACCEPTS_GZIP_REGEX.search(call.parse_header("Accept-Encoding", str, "")):
             return Response(200, self._html, _HTML_MEDIA_TYPE, headers=self._headers)
         headers = (*self._headers, ("Content-Encoding", "gzip"))
@@ -58,7 +58,7 @@ def _render_api_documents(
     return encode_json(document), _WebPage(page)
 
 
-class DocumentRoutes(Routes):
+class DocumentRoutes(RouteGroup):
     tag = "people"
 
     def __init__(self, routes: Sequence[Route], version: str, dashboard: HtmlPage) -> None:
@@ -73,7 +73,7 @@ class DocumentRoutes(Routes):
         media_type=JSON_MEDIA_TYPE,
         tag="machines",
     )
-    async def get_openapi_document(self, _call: Call) -> Response:
+    async def get_openapi_document(self, _call: ApiCall) -> Response:
         """This document.
 
         The API as OpenAPI 3.1.
@@ -91,7 +91,7 @@ class DocumentRoutes(Routes):
         while_starting=True,
         media_type=_HTML_MEDIA_TYPE,
     )
-    async def get_docs_page(self, call: Call) -> Response:
+    async def get_docs_page(self, call: ApiCall) -> Response:
         """This document as a page.
 
         Every call of the API, as a web page.
@@ -102,7 +102,7 @@ class DocumentRoutes(Routes):
         return self._docs.respond(call)
 
 
-class DashboardRoutes(Routes):
+class DashboardRoutes(RouteGroup):
     tag = "people"
 
     def __init__(self, page: HtmlPage) -> None:
@@ -116,7 +116,7 @@ class DashboardRoutes(Routes):
         while_starting=True,
         media_type=_HTML_MEDIA_TYPE,
     )
-    async def get_dashboard_page(self, call: Call) -> Response:
+    async def get_dashboard_page(self, call: ApiCall) -> Response:
         """Dashboard.
 
         Members, leader and held locks, live.

@@ -4,14 +4,14 @@ from typing import Annotated, Final
 
 from msgspec.structs import asdict, replace
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
-    LOOK_PERMISSION,
     READ_PROBLEMS,
+    READ_SOME_LOCKS_PERMISSION,
     WRITE_PROBLEMS,
-    Reader,
+    ArgumentReader,
     RequiredPermission,
-    Routes,
+    RouteGroup,
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
@@ -35,7 +35,7 @@ _POLICY_PREFIX_PARAMETER: Final = prefix_parameter(
 )
 
 
-class PolicyRoutes(Routes):
+class PolicyRoutes(RouteGroup):
     tag = "policies"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -47,7 +47,7 @@ class PolicyRoutes(Routes):
         "GET",
         _POLICIES_PATH,
         "listPolicies",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             name_parameter(
                 "resource",
@@ -57,7 +57,9 @@ class PolicyRoutes(Routes):
         ),
         problems=READ_PROBLEMS,
     )
-    async def list_policies(self, call: Call, resource: str | None, stale: bool) -> PolicyListBody:
+    async def list_policies(
+        self, call: ApiCall, resource: str | None, stale: bool
+    ) -> PolicyListBody:
         """List policies.
 
         Lists the policies in the order of their prefixes. The longest prefix that matches a lock
@@ -75,7 +77,7 @@ class PolicyRoutes(Routes):
             policies = [one for one in policies if one is ruling]
         return PolicyListBody(policies=tuple(map(policy_body, policies)))
 
-    async def _read_policy(self, call: Call) -> Policy:
+    async def _read_policy(self, call: ApiCall) -> Policy:
         table = self._replica.table
         prefix = stored_prefix(table, call.parse_query_parameter("prefix"))
         call.report_unknown_query_parameters()
@@ -121,8 +123,8 @@ class PolicyRoutes(Routes):
     )
     async def set_policy(
         self,
-        call: Call,
-        policy: Annotated[Policy, Reader(_read_policy)],
+        call: ApiCall,
+        policy: Annotated[Policy, ArgumentReader(_read_policy)],
         key: IdempotencyKey | None,
     ) -> PolicyBody:
         """Set a policy.
@@ -149,7 +151,7 @@ class PolicyRoutes(Routes):
         query=(_POLICY_PREFIX_PARAMETER,),
         problems=(Code.NOT_FOUND, *WRITE_PROBLEMS),
     )
-    async def drop_policy(self, call: Call, prefix: str, key: IdempotencyKey | None) -> None:
+    async def drop_policy(self, call: ApiCall, prefix: str, key: IdempotencyKey | None) -> None:
         """Drop a policy.
 
         Removes the policy with exactly this prefix, and ends the grant delays (gaps) that it

@@ -4,25 +4,25 @@ from typing import Annotated, Any, Final
 
 from msgspec import UNSET
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
     BODY_PROBLEMS,
-    LOOK_AT_LOCK_PERMISSION,
+    READ_NAMED_LOCK_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
+    ArgumentReader,
     FieldRule,
-    Reader,
+    PermissionScope,
     RequiredPermission,
-    Routes,
-    Scope,
+    RouteGroup,
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.parameters import CONSISTENCY_PARAMETER, Parameter, text_parameter
+from gorilla.api.parameters import CONSISTENCY_PARAMETER, RequestParameter, text_parameter
 from gorilla.api.problems import holder_changed_problem
 from gorilla.domain.access import Right
-from gorilla.domain.commands import AskRelease, Force, ForceOne, LiftGap
-from gorilla.domain.outcomes import Done, Held, NotFound, ReleaseRequested, Revoked
+from gorilla.domain.commands import AskRelease, ForceRelease, ForceReleaseOne, LiftGap
+from gorilla.domain.outcomes import Done, ForceReleased, Held, NotFound, ReleaseRequested
 from gorilla.service.locks.names import stored_name
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import parse_free_text
@@ -40,7 +40,7 @@ from gorilla.wire.times import ms_to_seconds
 
 _LOCK_PATH: Final = "/api/v1/locks/{resource}"
 
-_BREAK_LOCK_PERMISSION: Final = RequiredPermission(Right.BREAK, Scope.LOCK)
+_BREAK_LOCK_PERMISSION: Final = RequiredPermission(Right.BREAK, PermissionScope.LOCK)
 
 _NOT_HELD_MESSAGE: Final = "Nobody holds the lock."
 
@@ -54,7 +54,7 @@ _ForceParameters = tuple[str, str, int | None]
 """The reason, the caller's name, and the fencing token of the hold to release."""
 
 
-async def _parse_force_parameters(call: Call) -> _ForceParameters:
+async def _parse_force_parameters(call: ApiCall) -> _ForceParameters:
     """Parse the parameters of a forced release; each may be in the query or in a body."""
     query = call.query()
     body = await call.body()
@@ -76,7 +76,7 @@ async def _parse_force_parameters(call: Call) -> _ForceParameters:
     return reason, by or "", fencing_token
 
 
-class RepairRoutes(Routes):
+class RepairRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -87,11 +87,11 @@ class RepairRoutes(Routes):
         "DELETE",
         _LOCK_PATH,
         "forceRelease",
-        RequiredPermission(Right.BREAK, Scope.LOCK, hint=_MISSING_TOKEN_HINT),
+        RequiredPermission(Right.BREAK, PermissionScope.LOCK, hint=_MISSING_TOKEN_HINT),
         query=(
             text_parameter("reason", "The reason, for the record.", required=True),
             text_parameter("by", "Who makes the request, for the record."),
-            Parameter(
+            RequestParameter(
                 "fencingToken",
                 "The hold to release; default: every hold at the time of the request.",
                 parse_fencing_token_text,
@@ -110,9 +110,9 @@ class RepairRoutes(Routes):
     )
     async def force_release(
         self,
-        call: Call,
+        call: ApiCall,
         resource: str,
-        parameters: Annotated[_ForceParameters, Reader(_parse_force_parameters)],
+        parameters: Annotated[_ForceParameters, ArgumentReader(_parse_force_parameters)],
         key: IdempotencyKey | None,
     ) -> ForcedBody:
         """Force the release of a lock.
@@ -129,11 +129,15 @@ class RepairRoutes(Routes):
         """
         reason, by, token = parameters
         lock, by = self._resolve_stored_lock_name(resource), call.caller.format_actor(by)
-        command = Force(lock, reason, by) if token is None else ForceOne(lock, token, reason, by)
+        command = (
+            ForceRelease(lock, reason, by)
+            if token is None
+            else ForceReleaseOne(lock, token, reason, by)
+        )
         outcome = call.unwrap_replayed(await self._commands.submit_if_supported(command, key))
         if isinstance(outcome, Held):
             raise holder_changed_problem(outcome, token)
-        revoked = call.expect_outcome(outcome, Revoked)
+        revoked = call.expect_outcome(outcome, ForceReleased)
         if not revoked.holders:
             raise ProblemError(Code.LOCK_NOT_FOUND, _NOT_HELD_MESSAGE)
         released = tuple(
@@ -141,7 +145,7 @@ class RepairRoutes(Routes):
             for holder, number in zip(revoked.holders, revoked.fencing_tokens, strict=True)
         )
         table = self._commands.replica.table
-        _, until_ms, _ = table.delay(lock) or (lock, 0, "")
+        _, until_ms, _ = table.lock_delay(lock) or (lock, 0, "")
         delay = ms_to_seconds(until_ms - table.now_ms) if until_ms > table.now_ms else UNSET
         return ForcedBody(resource=resource, released=released, lock_delay=delay)
 
@@ -155,7 +159,7 @@ class RepairRoutes(Routes):
         problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
     async def lift_policy_min_gap(
-        self, call: Call, resource: str, owner: str, reason: str, key: IdempotencyKey | None
+        self, call: ApiCall, resource: str, owner: str, reason: str, key: IdempotencyKey | None
     ) -> None:
         """End the delay (gap) before a lock's next grant.
 
@@ -186,7 +190,7 @@ class RepairRoutes(Routes):
     )
     async def request_release(
         self,
-        call: Call,
+        call: ApiCall,
         resource: str,
         owner: str,
         reason: str = "",
@@ -213,7 +217,7 @@ class RepairRoutes(Routes):
         "POST",
         "/api/v1/fencing/{resource}",
         "checkFencingToken",
-        LOOK_AT_LOCK_PERMISSION,
+        READ_NAMED_LOCK_PERMISSION,
         only_reads=True,
         query=(CONSISTENCY_PARAMETER,),
         body=CheckFencingBody,
@@ -221,7 +225,7 @@ class RepairRoutes(Routes):
         problems=READ_PROBLEMS,
     )
     async def check_fencing_token(
-        self, call: Call, resource: str, stale: bool, fencing_token: int
+        self, call: ApiCall, resource: str, stale: bool, fencing_token: int
     ) -> FencingBody:
         """Check a fencing token.
 

@@ -7,16 +7,16 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import UNSET
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
-    LOOK_AT_LOCK_PERMISSION,
-    LOOK_PERMISSION,
+    READ_NAMED_LOCK_PERMISSION,
     READ_PROBLEMS,
+    READ_SOME_LOCKS_PERMISSION,
     WRITE_PROBLEMS,
-    Reader,
+    ArgumentReader,
+    PermissionScope,
     RequiredPermission,
-    Routes,
-    Scope,
+    RouteGroup,
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
@@ -33,9 +33,9 @@ from gorilla.api.problems import token_refusal_problem
 from gorilla.api.run_outcomes import OUTCOME_PARAMETERS, parse_outcome
 from gorilla.domain.access import Right
 from gorilla.domain.commands import DeleteCheckpoint, ForgetRuns, SaveCheckpoint, WorkOutcome
-from gorilla.domain.outcomes import Done, Mismatch, NotFound, Saved
+from gorilla.domain.outcomes import CheckpointStored, Done, HoldMismatch, NotFound
 from gorilla.domain.state.leases import SortedNames
-from gorilla.domain.state.results import Checkpoint, Runs
+from gorilla.domain.state.results import Checkpoint, RunHistory
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.locks.names import stored_name
@@ -50,7 +50,7 @@ from gorilla.wire.times import LAST_WALL_MS, format_timestamp
 _CHECKPOINTS_PATH: Final = "/api/v1/checkpoints"
 _RUNS_PATH: Final = "/api/v1/runs"
 
-_BREAK_LOCK_PERMISSION: Final = RequiredPermission(Right.BREAK, Scope.LOCK)
+_BREAK_LOCK_PERMISSION: Final = RequiredPermission(Right.BREAK, PermissionScope.LOCK)
 
 _CURSOR_PARAMETER: Final = name_parameter("cursor", "The cursor of the previous page, unchanged.")
 AUDIT_PARAMETERS: Final = (
@@ -65,7 +65,7 @@ _LABEL_PARAMETER: Final = msgspec.structs.replace(
 _JSON_NULL: Final = b"null"
 
 
-class ResultRoutes(Routes):
+class ResultRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -79,7 +79,7 @@ class ResultRoutes(Routes):
         "/api/v1/locks/{resource}/{token}/checkpoint",
         "saveCheckpoint",
         # Unlike an extension, a save is not needed to keep a hold alive, so it is rate-limited.
-        RequiredPermission(Right.LOCK, Scope.LOCK, in_grace=True),
+        RequiredPermission(Right.LOCK, PermissionScope.LOCK, in_grace=True),
         query=OUTCOME_PARAMETERS,
         body=SaveCheckpointBody,
         example={"checkpoint": {"lastId": 4711}, "sequence": 1},
@@ -95,10 +95,10 @@ class ResultRoutes(Routes):
     )
     async def save_checkpoint(
         self,
-        call: Call,
+        call: ApiCall,
         resource: str,
         token: str,
-        work_outcome: Annotated[WorkOutcome | None, Reader(parse_outcome)],
+        work_outcome: Annotated[WorkOutcome | None, ArgumentReader(parse_outcome)],
         checkpoint: bytes,
         sequence: int = 0,
         release: bool = False,
@@ -125,13 +125,13 @@ class ResultRoutes(Routes):
 
         command = SaveCheckpoint(resource, token, value, sequence, release, work_outcome)
         saving = self._locks.save_checkpoint(command, key)
-        is_repeat = partial(self._locks.is_repeat, key)
+        is_repeat = partial(self._locks.is_repeated_request, key)
         outcome = call.unwrap_replayed(
-            await call.caller.within_quota(
+            await call.caller.run_within_quota(
                 UsageKind.CHECKPOINTS, count_new_checkpoints, saving, is_repeat
             )
         )
-        if isinstance(outcome, Mismatch):
+        if isinstance(outcome, HoldMismatch):
             detail = (
                 f"Others may hold {lock!r} at the same time, so this hold can't save a checkpoint: "
                 "acquire the lock with mode exclusive and limit 1."
@@ -139,7 +139,7 @@ class ResultRoutes(Routes):
             raise ProblemError(
                 Code.MODE_CONFLICT, detail, extra=token_refusal_problem(outcome, "").extra
             )
-        if not isinstance(outcome, Saved):
+        if not isinstance(outcome, CheckpointStored):
             raise token_refusal_problem(outcome, token)
         return checkpoint_body(
             Checkpoint(lock, checkpoint, outcome.holder, outcome.fencing_token, outcome.wall_ms)
@@ -149,7 +149,7 @@ class ResultRoutes(Routes):
         "GET",
         _CHECKPOINTS_PATH,
         "listCheckpoints",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             page_size_parameter("checkpoints"),
@@ -159,7 +159,7 @@ class ResultRoutes(Routes):
         problems=READ_PROBLEMS,
     )
     async def list_checkpoints(
-        self, call: Call, prefix: str, limit: int, cursor: str | None, stale: bool
+        self, call: ApiCall, prefix: str, limit: int, cursor: str | None, stale: bool
     ) -> CheckpointListBody:
         """List checkpoints.
 
@@ -178,14 +178,14 @@ class ResultRoutes(Routes):
         "GET",
         f"{_CHECKPOINTS_PATH}/{{resource}}",
         "showCheckpoint",
-        LOOK_AT_LOCK_PERMISSION,
+        READ_NAMED_LOCK_PERMISSION,
         query=(CONSISTENCY_PARAMETER,),
         problems=(Code.CHECKPOINT_NOT_FOUND, *READ_PROBLEMS),
     )
-    async def show_checkpoint(self, call: Call, resource: str, stale: bool) -> CheckpointBody:
+    async def show_checkpoint(self, call: ApiCall, resource: str, stale: bool) -> CheckpointBody:
         """Get the checkpoint of a lock.
 
-        Shows the value that was saved last, by whom and when.
+        Shows the latest saved value, who saved it, and when.
 
         Returns:
             The checkpoint.
@@ -207,7 +207,7 @@ class ResultRoutes(Routes):
         problems=(Code.CHECKPOINT_NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
     async def delete_checkpoint(
-        self, call: Call, resource: str, by: str, reason: str, key: IdempotencyKey | None
+        self, call: ApiCall, resource: str, by: str, reason: str, key: IdempotencyKey | None
     ) -> None:
         """Delete the checkpoint of a lock.
 
@@ -229,7 +229,7 @@ class ResultRoutes(Routes):
         "GET",
         _RUNS_PATH,
         "listRuns",
-        LOOK_PERMISSION,
+        READ_SOME_LOCKS_PERMISSION,
         query=(
             PREFIX_PARAMETER,
             flag_parameter("failed", "true: only locks whose last run failed or was lost."),
@@ -240,7 +240,7 @@ class ResultRoutes(Routes):
         problems=READ_PROBLEMS,
     )
     async def list_runs(
-        self, call: Call, prefix: str, failed: bool, limit: int, cursor: str | None, stale: bool
+        self, call: ApiCall, prefix: str, failed: bool, limit: int, cursor: str | None, stale: bool
     ) -> RunsListBody:
         """List the locks that have run-once labels.
 
@@ -260,11 +260,11 @@ class ResultRoutes(Routes):
         "GET",
         f"{_RUNS_PATH}/{{resource}}",
         "showRuns",
-        LOOK_AT_LOCK_PERMISSION,
+        READ_NAMED_LOCK_PERMISSION,
         query=(CONSISTENCY_PARAMETER,),
         problems=(Code.NOT_FOUND, *READ_PROBLEMS),
     )
-    async def show_runs(self, call: Call, resource: str, stale: bool) -> RunsBody:
+    async def show_runs(self, call: ApiCall, resource: str, stale: bool) -> RunsBody:
         """Get the run-once labels of a lock.
 
         Shows which labels (onceFor) are done, by whom and when, and how the last run ended.
@@ -289,7 +289,7 @@ class ResultRoutes(Routes):
     )
     async def forget_runs(
         self,
-        call: Call,
+        call: ApiCall,
         resource: str,
         label: str,
         by: str,
@@ -313,14 +313,14 @@ class ResultRoutes(Routes):
             raise ProblemError(Code.NOT_FOUND, f"{resource!r} remembers no run{which}.")
         call.expect_outcome(outcome, Done)
 
-    async def _await_read_barrier(self, call: Call, *, stale: bool) -> None:
+    async def _await_read_barrier(self, call: ApiCall, *, stale: bool) -> None:
         _, age_ms = await self._reads.read_time(stale=stale)
         call.set_age_header(age_ms, stale=stale)
 
     def _resolve_stored_lock_name(self, resource: str) -> str:
         return stored_name(self._replica.table, resource)
 
-    def _runs_body(self, runs: Runs) -> RunsBody:
+    def _runs_body(self, runs: RunHistory) -> RunsBody:
         table = self._replica.table
         until_ms = LAST_WALL_MS if runs.schedules else runs.until_ms + table.wall_offset_ms
         return RunsBody(
@@ -333,7 +333,7 @@ class ResultRoutes(Routes):
 
 
 def _page_visible_names(
-    call: Call, names: SortedNames, prefix: str, limit: int, cursor: str | None
+    call: ApiCall, names: SortedNames, prefix: str, limit: int, cursor: str | None
 ) -> tuple[list[str], str | None]:
     """Return a page of the lock names that the caller may see, and the next page's cursor."""
     beginnings = intersect_prefixes(sorted(unicode_spellings(prefix)), call.caller.visible_prefixes)

@@ -3,14 +3,14 @@
 from functools import partial
 from typing import Final
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
     OPERATE_PERMISSION,
     READ_PROBLEMS,
     WRITE_PROBLEMS,
     OpenApiLinks,
     RequiredPermission,
-    Routes,
+    RouteGroup,
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
@@ -42,7 +42,7 @@ _SESSION_LINKS: Final = OpenApiLinks(
 )
 
 
-class SessionRoutes(Routes):
+class SessionRoutes(RouteGroup):
     tag = "sessions"
 
     def __init__(self, deps: ApiDependencies) -> None:
@@ -63,7 +63,7 @@ class SessionRoutes(Routes):
     )
     async def open_session(
         self,
-        call: Call,
+        call: ApiCall,
         owner: str,
         ttl_ms: int,
         metadata: bytes = b"[]",
@@ -86,8 +86,8 @@ class SessionRoutes(Routes):
             key=key,
             is_gone=call.request.is_disconnected,
         )
-        is_repeat = partial(self._locks.is_repeat, key)
-        outcome = await caller.within_quota(UsageKind.SESSIONS, lambda: 1, opening, is_repeat)
+        is_repeat = partial(self._locks.is_repeated_request, key)
+        outcome = await caller.run_within_quota(UsageKind.SESSIONS, lambda: 1, opening, is_repeat)
         alive = call.expect_outcome(outcome, SessionAlive)
         return session_body(alive.session, alive.remaining_ms, may_be_over=call.replayed)
 
@@ -103,7 +103,9 @@ class SessionRoutes(Routes):
         links=_SESSION_LINKS,
         problems=(Code.SESSION_NOT_FOUND, *WRITE_PROBLEMS),
     )
-    async def keep_alive(self, call: Call, session: str, key: IdempotencyKey | None) -> SessionBody:
+    async def keep_alive(
+        self, call: ApiCall, session: str, key: IdempotencyKey | None
+    ) -> SessionBody:
         """Keep a session alive.
 
         A heartbeat: the session and all of its locks last for ttl from now on.
@@ -123,7 +125,7 @@ class SessionRoutes(Routes):
         query=(page_size_parameter("sessions"),),
         problems=(Code.STARTING,),
     )
-    async def list_sessions(self, _call: Call, limit: int) -> SessionListBody:
+    async def list_sessions(self, _call: ApiCall, limit: int) -> SessionListBody:
         """List the sessions.
 
         The oldest sessions, without their ids, which are secrets. The response comes from the
@@ -142,7 +144,7 @@ class SessionRoutes(Routes):
         _HOLDER_PERMISSION,  # like an extension, this call confirms the session's locks
         problems=(Code.SESSION_NOT_FOUND, *READ_PROBLEMS),
     )
-    async def show_session(self, call: Call, session: str) -> SessionStateBody:
+    async def show_session(self, call: ApiCall, session: str) -> SessionStateBody:
         """Get a session.
 
         Shows how much longer the session lasts, which locks it holds and what it waits for. The
@@ -164,7 +166,7 @@ class SessionRoutes(Routes):
         in_batch=True,
         problems=(Code.SESSION_NOT_FOUND, *WRITE_PROBLEMS),
     )
-    async def end_session(self, call: Call, session: str, key: IdempotencyKey | None) -> None:
+    async def end_session(self, call: ApiCall, session: str, key: IdempotencyKey | None) -> None:
         """End a session.
 
         Releases all locks of the session and cancels its waits.
@@ -178,4 +180,4 @@ class SessionRoutes(Routes):
     async def _authorise_session(self, caller: Caller, session: str) -> None:
         if caller is not UNRESTRICTED_CALLER:
             holder, locks = await self._sessions.holder_and_locks(session, caller.identity.name)
-            caller.require_session(holder, locks)
+            caller.require_session_access(holder, locks)

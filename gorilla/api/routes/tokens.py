@@ -11,13 +11,13 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from gorilla.api.access.check import read_unique_credential
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
     READ_PROBLEMS,
     WRITE_PROBLEMS,
-    Reader,
+    ArgumentReader,
     RequiredPermission,
-    Routes,
+    RouteGroup,
     route,
 )
 from gorilla.api.parameters import (
@@ -29,7 +29,11 @@ from gorilla.api.problems import refusal_problem
 from gorilla.domain.access import AccessGrant, AccessToken, Right, parse_rights
 from gorilla.domain.limits import ACCESS_TOKENS_MAX, TOKEN_GRACE_MS
 from gorilla.domain.outcomes import Done, NotFound
-from gorilla.service.access.authentication import AccessControl, ConfiguredRule, RuleKind
+from gorilla.service.access.authentication import (
+    AccessControl,
+    AccessRuleKind,
+    ConfiguredAccessRule,
+)
 from gorilla.service.access.rights import to_operate_grants
 from gorilla.service.access.tokens import NewToken, TokenService
 from gorilla.service.audit.records import mask_tokens
@@ -65,7 +69,7 @@ _SEND_DIGEST_HINT: Final = (
 )
 
 
-class TokenRoutes(Routes):
+class TokenRoutes(RouteGroup):
     tag = "access"
 
     def __init__(self, tokens: TokenService, access: AccessControl, node: str) -> None:
@@ -73,7 +77,7 @@ class TokenRoutes(Routes):
         self._access = access
         self._node = node
 
-    async def _read_manageable_token(self, call: Call) -> AccessToken:
+    async def _read_manageable_token(self, call: ApiCall) -> AccessToken:
         """Return the token that the path names, if the caller may see and revoke it."""
         name = call.parse_path_parameter("name")
         call.errors.raise_if_any()
@@ -84,7 +88,7 @@ class TokenRoutes(Routes):
             call.caller.require_grants(to_operate_grants(token.grants), are_stored=True)
         return token
 
-    async def _read_rotatable_token(self, call: Call) -> AccessToken:
+    async def _read_rotatable_token(self, call: ApiCall) -> AccessToken:
         """Return the token that the path names, if the caller has all of its rights."""
         token = await self._read_manageable_token(call)
         call.caller.require_grants(token.grants, are_stored=True)
@@ -97,7 +101,7 @@ class TokenRoutes(Routes):
         RequiredPermission(None, in_every_mode=True),
         problems=READ_PROBLEMS,
     )
-    async def whoami(self, call: Call) -> CallerBody:
+    async def whoami(self, call: ApiCall) -> CallerBody:
         """Show your identity and rights.
 
         The identity that your credential authenticates, and your current rights.
@@ -138,7 +142,7 @@ class TokenRoutes(Routes):
         strict_query=False,
         problems=READ_PROBLEMS,
     )
-    async def list_tokens(self, call: Call, cursor: str, limit: int | None) -> TokenListBody:
+    async def list_tokens(self, call: ApiCall, cursor: str, limit: int | None) -> TokenListBody:
         """List access tokens.
 
         Lists the tokens that you may manage: tokens for locks on which you have the operate right,
@@ -180,7 +184,7 @@ class TokenRoutes(Routes):
     )
     async def create(
         self,
-        call: Call,
+        call: ApiCall,
         name: str,
         grants: tuple[GrantBody, ...],
         ttl_ms: int = 0,
@@ -226,7 +230,7 @@ class TokenRoutes(Routes):
         problems=(Code.NOT_FOUND, *READ_PROBLEMS),
     )
     async def show(
-        self, _call: Call, token: Annotated[AccessToken, Reader(_read_manageable_token)]
+        self, _call: ApiCall, token: Annotated[AccessToken, ArgumentReader(_read_manageable_token)]
     ) -> TokenBody:
         """Show an access token.
 
@@ -250,8 +254,8 @@ class TokenRoutes(Routes):
     )
     async def rotate(
         self,
-        _call: Call,
-        token: Annotated[AccessToken, Reader(_read_rotatable_token)],
+        _call: ApiCall,
+        token: Annotated[AccessToken, ArgumentReader(_read_rotatable_token)],
         overlap_ms: int = OVERLAP_MS_DEFAULT,
         digest: bytes | None = None,
     ) -> TokenBody:
@@ -282,7 +286,7 @@ class TokenRoutes(Routes):
         problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE_PROBLEMS),
     )
     async def revoke(
-        self, call: Call, token: Annotated[AccessToken, Reader(_read_manageable_token)]
+        self, call: ApiCall, token: Annotated[AccessToken, ArgumentReader(_read_manageable_token)]
     ) -> None:
         """Revoke an access token.
 
@@ -301,7 +305,9 @@ class TokenRoutes(Routes):
     def _configured_grants(self, name: str) -> tuple[AccessGrant, ...]:
         """Return the grants of the configured token ``name``; empty if there is no such token."""
         rules = self._access.configured_rules
-        return tuple(one.grant for one in rules if one.kind is RuleKind.TOKEN and one.name == name)
+        return tuple(
+            one.grant for one in rules if one.kind is AccessRuleKind.TOKEN and one.name == name
+        )
 
     def _new_token_body(self, outcome: object, name: str) -> TokenBody:
         if isinstance(outcome, NewToken):
@@ -362,7 +368,7 @@ def _sanitise_pattern(text: str) -> str:
     return _CONTROL_CHARACTER_REGEX.sub(_REPLACEMENT_CHARACTER, text)
 
 
-def _rule_body(rule: ConfiguredRule) -> ConfiguredRuleBody:
+def _rule_body(rule: ConfiguredAccessRule) -> ConfiguredRuleBody:
     return ConfiguredRuleBody(
         kind=rule.kind.value,
         name=rule.name,

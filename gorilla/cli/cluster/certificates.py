@@ -8,7 +8,7 @@ import ssl
 from datetime import UTC, datetime
 from typing import Final
 
-from gorilla.cli.cluster.evidence import Certificate
+from gorilla.cli.cluster.evidence import CertificateStatus
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import split_endpoint
 from gorilla.client.transports.tls import make_tls_context
@@ -92,17 +92,17 @@ def _parse_asn1_time(kind: int, content: bytes) -> datetime:
         raise CertificateError("its expiry is not a valid time") from error
 
 
-def read_certificate_file(name: str) -> Certificate:
+def read_certificate_file(name: str) -> CertificateStatus:
     """Return the expiry of the first certificate in a file."""
     try:
-        return Certificate(ends=parse_expiry(read_der_certificates(name)[0]))
+        return CertificateStatus(ends=parse_expiry(read_der_certificates(name)[0]))
     except (FileError, CertificateError):
-        return Certificate(ends=None)
+        return CertificateStatus(ends=None)
 
 
 def fetch_server_certificate(
     url: str, settings: ClientSettings, timeout_s: float
-) -> Certificate | None:
+) -> CertificateStatus | None:
     """Fetch a server's certificate, valid or not. Return None if no TLS handshake is possible."""
     failure = ""
     # Verify strictly as Python 3.13 does, then as earlier versions do, whichever version runs here.
@@ -118,15 +118,15 @@ def fetch_server_certificate(
             return None
         else:
             own = failure if is_strict_here else ""
-            return Certificate(ends=ends, failure=own, strict_failure=failure)
+            return CertificateStatus(ends=ends, failure=own, strict_failure=failure)
     unchecked = make_tls_context(settings)
     unchecked.check_hostname = False
     unchecked.verify_mode = ssl.CERT_NONE
     try:
         der = _fetch_peer_certificate(url, unchecked, timeout_s)
     except OSError:
-        return Certificate(ends=None, failure=failure)
-    return Certificate(ends=_expiry_or_none(der), failure=failure)
+        return CertificateStatus(ends=None, failure=failure)
+    return CertificateStatus(ends=_expiry_or_none(der), failure=failure)
 
 
 def _fetch_peer_certificate(url: str, context: ssl.SSLContext, timeout_s: float) -> bytes:

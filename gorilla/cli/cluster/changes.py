@@ -6,8 +6,8 @@ from typing import Any, Final
 import msgspec
 
 from gorilla.cli.cluster.impact import (
-    Change,
     ChangeImpact,
+    RequestedClusterChange,
     build_plan_document,
     compute_impact,
     format_change_report,
@@ -15,7 +15,7 @@ from gorilla.cli.cluster.impact import (
 )
 from gorilla.cli.cluster.probe import ClusterProbe, fetch_leader_view
 from gorilla.cli.cluster.status import wait_until_healthy
-from gorilla.cli.invocation import Cli
+from gorilla.cli.invocation import CliState
 from gorilla.cli.terminal.output import terminal_width
 from gorilla.cli.terminal.tables import render_view
 from gorilla.client.errors import ChangeRefused, OutcomeUnknown, Unavailable
@@ -35,10 +35,10 @@ _NO_QUORUM_REASON: Final = "no_quorum"
 refusals, the change's effect on the quorum is not shown."""
 
 
-def make_change(
-    cli: Cli,
+def apply_cluster_change(
+    cli: CliState,
     probe: ClusterProbe,
-    change: Change,
+    change: RequestedClusterChange,
     request: Callable[..., ChangeReportBody],
     *,
     dry_run: bool,
@@ -88,7 +88,7 @@ def make_change(
         wait_until_healthy(probe, cli.out)
 
 
-def _print_plan(cli: Cli, impact: ChangeImpact, report: ChangeReportBody | None) -> None:
+def _print_plan(cli: CliState, impact: ChangeImpact, report: ChangeReportBody | None) -> None:
     for view in format_plan(impact, report, warnings=False):
         cli.out.say("\n".join([*render_view(view, terminal_width()), ""]))
     for text in impact.warnings:

@@ -11,11 +11,11 @@ import msgspec
 from msgspec import UNSET
 
 from gorilla.cli.cluster.evidence import (
-    AddressResult,
-    Certificate,
-    Evidence,
+    AddressProbeResult,
+    CertificateStatus,
+    ClusterViewSample,
+    DoctorEvidence,
     RoundTripTimings,
-    Sample,
 )
 from gorilla.cli.failures import DEFAULT_ENDPOINT_HINT, error_code
 from gorilla.cli.lock.views import describe_job_problem, format_job_counts
@@ -33,7 +33,7 @@ from gorilla.diagnosis.checks import (
     member_down_remedy,
 )
 from gorilla.diagnosis.findings import (
-    Check,
+    CheckCategory,
     Diagnosis,
     Finding,
     bad_finding,
@@ -50,7 +50,7 @@ from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.problems import ProblemCode
 
 
-def run_all_checks(evidence: Evidence) -> Diagnosis:
+def run_all_checks(evidence: DoctorEvidence) -> Diagnosis:
     checks = (
         check_endpoints,
         check_cluster,
@@ -69,15 +69,17 @@ def run_all_checks(evidence: Evidence) -> Diagnosis:
     return build_diagnosis(found, reached=is_reached)
 
 
-def check_migrations(evidence: Evidence) -> Iterator[Finding]:
+def check_migrations(evidence: DoctorEvidence) -> Iterator[Finding]:
     missing = evidence.missing_migration
     if isinstance(missing, GorillaError):
         text = f"The history can't be read: {missing}"
-        yield warning_finding(Check.DATABASE, "tables", text, "See docs/operations/database.md.")
+        yield warning_finding(
+            CheckCategory.DATABASE, "tables", text, "See docs/operations/database.md."
+        )
     elif missing:
         remedy = "Run gorillad migrate with the nodes' GORILLA_DATABASE_URL; they need no restart."
         yield warning_finding(
-            Check.DATABASE, "tables", f"{missing[0].upper()}{missing[1:]}.", remedy
+            CheckCategory.DATABASE, "tables", f"{missing[0].upper()}{missing[1:]}.", remedy
         )
 
 
@@ -99,7 +101,7 @@ _LOOPBACK_URL_PREFIXES: Final = (
 _WAIT_TIMEOUT_CODE: Final = "wait_timeout"
 
 
-def check_endpoints(evidence: Evidence) -> Iterator[Finding]:
+def check_endpoints(evidence: DoctorEvidence) -> Iterator[Finding]:
     """Yield the findings about the client settings, load balancers, TLS and latency."""
     yield from _check_client_settings(evidence)
     for address in evidence.responding_addresses:
@@ -112,21 +114,21 @@ def check_endpoints(evidence: Evidence) -> Iterator[Finding]:
         yield _check_round_trips(evidence.trips)
 
 
-def _check_client_settings(evidence: Evidence) -> Iterator[Finding]:
+def _check_client_settings(evidence: DoctorEvidence) -> Iterator[Finding]:
     settings = evidence.settings
     count = len(settings.endpoints)
     listed = f"{count} endpoint{'s' if count > 1 else ''}, from {settings.source}."
-    yield ok_finding(Check.SETTINGS, "endpoints", listed)
+    yield ok_finding(CheckCategory.SETTINGS, "endpoints", listed)
     if settings.has_token and not all(map(_is_encrypted_or_local, settings.endpoints)):
         yield warning_finding(
-            Check.SETTINGS,
+            CheckCategory.SETTINGS,
             "token",
             "The token is sent unencrypted: an endpoint on another machine uses http://.",
             "Use https:// endpoints, for example of a load balancer.",
         )
     for name in settings.open_files:
         yield warning_finding(
-            Check.SETTINGS,
+            CheckCategory.SETTINGS,
             name,
             "Other users on this machine can read it, and it contains secrets.",
             f"chmod 600 {shell_quote(name)}",
@@ -137,7 +139,7 @@ def _check_client_settings(evidence: Evidence) -> Iterator[Finding]:
     if only is not None and not only.is_balancer and len(evidence.members) > 1:
         others = ", ".join(member.http for member in evidence.members if member.name != only.member)
         yield warning_finding(
-            Check.SETTINGS,
+            CheckCategory.SETTINGS,
             "endpoints",
             f"The only endpoint is {only.member}: without it, this client can't reach the cluster.",
             f"Add the other nodes ({others}), or use a load balancer.",
@@ -148,7 +150,7 @@ def _is_encrypted_or_local(url: str) -> bool:
     return url.startswith("https://") or f"{url}/".startswith(_LOOPBACK_URL_PREFIXES)
 
 
-def _check_balancer(evidence: Evidence, address: AddressResult) -> Iterator[Finding]:
+def _check_balancer(evidence: DoctorEvidence, address: AddressProbeResult) -> Iterator[Finding]:
     nodes = sorted(set(address.nodes))
     others = {other.node_name for other in evidence.responding_addresses if other.given}
     others.discard(address.node_name)
@@ -156,26 +158,26 @@ def _check_balancer(evidence: Evidence, address: AddressResult) -> Iterator[Find
     about, asked = address.host, len(address.nodes)
     if address.ready is False:
         yield bad_finding(
-            Check.BALANCER,
+            CheckCategory.BALANCER,
             about,
             f"It is not a member's address, and /_ready fails there: {address.unready}",
             "If other nodes are ready, configure the load balancer to use only those.",
         )
     if len(nodes) > 1 or len(serving) <= 1:
         text = f"A load balancer: {', '.join(nodes)} answered {asked} requests."
-        yield ok_finding(Check.BALANCER, about, text)
+        yield ok_finding(CheckCategory.BALANCER, about, text)
     elif nodes and others:
-        yield ok_finding(Check.BALANCER, about, f"Another address of {nodes[0]}.")
+        yield ok_finding(CheckCategory.BALANCER, about, f"Another address of {nodes[0]}.")
     elif nodes:
         yield warning_finding(
-            Check.BALANCER,
+            CheckCategory.BALANCER,
             about,
             f"It is not a member's address, and {nodes[0]} alone answered {asked} requests.",
             "If it is a load balancer, check that it knows every node and that /_ready succeeds.",
         )
 
 
-def _check_long_wait_not_cut_off(address: AddressResult) -> Finding:
+def _check_long_wait_not_cut_off(address: AddressProbeResult) -> Finding:
     waited = address.waited
     assert waited is not None
     if (
@@ -183,9 +185,9 @@ def _check_long_wait_not_cut_off(address: AddressResult) -> Finding:
         and waited.took_s >= waited.requested_s - WAIT_DURATION_TOLERANCE_S
     ):
         text = f"A wait of {waited.requested_s:g} s was not cut off."
-        return ok_finding(Check.BALANCER, address.host, text)
+        return ok_finding(CheckCategory.BALANCER, address.host, text)
     return bad_finding(
-        Check.BALANCER,
+        CheckCategory.BALANCER,
         address.host,
         f"A wait of {waited.requested_s:g} s was cut off "
         f"after {waited.took_s:.1f} s ({waited.code}).",
@@ -193,7 +195,7 @@ def _check_long_wait_not_cut_off(address: AddressResult) -> Finding:
     )
 
 
-def _check_certificates(evidence: Evidence) -> Iterator[Finding]:
+def _check_certificates(evidence: DoctorEvidence) -> Iterator[Finding]:
     for address in evidence.addresses:
         if address.certificate is not None:
             yield from _check_server_certificate(address.host, address.certificate, evidence.now)
@@ -206,7 +208,7 @@ def _check_certificates(evidence: Evidence) -> Iterator[Finding]:
         yield from _check_reported_certificate(address, evidence.now)
         if with_tls and address not in with_tls:
             yield warning_finding(
-                Check.TLS,
+                CheckCategory.TLS,
                 address.label,
                 "It has no TLS, and other nodes have.",
                 "Set tls.cert_file and tls.key_file there too (docs/operations/tls.md).",
@@ -217,11 +219,11 @@ def _check_certificates(evidence: Evidence) -> Iterator[Finding]:
 
 
 def _check_server_certificate(
-    subject: str, certificate: Certificate, now: datetime
+    subject: str, certificate: CertificateStatus, now: datetime
 ) -> Iterator[Finding]:
     if why := certificate.strict_failure.rstrip("."):
         yield (bad_finding if certificate.failure else warning_finding)(
-            Check.TLS,
+            CheckCategory.TLS,
             subject,
             f"Clients on Python 3.13 or later refuse its certificate: {why}.",
             "Issue the faulty certificate again (docs/operations/tls.md#strict-clients).",
@@ -230,20 +232,20 @@ def _check_server_certificate(
         yield _check_certificate(subject, certificate, now)
 
 
-def _check_certificate(subject: str, certificate: Certificate, now: datetime) -> Finding:
+def _check_certificate(subject: str, certificate: CertificateStatus, now: datetime) -> Finding:
     if certificate.failure:
         text = f"Its certificate is not accepted: {certificate.failure.rstrip('.')}."
         return bad_finding(
-            Check.TLS, subject, text, "Renew it, or name the CA that signed it: --ca-file."
+            CheckCategory.TLS, subject, text, "Renew it, or name the CA that signed it: --ca-file."
         )
     if certificate.ends is None:
         return warning_finding(
-            Check.TLS, subject, "The expiry date of its certificate can't be read."
+            CheckCategory.TLS, subject, "The expiry date of its certificate can't be read."
         )
     return check_certificate_expiry(subject, certificate.ends, now)
 
 
-def _check_reported_certificate(address: AddressResult, now: datetime) -> Iterator[Finding]:
+def _check_reported_certificate(address: AddressProbeResult, now: datetime) -> Iterator[Finding]:
     """Yield findings on a node's own report of the certificate that its peers see."""
     health = None if address.view is None else address.view.certificate
     if health is None:
@@ -268,23 +270,23 @@ def _check_round_trips(trips: RoundTripTimings) -> Finding:
         remedy = _ROUND_TRIP_REMEDIES.get(trips.code, "See the other findings.")
         text = f"Acquiring or releasing it failed ({trips.code}): {trips.detail.rstrip('.')}."
         grade = warning_finding if trips.code in _HARMLESS_ERROR_CODES else bad_finding
-        return grade(Check.ROUND_TRIP, about, text, remedy)
+        return grade(CheckCategory.ROUND_TRIP, about, text, remedy)
     median_s, longest_s = statistics.median(trips.seconds), max(trips.seconds)
     text = f"Acquired and released in {median_s * 1e3:.1f} ms, {longest_s * 1e3:.1f} at most."
     if median_s > ROUND_TRIP_S_MAX:
         return warning_finding(
-            Check.ROUND_TRIP,
+            CheckCategory.ROUND_TRIP,
             about,
             text,
             "This is slow: check the disks of the nodes, and the network to them.",
         )
-    return ok_finding(Check.ROUND_TRIP, about, text)
+    return ok_finding(CheckCategory.ROUND_TRIP, about, text)
 
 
 # -- the cluster as a whole
 
 
-def check_cluster(evidence: Evidence) -> Iterator[Finding]:
+def check_cluster(evidence: DoctorEvidence) -> Iterator[Finding]:
     """Yield all findings about the cluster as a whole."""
     yield from _check_reachability(evidence)
     view = evidence.best_view
@@ -299,13 +301,13 @@ def check_cluster(evidence: Evidence) -> Iterator[Finding]:
     yield from check_lag(view, reports)
 
 
-def _check_reachability(evidence: Evidence) -> Iterator[Finding]:
+def _check_reachability(evidence: DoctorEvidence) -> Iterator[Finding]:
     linked = {member.name for member in evidence.members if is_up(member)}
     reached = {address.node_name for address in evidence.responding_addresses}
     for address in evidence.addresses:
         if address.samples:
             yield ok_finding(
-                Check.REACHABLE,
+                CheckCategory.REACHABLE,
                 address.label,
                 f"{address.url} answers in {_fastest_response_ms(address):.1f} ms.",
             )
@@ -315,7 +317,7 @@ def _check_reachability(evidence: Evidence) -> Iterator[Finding]:
             )
         elif address.startup_progress is not None:
             yield bad_finding(
-                Check.READY,
+                CheckCategory.READY,
                 address.label,
                 f"It {describe_node_starting(address.startup_progress)}.",
                 NODE_STARTING_REMEDY,
@@ -324,7 +326,7 @@ def _check_reachability(evidence: Evidence) -> Iterator[Finding]:
             is_default = evidence.settings.source.startswith("default")
             repair = "Start it, repair the network to it, or remove it from the endpoints."
             yield bad_finding(
-                Check.REACHABLE,
+                CheckCategory.REACHABLE,
                 address.label,
                 f"No node answers at {address.url}: {address.failure}.",
                 _unreachable_remedy(
@@ -336,7 +338,7 @@ def _check_reachability(evidence: Evidence) -> Iterator[Finding]:
                 continue  # the member responded at another address, which has its own finding
             grade = bad_finding if address.given else warning_finding
             yield grade(
-                Check.REACHABLE,
+                CheckCategory.REACHABLE,
                 address.label,
                 f"{address.url} answers the other members, but not this machine: "
                 f"{address.failure}.",
@@ -349,11 +351,11 @@ def _check_reachability(evidence: Evidence) -> Iterator[Finding]:
             yield _member_down_finding(address, evidence.best_view)
 
 
-def _fastest_response_ms(address: AddressResult) -> float:
+def _fastest_response_ms(address: AddressProbeResult) -> float:
     return min(sample.responded_s - sample.requested_s for sample in address.samples) * 1e3
 
 
-def _access_denied_finding(address: AddressResult, *, is_accepted_elsewhere: bool) -> Finding:
+def _access_denied_finding(address: AddressProbeResult, *, is_accepted_elsewhere: bool) -> Finding:
     remedy = "Give a valid token with --token, GORILLA_TOKEN or a context."
     if is_accepted_elsewhere:
         remedy = "Other nodes accept it: compare their time of day and their access settings."
@@ -361,26 +363,26 @@ def _access_denied_finding(address: AddressResult, *, is_accepted_elsewhere: boo
     # endpoints, such as a load balancer that adds the credential.
     grade = bad_finding if address.given else warning_finding
     text = f"It answers, but refuses this client with {address.failure}."
-    return grade(Check.ACCESS, address.label, text, remedy)
+    return grade(CheckCategory.ACCESS, address.label, text, remedy)
 
 
-def _member_down_finding(address: AddressResult, view: ClusterBody | None) -> Finding:
+def _member_down_finding(address: AddressProbeResult, view: ClusterBody | None) -> Finding:
     return bad_finding(
-        Check.REACHABLE,
+        CheckCategory.REACHABLE,
         address.label,
         f"No node answers at {address.url}: {address.failure}.",
         _unreachable_remedy(address, member_down_remedy(address.member or address.host, view)),
     )
 
 
-def _unreachable_remedy(address: AddressResult, default_remedy: str) -> str:
+def _unreachable_remedy(address: AddressProbeResult, default_remedy: str) -> str:
     """Return advice to check the certificate if it was rejected, or else ``default_remedy``."""
     if address.certificate is not None and address.certificate.failure:
         return "Something answers there: see the finding on its certificate."
     return default_remedy
 
 
-def _check_nodes_agree(evidence: Evidence) -> Iterator[Finding]:
+def _check_nodes_agree(evidence: DoctorEvidence) -> Iterator[Finding]:
     seen = (address.view for address in evidence.addresses)
     views = [view for view in seen if view is not None and view.cluster_id]
     if not views:
@@ -392,7 +394,7 @@ def _check_nodes_agree(evidence: Evidence) -> Iterator[Finding]:
     view = max(views, key=lambda one: one.term)
     count = len({view.node for view in views})
     nodes = "The one node that answers is" if count == 1 else f"{count} nodes are all"
-    yield ok_finding(Check.AGREEMENT, view.name, f"{nodes} in term {view.term}.")
+    yield ok_finding(CheckCategory.AGREEMENT, view.name, f"{nodes} in term {view.term}.")
 
 
 def _check_same_cluster(views: list[ClusterBody]) -> Iterator[Finding]:
@@ -402,7 +404,7 @@ def _check_same_cluster(views: list[ClusterBody]) -> Iterator[Finding]:
     if len(nodes) > 1:
         parts = " and ".join(", ".join(sorted(names)) for names in nodes.values())
         yield bad_finding(
-            Check.AGREEMENT,
+            CheckCategory.AGREEMENT,
             "clusters",
             f"The addresses belong to {len(nodes)} clusters: {parts}.",
             "Correct the endpoints: a lock in one cluster means nothing in the other.",
@@ -417,14 +419,14 @@ def _check_same_leader(views: list[ClusterBody]) -> Iterator[Finding]:
             leaders[view.term].add(view.node)
         if view.term < newest.term:
             yield warning_finding(
-                Check.AGREEMENT,
+                CheckCategory.AGREEMENT,
                 view.node,
                 f"It is in term {view.term}, but {newest.node} is in term {newest.term}.",
                 "It is cut off from the others, or an election is in progress: check again.",
             )
         elif view.leader != newest.leader:
             yield warning_finding(
-                Check.AGREEMENT,
+                CheckCategory.AGREEMENT,
                 view.node,
                 f"It {_describe_known_leader(view)}, "
                 f"but {newest.node} {_describe_known_leader(newest)}.",
@@ -433,7 +435,7 @@ def _check_same_leader(views: list[ClusterBody]) -> Iterator[Finding]:
     for term, names in leaders.items():
         if len(names) > 1:
             yield bad_finding(
-                Check.AGREEMENT,
+                CheckCategory.AGREEMENT,
                 "leaders",
                 f"{' and '.join(sorted(names))} each say that they lead term {term}.",
                 "This must never happen: stop all but one, keep their data directories, report it.",
@@ -451,7 +453,7 @@ def _check_replicas_agree(views: list[ClusterBody]) -> Iterator[Finding]:
     for (_, index), nodes in chains.items():
         if len(nodes) > 1:
             yield bad_finding(
-                Check.AGREEMENT,
+                CheckCategory.AGREEMENT,
                 "state",
                 f"{' and '.join(sorted(nodes.values()))} applied {index} entries, but differ.",
                 "This must never happen: keep their data directories, report it with their logs.",
@@ -485,7 +487,7 @@ class MeasurementBounds(NamedTuple):
     high: float
 
 
-def check_machines(evidence: Evidence) -> Iterator[Finding]:
+def check_machines(evidence: DoctorEvidence) -> Iterator[Finding]:
     """Yield the findings about the machines of the members that responded."""
     for address in evidence.nodes:
         yield from _check_clock_rate(address)
@@ -493,7 +495,9 @@ def check_machines(evidence: Evidence) -> Iterator[Finding]:
         yield from check_node_resources(address.report)
 
 
-def estimate_clock_rate(first: Sample, last: Sample) -> MeasurementBounds | None:
+def estimate_clock_rate(
+    first: ClusterViewSample, last: ClusterViewSample
+) -> MeasurementBounds | None:
     """Return the rate of a node's clock relative to ours, or None if the node has restarted.
 
     The result is a range, because the node read its clock at an unknown time between request and
@@ -511,7 +515,7 @@ def estimate_clock_rate(first: Sample, last: Sample) -> MeasurementBounds | None
     )
 
 
-def estimate_wall_clock_offset(samples: tuple[Sample, ...]) -> MeasurementBounds | None:
+def estimate_wall_clock_offset(samples: tuple[ClusterViewSample, ...]) -> MeasurementBounds | None:
     """Return by how many seconds a node's wall clock is ahead of this machine's."""
     low, high = -float("inf"), float("inf")
     for sample in samples:
@@ -521,13 +525,13 @@ def estimate_wall_clock_offset(samples: tuple[Sample, ...]) -> MeasurementBounds
     return None if low == -float("inf") else MeasurementBounds(low, high)
 
 
-def _check_clock_rate(address: AddressResult) -> Iterator[Finding]:
+def _check_clock_rate(address: AddressProbeResult) -> Iterator[Finding]:
     if len(address.samples) < 2:  # noqa: PLR2004 - a rate is between two points
         return
     first, last = address.samples[0], address.samples[-1]
     if last.view.uptime < first.view.uptime:
         yield warning_finding(
-            Check.CLOCK,
+            CheckCategory.CLOCK,
             address.label,
             "It was restarted during this check.",
             "If nobody did that on purpose, check its log.",
@@ -539,7 +543,7 @@ def _check_clock_rate(address: AddressResult) -> Iterator[Finding]:
     if rate.low > 1 + CLOCK_RATE_ERROR_MAX or rate.high < 1 - CLOCK_RATE_ERROR_MAX:
         nearest = rate.low if rate.low > 1 else rate.high
         yield bad_finding(
-            Check.CLOCK,
+            CheckCategory.CLOCK,
             address.label,
             f"Its clock runs at {nearest:.4f} times this machine's: more than a thousandth off.",
             "A lease may end early by the other's clock: repair whichever clock is wrong.",
@@ -548,11 +552,11 @@ def _check_clock_rate(address: AddressResult) -> Iterator[Finding]:
     off = max(abs(rate.low - 1), abs(rate.high - 1))
     exact = "" if off <= CLOCK_RATE_UNCERTAINTY_MAX else f", measured to within {off:.1%}"
     yield ok_finding(
-        Check.CLOCK, address.label, f"Its clock runs as fast as this machine's{exact}."
+        CheckCategory.CLOCK, address.label, f"Its clock runs as fast as this machine's{exact}."
     )
 
 
-def _check_wall_clock(address: AddressResult) -> Iterator[Finding]:
+def _check_wall_clock(address: AddressProbeResult) -> Iterator[Finding]:
     offset = estimate_wall_clock_offset(address.samples)
     if offset is None or (
         offset.low <= WALL_CLOCK_OFFSET_S_MAX and offset.high >= -WALL_CLOCK_OFFSET_S_MAX
@@ -561,7 +565,7 @@ def _check_wall_clock(address: AddressResult) -> Iterator[Finding]:
     ahead = offset.low > 0
     seconds = offset.low if ahead else -offset.high
     yield warning_finding(
-        Check.CLOCK,
+        CheckCategory.CLOCK,
         address.label,
         f"Its wall clock is {seconds:.0f} s {'ahead of' if ahead else 'behind'} this machine's.",
         "Tokens and certificates expire by it: synchronise both with a time server.",
@@ -571,7 +575,7 @@ def _check_wall_clock(address: AddressResult) -> Iterator[Finding]:
 # -- access control and tokens
 
 
-def check_access(evidence: Evidence) -> Iterator[Finding]:
+def check_access(evidence: DoctorEvidence) -> Iterator[Finding]:
     """Yield the findings about the access control of each node."""
     known = [
         find_access_health(address.view) for address in evidence.nodes if address.view is not None
@@ -583,7 +587,7 @@ def check_access(evidence: Evidence) -> Iterator[Finding]:
             continue
         if is_enforced and health.mode == health.setting != "enforce":
             yield warning_finding(
-                Check.ACCESS,
+                CheckCategory.ACCESS,
                 address.label,
                 f"Its access.mode is {health.mode}, and other nodes enforce access: whoever can"
                 " reach it may acquire and break every lock.",
@@ -593,7 +597,7 @@ def check_access(evidence: Evidence) -> Iterator[Finding]:
             yield check_node_access(address.label, health, address.view.cluster_version)
 
 
-def check_tokens(evidence: Evidence) -> Iterator[Finding]:
+def check_tokens(evidence: DoctorEvidence) -> Iterator[Finding]:
     """Yield a finding for each token that expires within a week, including this client's own."""
     now_s = evidence.now.timestamp()
     for token in evidence.tokens:
@@ -602,7 +606,7 @@ def check_tokens(evidence: Evidence) -> Iterator[Finding]:
             grade = warning_finding if is_expiring(left_s, token.ttl or inf) else note_finding
             text = f"This token expires in {format_duration(left_s)}."
             rotate = shell_join("gorilla", "token", "rotate", token.name)
-            yield grade(Check.ACCESS, token.name, text, f"If it is still needed: {rotate}")
+            yield grade(CheckCategory.ACCESS, token.name, text, f"If it is still needed: {rotate}")
     own = evidence.caller
     if own is None or own.expires_in is UNSET or own.expires_in > EXPIRY_WARNING_S:
         return
@@ -611,13 +615,13 @@ def check_tokens(evidence: Evidence) -> Iterator[Finding]:
         # Tokens of identity providers are meant to be short-lived.
         grade = note_finding if ":" in (own.identity or "") else warning_finding
         text = f"The token of this client expires in {format_duration(own.expires_in)}."
-        yield grade(Check.ACCESS, own.identity or "token", text, "Replace it before then.")
+        yield grade(CheckCategory.ACCESS, own.identity or "token", text, "Replace it before then.")
 
 
 # -- jobs
 
 
-def check_jobs(evidence: Evidence) -> Iterator[Finding]:
+def check_jobs(evidence: DoctorEvidence) -> Iterator[Finding]:
     """Yield a summary finding on the visible jobs, and one for each listed job with a problem."""
     page = evidence.jobs
     if isinstance(page, GorillaError):
@@ -625,14 +629,14 @@ def check_jobs(evidence: Evidence) -> Iterator[Finding]:
         if error_code(page) == ProblemCode.UPGRADE_UNFINISHED:
             remedy = "Upgrade all nodes: docs/operations/upgrading.md."
             yield note_finding(
-                Check.JOBS, "jobs", f"{text}: a node's release knows no schedules.", remedy
+                CheckCategory.JOBS, "jobs", f"{text}: a node's release knows no schedules.", remedy
             )
         else:
             text = f"{text}: {str(page).rstrip('.')}."
-            yield warning_finding(Check.JOBS, "jobs", text, "Try again: gorilla job list.")
+            yield warning_finding(CheckCategory.JOBS, "jobs", text, "Try again: gorilla job list.")
     elif page is not None and page.jobs:
         yield warning_finding(
-            Check.JOBS, "jobs", f"{format_job_counts(page.counts)}.", "gorilla job list"
+            CheckCategory.JOBS, "jobs", f"{format_job_counts(page.counts)}.", "gorilla job list"
         )
         for job in page.jobs:
             problem, remedy = (
@@ -640,7 +644,7 @@ def check_jobs(evidence: Evidence) -> Iterator[Finding]:
                 shell_join("gorilla", "job", "show", job.resource),
             )
             yield warning_finding(
-                Check.JOBS, job.resource, f"{problem[0].upper()}{problem[1:]}.", remedy
+                CheckCategory.JOBS, job.resource, f"{problem[0].upper()}{problem[1:]}.", remedy
             )
     elif page is not None and page.counts.scheduled:
-        yield ok_finding(Check.JOBS, "jobs", f"{format_job_counts(page.counts)}.")
+        yield ok_finding(CheckCategory.JOBS, "jobs", f"{format_job_counts(page.counts)}.")

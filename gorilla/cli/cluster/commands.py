@@ -7,19 +7,19 @@ from typing import Any, Final
 import click
 from msgspec import structs
 
-from gorilla.cli.cluster.changes import make_change
-from gorilla.cli.cluster.impact import Change
+from gorilla.cli.cluster.changes import apply_cluster_change
+from gorilla.cli.cluster.impact import RequestedClusterChange
 from gorilla.cli.cluster.probe import fetch_leader_view, open_probe, query_members
 from gorilla.cli.cluster.status import (
+    build_member_table,
     build_status_document,
     format_survey,
-    member_table,
     no_leader_remedy,
     watch as watch_status,
 )
-from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.invocation import Cli, current_user
-from gorilla.cli.options import CommandGroup, Seconds, flag, option
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import CliState, current_user
+from gorilla.cli.options import CommandGroup, DurationType, flag, option
 from gorilla.cli.policy import policy
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.text.quantities import format_duration
@@ -48,11 +48,11 @@ cluster.add_command(policy)
 @option(
     "--interval SECONDS",
     "Time between two updates, with --watch.",
-    Seconds(least=0.1),
+    DurationType(least=0.1),
     default=1,
 )
 @click.pass_obj
-def status(cli: Cli, *, watch: bool, interval: float) -> int:
+def status(cli: CliState, *, watch: bool, interval: float) -> int:
     """Show the leader, the members, how many may fail, and what is wrong.
 
     All endpoints are queried at the same time, each for its own view; this takes at most four
@@ -66,12 +66,12 @@ def status(cli: Cli, *, watch: bool, interval: float) -> int:
     cli.out.show(build_status_document(survey), *format_survey(survey))
     if survey.best_view is None:
         raise survey.no_view_error()
-    return Exit.OK if survey.has_leader else Exit.UNAVAILABLE
+    return ExitCode.OK if survey.has_leader else ExitCode.UNAVAILABLE
 
 
 @cluster.command("members", examples=["gorilla cluster members", "gorilla cluster members -o json"])
 @click.pass_obj
-def members(cli: Cli) -> int:
+def members(cli: CliState) -> int:
     """List the members with their addresses and ids.
 
     If there is no leader, the list is one member's view, and the exit code is 69.
@@ -80,11 +80,11 @@ def members(cli: Cli) -> int:
     view = survey.best_view
     if view is None:
         raise survey.no_view_error()
-    cli.out.show(view.members, member_table(view.members, with_addresses=True))
+    cli.out.show(view.members, build_member_table(view.members, with_addresses=True))
     if survey.has_leader:
-        return Exit.OK
+        return ExitCode.OK
     cli.out.warn(f"there is no leader; this is what {view.node} knows. {no_leader_remedy(survey)}")
-    return Exit.UNAVAILABLE
+    return ExitCode.UNAVAILABLE
 
 
 # -- commands that change the cluster
@@ -102,7 +102,7 @@ _WATCH_OPTION: Final = flag("--watch", "Afterwards, wait until the cluster is he
 _TIMEOUT_OPTION: Final = option(
     "--timeout SECONDS",
     f"How long the change may take, up to {CHANGE_S_MAX:g}.  [default: {CHANGE_S_DEFAULT:g}]",
-    Seconds(),
+    DurationType(),
     default=CHANGE_S_DEFAULT,
     show_default=False,
     callback=_validate_timeout,
@@ -135,14 +135,16 @@ def _add_change_options(command: Callable[..., None]) -> Callable[..., None]:
 @_add_change_options
 @_FORCE_OPTION
 @click.pass_obj
-def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:
+def add(cli: CliState, /, name: str, peer: str, http: str, **options: Any) -> None:
     """Add a node to the cluster.
 
     Start the node first, under NAME and with an empty data directory. It receives the data, and
     becomes a member once it has nearly all of it.
     """
     request = partial(cli.client().cluster.add, name, peer=peer, http=http)
-    make_change(cli, open_probe(cli), Change(kind="add", member=name), request, **options)
+    apply_cluster_change(
+        cli, open_probe(cli), RequestedClusterChange(kind="add", member=name), request, **options
+    )
 
 
 @cluster.command(
@@ -160,7 +162,13 @@ def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:
 @_FORCE_OPTION
 @click.pass_obj
 def replace(
-    cli: Cli, /, member: str, name: str | None, peer: str | None, http: str | None, **options: Any
+    cli: CliState,
+    /,
+    member: str,
+    name: str | None,
+    peer: str | None,
+    http: str | None,
+    **options: Any,
 ) -> None:
     """Replace a member with a new node.
 
@@ -182,8 +190,8 @@ def replace(
         http=http or old.http,
         replaces=old.id,
     )
-    change = Change(kind="replace", member=newcomer, leaving=old.id)
-    make_change(cli, open_probe(cli), change, request, **options)
+    change = RequestedClusterChange(kind="replace", member=newcomer, leaving=old.id)
+    apply_cluster_change(cli, open_probe(cli), change, request, **options)
 
 
 @cluster.command(
@@ -193,13 +201,19 @@ def replace(
 @_add_change_options
 @_FORCE_OPTION
 @click.pass_obj
-def remove(cli: Cli, /, member: str, **options: Any) -> None:
+def remove(cli: CliState, /, member: str, **options: Any) -> None:
     """Remove a member from the cluster permanently.
 
     MEMBER is its name or id. Its process exits, and its data directory can't be used again.
     """
     request = partial(cli.client().cluster.remove, member)
-    make_change(cli, open_probe(cli), Change(kind="remove", member=member), request, **options)
+    apply_cluster_change(
+        cli,
+        open_probe(cli),
+        RequestedClusterChange(kind="remove", member=member),
+        request,
+        **options,
+    )
 
 
 @cluster.command("move", examples=["gorilla cluster move n3 --peer 10.0.0.8:4100"])
@@ -208,7 +222,7 @@ def remove(cli: Cli, /, member: str, **options: Any) -> None:
 @_http_option()
 @_add_change_options
 @click.pass_obj
-def move(cli: Cli, /, member: str, peer: str | None, http: str | None, **options: Any) -> None:
+def move(cli: CliState, /, member: str, peer: str | None, http: str | None, **options: Any) -> None:
     """Change the addresses of a member.
 
     MEMBER is its name or id. Stop the node, run this command, then start it with its new address.
@@ -216,7 +230,9 @@ def move(cli: Cli, /, member: str, peer: str | None, http: str | None, **options
     if peer is None and http is None:
         raise click.UsageError("Give --peer, --http or both.")
     request = partial(cli.client().cluster.move, member, peer=peer, http=http)
-    make_change(cli, open_probe(cli), Change(kind="move", member=member), request, **options)
+    apply_cluster_change(
+        cli, open_probe(cli), RequestedClusterChange(kind="move", member=member), request, **options
+    )
 
 
 @cluster.command("transfer", examples=["gorilla cluster transfer", "gorilla cluster transfer n2"])
@@ -224,14 +240,18 @@ def move(cli: Cli, /, member: str, peer: str | None, http: str | None, **options
 @_add_change_options
 @_FORCE_OPTION
 @click.pass_obj
-def transfer(cli: Cli, /, member: str | None, **options: Any) -> None:
+def transfer(cli: CliState, /, member: str | None, **options: Any) -> None:
     """Transfer leadership to another member.
 
     MEMBER is its name or id; by default, the member whose log is closest to the leader's.
     """
     request = partial(cli.client().cluster.transfer, member)
-    make_change(
-        cli, open_probe(cli), Change(kind="transfer", member=member or ""), request, **options
+    apply_cluster_change(
+        cli,
+        open_probe(cli),
+        RequestedClusterChange(kind="transfer", member=member or ""),
+        request,
+        **options,
     )
 
 
@@ -239,27 +259,39 @@ def transfer(cli: Cli, /, member: str | None, **options: Any) -> None:
 @click.argument("member")
 @_add_change_options
 @click.pass_obj
-def drain(cli: Cli, /, member: str, **options: Any) -> None:
+def drain(cli: CliState, /, member: str, **options: Any) -> None:
     """Keep requests and leadership away from a member.
 
     MEMBER is its name or id. Its /_ready fails, so load balancers send it no requests. It still
     votes, and serves requests that reach it. The draining ends when its process exits.
     """
     request = partial(cli.client().cluster.drain, member)
-    make_change(cli, open_probe(cli), Change(kind="drain", member=member), request, **options)
+    apply_cluster_change(
+        cli,
+        open_probe(cli),
+        RequestedClusterChange(kind="drain", member=member),
+        request,
+        **options,
+    )
 
 
 @cluster.command("undrain", examples=["gorilla cluster undrain n2"])
 @click.argument("member")
 @_add_change_options
 @click.pass_obj
-def undrain(cli: Cli, /, member: str, **options: Any) -> None:
+def undrain(cli: CliState, /, member: str, **options: Any) -> None:
     """Stop draining a member.
 
     MEMBER is its name or id. Load balancers send it requests again.
     """
     request = partial(cli.client().cluster.undrain, member)
-    make_change(cli, open_probe(cli), Change(kind="undrain", member=member), request, **options)
+    apply_cluster_change(
+        cli,
+        open_probe(cli),
+        RequestedClusterChange(kind="undrain", member=member),
+        request,
+        **options,
+    )
 
 
 @cluster.command(
@@ -269,7 +301,7 @@ def undrain(cli: Cli, /, member: str, **options: Any) -> None:
 @_YES_OPTION
 @_TIMEOUT_OPTION
 @click.pass_obj
-def finalise(cli: Cli, /, timeout: float, *, dry_run: bool, yes: bool) -> None:
+def finalise(cli: CliState, /, timeout: float, *, dry_run: bool, yes: bool) -> None:
     """Finalise an upgrade, and turn on the features of the new release.
 
     This raises the cluster version. There is no way back: afterwards, no member can run an older
@@ -299,7 +331,7 @@ def finalise(cli: Cli, /, timeout: float, *, dry_run: bool, yes: bool) -> None:
 @option("--by NAME", "Who performs this action. [you]")
 @_YES_OPTION
 @click.pass_obj
-def end_hold_off(cli: Cli, /, reason: str, by: str | None, *, yes: bool) -> None:
+def end_hold_off(cli: CliState, /, reason: str, by: str | None, *, yes: bool) -> None:
     """Grant locks again before the hold-off after a restore is over.
 
     First make sure that every job that got a lock from the lost cluster has stopped. If a restored

@@ -20,26 +20,26 @@ from gorilla.cli.cluster.checks import (
     run_all_checks,
 )
 from gorilla.cli.cluster.evidence import (
-    AddressResult,
+    AddressProbeResult,
     ClientSettingsSummary,
-    Evidence,
+    ClusterProbeResults,
+    ClusterViewSample,
+    DoctorEvidence,
+    LongWaitProbeResult,
     RoundTripTimings,
-    Sample,
-    Survey,
-    WaitResult,
 )
 from gorilla.cli.cluster.probe import ClusterProbe, map_in_parallel, open_probe, wall_clock_s
-from gorilla.cli.failures import Exit, error_code
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import ExitCode, error_code
+from gorilla.cli.invocation import CliState
 from gorilla.cli.options import (
     WAIT_TYPE,
+    DurationType,
     LeafCommand,
-    Seconds,
     flag,
     option,
 )
 from gorilla.cli.settings import is_readable_by_others
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, join_nonempty
+from gorilla.cli.terminal.tables import Cell, Column, StyledText, Table, View, join_nonempty
 from gorilla.client import Client
 from gorilla.client.calls import Call, access, history, locks
 from gorilla.client.calls.cluster import diagnose, metrics, ready
@@ -47,7 +47,13 @@ from gorilla.client.core.ports import AttemptFailed, HttpResponse
 from gorilla.client.core.refusals import make_error, parse_refusal
 from gorilla.client.errors import GorillaError, RequestRefused, Unavailable
 from gorilla.client.settings import ClientSettings, default_client_name
-from gorilla.diagnosis.findings import Check, Diagnosis, Finding, Grade, Verdict
+from gorilla.diagnosis.findings import (
+    CheckCategory,
+    Diagnosis,
+    DiagnosisVerdict,
+    Finding,
+    FindingSeverity,
+)
 from gorilla.text.quantities import format_count
 from gorilla.values.addresses import canonical_hosts
 from gorilla.wire.access import CallerBody, TokenBody
@@ -76,7 +82,7 @@ _GRADE_STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": 
 @option(
     "--seconds SECONDS",
     "How long to compare the nodes' clocks; longer is more accurate.",
-    Seconds(least=0.5),
+    DurationType(least=0.5),
     default=CLOCK_COMPARISON_DURATION_S,
 )
 @option(
@@ -91,7 +97,7 @@ _GRADE_STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": 
 @flag("--bad-only", "Show only problems and warnings.")
 @click.pass_obj
 def doctor(
-    cli: Cli, seconds: float, wait_s: float, *, no_lock: bool, strict: bool, bad_only: bool
+    cli: CliState, seconds: float, wait_s: float, *, no_lock: bool, strict: bool, bad_only: bool
 ) -> int:
     """Check the whole cluster from here, and say what to do.
 
@@ -109,18 +115,20 @@ def doctor(
     shown = [
         finding
         for finding in diagnosis.findings
-        if not bad_only or finding.grade in {Grade.BAD, Grade.WARNING}
+        if not bad_only or finding.grade in {FindingSeverity.BAD, FindingSeverity.WARNING}
     ]
     diagnosis = msgspec.structs.replace(diagnosis, findings=tuple(shown))
     cli.out.show(diagnosis, *_format_findings(diagnosis))
     if evidence.denied_addresses and not evidence.responding_addresses:
         cli.out.say("The nodes refuse this client, so the cluster was not checked.")
-        return Exit.DENIED
+        return ExitCode.DENIED
     cli.out.say(_summarize_diagnosis(diagnosis))
-    return _exit_code(diagnosis, strict=strict)
+    return _diagnosis_exit_code(diagnosis, strict=strict)
 
 
-def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evidence:
+def _collect_evidence(
+    cli: CliState, seconds: float, wait_s: float, *, no_lock: bool
+) -> DoctorEvidence:
 
     client = cli.client()
     collector = EvidenceCollector(open_probe(cli))
@@ -129,7 +137,7 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
     responding = [address for address in addresses if address.samples]
     # After a restore, the cluster grants no locks for a while (the hold-off), so a round trip would
     # only time out. The hold-off is reported in its own finding.
-    best_view = Survey(addresses=tuple(addresses)).best_view
+    best_view = ClusterProbeResults(addresses=tuple(addresses)).best_view
     is_held_off = best_view is not None and best_view.hold_off
     trips = (
         None if no_lock or is_held_off or not responding else _measure_round_trips(cli, responding)
@@ -141,7 +149,7 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
     if wait_s:
         addresses = [_add_long_wait_probe_result(cli, address, wait_s) for address in addresses]
     caller, tokens = collector.fetch_tokens(addresses)
-    return Evidence(
+    return DoctorEvidence(
         settings=_summarize_client_settings(cli, client),
         addresses=tuple(addresses),
         trips=trips,
@@ -155,7 +163,7 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
 
 
 def _fetch_problem_jobs(
-    cli: Cli, addresses: Sequence[AddressResult]
+    cli: CliState, addresses: Sequence[AddressProbeResult]
 ) -> JobListBody | GorillaError | None:
     if not addresses:
         return None
@@ -170,7 +178,9 @@ def _fetch_problem_jobs(
         return error
 
 
-def _responding_endpoints(cli: Cli, addresses: Sequence[AddressResult]) -> tuple[str, ...]:
+def _responding_endpoints(
+    cli: CliState, addresses: Sequence[AddressProbeResult]
+) -> tuple[str, ...]:
     # A member's address does not show whether it uses TLS.
     return (
         tuple(address.url for address in addresses if address.given)
@@ -178,7 +188,9 @@ def _responding_endpoints(cli: Cli, addresses: Sequence[AddressResult]) -> tuple
     )
 
 
-def _measure_round_trips(cli: Cli, addresses: Sequence[AddressResult]) -> RoundTripTimings:
+def _measure_round_trips(
+    cli: CliState, addresses: Sequence[AddressProbeResult]
+) -> RoundTripTimings:
     """Time lock round trips through the endpoints that responded."""
     through = _responding_endpoints(cli, addresses)
     if all(address.view is None or address.view.leader is None for address in addresses):
@@ -186,7 +198,9 @@ def _measure_round_trips(cli: Cli, addresses: Sequence[AddressResult]) -> RoundT
     return time_round_trips(cli.client(endpoints=through))
 
 
-def _add_long_wait_probe_result(cli: Cli, address: AddressResult, wait_s: float) -> AddressResult:
+def _add_long_wait_probe_result(
+    cli: CliState, address: AddressProbeResult, wait_s: float
+) -> AddressProbeResult:
 
     if not (address.given and address.samples):
         return address
@@ -195,7 +209,7 @@ def _add_long_wait_probe_result(cli: Cli, address: AddressResult, wait_s: float)
     return msgspec.structs.replace(address, waited=waited)
 
 
-def _summarize_client_settings(cli: Cli, client: Client) -> ClientSettingsSummary:
+def _summarize_client_settings(cli: CliState, client: Client) -> ClientSettingsSummary:
 
     settings, cert_file = cli.settings, client.settings.cert_file
     context = f" (context {settings.context})" if settings.context else ""
@@ -216,10 +230,10 @@ def _format_findings(diagnosis: Diagnosis) -> list[View]:
     columns.append(Column("FINDING", flexible=True))
     rows: list[list[Cell]] = []
     for finding, about in _merge_findings(diagnosis.findings):
-        grade = Styled(finding.grade.value, _GRADE_STYLES[finding.grade.value])
+        grade = StyledText(finding.grade.value, _GRADE_STYLES[finding.grade.value])
         rows.append([grade, finding.check.value, about, finding.text])
         if finding.remedy:
-            rows.append(["", "", "", Styled(f"> {finding.remedy}", "remedy")])
+            rows.append(["", "", "", StyledText(f"> {finding.remedy}", "remedy")])
     return [Table(columns, rows)] if rows else []
 
 
@@ -233,22 +247,26 @@ def _merge_findings(findings: Iterable[Finding]) -> Iterator[tuple[Finding, str]
 
 
 def _summarize_diagnosis(diagnosis: Diagnosis) -> str:
-    if diagnosis.verdict is Verdict.UNREACHABLE:
+    if diagnosis.verdict is DiagnosisVerdict.UNREACHABLE:
         return "No node answers."
     grades = Counter(finding.grade for finding in diagnosis.findings)
-    bad, warnings, notes = grades[Grade.BAD], grades[Grade.WARNING], grades[Grade.NOTE]
+    bad, warnings, notes = (
+        grades[FindingSeverity.BAD],
+        grades[FindingSeverity.WARNING],
+        grades[FindingSeverity.NOTE],
+    )
     if not bad and not warnings:
         return f"All is well, with {format_count(notes, 'note')}." if notes else "All is well."
     parts = [f"{bad} bad" if bad else "", format_count(warnings, "warning") if warnings else ""]
     return f"{join_nonempty(parts, ', ')}."
 
 
-def _exit_code(diagnosis: Diagnosis, *, strict: bool) -> Exit:
+def _diagnosis_exit_code(diagnosis: Diagnosis, *, strict: bool) -> ExitCode:
     return {
-        Verdict.HEALTHY: Exit.OK,
-        Verdict.WARNINGS: Exit.REFUSED if strict else Exit.OK,
-        Verdict.BAD: Exit.REFUSED,
-        Verdict.UNREACHABLE: Exit.UNAVAILABLE,
+        DiagnosisVerdict.HEALTHY: ExitCode.OK,
+        DiagnosisVerdict.WARNINGS: ExitCode.REFUSED if strict else ExitCode.OK,
+        DiagnosisVerdict.BAD: ExitCode.REFUSED,
+        DiagnosisVerdict.UNREACHABLE: ExitCode.UNAVAILABLE,
     }[diagnosis.verdict]
 
 
@@ -279,12 +297,12 @@ class EvidenceCollector:
     def __init__(self, probe: ClusterProbe) -> None:
         self._probe = probe
 
-    def sample_all(self) -> list[AddressResult]:
+    def sample_all(self) -> list[AddressProbeResult]:
         """Query every endpoint, and then the other members that the responses name."""
         given = map_in_parallel(
             self._probe.endpoints, lambda url: self._sample_address(url, member=None, given=True)
         )
-        best_view = Survey(addresses=tuple(given)).best_view
+        best_view = ClusterProbeResults(addresses=tuple(given)).best_view
         if best_view is None:
             return given
         listed = best_view.members
@@ -311,12 +329,12 @@ class EvidenceCollector:
             *map_in_parallel(missing, lambda pair: self._sample_address(pair[1], member=pair[0])),
         ]
 
-    def resample(self, addresses: list[AddressResult]) -> list[AddressResult]:
+    def resample(self, addresses: list[AddressProbeResult]) -> list[AddressProbeResult]:
         """Query the reachable addresses again, also for readiness, metrics and the nodes behind."""
         return map_in_parallel(addresses, self._resample_address)
 
     def fetch_tokens(
-        self, addresses: list[AddressResult]
+        self, addresses: list[AddressProbeResult]
     ) -> tuple[CallerBody | None, tuple[TokenBody, ...]]:
         """Return this client's identity and the tokens that it may list, if available."""
         url = next(
@@ -332,16 +350,18 @@ class EvidenceCollector:
         has_token = (settings.token, settings.token_file) != (None, None)
         return caller if has_token else None, () if listed is None else listed.tokens
 
-    def fetch_limit_findings(self, addresses: Sequence[AddressResult]) -> tuple[FindingBody, ...]:
+    def fetch_limit_findings(
+        self, addresses: Sequence[AddressProbeResult]
+    ) -> tuple[FindingBody, ...]:
         """Return the findings on cluster-wide limits, as the first ready node reports them."""
         bodies = (
             self._try_request(address.url, diagnose()) for address in addresses if address.ready
         )
         found = next((body.findings for body in bodies if body is not None), ())
-        return tuple(one for one in found if one.check == Check.LIMITS)
+        return tuple(one for one in found if one.check == CheckCategory.LIMITS)
 
     def find_missing_migration(
-        self, addresses: Sequence[AddressResult]
+        self, addresses: Sequence[AddressProbeResult]
     ) -> str | GorillaError | None:
         """Describe a missing database migration, or return the error of reading the history."""
         for address in (
@@ -368,8 +388,8 @@ class EvidenceCollector:
 
     def _sample_address(
         self, url: str, *, member: str | None, given: bool = False
-    ) -> AddressResult:
-        address = AddressResult(url=url, given=given, member=member)
+    ) -> AddressProbeResult:
+        address = AddressProbeResult(url=url, given=given, member=member)
         if url.startswith("https:"):
             certificate = fetch_server_certificate(url, self._probe.settings, REQUEST_TIMEOUT_S)
             address = msgspec.structs.replace(address, certificate=certificate)
@@ -380,7 +400,7 @@ class EvidenceCollector:
         except _SAMPLING_ERRORS as error:
             return _mark_address_failed(address, error)
 
-    def _resample_address(self, address: AddressResult) -> AddressResult:
+    def _resample_address(self, address: AddressProbeResult) -> AddressProbeResult:
         if not address.samples:
             return address
         try:
@@ -397,16 +417,16 @@ class EvidenceCollector:
             nodes=self._discover_nodes(address.url),
         )
 
-    def _sample_cluster_view(self, url: str) -> Sample:
+    def _sample_cluster_view(self, url: str) -> ClusterViewSample:
         found = self._probe.sample(url, REQUEST_TIMEOUT_S)
-        if isinstance(found, Sample):
+        if isinstance(found, ClusterViewSample):
             return found
         if found.status == HTTPStatus.OK:
             raise ValueError("its answer is not from Gorilla")
         refusal = parse_refusal(found)
         if refusal is not None and refusal.code in _NODE_PROBLEM_CODES:
             raise make_error(refusal)
-        raise ValueError(f"it answers {found.status}{_detail_suffix(found)}")
+        raise ValueError(f"it answers {found.status}{_format_detail_suffix(found)}")
 
     def _fetch_readiness(self, url: str) -> tuple[bool | None, str]:
         try:
@@ -460,12 +480,12 @@ def _response_detail(response: HttpResponse) -> str:
     return str(body.get("detail") or f"it answers {response.status}")
 
 
-def _detail_suffix(response: HttpResponse) -> str:
+def _format_detail_suffix(response: HttpResponse) -> str:
     detail = _response_detail(response)
     return "" if detail.startswith("it answers") else f": {detail.rstrip('.')}"
 
 
-def _mark_address_failed(address: AddressResult, error: Exception) -> AddressResult:
+def _mark_address_failed(address: AddressProbeResult, error: Exception) -> AddressProbeResult:
     if isinstance(error, RequestRefused):
         why = f"{error.status}: {error.detail.rstrip('.')}"
         return msgspec.structs.replace(address, samples=(), failure=why, error=error)
@@ -542,7 +562,7 @@ def time_single_round_trip(settings: ClientSettings, url: str) -> RoundTripTimin
     return RoundTripTimings(seconds=(time.monotonic() - started_s,))
 
 
-def probe_long_wait(settings: ClientSettings, url: str, wait_s: float) -> WaitResult:
+def probe_long_wait(settings: ClientSettings, url: str, wait_s: float) -> LongWaitProbeResult:
     """Wait for a held lock through one endpoint, to detect a proxy that cuts the wait short."""
     probe = ClusterProbe(settings)
     resource = _new_lock_name()
@@ -551,7 +571,7 @@ def probe_long_wait(settings: ClientSettings, url: str, wait_s: float) -> WaitRe
         holding = locks.acquire(resource, AcquireBody(owner="doctor-1", timeout=lasts_s))
         held = probe.send(url, holding, TEST_REQUEST_TIMEOUT_S)
         if held.status != HTTPStatus.OK:
-            return WaitResult(requested_s=wait_s, took_s=0.0, code=_problem_code(held))
+            return LongWaitProbeResult(requested_s=wait_s, took_s=0.0, code=_problem_code(held))
         started_s = time.monotonic()
         body = AcquireBody(owner="doctor-2", timeout=TEST_LOCK_TIMEOUT_S, wait=wait_s)
         try:
@@ -561,9 +581,9 @@ def probe_long_wait(settings: ClientSettings, url: str, wait_s: float) -> WaitRe
         took_s = time.monotonic() - started_s
         token = holding.decode(held.body).token
         probe.send(url, locks.release(resource, token), TEST_REQUEST_TIMEOUT_S)
-        return WaitResult(requested_s=wait_s, took_s=took_s, code=code)
+        return LongWaitProbeResult(requested_s=wait_s, took_s=took_s, code=code)
     except (AttemptFailed, msgspec.MsgspecError) as error:
-        return WaitResult(requested_s=wait_s, took_s=0.0, code=str(error))
+        return LongWaitProbeResult(requested_s=wait_s, took_s=0.0, code=str(error))
     finally:
         probe.close()
 

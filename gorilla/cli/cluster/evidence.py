@@ -21,7 +21,7 @@ from gorilla.wire.jobs import JobListBody
 from gorilla.wire.problems import ProblemCode
 
 
-class Sample(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterViewSample(msgspec.Struct, frozen=True, kw_only=True):
     """One response to ``GET /api/v1/cluster``, with its timing."""
 
     requested_s: float
@@ -36,7 +36,7 @@ class Sample(msgspec.Struct, frozen=True, kw_only=True):
     view: ClusterBody
 
 
-class Certificate(msgspec.Struct, frozen=True, kw_only=True):
+class CertificateStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The expiry and the verification result of a server or client certificate."""
 
     ends: datetime | None
@@ -47,7 +47,7 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
     """The reason why only strict clients, such as those on Python 3.13, reject the certificate."""
 
 
-class WaitResult(msgspec.Struct, frozen=True, kw_only=True):
+class LongWaitProbeResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a wait for a lock through an endpoint."""
 
     requested_s: float
@@ -57,7 +57,7 @@ class WaitResult(msgspec.Struct, frozen=True, kw_only=True):
     """The problem code of the response, or else its HTTP status or the text of the error."""
 
 
-class AddressResult(msgspec.Struct, frozen=True, kw_only=True):
+class AddressProbeResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of querying one address: a configured endpoint, a member's address, or both."""
 
     url: str
@@ -65,7 +65,7 @@ class AddressResult(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the address is one of the configured endpoints."""
     member: str | None = None
     """The name of the member at this address, or None if no member is known to have the address."""
-    samples: tuple[Sample, ...] = ()
+    samples: tuple[ClusterViewSample, ...] = ()
     failure: str = ""
     """The reason why there is no response."""
     silence: Silence | None = None
@@ -79,8 +79,8 @@ class AddressResult(msgspec.Struct, frozen=True, kw_only=True):
     nodes: tuple[str, ...] = ()
     """The names of the nodes that answered repeated requests to this address. Several different
     names indicate a load balancer."""
-    certificate: Certificate | None = None
-    waited: WaitResult | None = None
+    certificate: CertificateStatus | None = None
+    waited: LongWaitProbeResult | None = None
 
     @property
     def view(self) -> ClusterBody | None:
@@ -132,24 +132,24 @@ class AddressResult(msgspec.Struct, frozen=True, kw_only=True):
         return self.url.partition("://")[2]
 
 
-class Survey(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterProbeResults(msgspec.Struct, frozen=True, kw_only=True):
     """The results from all addresses that were queried."""
 
-    addresses: tuple[AddressResult, ...]
+    addresses: tuple[AddressProbeResult, ...]
 
     @property
-    def responding_addresses(self) -> tuple[AddressResult, ...]:
+    def responding_addresses(self) -> tuple[AddressProbeResult, ...]:
         """The addresses that responded."""
         return tuple(address for address in self.addresses if address.samples)
 
     @property
-    def denied_addresses(self) -> tuple[AddressResult, ...]:
+    def denied_addresses(self) -> tuple[AddressProbeResult, ...]:
         return tuple(address for address in self.addresses if address.is_denied)
 
     @property
-    def nodes(self) -> tuple[AddressResult, ...]:
+    def nodes(self) -> tuple[AddressProbeResult, ...]:
         """One address per responding node, preferably the address known to the cluster."""
-        found: dict[str, AddressResult] = {}
+        found: dict[str, AddressProbeResult] = {}
         for address in sorted(
             self.responding_addresses, key=lambda address: address.member is None
         ):
@@ -211,10 +211,10 @@ class ClientSettingsSummary(msgspec.Struct, frozen=True, kw_only=True):
     has_token: bool = False
     open_files: tuple[str, ...] = ()
     """Files with secrets that others on this machine may read."""
-    client_certificate: Certificate | None = None
+    client_certificate: CertificateStatus | None = None
 
 
-class Evidence(Survey, frozen=True, kw_only=True):
+class DoctorEvidence(ClusterProbeResults, frozen=True, kw_only=True):
     """Everything that the doctor has collected."""
 
     settings: ClientSettingsSummary

@@ -5,8 +5,8 @@ from typing import Final, Literal
 
 import msgspec
 
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View
-from gorilla.diagnosis.problems import Quorum, is_up
+from gorilla.cli.terminal.tables import Cell, Column, StyledText, Table, View
+from gorilla.diagnosis.problems import QuorumStatus, is_up
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.membership import ChangeReportBody
 
@@ -16,7 +16,7 @@ ID_CHARS_SHOWN: Final = 8
 _TWO_MEMBER_CLUSTER_SIZE: Final = 2
 
 
-class Change(msgspec.Struct, frozen=True, kw_only=True):
+class RequestedClusterChange(msgspec.Struct, frozen=True, kw_only=True):
     kind: Literal["add", "replace", "remove", "move", "transfer", "drain", "undrain"]
     member: str
     """Name or id of the affected member. For a replacement, it names the new member. It is empty
@@ -28,7 +28,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
 class ChangeImpact(msgspec.Struct, frozen=True, kw_only=True):
     """The effects of a change, with warnings for the operator."""
 
-    stages: dict[str, Quorum]
+    stages: dict[str, QuorumStatus]
     """The quorum at each stage of the change, in chronological order."""
     warnings: tuple[str, ...]
 
@@ -46,7 +46,7 @@ class ChangeImpact(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def compute_impact(
-    view: ClusterBody, change: Change, report: ChangeReportBody | None
+    view: ClusterBody, change: RequestedClusterChange, report: ChangeReportBody | None
 ) -> ChangeImpact:
     """Compute the effects of a change.
 
@@ -56,9 +56,9 @@ def compute_impact(
         report: The result of the dry run, or None if the dry run was refused.
 
     """
-    now = Quorum.of(view.members)
+    now = QuorumStatus.of(view.members)
     leaving = _resolve_member_name(view, change.leaving or change.member)
-    without = Quorum.of([member for member in view.members if member.name != leaving])
+    without = QuorumStatus.of([member for member in view.members if member.name != leaving])
     stages = {"now": now}
     if change.kind == "add":
         stages["after it"] = _quorum_after_adding(now, change.member, report)
@@ -72,12 +72,14 @@ def compute_impact(
 
 
 def _quorum_after_adding(
-    current_quorum: Quorum, name: str, report: ChangeReportBody | None
-) -> Quorum:
+    current_quorum: QuorumStatus, name: str, report: ChangeReportBody | None
+) -> QuorumStatus:
     if report is not None and len(report.members) == len(current_quorum.members):
         return current_quorum  # the node is already a member, so nothing changes
     # A new member catches up before it joins the quorum, so it is counted as up.
-    return Quorum(members=tuple(sorted((*current_quorum.members, name))), up=current_quorum.up + 1)
+    return QuorumStatus(
+        members=tuple(sorted((*current_quorum.members, name))), up=current_quorum.up + 1
+    )
 
 
 def _resolve_member_name(view: ClusterBody, key: str) -> str:
@@ -85,7 +87,7 @@ def _resolve_member_name(view: ClusterBody, key: str) -> str:
     return next((member.name for member in view.members if key == member.id), key)
 
 
-def _quorum_warnings(stages: tuple[Quorum, ...]) -> Iterator[str]:
+def _quorum_warnings(stages: tuple[QuorumStatus, ...]) -> Iterator[str]:
     if len(stages) == 1:
         return
     before, *between, after = stages
@@ -108,7 +110,7 @@ def _quorum_warnings(stages: tuple[Quorum, ...]) -> Iterator[str]:
     yield from _cluster_size_warnings(before, after)
 
 
-def _describe_required_members(stage: Quorum) -> str:
+def _describe_required_members(stage: QuorumStatus) -> str:
     return (
         " and ".join(stage.members)
         if len(stage.members) <= _TWO_MEMBER_CLUSTER_SIZE
@@ -116,7 +118,7 @@ def _describe_required_members(stage: Quorum) -> str:
     )
 
 
-def _cluster_size_warnings(before: Quorum, after: Quorum) -> Iterator[str]:
+def _cluster_size_warnings(before: QuorumStatus, after: QuorumStatus) -> Iterator[str]:
     count = len(after.members)
     if count == len(before.members):
         return
@@ -131,7 +133,7 @@ def _cluster_size_warnings(before: Quorum, after: Quorum) -> Iterator[str]:
         )
 
 
-def _member_warnings(view: ClusterBody, change: Change) -> Iterator[str]:
+def _member_warnings(view: ClusterBody, change: RequestedClusterChange) -> Iterator[str]:
     name = _resolve_member_name(view, change.leaving or change.member)
     about = next((member for member in view.members if member.name == name), None)
     if about is None:
@@ -195,7 +197,7 @@ def format_plan(
     return views
 
 
-def _build_quorum_stages_table(stages: Mapping[str, Quorum]) -> Table:
+def _build_quorum_stages_table(stages: Mapping[str, QuorumStatus]) -> Table:
     columns = [
         Column(""),
         Column("MEMBERS", flexible=True),
@@ -206,10 +208,10 @@ def _build_quorum_stages_table(stages: Mapping[str, Quorum]) -> Table:
     return Table(columns, [_format_stage_row(*stage) for stage in stages.items()])
 
 
-def _format_stage_row(stage_name: str, stage: Quorum) -> list[Cell]:
+def _format_stage_row(stage_name: str, stage: QuorumStatus) -> list[Cell]:
     spare_members: Cell = stage.spare_members
     if stage.spare_members <= 0:
-        spare_members = Styled(
+        spare_members = StyledText(
             "none" if stage.spare_members == 0 else "no quorum",
             "bad" if stage.spare_members else "warn",
         )

@@ -18,8 +18,8 @@ from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
-from gorilla.cli.cluster.evidence import AddressResult, Sample, Survey
-from gorilla.cli.invocation import Cli
+from gorilla.cli.cluster.evidence import AddressProbeResult, ClusterProbeResults, ClusterViewSample
+from gorilla.cli.invocation import CliState
 from gorilla.client.calls import Call, cluster
 from gorilla.client.calls.call import decoder
 from gorilla.client.core.clock import now_s, raw_clock_s
@@ -33,8 +33,8 @@ from gorilla.client.transports.tokens import wrap_io_with_tokens
 from gorilla.wire.cluster import ClusterBody
 
 ENDPOINT_TIMEOUT_S: Final = 3.0
-"""Timeout in seconds of a request to an endpoint. It is short, so that the status appears quickly,
-but longer than the delay with which a node refuses a wrong token."""
+"""Request timeout for an endpoint (seconds). It is short, so that the status appears quickly,
+but longer than a node's delay before it rejects a wrong token."""
 
 MEMBER_TIMEOUT_S: Final = 0.75
 """Timeout in seconds of the second round of requests, which go to the members that the endpoints
@@ -70,7 +70,7 @@ class ClusterProbe:
         self._authorized = wrap_io_with_tokens(self._io, settings)
         self._members = _MemberTransport(settings, self._authorized)
 
-    def fetch_view(self, url: str, timeout_s: float) -> Sample:
+    def fetch_view(self, url: str, timeout_s: float) -> ClusterViewSample:
         """Return the view of one node after a single request.
 
         Raises:
@@ -83,7 +83,7 @@ class ClusterProbe:
             raise make_error(parse_refusal(found) or describe_non_gorilla_response(found))
         return found
 
-    def sample(self, url: str, timeout_s: float) -> Sample | HttpResponse:
+    def sample(self, url: str, timeout_s: float) -> ClusterViewSample | HttpResponse:
         """Like :meth:`fetch_view`, but return the raw response if it is not a cluster view."""
         requested_s, requested_at_s = raw_clock_s(), wall_clock_s()
         response = self.send(url, cluster.status(), timeout_s)
@@ -96,7 +96,7 @@ class ClusterProbe:
             return response
         if view.certificate:
             self._members.is_secured = True
-        return Sample(
+        return ClusterViewSample(
             requested_s=requested_s,
             responded_s=responded_s,
             requested_at_s=requested_at_s,
@@ -150,7 +150,7 @@ def _parse_date_header(text: str | None) -> float | None:
     return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
 
 
-def open_probe(cli: Cli) -> ClusterProbe:
+def open_probe(cli: CliState) -> ClusterProbe:
     """Return a probe that is closed when the command ends."""
     probe = ClusterProbe(cli.client().settings)
     cli.call_on_close(probe.close)
@@ -159,14 +159,14 @@ def open_probe(cli: Cli) -> ClusterProbe:
 
 def query_members(
     probe: ClusterProbe, progress: Callable[[str], object] = lambda _text: None
-) -> Survey:
+) -> ClusterProbeResults:
     """Query all endpoints at once, and then the members that they name, within a few seconds.
 
     ``progress`` receives messages if this takes a while, and an empty text at the end.
     """
     within_s = min(ENDPOINT_TIMEOUT_S, probe.deadline_s)
     results = _query_addresses_in_parallel(probe, probe.endpoints, within_s, progress)
-    best_view = Survey(addresses=tuple(results)).best_view
+    best_view = ClusterProbeResults(addresses=tuple(results)).best_view
     if best_view is not None and best_view.role != "leader":
         urls = list(_iter_follow_up_urls(results, best_view))
         found = _query_addresses_in_parallel(
@@ -174,7 +174,7 @@ def query_members(
         )
         results += [one for one in found if _is_new_result(one, results)]
     progress("")
-    return Survey(addresses=tuple(_deduplicate_results(results)))
+    return ClusterProbeResults(addresses=tuple(_deduplicate_results(results)))
 
 
 def fetch_leader_view(
@@ -199,7 +199,7 @@ def fetch_leader_view(
 
 def _query_addresses_in_parallel(
     probe: ClusterProbe, urls: Sequence[str], timeout_s: float, progress: Callable[[str], object]
-) -> list[AddressResult]:
+) -> list[AddressProbeResult]:
     """Query all addresses at once; late responses count as missing."""
     began_s = now_s()
     until_s = began_s + timeout_s
@@ -214,26 +214,26 @@ def _query_addresses_in_parallel(
             progress(f"Asking: {len(urls) - queries.left} of {len(urls)} answered…")
     late = f"no answer within {now_s() - began_s:.1f} s"
     return [
-        one or AddressResult(url=url, given=url in probe.endpoints, failure=late)
+        one or AddressProbeResult(url=url, given=url in probe.endpoints, failure=late)
         for url, one in zip(urls, queries.found, strict=True)
     ]
 
 
-def _query_address(probe: ClusterProbe, url: str, timeout_s: float) -> AddressResult:
+def _query_address(probe: ClusterProbe, url: str, timeout_s: float) -> AddressProbeResult:
     given = url in probe.endpoints
     try:
-        return AddressResult(url=url, given=given, samples=(probe.fetch_view(url, timeout_s),))
+        return AddressProbeResult(url=url, given=given, samples=(probe.fetch_view(url, timeout_s),))
     except AttemptFailed as error:
-        return AddressResult(url=url, given=given, failure=str(error), silence=error.silence)
+        return AddressProbeResult(url=url, given=given, failure=str(error), silence=error.silence)
     except GorillaError as error:
-        return AddressResult(url=url, given=given, failure=str(error), error=error)
+        return AddressProbeResult(url=url, given=given, failure=str(error), error=error)
 
 
-def _is_leader(address: AddressResult) -> bool:
+def _is_leader(address: AddressProbeResult) -> bool:
     return address.view is not None and address.view.role == "leader"
 
 
-def _iter_follow_up_urls(results: Sequence[AddressResult], view: ClusterBody) -> Iterator[str]:
+def _iter_follow_up_urls(results: Sequence[AddressProbeResult], view: ClusterBody) -> Iterator[str]:
     """Yield more URLs to query: members that are not endpoints, and possible load balancers."""
     queried = {address.url for address in results}
     responding = {address.view.node for address in results if address.view is not None}
@@ -248,14 +248,14 @@ def _iter_follow_up_urls(results: Sequence[AddressResult], view: ClusterBody) ->
                 yield from [address.url] * REQUESTS_PER_ENDPOINT
 
 
-def _is_new_result(result: AddressResult, results: Sequence[AddressResult]) -> bool:
+def _is_new_result(result: AddressProbeResult, results: Sequence[AddressProbeResult]) -> bool:
     """Return whether a result is the first one from its address or its node."""
     if result.view is None:
         return result.url not in {other.url for other in results}
     return result.view.node not in {other.view.node for other in results if other.view is not None}
 
 
-def _deduplicate_results(results: Sequence[AddressResult]) -> Iterator[AddressResult]:
+def _deduplicate_results(results: Sequence[AddressProbeResult]) -> Iterator[AddressProbeResult]:
     seen = set()
     for address in results:
         key = (address.url, None if address.view is None else address.view.node)

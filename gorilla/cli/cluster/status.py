@@ -6,23 +6,23 @@ from typing import Final
 
 import msgspec
 
-from gorilla.cli.cluster.evidence import AddressResult, Survey
+from gorilla.cli.cluster.evidence import AddressProbeResult, ClusterProbeResults
 from gorilla.cli.cluster.impact import ID_CHARS_SHOWN
 from gorilla.cli.cluster.probe import ClusterProbe, query_members
-from gorilla.cli.failures import CommandError, Exit, explain_error
+from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.terminal.live import InterruptiblePoller, LiveDisplay
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Styled, Table, View
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList, StyledText, Table, View
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.diagnosis.problems import (
     RESTORE_FROM_SURVIVOR_REMEDY,
-    Quorum,
-    alarms,
+    QuorumStatus,
     describe_health_problems,
     finalisable_cluster_version,
     format_finalise_instruction,
     is_starting_without_leader,
     is_up,
+    iter_alarm_messages,
     members_by_version,
 )
 from gorilla.text.quantities import format_count
@@ -75,7 +75,7 @@ class ClusterStatusDocument(msgspec.Struct, frozen=True, kw_only=True, rename="c
     asked: tuple[QueriedAddress, ...] = ()
 
 
-def build_status_document(survey: Survey) -> ClusterStatusDocument | UnavailableStatus:
+def build_status_document(survey: ClusterProbeResults) -> ClusterStatusDocument | UnavailableStatus:
     """Return the status document for JSON or YAML output."""
     if survey.best_view is None:
         sentence = explain_error(survey.no_view_error()).sentence
@@ -86,10 +86,10 @@ def build_status_document(survey: Survey) -> ClusterStatusDocument | Unavailable
 
 
 def build_status(
-    view: ClusterBody, addresses: Sequence[AddressResult] = ()
+    view: ClusterBody, addresses: Sequence[AddressProbeResult] = ()
 ) -> ClusterStatusDocument:
     """Derive the status from the most reliable cluster view and the results of all addresses."""
-    quorum = Quorum.of(view.members)
+    quorum = QuorumStatus.of(view.members)
     names = {member.http: member.name for member in view.members}
     said = {
         address.view.node if address.view else names.get(address.host): address.startup_progress
@@ -102,13 +102,17 @@ def build_status(
         tolerates=quorum.tolerates,
         may_fail=quorum.spare_members,
         healthy=not (view.hold_off or any(describe_health_problems(view))),
-        alarms=tuple(alarms(view, [address.view for address in addresses if address.view], starts)),
+        alarms=tuple(
+            iter_alarm_messages(
+                view, [address.view for address in addresses if address.view], starts
+            )
+        ),
         cluster=view,
         asked=tuple(map(_summarize_address, addresses)),
     )
 
 
-def _summarize_address(address: AddressResult) -> QueriedAddress:
+def _summarize_address(address: AddressProbeResult) -> QueriedAddress:
     view = address.view
     if view is None:
         return QueriedAddress(url=address.url, failure=address.failure)
@@ -121,7 +125,7 @@ def _summarize_address(address: AddressResult) -> QueriedAddress:
 # -- table output
 
 
-def format_survey(survey: Survey) -> list[View]:
+def format_survey(survey: ClusterProbeResults) -> list[View]:
     """Return the output of ``gorilla cluster status``."""
     best_view, addresses = survey.best_view, survey.addresses
     views = [] if best_view is None else format_status(best_view, addresses)
@@ -135,7 +139,7 @@ def format_survey(survey: Survey) -> list[View]:
     return [*views, remedy] if remedy else views
 
 
-def format_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) -> list[View]:
+def format_status(view: ClusterBody, addresses: Sequence[AddressProbeResult] = ()) -> list[View]:
     """Format one node's view of the cluster as a summary and a table of members."""
     raised = build_status(view, addresses).alarms
     cluster_id = view.cluster_id[:ID_CHARS_SHOWN] or f"unknown to {view.node}"
@@ -152,39 +156,41 @@ def format_status(view: ClusterBody, addresses: Sequence[AddressResult] = ()) ->
         pairs[4:] = [("Version", view.version)]
     if view.hold_off is msgspec.UNSET and view.fencing_counter >= RESTORED_FENCING_TOKEN_MIN:
         unknown = f"unknown: the cluster was restored, and {view.node} is too old to report it"
-        pairs.append(("Hold-off", Styled(unknown, "warn")))
-    pairs += [("Alarm" if not at else "", Styled(text, "bad")) for at, text in enumerate(raised)]
+        pairs.append(("Hold-off", StyledText(unknown, "warn")))
+    pairs += [
+        ("Alarm" if not at else "", StyledText(text, "bad")) for at, text in enumerate(raised)
+    ]
     note = _format_follower_view_caveat(view)
     return [
         NameValueList(pairs),
-        member_table(view.members, with_addresses=False),
+        build_member_table(view.members, with_addresses=False),
         *([note] if note else []),
     ]
 
 
 def _format_leader(view: ClusterBody) -> Cell:
     if not view.cluster_id:
-        return Styled(f"unknown to {view.node}", "warn")
+        return StyledText(f"unknown to {view.node}", "warn")
     if view.leader is None:
-        return Styled(f"none, in term {view.term}", "bad")
+        return StyledText(f"none, in term {view.term}", "bad")
     return f"{view.leader.name}, in term {view.term}"
 
 
 def _format_lock_counts(view: ClusterBody) -> Cell:
     if not view.cluster_id or is_starting_without_leader(view):
-        return Styled(f"unknown to {view.node}", "warn")
+        return StyledText(f"unknown to {view.node}", "warn")
     return f"{view.held} held, {view.waiting} waiting, {format_count(view.sessions, 'session')}"
 
 
 def _format_quorum(view: ClusterBody) -> Cell:
     if is_starting_without_leader(view):
-        return Styled(f"unknown until {view.node} has started", "warn")
-    quorum = Quorum.of(view.members)
+        return StyledText(f"unknown until {view.node} has started", "warn")
+    quorum = QuorumStatus.of(view.members)
     figures = f"{quorum.up} of {len(quorum.members)} up, {quorum.needed} needed"
     if quorum.spare_members < 0:
-        return Styled(f"{figures}: no quorum", "bad")
+        return StyledText(f"{figures}: no quorum", "bad")
     if quorum.spare_members == 0:
-        return Styled(f"{figures}: no more may fail", "warn")
+        return StyledText(f"{figures}: no more may fail", "warn")
     return f"{figures}: {quorum.spare_members} more may fail"
 
 
@@ -204,9 +210,9 @@ def _format_versions(view: ClusterBody) -> str:
 def _format_snapshot_health(view: ClusterBody) -> Cell:
     health = view.snapshots
     if not health.configured:
-        return Styled("no database is configured", "warn")
+        return StyledText("no database is configured", "warn")
     if health.failing_since is not None:
-        return Styled(f"failing since {format_timestamp(health.failing_since)} UTC", "bad")
+        return StyledText(f"failing since {format_timestamp(health.failing_since)} UTC", "bad")
     return (
         "none yet"
         if health.stored_at is None
@@ -219,7 +225,7 @@ def _format_history_health(view: ClusterBody) -> Cell:
     if not health.configured:
         return "not kept"
     if health.failing_since is not None:
-        return Styled(f"failing since {format_timestamp(health.failing_since)} UTC", "bad")
+        return StyledText(f"failing since {format_timestamp(health.failing_since)} UTC", "bad")
     behind = health.behind
     return "kept" if behind is None else f"kept, {format_count(behind, 'event')} behind"
 
@@ -230,7 +236,7 @@ def _format_follower_view_caveat(view: ClusterBody) -> str:
     return f"{view.node} reports this, but only the leader knows how far behind each member is."
 
 
-def member_table(members: Sequence[MemberBody], *, with_addresses: bool) -> Table:
+def build_member_table(members: Sequence[MemberBody], *, with_addresses: bool) -> Table:
     """Return a table of the members that shows either their health or their addresses and ids."""
     columns = [Column("MEMBER"), Column("ROLE"), Column("STATE")]
     if with_addresses:
@@ -249,7 +255,7 @@ def member_table(members: Sequence[MemberBody], *, with_addresses: bool) -> Tabl
 
 def _format_member_row(member: MemberBody, *, with_addresses: bool) -> list[Cell]:
     row: list[Cell] = [
-        Styled(member.name, "strong") if member.role == "leader" else member.name,
+        StyledText(member.name, "strong") if member.role == "leader" else member.name,
         member.role,
         _format_member_state(member),
     ]
@@ -259,12 +265,12 @@ def _format_member_row(member: MemberBody, *, with_addresses: bool) -> list[Cell
     return [*row, member.lag, heard, member.version, member.http]
 
 
-def _format_member_state(member: MemberBody) -> Styled:
+def _format_member_state(member: MemberBody) -> StyledText:
     if not is_up(member):
-        return Styled("silent" if member.connected else "down", "bad")
+        return StyledText("silent" if member.connected else "down", "bad")
     if member.relearning:
-        return Styled("no vote", "bad")
-    return Styled("drained", "warn") if member.draining else Styled("up", "good")
+        return StyledText("no vote", "bad")
+    return StyledText("drained", "warn") if member.draining else StyledText("up", "good")
 
 
 _ACCESS_DENIED_REMEDY: Final = (
@@ -277,7 +283,7 @@ _NO_RESPONSE_REMEDY: Final = (
 )
 
 
-def no_leader_remedy(survey: Survey) -> str:
+def no_leader_remedy(survey: ClusterProbeResults) -> str:
     """Return advice on how to repair a cluster without a leader, or "" if it has a leader."""
     best_view = survey.best_view
     if best_view is None:
@@ -311,7 +317,7 @@ def no_leader_remedy(survey: Survey) -> str:
         for member in best_view.members
         if member.name not in answering or not is_up(member)
     ]
-    missing = Quorum.of(best_view.members).needed - (len(best_view.members) - len(down))
+    missing = QuorumStatus.of(best_view.members).needed - (len(best_view.members) - len(down))
     if missing <= 0:
         return (
             "Enough members are up to elect a leader, which takes a few seconds. If there is "
@@ -329,7 +335,7 @@ def _join_with_or(names: Sequence[str]) -> str:
     return " or ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
 
 
-def build_responses_table(addresses: Sequence[AddressResult]) -> Table:
+def build_responses_table(addresses: Sequence[AddressProbeResult]) -> Table:
     """Return a table of the queried addresses, and the leader that each one reports."""
     columns = [
         Column("ASKED", flexible=True),
@@ -339,22 +345,26 @@ def build_responses_table(addresses: Sequence[AddressResult]) -> Table:
     return Table(columns, [_format_response_row(address) for address in addresses])
 
 
-def _format_response_row(address: AddressResult) -> list[Cell]:
+def _format_response_row(address: AddressProbeResult) -> list[Cell]:
     view = address.view
     if address.startup_progress is not None:
         node = None if view is None else view.node
-        return [address.url, node, Styled(f"it is starting: {address.startup_progress}", "warn")]
+        return [
+            address.url,
+            node,
+            StyledText(f"it is starting: {address.startup_progress}", "warn"),
+        ]
     if view is None:
         what = "refused" if address.is_denied else "no answer"
-        return [address.url, None, Styled(f"{what}: {address.failure.rstrip('.')}", "bad")]
-    quorum = Quorum.of(view.members)
+        return [address.url, None, StyledText(f"{what}: {address.failure.rstrip('.')}", "bad")]
+    quorum = QuorumStatus.of(view.members)
     up = f"{quorum.up} of {len(quorum.members)} members up"
     if view.leader is None:
-        says = Styled(f"no leader in term {view.term}, {up}", "bad")
+        says = StyledText(f"no leader in term {view.term}, {up}", "bad")
     elif view.role == "leader":
-        says = Styled(f"it leads term {view.term}, {up}", "good")
+        says = StyledText(f"it leads term {view.term}, {up}", "good")
     else:
-        says = Styled(f"{view.leader.name} leads term {view.term}", "")
+        says = StyledText(f"{view.leader.name} leads term {view.term}", "")
     return [address.url, view.node, says]
 
 
@@ -401,7 +411,7 @@ def wait_until_healthy(
             return
         if waited_s >= limit_s:
             text = f"Not healthy after {limit_s:.0f} s: {lacks}. The change itself was made."
-            raise CommandError(text, Exit.CONFLICT)
+            raise CommandError(text, ExitCode.CONFLICT)
         if lacks != reported:
             out.say(f"Waiting: {lacks}.")
         reported = lacks

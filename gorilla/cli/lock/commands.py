@@ -10,8 +10,8 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from gorilla.cli.failures import CommandError, Exit, OutputClosed, explain_error
-from gorilla.cli.invocation import Cli, current_user
+from gorilla.cli.failures import CommandError, ExitCode, OutputClosed, explain_error
+from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.lock import views
 from gorilla.cli.lock.keeper import start_keeper
 from gorilla.cli.lock.top import top
@@ -32,14 +32,18 @@ from gorilla.cli.options import (
     check_lock_names,
     complete_lock_names,
     flag,
-    json_or_text,
     limit_option,
     option,
+    parse_json_or_keep_text,
     read_secret,
     resolve_lock_mode,
 )
-from gorilla.cli.run_once import add_run_once_options, pop_once_options
-from gorilla.cli.terminal.notices import WaitLog, refuse_endless_wait, warn_if_timeout_lowered
+from gorilla.cli.run_once import add_run_once_options, pop_run_once_options
+from gorilla.cli.terminal.notices import (
+    LockWaitLogger,
+    refuse_endless_wait,
+    warn_if_timeout_lowered,
+)
 from gorilla.cli.terminal.tables import Column, Table
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client import Client
@@ -166,7 +170,7 @@ def lock() -> None:
 @flag("-q, --quiet", "Print only the token, and don't report who holds the lock.")
 @click.pass_obj
 def acquire(
-    cli: Cli,
+    cli: CliState,
     /,
     resources: tuple[str, ...],
     *,
@@ -200,13 +204,13 @@ def acquire(
         shared=shared or options["mode"] == SHARED, limit=options["limit"]
     )
     if options["metadata"] is not None:
-        options["metadata"] = json_or_text(options["metadata"])
+        options["metadata"] = parse_json_or_keep_text(options["metadata"])
     if is_any and len(resources) > 1:
         raise CommandError("Name either several locks to get all, or one with --or to get any.")
     check_lock_names(cli.out, resources + alternatives, added=alternatives)
     is_exclusive = options["mode"] == EXCLUSIVE and options["limit"] in {None, 1}
     has_idempotency_key = options["idempotency_key"] is not None
-    once = pop_once_options(
+    once = pop_run_once_options(
         options, is_exclusive=is_exclusive, is_any=is_any, has_idempotency_key=has_idempotency_key
     )
     options |= once
@@ -242,7 +246,7 @@ def acquire(
                 return
 
 
-def _retry_during_outage(cli: Cli, call: Callable[[], T], until_s: float) -> T:
+def _retry_during_outage(cli: CliState, call: Callable[[], T], until_s: float) -> T:
     """Call ``call``, and retry it during an outage until the wait's deadline ``until_s``."""
     has_warned, unknown = False, None
     while True:
@@ -261,7 +265,7 @@ def _retry_during_outage(cli: Cli, call: Callable[[], T], until_s: float) -> T:
             time.sleep(_RETRY_PAUSE_S)
 
 
-def _warn_of_max_lifetime(cli: Cli, grant: LockBody | GroupBody, keep_alive_s: float) -> None:
+def _warn_of_max_lifetime(cli: CliState, grant: LockBody | GroupBody, keep_alive_s: float) -> None:
     """Warn if a policy's maximum lifetime will end the lock before ``--keep-alive`` runs out."""
     try:
         policies = cli.client().policies.list().policies
@@ -280,7 +284,7 @@ def _warn_of_max_lifetime(cli: Cli, grant: LockBody | GroupBody, keep_alive_s: f
 
 
 def _acquire_and_show_locks(
-    cli: Cli,
+    cli: CliState,
     resources: Sequence[str],
     until_s: float,
     options: dict[str, Any],
@@ -336,7 +340,7 @@ def _acquire_and_show_locks(
 
 
 def _acquire_locks(
-    cli: Cli,
+    cli: CliState,
     resources: Sequence[str],
     until_s: float,
     options: dict[str, Any],
@@ -365,7 +369,7 @@ def _acquire_locks(
             with suppress(LockHeld, CoolingDown):
                 return request(0)  # the owner may be granted its existing hold again
             raise
-    log = WaitLog(client, cli.out, resources, options["owner"], is_any=is_any)
+    log = LockWaitLogger(client, cli.out, resources, options["owner"], is_any=is_any)
     cli.out.say_on_terminal(f"Waiting for {log.name}, up to {format_duration(wait_s)}.")
     with nullcontext() if quiet else log:
         try:
@@ -383,11 +387,11 @@ def _acquire_locks(
 
 
 def _show_granted_locks(
-    cli: Cli, grant: LockBody | GroupBody, *, quiet: bool, with_name: bool = False
+    cli: CliState, grant: LockBody | GroupBody, *, quiet: bool, with_name: bool = False
 ) -> None:
     if quiet and with_name and isinstance(grant, LockBody):
         both = {"token": grant.token, "resource": grant.resource}
-        cli.out.show_next(both, " ".join(both.values()))
+        cli.out.show_stream_item(both, " ".join(both.values()))
     elif quiet:
         token = grant.group if isinstance(grant, GroupBody) else grant.token
         cli.out.show(token, token)
@@ -429,7 +433,7 @@ def _first_lock_to_expire(grant: LockBody | GroupBody) -> LockBody:
 )
 @click.pass_obj
 def release(
-    cli: Cli, /, resource: str | None, token: str | None, group: str | None, **result: Any
+    cli: CliState, /, resource: str | None, token: str | None, group: str | None, **result: Any
 ) -> None:
     """Release a lock."""
     if group is not None:
@@ -459,7 +463,7 @@ def release(
 @flag("-q, --quiet", "Print only the new token.")
 @click.pass_obj
 def extend(
-    cli: Cli,
+    cli: CliState,
     *,
     resource: str | None,
     token: str | None,
@@ -488,7 +492,7 @@ def extend(
 @RESOURCE_ARGUMENT
 @_TOKEN_ARGUMENT
 @click.pass_obj
-def status(cli: Cli, /, resource: str, token: str | None) -> None:
+def status(cli: CliState, /, resource: str, token: str | None) -> None:
     """Check that you still hold a lock, and show it."""
     name, secret = _require_lock_and_token(resource, token)
     held = cli.client().status(name, secret)
@@ -523,7 +527,13 @@ def _read_group_token(token: str) -> str:
 @STALE_OPTION
 @click.pass_obj
 def list_(
-    cli: Cli, *, prefix: str | None, owner: str | None, limit: int, everything: bool, stale: bool
+    cli: CliState,
+    *,
+    prefix: str | None,
+    owner: str | None,
+    limit: int,
+    everything: bool,
+    stale: bool,
 ) -> None:
     """List the locks that are held, sorted by name."""
     most = None if everything else limit
@@ -546,7 +556,7 @@ def page_size_for_limit(limit: int | None) -> int:
 @RESOURCE_ARGUMENT
 @STALE_OPTION
 @click.pass_obj
-def show(cli: Cli, /, resource: str, *, stale: bool) -> None:
+def show(cli: CliState, /, resource: str, *, stale: bool) -> None:
     """Show who holds a lock, and who waits for it, in order."""
     body = cli.client().show(resource, stale=stale)
     job = None
@@ -563,7 +573,7 @@ def show(cli: Cli, /, resource: str, *, stale: bool) -> None:
 @RESOURCE_ARGUMENT
 @option("--owner NAME", "Explain it for this owner. [a new owner]")
 @click.pass_obj
-def explain(cli: Cli, /, resource: str, owner: str | None) -> None:
+def explain(cli: CliState, /, resource: str, owner: str | None) -> None:
     """Explain why you can't get a lock now, and when it may become available."""
     body = cli.client().explain(resource, owner=owner)
     tree = [views.format_explanation_tree(body)] if body.holders or body.ahead else []
@@ -581,7 +591,7 @@ def explain(cli: Cli, /, resource: str, owner: str | None) -> None:
 @option("--owner NAME", "Who requests the release. [you]")
 @option("--reason TEXT", "The reason; shown to the holders.")
 @click.pass_obj
-def request_release(cli: Cli, /, resource: str, owner: str | None, reason: str | None) -> None:
+def request_release(cli: CliState, /, resource: str, owner: str | None, reason: str | None) -> None:
     """Ask the holders of a lock to release it.
 
     They see the request when they next extend the lock, and decide for themselves.
@@ -611,7 +621,14 @@ def request_release(cli: Cli, /, resource: str, owner: str | None, reason: str |
 @YES_OPTION
 @click.pass_obj
 def force_release(
-    cli: Cli, /, resource: str, reason: str, by: str | None, fencing_token: int | None, *, yes: bool
+    cli: CliState,
+    /,
+    resource: str,
+    reason: str,
+    by: str | None,
+    fencing_token: int | None,
+    *,
+    yes: bool,
 ) -> None:
     """Take a lock away from its holders. The next waiter gets it.
 
@@ -653,7 +670,7 @@ def force_release(
 
 
 def _force_release_holds(
-    cli: Cli, client: Client, resource: str, reason: str, by: str, tokens: Sequence[int]
+    cli: CliState, client: Client, resource: str, reason: str, by: str, tokens: Sequence[int]
 ) -> ForcedBody:
     """Force-release the holds with these fencing tokens; fail only if all have already ended."""
     ended: list[ForcedBody] = []
@@ -682,14 +699,14 @@ def _select_holders(state: LockStateBody, fencing_token: int | None) -> Sequence
     """
     holders = state.holders
     if not holders:
-        raise CommandError(f"Nobody holds {state.resource}.", Exit.NOT_FOUND)
+        raise CommandError(f"Nobody holds {state.resource}.", ExitCode.NOT_FOUND)
     if fencing_token is None:
         return holders
     meant = [holder for holder in holders if holder.fencing_token == fencing_token]
     if not meant:
         now = ", ".join(map(_describe_holder, holders))
         over = f"The hold with fencing token {fencing_token} has ended"
-        raise CommandError(f"{over}: {state.resource} is held by {now}.", Exit.CONFLICT)
+        raise CommandError(f"{over}: {state.resource} is held by {now}.", ExitCode.CONFLICT)
     return meant
 
 
@@ -711,7 +728,7 @@ def _describe_holder(holder: HeldLockBody) -> str:
 @_REQUIRED_REASON_OPTION
 @_BY_OPTION
 @click.pass_obj
-def lift_gap(cli: Cli, /, resource: str, reason: str, by: str | None) -> None:
+def lift_gap(cli: CliState, /, resource: str, reason: str, by: str | None) -> None:
     """Allow the next grant before the --min-gap or the --lock-delay has passed.
 
     The policy of the lock does not change: the next grant begins a new gap.

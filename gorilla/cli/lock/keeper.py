@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, BinaryIO, Final, NoReturn
 
 import msgspec
 
-from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import CliState
 from gorilla.cli.terminal.notices import is_timeout_lowered
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, SessionNotFound
@@ -42,7 +42,7 @@ class _SessionHandover(msgspec.Struct, frozen=True):
 
 @contextlib.contextmanager
 def start_keeper(
-    cli: Cli, owner: str, ttl_s: float, *, keep_alive_s: float, while_pid: int | None
+    cli: CliState, owner: str, ttl_s: float, *, keep_alive_s: float, while_pid: int | None
 ) -> Iterator[Callable[[], "SessionBody"]]:
     """Fork the keeper process, and yield a function that opens a session for it to keep alive.
 
@@ -91,7 +91,7 @@ def _send_to_keeper(keeper: BinaryIO, message: bytes) -> None:
         keeper.write(message)
     except BrokenPipeError as error:
         raise CommandError(
-            "Nothing keeps the lock alive: its keeper has ended.", Exit.LOST
+            "Nothing keeps the lock alive: its keeper has ended.", ExitCode.LOST
         ) from error
 
 
@@ -112,7 +112,9 @@ def _make_liveness_check(pid: int) -> Callable[[], bool]:
     return exists
 
 
-def _run_keeper(cli: Cli, read_end: int, keep_alive_s: float, while_pid: int | None) -> NoReturn:
+def _run_keeper(
+    cli: CliState, read_end: int, keep_alive_s: float, while_pid: int | None
+) -> NoReturn:
     try:
         from gorilla.cli.run.kernel import set_process_name  # noqa: PLC0415 - only in this process
 
@@ -148,7 +150,7 @@ def _close_inherited_files(read_end: int) -> None:
 
 
 def _keep_session_alive(
-    cli: Cli,
+    cli: CliState,
     session: _SessionHandover,
     command: BinaryIO,
     keep_alive_s: float,

@@ -11,8 +11,8 @@ import click
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from gorilla.cli.failures import Exit, explain_error
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import ExitCode, explain_error
+from gorilla.cli.invocation import CliState
 from gorilla.cli.lock.views import (
     describe_job_problem,
     describe_lock_concern,
@@ -23,8 +23,8 @@ from gorilla.cli.lock.views import (
 )
 from gorilla.cli.options import (
     PREFIX_OPTION,
+    DurationType,
     LeafCommand,
-    Seconds,
     flag,
     option,
 )
@@ -33,7 +33,7 @@ from gorilla.cli.terminal.output import WIDTH_DEFAULT, Output
 from gorilla.cli.terminal.tables import (
     Cell,
     Column,
-    Styled,
+    StyledText,
     Table,
     allocate_fair_shares,
     colorize,
@@ -372,7 +372,7 @@ def _build_problem_locks_table(content: TopPageData) -> Table:
     )
     whys = [(job.resource, describe_job_problem(job)) for job in jobs]
     whys += ((concern.resource, describe_lock_concern(concern)) for concern in concerns)
-    rows: list[list[Cell]] = [[resource, Styled(why, "warn")] for resource, why in whys]
+    rows: list[list[Cell]] = [[resource, StyledText(why, "warn")] for resource, why in whys]
     return Table((Column("RESOURCE", flexible=True), Column("WHY", flexible=True)), rows, cuts=True)
 
 
@@ -405,7 +405,7 @@ def _format_awaited_locks(entry: ContendedLock | WaitEntry) -> str:
 
 def _format_holder(name: str | None, count: int) -> Cell:
     if name is None:
-        return Styled("nobody", "dim")
+        return StyledText("nobody", "dim")
     return name if count == 1 else f"{name} and {count - 1} more"
 
 
@@ -498,7 +498,7 @@ HISTORY_WINDOW: Final = timedelta(minutes=15)
 TERMINAL_HEIGHT_DEFAULT: Final = 24
 
 
-class TopCollector:
+class TopPageCollector:
     """Fetches the data that ``lock top`` displays from the cluster."""
 
     def __init__(self, client: Client, prefix: str | None) -> None:
@@ -578,11 +578,11 @@ class TopCollector:
 @option(
     "--interval SECONDS",
     "Time between two updates.",
-    Seconds(least=0.2),
+    DurationType(least=0.2),
     default=REFRESH_INTERVAL_S,
 )
 @click.pass_obj
-def top(cli: Cli, /, prefix: str | None, *, once: bool, interval: float) -> int:
+def top(cli: CliState, /, prefix: str | None, *, once: bool, interval: float) -> int:
     """Show the locks and jobs that need attention, and the longest waits and holds.
 
     On a terminal, the page is updated until you press Ctrl-C; elsewhere, one page follows the
@@ -590,22 +590,22 @@ def top(cli: Cli, /, prefix: str | None, *, once: bool, interval: float) -> int:
     events while the command runs.
     """
     deadline_s = cli.settings.deadline_s if once else min(cli.settings.deadline_s, PAGE_TIMEOUT_S)
-    collector = TopCollector(cli.client(deadline_s=deadline_s), prefix)
+    collector = TopPageCollector(cli.client(deadline_s=deadline_s), prefix)
     # Fail at once if no node responds to the first request.
     collector.collect()
     collector.load_history()
     if once:
         content = collector.collect()
         if cli.out.form == "table":
-            cli.out.show_next(content, _render_plain_page(content, cli.out))
+            cli.out.show_stream_item(content, _render_plain_page(content, cli.out))
         else:
             cli.out.show(_truncate_sections(content))
-        return Exit.OK
+        return ExitCode.OK
     collector.follow_events()
     return 128 + _refresh_page_until_signal(collector, cli.out, interval)
 
 
-def _refresh_page_until_signal(collector: TopCollector, out: Output, interval_s: float) -> int:
+def _refresh_page_until_signal(collector: TopPageCollector, out: Output, interval_s: float) -> int:
     """Refresh the page until a signal arrives, and return the signal number.
 
     On a terminal, an error is shown above the last page.

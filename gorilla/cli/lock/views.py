@@ -10,7 +10,7 @@ from gorilla.cli.terminal.tables import (
     Cell,
     Column,
     NameValueList,
-    Styled,
+    StyledText,
     Table,
     View,
     join_nonempty,
@@ -139,7 +139,7 @@ def hold_duration_s(lock: HeldLockBody | LockBody) -> float:
 def format_time_left(seconds: float) -> Cell:
     """Format the remaining time of a hold, highlighted if it is short."""
     text = format_duration(seconds)
-    return Styled(text, "warn") if seconds < _EXPIRY_HIGHLIGHT_THRESHOLD_S else text
+    return StyledText(text, "warn") if seconds < _EXPIRY_HIGHLIGHT_THRESHOLD_S else text
 
 
 def format_outcome(record: RunBody | JobRunBody | HoldEntryBody | ReleasedEventBody) -> str:
@@ -153,8 +153,8 @@ def format_outcome(record: RunBody | JobRunBody | HoldEntryBody | ReleasedEventB
     return "" if outcome is None else _OUTCOME_TEXTS.get(outcome, outcome) + how
 
 
-def format_run_outcome(run: RunBody) -> Styled:
-    return Styled(format_outcome(run), "good" if run.outcome == "succeeded" else "bad")
+def format_run_outcome(run: RunBody) -> StyledText:
+    return StyledText(format_outcome(run), "good" if run.outcome == "succeeded" else "bad")
 
 
 def format_run(run: RunBody | None) -> Cell:
@@ -162,12 +162,12 @@ def format_run(run: RunBody | None) -> Cell:
     if run is None:
         return None
     text, style = format_run_outcome(run)
-    return Styled(f"{run.label}: {text} ({run.owner}, {format_timestamp(run.at)} UTC)", style)
+    return StyledText(f"{run.label}: {text} ({run.owner}, {format_timestamp(run.at)} UTC)", style)
 
 
-def format_job_state(job: JobBody | ScheduleBody) -> Styled:
+def format_job_state(job: JobBody | ScheduleBody) -> StyledText:
     style = _JOB_STYLES.get(job.state, "warn" if job.overrun else "")
-    return Styled(f"{job.state}, overrun" if job.overrun else job.state, style)
+    return StyledText(f"{job.state}, overrun" if job.overrun else job.state, style)
 
 
 def describe_job_problem(job: JobBody) -> str:
@@ -224,7 +224,9 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
                 ("state", _format_occupancy(body)),
                 (
                     "needs attention",
-                    Styled(describe_lock_concern(body.concern), "warn") if body.concern else None,
+                    StyledText(describe_lock_concern(body.concern), "warn")
+                    if body.concern
+                    else None,
                 ),
                 ("job", None if job is None else _format_job(job)),
                 ("largest fencing token", body.fencing_token or "none is remembered"),
@@ -247,9 +249,9 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
     return tuple(views)
 
 
-def _format_job(job: JobBody) -> Styled:
+def _format_job(job: JobBody) -> StyledText:
     text, style = format_job_state(job)
-    return Styled(describe_job_problem(job) or text, style)
+    return StyledText(describe_job_problem(job) or text, style)
 
 
 def describe_lock_concern(concern: ConcernBody) -> str:
@@ -276,7 +278,9 @@ def describe_lock_concern(concern: ConcernBody) -> str:
 def _format_occupancy(body: LockStateBody) -> Cell:
     if not body.held:
         return (
-            Styled("free", "good") if not body.waiters else Styled("free, and waited for", "warn")
+            StyledText("free", "good")
+            if not body.waiters
+            else StyledText("free, and waited for", "warn")
         )
     count = len(body.holders)
     if body.mode == SHARED:
@@ -364,7 +368,7 @@ def _format_holder_note(lock: HeldLockBody, *, of_holder: bool = False) -> Cell:
         f"release requested by {request.by}" if request is not None else "",
     ]
     text = join_nonempty(parts)
-    return Styled(text, "warn") if request is not None else text
+    return StyledText(text, "warn") if request is not None else text
 
 
 def _format_expiry(lock: LockBody) -> Cell:
@@ -395,7 +399,7 @@ def _format_release_request(lock: LockBody) -> Cell:
     if request is None:
         return None
     reason = unset_to_none(request.reason)
-    return Styled(
+    return StyledText(
         f"by {request.by}, {format_timestamp(request.at)} UTC" + (f": {reason}" if reason else ""),
         "warn",
     )

@@ -7,8 +7,8 @@ from typing import Final
 import click
 from msgspec import UNSET, UnsetType
 
-from gorilla.cli.failures import Exit, explain_error
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import ExitCode, explain_error
+from gorilla.cli.invocation import CliState
 from gorilla.cli.lock.views import WAIT_END_REASON_TEXTS, format_outcome, unset_to_none
 from gorilla.cli.options import (
     PREFIX_OPTION,
@@ -19,7 +19,13 @@ from gorilla.cli.options import (
     split_choices,
 )
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import COLUMN_GAP, Styled, join_nonempty, render_row, sanitize_cell
+from gorilla.cli.terminal.tables import (
+    COLUMN_GAP,
+    StyledText,
+    join_nonempty,
+    render_row,
+    sanitize_cell,
+)
 from gorilla.client import Events
 from gorilla.client.errors import Unavailable
 from gorilla.text.quantities import format_count, format_duration
@@ -61,7 +67,7 @@ _EVENT_STYLES: Final = {
     "member": "strong",
     "gap": "bad",
 }
-_EMPTY_CELL: Final = Styled("", "")
+_EMPTY_CELL: Final = StyledText("", "")
 _TIME_COLUMN_WIDTH: Final = len("10:11:12")
 _ISO_DATE_LENGTH: Final = len("2025-05-04")
 _TYPE_COLUMN_WIDTH: Final = max(map(len, _EVENT_STYLES))
@@ -98,7 +104,7 @@ _WIDE_TERMINAL_COLUMNS_MIN: Final = 100
 @option("--count N", "Exit after this many events.", IntegerRange(1))
 @click.pass_obj
 def watch(
-    cli: Cli,
+    cli: CliState,
     prefix: str | None,
     owner: str | None,
     *,
@@ -114,16 +120,16 @@ def watch(
     with cli.client().events(prefix, owner, types or None, since) as stream:
         try:
             for event in itertools.islice(_follow_events(cli, stream), count):
-                cli.out.show_next(event, format_event(event, cli.out))
+                cli.out.show_stream_item(event, format_event(event, cli.out))
         except KeyboardInterrupt:
             last = stream.last_id
             again = "" if last is None else f" To continue from here, use --since {last}."
             cli.out.say_on_terminal(f"Stopped.{again}")
-            return Exit.INTERRUPTED
-    return Exit.OK
+            return ExitCode.INTERRUPTED
+    return ExitCode.OK
 
 
-def _follow_events(cli: Cli, stream: Events) -> Iterator[StreamBody]:
+def _follow_events(cli: CliState, stream: Events) -> Iterator[StreamBody]:
     """Yield events, and resume after an outage if the stream has an event id to resume from."""
     while True:
         try:
@@ -149,24 +155,24 @@ def format_event(event: StreamBody, out: Output) -> str:
     return "\n".join(render_row(cells, _column_widths(out.width), color=out.color))
 
 
-def _build_event_cells(event: StreamBody) -> list[Styled]:
+def _build_event_cells(event: StreamBody) -> list[StyledText]:
     if isinstance(event, PositionEventBody):
         return []
     if isinstance(event, GapEventBody):
         text = f"{event.from_} to {event.to}: {event.detail}"
         return [
             _EMPTY_CELL,
-            Styled("gap", _EVENT_STYLES["gap"]),
+            StyledText("gap", _EVENT_STYLES["gap"]),
             _EMPTY_CELL,
             _EMPTY_CELL,
-            Styled(text, ""),
+            StyledText(text, ""),
         ]
     kind = str(event.__struct_config__.tag)
-    head = [Styled(event.at[11:], "dim"), Styled(kind, _EVENT_STYLES[kind])]
+    head = [StyledText(event.at[11:], "dim"), StyledText(kind, _EVENT_STYLES[kind])]
     if isinstance(event, MemberEventBody):
-        return [*head, Styled(", ".join(event.members), ""), _EMPTY_CELL, _EMPTY_CELL]
-    about = [Styled(event.resource, "strong"), Styled(event.owner, "")]
-    return [*head, *about, Styled(_format_event_detail(event), "dim")]
+        return [*head, StyledText(", ".join(event.members), ""), _EMPTY_CELL, _EMPTY_CELL]
+    about = [StyledText(event.resource, "strong"), StyledText(event.owner, "")]
+    return [*head, *about, StyledText(_format_event_detail(event), "dim")]
 
 
 def _column_widths(width: int) -> list[int]:

@@ -7,8 +7,8 @@ import click
 import msgspec
 from typing_extensions import override
 
-from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.invocation import PROGRAM, Cli
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.options import TYPOGRAPHIC_DASHES, LeafCommand
 from gorilla.text.shell import shell_join
 
@@ -111,14 +111,14 @@ class CommandWithProgram(LeafCommand):
         if names := ctx.meta.get(_MISPLACED_OPTIONS_KEY):
             program = ctx.params["command"][0]
             verb = "is" if len(names) == 1 else "are"
-            ctx.ensure_object(Cli).out.warn(
+            ctx.ensure_object(CliState).out.warn(
                 f"{', '.join(names)} {verb} passed to {program}, like everything after it. Options "
                 f"of {PROGRAM} go before it. If this is intended, write: {END_OF_OPTIONS} {program}"
             )
         try:
             return super().invoke(ctx)
         except CommandError as error:
-            if error.code is not Exit.NOT_COMMAND:
+            if error.code is not ExitCode.NOT_COMMAND:
                 raise
             advice = self._suggest_correction(ctx, ctx.meta[_ORIGINAL_ARGS_KEY])
             raise CommandError(f"{error} {advice}".rstrip(), error.code) from error

@@ -15,12 +15,12 @@ from typing import Final
 
 import msgspec
 
-from gorilla.cli.failures import CommandError, Exit, explain_error
+from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.run.kernel import IS_LINUX
 from gorilla.cli.run.processes import is_descendant
 from gorilla.client.outer_holds import OUTER_HOLDS_MAX
 
-SOCKETS_VARIABLE: Final = "GORILLA_RUN_SOCKETS"
+RUN_SOCKETS_ENV_VARIABLE: Final = "GORILLA_RUN_SOCKETS"
 """The environment variable with a JSON object that maps each lock held by an enclosing ``gorilla
 run`` to that run's socket address."""
 
@@ -46,13 +46,15 @@ class _SaveRequest(msgspec.Struct, frozen=True):
 
 class _SaveResponse(msgspec.Struct, frozen=True):
     sentence: str = ""
-    code: Exit = Exit.OK
+    code: ExitCode = ExitCode.OK
 
 
 def socket_addresses(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     """Return the socket address for each lock that an enclosing ``gorilla run`` holds."""
     try:
-        return msgspec.json.decode(environment.get(SOCKETS_VARIABLE, "{}"), type=dict[str, str])
+        return msgspec.json.decode(
+            environment.get(RUN_SOCKETS_ENV_VARIABLE, "{}"), type=dict[str, str]
+        )
     except msgspec.MsgspecError:
         return {}  # the value is not one that gorilla run has set
 
@@ -73,7 +75,9 @@ def request_save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
 
     """
     if not address:
-        raise CommandError("The checkpoint was not saved: gorilla run has no Unix socket.", Exit.IO)
+        raise CommandError(
+            "The checkpoint was not saved: gorilla run has no Unix socket.", ExitCode.IO
+        )
     secret, _, name = address.partition(":")
     with socket.socket(socket.AF_UNIX) as wrapper:
         wrapper.settimeout(RESPONSE_TIMEOUT_S)
@@ -83,8 +87,8 @@ def request_save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
             raise CommandError(
                 f"The checkpoint was not saved: the run that held {resource!r} has ended. If this "
                 "is a container of that run, use --pass-token and pass on GORILLA_LOCK_TOKEN "
-                f"instead of {SOCKETS_VARIABLE}.",
-                Exit.LOST,
+                f"instead of {RUN_SOCKETS_ENV_VARIABLE}.",
+                ExitCode.LOST,
             ) from error
         with contextlib.suppress(OSError):  # a refusal comes before the request is read
             wrapper.sendall(_encode_line(_SaveRequest(resource, checkpoint, secret)))
@@ -92,8 +96,8 @@ def request_save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
             response = msgspec.json.decode(_read_line(wrapper), type=_SaveResponse)
         except (OSError, msgspec.MsgspecError) as error:
             message = "The checkpoint may not be saved: gorilla run did not answer."
-            raise CommandError(message, Exit.UNKNOWN) from error
-    if response.code is not Exit.OK:
+            raise CommandError(message, ExitCode.UNKNOWN) from error
+    if response.code is not ExitCode.OK:
         raise CommandError(response.sentence, response.code)
 
 
@@ -129,7 +133,7 @@ def serve_checkpoint_saves(
         own = dict.fromkeys(resources, address)
         outer = [one for one in socket_addresses().items() if one[0] not in own]
         yield {
-            SOCKETS_VARIABLE: msgspec.json.encode(
+            RUN_SOCKETS_ENV_VARIABLE: msgspec.json.encode(
                 dict([*outer, *own.items()][-OUTER_HOLDS_MAX:])
             ).decode()
         }
@@ -178,17 +182,18 @@ def _handle_request(
 
     if not _is_peer_trusted(peer):
         return _SaveResponse(
-            "The checkpoint was not saved: that run is another user's.", Exit.DENIED
+            "The checkpoint was not saved: that run is another user's.", ExitCode.DENIED
         )
     request = msgspec.json.decode(_read_line(peer), type=_SaveRequest)
     if not compare_digest(request.secret.encode(), secret.encode()):
         return _SaveResponse(
-            f"The checkpoint was not saved: {SOCKETS_VARIABLE} is not that run's.", Exit.DENIED
+            f"The checkpoint was not saved: {RUN_SOCKETS_ENV_VARIABLE} is not that run's.",
+            ExitCode.DENIED,
         )
     try:
         save_checkpoint(request.resource, request.checkpoint)
     except ValueError as error:
-        return _SaveResponse(f"{str(error).rstrip('.')}.", Exit.USAGE)
+        return _SaveResponse(f"{str(error).rstrip('.')}.", ExitCode.USAGE)
     except Exception as error:  # the command reports it
         return _SaveResponse(*explain_error(error))
     return _SaveResponse()

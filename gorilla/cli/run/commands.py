@@ -6,8 +6,8 @@ from typing import Any, Final
 import click
 import msgspec
 
-from gorilla.cli.failures import CommandError, Exit, explain_error
-from gorilla.cli.invocation import PROGRAM, Cli
+from gorilla.cli.failures import CommandError, ExitCode, explain_error
+from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.options import (
     HOLDER_LIMIT_OPTION,
     REASON_OPTION,
@@ -26,7 +26,7 @@ from gorilla.cli.run.job import LockedJob, RunOutcome
 from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.run.plan import LEASE_S_DEFAULT
 from gorilla.cli.run.wrapper import WaitAborted
-from gorilla.cli.run_once import add_run_once_options, pop_once_options
+from gorilla.cli.run_once import add_run_once_options, pop_run_once_options
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.lock import ELECTION_LEASE_S_DEFAULT, election_lock_name
 from gorilla.client.errors import AlreadyDone, GorillaError, LockLost, OutcomeUnknown, Unavailable
@@ -124,12 +124,12 @@ _kill_after_option: Final = partial(
     "--conflict-exit-code N",
     "Exit code when somebody else holds the lock.",
     IntegerRange(0, EXIT_CODE_MAX),
-    default=int(Exit.CONFLICT),
+    default=int(ExitCode.CONFLICT),
 )
 @flag("-q, --quiet", "Don't report who holds the lock while waiting, or who has done the work.")
 @click.pass_obj
 def run(
-    cli: Cli,
+    cli: CliState,
     /,
     *,
     command: tuple[str, ...],
@@ -166,7 +166,7 @@ def run(
     check_lock_names(cli.out, (given["resource"], *others), added=others)
     mode, is_any = resolve_lock_mode(shared=shared, limit=given["limit"]), bool(alternatives)
     is_exclusive = not shared and given["limit"] in {None, 1}
-    once = pop_once_options(given, is_exclusive=is_exclusive, is_any=is_any)
+    once = pop_run_once_options(given, is_exclusive=is_exclusive, is_any=is_any)
     given["outlives_outages"] = bool(once) if given["wait"] is None else given["wait"] > 0
     options = _build_job_options(cli, others=others, is_any=is_any, once=once, mode=mode, **given)
     with LockedJob(cli, command, options) as job:
@@ -177,10 +177,10 @@ def run(
         except AlreadyDone as done:
             if not options.quiet:
                 cli.out.say(f"{PROGRAM}: {explain_error(done).sentence}")
-            return Exit.OK
+            return ExitCode.OK
         except GorillaError as error:
             failure = explain_error(error)
-            if failure.code is not Exit.CONFLICT:
+            if failure.code is not ExitCode.CONFLICT:
                 raise
             cli.out.say(f"{PROGRAM}: {failure.sentence}", "bad")
             return conflict_exit_code
@@ -215,7 +215,14 @@ def run(
 @flag("-q, --quiet", "Don't report who leads while waiting.")
 @click.pass_obj
 def elect(
-    cli: Cli, /, *, name: str, command: tuple[str, ...], once: bool, restart: bool, **given: Any
+    cli: CliState,
+    /,
+    *,
+    name: str,
+    command: tuple[str, ...],
+    once: bool,
+    restart: bool,
+    **given: Any,
 ) -> int:
     """Run a command while this process is the leader of election NAME.
 
@@ -236,7 +243,7 @@ def elect(
         return _campaign_for_leadership(cli, job, once=once, restart=restart)
 
 
-def _build_job_options(cli: Cli, owner: str | None, **fields: Any) -> JobOptions:
+def _build_job_options(cli: CliState, owner: str | None, **fields: Any) -> JobOptions:
     options = JobOptions(owner=owner or cli.new_owner_name(), **fields)
     # Runs with the same owner need sessions to exclude each other: without one, the second request
     # would count as a retry of the first.
@@ -244,7 +251,7 @@ def _build_job_options(cli: Cli, owner: str | None, **fields: Any) -> JobOptions
     return msgspec.structs.replace(options, session=session)
 
 
-def _campaign_for_leadership(cli: Cli, job: LockedJob, *, once: bool, restart: bool) -> int:
+def _campaign_for_leadership(cli: CliState, job: LockedJob, *, once: bool, restart: bool) -> int:
     """Campaign and lead until the run is over; return the exit code."""
     pause_s = CAMPAIGN_PAUSE_S_MIN
     try:
@@ -262,7 +269,7 @@ def _campaign_for_leadership(cli: Cli, job: LockedJob, *, once: bool, restart: b
         return 128 + signalled.number
 
 
-def _lead_one_term(cli: Cli, job: LockedJob) -> RunOutcome | None:
+def _lead_one_term(cli: CliState, job: LockedJob) -> RunOutcome | None:
     """Campaign and lead for one term; return None after a transient failure."""
     cli.out.say_on_terminal("Campaigning.")
     try:

@@ -23,7 +23,7 @@ import msgspec
 
 from gorilla.cli.run.kernel import (
     POLL_INTERVAL_S,
-    Selector,
+    DeadlineSelector,
     adopt_orphans,
     raise_priority,
     set_process_name,
@@ -37,8 +37,8 @@ from gorilla.cli.run.plan import (
 )
 from gorilla.cli.run.processes import (
     SIGNALS_IGNORED_BY_GUARD,
-    Command,
     CommandNotStarted,
+    CommandSpec,
     ProcessInfo,
     ProcessTree,
     format_processes,
@@ -79,7 +79,7 @@ class GuardHandle(msgspec.Struct, frozen=True):
     link: GuardConnection[FromGuard]
 
 
-def start_guard(command: Command) -> GuardHandle:
+def start_guard(command: CommandSpec) -> GuardHandle:
     """Fork a guard, which starts ``command`` when it receives a ``Start`` message.
 
     This process must have only one thread. From now on, it adopts the orphans of the command.
@@ -99,7 +99,7 @@ def start_guard(command: Command) -> GuardHandle:
 
 
 def _run_guard(
-    command: Command, wrapper_socket: socket.socket, guard_socket: socket.socket
+    command: CommandSpec, wrapper_socket: socket.socket, guard_socket: socket.socket
 ) -> NoReturn:
     code = 1
     try:
@@ -141,10 +141,10 @@ class _WakeupPipe:
 class _GuardLoop:
     """The guard's main loop: runs one command at a time until the wrapper disconnects."""
 
-    def __init__(self, command: Command, link: GuardConnection[ToGuard]) -> None:
+    def __init__(self, command: CommandSpec, link: GuardConnection[ToGuard]) -> None:
         self._command = command
         self._link = link
-        self._selector = Selector()
+        self._selector = DeadlineSelector()
         self._selector.add(link.fileno())
         self._wakeup = _WakeupPipe()
         self._selector.add(self._wakeup.file)

@@ -7,19 +7,29 @@ from typing import Final, Self
 
 import msgspec
 
-from gorilla.cli.failures import CommandError, Exit, describe_label, explain_error
-from gorilla.cli.invocation import PROGRAM, Cli
+from gorilla.cli.failures import CommandError, ExitCode, describe_label, explain_error
+from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.run.checkpoint_socket import serve_checkpoint_saves
 from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.lock import (
     OPTIONAL_ENVIRONMENT_VARIABLES,
     AcquiredLock,
-    Acquirer,
     CommandResult,
+    JobLockAcquirer,
     JobOptions,
 )
-from gorilla.cli.run.plan import TerminationReason, compute_timing, fatal_signal, signal_name
-from gorilla.cli.run.processes import Command, find_executable, format_processes, read_first_line
+from gorilla.cli.run.plan import (
+    TerminationReason,
+    compute_timing,
+    signal_from_exit_code,
+    signal_name,
+)
+from gorilla.cli.run.processes import (
+    CommandSpec,
+    find_executable,
+    format_processes,
+    read_first_line,
+)
 from gorilla.cli.run.protocol import Ended, NotStarted
 from gorilla.cli.run.watchers import (
     FIRST_TOKEN_CHECK_TIMEOUT_S,
@@ -27,8 +37,8 @@ from gorilla.cli.run.watchers import (
     RevocationWatcher,
     TokenWatcher,
 )
-from gorilla.cli.run.wrapper import WaitAborted, Wrapper, has_controlling_terminal
-from gorilla.cli.terminal.signals import INTERRUPTS
+from gorilla.cli.run.wrapper import WaitAborted, WrapperLoop, has_controlling_terminal
+from gorilla.cli.terminal.signals import INTERRUPT_HANDLER
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
 from gorilla.client.log import log
@@ -37,11 +47,11 @@ from gorilla.text.quantities import format_duration
 ABORT_TIMEOUT_S: Final = 3.0
 """Timeout in seconds for releasing a lock that may have been granted to an abandoned wait."""
 
-_EXIT_CODES_BY_REASON: Final[dict[TerminationReason | None, Exit]] = {
-    TerminationReason.DEADLINE: Exit.LOST,
-    TerminationReason.LOST: Exit.LOST,
-    TerminationReason.OVERDUE: Exit.OVERDUE,
-    TerminationReason.INTERRUPTED: Exit.INTERRUPTED,
+_EXIT_CODES_BY_REASON: Final[dict[TerminationReason | None, ExitCode]] = {
+    TerminationReason.DEADLINE: ExitCode.LOST,
+    TerminationReason.LOST: ExitCode.LOST,
+    TerminationReason.OVERDUE: ExitCode.OVERDUE,
+    TerminationReason.INTERRUPTED: ExitCode.INTERRUPTED,
 }
 """Exit codes for the reasons why the guard process terminated the command."""
 
@@ -67,7 +77,7 @@ class RunOutcome(msgspec.Struct, frozen=True):
 class LockedJob:
     """A command that can be run repeatedly under a lock, supervised by a guard process."""
 
-    def __init__(self, cli: Cli, words: tuple[str, ...], options: JobOptions) -> None:
+    def __init__(self, cli: CliState, words: tuple[str, ...], options: JobOptions) -> None:
         """Start the guard; this process must have no other threads yet.
 
         Raises:
@@ -95,9 +105,9 @@ class LockedJob:
         }
         has_terminal = has_controlling_terminal()
         self._has_terminal = has_terminal
-        guard = start_guard(Command(words, os.getpgrp() if has_terminal else 0))
+        guard = start_guard(CommandSpec(words, os.getpgrp() if has_terminal else 0))
         os.environ.update(inherited)  # only the guard passes variables on to the command
-        self.wrapper = Wrapper(guard, has_terminal=has_terminal, say=self.say)
+        self.wrapper = WrapperLoop(guard, has_terminal=has_terminal, say=self.say)
 
     def __enter__(self) -> Self:
         """Return this job; its guard process exits when the ``with`` block ends."""
@@ -123,7 +133,9 @@ class LockedJob:
         self._token_watcher = self._token_watcher or TokenWatcher(
             client.settings, self._cli.out.warn
         )
-        acquirer = Acquirer(client, self._options, self.wrapper.handle_lock_lost, self._cli.out)
+        acquirer = JobLockAcquirer(
+            client, self._options, self.wrapper.handle_lock_lost, self._cli.out
+        )
         try:
             lock = self.wrapper.acquire(acquirer.acquire)
         except WaitAborted:
@@ -158,7 +170,7 @@ class LockedJob:
                 )
         except LockLost as lost:
             self.say(f"{lost}; the command was not started")
-            return RunOutcome(Exit.LOST, was_lost=True)
+            return RunOutcome(ExitCode.LOST, was_lost=True)
         finally:
             watcher.stop()
         if watcher.message is not None:
@@ -180,7 +192,7 @@ class LockedJob:
     def _build_command_result(self, exit_report: Ended | NotStarted) -> CommandResult:
         """Return the command's result for the release; success is reported only if certain."""
         code = int(_wrapper_exit_code(exit_report))
-        if code == Exit.OK and self.wrapper.termination_signal is not None:
+        if code == ExitCode.OK and self.wrapper.termination_signal is not None:
             return CommandResult()  # a command that was asked to stop may be unfinished
         if isinstance(exit_report, Ended) and exit_report.is_killed and exit_report.why is None:
             name = signal_name(code - 128)
@@ -203,7 +215,7 @@ class LockedJob:
                     f"held for {format_duration(left_s)}: "
                     f"{explain_error(error).sentence.rstrip('.')}"
                 )
-            if label is not None and result.get("exit_code") == Exit.OK:
+            if label is not None and result.get("exit_code") == ExitCode.OK:
                 self.say(
                     f"{describe_label(label)} may not be recorded as done, so it may run again"
                 )
@@ -234,14 +246,14 @@ class LockedJob:
             ):
                 why = f". {explain_error(extension_error).sentence.rstrip('.')}"
             self.say(f"{what}; the command {before}{why}")
-            return RunOutcome(Exit.LOST, was_lost=True)
+            return RunOutcome(ExitCode.LOST, was_lost=True)
         code = _wrapper_exit_code(exit_report)
         if lost is not None and exit_report.why is None:
             self.say(
                 f"{lost}; by then, or shortly after, the command had exited by itself with code "
                 f"{code}"
             )
-            return RunOutcome(Exit.LOST, was_lost=True)
+            return RunOutcome(ExitCode.LOST, was_lost=True)
         if exit_report.why is None:
             self._report_fatal_signal(code)
         self._propagate_interrupt(code)
@@ -249,7 +261,7 @@ class LockedJob:
 
     def _report_fatal_signal(self, code: int) -> None:
         """Report if a signal killed the command: the calling shell sees only an exit code."""
-        number = fatal_signal(code)
+        number = signal_from_exit_code(code)
         if number is not None and number not in _UNREPORTED_SIGNALS:
             self.say(
                 f"{signal_name(number)} killed the command, or a program that it ran "
@@ -260,16 +272,20 @@ class LockedJob:
         """After Ctrl-C, arrange to die of SIGINT too, so that a calling script aborts."""
         asked = self.wrapper.termination_signal
         by_key = asked is not None and asked.number == signal.SIGINT and asked.from_terminal
-        if self._has_terminal and by_key and code == Exit.INTERRUPTED:
-            INTERRUPTS.ends_by_interrupt = True
+        if self._has_terminal and by_key and code == ExitCode.INTERRUPTED:
+            INTERRUPT_HANDLER.ends_by_interrupt = True
 
 
 def _wrapper_exit_code(exit_report: Ended | NotStarted) -> int:
     """Return this program's exit code for the way in which the command ended."""
     if isinstance(exit_report, NotStarted):
-        return Exit.NOT_COMMAND if exit_report.number in _NOT_FOUND_ERRNOS else Exit.NOT_EXECUTABLE
+        return (
+            ExitCode.NOT_COMMAND
+            if exit_report.number in _NOT_FOUND_ERRNOS
+            else ExitCode.NOT_EXECUTABLE
+        )
     return _EXIT_CODES_BY_REASON.get(
-        exit_report.why, Exit.LOST if exit_report.code is None else exit_report.code
+        exit_report.why, ExitCode.LOST if exit_report.code is None else exit_report.code
     )
 
 
@@ -284,7 +300,7 @@ def _require_executable_command(words: tuple[str, ...]) -> None:
 
 
 def _build_exec_error(program: str, error_number: int) -> CommandError:
-    code = Exit(_wrapper_exit_code(NotStarted(error_number)))
+    code = ExitCode(_wrapper_exit_code(NotStarted(error_number)))
     path = find_executable(program) if error_number in _NOT_FOUND_ERRNOS else None
     if path is not None and (line := read_first_line(path)).startswith(b"#!"):
         remedy = "save it with Unix line endings" if line.endswith(b"\r\n") else "correct that line"

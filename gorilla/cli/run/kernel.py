@@ -52,7 +52,7 @@ def set_process_name(name: str) -> None:
     _prctl(_PR_SET_NAME, name.encode())
 
 
-class Selector:
+class DeadlineSelector:
     """Waits until a file descriptor is readable, or until a deadline on the ``now_s`` clock."""
 
     def __init__(self) -> None:

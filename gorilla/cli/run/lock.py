@@ -9,11 +9,11 @@ from typing import Any, Final, TypedDict, cast
 
 import msgspec
 
-from gorilla.cli.failures import CommandError, Exit, explain_error
+from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.run.checkpoint_socket import CHECKPOINT_LOCK_VARIABLE, default_checkpoint_lock
 from gorilla.cli.run.plan import TerminationTiming, compute_timing
 from gorilla.cli.terminal.notices import (
-    WaitLog,
+    LockWaitLogger,
     describe_limiting_rule,
     is_timeout_lowered,
     refuse_endless_wait,
@@ -206,7 +206,7 @@ def _to_outer_holds(held_lock: HeldLock) -> tuple[OuterHold, ...]:
     )
 
 
-class Acquirer:
+class JobLockAcquirer:
     """Acquires the lock in a background thread; another thread may abort the wait."""
 
     def __init__(
@@ -383,7 +383,7 @@ class Acquirer:
         wait_s = None if options.wait is None else self._remaining_wait_s()
         if options.quiet:
             return self._send_acquire_request(wait_s)
-        with WaitLog(
+        with LockWaitLogger(
             self._client,
             self._out,
             options.resources,
@@ -422,7 +422,7 @@ def _compute_termination_timing(timeout_s: float, kill_after_s: float | None) ->
             f"The cluster grants this lock for only {timeout_s:.0f} s at a time, which is too "
             "short to end a command in time."
         )
-        raise CommandError(message, Exit.REFUSED) from error
+        raise CommandError(message, ExitCode.REFUSED) from error
 
 
 def _end_session(session: HeldSession | None) -> bool:

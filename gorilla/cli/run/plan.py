@@ -28,7 +28,7 @@ KILL_AFTER_LEASE_FRACTION: Final = 1 / 4
 """The default time between SIGTERM and SIGKILL is ``KILL_AFTER_LEASE_FRACTION`` of the lease, but
 at most ``KILL_AFTER_S_MAX`` seconds."""
 
-EXTENSION_TIME_S_MIN: Final = 0.5
+LEASE_EXTENSION_WINDOW_S_MIN: Final = 0.5
 """Minimum time in seconds that must be left for a lease extension to complete before the command
 would get SIGTERM."""
 
@@ -72,9 +72,9 @@ def compute_timing(timeout_s: float, kill_after_s: float | None = None) -> Termi
         else kill_after_s
     )
     spare_s = timeout_s * (1 - EXTEND_AFTER_LEASE_FRACTION) - grace_s - margin_s
-    if spare_s < EXTENSION_TIME_S_MIN:
+    if spare_s < LEASE_EXTENSION_WINDOW_S_MIN:
         share = 1 - EXTEND_AFTER_LEASE_FRACTION - LEASE_END_MARGIN_FRACTION
-        fixed_s = EXTENSION_TIME_S_MIN + (0.0 if kill_after_s is None else kill_after_s)
+        fixed_s = LEASE_EXTENSION_WINDOW_S_MIN + (0.0 if kill_after_s is None else kill_after_s)
         if kill_after_s is None:
             share -= KILL_AFTER_LEASE_FRACTION
         least_s = max(
@@ -201,7 +201,7 @@ _NON_FATAL_SIGNALS: Final = frozenset(
 _FATAL_SIGNALS: Final = frozenset(signal.valid_signals()) - _NON_FATAL_SIGNALS
 
 
-def fatal_signal(code: int) -> int | None:
+def signal_from_exit_code(code: int) -> int | None:
     """Return the fatal signal that an exit code of 128 + n stands for, or None."""
     return code - 128 if code - 128 in _FATAL_SIGNALS else None
 
@@ -231,7 +231,7 @@ class LeftoverProcessTracker:
     @property
     def _waits_for_leftovers(self) -> bool:
         """Whether to wait for the processes that the command leaves running."""
-        was_ended = self._code is not None and fatal_signal(self._code) is not None
+        was_ended = self._code is not None and signal_from_exit_code(self._code) is not None
         return self._waits_for_all or self._is_signalled or was_ended
 
     def record_signal(self, now_s: float, signum: int) -> None:
@@ -250,7 +250,7 @@ class LeftoverProcessTracker:
             return
         self._code, self._ended_s = code, now_s
         self._is_reported = False
-        if self._is_signalled or fatal_signal(code) is not None:
+        if self._is_signalled or signal_from_exit_code(code) is not None:
             self._report_at_s = min(self._report_at_s, now_s + LEFTOVER_REPORT_DELAY_S)
 
     def should_stop_waiting(self, now_s: float) -> bool:

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.cli.run.kernel import IS_LINUX, Selector, die_with_parent
+from gorilla.cli.run.kernel import IS_LINUX, DeadlineSelector, die_with_parent
 
 # -- starting the command, as if our caller had started it directly
 
@@ -46,7 +46,7 @@ class CommandNotStarted(Exception):  # noqa: N818 - the command's fault, and rep
         self.number = number
 
 
-class InheritedState(msgspec.Struct, frozen=True):
+class InheritedProcessState(msgspec.Struct, frozen=True):
     """The state that this process inherited from its caller, and that the command must get too."""
 
     ignored: frozenset[int]
@@ -55,7 +55,7 @@ class InheritedState(msgspec.Struct, frozen=True):
     pid: int = msgspec.field(default_factory=os.getpid)
 
     @classmethod
-    def now(cls) -> "InheritedState":
+    def now(cls) -> "InheritedProcessState":
         """Return the current state, before anything is changed."""
         numbers = _SIGNALS_TO_RESTORE - _SIGNALS_IGNORED_BY_PYTHON
         return cls(
@@ -90,7 +90,7 @@ class InheritedState(msgspec.Struct, frozen=True):
         signal.pthread_sigmask(signal.SIG_SETMASK, self.blocked)
 
 
-class Command(msgspec.Struct, frozen=True):
+class CommandSpec(msgspec.Struct, frozen=True):
     """A command to start, with its process group and the process state that it inherits.
 
     Attributes:
@@ -101,10 +101,12 @@ class Command(msgspec.Struct, frozen=True):
 
     words: tuple[str, ...]
     group: int = 0
-    inherited: InheritedState = msgspec.field(default_factory=InheritedState.now)
+    inherited: InheritedProcessState = msgspec.field(default_factory=InheritedProcessState.now)
 
 
-def start_command(command: Command, environment: Mapping[str, str], *, until_s: float = inf) -> int:
+def start_command(
+    command: CommandSpec, environment: Mapping[str, str], *, until_s: float = inf
+) -> int:
     """Start a command as a child that is killed when this process ends; return its process id.
 
     This process must have only one thread.
@@ -135,7 +137,7 @@ def start_command(command: Command, environment: Mapping[str, str], *, until_s: 
 
 def _read_exec_error(read_end: int, until_s: float) -> bytes:
     """Return the errno of a failed exec as text, or b"" after a successful exec or a timeout."""
-    watch = Selector()
+    watch = DeadlineSelector()
     watch.add(read_end)
     try:
         return os.read(read_end, 64) if watch.wait_until(until_s) else b""
@@ -145,7 +147,7 @@ def _read_exec_error(read_end: int, until_s: float) -> bytes:
 
 
 def _exec_in_child(
-    command: Command, environment: Mapping[str, str], parent: int, write_end: int
+    command: CommandSpec, environment: Mapping[str, str], parent: int, write_end: int
 ) -> None:
     """Replace this process with the command. Never returns."""
     try:
@@ -260,7 +262,7 @@ def list_children(pid: int) -> list[int]:
             found += map(int, (thread / "children").read_text().split())
     except FileNotFoundError:
         if (_PROC_DIRECTORY / str(pid)).exists() and not _kernel_lists_children():
-            return _search_children(pid)
+            return _scan_proc_for_children(pid)
     except OSError:
         return found  # the process has just ended, or is not visible
     return found
@@ -271,7 +273,7 @@ def _kernel_lists_children() -> bool:
     return (_PROC_DIRECTORY / own / "task" / own / "children").exists()
 
 
-def _search_children(parent: int) -> list[int]:
+def _scan_proc_for_children(parent: int) -> list[int]:
     """Find a process's children by scanning ``/proc``, for kernels that do not list children."""
     numbers = [int(path.name) for path in _PROC_DIRECTORY.glob("[0-9]*")]
     stats = ((pid, _read_proc_stat(pid)) for pid in numbers)

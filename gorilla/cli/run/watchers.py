@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from gorilla.wire.access import CallerBody
     from gorilla.wire.events import StreamBody
 
-WATCH_DELAY_S: Final = 0.1
+REVOCATION_WATCH_DELAY_S: Final = 0.1
 """Seconds before the watch starts, so that a short command opens no event stream."""
 
 WATCHED_LEASE_S_MIN: Final = 6.0
@@ -73,7 +73,7 @@ class RevocationWatcher:
             stream.close()
 
     def _watch_events(self, on_lost: Callable[[], object]) -> None:
-        if self._stopped.wait(WATCH_DELAY_S):
+        if self._stopped.wait(REVOCATION_WATCH_DELAY_S):
             return
         # Use a separate client, so that the watch neither delays extensions nor influences which
         # node they go to.

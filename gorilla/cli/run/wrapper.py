@@ -14,14 +14,14 @@ from typing import Final, Generic, TypeVar
 
 from typing_extensions import override
 
-from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.run.guard import GuardHandle
-from gorilla.cli.run.kernel import IS_LINUX, ReceivedSignal, Selector, SignalReader
+from gorilla.cli.run.kernel import IS_LINUX, DeadlineSelector, ReceivedSignal, SignalReader
 from gorilla.cli.run.plan import (
     TERMINATION_SIGNALS,
     TerminationReason,
     TerminationTiming,
-    fatal_signal,
+    signal_from_exit_code,
     signal_name,
 )
 from gorilla.cli.run.processes import (
@@ -108,7 +108,7 @@ class _BackgroundCall(threading.Thread, Generic[_T]):
         return self._results[0]
 
 
-class Wrapper:
+class WrapperLoop:
     """The main loop of the lock-holding process: runs one command at a time through the guard.
 
     Attributes:
@@ -134,7 +134,7 @@ class Wrapper:
         self._say = say
         ignored = {n for n in FORWARDED_SIGNALS if signal.getsignal(n) is signal.SIG_IGN}
         self._signals = SignalReader(FORWARDED_SIGNALS - ignored)
-        self._selector = Selector()
+        self._selector = DeadlineSelector()
         self._selector.add(self._signals.fileno())
         self._selector.add(guard.link.fileno())
         self.deadline_s = inf
@@ -187,7 +187,7 @@ class Wrapper:
                     raise WaitAborted(received.number)
                 self._suspend_on_ctrl_z(received)
             if self._guard.link.fileno() in ready and self._guard.link.receive() is None:
-                raise CommandError("The guard of the command was killed.", Exit.SOFTWARE)
+                raise CommandError("The guard of the command was killed.", ExitCode.SOFTWARE)
             if file in ready:
                 return
 
@@ -301,7 +301,7 @@ class Wrapper:
         self._selector.remove(self._guard.link.fileno())
         # Print nothing before the kill: a write to a full pipe could block while the command is
         # still running.
-        waiting, began_s, is_reported = Selector(), now_s(), False
+        waiting, began_s, is_reported = DeadlineSelector(), now_s(), False
         for pause_s in kill_all_descendants(KILL_RETRY_INTERVAL_S):
             waiting.wait_until(now_s() + pause_s)
             if not is_reported and now_s() > began_s + UNKILLABLE_REPORT_DELAY_S:
@@ -354,7 +354,7 @@ class Wrapper:
     def _report_leftover_processes(
         self, processes: tuple[ProcessInfo, ...], code: int | None
     ) -> None:
-        number = None if code is None else fatal_signal(code)
+        number = None if code is None else signal_from_exit_code(code)
         if code is None:
             what = "the command was asked to stop"
         elif number is None:

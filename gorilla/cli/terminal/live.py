@@ -58,7 +58,7 @@ class LiveDisplay:
             self._out.write(f"{_CURSOR_HOME}{lines}{_ERASE_BELOW}")
             self._out.flush()
         else:
-            self._out.show_next(data, f"\n{text}" if self._last_page else text)
+            self._out.show_stream_item(data, f"\n{text}" if self._last_page else text)
         self._last_page = f"{text}\n"
 
     def _erase_rest_of_line(self, line: str) -> str:

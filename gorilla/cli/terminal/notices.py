@@ -81,7 +81,7 @@ ALTERNATIVES_EXPLAINED_MAX: Final = 3
 blocked, so a few are enough."""
 
 
-class WaitLog:
+class LockWaitLogger:
     """Logs why the enclosed block is waiting for locks: at the start, and then once a minute.
 
     Nothing is logged to a terminal, whose user can run ``lock explain`` in another terminal.

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TextIO
 
 import msgspec
 
-from gorilla.cli.failures import CommandError, Exit, OutputClosed
+from gorilla.cli.failures import CommandError, ExitCode, OutputClosed
 from gorilla.cli.terminal.tables import (
     Cell,
     Column,
@@ -81,7 +81,7 @@ class Output:
         """
         stream = self._stdout or sys.stdout
         if stream is None:
-            raise CommandError("There is no standard output to write to.", Exit.IO)
+            raise CommandError("There is no standard output to write to.", ExitCode.IO)
         return stream
 
     @property
@@ -154,7 +154,7 @@ class Output:
             self._write_rows(columns, rows, first=count <= ROWS_PER_CHUNK)
         return count
 
-    def show_next(self, data: object, line: str) -> None:
+    def show_stream_item(self, data: object, line: str) -> None:
         """Show one item of a stream, such as an event, and flush it immediately.
 
         Args:
@@ -301,7 +301,7 @@ def translate_write_error(error: Exception) -> Exception:
     if isinstance(error, BrokenPipeError) or getattr(error, "errno", 0) == errno.EPIPE:
         return OutputClosed()
     why = getattr(error, "strerror", None) or str(error)
-    return CommandError(f"The output can't be written: {why}.", Exit.IO)
+    return CommandError(f"The output can't be written: {why}.", ExitCode.IO)
 
 
 def discard_stdout() -> None:

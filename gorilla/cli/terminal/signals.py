@@ -10,7 +10,7 @@ import signal
 import sys
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 
 if TYPE_CHECKING:
     from types import FrameType
@@ -60,7 +60,7 @@ class InterruptHandler:
                     stream.flush()
             except (OSError, ValueError):
                 if stream is sys.stdout:
-                    code = code or Exit.IO
+                    code = code or ExitCode.IO
         if self.ends_by_interrupt:
             signal.signal(signal.SIGINT, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
@@ -104,5 +104,5 @@ def _die_of_signal(signum: int) -> None:
     os.kill(os.getpid(), signum)
 
 
-INTERRUPTS: Final = InterruptHandler()
+INTERRUPT_HANDLER: Final = InterruptHandler()
 """The process-wide handler of Ctrl-C and SIGTERM."""

@@ -28,14 +28,14 @@ _COMMAND_START_PATTERN: Final = (
 program or from a node."""
 
 
-class Styled(NamedTuple):
+class StyledText(NamedTuple):
     """The text of a table cell with its style, which is a key of ``STYLES``."""
 
     text: str
     style: str
 
 
-Cell = str | int | float | Styled | None
+Cell = str | int | float | StyledText | None
 
 
 class Column(NamedTuple):
@@ -97,28 +97,28 @@ def render_view(view: View, width: int | None, *, color: bool = False) -> list[s
     widths = _column_widths(view.columns, cells, width)
     if widths is None:
         return _render_as_records(view.columns, cells, width, color=color)
-    head = [Styled(column.title, "strong") for column in view.columns]
+    head = [StyledText(column.title, "strong") for column in view.columns]
     right = [place for place, column in enumerate(view.columns) if column.right]
     lines = []
     for row in [head, *cells]:
         if view.cuts:
             row = [  # noqa: PLW2901 - the same row, as it fits
-                Styled(truncate_middle(cell.text, room), cell.style)
+                StyledText(truncate_middle(cell.text, room), cell.style)
                 for cell, room in zip(row, widths, strict=True)
             ]
         lines += render_row(row, widths, right=right, color=color)
     return lines
 
 
-def sanitize_cell(cell: Cell) -> Styled:
+def sanitize_cell(cell: Cell) -> StyledText:
     """Return the text of a cell without characters that would control the terminal."""
-    if isinstance(cell, Styled):
-        return Styled(escape_outer_spaces(cell.text), cell.style)
-    return Styled("-" if cell is None else escape_outer_spaces(str(cell)), "")
+    if isinstance(cell, StyledText):
+        return StyledText(escape_outer_spaces(cell.text), cell.style)
+    return StyledText("-" if cell is None else escape_outer_spaces(str(cell)), "")
 
 
 def _column_widths(
-    columns: Sequence[Column], cells: Sequence[Sequence[Styled]], width: int | None
+    columns: Sequence[Column], cells: Sequence[Sequence[StyledText]], width: int | None
 ) -> list[int] | None:
     """Return the width of each column, or None if there is too little room for a table."""
     natural = [
@@ -182,7 +182,7 @@ def render_row(
 
 def _render_as_records(
     columns: Sequence[Column],
-    cells: Sequence[Sequence[Styled]],
+    cells: Sequence[Sequence[StyledText]],
     width: int | None,
     *,
     color: bool,
@@ -215,7 +215,7 @@ def _wrap_paragraphs(text: str, width: int | None) -> list[str]:
     ]
 
 
-def _wrap_cell(cell: Styled, width: int | None) -> list[str]:
+def _wrap_cell(cell: StyledText, width: int | None) -> list[str]:
     """Wrap a cell, except for a shell command in a ``remedy`` cell, which must be the last cell."""
     return (_wrap_prose if cell.style == "remedy" else wrap_text)(cell.text, width)
 

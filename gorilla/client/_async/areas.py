@@ -16,7 +16,7 @@ from gorilla.client.calls.options import (
     Rules,
     build_release_query,
 )
-from gorilla.client.core.pages import Cursor, iterate_items
+from gorilla.client.core.pages import CursorPaginator, iterate_items
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
@@ -93,7 +93,7 @@ class AsyncCheckpoints(_Namespace):
         """Yield the checkpoints, ordered by lock name; ``page`` is the page size."""
         pages = partial(results.list_checkpoints, prefix, page)
         return iterate_items(
-            Cursor(self._requester, pages, lambda body: (body.checkpoints, body.cursor))
+            CursorPaginator(self._requester, pages, lambda body: (body.checkpoints, body.cursor))
         )
 
     async def save(
@@ -156,7 +156,9 @@ class AsyncRuns(_Namespace):
     ) -> AsyncIterator[RunsBody]:
         """Yield the last run of each lock; with ``failed``, only runs that did not succeed."""
         pages = partial(results.list_runs, prefix, page, failed=failed)
-        return iterate_items(Cursor(self._requester, pages, lambda body: (body.locks, body.cursor)))
+        return iterate_items(
+            CursorPaginator(self._requester, pages, lambda body: (body.locks, body.cursor))
+        )
 
     async def forget(
         self,
@@ -196,7 +198,9 @@ class AsyncJobs(_Namespace):
 
         """
         pages = partial(jobs.list_page, prefix, state, page, stale=stale)
-        return iterate_items(Cursor(self._requester, pages, lambda body: (body.jobs, body.cursor)))
+        return iterate_items(
+            CursorPaginator(self._requester, pages, lambda body: (body.jobs, body.cursor))
+        )
 
     async def page(
         self,
@@ -260,7 +264,7 @@ class AsyncPolicies(_Namespace):
         return await self._send_call(policies.set_policy(prefix, rules, idempotency_key))
 
     async def drop(self, prefix: str, *, idempotency_key: str | None = None) -> None:
-        """Remove the policy of exactly this prefix."""
+        """Remove the policy for this exact prefix."""
         await self._send_call(policies.delete_policy(prefix, idempotency_key))
 
 

@@ -10,14 +10,14 @@ from typing_extensions import override
 
 from gorilla.client.core.blocks import HoldTable, WithBlock, bind_exit_per_block
 from gorilla.client.core.hold import HoldBase
-from gorilla.client.core.holder import HolderBase
+from gorilla.client.core.holder import HoldContextManagerBase
 from gorilla.client.core.lock import LockBase
 from gorilla.client.errors import LockLost
 
 H = TypeVar("H", bound=HoldBase)
 
 
-class AsyncExitBase(HolderBase[H]):
+class AsyncExitBase(HoldContextManagerBase[H]):
     """Provides the ``__aexit__`` of locks and sessions."""
 
     def _exit(

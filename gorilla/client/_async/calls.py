@@ -21,7 +21,7 @@ from gorilla.client.calls.options import (
     validate_resources,
 )
 from gorilla.client.core.grant_warnings import warn_if_already_held
-from gorilla.client.core.pages import Cursor, iterate_items
+from gorilla.client.core.pages import CursorPaginator, iterate_items
 from gorilla.client.core.wait import acquire_by_long_polls
 from gorilla.wire.lock_requests import (
     AcquireAllBody,
@@ -233,7 +233,7 @@ class AsyncPlainCalls:
 
         """
         return iterate_items(
-            Cursor(
+            CursorPaginator(
                 self._requester,
                 locks.make_page_call_builder(prefix, owner, page, stale=stale),
                 locks.split_items_and_cursor,
@@ -386,7 +386,7 @@ class AsyncPlainCalls:
         from gorilla.client.calls import history
 
         return iterate_items(
-            Cursor(
+            CursorPaginator(
                 self._requester,
                 history.make_page_call_builder(query, page),
                 history.split_items_and_cursor,

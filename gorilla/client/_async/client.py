@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Self
 
 from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client._async.factory import AsyncHoldFactory
-from gorilla.client._async.keeper import TaskKeeper
-from gorilla.client._async.tasks import TaskCleanup, TaskOwnerNameGenerator
+from gorilla.client._async.keeper import TaskLeaseKeeper
+from gorilla.client._async.tasks import TaskCleanupRunner, TaskOwnerNameGenerator
 from gorilla.client.calls.options import flatten_endpoints
-from gorilla.client.core.runtime import CallWrapper, ClientBase, Runtime
+from gorilla.client.core.runtime import CallWrapper, ClientBase, ClientRuntime
 from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings, build_settings
 from gorilla.client.transports.aiohttp import AsyncIo
@@ -171,9 +171,17 @@ class AsyncClient(AsyncHoldFactory, AsyncPlainCalls, ClientBase[AsyncIo]):
         await self.close()
 
 
-def _make_runtime(settings: ClientSettings, name: str, watch: CallWrapper) -> Runtime[AsyncIo]:
+def _make_runtime(
+    settings: ClientSettings, name: str, watch: CallWrapper
+) -> ClientRuntime[AsyncIo]:
     transport = AsyncIo(settings)
     io = wrap_io_with_tokens(transport, settings)
-    return Runtime(
-        settings, transport, io, watch, TaskOwnerNameGenerator(name), TaskKeeper, TaskCleanup()
+    return ClientRuntime(
+        settings,
+        transport,
+        io,
+        watch,
+        TaskOwnerNameGenerator(name),
+        TaskLeaseKeeper,
+        TaskCleanupRunner(),
     )

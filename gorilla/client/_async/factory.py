@@ -6,7 +6,12 @@ from typing import Any
 
 from typing_extensions import Unpack, override
 
-from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncHolder, AsyncLock
+from gorilla.client._async.locks import (
+    AsyncHeldGroup,
+    AsyncHeldLock,
+    AsyncHoldContextManager,
+    AsyncLock,
+)
 from gorilla.client.calls import locks
 from gorilla.client.calls.options import validate_resources
 from gorilla.client.core.hold import HoldRegistry, OnLost
@@ -18,7 +23,7 @@ from gorilla.client.core.lock import (
 )
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
-from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
+from gorilla.client.core.session import SessionBase, SessionContextManagerBase, SessionSpec
 from gorilla.client.errors import make_type_error
 from gorilla.wire.bodies import HeldLockBody
 from gorilla.wire.names import ELECTION_LOCK_PREFIX
@@ -118,7 +123,9 @@ class AsyncHeldSession(AsyncLockFactory, SessionBase):
         return self, None
 
 
-class AsyncSession(SessionHolder[AsyncHeldSession], AsyncHolder[AsyncHeldSession]):
+class AsyncSession(
+    SessionContextManagerBase[AsyncHeldSession], AsyncHoldContextManager[AsyncHeldSession]
+):
     """A session to open as a context manager (``async with``), or by :meth:`open`."""
 
     async def open(self) -> AsyncHeldSession:

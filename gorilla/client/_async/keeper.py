@@ -9,7 +9,7 @@ from typing import Final
 from typing_extensions import override
 
 from gorilla.client.core.cleanup import JobCoroutine
-from gorilla.client.core.keeper import Keeper, KeeperJob, ScheduledHold, preload_lazy_modules
+from gorilla.client.core.keeper import KeeperJob, LeaseKeeper, ScheduledHold, preload_lazy_modules
 from gorilla.client.core.retry import Requester
 
 JOIN_TIMEOUT_S: Final = 5.0
@@ -19,7 +19,7 @@ is then cancelled, and awaited for the same time again."""
 preload_lazy_modules()  # cheap compared with aiohttp; a later import would block the loop
 
 
-class TaskKeeper(Keeper):
+class TaskLeaseKeeper(LeaseKeeper):
     def __init__(self, requester: Requester) -> None:
         super().__init__(requester)
         self._pid = os.getpid()
@@ -29,10 +29,10 @@ class TaskKeeper(Keeper):
         self._tasks: set[asyncio.Task[None]] = set()
 
     @override
-    def add(self, scheduled: ScheduledHold) -> None:
+    def add(self, scheduled_hold: ScheduledHold) -> None:
         self._loop = self._loop or asyncio.get_running_loop()
-        scheduled.context = copy_context()
-        super().add(scheduled)
+        scheduled_hold.context = copy_context()
+        super().add(scheduled_hold)
 
     @override
     def _wake_timer(self) -> None:
@@ -79,8 +79,8 @@ class TaskKeeper(Keeper):
         return _TaskJob(task)
 
     @override
-    async def gather(self, works: Sequence[Callable[[], JobCoroutine]]) -> None:
-        await asyncio.gather(*(work() for work in works))
+    async def gather(self, jobs: Sequence[Callable[[], JobCoroutine]]) -> None:
+        await asyncio.gather(*(work() for work in jobs))
 
     @override
     async def close(self) -> None:

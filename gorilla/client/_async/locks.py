@@ -11,11 +11,11 @@ from typing_extensions import Unpack, override
 
 from gorilla.client._async.bases import AsyncExitBase, CancellingHold, TaskLockBase, check_decorated
 from gorilla.client.calls.options import ReleaseOptions
-from gorilla.client.core.acquire import Acquisition
+from gorilla.client.core.acquire import PendingAcquisition
 from gorilla.client.core.blocks import AcquiredVia, find_entering_block
-from gorilla.client.core.hold import GroupView, HoldBase, LockView
+from gorilla.client.core.hold import HeldGroupView, HeldLockView, HoldBase
 from gorilla.client.core.holder import RuntimeBinding
-from gorilla.client.core.lock import raise_nothing_held
+from gorilla.client.core.lock import raise_not_acquired_error
 from gorilla.client.errors import AlreadyDone
 from gorilla.client.log import log
 from gorilla.wire.bodies import LockBody
@@ -25,7 +25,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class AsyncHolder(AsyncExitBase[H]):
+class AsyncHoldContextManager(AsyncExitBase[H]):
     """Base of locks and sessions: a context manager that acquires a hold on entry."""
 
     async def _acquire_hold(self, binding: RuntimeBinding[H], record: Callable[[H], None]) -> H:
@@ -33,7 +33,7 @@ class AsyncHolder(AsyncExitBase[H]):
 
         A call that is cancelled or interrupted at any point leaves nothing held.
         """
-        acquisition = Acquisition(binding.requester, binding.registry)
+        acquisition = PendingAcquisition(binding.requester, binding.registry)
         try:
             held = await self._acquire_and_register(acquisition)
             record(held)
@@ -54,7 +54,7 @@ class AsyncHolder(AsyncExitBase[H]):
         )
 
 
-class AsyncHeldLock(CancellingHold, LockView):
+class AsyncHeldLock(CancellingHold, HeldLockView):
     """A lock that this program holds, until :meth:`release` or the end of its block."""
 
     async def extend(self, timeout: float | None = None) -> None:  # noqa: ASYNC109 - of the lock
@@ -127,14 +127,14 @@ class AsyncHeldLock(CancellingHold, LockView):
         return body
 
 
-class AsyncHeldGroup(AsyncHeldLock, GroupView):
+class AsyncHeldGroup(AsyncHeldLock, HeldGroupView):
     """A group of locks that this program holds together: all of them or none."""
 
 
 L = TypeVar("L", bound=AsyncHeldLock)
 
 
-class AsyncLock(TaskLockBase[L], AsyncHolder[L]):
+class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
     """A lock to use as a context manager (``async with``), as a decorator, or by :meth:`acquire`.
 
     The object is reusable, also by several tasks at once: each use is a separate acquisition.
@@ -179,7 +179,7 @@ class AsyncLock(TaskLockBase[L], AsyncHolder[L]):
     async def _release(self, caller: str | None) -> None:
         binding = self._current_binding()
         actor = caller or binding.owners.current()
-        held = binding.table.last_acquired(actor) or raise_nothing_held(binding)
+        held = binding.table.last_acquired(actor) or raise_not_acquired_error(binding)
         try:
             await held.release()
         finally:
@@ -199,9 +199,9 @@ class AsyncLock(TaskLockBase[L], AsyncHolder[L]):
 
     async def _extend(self, caller: str | None, timeout_s: float | None) -> None:
         binding = self._current_binding()
-        held = binding.table.find_own(caller or binding.owners.current()) or raise_nothing_held(
-            binding
-        )
+        held = binding.table.find_own(
+            caller or binding.owners.current()
+        ) or raise_not_acquired_error(binding)
         await held.extend(timeout_s)
 
     @override

@@ -9,7 +9,7 @@ from typing_extensions import override
 
 from gorilla.client.core.cleanup import (
     CLEANUP_TIMEOUT_S,
-    Cleanup,
+    CleanupRunner,
     JobCoroutine,
     LockKeys,
     run_and_log_errors,
@@ -35,7 +35,7 @@ class TaskOwnerNameGenerator(OwnerNameGenerator):
         return owner
 
 
-class TaskCleanup(Cleanup):
+class TaskCleanupRunner(CleanupRunner):
     """Runs cleanups in background tasks, so that a cancelled task finishes without delay."""
 
     def __init__(self) -> None:

@@ -17,7 +17,7 @@ from gorilla.client.calls.options import (
     Rules,
     build_release_query,
 )
-from gorilla.client.core.pages import Cursor, iterate_items_blocking
+from gorilla.client.core.pages import CursorPaginator, iterate_items_blocking
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
@@ -95,7 +95,7 @@ class Checkpoints(_Namespace):
         """Yield the checkpoints, ordered by lock name; ``page`` is the page size."""
         pages = partial(results.list_checkpoints, prefix, page)
         return iterate_items_blocking(
-            Cursor(self._requester, pages, lambda body: (body.checkpoints, body.cursor))
+            CursorPaginator(self._requester, pages, lambda body: (body.checkpoints, body.cursor))
         )
 
     def save(
@@ -159,7 +159,7 @@ class Runs(_Namespace):
         """Yield the last run of each lock; with ``failed``, only runs that did not succeed."""
         pages = partial(results.list_runs, prefix, page, failed=failed)
         return iterate_items_blocking(
-            Cursor(self._requester, pages, lambda body: (body.locks, body.cursor))
+            CursorPaginator(self._requester, pages, lambda body: (body.locks, body.cursor))
         )
 
     def forget(
@@ -201,7 +201,7 @@ class Jobs(_Namespace):
         """
         pages = partial(jobs.list_page, prefix, state, page, stale=stale)
         return iterate_items_blocking(
-            Cursor(self._requester, pages, lambda body: (body.jobs, body.cursor))
+            CursorPaginator(self._requester, pages, lambda body: (body.jobs, body.cursor))
         )
 
     def page(
@@ -264,7 +264,7 @@ class Policies(_Namespace):
         return self._send_call(policies.set_policy(prefix, rules, idempotency_key))
 
     def drop(self, prefix: str, *, idempotency_key: str | None = None) -> None:
-        """Remove the policy of exactly this prefix."""
+        """Remove the policy for this exact prefix."""
         self._send_call(policies.delete_policy(prefix, idempotency_key))
 
 

@@ -7,14 +7,14 @@ from typing import TypeVar
 
 from gorilla.client.core.blocks import WithBlock, bind_exit_per_block
 from gorilla.client.core.hold import HoldBase
-from gorilla.client.core.holder import HolderBase
+from gorilla.client.core.holder import HoldContextManagerBase
 from gorilla.client.core.ports import run_now
 from gorilla.client.errors import LockLost
 
 H = TypeVar("H", bound=HoldBase)
 
 
-class ExitBase(HolderBase[H]):
+class ExitBase(HoldContextManagerBase[H]):
     """Provides the ``__exit__`` of locks and sessions."""
 
     def _exit(

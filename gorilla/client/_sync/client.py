@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Self
 
 from gorilla.client._sync.calls import PlainCalls
 from gorilla.client._sync.factory import HoldFactory
-from gorilla.client._sync.keeper import ThreadKeeper
+from gorilla.client._sync.keeper import ThreadLeaseKeeper
 from gorilla.client.calls.options import flatten_endpoints
-from gorilla.client.core.cleanup import Cleanup
+from gorilla.client.core.cleanup import CleanupRunner
 from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.ports import run_now
-from gorilla.client.core.runtime import CallWrapper, ClientBase, Runtime
+from gorilla.client.core.runtime import CallWrapper, ClientBase, ClientRuntime
 from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings, build_settings
 from gorilla.client.transports.blocking import BlockingIo
@@ -174,9 +174,17 @@ class Client(HoldFactory, PlainCalls, ClientBase[BlockingIo]):
         self.close()
 
 
-def _make_runtime(settings: ClientSettings, name: str, watch: CallWrapper) -> Runtime[BlockingIo]:
+def _make_runtime(
+    settings: ClientSettings, name: str, watch: CallWrapper
+) -> ClientRuntime[BlockingIo]:
     transport = BlockingIo(settings)
     io = wrap_io_with_tokens(transport, settings)
-    return Runtime(
-        settings, transport, io, watch, OwnerNameGenerator(name), ThreadKeeper, Cleanup()
+    return ClientRuntime(
+        settings,
+        transport,
+        io,
+        watch,
+        OwnerNameGenerator(name),
+        ThreadLeaseKeeper,
+        CleanupRunner(),
     )

@@ -7,7 +7,7 @@ from typing import Any
 
 from typing_extensions import Unpack, override
 
-from gorilla.client._sync.locks import HeldGroup, HeldLock, Holder, Lock
+from gorilla.client._sync.locks import HeldGroup, HeldLock, HoldContextManager, Lock
 from gorilla.client.calls import locks
 from gorilla.client.calls.options import validate_resources
 from gorilla.client.core.hold import HoldRegistry, OnLost
@@ -20,7 +20,7 @@ from gorilla.client.core.lock import (
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
-from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
+from gorilla.client.core.session import SessionBase, SessionContextManagerBase, SessionSpec
 from gorilla.client.errors import make_type_error
 from gorilla.wire.bodies import HeldLockBody
 from gorilla.wire.names import ELECTION_LOCK_PREFIX
@@ -114,7 +114,7 @@ class HeldSession(LockFactory, SessionBase):
         return self, None
 
 
-class Session(SessionHolder[HeldSession], Holder[HeldSession]):
+class Session(SessionContextManagerBase[HeldSession], HoldContextManager[HeldSession]):
     """A session to open as a context manager (``with``), or by :meth:`open`."""
 
     def open(self) -> HeldSession:

@@ -17,7 +17,7 @@ from typing_extensions import override
 
 from gorilla.client.core.cleanup import JobCoroutine
 from gorilla.client.core.clock import now_s
-from gorilla.client.core.keeper import Keeper, KeeperJob, preload_lazy_modules
+from gorilla.client.core.keeper import KeeperJob, LeaseKeeper, preload_lazy_modules
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.log import log
@@ -40,7 +40,7 @@ MODULE_PRELOAD_DELAY_S: Final = 0.25
 """Seconds until the timer imports the modules that only failures and long holds need."""
 
 
-class ThreadKeeper(Keeper):
+class ThreadLeaseKeeper(LeaseKeeper):
     def __init__(self, requester: Requester) -> None:
         super().__init__(requester)
         self._pid = os.getpid()
@@ -111,9 +111,9 @@ class ThreadKeeper(Keeper):
         return job
 
     @override
-    async def gather(self, works: Sequence[Callable[[], JobCoroutine]]) -> None:
+    async def gather(self, jobs: Sequence[Callable[[], JobCoroutine]]) -> None:
         # Run sequentially: a client is often closed at exit, when threads can no longer be started.
-        for work in works:
+        for work in jobs:
             await work()
 
     @override

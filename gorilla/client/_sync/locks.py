@@ -12,11 +12,11 @@ from typing_extensions import Unpack, override
 
 from gorilla.client._sync.bases import ExitBase, check_decorated
 from gorilla.client.calls.options import ReleaseOptions
-from gorilla.client.core.acquire import Acquisition
+from gorilla.client.core.acquire import PendingAcquisition
 from gorilla.client.core.blocks import AcquiredVia, find_entering_block
-from gorilla.client.core.hold import GroupView, HoldBase, LockView
+from gorilla.client.core.hold import HeldGroupView, HeldLockView, HoldBase
 from gorilla.client.core.holder import RuntimeBinding
-from gorilla.client.core.lock import LockBase, raise_nothing_held
+from gorilla.client.core.lock import LockBase, raise_not_acquired_error
 from gorilla.client.core.ports import run_now
 from gorilla.client.errors import AlreadyDone
 from gorilla.client.log import log
@@ -27,7 +27,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Holder(ExitBase[H]):
+class HoldContextManager(ExitBase[H]):
     """Base of locks and sessions: a context manager that acquires a hold on entry."""
 
     def _acquire_hold(self, binding: RuntimeBinding[H], record: Callable[[H], None]) -> H:
@@ -35,7 +35,7 @@ class Holder(ExitBase[H]):
 
         A call that is interrupted at any point leaves nothing held.
         """
-        acquisition = Acquisition(binding.requester, binding.registry)
+        acquisition = PendingAcquisition(binding.requester, binding.registry)
         try:
             held = run_now(self._acquire_and_register(acquisition))
             record(held)
@@ -54,7 +54,7 @@ class Holder(ExitBase[H]):
         return self._acquire_hold(binding, partial(self._enter, binding.table, block, frame, actor))
 
 
-class HeldLock(HoldBase, LockView):
+class HeldLock(HoldBase, HeldLockView):
     """A lock that this program holds, until :meth:`release` or the end of its block."""
 
     def extend(self, timeout: float | None = None) -> None:
@@ -125,14 +125,14 @@ class HeldLock(HoldBase, LockView):
         return body
 
 
-class HeldGroup(HeldLock, GroupView):
+class HeldGroup(HeldLock, HeldGroupView):
     """A group of locks that this program holds together: all of them or none."""
 
 
 L = TypeVar("L", bound=HeldLock)
 
 
-class Lock(LockBase[L], Holder[L]):
+class Lock(LockBase[L], HoldContextManager[L]):
     """A lock to use as a context manager (``with``), as a decorator, or by :meth:`acquire`.
 
     The object is reusable, also by several threads at once: each use is a separate acquisition.
@@ -175,7 +175,7 @@ class Lock(LockBase[L], Holder[L]):
     def _release(self, caller: str | None) -> None:
         binding = self._current_binding()
         actor = caller or binding.owners.current()
-        held = binding.table.last_acquired(actor) or raise_nothing_held(binding)
+        held = binding.table.last_acquired(actor) or raise_not_acquired_error(binding)
         try:
             held.release()
         finally:
@@ -195,9 +195,9 @@ class Lock(LockBase[L], Holder[L]):
 
     def _extend(self, caller: str | None, timeout_s: float | None) -> None:
         binding = self._current_binding()
-        held = binding.table.find_own(caller or binding.owners.current()) or raise_nothing_held(
-            binding
-        )
+        held = binding.table.find_own(
+            caller or binding.owners.current()
+        ) or raise_not_acquired_error(binding)
         held.extend(timeout_s)
 
     @override

@@ -200,7 +200,7 @@ def build_keyless_write_call(
 
 
 def build_waiting_call(
-    make: Callable[[float], "Call[T]"], wait_s: float, *, fixed: bool, waiter: Hashable = None
+    build_call: Callable[[float], "Call[T]"], wait_s: float, *, fixed: bool, waiter: Hashable = None
 ) -> "Call[T]":
     """Return a call that waits at the node, and whose wait can be shortened for a retry.
 
@@ -211,28 +211,28 @@ def build_waiting_call(
         waiter: See :class:`Call`.
 
     """
-    call = make(wait_s)
+    call = build_call(wait_s)
     if not wait_s:
         return call
     shorter = (
         None
         if fixed
-        else lambda left_s: build_waiting_call(make, left_s, fixed=False, waiter=waiter)
+        else lambda left_s: build_waiting_call(build_call, left_s, fixed=False, waiter=waiter)
     )
     return replace(call, wait_s=wait_s, with_wait=shorter, waiter=waiter)
 
 
 def new_idempotency_key() -> str:
     """Return a new random idempotency key."""
-    return _random_text(IDEMPOTENCY_KEY_BYTES)
+    return _random_url_safe_text(IDEMPOTENCY_KEY_BYTES)
 
 
 def new_instance_id() -> str:
     """Return a new random id that distinguishes one job's requests from those of other jobs."""
-    return _random_text(INSTANCE_ID_BYTES)
+    return _random_url_safe_text(INSTANCE_ID_BYTES)
 
 
-def _random_text(size: int) -> str:
+def _random_url_safe_text(size: int) -> str:
     """Like ``secrets.token_urlsafe``, but loads no OpenSSL; ``size`` must be a multiple of 3."""
     return b2a_base64(os.urandom(size), newline=False).translate(_BASE64_TO_URL_SAFE).decode()
 
@@ -249,14 +249,14 @@ def decoder(body: type[S]) -> Callable[[bytes], S]:
     return decoder.decode
 
 
-def add_response_check(
-    decode: Callable[[bytes], T], fits: Callable[[T], bool]
+def reject_mismatched_responses(
+    decode: Callable[[bytes], T], matches_request: Callable[[T], bool]
 ) -> Callable[[bytes], T]:
     """Wrap ``decode`` to reject the response to a different request, such as a cached one."""
 
     def decode_own(body: bytes) -> T:
         value = decode(body)
-        if not fits(value):
+        if not matches_request(value):
             raise ValueError("it is the response to another request")
         return value
 
@@ -272,12 +272,12 @@ def require_json(argument: str, value: object) -> None:
 
     """
     try:
-        _require_json(argument, value)
+        _require_json_recursively(argument, value)
     except RecursionError:
         raise ValueError(f"{argument}: is nested too deeply") from None
 
 
-def _require_json(argument: str, value: object) -> None:
+def _require_json_recursively(argument: str, value: object) -> None:
     if isinstance(value, float) and not isfinite(value):
         raise ValueError(f"{argument}: JSON has no number {value}")
     if isinstance(value, bytes | bytearray | memoryview | set | frozenset):
@@ -292,7 +292,7 @@ def _require_json(argument: str, value: object) -> None:
     elif is_dataclass(value):
         parts = [getattr(value, field.name, None) for field in fields(value)]
     for part in parts:
-        _require_json(argument, part)
+        _require_json_recursively(argument, part)
 
 
 def decode_empty(body: bytes) -> None:

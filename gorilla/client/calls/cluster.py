@@ -58,12 +58,12 @@ def add_member(
     body = AddMemberBody(
         name=name, peer=peer, http=http, replaces=UNSET if replaces is None else replaces
     )
-    return _build_change_call("POST", _MEMBERS_PATH, body, options)
+    return _build_cluster_change_call("POST", _MEMBERS_PATH, body, options)
 
 
 def remove_member(member: str, options: ChangeOptions) -> Call[ChangeReportBody]:
     """Remove a member from the cluster."""
-    return _build_change_call("DELETE", _member_path(member), None, options)
+    return _build_cluster_change_call("DELETE", _member_path(member), None, options)
 
 
 def change_member_address(
@@ -73,25 +73,25 @@ def change_member_address(
     body = MoveMemberBody(
         peer=UNSET if peer is None else peer, http=UNSET if http is None else http
     )
-    return _build_change_call("PUT", _member_path(member), body, options)
+    return _build_cluster_change_call("PUT", _member_path(member), body, options)
 
 
 def transfer_leadership(to: str | None, options: ChangeOptions) -> Call[ChangeReportBody]:
     """Transfer leadership to the member ``to``; None selects the best candidate."""
     body = TransferBody(to=UNSET if to is None else to)
-    return _build_change_call("POST", f"{_CLUSTER_PATH}/leader", body, options)
+    return _build_cluster_change_call("POST", f"{_CLUSTER_PATH}/leader", body, options)
 
 
 def drain(member: str, options: ChangeOptions, *, draining: bool) -> Call[ChangeReportBody]:
     """Make a member stop or resume accepting requests; the call is idempotent."""
     method = "POST" if draining else "DELETE"
-    call = _build_change_call(method, f"{_member_path(member)}/drain", None, options)
+    call = _build_cluster_change_call(method, f"{_member_path(member)}/drain", None, options)
     return replace(call, repeatable=True)
 
 
 def finalise_upgrade(options: ChangeOptions) -> Call[ChangeReportBody]:
     """Raise the cluster version; the call is idempotent."""
-    call = _build_change_call("POST", f"{_CLUSTER_PATH}/finalise", None, options)
+    call = _build_cluster_change_call("POST", f"{_CLUSTER_PATH}/finalise", None, options)
     return mark_required_feature("how to finalise on request", replace(call, repeatable=True))
 
 
@@ -115,7 +115,7 @@ def take_snapshot() -> Call[SnapshotBody]:
     return replace(call, repeatable=True, wait_s=SNAPSHOT_TIMEOUT_S)
 
 
-def _build_change_call(
+def _build_cluster_change_call(
     method: str, path: str, body: msgspec.Struct | None, options: ChangeOptions
 ) -> Call[ChangeReportBody]:
     unknown = options.keys() - ChangeOptions.__annotations__.keys()

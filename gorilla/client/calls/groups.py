@@ -7,11 +7,11 @@ from msgspec import UNSET
 from gorilla.client.calls.call import (
     Call,
     Query,
-    add_response_check,
     build_write_call,
     decode_empty,
     decoder,
     quote_segment,
+    reject_mismatched_responses,
 )
 from gorilla.client.calls.locks import LOCKS_PATH, build_acquire_call, is_requested_grant
 from gorilla.wire.lock_requests import AcquireAllBody, ExtendBody, GroupBody
@@ -31,7 +31,7 @@ def acquire(
             is_requested_grant(body.resources, body.owner, one) for one in group.locks
         )
 
-    decode = add_response_check(decoder(GroupBody), fits)
+    decode = reject_mismatched_responses(decoder(GroupBody), fits)
     return build_acquire_call(
         LOCKS_PATH, decode, body, frozenset(body.resources), key, instance, period_s
     )

@@ -12,7 +12,6 @@ from gorilla.client.calls.call import (
     Call,
     Query,
     add_instance_id_to_key,
-    add_response_check,
     build_post_read_call,
     build_read_call,
     build_waiting_call,
@@ -22,6 +21,7 @@ from gorilla.client.calls.call import (
     mark_required_feature,
     mark_unsafe_without_key,
     quote_segment,
+    reject_mismatched_responses,
     require_json,
 )
 from gorilla.client.calls.options import normalise_reason
@@ -94,7 +94,9 @@ def acquire_any(
 def _grant_decoder(
     resources: Sequence[str], body: AcquireRequestBody
 ) -> Callable[[bytes], LockBody]:
-    return add_response_check(decoder(LockBody), partial(is_requested_grant, resources, body.owner))
+    return reject_mismatched_responses(
+        decoder(LockBody), partial(is_requested_grant, resources, body.owner)
+    )
 
 
 def is_requested_grant(resources: Sequence[str], owner: str, lock: LockBody) -> bool:
@@ -111,7 +113,7 @@ def _canonical_name(name: str | bytes) -> str:
 
 def decoder_for_lock(resource: str, body: type[N]) -> Callable[[bytes], N]:
     """Return a decoder that rejects a response about any lock other than ``resource``."""
-    return add_response_check(
+    return reject_mismatched_responses(
         decoder(body), lambda one: to_nfc(one.resource) == _canonical_name(resource)
     )
 
@@ -120,14 +122,14 @@ def build_acquire_call(
     path: str,
     decode: Callable[[bytes], T],
     body: AcquireRequestBody,
-    wanted: Hashable,
+    requested_locks: Hashable,
     key: str | None,
     instance: str,
     period_s: int | None = None,
 ) -> Call[T]:
     """Build the acquire call for one lock, a group, or any one of several locks.
 
-    ``wanted`` identifies the requested locks; ``period_s`` is the ``once_per`` period from which
+    ``requested_locks`` identifies the locks; ``period_s`` is the ``once_per`` period from which
     the run-once label was derived.
     """
     if body.metadata is not UNSET:
@@ -152,7 +154,7 @@ def build_acquire_call(
         return call if period_s is None else replace(call, headers={PERIOD_HEADER: str(period_s)})
 
     return build_waiting_call(
-        make, requested_wait_s(body), fixed=key is not None, waiter=(wanted, body.owner)
+        make, requested_wait_s(body), fixed=key is not None, waiter=(requested_locks, body.owner)
     )
 
 

@@ -28,7 +28,7 @@ def set_policy(prefix: str, rules: Rules, key: str | None = None) -> Call[Policy
 
 
 def delete_policy(prefix: str, key: str | None = None) -> Call[None]:
-    """Remove the policy of exactly this prefix."""
+    """Remove the policy for this exact prefix."""
     return build_write_call(
         "DELETE", _POLICIES_PATH, decode_empty, key=key, query={"prefix": prefix}
     )

@@ -7,13 +7,13 @@ from msgspec import UNSET
 from gorilla import keep_old_names
 from gorilla.client.calls.call import (
     Call,
-    add_response_check,
     build_read_call,
     build_write_call,
     decode_empty,
     decoder,
     mark_unsafe_without_key,
     quote_segment,
+    reject_mismatched_responses,
     require_json,
 )
 
@@ -40,7 +40,7 @@ def send_heartbeat(session: str, key: str | None = None) -> Call["SessionBody"]:
     """Send a heartbeat for a session."""
     from gorilla.wire.sessions import SessionBody  # noqa: PLC0415  not for a plain lock
 
-    decode = add_response_check(decoder(SessionBody), lambda kept: kept.id == session)
+    decode = reject_mismatched_responses(decoder(SessionBody), lambda kept: kept.id == session)
     return build_write_call("PUT", _session_path(session), decode, key=key)
 
 
@@ -48,7 +48,9 @@ def show(session: str) -> Call["SessionStateBody"]:
     """Request the remaining time of a session, and the locks that are held in it."""
     from gorilla.wire.sessions import SessionStateBody  # noqa: PLC0415  not for a plain lock
 
-    decode = add_response_check(decoder(SessionStateBody), lambda state: state.id == session)
+    decode = reject_mismatched_responses(
+        decoder(SessionStateBody), lambda state: state.id == session
+    )
     return Call(method="GET", path=_session_path(session), decode=decode)
 
 

@@ -23,10 +23,15 @@ from gorilla.client.core.cleanup import (
     lock_keys,
     undo_interrupted_call,
 )
-from gorilla.client.core.extension import RELEASE_TIMEOUT_S, Extension, HoldKind, make_hold_kind
+from gorilla.client.core.extension import (
+    RELEASE_TIMEOUT_S,
+    HoldCallBuilder,
+    HoldExtender,
+    make_hold_call_builder,
+)
 from gorilla.client.core.grant_warnings import warn_if_already_held, warn_if_earlier_period_failed
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
-from gorilla.client.core.lease import Hold
+from gorilla.client.core.lease import LeaseTracker
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
 from gorilla.client.core.wait import (
     NO_WAIT,
@@ -114,7 +119,7 @@ class LockSpec(Struct, frozen=True, kw_only=True):
     is_any: bool = False
     recurrence: "Recurrence | None" = None
     wait_s: float | None = 0.0
-    session: Hold | None = None
+    session: LeaseTracker | None = None
     extends: bool = True
     max_lifetime_s: float | None = None
     accepts_reuse: bool = False
@@ -182,7 +187,7 @@ class LockSpec(Struct, frozen=True, kw_only=True):
         return locks.acquire(self.resources[0], body, instance=instance, period_s=period_s)
 
 
-class Acquisition:
+class PendingAcquisition:
     """An acquisition of a lock or session that is in progress, and how to undo it.
 
     Attributes:
@@ -219,7 +224,7 @@ class LockAcquirer:
 
     def __init__(
         self,
-        acquisition: Acquisition,
+        acquisition: PendingAcquisition,
         spec: LockSpec,
         owner: str,
         instance: str,
@@ -236,7 +241,7 @@ class LockAcquirer:
         self._accepts_reuse = spec.accepts_reuse
         self._slices = LongPolls(self._requester, spec.wait_s, is_polling=reserve_more is not None)
 
-    async def acquire(self) -> Extension:
+    async def acquire(self) -> HoldExtender:
         """Acquire the lock, and return the object that extends and releases it.
 
         Raises:
@@ -246,20 +251,20 @@ class LockAcquirer:
 
         """
         if self._spec.wait_s == 0:
-            return await self._request()
+            return await self._request_lock()
         return await self._slices.retry_through_outages(self._wait)
 
-    async def _wait(self) -> Extension:
+    async def _wait(self) -> HoldExtender:
         spec = self._spec
         if may_be_held_by_enclosing_process(spec.resources):
             with suppress(LockHeld, CoolingDown):
-                return await self._request(at_once=True)
+                return await self._request_lock(at_once=True)
             await refuse_endless_wait(
                 self._requester, spec.resources, spec.mode, is_any=spec.is_any
             )
-        return await self._request()
+        return await self._request_lock()
 
-    async def _request(self, *, at_once: bool = False) -> Extension:
+    async def _request_lock(self, *, at_once: bool = False) -> HoldExtender:
         """Request the lock, removing any leftover hold or wait of this client that blocks it."""
         slices, replaced, cleared = self._slices, 0, 0
         while True:
@@ -275,7 +280,7 @@ class LockAcquirer:
                 is_own = self._spec.is_private and conflict is not None and conflict.why != "slots"
                 if not is_own or cleared > RESOURCES_MAX:
                     raise
-                await self._release_conflicting(error)
+                await self._release_conflicting_hold(error)
             except Deadlock as error:
                 cleared += 1
                 if cleared > RESOURCES_MAX or not await self._break_deadlock_with_stale_hold(error):
@@ -312,21 +317,21 @@ class LockAcquirer:
         """Record how to undo the request that is about to be sent."""
         if self._acquisition.registry.is_closing:
             raise ClosedError
-        self._acquisition.undo = partial(self._undo, call, self._requester.now_s())
+        self._acquisition.undo = partial(self._undo_acquire, call, self._requester.now_s())
 
-    async def _undo(self, call: Call[Any], sent_s: float) -> None:
+    async def _undo_acquire(self, call: Call[Any], sent_s: float) -> None:
         """Release any lock that ``call`` was granted, unless other programs may be using it."""
         if not self._spec.is_private:
             return
-        calls, pause_s = [self._probe_call(self._spec)], 0.0
+        calls, pause_s = [self._build_grant_probe_call(self._spec)], 0.0
         if not call.wait_s:
             calls.insert(0, call)
         elif self._requester.now_s() - sent_s < ASSUME_QUEUED_AFTER_S:
-            calls.append(self._probe_call(self._spec))
+            calls.append(self._build_grant_probe_call(self._spec))
             pause_s = GRANT_PROBE_INTERVAL_S
         await undo_interrupted_call(self._requester, calls, self._release_unwanted_grant, pause_s)
 
-    def _probe_call(self, spec: LockSpec) -> Call[Any]:
+    def _build_grant_probe_call(self, spec: LockSpec) -> Call[Any]:
         """Return a call that gets the owner's existing grant, or the lock if it is free.
 
         The call does not wait, because it would obstruct other waiters.
@@ -334,7 +339,7 @@ class LockAcquirer:
         return spec.call(self._owner, self._instance, NO_WAIT, GRANT_PROBE_LEASE_S_MAX)
 
     async def _release_unwanted_grant(self, body: GroupBody | LockBody) -> None:
-        kind = make_hold_kind(body)
+        kind = make_hold_call_builder(body)
         try:
             await self._requester.request(
                 kind.release(), deadline_s=CLEANUP_TIMEOUT_S, attempt_s=CLEANUP_TIMEOUT_S / 2
@@ -343,14 +348,14 @@ class LockAcquirer:
             self._cleanup.uncertain.add(kind.secrets)
             raise
 
-    async def _release_conflicting(self, error: ModeConflict) -> None:
+    async def _release_conflicting_hold(self, error: ModeConflict) -> None:
         """Release the owner's leftover hold; re-acquiring it in its mode yields the token."""
         conflict = error.conflict
         assert conflict is not None
         left = self._single_lock_spec(conflict.resource, conflict.mode, conflict.limit)
         with suppress(RequestRefused):
             await undo_interrupted_call(
-                self._requester, [self._probe_call(left)], self._release_unwanted_grant
+                self._requester, [self._build_grant_probe_call(left)], self._release_unwanted_grant
             )
 
     def _single_lock_spec(
@@ -423,14 +428,14 @@ class LockAcquirer:
         The cluster reports whether a grant is new. If it is not new, or an older cluster does not
         report that, only this client knows whether it has held the grant before.
         """
-        spec, kind = self._spec, make_hold_kind(body)
+        spec, kind = self._spec, make_hold_call_builder(body)
         # An earlier grant may carry a run-once label. Reusing that grant would mark the label as
         # done when this unrelated work succeeds.
         may_inherit = body.repeated is True and spec.label is None and spec.is_private
         has_label = may_inherit and self._cleanup.uncertain_acquires.has_label(
             self._acquisition.keys
         )
-        if has_label or (body.repeated is not False and self._was_held_before(kind)):
+        if has_label or (body.repeated is not False and self._is_previously_held_grant(kind)):
             with suppress(NotFound):
                 await self._requester.request(kind.release(), deadline_s=RELEASE_TIMEOUT_S)
             self._cleanup.uncertain.discard(kind.secrets)
@@ -444,18 +449,18 @@ class LockAcquirer:
             warn_if_earlier_period_failed(body)
         return True
 
-    def _was_held_before(self, kind: HoldKind[Any]) -> bool:
+    def _is_previously_held_grant(self, kind: HoldCallBuilder[Any]) -> bool:
         """Return whether this client has held this grant before, or may still be releasing it."""
         seen, uncertain = self._cleanup.seen, self._cleanup.uncertain
         is_old = any(seen.is_old(x.resource, self._owner, x.fencing_token) for x in kind.locks)
         return is_old or any(secret in uncertain for secret in kind.secrets)
 
-    async def _confirm_grant(self, result: CallResult[Any]) -> Extension:
-        """Establish how long a grant is guaranteed to last, and return its ``Extension``."""
-        spec, kind, now_s = self._spec, make_hold_kind(result.value), self._requester.now_s
+    async def _confirm_grant(self, result: CallResult[Any]) -> HoldExtender:
+        """Establish how long a grant is guaranteed to last, and return its ``HoldExtender``."""
+        spec, kind, now_s = self._spec, make_hold_call_builder(result.value), self._requester.now_s
         timeout_s, uncertain, left_s = spec.timeout_s, self._cleanup.uncertain, kind.left_s
         granted = kind.locks
-        hold = Hold(
+        hold = LeaseTracker(
             resource=", ".join([lock.resource for lock in granted]),
             secret=kind.secrets[0],
             fencing_token=max([lock.fencing_token for lock in granted]),
@@ -464,7 +469,7 @@ class LockAcquirer:
             expires_s=result.sent_s + left_s,
             session=spec.session,
         )
-        extension = Extension(self._requester, hold, kind)
+        extension = HoldExtender(self._requester, hold, kind)
         if spec.is_private or result.value.repeated is False:
             self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_TIMEOUT_S)
         if timeout_s is not None:

@@ -51,7 +51,7 @@ _encode: Final = msgspec.json.Encoder().encode
 _decode: Final = decoder(ResultsBody)
 
 
-class Batch:
+class BatchBuilder:
     """Collects the calls for one batch request, up to its limits of count and size."""
 
     def __init__(self) -> None:
@@ -108,7 +108,7 @@ class BatchSender:
         """
         if not self.is_supported:
             return [None] * len(calls)
-        requester, batch = self._requester, Batch()
+        requester, batch = self._requester, BatchBuilder()
         endpoints, sent_s = requester.endpoints, requester.now_s()
         is_keyless = endpoints.omits_keys(sent_s)
         for call in calls:
@@ -120,7 +120,7 @@ class BatchSender:
             response = await requester.io.send(endpoint, batch.call(), timeout_s)
             outcomes = self._parse_outcomes(batch, response, endpoint, sent_s)
         except AttemptFailed as error:
-            failure = _attempt_error(
+            failure = _make_failed_attempt_error(
                 endpoint, str(error), None, is_definite=isinstance(error, NotSent)
             )
             outcomes = [failure] * len(batch.calls)
@@ -144,7 +144,7 @@ class BatchSender:
         return pause_s
 
     def _parse_outcomes(
-        self, batch: Batch, response: HttpResponse, endpoint: str, sent_s: float
+        self, batch: BatchBuilder, response: HttpResponse, endpoint: str, sent_s: float
     ) -> Sequence[BatchedCallOutcome]:
         if response.status != HTTPStatus.OK:
             outcome = _classify_error(response, endpoint)
@@ -182,18 +182,22 @@ def _classify_error(response: HttpResponse, endpoint: str) -> BatchedCallOutcome
     refusal = problem or describe_non_gorilla_response(response)
     if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
         is_definite = problem is not None and response.status == HTTPStatus.SERVICE_UNAVAILABLE
-        return _attempt_error(endpoint, format_refusal(refusal), refusal, is_definite=is_definite)
+        return _make_failed_attempt_error(
+            endpoint, format_refusal(refusal), refusal, is_definite=is_definite
+        )
     if response.status == HTTPStatus.TOO_MANY_REQUESTS:
         if refusal.problem is not None and refusal.problem.bound in IDEMPOTENCY_KEY_QUOTAS:
             return None
-        return _attempt_error(endpoint, format_refusal(refusal), refusal, is_definite=True)
+        return _make_failed_attempt_error(
+            endpoint, format_refusal(refusal), refusal, is_definite=True
+        )
     # The cluster stores these refusals under the idempotency key, so they are final for all earlier
     # attempts of the call too.
     error = make_error(refusal)
     return error if isinstance(error, NotFound | TimeoutTooShort) else None
 
 
-def _attempt_error(
+def _make_failed_attempt_error(
     endpoint: str, why: str, refusal: Refusal | None, *, is_definite: bool
 ) -> GorillaError:
     if is_definite:

@@ -119,7 +119,7 @@ class UncertainAcquires:
                 del self._has_label[next(iter(self._has_label))]
 
 
-class Cleanup:
+class CleanupRunner:
     """Runs the cleanups of interrupted calls; this base class blocks the calling thread."""
 
     def __init__(self) -> None:

@@ -132,7 +132,7 @@ class EventWatch:
         """
         while not self.is_closed:
             if self._pending:
-                event = self._consume(self._pending.popleft())
+                event = self._advance_and_filter_event(self._pending.popleft())
                 if event is not None:
                     return event
             elif self._stream is None:
@@ -146,7 +146,7 @@ class EventWatch:
         self.is_closed = True
         await self._close_stream()
 
-    def _consume(self, received: ServerEvent) -> StreamBody | None:
+    def _advance_and_filter_event(self, received: ServerEvent) -> StreamBody | None:
         """Advance ``last_id`` and return the event; None for an unwanted position event."""
         is_known, self.last_id = received.number == self.last_id, received.number
         if isinstance(received.event, PositionEventBody) and (is_known or not self._positions):

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla.client.calls import Call, groups, locks, sessions
-from gorilla.client.calls.call import Query, add_response_check
+from gorilla.client.calls.call import Query, reject_mismatched_responses
 from gorilla.client.calls.options import FAILED, SUCCEEDED
 from gorilla.client.core.cleanup import UncertainReleases
-from gorilla.client.core.lease import Hold
+from gorilla.client.core.lease import LeaseTracker
 from gorilla.client.core.retry import (
     LAST_ATTEMPT_RESERVE_S_MAX,
     CallResult,
@@ -73,7 +73,7 @@ _ACCESS_ERRORS: Final = (Unauthenticated, Forbidden)
 """Refusals that are caused by the caller's credential or permissions."""
 
 
-class HoldKind(Protocol[T]):
+class HoldCallBuilder(Protocol[T]):
     """Builds the API calls for one kind of hold: a single lock, a group, or a session."""
 
     body: T
@@ -99,7 +99,7 @@ class HoldKind(Protocol[T]):
         """Return the read call that reports the remaining time of the hold."""
 
 
-class SingleLockKind(HoldKind[LockBody]):
+class SingleLockCallBuilder(HoldCallBuilder[LockBody]):
     def __init__(self, body: LockBody) -> None:
         self.body = body
 
@@ -121,7 +121,9 @@ class SingleLockKind(HoldKind[LockBody]):
     @override
     def extend(self, timeout_s: float) -> Call[LockBody]:
         call, grant = locks.extend(self.body.resource, self.body.token, timeout_s), self.body.id
-        return replace(call, decode=add_response_check(call.decode, lambda lock: lock.id == grant))
+        return replace(
+            call, decode=reject_mismatched_responses(call.decode, lambda lock: lock.id == grant)
+        )
 
     @override
     def release(self, outcome: Query | None = None) -> Call[None]:
@@ -132,7 +134,7 @@ class SingleLockKind(HoldKind[LockBody]):
         return locks.status(self.body.resource, self.body.token)
 
 
-class GroupKind(HoldKind[GroupBody]):
+class GroupCallBuilder(HoldCallBuilder[GroupBody]):
     fits_batch = False
 
     def __init__(self, body: GroupBody) -> None:
@@ -160,7 +162,7 @@ class GroupKind(HoldKind[GroupBody]):
         def fits(group: GroupBody) -> bool:
             return bool(group.locks) and grants.issuperset(one.id for one in group.locks)
 
-        return replace(call, decode=add_response_check(call.decode, fits))
+        return replace(call, decode=reject_mismatched_responses(call.decode, fits))
 
     @override
     def release(self, outcome: Query | None = None) -> Call[None]:
@@ -172,7 +174,7 @@ class GroupKind(HoldKind[GroupBody]):
         return locks.status(first.resource, first.token)
 
 
-class SessionKind(HoldKind["SessionBody"]):
+class SessionCallBuilder(HoldCallBuilder["SessionBody"]):
     def __init__(self, body: "SessionBody") -> None:
         self.body = body
 
@@ -204,8 +206,8 @@ class SessionKind(HoldKind["SessionBody"]):
         return sessions.show(self.body.id)
 
 
-def make_hold_kind(body: LockBody | GroupBody) -> HoldKind[Any]:
-    return GroupKind(body) if isinstance(body, GroupBody) else SingleLockKind(body)
+def make_hold_call_builder(body: LockBody | GroupBody) -> HoldCallBuilder[Any]:
+    return GroupCallBuilder(body) if isinstance(body, GroupBody) else SingleLockCallBuilder(body)
 
 
 def lock_timeouts(state: "SessionStateBody") -> dict[int, float]:
@@ -213,7 +215,7 @@ def lock_timeouts(state: "SessionStateBody") -> dict[int, float]:
     return {lock.fencing_token: lock.timeout for lock in state.locks}
 
 
-class Extension:
+class HoldExtender:
     """Sends the requests that extend and release one hold, and applies their responses.
 
     Attributes:
@@ -228,7 +230,9 @@ class Extension:
 
     """
 
-    def __init__(self, requester: Requester, hold: Hold, kind: HoldKind[Any]) -> None:
+    def __init__(
+        self, requester: Requester, hold: LeaseTracker, kind: HoldCallBuilder[Any]
+    ) -> None:
         self.requester = requester
         self.hold = hold
         self.kind = kind

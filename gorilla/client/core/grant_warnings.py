@@ -51,10 +51,10 @@ class ShortGrantWarnings:
         )
 
 
-def warn_if_already_held(given: LockBody | GroupBody) -> None:
+def warn_if_already_held(grant: LockBody | GroupBody) -> None:
     """Warn if the cluster returned a hold that the owner already had."""
-    if given.repeated is True:
-        locks = given.locks if isinstance(given, GroupBody) else (given,)
+    if grant.repeated is True:
+        locks = grant.locks if isinstance(grant, GroupBody) else (grant,)
         log.warning(
             "%r already held %r (fencing token %d): if another job has the same owner, both are at "
             "work now. Pass reuse=False to exclude it, or reuse=True if this is intended",
@@ -64,9 +64,9 @@ def warn_if_already_held(given: LockBody | GroupBody) -> None:
         )
 
 
-def warn_if_earlier_period_failed(given: LockBody | GroupBody) -> None:
+def warn_if_earlier_period_failed(grant: LockBody | GroupBody) -> None:
     """Warn if this run is for a new period, although an earlier period's last run failed."""
-    lock = given.locks[0] if isinstance(given, GroupBody) else given
+    lock = grant.locks[0] if isinstance(grant, GroupBody) else grant
     if lock.failed_run:
         log.warning(
             "this run of %r is for %r, and a later start in that period is skipped; the run for %r "

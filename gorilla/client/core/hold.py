@@ -21,10 +21,15 @@ from gorilla import keep_old_names
 from gorilla.client.calls.options import SUCCEEDED, ReleaseOptions, build_release_query
 from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, JobCoroutine, LockKeys
 from gorilla.client.core.exits import find_exit_code
-from gorilla.client.core.extension import RELEASE_TIMEOUT_S, Extension, GroupKind, HoldKind
-from gorilla.client.core.keeper import Keeper, ScheduledHold
-from gorilla.client.core.lease import Hold, LeaseState
-from gorilla.client.core.owners import Registry
+from gorilla.client.core.extension import (
+    RELEASE_TIMEOUT_S,
+    GroupCallBuilder,
+    HoldCallBuilder,
+    HoldExtender,
+)
+from gorilla.client.core.keeper import LeaseKeeper, ScheduledHold
+from gorilla.client.core.lease import LeaseState, LeaseTracker
+from gorilla.client.core.owners import ActiveHoldRegistry
 from gorilla.client.core.ports import WrongEventLoop
 from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, Unavailable
 from gorilla.client.log import log
@@ -51,10 +56,10 @@ OnLost = Callable[[LockLost], object]
 OnExtended = Callable[[Any], object]
 """The type of the ``on_extended`` callback, which receives the held lock or group. ``Any`` lets
 programs annotate the argument with either client's class."""
-HoldRegistry = Registry["HoldBase"]
+HoldRegistry = ActiveHoldRegistry["HoldBase"]
 
 
-class Callbacks(Struct, frozen=True):
+class HoldCallbacks(Struct, frozen=True):
     on_lost: OnLost | None = None
     on_extended: OnExtended | None = None
     cancel_on_lost: bool = False
@@ -104,7 +109,7 @@ class EndReason(enum.Enum):
     """The client was closed without time to release the hold, which is lost and will expire."""
 
 
-class HeldView:
+class HoldView:
     """The read-only members that held locks, groups and sessions have in common.
 
     The tokens and the remaining time raise :class:`LockLost` once the hold is lost, and
@@ -114,10 +119,10 @@ class HeldView:
     _zone: tzinfo | None = None
     """The time zone of the schedule, or None for this machine's zone."""
 
-    def __init__(self, extension: Extension, owner: str) -> None:
+    def __init__(self, extension: HoldExtender, owner: str) -> None:
         self._extension = extension
-        self._kind: HoldKind[Any] = extension.kind
-        self._hold: Hold = extension.hold
+        self._kind: HoldCallBuilder[Any] = extension.kind
+        self._hold: LeaseTracker = extension.hold
         self._requester = extension.requester
         self._pid = os.getpid()
         self._label: str | None = None
@@ -209,7 +214,7 @@ class HeldView:
         )
 
 
-class LockView(HeldView):
+class HeldLockView(HoldView):
     """The read-only members of a held lock: its tokens, label and checkpoint."""
 
     @property
@@ -292,7 +297,7 @@ class LockView(HeldView):
         return self._checkpoint(self._granted[0]).saved_at
 
 
-class GroupView(LockView):
+class HeldGroupView(HeldLockView):
     """The read-only members of a held group of locks."""
 
     @property
@@ -322,7 +327,7 @@ class GroupView(LockView):
         return {lock.resource: self._checkpoint(lock).value for lock in self._granted}
 
 
-class HoldBase(HeldView):
+class HoldBase(HoldView):
     """A hold's operations as coroutines; each client's subclass adds the public methods.
 
     Attributes:
@@ -332,12 +337,12 @@ class HoldBase(HeldView):
 
     def __init__(
         self,
-        extension: Extension,
+        extension: HoldExtender,
         wanted: HoldSpec,
         owner: str,
-        keeper: Keeper,
+        keeper: LeaseKeeper,
         registered: HoldRegistry,
-        wishes: Callbacks,
+        wishes: HoldCallbacks,
         keys: LockKeys = frozenset(),
     ) -> None:
         """Wrap a grant; ``keys`` are the registry keys under which its locks are reserved."""
@@ -376,7 +381,7 @@ class HoldBase(HeldView):
         """Whether the hold has no timeout of its own, and is kept alive by session heartbeats."""
         return self._hold.timeout_s == inf
 
-    # Start
+    # Starting the hold
 
     async def _register_and_schedule(self) -> None:
         """Register the hold with the client, and schedule its background extensions.
@@ -411,7 +416,7 @@ class HoldBase(HeldView):
         if self._is_kept_alive_by_session:
             return
         extension, deadline_s = self._extension, self._requester.settings.deadline_s
-        async with self._serialised_request():
+        async with self._hold_request_mutex():
             if timeout_s is None:
                 timeout_s = self._hold.timeout_s
             elif 0 < timeout_s < inf:  # the cluster would refuse other values, now and later
@@ -435,7 +440,7 @@ class HoldBase(HeldView):
         if self._kept.extends and self._kept.is_timed and hold.next_extension_s() <= now_s():
             # Back-to-back saves would starve the keeper's extensions.
             await self._extend_if_due()
-        async with self._serialised_request():
+        async with self._hold_request_mutex():
             await extension.resend_unconfirmed(self._requester.settings.deadline_s)
             self._check()
             lock = next(one for one in self._kind.locks if to_nfc(one.resource) == wanted)
@@ -451,7 +456,7 @@ class HoldBase(HeldView):
 
     async def _extend_if_due(self) -> None:
         extension, hold = self._extension, self._hold
-        async with self._serialised_request():
+        async with self._hold_request_mutex():
             now_s = self._requester.now_s()
             if hold.next_extension_s() > now_s:
                 return
@@ -462,11 +467,11 @@ class HoldBase(HeldView):
 
     async def _fetch_status(self) -> "LockBody | SessionStateBody":
         """Fetch the current state of the hold from the cluster."""
-        async with self._serialised_request():
+        async with self._hold_request_mutex():
             return await self._extension.status()
 
     @asynccontextmanager
-    async def _serialised_request(self) -> AsyncIterator[None]:
+    async def _hold_request_mutex(self) -> AsyncIterator[None]:
         """Serialise the hold's requests; if one finds the lock lost, notify the program at once."""
         self._check()
         extension, caller = self._extension, object()
@@ -502,9 +507,9 @@ class HoldBase(HeldView):
         if self.lost is not None:
             self._report_loss_or_reschedule()
 
-    def _mark_lost_if_revoked(self, endpoint: str, numbers: set[int]) -> None:
+    def _mark_lost_if_revoked(self, endpoint: str, fencing_tokens: set[int]) -> None:
         """For tests: mark the hold as lost if ``endpoint`` revoked one of its fencing tokens."""
-        is_meant = any(lock.fencing_token in numbers for lock in self._kind.locks)
+        is_meant = any(lock.fencing_token in fencing_tokens for lock in self._kind.locks)
         if (
             is_meant
             and not self._is_lost_or_released
@@ -541,15 +546,15 @@ class HoldBase(HeldView):
         except Exception:
             log.exception("%s failed for %s", name, self.resource)
 
-    # Release
+    # Releasing the hold
 
-    def _stop_and_unregister(self, how: EndReason) -> Extension:
+    def _stop_and_unregister(self, end_reason: EndReason) -> HoldExtender:
         """Stop extending the hold and unregister it; return the object that can release it."""
-        if how is EndReason.CLOSED:
+        if end_reason is EndReason.CLOSED:
             self._hold.lose(LossReason.CLOSED)
         self._hold.released()
         self._keeper.remove(self._kept)
-        if how is EndReason.COLLECTED:
+        if end_reason is EndReason.COLLECTED:
             self._registry.cleanup.start_from_finalizer(
                 self._release_with_short_deadline, self._keys
             )
@@ -559,7 +564,7 @@ class HoldBase(HeldView):
         self._drop_table_reference()
         self._keeper.cancel_jobs(self._kept)
         self._registry.remove(self._keys, self)
-        if how is EndReason.INTERRUPTED:
+        if end_reason is EndReason.INTERRUPTED:
             self._registry.cleanup.start(self._release_with_short_deadline(), self._keys)
         return self._extension
 
@@ -581,7 +586,7 @@ class HoldBase(HeldView):
             if checkpoint is not UNSET:
                 from gorilla.client.calls import results  # noqa: PLC0415  few use checkpoints
 
-                if isinstance(self._kind, GroupKind):
+                if isinstance(self._kind, GroupCallBuilder):
                     return ValueError("checkpoint: for several locks, call save_checkpoint() first")
                 raw = results.encode_checkpoint(checkpoint)
         except (TypeError, ValueError) as invalid:
@@ -700,7 +705,7 @@ class HoldBase(HeldView):
         if self._hold.is_held and os.getpid() == self._pid:
             self._stop_and_unregister(EndReason.COLLECTED)
 
-    def _warn_internal(self, name: str) -> None:
+    def _warn_deprecated_member(self, name: str) -> None:
         """Warn the caller of the deprecated member ``name``."""
         warnings.warn(
             f"{type(self).__name__}.{name} is internal: use the members in "
@@ -717,7 +722,7 @@ class HoldBase(HeldView):
             if former is None:
                 return object.__getattribute__(self, name)
             member = former(self)
-            self._warn_internal(name)
+            self._warn_deprecated_member(name)
             return member
 
 
@@ -753,11 +758,11 @@ _FORMER_MEMBERS: Final[dict[str, Callable[[HoldBase], object]]] = {
 }
 
 
-def _abandon_collected_hold(keeper: Keeper, scheduled: ScheduledHold, pid: int) -> None:
+def _abandon_collected_hold(keeper: LeaseKeeper, scheduled_hold: ScheduledHold, pid: int) -> None:
     if os.getpid() != pid:
         return  # a forked child's copy: the parent extends the hold
-    keeper.remove(scheduled)
-    hold = scheduled.extension.hold
+    keeper.remove(scheduled_hold)
+    hold = scheduled_hold.extension.hold
     if hold.is_held and (hold.session is None or hold.session.is_held):
         message = f"{hold.resource!r} was not released: it is no longer extended, and expires"
         log.warning("%s (the program has no reference to it any more)", message)

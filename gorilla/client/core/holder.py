@@ -6,7 +6,7 @@ from typing import Any, Generic, NoReturn, TypeVar
 from msgspec import Struct, field
 from typing_extensions import override
 
-from gorilla.client.core.acquire import Acquisition
+from gorilla.client.core.acquire import PendingAcquisition
 from gorilla.client.core.blocks import AcquiredVia, HoldTable, WithBlock
 from gorilla.client.core.hold import HoldBase, HoldRegistry
 from gorilla.client.core.owners import OwnerNameGenerator
@@ -35,7 +35,7 @@ class RuntimeBinding(Struct, Generic[H], eq=False):
     is_inherited: bool = False
     successors: "dict[HoldRegistry, RuntimeBinding[H]]" = field(default_factory=dict)
 
-    def abort(self, acquisition: Acquisition, error: BaseException) -> None:
+    def abort(self, acquisition: PendingAcquisition, error: BaseException) -> None:
         if acquisition.held is not None:
             self.table.remove(acquisition.held)
         acquisition.abort(error)
@@ -59,7 +59,7 @@ class RuntimeBinding(Struct, Generic[H], eq=False):
             return []
 
 
-class HolderBase(Generic[H]):
+class HoldContextManagerBase(Generic[H]):
     """Base of lock and session objects; ``with`` blocks may enter one object concurrently."""
 
     def __init__(
@@ -97,7 +97,7 @@ class HolderBase(Generic[H]):
         return self._binding
 
     @abstractmethod
-    async def _acquire_and_register(self, acquisition: Acquisition) -> H:
+    async def _acquire_and_register(self, acquisition: PendingAcquisition) -> H:
         """Acquire and return the hold, keeping ``acquisition`` able to undo every step."""
 
     def _enter(

@@ -29,7 +29,7 @@ from msgspec import Struct, field
 from gorilla.client.calls import Call
 from gorilla.client.core.cleanup import JobCoroutine
 from gorilla.client.core.clock import compensate_sleep_s
-from gorilla.client.core.extension import Extension
+from gorilla.client.core.extension import HoldExtender
 from gorilla.client.core.retry import INTERNAL_ERRORS_MAX, Requester
 from gorilla.client.errors import GorillaError, LockLost
 from gorilla.client.log import log
@@ -131,7 +131,7 @@ class ScheduledHold(Struct, eq=False):
 
     """
 
-    extension: Extension
+    extension: HoldExtender
     listener: ref[HoldListener]
     extends: bool
     is_timed: bool
@@ -164,7 +164,7 @@ class _ExtensionQueue(Struct):
 _Timer = tuple[float, int, ScheduledHold]
 
 
-class Keeper(ABC):
+class LeaseKeeper(ABC):
     """Schedules the background extensions and callbacks of all holds of one client."""
 
     def __init__(self, requester: Requester) -> None:
@@ -213,8 +213,8 @@ class Keeper(ABC):
         """Start a job, and call ``done`` when it finishes, whatever its result."""
 
     @abstractmethod
-    async def gather(self, works: Sequence[Callable[[], JobCoroutine]]) -> None:
-        """Run ``works`` to completion, concurrently where that is possible."""
+    async def gather(self, jobs: Sequence[Callable[[], JobCoroutine]]) -> None:
+        """Run ``jobs`` to completion, concurrently where that is possible."""
 
     @abstractmethod
     async def close(self) -> None:
@@ -222,55 +222,57 @@ class Keeper(ABC):
 
     # Called by holds
 
-    def add(self, scheduled: ScheduledHold) -> None:
+    def add(self, scheduled_hold: ScheduledHold) -> None:
         """Start watching and extending a hold.
 
         Raises:
             RuntimeError: No thread can be started.
 
         """
-        if scheduled.is_timed:
-            self._inbox.append(scheduled)
+        if scheduled_hold.is_timed:
+            self._inbox.append(scheduled_hold)
             if (
-                min(self._extension_due_s(scheduled), scheduled.extension.hold.until_s)
+                min(self._extension_due_s(scheduled_hold), scheduled_hold.extension.hold.until_s)
                 <= self._next_tick_s
             ):
                 self._wake_timer()
 
-    def update(self, scheduled: ScheduledHold) -> None:
+    def update(self, scheduled_hold: ScheduledHold) -> None:
         """Make the keeper re-check a hold at once."""
-        self._inbox.append(scheduled)
+        self._inbox.append(scheduled_hold)
         self._wake_timer()
 
-    def remove(self, scheduled: ScheduledHold) -> None:
+    def remove(self, scheduled_hold: ScheduledHold) -> None:
         """Start no more jobs for a hold; any thread may call it, at any moment."""
-        was_removed, scheduled.is_removed = scheduled.is_removed, True
-        if scheduled.is_timed and not was_removed:
-            self._inbox.append(scheduled)
+        was_removed, scheduled_hold.is_removed = scheduled_hold.is_removed, True
+        if scheduled_hold.is_timed and not was_removed:
+            self._inbox.append(scheduled_hold)
 
-    def cancel_jobs(self, scheduled: ScheduledHold) -> None:
+    def cancel_jobs(self, scheduled_hold: ScheduledHold) -> None:
         """Cancel the jobs that a removed hold no longer needs; ``on_lost`` keeps running."""
-        if (request := scheduled.request) is not None:
+        if (request := scheduled_hold.request) is not None:
             job, holds = request
             # Without an idempotency key, only this response has the new secret that the release
             # needs.
             has_key = not self._requester.endpoints.omits_keys(self._requester.now_s())
             if has_key and all(one.is_removed for one in holds):
                 job.cancel()
-        if scheduled.on_extended is not None:
-            scheduled.on_extended.cancel()
+        if scheduled_hold.on_extended is not None:
+            scheduled_hold.on_extended.cancel()
 
-    async def join_callbacks(self, scheduled: ScheduledHold) -> None:
-        for job in (scheduled.on_extended, scheduled.on_lost):
+    async def join_callbacks(self, scheduled_hold: ScheduledHold) -> None:
+        for job in (scheduled_hold.on_extended, scheduled_hold.on_lost):
             if job is not None:
                 await job.join()
 
-    def report_loss(self, scheduled: ScheduledHold, error: LockLost) -> None:
+    def report_loss(self, scheduled_hold: ScheduledHold, error: LockLost) -> None:
         """Notify the listener of a loss in a separate job, unless the hold was removed."""
-        if scheduled.on_lost is None and not scheduled.is_removed:
-            work = partial(_notify_lost, scheduled, error)
-            done = partial(self.remove, scheduled)
-            scheduled.on_lost = self._start_job(work, done, scheduled.context, is_callback=True)
+        if scheduled_hold.on_lost is None and not scheduled_hold.is_removed:
+            work = partial(_notify_lost, scheduled_hold, error)
+            done = partial(self.remove, scheduled_hold)
+            scheduled_hold.on_lost = self._start_job(
+                work, done, scheduled_hold.context, is_callback=True
+            )
 
     # The timer tick
 
@@ -280,11 +282,11 @@ class Keeper(ABC):
         now_s, heap = self._requester.now_s(), self._heap
         had_news = bool(self._inbox)
         for _ in range(len(self._inbox)):
-            self._process_hold(self._inbox.popleft(), now_s)
+            self._start_due_jobs(self._inbox.popleft(), now_s)
         while heap and heap[0][0] <= now_s:
             timer = heapq.heappop(heap)
             if self._timers.get(timer[2]) is timer:
-                self._process_hold(timer[2], now_s)
+                self._start_due_jobs(timer[2], now_s)
         self._start_requests()
         if len(heap) > 2 * len(self._timers):
             heap[:] = sorted(self._timers.values())
@@ -296,43 +298,47 @@ class Keeper(ABC):
             TICK_INTERVAL_S_MIN, compensate_sleep_s(self._next_tick_s - self._requester.now_s())
         )
 
-    def _process_hold(self, scheduled: ScheduledHold, now_s: float) -> None:
+    def _start_due_jobs(self, scheduled_hold: ScheduledHold, now_s: float) -> None:
         """Start the extension or callback that a hold needs now, and set its next timer."""
-        hold = scheduled.extension.hold
-        self._timers.pop(scheduled, None)
-        if scheduled.is_removed:
+        hold = scheduled_hold.extension.hold
+        self._timers.pop(scheduled_hold, None)
+        if scheduled_hold.is_removed:
             return
         if (error := hold.look(now_s)) is not None:
-            self.report_loss(scheduled, error)
-        if not (hold.is_held and scheduled.is_timed):
+            self.report_loss(scheduled_hold, error)
+        if not (hold.is_held and scheduled_hold.is_timed):
             return
-        if scheduled.is_extended and not scheduled.is_reporting:
-            self._report_extension(scheduled)
+        if scheduled_hold.is_extended and not scheduled_hold.is_reporting:
+            self._report_extension(scheduled_hold)
         try:
             due_s = (
                 inf
-                if scheduled.is_queued
-                else max(self._extension_due_s(scheduled), scheduled.retry_at_s)
+                if scheduled_hold.is_queued
+                else max(self._extension_due_s(scheduled_hold), scheduled_hold.retry_at_s)
             )
         except Exception:
             # The timeout comes unchecked from the program, and an error here must not stop the
             # extensions of all other holds.
             log.exception("%r can't be extended any more", hold.resource)
-            scheduled.extends, due_s = False, inf
-        if due_s <= now_s and scheduled.is_handed_over:
-            self._enqueue(scheduled, now_s)
+            scheduled_hold.extends, due_s = False, inf
+        if due_s <= now_s and scheduled_hold.is_handed_over:
+            self._enqueue(scheduled_hold, now_s)
             due_s = inf
         elif due_s <= now_s:
             # The program has not received the hold yet, and never will if the acquire was
             # interrupted. Check again later.
-            due_s = now_s + _retry_delay_s(scheduled, now_s)
-        timer = self._timers[scheduled] = (min(due_s, hold.until_s), next(self._numbers), scheduled)
+            due_s = now_s + _retry_delay_s(scheduled_hold, now_s)
+        timer = self._timers[scheduled_hold] = (
+            min(due_s, hold.until_s),
+            next(self._numbers),
+            scheduled_hold,
+        )
         heapq.heappush(self._heap, timer)
 
-    def _extension_due_s(self, scheduled: ScheduledHold) -> float:
+    def _extension_due_s(self, scheduled_hold: ScheduledHold) -> float:
         """Return when to extend a hold; holds with the same timeout are due together."""
-        hold = scheduled.extension.hold
-        due_s = hold.next_extension_s() if scheduled.extends else inf
+        hold = scheduled_hold.extension.hold
+        due_s = hold.next_extension_s() if scheduled_hold.extends else inf
         if due_s == inf or hold.expires_s - hold.sent_s < hold.timeout_s / 2:
             # If the granted lease is much shorter than requested, extend it on time instead of
             # aligning it with a batch.
@@ -342,140 +348,156 @@ class Keeper(ABC):
             floor(due_s / step_s - self._phase + BATCH_LATENESS_FRACTION_MAX) + self._phase
         ) * step_s
 
-    def _report_extension(self, scheduled: ScheduledHold) -> None:
+    def _report_extension(self, scheduled_hold: ScheduledHold) -> None:
         """Notify the listener of an extension; extensions during the callback are coalesced."""
 
         def done() -> None:
-            scheduled.is_reporting = False
-            if scheduled.is_extended:
-                self.update(scheduled)
+            scheduled_hold.is_reporting = False
+            if scheduled_hold.is_extended:
+                self.update(scheduled_hold)
 
-        scheduled.is_extended, scheduled.is_reporting = False, True
-        work = partial(_notify_extended, scheduled)
-        scheduled.on_extended = self._start_job(work, done, scheduled.context, is_callback=True)
+        scheduled_hold.is_extended, scheduled_hold.is_reporting = False, True
+        work = partial(_notify_extended, scheduled_hold)
+        scheduled_hold.on_extended = self._start_job(
+            work, done, scheduled_hold.context, is_callback=True
+        )
 
-    def _enqueue(self, scheduled: ScheduledHold, now_s: float) -> None:
-        extension = scheduled.extension
+    def _enqueue(self, scheduled_hold: ScheduledHold, now_s: float) -> None:
+        extension = scheduled_hold.extension
         urgency = frexp(extension.hold.until_s - now_s)[1]
-        is_batched = extension.kind.fits_batch and not scheduled.is_single and self.can_batch
-        scheduled.is_queued, scheduled.is_single = True, False
+        is_batched = extension.kind.fits_batch and not scheduled_hold.is_single and self.can_batch
+        scheduled_hold.is_queued, scheduled_hold.is_single = True, False
         if (urgency, is_batched) not in self._lanes:
             self._lanes[urgency, is_batched] = _ExtensionQueue()
-        self._lanes[urgency, is_batched].waiting.append(scheduled)
+        self._lanes[urgency, is_batched].waiting.append(scheduled_hold)
 
     def _start_requests(self) -> None:
-        for (_, is_batched), lane in self._lanes.items():
+        for (_, is_batched), extension_queue in self._lanes.items():
             size, most = (
                 (self.batches.SIZE, BATCHES_IN_FLIGHT_MAX)
                 if is_batched
                 else (1, UNBATCHED_CALLS_IN_FLIGHT_MAX)
             )
-            while lane.waiting and len(lane.requests) < most:
-                holds = [lane.waiting.popleft() for _ in range(min(size, len(lane.waiting)))]
+            while extension_queue.waiting and len(extension_queue.requests) < most:
+                holds = [
+                    extension_queue.waiting.popleft()
+                    for _ in range(min(size, len(extension_queue.waiting)))
+                ]
                 request = object()
-                lane.requests.add(request)
+                extension_queue.requests.add(request)
                 work = partial(self._extend, holds, request)
-                done = partial(self._after_request, holds, request, lane)
+                done = partial(self._finish_extension_request, holds, request, extension_queue)
                 job = self._start_job(work, done, holds[0].context, is_callback=False)
-                for scheduled in holds:
-                    scheduled.request = (job, holds)
+                for scheduled_hold in holds:
+                    scheduled_hold.request = (job, holds)
 
     # Extension jobs
 
     async def _extend(self, holds: Sequence[ScheduledHold], request: object) -> None:
         now_s = self._requester.now_s()
         calls = {}
-        for scheduled in holds:
-            extension = scheduled.extension
+        for scheduled_hold in holds:
+            extension = scheduled_hold.extension
             # Set the retry time in advance. It applies if no response arrives, if the job is
             # cancelled, or if one of the program's own calls holds the mutex.
-            scheduled.retry_at_s = now_s + _retry_delay_s(scheduled, now_s)
+            scheduled_hold.retry_at_s = now_s + _retry_delay_s(scheduled_hold, now_s)
             if (
-                scheduled.is_removed
+                scheduled_hold.is_removed
                 or not extension.try_acquire_mutex(request)
-                or self._extension_due_s(scheduled) > now_s
+                or self._extension_due_s(scheduled_hold) > now_s
             ):
                 continue
             try:
-                calls[scheduled] = extension.next_call(extension.hold.extension_timeout_s(now_s))
+                calls[scheduled_hold] = extension.next_call(
+                    extension.hold.extension_timeout_s(now_s)
+                )
             except LockLost:
                 continue
         try:
             if len(calls) > 1:
                 await self._send_batch(calls)
             elif calls:
-                [(scheduled, call)] = calls.items()
+                [(scheduled_hold, call)] = calls.items()
                 deadline_s = (
-                    EXTENSION_DEADLINE_LEASE_FRACTION * scheduled.extension.hold.remaining_s(now_s)
+                    EXTENSION_DEADLINE_LEASE_FRACTION
+                    * scheduled_hold.extension.hold.remaining_s(now_s)
                 )
-                is_extended = await scheduled.extension.send(call, deadline_s, is_background=True)
-                _note_success(scheduled, is_extended=is_extended)
+                is_extended = await scheduled_hold.extension.send(
+                    call, deadline_s, is_background=True
+                )
+                _record_extension_success(scheduled_hold, is_extended=is_extended)
         except GorillaError as error:
             now_s = self._requester.now_s()
-            for scheduled in calls:
-                _note_failure(scheduled, error, now_s + _retry_delay_s(scheduled, now_s))
+            for scheduled_hold in calls:
+                _record_extension_failure(
+                    scheduled_hold, error, now_s + _retry_delay_s(scheduled_hold, now_s)
+                )
 
     async def _send_batch(self, calls: dict[ScheduledHold, Call[Any]]) -> None:
-        urgent = min(calls, key=lambda scheduled: scheduled.extension.hold.until_s)
+        urgent = min(calls, key=lambda scheduled_hold: scheduled_hold.extension.hold.until_s)
         left_s = urgent.extension.hold.until_s - self._requester.now_s()
         outcomes = await self.batches.send(list(calls.values()), urgent.extension.attempt_s(left_s))
         now_s, retry_at_s = self._requester.now_s(), None
-        for scheduled in calls:
-            scheduled.retry_at_s = 0.0  # calls that did not fit go into the next batch
-        for scheduled, outcome in zip(calls, outcomes, strict=False):
+        for scheduled_hold in calls:
+            scheduled_hold.retry_at_s = 0.0  # calls that did not fit go into the next batch
+        for scheduled_hold, outcome in zip(calls, outcomes, strict=False):
             if outcome is None:
-                scheduled.is_single = True
+                scheduled_hold.is_single = True
                 continue
             try:
-                _note_success(scheduled, is_extended=scheduled.extension.apply_outcome(outcome))
+                _record_extension_success(
+                    scheduled_hold, is_extended=scheduled_hold.extension.apply_outcome(outcome)
+                )
             except GorillaError as error:
                 if retry_at_s is None:  # one retry time, so that the holds stay in one batch
-                    backoff_s = self.batches.pause_s(scheduled.failures, error)
+                    backoff_s = self.batches.pause_s(scheduled_hold.failures, error)
                     retry_at_s = now_s + min(backoff_s, _retry_delay_s(urgent, now_s))
-                _note_failure(scheduled, error, retry_at_s)
+                _record_extension_failure(scheduled_hold, error, retry_at_s)
                 # The batch itself may be causing the internal error.
-                scheduled.is_single = (
-                    scheduled.failures >= INTERNAL_ERRORS_MAX
+                scheduled_hold.is_single = (
+                    scheduled_hold.failures >= INTERNAL_ERRORS_MAX
                     and self.batches.is_internal_error(error)
                 )
 
-    def _after_request(
-        self, holds: Sequence[ScheduledHold], request: object, lane: _ExtensionQueue
+    def _finish_extension_request(
+        self, holds: Sequence[ScheduledHold], request: object, extension_queue: _ExtensionQueue
     ) -> None:
-        for scheduled in holds:
-            scheduled.extension.release_mutex(request)
-            scheduled.request, scheduled.is_queued = None, False
-        lane.requests.discard(request)
+        for scheduled_hold in holds:
+            scheduled_hold.extension.release_mutex(request)
+            scheduled_hold.request, scheduled_hold.is_queued = None, False
+        extension_queue.requests.discard(request)
         self._inbox.extend(holds)
         self._wake_timer()
 
 
-def _retry_delay_s(scheduled: ScheduledHold, now_s: float) -> float:
+def _retry_delay_s(scheduled_hold: ScheduledHold, now_s: float) -> float:
     return min(
         EXTENSION_RETRY_DELAY_S_MAX,
-        max(EXTENSION_RETRY_DELAY_S_MIN, scheduled.extension.hold.remaining_s(now_s) / 4),
+        max(EXTENSION_RETRY_DELAY_S_MIN, scheduled_hold.extension.hold.remaining_s(now_s) / 4),
     )
 
 
-def _note_success(scheduled: ScheduledHold, *, is_extended: bool) -> None:
-    scheduled.failures, scheduled.retry_at_s = 0, 0.0
-    if is_extended and scheduled.reports_extensions:
-        scheduled.is_extended = True
+def _record_extension_success(scheduled_hold: ScheduledHold, *, is_extended: bool) -> None:
+    scheduled_hold.failures, scheduled_hold.retry_at_s = 0, 0.0
+    if is_extended and scheduled_hold.reports_extensions:
+        scheduled_hold.is_extended = True
 
 
-def _note_failure(scheduled: ScheduledHold, error: GorillaError, retry_at_s: float) -> None:
-    scheduled.failures, scheduled.retry_at_s = scheduled.failures + 1, retry_at_s
+def _record_extension_failure(
+    scheduled_hold: ScheduledHold, error: GorillaError, retry_at_s: float
+) -> None:
+    scheduled_hold.failures, scheduled_hold.retry_at_s = scheduled_hold.failures + 1, retry_at_s
     if not isinstance(error, LockLost):
-        scheduled.extension.record_error(error)
+        scheduled_hold.extension.record_error(error)
 
 
-async def _notify_extended(scheduled: ScheduledHold) -> None:
-    listener = scheduled.listener()
-    if listener is not None and scheduled.extension.hold.is_held:
+async def _notify_extended(scheduled_hold: ScheduledHold) -> None:
+    listener = scheduled_hold.listener()
+    if listener is not None and scheduled_hold.extension.hold.is_held:
         await listener._after_extension()
 
 
-async def _notify_lost(scheduled: ScheduledHold, error: LockLost) -> None:
-    listener = scheduled.listener()
+async def _notify_lost(scheduled_hold: ScheduledHold, error: LockLost) -> None:
+    listener = scheduled_hold.listener()
     if listener is not None:
         await listener._notify_lost(error)

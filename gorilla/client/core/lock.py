@@ -13,11 +13,11 @@ from typing_extensions import override
 
 from gorilla import keep_old_names
 from gorilla.client.calls.options import normalise_reason, pop_recurrence_options
-from gorilla.client.core.acquire import Acquisition, LockAcquirer, LockSpec
+from gorilla.client.core.acquire import LockAcquirer, LockSpec, PendingAcquisition
 from gorilla.client.core.cleanup import lock_keys
-from gorilla.client.core.extension import Extension
-from gorilla.client.core.hold import Callbacks, HoldBase, HoldRegistry, OnExtended, OnLost
-from gorilla.client.core.holder import HolderBase, RuntimeBinding
+from gorilla.client.core.extension import HoldExtender
+from gorilla.client.core.hold import HoldBase, HoldCallbacks, HoldRegistry, OnExtended, OnLost
+from gorilla.client.core.holder import HoldContextManagerBase, RuntimeBinding
 from gorilla.client.core.owners import OwnerNameGenerator, extract_instance_id
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
@@ -164,7 +164,7 @@ def parse_options(
     *,
     is_group: bool = False,
     is_any: bool = False,
-) -> tuple[LockSpec, Callbacks, SessionBase | None]:
+) -> tuple[LockSpec, HoldCallbacks, SessionBase | None]:
     """Return the request that ``options`` describe, the program's callbacks, and the session.
 
     Raises:
@@ -179,7 +179,7 @@ def parse_options(
     elif "once_for" in given:
         warn_if_suspicious_label(given["once_for"])
     is_once = recurrence is not None or given.get("once_for") is not None
-    callbacks = Callbacks(
+    callbacks = HoldCallbacks(
         given.pop("on_lost", None),
         given.pop("on_extended", None),
         bool(given.pop("cancel_on_lost", False)),
@@ -225,7 +225,7 @@ def parse_options(
     return spec, callbacks, session
 
 
-class LockBase(HolderBase[H]):
+class LockBase(HoldContextManagerBase[H]):
     """The logic that ``Lock`` and ``AsyncLock`` share: reserve locally, then acquire."""
 
     def __init__(
@@ -234,7 +234,7 @@ class LockBase(HolderBase[H]):
         owners: OwnerNameGenerator,
         registered: HoldRegistry,
         wanted: LockSpec,
-        wishes: Callbacks,
+        wishes: HoldCallbacks,
         within: SessionBase | None = None,
         runtimes: RuntimeProvider[Any] | None = None,
     ) -> None:
@@ -271,7 +271,7 @@ class LockBase(HolderBase[H]):
         """Return the class of the holds that the program gets."""
 
     @override
-    async def _acquire_and_register(self, acquisition: Acquisition) -> H:
+    async def _acquire_and_register(self, acquisition: PendingAcquisition) -> H:
         spec, session, registry = self._spec, self._session, acquisition.registry
         if spec.recurrence is not None:
             spec = replace(spec, body=replace(spec.body, **spec.recurrence.start()))
@@ -286,7 +286,7 @@ class LockBase(HolderBase[H]):
             instance += "-rival"
             holder = f"{owner} ({instance})"
         try:
-            await self._reserve(acquisition, holder)
+            await self._reserve_in_registry(acquisition, holder)
         except AlreadyHeld as error:
             if self._is_inside_block(acquisition):
                 # A wait would never end: the block that holds the lock can't exit before this call
@@ -312,7 +312,7 @@ class LockBase(HolderBase[H]):
             session._add_lock(held)
         return held
 
-    async def _reserve(self, acquisition: Acquisition, holder: str) -> None:
+    async def _reserve_in_registry(self, acquisition: PendingAcquisition, holder: str) -> None:
         """Reserve the locks in the registry, so that no other call requests them as ``holder``.
 
         Raises:
@@ -326,13 +326,15 @@ class LockBase(HolderBase[H]):
             acquisition.keys, acquisition, is_any=is_any
         )
 
-    def _is_inside_block(self, acquisition: Acquisition) -> bool:
+    def _is_inside_block(self, acquisition: PendingAcquisition) -> bool:
         is_inside = acquisition.registry.is_inside_block
         if self._spec.is_any:
             return all(is_inside(frozenset({key})) for key in acquisition.keys)
         return is_inside(acquisition.keys)
 
-    async def _reserve_under_new_owner(self, acquisition: Acquisition, error: AlreadyHeld) -> str:
+    async def _reserve_under_new_owner(
+        self, acquisition: PendingAcquisition, error: AlreadyHeld
+    ) -> str:
         """Reserve the locks under a new owner name, to queue behind the caller's own hold.
 
         A thread or task may serve several requests, and begin one in the middle of another.
@@ -341,11 +343,11 @@ class LockBase(HolderBase[H]):
             raise error
         owner = acquisition.registry.owners.new_name()
         log.debug("%s; it is now requested as %r", error, owner)
-        await self._reserve(acquisition, owner)
+        await self._reserve_in_registry(acquisition, owner)
         return owner
 
     async def _reserve_after_local_hold(
-        self, acquisition: Acquisition, holder: str, error: AlreadyHeld
+        self, acquisition: PendingAcquisition, holder: str, error: AlreadyHeld
     ) -> float | None:
         """Reserve the locks once the owner's local hold has ended; return the remaining wait.
 
@@ -356,7 +358,7 @@ class LockBase(HolderBase[H]):
         while now_s() < until_s:
             await acquisition.requester.pause(min(RESERVATION_RETRY_INTERVAL_S, until_s - now_s()))
             try:
-                await self._reserve(acquisition, holder)
+                await self._reserve_in_registry(acquisition, holder)
             except AlreadyHeld:
                 continue
             return None if spec.wait_s is None else max(0.0, until_s - now_s())
@@ -364,8 +366,8 @@ class LockBase(HolderBase[H]):
 
 
 async def _acquire_any(
-    acquisition: Acquisition, spec: LockSpec, owner: str, instance: str, *, is_named: bool
-) -> Extension:
+    acquisition: PendingAcquisition, spec: LockSpec, owner: str, instance: str, *, is_named: bool
+) -> HoldExtender:
     """Acquire any one of the reserved locks; this skips locks that the owner already holds.
 
     The cluster would return such a hold again. With a named owner, another thread or task may
@@ -392,7 +394,7 @@ async def _acquire_any(
     return extension
 
 
-def raise_nothing_held(binding: RuntimeBinding[Any]) -> NoReturn:
+def raise_not_acquired_error(binding: RuntimeBinding[Any]) -> NoReturn:
     if binding.is_inherited:
         raise ForkedError
     raise RuntimeError(

@@ -14,9 +14,9 @@ from typing import Final, Generic, Protocol, TypeVar
 from weakref import WeakSet, WeakValueDictionary
 
 from gorilla import keep_old_names
-from gorilla.client.core.cleanup import Cleanup, LockKeys
+from gorilla.client.core.cleanup import CleanupRunner, LockKeys
 from gorilla.client.core.grant_warnings import ShortGrantWarnings
-from gorilla.client.core.keeper import Keeper
+from gorilla.client.core.keeper import LeaseKeeper
 from gorilla.client.errors import AlreadyHeld, ClosedError, ForkedError
 from gorilla.wire.fields import NAME_CHARS_MAX
 
@@ -61,7 +61,7 @@ class RegisteredHold(Protocol):
 H = TypeVar("H", bound=RegisteredHold)
 
 
-class Registry(Generic[H]):
+class ActiveHoldRegistry(Generic[H]):
     """A client's holds and pending acquires, so that no owner requests a lock twice at once.
 
     References to holds are weak, so that the registry does not keep a forgotten hold alive.
@@ -72,7 +72,9 @@ class Registry(Generic[H]):
 
     """
 
-    def __init__(self, owners: OwnerNameGenerator, keeper: Keeper, cleanup: Cleanup) -> None:
+    def __init__(
+        self, owners: OwnerNameGenerator, keeper: LeaseKeeper, cleanup: CleanupRunner
+    ) -> None:
         self.owners = owners
         self.keeper = keeper
         self.cleanup = cleanup

@@ -14,14 +14,14 @@ T_co = TypeVar("T_co", covariant=True)
 B = TypeVar("B")
 
 
-class Pages(Protocol[T_co]):
+class Paginator(Protocol[T_co]):
     """A paginated listing."""
 
     async def next_page(self) -> tuple[T_co, ...] | None:
         """Return the next page's items, which may be empty; None after the last page."""
 
 
-class Cursor(Generic[B, T]):
+class CursorPaginator(Generic[B, T]):
     """Fetches the pages of a listing by following their cursors."""
 
     def __init__(
@@ -54,14 +54,14 @@ class Cursor(Generic[B, T]):
         return items
 
 
-async def iterate_items(pages: Pages[T]) -> AsyncIterator[T]:
+async def iterate_items(pages: Paginator[T]) -> AsyncIterator[T]:
     """Yield the items of all pages."""
     while (page := await pages.next_page()) is not None:
         for one in page:
             yield one
 
 
-def iterate_items_blocking(pages: Pages[T]) -> Iterator[T]:
+def iterate_items_blocking(pages: Paginator[T]) -> Iterator[T]:
     """Yield the items of all pages, for the blocking client."""
     while (page := run_now(pages.next_page())) is not None:
         yield from page

@@ -170,7 +170,7 @@ class CallResult(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     replayed: bool = False
 
 
-class Endpoints:
+class EndpointSelector:
     """A client's endpoints in order of preference, and related state that all calls share."""
 
     def __init__(self, urls: Sequence[str], rng: random.Random) -> None:
@@ -204,13 +204,13 @@ class Endpoints:
     def mark_good(self, url: str) -> None:
         """Move an endpoint that responded to the front of the order."""
         if self._urls[0] != url:
-            self._move(url, 0)
+            self._move_to_position(url, 0)
 
     def failed(self, url: str) -> None:
         """Move an endpoint that is unreachable or can't serve to the end of the order."""
-        self._move(url, len(self._urls))
+        self._move_to_position(url, len(self._urls))
 
-    def _move(self, url: str, place: int) -> None:
+    def _move_to_position(self, url: str, place: int) -> None:
         with self._guard:
             if url in self._urls:
                 # One assignment, because a signal handler may raise between any two steps.
@@ -245,14 +245,14 @@ class Endpoints:
         doublings = min(rounds - 1, _BACKOFF_DOUBLINGS_MAX)
         return self._rng.uniform(0.0, min(BACKOFF_S_MAX, BACKOFF_S_INITIAL * 2**doublings))
 
-    def only(self, url: str) -> "Endpoints":
-        """Return an ``Endpoints`` with only ``url``, which need not be a configured endpoint.
+    def only(self, url: str) -> "EndpointSelector":
+        """Return a selector with only ``url``, which need not be a configured endpoint.
 
         Raises:
             ValueError: ``url`` is not a valid endpoint.
 
         """
-        return Endpoints([validate_endpoint(url)], self._rng)
+        return EndpointSelector([validate_endpoint(url)], self._rng)
 
 
 class Requester:
@@ -261,7 +261,7 @@ class Requester:
     def __init__(
         self,
         io: Io,
-        endpoints: Endpoints,
+        endpoints: EndpointSelector,
         settings: ClientSettings,
         watch: Callable[[float], AbstractContextManager[object]] = nullcontext,
     ) -> None:
@@ -392,7 +392,7 @@ class Requester:
 
 async def send_with_retries(
     io: Io,
-    endpoints: Endpoints,
+    endpoints: EndpointSelector,
     call: Call[T],
     deadline_s: float,
     attempt_s: float = ATTEMPT_TIMEOUT_S_DEFAULT,
@@ -419,14 +419,14 @@ async def send_with_retries(
         OutcomeUnknown: The call may have taken effect, or may still do so.
 
     """
-    attempts = _Attempts(io, send or io.send, endpoints, call, deadline_s, attempt_s)
+    attempts = _CallAttempts(io, send or io.send, endpoints, call, deadline_s, attempt_s)
     rounds = 0
     while True:
         rounds += 1
         permit = Permit(attempts.until_s)
         try:
             if limit is not None and not limit.try_acquire(permit):
-                await attempts.queue(limit, permit)
+                await attempts.wait_for_permit(limit, permit)
             for endpoint in endpoints.order():
                 result = await attempts.attempt(endpoint)
                 if result is not None:
@@ -436,19 +436,19 @@ async def send_with_retries(
         finally:
             if limit is not None:
                 limit.release(permit)
-        if once or attempts.is_permanent:
+        if once or attempts.is_refused_permanently:
             attempts.give_up()
         await attempts.pause(endpoints.pause_s(rounds))
 
 
-class _Attempts(Generic[T]):
+class _CallAttempts(Generic[T]):
     """Makes the attempts of one call, and tracks their outcomes."""
 
     def __init__(
         self,
         io: Io,
         send: SendAttempt,
-        endpoints: Endpoints,
+        endpoints: EndpointSelector,
         call: Call[T],
         deadline_s: float,
         attempt_s: float,
@@ -481,11 +481,11 @@ class _Attempts(Generic[T]):
         self._foreign_endpoints: set[str] = set()
 
     @property
-    def is_permanent(self) -> bool:
+    def is_refused_permanently(self) -> bool:
         """Whether every endpoint gave a refusal that a retry would not change."""
         return len(self._refused_permanently) == len(self._endpoints)
 
-    async def queue(self, limit: ConcurrencyLimit, permit: Permit) -> None:
+    async def wait_for_permit(self, limit: ConcurrencyLimit, permit: Permit) -> None:
         """Wait for a slot of ``limit``; give up when too little time is left for an attempt."""
         needed_s = self._wait_s + min(
             self._attempt_s, self._deadline_s * DEADLINE_FRACTION_RESERVED_FOR_SENDING
@@ -519,7 +519,7 @@ class _Attempts(Generic[T]):
             return None
         except ResponseLost as error:
             self._last = None
-            self._record_uncertain(endpoint, self._describe_failure(endpoint, error))
+            self._record_uncertain_attempt(endpoint, self._describe_failure(endpoint, error))
             return None
         # Ignore a slower response: it was delayed in a queue, and says nothing about the node's
         # speed.
@@ -590,7 +590,7 @@ class _Attempts(Generic[T]):
                 value = self._call.decode(response.body)
             except (msgspec.MsgspecError, ValueError) as error:
                 self._last = describe_non_gorilla_response(response)
-                self._record_uncertain(endpoint, f"{self._last.detail} ({error})")
+                self._record_uncertain_attempt(endpoint, f"{self._last.detail} ({error})")
                 return None
             self._endpoints.mark_good(endpoint)
             replayed = response.headers.get(REPLAYED_HEADER.lower()) == "true"
@@ -601,7 +601,7 @@ class _Attempts(Generic[T]):
         self._last = refusal or describe_non_gorilla_response(response)
         if self._drop_key_if_table_full(self._last):
             return None
-        self._note_retry_after(self._last)
+        self._record_shortest_retry_after(self._last)
         if refusal is not None and response.status == 503:  # noqa: PLR2004  nothing was done
             self._record_failure(endpoint, format_refusal(refusal))
             if refusal.code == ProblemCode.RECOVERING:
@@ -634,7 +634,7 @@ class _Attempts(Generic[T]):
         self._call = self._call.without_key()
         return True
 
-    def _note_retry_after(self, refusal: Refusal) -> None:
+    def _record_shortest_retry_after(self, refusal: Refusal) -> None:
         asked_s = refusal.retry_after_s
         if asked_s is not None:
             known_s = self._retry_after_s
@@ -646,7 +646,7 @@ class _Attempts(Generic[T]):
         self._refused_permanently.discard(endpoint)
         self._endpoints.failed(endpoint)
 
-    def _record_uncertain(self, endpoint: str, why: str) -> None:
+    def _record_uncertain_attempt(self, endpoint: str, why: str) -> None:
         """Record an attempt at ``endpoint`` that may have taken effect."""
         self._record_failure(endpoint, why)
         self._uncertain = True
@@ -657,7 +657,7 @@ class _Attempts(Generic[T]):
     def _handle_server_error(self, endpoint: str, refusal: Refusal) -> None:
         if refusal.code == ProblemCode.INTERNAL:
             self._internal_errors += 1
-        self._record_uncertain(endpoint, format_refusal(refusal))
+        self._record_uncertain_attempt(endpoint, format_refusal(refusal))
         if self._internal_errors >= INTERNAL_ERRORS_MAX:
             self.give_up()
 
@@ -666,8 +666,10 @@ class _Attempts(Generic[T]):
         self.is_throttled = True
         self._failure_causes[endpoint] = format_refusal(refusal)
         left_s = self.until_s - self._io.now_s() - self._last_s
-        is_permanent = refusal.problem is not None and refusal.problem.bound in NON_RETRYABLE_QUOTAS
-        if is_permanent or (refusal.retry_after_s or 0.0) > left_s:
+        is_refused_permanently = (
+            refusal.problem is not None and refusal.problem.bound in NON_RETRYABLE_QUOTAS
+        )
+        if is_refused_permanently or (refusal.retry_after_s or 0.0) > left_s:
             self.give_up()
 
     def _handle_unauthenticated(self, endpoint: str, refusal: Refusal) -> None:

@@ -14,12 +14,12 @@ from typing import Generic, NoReturn, Protocol, TypeVar
 from typing_extensions import override
 
 from gorilla.client.calls import Call
-from gorilla.client.core.cleanup import Cleanup
+from gorilla.client.core.cleanup import CleanupRunner
 from gorilla.client.core.hold import HoldRegistry
-from gorilla.client.core.keeper import Keeper
-from gorilla.client.core.owners import OwnerNameGenerator, Registry
+from gorilla.client.core.keeper import LeaseKeeper
+from gorilla.client.core.owners import ActiveHoldRegistry, OwnerNameGenerator
 from gorilla.client.core.ports import Io
-from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.errors import make_type_error
 from gorilla.client.settings import ClientSettings, default_client_name
 
@@ -38,7 +38,7 @@ V = TypeVar("V")
 CallWrapper = Callable[[float], AbstractContextManager[object]]
 
 
-class Runtime(Generic[T]):
+class ClientRuntime(Generic[T]):
     """The connections, owner names and holds of a client in one process and event loop."""
 
     def __init__(
@@ -48,19 +48,21 @@ class Runtime(Generic[T]):
         io: Io,
         watch: CallWrapper,
         owners: OwnerNameGenerator,
-        make_keeper: Callable[[Requester], Keeper],
-        cleanup: Cleanup,
+        make_keeper: Callable[[Requester], LeaseKeeper],
+        cleanup: CleanupRunner,
     ) -> None:
-        endpoints = Endpoints(settings.endpoints, random.Random(os.urandom(16)))  # noqa: S311
+        endpoints = EndpointSelector(settings.endpoints, random.Random(os.urandom(16)))  # noqa: S311
         self.transport = transport
         self.requester = Requester(io, endpoints, settings, watch)
-        self.registry: HoldRegistry = Registry(owners, make_keeper(self.requester), cleanup)
-        self.successors: dict[int, Runtime[T]] = {}
+        self.registry: HoldRegistry = ActiveHoldRegistry(
+            owners, make_keeper(self.requester), cleanup
+        )
+        self.successors: dict[int, ClientRuntime[T]] = {}
         """The runtime that replaces this one, by process id."""
 
 
-RuntimeFactory = Callable[[ClientSettings, str, CallWrapper], Runtime[T]]
-"""A factory for a ``Runtime``; it takes the settings, the prefix of owner names, and the client's
+RuntimeFactory = Callable[[ClientSettings, str, CallWrapper], ClientRuntime[T]]
+"""A factory for a runtime; it takes the settings, the prefix of owner names, and the client's
 hook that wraps each call."""
 
 
@@ -71,13 +73,13 @@ class RuntimeProvider(Generic[T]):
         self, settings: ClientSettings, make: RuntimeFactory[T], watch: CallWrapper
     ) -> None:
         is_named = settings.name != default_client_name()
-        self._make: Callable[[], Runtime[T]] = lambda: make(
+        self._make: Callable[[], ClientRuntime[T]] = lambda: make(
             settings, settings.name if is_named else default_client_name(), watch
         )
         self._last = self._make()
-        self._inherited: list[Runtime[T]] = []
+        self._inherited: list[ClientRuntime[T]] = []
 
-    def current(self) -> Runtime[T]:
+    def current(self) -> ClientRuntime[T]:
         """Return the runtime of this process and event loop."""
         last = self._last
         while last.transport.is_outdated:

@@ -12,19 +12,19 @@ from typing_extensions import override
 
 from gorilla import keep_old_names
 from gorilla.client.calls import sessions
-from gorilla.client.core.acquire import Acquisition
+from gorilla.client.core.acquire import PendingAcquisition
 from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, undo_interrupted_call
 from gorilla.client.core.extension import (
     ATTEMPTS_PER_LEASE,
     DEADLINE_S_MIN,
-    Extension,
-    SessionKind,
+    HoldExtender,
+    SessionCallBuilder,
     lock_timeouts,
 )
-from gorilla.client.core.hold import Callbacks, EndReason, HoldBase, HoldRegistry, OnLost
-from gorilla.client.core.holder import HolderBase
-from gorilla.client.core.keeper import Keeper
-from gorilla.client.core.lease import Hold
+from gorilla.client.core.hold import EndReason, HoldBase, HoldCallbacks, HoldRegistry, OnLost
+from gorilla.client.core.holder import HoldContextManagerBase
+from gorilla.client.core.keeper import LeaseKeeper
+from gorilla.client.core.lease import LeaseTracker
 from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
@@ -50,7 +50,9 @@ class SessionSpec(Struct, frozen=True, kw_only=True):
             raise ValueError("ttl: must be more than 0 seconds")
 
 
-async def open_session(acquisition: Acquisition, spec: SessionSpec, owner: str) -> Extension:
+async def open_session(
+    acquisition: PendingAcquisition, spec: SessionSpec, owner: str
+) -> HoldExtender:
     """Open a session.
 
     Raises:
@@ -69,7 +71,7 @@ async def open_session(acquisition: Acquisition, spec: SessionSpec, owner: str) 
     acquisition.undo = partial(undo_interrupted_call, requester, [call], end)
     result = await requester.request(call)
     body = result.value
-    hold = Hold(
+    hold = LeaseTracker(
         resource=f"session {body.number}",
         secret=body.id,
         fencing_token=0,
@@ -79,7 +81,7 @@ async def open_session(acquisition: Acquisition, spec: SessionSpec, owner: str) 
         is_session=True,
     )
     acquisition.registry.short_grants.check("session", spec.ttl_s, body.ttl)
-    return Extension(requester, hold, SessionKind(body))
+    return HoldExtender(requester, hold, SessionCallBuilder(body))
 
 
 class SessionBase(HoldBase):
@@ -87,12 +89,12 @@ class SessionBase(HoldBase):
 
     def __init__(
         self,
-        extension: Extension,
+        extension: HoldExtender,
         wanted: SessionSpec,
         owner: str,
-        keeper: Keeper,
+        keeper: LeaseKeeper,
         registered: HoldRegistry,
-        wishes: Callbacks,
+        wishes: HoldCallbacks,
     ) -> None:
         super().__init__(extension, wanted, owner, keeper, registered, wishes)
         self._guard = threading.Lock()
@@ -117,9 +119,9 @@ class SessionBase(HoldBase):
         return body.number
 
     @property
-    def hold(self) -> Hold:
+    def hold(self) -> LeaseTracker:
         """The state of the session's lease; deprecated."""
-        self._warn_internal("hold")
+        self._warn_deprecated_member("hold")
         return self._hold
 
     def _add_lock(self, held: HoldBase) -> None:
@@ -158,13 +160,13 @@ class SessionBase(HoldBase):
             hold._confirm_lease_from_session(timeouts_s, state.sent_s)
 
     @override
-    def _stop_and_unregister(self, how: EndReason) -> Extension:
+    def _stop_and_unregister(self, end_reason: EndReason) -> HoldExtender:
         if self.lost is None:
             # These locks end with the session, as the program intends, so no loss is reported.
             for hold in self._held_locks():
                 if hold._is_kept_alive_by_session:
                     self._keeper.remove(hold._kept)
-        return super()._stop_and_unregister(how)
+        return super()._stop_and_unregister(end_reason)
 
     @override
     async def _propagate_loss(self, error: LockLost) -> None:
@@ -175,7 +177,7 @@ class SessionBase(HoldBase):
 S = TypeVar("S", bound=SessionBase)
 
 
-class SessionHolder(HolderBase[S]):
+class SessionContextManagerBase(HoldContextManagerBase[S]):
     """The base class of ``Session`` and ``AsyncSession``, which opens the session."""
 
     def __init__(
@@ -192,14 +194,14 @@ class SessionHolder(HolderBase[S]):
         if on_lost is not None and not callable(on_lost):
             raise make_type_error("on_lost", "a function", on_lost)
         self._spec = wanted
-        self._callbacks = Callbacks(on_lost)
+        self._callbacks = HoldCallbacks(on_lost)
 
     @abstractmethod
     def _hold_class(self) -> type[S]:
         """Return the class of the sessions that the program gets."""
 
     @override
-    async def _acquire_and_register(self, acquisition: Acquisition) -> S:
+    async def _acquire_and_register(self, acquisition: PendingAcquisition) -> S:
         spec, registry = self._spec, acquisition.registry
         owner = spec.owner or registry.owners.current()
         extension = await open_session(acquisition, spec, owner)

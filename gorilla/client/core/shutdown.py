@@ -12,7 +12,7 @@ from gorilla.client.core.extension import (
     MUTEX_POLL_INTERVAL_S,
     PENDING_EXTENSION_WAIT_S,
     RELEASE_TIMEOUT_S,
-    Extension,
+    HoldExtender,
 )
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
 from gorilla.client.core.keeper import UNBATCHED_CALLS_IN_FLIGHT_MAX
@@ -75,7 +75,7 @@ class _BulkRelease:
         self._silence_s_max = RELEASE_TIMEOUT_S
         self._answered_s = requester.now_s()
         self._until_s = self._answered_s + RELEASE_ALL_TIMEOUT_S
-        self._pending: dict[Extension, Call[None] | None] = {}
+        self._pending: dict[HoldExtender, Call[None] | None] = {}
         """The unreleased holds, each with its release call, or None if no batch has included that
         call yet."""
 
@@ -160,14 +160,14 @@ class _BulkRelease:
                     max(0.0, min(batches.pause_s(failures, failure), self._left_s))
                 )
 
-    def _release_call(self, extension: Extension) -> "Call[None]":
+    def _release_call(self, extension: HoldExtender) -> "Call[None]":
         call = self._pending[extension]
         if call is None:
             call = self._pending[extension] = extension.release_call()
             self._registry.cleanup.uncertain.add(extension.kind.secrets)
         return call
 
-    async def _send_single_call(self, extension: Extension) -> None:
+    async def _send_single_call(self, extension: HoldExtender) -> None:
         name = extension.hold.resource
         why: object = extension.hold.trouble or "no node responds"
         try:

@@ -29,10 +29,10 @@ from gorilla.client.errors import (
 from gorilla.client.outer_holds import (
     HeldOutside,
     OuterHold,
-    filter_holds,
+    filter_holds_by_resource,
     outer_holds,
     read_exported_lock_token,
-    refuse_if_blocked,
+    refuse_if_blocked_by_outer_hold,
 )
 from gorilla.wire.fields import KEPT_PLACE_S_MAX
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireAnyBody, AcquireBody
@@ -98,10 +98,10 @@ class LongPolls:
     def next(self) -> LongPoll:
         """Return the next long poll to send."""
         self._poll_started_s = self._requester.now_s()
-        self._slice = self._next(self.until_s - self._poll_started_s)
+        self._slice = self._plan_long_poll(self.until_s - self._poll_started_s)
         return self._slice
 
-    def _next(self, left_s: float) -> LongPoll:
+    def _plan_long_poll(self, left_s: float) -> LongPoll:
         if not self._is_wait:
             return NO_WAIT
         if self._requester.endpoints.omits_keep_place(self._poll_started_s):
@@ -159,14 +159,14 @@ class LongPolls:
 
 
 async def acquire_by_long_polls(
-    requester: Requester, make: Callable[[B, str | None], Call[T]], body: B, key: str | None
+    requester: Requester, build_call: Callable[[B, str | None], Call[T]], body: B, key: str | None
 ) -> T:
-    """Send the acquire that ``make`` builds for ``body``, split into long polls if it waits.
+    """Send the acquire that ``build_call`` builds for ``body``, split into long polls if it waits.
 
     If the caller gave a key or ``keep_place``, there is only one request.
     """
     if key is not None or body.wait is UNSET or body.keep_place is not UNSET:
-        return await requester.value(make(body, key))
+        return await requester.value(build_call(body, key))
     slices = LongPolls(requester, float(body.wait))
 
     async def request() -> T:
@@ -174,7 +174,9 @@ async def acquire_by_long_polls(
             poll = slices.next()
             try:
                 return (
-                    await send_long_poll(requester, poll, make(with_long_poll(body, poll), None))
+                    await send_long_poll(
+                        requester, poll, build_call(with_long_poll(body, poll), None)
+                    )
                 ).value
             except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
                 if not slices.continues_after(error):
@@ -206,14 +208,16 @@ async def refuse_endless_wait(
     """
     token, endless = read_exported_lock_token(), []
     for name in resources:
-        around = filter_holds([name], outer_holds())
+        around = filter_holds_by_resource([name], outer_holds())
         if token and not around:
             with suppress(RequestRefused):  # the token belongs to another lock
                 lock = await requester.value(locks.status(name, token))
                 around = [OuterHold.of(lock)]
         try:
             if around:
-                refuse_if_blocked(around, await requester.value(locks.show(name)), mode)
+                refuse_if_blocked_by_outer_hold(
+                    around, await requester.value(locks.show(name)), mode
+                )
         except HeldOutside as error:
             endless.append(error)
     if len(endless) >= (len(resources) if is_any else 1):

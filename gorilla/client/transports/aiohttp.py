@@ -24,6 +24,7 @@ from aiohttp import (
 from typing_extensions import override
 from yarl import URL
 
+from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core import clock
 from gorilla.client.core.ports import (
@@ -60,7 +61,7 @@ T = TypeVar("T")
 _TRANSPORT_ERRORS: Final = (ClientError, OSError, TimeoutError, ValueError)
 
 
-class Attempt:
+class InFlightRequest:
     """One request in flight, which another task may abort.
 
     Attributes:
@@ -95,7 +96,7 @@ class AsyncIo(Io):
         self._pid = os.getpid()
         self._closing = asyncio.Event()
         self._is_waiting_over = False
-        self._waits: set[Attempt] = set()
+        self._waits: set[InFlightRequest] = set()
         self._probers: dict[str, _LivenessProber] = {}
         self._streams: WeakSet[_AsyncStream] = WeakSet()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -194,7 +195,7 @@ class AsyncIo(Io):
         if loop_end is not None and not self._is_loop_ending:
             await loop_end.aclose()
 
-    def translate_error(self, attempt: Attempt, error: Exception) -> Exception:
+    def translate_error(self, attempt: InFlightRequest, error: Exception) -> Exception:
         """Translate the error of a failed attempt into the exception to raise."""
         if self._closing.is_set() or attempt.aborted == CLIENT_CLOSED_MESSAGE:
             return ClosedError()
@@ -206,7 +207,7 @@ class AsyncIo(Io):
         self, endpoint: str, call: Call[Any], timeout_s: float, *, is_stream: bool
     ) -> OpenedStream:
         self.check()
-        attempt = Attempt(timeout_s)
+        attempt = InFlightRequest(timeout_s)
         probing = None
         try:
             self._in_flight += 1
@@ -241,7 +242,7 @@ class AsyncIo(Io):
         return OpenedStream(answer, None)
 
     async def _request(
-        self, endpoint: str, call: Call[Any], attempt: Attempt, tls: ssl.SSLContext | None
+        self, endpoint: str, call: Call[Any], attempt: InFlightRequest, tls: ssl.SSLContext | None
     ) -> ClientResponse:
         if self._loop_end is None:
             self._loop_end = self._close_at_loop_shutdown()
@@ -258,13 +259,13 @@ class AsyncIo(Io):
             trace_request_ctx=attempt,
         )
 
-    def _start_probing(self, endpoint: str, attempt: Attempt) -> None:
+    def _start_probing(self, endpoint: str, attempt: InFlightRequest) -> None:
         prober = self._probers.get(endpoint)
         if prober is None or prober.task.done():
             prober = self._probers[endpoint] = _LivenessProber(self, endpoint)
         prober.attempts.add(attempt)
 
-    async def _stop_probing_for(self, endpoint: str, attempt: Attempt) -> None:
+    async def _stop_probing_for(self, endpoint: str, attempt: InFlightRequest) -> None:
         prober = self._probers.get(endpoint)
         if prober is not None and attempt in prober.attempts:
             prober.attempts.remove(attempt)
@@ -295,7 +296,7 @@ class _LivenessProber:
     """A task that checks one node's liveness while any long wait at that node is in flight."""
 
     def __init__(self, io: AsyncIo, endpoint: str) -> None:
-        self.attempts: set[Attempt] = set()
+        self.attempts: set[InFlightRequest] = set()
         self.task = asyncio.create_task(self._run(io, endpoint))
 
     async def _run(self, io: AsyncIo, endpoint: str) -> None:
@@ -323,7 +324,7 @@ class TaskWakeup(Wakeup):
 class _AsyncStream(Stream):
     """The body of a streaming aiohttp response."""
 
-    def __init__(self, io: AsyncIo, attempt: Attempt, response: ClientResponse) -> None:
+    def __init__(self, io: AsyncIo, attempt: InFlightRequest, response: ClientResponse) -> None:
         self._io = io
         self._response = response
         self._attempt = attempt
@@ -378,7 +379,7 @@ async def _on_sending(
     aiohttp retries a request by itself when a connection breaks, but only
     ``gorilla.client.core.retry`` may decide on retries.
     """
-    attempt: Attempt = context.trace_request_ctx
+    attempt: InFlightRequest = context.trace_request_ctx
     if attempt.is_sent:
         raise ResponseLost(HUNG_UP)
     attempt.is_sent = True
@@ -401,3 +402,6 @@ async def _read_body(response: ClientResponse) -> bytes:
         if len(body) > RESPONSE_BODY_BYTES_MAX:
             raise OSError(RESPONSE_TOO_LARGE_MESSAGE)
     return bytes(body)
+
+
+keep_old_names(__name__)

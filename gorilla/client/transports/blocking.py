@@ -33,7 +33,7 @@ from gorilla.client.transports.common import (
     probe_until_dead,
     split_endpoint,
 )
-from gorilla.client.transports.connections import Connection, Pool
+from gorilla.client.transports.connections import Connection, ConnectionPool
 from gorilla.client.transports.dns import Resolver
 from gorilla.client.transports.http1 import Response
 from gorilla.client.transports.latches import Latch
@@ -45,7 +45,7 @@ POOLS_MAX: Final = 64
 _TRANSPORT_ERRORS: Final = (OSError, ValueError)
 
 
-class Attempt:
+class InFlightRequest:
     """One request in flight, which another thread may abort.
 
     Attributes:
@@ -105,9 +105,9 @@ class BlockingIo(Io):
         self._is_waiting_over = False
         self._guard = threading.Lock()
         self._resolver = Resolver()
-        self._pools: dict[str, Pool] = {}
+        self._pools: dict[str, ConnectionPool] = {}
         self._probers: dict[str, _LivenessProber] = {}
-        self._attempts: set[Attempt] = set()
+        self._attempts: set[InFlightRequest] = set()
         self._streams: WeakSet[_BlockingStream] = WeakSet()
 
     now_s = staticmethod(clock.now_s)
@@ -174,7 +174,7 @@ class BlockingIo(Io):
         for pool in pools:
             pool.close()
 
-    def translate_error(self, attempt: Attempt, error: Exception) -> Exception:
+    def translate_error(self, attempt: InFlightRequest, error: Exception) -> Exception:
         """Translate the error of a failed attempt into the exception to raise."""
         if attempt.aborted == CLIENT_CLOSED_MESSAGE:
             return ClosedError()
@@ -185,7 +185,7 @@ class BlockingIo(Io):
     def _exchange(
         self, endpoint: str, call: Call[Any], timeout_s: float, *, is_stream: bool
     ) -> OpenedStream:
-        attempt = Attempt(is_waiting=call.wait_s > 0)
+        attempt = InFlightRequest(is_waiting=call.wait_s > 0)
         stream = connection = None
         try:
             # Register first, so that a ``close()`` after the checks finds the attempt.
@@ -195,7 +195,7 @@ class BlockingIo(Io):
                 raise ClosedError
             pool = self._pools.get(endpoint) or self._add_pool(endpoint)
             connection = self._send(pool, call, attempt, clock.now_s() + timeout_s)
-            response = self._response(endpoint, call, attempt, connection)
+            response = self._wait_for_response(endpoint, call, attempt, connection)
             if is_stream and response.status == HTTP_OK:
                 made = _BlockingStream(self, attempt, connection, response)
                 with self._guard:
@@ -223,7 +223,9 @@ class BlockingIo(Io):
         self._tls.check(answer, connection.tls)
         return OpenedStream(answer, None)
 
-    def _send(self, pool: Pool, call: Call[Any], attempt: Attempt, until_s: float) -> Connection:
+    def _send(
+        self, pool: ConnectionPool, call: Call[Any], attempt: InFlightRequest, until_s: float
+    ) -> Connection:
         connection = pool.take(self._tls.context() if pool.url.is_tls else None, until_s)
         attempt.attach(connection)
         connection.set_deadline(until_s)
@@ -233,8 +235,8 @@ class BlockingIo(Io):
         connection.send(request)
         return connection
 
-    def _response(
-        self, endpoint: str, call: Call[Any], attempt: Attempt, connection: Connection
+    def _wait_for_response(
+        self, endpoint: str, call: Call[Any], attempt: InFlightRequest, connection: Connection
     ) -> Response:
         """Wait for the response head; during a long wait, abort if the node stops responding."""
         probe_s = first_probe_delay_s(call)
@@ -246,7 +248,7 @@ class BlockingIo(Io):
         finally:
             self._stop_probing_for(endpoint, attempt)
 
-    def _start_probing(self, endpoint: str, attempt: Attempt) -> None:
+    def _start_probing(self, endpoint: str, attempt: InFlightRequest) -> None:
         with self._guard:
             prober = self._probers.get(endpoint)
             if prober is not None and not prober.is_over.is_set():
@@ -257,7 +259,7 @@ class BlockingIo(Io):
                 target=self._probe, args=(endpoint, prober), name="gorilla-watch", daemon=True
             ).start()
 
-    def _stop_probing_for(self, endpoint: str, attempt: Attempt) -> None:
+    def _stop_probing_for(self, endpoint: str, attempt: InFlightRequest) -> None:
         with self._guard:
             prober = self._probers.get(endpoint)
             if prober is not None and attempt in prober.attempts:
@@ -274,9 +276,11 @@ class BlockingIo(Io):
                 for attempt in prober.attempts:
                     attempt.abort(NODE_DEAD_MESSAGE)
 
-    def _add_pool(self, endpoint: str) -> Pool:
+    def _add_pool(self, endpoint: str) -> ConnectionPool:
         with self._guard:
-            pool = self._pools.setdefault(endpoint, Pool(split_endpoint(endpoint), self._resolver))
+            pool = self._pools.setdefault(
+                endpoint, ConnectionPool(split_endpoint(endpoint), self._resolver)
+            )
             if len(self._pools) > POOLS_MAX:
                 self._pools.pop(next(iter(self._pools))).close()
         self.check()
@@ -286,7 +290,7 @@ class BlockingIo(Io):
 class _LivenessProber:
     """Tracks the long waits at one node; a thread probes its liveness while any remain."""
 
-    def __init__(self, first: Attempt) -> None:
+    def __init__(self, first: InFlightRequest) -> None:
         self.attempts = {first}
         self.is_over = Latch()
 
@@ -299,12 +303,12 @@ class _BlockingStream(Stream):
     """The body of a streaming response; one thread reads it, and any thread may close it."""
 
     def __init__(
-        self, io: BlockingIo, attempt: Attempt, connection: Connection, response: Response
+        self, io: BlockingIo, attempt: InFlightRequest, connection: Connection, response: Response
     ) -> None:
         self._io = io
         self._attempt = attempt
         self._connection = connection
-        self._response = response
+        self._wait_for_response = response
         self._reading = threading.Lock()
 
     @override
@@ -313,7 +317,7 @@ class _BlockingStream(Stream):
         try:
             with self._reading:
                 self._connection.set_deadline(clock.now_s() + timeout_s)
-                return self._response.read_some()
+                return self._wait_for_response.read_some()
         except _TRANSPORT_ERRORS as error:
             raise self._io.translate_error(self._attempt, error) from error
         finally:

@@ -123,7 +123,7 @@ class Connection:
         self._socket.close()
 
 
-class Pool:
+class ConnectionPool:
     """The idle connections to one endpoint, last in, first out.
 
     The pool has no mutex, which an exception from a signal handler could leave locked.
@@ -143,7 +143,7 @@ class Pool:
             OSError: Connecting failed or timed out.
 
         """
-        while (connection := _pop(self._idle)) is not None:
+        while (connection := _pop_idle_connection(self._idle)) is not None:
             if connection.tls is tls and not connection.is_stale():
                 return connection
             connection.close()
@@ -191,7 +191,7 @@ def _is_ssl_want_read(error: OSError) -> bool:
     return isinstance(error, SSLWantReadError)
 
 
-def _pop(idle: deque[Connection]) -> Connection | None:
+def _pop_idle_connection(idle: deque[Connection]) -> Connection | None:
     try:
         return idle.pop()
     except IndexError:
@@ -199,7 +199,7 @@ def _pop(idle: deque[Connection]) -> Connection | None:
 
 
 def _close_all(idle: deque[Connection]) -> None:
-    while (connection := _pop(idle)) is not None:
+    while (connection := _pop_idle_connection(idle)) is not None:
         connection.close()
 
 

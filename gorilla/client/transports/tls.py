@@ -58,7 +58,7 @@ class TlsFiles:
                 return  # being written, or invalid: keep using the earlier files
             self._state = state
 
-    def check(self, response: HttpResponse, used: ssl.SSLContext | None) -> None:
+    def check(self, response: HttpResponse, used_context: ssl.SSLContext | None) -> None:
         """Check that a 401 was not caused by a client certificate that has since been replaced.
 
         Args:
@@ -70,18 +70,18 @@ class TlsFiles:
                 present the new certificate.
 
         """
-        if used is None or self._settings.cert_file is None:
+        if used_context is None or self._settings.cert_file is None:
             return
         if response.status == HTTP_UNAUTHORIZED:
             self.reload()
-            if self._context is not used:
+            if self._context is not used_context:
                 raise NotSent("its connection had an earlier certificate of this client")
 
     def _file_state(self) -> tuple[object, ...]:
-        from gorilla.values.files import stat_signature  # noqa: PLC0415 - only with TLS
+        from gorilla.values.files import file_change_signature  # noqa: PLC0415 - only with TLS
 
         settings = self._settings
-        return stat_signature(settings.ca_file, settings.cert_file, settings.key_file)
+        return file_change_signature(settings.ca_file, settings.cert_file, settings.key_file)
 
 
 def make_tls_context(settings: ClientSettings) -> ssl.SSLContext:
@@ -107,10 +107,15 @@ def make_tls_context(settings: ClientSettings) -> ssl.SSLContext:
     if settings.cert_file is not None:
         # OpenSSL prompts for a key's password; without a terminal, it would read the password from
         # stdin.
-        may_ask = os.isatty(0) or os.isatty(2)
+        may_prompt_for_password = os.isatty(0) or os.isatty(2)
         key_file = settings.key_file or settings.cert_file
         try:
-            pem.load_certificate_and_key(context, settings.cert_file, key_file, may_ask=may_ask)
+            pem.load_certificate_and_key(
+                context,
+                settings.cert_file,
+                key_file,
+                may_prompt_for_password=may_prompt_for_password,
+            )
         except FileError as error:
             field = "cert_file" if error.file == settings.cert_file else "key_file"
             raise ValueError(f"{field}: {error}") from error

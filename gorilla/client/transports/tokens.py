@@ -88,8 +88,8 @@ class TokenSource(ABC):
         """Return the current token without blocking; None if there is no token yet."""
 
     @abstractmethod
-    def replace_token(self, refused: str | None, timeout_s: float) -> str | None:
-        """Return a token to use instead of ``refused``; None if there is no better token.
+    def replace_token(self, refused_token: str | None, timeout_s: float) -> str | None:
+        """Return a token to use instead of ``refused_token``; None if there is no better token.
 
         This may block for up to ``timeout_s`` seconds.
 
@@ -172,11 +172,11 @@ class AuthenticatingIo(Io):
     ) -> T:
         """Send a call with the current token, and resend it with a new token after a 401."""
         until_s = self.now_s() + timeout_s
-        token = await self._token(endpoint, timeout_s)
+        token = await self._token_for_endpoint(endpoint, timeout_s)
         sent_s = self.now_s()
         got = await send(endpoint, _add_authorization_header(call, token), until_s - sent_s)
         for _ in range(RESENDS_MAX):
-            if not self._demands_token(endpoint, get_response(got)):
+            if not self._is_token_challenge(endpoint, get_response(got)):
                 break
             token = await self._replacement_token(call, token, sent_s, until_s)
             if token is None:
@@ -185,7 +185,7 @@ class AuthenticatingIo(Io):
             got = await send(endpoint, _add_authorization_header(call, token), until_s - sent_s)
         return got
 
-    async def _token(self, endpoint: str, timeout_s: float) -> str | None:
+    async def _token_for_endpoint(self, endpoint: str, timeout_s: float) -> str | None:
         if not self._tokens.may_send_to(endpoint):
             return None
         token = self._tokens.current()
@@ -198,7 +198,7 @@ class AuthenticatingIo(Io):
                 return None  # a node that needs a token responds with 401
         return token
 
-    def _demands_token(self, endpoint: str, response: HttpResponse) -> bool:
+    def _is_token_challenge(self, endpoint: str, response: HttpResponse) -> bool:
         """Return whether a node demands a valid token, and is allowed to receive our tokens."""
         if response.status != HTTP_UNAUTHORIZED or not self._tokens.may_send_to(endpoint):
             return False
@@ -206,14 +206,14 @@ class AuthenticatingIo(Io):
         return refusal is not None and refusal.code == ProblemCode.UNAUTHENTICATED
 
     async def _replacement_token(
-        self, call: Call[Any], refused: str | None, sent_s: float, until_s: float
+        self, call: Call[Any], refused_token: str | None, sent_s: float, until_s: float
     ) -> str | None:
         """Return a new token for resending a call at once; None if there is no better token."""
         refused_s = self.now_s()
         timeout_s = max(RESEND_TIME_LEFT_S_MIN, until_s - refused_s)
         try:
             other = await self._io.run_blocking(
-                lambda: self._tokens.replace_token(refused, timeout_s)
+                lambda: self._tokens.replace_token(refused_token, timeout_s)
             )
         except TokenUnavailable as error:
             raise NotSent(f"it needs a token, and there is none: {error}") from error
@@ -259,9 +259,9 @@ class FileTokenSource(TokenSource):
         return self._token
 
     @override
-    def replace_token(self, refused: str | None, timeout_s: float) -> str | None:
+    def replace_token(self, refused_token: str | None, timeout_s: float) -> str | None:
         self._token = self._read()
-        return self._token if self._token != refused else None
+        return self._token if self._token != refused_token else None
 
     def _read(self) -> str:
         from gorilla.values.files import NOT_A_FILE_NAME_MESSAGE, FileError, looks_like_secret
@@ -317,7 +317,11 @@ class CiRunnerTokenSource(TokenSource):
         held = self._held
         if held is None:
             return None
-        if self._is_due(held) and not self._is_renewing and self._now_s() >= self._failure[1]:
+        if (
+            self._is_renewal_due(held)
+            and not self._is_renewing
+            and self._now_s() >= self._failure[1]
+        ):
             # Renew in the background: an extension of a lock must never wait for a token.
             self._is_renewing = True
             thread = threading.Thread(target=self._renew, name="gorilla-token", daemon=True)
@@ -328,26 +332,26 @@ class CiRunnerTokenSource(TokenSource):
         return held.token
 
     @override
-    def replace_token(self, refused: str | None, timeout_s: float) -> str | None:
+    def replace_token(self, refused_token: str | None, timeout_s: float) -> str | None:
         if not self._fetching.acquire(timeout=timeout_s):
             raise TokenUnavailable("it is still being fetched")
         try:
             held = self._held
-            if held is not None and held.token != refused:
+            if held is not None and held.token != refused_token:
                 return held.token
-            if held is not None and not self._is_due(held):
+            if held is not None and not self._is_renewal_due(held):
                 return None  # a new token would have the same claims
             return self._fetch_token(timeout_s).token
         finally:
             self._fetching.release()
 
-    def _is_due(self, held: _FetchedToken) -> bool:
-        return self._now_s() >= held.renew_s
+    def _is_renewal_due(self, fetched_token: _FetchedToken) -> bool:
+        return self._now_s() >= fetched_token.renew_s
 
     def _renew(self) -> None:
         try:
             with self._fetching:
-                if self._held is None or self._is_due(self._held):
+                if self._held is None or self._is_renewal_due(self._held):
                     self._fetch_token(FETCH_RETRY_DELAY_S)
         except TokenUnavailable as error:
             log.warning("the token can't be renewed yet: %s", error)

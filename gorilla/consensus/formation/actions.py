@@ -10,13 +10,13 @@ from gorilla.consensus.remedies import REPLACE_MEMBER_ADVICE
 
 
 @dataclass(frozen=True)
-class Send:
+class SendToPeer:
     peer: str
     message: Message
 
 
 @dataclass(frozen=True)
-class Save:
+class SaveIdentity:
     """Action: write this identity to disk, durably."""
 
     identity: DirectoryIdentity
@@ -44,19 +44,19 @@ class ServeChunk:
 
 
 @dataclass(frozen=True)
-class Close:
+class CloseLink:
     peer: str
 
 
 @dataclass(frozen=True)
-class Join:
+class JoinCluster:
     """Action: finish the cluster bootstrap, because this node is now a member."""
 
     identity: DirectoryIdentity
 
 
 @dataclass(frozen=True)
-class Fail:
+class FailFormation:
     """Action: abort the cluster bootstrap. ``text`` tells the operator how to fix the problem."""
 
     text: str
@@ -71,7 +71,15 @@ class InvitationOutcome:
 
 
 Action = (
-    Send | Save | StoreChunk | CommitGenesis | ServeChunk | Close | Join | Fail | InvitationOutcome
+    SendToPeer
+    | SaveIdentity
+    | StoreChunk
+    | CommitGenesis
+    | ServeChunk
+    | CloseLink
+    | JoinCluster
+    | FailFormation
+    | InvitationOutcome
 )
 
 
@@ -86,7 +94,7 @@ class AwaitedMember:
     ``reason`` is only logged."""
 
 
-def describe_waiting_publicly(waiting: Sequence[AwaitedMember]) -> str | None:
+def format_public_waiting_reason(waiting: Sequence[AwaitedMember]) -> str | None:
     """Describe what the bootstrap is waiting for, without addresses or ids; None if nothing."""
     if not waiting:
         return None

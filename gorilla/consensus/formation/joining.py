@@ -20,12 +20,12 @@ from gorilla.service.ports import Member
 def find_objection_to_invitation(
     me: DirectoryIdentity, genesis: GenesisRef | None, inviter: PeerInfo, invite: Invite
 ) -> str | None:
-    """Return why this node must not accept an invitation; None when it may.
+    """Return why this node must not accept an invitation, or None if it may accept.
 
     Args:
         me: This node.
         genesis: The initial state for a new cluster, if one was restored on this node.
-        inviter: The node that invites.
+        inviter: The inviting node.
         invite: The invitation.
 
     """

@@ -13,13 +13,13 @@ import msgspec
 from gorilla.consensus.formation.actions import (
     Action,
     AwaitedMember,
-    Close,
+    CloseLink,
     CommitGenesis,
-    Fail,
+    FailFormation,
     InvitationOutcome,
-    Join,
-    Save,
-    Send,
+    JoinCluster,
+    SaveIdentity,
+    SendToPeer,
     ServeChunk,
     StoreChunk,
 )
@@ -28,7 +28,7 @@ from gorilla.consensus.formation.messages import Chunk, encode
 from gorilla.consensus.formation.rules import GENESIS_BYTES_MAX, Formation
 from gorilla.consensus.identity import GENESIS_FILE, DirectoryIdentity, GenesisRef, save
 from gorilla.consensus.peers.handshake import PeerInfo
-from gorilla.consensus.peers.network import LINK_LOST, FormationLinkHandler
+from gorilla.consensus.peers.network import LINK_LOST_OBJECTION, FormationLinkHandler
 from gorilla.consensus.ports import Disk, Message
 from gorilla.service.ports import Member
 
@@ -155,7 +155,7 @@ async def _report_progress_until_joined(
             why = None if GENESIS_FILE in disk.names() else await options.objection()
             if why is None:
                 runner.approve(await asyncio.to_thread(describe_genesis, disk))
-        waiting = runner.waiting() if why is None else (why,)
+        waiting = runner.awaited_members() if why is None else (why,)
         if waiting and waiting != shown and not runner.joined.done():
             shown = waiting
             if why is None:
@@ -223,15 +223,15 @@ class _FormationRunner:
         self.joined.cancel()
         self._genesis.close()
 
-    def waiting(self) -> tuple[AwaitedMember, ...]:
-        return self._rules.waiting()
+    def awaited_members(self) -> tuple[AwaitedMember, ...]:
+        return self._rules.awaited_members()
 
     def linked(self, info: PeerInfo) -> None:
         self._execute_actions(self._rules.linked(info))
 
     def unlinked(self, peer: str) -> None:
         self._execute_actions(self._rules.unlinked(peer))
-        self._resolve_invitation(peer, LINK_LOST)
+        self._resolve_invitation(peer, LINK_LOST_OBJECTION)
 
     def received(self, peer: str, message: Message) -> None:
         self._execute_actions(self._rules.received(peer, message))
@@ -281,18 +281,18 @@ class _FormationRunner:
 
     def _execute_action(self, action: Action) -> None:
         match action:
-            case Send():
+            case SendToPeer():
                 self._network.send(action.peer, action.message)
-            case Close():
+            case CloseLink():
                 self._network.flush()
                 self._network.drop(action.peer)
-            case Save():
+            case SaveIdentity():
                 save(self._disk, action.identity)
             case StoreChunk() | CommitGenesis() | ServeChunk():
                 self._execute_genesis_action(action)
             case InvitationOutcome():
                 self._resolve_invitation(action.peer, action.objection)
-            case Join() | Fail():
+            case JoinCluster() | FailFormation():
                 self._finish_formation(action)
 
     def _execute_genesis_action(self, action: StoreChunk | CommitGenesis | ServeChunk) -> None:
@@ -305,8 +305,8 @@ class _FormationRunner:
                 chunk = Chunk(action.offset, self._genesis.read(action.offset))
                 self._network.send(action.peer, encode(chunk))
 
-    def _finish_formation(self, action: Join | Fail) -> None:
-        if isinstance(action, Fail):
+    def _finish_formation(self, action: JoinCluster | FailFormation) -> None:
+        if isinstance(action, FailFormation):
             raise FormationError(action.text)
         identity = action.identity
         assert identity.cluster_id is not None

@@ -27,13 +27,13 @@ import msgspec
 from gorilla.consensus.formation.actions import (
     Action,
     AwaitedMember,
-    Close,
+    CloseLink,
     CommitGenesis,
-    Fail,
+    FailFormation,
     InvitationOutcome,
-    Join,
-    Save,
-    Send,
+    JoinCluster,
+    SaveIdentity,
+    SendToPeer,
     ServeChunk,
     StoreChunk,
     explain_directory_not_in_cluster,
@@ -64,7 +64,7 @@ from gorilla.consensus.formation.messages import (
     encode,
 )
 from gorilla.consensus.identity import DirectoryIdentity, GenesisRef
-from gorilla.consensus.peers.handshake import PeerInfo, Reason
+from gorilla.consensus.peers.handshake import PeerInfo, RefusalReason
 from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.ports import Member
@@ -174,7 +174,7 @@ class Formation:
             promised_to=self.identity.promised_to,
             has_genesis=self._genesis is not None,
         )
-        return [Send(info.id, encode(state))]
+        return [SendToPeer(info.id, encode(state))]
 
     def unlinked(self, peer: str) -> list[Action]:
         link = self._links.pop(peer, None)
@@ -193,18 +193,18 @@ class Formation:
     def refused(self, name: str, reason: str, text: str) -> list[Action]:
         """Handle member ``name`` refusing this node's connection."""
         self.record_connection_error(name, text)
-        if reason == Reason.REMOVED and not self.identity.formed:
-            return [Fail(text)]
+        if reason == RefusalReason.REMOVED and not self.identity.formed:
+            return [FailFormation(text)]
         return []
 
     def received(self, peer: str, message: Message) -> list[Action]:
         link = self._links.get(peer)
         body = decode(message)
         if link is None or body is None:
-            return [Close(peer)]
+            return [CloseLink(peer)]
         return self._dispatch(link, body)
 
-    def waiting(self) -> tuple[AwaitedMember, ...]:
+    def awaited_members(self) -> tuple[AwaitedMember, ...]:
         """Return the members that the cluster bootstrap is waiting for, each with the reason."""
         if self.identity.formed or self.awaits_approval:
             return ()
@@ -258,7 +258,7 @@ class Formation:
         if isinstance(body, Invite):
             return self._handle_invitation(link, body)
         # The peer will reconnect as a member.
-        return [InvitationOutcome(link.info.id, None), Close(link.info.id)]
+        return [InvitationOutcome(link.info.id, None), CloseLink(link.info.id)]
 
     def _dispatch_genesis_message(
         self, link: FormationPeer, body: GenesisChunkRequest | Chunk
@@ -292,7 +292,9 @@ class Formation:
         asks = [link for link in links if not link.is_promise_requested]
         for link in asks:
             link.is_promise_requested = True
-        return [Send(link.info.id, encode(PromiseRequest(names=self._names))) for link in asks]
+        return [
+            SendToPeer(link.info.id, encode(PromiseRequest(names=self._names))) for link in asks
+        ]
 
     def _form_cluster(self, links: Sequence[FormationPeer]) -> list[Action]:
         ids = {link.info.name: link.info.id for link in links}
@@ -309,9 +311,9 @@ class Formation:
             level=min([FEATURE_LEVEL, *(link.info.level for link in links)]),
         )
         return [
-            Save(self.identity),
+            SaveIdentity(self.identity),
             *map(self._announce_cluster_to, self._links),
-            Join(self.identity),
+            JoinCluster(self.identity),
         ]
 
     def _explain_why_member_is_not_ready(self, name: str) -> str | None:
@@ -354,28 +356,28 @@ class Formation:
             return [self._announce_cluster_to(peer)]
         if link.info.name != self._coordinator() or request.names != self._names:
             text = explain_member_list_mismatch(self._names, request.names)
-            return [Send(peer, encode(Objection(text)))]
-        promise = Send(peer, encode(Promise()))
+            return [SendToPeer(peer, encode(Objection(text)))]
+        promise = SendToPeer(peer, encode(Promise()))
         if self.identity.promised_to == peer:
             return [promise]
         if self.identity.promised_to is not None:
             text = explain_promise_to_other_directory(self.identity.name, link.info.name)
-            return [Send(peer, encode(Objection(text)))]
+            return [SendToPeer(peer, encode(Objection(text)))]
         self.identity = msgspec.structs.replace(self.identity, promised_to=peer)
-        return [Save(self.identity), promise]
+        return [SaveIdentity(self.identity), promise]
 
     def _handle_cluster_announcement(
         self, link: FormationPeer, formed: ClusterAnnouncement
     ) -> list[Action]:
         link.formed = True
         if self.identity.formed:
-            return [Close(link.info.id)]  # the peer will reconnect as a member
+            return [CloseLink(link.info.id)]  # the peer will reconnect as a member
         if formed.joined or self._was_formed_without_this_node(formed):
             link.elsewhere = formed
             return []
         problem = self._find_adoption_error(formed)
         if problem is not None:
-            return [Fail(problem)]
+            return [FailFormation(problem)]
         link.offer = formed
         return self._adopt_or_fetch_genesis()
 
@@ -402,7 +404,7 @@ class Formation:
                 if link.offer.genesis is None:
                     return self._adopt_cluster(link.offer)
                 self._fetching = GenesisDownload(peer, link.offer, link.offer.genesis)
-                return [Send(peer, encode(GenesisChunkRequest(0)))]
+                return [SendToPeer(peer, encode(GenesisChunkRequest(0)))]
         return []
 
     def _handle_chunk(self, link: FormationPeer, chunk: Chunk) -> list[Action]:
@@ -412,16 +414,16 @@ class Formation:
             return []  # late or duplicate
         end = chunk.offset + len(chunk.data)
         if not chunk.data or end > fetching.genesis.size:
-            return [Close(peer)]
+            return [CloseLink(peer)]
         fetching.digest.update(chunk.data)
         fetching.offset = end
         keep = StoreChunk(chunk.offset, chunk.data)
         if end < fetching.genesis.size:
-            return [keep, Send(peer, encode(GenesisChunkRequest(end)))]
+            return [keep, SendToPeer(peer, encode(GenesisChunkRequest(end)))]
         if fetching.digest.hexdigest() != fetching.genesis.sha256:
             link.offer = None  # until the peer reconnects
             self._fetching = None
-            return [Close(peer), *self._adopt_or_fetch_genesis()]
+            return [CloseLink(peer), *self._adopt_or_fetch_genesis()]
         return [keep, CommitGenesis(), *self._adopt_cluster(fetching.offer)]
 
     def _adopt_cluster(self, announcement: ClusterAnnouncement) -> list[Action]:
@@ -433,13 +435,13 @@ class Formation:
             genesis=announcement.genesis,
             level=announcement.level,
         )
-        return [Save(self.identity), *self._announce_cluster(), Join(self.identity)]
+        return [SaveIdentity(self.identity), *self._announce_cluster(), JoinCluster(self.identity)]
 
     def _announce_cluster(self, excluded_peer: str | None = None) -> Iterable[Action]:
         """Announce the cluster to peers that have none; make the others reconnect as members."""
         for peer, link in self._links.items():
             if peer != excluded_peer:
-                yield Close(peer) if link.formed else self._announce_cluster_to(peer)
+                yield CloseLink(peer) if link.formed else self._announce_cluster_to(peer)
 
     # Joining: a member invites, a newcomer accepts.
 
@@ -449,22 +451,22 @@ class Formation:
         invitation = Invite(
             cluster_id=self.identity.cluster_id, members=tuple(members), joiner=joiner
         )
-        return [Send(joiner.id, encode(invitation))]
+        return [SendToPeer(joiner.id, encode(invitation))]
 
     def _handle_invitation(self, link: FormationPeer, invite: Invite) -> list[Action]:
         peer = link.info.id
         problem = find_objection_to_invitation(self.identity, self._genesis, link.info, invite)
         if problem is not None:
-            return [Send(peer, encode(Objection(problem)))]
-        accepted = Send(peer, encode(InviteAccepted()))
+            return [SendToPeer(peer, encode(Objection(problem)))]
+        accepted = SendToPeer(peer, encode(InviteAccepted()))
         if self.identity.formed:
             return [accepted]
         self.identity = build_joined_identity(self.identity, invite)
         return [
-            Save(self.identity),
+            SaveIdentity(self.identity),
             accepted,
             *self._announce_cluster(excluded_peer=peer),
-            Join(self.identity),
+            JoinCluster(self.identity),
         ]
 
     def _explain_waiting_for_coordinator(self) -> str:
@@ -490,14 +492,14 @@ class Formation:
         formed = ClusterAnnouncement(
             self.identity.cluster_id, me.members, me.genesis, me.joining, me.level
         )
-        return Send(peer, encode(formed))
+        return SendToPeer(peer, encode(formed))
 
     def _handle_chunk_request(
         self, link: FormationPeer, request: GenesisChunkRequest
     ) -> list[Action]:
         genesis = self.identity.genesis
         if not self.identity.formed or genesis is None or not 0 <= request.offset < genesis.size:
-            return [Close(link.info.id)]
+            return [CloseLink(link.info.id)]
         return [ServeChunk(link.info.id, request.offset)]
 
     def _other_member_names(self) -> list[str]:

@@ -16,10 +16,10 @@ from gorilla.consensus.journal.errors import (
     JournalInvariantError,
 )
 from gorilla.consensus.journal.log import Log
-from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.journal.records import (
     FRAME_BYTES_MAX,
-    Forget,
+    Compact,
     JournalEntry,
     Record,
     Reset,
@@ -85,7 +85,7 @@ class Journal(LibraryJournal):
         segment_bytes: int,
         must_exist: bool = False,
         on_sync: Callable[[float], None] | None = None,
-        frames: SyncedFrames | None = None,
+        frames: DataLossDetector | None = None,
     ) -> "Journal":
         """Open and recover the journal on ``disk``, or create an empty one.
 
@@ -325,7 +325,7 @@ class Journal(LibraryJournal):
         """
         self._require_matching_snapshot((prev, last))
         position = prev[1] - self.first_index
-        if self.log.has_pair(prev, last):
+        if self.log.has_consecutive_entries(prev, last):
             if position > 0:
                 self._run_before_compaction_hook()
                 self._drop_entries_below(prev[1])
@@ -385,7 +385,7 @@ class Journal(LibraryJournal):
 
     def _drop_entries_below(self, first: int) -> None:
         self.log.compact(first)
-        self._queue_record(Forget(first))
+        self._queue_record(Compact(first))
 
     def _find_first_retained(self, position: int) -> int:
         """Return the position of the first entry to retain before ``position``."""

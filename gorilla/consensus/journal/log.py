@@ -10,7 +10,7 @@ from gorilla.consensus.journal.errors import JournalInvariantError
 from gorilla.consensus.journal.records import (
     Append,
     Close,
-    Forget,
+    Compact,
     JournalEntry,
     LogState,
     Record,
@@ -52,7 +52,7 @@ class Log:
             return self.entries[index - self.first_index][2]
         return None
 
-    def has_pair(self, prev: JournalEntry, last: JournalEntry) -> bool:
+    def has_consecutive_entries(self, prev: JournalEntry, last: JournalEntry) -> bool:
         """Return whether the log contains these two consecutive entries, by index and term."""
         return [entry[1:] for entry in self._entry_pair_at(prev[1])] == [prev[1:], last[1:]]
 
@@ -72,7 +72,9 @@ class Log:
             if self.first_index > prev[1]:
                 problem = f"it starts at entry {self.first_index}"
             else:
-                clash = self.has_pair(prev, last) and self._entry_pair_at(prev[1]) != [prev, last]
+                clash = self.has_consecutive_entries(prev, last) and self._entry_pair_at(
+                    prev[1]
+                ) != [prev, last]
                 problem = clash and f"its entry {prev[1]} or {last[1]} differs"
         return f"the log does not match the snapshot: {problem}, {against}" if problem else None
 
@@ -179,7 +181,7 @@ class Log:
                 self.set_commit(index)
             case Reset():
                 self.reset()
-            case Forget(first):
+            case Compact(first):
                 self.compact(first)
             case Close():
                 raise JournalInvariantError("a closing record among others")

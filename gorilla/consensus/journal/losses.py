@@ -27,7 +27,7 @@ from gorilla.consensus.remedies import NEWER_RELEASE_ADVICE
 log = logging.getLogger(__name__)
 
 LOSSES_FILE: Final = "losses.json"
-MARKS_FILE: Final = "synced.marks"
+SYNC_MARKS_FILE: Final = "synced.marks"
 FORMAT_VERSION: Final = 1
 
 _INCARNATION_SHIFT: Final = 48
@@ -88,9 +88,9 @@ def extract_incarnation(synced_position: int) -> int:
 
 def read_last_synced_position(disk: ReadableDisk, node: str) -> int:
     """Return the last synced journal position that ``node`` recorded in its marks file, or 0."""
-    if MARKS_FILE not in disk.names():
+    if SYNC_MARKS_FILE not in disk.names():
         return 0
-    data, seed = disk.read(MARKS_FILE), _checksum_seed(node)
+    data, seed = disk.read(SYNC_MARKS_FILE), _checksum_seed(node)
     whole = len(data) - len(data) % _SYNC_MARK_STRUCT.size
     found = _SYNC_MARK_STRUCT.iter_unpack(data[:whole])
     return max(
@@ -103,7 +103,7 @@ def count_missing_frames(losses: DataLossRecord, synced_position: int, last_fram
     return max(0, synced_position - (losses.life << _INCARNATION_SHIFT | last_frame))
 
 
-class SyncedFrames:
+class DataLossDetector:
     """Tracks the last synced journal frame of every member, to detect lost data."""
 
     def __init__(self, disk: Disk | None = None, node: str = "") -> None:
@@ -130,17 +130,17 @@ class SyncedFrames:
 
     # -- called by the journal
 
-    def opened(self, frame: int) -> None:
+    def record_opened(self, frame: int) -> None:
         """Record that the recovered journal ends with ``frame``, and check for lost frames.
 
         The marks file is not changed until the first engine iteration, because start-up may still
         fail.
         """
-        self.synced(frame)
+        self.record_synced(frame)
         if self._disk is not None:
             self._check_for_loss(read_last_synced_position(self._disk, self._node))
 
-    def synced(self, frame: int) -> None:
+    def record_synced(self, frame: int) -> None:
         """Record that the journal is synced up to frame number ``frame``."""
         self.frame = frame
         self.stamp = self.losses.life << _INCARNATION_SHIFT | frame
@@ -167,7 +167,7 @@ class SyncedFrames:
             self._close_marks_file()
             log.warning(
                 "%s can't be written, and this is not tried again before the next start: %s",
-                MARKS_FILE,
+                SYNC_MARKS_FILE,
                 error,
             )
 
@@ -186,11 +186,11 @@ class SyncedFrames:
         """Return the latest known incarnation number of another member's journal."""
         return extract_incarnation(self._others.get(member, 0))
 
-    def stamps(self) -> dict[str, int]:
+    def synced_positions(self) -> dict[str, int]:
         """Return the latest known synced journal position (stamp) of every member, by id."""
         return {**self._others, self._node: self.stamp}
 
-    def merge_stamps(self, stamps: Mapping[str, int], members: Collection[str]) -> None:
+    def merge_synced_positions(self, stamps: Mapping[str, int], members: Collection[str]) -> None:
         """Merge the synced journal positions that a peer reports, and check ours for data loss."""
         others = self._others
         for member, stamp in stamps.items():
@@ -199,7 +199,7 @@ class SyncedFrames:
             elif member in members and stamp > others.get(member, 0):
                 others[member] = stamp
 
-    def record_stamp(self, member: str, position: int) -> int | None:
+    def record_synced_position(self, member: str, position: int) -> int | None:
         """Record a member's synced position; return its incarnation number, or None if stale."""
         known = self._others.get(member, 0)
         if position > known:
@@ -235,7 +235,7 @@ class SyncedFrames:
 
     def _save(self, losses: DataLossRecord) -> None:
         self.losses = losses
-        self.synced(self.frame)
+        self.record_synced(self.frame)
         disk = self._disk
         if disk is None:
             return
@@ -243,9 +243,9 @@ class SyncedFrames:
 
     def _start_marks_file(self, disk: Disk) -> AppendFile:
         self._close_marks_file()
-        if MARKS_FILE in disk.names():
-            disk.remove(MARKS_FILE)
-        return disk.append(MARKS_FILE)
+        if SYNC_MARKS_FILE in disk.names():
+            disk.remove(SYNC_MARKS_FILE)
+        return disk.append(SYNC_MARKS_FILE)
 
     def close(self) -> None:
         """If the marks file is open, append the last synced position to it and close it."""

@@ -117,7 +117,7 @@ class Reset(NamedTuple):
     """Record: all entries were dropped because a snapshot replaces them."""
 
 
-class Forget(NamedTuple):
+class Compact(NamedTuple):
     """Record: the entries below ``first`` were compacted into a snapshot."""
 
     first: int
@@ -127,10 +127,10 @@ class Close(NamedTuple):
     """Record: this segment is complete, and the next segment exists."""
 
 
-Record = Append | Truncate | SetTerm | SetCommit | Reset | Forget | Close
+Record = Append | Truncate | SetTerm | SetCommit | Reset | Compact | Close
 
 
-def frame_seed(node: str) -> int:
+def frame_checksum_seed(node: str) -> int:
     """Return the initial value for the checksums of this node's frames."""
     return zlib.crc32(node.encode())
 
@@ -232,7 +232,7 @@ def encode_record(record: Record) -> bytes:
                 _KIND_TERM,
                 _TERM_RECORD_STRUCT.pack(term, vote is not None) + (vote or "").encode(),
             )
-        case Forget(first):
+        case Compact(first):
             kind, body = _KIND_COMPACT, _UINT64_STRUCT.pack(first)
         case _:
             kind, body = _KIND_RESET if isinstance(record, Reset) else _KIND_CLOSE, b""
@@ -255,7 +255,7 @@ _DECODERS: Final[dict[int, Callable[[bytes], Record]]] = {
     _KIND_TERM: _decode_term,
     _KIND_COMMIT: lambda body: SetCommit(*_UINT64_STRUCT.unpack(body)),
     _KIND_RESET: lambda _body: Reset(),
-    _KIND_COMPACT: lambda body: Forget(*_UINT64_STRUCT.unpack(body)),
+    _KIND_COMPACT: lambda body: Compact(*_UINT64_STRUCT.unpack(body)),
     _KIND_CLOSE: lambda _body: Close(),
 }
 

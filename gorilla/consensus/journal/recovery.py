@@ -27,7 +27,7 @@ from gorilla.consensus.journal.records import (
     decode_header,
     decode_records,
     find_frame,
-    frame_seed,
+    frame_checksum_seed,
 )
 from gorilla.consensus.journal.segments import ClosedSegment, segment_name, segment_numbers
 from gorilla.consensus.ports import Disk, ReadableDisk
@@ -193,7 +193,7 @@ def _requires_next_segment(scan: _ScannedSegment) -> bool:
 
 def _scan_segment(disk: ReadableDisk, node: str, number: int) -> _ScannedSegment | None:
     """Read a segment; return None if it has neither an intact header nor an intact frame."""
-    name, seed = segment_name(number), frame_seed(node)
+    name, seed = segment_name(number), frame_checksum_seed(node)
     data = disk.read(name)
     first = decode_frame(HEADER_MAGIC, data, 0)
     if first is None:

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.journal.records import (
     FORMAT_VERSION,
     FRAME_MAGIC,
@@ -26,7 +26,7 @@ from gorilla.consensus.journal.records import (
     encode_frame,
     encode_header,
     encode_record,
-    frame_seed,
+    frame_checksum_seed,
 )
 from gorilla.consensus.ports import AppendFile, Disk, ReadableDisk
 
@@ -62,7 +62,7 @@ class SegmentWriter:
         node: str,
         segment_bytes: int,
         on_sync: Callable[[float], None] | None = None,
-        frames: SyncedFrames | None = None,
+        frames: DataLossDetector | None = None,
     ) -> None:
         """Set up the writer; call :meth:`create` or :meth:`resume` before using it.
 
@@ -74,11 +74,11 @@ class SegmentWriter:
             frames: Notified of each synced frame; defaults to a tracker that writes nothing to
                 disk.
         """
-        self.frames: Final = frames or SyncedFrames(node=node)
+        self.frames: Final = frames or DataLossDetector(node=node)
         self._disk = disk
         self._on_sync = on_sync
         self._node = node
-        self._seed = frame_seed(node)
+        self._seed = frame_checksum_seed(node)
         self._segment_bytes = segment_bytes
         self.closed: list[ClosedSegment] = []
         """The segments before the active one, oldest first."""
@@ -91,7 +91,7 @@ class SegmentWriter:
     def create(self) -> None:
         """Create the first segment of a new journal."""
         self._start_segment(1, 1, LogState(0, 0, 0, None, 0))
-        self.frames.opened(self._sequence)
+        self.frames.record_opened(self._sequence)
 
     def resume(
         self, number: int, sequence: int, closed: list[ClosedSegment], close_sequence: int | None
@@ -115,7 +115,7 @@ class SegmentWriter:
             self._write_closing_frame(
                 self._disk.append(segment_name(closed[-1].number)), close_sequence
             )
-        self.frames.opened(sequence)
+        self.frames.record_opened(sequence)
 
     @property
     def oldest_file_name(self) -> str:
@@ -139,7 +139,7 @@ class SegmentWriter:
         started_s = time.perf_counter()
         active.sync()
         self._sequence += 1
-        self.frames.synced(self._sequence)
+        self.frames.record_synced(self._sequence)
         self.is_full = active.size() > self._segment_bytes
         if self._on_sync is not None:
             self._on_sync(time.perf_counter() - started_s)

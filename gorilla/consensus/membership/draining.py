@@ -36,7 +36,7 @@ class DrainTracker:
         self.is_draining = False
         self.others = others
 
-    def set(self, *, draining: bool) -> None:
+    def set_draining(self, *, draining: bool) -> None:
         """Start or stop draining this node, and notify the peers."""
         if draining == self.is_draining:
             return
@@ -63,7 +63,7 @@ class DrainTracker:
 
     def receive_request(self, _peer: str, message: Message) -> None:
         """Handle a peer's request that this node start or stop draining."""
-        self.set(draining=bool(message["on"]))
+        self.set_draining(draining=bool(message["on"]))
 
     def receive_state(self, peer: str, message: Message) -> None:
         """Handle a peer's report of whether it is draining."""

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.consensus.driver import Driver
+from gorilla.consensus.driver import EngineDriver
 from gorilla.consensus.membership.draining import DrainTracker
 from gorilla.consensus.membership.messages import (
     ChangeDone,
@@ -23,21 +23,25 @@ from gorilla.consensus.membership.messages import (
 from gorilla.consensus.membership.plan import (
     LAG_ENTRIES_MAX,
     AddLearner,
-    HandOver,
+    HandOverLeadership,
     LeaderView,
     MemberState,
     Plan,
-    Propose,
+    ProposeChange,
     SetDraining,
     Step,
     is_change_in_effect,
     plan,
-    split_resumed_change,
+    split_off_completed_steps,
 )
-from gorilla.consensus.peers.network import InviteError, PeerAccess
+from gorilla.consensus.peers.network import InviteError, NewMemberConnector
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.membership import MembershipChangeRefusedError
-from gorilla.service.errors import ChangeRefusal as Why, ChangeRefusedError, MemberNotFoundError
+from gorilla.service.errors import (
+    ChangeRefusalReason as Why,
+    ChangeRefusedError,
+    MemberNotFoundError,
+)
 from gorilla.service.ports import (
     AddMember,
     Change,
@@ -65,8 +69,8 @@ class ChangeExecutor:
     def __init__(
         self,
         engine: Engine,
-        driver: Driver,
-        access: PeerAccess,
+        driver: EngineDriver,
+        access: NewMemberConnector,
         draining: DrainTracker,
         upgrade: UpgradePort,
         loop: asyncio.AbstractEventLoop,
@@ -148,7 +152,7 @@ class ChangeExecutor:
                 if is_change_in_effect(cluster, change) or _has_leader_changed(request, cluster):
                     members = tuple(one.member for one in cluster.members)
                     return ChangeDone(Plan((), members).report(done=True))
-                change, done = split_resumed_change(cluster, change)
+                change, done = split_off_completed_steps(cluster, change)
             try:
                 change_plan = plan(cluster, change, force=request.force)
             except ChangeRefusedError as error:
@@ -226,7 +230,7 @@ class ChangeExecutor:
         return LeaderView(
             leader=view.me.id,
             members=(me, *others),
-            removed=membership.removed,
+            removed=membership.removed_ids,
             has_pending_change=membership.is_changing,
             newcomer=newcomer,
         )
@@ -257,7 +261,7 @@ class ChangeExecutor:
                     else NotLeader()
                 )
             completed_steps += (str(step),)
-            if isinstance(step, HandOver) and number < len(change_plan.steps):
+            if isinstance(step, HandOverLeadership) and number < len(change_plan.steps):
                 return LeadershipMoved(completed_steps)
         return ChangeDone(
             msgspec.structs.replace(change_plan.report(done=True), steps=completed_steps)
@@ -268,9 +272,9 @@ class ChangeExecutor:
         match step:
             case AddLearner(member=member):
                 return await self._add_learner(member, deadline_s)
-            case Propose(kind=kind, member=member):
+            case ProposeChange(kind=kind, member=member):
                 return await self._propose(kind, member, deadline_s)
-            case HandOver(to=to):
+            case HandOverLeadership(to=to):
                 return await self._transfer_leadership(to, deadline_s)
             case SetDraining(member=member, draining=draining):
                 return await self._set_draining(member, deadline_s, draining=draining)
@@ -316,7 +320,7 @@ class ChangeExecutor:
         """Transfer leadership to ``to``; return whether that member became the leader."""
         membership = self._engine.membership
         limit_s = min(deadline_s, self._loop.time() + LEADERSHIP_TRANSFER_TIMEOUT_S)
-        membership.transfer(to.id)
+        membership.begin_transfer(to.id)
         self._driver.wake()
         try:
             await self._driver.wait_until(
@@ -336,7 +340,7 @@ class ChangeExecutor:
 
     async def _set_draining(self, member: Member, deadline_s: float, *, draining: bool) -> bool:
         if member.id == self._engine.me.id:
-            self._draining.set(draining=draining)
+            self._draining.set_draining(draining=draining)
             return True
         self._draining.send_request(member.id, draining=draining)
         self._driver.wake()

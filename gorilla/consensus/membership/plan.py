@@ -6,7 +6,11 @@ from typing import Final, NoReturn
 import msgspec
 from typing_extensions import override
 
-from gorilla.service.errors import ChangeRefusal as Why, ChangeRefusedError, MemberNotFoundError
+from gorilla.service.errors import (
+    ChangeRefusalReason as Why,
+    ChangeRefusedError,
+    MemberNotFoundError,
+)
 from gorilla.service.ports import (
     AddMember,
     Change,
@@ -60,7 +64,7 @@ class AddLearner(msgspec.Struct, frozen=True):
         return f"let {self.member.name} learn the log, without a vote"
 
 
-class Propose(msgspec.Struct, frozen=True):
+class ProposeChange(msgspec.Struct, frozen=True):
     """Step: write one membership change to the log, and wait until it is committed."""
 
     kind: str
@@ -79,7 +83,7 @@ class Propose(msgspec.Struct, frozen=True):
                 return f"set the addresses of {name} to {self.member.peer} and {self.member.http}"
 
 
-class HandOver(msgspec.Struct, frozen=True):
+class HandOverLeadership(msgspec.Struct, frozen=True):
     """Step: transfer leadership to another member, which then executes the remaining steps."""
 
     to: Member
@@ -101,7 +105,7 @@ class SetDraining(msgspec.Struct, frozen=True):
         return f"drain {name}" if self.draining else f"end the draining of {name}"
 
 
-Step = AddLearner | Propose | HandOver | SetDraining
+Step = AddLearner | ProposeChange | HandOverLeadership | SetDraining
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -156,7 +160,7 @@ def plan(cluster: LeaderView, change: Change, *, force: bool) -> Plan:
             return Plan((), tuple(one.member for one in cluster.members))
 
 
-def pin_replaced_member(change: Change, members: Iterable[Member]) -> Change:
+def resolve_replaced_member_id(change: Change, members: Iterable[Member]) -> Change:
     """Identify the member being replaced by its id rather than its name, which may be reused."""
     match change:
         case AddMember(replaces=str() as key):
@@ -183,7 +187,9 @@ def is_change_in_effect(cluster: LeaderView, change: Change) -> bool:
             return False
 
 
-def split_resumed_change(cluster: LeaderView, change: Change) -> tuple[Change, tuple[str, ...]]:
+def split_off_completed_steps(
+    cluster: LeaderView, change: Change
+) -> tuple[Change, tuple[str, ...]]:
     """Return the remaining part of a retried change, and descriptions of its completed steps."""
     match change:
         case AddMember(replaces=str() as leaving) if not _is_member(cluster, leaving):
@@ -260,8 +266,8 @@ def _plan_add(cluster: LeaderView, change: AddMember, *, force: bool) -> Plan:
         steps += _plan_hand_over_if_leader(cluster, leaving, force=force)
     steps.append(AddLearner(new))
     if leaving is not None:
-        steps.append(Propose("rem", leaving.member))
-    steps.append(Propose("add", new))
+        steps.append(ProposeChange("rem", leaving.member))
+    steps.append(ProposeChange("add", new))
     _check_quorum((*staying, MemberState(new)), force=force)
     return Plan(tuple(steps), (*(state.member for state in staying), new))
 
@@ -273,7 +279,7 @@ def _plan_remove(cluster: LeaderView, leaving: MemberState, *, force: bool) -> P
     _check_quorum(staying, force=force)
     steps = (
         *_plan_hand_over_if_leader(cluster, leaving, force=force),
-        Propose("rem", leaving.member),
+        ProposeChange("rem", leaving.member),
     )
     return Plan(steps, tuple(state.member for state in staying))
 
@@ -284,7 +290,7 @@ def _plan_address_change(cluster: LeaderView, change: MoveMember) -> Plan:
     others = tuple(state for state in cluster.members if state.member is not moving)
     _check_addresses_unused(others, peer=peer, http=http, current_member=moving)
     moved = msgspec.structs.replace(moving, peer=peer, http=http)
-    steps = () if moved == moving else (Propose("set", moved),)
+    steps = () if moved == moving else (ProposeChange("set", moved),)
     return Plan(steps, (*(state.member for state in others), moved))
 
 
@@ -293,7 +299,7 @@ def _plan_transfer(cluster: LeaderView, to: str | None, *, force: bool) -> Plan:
     target = None if to is None else find_member(cluster, to)
     if target is not None and target.member.id == cluster.leader:
         return Plan((), members)
-    return Plan((HandOver(_choose_successor(cluster, target, force=force)),), members)
+    return Plan((HandOverLeadership(_choose_successor(cluster, target, force=force)),), members)
 
 
 def _plan_hand_over_if_leader(
@@ -301,7 +307,7 @@ def _plan_hand_over_if_leader(
 ) -> tuple[Step, ...]:
     if leaving.member.id != cluster.leader:
         return ()
-    return (HandOver(_choose_successor(cluster, None, force=force)),)
+    return (HandOverLeadership(_choose_successor(cluster, None, force=force)),)
 
 
 def _choose_successor(cluster: LeaderView, target: MemberState | None, *, force: bool) -> Member:

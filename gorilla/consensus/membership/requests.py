@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.consensus.driver import Driver
+from gorilla.consensus.driver import EngineDriver
 from gorilla.consensus.membership.draining import DrainTracker
 from gorilla.consensus.membership.leader import ChangeExecutor, append_completed_steps
 from gorilla.consensus.membership.messages import (
@@ -27,12 +27,12 @@ from gorilla.consensus.membership.messages import (
     decode_response,
     encode,
 )
-from gorilla.consensus.membership.plan import pin_replaced_member
-from gorilla.consensus.peers.network import PeerAccess
+from gorilla.consensus.membership.plan import resolve_replaced_member_id
+from gorilla.consensus.peers.network import NewMemberConnector
 from gorilla.consensus.ports import Message
-from gorilla.service.background import is_set_within
+from gorilla.service.background import wait_for_event
 from gorilla.service.errors import (
-    ChangeRefusal as Why,
+    ChangeRefusalReason as Why,
     ChangeRefusedError,
     MemberNotFoundError,
     NoLeaderError,
@@ -55,13 +55,13 @@ STEP_DOWN_INTERVAL_S: Final = 1.0
 """Interval at which a draining leader retries the leadership transfer (seconds)."""
 
 
-class ClusterChanges:
+class ClusterChangeService:
     """Changes the cluster's members and leader. Implements the service's membership port."""
 
     def __init__(
         self,
-        driver: Driver,
-        access: PeerAccess,
+        driver: EngineDriver,
+        access: NewMemberConnector,
         rng: random.Random,
         upgrade: UpgradePort,
         *,
@@ -104,13 +104,13 @@ class ClusterChanges:
         """Until ``stop`` is set, transfer leadership whenever this node is a draining leader."""
         while not stop.is_set():
             await self._leading.step_down()
-            await is_set_within(stop, STEP_DOWN_INTERVAL_S)
+            await wait_for_event(stop, STEP_DOWN_INTERVAL_S)
 
     async def change(
         self, change: Change, *, force: bool, dry_run: bool, deadline_s: float
     ) -> ChangeReport:
         """Have the leader execute a change, and wait until it is committed."""
-        change = pin_replaced_member(change, self._engine.membership.members)
+        change = resolve_replaced_member_id(change, self._engine.membership.members)
         request = ChangeRequest(change=change, force=force, dry_run=dry_run, left_s=0.0)
         began, steps = self._loop.time(), tuple[str, ...]()
         while (leader := await self._wait_for_leader(deadline_s)) is not None:
@@ -174,7 +174,7 @@ class ClusterChanges:
             del self._waiting[number]
 
     def _on_draining_changed(self, draining: bool) -> None:  # noqa: FBT001  a callback's one argument
-        self._engine.membership.drain(draining=draining)
+        self._engine.membership.set_draining(draining=draining)
         self._on_drain(draining)
 
     # -- messages and links

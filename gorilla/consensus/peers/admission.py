@@ -7,7 +7,7 @@ entries that update it could come from that very node. Only a permanently remove
 
 from collections.abc import Callable, Sequence
 
-from gorilla.consensus.peers.handshake import PeerInfo, Reason, Refusal
+from gorilla.consensus.peers.handshake import PeerInfo, Refusal, RefusalReason
 from gorilla.service.ports import Member
 
 
@@ -40,7 +40,7 @@ def find_refusal(
         return None if is_known else _refuse_non_member(me, peer)
     if peer.cluster_id not in (None, cluster_id):
         return Refusal(
-            Reason.OTHER_CLUSTER,
+            RefusalReason.OTHER_CLUSTER,
             f"{me.name} belongs to cluster {cluster_id}, {peer.name} to cluster {peer.cluster_id}: "
             f"one of them has the wrong data directory or the wrong address",
         )
@@ -65,24 +65,24 @@ def _find_member_by_name(members: Sequence[Member], name: str) -> Member | None:
 def _refuse_duplicate_identity(me: Member, peer: PeerInfo) -> Refusal:
     if peer.id == me.id and peer.name == me.name:
         return Refusal(
-            Reason.SAME_NAME,
+            RefusalReason.SAME_NAME,
             f"both ends of the connection are {me.name} with the same data directory: its address "
             f"is listed for another member too, or a copy of the directory is in use",
         )
     if peer.id == me.id:
         return Refusal(
-            Reason.SAME_NAME,
+            RefusalReason.SAME_NAME,
             f"{me.name} and {peer.name} use copies of one data directory: give each node its own",
         )
     return Refusal(
-        Reason.SAME_NAME,
+        RefusalReason.SAME_NAME,
         f"two nodes with different data directories are both called {me.name}: stop or rename one",
     )
 
 
 def _refuse_removed(peer: PeerInfo) -> Refusal:
     return Refusal(
-        Reason.REMOVED,
+        RefusalReason.REMOVED,
         f"{peer.name} was removed from the cluster, and its data directory no longer belongs to a "
         f"member. To add it again, set that directory aside, start {peer.name} with an empty one, "
         "and add it",
@@ -91,7 +91,7 @@ def _refuse_removed(peer: PeerInfo) -> Refusal:
 
 def _refuse_non_member(me: Member, peer: PeerInfo) -> Refusal:
     return Refusal(
-        Reason.NOT_A_MEMBER,
+        RefusalReason.NOT_A_MEMBER,
         f"{peer.name} is not a member of the cluster that {me.name} knows: add it there, or "
         f"correct its list of members",
     )

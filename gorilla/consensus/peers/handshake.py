@@ -53,7 +53,7 @@ Nonce = Annotated[bytes, Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 Proof = Annotated[bytes, Meta(min_length=32, max_length=32)]
 
 
-class Reason(StrEnum):
+class RefusalReason(StrEnum):
     """Why a node refuses a peer. The values must never change, because other releases read them."""
 
     AUTHENTICATION_FAILED = "authentication_failed"
@@ -68,7 +68,9 @@ class Reason(StrEnum):
     TLS_REQUIRED = "tls_required"
 
 
-_UNSIGNED_REFUSAL_REASONS: Final = frozenset({Reason.AUTHENTICATION_FAILED, Reason.PROTOCOL})
+_UNSIGNED_REFUSAL_REASONS: Final = frozenset(
+    {RefusalReason.AUTHENTICATION_FAILED, RefusalReason.PROTOCOL}
+)
 
 AUTHENTICATION_FAILED_TEXT: Final = "authentication failed"
 
@@ -235,7 +237,7 @@ class Handshake(ABC):
         return (message,)
 
     def _refuse_unauthenticated(self) -> Sequence[Message]:
-        return self._refuse(Reason.AUTHENTICATION_FAILED, AUTHENTICATION_FAILED_TEXT)
+        return self._refuse(RefusalReason.AUTHENTICATION_FAILED, AUTHENTICATION_FAILED_TEXT)
 
     def _handle_refusal(self, message: Message) -> None:
         body = _parse_message(message, _RefusedBody)
@@ -243,12 +245,12 @@ class Handshake(ABC):
         proved = body.proof is not None and self._verify_signature(
             body.proof, role, body.reason, body.text
         )
-        if proved or body.reason == Reason.PROTOCOL:
+        if proved or body.reason == RefusalReason.PROTOCOL:
             printable = "".join(char if char.isprintable() else "?" for char in body.text)
             refusal = Refusal(body.reason, printable)
         else:
             # Anybody can send an unauthenticated reason, so report only that authentication failed.
-            refusal = Refusal(Reason.AUTHENTICATION_FAILED, AUTHENTICATION_FAILED_TEXT)
+            refusal = Refusal(RefusalReason.AUTHENTICATION_FAILED, AUTHENTICATION_FAILED_TEXT)
         name = self._peer.name if self._peer else None
         self.outcome = LinkRefused(refusal, by_peer=True, peer_name=name)
 
@@ -334,7 +336,7 @@ class AcceptorHandshake(Handshake):
         self._peer = hello
         protocol = min(hello.protocol_max, self.me.protocol_max)
         if protocol < max(hello.protocol_min, self.me.protocol_min):
-            return self._refuse(Reason.PROTOCOL, _explain_no_common_protocol(self.me, hello))
+            return self._refuse(RefusalReason.PROTOCOL, _explain_no_common_protocol(self.me, hello))
         self._awaited = "proof"
         self._info = _build_peer_info(hello, protocol)
         return (self._build_greeting("challenge", protocol=protocol),)

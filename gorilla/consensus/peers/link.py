@@ -108,7 +108,7 @@ class FrameDecoder:
 PING: Final[Message] = {"type": "peer.ping"}
 _PING_FRAME: Final = encode_frame(PING)
 
-CLOSE_S_MAX: Final = 1.0
+CLOSE_TIMEOUT_S: Final = 1.0
 """Maximum time for a closing link to send its buffered data (seconds)."""
 
 
@@ -334,7 +334,7 @@ def _close_transport(transport: asyncio.Transport, *, abort: bool) -> None:
         transport.abort()
         return
     transport.close()
-    asyncio.get_running_loop().call_later(CLOSE_S_MAX, transport.abort)
+    asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, transport.abort)
 
 
 def _disable_nagle(transport: asyncio.Transport) -> None:

@@ -19,11 +19,11 @@ from gorilla.consensus.peers.handshake import (
     LinkRefused,
     NodeDescription,
     PeerInfo,
-    Reason,
     Refusal,
+    RefusalReason,
     require_secret_unless_loopback,
 )
-from gorilla.consensus.peers.link import CLOSE_S_MAX, Link
+from gorilla.consensus.peers.link import CLOSE_TIMEOUT_S, Link
 from gorilla.consensus.peers.tls import PeerTls
 from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FEATURE_LEVEL
@@ -40,10 +40,12 @@ DROPPED_LINK_REASON: Final = "dropped"
 """The reason for closing a link that the cluster bootstrap no longer needs."""
 
 _REFUSAL_LOG_INTERVAL_S: Final = 30.0
-_UNSIGNED_REFUSAL_REASONS: Final = frozenset({Reason.AUTHENTICATION_FAILED, Reason.PROTOCOL})
+_UNSIGNED_REFUSAL_REASONS: Final = frozenset(
+    {RefusalReason.AUTHENTICATION_FAILED, RefusalReason.PROTOCOL}
+)
 _LISTEN_BACKLOG: Final = 64
 
-LINK_LOST: Final = "the link was lost before it answered"
+LINK_LOST_OBJECTION: Final = "the link was lost before it answered"
 """The objection reported when a link breaks before an invitation is answered. The next link shows
 whether the node accepted; if not, the node is invited again."""
 
@@ -111,7 +113,7 @@ class FormationLinkHandler(Protocol):
         ...
 
 
-class PeerAccess(Protocol):
+class NewMemberConnector(Protocol):
     """The network operations that the leader uses to add a node.
 
     1. :meth:`dial` the new node at its given address. Its id may still be "".
@@ -178,7 +180,7 @@ class PeerOptions:
 
 
 class PeerNetwork:
-    """Connects to peers and delivers messages. A ``PeerTransport`` and a :class:`PeerAccess`.
+    """Connects to peers and delivers messages. A ``PeerTransport`` and ``NewMemberConnector``.
 
     Exactly one link per peer is current: the one opened last. Links on which either side belongs to
     no cluster are routed to formation, the others to the handler. The network listens before either
@@ -287,10 +289,10 @@ class PeerNetwork:
             ending.append(link.gone)
             link.close("this node is stopping")
         if ending:
-            await asyncio.wait(ending, timeout=2 * CLOSE_S_MAX)
+            await asyncio.wait(ending, timeout=2 * CLOSE_TIMEOUT_S)
         if self._server is not None:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._server.wait_closed(), CLOSE_S_MAX)
+                await asyncio.wait_for(self._server.wait_closed(), CLOSE_TIMEOUT_S)
 
     def attach(self, handler: PeerHandler) -> None:
         """Start linking with the other members, and deliver their events to ``handler``."""
@@ -364,7 +366,7 @@ class PeerNetwork:
 
     # Status of the others.
 
-    def linked(self) -> tuple[str, ...]:
+    def connected_member_ids(self) -> tuple[str, ...]:
         """Return the ids of the connected members, excluding links used for cluster bootstrap."""
         links = self._current.items()
         return tuple(peer for peer, link in links if not link.formation)
@@ -374,12 +376,12 @@ class PeerNetwork:
         link = self._current.get(peer)
         return None if link is None else link.info
 
-    def heard_s(self, peer: str) -> float | None:
+    def seconds_since_heard(self, peer: str) -> float | None:
         """Return the seconds since data last arrived from a peer, or None if not connected."""
         link = self._current.get(peer)
         return None if link is None else asyncio.get_running_loop().time() - link.heard_at
 
-    # Newcomers: see PeerAccess.
+    # Newcomers: see NewMemberConnector.
 
     def dial(self, nodes: Sequence[Member]) -> None:
         self._learners = tuple(nodes)
@@ -403,7 +405,9 @@ class PeerNetwork:
         try:
             async with asyncio.timeout_at(deadline_s):
                 objection = await self._invite(self._formation, joiner, members)
-                while objection == LINK_LOST and await self._wait_for_reconnection(joiner.id):
+                while objection == LINK_LOST_OBJECTION and await self._wait_for_reconnection(
+                    joiner.id
+                ):
                     objection = await self._invite(self._formation, joiner, members)
         except TimeoutError as error:
             raise InviteError(f"{joiner.name} did not answer the invitation in time") from error
@@ -416,7 +420,7 @@ class PeerNetwork:
         """Send one invitation; return the node's reason for refusing, or None if it accepts."""
         link = self._current.get(joiner.id)
         if link is None:
-            return LINK_LOST  # the new link was lost again before this task resumed
+            return LINK_LOST_OBJECTION  # the new link was lost again before this task resumed
         if link.info is not None and link.info.cluster_id is not None:
             return None  # already invited: a node of another cluster would have no link
         return await asyncio.shield(formation.invite(joiner, members))
@@ -489,7 +493,11 @@ class PeerNetwork:
     def _swap_secrets_if_refused(self, link: Link, name: str) -> None:
         """Swap the order of the secrets for a member that has just rejected authentication."""
         refused = link.refused
-        if refused and refused.by_peer and refused.refusal.reason == Reason.AUTHENTICATION_FAILED:
+        if (
+            refused
+            and refused.by_peer
+            and refused.refusal.reason == RefusalReason.AUTHENTICATION_FAILED
+        ):
             self._changed_secret ^= {name}
 
     def _check_admission(
@@ -505,7 +513,7 @@ class PeerNetwork:
         """
         if dialled is not None and info.name != dialled and info.id != self._me.id:
             return Refusal(
-                Reason.WRONG_PEER,
+                RefusalReason.WRONG_PEER,
                 f"{info.name} answers at the address of {dialled}: one of their addresses is wrong",
             )
         refusal = find_refusal(self._me, self._cluster_id, self._members(), info, self._removed)
@@ -513,7 +521,7 @@ class PeerNetwork:
             return refusal
         for_formation = claimed_no_cluster or info.cluster_id is None
         if (self._formation if for_formation else self._handler) is None:
-            return Refusal(Reason.STARTING, f"{self._me.name} is starting")
+            return Refusal(RefusalReason.STARTING, f"{self._me.name} is starting")
         return None
 
     # Link events: see LinkOwner.
@@ -612,7 +620,7 @@ class PeerNetwork:
         if self._refusals.get(name) == refusal:
             return
         self._refusals[name] = refusal
-        if refusal.reason == Reason.STARTING:
+        if refusal.reason == RefusalReason.STARTING:
             return
         logger.warning("%s refuses this node: %s", name, refusal.text)
         listener = self._formation if self._cluster_id is None else self._handler
@@ -623,7 +631,7 @@ class PeerNetwork:
         """Log that this node refused a peer, at most once per reason every 30 seconds."""
         now = asyncio.get_running_loop().time()
         last = self._logged_at.get(refusal.reason)
-        if refusal.reason == Reason.STARTING or (
+        if refusal.reason == RefusalReason.STARTING or (
             last is not None and now - last < _REFUSAL_LOG_INTERVAL_S
         ):
             return

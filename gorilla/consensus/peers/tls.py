@@ -18,7 +18,7 @@ from typing import Any, Final
 from cryptography import x509
 from typing_extensions import override
 
-from gorilla.consensus.peers.handshake import LinkRefused, PeerInfo, Reason, Refusal
+from gorilla.consensus.peers.handshake import LinkRefused, PeerInfo, Refusal, RefusalReason
 from gorilla.consensus.peers.link import Link
 from gorilla.tls.files import TLS_FIRST_BYTE, CertificateFiles
 from gorilla.tls.names import member_names
@@ -104,7 +104,7 @@ class PeerTls:
                 f"the certificate of {peer.name} is for {_format_names(names)}: issue one with the "
                 f"common name or the DNS name {peer.name}"
             )
-        return Refusal(Reason.CERTIFICATE, text)
+        return Refusal(RefusalReason.CERTIFICATE, text)
 
     def _check_server_names(self, name: str, names: frozenset[str]) -> Refusal | None:
         """Return a refusal if the server's certificate is not for the member that was dialled."""
@@ -112,7 +112,7 @@ class PeerTls:
         if name in names:
             return None
         return Refusal(
-            Reason.CERTIFICATE,
+            RefusalReason.CERTIFICATE,
             f"the certificate at the address of {name} is for {_format_names(names)}: issue one "
             f"with the common name or the DNS name {name}, or correct the address",
         )
@@ -120,13 +120,13 @@ class PeerTls:
     def _check_plaintext(self, me: str, peer: PeerInfo) -> Refusal | None:
         if peer.tls:
             return Refusal(
-                Reason.TLS_REQUIRED,
+                RefusalReason.TLS_REQUIRED,
                 f"{me} and {peer.name} both use TLS, but this connection does not. They try again; "
                 f"if this is repeated, something between them prevents TLS",
             )
         if self._required:
             return Refusal(
-                Reason.TLS_REQUIRED,
+                RefusalReason.TLS_REQUIRED,
                 f"{me} requires TLS between the nodes, and {peer.name} does not use it: set "
                 f"{TLS_SETTING_NAMES} on {peer.name}, or tls.required = false on {me}",
             )
@@ -144,7 +144,9 @@ class PeerTls:
             f"it does not begin TLS, which this node requires: set {TLS_SETTING_NAMES} on {name}, "
             "or tls.required = false on this node"
         )
-        link.refuse(LinkRefused(Refusal(Reason.TLS_REQUIRED, text), by_peer=False, peer_name=name))
+        link.refuse(
+            LinkRefused(Refusal(RefusalReason.TLS_REQUIRED, text), by_peer=False, peer_name=name)
+        )
 
 
 class _TlsDetector(asyncio.Protocol):
@@ -200,7 +202,7 @@ class SecureStream(asyncio.Transport, asyncio.Protocol):
         """Set up the client or server side of TLS, according to ``context``.
 
         Args:
-            link: Gets the decrypted bytes.
+            link: Receives the decrypted bytes.
             context: A server or client context with this node's certificate.
             check_names: Checks the names in the peer's certificate before the link sends anything.
             on_silent_close: Called if the peer closes the connection without sending anything.
@@ -362,13 +364,13 @@ def _read_member_names(certificate: bytes | None) -> frozenset[str]:
 def _error_to_refusal(error: ssl.SSLError) -> LinkRefused | None:
     """Convert a certificate error or TLS alert into a refusal; return None for other errors."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        refusal = Refusal(Reason.CERTIFICATE, _explain_peer_certificate_error(error))
+        refusal = Refusal(RefusalReason.CERTIFICATE, _explain_peer_certificate_error(error))
         return LinkRefused(refusal, by_peer=False, peer_name=None)
     reason = error.reason or ""
     if "ALERT" not in reason:
         return None
     return LinkRefused(
-        Refusal(Reason.CERTIFICATE, _explain_own_certificate_error(reason)),
+        Refusal(RefusalReason.CERTIFICATE, _explain_own_certificate_error(reason)),
         by_peer=True,
         peer_name=None,
     )

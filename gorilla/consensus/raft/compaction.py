@@ -15,7 +15,7 @@ from pysyncobj.node import Node
 
 from gorilla.consensus.codec import LogEntry, MemberNode
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.ports import Offload
+from gorilla.consensus.ports import BlockingWorkRunner
 from gorilla.consensus.raft.library import FailStopError
 from gorilla.consensus.raft.membership import (
     Membership,
@@ -38,7 +38,7 @@ from gorilla.service.ports import FrozenState, Member, Replica
 
 log = logging.getLogger("gorilla.consensus.compaction")
 
-SYNC_BYTES: Final = 1024 * 1024
+SNAPSHOT_SYNC_INTERVAL_BYTES: Final = 1024 * 1024
 """A snapshot is synced whenever this many bytes have been written. The journal shares the disk: one
 sync of a whole large snapshot would delay the journal's syncs, and so all requests, by tenths of a
 second."""
@@ -55,7 +55,7 @@ class SnapshotPosition(msgspec.Struct, frozen=True):
     members: tuple[Member, ...]
 
 
-class LocalState(msgspec.Struct, frozen=True):
+class LocalSnapshotContents(msgspec.Struct, frozen=True):
     """The contents of the local snapshot, as read when a node starts."""
 
     meta: SnapshotMeta
@@ -66,7 +66,7 @@ class LocalState(msgspec.Struct, frozen=True):
 
 def read_local_snapshot(
     store: SnapshotStore, cluster_id: str, replica: Replica
-) -> LocalState | None:
+) -> LocalSnapshotContents | None:
     """Read and decode the local snapshot, if any. This can be slow, so keep it off the loop.
 
     Raises:
@@ -83,7 +83,9 @@ def read_local_snapshot(
             f"the local snapshot belongs to cluster {meta.cluster_id}, not to this one"
         )
     try:
-        return LocalState(meta, decode_membership(meta.members), replica.decode(snapshot.chunks()))
+        return LocalSnapshotContents(
+            meta, decode_membership(meta.members), replica.decode(snapshot.chunks())
+        )
     except ClusterVersionError:
         raise
     except (FormatError, msgspec.MsgspecError) as error:
@@ -91,7 +93,10 @@ def read_local_snapshot(
 
 
 def load_local_snapshot(
-    snapshot: LocalState | None, replica: Replica, journal: Journal, membership: MembershipLog
+    snapshot: LocalSnapshotContents | None,
+    replica: Replica,
+    journal: Journal,
+    membership: MembershipLog,
 ) -> SnapshotPosition | None:
     """Load the result of :func:`read_local_snapshot` into replica, journal and membership.
 
@@ -134,7 +139,7 @@ class Compactor:
     def __init__(
         self,
         store: SnapshotStore,
-        offload: Offload,
+        offload: BlockingWorkRunner,
         *,
         journal: Journal,
         settings: EngineSettings,
@@ -175,9 +180,9 @@ class Compactor:
                 self.commands >= settings.compact_commands or fresh_bytes >= settings.compact_bytes
             )
         )
-        return is_long and applied >= self.replays_to and self.may_start()
+        return is_long and applied >= self.replays_to and self.may_start_snapshot()
 
-    def may_start(self) -> bool:
+    def may_start_snapshot(self) -> bool:
         """Return whether a snapshot may start: none is running and no retry delay is pending."""
         return self._job is None and self._monotonic() >= self._not_before
 
@@ -193,7 +198,7 @@ class Compactor:
         try:
             if chunk:
                 job.writer.write(chunk)
-                if job.writer.unsynced < SYNC_BYTES:
+                if job.writer.unsynced < SNAPSHOT_SYNC_INTERVAL_BYTES:
                     return True
                 work, done = job.writer.sync, self._on_partial_sync
         except OSError as error:

@@ -124,7 +124,9 @@ class Election:
     @property
     def next_pre_vote_at(self) -> float:
         """The time of the next pre-vote if no leader makes contact (this node's clock, seconds)."""
-        extra_delay_s = self.extra_delay_s + APPLY_BACKLOG_ELECTION_DELAY_S * self._core.is_behind
+        extra_delay_s = (
+            self.extra_delay_s + APPLY_BACKLOG_ELECTION_DELAY_S * self._core.has_unapplied_entries
+        )
         return min(self._core.election_deadline, self._retry_at) + extra_delay_s
 
     def _schedule_retry(self, now: float) -> None:

@@ -18,11 +18,11 @@ from typing import Final
 from gorilla.consensus.codec import PAYLOAD_PREFIX, MemberNode, MembershipChange
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import is_missing_data
-from gorilla.consensus.ports import Message, Offload, PeerTransport
+from gorilla.consensus.ports import BlockingWorkRunner, Message, PeerTransport
 from gorilla.consensus.raft.clock import PauseExcludingClock
 from gorilla.consensus.raft.compaction import (
     Compactor,
-    LocalState,
+    LocalSnapshotContents,
     SnapshotPosition,
     load_local_snapshot,
     read_local_snapshot,
@@ -30,12 +30,12 @@ from gorilla.consensus.raft.compaction import (
 from gorilla.consensus.raft.election import Election
 from gorilla.consensus.raft.follower import FollowerRole
 from gorilla.consensus.raft.inbox import Inbox
-from gorilla.consensus.raft.leader import CommitNotifier, LeaderSide
+from gorilla.consensus.raft.leader import CommitNotifier, LeaderRole
 from gorilla.consensus.raft.library import GuardedTransport, RaftCore
 from gorilla.consensus.raft.links import ConnectedPeers
 from gorilla.consensus.raft.membership import Membership, MembershipLog, Voters
 from gorilla.consensus.raft.membership_changes import MembershipManager
-from gorilla.consensus.raft.offers import Offer
+from gorilla.consensus.raft.offers import SubmittedBatch
 from gorilla.consensus.raft.outbox import Outbox
 from gorilla.consensus.raft.reads import OnReadPoint, PendingReads
 from gorilla.consensus.raft.settings import EngineSettings
@@ -63,9 +63,9 @@ class Engine:
         wire: PeerTransport,
         monotonic: Callable[[], float],
         random: random.Random,
-        offload: Offload,
+        offload: BlockingWorkRunner,
         joining: Member | None = None,
-        found: LocalState | None = None,
+        found: LocalSnapshotContents | None = None,
         on_role: Callable[[Role, int], None] | None = None,
     ) -> None:
         """Build the engine, and restore its state from the journal and the snapshot.
@@ -128,7 +128,7 @@ class Engine:
     # -- composition
 
     def _start_core(
-        self, me: str, local_snapshot: LocalState | None, joining: Member | None
+        self, me: str, local_snapshot: LocalSnapshotContents | None, joining: Member | None
     ) -> None:
         # Must come first: PySyncObj would discard a journal that doesn't match the snapshot (H2).
         position = load_local_snapshot(
@@ -159,10 +159,10 @@ class Engine:
         if not others and self._voters.is_voter:
             self._core.election_deadline = 0.0  # a sole voter campaigns immediately
 
-    def _build_components(self, store: SnapshotStore, offload: Offload) -> None:
+    def _build_components(self, store: SnapshotStore, offload: BlockingWorkRunner) -> None:
         settings, core, send = self._settings, self._core, self._send
         self._election = Election(core, self._now, self.journal, self._rng, settings, send)
-        self._leading = LeaderSide(
+        self._leading = LeaderRole(
             core,
             self._transport,
             self._election,
@@ -255,11 +255,13 @@ class Engine:
         # An acknowledgement of an entry that is already committed changes nothing.
         return kind != "next_node_idx" or int(message["next_node_idx"]) > core.raftCommitIndex + 1
 
-    def offer(self, offer: int, batch: bytes) -> bool:
-        """Submit a batch of commands to the leader: see ``service.ports.Consensus.offer``."""
+    def submit_batch(self, offer: int, batch: bytes) -> bool:
+        """Submit a batch of commands to the leader: see ``Consensus.submit_batch``."""
         now = self._now()
         if self._core.leads:
-            return self._leading.accept_offer(Offer(None, offer, batch), now, self._voters.ids)
+            return self._leading.accept_batch(
+                SubmittedBatch(None, offer, batch), now, self._voters.ids
+            )
         leader = self.known_leader(now)
         if leader is None or leader not in self._links:
             return False
@@ -311,7 +313,7 @@ class Engine:
         if outbox.messages:
             outbox.flush()  # peers need not wait while this node applies
         more = self._apply_committed(now, has_housekeeping=has_housekeeping)
-        due_s = leading.step(now) if core.leads else math.inf
+        due_s = leading.propose_and_notify(now) if core.leads else math.inf
         if has_housekeeping:
             more |= self._end_housekeeping(now)
         if outbox.messages:
@@ -319,10 +321,10 @@ class Engine:
         elif core.leads or has_housekeeping:
             self.journal.sync()
         if leading.may_vouch:  # the new entry is synced only now
-            leading.vouch()
+            leading.announce_leader_sync()
             outbox.flush()
         self.journal.frames.write_sync_mark()
-        if self._replica.wants_previews and core.raftCommitIndex < core.log.last_index:
+        if self._replica.wants_uncommitted_entries and core.raftCommitIndex < core.log.last_index:
             self._preview_newest_entry()
         self.due_s = min(self._housekeeping_due_s, due_s)
         if core.leads and not self._voters.ids:
@@ -335,19 +337,19 @@ class Engine:
         applies = core.raftLastApplied < core.raftCommitIndex
         # A serving leader applies everything committed, so that no read shows an expired lease.
         commands_max = math.inf if leading.is_open else self._settings.iteration_commands
-        is_behind = applies and core.apply(commands_max)
+        has_unapplied_entries = applies and core.apply(commands_max)
         if not core.leads:
             self._following.check_state_digest()
         elif applies or has_housekeeping:
             term = core.raftCurrentTerm
             if not leading.is_open and core.log.term_at(core.raftLastApplied) == term:
-                leading.open(term)
+                leading.start_serving(term)
             leading.schedule_expiry_entry(now)
         # A snapshot is due, or entries that reads were waiting for have been applied.
         if applies and (self._compactor.is_due(core.raftLastApplied) or leading.rounds.waiting):
             self.request_housekeeping()
             return True
-        return is_behind
+        return has_unapplied_entries
 
     def _preview_newest_entry(self) -> None:
         """Let the state machine preview the newest uncommitted entry, once per entry."""
@@ -376,11 +378,11 @@ class Engine:
         is_leader = core.leads
         if self._was_leader and (not is_leader or term != self._leading.ledger.term):
             self._was_leader = False
-            self._leading.end(self._voters.get_node)
+            self._leading.stop_leading(self._voters.get_node)
             self.membership.apply_latest_membership(is_leader=False)
         if is_leader and not self._was_leader:
             self._was_leader = True
-            self._leading.begin(term, self._now(), self._voters.ids, self._voters.get_node)
+            self._leading.become_leader(term, self._now(), self._voters.ids, self._voters.get_node)
         seen = (term, core.leader_id)
         if seen != self._seen:
             self._seen = seen
@@ -410,7 +412,7 @@ class Engine:
         self._complete_reads(now)
         more = self._compactor.write_next_chunk()
         if core.leads:
-            leading.shipper.step(now, core.raftCurrentTerm)
+            leading.shipper.send_due_chunks(now, core.raftCurrentTerm)
             leading.hand_over(self._voters.ids, self._links, self._voters.get_node)
             due_s = core.next_append_at()
         else:
@@ -441,9 +443,11 @@ class Engine:
 
     def _complete_reads(self, now: float) -> None:
         if self._leading.rounds.running:
-            self._leading.rounds.close(len(self._voters.ids) + 1, self._replica.now_ms)
+            self._leading.rounds.confirm_acked_rounds(
+                len(self._voters.ids) + 1, self._replica.now_ms
+            )
         if self._reads.has_pending:
-            self._reads.resolve(self._core.raftLastApplied)
+            self._reads.complete_applied(self._core.raftLastApplied)
             self._reads.expire(now)
 
     # -- callbacks of PySyncObj
@@ -452,9 +456,9 @@ class Engine:
         """Add Gorilla's fields to a message from PySyncObj, and queue it in the outbox."""
         kind = message["type"]
         if kind == "append_entries":
-            stamped = self._leading.prepare_append(peer, message)
+            stamped = self._leading.annotate_append(peer, message)
         elif kind == "next_node_idx":
-            stamped = self._following.prepare_ack(message)
+            stamped = self._following.annotate_ack(message)
         elif kind == "request_vote":
             stamped = message | {"forced": self._election.forced}
         elif kind in ("response_vote", "timeout_now"):
@@ -466,7 +470,7 @@ class Engine:
 
     def _apply(self, index: int, payload: bytes) -> int:
         commands = self._replica.apply(index, payload)
-        if self._replica.decided_remote_waits:
+        if self._replica.last_entry_woke_remote_waiter:
             self._leading.notify_all_on_commit(index)
         self._compactor.commands += commands
         return commands
@@ -482,9 +486,9 @@ class Engine:
         return self._voters.me
 
     @property
-    def is_behind(self) -> bool:
+    def has_unapplied_entries(self) -> bool:
         """Whether committed entries are waiting to be applied; a backlog takes many iterations."""
-        return self._core.is_behind
+        return self._core.has_unapplied_entries
 
     def known_leader(self, now: float) -> str | None:
         """Return the id of the leader if it is believed to have a quorum; otherwise None."""
@@ -522,7 +526,9 @@ class Engine:
 
     def _build_member_progress(self, member: Member) -> MemberProgress:
         core, ledger, frames = self._core, self._leading.ledger, self.journal.frames
-        match = (core.match_index(member.id) or ledger.match(member.id)) if core.leads else None
+        match = (
+            (core.match_index(member.id) or ledger.match_index(member.id)) if core.leads else None
+        )
         return MemberProgress(
             member=member,
             connected=member.id in self._links,

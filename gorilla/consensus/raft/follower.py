@@ -11,7 +11,7 @@ from gorilla.consensus.codec import (
     check_command,
 )
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.ports import Message, Offload, SendMessage
+from gorilla.consensus.ports import BlockingWorkRunner, Message, SendMessage
 from gorilla.consensus.raft.compaction import Compactor, SnapshotPosition
 from gorilla.consensus.raft.guards import (
     Conflict,
@@ -42,7 +42,7 @@ class FollowerRole:
         compactor: Compactor,
         replica: Replica,
         store: SnapshotStore,
-        offload: Offload,
+        offload: BlockingWorkRunner,
         *,
         membership: MembershipLog,
         send: SendMessage,
@@ -107,7 +107,7 @@ class FollowerRole:
         if command[0] == MEMBERSHIP_ENTRY_TYPE:
             self._membership.mark_changed()
 
-    def prepare_ack(self, message: Message) -> Message | None:
+    def annotate_ack(self, message: Message) -> Message | None:
         """Add the term and the append's sequence number to an ack, and cap its index (H6).
 
         Returns None for a successful append that asked for no acknowledgement.

@@ -160,7 +160,7 @@ class AckTracker:
         """Followers that rejected the append that directly follows their last acknowledged
         entry."""
 
-    def begin(self, term: int) -> None:
+    def begin_term(self, term: int) -> None:
         """Start tracking ``term``, discarding the acknowledgements of any earlier term."""
         if term != self.term:
             self.term = term
@@ -168,7 +168,7 @@ class AckTracker:
             self._rewound_at.clear()
             self._refused.clear()
 
-    def match(self, peer: str) -> int:
+    def match_index(self, peer: str) -> int:
         """Return the largest index that ``peer`` acknowledged in this term."""
         return self._match.get(peer, 0)
 

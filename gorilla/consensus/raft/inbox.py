@@ -9,10 +9,10 @@ from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.election import Election
 from gorilla.consensus.raft.follower import FollowerRole
 from gorilla.consensus.raft.guards import VoteCounter, build_term_update
-from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.consensus.raft.library import FailStopError, RaftCore
 from gorilla.consensus.raft.membership import RemovedError, Voters
-from gorilla.consensus.raft.offers import Offer
+from gorilla.consensus.raft.offers import SubmittedBatch
 from gorilla.consensus.raft.reads import PendingReads
 from gorilla.consensus.raft.relearning import DataLossRecovery
 from gorilla.service.ports import Member, ReadPoint
@@ -30,7 +30,7 @@ class Inbox:
         self,
         core: RaftCore,
         election: Election,
-        leading: LeaderSide,
+        leading: LeaderRole,
         following: FollowerRole,
         reads: PendingReads,
         *,
@@ -88,7 +88,7 @@ class Inbox:
 
     def _merge_synced_positions(self, message: Message) -> None:
         """Record the synced journal positions in a message; they may reveal local data loss."""
-        self._frames.merge_stamps(message["stamps"], self._voters.members)
+        self._frames.merge_synced_positions(message["stamps"], self._voters.members)
         if self._frames.is_missing_data and self._core.leads:
             raise FailStopError("a leader whose disk lost confirmed data can't continue")
 
@@ -129,7 +129,7 @@ class Inbox:
         is_leaders = (
             message["term"] == self._core.raftCurrentTerm and peer.id == self._core.leader_id
         )
-        if is_leaders and self._voters.is_voter and not self._core.is_behind:
+        if is_leaders and self._voters.is_voter and not self._core.has_unapplied_entries:
             self._election.forced = True
             self._to_library(peer, message)
 
@@ -190,8 +190,8 @@ class Inbox:
                 self._to_library(peer, keepalive)
 
     def _on_forwarded_batch(self, peer: MemberNode, message: Message) -> None:
-        offer = Offer(peer.id, message["id"], message["batch"])
-        if not self._leading.accept_offer(offer, self._core.now, self._voters.ids):
+        offer = SubmittedBatch(peer.id, message["id"], message["batch"])
+        if not self._leading.accept_batch(offer, self._core.now, self._voters.ids):
             self._leading.refuse_batch(offer)
 
     def _on_read_request(self, peer: MemberNode, message: Message) -> None:

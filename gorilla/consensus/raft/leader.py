@@ -16,9 +16,9 @@ from gorilla.consensus.raft.offers import (
     HELD_BATCHES_MAX,
     NEVER,
     BatchingTimer,
+    BatchQueue,
     HeldBatch,
-    Offer,
-    OfferQueue,
+    SubmittedBatch,
 )
 from gorilla.consensus.raft.reads import ReadIndexRounds
 from gorilla.consensus.snapshots.shipping import SnapshotSender
@@ -92,7 +92,7 @@ class CommitNotifier:
         follower.awaited.clear()
         follower.notified = index
 
-    def mark_urgent(self, index: int) -> None:
+    def mark_commit_urgent(self, index: int) -> None:
         """Mark the commit of ``index`` as urgent, as any follower may have a waiting client."""
         self._urgent = index
 
@@ -136,14 +136,14 @@ class CommitNotifier:
 
 log = logging.getLogger(__name__)
 
-ITERATION_BYTES_MAX: Final = 8 * 1024 * 1024
+SENT_BYTES_PER_ITERATION_MAX: Final = 8 * 1024 * 1024
 """Approximate limit on the bytes sent to one follower per iteration, because a link with too much
 unsent data is aborted."""
 
 NodeLookup = Callable[[str], MemberNode]
 
 
-class LeaderSide:
+class LeaderRole:
     """The state and logic of the leader role. Unused on a follower; reset when leadership ends."""
 
     def __init__(
@@ -172,9 +172,9 @@ class LeaderSide:
         self.notifier = notifier
         self.ledger = AckTracker()
         self.rounds = ReadIndexRounds()
-        self.offers = OfferQueue()
+        self.offers = BatchQueue()
         self._held: list[HeldBatch] = []
-        self._dropped: dict[str, list[Offer]] = {}
+        self._dropped: dict[str, list[SubmittedBatch]] = {}
         """For each peer, the held-back batches that were dropped when its connection broke. They
         are refused when the peer reconnects."""
         self._deferrable_until_s = NEVER
@@ -182,7 +182,7 @@ class LeaderSide:
         """Whether a held-back batch has been queued since the last entry was written."""
         self._batching = BatchingTimer()
         self.may_vouch = False
-        """Whether this iteration wrote an entry whose sync :meth:`vouch` should report to
+        """Whether this iteration wrote an entry that :meth:`announce_leader_sync` should report to
         followers."""
         self._vouched = 0
         """Index of the newest entry that a follower may have applied before the leader committed
@@ -223,18 +223,20 @@ class LeaderSide:
         """Delay this node's campaigns by ``seconds``, so that other members win elections first."""
         self._election.extra_delay_s = seconds
 
-    def begin(self, term: int, now: float, peers: Sequence[str], get_node: NodeLookup) -> None:
+    def become_leader(
+        self, term: int, now: float, peers: Sequence[str], get_node: NodeLookup
+    ) -> None:
         """Become the leader of ``term``."""
-        self.ledger.begin(term)
+        self.ledger.begin_term(term)
         self._election.became_leader(now, peers)
         self._end_snapshot_transfers(get_node)
 
-    def open(self, term: int) -> None:
+    def start_serving(self, term: int) -> None:
         """Start serving as leader, now that all entries of earlier terms are applied."""
         self.is_open = True
         self._replica.start_leading(term)
 
-    def end(self, get_node: NodeLookup) -> None:
+    def stop_leading(self, get_node: NodeLookup) -> None:
         """Stop leading, and reject the batches not yet in the log, which have definitely failed."""
         self.is_open = False
         self.successor = self._campaigning_member = None
@@ -253,7 +255,7 @@ class LeaderSide:
 
     # -- appends to followers
 
-    def prepare_append(self, peer: MemberNode, message: Message) -> Message | None:
+    def annotate_append(self, peer: MemberNode, message: Message) -> Message | None:
         """Add a sequence number and state digest to an append; None if it is not to be sent now.
 
         A follower that needs entries that were compacted away gets a snapshot instead (H1, H36).
@@ -281,7 +283,7 @@ class LeaderSide:
         elif self._sent_commit_index < self._core.raftCommitIndex:
             self._core.send_appends()
 
-    def vouch(self) -> None:
+    def announce_leader_sync(self) -> None:
         """Tell followers with waiting clients that the leader has synced its newest entry.
 
         Where two voters are a majority, such a follower knows after its own sync that the entry is
@@ -308,7 +310,7 @@ class LeaderSide:
     def notify_all_on_commit(self, index: int) -> None:
         """Notify all followers as soon as ``index`` commits, as any may have a waiting client."""
         self._resume()
-        self.notifier.mark_urgent(index)
+        self.notifier.mark_commit_urgent(index)
         self._sent_commit_index = 0
 
     def _pause_follower_at_byte_limit(self, peer: MemberNode, message: Message) -> None:
@@ -318,7 +320,7 @@ class LeaderSide:
         """
         size = sum(len(command) for command, _, _ in message["entries"])
         self._iteration_bytes[peer.id] = total = self._iteration_bytes.get(peer.id, 0) + size
-        if total >= ITERATION_BYTES_MAX:
+        if total >= SENT_BYTES_PER_ITERATION_MAX:
             self._pause(peer)  # ends PySyncObj's loop
 
     def _defer_followers_without_waiters(self, sources: set[str | None], now: float) -> None:
@@ -332,7 +334,7 @@ class LeaderSide:
         if sources == self._deferred_for:
             return
         self._resume()
-        if None in sources or not self.is_in_steady_state or self._replica.has_waits:
+        if None in sources or not self.is_in_steady_state or self._replica.has_lock_waiters:
             return
         voters = self._core.otherNodes
         others = [peer for peer in voters if peer.id not in sources]
@@ -350,7 +352,7 @@ class LeaderSide:
         """Resume appends to paused followers, except those at their limit for this iteration."""
         self._deferred_for = None
         for peer in list(self._paused):
-            if self._iteration_bytes.get(peer, 0) < ITERATION_BYTES_MAX:
+            if self._iteration_bytes.get(peer, 0) < SENT_BYTES_PER_ITERATION_MAX:
                 node = self._paused.pop(peer)
                 if peer not in self._parked:
                     self._transport.linked(node)
@@ -423,7 +425,7 @@ class LeaderSide:
         judged = self.ledger.validate_ack(peer.id, ack, self._log.last_index, self.sent)
         if judged is None:
             return None
-        if judged["reset"] and not self.ledger.match(peer.id):
+        if judged["reset"] and not self.ledger.match_index(peer.id):
             self._core.reset_match_index(peer)
         if not has_lost_data:
             self._election.record_ack(peer.id, now)
@@ -455,16 +457,18 @@ class LeaderSide:
 
     # -- offers
 
-    def accept_offer(self, submitted: Offer, now: float, peers: Sequence[str]) -> bool:
+    def accept_batch(self, submitted: SubmittedBatch, now: float, peers: Sequence[str]) -> bool:
         """Queue a batch of commands for the log; return False if this node can't accept it now."""
         if not self.is_open or self._is_handing_over or not self._election.has_quorum(now, peers):
             return False
         urgency = (
-            self._replica.urgency(submitted.batch) if self._replica.has_waits else BatchUrgency.NOW
+            self._replica.urgency(submitted.batch)
+            if self._replica.has_lock_waiters
+            else BatchUrgency.NOW
         )
         number = submitted.number
         for batch, weight in self._replica.split_by_cost(submitted.batch):
-            part = Offer(submitted.source, number, batch, weight)
+            part = SubmittedBatch(submitted.source, number, batch, weight)
             if urgency is BatchUrgency.AFTER_LATER_BATCH and len(self._held) < HELD_BATCHES_MAX:
                 self._held.append(HeldBatch(part, now + EARLY_BATCH_DELAY_S_MAX))
             elif not self.offers.put(part):
@@ -498,7 +502,7 @@ class LeaderSide:
             else:
                 self.refuse_batch(item.offer)
 
-    def refuse_batch(self, submitted: Offer) -> None:
+    def refuse_batch(self, submitted: SubmittedBatch) -> None:
         """Notify the node that submitted a batch that it was rejected and is not in the log."""
         if submitted.number is None:
             return
@@ -529,7 +533,7 @@ class LeaderSide:
         pulse_in_s = self._replica.next_timed_entry_in_s()
         self._pulse_s = NEVER if pulse_in_s is None else now + pulse_in_s
 
-    def step(self, now: float) -> float:
+    def propose_and_notify(self, now: float) -> float:
         """Write an entry and send commit notifications if due; return the next due time.
 
         Each iteration writes at most one entry: the queued batches, or a pulse for an expiry.
@@ -554,7 +558,7 @@ class LeaderSide:
             return
         self._campaigning_member = None
         queued_weight = self.offers.weight
-        offers = self.offers.take()
+        offers = self.offers.take_for_entry()
         if offers:
             self._batching.record_dequeued(is_emptied=not self.offers)
         payload = self._replica.compose_entry([offer.batch for offer in offers])
@@ -601,7 +605,7 @@ class LeaderSide:
         if self.is_open and self.rounds.waiting and not self._replica.has_unapplied_expiry():
             self._resume()
             index = max(self._core.raftCommitIndex, self._vouched)
-            self.rounds.open(self.ledger.term, self.sent, index)
+            self.rounds.start_round(self.ledger.term, self.sent, index)
             self._core.send_appends_next_tick()
 
 

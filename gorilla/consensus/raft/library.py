@@ -20,7 +20,7 @@ from typing_extensions import override
 
 from gorilla.consensus.codec import (
     MEMBERSHIP_ENTRY_TYPE,
-    NO_OP,
+    NO_OP_ENTRY_TYPE,
     PAYLOAD_PREFIX,
     LogCodec,
     LogEntry,
@@ -39,7 +39,7 @@ _CANDIDATE_STATE: Final = 1
 _LEADER_STATE: Final = 2
 
 
-class Timing(NamedTuple):
+class RaftTimeouts(NamedTuple):
     """PySyncObj's heartbeat interval and timeouts (seconds)."""
 
     heartbeat: float
@@ -73,7 +73,7 @@ class LibrarySnapshots(Protocol):
 
 
 def build_library_conf(
-    timing: Timing,
+    timing: RaftTimeouts,
     journal: Journal,
     snapshots: LibrarySnapshots,
     append_bytes_max: int,
@@ -216,7 +216,7 @@ class RaftCore(SyncObj):
         *,
         me: Member,
         others: list[Member],
-        timing: Timing,
+        timing: RaftTimeouts,
         journal: Journal,
         snapshots: LibrarySnapshots,
         transport: GuardedTransport,
@@ -330,7 +330,7 @@ class RaftCore(SyncObj):
 
     def write_no_op(self) -> None:
         """Append a no-op entry in this leader's term."""
-        self._applyCommand(b"", None, NO_OP)
+        self._applyCommand(b"", None, NO_OP_ENTRY_TYPE)
 
     def reset_match_index(self, node: MemberNode) -> None:
         """Reset the leader's match index for ``node`` to 0."""
@@ -400,7 +400,7 @@ class RaftCore(SyncObj):
         return self._SyncObj__raftState, self._SyncObj__raftCurrentTerm, self._SyncObj__raftLeader
 
     @property
-    def is_behind(self) -> bool:
+    def has_unapplied_entries(self) -> bool:
         """Whether some committed entries have not been applied yet."""
         return self.raftLastApplied < self.raftCommitIndex
 

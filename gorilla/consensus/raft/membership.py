@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from gorilla.consensus.codec import LogEntry, MemberNode, decode_membership_change
-from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.raft.library import FailStopError
 from gorilla.service.ports import Member
 
@@ -109,7 +109,7 @@ class MembershipLog:
         self.version = 0
         """Incremented whenever the latest membership may have changed."""
 
-    def at(self, until: int | None = None) -> Membership:
+    def as_of(self, until: int | None = None) -> Membership:
         """Return the membership as of index ``until``, or the latest membership if it is None."""
         return apply_membership_changes(
             self._membership, self._entries(), since=self.index, until=until
@@ -121,7 +121,7 @@ class MembershipLog:
 
     def rebase(self, index: int) -> Membership:
         """Make the membership at a new snapshot's ``index`` the history's base, and return it."""
-        self._membership, self.index = self.at(index), index
+        self._membership, self.index = self.as_of(index), index
         return self._membership
 
     def replace(self, membership: Membership, index: int) -> None:
@@ -224,7 +224,7 @@ class Voters:
         me: str,
         joining: Member | None,
         committed: int,
-        frames: SyncedFrames | None = None,
+        frames: DataLossDetector | None = None,
     ) -> None:
         """Load the voters from the membership history.
 
@@ -240,21 +240,21 @@ class Voters:
 
         """
         self._id = me
-        self.frames = frames or SyncedFrames(node=me)
+        self.frames = frames or DataLossDetector(node=me)
         self._membership = membership
         self._is_missing_data = False
         self._me = (
-            _find_member(membership.at(), me)
-            or _find_member(membership.at(committed), me)
+            _find_member(membership.as_of(), me)
+            or _find_member(membership.as_of(committed), me)
             or joining
         )
         self.refresh()
-        if self._me is None or me in membership.at(committed).removed:
+        if self._me is None or me in membership.as_of(committed).removed:
             raise RemovedError(f"member {me} is not in the cluster's membership: it was removed")
 
     def refresh(self) -> None:
         """Reload the voters from the latest membership."""
-        newest = self._membership.at()
+        newest = self._membership.as_of()
         mine = _find_member(newest, self._id)
         was_lossy, self._is_missing_data = self._is_missing_data, self.frames.is_missing_data
         if (

@@ -5,7 +5,7 @@ from typing import Final
 from gorilla.consensus.codec import MembershipChange
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.ports import SendMessage
-from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.links import ConnectedPeers
 from gorilla.consensus.raft.membership import (
@@ -36,7 +36,7 @@ class MembershipManager:
         journal: Journal,
         membership: MembershipLog,
         voters: Voters,
-        leading: LeaderSide,
+        leading: LeaderRole,
         links: ConnectedPeers,
         *,
         send: SendMessage,
@@ -66,7 +66,7 @@ class MembershipManager:
         if self._core.is_changing_membership:
             raise MembershipChangeRefusedError(CHANGE_IN_PROGRESS_MESSAGE)
         me, committed = self._voters.me.id, self._core.raftCommitIndex
-        check_change(kind, member, self._membership.at(), me, self._journal[:], committed)
+        check_change(kind, member, self._membership.as_of(), me, self._journal[:], committed)
 
     def change(self, kind: str, member: Member) -> None:
         """Propose one change; it takes effect as soon as it is in the log.
@@ -93,7 +93,7 @@ class MembershipManager:
             if self.is_changing:  # its invitation must list a committed membership
                 raise MembershipChangeRefusedError(CHANGE_IN_PROGRESS_MESSAGE)
             # The learner may share its name with a member that leaves before it becomes a voter.
-            check_new_member(member, self._membership.at(), is_name_free=True)
+            check_new_member(member, self._membership.as_of(), is_name_free=True)
             self.learners[member.id] = member
             self._core.add_learner(member, is_linked=member.id in self._links)
 
@@ -104,7 +104,7 @@ class MembershipManager:
             self._leading.handle_disconnect(peer)
             self._core.drop_learner(member, is_linked=peer in self._links)
 
-    def transfer(self, to: str) -> None:
+    def begin_transfer(self, to: str) -> None:
         """Start a leadership transfer to ``to``; no batches are accepted until it ends.
 
         Raises:
@@ -138,7 +138,7 @@ class MembershipManager:
 
     def is_change_in_effect(self, kind: str, member: Member) -> bool:
         """Return whether the committed membership reflects this change."""
-        members = self._membership.at(self._core.raftCommitIndex).members
+        members = self._membership.as_of(self._core.raftCommitIndex).members
         if kind == "rem":
             return all(other.id != member.id for other in members)
         return member in members
@@ -155,12 +155,12 @@ class MembershipManager:
         """Ids of the connected members that report that they are draining."""
         return self._links.drained
 
-    def drain(self, *, draining: bool) -> None:
+    def set_draining(self, *, draining: bool) -> None:
         """Delay this node's campaigns while it is draining, so that another member leads."""
         self._leading.delay_campaigns(DRAINING_ELECTION_DELAY_S if draining else 0.0)
 
     @property
-    def removed(self) -> frozenset[str]:
+    def removed_ids(self) -> frozenset[str]:
         return self._voters.removed
 
     @property
@@ -172,7 +172,7 @@ class MembershipManager:
         """Return whether the removal of a member with this id is committed."""
         if peer not in self._voters.removed:
             return False
-        return peer in self._membership.at(self._core.raftCommitIndex).removed
+        return peer in self._membership.as_of(self._core.raftCommitIndex).removed
 
     def apply_latest_membership(self, *, is_leader: bool) -> None:
         """Adopt the latest membership, and drop the state of former members and learners."""

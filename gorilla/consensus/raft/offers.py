@@ -12,7 +12,7 @@ ENTRY_BATCH_BYTES: Final = 256 * 1024
 """Batches are joined into one entry up to about this size."""
 
 
-class Offer(msgspec.Struct, frozen=True):
+class SubmittedBatch(msgspec.Struct, frozen=True):
     """A batch of commands submitted to the leader by member ``source`` (None for this node)."""
 
     source: str | None
@@ -23,7 +23,7 @@ class Offer(msgspec.Struct, frozen=True):
     weight: int = 0
 
 
-class OfferQueue(deque[Offer]):
+class BatchQueue(deque[SubmittedBatch]):
     """A FIFO queue of submitted command batches, bounded by their total size in bytes."""
 
     _bytes = 0
@@ -32,7 +32,7 @@ class OfferQueue(deque[Offer]):
     deferrable = 0
     """Number of batches at the front of the queue that can wait to share a later batch's entry."""
 
-    def put(self, submitted: Offer) -> bool:
+    def put(self, submitted: SubmittedBatch) -> bool:
         """Queue a batch; return False if the queue is full or the batch is too large."""
         size = len(submitted.batch)
         if size > ENTRY_BATCH_BYTES or self._bytes + size > QUEUE_BYTES_MAX:
@@ -42,12 +42,12 @@ class OfferQueue(deque[Offer]):
         self.weight += submitted.weight
         return True
 
-    def take(self) -> list[Offer]:
+    def take_for_entry(self) -> list[SubmittedBatch]:
         """Remove and return as many batches as fit in one entry, in order."""
         self.deferrable = 0
         if self._bytes <= ENTRY_BATCH_BYTES and self.weight <= ENTRY_WEIGHT_MAX:
             return self.take_all()
-        taken: list[Offer] = []
+        taken: list[SubmittedBatch] = []
         size = weight = 0
         while self and size + len(self[0].batch) <= ENTRY_BATCH_BYTES:
             if taken and weight + self[0].weight > ENTRY_WEIGHT_MAX:
@@ -57,7 +57,7 @@ class OfferQueue(deque[Offer]):
         self._bytes, self.weight = self._bytes - size, self.weight - weight
         return taken
 
-    def take_all(self) -> list[Offer]:
+    def take_all(self) -> list[SubmittedBatch]:
         offers, self._bytes, self.weight, self.deferrable = list(self), 0, 0, 0
         self.clear()
         return offers
@@ -70,7 +70,7 @@ HELD_BATCHES_MAX: Final = 64
 class HeldBatch(msgspec.Struct, frozen=True):
     """A batch that the leader holds back until a later batch arrives or ``until_s`` passes."""
 
-    offer: Offer
+    offer: SubmittedBatch
     until_s: float
 
 

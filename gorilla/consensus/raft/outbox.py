@@ -67,8 +67,8 @@ class Outbox:
                 left = self._until_stamps.get(peer, 0)
                 self._until_stamps[peer] = left - 1 if left else APPENDS_BETWEEN_SYNC_POSITIONS
                 if not left:
-                    message["stamps"] = frames.stamps()
+                    message["stamps"] = frames.synced_positions()
             elif kind in TYPES_WITH_ALL_SYNC_POSITIONS:
-                message["stamps"] = frames.stamps()
+                message["stamps"] = frames.synced_positions()
             self._wire.send(peer, message)
         self._wire.flush()

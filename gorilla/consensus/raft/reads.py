@@ -51,7 +51,7 @@ class ReadIndexRounds:
         else:
             self.waiting.append(confirm)
 
-    def open(self, term: int, sent: int, index: int) -> None:
+    def start_round(self, term: int, sent: int, index: int) -> None:
         """Start a ReadIndex round; ``sent`` is the sequence number of the latest append sent."""
         self.running.append(_ReadRound(term, sent, index, self.waiting))
         self.waiting = []
@@ -67,7 +67,7 @@ class ReadIndexRounds:
         for round_ in self.running:
             round_.acked.discard(peer)
 
-    def close(self, members: int, now_ms: Callable[[], int]) -> None:
+    def confirm_acked_rounds(self, members: int, now_ms: Callable[[], int]) -> None:
         """Confirm the read rounds that a majority has acknowledged."""
         left = []
         for round_ in self.running:
@@ -143,7 +143,7 @@ class PendingReads:
                 del self._sent[number]
                 self._unsent.extend(requests)
 
-    def resolve(self, applied: int) -> None:
+    def complete_applied(self, applied: int) -> None:
         """Complete every confirmed read whose index has been applied on this node."""
         if not self._confirmed:
             return

@@ -9,9 +9,9 @@ import logging
 from typing import Final
 
 from gorilla.consensus.codec import MemberNode
-from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.ports import Message, SendMessage
-from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.consensus.raft.library import RaftCore
 
 log = logging.getLogger("gorilla.consensus.relearning")
@@ -21,7 +21,7 @@ class DataLossRecovery:
     """Handles acknowledgements from members that are recovering from data loss."""
 
     def __init__(
-        self, core: RaftCore, leading: LeaderSide, frames: SyncedFrames, send: SendMessage
+        self, core: RaftCore, leading: LeaderRole, frames: DataLossDetector, send: SendMessage
     ) -> None:
         self._core = core
         self._leading = leading
@@ -35,7 +35,11 @@ class DataLossRecovery:
 
         A release that sends no stamp is assumed never to have lost data.
         """
-        return self._frames.record_stamp(peer.id, message["stamp"]) if "stamp" in message else 0
+        return (
+            self._frames.record_synced_position(peer.id, message["stamp"])
+            if "stamp" in message
+            else 0
+        )
 
     def begin(self, peer: MemberNode, incarnation: int) -> None:
         """Start a peer's recovery: discard its acknowledgements and write a no-op entry."""
@@ -63,5 +67,5 @@ class DataLossRecovery:
     def _finish_if_recovered(self, peer: MemberNode) -> None:
         term, incarnation, since = self._begun[peer.id]
         core = self._core
-        if min(core.raftCommitIndex, self._leading.ledger.match(peer.id)) > since:
+        if min(core.raftCommitIndex, self._leading.ledger.match_index(peer.id)) > since:
             self._send(peer.id, {"type": "relearned", "term": term, "life": incarnation})

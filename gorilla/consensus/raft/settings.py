@@ -3,7 +3,7 @@
 import msgspec
 
 from gorilla.consensus.raft.clock import ITERATION_INTERVAL_S_MAX
-from gorilla.consensus.raft.library import Timing
+from gorilla.consensus.raft.library import RaftTimeouts
 
 
 class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,6 +31,8 @@ class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
         return min(self.heartbeat_s, ITERATION_INTERVAL_S_MAX)
 
     @property
-    def timing(self) -> Timing:
+    def timing(self) -> RaftTimeouts:
         """The heartbeat interval and timeouts, in the form that PySyncObj needs."""
-        return Timing(self.heartbeat_s, self.election_s_min, self.election_s_max, self.fallback_s)
+        return RaftTimeouts(
+            self.heartbeat_s, self.election_s_min, self.election_s_max, self.fallback_s
+        )

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from gorilla.consensus.ports import Message, Offload, SendMessage
+from gorilla.consensus.ports import BlockingWorkRunner, Message, SendMessage
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotMeta
 from gorilla.consensus.snapshots.store import (
     Snapshot,
@@ -37,7 +37,11 @@ class SnapshotSender:
     """The leader's side: sends its newest snapshot to followers that need one."""
 
     def __init__(
-        self, store: SnapshotStore, send: SendMessage, heartbeat_s: float, offload: Offload
+        self,
+        store: SnapshotStore,
+        send: SendMessage,
+        heartbeat_s: float,
+        offload: BlockingWorkRunner,
     ) -> None:
         """Send snapshots from ``store``, with a message at least every ``heartbeat_s`` seconds.
 
@@ -76,7 +80,7 @@ class SnapshotSender:
         """End all snapshot transfers, because this node is no longer the leader."""
         self._transfers.clear()
 
-    def step(self, now: float, term: int) -> None:
+    def send_due_chunks(self, now: float, term: int) -> None:
         """Send the chunks that each transfer's window allows, or a heartbeat if it is idle."""
         for peer in list(self._transfers):
             try:
@@ -151,7 +155,7 @@ class SnapshotInstaller:
     def __init__(
         self,
         store: SnapshotStore,
-        offload: Offload,
+        offload: BlockingWorkRunner,
         send: SendMessage,
         decode: Callable[[Iterator[bytes]], object],
         install: Callable[[SnapshotMeta, SnapshotReceiver, object], None],

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from gorilla.consensus.disk import PART_SUFFIX
+from gorilla.consensus.disk import PARTIAL_FILE_SUFFIX
 from gorilla.consensus.ports import AppendFile, Disk
 from gorilla.consensus.remedies import NEWER_RELEASE_ADVICE
 from gorilla.consensus.snapshots.format import (
@@ -116,7 +116,7 @@ class SnapshotStore:
         self._latest: Snapshot | None = None
         self._parts = 0
         for name in disk.names():
-            if name.startswith("snapshot-") and name.endswith(PART_SUFFIX):
+            if name.startswith("snapshot-") and name.endswith(PARTIAL_FILE_SUFFIX):
                 log.info("removing the unfinished snapshot %s", name)
                 disk.remove(name)
         # A rename seen now may not be durable yet, and the journal is going to rely on it.
@@ -222,7 +222,7 @@ class SnapshotStore:
     def _next_temporary_name(self) -> str:
         # Names are never reused: an aborted file may still be syncing in a worker thread.
         self._parts += 1
-        return f"snapshot-{self._parts}{PART_SUFFIX}"
+        return f"snapshot-{self._parts}{PARTIAL_FILE_SUFFIX}"
 
 
 class SnapshotWriter:

@@ -23,7 +23,7 @@ def add_output_option(command: argparse.ArgumentParser) -> None:
     )
 
 
-def argument_type(reader: Callable[[str], T]) -> Callable[[str], T]:
+def make_argparse_type(parse: Callable[[str], T]) -> Callable[[str], T]:
     """Wrap a parser as an argparse ``type`` that shows the parser's own error message.
 
     By default, argparse would drop the message and echo the value.
@@ -31,7 +31,7 @@ def argument_type(reader: Callable[[str], T]) -> Callable[[str], T]:
 
     def read(text: str) -> T:
         try:
-            return reader(text)
+            return parse(text)
         except ValueError as error:
             raise argparse.ArgumentTypeError(escape_invisible(str(error))) from None
 
@@ -51,7 +51,7 @@ def to_path(text: str) -> Path:
     return path.absolute() if str(path).startswith("~") else path
 
 
-count_type: Final = argument_type(parse_count)
-seconds_type: Final = argument_type(parse_duration_s)
-file_path_type: Final = argument_type(lambda text: to_path(parse_secret_path(text)))
-directory_path_type: Final = argument_type(lambda text: to_path(parse_path(text)))
+count_type: Final = make_argparse_type(parse_count)
+seconds_type: Final = make_argparse_type(parse_duration_s)
+file_path_type: Final = make_argparse_type(lambda text: to_path(parse_secret_path(text)))
+directory_path_type: Final = make_argparse_type(lambda text: to_path(parse_path(text)))

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.daemon.commands.arguments import (
-    argument_type,
     directory_path_type,
     file_path_type,
+    make_argparse_type,
     parse_count,
 )
 from gorilla.daemon.commands.private_files import write_private_files
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.text.quantities import DAY_S
 from gorilla.text.unicode import trim_whitespace
@@ -36,7 +36,7 @@ def declare_command(command: argparse.ArgumentParser) -> None:
     command.add_argument("host", nargs="*", help="an IP address or DNS name to include")
     command.add_argument(
         "--days",
-        type=argument_type(_parse_days),
+        type=make_argparse_type(_parse_days),
         default=825,
         metavar="DAYS",
         help="how long it is valid (default 825)",
@@ -65,7 +65,7 @@ def certificate(arguments: argparse.Namespace) -> int:
     write_private_files(directory, files)
     sys.stdout.write(f"{directory / name}.pem and .key are written\n")
     print_ca_warnings(authority.certificates)
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 def add_ca_options(command: argparse.ArgumentParser, text: str, *, required: bool) -> None:
@@ -98,7 +98,7 @@ def _parse_common_name(text: str) -> str:
         remedy = f"write a name of 1 to {NAME_BYTES_MAX} printable characters; hosts may be longer"
     else:
         return name
-    raise CommandError(f"{redact_url(text)!r}: {remedy}", Exit.USAGE)
+    raise CommandError(f"{redact_url(text)!r}: {remedy}", ExitCode.USAGE)
 
 
 def _parse_days(text: str) -> int:
@@ -115,7 +115,7 @@ def parse_host_argument(text: str, *, may_be_pattern: bool) -> str:
     try:
         return parse_host(text, may_be_pattern=may_be_pattern)
     except ValueError as error:
-        raise CommandError(f"{redact_url(text)!r}: {error}", Exit.USAGE) from error
+        raise CommandError(f"{redact_url(text)!r}: {error}", ExitCode.USAGE) from error
 
 
 def parse_host_arguments(texts: Sequence[str]) -> tuple[str, ...]:
@@ -123,7 +123,7 @@ def parse_host_arguments(texts: Sequence[str]) -> tuple[str, ...]:
 
 
 def load_authority(certificates: Path, key: Path) -> CertificateAuthority:
-    found = read_pem_certificates(certificates, skips=False), read_pem_key(key)
+    found = read_pem_certificates(certificates, skip_malformed=False), read_pem_key(key)
     try:
         return CertificateAuthority.load(*found)
     except ValueError as error:

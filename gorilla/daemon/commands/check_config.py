@@ -8,12 +8,12 @@ from pathlib import Path
 
 import msgspec
 
-from gorilla.config import ClusterConfig, ConfigError, Problem, Secret
+from gorilla.config import ClusterConfig, ConfigError, ConfigProblem, Secret
 from gorilla.config.loader import SettingOverride
 from gorilla.config.values import format_setting_value, is_url
 from gorilla.daemon.commands.arguments import add_output_option
-from gorilla.daemon.commands.settings import Settings, add_config_options
-from gorilla.daemon.failures import Exit
+from gorilla.daemon.commands.settings import CommandSettings, add_config_options
+from gorilla.daemon.failures import ExitCode
 from gorilla.daemon.node.tls import peer_tls
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.time import SystemClock, wall_time
@@ -44,14 +44,14 @@ def check_config(arguments: argparse.Namespace) -> int:
 
     """
     try:
-        settings = Settings(arguments)
+        settings = CommandSettings(arguments)
         _check_node(settings)
         _check_certificate(settings.config)
     except ConfigError as error:
         if arguments.output != "json":
             raise
         _print_json_result(error.source, problems=list(map(msgspec.structs.asdict, error.problems)))
-        return Exit.USAGE
+        return ExitCode.USAGE
     config = settings.config
     rows = [
         (override.key, _mask_secrets(override), override.source) for override in settings.overrides
@@ -64,7 +64,7 @@ def check_config(arguments: argparse.Namespace) -> int:
     if arguments.output == "json":
         found = [{"key": key, "value": value, "source": source} for key, value, source in rows]
         _print_json_result(str(settings.path or ""), settings=found, notes=notes)
-        return Exit.DONE
+        return ExitCode.DONE
     names = ", ".join(member.name for member in config.members)
     lines = [
         f"{settings.path or 'the environment'}: valid",
@@ -76,20 +76,22 @@ def check_config(arguments: argparse.Namespace) -> int:
         *_format_table([("not the default", "value", "from"), *rows]),
     ]
     sys.stdout.write("".join(f"{escape_invisible(line)}\n" for line in lines))
-    return Exit.DONE
+    return ExitCode.DONE
 
 
-def _check_node(settings: Settings) -> None:
+def _check_node(settings: CommandSettings) -> None:
     """Raise ``ConfigError`` if ``gorillad run`` would reject the node's name or peer TLS."""
     chosen = settings.environment.get("GORILLA_NODE", "").strip()
     names = [member.name for member in settings.config.members]
     if chosen and chosen not in names:
         remedy = f"there is no such member; write one of {', '.join(names)}"
-        raise ConfigError([Problem("GORILLA_NODE", repr(chosen), remedy)])
+        raise ConfigError([ConfigProblem("GORILLA_NODE", repr(chosen), remedy)])
     try:
         peer_tls(settings.config, chosen)
     except CertificateError as error:
-        raise ConfigError([Problem("tls", "", str(error))], str(settings.path or "")) from error
+        raise ConfigError(
+            [ConfigProblem("tls", "", str(error))], str(settings.path or "")
+        ) from error
 
 
 def _check_certificate(config: ClusterConfig) -> None:
@@ -101,7 +103,7 @@ def _check_certificate(config: ClusterConfig) -> None:
         for ca_file in (tls.client_ca_file, tls.peer_ca_file):
             CertificateFiles(tls.cert_file, tls.key_file, ca_file)
     except CertificateError as error:
-        raise ConfigError([Problem("tls", "", str(error))]) from error
+        raise ConfigError([ConfigProblem("tls", "", str(error))]) from error
 
 
 def _print_json_result(file: str, **found: object) -> None:

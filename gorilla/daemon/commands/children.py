@@ -107,5 +107,5 @@ def describe_exit(code: int) -> str:
         return f"was ended by signal {-code}"
 
 
-def gorillad(*arguments: str) -> list[str]:
+def build_gorillad_command(*arguments: str) -> list[str]:
     return [sys.executable, "-m", "gorilla.daemon", *arguments]

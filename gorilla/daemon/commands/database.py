@@ -8,8 +8,12 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.config import ClusterConfig
-from gorilla.daemon.commands.settings import LocalFallback, Settings, add_config_options
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.commands.settings import (
+    CommandSettings,
+    LocalClusterFallback,
+    add_config_options,
+)
+from gorilla.daemon.failures import CommandError, ExitCode
 
 EMBEDDED_DIRECTORY: Final = "postgresql"
 
@@ -83,14 +87,16 @@ def declare_migrate_command(command: argparse.ArgumentParser) -> None:
 
 
 def migrate(arguments: argparse.Namespace) -> int:
-    settings = Settings(arguments, needs_members=False, only_database=True)
+    settings = CommandSettings(arguments, needs_members=False, only_database=True)
     if not settings.config.database.url:
-        settings = Settings(arguments, needs_members=False, local=LocalFallback.IF_CREATED)
+        settings = CommandSettings(
+            arguments, needs_members=False, local=LocalClusterFallback.IF_CREATED
+        )
     settings.warn_about_altered_secrets()
     with database_url(settings.config, may_create=settings.has_members) as url:
         upgrade_tables(url)
     sys.stdout.write("the tables are up to date\n")
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 def upgrade_tables(url: str) -> None:

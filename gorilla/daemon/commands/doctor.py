@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from gorilla.config import ClusterConfig, MemberConfig
-from gorilla.consensus.disk import LOCK_NAME, is_in_use
+from gorilla.consensus.disk import LOCK_FILE_NAME, is_in_use
 from gorilla.consensus.examination import DirectoryExamination, DirectoryFinding, Severity
 from gorilla.consensus.identity import IDENTITY_FILE, IdentityError, load
 from gorilla.consensus.journal.records import FRAME_BYTES_MAX
@@ -24,12 +24,12 @@ from gorilla.daemon.commands.arguments import directory_path_type
 from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.local_client import LocalClient
 from gorilla.daemon.commands.settings import (
-    LocalFallback,
-    Settings,
+    CommandSettings,
+    LocalClusterFallback,
     add_config_options,
     add_node_option,
 )
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import ArchiveError, ForeignDatabaseError, SchemaOutdatedError
 from gorilla.service.events import RETAINED_EVENTS_MAX
@@ -40,7 +40,7 @@ from gorilla.text.shell import shell_quote
 FREE_BYTES_MIN: Final = 4 * FRAME_BYTES_MAX
 """Minimum free disk space; with less, a journal segment and a snapshot may not fit."""
 
-EXAMINE_ATTEMPTS: Final = 4
+DIRECTORY_CHECK_ATTEMPTS: Final = 4
 """Number of times a directory is examined before a problem is reported, because a running node
 changes its files during the check."""
 RETRY_DELAY_S: Final = 0.25
@@ -58,7 +58,7 @@ class ReadOnlyDirectory:
             return sorted(
                 entry.name
                 for entry in entries
-                if entry.name != LOCK_NAME and entry.is_file(follow_symlinks=False)
+                if entry.name != LOCK_FILE_NAME and entry.is_file(follow_symlinks=False)
             )
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
@@ -86,7 +86,7 @@ def doctor(arguments: argparse.Namespace) -> int:
     settings, directory, name = _resolve_target(arguments)
     if not directory.is_dir():
         raise CommandError(f"{directory} is not a directory: there is nothing to examine")
-    findings = examine(directory, name)
+    findings = examine_data_directory(directory, name)
     if settings is not None:
         member = settings.member(name)
         findings += _examine_history(settings.config, member, ReadOnlyDirectory(directory))
@@ -95,14 +95,16 @@ def doctor(arguments: argparse.Namespace) -> int:
         _print_finding(finding)
     trouble = sum(finding.grade is Severity.TROUBLE for finding in findings)
     sys.stdout.write(f"{trouble} to be fixed\n" if trouble else "healthy\n")
-    return Exit.FAILED if trouble else Exit.DONE
+    return ExitCode.FAILED if trouble else ExitCode.DONE
 
 
-def _resolve_target(arguments: argparse.Namespace) -> tuple[Settings | None, Path, str | None]:
+def _resolve_target(
+    arguments: argparse.Namespace,
+) -> tuple[CommandSettings | None, Path, str | None]:
     """Return the settings, data directory and node name; with DIRECTORY, only the path is known."""
     if arguments.directory is not None:
         return None, arguments.directory, None
-    settings = Settings(arguments, local=LocalFallback.IF_CREATED)
+    settings = CommandSettings(arguments, local=LocalClusterFallback.IF_CREATED)
     name = settings.member(arguments.node).name
     return settings, settings.config.data_dir(name), name
 
@@ -113,7 +115,7 @@ def _print_finding(finding: DirectoryFinding) -> None:
         sys.stdout.write(f"{'':<8} -> {finding.remedy}\n")
 
 
-def examine(directory: Path, name: str | None = None) -> list[DirectoryFinding]:
+def examine_data_directory(directory: Path, name: str | None = None) -> list[DirectoryFinding]:
     """Return all findings about a data directory, those about the machine first.
 
     Args:
@@ -136,7 +138,7 @@ def _examine_with_retries(
     directory: Path, name: str | None, *, in_use: bool
 ) -> list[DirectoryFinding]:
     """Examine the files, and retry if a running node may have changed them meanwhile."""
-    for _ in range(EXAMINE_ATTEMPTS - 1):
+    for _ in range(DIRECTORY_CHECK_ATTEMPTS - 1):
         try:
             found = _examine_files(directory, name, in_use=in_use)
             if not in_use or all(one.grade is not Severity.TROUBLE for one in found):
@@ -157,14 +159,14 @@ def _examine_lock_file(directory: Path) -> tuple[bool, list[DirectoryFinding]]:
     """Return whether a node is running on the directory, with a finding that says so."""
     try:
         if not is_in_use(directory):
-            return False, [DirectoryFinding(Severity.OK, LOCK_NAME, "the node is not running")]
-        pid = (directory / LOCK_NAME).read_text(errors="replace").strip() or "unknown"
+            return False, [DirectoryFinding(Severity.OK, LOCK_FILE_NAME, "the node is not running")]
+        pid = (directory / LOCK_FILE_NAME).read_text(errors="replace").strip() or "unknown"
     except OSError as error:
         remedy = "Run this command as the user that runs the node"
         text = f"can't be opened: {error.strerror or error}"
-        return False, [DirectoryFinding(Severity.TROUBLE, LOCK_NAME, text, remedy)]
+        return False, [DirectoryFinding(Severity.TROUBLE, LOCK_FILE_NAME, text, remedy)]
     text = f"the node is running (pid {pid}): files that it is writing may look unfinished"
-    return True, [DirectoryFinding(Severity.NOTE, LOCK_NAME, text)]
+    return True, [DirectoryFinding(Severity.NOTE, LOCK_FILE_NAME, text)]
 
 
 def _examine_free_space(directory: Path) -> Iterator[DirectoryFinding]:
@@ -238,7 +240,7 @@ def _find_permission_problems(path: Path, owner: int) -> Iterator[tuple[str, str
 
 # -- the history: its state in the database, and the node's view if the node is running
 
-HISTORY_SUBJECT: Final = "history"
+HISTORY_FINDING_SUBJECT: Final = "history"
 
 DATABASE_TIMEOUT_S: Final = 15.0
 """Timeout for querying the database, about the same as a node uses."""
@@ -278,10 +280,12 @@ def _examine_history(
     config: ClusterConfig, member: MemberConfig, directory: ReadableDisk
 ) -> Iterator[DirectoryFinding]:
     url, why_none = _find_database_url(config)
-    switched_off = DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, HISTORY_DISABLED_MESSAGE)
+    switched_off = DirectoryFinding(
+        Severity.NOTE, HISTORY_FINDING_SUBJECT, HISTORY_DISABLED_MESSAGE
+    )
     if url is None:
         yield (
-            DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, why_none)
+            DirectoryFinding(Severity.NOTE, HISTORY_FINDING_SUBJECT, why_none)
             if config.history.enabled
             else switched_off
         )
@@ -291,16 +295,22 @@ def _examine_history(
         state, missing = asyncio.run(_fetch_history_state(url, cluster_id))
     except ForeignDatabaseError as error:
         problem, _, remedy = str(error).rpartition(": ")
-        yield DirectoryFinding(Severity.TROUBLE, HISTORY_SUBJECT, problem, remedy)
+        yield DirectoryFinding(Severity.TROUBLE, HISTORY_FINDING_SUBJECT, problem, remedy)
     except SchemaOutdatedError as error:
-        yield DirectoryFinding(Severity.TROUBLE, HISTORY_SUBJECT, str(error), _MIGRATE_REMEDY)
+        yield DirectoryFinding(
+            Severity.TROUBLE, HISTORY_FINDING_SUBJECT, str(error), _MIGRATE_REMEDY
+        )
     except (ArchiveError, TimeoutError) as error:
         text = str(error) or f"the database did not answer within {DATABASE_TIMEOUT_S:.0f} s"
-        failing = DirectoryFinding(Severity.TROUBLE, HISTORY_SUBJECT, text, _UNREACHABLE_REMEDY)
+        failing = DirectoryFinding(
+            Severity.TROUBLE, HISTORY_FINDING_SUBJECT, text, _UNREACHABLE_REMEDY
+        )
         yield failing if config.history.enabled else switched_off
     else:
         if missing:
-            yield DirectoryFinding(Severity.TROUBLE, HISTORY_SUBJECT, missing, _MIGRATE_REMEDY)
+            yield DirectoryFinding(
+                Severity.TROUBLE, HISTORY_FINDING_SUBJECT, missing, _MIGRATE_REMEDY
+            )
         if not config.history.enabled:
             yield switched_off
             return
@@ -351,7 +361,7 @@ def _history_findings(
         which = f"cluster {cluster_id}" if cluster_id else "this node: it belongs to no cluster yet"
         yield DirectoryFinding(
             Severity.NOTE,
-            HISTORY_SUBJECT,
+            HISTORY_FINDING_SUBJECT,
             f"the database can be reached, but has no history of {which}",
         )
         return
@@ -365,23 +375,23 @@ def _history_findings(
     )
     if behind is None:
         unknown = "only a running node can say how many events are missing"
-        yield DirectoryFinding(Severity.NOTE, HISTORY_SUBJECT, f"{text}; {unknown}")
+        yield DirectoryFinding(Severity.NOTE, HISTORY_FINDING_SUBJECT, f"{text}; {unknown}")
     else:
         is_lagging = behind > HISTORY_LAG_EVENTS_MAX
         grade = Severity.TROUBLE if is_lagging else Severity.OK
         yield DirectoryFinding(
             grade,
-            HISTORY_SUBJECT,
+            HISTORY_FINDING_SUBJECT,
             f"{text}; events behind: {behind}",
             _LAG_REMEDY if is_lagging else "",
         )
     if state.unsettled_ms is not None:
         yield DirectoryFinding(
-            Severity.NOTE, HISTORY_SUBJECT, "current holds are being checked after a gap"
+            Severity.NOTE, HISTORY_FINDING_SUBJECT, "current holds are being checked after a gap"
         )
     if response is not None and response.gaps:
         yield DirectoryFinding(
             Severity.NOTE,
-            HISTORY_SUBJECT,
+            HISTORY_FINDING_SUBJECT,
             f"number of gaps with missing events: {len(response.gaps)}",
         )

@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 
 EXAMPLES: Final = {
     "cluster": "cluster.example.toml",
@@ -38,7 +38,7 @@ def example_config(arguments: argparse.Namespace) -> int:
     sys.stdout.flush()
     sys.stdout.buffer.write(find_example_file(EXAMPLES[arguments.what]).read_bytes())
     sys.stdout.flush()
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 def find_example_file(path: str) -> Path:

@@ -18,7 +18,7 @@ CONNECT_TIMEOUT_S: Final = 3.0
 ResponseT = TypeVar("ResponseT")
 
 
-class RefusedError(CommandError):
+class RequestRefusedError(CommandError):
     """The node rejected the request; ``problem`` is the ``code`` of its error response."""
 
     def __init__(self, message: str, problem: str) -> None:
@@ -26,7 +26,7 @@ class RefusedError(CommandError):
         self.problem = problem
 
 
-class UnreachableError(Exception):
+class NodeUnreachableError(Exception):
     """Nothing listens at the member's address."""
 
 
@@ -60,7 +60,7 @@ class LocalClient:
         """Send a request, and return the decoded response body.
 
         Raises:
-            UnreachableError: Nothing listens at the member's address.
+            NodeUnreachableError: Nothing listens at the member's address.
             CommandError: The node rejected the request or did not respond; the message says why.
 
         """
@@ -81,7 +81,7 @@ class LocalClient:
             ):
                 return _decode_response(await response.read(), response_type, ok=response.ok)
         except aiohttp.ClientConnectorError as error:
-            raise UnreachableError(str(error)) from error
+            raise NodeUnreachableError(str(error)) from error
         except (aiohttp.ClientError, TimeoutError) as error:
             raise CommandError(
                 f"{name} did not answer: {str(error) or 'no response in time'}"
@@ -93,7 +93,7 @@ class LocalClient:
         """Return the decoded response to a GET request, or None after any failure."""
         try:
             return await self.request("GET", path, response_type, timeout_s=timeout_s)
-        except (CommandError, UnreachableError, OSError):
+        except (CommandError, NodeUnreachableError, OSError):
             return None
 
     def _base_url(self, *, is_local: bool) -> str:
@@ -140,4 +140,4 @@ def _decode_response(content: bytes, response_type: type[ResponseT], *, ok: bool
         raise CommandError(
             "the node's answer can't be read: does the node run another release?"
         ) from error
-    raise RefusedError(problem.detail, problem.code)
+    raise RequestRefusedError(problem.detail, problem.code)

@@ -4,7 +4,7 @@ import socket
 from collections.abc import Iterator
 
 from gorilla.config import Address, MemberConfig
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.values.addresses import ANY_HOST, describe_listen_error
 
 
@@ -17,7 +17,7 @@ def check_addresses_free(members: list[MemberConfig]) -> None:
     """
     problems = [text for member in members for text in _find_bind_problems(member)]
     if problems:
-        raise CommandError("\n".join(problems), Exit.USAGE)
+        raise CommandError("\n".join(problems), ExitCode.USAGE)
 
 
 def _find_bind_problems(member: MemberConfig) -> Iterator[str]:

@@ -11,7 +11,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from gorilla.config import MemberConfig
-from gorilla.consensus.disk import LOCK_NAME, PART_SUFFIX, DirectoryDisk, DiskInUseError, is_in_use
+from gorilla.consensus.disk import (
+    LOCK_FILE_NAME,
+    PARTIAL_FILE_SUFFIX,
+    DirectoryDisk,
+    DiskInUseError,
+    is_in_use,
+)
 from gorilla.consensus.identity import GENESIS_FILE, IDENTITY_FILE, IdentityError, load
 from gorilla.consensus.restored_state import write_genesis
 from gorilla.daemon.commands.arguments import count_type, directory_path_type, seconds_type
@@ -19,8 +25,8 @@ from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.ports import check_addresses_free
 from gorilla.daemon.commands.settings import (
     LOCAL_NODES,
-    LocalFallback,
-    Settings,
+    CommandSettings,
+    LocalClusterFallback,
     add_config_options,
     add_node_option,
 )
@@ -30,21 +36,21 @@ from gorilla.daemon.commands.snapshots import (
     select_snapshot,
     with_archive,
 )
-from gorilla.daemon.commands.survivor import read_survivor
-from gorilla.daemon.failures import CommandError, Exit
-from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
+from gorilla.daemon.commands.survivor import read_surviving_member_state
+from gorilla.daemon.failures import CommandError, ExitCode
+from gorilla.domain.limits import FENCING_EPOCH_SIZE, FENCING_TOKEN_MAX
 from gorilla.domain.versions import ACCESS_LEVEL, HOLD_OFF_LEVEL
 from gorilla.service.errors import SchemaOutdatedError, StorageUnavailableError
-from gorilla.service.snapshots.archive import clusters_by_name, format_cluster_list
+from gorilla.service.snapshots.archive import find_clusters_by_name, format_cluster_list
 from gorilla.service.snapshots.restore import (
     HoldOff,
     InitialState,
     RestorePlan,
+    build_empty_state,
+    build_restored_state,
     hold_off_for_empty_state,
     load_and_verify,
     plan_restore,
-    prepare_empty_state,
-    prepare_restore,
 )
 from gorilla.service.time import SystemClock
 from gorilla.text.quantities import format_duration
@@ -106,15 +112,16 @@ def declare_restore_command(command: argparse.ArgumentParser) -> None:
 
 def restore(arguments: argparse.Namespace) -> int:
     """Plan a restore, prompt for the hold-off and confirmation, and write the initial state."""
-    settings = Settings(arguments, local=LocalFallback.IF_CREATED)
+    settings = CommandSettings(arguments, local=LocalClusterFallback.IF_CREATED)
     if settings.is_local and not is_in_use(settings.config.data_dir(LOCAL_NODES[0])):
-        settings = Settings(arguments)  # no local node is running, so don't assume that cluster
+        # No local node is running, so don't assume that cluster.
+        settings = CommandSettings(arguments)
     _check_source_options(arguments)
-    if arguments.above + FENCING_EPOCH >= FENCING_TOKEN_MAX:
+    if arguments.above + FENCING_EPOCH_SIZE >= FENCING_TOKEN_MAX:
         raise CommandError(
-            f"no fencing tokens are left above {arguments.above}: check the number", Exit.USAGE
+            f"no fencing tokens are left above {arguments.above}: check the number", ExitCode.USAGE
         )
-    member = _require_empty_member(arguments, settings)
+    member = _require_member_without_data(arguments, settings)
     plan = _with_database(arguments, settings, partial(_plan_restore, arguments, settings))
     for paragraph in (*plan.findings, *_config_warnings(plan, settings), plan.proposal_reason):
         _print_paragraph(paragraph)
@@ -122,7 +129,7 @@ def restore(arguments: argparse.Namespace) -> int:
     _print_hold_off(hold, plan)
     _confirm(arguments, settings.config.data_dir(member.name))
     prepare = partial(
-        prepare_restore,
+        build_restored_state,
         source=plan.source,
         hold_ms=hold.ms,
         node=member.name,
@@ -130,7 +137,7 @@ def restore(arguments: argparse.Namespace) -> int:
         above=arguments.above,
     )
     _write_initial_state(settings, member.name, _with_database(arguments, settings, prepare))
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 def declare_begin_anew_command(command: argparse.ArgumentParser) -> None:
@@ -149,17 +156,17 @@ def declare_begin_anew_command(command: argparse.ArgumentParser) -> None:
 
 def begin_anew(arguments: argparse.Namespace) -> int:
     """Prepare an empty node to form a new cluster without the lost cluster's locks."""
-    settings = Settings(arguments, local=LocalFallback.IF_CREATED)
-    member = _require_empty_member(arguments, settings)
+    settings = CommandSettings(arguments, local=LocalClusterFallback.IF_CREATED)
+    member = _require_member_without_data(arguments, settings)
     try:
         hold = hold_off_for_empty_state(
             arguments.hold, int(settings.config.locks.max_timeout_s * 1_000)
         )
     except ValueError as error:
-        raise CommandError(str(error), Exit.USAGE) from error
+        raise CommandError(str(error), ExitCode.USAGE) from error
 
     name = settings.config.cluster.name
-    if earlier := clusters_by_name(
+    if earlier := find_clusters_by_name(
         with_archive(settings, lambda archive: archive.clusters()), name
     ):
         sys.stdout.write(f"Nothing is taken over from:{format_cluster_list(earlier)}\n")
@@ -169,17 +176,19 @@ def begin_anew(arguments: argparse.Namespace) -> int:
     )
     _confirm(arguments, settings.config.data_dir(member.name))
     prepare = partial(
-        prepare_empty_state,
+        build_empty_state,
         name=name,
         hold_ms=hold.ms,
         node=member.name,
         wall_ms=SystemClock().wall_ms(),
     )
     _write_initial_state(settings, member.name, with_archive(settings, prepare))
-    return Exit.DONE
+    return ExitCode.DONE
 
 
-def _require_empty_member(arguments: argparse.Namespace, settings: Settings) -> MemberConfig:
+def _require_member_without_data(
+    arguments: argparse.Namespace, settings: CommandSettings
+) -> MemberConfig:
     """Return the member to prepare, after checking its data directory and ports."""
     member = settings.member(arguments.node)
     data_dir = settings.config.data_dir(member.name)
@@ -190,7 +199,7 @@ def _require_empty_member(arguments: argparse.Namespace, settings: Settings) -> 
         raise CommandError(
             f"{member.name} is running: stop it, run this again, and then start it. Only "
             f"{settings.config.members[0].name}, the first member in the list, may keep running",
-            Exit.USAGE,
+            ExitCode.USAGE,
         )
     return member
 
@@ -198,9 +207,9 @@ def _require_empty_member(arguments: argparse.Namespace, settings: Settings) -> 
 def _check_source_options(arguments: argparse.Namespace) -> None:
     if arguments.survivor is None:
         if arguments.without_database:
-            raise CommandError("--without-database needs --from DIRECTORY", Exit.USAGE)
+            raise CommandError("--without-database needs --from DIRECTORY", ExitCode.USAGE)
     elif arguments.snapshot != "latest" or arguments.cluster is not None:
-        raise CommandError("name a directory or a snapshot or a cluster, only one", Exit.USAGE)
+        raise CommandError("name a directory or a snapshot or a cluster, only one", ExitCode.USAGE)
     elif is_in_use(arguments.survivor):
         raise CommandError(f"a node is running on {arguments.survivor}: stop it first")
 
@@ -210,7 +219,12 @@ def _check_directory_empty(data_dir: Path) -> None:
 
     An interrupted restore may be repeated, and a node that waited for a cluster has no data.
     """
-    unfinished = {LOCK_NAME, IDENTITY_FILE, IDENTITY_FILE + PART_SUFFIX, GENESIS_FILE + PART_SUFFIX}
+    unfinished = {
+        LOCK_FILE_NAME,
+        IDENTITY_FILE,
+        IDENTITY_FILE + PARTIAL_FILE_SUFFIX,
+        GENESIS_FILE + PARTIAL_FILE_SUFFIX,
+    }
     names = {path.name for path in data_dir.iterdir()} if data_dir.exists() else set()
     if names <= unfinished:
         return
@@ -231,7 +245,7 @@ def _check_directory_empty(data_dir: Path) -> None:
 
 def _with_database(
     arguments: argparse.Namespace,
-    settings: Settings,
+    settings: CommandSettings,
     work: Callable[["PostgresSnapshots | None"], Coroutine[None, None, ResultT]],
 ) -> ResultT:
     """Run ``work`` with the snapshot archive, or with None for ``--from`` without a database."""
@@ -248,10 +262,10 @@ def _with_database(
 
 
 async def _plan_restore(
-    arguments: argparse.Namespace, settings: Settings, archive: "PostgresSnapshots | None"
+    arguments: argparse.Namespace, settings: CommandSettings, archive: "PostgresSnapshots | None"
 ) -> RestorePlan:
     if archive is None or arguments.survivor is not None:
-        source = read_survivor(arguments.survivor)
+        source = read_surviving_member_state(arguments.survivor)
         meta = source.meta
         what = f"data of {meta.node} in cluster {meta.cluster_id}, up to entry {meta.applied_index}"
     else:
@@ -266,7 +280,7 @@ async def _plan_restore(
     )
 
 
-def _config_warnings(plan: RestorePlan, settings: Settings) -> Iterator[str]:
+def _config_warnings(plan: RestorePlan, settings: CommandSettings) -> Iterator[str]:
     config, table = settings.config, plan.source.table
     names = [member.name for member in config.members]
     if table.members and set(table.members) != set(names):
@@ -290,7 +304,7 @@ def _choose_hold_off(arguments: argparse.Namespace, plan: RestorePlan) -> HoldOf
         try:
             return plan.hold_off(arguments.hold)
         except ValueError as error:
-            raise CommandError(str(error), Exit.USAGE) from error
+            raise CommandError(str(error), ExitCode.USAGE) from error
     safe = format_duration(plan.hold_off(None).ms / 1_000)
     while True:
         text = _prompt(
@@ -302,13 +316,13 @@ def _choose_hold_off(arguments: argparse.Namespace, plan: RestorePlan) -> HoldOf
             _print_paragraph(str(error))
 
 
-def _print_hold_off(hold: HoldOff, plan: RestorePlan) -> None:
+def _print_hold_off(hold_off: HoldOff, plan: RestorePlan) -> None:
     _print_paragraph(
-        f"No new lock is granted for {format_duration(hold.ms / 1_000)}: {hold.reason}."
+        f"No new lock is granted for {format_duration(hold_off.ms / 1_000)}: {hold_off.reason}."
     )
-    if not hold.ms:
+    if not hold_off.ms:
         return
-    end = format_timestamp(SystemClock().wall_ms() + hold.ms)
+    end = format_timestamp(SystemClock().wall_ms() + hold_off.ms)
     is_old = plan.source.table.cluster_version < HOLD_OFF_LEVEL
     sys.stdout.write(
         f"If the nodes start now, the hold-off ends at {end} UTC. To end it earlier:\n"
@@ -339,14 +353,14 @@ def _confirm(arguments: argparse.Namespace, data_dir: Path) -> None:
         return
     if not sys.stdin.isatty():
         raise CommandError(
-            "can't ask for confirmation without a terminal: add --yes to continue", Exit.USAGE
+            "can't ask for confirmation without a terminal: add --yes to continue", ExitCode.USAGE
         )
     sys.stdout.write("No node of the old cluster may run, or start again, with its old data.\n")
     if _prompt(f"Prepare {data_dir}? Type yes: ").lower() != "yes":
         raise CommandError(_CANCELLED_MESSAGE)
 
 
-def _write_initial_state(settings: Settings, node: str, state: InitialState) -> None:
+def _write_initial_state(settings: CommandSettings, node: str, state: InitialState) -> None:
     try:
         write_genesis(settings.config.data_dir(node), node, state.genesis)
     except (IdentityError, DiskInUseError) as error:
@@ -355,7 +369,7 @@ def _write_initial_state(settings: Settings, node: str, state: InitialState) -> 
     _print_next_steps(settings, node)
 
 
-def _print_next_steps(settings: Settings, node: str) -> None:
+def _print_next_steps(settings: CommandSettings, node: str) -> None:
     others = [member.name for member in settings.config.members if member.name != node]
     empty = (
         f" The other nodes ({', '.join(others)}) must have empty data directories."

@@ -7,7 +7,7 @@ import sys
 import threading
 
 from gorilla.daemon.commands.ports import check_addresses_free
-from gorilla.daemon.commands.settings import Settings, add_config_options, add_node_option
+from gorilla.daemon.commands.settings import CommandSettings, add_config_options, add_node_option
 from gorilla.daemon.node.tracing import export_otel_variables
 from gorilla.logs import set_up_logging
 
@@ -21,7 +21,7 @@ def declare_command(command: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    settings = Settings(arguments)
+    settings = CommandSettings(arguments)
     member = settings.member(arguments.node)
     set_up_logging(settings.config.log.level, settings.config.log.format, member.name)
     check_addresses_free([member])

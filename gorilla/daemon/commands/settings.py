@@ -7,15 +7,15 @@ from collections.abc import Callable
 from enum import Enum, auto
 from pathlib import Path
 
-from gorilla.config import ClusterConfig, ConfigError, MemberConfig, Problem, Secret
+from gorilla.config import ClusterConfig, ConfigError, ConfigProblem, MemberConfig, Secret
 from gorilla.config.dotenv import EnvFile, read_env_file
 from gorilla.config.loader import load_with_sources
 from gorilla.config.sections import NodeSection
 from gorilla.daemon.commands.arguments import file_path_type, to_path
 from gorilla.daemon.commands.examples import EXAMPLES, find_example_file
 from gorilla.daemon.commands.rule_warnings import find_rule_warnings
-from gorilla.daemon.failures import CommandError, Exit
-from gorilla.daemon.node.tracing import tracing_notes
+from gorilla.daemon.failures import CommandError, ExitCode
+from gorilla.daemon.node.tracing import find_tracing_warnings
 from gorilla.text.unicode import trim_whitespace
 from gorilla.values import files
 
@@ -31,7 +31,7 @@ LOCAL_NODES = ("n1", "n2", "n3")
 
 
 def add_config_options(command: argparse.ArgumentParser) -> None:
-    """Add the options that :class:`Settings` reads."""
+    """Add the options that :class:`CommandSettings` reads."""
     command.add_argument(
         "--config",
         type=file_path_type,
@@ -47,14 +47,14 @@ def add_config_options(command: argparse.ArgumentParser) -> None:
 
 
 def add_node_option(command: argparse.ArgumentParser, text: str) -> None:
-    """Add ``--node``, for :meth:`Settings.member`."""
+    """Add ``--node``, for :meth:`CommandSettings.member`."""
     default = os.environ.get("GORILLA_NODE", "").strip() or None
     command.add_argument(
         "--node", default=default, metavar="NAME", help=f"{text} (default $GORILLA_NODE)"
     )
 
 
-class LocalFallback(Enum):
+class LocalClusterFallback(Enum):
     """When a command that finds no configuration falls back to the built-in local cluster."""
 
     NEVER = auto()
@@ -65,7 +65,7 @@ class LocalFallback(Enum):
     ALWAYS = auto()
 
 
-class Settings:
+class CommandSettings:
     """The configuration for one invocation, loaded from the file, env file and environment.
 
     Attributes:
@@ -86,7 +86,7 @@ class Settings:
         arguments: argparse.Namespace,
         *,
         needs_members: bool = True,
-        local: LocalFallback = LocalFallback.NEVER,
+        local: LocalClusterFallback = LocalClusterFallback.NEVER,
         only_database: bool = False,
     ) -> None:
         """Read the configuration.
@@ -138,7 +138,7 @@ class Settings:
             *self.altered,
             *found.notes,
             *find_rule_warnings(self.config.rules),
-            *tracing_notes(self.environment),
+            *find_tracing_warnings(self.environment),
         ]
 
     def _is_configured(self, arguments: argparse.Namespace) -> bool:
@@ -148,9 +148,9 @@ class Settings:
         # A dangling symlink counts as a configuration that can't be read.
         return arguments.config is not None or is_named or os.path.lexists(DEFAULT_CONFIG)
 
-    def _should_use_local_cluster(self, local: LocalFallback) -> bool:
-        if local is not LocalFallback.IF_CREATED:
-            return local is LocalFallback.ALWAYS
+    def _should_use_local_cluster(self, local: LocalClusterFallback) -> bool:
+        if local is not LocalClusterFallback.IF_CREATED:
+            return local is LocalClusterFallback.ALWAYS
         data = self._path_from_variable("GORILLA_NODE_DATA_DIR", files.parse_path) or Path(
             NodeSection().data_dir
         )
@@ -171,13 +171,13 @@ class Settings:
         try:
             return to_path(reader(text)) if text else None
         except ValueError as error:
-            raise ConfigError([Problem(variable, "", str(error))]) from None
+            raise ConfigError([ConfigProblem(variable, "", str(error))]) from None
 
     def warn_about_altered_secrets(self) -> None:
         """Print the warnings about altered secrets to stderr, for a command that has no log."""
         sys.stderr.writelines(f"gorillad: note: {note}\n" for note in self.altered)
 
-    def child_arguments(self) -> list[str]:
+    def child_process_arguments(self) -> list[str]:
         """Return the arguments that give a child process the same settings."""
         return [] if self.path is None else ["--config", str(self.path)]
 
@@ -191,10 +191,12 @@ class Settings:
         names = ", ".join(member.name for member in self.config.members)
         chosen = name or self.environment.get("GORILLA_NODE", "").strip()
         if not chosen:
-            raise CommandError(f"name the node with --node or GORILLA_NODE: {names}", Exit.USAGE)
+            raise CommandError(
+                f"name the node with --node or GORILLA_NODE: {names}", ExitCode.USAGE
+            )
         try:
             return self.config.member(chosen)
         except KeyError:
             raise CommandError(
-                f"there is no member {chosen}; the members are {names}", Exit.USAGE
+                f"there is no member {chosen}; the members are {names}", ExitCode.USAGE
             ) from None

@@ -12,9 +12,17 @@ import msgspec
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.daemon.commands.arguments import count_type, parse_count
 from gorilla.daemon.commands.database import database_url
-from gorilla.daemon.commands.local_client import LocalClient, RefusedError, UnreachableError
-from gorilla.daemon.commands.settings import LocalFallback, Settings, add_config_options
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.commands.local_client import (
+    LocalClient,
+    NodeUnreachableError,
+    RequestRefusedError,
+)
+from gorilla.daemon.commands.settings import (
+    CommandSettings,
+    LocalClusterFallback,
+    add_config_options,
+)
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.service.snapshots.archive import (
     DEFAULT_CLUSTER_NAME,
     SeveralClustersError,
@@ -84,7 +92,7 @@ def parse_snapshot_id(text: str) -> int | str:
 
 
 def with_archive(
-    settings: Settings, work: Callable[["PostgresSnapshots"], Awaitable[ResultT]]
+    settings: CommandSettings, work: Callable[["PostgresSnapshots"], Awaitable[ResultT]]
 ) -> ResultT:
     """Run ``work`` on the configured (or embedded) archive, and close it."""
     from gorilla.storage.snapshots import PostgresSnapshots  # noqa: PLC0415 - SQLAlchemy
@@ -101,7 +109,7 @@ def with_archive(
 
 
 async def select_snapshot(
-    archive: "PostgresSnapshots", arguments: argparse.Namespace, settings: Settings
+    archive: "PostgresSnapshots", arguments: argparse.Namespace, settings: CommandSettings
 ) -> ChosenSnapshot:
     """Return the snapshot that the command line and the configuration select.
 
@@ -112,7 +120,7 @@ async def select_snapshot(
     """
     snapshot = arguments.snapshot if isinstance(arguments.snapshot, int) else None
     if snapshot is not None and arguments.cluster is not None:
-        raise CommandError("name a snapshot or a cluster, not both", Exit.USAGE)
+        raise CommandError("name a snapshot or a cluster, not both", ExitCode.USAGE)
     name = settings.config.cluster.name
     is_configured = settings.has_members or name != DEFAULT_CLUSTER_NAME
     try:
@@ -120,17 +128,17 @@ async def select_snapshot(
             archive, snapshot, arguments.cluster, name if is_configured else None
         )
     except SeveralClustersError as error:
-        raise CommandError(str(error), Exit.USAGE) from error
+        raise CommandError(str(error), ExitCode.USAGE) from error
 
 
 def _list_snapshots(arguments: argparse.Namespace) -> int:
-    settings = Settings(arguments, local=LocalFallback.IF_CREATED)
+    settings = CommandSettings(arguments, local=LocalClusterFallback.IF_CREATED)
     found = with_archive(settings, lambda archive: archive.list(arguments.limit))
     if not found:
         sys.stdout.write("no snapshot yet\n")
     else:
         sys.stdout.write(_format_table([HEADINGS, *(_format_row(snapshot) for snapshot in found)]))
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 def _format_row(snapshot: StoredSnapshot) -> tuple[str, ...]:
@@ -162,7 +170,7 @@ def _format_size(size_bytes: int) -> str:
 
 
 def _verify_snapshot(arguments: argparse.Namespace) -> int:
-    settings = Settings(arguments, local=LocalFallback.IF_CREATED)
+    settings = CommandSettings(arguments, local=LocalClusterFallback.IF_CREATED)
 
     async def read(archive: "PostgresSnapshots") -> tuple[StoredSnapshot, str]:
         wanted = await select_snapshot(archive, arguments, settings)
@@ -175,11 +183,11 @@ def _verify_snapshot(arguments: argparse.Namespace) -> int:
         f"{_format_size(meta.size_bytes)}, SHA-256 {meta.digest}\n"
         f"it is of cluster {cluster}, taken at {meta.taken_at:%Y-%m-%d %H:%M:%S} UTC\n"
     )
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 def _take_snapshot(arguments: argparse.Namespace) -> int:
-    settings = Settings(arguments, local=LocalFallback.IF_CREATED)
+    settings = CommandSettings(arguments, local=LocalClusterFallback.IF_CREATED)
     config = settings.config
     # Try local nodes first: the others may reject a request without a token.
     members = sorted(config.members, key=lambda x: not os.access(config.data_dir(x.name), os.R_OK))
@@ -189,7 +197,7 @@ def _take_snapshot(arguments: argparse.Namespace) -> int:
     sys.stdout.write(
         f"stored snapshot {response.id}: {format_count(response.lock_count, 'lock')}\n"
     )
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 class _SnapshotResponse(msgspec.Struct, frozen=True, rename="camel"):
@@ -208,9 +216,9 @@ async def _take_on_any_member(
             return await LocalClient(config, member).request(
                 "POST", "/api/v1/snapshots", _SnapshotResponse, timeout_s=TAKE_TIMEOUT_S
             )
-        except UnreachableError:
+        except NodeUnreachableError:
             continue  # not running: try the next member
-        except RefusedError as error:
+        except RequestRefusedError as error:
             if error.problem != ProblemCode.STARTING:
                 raise
             starting = error

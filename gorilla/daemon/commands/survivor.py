@@ -30,7 +30,7 @@ _ALTERNATIVES_HINT: Final = (
 )
 
 
-def read_survivor(directory: Path) -> VerifiedSnapshot:
+def read_surviving_member_state(directory: Path) -> VerifiedSnapshot:
     """Return the state that results from replaying a stopped member's journal on its snapshot.
 
     Raises:
@@ -46,7 +46,7 @@ def read_survivor(directory: Path) -> VerifiedSnapshot:
                 f"{directory} is not the data directory of a member. {_ALTERNATIVES_HINT}"
             )
         log = read_journal(disk, identity.node_id, must_exist=True).log
-        table, index = _replay(disk, log)
+        table, index = _replay_log_on_snapshot(disk, log)
     except (IdentityError, CorruptJournalError, CorruptSnapshotError, FormatError) as error:
         problem = getattr(error, "problem", error)  # omit the remedy: it assumes a live cluster
         raise CommandError(f"{directory} can't be read: {problem}. {_ALTERNATIVES_HINT}") from error
@@ -61,7 +61,7 @@ def read_survivor(directory: Path) -> VerifiedSnapshot:
         term=table.term,
         applied_index=index,
         cluster_now_ms=table.now_ms,
-        lock_count=table.held,
+        lock_count=table.lease_count,
         fencing_counter=table.fencing_counter,
         chain=table.chain.hex(),
         format_version=0,
@@ -71,7 +71,7 @@ def read_survivor(directory: Path) -> VerifiedSnapshot:
     return VerifiedSnapshot(meta=meta, table=table, longest_ttl_ms=longest_ttl_ms(table))
 
 
-def _replay(disk: ReadOnlyDirectory, log: Log) -> tuple[LockTable, int]:
+def _replay_log_on_snapshot(disk: ReadOnlyDirectory, log: Log) -> tuple[LockTable, int]:
     """Return the state after the last entry, and the index of that entry.
 
     Entries beyond the commit index count too. The lost majority may have committed them; if not,
@@ -85,7 +85,7 @@ def _replay(disk: ReadOnlyDirectory, log: Log) -> tuple[LockTable, int]:
         pair = (meta.previous, meta.last)
     if problem := log.find_snapshot_mismatch(pair):
         raise FormatError(problem)
-    if pair is not None and not log.has_pair(*pair):
+    if pair is not None and not log.has_consecutive_entries(*pair):
         return table, index  # the snapshot came from a leader, and replaces the journal
     for command, at, _ in log.entries:
         if at > index and command.startswith(PAYLOAD_PREFIX):

@@ -7,14 +7,18 @@ from typing import Final
 
 import msgspec
 
-from gorilla.daemon.commands.local_client import LocalClient, RefusedError, UnreachableError
+from gorilla.daemon.commands.local_client import (
+    LocalClient,
+    NodeUnreachableError,
+    RequestRefusedError,
+)
 from gorilla.daemon.commands.settings import (
-    LocalFallback,
-    Settings,
+    CommandSettings,
+    LocalClusterFallback,
     add_config_options,
     add_node_option,
 )
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.daemon.node.local_operator import load_key
 
 _TOKENS_PATH: Final = "/api/v1/access/tokens"
@@ -41,7 +45,7 @@ def declare_command(command: argparse.ArgumentParser) -> None:
 
 def bootstrap(arguments: argparse.Namespace) -> int:
     """Create a token with all permissions, and print only the token on stdout."""
-    settings = Settings(arguments, local=LocalFallback.IF_CREATED)
+    settings = CommandSettings(arguments, local=LocalClusterFallback.IF_CREATED)
     member = settings.member(arguments.node)
     directory = settings.config.data_dir(member.name)
     try:
@@ -61,14 +65,14 @@ def bootstrap(arguments: argparse.Namespace) -> int:
         created = asyncio.run(
             _create_or_rotate_token(client, arguments.name, replace=arguments.replace)
         )
-    except UnreachableError as error:
+    except NodeUnreachableError as error:
         raise CommandError(f"{member.name} does not run on this machine: {error}") from error
     sys.stderr.write(
         f"gorillad: {arguments.name!r} may do everything. This is its token; it is not shown"
         " again:\n"
     )
     sys.stdout.write(f"{created.token}\n")
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 async def _create_or_rotate_token(
@@ -77,7 +81,7 @@ async def _create_or_rotate_token(
     try:
         body = {"name": name, "grants": _ALL_PERMISSIONS}
         return await client.request("POST", _TOKENS_PATH, _CreatedToken, body)
-    except RefusedError as error:
+    except RequestRefusedError as error:
         if error.problem != "token_exists":
             raise
         if not replace:

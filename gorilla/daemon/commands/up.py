@@ -18,7 +18,7 @@ from typing import Final, TextIO
 import msgspec
 
 from gorilla.config import ClusterConfig
-from gorilla.daemon.commands.children import ChildProcess, describe_exit, gorillad
+from gorilla.daemon.commands.children import ChildProcess, build_gorillad_command, describe_exit
 from gorilla.daemon.commands.database import (
     database_url,
     embedded_directory,
@@ -29,12 +29,12 @@ from gorilla.daemon.commands.local_client import LocalClient, member_url
 from gorilla.daemon.commands.ports import check_addresses_free
 from gorilla.daemon.commands.settings import (
     DATABASE_URL_VARIABLE,
-    LocalFallback,
-    Settings,
+    CommandSettings,
+    LocalClusterFallback,
     add_config_options,
 )
-from gorilla.daemon.failures import Exit
-from gorilla.service.background import is_set_within
+from gorilla.daemon.failures import ExitCode
+from gorilla.service.background import wait_for_event
 from gorilla.storage.embedded_programs import PostgresNotInstalledError
 from gorilla.text.shell import shell_quote
 
@@ -69,12 +69,12 @@ def declare_command(command: argparse.ArgumentParser) -> None:
 
 
 def up(arguments: argparse.Namespace) -> int:
-    settings = Settings(arguments, local=LocalFallback.ALWAYS)
+    settings = CommandSettings(arguments, local=LocalClusterFallback.ALWAYS)
     settings.warn_about_altered_secrets()
-    config_arguments = settings.child_arguments()
+    config_arguments = settings.child_process_arguments()
 
     def node_command(name: str) -> list[str]:
-        return gorillad("run", *config_arguments, "--node", name, "--stop-with-stdin")
+        return build_gorillad_command("run", *config_arguments, "--node", name, "--stop-with-stdin")
 
     supervisor = Supervisor(settings.config, settings.environment, node_command, upgrade_tables)
     source = BUILT_IN_CONFIG_NOTE if settings.is_local else settings.path or "the environment"
@@ -100,7 +100,7 @@ class Supervisor:
             config: Names the nodes and the database.
             environment: Passed on to the nodes.
             node_command: Returns the command line that runs the member with a given name.
-            migrate: Brings the tables of the database at a URL up to date; blocking.
+            migrate: A blocking function that migrates the database at the given URL.
             out: Receives the output of all processes.
 
         """
@@ -117,7 +117,7 @@ class Supervisor:
         self._down: list[str] = []  # nodes that have exited and can be restarted
         self._failed = False
 
-    async def run(self) -> Exit:
+    async def run(self) -> ExitCode:
         """Run the cluster until SIGINT, SIGTERM or SIGHUP, or until no node is left.
 
         Raises:
@@ -132,7 +132,7 @@ class Supervisor:
                 if not self._stop.is_set():
                     await self._run_nodes()
         self.print_status("stopped")
-        return Exit.FAILED if self._failed or self._down else Exit.DONE
+        return ExitCode.FAILED if self._failed or self._down else ExitCode.DONE
 
     async def _open_database(self, stack: contextlib.AsyncExitStack) -> None:
         """Open and migrate the configured or embedded database, if either is available."""
@@ -205,7 +205,7 @@ class Supervisor:
         for name, code in ended:
             why = "; its log lines above say why" if code > 0 else ""
             self.print_status(f"{name} {describe_exit(code)}{why}")
-            if code == Exit.REMOVED:
+            if code == ExitCode.REMOVED:
                 self._failed = True
             else:
                 self._down.append(name)
@@ -247,7 +247,7 @@ class Supervisor:
     def _report_failed_stops(self) -> None:
         for task, child in self._pop_exited_children():
             # A node that is still importing its modules dies of SIGTERM, which is harmless.
-            if task.result() not in {Exit.DONE, -signal.SIGTERM}:
+            if task.result() not in {ExitCode.DONE, -signal.SIGTERM}:
                 self.print_status(f"{child.name} {describe_exit(task.result())}")
                 self._failed = True
 
@@ -297,7 +297,7 @@ class Supervisor:
             self._out.flush()
 
 
-class _Leader(msgspec.Struct, frozen=True):
+class _LeaderStatus(msgspec.Struct, frozen=True):
     name: str
 
 
@@ -305,7 +305,7 @@ class _ClusterStatus(msgspec.Struct, frozen=True):
     """The fields that are read from ``GET /api/v1/cluster``."""
 
     term: int
-    leader: _Leader | None
+    leader: _LeaderStatus | None
 
 
 async def watch_cluster(
@@ -333,7 +333,7 @@ async def watch_cluster(
             print_status(
                 f"no leader for {LEADERLESS_WARNING_S:.0f} s; the log lines of the nodes say why"
             )
-        await is_set_within(stop, LEADER_POLL_INTERVAL_S)
+        await wait_for_event(stop, LEADER_POLL_INTERVAL_S)
 
 
 async def _find_leader(clients: Sequence[LocalClient]) -> tuple[str, int] | None:

@@ -4,8 +4,8 @@ import argparse
 import importlib.metadata
 import sys
 
-from gorilla.daemon.failures import Exit
-from gorilla.text.extras import DISTRIBUTION
+from gorilla.daemon.failures import ExitCode
+from gorilla.text.extras import DISTRIBUTION_NAME
 
 
 def declare_command(command: argparse.ArgumentParser) -> None:
@@ -13,5 +13,5 @@ def declare_command(command: argparse.ArgumentParser) -> None:
 
 
 def print_version() -> int:
-    sys.stdout.write(f"gorillad {importlib.metadata.version(DISTRIBUTION)}\n")
-    return Exit.DONE
+    sys.stdout.write(f"gorillad {importlib.metadata.version(DISTRIBUTION_NAME)}\n")
+    return ExitCode.DONE

@@ -12,22 +12,22 @@ from gorilla.service.access.authentication import (
     FINALISE_UPGRADE_HINT,
     AccessControl,
     AccessMode,
+    AccessRuleKind,
     CertificateRule,
     CertificateRules,
-    ConfiguredRule,
+    ConfiguredAccessRule,
     ConfiguredTokens,
     CredentialVerifier,
-    RuleKind,
     VerifiedCredential,
 )
 from gorilla.service.access.quotas import IdentityLimits
 from gorilla.service.access.rights import Permissions
-from gorilla.service.audit.trail import Refusals
+from gorilla.service.audit.trail import DeniedRequestLog
 from gorilla.service.background import RecurringTimer
 from gorilla.service.cluster import ClusterService
 from gorilla.service.ports import Clock
 from gorilla.service.replication.proposals import Proposals
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
 
 if TYPE_CHECKING:
@@ -47,10 +47,10 @@ def build_access_control(
     config: ClusterConfig,
     proposals: Proposals,
     replica: LockReplica,
-    reads: ReadPoints,
+    reads: ReadBarrier,
     clock: Clock,
     issuers: "TrustedIssuers | None",
-    refusals: Refusals,
+    refusals: DeniedRequestLog,
     verifiers: Iterable[CredentialVerifier],
     *,
     is_public: bool,
@@ -76,7 +76,7 @@ def build_access_control(
         is_public=is_public,
     )
     if issuers is not None:
-        issuers.watch_keys(access.distrust_key)
+        issuers.set_key_retired_callback(access.invalidate_identities_for_key)
     return access
 
 
@@ -90,7 +90,9 @@ def build_trusted_issuers(config: ClusterConfig, clock: Clock) -> "TrustedIssuer
     return TrustedIssuers(config.rules.issuer, clock)
 
 
-def warn_about_access(access: AccessControl, address: Address, cluster: ClusterService) -> None:
+def warn_about_access_settings(
+    access: AccessControl, address: Address, cluster: ClusterService
+) -> None:
     """Warn if access is open to other machines, or if the cluster version is too old for tokens.
 
     ``address`` is where the API listens. The cluster version is known only when the node is ready.
@@ -139,18 +141,22 @@ def _token_verifiers(config: ClusterConfig) -> tuple[CredentialVerifier, ...]:
     return (ConfiguredTokens(tokens),) if tokens else ()
 
 
-def _configured_rules(rules: AccessRules) -> Iterator[ConfiguredRule]:
+def _configured_rules(rules: AccessRules) -> Iterator[ConfiguredAccessRule]:
     """Yield the configured access rules in the form that the API shows to operators."""
     for token in rules.token:
-        yield ConfiguredRule(kind=RuleKind.TOKEN, name=token.name, grant=_grant_from_config(token))
+        yield ConfiguredAccessRule(
+            kind=AccessRuleKind.TOKEN, name=token.name, grant=_grant_from_config(token)
+        )
     for certificate in rules.certificate:
-        yield ConfiguredRule(
-            kind=RuleKind.CERTIFICATE, name=certificate.name, grant=_grant_from_config(certificate)
+        yield ConfiguredAccessRule(
+            kind=AccessRuleKind.CERTIFICATE,
+            name=certificate.name,
+            grant=_grant_from_config(certificate),
         )
     for issuer in rules.issuer:
         for rule in issuer.rule:
-            yield ConfiguredRule(
-                kind=RuleKind.ISSUER,
+            yield ConfiguredAccessRule(
+                kind=AccessRuleKind.ISSUER,
                 name=issuer.name,
                 grant=_grant_from_config(rule),
                 claims=rule.claims,

@@ -75,8 +75,8 @@ class LocalOperatorVerifier:
             write_atomically(self._disk, OPERATOR_KEY_FILE, [key])
             self._key = key
 
-    def accepts(self, proof: str) -> bool:
-        return proof.startswith(_CREDENTIAL_PREFIX)
+    def accepts(self, credential: str) -> bool:
+        return credential.startswith(_CREDENTIAL_PREFIX)
 
     async def verify(self, credential: str) -> VerifiedCredential:
         """Check a credential's signature and age, and return the operator's identity.

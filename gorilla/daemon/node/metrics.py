@@ -22,7 +22,7 @@ from typing_extensions import override
 
 from gorilla.api.http.streams import StreamEndReason
 from gorilla.api.http.tls import TlsCounts
-from gorilla.daemon.node.services import Services
+from gorilla.daemon.node.services import NodeServices
 from gorilla.domain.table import LockTable
 from gorilla.service.background import TASK_NAME_KEY
 from gorilla.service.cluster import CertificateHealth
@@ -35,10 +35,10 @@ from gorilla.wire.access import is_expiring
 
 log = logging.getLogger("gorilla.daemon.background_errors")
 
-FAILING_WINDOW_S: Final = 600.0
+TASK_FAILURE_WINDOW_S: Final = 600.0
 """How long a background task counts as failing after an error."""
 
-LOG_EVERY_S: Final = 60.0
+TASK_ERROR_LOG_INTERVAL_S: Final = 60.0
 """Minimum interval between two log lines about the same failing task."""
 
 OTHER_TASK_LABEL: Final = "other"
@@ -67,14 +67,14 @@ class BackgroundErrorHandler:
             loop.default_exception_handler(context)
             return
         self._failed_s[work] = now_s = self._monotonic()
-        if now_s - self._logged_s.get(work, float("-inf")) >= LOG_EVERY_S:
+        if now_s - self._logged_s.get(work, float("-inf")) >= TASK_ERROR_LOG_INTERVAL_S:
             self._logged_s[work] = now_s
             error = context["exception"]
             log.error("background work failed and is tried again: %s", work, exc_info=error)
 
     def count_failing_tasks(self) -> int:
         now_s = self._monotonic()
-        return sum(now_s - failed_s < FAILING_WINDOW_S for failed_s in self._failed_s.values())
+        return sum(now_s - failed_s < TASK_FAILURE_WINDOW_S for failed_s in self._failed_s.values())
 
 
 class Histogram:
@@ -90,7 +90,7 @@ class Histogram:
         self.sum_s += seconds
 
 
-class RaftCounts:
+class RaftMetrics:
     """Counts a node's candidacies in elections, and the durations of its journal syncs."""
 
     def __init__(self) -> None:
@@ -108,8 +108,8 @@ class MetricSources(msgspec.Struct, frozen=True, kw_only=True):
     version: str
     clock: Clock
     consensus: Consensus
-    services: Services
-    raft: RaftCounts
+    services: NodeServices
+    raft: RaftMetrics
     errors: BackgroundErrorHandler
     connections: Callable[[], int]
     journal_bytes: Callable[[], int]
@@ -170,8 +170,13 @@ def _count_expiring_tokens(node: MetricSources) -> int:
     )
 
 
-def _label_by_outcome(counts: Counter[tuple[str, bool]], yes: str, no: str) -> MetricValue:
-    return {(operation, yes if flag else no): count for (operation, flag), count in counts.items()}
+def _label_by_outcome(
+    counts: Counter[tuple[str, bool]], true_label: str, false_label: str
+) -> MetricValue:
+    return {
+        (operation, true_label if flag else false_label): count
+        for (operation, flag), count in counts.items()
+    }
 
 
 def _count_jobs(node: MetricSources, is_counted: Callable[[JobStatus], bool]) -> int | None:
@@ -185,7 +190,7 @@ def _jobs_by_state(node: MetricSources) -> MetricValue:
     return {(state.value,): None if statuses is None else counts[state] for state in JobState}
 
 
-def _worst_jobs(node: MetricSources) -> list[JobStatus]:
+def _least_healthy_jobs(node: MetricSources) -> list[JobStatus]:
     statuses = node.services.overviews.jobs.statuses() if node.named_jobs_max else None
     return nsmallest(node.named_jobs_max, (statuses or {}).values(), key=lambda job: job.rank)
 
@@ -323,7 +328,7 @@ METRICS: Final = (
         "gauge",
         "locks_held",
         "Locks that are held, in this node's copy of the lock table.",
-        lambda node: node.table.held,
+        lambda node: node.table.lease_count,
     ),
     MetricDeclaration(
         "gauge",
@@ -364,13 +369,13 @@ METRICS: Final = (
         "gauge",
         "lock_delays",
         "Running delays after lost holds, in this node's copy of the lock table.",
-        lambda node: node.table.delay_count,
+        lambda node: node.table.lock_delay_count,
     ),
     MetricDeclaration(
         "gauge",
         "idempotency_keys",
         "Idempotency keys in this node's copy of the lock table.",
-        lambda node: node.table.key_count,
+        lambda node: node.table.idempotency_key_count,
     ),
     MetricDeclaration(
         "gauge",
@@ -425,7 +430,7 @@ METRICS: Final = (
         "jobs, by default none.",
         lambda node: {
             (job.runs.lock, job.state.value, str(job.is_overrun).lower()): 1
-            for job in _worst_jobs(node)
+            for job in _least_healthy_jobs(node)
         },
         labels=("resource", "state", "overrun"),
     ),
@@ -436,7 +441,7 @@ METRICS: Final = (
         "the same jobs as gorilla_job_state.",
         lambda node: {
             (job.runs.lock,): job.last_success.wall_ms / 1_000 if job.last_success else 0
-            for job in _worst_jobs(node)
+            for job in _least_healthy_jobs(node)
         },
         labels=("resource",),
     ),
@@ -529,7 +534,7 @@ METRICS: Final = (
         "access_exposed",
         "1 while other machines can reach the API and callers are not authenticated (the alarm), "
         "else 0.",
-        lambda node: node.services.access.is_exposed,
+        lambda node: node.services.access.is_public_without_auth,
     ),
     MetricDeclaration(
         "gauge",

@@ -20,8 +20,8 @@ from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.http.server import HttpServer, ListenError
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
-from gorilla.consensus.driver import Driver
-from gorilla.consensus.formation.actions import describe_waiting_publicly
+from gorilla.consensus.driver import EngineDriver
+from gorilla.consensus.formation.actions import format_public_waiting_reason
 from gorilla.consensus.formation.node import (
     FormationError,
     FormationOptions,
@@ -31,10 +31,10 @@ from gorilla.consensus.formation.node import (
 from gorilla.consensus.gate import ConsensusGate, MembershipGate
 from gorilla.consensus.identity import DirectoryIdentity, IdentityError, load_or_create
 from gorilla.consensus.journal import CorruptJournalError, Journal, JournalFailedError
-from gorilla.consensus.membership.requests import ClusterChanges
+from gorilla.consensus.membership.requests import ClusterChangeService
 from gorilla.consensus.peers.handshake import require_secret_unless_loopback
 from gorilla.consensus.peers.network import PeerNetwork
-from gorilla.consensus.ports import Offload
+from gorilla.consensus.ports import BlockingWorkRunner
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.library import FailStopError, LibraryMismatchError, check_library
 from gorilla.consensus.raft.membership import RemovedError
@@ -42,20 +42,20 @@ from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.remedies import describe_disk_error, is_disk_full
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotError
 from gorilla.consensus.snapshots.store import SnapshotFailedError
-from gorilla.daemon.failures import CommandError, Exit
-from gorilla.daemon.node.access import warn_about_access
+from gorilla.daemon.failures import CommandError, ExitCode
+from gorilla.daemon.node.access import warn_about_access_settings
 from gorilla.daemon.node.local_operator import LocalOperatorVerifier
 from gorilla.daemon.node.metrics import (
     BackgroundErrorHandler,
     MetricSources,
-    RaftCounts,
+    RaftMetrics,
     register_metrics,
 )
-from gorilla.daemon.node.services import Services, http_limits
+from gorilla.daemon.node.services import NodeServices, http_limits
 from gorilla.daemon.node.startup import (
-    StartProgress,
     StartupAbortedError,
-    find_formation_objection,
+    StartupReadProgress,
+    find_reason_not_to_form_cluster,
     gc_paused_then_frozen,
     log_progress,
     open_journal,
@@ -69,7 +69,7 @@ from gorilla.service.background import run_with_restarts
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import Clock, Member, Role
 from gorilla.service.time import SystemClock
-from gorilla.text.extras import DISTRIBUTION
+from gorilla.text.extras import DISTRIBUTION_NAME
 
 log = logging.getLogger("gorilla.daemon.node")
 _fail_stop_log = logging.getLogger("gorilla.daemon.fail_stop")
@@ -121,7 +121,7 @@ def run_node(config: ClusterConfig, node_name: str, notes: Sequence[str] = ()) -
             NodeProcess(config, config.member(node_name), SystemClock(), node_log).run()
         )
     except RemovedError as error:
-        raise CommandError(str(error), Exit.REMOVED) from error
+        raise CommandError(str(error), ExitCode.REMOVED) from error
     except STARTUP_FAILURES as error:
         raise CommandError(_describe_startup_failure(error, config.data_dir(node_name))) from error
 
@@ -141,10 +141,10 @@ class NodeProcess:
     ) -> None:
         self._config = config
         self._member = member
-        self._version = importlib.metadata.version(DISTRIBUTION)
+        self._version = importlib.metadata.version(DISTRIBUTION_NAME)
         self._clock = clock
         self._registry = CollectorRegistry()
-        self._raft_counts = RaftCounts()
+        self._raft_counts = RaftMetrics()
         self._errors = BackgroundErrorHandler(self._clock.monotonic)
         self._log = node_log
         self._stop = asyncio.Event()
@@ -159,14 +159,14 @@ class NodeProcess:
         with self._open_disk() as disk:
             await self._run_with_disk(disk)
         log.info("stopped")
-        return Exit.DONE
+        return ExitCode.DONE
 
     def _open_disk(self) -> DirectoryDisk:
         directory = self._config.data_dir(self._member.name)
         try:
             return DirectoryDisk(directory)
         except OSError as error:
-            why = f"{describe_disk_error(error)}{_other_directory_hint(directory, error)}"
+            why = f"{describe_disk_error(error)}{_suggest_other_data_directory(directory, error)}"
             raise CommandError(f"the data directory can't be used: {why}") from error
 
     async def _run_with_disk(self, disk: DirectoryDisk) -> None:
@@ -174,11 +174,11 @@ class NodeProcess:
         journal: Journal | None = None
         me = _member_from_config(self._member, identity.node_id)
         gate, membership_gate = ConsensusGate(me), MembershipGate()
-        reading = StartProgress(disk, self._stop.is_set)
-        gate.set_startup_progress(identity.cluster_id or "", reading.percent)
+        read_progress = StartupReadProgress(disk, self._stop.is_set)
+        gate.set_startup_progress(identity.cluster_id or "", read_progress.percent)
         membership = MembershipService(membership_gate, asyncio.get_running_loop())
         operator = LocalOperatorVerifier(self._member.name, disk, self._clock.wall_ms)
-        services = Services(
+        services = NodeServices(
             self._config, self._member.name, gate, self._clock, self._version, fail_stop, [operator]
         )
         network = self._build_peer_network(me, identity)
@@ -191,7 +191,7 @@ class NodeProcess:
             services=services,
             raft=self._raft_counts,
             errors=self._errors,
-            connections=lambda: server.connections,
+            connections=lambda: server.connection_count,
             journal_bytes=lambda: 0 if journal is None else journal.bytes_on_disk,
             free_bytes=disk.free_bytes,
             named_jobs_max=self._config.http.metrics_named_jobs,
@@ -202,22 +202,22 @@ class NodeProcess:
             # The journal is created before the cluster is formed, so a member without a journal has
             # lost it.
             journal = await asyncio.to_thread(
-                open_journal, reading, self._config, identity, self._raft_counts.syncs.observe
+                open_journal, read_progress, self._config, identity, self._raft_counts.syncs.observe
             )
             await network.start()
             identity = await self._form_cluster(identity, disk, network, services, gate)
             if self._stop.is_set():
                 return
-            gate.set_startup_progress(identity.cluster_id or "", reading.percent)
+            gate.set_startup_progress(identity.cluster_id or "", read_progress.percent)
             driver, changes = await self._start_consensus(
-                identity, reading, journal, services, network
+                identity, read_progress, journal, services, network
             )
             # Create the key only after validation, so that a rejected data directory is left
             # unchanged.
             operator.ensure_key()
             gate.open(driver)
             membership_gate.open(changes)
-            background = self._start_background(services, changes)
+            background = self._start_background_tasks(services, changes)
             await self._stop.wait()
             membership.stop()
             await self._shut_down_gracefully(services, driver, server, background)
@@ -236,10 +236,10 @@ class NodeProcess:
 
     # -- parts
 
-    def _start_background(
-        self, services: Services, changes: ClusterChanges
+    def _start_background_tasks(
+        self, services: NodeServices, changes: ClusterChangeService
     ) -> asyncio.Future[list[None]]:
-        tasks = services.background() | {"handover of a drained leader": changes.run}
+        tasks = services.background_tasks() | {"handover of a drained leader": changes.run}
         return asyncio.gather(
             *(run_with_restarts(name, partial(run, self._stop)) for name, run in tasks.items())
         )
@@ -257,13 +257,13 @@ class NodeProcess:
         identity: DirectoryIdentity,
         disk: DirectoryDisk,
         network: PeerNetwork,
-        services: Services,
+        services: NodeServices,
         gate: ConsensusGate,
     ) -> DirectoryIdentity:
         options = FormationOptions(
-            progress=lambda waiting: gate.set_waiting_reason(describe_waiting_publicly(waiting)),
+            progress=lambda waiting: gate.set_waiting_reason(format_public_waiting_reason(waiting)),
             objection=partial(
-                find_formation_objection, self._config, services.archive, disk, self._clock
+                find_reason_not_to_form_cluster, self._config, services.archive, disk, self._clock
             ),
         )
         forming = asyncio.ensure_future(
@@ -282,18 +282,18 @@ class NodeProcess:
     async def _start_consensus(
         self,
         identity: DirectoryIdentity,
-        reading: StartProgress,
+        read_progress: StartupReadProgress,
         journal: Journal,
-        services: Services,
+        services: NodeServices,
         network: PeerNetwork,
-    ) -> tuple[Driver, ClusterChanges]:
+    ) -> tuple[EngineDriver, ClusterChangeService]:
         assert identity.cluster_id is not None
         self._log.term = journal.getCurrentTerm()
         if identity.level is not None:
             services.replica.first_version = identity.level
         with gc_paused_then_frozen():
             store, found = await asyncio.to_thread(
-                open_snapshots, reading, identity, services.replica
+                open_snapshots, read_progress, identity, services.replica
             )
 
         def on_role(role: Role, term: int) -> None:
@@ -301,7 +301,7 @@ class NodeProcess:
             if role is Role.CANDIDATE:
                 self._raft_counts.elections += 1
 
-        def build(offload: Offload) -> Engine:
+        def build(offload: BlockingWorkRunner) -> Engine:
             assert identity.cluster_id is not None
             return Engine(
                 me=identity.node_id,
@@ -322,27 +322,27 @@ class NodeProcess:
                 on_role=on_role,
             )
 
-        driver = Driver(
+        driver = EngineDriver(
             build,
             on_change=services.on_cluster_change,
             on_failure=fail_stop,
-            heard_s=network.heard_s,
+            heard_s=network.seconds_since_heard,
         )
         engine = driver.engine
         network.follow_membership(lambda: engine.membership.members, engine.membership.is_removed)
-        changes = ClusterChanges(
+        changes = ClusterChangeService(
             driver,
             network,
             random.Random(secrets.randbits(64)),  # noqa: S311  numbers, not secrets
             services.upgrade,
-            on_drain=services.cluster.drain,
+            on_drain=services.cluster.set_drained,
         )
         network.attach(driver)
         driver.start()
         return driver, changes
 
     async def _start_http_server(
-        self, services: Services, membership: MembershipService
+        self, services: NodeServices, membership: MembershipService
     ) -> HttpServer:
         api = Api(
             ApiDependencies(
@@ -372,13 +372,13 @@ class NodeProcess:
         )
         await server.listen(bind.host, bind.port, services.tls)
         log.info("serving %s, as %s of the cluster", self._member.http, self._member.name)
-        warn_about_access(services.access, bind, services.cluster)
+        warn_about_access_settings(services.access, bind, services.cluster)
         return server
 
     async def _shut_down_gracefully(
         self,
-        services: Services,
-        driver: Driver,
+        services: NodeServices,
+        driver: EngineDriver,
         server: HttpServer,
         background: asyncio.Future[list[None]],
     ) -> None:
@@ -403,7 +403,7 @@ class NodeProcess:
         background.cancel()
 
 
-def _other_directory_hint(directory: Path, error: OSError) -> str:
+def _suggest_other_data_directory(directory: Path, error: OSError) -> str:
     """Suggest another data directory, unless the disk is full or this directory may hold data."""
     if is_disk_full(error) or _may_have_data(directory):
         return ""
@@ -438,7 +438,7 @@ def _engine_settings(config: ClusterConfig) -> EngineSettings:
 
 def fail_stop(error: BaseException) -> None:
     """Exit the process immediately: continuing could violate a guarantee (docs/adr/0004)."""
-    code = Exit.STOPPED_ITSELF
+    code = ExitCode.STOPPED_ITSELF
     if isinstance(error, JournalFailedError | SnapshotFailedError | CorruptSnapshotError):
         # The disk is at fault, not the program: a traceback helps nobody.
         _fail_stop_log.critical("this node stops itself: %s", error)
@@ -446,7 +446,7 @@ def fail_stop(error: BaseException) -> None:
         _fail_stop_log.critical("this node stops itself: %s", describe_disk_error(error))
     elif isinstance(error, RemovedError):
         _fail_stop_log.critical("this node stops for good: %s", error)
-        code = Exit.REMOVED
+        code = ExitCode.REMOVED
     elif isinstance(error, ClusterVersionError):
         _fail_stop_log.critical("this node stops itself: %s", error)
     else:

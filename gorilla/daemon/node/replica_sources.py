@@ -59,7 +59,7 @@ class ReplicaSnapshotSource:
         tokens = blake2b(secrets, digest_size=8).hexdigest() if secrets else ""
         return f"{table.event_counter:016x}{tokens}"
 
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         return self._consensus.view().role is Role.LEADER
 
     def capture(self) -> CapturedState:
@@ -70,7 +70,7 @@ class ReplicaSnapshotSource:
             term=table.term,
             applied_index=self._replica.applied_index,
             now_ms=table.now_ms,
-            lock_count=table.held,
+            lock_count=table.lease_count,
             fencing_counter=table.fencing_counter,
             chain=self.state_fingerprint(),
             state=self._replica.freeze(),

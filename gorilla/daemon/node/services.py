@@ -20,7 +20,7 @@ from gorilla.service.audit.incidents import IncidentDetector
 from gorilla.service.audit.records import AuditStore
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
-from gorilla.service.events import EventLog, EventService, MemberRecorder
+from gorilla.service.events import EventLog, EventService, MembershipRecorder
 from gorilla.service.history.queries import (
     HISTORY_DISABLED_MESSAGE,
     NOT_CONFIGURED_MESSAGE,
@@ -34,9 +34,9 @@ from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import Clock, Consensus
 from gorilla.service.replication.proposals import ProposalLimits, Proposals
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.replication.submission import Submitter
+from gorilla.service.replication.submission import CommandSubmitter
 from gorilla.service.replication.upgrade import UpgradeFinaliser
 from gorilla.service.settings import LockSettings
 from gorilla.service.snapshots.archive import StoredSnapshot
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from gorilla.storage.snapshots import PostgresSnapshots
 
 
-class Services:
+class NodeServices:
     """The services of one node, and their background tasks."""
 
     def __init__(
@@ -75,8 +75,8 @@ class Services:
         limits = ProposalLimits(
             pending_max=config.locks.pending_max, leader_grace_s=config.locks.leader_grace_s
         )
-        make_proposals = Proposals if self.spans is None else self.spans.proposals
-        make_replica = LockReplica if self.spans is None else self.spans.replica
+        make_proposals = Proposals if self.spans is None else self.spans.make_traced_proposals
+        make_replica = LockReplica if self.spans is None else self.spans.make_traced_replica
         self.proposals = proposals = make_proposals(
             consensus, FailStopLoop(loop, fail), origin, limits
         )
@@ -91,12 +91,12 @@ class Services:
             expects_identities=has_rules,
         )
         settings = _lock_settings(config)
-        self.commands = commands = Submitter(proposals, replica, loop, settings)
-        self.reads = reads = ReadPoints(consensus, replica, loop, settings)
+        self.commands = commands = CommandSubmitter(proposals, replica, loop, settings)
+        self.reads = reads = ReadBarrier(consensus, replica, loop, settings)
         self.events = EventLog(replica)
 
         # Storage in PostgreSQL. Without a database, these components do nothing.
-        self.archive = archive = _archive(config)
+        self.archive = archive = _make_snapshot_archive(config)
         self.snapshot_writer = SnapshotWriter(
             archive,
             ReplicaSnapshotSource(node, consensus, replica),
@@ -161,11 +161,11 @@ class Services:
         )
 
         # Watchers of the cluster's state.
-        self._members = MemberRecorder(consensus, replica, proposals)
+        self._members = MembershipRecorder(consensus, replica, proposals)
         self._incidents = IncidentDetector(consensus, self.audit.trail.incidents, clock)
         self.upgrade = UpgradeFinaliser(consensus, replica, config.cluster.finalise_level)
 
-    def background(self) -> dict[str, Callable[[asyncio.Event], Awaitable[None]]]:
+    def background_tasks(self) -> dict[str, Callable[[asyncio.Event], Awaitable[None]]]:
         """Return the background tasks by their names in logs and metrics.
 
         Each task runs until the event that it is given is set.
@@ -225,7 +225,7 @@ class FailStopLoop:
 
 class SnapshotOperationsAdapter:
     def __init__(
-        self, archive: "PostgresSnapshots", writer: SnapshotWriter, reads: ReadPoints
+        self, archive: "PostgresSnapshots", writer: SnapshotWriter, reads: ReadBarrier
     ) -> None:
         self._archive = archive
         self._reads = reads
@@ -275,7 +275,7 @@ def http_limits(config: ClusterConfig) -> HttpLimits:
 # The stores are imported lazily: importing SQLAlchemy takes half of a node's startup time.
 
 
-def _archive(config: ClusterConfig) -> "PostgresSnapshots | None":
+def _make_snapshot_archive(config: ClusterConfig) -> "PostgresSnapshots | None":
     if not config.database.url:
         return None
     from gorilla.storage.snapshots import PostgresSnapshots  # noqa: PLC0415

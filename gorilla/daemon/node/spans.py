@@ -31,7 +31,7 @@ from gorilla.domain.outcomes import Outcome
 from gorilla.service.errors import GorillaError
 from gorilla.service.ports import Clock, Consensus
 from gorilla.service.replication.proposals import (
-    IsGone,
+    IsCallerGone,
     OnOutcome,
     Proposal,
     ProposalLimits,
@@ -57,7 +57,7 @@ _SERVER_ERROR: Final = 500
 _propagator: Final = TraceContextTextMapPropagator()
 
 
-class _CommandTimes(msgspec.Struct, frozen=True):
+class _CommandTimestamps(msgspec.Struct, frozen=True):
     """The timestamps of a finished command, in nanoseconds since 1970."""
 
     submitted: int
@@ -72,7 +72,7 @@ class _TracedRequest:
     __slots__ = ("commands", "is_over")
 
     def __init__(self) -> None:
-        self.commands: list[_CommandTimes] = []
+        self.commands: list[_CommandTimestamps] = []
         self.is_over = False
 
 
@@ -109,13 +109,13 @@ class NodeTracer:
         self._provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
         self._tracer = self._provider.get_tracer("gorilla", version)
 
-    def proposals(
+    def make_traced_proposals(
         self, consensus: Consensus, loop: EventLoop, origin: str, bounds: ProposalLimits
     ) -> Proposals:
         """Return :class:`Proposals` that record the timing of commands for spans."""
         return _TracedProposals(self, consensus, loop, origin, bounds)
 
-    def replica(
+    def make_traced_replica(
         self,
         clock: Clock,
         resolve: Callable[[int, Outcome], None],
@@ -165,7 +165,7 @@ class NodeTracer:
         if status >= _SERVER_ERROR:
             span.set_status(StatusCode.ERROR)
 
-    def _add_command_spans(self, request: Span, commands: list[_CommandTimes]) -> None:
+    def _add_command_spans(self, request: Span, commands: list[_CommandTimestamps]) -> None:
         """Add two child spans per command: ``commit`` and ``apply``."""
         parent = set_span_in_context(request, Context())
         for times in commands:
@@ -209,7 +209,11 @@ class _TracedProposals(Proposals):
 
     @override
     def propose(
-        self, command: Command, deadline_s: float, done: OnOutcome, is_gone: IsGone | None = None
+        self,
+        command: Command,
+        deadline_s: float,
+        done: OnOutcome,
+        is_gone: IsCallerGone | None = None,
     ) -> Proposal:
         request = _current_request.get()
         if request is None or request.is_over:
@@ -219,7 +223,7 @@ class _TracedProposals(Proposals):
         def end(outcome: Outcome | GorillaError) -> None:
             if not request.is_over:
                 committed = 0 if isinstance(outcome, GorillaError) else self._spans.committed_ns
-                request.commands.append(_CommandTimes(submitted, committed, time_ns()))
+                request.commands.append(_CommandTimestamps(submitted, committed, time_ns()))
             done(outcome)
 
         return super().propose(command, deadline_s, end, is_gone)

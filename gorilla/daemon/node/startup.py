@@ -15,19 +15,23 @@ from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.formation.actions import AwaitedMember
 from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.journal.losses import SyncedFrames
-from gorilla.consensus.raft.compaction import LocalState, read_local_snapshot
-from gorilla.consensus.restored_state import seed_snapshot, write_genesis_file
+from gorilla.consensus.journal.losses import DataLossDetector
+from gorilla.consensus.raft.compaction import LocalSnapshotContents, read_local_snapshot
+from gorilla.consensus.restored_state import create_snapshot_from_genesis, write_genesis_file
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.background import RecurringTimer
 from gorilla.service.errors import ArchiveError
 from gorilla.service.ports import Clock, Replica
-from gorilla.service.snapshots.archive import SnapshotArchive, clusters_by_name, describe_cluster
-from gorilla.service.snapshots.restore import prepare_empty_state
+from gorilla.service.snapshots.archive import (
+    SnapshotArchive,
+    describe_cluster,
+    find_clusters_by_name,
+)
+from gorilla.service.snapshots.restore import build_empty_state
 
 log = logging.getLogger("gorilla.daemon.startup")
 
-LOG_EVERY_S: Final = 5.0
+PROGRESS_LOG_INTERVAL_S: Final = 5.0
 """Interval between progress log lines during a slow start."""
 
 
@@ -35,7 +39,7 @@ class StartupAbortedError(Exception):
     """The node received a stop signal while it was reading its data."""
 
 
-class StartProgress:
+class StartupReadProgress:
     """A context manager that counts the bytes read at startup, and aborts if the node stops."""
 
     def __init__(self, disk: DirectoryDisk, is_stopped: Callable[[], bool]) -> None:
@@ -64,22 +68,26 @@ class StartProgress:
         self._done += size
 
 
-def log_progress(starting: Callable[[], str | None]) -> RecurringTimer:
-    """Log the progress that ``starting`` reports every few seconds, until it returns None."""
+def log_progress(describe_progress: Callable[[], str | None]) -> RecurringTimer:
+    """Log the result of ``describe_progress`` every few seconds, until it returns None."""
 
     def step() -> None:
-        if (progress := starting()) is not None:
+        if (progress := describe_progress()) is not None:
             log.info("starting: %s", progress)
 
     logger = RecurringTimer(
-        asyncio.get_running_loop(), "progress of the start", step, LOG_EVERY_S, starting
+        asyncio.get_running_loop(),
+        "progress of the start",
+        step,
+        PROGRESS_LOG_INTERVAL_S,
+        describe_progress,
     )
     logger.start()
     return logger
 
 
 def open_journal(
-    reading: StartProgress,
+    read_progress: StartupReadProgress,
     config: ClusterConfig,
     identity: DirectoryIdentity,
     on_sync: Callable[[float], None],
@@ -91,16 +99,16 @@ def open_journal(
 
     """
     sizes = config.journal
-    with reading:
+    with read_progress:
         journal = Journal.open(
-            reading.disk,
+            read_progress.disk,
             node=identity.node_id,
             retain_entries=sizes.retain_entries,
             retain_bytes=sizes.retain_mib * 1024 * 1024,
             segment_bytes=sizes.segment_mib * 1024 * 1024,
             must_exist=identity.formed,
             on_sync=on_sync,
-            frames=SyncedFrames(reading.disk, identity.node_id),
+            frames=DataLossDetector(read_progress.disk, identity.node_id),
         )
     if journal.recovered.bytes_cut:
         log.warning("the unfinished end of the journal was cut off: %s", journal.recovered)
@@ -108,8 +116,8 @@ def open_journal(
 
 
 def open_snapshots(
-    reading: StartProgress, identity: DirectoryIdentity, replica: Replica
-) -> tuple[SnapshotStore, LocalState | None]:
+    read_progress: StartupReadProgress, identity: DirectoryIdentity, replica: Replica
+) -> tuple[SnapshotStore, LocalSnapshotContents | None]:
     """Read a member's local snapshot; ``replica`` decodes it and is not changed.
 
     Raises:
@@ -117,9 +125,9 @@ def open_snapshots(
 
     """
     assert identity.cluster_id is not None
-    with reading:
-        store = SnapshotStore(reading.disk)
-        if seed_snapshot(reading.disk, store, identity):
+    with read_progress:
+        store = SnapshotStore(read_progress.disk)
+        if create_snapshot_from_genesis(read_progress.disk, store, identity):
             log.info("the cluster starts from a restored snapshot")
         return store, read_local_snapshot(store, identity.cluster_id, replica)
 
@@ -139,7 +147,7 @@ def gc_paused_then_frozen() -> Iterator[None]:
         gc.enable()
 
 
-async def find_formation_objection(
+async def find_reason_not_to_form_cluster(
     config: ClusterConfig, archive: SnapshotArchive | None, disk: DirectoryDisk, clock: Clock
 ) -> AwaitedMember | None:
     """Return why the first member must not form an empty cluster, or None if it may.
@@ -151,9 +159,9 @@ async def find_formation_objection(
         return None
     name, node = config.cluster.name, config.members[0].name
     try:
-        earlier = clusters_by_name(await archive.clusters(), name)
+        earlier = find_clusters_by_name(await archive.clusters(), name)
         if earlier and config.cluster.disposable:
-            anew = await prepare_empty_state(
+            anew = await build_empty_state(
                 archive, name, hold_ms=0, node=node, wall_ms=clock.wall_ms(), is_automatic=True
             )
             await asyncio.to_thread(write_genesis_file, disk, anew.genesis)

@@ -7,7 +7,7 @@ from typing import Final
 
 from cryptography.x509 import Certificate
 
-from gorilla.api.http.tls import Tls
+from gorilla.api.http.tls import ServerTlsConfig
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.config.sections import TlsSection
 from gorilla.consensus.peers.network import PeerOptions
@@ -51,7 +51,7 @@ class NodeCertificate:
             if settings.peer_ca_file
             else None
         )
-        self.tls = Tls(self._files, is_required=settings.required)
+        self.tls = ServerTlsConfig(self._files, is_required=settings.required)
         self._refused_since: datetime | None = None
         self._refreshing = RecurringTimer(
             asyncio.get_running_loop(),

@@ -32,7 +32,7 @@ def is_tracing_requested(environment: Mapping[str, str]) -> bool:
     )
 
 
-def tracing_notes(environment: Mapping[str, str]) -> Iterator[str]:
+def find_tracing_warnings(environment: Mapping[str, str]) -> Iterator[str]:
     """Yield warnings about tracing settings that won't work as intended."""
     if not is_tracing_requested(environment):
         return
@@ -50,10 +50,10 @@ def tracing_notes(environment: Mapping[str, str]) -> Iterator[str]:
         _first_set_variable(environment, "OTEL_PROPAGATORS").lower() or "tracecontext"
     ):
         yield "OTEL_PROPAGATORS is ignored: a request joins a trace only by its header traceparent"
-    yield from _find_misread_values(environment)
+    yield from _find_invalid_otel_settings(environment)
 
 
-def _find_misread_values(environment: Mapping[str, str]) -> Iterator[str]:
+def _find_invalid_otel_settings(environment: Mapping[str, str]) -> Iterator[str]:
     """Yield warnings about values that OpenTelemetry would ignore or misread.
 
     Its own warnings are muted, because they show secrets.

@@ -13,19 +13,19 @@ from gorilla.domain.commands import (
     AcquireCommand,
     AcquireV3,
     AcquireV4,
-    Claim,
-    Leave,
+    ClaimTurn,
+    LeaveQueue,
     is_for_group,
 )
 from gorilla.domain.events import (
     Acquired,
     AcquiredJob,
-    AcquiredOnce,
+    AcquiredWithLabel,
     HoldRecord,
     LeftEvent,
-    Link,
     QueuedEvent,
     WaitEndReason,
+    WaitLink,
 )
 from gorilla.domain.holders import identity_of, instance_of, owner_of, with_instance
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
@@ -33,25 +33,25 @@ from gorilla.domain.outcomes import (
     CoolingDown,
     Deadlock,
     Done,
-    Full,
     Granted,
     GrantedAll,
     Held,
+    HoldMismatch,
     InLockDelay,
+    InRestoreHoldOff,
     Lease,
-    Mismatch,
+    LimitReached,
     MismatchKind,
     NotHolder,
     PolicyRefused,
     PolicyRule,
     Queued,
-    Recovering,
-    Reserved,
+    ReservedForWaiter,
     SessionNotFound,
     TimedOut,
-    Turn,
     UnreplayedOutcome,
     WaitAlreadyEnded,
+    WaiterNotification,
 )
 from gorilla.domain.rules import results
 from gorilla.domain.rules.held_locks import (
@@ -60,7 +60,7 @@ from gorilla.domain.rules.held_locks import (
     held_refusal,
     is_too_late_to_extend,
 )
-from gorilla.domain.state.blockers import Blockers
+from gorilla.domain.state.blockers import BlockerFinder
 from gorilla.domain.state.deadlocks import SearchTooLargeError, StepBudget
 from gorilla.domain.state.policies import NO_POLICY, apply_cap, matches_owner_patterns
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter, is_blocked
@@ -74,7 +74,7 @@ NO_REQUEST_KEY: Final[RequestKey] = ("", b"")
 
 _BLOCKERS_SHOWN_MAX: Final = 10
 
-_BlockedRefusal = Held | Reserved | CoolingDown | InLockDelay
+_BlockedRefusal = Held | ReservedForWaiter | CoolingDown | InLockDelay
 
 
 def acquire(
@@ -144,7 +144,7 @@ def _apply_acquire_command(
             request, outer=_verified_outer_holds(state, command), once_for=command.once_for
         )
         if request.is_any:
-            request = replace(request, locks=_eligible_locks(state, request))
+            request = replace(request, locks=_eligible_any_of_locks(state, request))
         if isinstance(command, AcquireV4):
             request = _record_job_start(state, command, request)
     outcome = (
@@ -164,7 +164,7 @@ def _record_job_start(state: WorkingState, command: AcquireV4, request: Waiter) 
     due_wall_ms = 0 if command.due is None else command.due.wall_ms
     request = replace(request, period_s=command.period_s, due_wall_ms=due_wall_ms)
     if request.once_for and not policy_refusal(state, request):
-        results.record_start(state, request, command.due)
+        results.record_job_schedule(state, request, command.due)
     return request
 
 
@@ -185,7 +185,7 @@ def _verified_outer_holds(state: WorkingState, command: AcquireV3) -> tuple[tupl
     )
 
 
-def _eligible_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
+def _eligible_any_of_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
     """Return the candidate locks of a request for any one of several locks.
 
     The result is the lock that the caller already holds, or else all locks that would not be
@@ -241,20 +241,20 @@ def _reuse_policy_refusal(
 
 def _find_conflict_with_own_leases(
     state: WorkingState, request: Waiter, held_leases: list[Lease]
-) -> Mismatch | None:
+) -> HoldMismatch | None:
     """Return how the request conflicts with the leases that the caller already holds, or None."""
     for lease in held_leases:
         if lease.slots != request.slots:
-            return Mismatch(
+            return HoldMismatch(
                 lease.lock, _classify_slot_conflict(lease.slots, request.slots), lease.slots
             )
         is_labelled = request.once_for and lease.lock in results.labelled_locks(state, request)
         if is_labelled and request.once_for != state.results.label_of(lease.lock):
-            return Mismatch(lease.lock, MismatchKind.LABEL, lease.slots)
+            return HoldMismatch(lease.lock, MismatchKind.LABEL, lease.slots)
     if len(held_leases) < len(request.locks):
-        return Mismatch(held_leases[0].lock, MismatchKind.PARTLY_HELD, held_leases[0].slots)
+        return HoldMismatch(held_leases[0].lock, MismatchKind.PARTLY_HELD, held_leases[0].slots)
     if request.is_group and not _are_exactly_one_group(state, held_leases):
-        return Mismatch(held_leases[0].lock, MismatchKind.HELD_APART, held_leases[0].slots)
+        return HoldMismatch(held_leases[0].lock, MismatchKind.HELD_APART, held_leases[0].slots)
     return None
 
 
@@ -295,11 +295,11 @@ def _mark_lease_known_to_holder(state: WorkingState, lease: Lease) -> Lease:
     if lease.is_known:
         return lease
     marked = replace(lease, is_known=True)
-    state.replace(lease, marked)
+    state.replace_lease(lease, marked)
     return marked
 
 
-def _find_slot_mismatch(state: WorkingState, request: Waiter) -> Mismatch | None:
+def _find_slot_mismatch(state: WorkingState, request: Waiter) -> HoldMismatch | None:
     """Return a refusal if other holders or waiters use a different lock mode or limit, or None."""
     for lock in request.locks:
         holders = state.records.holders(lock)
@@ -309,7 +309,7 @@ def _find_slot_mismatch(state: WorkingState, request: Waiter) -> Mismatch | None
             others = (each.slots for each in queued if each.party != request.party)
             slots = next(others, request.slots)
         if max(slots, EXCLUSIVE) != max(request.slots, EXCLUSIVE):
-            return Mismatch(lock, MismatchKind.SLOTS, slots)
+            return HoldMismatch(lock, MismatchKind.SLOTS, slots)
     return None
 
 
@@ -317,7 +317,7 @@ def _grant_or_queue(state: WorkingState, request: Waiter, *, may_wait: bool) -> 
     """Grant the request if nothing blocks it, or else queue or refuse it."""
     earlier = state.waiters.party_waits_at(request.party, request.locks) if state.waiters else []
     same = next((wait for wait in earlier if _is_same_wait(wait, request)), None)
-    if same is not None and (may_wait or (same.claim_by_ms and state.is_next(same))):
+    if same is not None and (may_wait or (same.claim_by_ms and state.is_grantable(same))):
         return _take_over_wait(state, same, request)
     if may_wait:
         # The newer request supersedes the owner's earlier waits, which must not block it.
@@ -346,7 +346,7 @@ def _is_same_wait(wait: Waiter, request: Waiter) -> bool:
 
 def _supersede_waits(state: WorkingState, waits: Iterable[Waiter]) -> None:
     for wait in waits:
-        state.leave(wait, WaitEndReason.REPLACED)
+        state.end_wait(wait, WaitEndReason.REPLACED)
 
 
 def _find_first_obstacle(state: WorkingState, request: Waiter) -> _BlockedRefusal | None:
@@ -365,12 +365,17 @@ def _choose_free_lock(state: WorkingState, request: Waiter) -> Waiter | _Blocked
         if blocked is None:
             return replace(request, locks=(lock,))
         blocks.append(blocked)
-    return min(blocks, key=lambda x: limits.NEVER_MS if isinstance(x, Reserved) else x.remaining_ms)
+    return min(
+        blocks,
+        key=lambda x: limits.NEVER_MS if isinstance(x, ReservedForWaiter) else x.remaining_ms,
+    )
 
 
 def _take_over_wait(state: WorkingState, wait: Waiter, request: Waiter) -> UnreplayedOutcome:
     """Give a repeated request the queue position of its owner's earlier wait, from any node."""
-    state.turns.append(Turn(wait.origin, wait.ticket, wait.secret, WaitEndReason.REPLACED))
+    state.turns.append(
+        WaiterNotification(wait.origin, wait.ticket, wait.secret, WaitEndReason.REPLACED)
+    )
     if wait.key and wait.key != request.key:
         # The queue position now belongs to the newer request. A delayed duplicate of the earlier
         # request must neither reclaim it, nor be granted the locks after their owner has released
@@ -385,15 +390,15 @@ def _take_over_wait(state: WorkingState, wait: Waiter, request: Waiter) -> Unrep
         claim_by_ms=wait.claim_by_ms,
         turn_at=wait.turn_at,
     )
-    state.update(taken)
+    state.replace_waiter(taken)
     if wait.claim_by_ms:
-        return claim(state, Claim(taken.ticket, taken.secret))
+        return claim_turn(state, ClaimTurn(taken.ticket, taken.secret))
     return Queued(taken.ticket, queue_position(state, taken))
 
 
 def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedRefusal | None:
     """Return the refusal for a new request that is blocked at ``lock``, or None."""
-    if state.is_cooling(lock):
+    if state.is_cooling_down(lock):
         until_ms, delay = state.cooling_until_ms(lock), state.delays.get(lock)
         if delay is not None and delay[1] == until_ms:
             return InLockDelay(lock, until_ms - state.now_ms, delay[2])
@@ -401,16 +406,16 @@ def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedR
     holders, most = state.records.holders(lock), state.holders_max(lock)
     before = len(holders)
     alone = bool(holders) and holders[0].slots == EXCLUSIVE
-    if is_blocked(request.slots, before, most, before_alone=alone):
-        first = min(holders, key=state.ends_ms)
+    if is_blocked(request.slots, before, most, has_exclusive_ahead=alone):
+        first = min(holders, key=state.lease_end_ms)
         return held_refusal(state, first, lock if request.is_group or request.is_any else "")
     ahead = ""
     for waiter in state.waiters.queue(lock).values():
         if waiter.competes_for(lock):
             ahead = ahead or waiter.holder
             before, alone = before + 1, alone or waiter.slots == EXCLUSIVE
-            if is_blocked(request.slots, before, most, before_alone=alone):
-                return Reserved(lock, owner_of(ahead))
+            if is_blocked(request.slots, before, most, has_exclusive_ahead=alone):
+                return ReservedForWaiter(lock, owner_of(ahead))
     return None
 
 
@@ -419,12 +424,12 @@ def _queue_request(state: WorkingState, request: Waiter) -> UnreplayedOutcome:
     refusal = state.grant_refusal()
     if refusal is not None:
         return refusal
-    if state.is_full(lambda: len(state.waiters) >= state.bounds.waiters):
-        return Full("waiters_max")
+    if state.is_full_after_expiry(lambda: len(state.waiters) >= state.bounds.waiters):
+        return LimitReached("waiters_max")
     if any(
         len(state.waiters.queue(lock)) >= state.bounds.waiters_per_lock for lock in request.locks
     ):
-        return Full("waiters_per_lock_max")
+        return LimitReached("waiters_per_lock_max")
     waiter = replace(request, ticket=state.event_counter + 1)
     try:
         cycle = _enqueue_unless_deadlock(state, waiter)
@@ -433,8 +438,8 @@ def _queue_request(state: WorkingState, request: Waiter) -> UnreplayedOutcome:
     if cycle is not None:
         if state.waiters.get(waiter.ticket) is not None:
             state.dequeue(waiter)
-        return Deadlock(cycle) if cycle else Full("deadlock_steps_max")
-    blockers = Blockers(state.graph, waiter, _BLOCKERS_SHOWN_MAX)
+        return Deadlock(cycle) if cycle else LimitReached("deadlock_steps_max")
+    blockers = BlockerFinder(state.wait_graph, waiter, _BLOCKERS_SHOWN_MAX)
     for lock in waiter.locks:
         _record_queued_event(state, waiter, lock, blockers)
     # The new waiter is last in each queue.
@@ -442,7 +447,7 @@ def _queue_request(state: WorkingState, request: Waiter) -> UnreplayedOutcome:
     return Queued(waiter.ticket, max(lengths) if waiter.is_group else min(lengths))
 
 
-def _enqueue_unless_deadlock(state: WorkingState, waiter: Waiter) -> tuple[Link, ...] | None:
+def _enqueue_unless_deadlock(state: WorkingState, waiter: Waiter) -> tuple[WaitLink, ...] | None:
     """Add ``waiter`` at the end of its queues, or return the cycle that it would close.
 
     Raises:
@@ -454,13 +459,15 @@ def _enqueue_unless_deadlock(state: WorkingState, waiter: Waiter) -> tuple[Link,
         state.enqueue(waiter)
         if not is_waited_for:
             return None
-        return state.graph.cycle(waiter.party, StepBudget(state.bounds.deadlock_steps))
-    wait_for = state.wait_for
+        return state.wait_graph.find_deadlock_cycle(
+            waiter.party, StepBudget(state.bounds.deadlock_steps)
+        )
+    wait_for = state.wait_for_graph
     before = wait_for.direct_blockers(waiter)
     if waiter.outer and _is_outer_hold_contended(state, waiter):
         # Waiters for this waiter's outer holds now wait for it too; the graph lacks those edges.
         wait_for.clear_edges()
-        cycle: tuple[Link, ...] | None = ()
+        cycle: tuple[WaitLink, ...] | None = ()
     else:
         cycle = wait_for.find_cycle(waiter, before) if is_waited_for else None
     if cycle is not None and state.overdue is not None:
@@ -485,7 +492,7 @@ def _is_outer_hold_contended(state: WorkingState, waiter: Waiter) -> bool:
 
 
 def _record_queued_event(
-    state: WorkingState, waiter: Waiter, lock: str, blockers: Blockers
+    state: WorkingState, waiter: Waiter, lock: str, blockers: BlockerFinder
 ) -> None:
     found = blockers.find_at_lock(lock)
     first = next(iter(found.values()), None)
@@ -508,27 +515,27 @@ def _record_queued_event(
 def _describe_earliest_hold(state: WorkingState, holders: Sequence[Lease]) -> HoldRecord | None:
     if not holders:
         return None
-    lease = min(holders, key=state.ends_ms)
+    lease = min(holders, key=state.lease_end_ms)
     until_wall_ms = state.wall_ms + state.remaining_ms(lease)
     return HoldRecord(owner_of(lease.holder), lease.created_wall_ms, until_wall_ms, lease.reason)
 
 
-def claim(state: WorkingState, command: Claim) -> UnreplayedOutcome:
+def claim_turn(state: WorkingState, command: ClaimTurn) -> UnreplayedOutcome:
     """Grant the locks to a waiter whose turn has come, unless its claim deadline has passed."""
     waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
         return WaitAlreadyEnded()
-    if not state.is_next(waiter) or (waiter.is_any and not waiter.turn_at):
+    if not state.is_grantable(waiter) or (waiter.is_any and not waiter.turn_at):
         # Once a waiter's turn has come, only a policy or an earlier waiter that lost its turn can
         # block it.
-        state.update(replace(waiter, claim_by_ms=0, turn_at=""))
+        state.replace_waiter(replace(waiter, claim_by_ms=0, turn_at=""))
         for lock in waiter.locks if waiter.turn_at else ():
             state.mark_for_wake(lock)
         return Queued(waiter.ticket, queue_position(state, waiter))
     chosen = replace(waiter, locks=(waiter.turn_at,)) if waiter.turn_at else waiter
     refusal = policy_refusal(state, chosen) or capacity_refusal(state, chosen)
     if refusal is not None:
-        state.leave(waiter, WaitEndReason.REFUSED)
+        state.end_wait(waiter, WaitEndReason.REFUSED)
         # The policy refuses only this lock: a new request will choose among the others.
         return (
             WaitAlreadyEnded() if waiter.turn_at and isinstance(refusal, PolicyRefused) else refusal
@@ -546,11 +553,11 @@ def claim(state: WorkingState, command: Claim) -> UnreplayedOutcome:
     return outcome
 
 
-def leave(state: WorkingState, command: Leave) -> UnreplayedOutcome:
+def leave_queue(state: WorkingState, command: LeaveQueue) -> UnreplayedOutcome:
     waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
         return WaitAlreadyEnded()
-    state.leave(waiter, WaitEndReason.HUNG_UP)
+    state.end_wait(waiter, WaitEndReason.HUNG_UP)
     return Done()
 
 
@@ -566,7 +573,9 @@ def policy_refusal(state: WorkingState, request: Waiter) -> PolicyRefused | None
     return None
 
 
-def capacity_refusal(state: WorkingState, request: Waiter) -> Recovering | Full | None:
+def capacity_refusal(
+    state: WorkingState, request: Waiter
+) -> InRestoreHoldOff | LimitReached | None:
     refusal = state.grant_refusal(len(request.locks))
     if refusal is None and request.once_for:
         refusal = results.label_capacity_refusal(state, request)
@@ -577,24 +586,28 @@ def capacity_refusal(state: WorkingState, request: Waiter) -> Recovering | Full 
                 lock for _, lock in state.sessions.leases(request.session)
             )
         if state.sessions.lease_count(request.session) > most:
-            return Full("session_leases_max")
+            return LimitReached("session_leases_max")
     if refusal is None and state.policies.by_prefix and state.cluster_version >= BOUNDED_GAPS_LEVEL:
         begun = sum(bool(state.policies.for_lock(lock).gap_ms) for lock in request.locks)
-        if begun and state.is_full(lambda: len(state.gaps) + begun > state.bounds.gaps):
-            return Full("gaps_max")
+        if begun and state.is_full_after_expiry(
+            lambda: len(state.gaps) + begun > state.bounds.gaps
+        ):
+            return LimitReached("gaps_max")
         return _lock_delay_refusal(state, request)
     return refusal
 
 
-def _lock_delay_refusal(state: WorkingState, request: Waiter) -> Recovering | Full | None:
+def _lock_delay_refusal(
+    state: WorkingState, request: Waiter
+) -> InRestoreHoldOff | LimitReached | None:
     delay_ms = max(state.policies.for_lock(lock).lock_delay_ms for lock in request.locks)
     if not delay_ms:
         return None
     if state.hold_until_ms and state.now_ms < state.hold_until_ms + delay_ms:
         # A hold that was lost in the restore may have lasted until the end of the hold-off.
-        return Recovering(state.hold_until_ms + delay_ms - state.now_ms)
-    if state.is_full(lambda: len(state.delays) >= state.bounds.lock_delays):
-        return Full("lock_delays_max")
+        return InRestoreHoldOff(state.hold_until_ms + delay_ms - state.now_ms)
+    if state.is_full_after_expiry(lambda: len(state.delays) >= state.bounds.lock_delays):
+        return LimitReached("lock_delays_max")
     return None
 
 
@@ -711,7 +724,7 @@ def _create_lease(
             )
             state.record(AcquiredJob(*fields, request.once_for, *series))
         else:
-            state.record(AcquiredOnce(*fields, request.once_for))
+            state.record(AcquiredWithLabel(*fields, request.once_for))
     else:
         state.record(Acquired(*fields))
     if policy.gap_ms:
@@ -725,5 +738,5 @@ def clamped_ttl(ttl_ms: int) -> int:
 
 
 def queue_position(state: WorkingState, waiter: Waiter) -> int:
-    """Return the waiter's queue position, starting at 1; see :meth:`Waiters.overall_position`."""
+    """Return the waiter's position, starting at 1; see :meth:`WaitQueues.overall_position`."""
     return state.waiters.overall_position(waiter.ticket, waiter.locks, is_group=waiter.is_group)

@@ -21,7 +21,7 @@ from gorilla.domain.events import MembersChanged
 from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS
 from gorilla.domain.outcomes import (
     Done,
-    Full,
+    LimitReached,
     NotFound,
     UnreplayedOutcome,
 )
@@ -37,7 +37,7 @@ def set_policy(state: WorkingState, command: SetPolicy) -> UnreplayedOutcome:
     if known == policy:
         return Done(changed=False)
     if known is None and len(state.policies) >= state.bounds.policies:
-        return Full("policies_max")
+        return LimitReached("policies_max")
     if (refusal := gaps.policy_change_refusal(state)) is not None:
         return refusal
     old_gap_ms = gaps.gap_length_ms(state, policy.prefix)
@@ -89,7 +89,7 @@ def create_token(state: WorkingState, command: CreateAccessToken) -> UnreplayedO
     if known is None and len(tokens) >= state.bounds.access_tokens:
         over = tokens.first_expired(state.wall_ms)
         if over is None:
-            return Full("access_tokens_max")
+            return LimitReached("access_tokens_max")
         tokens.drop(over.name)
     tokens.set(
         AccessToken(

@@ -15,12 +15,12 @@ from gorilla.domain.commands import (
     AcquireAll,
     AcquireCommand,
     AcquireV3,
-    Claim,
+    ClaimTurn,
     Command,
     EndSession,
     IdempotentCommand,
     KeepSessionAlive,
-    Leave,
+    LeaveQueue,
     OpenSession,
 )
 from gorilla.domain.events import WaitEndReason
@@ -37,7 +37,7 @@ def expire_due(state: WorkingState) -> None:
     """Expire the due items, leaving those beyond one entry's limit in ``state.overdue``."""
     is_bounded = state.cluster_version >= BOUNDED_APPLY_LEVEL
     most = state.bounds.entry_ends if is_bounded else 0
-    was_due = is_any_due(state)
+    was_due = has_due_expiries(state)
     if was_due:
         _expire_up_to(state, most)
     if state.gaps.aside:
@@ -46,7 +46,7 @@ def expire_due(state: WorkingState) -> None:
         results.remove_expired_runs(state)
     if state.keys.expires_incrementally:
         state.keys.remove_expired(state.now_ms, most)
-    if was_due and is_bounded and is_any_due(state):
+    if was_due and is_bounded and has_due_expiries(state):
         state.overdue = _OverdueExpirer(state)
     if state.touched:
         state.wake_waiters()
@@ -62,7 +62,7 @@ def _expire_up_to(state: WorkingState, count_max: int) -> None:
         ended += places
 
 
-def is_any_due(state: WorkingState) -> bool:
+def has_due_expiries(state: WorkingState) -> bool:
     """Return whether any lease, wait, session, gap or delay is past its deadline."""
     # Unlike finding the next lease deadline, this needs no sorting while that is far off.
     is_lease_due = state.expiry.first_due(state.now_ms) is not None
@@ -88,8 +88,8 @@ def _end_next_lease(state: WorkingState) -> bool:
     lease = state.expiry.first_due(state.now_ms)
     if lease is None:
         return False
-    state.end(lease)
-    state.record_end(lease, expired=True)
+    state.end_lease(lease)
+    state.record_lease_end(lease, expired=True)
     return True
 
 
@@ -109,7 +109,7 @@ def _end_next_timer(state: WorkingState) -> int:
     if not state.reserve_wait_removal(waiter):
         state.timers.set(key, waiter.due_ms)
         return 0
-    state.leave(waiter, _wait_end_reason(state, waiter))
+    state.end_wait(waiter, _wait_end_reason(state, waiter))
     return 1
 
 
@@ -126,7 +126,7 @@ def _end_next_gap(state: WorkingState) -> bool:
 def _end_next_lock_delay(state: WorkingState) -> bool:
     lock = state.delays.ends.pop_due(state.now_ms)
     if lock is not None:
-        state.end_delay(lock)
+        state.end_lock_delay(lock)
     return lock is not None
 
 
@@ -164,7 +164,7 @@ class _OverdueExpirer:
 
     def _affected_locks(self, command: Command) -> Iterable[str]:
         state = self._state
-        if isinstance(command, Claim | Leave):
+        if isinstance(command, ClaimTurn | LeaveQueue):
             waiter = state.waiters.get(command.ticket)
             return () if waiter is None else waiter.locks
         if isinstance(command, EndSession):
@@ -197,16 +197,16 @@ class _OverdueExpirer:
         before = state.event_counter
         for lease in state.records.holders(lock):
             if lease.expires_at_ms <= state.now_ms:
-                state.end(lease)
-                state.record_end(lease, expired=True)
-        if not state.is_cooling(lock):
+                state.end_lease(lease)
+                state.record_lease_end(lease, expired=True)
+        if not state.is_cooling_down(lock):
             state.set_gap_end(lock, state.now_ms)
-            state.end_delay(lock)
+            state.end_lock_delay(lock)
         sessions = {lease.session for lease in state.records.holders(lock)}
         queue = state.waiters.queue(lock)
         for waiter in [queue[ticket] for ticket in sorted(queue.keys() - self._examined)]:
             if waiter.due_ms <= state.now_ms and state.reserve_wait_removal(waiter):
-                state.leave(waiter, _wait_end_reason(state, waiter))
+                state.end_wait(waiter, _wait_end_reason(state, waiter))
             else:
                 sessions.add(waiter.session)
         if state.cluster_version >= BOUNDED_DEQUEUES_LEVEL:

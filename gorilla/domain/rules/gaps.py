@@ -8,7 +8,7 @@ From version 3 on, one entry adjusts only a bounded number of gaps (``timers.Act
 
 from gorilla.domain.commands import LiftGap
 from gorilla.domain.events import GapLifted
-from gorilla.domain.outcomes import Done, Full, Lease, NotFound, UnreplayedOutcome
+from gorilla.domain.outcomes import Done, Lease, LimitReached, NotFound, UnreplayedOutcome
 from gorilla.domain.state.timers import GapChange
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import BOUNDED_GAPS_LEVEL, GAP_LIFT_AND_FORCE_ONE_LEVEL
@@ -55,9 +55,13 @@ def adjust_pending_gaps(state: WorkingState) -> None:
         left -= 1
 
 
-def policy_change_refusal(state: WorkingState) -> Full | None:
+def policy_change_refusal(state: WorkingState) -> LimitReached | None:
     """Refuse a policy change while too many earlier changes are pending; otherwise return None."""
-    return Full("gap_changes_max") if len(state.gaps.aside) >= state.bounds.gap_changes else None
+    return (
+        LimitReached("gap_changes_max")
+        if len(state.gaps.aside) >= state.bounds.gap_changes
+        else None
+    )
 
 
 def shorten_legacy_gaps(state: WorkingState) -> None:
@@ -73,12 +77,12 @@ def shorten_legacy_gaps(state: WorkingState) -> None:
 
 def lift_gap(state: WorkingState, command: LiftGap) -> UnreplayedOutcome:
     """End the gap and the lock delay of one lock, and record an event; the policy is unchanged."""
-    if not state.is_cooling(command.lock):
+    if not state.is_cooling_down(command.lock):
         return NotFound()
     if state.fencing_counter >= state.bounds.fencing_token:
-        return Full("fencing_token_max")
+        return LimitReached("fencing_token_max")
     state.set_gap_end(command.lock, state.now_ms)
-    state.end_delay(command.lock)
+    state.end_lock_delay(command.lock)
     state.fencing_counter += 1
     fields = state.next_event_fields(command.lock, command.by)
     state.record(GapLifted(*fields, state.fencing_counter, command.reason))

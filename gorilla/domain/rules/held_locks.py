@@ -5,11 +5,11 @@ import msgspec
 from gorilla.domain import limits
 from gorilla.domain.commands import (
     AskRelease,
-    Force,
-    ForceOne,
+    ForceRelease,
+    ForceReleaseOne,
     Release,
+    ReleaseAfterFailure,
     ReleaseAll,
-    ReleaseFailed,
     Renew,
     RenewAll,
     UndoGrant,
@@ -18,6 +18,7 @@ from gorilla.domain.events import Extended, ReleaseAsked
 from gorilla.domain.holders import owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
+    ForceReleased,
     Held,
     Lease,
     NotFound,
@@ -28,7 +29,6 @@ from gorilla.domain.outcomes import (
     ReleaseRequested,
     Renewed,
     RenewedAll,
-    Revoked,
     TtlTooShort,
     UnreplayedOutcome,
 )
@@ -40,11 +40,11 @@ _NOT_FOUND = NotFound()
 
 
 def release(state: WorkingState, command: Release) -> UnreplayedOutcome:
-    lease = state.records.find(command.lock, command.secret)
+    lease = state.records.find_lease(command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
-    state.end(lease)
-    state.record_end(lease, expired=False)
+    state.end_lease(lease)
+    state.record_lease_end(lease, expired=False)
     return Released(lease.fencing_token)
 
 
@@ -53,13 +53,13 @@ def release_all(state: WorkingState, command: ReleaseAll) -> UnreplayedOutcome:
     return _release_leases(state, state.group_leases(command.secret))
 
 
-def release_failed(state: WorkingState, command: ReleaseFailed) -> UnreplayedOutcome:
+def release_failed(state: WorkingState, command: ReleaseAfterFailure) -> UnreplayedOutcome:
     """Release a lease, or the rest of a group, after work that failed."""
     if not command.lock:
         leases = state.group_leases(command.secret)
         outcome = _release_leases(state, leases)
     else:
-        lease = state.records.find(command.lock, command.secret)
+        lease = state.records.find_lease(command.lock, command.secret)
         leases = [] if lease is None else [lease]
         outcome = release(state, Release(command.lock, command.secret))
     for lease in leases:
@@ -70,7 +70,7 @@ def release_failed(state: WorkingState, command: ReleaseFailed) -> UnreplayedOut
 def undo_grant(state: WorkingState, command: UndoGrant) -> UnreplayedOutcome:
     """Undo a grant whose caller has disconnected, except leases since reacquired or extended."""
     if command.lock:
-        lease = state.records.find(command.lock, command.secret)
+        lease = state.records.find_lease(command.lock, command.secret)
         leases = [] if lease is None else [lease]
     else:
         leases = state.group_leases(command.secret)
@@ -81,13 +81,13 @@ def _release_leases(state: WorkingState, leases: list[Lease]) -> UnreplayedOutco
     if not leases:
         return _NOT_FOUND
     for lease in leases:
-        state.end(lease)
-        state.record_end(lease, expired=False)
+        state.end_lease(lease)
+        state.record_lease_end(lease, expired=False)
     return ReleasedAll(tuple(lease.fencing_token for lease in leases))
 
 
 def renew(state: WorkingState, command: Renew) -> UnreplayedOutcome:
-    lease = state.records.find(command.lock, command.secret)
+    lease = state.records.find_lease(command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
     refusal = _renewal_refusal(state, lease, command.ttl_ms, command.holder)
@@ -120,34 +120,34 @@ def renew_all(state: WorkingState, command: RenewAll) -> UnreplayedOutcome:
     return RenewedAll(renewed, min(map(state.remaining_ms, renewed)))
 
 
-def force_release(state: WorkingState, command: Force) -> UnreplayedOutcome:
+def force_release(state: WorkingState, command: ForceRelease) -> UnreplayedOutcome:
     """End every lease of a lock, whoever holds it."""
     leases = state.records.holders(command.lock)
     for lease in leases:
-        state.end(lease)
-        state.record_forced(lease, command.reason, command.by)
-    return Revoked(
+        state.end_lease(lease)
+        state.record_force_release(lease, command.reason, command.by)
+    return ForceReleased(
         tuple(owner_of(lease.holder) for lease in leases),
         tuple(lease.fencing_token for lease in leases),
     )
 
 
-def force_one(state: WorkingState, command: ForceOne) -> UnreplayedOutcome:
+def force_one(state: WorkingState, command: ForceReleaseOne) -> UnreplayedOutcome:
     """Force-release the lease with a fencing token; if it is gone, return the current holder."""
     leases = state.records.holders(command.lock)
     for lease in leases:
         if lease.fencing_token == command.fencing_token:
-            state.end(lease)
-            state.record_forced(lease, command.reason, command.by)
-            return Revoked((owner_of(lease.holder),), (lease.fencing_token,))
-    return held_refusal(state, leases[-1]) if leases else Revoked((), ())
+            state.end_lease(lease)
+            state.record_force_release(lease, command.reason, command.by)
+            return ForceReleased((owner_of(lease.holder),), (lease.fencing_token,))
+    return held_refusal(state, leases[-1]) if leases else ForceReleased((), ())
 
 
 def held_refusal(state: WorkingState, lease: Lease, reported_lock: str = "") -> Held:
     """Return the refusal caused by ``lease``, with its lock if several were requested."""
     left_ms = state.remaining_ms(lease)
     wall_ms = lease.expires_wall_ms
-    if state.ends_ms(lease) != lease.expires_at_ms:
+    if state.lease_end_ms(lease) != lease.expires_at_ms:
         wall_ms = state.wall_ms + left_ms
     return Held(owner_of(lease.holder), lease.fencing_token, wall_ms, left_ms, reported_lock)
 
@@ -157,7 +157,7 @@ def ask_release(state: WorkingState, command: AskRelease) -> UnreplayedOutcome:
     leases = state.records.holders(command.lock)
     request = ReleaseRequest(command.by, command.reason, state.wall_ms)
     for lease in leases:
-        state.replace(lease, msgspec.structs.replace(lease, release_request=request))
+        state.replace_lease(lease, msgspec.structs.replace(lease, release_request=request))
         fields = (*state.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
         state.record(ReleaseAsked(*fields, command.by, command.reason))
     return ReleaseRequested(tuple(owner_of(lease.holder) for lease in leases))
@@ -210,7 +210,7 @@ def extend_lease(
         # An extension proves that the holder received the grant.
         True,  # noqa: FBT003
     )
-    state.replace(old_lease, lease)
+    state.replace_lease(old_lease, lease)
     fields = state.next_event_fields(lease.lock, lease.holder)
     state.record(Extended(*fields, lease.fencing_token, ttl_ms))
     return lease
@@ -228,7 +228,7 @@ def extend_to_session(state: WorkingState, old_lease: Lease) -> Lease:
         updated_wall_ms=state.wall_ms,
         expires_wall_ms=state.wall_ms + left_ms,
     )
-    state.replace(old_lease, lease)
+    state.replace_lease(old_lease, lease)
     fields = state.next_event_fields(lease.lock, lease.holder)
     state.record(Extended(*fields, lease.fencing_token, 0))
     return lease

@@ -6,7 +6,7 @@ not end before the time promised by the last keepalive.
 """
 
 from gorilla.domain.lease_clock import deadline_ms
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.domain.outcomes import Done, Session
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import HOLD_OFF_LEVEL
@@ -42,4 +42,4 @@ def refuses_keepalive(state: WorkingState, session: Session) -> bool:
 
 def is_restored(session: Session, session_counter: int) -> bool:
     """Return whether ``session`` predates a restore, which moves session numbers to a new epoch."""
-    return session.number // FENCING_EPOCH < session_counter // FENCING_EPOCH
+    return session.number // FENCING_EPOCH_SIZE < session_counter // FENCING_EPOCH_SIZE

@@ -12,7 +12,7 @@ from gorilla.domain.commands import (
     is_for_group,
 )
 from gorilla.domain.events import WaitEndReason
-from gorilla.domain.holders import SEPARATOR
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.outcomes import (
     Granted,
@@ -79,7 +79,7 @@ def is_repeated_request(state: WorkingState, key: str, fingerprint: bytes) -> bo
 
 
 def _identity_scoped_key(key: str, fingerprint: bytes) -> str:
-    return f"{key}{SEPARATOR}{fingerprint[REQUEST_DIGEST_BYTES:].hex()}"
+    return f"{key}{HOLDER_PART_SEPARATOR}{fingerprint[REQUEST_DIGEST_BYTES:].hex()}"
 
 
 def _choose_storage_key(state: WorkingState, command: IdempotentCommand) -> str:
@@ -103,7 +103,7 @@ def _end_wait_of_refused_retry(state: WorkingState, key_record: KeyRecord) -> No
     assert isinstance(key_record.outcome, Queued)
     wait = state.waiters.get(key_record.outcome.ticket)
     if wait is not None and wait.key == key_record.key:
-        state.leave(wait, WaitEndReason.REPLACED)
+        state.end_wait(wait, WaitEndReason.REPLACED)
 
 
 def _refresh_remaining_time(state: WorkingState, outcome: UnreplayedOutcome) -> UnreplayedOutcome:
@@ -119,6 +119,6 @@ def _refresh_remaining_time(state: WorkingState, outcome: UnreplayedOutcome) -> 
             return msgspec.structs.replace(outcome, remaining_ms=left_ms)
         case _:
             return outcome
-    alive = [state.records.find(lease.lock, lease.secret) for lease in leases]
+    alive = [state.records.find_lease(lease.lock, lease.secret) for lease in leases]
     left = [0 if lease is None else state.remaining_ms(lease) for lease in alive]
     return msgspec.structs.replace(outcome, remaining_ms=min(left))

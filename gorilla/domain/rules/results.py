@@ -9,8 +9,8 @@ from gorilla.domain import limits
 from gorilla.domain.commands import (
     DeleteCheckpoint,
     DueTime,
-    Finish,
     ForgetRuns,
+    ReleaseWithOutcome,
     RetireJob,
     SaveCheckpoint,
     WorkOutcome,
@@ -18,34 +18,34 @@ from gorilla.domain.commands import (
 from gorilla.domain.events import (
     CheckpointDeleted,
     CheckpointSaved,
-    Finished,
     LabelForgotten,
+    ReleasedWithOutcome,
     WaitEndReason,
 )
-from gorilla.domain.holders import SEPARATOR
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR
 from gorilla.domain.outcomes import (
     AlreadyDone,
+    CheckpointStored,
     Done,
-    Full,
+    FinishedRun,
+    HoldMismatch,
     Lease,
-    Mismatch,
+    LimitReached,
     MismatchKind,
     NotFound,
     Released,
     ReleasedAll,
-    Run,
-    RunEnd,
-    Saved,
+    RunEndStatus,
     StaleCheckpoint,
     UnreplayedOutcome,
 )
 from gorilla.domain.rules import gaps
 from gorilla.domain.state.results import (
     Checkpoint,
-    Results,
+    RunHistory,
     RunInProgress,
-    Runs,
     Schedule,
+    WorkResultStore,
     parse_label_expression,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
@@ -62,7 +62,7 @@ _DAY_S: Final = 24 * _HOUR_S
 
 def save_checkpoint(state: WorkingState, command: SaveCheckpoint) -> UnreplayedOutcome:
     """Save the exclusive holder's checkpoint and, if requested, release the lock atomically."""
-    lease = state.records.find(command.lock, command.secret)
+    lease = state.records.find_lease(command.lock, command.secret)
     if lease is None:
         return NotFound()
     refusal = _checkpoint_save_refusal(state, lease, command)
@@ -80,7 +80,7 @@ def save_checkpoint(state: WorkingState, command: SaveCheckpoint) -> UnreplayedO
     )
     if command.releases:
         _release_with_outcome(state, lease, command.ending)
-    return Saved(lease.holder, token, state.wall_ms)
+    return CheckpointStored(lease.holder, token, state.wall_ms)
 
 
 def _checkpoint_save_refusal(
@@ -88,7 +88,7 @@ def _checkpoint_save_refusal(
 ) -> UnreplayedOutcome | None:
     results, lock = state.results, lease.lock
     if lease.slots != EXCLUSIVE:
-        return Mismatch(lock, MismatchKind.SLOTS, lease.slots)
+        return HoldMismatch(lock, MismatchKind.SLOTS, lease.slots)
     work = results.work.get(lock)
     if work is not None and 0 < command.sequence < work.sequence:
         return StaleCheckpoint()
@@ -96,9 +96,9 @@ def _checkpoint_save_refusal(
     if not command.value or lock in results.checkpoints.items:
         return None
     if len(results.checkpoints.items) >= state.bounds.checkpoints:
-        return Full("checkpoints_max")
+        return LimitReached("checkpoints_max")
     if results.checkpoint_bytes + len(command.value) > state.bounds.checkpoints_bytes:
-        return Full("checkpoints_bytes_max")
+        return LimitReached("checkpoints_bytes_max")
     return None
 
 
@@ -117,7 +117,7 @@ def delete_checkpoint(state: WorkingState, command: DeleteCheckpoint) -> Unrepla
 def _set_checkpoint(state: WorkingState, lock: str, new: Checkpoint | None) -> Checkpoint | None:
     old = state.results.set_checkpoint(lock, new)
     for checkpoint, by in ((old, -1), (new, 1)):
-        if checkpoint is not None and SEPARATOR in checkpoint.holder:
+        if checkpoint is not None and HOLDER_PART_SEPARATOR in checkpoint.holder:
             state.usage.adjust_count(UsageKind.CHECKPOINTS, checkpoint.holder, by)
     return old
 
@@ -125,10 +125,10 @@ def _set_checkpoint(state: WorkingState, lock: str, new: Checkpoint | None) -> C
 # Outcomes
 
 
-def finish_run(state: WorkingState, command: Finish) -> UnreplayedOutcome:
+def finish_run(state: WorkingState, command: ReleaseWithOutcome) -> UnreplayedOutcome:
     """Release a lease, or the rest of a group, with the outcome of its work."""
     if command.lock:
-        lease = state.records.find(command.lock, command.secret)
+        lease = state.records.find_lease(command.lock, command.secret)
         leases = [] if lease is None else [lease]
     else:
         leases = state.group_leases(command.secret)
@@ -141,16 +141,18 @@ def finish_run(state: WorkingState, command: Finish) -> UnreplayedOutcome:
 
 
 def _release_with_outcome(state: WorkingState, lease: Lease, ending: WorkOutcome | None) -> None:
-    state.end(lease)
+    state.end_lease(lease)
     if ending is None:
-        state.record_end(lease, expired=False)
+        state.record_lease_end(lease, expired=False)
         return
-    end = RunEnd.SUCCEEDED if ending.succeeded else RunEnd.FAILED
+    end = RunEndStatus.SUCCEEDED if ending.succeeded else RunEndStatus.FAILED
     label = state.record_run_end(lease, end, ending.exit_code, ending.signal)
     fields = (*state.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
     held_ms = state.now_ms - lease.granted_ms
     state.record(
-        Finished(*fields, held_ms, 0, ending.succeeded, ending.exit_code, ending.signal, label)
+        ReleasedWithOutcome(
+            *fields, held_ms, 0, ending.succeeded, ending.exit_code, ending.signal, label
+        )
     )
     if not ending.succeeded:
         gaps.waive_gap_after_failure(state, lease)
@@ -183,7 +185,7 @@ def labelled_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
     return request.locks[:1] if state.cluster_version >= JOBS_LEVEL else request.locks
 
 
-def record_start(state: WorkingState, request: Waiter, due: DueTime | None) -> None:
+def record_job_schedule(state: WorkingState, request: Waiter, due: DueTime | None) -> None:
     """Record the period or the schedule of a request, whether or not it gets the lock."""
     if not (request.period_s or due) or label_capacity_refusal(state, request):
         return
@@ -193,14 +195,14 @@ def record_start(state: WorkingState, request: Waiter, due: DueTime | None) -> N
     state.results.set_runs(runs.lock, with_recorded_period(runs, request.period_s))
 
 
-def with_recorded_period(runs: Runs, period_s: int) -> Runs:
+def with_recorded_period(runs: RunHistory, period_s: int) -> RunHistory:
     longest_first = sorted({period_s, *runs.shortest_periods_s} - {0}, reverse=True)
     # A label has one of three forms, depending on the period: a date, a local time, or a UTC time.
     by_form = {(one >= _DAY_S, one > _HOUR_S): one for one in longest_first}
     return replace(runs, shortest_periods_s=tuple(by_form.values()))
 
 
-def schedules_after_start(runs: Runs, due: DueTime, holder: str) -> tuple[Schedule, ...]:
+def schedules_after_start(runs: RunHistory, due: DueTime, holder: str) -> tuple[Schedule, ...]:
     """Return a lock's schedules updated for a job's start, least recently started first."""
     start = (due.started_wall_ms, due.wall_ms)
     first, others = start, []
@@ -226,15 +228,21 @@ def already_done_refusal(state: WorkingState, request: Waiter) -> AlreadyDone | 
                 request.once_for, request.period_s
             )
             if found is None and run is not None:
-                found = AlreadyDone(lock, Run(*(getattr(run, x) for x in Run.__struct_fields__)))
+                found = AlreadyDone(
+                    lock, FinishedRun(*(getattr(run, x) for x in FinishedRun.__struct_fields__))
+                )
     return found
 
 
-def label_capacity_refusal(state: WorkingState, request: Waiter) -> Full | None:
+def label_capacity_refusal(state: WorkingState, request: Waiter) -> LimitReached | None:
     """Refuse a grant if there is no room to record its label, as recording must not fail later."""
     known = state.results.runs.items
     new = sum(lock not in known for lock in labelled_locks(state, request))
-    return Full("labelled_locks_max") if len(known) + new > state.bounds.labelled_locks else None
+    return (
+        LimitReached("labelled_locks_max")
+        if len(known) + new > state.bounds.labelled_locks
+        else None
+    )
 
 
 def begin_run(state: WorkingState, lock: str, request: Waiter) -> None:
@@ -265,7 +273,7 @@ def forget_runs(state: WorkingState, command: ForgetRuns) -> UnreplayedOutcome:
     return Done()
 
 
-def remove_runs(results: Results, command: ForgetRuns) -> list[Run | Schedule]:
+def remove_runs(results: WorkResultStore, command: ForgetRuns) -> list[FinishedRun | Schedule]:
     """Remove the runs and schedules that ``command`` names, and return them."""
     lock = command.lock
     runs = results.runs.items.get(lock)
@@ -273,13 +281,13 @@ def remove_runs(results: Results, command: ForgetRuns) -> list[Run | Schedule]:
         return []
     retires = isinstance(command, RetireJob)
 
-    def is_gone(one: Run | Schedule) -> bool:
+    def is_gone(one: FinishedRun | Schedule) -> bool:
         if isinstance(one, Schedule):
             return retires and command.label in {"", one.expression}
         return not command.label or (not retires and command.label == one.label)
 
     known = (*runs.schedules, *runs.undone, *runs.done, runs.last)
-    gone: list[Run | Schedule] = [one for one in known if one is not None and is_gone(one)]
+    gone: list[FinishedRun | Schedule] = [one for one in known if one is not None and is_gone(one)]
     if not gone:
         return []
     rest = replace(

@@ -6,10 +6,10 @@ from gorilla.domain.commands import (
     OpenSession,
 )
 from gorilla.domain.events import WaitEndReason
-from gorilla.domain.holders import SEPARATOR
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
-    Full,
+    LimitReached,
     Session,
     SessionAlive,
     SessionEnded,
@@ -25,8 +25,8 @@ def open_session(state: WorkingState, command: OpenSession) -> UnreplayedOutcome
     known = state.sessions.get(command.session)
     if known is not None:
         return SessionAlive(known, remaining_ms(state.now_ms, known.expires_at_ms))
-    if state.is_full(lambda: len(state.sessions) >= state.bounds.sessions):
-        return Full("sessions_max")
+    if state.is_full_after_expiry(lambda: len(state.sessions) >= state.bounds.sessions):
+        return LimitReached("sessions_max")
     state.session_counter += 1
     session = Session(
         command.session,
@@ -40,7 +40,7 @@ def open_session(state: WorkingState, command: OpenSession) -> UnreplayedOutcome
         state.wall_ms + command.ttl_ms,
     )
     state.sessions.add(session)
-    if SEPARATOR in session.holder:
+    if HOLDER_PART_SEPARATOR in session.holder:
         state.usage.adjust_count(UsageKind.SESSIONS, session.holder, 1)
     state.timers.set((timers.SESSION, session.number), session.expires_at_ms)
     return SessionAlive(session, session.ttl_ms)

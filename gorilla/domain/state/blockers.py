@@ -7,8 +7,8 @@ from operator import attrgetter
 from typing import Final
 
 from gorilla.domain.commands import SHARED
-from gorilla.domain.events import Link, make_link
-from gorilla.domain.holders import SEPARATOR, owner_of
+from gorilla.domain.events import WaitLink, make_link
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR, owner_of
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.state.deadlocks import WaitGraph
 from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter, is_blocked
@@ -28,13 +28,13 @@ Blocker = tuple[Party, bool]
 """A party (owner and session) that blocks a wait, and whether it holds the lock."""
 
 
-def find_blocker_chain(graph: WaitGraph, party: Party, lock: str) -> tuple[Link, ...]:
+def find_blocker_chain(graph: WaitGraph, party: Party, lock: str) -> tuple[WaitLink, ...]:
     """Return the chain of blockers that starts at the first blocked wait of ``party``.
 
     If the party holds ``lock``, the waits inside that hold count as its own. If the chain closes a
     cycle, it ends with the link that does.
     """
-    links: list[Link] = []
+    links: list[WaitLink] = []
     seen = {party}
     while len(links) < CHAIN_LINKS_MAX:
         step = _first_blocker(graph, party, lock)
@@ -49,7 +49,7 @@ def find_blocker_chain(graph: WaitGraph, party: Party, lock: str) -> tuple[Link,
     return tuple(links)
 
 
-class Blockers:
+class BlockerFinder:
     """Finds the blockers of one wait. Identical queues, as in a pool, are examined only once."""
 
     def __init__(self, graph: WaitGraph, waiter: Waiter, owners_max: int) -> None:
@@ -64,7 +64,7 @@ class Blockers:
         self._owners: dict[bool, dict[str, Blocker]] = {}
         """The first blocker of each owner in the last examined queue: among all waiters (key True),
         and among exclusive waiters (key False)."""
-        self._chains: dict[tuple[Party, str], tuple[Link, ...]] = {}
+        self._chains: dict[tuple[Party, str], tuple[WaitLink, ...]] = {}
 
     def find_at_lock(self, lock: str) -> dict[str, Blocker]:
         """Return the first blockers at ``lock`` by owner, the holders first.
@@ -78,7 +78,7 @@ class Blockers:
         before = len(holders) + len(self._ahead)
         # An exclusive holder is the lock's only holder.
         alone = self._has_exclusive or (bool(holders) and holders[0].slots == EXCLUSIVE)
-        if not is_blocked(slots, before, most, before_alone=alone):
+        if not is_blocked(slots, before, most, has_exclusive_ahead=alone):
             return {}
         includes_shared = slots != SHARED or before >= most
         if includes_shared not in self._owners:
@@ -90,7 +90,7 @@ class Blockers:
         found = holding | self._owners[includes_shared] | holding
         return {owner: found[owner] for owner in [*found][: self._owners_max]}
 
-    def chain_from(self, blocker: Party, lock: str) -> tuple[Link, ...]:
+    def chain_from(self, blocker: Party, lock: str) -> tuple[WaitLink, ...]:
         """Return the chain of blockers from ``blocker``, cached across the waiter's locks."""
         graph = self._graph
         if not self._waiter.locks[1:]:
@@ -122,7 +122,7 @@ class Blockers:
         found: dict[str, Blocker] = {}
         room = self._owners_max
         for one in holders_or_waiters:
-            owner = owner_of(one.holder) if SEPARATOR in one.holder else one.holder
+            owner = owner_of(one.holder) if HOLDER_PART_SEPARATOR in one.holder else one.holder
             if owner not in found and (includes_shared or one.slots == EXCLUSIVE):
                 found[owner], room = ((one.holder, one.session), type(one) is Lease), room - 1
                 if not room:
@@ -138,14 +138,14 @@ def _waits_blocking_release(graph: WaitGraph, party: Party, lock: str) -> Iterat
             yield from graph.waiters.waits_nested_in(lease)
 
 
-def _first_blocker(graph: WaitGraph, party: Party, held_lock: str) -> tuple[Party, Link] | None:
+def _first_blocker(graph: WaitGraph, party: Party, held_lock: str) -> tuple[Party, WaitLink] | None:
     waits = _waits_blocking_release(graph, party, held_lock)
     wanted = (
         (waiter, lock) for waiter in waits for lock in waiter.locks if waiter.competes_for(lock)
     )
     looked_at = 0
     for waiter, lock in islice(wanted, WAITERS_EXAMINED_MAX):
-        for blocker, holds in Blockers(graph, waiter, 1).find_at_lock(lock).values():
+        for blocker, holds in BlockerFinder(graph, waiter, 1).find_at_lock(lock).values():
             return blocker, make_link(party[0], lock, blocker[0], holds=holds)
         looked_at += min(WAITERS_EXAMINED_MAX, len(graph.waiters.queue(lock)))
         if looked_at >= WAITERS_PER_LINK_MAX:

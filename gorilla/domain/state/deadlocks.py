@@ -20,9 +20,9 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.domain.commands import SHARED
-from gorilla.domain.events import Link, make_link
+from gorilla.domain.events import WaitLink, make_link
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter, Waiters, is_blocked
+from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter, WaitQueues, is_blocked
 
 HoldersLookup = Callable[[str], tuple[Lease, ...]]
 """Returns the leases of a lock."""
@@ -46,7 +46,7 @@ class StepBudget:
     def __init__(self, left: int) -> None:
         self.left = left
 
-    def take(self, steps: int = 1) -> None:
+    def consume(self, steps: int = 1) -> None:
         """Consume one step for each holder or waiter examined.
 
         Raises:
@@ -61,7 +61,7 @@ class StepBudget:
 class WaitGraph(msgspec.Struct, frozen=True):
     """The graph of holders and waiters, as the search sees it."""
 
-    waiters: Waiters
+    waiters: WaitQueues
     holders: HoldersLookup
     most: HoldersMaxLookup
 
@@ -72,7 +72,7 @@ class WaitGraph(msgspec.Struct, frozen=True):
             for inner in self.waiters.waits_nested_in(lease):
                 yield inner.party
 
-    def cycle(self, party: Party, steps: StepBudget) -> tuple[Link, ...] | None:
+    def find_deadlock_cycle(self, party: Party, steps: StepBudget) -> tuple[WaitLink, ...] | None:
         """Return a cycle through ``party`` if one of its waits can never end, or else None.
 
         Args:
@@ -83,7 +83,7 @@ class WaitGraph(msgspec.Struct, frozen=True):
             SearchTooLargeError: The step budget is exhausted.
 
         """
-        return _DeadlockSearch(self, steps).cycle(party)
+        return _DeadlockSearch(self, steps).find_deadlock_cycle(party)
 
 
 _DeadlockedNode = Party | int
@@ -95,7 +95,7 @@ class _DeadlockSearch:
 
     def __init__(self, graph: WaitGraph, steps: StepBudget) -> None:
         self._graph = graph
-        self._step = steps.take
+        self._step = steps.consume
         self._waits: dict[Party, list[Waiter]] = {}
         """The waits of all reachable parties."""
         self._touching: dict[Party, dict[str, None]] = {}
@@ -107,7 +107,7 @@ class _DeadlockSearch:
         """How many of each lock's holders and waiters have been examined: for waits that everybody
         ahead blocks (True), and for waits that only exclusive parties block (False)."""
 
-    def cycle(self, start: Party) -> tuple[Link, ...] | None:
+    def find_deadlock_cycle(self, start: Party) -> tuple[WaitLink, ...] | None:
         stuck = self._find_stuck_parties(self._collect_reachable(start))
         return self._shortest_cycle(start, stuck) if start in stuck else None
 
@@ -207,13 +207,15 @@ class _DeadlockSearch:
             self._step()
             if not self._remains_blocking(waiter, stuck):
                 continue
-            if not is_blocked(waiter.slots, before, most, before_alone=alone):
+            if not is_blocked(waiter.slots, before, most, has_exclusive_ahead=alone):
                 yield waiter
             if self._remains_blocking(waiter, stuck):
                 before += 1
                 alone = alone or waiter.slots == EXCLUSIVE
 
-    def _shortest_cycle(self, start: Party, stuck: Mapping[Party, None]) -> tuple[Link, ...] | None:
+    def _shortest_cycle(
+        self, start: Party, stuck: Mapping[Party, None]
+    ) -> tuple[WaitLink, ...] | None:
         """Return the shortest cycle from the last wait of ``start`` through the stuck parties.
 
         Return None if there is no such cycle: then ``start`` waits for parties that were already
@@ -221,7 +223,7 @@ class _DeadlockSearch:
         the holder limit below the current number of holders can.
         """
         last = self._waits[start][-1]
-        predecessors: dict[_DeadlockedNode, tuple[_DeadlockedNode, Link]] = {}
+        predecessors: dict[_DeadlockedNode, tuple[_DeadlockedNode, WaitLink]] = {}
         unseen: deque[tuple[_DeadlockedNode, list[Waiter]]] = deque([(start, [last])])
         while unseen:
             node, waits = unseen.popleft()
@@ -243,8 +245,8 @@ class _DeadlockSearch:
         return [inner]
 
     def _trace_cycle(
-        self, start: Party, predecessors: Mapping[_DeadlockedNode, tuple[_DeadlockedNode, Link]]
-    ) -> tuple[Link, ...]:
+        self, start: Party, predecessors: Mapping[_DeadlockedNode, tuple[_DeadlockedNode, WaitLink]]
+    ) -> tuple[WaitLink, ...]:
         node, link = predecessors[start]
         links = [link]
         while node != start:
@@ -256,7 +258,7 @@ class _DeadlockSearch:
 
     def _stuck_blockers(
         self, waits: Sequence[Waiter], stuck: Mapping[Party, None]
-    ) -> Iterator[tuple[_DeadlockedNode, Link]]:
+    ) -> Iterator[tuple[_DeadlockedNode, WaitLink]]:
         """Yield the ``stuck`` parties that block ``waits``, each with its lock.
 
         A party is yielded at most twice for a lock over all calls: once for a wait that everybody
@@ -267,7 +269,9 @@ class _DeadlockSearch:
             for lock in waiter.locks if self._remains_blocking(waiter, stuck) else ():
                 line, most = self._stuck_holders_and_waiters(lock, stuck), self._graph.most(lock)
                 before = bisect_left(line, waiter.ticket, key=lambda place: place.ticket)
-                if not is_blocked(waiter.slots, before, most, before_alone=line[before].alone):
+                if not is_blocked(
+                    waiter.slots, before, most, has_exclusive_ahead=line[before].alone
+                ):
                     continue
                 by_all = waiter.slots != SHARED or before >= most
                 key = (lock, by_all)

@@ -7,10 +7,16 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Full, OriginForgotten, Queued, Recovering, UnreplayedOutcome
-from gorilla.domain.structs import Record
+from gorilla.domain.outcomes import (
+    InRestoreHoldOff,
+    LimitReached,
+    OriginForgotten,
+    Queued,
+    UnreplayedOutcome,
+)
+from gorilla.domain.structs import ReplicatedStruct
 
-UNSTORED_OUTCOMES = (OriginForgotten, Full, Recovering)
+UNSTORED_OUTCOMES = (OriginForgotten, LimitReached, InRestoreHoldOff)
 """Outcomes that are not stored: nothing was done, and the same request may be retried."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
@@ -22,7 +28,7 @@ _GRANT_OVERHEAD_BYTES: Final = 256
 """Encoded size of a grant, excluding the fields copied from its request."""
 
 
-class KeyRecord(Record, frozen=True, gc=True):
+class KeyRecord(ReplicatedStruct, frozen=True, gc=True):
     """An idempotency key, with the fingerprint and the outcome of its request."""
 
     key: str
@@ -71,12 +77,12 @@ class IdempotencyKeyStore:
         """Encoded size of all outcomes."""
         return self._bytes
 
-    def capacity_refusal(self) -> Full | None:
+    def capacity_refusal(self) -> LimitReached | None:
         """Return a refusal if there is no room for another key, or None."""
         if len(self._records) >= self._bounds.keys:
-            return Full("idempotency_keys_max")
+            return LimitReached("idempotency_keys_max")
         if self._bytes >= self._bounds.keys_bytes:
-            return Full("idempotency_keys_bytes_max")
+            return LimitReached("idempotency_keys_bytes_max")
         return None
 
     def find(self, key: str, now_ms: int) -> KeyRecord | None:

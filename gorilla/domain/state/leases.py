@@ -9,7 +9,7 @@ from typing import Final
 
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.structs import Record
+from gorilla.domain.structs import ReplicatedStruct
 
 BLOCK_NAMES_MAX: Final = 1_024
 _PENDING_CHANGES_MAX: Final = 4_096
@@ -133,7 +133,7 @@ class SortedNames:
         return self._blocks[index]
 
 
-class LockRecord(Record, frozen=True):
+class LockRecord(ReplicatedStruct, frozen=True):
     """A held lock with its leases. Immutable, so a copy of the table only copies references."""
 
     lock: str
@@ -225,7 +225,7 @@ class LockRecords:
         """Return whether ``lock`` has a holder."""
         return lock in self._parts[hash(lock) & _PARTITION_MASK]
 
-    def find(self, lock: str, secret: str) -> Lease | None:
+    def find_lease(self, lock: str, secret: str) -> Lease | None:
         """Return the lease of ``lock`` that has ``secret``, or None."""
         part = self._parts[hash(lock) & _PARTITION_MASK]
         for lease in part[lock].holders if lock in part else ():
@@ -262,7 +262,7 @@ class LockRecords:
         holders = tuple([lease if old.fencing_token == token else old for old in record.holders])
         part[lease.lock] = LockRecord(lease.lock, record.largest_fencing_token, holders)
 
-    def end(self, lease: Lease) -> None:
+    def end_lease(self, lease: Lease) -> None:
         """Remove ``lease``; the fencing tokens of a bounded number of free locks are remembered."""
         lock, at = lease.lock, hash(lease.lock) & _PARTITION_MASK
         part = self._parts[at] if self._is_own[at] else self._writable_partition(at)
@@ -289,11 +289,11 @@ class LockRecords:
         for name in self._names.starting_with(prefix, after):
             yield from self.holders(name)
 
-    def names(self, prefix: str, after: str) -> Iterator[str]:
+    def held_lock_names(self, prefix: str, after: str) -> Iterator[str]:
         """Yield the held locks that start with ``prefix`` and come after ``after``, in order."""
         return self._names.starting_with(prefix, after)
 
-    def partition(self, number: int) -> list[Lease]:
+    def partition_leases(self, number: int) -> list[Lease]:
         """Return the leases in a hash partition (0 to :data:`PARTITION_COUNT` - 1), unordered."""
         return [lease for record in self._parts[number].values() for lease in record.holders]
 
@@ -305,7 +305,7 @@ class LockRecords:
         self._is_own = bytearray(PARTITION_COUNT)
         return FrozenRecords(self._names.freeze(), self._parts)
 
-    def unheld_names(self) -> list[str]:
+    def recently_freed_locks(self) -> list[str]:
         """Return the names of the remembered locks without a holder."""
         return list(dict.keys(self._fencing_tokens))  # many times faster than the ordered view
 

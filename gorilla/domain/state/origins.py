@@ -78,7 +78,7 @@ class OriginStore:
         origin.confirm(batch.confirmed)
         return origin
 
-    def used_ms(self, origin: str) -> int | None:
+    def last_batch_ms(self, origin: str) -> int | None:
         """Return the cluster time of the last batch of ``origin``; None when it is unknown."""
         known = self._origins.get(origin)
         return None if known is None else known.used_ms

@@ -9,7 +9,7 @@ NO_POLICY: Final = Policy("")
 """The empty policy, which applies to locks that match no prefix."""
 
 
-class Policies:
+class PolicyIndex:
     """The policies by prefix. A search costs one lookup for each distinct prefix length."""
 
     def __init__(self, policies: Iterable[Policy] = ()) -> None:

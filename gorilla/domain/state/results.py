@@ -11,13 +11,13 @@ from typing import Generic, TypeVar
 from msgspec.structs import replace
 
 from gorilla.domain.limits import UNSUCCESSFUL_RUNS_MAX, Bounds
-from gorilla.domain.outcomes import Run, RunEnd
+from gorilla.domain.outcomes import FinishedRun, RunEndStatus
 from gorilla.domain.state.leases import SortedNames
 from gorilla.domain.state.timers import Timers
-from gorilla.domain.structs import Record
+from gorilla.domain.structs import ReplicatedStruct
 
 
-class Checkpoint(Record, frozen=True):
+class Checkpoint(ReplicatedStruct, frozen=True):
     lock: str
     value: bytes
     """JSON, already encoded."""
@@ -38,7 +38,7 @@ def parse_label_expression(label: str) -> str:
     return label.partition(" [")[2][:-1]
 
 
-class JobRun(Run, frozen=True, gc=False):
+class JobRun(FinishedRun, frozen=True, gc=False):
     """A run with the fields of cluster version 4; a subclass, so outcomes are encoded as before."""
 
     held_ms: int | None = None
@@ -46,12 +46,12 @@ class JobRun(Run, frozen=True, gc=False):
     due_wall_ms: int = 0
 
     @property
-    def series(self) -> str | int:
+    def schedule_or_period(self) -> str | int:
         """The cron expression or period from which the label is derived, or 0 if neither."""
         return parse_label_expression(self.label) if self.due_wall_ms else self.period_s
 
 
-class Schedule(Record, frozen=True):
+class Schedule(ReplicatedStruct, frozen=True):
     """A schedule that requests for a lock have declared, with the settings of its latest start."""
 
     expression: str
@@ -65,7 +65,7 @@ class Schedule(Record, frozen=True):
     last_due_wall_ms: int
 
 
-class Runs(Record, frozen=True):
+class RunHistory(ReplicatedStruct, frozen=True):
     """The recorded runs and schedules of one lock. Immutable."""
 
     lock: str
@@ -100,7 +100,7 @@ class Runs(Record, frozen=True):
         return sorted(later, key=lambda one: one.first_start_wall_ms)
 
 
-class RunInProgress(Record, frozen=True):
+class RunInProgress(ReplicatedStruct, frozen=True):
     """The run-once label and checkpoint sequence number of a lock's current exclusive hold."""
 
     lock: str
@@ -114,7 +114,7 @@ class RunInProgress(Record, frozen=True):
     """The due time from which the label is derived, or 0 if there is none."""
 
 
-LockItem = TypeVar("LockItem", Checkpoint, Runs)
+LockItem = TypeVar("LockItem", Checkpoint, RunHistory)
 
 
 class _FrozenItems(Collection[LockItem]):
@@ -162,7 +162,7 @@ class PerLockMap(Generic[LockItem]):
         return _FrozenItems(self.names.freeze(), self.items.copy())
 
 
-class Results:
+class WorkResultStore:
     """Checkpoints and runs, with their indexes.
 
     Attributes:
@@ -177,7 +177,7 @@ class Results:
         self,
         bounds: Bounds,
         checkpoints: Iterable[Checkpoint],
-        runs: Collection[Runs],
+        runs: Collection[RunHistory],
         work: Iterable[RunInProgress],
     ) -> None:
         """Index ``checkpoints`` and ``runs``, which must be sorted by lock."""
@@ -218,24 +218,24 @@ class Results:
         """Return the last run of ``lock`` if it failed or was lost, or else None."""
         return _last_failure(self.runs.items.get(lock))
 
-    def renew_retention(self, lock: str, now_ms: int) -> Runs:
+    def renew_retention(self, lock: str, now_ms: int) -> RunHistory:
         """Restart the retention time of the runs of ``lock``, creating a record if needed."""
         until_ms, old = now_ms + self._bounds.runs_kept_ms, self.runs.items.get(lock)
-        runs = Runs(lock, until_ms) if old is None else replace(old, until_ms=until_ms)
+        runs = RunHistory(lock, until_ms) if old is None else replace(old, until_ms=until_ms)
         self.set_runs(lock, runs)
         return runs
 
     def add_run(self, lock: str, run: JobRun, now_ms: int, *, records_unsuccessful: bool) -> None:
         """Record a finished run. A run without an outcome does not hide an earlier failure."""
         runs = self.renew_retention(lock, now_ms)
-        if run.end is RunEnd.SUCCEEDED:
+        if run.end is RunEndStatus.SUCCEEDED:
             runs = replace(runs, done=_append_run(runs.done, run, self._bounds.labels_per_lock))
         elif records_unsuccessful:
             runs = replace(runs, undone=_append_run(runs.undone, run, UNSUCCESSFUL_RUNS_MAX))
-        hides_failure = run.end is RunEnd.UNKNOWN and _last_failure(runs) is not None
+        hides_failure = run.end is RunEndStatus.UNKNOWN and _last_failure(runs) is not None
         self.set_runs(lock, runs if hides_failure else replace(runs, last=run))
 
-    def set_runs(self, lock: str, runs: Runs | None) -> None:
+    def set_runs(self, lock: str, runs: RunHistory | None) -> None:
         """Set the runs of ``lock``, or remove them (None)."""
         if self.failed_run(lock) is not None:
             self.failed.remove(lock)
@@ -259,7 +259,7 @@ def _append_run(runs: tuple[JobRun, ...], new_run: JobRun, count_max: int) -> tu
     runs = (*runs, new_run)
     if len(runs) <= count_max:
         return runs
-    series = [run.series for run in runs]
+    series = [run.schedule_or_period for run in runs]
     largest = Counter(series).most_common(1)[0][0]
     oldest, *others = (place for place, one in enumerate(series) if one == largest)
     if others and all(runs[place].due_wall_ms < runs[oldest].due_wall_ms for place in others):
@@ -267,11 +267,11 @@ def _append_run(runs: tuple[JobRun, ...], new_run: JobRun, count_max: int) -> tu
     return runs[:oldest] + runs[oldest + 1 :]
 
 
-def _last_failure(runs: Runs | None) -> JobRun | None:
+def _last_failure(runs: RunHistory | None) -> JobRun | None:
     last = None if runs is None else runs.last
-    if runs is None or last is None or last.end not in {RunEnd.FAILED, RunEnd.LOST}:
+    if runs is None or last is None or last.end not in {RunEndStatus.FAILED, RunEndStatus.LOST}:
         return None
     # A failed catch-up run for an earlier due time is ignored if a run for a later due time
     # succeeded.
     later = (run for run in runs.done if run.due_wall_ms > last.due_wall_ms > 0)
-    return None if any(run.series == last.series for run in later) else last
+    return None if any(run.schedule_or_period == last.schedule_or_period for run in later) else last

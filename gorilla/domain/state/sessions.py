@@ -6,7 +6,7 @@ from itertools import islice
 from gorilla.domain.outcomes import Lease, Session
 
 
-class Sessions:
+class SessionStore:
     """The sessions by id and by number, with the leases of each."""
 
     def __init__(self, sessions: Iterable[Session] = ()) -> None:
@@ -61,7 +61,7 @@ class Sessions:
         """Return (fencing token, lock) of the leases in a session, the oldest first."""
         return sorted(self._leases.get(session_number, {}).items())
 
-    def first(self, count: int) -> list[Session]:
+    def oldest(self, count: int) -> list[Session]:
         """Return the first ``count`` sessions in order of their numbers."""
         return list(islice(self._sessions.values(), count))
 

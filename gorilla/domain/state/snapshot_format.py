@@ -39,10 +39,10 @@ from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.state.idempotency_keys import KeyRecord
 from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.origins import Origin
-from gorilla.domain.state.results import Checkpoint, JobRun, RunInProgress, Runs
+from gorilla.domain.state.results import Checkpoint, JobRun, RunHistory, RunInProgress
 from gorilla.domain.state.timers import GapChange, GapEnds, LockDelay
 from gorilla.domain.state.waiters import Waiter
-from gorilla.domain.structs import Record
+from gorilla.domain.structs import ReplicatedStruct
 
 SNAPSHOT_VERSION: Final = 4
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
@@ -51,7 +51,7 @@ _FORMAT_V3_FEATURE_LEVEL: Final = 3
 _OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int]]] = {
     Waiter: (17, 20),
     Checkpoint: (5, 5),
-    Runs: (4, 4),
+    RunHistory: (4, 4),
     JobRun: (7, 7),
     RunInProgress: (3, 3),
 }
@@ -70,7 +70,7 @@ class MalformedSnapshotError(FormatError):
     """The bytes are damaged, truncated or not a snapshot. No part of them may be used."""
 
 
-class StateScalars(Record, frozen=True, gc=True):
+class StateScalars(ReplicatedStruct, frozen=True, gc=True):
     """The scalar fields of the state; :class:`LockTable` describes them."""
 
     term: int
@@ -93,7 +93,7 @@ class _Preamble(msgspec.Struct, frozen=True, array_like=True):
     version: int
 
 
-class _Header(Record, frozen=True, gc=True):
+class _Header(ReplicatedStruct, frozen=True, gc=True):
     magic: str
     version: int
     marks: StateScalars
@@ -101,7 +101,7 @@ class _Header(Record, frozen=True, gc=True):
     """Item counts of the sections. Later sections are missing in a snapshot of an earlier build."""
 
 
-class _OriginItem(Record, frozen=True, gc=True):
+class _OriginItem(ReplicatedStruct, frozen=True, gc=True):
     """An origin as stored in a snapshot; ``outcomes`` is the number of its outcomes."""
 
     origin: str
@@ -132,7 +132,7 @@ _events_decoder: Final = msgspec.msgpack.Decoder(list[Event])
 _access_decoder: Final = msgspec.msgpack.Decoder(list[AccessToken])
 _gap_changes_decoder: Final = msgspec.msgpack.Decoder(list[tuple[GapChange, int]])
 _checkpoints_decoder: Final = msgspec.msgpack.Decoder(list[Checkpoint])
-_runs_decoder: Final = msgspec.msgpack.Decoder(list[Runs])
+_runs_decoder: Final = msgspec.msgpack.Decoder(list[RunHistory])
 _runs_in_progress_decoder: Final = msgspec.msgpack.Decoder(list[RunInProgress])
 _trailer_decoder: Final = msgspec.msgpack.Decoder(bytes)
 
@@ -160,7 +160,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     applied."""
     delays: Collection[LockDelay] = ()
     checkpoints: Collection[Checkpoint] = ()
-    runs: Collection[Runs] = ()
+    runs: Collection[RunHistory] = ()
     work: list[RunInProgress] = []
 
     @property
@@ -242,7 +242,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         yield self._encode_versioned_items(self.runs)
         yield self._encode_versioned_items(self.work)
 
-    def _encode_versioned_items(self, items: Iterable[Record]) -> Iterator[bytes | None]:
+    def _encode_versioned_items(self, items: Iterable[ReplicatedStruct]) -> Iterator[bytes | None]:
         """Like :func:`_encode_items`, but without the fields of later format versions."""
         if self.format_version == SNAPSHOT_VERSION:
             return _encode_items(items)
@@ -250,15 +250,15 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         return _encode_items(_fields_for_older_format(item, is_v3=is_v3) for item in items)
 
 
-def _fields_for_older_format(item: Record, *, is_v3: bool) -> tuple[object, ...]:
+def _fields_for_older_format(item: ReplicatedStruct, *, is_v3: bool) -> tuple[object, ...]:
     fields = astuple(item)[: _OLDER_FIELD_COUNTS[type(item)][is_v3]]
-    if not isinstance(item, Runs):
+    if not isinstance(item, RunHistory):
         return fields
     done = [_fields_for_older_format(run, is_v3=is_v3) for run in item.done]
     return (*fields[:2], done, item.last and _fields_for_older_format(item.last, is_v3=is_v3))
 
 
-def read(chunks: Iterable[bytes]) -> FrozenTable:
+def decode_snapshot(chunks: Iterable[bytes]) -> FrozenTable:
     """Decode a whole state from ``chunks``.
 
     Raises:
@@ -346,7 +346,11 @@ class _SnapshotDecoder:
         runs = self._read_section(_runs_decoder, next(counts))
         work = self._read_section(_runs_in_progress_decoder, next(counts))
         self._verify_trailer()
-        by_lock: tuple[Iterable[LockRecord | Checkpoint | Runs], ...] = (records, checkpoints, runs)
+        by_lock: tuple[Iterable[LockRecord | Checkpoint | RunHistory], ...] = (
+            records,
+            checkpoints,
+            runs,
+        )
         if not all(one.lock < then.lock for items in by_lock for one, then in pairwise(items)):
             raise MalformedSnapshotError("the locks are not in order")
         if not all(record.holders for record in records):

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from heapq import heapify, heappop, heappush
 from typing import Final, Generic, TypeVar
 
-from gorilla.domain.structs import Record
+from gorilla.domain.structs import ReplicatedStruct
 
 WAIT: Final = 0
 SESSION: Final = 1
@@ -71,7 +71,7 @@ GapEnds = Collection[tuple[str, int]]
 """Locks, each with the cluster time at which its gap ends; in no order."""
 
 
-class GapChange(Record, frozen=True, gc=True):
+class GapChange(ReplicatedStruct, frozen=True, gc=True):
     """The effect of a policy change on the gaps that are active at that time."""
 
     at_ms: int

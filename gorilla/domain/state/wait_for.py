@@ -19,7 +19,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from gorilla.domain.events import Link, make_link
+from gorilla.domain.events import WaitLink, make_link
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.state.deadlocks import SearchTooLargeError, StepBudget, WaitGraph
 from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter
@@ -31,7 +31,7 @@ QUICK_CHECK_PARTIES_MAX: Final = 200
 """Maximum number of holders and waiters that the quick check examines over all these waits."""
 
 
-def _find_direct_link(graph: WaitGraph, party: Party, other: Party) -> Link | None:
+def _find_direct_link(graph: WaitGraph, party: Party, other: Party) -> WaitLink | None:
     """Return a link by which ``party`` directly waits for ``other``; None if none is found.
 
     This quick check examines only the latest waits. Owners that queue for many of the same locks
@@ -116,11 +116,13 @@ class WaitForGraph:
 
     def _parties_ahead_of_new_waiter(self, lock: str) -> Iterator[Party]:
         if self._graph.waiters.queue(lock):
-            yield self._graph.waiters.last(lock).party
+            yield self._graph.waiters.last_in_queue(lock).party
         else:
             yield from self._graph.parties_delaying_release(lock)
 
-    def find_cycle(self, waiter: Waiter, edges_ahead: Sequence[Edge]) -> tuple[Link, ...] | None:
+    def find_cycle(
+        self, waiter: Waiter, edges_ahead: Sequence[Edge]
+    ) -> tuple[WaitLink, ...] | None:
         """Return a cycle that ``waiter`` would close, or None.
 
         An empty cycle means that only the full search in ``deadlocks`` can decide.
@@ -140,7 +142,7 @@ class WaitForGraph:
             if cycle is not None:
                 return cycle
         # If the steps ran out before, the graph may be incomplete.
-        self._steps.take(0)
+        self._steps.consume(0)
         for _ in range(2):
             path = self._shortest_cycle(waiter.party, edges_ahead)
             if path is None:
@@ -155,7 +157,7 @@ class WaitForGraph:
     def _has_no_alternatives(self, waiter: Waiter, lock: str) -> bool:
         """Whether neither ``waiter`` nor the last waiter of ``lock`` has alternative locks."""
         waiters = self._graph.waiters
-        return not (waiter.is_any or (waiters.queue(lock) and waiters.last(lock).is_any))
+        return not (waiter.is_any or (waiters.queue(lock) and waiters.last_in_queue(lock).is_any))
 
     def _already_waits_for(self, waiter: Waiter, other: Party, lock: str) -> bool:
         """Whether ``waiter`` already waits for ``other``, the party directly ahead of it.
@@ -171,7 +173,7 @@ class WaitForGraph:
 
     def _find_two_party_cycle(
         self, waiter: Waiter, other: Party, lock: str
-    ) -> tuple[Link, ...] | None:
+    ) -> tuple[WaitLink, ...] | None:
         """Return the two-party cycle with ``other``, if its latest waits show one."""
         if waiter.slots != EXCLUSIVE and not self._is_last_exclusive(lock):
             return None
@@ -184,15 +186,15 @@ class WaitForGraph:
     def _is_last_exclusive(self, lock: str) -> bool:
         """Whether the last party in line at ``lock`` holds or requests it exclusively."""
         if self._graph.waiters.queue(lock):
-            return self._graph.waiters.last(lock).slots == EXCLUSIVE
+            return self._graph.waiters.last_in_queue(lock).slots == EXCLUSIVE
         return any(lease.slots == EXCLUSIVE for lease in self._graph.holders(lock))
 
-    def run_full_search(self, party: Party) -> tuple[Link, ...] | None:
-        """Run :meth:`WaitGraph.cycle` within the step budget that the entry has left."""
+    def run_full_search(self, party: Party) -> tuple[WaitLink, ...] | None:
+        """Run :meth:`WaitGraph.find_deadlock_cycle` within the entry's remaining step budget."""
         granted = min(self._wait_steps_max, self._steps.left)
         steps = StepBudget(granted)
         try:
-            return self._graph.cycle(party, steps)
+            return self._graph.find_deadlock_cycle(party, steps)
         finally:
             self._steps.left -= granted - max(0, steps.left)
 
@@ -223,7 +225,7 @@ class WaitForGraph:
             return
         queue = self._graph.waiters.queue(lock).values()
         before = list(self._graph.parties_delaying_release(lock))
-        self._steps.take(len(before) + len(queue))
+        self._steps.consume(len(before) + len(queue))
         self._walked.add(lock)
         for waiter in queue:
             party = waiter.party
@@ -236,7 +238,7 @@ class WaitForGraph:
         if party not in self._known:
             for waiter in self._graph.waiters.iter_party_waits(party):
                 for lock in waiter.locks:
-                    self._steps.take()
+                    self._steps.consume()
                     self._add_queue_edges(lock)
             self._known.add(party)
         return self._edges.get(party, {})
@@ -255,7 +257,7 @@ class WaitForGraph:
         while unseen and start not in predecessors:
             party = unseen.popleft()
             others = {} if party in passed else self._outgoing_edges(party)
-            self._steps.take(len(others))
+            self._steps.consume(len(others))
             for other, lock in others.items():
                 if other not in predecessors:
                     predecessors[other] = (party, lock)
@@ -268,7 +270,7 @@ class WaitForGraph:
             path.append(predecessors[path[-1][0]])
         return path[::-1]
 
-    def _verify_cycle(self, waiter: Waiter, path: Sequence[Edge]) -> tuple[Link, ...] | None:
+    def _verify_cycle(self, waiter: Waiter, path: Sequence[Edge]) -> tuple[WaitLink, ...] | None:
         """Return the links of a cycle: empty if it is inconclusive, None if it is stale."""
         # Merge consecutive edges at the same lock: a waiter waits for everybody ahead of it there.
         path = [edge for n, edge in enumerate(path) if not n or edge[1] != path[n - 1][1]]
@@ -276,7 +278,7 @@ class WaitForGraph:
         for n, (party, lock) in enumerate(path):
             other = path[(n + 1) % len(path)][0]
             holders, queue = self._graph.holders(lock), self._graph.waiters.queue(lock)
-            self._steps.take(len(holders) + len(queue))
+            self._steps.consume(len(holders) + len(queue))
             there = {each.party: each for each in queue.values()}
             waits = there.get(party) if n else waiter
             lease = next((x for x in holders if (x.holder, x.session) == other), None)

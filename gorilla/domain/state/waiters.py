@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 
 from gorilla.domain.commands import SHARED
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.structs import Record
+from gorilla.domain.structs import ReplicatedStruct
 
 
 class QueuePositionIndex:
@@ -69,7 +69,7 @@ Party = tuple[str, int]
 are two parties."""
 
 
-class Waiter(Record, frozen=True):
+class Waiter(ReplicatedStruct, frozen=True):
     """A queued acquire request. Immutable."""
 
     ticket: int
@@ -132,7 +132,7 @@ class Waiter(Record, frozen=True):
 _NO_QUEUE: Final[Mapping[int, Waiter]] = MappingProxyType({})
 
 
-class Waiters:
+class WaitQueues:
     """All waiters by ticket, with indexes by lock, party, session, origin and outer hold."""
 
     def __init__(self, waiters: Iterable[Waiter] = ()) -> None:
@@ -222,7 +222,7 @@ class Waiters:
         for lock in waiter.locks:
             queue = self.queues.setdefault(lock, {})
             if queue:
-                self._adjust_count_with_waiters_behind(self.last(lock), 1)
+                self._adjust_count_with_waiters_behind(self.last_in_queue(lock), 1)
             queue[ticket] = waiter
             if lock in self._places:
                 self._places[lock].add(ticket, waiter.holder)
@@ -253,7 +253,7 @@ class Waiters:
         del self._waiters[ticket]
         self.multi_lock_count -= waiter.locks[1:] != ()
         for lock in waiter.locks:
-            was_last = self.last(lock).ticket == ticket
+            was_last = self.last_in_queue(lock).ticket == ticket
             _remove_from_index(self.queues, lock, ticket)
             if lock in self._places:
                 self._places[lock].remove(ticket, waiter.holder)
@@ -262,7 +262,7 @@ class Waiters:
             if not was_last:
                 self._adjust_count_with_waiters_behind(waiter, -1)
             elif lock in self.queues:
-                self._adjust_count_with_waiters_behind(self.last(lock), -1)
+                self._adjust_count_with_waiters_behind(self.last_in_queue(lock), -1)
         _remove_from_index(self._of_party, waiter.party, ticket)
         if waiter.session:
             _remove_from_index(self._of_session, waiter.session, ticket)
@@ -274,7 +274,7 @@ class Waiters:
         """Return whether anybody is behind ``party`` in any queue."""
         return party in self._ahead
 
-    def last(self, lock: str) -> Waiter:
+    def last_in_queue(self, lock: str) -> Waiter:
         """Return the last waiter of ``lock``, which must have one."""
         queue = self.queues[lock]
         return queue[next(reversed(queue))]
@@ -328,18 +328,20 @@ def _remove_from_index(index: dict[K, dict[int, V]], key: K, ticket: int) -> Non
         del index[key]
 
 
-def is_blocked(slots: int, ahead_count: int, holders_max: int, *, before_alone: bool) -> bool:
+def is_blocked(
+    slots: int, ahead_count: int, holders_max: int, *, has_exclusive_ahead: bool
+) -> bool:
     """Return whether the holders and earlier waiters of a lock block a request.
 
     Args:
         slots: The slots of the request.
         ahead_count: Number of holders and earlier waiters.
         holders_max: The maximum number of holders of the lock, regardless of their slots.
-        before_alone: Whether any of them holds or requests the lock exclusively.
+        has_exclusive_ahead: Whether any of them holds or requests the lock exclusively.
 
     """
     if slots == SHARED:
-        return before_alone or ahead_count >= holders_max
+        return has_exclusive_ahead or ahead_count >= holders_max
     return ahead_count >= min(slots, holders_max)
 
 
@@ -352,7 +354,7 @@ def unblocked_waiters(
     for waiter in queue.values():
         if waiter.turn_at and not waiter.competes_for(lock):  # the first test saves a call
             continue
-        if not is_blocked(waiter.slots, before, holders_max, before_alone=alone):
+        if not is_blocked(waiter.slots, before, holders_max, has_exclusive_ahead=alone):
             yield waiter
         before += 1
         alone = alone or waiter.slots == EXCLUSIVE

@@ -16,22 +16,37 @@ from msgspec.structs import replace
 from gorilla.domain import limits
 from gorilla.domain.access import AccessTokens
 from gorilla.domain.commands import Command, Policy
-from gorilla.domain.events import Event, Expired, Forced, LeftEvent, ReleasedEvent, WaitEndReason
-from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
+from gorilla.domain.events import (
+    Event,
+    Expired,
+    ForceReleasedEvent,
+    LeftEvent,
+    ReleasedEvent,
+    WaitEndReason,
+)
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR, identity_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Full, Lease, Recovering, RunEnd, Session, TimedOut, Turn
+from gorilla.domain.outcomes import (
+    InRestoreHoldOff,
+    Lease,
+    LimitReached,
+    RunEndStatus,
+    Session,
+    TimedOut,
+    WaiterNotification,
+)
 from gorilla.domain.state import timers
 from gorilla.domain.state.deadlocks import WaitGraph
 from gorilla.domain.state.idempotency_keys import IdempotencyKeyStore
 from gorilla.domain.state.leases import ExpiryIndex, LockRecord, LockRecords
-from gorilla.domain.state.policies import Policies
-from gorilla.domain.state.results import JobRun, Results
-from gorilla.domain.state.sessions import Sessions
+from gorilla.domain.state.policies import PolicyIndex
+from gorilla.domain.state.results import JobRun, WorkResultStore
+from gorilla.domain.state.sessions import SessionStore
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.timers import ActiveGaps, LockDelays, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
-from gorilla.domain.state.waiters import Party, Waiter, Waiters, is_blocked, unblocked_waiters
+from gorilla.domain.state.waiters import Party, Waiter, WaitQueues, is_blocked, unblocked_waiters
 from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOBS_LEVEL, KEY_EXPIRY_LEVEL
 
 _GET_CLAIM_DEADLINE: Final = attrgetter("claim_by_ms")
@@ -94,11 +109,11 @@ class WorkingState:
         self.records = LockRecords(bounds, frozen.records, frozen.fencing_tokens)
         self.expiry = ExpiryIndex()
         self.usage = IdentityUsage()
-        self.waiters = Waiters()
-        self.sessions = Sessions(frozen.sessions)
-        self.policies = Policies(frozen.policies)
+        self.waiters = WaitQueues()
+        self.sessions = SessionStore(frozen.sessions)
+        self.policies = PolicyIndex(frozen.policies)
         self.access = AccessTokens(frozen.access)
-        self.results = Results(bounds, frozen.checkpoints, frozen.runs, frozen.work)
+        self.results = WorkResultStore(bounds, frozen.checkpoints, frozen.runs, frozen.work)
         self.keys = IdempotencyKeyStore(bounds, frozen.keys)
         self.keys.expires_incrementally = self.cluster_version >= KEY_EXPIRY_LEVEL
         self.gaps = ActiveGaps(frozen.cooling, frozen.gap_changes)
@@ -110,7 +125,7 @@ class WorkingState:
         self.record = self.events.append
         """Appends an event, which must already be numbered."""
         self.recent_events: deque[Event] = deque(frozen.events, maxlen=bounds.events)
-        self.turns: list[Turn] = []
+        self.turns: list[WaiterNotification] = []
         self.overdue: OverdueExpirer | None = None
         """The due items that the current entry could not expire within its limit, if any."""
         self._leaves_left = bounds.entry_leaves
@@ -121,8 +136,8 @@ class WorkingState:
         """For each party: the number of its locks that have waiters."""
         self.touched: dict[str, None] = {}
         """The locks at which :meth:`wake_waiters` must check for waiters whose turn has come."""
-        self._is_next_group: Callable[[int], bool] | None = None
-        """The cached :meth:`_group_readiness_test`, valid until :meth:`wake_waiters` changes a
+        self._is_group_grantable: Callable[[int], bool] | None = None
+        """The result of :meth:`_cached_group_grantable_check`, until :meth:`wake_waiters` changes a
         queue."""
         self._build_indexes(frozen.records, frozen.waiters)
 
@@ -134,15 +149,15 @@ class WorkingState:
             self.enqueue(waiter)
         for session in self.sessions.copy_sessions():
             self.timers.set((timers.SESSION, session.number), session.expires_at_ms)
-            if SEPARATOR in session.holder:
+            if HOLDER_PART_SEPARATOR in session.holder:
                 self.usage.adjust_count(UsageKind.SESSIONS, session.holder, 1)
         for checkpoint in self.results.checkpoints.items.values():
-            if SEPARATOR in checkpoint.holder:
+            if HOLDER_PART_SEPARATOR in checkpoint.holder:
                 self.usage.adjust_count(UsageKind.CHECKPOINTS, checkpoint.holder, 1)
 
     # Time
 
-    def ends_ms(self, lease: Lease) -> int:
+    def lease_end_ms(self, lease: Lease) -> int:
         """Return the cluster time at which ``lease`` ends, by itself or with its session."""
         if not lease.session:
             return lease.expires_at_ms
@@ -150,7 +165,7 @@ class WorkingState:
 
     def remaining_ms(self, lease: Lease) -> int:
         """Return the time for which the holder may rely on ``lease``."""
-        return remaining_ms(self.now_ms, self.ends_ms(lease))
+        return remaining_ms(self.now_ms, self.lease_end_ms(lease))
 
     def holders_max(self, lock: str) -> int:
         """Return the maximum number of holders of ``lock``, regardless of their slots."""
@@ -158,7 +173,7 @@ class WorkingState:
             return self.bounds.slots
         return self.policies.for_lock(lock).holders_max or self.bounds.slots
 
-    def is_cooling(self, lock: str) -> bool:
+    def is_cooling_down(self, lock: str) -> bool:
         """Return whether a gap between grants or a lock delay prevents a grant of ``lock``."""
         gaps = self.gaps
         if gaps.current.due_ms or gaps.aside or self.delays.ends.due_ms:
@@ -169,7 +184,7 @@ class WorkingState:
         """Return the cluster time by which the gap and delay of ``lock`` end, or 0 if none."""
         return max(self.gaps.until_ms(lock), self.delays.ends.due_ms.get(lock, 0))
 
-    def end_delay(self, lock: str) -> None:
+    def end_lock_delay(self, lock: str) -> None:
         if self.delays.discard(lock):
             self.mark_for_wake(lock)
 
@@ -191,21 +206,23 @@ class WorkingState:
         if lock not in self.gaps.current.due_ms:
             self.set_gap_end(lock, self.gaps.until_ms(lock))
 
-    def grant_refusal(self, lease_count: int = 1) -> Recovering | Full | None:
+    def grant_refusal(self, lease_count: int = 1) -> InRestoreHoldOff | LimitReached | None:
         """Return the cluster-wide reason to refuse ``lease_count`` more leases, or None."""
         if self.now_ms < self.hold_until_ms:
-            return Recovering(self.hold_until_ms - self.now_ms)
+            return InRestoreHoldOff(self.hold_until_ms - self.now_ms)
         most = self.bounds.locks - lease_count
-        if self.records.held > most and self.is_full(partial(self._has_more_leases_than, most)):
-            return Full("locks_max")
+        if self.records.held > most and self.is_full_after_expiry(
+            partial(self._has_more_leases_than, most)
+        ):
+            return LimitReached("locks_max")
         if self.fencing_counter + lease_count > self.bounds.fencing_token:
-            return Full("fencing_token_max")
+            return LimitReached("fencing_token_max")
         return None
 
     def _has_more_leases_than(self, count: int) -> bool:
         return self.records.held > count
 
-    def is_full(self, is_limit_reached: Callable[[], bool]) -> bool:
+    def is_full_after_expiry(self, is_limit_reached: Callable[[], bool]) -> bool:
         """Return whether a limit is still reached after expiring overdue items to make room."""
         if self.overdue is None:
             return is_limit_reached()
@@ -222,7 +239,7 @@ class WorkingState:
             if self._wait_for is not None:
                 self._wait_for.add_holder(lease)
 
-    def replace(self, old: Lease, lease: Lease) -> None:
+    def replace_lease(self, old: Lease, lease: Lease) -> None:
         """Replace ``old`` by ``lease``, which has the same grant, lock, holder and session."""
         if old.expires_at_ms != limits.NEVER_MS:
             self.expiry.remove(old)
@@ -234,12 +251,12 @@ class WorkingState:
             self._join_group(lease)
         self.records.replace(lease)
 
-    def end(self, lease: Lease) -> None:
+    def end_lease(self, lease: Lease) -> None:
         """End ``lease``; :meth:`wake_waiters` then finds the next waiters of its lock."""
         if lease.expires_at_ms != limits.NEVER_MS:
             self.expiry.remove(lease)
-        self.records.end(lease)
-        if SEPARATOR in lease.holder:
+        self.records.end_lease(lease)
+        if HOLDER_PART_SEPARATOR in lease.holder:
             self.usage.adjust_count(UsageKind.LOCKS, lease.holder, -1)
         if lease.session:
             self.sessions.detach(lease)
@@ -250,7 +267,7 @@ class WorkingState:
             self.touched[lease.lock] = None
 
     def record_run_end(
-        self, lease: Lease, end: RunEnd, exit_code: int | None = None, signal: str = ""
+        self, lease: Lease, end: RunEndStatus, exit_code: int | None = None, signal: str = ""
     ) -> str:
         """Record the outcome of a lease's run if it has a run-once label, and return that label."""
         work = self.results.work.pop(lease.lock, None)
@@ -269,7 +286,7 @@ class WorkingState:
         return [members[token] for token in sorted(members)]
 
     def _index_lease(self, lease: Lease) -> None:
-        if SEPARATOR in lease.holder:
+        if HOLDER_PART_SEPARATOR in lease.holder:
             self.usage.adjust_count(UsageKind.LOCKS, lease.holder, 1)
         if lease.expires_at_ms != limits.NEVER_MS:
             self.expiry.add(lease)
@@ -290,16 +307,16 @@ class WorkingState:
     # Waiters
 
     @property
-    def graph(self) -> WaitGraph:
+    def wait_graph(self) -> WaitGraph:
         """The graph of holders and waiters."""
         return WaitGraph(self.waiters, self.records.holders, self.holders_max)
 
     @property
-    def wait_for(self) -> WaitForGraph:
+    def wait_for_graph(self) -> WaitForGraph:
         """The wait-for graph for the waits of one entry."""
         if self._wait_for is None:
             self._wait_for = WaitForGraph(
-                self.graph,
+                self.wait_graph,
                 self.bounds.entry_deadlock_steps,
                 self.bounds.deadlock_steps,
                 is_free=lambda: not self.policies.limits_holders,
@@ -318,11 +335,11 @@ class WorkingState:
                 for lease in self.records.holders(lock):
                     self._adjust_contended_count(lease, 1)
         self.waiters.add(waiter)
-        if SEPARATOR in waiter.holder:
+        if HOLDER_PART_SEPARATOR in waiter.holder:
             self.usage.adjust_count(UsageKind.WAITS, waiter.holder, 1)
         self.timers.set((timers.WAIT, waiter.ticket), waiter.due_ms)
 
-    def update(self, waiter: Waiter) -> None:
+    def replace_waiter(self, waiter: Waiter) -> None:
         """Replace the waiter that has the same ticket."""
         self.waiters.replace(waiter)
         self.timers.set((timers.WAIT, waiter.ticket), waiter.due_ms)
@@ -330,7 +347,7 @@ class WorkingState:
     def dequeue(self, waiter: Waiter) -> None:
         """Remove ``waiter`` from its queues; those behind it may be next."""
         self.waiters.remove(waiter)
-        if SEPARATOR in waiter.holder:
+        if HOLDER_PART_SEPARATOR in waiter.holder:
             self.usage.adjust_count(UsageKind.WAITS, waiter.holder, -1)
         self.timers.discard((timers.WAIT, waiter.ticket))
         for lock in waiter.locks:
@@ -340,7 +357,7 @@ class WorkingState:
                 for lease in self.records.holders(lock):
                     self._adjust_contended_count(lease, -1)
 
-    def leave(self, waiter: Waiter, why: WaitEndReason) -> None:
+    def end_wait(self, waiter: Waiter, why: WaitEndReason) -> None:
         """End a wait without a grant, and notify the waiter's node."""
         self.dequeue(waiter)
         waited_ms = self.now_ms - waiter.since_ms
@@ -358,7 +375,7 @@ class WorkingState:
                 )
             else:
                 self.keys.forget_wait(waiter.key, waiter.ticket)
-        self.turns.append(Turn(waiter.origin, waiter.ticket, waiter.secret, why))
+        self.turns.append(WaiterNotification(waiter.origin, waiter.ticket, waiter.secret, why))
 
     def reserve_wait_removal(self, waiter: Waiter) -> bool:
         """Count an ended wait against the entry's removal limit; return whether it fits."""
@@ -370,9 +387,9 @@ class WorkingState:
     def end_or_defer_wait(self, waiter: Waiter, why: WaitEndReason) -> None:
         """End a wait now if the entry's removal limit allows, or else defer it to a later entry."""
         if self.reserve_wait_removal(waiter):
-            self.leave(waiter, why)
+            self.end_wait(waiter, why)
         else:
-            self.update(replace(waiter, until_ms=self.now_ms, claim_by_ms=0, turn_at=""))
+            self.replace_waiter(replace(waiter, until_ms=self.now_ms, claim_by_ms=0, turn_at=""))
 
     def _is_removal_deferred(self, waiter: Waiter) -> bool:
         """Return whether a wait has ended but its removal was deferred; it is granted nothing."""
@@ -388,15 +405,15 @@ class WorkingState:
         while self.touched:
             locks, self.touched = self.touched, {}
             for lock in locks:
-                if not self.is_cooling(lock):
+                if not self.is_cooling_down(lock):
                     self._wake_waiters_of_lock(lock)
-            self._is_next_group = None
+            self._is_group_grantable = None
 
     def _wake_waiters_of_lock(self, lock: str) -> None:
         if self.overdue is not None:
             if self.overdue.expire_at_locks((lock,)):
-                self._is_next_group = None
-            if self.is_cooling(lock):
+                self._is_group_grantable = None
+            if self.is_cooling_down(lock):
                 return  # a lease has ended, and the lock delay has begun
         holders, queue = self.records.holders(lock), self.waiters.queue(lock)
         if self.waiters.multi_lock_count and all(map(_GET_CLAIM_DEADLINE, queue.values())):
@@ -405,49 +422,51 @@ class WorkingState:
             waiter
             for waiter in unblocked_waiters(lock, holders, queue, self.holders_max(lock))
             if not waiter.claim_by_ms
-            and (not waiter.is_group or self._group_readiness_test()(waiter.ticket))
+            and (not waiter.is_group or self._cached_group_grantable_check()(waiter.ticket))
         ]
         for waiter in ready:
             if self._leaves_left >= 0 or not self._is_removal_deferred(waiter):
                 self.give_turn(waiter)
 
-    def _group_readiness_test(self) -> Callable[[int], bool]:
-        """Return a cached :meth:`is_next` for group tickets, which scans each queue only once.
+    def _cached_group_grantable_check(self) -> Callable[[int], bool]:
+        """Return a cached :meth:`is_grantable` for group tickets, which scans each queue only once.
 
         A thousand shared waiters can become ready at once, each for the same 64 locks.
         """
-        if self._is_next_group is None:
+        if self._is_group_grantable is None:
 
             @cache
             def next_at(lock: str) -> set[int]:
                 holders, queue = self.records.holders(lock), self.waiters.queue(lock)
                 line = unblocked_waiters(lock, holders, queue, self.holders_max(lock))
-                return set() if self.is_cooling(lock) else {waiter.ticket for waiter in line}
+                return set() if self.is_cooling_down(lock) else {waiter.ticket for waiter in line}
 
-            self._is_next_group = cache(
+            self._is_group_grantable = cache(
                 lambda ticket: all(
                     ticket in next_at(x) for x in self.waiters.requested_locks(ticket)
                 )
             )
-        return self._is_next_group
+        return self._is_group_grantable
 
-    def is_next(self, waiter: Waiter) -> bool:
+    def is_grantable(self, waiter: Waiter) -> bool:
         """Return whether ``waiter`` can have its locks now."""
         if self._leaves_left < 0 and self._is_removal_deferred(waiter):
             return False
         for lock in (waiter.turn_at,) if waiter.turn_at else waiter.locks:
-            if not self._is_next_at(waiter, lock):
+            if not self._is_grantable_at(waiter, lock):
                 return False
         return True
 
-    def _is_next_at(self, waiter: Waiter, lock: str) -> bool:
-        if self.is_cooling(lock):
+    def _is_grantable_at(self, waiter: Waiter, lock: str) -> bool:
+        if self.is_cooling_down(lock):
             return False
         holders, queue = self.records.holders(lock), self.waiters.queue(lock)
         most = self.holders_max(lock)
         # Without this shortcut, each full lock of a pool needs a scan of all waiters whose turn has
         # come.
-        if waiter.locks[1:] and is_blocked(waiter.slots, len(holders), most, before_alone=False):
+        if waiter.locks[1:] and is_blocked(
+            waiter.slots, len(holders), most, has_exclusive_ahead=False
+        ):
             return False
         for first in unblocked_waiters(lock, holders, queue, most):
             if first.ticket == waiter.ticket:
@@ -458,13 +477,13 @@ class WorkingState:
         """Reserve the locks of ``waiter`` until they are claimed, and notify its node."""
         turn_at = ""
         if waiter.is_any:
-            turn_at = next(lock for lock in waiter.locks if self._is_next_at(waiter, lock))
+            turn_at = next(lock for lock in waiter.locks if self._is_grantable_at(waiter, lock))
             # The waiters behind this waiter can get the other locks without waiting for its claim.
             self.touched.update(dict.fromkeys(waiter.locks))
-            self._is_next_group = None
+            self._is_group_grantable = None
         claim_by_ms = self.now_ms + self.bounds.claim_ms
-        self.update(replace(waiter, claim_by_ms=claim_by_ms, turn_at=turn_at))
-        self.turns.append(Turn(waiter.origin, waiter.ticket, waiter.secret, None))
+        self.replace_waiter(replace(waiter, claim_by_ms=claim_by_ms, turn_at=turn_at))
+        self.turns.append(WaiterNotification(waiter.origin, waiter.ticket, waiter.secret, None))
 
     def _adjust_contended_count(self, lease: Lease, delta: int) -> None:
         party = (lease.holder, lease.session)
@@ -487,11 +506,11 @@ class WorkingState:
         for token, lock in self.sessions.leases(session.number):
             for lease in self.records.holders(lock):
                 if lease.fencing_token == token:
-                    self.end(lease)
-                    self.record_end(lease, expired=expired, session=session.number)
+                    self.end_lease(lease)
+                    self.record_lease_end(lease, expired=expired, session=session.number)
                     ended += 1
         self.sessions.remove(session)
-        if SEPARATOR in session.holder:
+        if HOLDER_PART_SEPARATOR in session.holder:
             self.usage.adjust_count(UsageKind.SESSIONS, session.holder, -1)
         return ended
 
@@ -512,12 +531,12 @@ class WorkingState:
         self.event_counter += 1
         return (self.event_counter, self.now_ms, self.wall_ms, lock, holder)
 
-    def record_end(self, lease: Lease, *, expired: bool, session: int = 0) -> None:
+    def record_lease_end(self, lease: Lease, *, expired: bool, session: int = 0) -> None:
         """Record the end of ``lease``: it expired, or was released."""
         if expired:
             self._begin_lock_delay(lease)
         if lease.lock in self.results.work:
-            self.record_run_end(lease, RunEnd.LOST if expired else RunEnd.UNKNOWN)
+            self.record_run_end(lease, RunEndStatus.LOST if expired else RunEndStatus.UNKNOWN)
         self.event_counter += 1
         self.record(
             (Expired if expired else ReleasedEvent)(
@@ -532,11 +551,11 @@ class WorkingState:
             )
         )
 
-    def record_forced(self, lease: Lease, reason: str, by: str) -> None:
-        self.record_run_end(lease, RunEnd.LOST)
+    def record_force_release(self, lease: Lease, reason: str, by: str) -> None:
+        self.record_run_end(lease, RunEndStatus.LOST)
         fields = (*self.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
         self._begin_lock_delay(lease)
-        self.record(Forced(*fields, self.now_ms - lease.granted_ms, reason, by))
+        self.record(ForceReleasedEvent(*fields, self.now_ms - lease.granted_ms, reason, by))
 
     def take_events(self) -> list[Event]:
         """Return the events of the finished entry, and reset the per-entry state."""
@@ -546,7 +565,7 @@ class WorkingState:
         self.recent_events += events
         return events
 
-    def take_turns(self) -> list[Turn]:
+    def take_turns(self) -> list[WaiterNotification]:
         """Return and clear the pending notifications of turns and ended waits."""
         turns, self.turns = self.turns, []
         return turns

@@ -17,10 +17,10 @@ from gorilla.service.access.quotas import NO_LIMITS, IdentityLimits, Quotas
 from gorilla.service.access.rights import (
     Identity,
     Permissions,
-    TokenEndedError,
+    TokenNoLongerValidError,
     UnauthenticatedError,
 )
-from gorilla.service.audit.trail import Refusals
+from gorilla.service.audit.trail import DeniedRequestLog
 from gorilla.service.background import RecurringTimer
 from gorilla.service.errors import GorillaError, StartingError
 from gorilla.service.ports import Clock
@@ -87,16 +87,16 @@ class AccessMode(StrEnum):
     """Unauthorised requests are refused."""
 
 
-class RuleKind(StrEnum):
+class AccessRuleKind(StrEnum):
     TOKEN = "token"  # noqa: S105  a kind
     CERTIFICATE = "certificate"
     ISSUER = "issuer"
 
 
-class ConfiguredRule(msgspec.Struct, frozen=True, kw_only=True):
+class ConfiguredAccessRule(msgspec.Struct, frozen=True, kw_only=True):
     """An access rule from the settings; it grants rights to every caller that matches it."""
 
-    kind: RuleKind
+    kind: AccessRuleKind
     name: str
     """The token's name, the issuer's name, or a name in the certificate."""
     grant: AccessGrant
@@ -216,14 +216,14 @@ class AccessControl:
         replica: LockReplica,
         confirm: Callable[[], Awaitable[object]],
         note: Callable[[RecordAccessTokenUse], None],
-        refusals: Refusals,
+        refusals: DeniedRequestLog,
         clock: Clock,
         loop: EventLoop,
         *,
         limits: IdentityLimits = NO_LIMITS,
         verifiers: Iterable[CredentialVerifier] = (),
         certificates: Callable[[ClientCertificate], VerifiedCredential] | None = None,
-        rules: Iterable[ConfiguredRule] = (),
+        rules: Iterable[ConfiguredAccessRule] = (),
         is_public: bool = False,
     ) -> None:
         """Authenticate callers by the tokens in ``replica``, ``verifiers`` and ``certificates``.
@@ -258,7 +258,7 @@ class AccessControl:
         self._cache: dict[Credential, _CachedIdentity] = {}
         self._confirming: asyncio.Future[object] | None = None
         self._used: set[str] = set()
-        replica.watch_access(self.refresh)
+        replica.watch_access(self.invalidate_revoked_identities)
 
     @property
     def awaits_upgrade(self) -> bool:
@@ -266,7 +266,7 @@ class AccessControl:
         table = self._replica.table
         return table.cluster_version < ACCESS_LEVEL and not table.is_new
 
-    def require_identities(self) -> None:
+    def require_identity_support(self) -> None:
         """Raise unless the cluster version is known to support recording each holder's identity.
 
         Without its identity, a holder could not be distinguished from others or held to its quotas.
@@ -284,7 +284,7 @@ class AccessControl:
         raise StartingError("this node is starting: it does not have the state of the cluster yet")
 
     @property
-    def is_exposed(self) -> bool:
+    def is_public_without_auth(self) -> bool:
         """Whether other machines can reach the API without authentication."""
         return self.is_public and self.mode is AccessMode.OPEN
 
@@ -323,13 +323,13 @@ class AccessControl:
             self._invalidate(credential)
             name = identity.name
             if isinstance(credential, str):
-                raise TokenEndedError(f"The token of {name!r} has expired.", identity)
+                raise TokenNoLongerValidError(f"The token of {name!r} has expired.", identity)
             raise UnauthenticatedError(f"The certificate of {name!r} has expired.", name)
         if known.token is not None:
             self._used.add(identity.name)
         return identity
 
-    async def identify_confirmed(self, credential: Credential | None) -> Identity:
+    async def identify_linearizably(self, credential: Credential | None) -> Identity:
         """Like :meth:`identify`, but honour every revocation acknowledged before this call."""
         identity = await self.identify(credential)
         known = None if credential is None else self._cache.get(credential)
@@ -342,10 +342,10 @@ class AccessControl:
         """Return the time until an expiring credential expires; negative if it already has."""
         return identity.ends_wall_ms - self._clock.wall_ms()
 
-    def identity_in_grace_period(self, error: UnauthenticatedError) -> Identity | None:
+    def find_grace_period_identity(self, error: UnauthenticatedError) -> Identity | None:
         """Return an expired token's identity during its grace period for extend and release."""
         if (
-            isinstance(error, TokenEndedError)
+            isinstance(error, TokenNoLongerValidError)
             and self.expires_in_ms(error.expired_identity) > -TOKEN_GRACE_MS
         ):
             return error.expired_identity
@@ -395,7 +395,7 @@ class AccessControl:
             if self._confirming is confirming and confirming.done():
                 self._confirming = None
 
-    def refresh(self) -> None:
+    def invalidate_revoked_identities(self) -> None:
         """Invalidate the identities whose tokens were revoked or replaced."""
         access = self._replica.table.access
         for credential, known in list(self._cache.items()):
@@ -411,7 +411,7 @@ class AccessControl:
                 known.identity.ends_wall_ms = _secret_expiry_ms(token, digest)
                 self._cache[credential] = _CachedIdentity(known.identity, token)
 
-    def distrust_key(self, key: object) -> None:
+    def invalidate_identities_for_key(self, key: object) -> None:
         """Invalidate the identities that were verified with a key which is no longer trusted."""
         for credential, known in list(self._cache.items()):
             if known.key is key:
@@ -420,7 +420,7 @@ class AccessControl:
     def _invalidate(self, credential: Credential) -> None:
         known = self._cache.pop(credential, None)
         if known is not None:
-            known.identity.end()
+            known.identity.invalidate()
 
     def _evict_idle(self) -> None:
         """Evict the oldest idle identities from the cache."""
@@ -429,13 +429,13 @@ class AccessControl:
             del self._cache[credential]
 
     def _on_sweep_timer(self) -> None:
-        self.sweep()
+        self.invalidate_expired_identities()
         if self._used and self._loop.time() - self._noted_s >= RECORD_TOKEN_USE_INTERVAL_S:
             self._noted_s = self._loop.time()
             with contextlib.suppress(GorillaError):  # nothing depends on it
                 self._record_token_uses()
 
-    def sweep(self) -> None:
+    def invalidate_expired_identities(self) -> None:
         """Invalidate the identities whose credentials have expired."""
         now_ms = self._clock.wall_ms()
         for credential, known in list(self._cache.items()):
@@ -471,13 +471,13 @@ def _make_token_identity(token: AccessToken, digest: bytes) -> Identity:
     """Return the identity that ``token`` authenticates when its secret has this ``digest``.
 
     Raises:
-        TokenEndedError: The secret has been replaced by a rotation.
+        TokenNoLongerValidError: The secret has been replaced by a rotation.
 
     """
     permissions, ended_ms = Permissions(token.grants), dict(token.former).get(digest)
     if ended_ms is not None:
         message = f"The token of {token.name!r} was replaced by a new one."
-        raise TokenEndedError(message, Identity(token.name, permissions, ended_ms))
+        raise TokenNoLongerValidError(message, Identity(token.name, permissions, ended_ms))
     return Identity(token.name, permissions, _secret_expiry_ms(token, digest))
 
 

@@ -33,7 +33,7 @@ RATE_LIMITED_IDENTITIES_MAX: Final = 20_000
 """Maximum number of identities that the rate limiter tracks; beyond it, all counts are reset."""
 
 
-class LimitReachedError(GorillaError):
+class QuotaExceededError(GorillaError):
     """Definite failure: the identity has reached a quota."""
 
     def __init__(self, message: str, setting: str, retry_after_s: float) -> None:
@@ -42,7 +42,7 @@ class LimitReachedError(GorillaError):
         self.retry_after_s = retry_after_s
 
 
-class RateExceededError(LimitReachedError):
+class RateExceededError(QuotaExceededError):
     """Definite failure: the identity exceeded its request rate."""
 
 
@@ -92,7 +92,7 @@ class Quotas:
         """Check that the identity's current usage plus ``extra_usage`` fits its quota.
 
         Raises:
-            LimitReachedError: The quota would be exceeded.
+            QuotaExceededError: The quota would be exceeded.
 
         """
         most = self._limits[kind]
@@ -102,7 +102,7 @@ class Quotas:
         if is_full and not await is_repeat():
             raise self._make_limit_error((kind, identity))
 
-    async def within_quota(
+    async def run_within_quota(
         self,
         kind: UsageKind,
         identity: str,
@@ -117,7 +117,7 @@ class Quotas:
             request: A coroutine, which is not started if the quota would be exceeded.
 
         Raises:
-            LimitReachedError: The quota would be exceeded.
+            QuotaExceededError: The quota would be exceeded.
 
         """
         key, amount = (kind, identity), 0
@@ -156,14 +156,14 @@ class Quotas:
             await asyncio.wait((self._next_completion,), timeout=left_s)
         return amount
 
-    def _make_limit_error(self, key: tuple[UsageKind, str]) -> LimitReachedError:
+    def _make_limit_error(self, key: tuple[UsageKind, str]) -> QuotaExceededError:
         kind, identity = key
         setting = f"access.max_{kind}"
         message = (
             f"{identity!r} may have {self._limits[kind]} {kind} at once ({setting}); nothing was"
             " done."
         )
-        return LimitReachedError(message, setting, RATE_LIMIT_BURST_S)
+        return QuotaExceededError(message, setting, RATE_LIMIT_BURST_S)
 
     def _release_reservation(self, key: tuple[UsageKind, str], amount: int) -> None:
         self._in_flight[key] -= amount

@@ -12,7 +12,7 @@ import msgspec
 
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.domain.holders import (
-    SEPARATOR,
+    HOLDER_PART_SEPARATOR,
     identity_of,
     instance_of,
     make_holder,
@@ -35,7 +35,7 @@ ALL_RIGHTS: Final = Right.LOOK | Right.LOCK | Right.BREAK | Right.OPERATE
 
 T = TypeVar("T")
 
-MaySee = Callable[[str], bool]
+LockVisibilityCheck = Callable[[str], bool]
 """A predicate: whether a caller may see the lock with this name."""
 
 
@@ -48,7 +48,7 @@ class UnauthenticatedError(AccessError):
         self.identity = identity
 
 
-class TokenEndedError(UnauthenticatedError):
+class TokenNoLongerValidError(UnauthenticatedError):
     """The token is genuine, but has expired or was replaced.
 
     Attributes:
@@ -58,7 +58,7 @@ class TokenEndedError(UnauthenticatedError):
 
     def __init__(self, message: str, expired_identity: "Identity") -> None:
         super().__init__(message, expired_identity.name)
-        expired_identity.end()
+        expired_identity.invalidate()
         self.expired_identity = expired_identity
 
 
@@ -121,7 +121,7 @@ class Permissions:
             )
             for right in Right
         }
-        self.may_see: MaySee | None = None
+        self.may_see: LockVisibilityCheck | None = None
         """Predicate for the locks that are visible with these permissions; None if all are."""
         if not self.may(Right.LOOK, ""):
             self.may_see = partial(self.may, Right.LOOK)
@@ -148,14 +148,14 @@ class Permissions:
         """Return whether ``right`` is granted for at least one lock under the name ``owner``."""
         return any(matches_owner_patterns(rule.owners, owner) for rule in self._rules[right])
 
-    def owners(self, right: Right, lock: str | None) -> tuple[str, ...]:
+    def allowed_owners(self, right: Right, lock: str | None) -> tuple[str, ...]:
         """Return the owner patterns allowed for ``right`` on ``lock``, or on any lock if None."""
         rules = self._rules[right]
         if lock is not None:
             rules = tuple(rule for rule in rules if to_nfc(lock).startswith(rule.prefixes))
         return tuple(dict.fromkeys(owner for rule in rules for owner in rule.owners))
 
-    def prefixes(self, right: Right) -> tuple[str, ...]:
+    def granted_prefixes(self, right: Right) -> tuple[str, ...]:
         """Return the sorted prefixes for which ``right`` is granted; none contains another."""
         found: list[str] = []
         for prefix in sorted({each for rule in self._rules[right] for each in rule.prefixes}):
@@ -233,7 +233,7 @@ class Identity:
 
         return cancel
 
-    def end(self) -> None:
+    def invalidate(self) -> None:
         """Invalidate this identity, and abort its requests in flight."""
         self.is_invalidated = True
         callbacks, self._on_end = list(self._on_end.values()), {}
@@ -278,13 +278,13 @@ class Caller:
         """The prefixes of the locks that the caller may see; None if it may see all."""
         if not self._is_enforced:
             return None
-        prefixes = self.identity.permissions.prefixes(Right.LOOK)
+        prefixes = self.identity.permissions.granted_prefixes(Right.LOOK)
         if prefixes == ("",):
             return None
         return tuple(sorted({each for prefix in prefixes for each in unicode_spellings(prefix)}))
 
     @property
-    def may_see(self) -> MaySee | None:
+    def may_see(self) -> LockVisibilityCheck | None:
         """Predicate for the locks that the caller may see; None if it may see all."""
         return self.identity.permissions.may_see if self._is_enforced else None
 
@@ -297,7 +297,7 @@ class Caller:
         """Call ``callback`` when the credential becomes invalid; return a function to undo this."""
         return self.identity.on_invalidated(callback) if self._is_enforced else _noop
 
-    def resolve_when_invalid(self, future: "asyncio.Future[None]") -> "asyncio.Future[None]":
+    def resolve_on_invalidation(self, future: "asyncio.Future[None]") -> "asyncio.Future[None]":
         """Return ``future``, set up to resolve when the credential becomes invalid."""
         if self._is_enforced:
 
@@ -347,7 +347,7 @@ class Caller:
         else:
             is_allowed = permissions.has(right)
         if not is_allowed:
-            owners = permissions.owners(right, lock) if owner is not None else ()
+            owners = permissions.allowed_owners(right, lock) if owner is not None else ()
             self._refuse(ForbiddenError(self.identity.name, right, lock, owner, owners))
 
     def require_each(self, right: Right, locks: Iterable[str]) -> None:
@@ -358,7 +358,7 @@ class Caller:
 
         """
         permissions = self.identity.permissions
-        prefixes = permissions.prefixes(right)
+        prefixes = permissions.granted_prefixes(right)
         # A session may have thousands of locks, and almost every name passes the quick test.
         for lock in locks:
             if not (lock.startswith(prefixes) or permissions.may(right, lock)):
@@ -367,7 +367,7 @@ class Caller:
                 )
                 return
 
-    def require_session(self, holder: str, locks: Sequence[str]) -> None:
+    def require_session_access(self, holder: str, locks: Sequence[str]) -> None:
         """Check that the caller may extend, read and close a session whose id it knows.
 
         An identity's name can be reissued with other rights, so even the session's own identity
@@ -389,20 +389,20 @@ class Caller:
         """Check that the caller's current usage plus ``extra_usage`` fits its quota.
 
         Raises:
-            LimitReachedError: The quota would be exceeded.
+            QuotaExceededError: The quota would be exceeded.
 
         """
         if self._quotas is not None:
             await self._quotas.require_quota(kind, self.identity.name, extra_usage, is_repeat)
 
-    def within_quota(
+    def run_within_quota(
         self,
         kind: UsageKind,
         extra_usage: Callable[[], int],
         request: Coroutine[Any, Any, T],
         is_repeat: IsRepeatedRequest,
     ) -> Coroutine[Any, Any, T]:
-        """Wrap ``request`` so that it raises ``LimitReachedError`` beyond the quota.
+        """Wrap ``request`` so that it raises ``QuotaExceededError`` beyond the quota.
 
         Args:
             kind: The kind of usage that the request adds to.
@@ -412,7 +412,9 @@ class Caller:
         """
         if self._quotas is None:
             return request
-        return self._quotas.within_quota(kind, self.identity.name, extra_usage, request, is_repeat)
+        return self._quotas.run_within_quota(
+            kind, self.identity.name, extra_usage, request, is_repeat
+        )
 
     def require_grants(self, grants: tuple[AccessGrant, ...], *, are_stored: bool = False) -> None:
         """Check that the caller has every right in ``grants``, and so may delegate them.
@@ -428,7 +430,7 @@ class Caller:
         missing = permissions.find_missing_right(grants)
         if missing is not None:
             right, prefix, given = missing
-            owners = permissions.owners(right, prefix)
+            owners = permissions.allowed_owners(right, prefix)
             owner = next(
                 (one for one in given or ("*",) if not matches_owner_patterns(owners, one)), None
             )
@@ -498,7 +500,9 @@ def resolve_holder_name(
         session: The secret of the caller's session, if it has one.
 
     """
-    owner, instance = (owner_of(owner), instance_of(owner)) if SEPARATOR in owner else (owner, "")
+    owner, instance = (
+        (owner_of(owner), instance_of(owner)) if HOLDER_PART_SEPARATOR in owner else (owner, "")
+    )
     if session:
         known = table.session(session)
         if known is not None and matches_holder(known.holder, owner, identity):

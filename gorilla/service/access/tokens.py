@@ -14,11 +14,11 @@ from gorilla.domain.access import (
     RevokeAccessToken,
     RotateAccessToken,
 )
-from gorilla.domain.outcomes import Done, Full, NotFound, Outcome
+from gorilla.domain.outcomes import Done, LimitReached, NotFound, Outcome
 from gorilla.service.access.authentication import TOKEN_PREFIX, hash_token
 from gorilla.service.pacing import ScanScheduler
-from gorilla.service.replication.read_points import ReadPoints
-from gorilla.service.replication.submission import SECRET_BYTES, Submitter
+from gorilla.service.replication.read_points import ReadBarrier
+from gorilla.service.replication.submission import SECRET_BYTES, CommandSubmitter
 
 TOKENS_PER_LISTING_STEP: Final = 25
 """Number of tokens that a listing formats between two pauses: about a millisecond of work."""
@@ -37,7 +37,7 @@ class NewToken(msgspec.Struct, frozen=True):
 class TokenService:
     """Creates, lists, rotates and revokes access tokens. Raises the lock service's errors."""
 
-    def __init__(self, commands: Submitter, reads: ReadPoints) -> None:
+    def __init__(self, commands: CommandSubmitter, reads: ReadBarrier) -> None:
         self._commands = commands
         self._reads = reads
         self._replica = commands.replica
@@ -51,7 +51,7 @@ class TokenService:
         by: str,
         ttl_ms: int = 0,
         digest: bytes | None = None,
-    ) -> NewToken | NotFound | Done | Full:
+    ) -> NewToken | NotFound | Done | LimitReached:
         """Create a token.
 
         Args:
@@ -71,7 +71,7 @@ class TokenService:
         outcome = await self._commands.submit_if_supported(
             CreateAccessToken(name, digest, grants, by, ttl_ms), None
         )
-        if isinstance(outcome, Full) or outcome == Done(changed=False):
+        if isinstance(outcome, LimitReached) or outcome == Done(changed=False):
             return outcome
         assert isinstance(outcome, Done)
         return self._look_up_new_token(name, token)

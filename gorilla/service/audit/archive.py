@@ -12,9 +12,9 @@ from gorilla.service.audit.records import AuditPage, AuditQuery, AuditStore
 from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.background import (
     FailureAlarm,
-    is_set_within,
     random_jitter,
     run_with_stop_grace,
+    wait_for_event,
 )
 from gorilla.service.errors import ArchiveError
 from gorilla.service.ports import Clock
@@ -92,11 +92,11 @@ class AuditArchive:
     async def _write_until_stopped(self, stop: asyncio.Event) -> None:
         while not stop.is_set():
             await self._wakeup.wait()
-            await is_set_within(stop, BATCH_DELAY_S)
+            await wait_for_event(stop, BATCH_DELAY_S)
             self._wakeup.clear()
             await self.try_write_pending()
             if self._alarm.last_failed:
-                await is_set_within(stop, self._alarm.retry_s())
+                await wait_for_event(stop, self._alarm.retry_s())
                 self._wakeup.set()
         await self.try_write_pending()
 

@@ -39,7 +39,7 @@ _HOUR_MS: Final = 3_600_000
 _IncidentKey = tuple[str, str, str]
 
 
-class Incidents:
+class IncidentLog:
     """The most recent incidents that this node has observed, retained in memory."""
 
     def __init__(self, node: str, clock: Clock, store: Callable[[AuditRecord], object]) -> None:
@@ -113,7 +113,7 @@ class Incidents:
 class IncidentDetector:
     """Records elections and lost members, as this node sees them."""
 
-    def __init__(self, consensus: Consensus, incidents: Incidents, clock: Clock) -> None:
+    def __init__(self, consensus: Consensus, incidents: IncidentLog, clock: Clock) -> None:
         self._consensus = consensus
         self._incidents = incidents
         self._clock = clock

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.service.audit.incidents import Incidents
+from gorilla.service.audit.incidents import IncidentLog
 from gorilla.service.audit.records import (
     AuditKind,
     AuditPage,
@@ -74,7 +74,7 @@ class DeniedRequestGroup(msgspec.Struct, kw_only=True):
     """The count last written to the database."""
 
 
-class Refusals:
+class DeniedRequestLog:
     """The unauthorised requests that this node has received since it started.
 
     Identical refusals are logged once a minute, with their count, so that a retrying client does
@@ -204,8 +204,8 @@ class AuditTrail:
         self.acts: Counter[tuple[str, bool]] = Counter()
         self.lost = 0
         self.began_ms = clock.wall_ms()
-        self.refusals = Refusals(clock, self._on_unstored, self._on_refusal_evicted)
-        self.incidents = Incidents(node, clock, self._queue_for_storage)
+        self.refusals = DeniedRequestLog(clock, self._on_unstored, self._on_refusal_evicted)
+        self.incidents = IncidentLog(node, clock, self._queue_for_storage)
 
     def add(
         self,

@@ -11,7 +11,7 @@ from gorilla.service.errors import (
     StartingError,
     StorageUnavailableError,
 )
-from gorilla.service.history.records import History, HistoryPage, HistoryQuery
+from gorilla.service.history.records import HistoryPage, HistoryQuery, HistoryStore
 from gorilla.service.history.writer import HistorySource
 from gorilla.service.ports import EventSource
 
@@ -54,7 +54,7 @@ class HistoryService:
 
     def __init__(
         self,
-        history: History | None,
+        history: HistoryStore | None,
         events: EventSource,
         source: HistorySource,
         *,

@@ -14,14 +14,13 @@ import msgspec
 from gorilla.domain.events import (
     Acquired,
     AcquiredJob,
-    AcquiredOnce,
+    AcquiredWithLabel,
     CheckpointDeleted,
     CheckpointSaved,
     Event,
     Expired,
     Extended,
-    Finished,
-    Forced,
+    ForceReleasedEvent,
     GapLifted,
     LabelForgotten,
     LeftEvent,
@@ -29,9 +28,10 @@ from gorilla.domain.events import (
     QueuedEvent,
     ReleaseAsked,
     ReleasedEvent,
+    ReleasedWithOutcome,
     WaitEndReason,
 )
-from gorilla.domain.holders import SEPARATOR, split_holder
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR, split_holder
 from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Lease
 
@@ -46,7 +46,7 @@ _UNRECORDED_WAIT_REASONS: Final = (WaitEndReason.GOT_ANOTHER, WaitEndReason.ALRE
 """The end reasons of waits that get no history record, because the waiter was granted another lock
 or another owner did the work."""
 
-_HoldEndEvent = ReleasedEvent | Expired | Forced
+_HoldEndEvent = ReleasedEvent | Expired | ForceReleasedEvent
 
 
 WorkOutcome = Literal["succeeded", "failed"]
@@ -182,7 +182,7 @@ class HistoryState(msgspec.Struct, frozen=True, kw_only=True):
     wait_count: int = 0
     written_ms: int = 0
     """The time of the last write by the database's clock; a change shows that a node has written.
-    While a write is in progress, :meth:`History.state` reports the current time."""
+    While a write is in progress, :meth:`HistoryStore.state` reports the current time."""
 
 
 class HistoryStart(msgspec.Struct, frozen=True, kw_only=True):
@@ -207,7 +207,7 @@ class HistoryGap(msgspec.Struct, frozen=True, kw_only=True):
     to_ms: int
 
 
-class EntryKind(StrEnum):
+class HistoryEntryKind(StrEnum):
     HOLD = "hold"
     WAIT = "wait"
 
@@ -215,7 +215,7 @@ class EntryKind(StrEnum):
 class HistoryQuery(msgspec.Struct, frozen=True, kw_only=True):
     """A query of the history. Times are wall time (milliseconds); results are newest first."""
 
-    kind: EntryKind = EntryKind.HOLD
+    kind: HistoryEntryKind = HistoryEntryKind.HOLD
     resource: str | None = None
     owner: str | None = None
     prefix: str = ""
@@ -263,7 +263,7 @@ class Retention(msgspec.Struct, frozen=True, kw_only=True):
     """Maximum number of holds and waits together, per cluster."""
 
 
-class History(Protocol):
+class HistoryStore(Protocol):
     """The store of the history. Every method is bounded in time and raises ``ArchiveError``.
 
     All nodes may call it concurrently, even a node that does not know yet that its term is over.
@@ -287,7 +287,7 @@ class History(Protocol):
         """Apply ``changes`` exactly once: only if the history ends at event ``after``."""
         ...
 
-    async def skip(self, writer: WriterTerm, gap: HistoryGap) -> HistoryState:
+    async def record_gap(self, writer: WriterTerm, gap: HistoryGap) -> HistoryState:
         """Record a gap after the last event, and mark the holds as needing reconciliation."""
         ...
 
@@ -297,7 +297,7 @@ class History(Protocol):
         """Return (fencing token, resource) of the open holds above token ``after``, in order."""
         ...
 
-    async def settle(
+    async def reconcile_holds(
         self,
         writer: WriterTerm,
         after: int,
@@ -350,7 +350,7 @@ def fold_events(events: Sequence[Event]) -> HistoryChanges:
                 holds[event.fencing_token] = _hold_from_grant(event)
             case Extended():
                 _apply_extension(_find_or_add_hold(holds, event, event.wall_ms), event)
-            case ReleasedEvent() | Expired() | Forced():
+            case ReleasedEvent() | Expired() | ForceReleasedEvent():
                 hold = holds.get(event.fencing_token)
                 if hold is None or not hold.is_grant_known:
                     hold = _find_or_add_hold(holds, event, max(0, event.wall_ms - event.held_ms))
@@ -405,7 +405,7 @@ def _hold_from_grant(event: Acquired) -> Hold:
     lock, holder, reason = event.lock, event.holder, event.reason
     if "\0" in lock + holder + reason:
         lock, holder, reason = map(_replace_nulls, (lock, holder, reason))
-    owner, identity = split_holder(holder) if SEPARATOR in holder else (holder, "")
+    owner, identity = split_holder(holder) if HOLDER_PART_SEPARATOR in holder else (holder, "")
     hold = Hold(
         fencing_token=event.fencing_token,
         resource=lock,
@@ -419,7 +419,7 @@ def _hold_from_grant(event: Acquired) -> Hold:
         reason=reason,
         until_ms=_lease_expiry_ms(event),
         extensions=0,
-        once_for=_replace_nulls(event.label) if type(event) is AcquiredOnce else None,
+        once_for=_replace_nulls(event.label) if type(event) is AcquiredWithLabel else None,
         timeout_ms=event.ttl_ms or None,
     )
     if type(event) is AcquiredJob:
@@ -462,7 +462,7 @@ def _apply_end(hold: Hold, event: _HoldEndEvent) -> None:
     # Two leaders' wall clocks may differ, but a hold must not end before it began.
     hold.ended_ms = max(event.wall_ms, hold.granted_ms)
     hold.held_ms = event.held_ms
-    if type(event) is Finished:
+    if type(event) is ReleasedWithOutcome:
         hold.outcome = "succeeded" if event.succeeded else "failed"
         hold.exit_code, hold.signal = event.exit_code, _replace_nulls(event.signal) or None
         hold.once_for = _replace_nulls(event.label) or None
@@ -475,7 +475,7 @@ def _apply_end(hold: Hold, event: _HoldEndEvent) -> None:
             hold.ended_by = EndedBy.EXPIRED
         case Expired():
             hold.ended_by, hold.end_reason = EndedBy.SESSION, SESSION_EXPIRED_REASON
-        case Forced():
+        case ForceReleasedEvent():
             hold.ended_by = EndedBy.FORCED
             hold.end_reason, hold.forced_by = _replace_nulls(event.reason), _replace_nulls(event.by)
 

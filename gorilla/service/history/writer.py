@@ -18,10 +18,10 @@ from gorilla.domain.events import Event
 from gorilla.domain.outcomes import Lease
 from gorilla.service.background import FailureAlarm, random_jitter, run_with_stop_grace
 from gorilla.service.history.records import (
-    History,
     HistoryGap,
     HistoryStart,
     HistoryState,
+    HistoryStore,
     Retention,
     WriterTerm,
     fold_events,
@@ -62,10 +62,10 @@ AT_RISK_EVENTS_DIVISOR: Final = 4
 """Events in the oldest 1/N of the event log are about to be dropped, where N is this value. Writing
 them takes priority over reconciling holds."""
 
-RECONCILED_HOLDS_MAX: Final = 1_000
+RECONCILED_HOLDS_PER_STEP_MAX: Final = 1_000
 """Maximum number of holds reconciled in one step after a gap."""
 
-PRUNED_ROWS_MAX: Final = 2_000
+PRUNED_ROWS_PER_STEP_MAX: Final = 2_000
 """Maximum number of rows deleted in one pruning step."""
 
 PRUNE_INTERVAL_S: Final = 300.0
@@ -139,7 +139,7 @@ class HistoryWriter:
 
     def __init__(
         self,
-        history: History | None,
+        history: HistoryStore | None,
         events: EventSource,
         source: HistorySource,
         clock: Clock,
@@ -185,14 +185,14 @@ class HistoryWriter:
         stopped = asyncio.create_task(stop.wait())
         try:
             while not stop.is_set():
-                if not await self.attempt():
+                if not await self.try_step():
                     await self._wait_before_next_step(stopped)
-            while await self.attempt() or self._is_behind():
+            while await self.try_step() or self._is_behind():
                 continue
         finally:
             stopped.cancel()
 
-    async def attempt(self) -> bool:
+    async def try_step(self) -> bool:
         """Run one step; return whether more work is pending. A failure raises the alarm."""
         has_more = await self._alarm.attempt(self.step(), STEP_TIMEOUT_S, "history step")
         if has_more is None:
@@ -279,7 +279,7 @@ class HistoryWriter:
         return (
             self._events.last_number - state.number >= self._batch_max
             or state.unsettled_ms is not None
-            or self._schedule.has_gap(state.number)
+            or self._schedule.has_dropped_event_after(state.number)
             # The nodes ahead of this one have timed out.
             or (rank.ahead > 0 and self._schedule.may_write_events(rank, state.number))
         )
@@ -291,7 +291,7 @@ class HistoryWriter:
         return state.number + 1 - oldest < kept // AT_RISK_EVENTS_DIVISOR
 
     async def _read_state(
-        self, history: History, writer: WriterTerm, rank: WriterRank
+        self, history: HistoryStore, writer: WriterTerm, rank: WriterRank
     ) -> HistoryState | None:
         """Read the history's position; None if another node has yet to begin the history."""
         last_number = self._events.last_number
@@ -304,7 +304,7 @@ class HistoryWriter:
         self._read_at_number = last_number
         return state
 
-    async def _begin_history(self, history: History, writer: WriterTerm) -> HistoryState:
+    async def _begin_history(self, history: HistoryStore, writer: WriterTerm) -> HistoryState:
         """Begin the history with the oldest event that this node has."""
         number = self._events.first_number - 1
         start = HistoryStart(
@@ -316,12 +316,12 @@ class HistoryWriter:
         return await history.begin(writer, start)
 
     async def _write_next_change(
-        self, history: History, writer: WriterTerm, state: HistoryState
+        self, history: HistoryStore, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         if self._schedule.is_idle(state):
             self._schedule.restart_takeover_timer()
             return state
-        if self._schedule.has_gap(state.number):
+        if self._schedule.has_dropped_event_after(state.number):
             after = await self._record_gap(history, writer, state)
         elif state.unsettled_ms is not None and not self._is_next_event_at_risk(state):
             after = await self._reconcile_holds(history, writer, state)
@@ -332,7 +332,11 @@ class HistoryWriter:
         return after
 
     async def _append(
-        self, history: History, writer: WriterTerm, state: HistoryState, events: Sequence[Event]
+        self,
+        history: HistoryStore,
+        writer: WriterTerm,
+        state: HistoryState,
+        events: Sequence[Event],
     ) -> HistoryState:
         after = await history.append(writer, state.number, fold_events(events))
         if after.number == events[-1].number and after.term == writer.term:
@@ -350,7 +354,7 @@ class HistoryWriter:
         return after
 
     async def _record_gap(
-        self, history: History, writer: WriterTerm, state: HistoryState
+        self, history: HistoryStore, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         """Record a gap for events that were dropped before they were written; write the rest."""
         # Read the events now: the first of them may be dropped while the gap is being recorded.
@@ -363,7 +367,7 @@ class HistoryWriter:
         )
         # A hold that was already compared may have ended in this gap.
         self._reconciling = None
-        after = await history.skip(writer, gap)
+        after = await history.record_gap(writer, gap)
         if after.number != gap.last_number or after.term != writer.term:
             return after
         self._gaps_total += 1
@@ -371,34 +375,34 @@ class HistoryWriter:
         return await self._append(history, writer, after, events) if events else after
 
     async def _reconcile_holds(
-        self, history: History, writer: WriterTerm, state: HistoryState
+        self, history: HistoryStore, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         """Reconcile the next batch of holds in the history with the lock table."""
         progress = self._reconciling
         if progress is None or progress.writer != writer:
             self._reconciling = _ReconcileProgress(writer)
             # This call fences off the writers of earlier terms.
-            after = await history.settle(writer, state.number)
+            after = await history.reconcile_holds(writer, state.number)
         elif not progress.is_past_open:
             after = await self._reconcile_open_holds(history, progress, state)
-        elif leases := self._source.leases(progress.name, RECONCILED_HOLDS_MAX):
-            after = await history.settle(
+        elif leases := self._source.leases(progress.name, RECONCILED_HOLDS_PER_STEP_MAX):
+            after = await history.reconcile_holds(
                 writer, state.number, seen=tuple(map(hold_from_lease, leases))
             )
             progress.name = leases[-1].lock
         else:
             self._reconciling = None
-            return await history.settle(writer, state.number, is_done=True)
+            return await history.reconcile_holds(writer, state.number, is_done=True)
         if after.number != state.number:
             self._reconciling = None
         return after
 
     async def _reconcile_open_holds(
-        self, history: History, progress: _ReconcileProgress, state: HistoryState
+        self, history: HistoryStore, progress: _ReconcileProgress, state: HistoryState
     ) -> HistoryState:
         """Compare the next batch of open holds with the lock table, and close those that ended."""
         holds = await history.open_holds(
-            progress.writer.cluster_id, progress.token, RECONCILED_HOLDS_MAX
+            progress.writer.cluster_id, progress.token, RECONCILED_HOLDS_PER_STEP_MAX
         )
         leases = [(token, self._source.lease(name, token)) for token, name in holds]
         held = [hold_from_lease(lease) for _, lease in leases if lease is not None]
@@ -406,15 +410,15 @@ class HistoryWriter:
         newest = self._source.fencing_counter()
         lost = [token for token, lease in leases if lease is None and token <= newest]
         now_ms = self._source.last_entry_wall_ms()
-        after = await history.settle(
+        after = await history.reconcile_holds(
             progress.writer, state.number, seen=held, lost=lost, now_ms=now_ms
         )
         progress.token = holds[-1][0] if holds else progress.token
-        progress.is_past_open = len(holds) < RECONCILED_HOLDS_MAX
+        progress.is_past_open = len(holds) < RECONCILED_HOLDS_PER_STEP_MAX
         return after
 
     async def _prune(
-        self, history: History, writer: WriterTerm, rank: WriterRank, *, may_clear_alarm: bool
+        self, history: HistoryStore, writer: WriterTerm, rank: WriterRank, *, may_clear_alarm: bool
     ) -> bool:
         """If pruning is due, delete a batch of expired rows; return whether more remain.
 
@@ -424,7 +428,10 @@ class HistoryWriter:
         is_time = now_s >= self._prune_at_s or (may_clear_alarm and self._alarm.count > 0)
         if not is_time or not self._schedule.is_writer(rank):
             return False
-        has_more = await history.prune(writer, self._keep, PRUNED_ROWS_MAX) >= PRUNED_ROWS_MAX
+        has_more = (
+            await history.prune(writer, self._keep, PRUNED_ROWS_PER_STEP_MAX)
+            >= PRUNED_ROWS_PER_STEP_MAX
+        )
         if not has_more:
             self._prune_at_s = now_s + PRUNE_INTERVAL_S
         return has_more

@@ -13,7 +13,7 @@ from gorilla.domain.versions import SHARED_HISTORY_LEVEL
 from gorilla.service.history.records import HistoryState
 from gorilla.service.ports import Clock, ConsensusView, EventSource, Role
 
-WRITERS_AHEAD_MAX: Final = 2
+HIGHER_PRIORITY_WRITERS_MAX: Final = 2
 """Maximum number of higher-priority nodes that a writer waits for before it takes over."""
 
 TAKEOVER_DELAY_S: Final = 2.0
@@ -58,8 +58,8 @@ def compute_writer_rank(view: ConsensusView, cluster_version: int) -> WriterRank
     ]
     return WriterRank(
         term=view.term,
-        ahead=min(WRITERS_AHEAD_MAX, len(before)),
-        ahead_with_gap=WRITERS_AHEAD_MAX + 1 if others else 0,
+        ahead=min(HIGHER_PRIORITY_WRITERS_MAX, len(before)),
+        ahead_with_gap=HIGHER_PRIORITY_WRITERS_MAX + 1 if others else 0,
     )
 
 
@@ -100,7 +100,7 @@ class WriterTakeoverPolicy:
         if written_ms != self._written_ms or self.is_idle(state):
             self.restart_takeover_timer()
         self._number, self._written_ms = number, written_ms
-        ahead = rank.ahead_with_gap if self.has_gap(number) else rank.ahead
+        ahead = rank.ahead_with_gap if self.has_dropped_event_after(number) else rank.ahead
         is_overdue = self._clock.monotonic() - self._progress_s >= ahead * TAKEOVER_DELAY_S
         self._may_take_over = not self.is_idle(state) and (self._wrote_last or is_overdue)
 
@@ -109,15 +109,15 @@ class WriterTakeoverPolicy:
         self._number, self._written_ms = state.number, state.written_ms
         self._wrote_last, self._may_take_over = True, False
 
-    def may_write_events(self, rank: WriterRank, number: int) -> bool:
-        """Return whether this node may write the events after ``number``."""
-        is_able = self._wrote_last or not self.has_gap(number)
+    def may_write_events(self, rank: WriterRank, after_event: int) -> bool:
+        """Return whether this node may write the events after ``after_event``."""
+        is_able = self._wrote_last or not self.has_dropped_event_after(after_event)
         return self._may_take_over or (rank.ahead == 0 and is_able)
 
     def is_writer(self, rank: WriterRank) -> bool:
         """Return whether this node considers itself the current history writer."""
         return rank.ahead == 0 or self._wrote_last
 
-    def has_gap(self, event_number: int) -> bool:
+    def has_dropped_event_after(self, event_number: int) -> bool:
         """Return whether this node has dropped the event right after ``event_number``."""
         return self._events.first_number > event_number + 1

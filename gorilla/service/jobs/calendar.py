@@ -91,7 +91,7 @@ def _names_to_numbers(field: str, names: str, first_number: int) -> str:
     return field
 
 
-class Calendar:
+class CronSchedule:
     """The due times of an expression in a time zone, in milliseconds since 1970."""
 
     def __init__(self, expression: str, zone: str) -> None:
@@ -166,13 +166,13 @@ def _parse_zone(name: str) -> ZoneInfo:
 
 
 @lru_cache(maxsize=_CALENDAR_CACHE_SIZE)
-def get_calendar(expression: str, zone: str) -> Calendar:
-    """Return the cached :class:`Calendar` that all jobs with this schedule share."""
-    return Calendar(expression, zone)
+def get_calendar(expression: str, zone: str) -> CronSchedule:
+    """Return the cached :class:`CronSchedule` that all jobs with this schedule share."""
+    return CronSchedule(expression, zone)
 
 
 @lru_cache(maxsize=_DUE_TIME_CACHE_SIZE)
-def _first_due_after(calendar: Calendar, epoch_s: int) -> int:
+def _first_due_after(calendar: CronSchedule, epoch_s: int) -> int:
     if epoch_s * 1_000 >= LAST_WALL_MS:
         return LAST_WALL_MS
     if calendar.is_wildcard:
@@ -184,7 +184,7 @@ def _first_due_after(calendar: Calendar, epoch_s: int) -> int:
 
 
 @lru_cache(maxsize=_DUE_TIME_CACHE_SIZE)
-def _last_due_up_to(calendar: Calendar, epoch_s: int) -> int:
+def _last_due_up_to(calendar: CronSchedule, epoch_s: int) -> int:
     if calendar.is_wildcard:
         return max(0, _nearest_due_across_offsets(calendar, epoch_s, -1))
     moment = datetime.fromtimestamp(epoch_s + 1, calendar.zone)
@@ -196,7 +196,7 @@ def _last_due_up_to(calendar: Calendar, epoch_s: int) -> int:
     return max(0, due_ms)
 
 
-def _nearest_due_across_offsets(calendar: Calendar, epoch_s: int, direction: int) -> int:
+def _nearest_due_across_offsets(calendar: CronSchedule, epoch_s: int, direction: int) -> int:
     """Return the first due time from ``epoch_s`` in ``direction`` (±1), or 0 if none.
 
     The cron library is given one fixed UTC offset at a time. Given the time zone itself, it loops
@@ -225,7 +225,7 @@ def _nearest_due_across_offsets(calendar: Calendar, epoch_s: int, direction: int
     return 0
 
 
-class JobStart(msgspec.Struct, frozen=True):
+class ScheduledJobStart(msgspec.Struct, frozen=True):
     """The schedule and start time of a scheduled job, as given in an acquire request."""
 
     expression: str

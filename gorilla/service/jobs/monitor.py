@@ -20,7 +20,7 @@ from gorilla.service.jobs.states import (
     recent_runs,
 )
 from gorilla.service.pacing import ScanScheduler
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.wire.names import to_nfc, unicode_spellings
@@ -85,7 +85,7 @@ class JobMonitor:
     def __init__(
         self,
         replica: LockReplica,
-        reads: ReadPoints,
+        reads: ReadBarrier,
         loop: EventLoop,
         is_up_to_date: Callable[[], bool],
     ) -> None:
@@ -131,7 +131,7 @@ class JobMonitor:
             compute_job_status(self._replica.table, runs, now_ms), now_ms, RUNS_PER_JOB_IN_DETAIL
         )
 
-    async def problems(
+    async def list_problem_jobs(
         self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None
     ) -> JobPage | None:
         """Return the missed, failed and overrunning jobs; None if this node is not up to date."""
@@ -201,7 +201,7 @@ class JobMonitor:
         await self._steps.run_iterator(describe())
         return JobPage(views, len(found) > limit, counts, now_ms)
 
-    async def build_bodies(
+    async def build_response_bodies(
         self, page: JobPage, build_body: Callable[[JobView], T]
     ) -> tuple[T, ...]:
         """Build the response body of each job on ``page``, yielding to other requests."""

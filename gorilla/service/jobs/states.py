@@ -14,16 +14,16 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.domain.outcomes import Lease, RunEnd
+from gorilla.domain.outcomes import Lease, RunEndStatus
 from gorilla.domain.state.results import (
     JobRun,
+    RunHistory,
     RunInProgress,
-    Runs,
     Schedule,
     parse_label_expression,
 )
 from gorilla.domain.table import TableReader
-from gorilla.service.jobs.calendar import Calendar, ScheduleError, get_calendar
+from gorilla.service.jobs.calendar import CronSchedule, ScheduleError, get_calendar
 from gorilla.wire.times import LAST_WALL_MS
 
 
@@ -42,7 +42,7 @@ _SEVERITY_RANKS: Final = {state: 2 * place for place, state in enumerate(JobStat
 _LAST_PROBLEM_RANK: Final = _SEVERITY_RANKS[JobState.RUNNING] - 1
 """The sort rank of a job that is still running at its next due time, which is the least severe
 problem."""
-_FAILED_RUN_ENDS: Final = (RunEnd.FAILED, RunEnd.LOST)
+_FAILED_RUN_ENDS: Final = (RunEndStatus.FAILED, RunEndStatus.LOST)
 
 
 class ActiveRun(msgspec.Struct, frozen=True):
@@ -61,7 +61,7 @@ class MissedRun(msgspec.Struct, frozen=True):
 
 class ScheduleStatus(msgspec.Struct, frozen=True, kw_only=True):
     schedule: Schedule
-    calendar: Calendar
+    calendar: CronSchedule
     state: JobState
     is_overrun: bool
     due_wall_ms: int
@@ -74,7 +74,7 @@ class ScheduleStatus(msgspec.Struct, frozen=True, kw_only=True):
 class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The computed state of a job; it is outdated as soon as the table's ``runs`` change."""
 
-    runs: Runs
+    runs: RunHistory
     active: ActiveRun | None
     state: JobState
     is_overrun: bool
@@ -101,7 +101,7 @@ def _severity_rank(state: JobState, *, is_overrun: bool) -> int:
     )
 
 
-def compute_job_status(table: TableReader, runs: Runs, now_ms: int) -> JobStatus:
+def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> JobStatus:
     """Compute the state of the job with these ``runs`` at wall time ``now_ms``."""
     work, lease = table.results.work.get(runs.lock), table.lease(runs.lock)
     active = ActiveRun(work, lease) if work is not None and work.label and lease else None
@@ -138,7 +138,7 @@ def compute_job_status(table: TableReader, runs: Runs, now_ms: int) -> JobStatus
     )
 
 
-def _mark_replaced_schedules(runs: Runs, schedules: list[ScheduleStatus]) -> None:
+def _mark_replaced_schedules(runs: RunHistory, schedules: list[ScheduleStatus]) -> None:
     """Mark a missed schedule as replaced if a new schedule appeared after its last start.
 
     A new schedule replaces only the earliest missed one, so changing a daily schedule does not hide
@@ -154,7 +154,7 @@ def _mark_replaced_schedules(runs: Runs, schedules: list[ScheduleStatus]) -> Non
 
 
 def _schedule_status(
-    runs: Runs, schedule: Schedule, active: ActiveRun | None, now_ms: int
+    runs: RunHistory, schedule: Schedule, active: ActiveRun | None, now_ms: int
 ) -> ScheduleStatus:
     calendar = get_calendar(schedule.expression, schedule.zone)
     done = {run.label for run in runs.done}
@@ -195,7 +195,7 @@ def _belongs_to_schedule(schedule: Schedule, run: JobRun | RunInProgress) -> boo
 
 
 def _latest_run(
-    runs: Runs, schedule: Schedule, active: ActiveRun | None
+    runs: RunHistory, schedule: Schedule, active: ActiveRun | None
 ) -> JobRun | RunInProgress | None:
     """Return the run for the latest due time, ignoring ended runs that reported no outcome."""
     failures = (run for run in runs.undone if run.end in _FAILED_RUN_ENDS)
@@ -208,7 +208,7 @@ def _latest_run(
     return latest if latest and is_later and latest.label != active.work.label else active.work
 
 
-def _next_due_without_run(calendar: Calendar, after_ms: int, run_labels: set[str]) -> int:
+def _next_due_without_run(calendar: CronSchedule, after_ms: int, run_labels: set[str]) -> int:
     """Return the first due time after ``after_ms`` whose label is not among ``run_labels``."""
     due_ms = calendar.after(after_ms)
     while due_ms < LAST_WALL_MS and calendar.label(due_ms) in run_labels:
@@ -247,7 +247,7 @@ def _run_sort_key(entry: RunListEntry) -> tuple[int, int]:
     return entry.due_wall_ms, 0
 
 
-def _successes_retained_since_ms(status: ScheduleStatus, runs: Runs, *, is_full: bool) -> int:
+def _successes_retained_since_ms(status: ScheduleStatus, runs: RunHistory, *, is_full: bool) -> int:
     """Return the time since which all successful runs are retained, so misses can be detected."""
     schedule = status.schedule
     own = (run for run in runs.done if parse_label_expression(run.label) == schedule.expression)

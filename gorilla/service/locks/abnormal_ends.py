@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
 
-from gorilla.domain.events import Expired, Finished, Forced
+from gorilla.domain.events import Expired, ForceReleasedEvent, ReleasedWithOutcome
 from gorilla.service.locks.prefixes import top_level_prefix
 from gorilla.service.ports import EventSource
 
-AbnormalEnd = Forced | Expired | Finished
+AbnormalEnd = ForceReleasedEvent | Expired | ReleasedWithOutcome
 
 EVENTS_PER_LIST_MAX: Final = 200
 """Maximum number of events retained per kind of abnormal end and top-level lock prefix, so that a
@@ -21,7 +21,7 @@ flood under one prefix can't evict the others."""
 EVENT_LISTS_MAX: Final = 64
 """Maximum number of (kind, prefix) lists; the least recently updated list is dropped."""
 
-_ABNORMAL_END_TYPES: Final = (Forced, Expired, Finished)
+_ABNORMAL_END_TYPES: Final = (ForceReleasedEvent, Expired, ReleasedWithOutcome)
 
 
 class RecentAbnormalEnds:
@@ -44,7 +44,7 @@ class RecentAbnormalEnds:
         kept = self._events_by_key
         for event in [event for event in events if type(event) in _ABNORMAL_END_TYPES]:
             assert isinstance(event, AbnormalEnd)
-            if isinstance(event, Finished) and event.succeeded:
+            if isinstance(event, ReleasedWithOutcome) and event.succeeded:
                 continue
             key = type(event), top_level_prefix(event.lock)
             kept[key] = kept.pop(key) if key in kept else deque(maxlen=EVENTS_PER_LIST_MAX)
@@ -68,7 +68,7 @@ class RecentAbnormalEnds:
         )
         return sorted(chain(*by_kind), key=lambda event: -event.number)
 
-    def since_wall_ms(self, scope: tuple[str, ...], now_wall_ms: int) -> int | None:
+    def complete_since_wall_ms(self, scope: tuple[str, ...], now_wall_ms: int) -> int | None:
         """Return the time before which records in ``scope`` may be missing; None if complete."""
         self.catch_up()
         if self._number < self._events.last_number:

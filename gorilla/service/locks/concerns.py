@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.lease_clock import deadline_ms
-from gorilla.domain.outcomes import Lease, Run
+from gorilla.domain.outcomes import FinishedRun, Lease
 from gorilla.domain.state.leases import SortedNames
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.table import TableReader
@@ -88,12 +88,12 @@ class QueueSummary(msgspec.Struct, frozen=True):
     """The alternative locks, any one of which would satisfy these waiters."""
 
 
-class Concern(msgspec.Struct, frozen=True, kw_only=True):
+class LockConcern(msgspec.Struct, frozen=True, kw_only=True):
     """The reason why a lock needs an operator's attention."""
 
     kind: ConcernKind
     lock: str
-    hold: Lease | Run
+    hold: Lease | FinishedRun
     since_wall_ms: int
     """Time of the last extension (silent), of the grant (overdue) or of the run's end (failed)."""
     length_ms: int = 0
@@ -118,18 +118,18 @@ def usual_hold_range(lengths_ms: Sequence[int]) -> UsualHoldRange | None:
 
 def find_concern(
     table: TableReader, lock: str, usual: UsualHoldRange | None, settings: ConcernSettings
-) -> Concern | None:
+) -> LockConcern | None:
     """Return why ``lock`` needs attention, or None."""
     holders, waiters = table.holders(lock), table.waiters.queue(lock)
     if not holders:
         run = None if waiters else table.results.failed_run(lock)
         if run is None:
             return None
-        return Concern(kind=ConcernKind.FAILED, lock=lock, since_wall_ms=run.wall_ms, hold=run)
+        return LockConcern(kind=ConcernKind.FAILED, lock=lock, since_wall_ms=run.wall_ms, hold=run)
     # Waiters that accept any lock of a pool are not blocked by the holder of one of its locks.
     if all(waiter.is_any for waiter in islice(waiters.values(), WAITERS_CHECKED_MAX)):
         return None
-    found = partial(Concern, lock=lock, usual=usual, queue=summarise_queue(table, lock))
+    found = partial(LockConcern, lock=lock, usual=usual, queue=summarise_queue(table, lock))
     for lease in holders:
         if silent_ms := _holder_silence_ms(table, lease, usual, settings):
             since_ms = (table.session_of(lease) or lease).updated_wall_ms
@@ -201,11 +201,13 @@ class ConcernMonitor:
         view = self._consensus.view()
         return view.leader is not None and view.caught_up
 
-    def concern_for(self, lock: str) -> Concern | None:
+    def concern_for(self, lock: str) -> LockConcern | None:
         """Return why ``lock`` needs attention, or None; always None on an outdated node."""
         return self._evaluate_lock(lock) if self.is_up_to_date else None
 
-    def list_concerns(self, scope: tuple[str, ...], limit: int) -> tuple[list[Concern], int] | None:
+    def list_concerns(
+        self, scope: tuple[str, ...], limit: int
+    ) -> tuple[list[LockConcern], int] | None:
         """Return up to ``limit`` concerns under the prefixes ``scope``, and their total number.
 
         Return None if this node is not up to date.
@@ -279,7 +281,7 @@ class ConcernMonitor:
                 yield "" if lock in seen else lock
                 seen.add(lock)
 
-    def _evaluate_lock(self, lock: str) -> Concern | None:
+    def _evaluate_lock(self, lock: str) -> LockConcern | None:
         _, recorded = self._recorded.get(lock, (0, ()))
         lengths_ms = max(self._locks.hold_times.recent_durations_ms(lock), recorded, key=len)
         return find_concern(

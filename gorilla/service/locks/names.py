@@ -120,7 +120,7 @@ def name_for_new_leases(table: TableReader, lock: str) -> str:
 
 
 def stored_name(table: TableReader, lock: str) -> str:
-    """Return the spelling of ``lock`` that is in use, or else the spelling for new leases."""
+    """Return the Unicode form of ``lock`` that is in use, or else the form for new leases."""
     if lock.isascii():
         return lock
     used = (name for name in unicode_spellings(lock) if _is_lock_in_use(table, name))
@@ -130,8 +130,8 @@ def stored_name(table: TableReader, lock: str) -> str:
 def find_lease_by_secret(table: TableReader, lock: str, secret: str) -> Lease | None:
     """Return the lease of ``lock`` with this secret, under any Unicode spelling, or None."""
     if lock.isascii():
-        return table.find(lock, secret)
-    found = (table.find(name, secret) for name in unicode_spellings(lock))
+        return table.find_lease(lock, secret)
+    found = (table.find_lease(name, secret) for name in unicode_spellings(lock))
     return next(filter(None, found), None)
 
 

@@ -19,29 +19,29 @@ from gorilla.domain.events import (
     Acquired,
     Event,
     Expired,
-    Forced,
+    ForceReleasedEvent,
     LeftEvent,
     LockEvent,
     MembersChanged,
     QueuedEvent,
     ReleasedEvent,
 )
-from gorilla.domain.holders import SEPARATOR, owner_of
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR, owner_of
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.state.leases import PARTITION_COUNT
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.table import TableReader
 from gorilla.service.access.rights import intersect_prefixes
-from gorilla.service.background import is_set_within
+from gorilla.service.background import wait_for_event
 from gorilla.service.errors import OverloadedError
 from gorilla.service.jobs.monitor import JobMonitor
 from gorilla.service.locks.abnormal_ends import AbnormalEnd, RecentAbnormalEnds
-from gorilla.service.locks.concerns import SWEEP_PAUSE_S, Concern, ConcernMonitor, QueueSummary
+from gorilla.service.locks.concerns import SWEEP_PAUSE_S, ConcernMonitor, LockConcern, QueueSummary
 from gorilla.service.locks.prefixes import NAME_SEGMENT_PATTERN, top_level_prefix
 from gorilla.service.locks.reads import LeaseView, LockReader
 from gorilla.service.pacing import LEASES_PER_STEP, ScanScheduler
 from gorilla.service.ports import EventSource
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.wire.fields import NAME_CHARS_MAX
@@ -100,7 +100,7 @@ class LockOverview(msgspec.Struct, frozen=True, kw_only=True):
     listed only once."""
     leaders: tuple[tuple[str, int], ...]
     """The leader-election prefixes, each with its number of held locks."""
-    concerns: tuple[list[Concern], int] | None
+    concerns: tuple[list[LockConcern], int] | None
     """The first locks that need attention and the total number of such locks, or None if this node
     is not up to date."""
     abnormal_ends: list[AbnormalEnd]
@@ -143,7 +143,7 @@ class FreeLockCounter:
         """Examine the next chunk of names; return whether all have been examined."""
         table = self._replica.table
         if self._pending is None:
-            self._pending = table.unheld_names()
+            self._pending = table.recently_freed_locks()
         names = [name for name in self._pending[-LEASES_PER_STEP:] if name.startswith(self._scope)]
         del self._pending[-LEASES_PER_STEP:]
         unheld = [name for name in names if not table.holders(name)]
@@ -162,7 +162,9 @@ class FreeLockCounter:
 
     def count_held(self, prefix: str) -> int:
         """Return the number of held locks of the scope that begin with ``prefix``."""
-        return sum(map(self._replica.table.count, intersect_prefixes([prefix], self._scope)))
+        return sum(
+            map(self._replica.table.count_held_locks, intersect_prefixes([prefix], self._scope))
+        )
 
 
 class Ranking(Generic[K]):
@@ -257,15 +259,15 @@ class OverviewStatistics:
             self._phases.append(self._scan_table_partitions)
 
     @property
-    def locks(self) -> int:
-        return sum(map(self._table.count, self._scope))
+    def held_lock_count(self) -> int:
+        return sum(map(self._table.count_held_locks, self._scope))
 
     @property
     def hold_count(self) -> int:
-        return self.locks + sum(self._more_holders.values())
+        return self.held_lock_count + sum(self._more_holders.values())
 
     @property
-    def waiting(self) -> int:
+    def waiter_count(self) -> int:
         """Number of waiting requests."""
         return len(self._waits)
 
@@ -308,7 +310,7 @@ class OverviewStatistics:
     def _scan_table_partitions(self) -> bool:
         leases: list[Lease] = []
         while self._part < PARTITION_COUNT and len(leases) < 2 * LEASES_PER_STEP:
-            leases += self._table.partition(self._part)
+            leases += self._table.partition_leases(self._part)
             self._part += 1
         self._scan_leases(leases)
         return self._part == PARTITION_COUNT
@@ -318,7 +320,7 @@ class OverviewStatistics:
             return True
         # A step can cover more names if it does not also scan their leases.
         most = 4 * LEASES_PER_STEP if self._covers_all_locks else LEASES_PER_STEP
-        names = self._table.names(self._scopes[0], self._after, most)
+        names = self._table.held_lock_names(self._scopes[0], self._after, most)
         self._scan_top_prefixes(names)
         if not self._covers_all_locks:
             self._scan_leases(lease for name in names for lease in self._table.holders(name))
@@ -378,7 +380,7 @@ class OverviewStatistics:
             case Acquired():
                 self.holds.put(event.fencing_token, (event.fencing_token, event.lock))
                 self._refresh_wait(event.ticket)
-            case ReleasedEvent() | Expired() | Forced():
+            case ReleasedEvent() | Expired() | ForceReleasedEvent():
                 self.holds.drop(event.fencing_token)
             case QueuedEvent() | LeftEvent():
                 self._refresh_wait(event.ticket)
@@ -415,7 +417,7 @@ class OverviewStatistics:
         # The scope may be narrower than the top-level prefix.
         is_whole = prefix.startswith(self._scope)
         parts = [prefix] if is_whole else [one for one in self._scope if one.startswith(prefix)]
-        self._rank_top_prefix(prefix, sum(map(self._table.count, parts)))
+        self._rank_top_prefix(prefix, sum(map(self._table.count_held_locks, parts)))
 
     def _rank_top_prefix(self, prefix: str, locks: int) -> None:
         if prefix and locks:
@@ -490,7 +492,7 @@ class LockSearch:
             self._found |= {lease.fencing_token: lease for lease in first if lease is not None}
 
     def _matches(self, item: Lease | Waiter, lock: str = "") -> bool:
-        owner = owner_of(item.holder) if SEPARATOR in item.holder else item.holder
+        owner = owner_of(item.holder) if HOLDER_PART_SEPARATOR in item.holder else item.holder
         return self._text in _casefold(f"{lock}\n{owner}\n{item.reason}")
 
 
@@ -498,7 +500,7 @@ class OverviewService:
     def __init__(
         self,
         locks: LockReader,
-        reads: ReadPoints,
+        reads: ReadBarrier,
         events: EventSource,
         loop: EventLoop,
         concerns: ConcernMonitor,
@@ -516,7 +518,7 @@ class OverviewService:
     async def run(self, stop: asyncio.Event) -> None:
         """Track abnormal ends, concerns and job states in the background until ``stop`` is set."""
         sweep_at_s = 0.0
-        while not await is_set_within(stop, SWEEP_PAUSE_S):
+        while not await wait_for_event(stop, SWEEP_PAUSE_S):
             self._abnormal_ends.catch_up()
             if self._loop.time() >= sweep_at_s:
                 pause_s = max(await self.concerns.sweep(), await self.jobs.sweep())
@@ -555,7 +557,7 @@ class OverviewService:
         now_ms, age_ms = await self._reads.read_time(stale=True)
         table = self._locks.replica.table
         led = intersect_prefixes(self.concerns.settings.leader_prefixes, scope)
-        leaders = {one: count for one in led if (count := table.count(one))}
+        leaders = {one: count for one in led if (count := table.count_held_locks(one))}
         without = () if with_leaders else tuple(leaders)
         queued = (
             lock for _, lock in statistics.locks_waited_for.first(NAMES_EXAMINED_MAX, without)
@@ -564,9 +566,9 @@ class OverviewService:
         waited_for = map(table.holders, dict.fromkeys(queue.lock for queue in queues))
         oldest = map(self._find_ranked_lease, statistics.holds.first(limit, without))
         return LockOverview(
-            locks=statistics.locks,
+            locks=statistics.held_lock_count,
             holds=statistics.hold_count,
-            waiting=statistics.waiting,
+            waiting=statistics.waiter_count,
             as_of_wall_ms=now_ms + table.wall_offset_ms - (age_ms or 0),
             most_waited=tuple(
                 self._locks.lease_view_with_counts(held[0], now_ms) for held in waited_for if held
@@ -579,7 +581,7 @@ class OverviewService:
             leaders=tuple(leaders.items()),
             concerns=self.concerns.list_concerns(scope, limit),
             abnormal_ends=self._abnormal_ends.latest(scope, limit),
-            abnormal_ends_since_wall_ms=self._abnormal_ends.since_wall_ms(
+            abnormal_ends_since_wall_ms=self._abnormal_ends.complete_since_wall_ms(
                 scope, now_ms + table.wall_offset_ms
             ),
         )
@@ -602,7 +604,9 @@ class OverviewService:
         if len(NAME_SEGMENT_PATTERN.findall(after)) > depth:
             after += _AFTER_PREFIX_SENTINEL
         for _ in range(NAMES_EXAMINED_MAX):
-            name = next((name for part in scope for name in table.names(part, after, 1)), None)
+            name = next(
+                (name for part in scope for name in table.held_lock_names(part, after, 1)), None
+            )
             if name is None:
                 return found, None
             steps = NAME_SEGMENT_PATTERN.findall(name)
@@ -612,7 +616,9 @@ class OverviewService:
             if len(found) == limit:
                 break
             below = "".join(steps[: depth + 1])
-            found.append((below, sum(map(table.count, intersect_prefixes([below], scope)))))
+            found.append(
+                (below, sum(map(table.count_held_locks, intersect_prefixes([below], scope))))
+            )
             after = below + _AFTER_PREFIX_SENTINEL
         return found, after.removesuffix(_AFTER_PREFIX_SENTINEL)
 

@@ -7,16 +7,16 @@ from typing import Final
 
 import msgspec
 
-from gorilla.domain.events import Acquired, Event, Expired, Forced, ReleasedEvent
+from gorilla.domain.events import Acquired, Event, Expired, ForceReleasedEvent, ReleasedEvent
 from gorilla.domain.explanations import Explanation, explain, hide_forbidden_locks
 from gorilla.domain.holders import make_holder, owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
-from gorilla.domain.outcomes import Lease, NotFound, Run
+from gorilla.domain.outcomes import FinishedRun, Lease, NotFound
 from gorilla.domain.state.results import Checkpoint
 from gorilla.domain.state.waiters import Waiter
-from gorilla.service.access.rights import MaySee, intersect_prefixes
+from gorilla.service.access.rights import LockVisibilityCheck, intersect_prefixes
 from gorilla.service.locks.names import find_lease_by_secret, find_name_error, stored_name
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
 from gorilla.wire.names import unicode_spellings
 
@@ -24,7 +24,7 @@ LOCKS_WITH_HOLD_TIMES_MAX: Final = 10_000
 HOLD_TIMES_PER_LOCK_MAX: Final = 16
 """Number of recent hold durations retained for each lock."""
 
-_HOLD_END_EVENTS: Final = (ReleasedEvent, Expired, Forced)
+_HOLD_END_EVENTS: Final = (ReleasedEvent, Expired, ForceReleasedEvent)
 
 PAGE_SIZE_MAX: Final = 1_000
 """Maximum number of leases on one page of a list."""
@@ -76,7 +76,7 @@ class LockView(msgspec.Struct, frozen=True, kw_only=True):
     """The largest fencing token ever granted for the lock; None if the table has no record of
     one."""
     checkpoint: Checkpoint | None = None
-    last_run: Run | None = None
+    last_run: FinishedRun | None = None
     age_ms: int | None = None
     """For a stale read, the approximate age of the state; None for a linearizable one."""
 
@@ -93,11 +93,11 @@ class LeasePage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LockReader:
-    def __init__(self, reads: ReadPoints, replica: LockReplica) -> None:
+    def __init__(self, reads: ReadBarrier, replica: LockReplica) -> None:
         self._reads = reads
         self.replica = replica
         self.hold_times = WaitTimeEstimator()
-        replica.watch(self.hold_times.on_events)
+        replica.subscribe_to_events(self.hold_times.on_events)
 
     def find_name_error_for(self, lock: str, holder: str) -> str | None:
         """Return why the name ``lock`` is invalid for ``holder``, or None.
@@ -166,7 +166,7 @@ class LockReader:
         *,
         identity: str = "",
         stale: bool = False,
-        may_see: MaySee | None = None,
+        may_see: LockVisibilityCheck | None = None,
     ) -> tuple[Explanation, int | None]:
         """Explain why ``owner``, or a new caller if it is None, can't acquire ``lock`` now.
 
@@ -198,7 +198,7 @@ class LockReader:
         return next((each.holder for each in queue if owner_of(each.holder) == owner), owner)
 
     def explain_locally(
-        self, lock: str, owner: str, session: str = "", may_see: MaySee | None = None
+        self, lock: str, owner: str, session: str = "", may_see: LockVisibilityCheck | None = None
     ) -> Explanation:
         """Like :meth:`explain`, but from this node's current state, for use right after a refusal.
 
@@ -217,7 +217,7 @@ class LockReader:
         owner: str | None,
         now_ms: int,
         session: int | None = None,
-        may_see: MaySee | None = None,
+        may_see: LockVisibilityCheck | None = None,
     ) -> Explanation:
         table = self.replica.table
         lock = stored_name(table, lock)
@@ -283,7 +283,7 @@ class LockReader:
         # A lease is valid as long as it is in the state. The next leader's clock resumes from the
         # state's time, so that leader may still show a lease that has expired by the clock alone.
         table = self.replica.table
-        ends_ms, offset_ms = table.ends_ms(lease), table.wall_offset_ms
+        ends_ms, offset_ms = table.lease_end_ms(lease), table.wall_offset_ms
         left_ms = remaining_ms(now_ms, ends_ms)
         if ends_ms != lease.expires_at_ms:
             return LeaseView(lease, left_ms, now_ms + offset_ms + left_ms)

@@ -19,10 +19,10 @@ from gorilla.domain.commands import (
     AcquireV3,
     AcquireV4,
     DueTime,
-    Finish,
     Release,
+    ReleaseAfterFailure,
     ReleaseAll,
-    ReleaseFailed,
+    ReleaseWithOutcome,
     Renew,
     RenewAll,
     SaveCheckpoint,
@@ -32,9 +32,9 @@ from gorilla.domain.commands import (
 )
 from gorilla.domain.holders import INSTANCE_CHARS, with_instance
 from gorilla.domain.outcomes import (
+    InRestoreHoldOff,
     NotFound,
     Outcome,
-    Recovering,
     SessionNotFound,
 )
 from gorilla.domain.restore import reuse_delay_ms
@@ -43,7 +43,7 @@ from gorilla.domain.versions import (
     GAP_LIFT_AND_FORCE_ONE_LEVEL,
     JOBS_LEVEL,
     OWNER_INSTANCES_LEVEL,
-    RESULTS_LEVEL,
+    WORK_RESULTS_LEVEL,
 )
 from gorilla.service.access.rights import resolve_holder_name
 from gorilla.service.errors import GorillaError, NotServedError, UpgradeUnfinishedError
@@ -59,12 +59,12 @@ from gorilla.service.locks.reads import (
     LockReader,
 )
 from gorilla.service.locks.waits import WaitEnded, Waits, make_undo_command
-from gorilla.service.replication.proposals import IsGone
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.proposals import IsCallerGone
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.submission import (
+    CommandSubmitter,
     IdempotencyKey,
-    Submitter,
-    deduct_elapsed,
+    deduct_elapsed_time,
     has_secret_length,
 )
 from gorilla.wire.idempotency import extract_key_instance
@@ -86,7 +86,7 @@ class FencingCheck(msgspec.Struct, frozen=True):
 class LockService(LockReader):
     """Acquires, extends and releases locks and groups. Each operation has a single deadline."""
 
-    def __init__(self, commands: Submitter, reads: ReadPoints) -> None:
+    def __init__(self, commands: CommandSubmitter, reads: ReadBarrier) -> None:
         super().__init__(reads, commands.replica)
         self._commands = commands
         self.proposals = commands.proposals
@@ -106,14 +106,14 @@ class LockService(LockReader):
             await self._reads.wait_for_linearizable_read()
         return resolve_holder_name(self.replica.table, owner, identity, locks, session)
 
-    def allows_reuse(self, locks: tuple[str, ...]) -> bool:
+    def allows_reacquire(self, locks: tuple[str, ...]) -> bool:
         """Return whether the policies let an owner reacquire ``locks`` while it holds them."""
         table = self.replica.table
         if not table.policy_index.forbid_reuse:
             return True
         return all(table.policy_of(name_for_new_leases(table, lock)).reuse for lock in locks)
 
-    async def owner_instance(self, owner: str, key: IdempotencyKey | None) -> str:
+    async def make_unique_owner(self, owner: str, key: IdempotencyKey | None) -> str:
         """Return ``owner`` with a suffix that is unique to this request and its retries.
 
         Raises:
@@ -136,13 +136,13 @@ class LockService(LockReader):
         if not await self._has_cluster_version(level):
             raise UpgradeUnfinishedError(level, self.replica.table.cluster_version)
 
-    async def is_repeat(self, key: IdempotencyKey | None) -> bool:
+    async def is_repeated_request(self, key: IdempotencyKey | None) -> bool:
         """Return whether any node has already applied this request. Raises as :meth:`status`."""
         if key is None:
             return False
-        if not self.replica.table.knows_request(key.key, key.fingerprint):
+        if not self.replica.table.is_repeated_request(key.key, key.fingerprint):
             await self._reads.wait_for_linearizable_read()  # this node may lag behind
-        return self.replica.table.knows_request(key.key, key.fingerprint)
+        return self.replica.table.is_repeated_request(key.key, key.fingerprint)
 
     def has_queue_position(self, holder: str, session: str, locks: tuple[str, ...]) -> bool:
         """Return whether the holder has a wait that a new wait for ``locks`` would take over."""
@@ -151,7 +151,7 @@ class LockService(LockReader):
         waits = self.replica.table.waiters.party_waits_at(party, locks)
         return any(set(wait.locks) <= set(locks) for wait in waits)
 
-    def count_unheld(self, holder: str, locks: tuple[str, ...]) -> int:
+    def count_locks_not_held(self, holder: str, locks: tuple[str, ...]) -> int:
         """Return how many of ``locks`` the holder does not hold yet."""
         held = self.replica.table.holders
         return sum(all(lease.holder != holder for lease in held(lock)) for lock in locks)
@@ -175,7 +175,7 @@ class LockService(LockReader):
         outer: tuple[tuple[str, int, int], ...] = (),
         key: IdempotencyKey | None = None,
         hung_up: asyncio.Future[None] | None = None,
-        is_gone: IsGone | None = None,
+        is_gone: IsCallerGone | None = None,
     ) -> Outcome | WaitEnded:
         """Grant ``lock`` to ``holder`` for ``ttl_ms``, or return the reason why not.
 
@@ -228,7 +228,7 @@ class LockService(LockReader):
         if is_any:
             await self._require_cluster_version(ANY_LOCK_LEVEL)
         if once_for:
-            await self._require_cluster_version(RESULTS_LEVEL if due is None else JOBS_LEVEL)
+            await self._require_cluster_version(WORK_RESULTS_LEVEL if due is None else JOBS_LEVEL)
         command: AcquireCommand
         if is_any or once_for or (outer and self.replica.table.cluster_version >= ANY_LOCK_LEVEL):
             locks = (lock,) if isinstance(lock, str) else lock
@@ -243,7 +243,7 @@ class LockService(LockReader):
         if self.replica.table.was_restored and (
             delay_ms := await self._restored_lease_reuse_delay_ms(command)
         ):
-            return Recovering(delay_ms)
+            return InRestoreHoldOff(delay_ms)
         acquire = self._acquire if names.isascii() else self._acquire_under_unicode_forms
         return await acquire(command, keep_ms, key, hung_up, is_gone)
 
@@ -268,7 +268,7 @@ class LockService(LockReader):
         keep_ms: int,
         key: IdempotencyKey | None,
         hung_up: asyncio.Future[None] | None,
-        is_gone: IsGone | None,
+        is_gone: IsCallerGone | None,
     ) -> Awaitable[Outcome | WaitEnded]:
         if command.wait_ms:
             return self._acquire_with_wait(command, keep_ms, key, hung_up)
@@ -282,7 +282,7 @@ class LockService(LockReader):
         hung_up: asyncio.Future[None] | None,
     ) -> Outcome | WaitEnded:
         result = await self.waits.acquire(command, key, hung_up, keep_ms)
-        return deduct_elapsed(result.outcome, self._loop.time() - result.sent_s)
+        return deduct_elapsed_time(result.outcome, self._loop.time() - result.sent_s)
 
     async def _acquire_under_unicode_forms(
         self,
@@ -290,7 +290,7 @@ class LockService(LockReader):
         keep_ms: int,
         key: IdempotencyKey | None,
         hung_up: asyncio.Future[None] | None,
-        is_gone: IsGone | None,
+        is_gone: IsCallerGone | None,
     ) -> Outcome | WaitEnded:
         """Like :meth:`_acquire`, for locks that may be in use under another Unicode spelling.
 
@@ -345,7 +345,7 @@ class LockService(LockReader):
         if not lock.isascii():
             lock = stored_name_for_secret(self.replica.table, lock, secret)
         counts_as_failed = failed and self._can_record_failures()
-        command = (ReleaseFailed if counts_as_failed else Release)(lock, secret)
+        command = (ReleaseAfterFailure if counts_as_failed else Release)(lock, secret)
         return await self._commands.submit(command, key)
 
     async def finish(
@@ -358,10 +358,10 @@ class LockService(LockReader):
         if not has_secret_length(secret):
             return NotFound()
         # A node that lags behind must not drop a success: the work would be done again.
-        is_known = self.replica.table.cluster_version >= RESULTS_LEVEL
-        if is_known or (ending.succeeded and await self._has_cluster_version(RESULTS_LEVEL)):
+        is_known = self.replica.table.cluster_version >= WORK_RESULTS_LEVEL
+        if is_known or (ending.succeeded and await self._has_cluster_version(WORK_RESULTS_LEVEL)):
             lock = lock and stored_name_for_secret(self.replica.table, lock, secret)
-            return await self._commands.submit(Finish(lock, secret, ending), key)
+            return await self._commands.submit(ReleaseWithOutcome(lock, secret, ending), key)
         if lock:
             return await self.release(lock, secret, failed=not ending.succeeded, key=key)
         return await self.release_all(secret, failed=not ending.succeeded, key=key)
@@ -369,8 +369,8 @@ class LockService(LockReader):
     async def save_checkpoint(
         self, command: SaveCheckpoint, key: IdempotencyKey | None = None
     ) -> Outcome:
-        """Save a checkpoint. Raises as :meth:`acquire` and :meth:`owner_instance`."""
-        await self._require_cluster_version(RESULTS_LEVEL)
+        """Save a checkpoint. Raises as :meth:`acquire` and :meth:`make_unique_owner`."""
+        await self._require_cluster_version(WORK_RESULTS_LEVEL)
         if not has_secret_length(command.secret):
             return NotFound()
         lock = stored_name_for_secret(self.replica.table, command.lock, command.secret)
@@ -384,7 +384,7 @@ class LockService(LockReader):
         ttl_ms: int,
         holder: str | None = None,
         key: IdempotencyKey | None = None,
-        is_gone: IsGone | None = None,
+        is_gone: IsCallerGone | None = None,
     ) -> Outcome:
         """Renew the lease that has this secret for ``ttl_ms`` from now, under a new secret.
 
@@ -416,7 +416,7 @@ class LockService(LockReader):
         if not has_secret_length(group):
             return NotFound()
         counts_as_failed = failed and self._can_record_failures()
-        command = ReleaseFailed("", group) if counts_as_failed else ReleaseAll(group)
+        command = ReleaseAfterFailure("", group) if counts_as_failed else ReleaseAll(group)
         return await self._commands.submit_if_supported(command, key)
 
     async def renew_all(
@@ -426,7 +426,7 @@ class LockService(LockReader):
         ttl_ms: int,
         holder: str | None = None,
         key: IdempotencyKey | None = None,
-        is_gone: IsGone | None = None,
+        is_gone: IsCallerGone | None = None,
     ) -> Outcome:
         """Like :meth:`renew`, for the remaining leases of a group; renews all of them or none."""
         if not has_secret_length(group):
@@ -437,10 +437,10 @@ class LockService(LockReader):
 
     async def group_locks(self, group: str) -> tuple[str, ...]:
         """Return the locks that a group still holds."""
-        if not self.replica.table.group(group):
+        if not self.replica.table.group_leases(group):
             # They may have been granted at another node a moment ago.
             await self._reads.wait_for_linearizable_read()
-        return tuple(lease.lock for lease in self.replica.table.group(group))
+        return tuple(lease.lock for lease in self.replica.table.group_leases(group))
 
     async def check_fencing_token(
         self, lock: str, fencing_token: int, *, stale: bool = False

@@ -14,9 +14,13 @@ from gorilla.domain.outcomes import (
 from gorilla.domain.rules.hold_off import is_restored
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.locks.reads import LeaseView
-from gorilla.service.replication.proposals import IsGone
-from gorilla.service.replication.read_points import ReadPoints
-from gorilla.service.replication.submission import IdempotencyKey, Submitter, has_secret_length
+from gorilla.service.replication.proposals import IsCallerGone
+from gorilla.service.replication.read_points import ReadBarrier
+from gorilla.service.replication.submission import (
+    CommandSubmitter,
+    IdempotencyKey,
+    has_secret_length,
+)
 
 
 class SessionWait(msgspec.Struct, frozen=True):
@@ -24,7 +28,7 @@ class SessionWait(msgspec.Struct, frozen=True):
 
     locks: tuple[str, ...]
     position: int
-    """Position in the queue, counted from 1; see ``Waiters.place``."""
+    """Position in the queue, counted from 1; see ``WaitQueues.overall_position``."""
     since_wall_ms: int
     reason: str
     is_any: bool = False
@@ -52,7 +56,7 @@ class ListedSession(msgspec.Struct, frozen=True):
 class SessionService:
     """Opens, extends, closes and reads sessions. Raises the lock service's errors."""
 
-    def __init__(self, commands: Submitter, reads: ReadPoints) -> None:
+    def __init__(self, commands: CommandSubmitter, reads: ReadBarrier) -> None:
         self._commands = commands
         self._reads = reads
         self._replica = commands.replica
@@ -66,7 +70,7 @@ class SessionService:
         ttl_ms: int,
         metadata: bytes = b"[]",
         key: IdempotencyKey | None = None,
-        is_gone: IsGone | None = None,
+        is_gone: IsCallerGone | None = None,
     ) -> Outcome:
         """Open a session that lives for ``ttl_ms`` after each heartbeat.
 
@@ -136,7 +140,7 @@ class SessionService:
         table = self._replica.table
         listed = [
             ListedSession(session, remaining_ms(now_ms, session.expires_at_ms), locks)
-            for session, locks in table.first_sessions(limit)
+            for session, locks in table.oldest_sessions(limit)
         ]
         return listed, table.session_count
 
@@ -155,7 +159,7 @@ class SessionService:
         return session.holder, (*held, *(lock for waiter in waiters for lock in waiter.locks))
 
     def _lease_view(self, lease: Lease, now_ms: int) -> LeaseView:
-        left = remaining_ms(now_ms, self._replica.table.ends_ms(lease))
+        left = remaining_ms(now_ms, self._replica.table.lease_end_ms(lease))
         return LeaseView(lease, left, now_ms + self._replica.table.wall_offset_ms + left)
 
     def _to_session_wait(self, waiter: Waiter) -> SessionWait:

@@ -1,9 +1,10 @@
 """Requests that wait for a lock, tracked on the node to which their callers are connected.
 
 The table queues a call. When its turn comes, the table notifies this node
-(:class:`~gorilla.domain.outcomes.Turn`), which *claims* the lock if the caller is still connected.
-Only the claim grants the lock. So a lock is never granted to a caller that disconnected or to a
-node that died, and a node that never claimed can report with certainty that nothing was done.
+(:class:`~gorilla.domain.outcomes.WaiterNotification`), which *claims* the lock if the caller is
+still connected. Only the claim grants the lock. So a lock is never granted to a caller that
+disconnected or to a node that died, and a node that never claimed can report with certainty that
+nothing was done.
 
 The node of the first waiter claims as soon as it sees the holder's release in its log, before the
 release is committed. After a short hold it claims *ahead*, even before the release, and the leader
@@ -28,9 +29,9 @@ from gorilla.domain.commands import (
     AcquireCommand,
     AcquireV3,
     AcquireV4,
-    Claim,
+    ClaimTurn,
     Command,
-    Leave,
+    LeaveQueue,
     UndoGrant,
     UnkeyedCommand,
     is_for_group,
@@ -43,8 +44,8 @@ from gorilla.domain.outcomes import (
     GrantedAll,
     Outcome,
     Queued,
-    Turn,
     WaitAlreadyEnded,
+    WaiterNotification,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.versions import JOBS_LEVEL
@@ -54,7 +55,7 @@ from gorilla.service.errors import DrainingError, GorillaError, NotServedError
 from gorilla.service.pacing import ThrottledQueue
 from gorilla.service.replication.early_batches import SHORT_HOLD_MS, ReleaseCommand
 from gorilla.service.replication.heavy_requests import UNTHROTTLED_WEIGHT_MAX, create_heavy_queue
-from gorilla.service.replication.proposals import IsGone, OnOutcome, Proposals
+from gorilla.service.replication.proposals import IsCallerGone, OnOutcome, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import IdempotencyKey, with_idempotency_key
 from gorilla.service.time import EventLoop, TimerHandle
@@ -78,7 +79,7 @@ class QueuePosition(msgspec.Struct, frozen=True):
     """A caller's position in the queue when its wait ended."""
 
     position: int
-    """The position, counted from 1; see ``Waiters.place``."""
+    """The position, counted from 1; see ``WaitQueues.overall_position``."""
     kept_ms: int = 0
     """How long the position is reserved for the owner's next request; 0 if it is given up."""
     kept_until_wall_ms: int = 0
@@ -200,10 +201,10 @@ class Waits:
         self._kept: dict[str, WaitingAcquire] = {}
         """Finished calls whose queue positions are reserved for their owners' next requests."""
         self._leaving = ThrottledQueue(loop, "leaving queues", self._propose_best_effort)
-        """Throttles ``Leave`` commands: thousands of callers may disconnect at once, and each
+        """Throttles ``LeaveQueue`` commands: thousands of callers may disconnect at once, and each
         command costs every node some work."""
         self._heavy = create_heavy_queue(loop, "heavy waits", replica, proposals)
-        """Throttles the ``Claim`` and ``Leave`` commands of waits for many locks, because one
+        """Throttles ``ClaimTurn`` and ``LeaveQueue`` for waits for many locks, because one
         release can give a thousand shared waiters their turn."""
         self._heartbeat = RecurringTimer(
             loop,
@@ -214,7 +215,7 @@ class Waits:
         )
         self._is_closed = False
         replica.subscribe_to_waiter_updates(
-            self._on_turns, self._on_snapshot_installed, self._on_release, self._on_events
+            self._on_waiter_turns, self._on_snapshot_installed, self._on_release, self._on_events
         )
 
     def __len__(self) -> int:
@@ -328,14 +329,14 @@ class Waits:
             return
         call.ticket = outcome.ticket
         if call.is_left:
-            self._propose_best_effort(Leave(outcome.ticket, call.secret))
+            self._propose_best_effort(LeaveQueue(outcome.ticket, call.secret))
             return
         self._read_queue_times(call)
         if self._is_closed:
             self._end_for_drain(call)
             return
         self._heartbeat.start()
-        self._replica.wants_previews = True
+        self._replica.wants_uncommitted_entries = True
         # A replayed outcome may be older than the turn, so check the state.
         self._loop.call_soon(partial(self._sync_call_with_table, call))
 
@@ -343,7 +344,7 @@ class Waits:
         """Read the call's times from the table; set a timer if its position is to be reserved."""
         assert call.ticket is not None
         now_s, table = self._loop.time(), self._replica.table
-        waiter = table.wait(call.ticket, call.secret)
+        waiter = table.find_waiter(call.ticket, call.secret)
         if waiter is None:
             return  # _sync_call_with_table handles this case shortly
         call.update_from_waiter(waiter, table.now_ms, now_s)
@@ -356,7 +357,7 @@ class Waits:
         call.is_over = True
         self._sync_call_with_table(call)
 
-    def _on_turns(self, turns: Sequence[Turn]) -> None:
+    def _on_waiter_turns(self, turns: Sequence[WaiterNotification]) -> None:
         for turn in turns:
             call = self._calls.get(turn.secret)
             if call is None:
@@ -364,7 +365,7 @@ class Waits:
                 if turn.left is not None:
                     self._kept.pop(turn.secret, None)
                 elif turn.secret not in self._kept:
-                    self._propose_best_effort(Leave(turn.ticket, turn.secret))
+                    self._propose_best_effort(LeaveQueue(turn.ticket, turn.secret))
             elif turn.left in _MAYBE_ALREADY_DONE_REASONS and (
                 done := self._find_already_done_outcome(call)
             ):
@@ -428,7 +429,7 @@ class Waits:
     def _sync_call_with_table(self, call: WaitingAcquire) -> None:
         if call.ticket is None or call.is_left or call.is_claiming or call.future.done():
             return
-        waiter = self._replica.table.wait(call.ticket, call.secret)
+        waiter = self._replica.table.find_waiter(call.ticket, call.secret)
         if waiter is None:
             self._end_wait(call, WaitEndReason.NODE_LOST)
         elif waiter.claim_by_ms:
@@ -449,7 +450,7 @@ class Waits:
         call.is_claiming = True
         call.sent_s = self._loop.time()
         try:
-            self._propose(Claim(call.ticket, call.secret), partial(self._on_claim, call))
+            self._propose(ClaimTurn(call.ticket, call.secret), partial(self._on_claim, call))
         except NotServedError as error:
             self._retry_claim(call, error)
 
@@ -458,7 +459,7 @@ class Waits:
         call.is_claiming = False
         again_s = self._loop.time() + CLAIM_RETRY_DELAY_S
         if call.is_left or self._is_closed or again_s > self._call_deadline_s(call):
-            self._propose_best_effort(Leave(call.ticket or 0, call.secret))
+            self._propose_best_effort(LeaveQueue(call.ticket or 0, call.secret))
             self._set_result(call, error)
             return
         self._loop.call_at(again_s, partial(self._sync_call_with_table, call))
@@ -471,7 +472,7 @@ class Waits:
         elif isinstance(outcome, Queued):
             call.is_claiming = False
             if call.is_left:
-                self._propose_best_effort(Leave(outcome.ticket, call.secret))
+                self._propose_best_effort(LeaveQueue(outcome.ticket, call.secret))
             elif self._is_closed:
                 self._end_for_drain(call)  # ``drain`` has left it to its claim
             else:
@@ -497,14 +498,14 @@ class Waits:
 
     def _on_reservation_expired(self, call: WaitingAcquire) -> None:
         """Leave the queue if the expired reservation has its turn; else the table expires it."""
-        waiter = self._replica.table.wait(call.ticket or 0, call.secret)
+        waiter = self._replica.table.find_waiter(call.ticket or 0, call.secret)
         if waiter is not None and waiter.claim_by_ms:
             self._give_up_queue_position(call)
         self._kept.pop(call.secret, None)
 
     def _give_up_queue_position(self, call: WaitingAcquire) -> None:
         if self._kept.pop(call.secret, None) is not None:
-            self._propose_best_effort(Leave(call.ticket or 0, call.secret))
+            self._propose_best_effort(LeaveQueue(call.ticket or 0, call.secret))
 
     def _leave_queue(self, call: WaitingAcquire) -> None:
         """Leave the queue because the caller no longer waits."""
@@ -513,15 +514,15 @@ class Waits:
         call.is_left = True
         # The leader may still be delaying an early claim, in which case the Leave overtakes it.
         if call.ticket is not None and not (call.is_claiming and call.has_turn):
-            leave = Leave(call.ticket, call.secret)
+            leave = LeaveQueue(call.ticket, call.secret)
             if len(call.locks) <= UNTHROTTLED_WEIGHT_MAX:
                 self._leaving.add(leave)
             else:
                 self._throttle_heavy_command(call, partial(self._propose_best_effort, leave))
 
     def _throttle_heavy_command(self, call: WaitingAcquire, propose: Callable[[], None]) -> None:
-        """Rate-limit the ``Claim`` or ``Leave`` of a wait for many locks; both weigh the same."""
-        claim = Claim(call.ticket or 0, call.secret)
+        """Rate-limit a multi-lock wait's ``ClaimTurn`` or ``LeaveQueue``; both weigh the same."""
+        claim = ClaimTurn(call.ticket or 0, call.secret)
         self._heavy.add(propose, estimate_weight(self._replica.table, claim))
 
     def _undo_grant(self, call: WaitingAcquire, outcome: object) -> None:
@@ -561,11 +562,13 @@ class Waits:
         if self._calls.get(call.secret) is call:
             del self._calls[call.secret]
         if not self._calls:
-            self._replica.wants_previews = False
+            self._replica.wants_uncommitted_entries = False
         if call.timer is not None:
             call.timer.cancel()
 
-    def _propose(self, command: Command, done: OnOutcome, is_gone: IsGone | None = None) -> None:
+    def _propose(
+        self, command: Command, done: OnOutcome, is_gone: IsCallerGone | None = None
+    ) -> None:
         self._proposals.propose(command, self._loop.time() + self._deadline_s, done, is_gone)
 
     def _propose_best_effort(self, command: UnkeyedCommand) -> None:

@@ -17,7 +17,7 @@ TARGET_LATENCY_S: Final = 0.5
 DISCONNECT_TARGET_LATENCY_S: Final = 0.1
 """The lower target latency that applies while clients disconnect before their responses."""
 
-DISCONNECTS_THRESHOLD: Final = 8
+DISCONNECTS_PER_S_THRESHOLD: Final = 8
 """Disconnects per second that indicate clients timing out; a few disconnects are normal."""
 
 DISCONNECT_TARGET_DURATION_S: Final = 30.0
@@ -35,11 +35,11 @@ ADMISSION_LIMIT_MIN: Final = 16
 """Lowest value of the admission limit, however slow the commands are."""
 
 OVERLOAD_DURATION_S: Final = 1.0
-"""How long a node counts as overloaded after ``DISCONNECTS_THRESHOLD`` clients disconnected at once
-before their requests were read. Such requests never become commands, so the measured latency does
-not reflect them."""
+"""How long a node counts as overloaded after ``DISCONNECTS_PER_S_THRESHOLD`` clients disconnected
+at once before their requests were read. Such requests never become commands, so the measured
+latency does not reflect them."""
 
-OVERLOAD_INITIAL_LIMIT: Final = 64
+OVERLOAD_INITIAL_ADMISSION_LIMIT: Final = 64
 """Initial admission limit of an overloaded node; the limit grows while latency stays low."""
 
 WAITING_ACQUIRE_LIMIT_FACTOR: Final = 10
@@ -96,7 +96,7 @@ class AdmissionControl:
         """Whether the admission limit is currently lowered because of recent overload."""
         return self.limit < self.most
 
-    def has_room(self, pending_count: int, now_s: float, *, waits: bool = False) -> bool:
+    def can_admit(self, pending_count: int, now_s: float, *, waits: bool = False) -> bool:
         """Return whether another acquire is admitted with ``pending_count`` commands in flight.
 
         An acquire that is willing to wait for its lock (``waits``) has a higher limit.
@@ -115,16 +115,18 @@ class AdmissionControl:
         if now_s - self._disconnects_since_s > 1:
             self._disconnects, self._disconnects_since_s = 0, now_s
         self._disconnects += 1
-        if self._disconnects >= DISCONNECTS_THRESHOLD or not self.clients_await_responses(now_s):
+        if self._disconnects >= DISCONNECTS_PER_S_THRESHOLD or not self.clients_await_responses(
+            now_s
+        ):
             self._disconnect_mode_until_s = now_s + DISCONNECT_TARGET_DURATION_S
 
-    def record_unread_hang_ups(self, now_s: float, count: int) -> None:
+    def record_disconnects_before_read(self, now_s: float, count: int) -> None:
         """Record that ``count`` clients disconnected before their requests were read."""
         self.record_hang_up(now_s)
-        if count >= DISCONNECTS_THRESHOLD:
+        if count >= DISCONNECTS_PER_S_THRESHOLD:
             self._overrun_until_s = now_s + OVERLOAD_DURATION_S
             if not self.is_limiting:
-                self.limit = OVERLOAD_INITIAL_LIMIT
+                self.limit = OVERLOAD_INITIAL_ADMISSION_LIMIT
 
     def record_latency(self, now_s: float, latency_s: float, pending_count: int) -> None:
         """Record the latency of a command that got its outcome.

@@ -11,11 +11,11 @@ from typing import Final
 from gorilla.domain import codec
 from gorilla.domain.commands import (
     AcquireCommand,
-    Claim,
-    Finish,
+    ClaimTurn,
     IdempotentCommand,
     Release,
-    ReleaseFailed,
+    ReleaseAfterFailure,
+    ReleaseWithOutcome,
     UnkeyedCommand,
     requested_locks,
 )
@@ -35,7 +35,7 @@ TRACKED_RELEASES_MAX: Final = 256
 """Maximum number of uncommitted releases that the leader tracks. A claim that follows an untracked
 release waits until that release is applied."""
 
-ReleaseCommand = Release | ReleaseFailed | Finish
+ReleaseCommand = Release | ReleaseAfterFailure | ReleaseWithOutcome
 
 
 class EarlyBatchDetector:
@@ -63,7 +63,7 @@ class EarlyBatchDetector:
         return found.pop() if len(found) == 1 else BatchUrgency.NOW
 
     def _command_urgency(self, command: UnkeyedCommand, now_ms: int) -> BatchUrgency:
-        if isinstance(command, Claim) and self._is_premature_claim(command):
+        if isinstance(command, ClaimTurn) and self._is_premature_claim(command):
             return BatchUrgency.AFTER_LATER_BATCH
         if isinstance(command, ReleaseCommand):
             self._track_release(command)
@@ -79,10 +79,10 @@ class EarlyBatchDetector:
                 self._released.clear()
             self._released[release.lock] = release.secret
 
-    def _is_premature_claim(self, claim: Claim) -> bool:
+    def _is_premature_claim(self, claim: ClaimTurn) -> bool:
         """Return whether the claim would be refused even after the releases accepted so far."""
         table = self._table
-        waiter = table.wait(claim.ticket, claim.secret)
+        waiter = table.find_waiter(claim.ticket, claim.secret)
         if waiter is None or waiter.claim_by_ms or len(waiter.locks) > 1:
             return False
         lock = waiter.locks[0]

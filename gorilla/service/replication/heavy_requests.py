@@ -16,7 +16,7 @@ from gorilla.service.errors import OverloadedError
 from gorilla.service.pacing import ThrottledQueue
 from gorilla.service.replication.proposals import Proposals
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.replication.submission import Submitter
+from gorilla.service.replication.submission import CommandSubmitter
 from gorilla.service.time import EventLoop
 
 UNTHROTTLED_WEIGHT_MAX: Final = 16
@@ -46,7 +46,7 @@ def create_heavy_queue(
 
 
 class HeavyRequestThrottle:
-    def __init__(self, commands: Submitter) -> None:
+    def __init__(self, commands: CommandSubmitter) -> None:
         self._commands = commands
         self._queue = create_heavy_queue(
             commands.loop, "heavy requests", commands.replica, commands.proposals

@@ -58,7 +58,7 @@ two use different clocks."""
 OnOutcome = Callable[[Outcome | GorillaError], None]
 """Completion callback of a command, called once with either its outcome or an error."""
 
-IsGone = Callable[[], bool]
+IsCallerGone = Callable[[], bool]
 """Callback that returns whether the caller of a command has disconnected."""
 
 LeaderKey = tuple[int, str]
@@ -124,7 +124,7 @@ class Proposal(msgspec.Struct, eq=False):
     due_s: float
     """When the command is next resent or failed."""
     done: OnOutcome
-    is_gone: IsGone | None
+    is_gone: IsCallerGone | None
     offers: tuple[int, ...] = ()
     """The numbers of the offers (batches sent to the leader) that carried the command and were not
     refused. Unless this is empty, the command may still be applied."""
@@ -204,7 +204,7 @@ class Proposals:
         return self._draining
 
     async def submit(
-        self, command: Command, deadline_s: float, is_gone: IsGone | None = None
+        self, command: Command, deadline_s: float, is_gone: IsCallerGone | None = None
     ) -> Outcome:
         """Propose ``command`` and return its outcome.
 
@@ -231,7 +231,11 @@ class Proposals:
             raise
 
     def propose(
-        self, command: Command, deadline_s: float, done: OnOutcome, is_gone: IsGone | None = None
+        self,
+        command: Command,
+        deadline_s: float,
+        done: OnOutcome,
+        is_gone: IsCallerGone | None = None,
     ) -> Proposal:
         """Like :meth:`submit`, but pass the outcome, or a later error, to ``done``."""
         now_s = self._loop.time()
@@ -266,7 +270,7 @@ class Proposals:
             return
         offer, self._next_offer = self._next_offer, self._next_offer + 1
         batch = Batch(self.origin, self._advance_confirmed_number(), opens=False, commands=())
-        self._consensus.offer(offer, codec.encode_batch(batch))
+        self._consensus.submit_batch(offer, codec.encode_batch(batch))
 
     def retry_now(self) -> None:
         """Retry sending now, because the leader or the connection to it may have changed."""
@@ -290,17 +294,17 @@ class Proposals:
         self._remove_proposal(pending)
         pending.done(outcome)
 
-    def on_batch_refused(self, offer: int) -> None:
-        """Handle the leader's refusal of the batch numbered ``offer``; nothing was appended."""
-        refused = self._offers.pop(offer, None)
+    def on_batch_refused(self, batch_number: int) -> None:
+        """Handle the leader's refusal of batch ``batch_number``; nothing was appended."""
+        refused = self._offers.pop(batch_number, None)
         if refused is None:
             return
         self.counts.refused += 1
         now_s = self._loop.time()
         for pending in refused.commands:
-            if offer not in pending.offers:
+            if batch_number not in pending.offers:
                 continue
-            pending.forget_batch(offer)
+            pending.forget_batch(batch_number)
             if not pending.offers:
                 self._in_flight -= 1
                 pending.grace_ends_s = now_s + self._bounds.leader_grace_s
@@ -342,7 +346,7 @@ class Proposals:
         if self._confirmed < lowest and self._advance_confirmed_number() < lowest:
             raise OverloadedError("an earlier command is still waiting for its outcome")
 
-    # Sending
+    # Sending batches to the leader
 
     def _enqueue(self, proposal: Proposal) -> None:
         self._queue[proposal.number] = proposal
@@ -387,7 +391,7 @@ class Proposals:
         offer, self._next_offer = self._next_offer, self._next_offer + 1
         # Mark them in flight before the call, because consensus may respond synchronously.
         self._mark_in_flight(offer, commands)
-        if not self._consensus.offer(offer, payload):
+        if not self._consensus.submit_batch(offer, payload):
             self._unmark_in_flight(offer)
             return False
         self.counts.offers += 1

@@ -7,7 +7,7 @@ from gorilla.service.settings import LockSettings
 from gorilla.service.time import EventLoop
 
 
-class ReadPoints:
+class ReadBarrier:
     def __init__(
         self, consensus: Consensus, replica: LockReplica, loop: EventLoop, settings: LockSettings
     ) -> None:

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from gorilla.domain import codec
-from gorilla.domain.commands import Batch, IdempotentCommand, Stamp
+from gorilla.domain.commands import Batch, EntryStamp, IdempotentCommand
 from gorilla.domain.events import Event
 from gorilla.domain.limits import ENTRY_WEIGHT_MAX
-from gorilla.domain.outcomes import Outcome, Turn
+from gorilla.domain.outcomes import Outcome, WaiterNotification
 from gorilla.domain.table import LockTable
 from gorilla.domain.validation import count_plain_commands, is_plain_batch
 from gorilla.domain.versions import (
@@ -65,11 +65,11 @@ class LockReplica:
         first_version: The cluster version of a new cluster, as determined at formation.
         supported: The highest cluster version that this replica supports; only tests change it.
         has_tokens: Whether callers can have credentials, so that holders may have identities.
-        decided_remote_waits: Whether the last applied entry ended a wait at another node, or gave
-            it its turn.
-        has_waits: Whether any lock has waiters.
+        last_entry_woke_remote_waiter: Whether the last applied entry ended a wait at another node,
+            or gave it its turn.
+        has_lock_waiters: Whether any lock has waiters.
         allows_fast_paths: Whether the cluster version has reached ``LATENCY_OPTIMISATIONS_LEVEL``.
-        wants_previews: Whether callers wait at this node; set by the subscriber of
+        wants_uncommitted_entries: Whether callers wait at this node; set by the subscriber of
             :meth:`subscribe_to_waiter_updates`.
         batches_refused: Number of batches left out of entries as corrupt or beyond a limit.
 
@@ -88,16 +88,16 @@ class LockReplica:
         """Start from ``table``, by default an empty one.
 
         Args:
-            resolve: Called with number and outcome of every applied command of ``origin``.
-            refused: Called with the number of every offer that the leader refused.
+            resolve: Called with the sequence number and outcome of this process's commands.
+            refused: Called with the number of every batch that the leader refused.
             origin: Name of this process, under which it proposes.
             expects_identities: Whether holders may have identities even without access tokens.
 
         """
         self.table = table or LockTable()
         self.applied_index = 0
-        self.decided_remote_waits = self.wants_previews = False
-        self.has_waits = bool(self.table.waiters.queues)
+        self.last_entry_woke_remote_waiter = self.wants_uncommitted_entries = False
+        self.has_lock_waiters = bool(self.table.waiters.queues)
         self.allows_fast_paths = self.table.cluster_version >= LATENCY_OPTIMISATIONS_LEVEL
         self.has_tokens = self._expects_identities = expects_identities
         self.batches_refused = 0
@@ -117,13 +117,13 @@ class LockReplica:
         self._chains: deque[tuple[int, bytes]] = deque(maxlen=RETAINED_DIGESTS_MAX)
         self._watchers: list[EventCallback] = []
         self._on_adopted: list[Callable[[], None]] = []
-        self._on_turns: Callable[[Sequence[Turn]], None] | None = None
+        self._on_turns: Callable[[Sequence[WaiterNotification]], None] | None = None
         self._on_release: Callable[[ReleaseCommand], None] | None = None
         self._on_events: Callable[[Sequence[Event]], None] | None = None
         self._on_access: list[Callable[[], None]] = []
         self._access_changes = 0
 
-    # Leading
+    # Work of the leader
 
     def start_leading(self, term: int) -> None:
         """Start the cluster clock at the state's time, and stamp new entries with ``term``."""
@@ -159,7 +159,7 @@ class LockReplica:
 
         The entry is in flight until it is applied or the leadership ends.
         """
-        stamp = Stamp(self._term, self._cluster_clock.now_ms(), self._clock.wall_ms())
+        stamp = EntryStamp(self._term, self._cluster_clock.now_ms(), self._clock.wall_ms())
         accepted = [
             batch for batch in batches if is_plain_batch(batch) or self._accepts_batch(batch)
         ]
@@ -257,7 +257,7 @@ class LockReplica:
         needed = batch_level(batch) if version < FEATURE_LEVEL else version
         return f"it needs cluster version {needed}, not {version}" if needed > version else None
 
-    # Applying
+    # Applying log entries
 
     def apply(self, index: int, payload: bytes) -> int:
         """Apply one committed entry, resolve this process's commands, and call the watchers.
@@ -288,11 +288,11 @@ class LockReplica:
                 self._resolve(number, outcome)
         if self.table.access.changes != self._access_changes:
             self._notify_access_watchers()
-        self.decided_remote_waits = bool(applied.turns) and self._notify_waiters_of_turns(
+        self.last_entry_woke_remote_waiter = bool(applied.turns) and self._notify_waiters_of_turns(
             applied.turns
         )
         if applied.events:
-            if self.wants_previews and self._on_events is not None:
+            if self.wants_uncommitted_entries and self._on_events is not None:
                 self._on_events(applied.events)
             for watcher in self._watchers:
                 watcher(index, applied.events)
@@ -318,15 +318,15 @@ class LockReplica:
         if expiry_ms is not None and expiry_ms <= self.table.now_ms:
             self._rests_until_ms = self._cluster_clock.now_ms() + EXPIRY_ENTRY_PAUSE_MS
 
-    def _notify_waiters_of_turns(self, turns: Sequence[Turn]) -> bool:
+    def _notify_waiters_of_turns(self, turns: Sequence[WaiterNotification]) -> bool:
         """Notify this process's waiters of their turns; return whether other processes had any."""
         mine = [turn for turn in turns if turn.origin == self._origin]
         if mine and self._on_turns is not None:
             self._on_turns(mine)
         return len(mine) < len(turns)
 
-    def on_batch_refused(self, offer: int) -> None:
-        self._refused(offer)
+    def on_batch_refused(self, batch_number: int) -> None:
+        self._refused(batch_number)
 
     def freeze(self) -> FrozenState:
         return self.table.freeze()
@@ -364,13 +364,13 @@ class LockReplica:
         self._notify_access_watchers()
         return (
             (lambda: _free_table_incrementally(old))
-            if old[0].held > LOCKS_FREED_AT_ONCE_MAX
+            if old[0].lease_count > LOCKS_FREED_AT_ONCE_MAX
             else None
         )
 
     def subscribe_to_waiter_updates(
         self,
-        on_turns: Callable[[Sequence[Turn]], None],
+        on_turns: Callable[[Sequence[WaiterNotification]], None],
         on_snapshot_installed: Callable[[], None],
         on_release: Callable[[ReleaseCommand], None] | None = None,
         on_events: Callable[[Sequence[Event]], None] | None = None,
@@ -380,8 +380,10 @@ class LockReplica:
         Args:
             on_turns: Called after the outcomes of the same entry; it must not raise.
             on_snapshot_installed: Called when the state was replaced, as turns may be missed.
-            on_release: Called, while ``wants_previews``, with releases that are not committed yet.
-            on_events: Called, while ``wants_previews``, with the events of each applied entry.
+            on_release: Called, while ``wants_uncommitted_entries``, with releases that are not
+                committed yet.
+            on_events: Called, while ``wants_uncommitted_entries``, with the events of each applied
+                entry.
 
         """
         assert self._on_turns is None
@@ -398,7 +400,7 @@ class LockReplica:
         for callback in self._on_access:
             callback()
 
-    def watch(
+    def subscribe_to_events(
         self, watcher: EventCallback, on_snapshot_installed: Callable[[], None] | None = None
     ) -> None:
         """Call ``watcher`` with the events of every entry from now on.
@@ -415,11 +417,11 @@ class LockReplica:
 
     def _record_applied(self, index: int) -> None:
         self.applied_index = index
-        self.has_waits = bool(self.table.waiters.queues)
+        self.has_lock_waiters = bool(self.table.waiters.queues)
         self._applied_s = self._clock.monotonic()
         self._chains.append((index, self.table.chain))
 
-    # Reading
+    # Reading the lock table
 
     def now_ms(self) -> int:
         if self.is_leading:

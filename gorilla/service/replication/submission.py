@@ -21,7 +21,7 @@ from gorilla.domain.outcomes import (
     Replayed,
     SessionAlive,
 )
-from gorilla.service.replication.proposals import IsGone, Proposals
+from gorilla.service.replication.proposals import IsCallerGone, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.upgrade import require_command_supported
 from gorilla.service.settings import LockSettings
@@ -39,7 +39,7 @@ class IdempotencyKey(msgspec.Struct, frozen=True):
     """The idempotency key of a request, and a fingerprint of its content."""
 
     key: str
-    """The idempotency key, chosen by the client within ``limits``."""
+    """The idempotency key, as chosen by the client."""
     fingerprint: bytes
     """Digest of the request as sent; reusing a key for a different request is an error."""
 
@@ -61,7 +61,7 @@ def has_secret_length(secret: str) -> bool:
     return 1 <= len(secret) <= limits.SECRET_CHARS_MAX
 
 
-class Submitter:
+class CommandSubmitter:
     """Submits commands with the request deadline, and holds the services' shared dependencies."""
 
     def __init__(
@@ -79,7 +79,10 @@ class Submitter:
         self.make_secret = make_secret or new_secrets().__next__
 
     async def submit(
-        self, command: UnkeyedCommand, key: IdempotencyKey | None, is_gone: IsGone | None = None
+        self,
+        command: UnkeyedCommand,
+        key: IdempotencyKey | None,
+        is_gone: IsCallerGone | None = None,
     ) -> Outcome:
         """Submit a command that every cluster version supports, and return its outcome.
 
@@ -97,10 +100,13 @@ class Submitter:
         deadline_s = asked_s + self.settings.request_deadline_s
         proposed = command if key is None else with_idempotency_key(command, key)
         outcome = await self.proposals.submit(proposed, deadline_s, is_gone)
-        return deduct_elapsed(outcome, self.loop.time() - asked_s)
+        return deduct_elapsed_time(outcome, self.loop.time() - asked_s)
 
     async def submit_if_supported(
-        self, command: UnkeyedCommand, key: IdempotencyKey | None, is_gone: IsGone | None = None
+        self,
+        command: UnkeyedCommand,
+        key: IdempotencyKey | None,
+        is_gone: IsCallerGone | None = None,
     ) -> Outcome:
         """Like :meth:`submit`, for a command that may need a later cluster version.
 
@@ -112,7 +118,7 @@ class Submitter:
         return await self.submit(command, key, is_gone)
 
 
-def deduct_elapsed(outcome: T, elapsed_s: float) -> T:
+def deduct_elapsed_time(outcome: T, elapsed_s: float) -> T:
     """Return ``outcome`` with ``elapsed_s`` deducted from its lease's or session's time left."""
     match outcome:
         case Released():
@@ -122,7 +128,7 @@ def deduct_elapsed(outcome: T, elapsed_s: float) -> T:
             if left_ms != outcome.remaining_ms:
                 return replace(outcome, remaining_ms=left_ms)
         case Replayed():
-            return replace(outcome, outcome=deduct_elapsed(outcome.outcome, elapsed_s))
+            return replace(outcome, outcome=deduct_elapsed_time(outcome.outcome, elapsed_s))
         case _:
             pass
     return outcome

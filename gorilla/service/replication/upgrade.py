@@ -10,7 +10,7 @@ from typing import Final
 
 from gorilla.domain.commands import Command
 from gorilla.domain.versions import command_level
-from gorilla.service.background import is_set_within
+from gorilla.service.background import wait_for_event
 from gorilla.service.errors import UpgradeUnfinishedError
 from gorilla.service.ports import Consensus, ConsensusView, Role
 from gorilla.service.replication.replica import LockReplica
@@ -44,8 +44,8 @@ class UpgradeFinaliser:
 
     async def run(self, stop: asyncio.Event) -> None:
         while not stop.is_set():
-            self.step()
-            await is_set_within(stop, CHECK_INTERVAL_S)
+            self.finalise_if_possible()
+            await wait_for_event(stop, CHECK_INTERVAL_S)
 
     @property
     def is_active_leader(self) -> bool:
@@ -58,7 +58,7 @@ class UpgradeFinaliser:
     def cluster_version(self) -> int:
         return self._replica.table.cluster_version
 
-    def step(self) -> None:
+    def finalise_if_possible(self) -> None:
         """Raise the cluster version as far as the setting allows, if all members support it."""
         target = min(self._allowed, self._replica.supported)
         if target > self.cluster_version and self.is_active_leader:

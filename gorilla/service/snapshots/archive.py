@@ -33,7 +33,7 @@ CLOCK_SKEW_ALLOWANCE_MS: Final = 10 * 60 * 1000
 """Clock skew between nodes that is tolerated when searching for records made after a snapshot."""
 
 
-class MaybeStoredError(ArchiveError):
+class StoreOutcomeUnknownError(ArchiveError):
     """Indefinite failure: the commit got no response, so the snapshot may have been stored."""
 
 
@@ -168,8 +168,8 @@ class SnapshotArchive(Protocol):
             pieces: Packed bytes (see ``packing``), each of at most 8 MiB.
 
         Raises:
-            MaybeStoredError: The snapshot may have been stored; any other :class:`ArchiveError`
-                means that it was not.
+            StoreOutcomeUnknownError: The snapshot may have been stored; any other
+                :class:`ArchiveError` means that it was not.
 
         """
         ...
@@ -259,7 +259,7 @@ class SnapshotArchive(Protocol):
         ...
 
 
-def clusters_by_name(clusters: Sequence[KnownCluster], name: str | None) -> list[KnownCluster]:
+def find_clusters_by_name(clusters: Sequence[KnownCluster], name: str | None) -> list[KnownCluster]:
     """Return the clusters named ``name`` (any name if None) that no later cluster replaced.
 
     Releases before 0.3.0 recorded no name. Their clusters match any name, unless the operator chose

@@ -12,7 +12,7 @@ from gorilla.domain.outcomes import Session
 from gorilla.domain.restore import build_restored_state
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
-from gorilla.service.history.records import History, HistoryQuery, Hold
+from gorilla.service.history.records import HistoryQuery, HistoryStore, Hold
 from gorilla.service.snapshots.archive import CLOCK_SKEW_ALLOWANCE_MS, StoredSnapshot
 
 DRILL_TTL_MARGIN_MS: Final = 24 * 3600 * 1000
@@ -77,7 +77,7 @@ def _comparable_sessions(state: FrozenTable) -> list[Session]:
 
 
 async def find_grants_since_snapshot(
-    history: History, snapshot: StoredSnapshot, last_event: int
+    history: HistoryStore, snapshot: StoredSnapshot, last_event: int
 ) -> GrantsSinceSnapshot | None:
     """Return the locks that a restore of ``snapshot`` would miss; None if they are unknown.
 

@@ -9,7 +9,7 @@ higher, even if its database came from a dump that predates the earlier restore
 from collections.abc import Iterable
 from typing import Final
 
-from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
+from gorilla.domain.limits import FENCING_EPOCH_SIZE, FENCING_TOKEN_MAX
 from gorilla.service.errors import ArchiveError
 
 FENCING_TOKENS_PER_MS_MAX: Final = 1_000
@@ -43,7 +43,7 @@ def fencing_floor(
     highest = max(
         max(now_ms, _EARLIEST_PLAUSIBLE_WALL_MS) * FENCING_TOKENS_PER_MS_MAX, at_least, *reached
     )
-    if highest + FENCING_EPOCH >= below:
+    if highest + FENCING_EPOCH_SIZE >= below:
         raise ArchiveError(
             f"no fencing tokens are left above {highest}. If the clocks of this machine and of the "
             "database are right, use other resource names in the new cluster, or make the "
@@ -57,4 +57,7 @@ def _max_tokens_issued_since(at_ms: int, now_ms: int) -> int:
     if at_ms <= now_ms:
         return (now_ms - at_ms) * FENCING_TOKENS_PER_MS_MAX
     # A clock was wrong, so the elapsed time is unknown. This bound still increases over time.
-    return FENCING_EPOCH + max(0, now_ms - _EARLIEST_PLAUSIBLE_WALL_MS) * FENCING_TOKENS_PER_MS_MAX
+    return (
+        FENCING_EPOCH_SIZE
+        + max(0, now_ms - _EARLIEST_PLAUSIBLE_WALL_MS) * FENCING_TOKENS_PER_MS_MAX
+    )

@@ -35,9 +35,9 @@ from gorilla.service.snapshots.archive import (
     StoredSnapshot,
     TokenChange,
     TokenOperation,
-    clusters_by_name,
     describe_cluster,
     find_clusters_by_id,
+    find_clusters_by_name,
     format_cluster_list,
     format_cluster_name,
 )
@@ -163,11 +163,11 @@ async def choose_snapshot(
             "before its first snapshot can only begin anew (gorillad begin-anew)"
         )
     if cluster is None:
-        matching = clusters_by_name(stored, name)
+        matching = find_clusters_by_name(stored, name)
     else:
         # A mistyped choice must not find a cluster whose name is not known.
         matching = find_clusters_by_id(stored, cluster) or [
-            candidate for candidate in clusters_by_name(stored, cluster) if candidate.name
+            candidate for candidate in find_clusters_by_name(stored, cluster) if candidate.name
         ]
     if not matching:
         raise SnapshotNotFoundError(
@@ -213,10 +213,10 @@ def decode_and_verify(loaded: LoadedSnapshot) -> VerifiedSnapshot:
         is_later = is_later or meta.format_version > FORMAT_VERSION
         kind = SnapshotFromLaterReleaseError if is_later else SnapshotCorruptError
         raise kind(f"snapshot {meta.id} can't be read: {error}") from error
-    if (table.held, table.fencing_counter) != (meta.lock_count, meta.fencing_counter):
+    if (table.lease_count, table.fencing_counter) != (meta.lock_count, meta.fencing_counter):
         raise SnapshotCorruptError(
             f"snapshot {meta.id} should contain {meta.lock_count} locks and fencing counter "
-            f"{meta.fencing_counter}, but contains {table.held} and {table.fencing_counter}"
+            f"{meta.fencing_counter}, but contains {table.lease_count} and {table.fencing_counter}"
         )
     return VerifiedSnapshot(meta=meta, table=table, longest_ttl_ms=longest_ttl_ms(table))
 
@@ -224,7 +224,7 @@ def decode_and_verify(loaded: LoadedSnapshot) -> VerifiedSnapshot:
 def longest_ttl_ms(table: LockTable) -> int:
     """Return the longest timeout of a lease or a session; 0 if there is none."""
     longest_ms = max((lease.ttl_ms for lease in all_leases(table)), default=0)
-    for session, _ in table.first_sessions(table.session_count):
+    for session, _ in table.oldest_sessions(table.session_count):
         longest_ms = max(longest_ms, session.ttl_ms)
     return longest_ms
 
@@ -267,11 +267,11 @@ async def plan_restore(
     if changes is None:
         tokens = [NO_AUDIT_TRAIL_MESSAGE] if len(table.access) else []
     else:
-        tokens = withdraw_tokens(table.access, changes, meta.taken_ms)
+        tokens = replay_token_revocations(table.access, changes, meta.taken_ms)
     findings = [
         *newer,
         *_describe_clock_skew(meta, later_history, wall_ms),
-        f"Restored {format_count(table.held, 'lock')} as of "
+        f"Restored {format_count(table.lease_count, 'lock')} as of "
         f"{_format_time_with_age(meta.taken_ms, wall_ms)}. "
         "Every timeout starts again in full. Holders whose time has not run out since can extend "
         "and release at once; sessions can be kept alive only until new locks are granted.",
@@ -365,10 +365,10 @@ def _explain_proposed_hold_off(
     )
 
 
-# The first state
+# The initial state of the restored cluster
 
 
-async def prepare_restore(
+async def build_restored_state(
     archive: SnapshotArchive | None,
     source: VerifiedSnapshot,
     *,
@@ -402,7 +402,7 @@ async def prepare_restore(
     return InitialState(genesis=genesis, fencing_floor=floor)
 
 
-async def prepare_empty_state(
+async def build_empty_state(
     archive: SnapshotArchive,
     name: str,
     *,
@@ -427,7 +427,7 @@ async def prepare_empty_state(
 
     """
     below = FENCING_TOKEN_MAX // 2 if is_automatic else FENCING_TOKEN_MAX
-    matching = clusters_by_name(
+    matching = find_clusters_by_name(
         [candidate for candidate in await archive.clusters() if candidate.newest is not None], name
     )
     is_given_up = not is_automatic and [candidate.name for candidate in matching] == [name]
@@ -527,7 +527,7 @@ def _validate_hold_ms(hold_s: float) -> int:
 # Access tokens: those revoked or rotated since the snapshot stay invalid
 
 
-def withdraw_tokens(
+def replay_token_revocations(
     tokens: AccessTokens, changes: Sequence[TokenChange], taken_ms: int
 ) -> list[str]:
     """Invalidate the access tokens revoked or rotated after a snapshot; return an explanation.

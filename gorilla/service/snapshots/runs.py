@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from gorilla.domain.commands import DueTime, ForgetRuns, RetireJob
 from gorilla.domain.holders import make_holder
-from gorilla.domain.outcomes import RunEnd
+from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.rules.results import remove_runs, schedules_after_start, with_recorded_period
-from gorilla.domain.state.results import JobRun, RunInProgress, Runs, parse_label_expression
+from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, parse_label_expression
 from gorilla.domain.table import LockTable
-from gorilla.domain.versions import JOBS_LEVEL, RESULTS_LEVEL
+from gorilla.domain.versions import JOBS_LEVEL, WORK_RESULTS_LEVEL
 from gorilla.service.history.records import SESSION_EXPIRED_REASON, EndedBy, Hold
 from gorilla.service.jobs.calendar import canonical_expression
 from gorilla.service.snapshots.archive import LISTED_ITEMS_MAX, PostSnapshotHistory, RunRemoval
@@ -76,7 +76,7 @@ class _RunReplay:
     def _can_record_runs(self, lock: str) -> bool:
         known = self._results.runs.items
         has_room = lock in known or len(known) < self._table.bounds.labelled_locks
-        return has_room and self._table.cluster_version >= RESULTS_LEVEL
+        return has_room and self._table.cluster_version >= WORK_RESULTS_LEVEL
 
     def _replay_start(self, hold: Hold) -> None:
         if not (self._has_jobs and self._can_record_runs(hold.resource)):
@@ -99,7 +99,7 @@ class _RunReplay:
         if hold.ended_by in {None, EndedBy.UNKNOWN}:
             self._unknown.append((lock, label))
         has_room = self._can_record_runs(lock)
-        if end is RunEnd.SUCCEEDED:
+        if end is RunEndStatus.SUCCEEDED:
             (self._succeeded if has_room else self._left_out).append((lock, label))
         if not has_room:
             return
@@ -168,23 +168,27 @@ def _holder_name(hold: Hold) -> str:
     return make_holder(hold.owner, hold.identity or "")
 
 
-def _classify_run_end(hold: Hold) -> RunEnd:
+def _classify_run_end(hold: Hold) -> RunEndStatus:
     if hold.outcome is not None:
-        return RunEnd(hold.outcome)
+        return RunEndStatus(hold.outcome)
     is_lost = hold.ended_by in {EndedBy.EXPIRED, EndedBy.FORCED}
-    return RunEnd.LOST if is_lost or hold.end_reason == SESSION_EXPIRED_REASON else RunEnd.UNKNOWN
+    return (
+        RunEndStatus.LOST
+        if is_lost or hold.end_reason == SESSION_EXPIRED_REASON
+        else RunEndStatus.UNKNOWN
+    )
 
 
-def _all_runs(runs: Runs) -> list[JobRun]:
+def _all_runs(runs: RunHistory) -> list[JobRun]:
     return [run for run in (*runs.done, *runs.undone, runs.last) if run is not None]
 
 
-def _last_use_ms(runs: Runs) -> int:
+def _last_use_ms(runs: RunHistory) -> int:
     starts = (one.last_start_wall_ms for one in runs.schedules)
     return max((*starts, *(run.wall_ms for run in _all_runs(runs))), default=0)
 
 
-def _make_removal_command(removal: RunRemoval, runs: Runs) -> ForgetRuns | None:
+def _make_removal_command(removal: RunRemoval, runs: RunHistory) -> ForgetRuns | None:
     """Rebuild the command that ``removal`` recorded; return None if its label is unknown."""
     if removal.retires:
         schedule = _SCHEDULE_IN_REASON_PATTERN.match(removal.reason)

@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from gorilla.service.background import FailureAlarm, is_set_within, random_jitter
+from gorilla.service.background import FailureAlarm, random_jitter, wait_for_event
 from gorilla.service.errors import (
     ArchiveError,
     ArchiveNotConfiguredError,
@@ -21,10 +21,10 @@ from gorilla.service.errors import (
 )
 from gorilla.service.ports import Clock, FrozenState
 from gorilla.service.snapshots.archive import (
-    MaybeStoredError,
     SnapshotArchive,
     SnapshotInfo,
     StoredSnapshot,
+    StoreOutcomeUnknownError,
 )
 from gorilla.service.snapshots.packing import pack
 from gorilla.service.time import wall_time
@@ -62,7 +62,7 @@ class SnapshotSource(Protocol):
         """Return the running digest of the state, as in :class:`CapturedState`."""
         ...
 
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Return whether this node is the leader. A wrong result only causes an extra snapshot."""
         ...
 
@@ -150,7 +150,7 @@ class SnapshotWriter:
                 # A bug must not stop the loop: it raises the alarm and is retried like any failure.
                 log.exception("snapshot step failed")
                 self._alarm.record_failure(error)
-            await is_set_within(stop, self.pause_s())
+            await wait_for_event(stop, self.next_step_delay_s())
 
     async def step(self) -> None:
         """Read the archive's newest snapshot, and store one if this node leads and a lock changed.
@@ -162,7 +162,7 @@ class SnapshotWriter:
         reading = self._read_newest_snapshot(self._archive)
         if not await self._alarm.attempt(reading, READ_TIMEOUT_S, "snapshot step"):
             return
-        if not self._source.leads() or not self._has_unstored_changes():
+        if not self._source.is_leader() or not self._has_unstored_changes():
             self._alarm.clear()
             return
         with contextlib.suppress(ArchiveError):  # take() has recorded it
@@ -176,7 +176,8 @@ class SnapshotWriter:
 
         Raises:
             StartingError: This node belongs to no cluster yet; nothing was done.
-            MaybeStoredError: The snapshot may have been stored; storing another is harmless.
+            StoreOutcomeUnknownError: The snapshot may have been stored; storing another is
+                harmless.
             ArchiveError: The snapshot was not stored.
 
         """
@@ -192,7 +193,7 @@ class SnapshotWriter:
                 async with asyncio.timeout(STORE_TIMEOUT_S):
                     stored = await self._store(self._archive)
             except TimeoutError as error:
-                failure = MaybeStoredError(f"no answer within {STORE_TIMEOUT_S:.0f} s")
+                failure = StoreOutcomeUnknownError(f"no answer within {STORE_TIMEOUT_S:.0f} s")
                 self._alarm.record_failure(failure)
                 raise failure from error
             except ArchiveError as error:
@@ -200,7 +201,7 @@ class SnapshotWriter:
                 raise
             return stored
 
-    def pause_s(self) -> float:
+    def next_step_delay_s(self) -> float:
         """Return the pause before the next step (seconds); it grows while steps fail."""
         return self._alarm.retry_s() if self._alarm.count else self._interval_s
 

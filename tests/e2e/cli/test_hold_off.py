@@ -5,7 +5,7 @@ import urllib.request
 
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from tests.support.api.direct import request_json
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster.nodes import Nodes
@@ -43,10 +43,13 @@ async def test_commands_report_the_post_restore_hold_off_until_an_operator_ends_
     with Gorilla(urls, tmp_path) as gorilla:
         waiting = gorilla.start("run", "nightly", "--wait", "10m", "--", "true")
         for words, code in (
-            (("cluster", "status"), Exit.OK),
-            (("doctor",), Exit.REFUSED),
-            (("lock", "explain", "free"), Exit.OK),
-            (("lock", "acquire", "free", "--timeout", "9", "--deadline", "3"), Exit.UNAVAILABLE),
+            (("cluster", "status"), ExitCode.OK),
+            (("doctor",), ExitCode.REFUSED),
+            (("lock", "explain", "free"), ExitCode.OK),
+            (
+                ("lock", "acquire", "free", "--timeout", "9", "--deadline", "3"),
+                ExitCode.UNAVAILABLE,
+            ),
         ):
             done = gorilla(*words)
             text = " ".join((done.stdout + done.stderr).split())
@@ -56,9 +59,9 @@ async def test_commands_report_the_post_restore_hold_off_until_an_operator_ends_
         assert not json.loads(gorilla("cluster", "status", "-o", "json").stdout)["healthy"]
         assert all(3_000 < gauge(url) <= 3_600 for url in urls)
 
-        assert gorilla(*END).returncode == Exit.USAGE
+        assert gorilla(*END).returncode == ExitCode.USAGE
         assert "gorilla cluster finalise" in gorilla(*END, "--yes").stderr
-        assert gorilla("cluster", "finalise").returncode == Exit.USAGE
+        assert gorilla("cluster", "finalise").returncode == ExitCode.USAGE
         assert "is finalised" in gorilla("cluster", "finalise", "--yes").stdout
         assert "already finalised" in gorilla("cluster", "finalise").stdout
         assert "The hold-off is over" in gorilla(*END, "--yes").stdout

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from tests.support.cli.invoking import Terminal
 from tests.support.cli.shell import Shell
 from tests.support.cluster.real_cluster import running_nodes
@@ -20,7 +20,7 @@ SAMPLING_STRIDE = sized(7, 1)
 """Each command is tried at every n-th moment, and the next command at other ones."""
 CONCURRENCY = 2
 STARTUP_S_MAX = 3.0
-INTERRUPTED_CODES = {Exit.INTERRUPTED, -signal.SIGINT}
+INTERRUPTED_CODES = {ExitCode.INTERRUPTED, -signal.SIGINT}
 """The command exits with 130 or dies of SIGINT: a shell shows both as 130."""
 
 LONG_RUNNING_COMMANDS = {
@@ -112,7 +112,9 @@ def test_ctrl_c_at_any_moment_cleanly_ends_a_long_running_command(name, shell):
 @pytest.mark.parametrize("name", SHORT_COMMANDS)
 def test_ctrl_c_at_any_moment_cleanly_ends_a_short_command(name, shell):
     # Without a database, `history` exits as unavailable.
-    check_interrupts(SHORT_COMMANDS[name], shell, {*INTERRUPTED_CODES, Exit.OK, Exit.UNAVAILABLE})
+    check_interrupts(
+        SHORT_COMMANDS[name], shell, {*INTERRUPTED_CODES, ExitCode.OK, ExitCode.UNAVAILABLE}
+    )
 
 
 def test_interrupted_waiters_leave_the_queue(shell):

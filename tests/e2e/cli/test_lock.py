@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from gorilla.storage import migrating
 from tests.support.cli.invoking import Terminal, started
 from tests.support.cli.shell import Shell
@@ -78,8 +78,8 @@ def test_command_without_a_quorum_has_no_effect_and_its_exit_code_says_so(nodes,
     nodes.start(*others)
     asyncio.run(nodes.until_ready())
 
-    assert refused.code in {Exit.UNAVAILABLE, Exit.UNKNOWN}
-    assert unsure.code == Exit.UNAVAILABLE
+    assert refused.code in {ExitCode.UNAVAILABLE, ExitCode.UNKNOWN}
+    assert unsure.code == ExitCode.UNAVAILABLE
     assert "). Nothing was done." in unsure.err
     assert (stale.code, "a " in stale.out) == (0, True)
     assert shell("lock", "status", "a", token).code == 0, first
@@ -94,7 +94,7 @@ def test_expired_hold_cannot_be_extended_and_appears_in_the_history(shell):
     entry = shell.json("history", "nightly")[0]
     during = shell.json("history", "nightly", "--at", entry["grantedAt"] + ".999")
 
-    assert gone.code == Exit.NOT_FOUND
+    assert gone.code == ExitCode.NOT_FOUND
     assert entry["endedBy"] == "expired"
     assert [one["owner"] for one in during] == ["cron"]
     assert shell.json("history", "--since", "10m", "--ended", "expired")
@@ -112,7 +112,7 @@ def test_top_keeps_refreshing_after_the_leader_is_killed(nodes, shell):
     terminal.wait_for(rf"leader (?!{killed})n\d .*2 of 3 members", within_s=40)
     terminal.type("\x03")
 
-    assert terminal.end() == Exit.INTERRUPTED
+    assert terminal.end() == ExitCode.INTERRUPTED
     waiter.send_signal(signal.SIGINT)
     waiter.communicate(timeout=30)
 

@@ -70,7 +70,7 @@ COUNTING_SCRIPT = """
 import sys
 from gorilla.cli.app import root
 from gorilla.cli.run import watchers
-watchers.WATCH_DELAY_S = 600  # on a busy machine, no command is short
+watchers.REVOCATION_WATCH_DELAY_S = 600  # on a busy machine, no command is short
 seen = []
 sys.addaudithook(lambda event, _: event in {"socket.connect", "os.fork"} and seen.append(event))
 try:

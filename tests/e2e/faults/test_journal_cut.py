@@ -16,7 +16,7 @@ from gorilla.consensus.journal.records import (
     JournalEntry,
     decode_frame,
     decode_records,
-    frame_seed,
+    frame_checksum_seed,
 )
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import acquire, call, running_nodes, until_states_equal
@@ -63,7 +63,7 @@ def frame_ends(data: bytes, node: str) -> list[tuple[int, int]]:
     assert header is not None
     ends, end, index = [(header.end, 0)], header.end, 0
     while end < len(data):
-        frame = decode_frame(FRAME_MAGIC, data, end, frame_seed(node))
+        frame = decode_frame(FRAME_MAGIC, data, end, frame_checksum_seed(node))
         assert frame is not None
         appended = [one.at for one in decode_records(frame.payload) if isinstance(one, Append)]
         end, index = frame.end, max([index, *appended])

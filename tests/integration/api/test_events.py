@@ -234,9 +234,9 @@ async def test_resuming_from_an_id_that_never_existed_reports_an_unknown_id_gap(
 
 async def test_a_draining_or_leaderless_node_refuses_watchers_with_the_reason():
     async with api_with() as api:
-        api.node.cluster.drain(True)
+        api.node.cluster.set_drained(True)
         draining = await api.ask("GET", EVENTS)
-        api.node.cluster.drain(False)
+        api.node.cluster.set_drained(False)
         api.node.consensus.lose_leader()
         leaderless = await api.ask("GET", EVENTS)
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import pytest
 from typing_extensions import override
 
-from gorilla.domain.outcomes import Full, Recovering
+from gorilla.domain.outcomes import InRestoreHoldOff, LimitReached
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import StartingError, StorageUnavailableError
 from gorilla.service.history.writer import HistoryHealth
@@ -14,7 +14,7 @@ from gorilla.service.locks.service import LockService
 from gorilla.service.ports import MemberProgress
 from gorilla.service.replication.proposals import ProposalLimits
 from gorilla.service.settings import LockSettings
-from gorilla.service.snapshots.archive import MaybeStoredError
+from gorilla.service.snapshots.archive import StoreOutcomeUnknownError
 from gorilla.service.snapshots.writer import SnapshotHealth
 from gorilla.wire.problems import ProblemCode
 from tests.support.api.cases.caller import expect_bad_fields, expect_lock, expect_problem
@@ -167,7 +167,7 @@ class _StubLockService(LockService):
 
 async def test_refusal_during_recovery_from_a_restore_has_a_retry_after_header() -> None:
     node = Node()
-    async with running_api(node, locks=_StubLockService(node, Recovering(2_001))) as api:
+    async with running_api(node, locks=_StubLockService(node, InRestoreHoldOff(2_001))) as api:
         answered = await api.ask("POST", LOCK, json=BODY)
 
     expect_problem(answered, ProblemCode.RECOVERING)
@@ -177,7 +177,7 @@ async def test_refusal_during_recovery_from_a_restore_has_a_retry_after_header()
 
 async def test_cluster_at_capacity_names_the_limit_in_its_error() -> None:
     node = Node()
-    async with running_api(node, locks=_StubLockService(node, Full("locks_max"))) as api:
+    async with running_api(node, locks=_StubLockService(node, LimitReached("locks_max"))) as api:
         answered = await api.ask("POST", LOCK, json=BODY)
 
     assert "locks_max" in expect_problem(answered, ProblemCode.OVERLOADED)["detail"]
@@ -395,7 +395,7 @@ async def test_a_database_outage_is_reported_and_locks_keep_working() -> None:
 
 async def test_a_snapshot_that_may_have_been_stored_returns_outcome_unknown() -> None:
     snapshots = MemorySnapshots()
-    snapshots.failure = MaybeStoredError("database db:5432/x does not answer in time")
+    snapshots.failure = StoreOutcomeUnknownError("database db:5432/x does not answer in time")
     async with running_api(snapshots=snapshots) as api:
         answered = await api.ask("POST", "/api/v1/snapshots")
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from gorilla.diagnosis.checks import FREE_BYTES_MIN, NodeReport, diagnose_node
-from gorilla.diagnosis.findings import Grade, Verdict
+from gorilla.diagnosis.findings import DiagnosisVerdict, FindingSeverity
 from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
@@ -37,7 +37,7 @@ def test_node_diagnoses_the_problems_that_it_can_observe_locally():
 
     found = diagnose_node(report)
 
-    assert found.verdict is Verdict.BAD
+    assert found.verdict is DiagnosisVerdict.BAD
     assert grades_by_check(found) == {
         ("reachable", "n3"): "bad",
         ("quorum", "shop"): "ok",
@@ -49,7 +49,7 @@ def test_node_diagnoses_the_problems_that_it_can_observe_locally():
         ("access", "n2"): "note",
         ("tls", "n2"): "bad",
     }
-    assert all(one.remedy for one in found.findings if one.grade is not Grade.OK)
+    assert all(one.remedy for one in found.findings if one.grade is not FindingSeverity.OK)
 
 
 def test_partitioned_node_reports_problems_only_about_itself():
@@ -57,7 +57,7 @@ def test_partitioned_node_reports_problems_only_about_itself():
 
     found = diagnose_node(NodeReport(about="n1", view=alone, ready=False, unready="no leader."))
 
-    wrong = [one for one in found.findings if one.grade is Grade.BAD]
+    wrong = [one for one in found.findings if one.grade is FindingSeverity.BAD]
     assert [(one.check.value, one.about) for one in wrong] == [("reachable", "n1"), ("ready", "n1")]
     assert wrong[0].text == "It can't see n2 and n3, so it can't grant, extend or release locks."
     assert "If they see each other, locks work there" in wrong[0].remedy
@@ -88,7 +88,7 @@ def test_a_node_without_cluster_state_reports_no_unfounded_findings(state, wrong
 def test_a_healthy_node_finds_nothing_wrong():
     found = diagnose_node(NodeReport(about="n1", view=view(), ready=True))
 
-    assert found.verdict is Verdict.HEALTHY
+    assert found.verdict is DiagnosisVerdict.HEALTHY
     assert ("reachable", "n1") in grades_by_check(found)
 
 

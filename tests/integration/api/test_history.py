@@ -168,7 +168,7 @@ async def test_gap_in_the_history_is_reported_and_a_hold_that_ended_in_it_is_unc
         await past.fill(maker.made)
         claim = WriterTerm("cluster", 0)
         gap = HistoryGap(first_number=2, last_number=9, from_ms=WALL_MS + 10, to_ms=WALL_MS + 5_000)
-        await past.history.skip(claim, gap)
+        await past.history.record_gap(claim, gap)
         await settle(past.history, claim, lost=[lost], now_ms=WALL_MS + 5_000, is_done=True)
         within = (await past.ask("?resource=nightly-report&at=2023-11-14T22:13:22")).json
         sure = (await past.ask(f"?at={SHOWN}.010")).json

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from gorilla.consensus.driver import Driver
+from gorilla.consensus.driver import EngineDriver
 from gorilla.consensus.gate import ConsensusGate
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.cluster import ClusterService
@@ -73,7 +73,7 @@ async def test_a_node_replaying_a_long_log_stays_responsive_and_reports_progress
     node.kill()
     node.start()
     failures: list[BaseException] = []
-    driver = Driver(lambda _: node.engine, on_change=lambda: None, on_failure=failures.append)
+    driver = EngineDriver(lambda _: node.engine, on_change=lambda: None, on_failure=failures.append)
     progress: list[tuple[int, int]] = []
     service = ClusterService(driver, node.replica, node.clock, "1.2.3")
 
@@ -88,7 +88,7 @@ async def test_a_node_replaying_a_long_log_stays_responsive_and_reports_progress
         driver.stop()
 
     assert failures == []
-    assert node.replica.table.held == LOCKS
+    assert node.replica.table.lease_count == LOCKS
     assert len(progress) >= 5, "it answered between the portions"
     assert sorted(progress) == progress
     assert {last for _, last in progress} == {node.applied}

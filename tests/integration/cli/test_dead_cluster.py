@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from tests.support.cli.commands import VERBS, arguments_for
 from tests.support.cli.invoking import DEAD, CommandResult, gorilla, process
 from tests.support.selection import sized
@@ -41,7 +41,7 @@ NETWORK_COMMANDS = [one for one in VERBS if one.id not in GORILLAD_COMMANDS | RE
 REPORTING_COMMANDS = {"doctor"}
 """Commands whose report of the problem is their output, on stdout."""
 
-EXPECTED_EXIT_CODES = {Exit.UNAVAILABLE, Exit.UNKNOWN, Exit.REFUSED}
+EXPECTED_EXIT_CODES = {ExitCode.UNAVAILABLE, ExitCode.UNKNOWN, ExitCode.REFUSED}
 
 
 @contextlib.contextmanager
@@ -110,7 +110,7 @@ def check_clean_failure(
     assert "bug" not in ran.err, said
     assert ran.took_s < DEADLINE_S + SLACK_S, said
     if path[0] in LOCAL_COMMANDS:
-        assert ran.code in {Exit.OK, Exit.USAGE, Exit.NOT_FOUND}, said
+        assert ran.code in {ExitCode.OK, ExitCode.USAGE, ExitCode.NOT_FOUND}, said
         return
     assert ran.code in EXPECTED_EXIT_CODES, said
     lines = ran.err.strip().splitlines()

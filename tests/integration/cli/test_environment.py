@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from tests.support.api.served import served_api
 from tests.support.cli.invoking import DEAD
 from tests.support.tree import ROOT
@@ -119,7 +119,7 @@ def test_internal_failure_exits_with_70_and_never_with_the_conflict_code(url, ho
 
     code, out, err = run_installed(DEAD, "lock", "show", "x", "--deadline", "1", python=program)
 
-    assert (code, out) == (Exit.SOFTWARE, ""), err
+    assert (code, out) == (ExitCode.SOFTWARE, ""), err
     assert how in {"stderr", "reader"} or err.startswith("gorilla: ")
 
 

@@ -2,7 +2,7 @@
 
 import json
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from tests.support.cli.invoking import Terminal
 
 FORCE = ("lock", "force-release", "a", "--reason", "it hangs")
@@ -23,7 +23,7 @@ def test_force_release_spares_a_holder_that_arrives_after_the_prompt(shell):
     healthy = shell.token("a", "--owner", "healthy")
     terminal.type("y\n")
 
-    assert terminal.end() == Exit.CONFLICT
+    assert terminal.end() == ExitCode.CONFLICT
     assert "'healthy' has the lock" in terminal.text
     assert shell("lock", "status", "a", healthy).code == 0
 
@@ -53,10 +53,10 @@ def test_force_release_with_a_fencing_token_ends_only_that_hold(shell):
 
     released = json.loads(forced.out)["released"]
     assert released == [{"owner": "ann", "fencingToken": int(ann)}]
-    assert (again.code, again.out) == (Exit.CONFLICT, "")
+    assert (again.code, again.out) == (ExitCode.CONFLICT, "")
     assert f"The hold with fencing token {ann} has ended: 'bob' has the lock" in again.err
     assert (everybody.code, everybody.err) == (0, "Took a away from 1 holder.\n")
-    assert shell(*FORCE, "--fencing-token", ann, "--yes").code == Exit.NOT_FOUND
+    assert shell(*FORCE, "--fencing-token", ann, "--yes").code == ExitCode.NOT_FOUND
 
 
 def test_waiving_the_minimum_gap_between_grants_emits_an_event(shell):
@@ -69,10 +69,10 @@ def test_waiving_the_minimum_gap_between_grants_emits_an_event(shell):
     again = shell(*lift)
     events = shell.done("lock", "watch", "--since", "0", "--type", "gap_lifted", "--count", "1")
 
-    assert refused.code == Exit.CONFLICT
+    assert refused.code == ExitCode.CONFLICT
     assert "The policy of 'a' allows the next grant in" in refused.err
     assert (lifted.code, lifted.out) == (0, "")
-    assert again.code == Exit.NOT_FOUND
+    assert again.code == ExitCode.NOT_FOUND
     assert events.split()[2:] == ["gap_lifted", "a", "eve", "the", "wrong", "month"]
     assert "30d after success" in shell.done("policy", "list")
     shell.token("a", "--owner", "bob")
@@ -89,7 +89,7 @@ def test_a_lock_delay_follows_a_forced_release_and_is_explained(shell):
 
     assert "10m" in table
     assert "Its policy keeps it free for " in forced.err
-    assert refused.code == Exit.CONFLICT
+    assert refused.code == ExitCode.CONFLICT
     assert "'ann' lost 'a' without a release" in refused.err
     assert "'ann' lost it without a release" in explained
     shell.token("a", "--owner", "bob")

@@ -10,7 +10,7 @@ import pytest
 import yaml
 from wcwidth import width
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from tests.support.api.served import ThreadedApi
 from tests.support.cli.invoking import PROGRAM, Terminal, at_terminal, clean, process, started
 from tests.support.service.old_names import OldNode
@@ -151,10 +151,10 @@ def test_force_release_requires_confirmation(shell):
     still = shell("lock", "status", "a", token)
     forced = shell(*command, "--yes", "--by", "me")
 
-    assert (silent.code, said_no, still.code) == (Exit.USAGE, Exit.CONFLICT, 0)
+    assert (silent.code, said_no, still.code) == (ExitCode.USAGE, ExitCode.CONFLICT, 0)
     assert "Nothing was done." in terminal.text
     assert (forced.code, forced.err) == (0, "Took a away from 1 holder.\n")
-    assert shell("lock", "status", "a", token).code == Exit.NOT_FOUND
+    assert shell("lock", "status", "a", token).code == ExitCode.NOT_FOUND
 
 
 # -- events
@@ -189,7 +189,7 @@ def test_watch_filters_events_and_prints_one_json_line_each(shell):
 
     (line,) = out.splitlines()
     assert json.loads(line)["type"] == "released"
-    assert shell("lock", "watch", "--type", "nonsense").code == Exit.USAGE
+    assert shell("lock", "watch", "--type", "nonsense").code == ExitCode.USAGE
 
 
 def test_watch_stops_at_ctrl_c_and_says_how_to_resume(shell):
@@ -199,7 +199,7 @@ def test_watch_stops_at_ctrl_c_and_says_how_to_resume(shell):
 
     terminal.type("\x03")
 
-    assert terminal.end() == Exit.INTERRUPTED
+    assert terminal.end() == ExitCode.INTERRUPTED
     assert "Stopped. To continue from here, use --since 1." in terminal.text
 
 
@@ -212,7 +212,7 @@ def test_top_refreshes_its_page_and_restores_the_screen(shell):
 
     terminal.type("\x03")
 
-    assert terminal.end() == Exit.INTERRUPTED, terminal.text
+    assert terminal.end() == ExitCode.INTERRUPTED, terminal.text
     assert terminal.raw.index("\x1b[?1049h") < terminal.raw.index("\x1b[?1049l")
 
 
@@ -225,7 +225,7 @@ def test_top_prints_successive_pages_in_a_pipe(shell):
     pages.send_signal(signal.SIGINT)
     pages.communicate(timeout=20)
 
-    assert pages.returncode == Exit.INTERRUPTED
+    assert pages.returncode == ExitCode.INTERRUPTED
     assert [page["holds"][0]["resource"] for page in found] == ["a", "a"]
 
 
@@ -248,7 +248,7 @@ def test_a_session_holds_locks_until_it_is_ended(shell):
     assert kept["remaining"] > 29
     assert (ended.code, ended.err) == (0, "Ended.\n")
     assert shell.json("lock", "show", "a")["held"] is False
-    assert gone.code == Exit.NOT_FOUND
+    assert gone.code == ExitCode.NOT_FOUND
 
 
 def test_session_keep_command_with_watch_sends_heartbeats_until_the_session_ends(shell):
@@ -265,7 +265,7 @@ def test_session_keep_command_with_watch_sends_heartbeats_until_the_session_ends
         finally:
             keeper.kill()
 
-    assert keeper.returncode == Exit.LOST
+    assert keeper.returncode == ExitCode.LOST
     assert "There is no live session with that id" in err
 
 

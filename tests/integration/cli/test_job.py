@@ -10,7 +10,7 @@ import pytest
 
 from gorilla.api.routes.jobs import JobRoutes
 from gorilla.cli import bulk, job
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
@@ -85,7 +85,7 @@ def test_job_list_shows_the_worst_first_and_summarizes_all_jobs(shell, monkeypat
     assert "(Europe/Berlin)" in rows(listed.out)[1][2]
     assert rows(listed.out)[1][4] == "2027-03-04 21:00:00"
     summary = "1 of 4 jobs is on time; 1 missed, 1 failed, 1 overrun; 1 job without a schedule.\n"
-    assert (listed.code, listed.err) == (Exit.OK, summary)
+    assert (listed.code, listed.err) == (ExitCode.OK, summary)
     assert cut.err == f"These are the first 1; --limit N or --all shows more.\n{summary}"
     assert [one["state"] for one in shell.json("job", "list", "--state", "ok")] == ["ok"]
 
@@ -95,12 +95,14 @@ def test_job_list_check_ignores_the_state_filter_and_fails_without_a_scheduled_j
     def check(*options):
         return shell("job", "list", "--check", *options).code
 
-    assert check("--state", "ok", "--limit", "1") == Exit.CONFLICT
-    assert check("--prefix", "cron/stopped") == check("--prefix", "cron/report") == Exit.CONFLICT
-    assert check("--prefix", "cron/backup") == Exit.OK
-    assert check("--prefix", "crno/") == check("--prefix", "migration") == Exit.NOT_FOUND
+    assert check("--state", "ok", "--limit", "1") == ExitCode.CONFLICT
+    assert (
+        check("--prefix", "cron/stopped") == check("--prefix", "cron/report") == ExitCode.CONFLICT
+    )
+    assert check("--prefix", "cron/backup") == ExitCode.OK
+    assert check("--prefix", "crno/") == check("--prefix", "migration") == ExitCode.NOT_FOUND
     dead = gorilla("job", "list", "--check", GORILLA_ENDPOINTS=DEAD, GORILLA_DEADLINE="0.2")
-    assert dead.code == Exit.UNAVAILABLE
+    assert dead.code == ExitCode.UNAVAILABLE
 
 
 @pytest.fixture
@@ -117,9 +119,9 @@ def test_job_check_fails_against_a_node_without_job_routes(shell, jobs):
     retired = shell("job", "retire", "--prefix", "o", "--reason", "unused", "--yes")
     failed = shell("label", "list", "--failed")
 
-    assert (checked.code, retired.code) == (Exit.REFUSED, Exit.REFUSED)
+    assert (checked.code, retired.code) == (ExitCode.REFUSED, ExitCode.REFUSED)
     assert "Upgrade all nodes" in checked.err
-    assert (failed.code, failed.err, rows(failed.out)[1][0]) == (Exit.OK, "", "old")
+    assert (failed.code, failed.err, rows(failed.out)[1][0]) == (ExitCode.OK, "", "old")
     assert [grade for grade, _, _ in doctor_on_jobs(shell)] == ["note"]
 
 
@@ -154,7 +156,7 @@ def test_job_show_suggests_rerunning_an_unscheduled_job_by_its_label(shell, jobs
     assert "a run that is missing is not reported" in shown
     assert "failed with exit code 3" in shown
     assert "\ngorilla run migration '--once-for=-v 1' -- COMMAND\n" in shown
-    assert shell("job", "list", "--check").code == Exit.CONFLICT
+    assert shell("job", "list", "--check").code == ExitCode.CONFLICT
 
 
 def test_retiring_a_jobs_missed_schedule_does_not_affect_its_active_schedule(shell, jobs):
@@ -189,13 +191,13 @@ def test_jobs_are_retired_by_prefix_after_a_confirmation(shell, monkeypatch):
     terminal = Terminal(*line, **shell.environment)
     terminal.wait_for(re.escape("Retire 4 jobs below cron/ (4 with a schedule)?"))
     terminal.type("n\n")
-    assert terminal.end() == Exit.CONFLICT
+    assert terminal.end() == ExitCode.CONFLICT
     assert len(shell.json("job", "list")) == 5
 
     assert shell(*line, "--yes").err == "Retired 4 of 4 jobs.\n"
     assert "missed" not in shell.done("job", "list")
     assert "migration" in shell.done("job", "list")
-    assert shell("job", "retire", "--prefix", "x", "--reason", "r", "-y").code == Exit.NOT_FOUND
+    assert shell("job", "retire", "--prefix", "x", "--reason", "r", "-y").code == ExitCode.NOT_FOUND
 
 
 @pytest.mark.parametrize(
@@ -205,7 +207,7 @@ def test_jobs_are_retired_by_prefix_after_a_confirmation(shell, monkeypatch):
 def test_retire_with_ambiguous_or_empty_selectors_is_a_usage_error(words):
     line = shlex.split(f"job retire {words} --reason unused --yes")
 
-    assert gorilla(*line, GORILLA_ENDPOINTS=DEAD).code == Exit.USAGE
+    assert gorilla(*line, GORILLA_ENDPOINTS=DEAD).code == ExitCode.USAGE
 
 
 async def test_removal_by_prefix_that_is_refused_halfway_reports_its_progress():
@@ -223,7 +225,7 @@ async def test_removal_by_prefix_that_is_refused_halfway_reports_its_progress():
         deleted = await asyncio.to_thread(shell, "checkpoint", "delete", *options)
         results = api.node.replica.table.results
 
-    assert (retired.code, deleted.code) == (Exit.DENIED, Exit.DENIED)
+    assert (retired.code, deleted.code) == (ExitCode.DENIED, ExitCode.DENIED)
     assert "Retired 2 of 3 jobs. The others may remain" in retired.err
     assert "Deleted 2 of 3 checkpoints. The others may remain" in deleted.err
     assert list(results.runs.items) == list(results.checkpoints.items) == ["a/shared", "b"]

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from gorilla.client import Client, Conflict
 from tests.support.cli.invoking import PROGRAM, Terminal, clean, process, started
 from tests.support.network.lines import Lines, State
@@ -32,7 +32,7 @@ def test_a_lock_is_acquired_extended_and_released_with_its_token(shell):
     assert (lock["reason"], lock["fencingToken"]) == ("why", 1)
     assert status["timeout"] > 100
     assert (released.code, released.out, released.err) == (0, "", "Released a.\n")
-    assert shell("lock", "status", "a", token).code == Exit.NOT_FOUND
+    assert shell("lock", "status", "a", token).code == ExitCode.NOT_FOUND
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_second_acquire_by_one_owner_warns_and_is_refused_with_no_reuse(shell):
     assert "'me' already held 'a'" in again.err
     assert "--no-reuse" in again.err
     assert "(no reuse)" in policy
-    assert [(one.code, one.out) for one in (refused, ruled)] == [(Exit.CONFLICT, "")] * 2
+    assert [(one.code, one.out) for one in (refused, ruled)] == [(ExitCode.CONFLICT, "")] * 2
     assert "same owner name" in refused.err
 
 
@@ -96,7 +96,7 @@ def test_lock_token_can_come_from_the_environment_or_stdin(shell):
     assert shell("lock", "release", "b", "-", text=f"{second}\n").code == 0
     nowhere = shell("lock", "release", "b")
 
-    assert nowhere.code == Exit.USAGE
+    assert nowhere.code == ExitCode.USAGE
     assert "on stdin (with `-`), or in GORILLA_LOCK_TOKEN" in nowhere.err
 
 
@@ -105,7 +105,7 @@ def test_each_invocation_gets_a_distinct_default_owner(shell):
 
     refused = shell("lock", "acquire", "a", "--timeout", "60")
 
-    assert refused.code == Exit.CONFLICT
+    assert refused.code == ExitCode.CONFLICT
     assert re.search(r"'\S+@\S+:\d+-\w{6}' holds 'a' for", refused.err)
     assert refused.out == ""
 
@@ -115,7 +115,7 @@ def test_acquire_repeated_with_one_idempotency_key_returns_the_same_lock(shell):
 
     assert shell.token("a", "--owner", "me", "--idempotency-key", "k1") == first
     other = shell("lock", "acquire", "b", "--timeout", "60", "--idempotency-key", "k1")
-    assert other.code == Exit.REFUSED
+    assert other.code == ExitCode.REFUSED
 
 
 def test_several_locks_are_acquired_all_or_none(shell):
@@ -126,7 +126,7 @@ def test_several_locks_are_acquired_all_or_none(shell):
     table = shell.done("lock", "extend", "--group", held["group"], "--timeout", "90")
     group = re.search(r"group token +(\S+)", table)
 
-    assert none.code == Exit.CONFLICT
+    assert none.code == ExitCode.CONFLICT
     assert [one["resource"] for one in held["locks"]] == ["a", "b"]
     assert group is not None
     assert shell("lock", "release", "--group", group[1]).code == 0
@@ -140,7 +140,7 @@ def test_semaphore_admits_holders_up_to_its_limit_and_refuses_a_shared_request(s
     full = shell("lock", "acquire", "gpu", "--limit", "2", "--timeout", "60")
     otherwise = shell("lock", "acquire", "gpu", "--shared", "--timeout", "60")
 
-    assert (full.code, otherwise.code) == (Exit.CONFLICT, Exit.REFUSED)
+    assert (full.code, otherwise.code) == (ExitCode.CONFLICT, ExitCode.REFUSED)
     assert "held by 2 of 2" in shell.done("lock", "show", "gpu")
 
 
@@ -159,7 +159,7 @@ def test_semaphore_admits_holders_up_to_its_limit_and_refuses_a_shared_request(s
 def test_invalid_acquire_arguments_are_usage_errors(shell, arguments, said):
     ran = shell("lock", "acquire", *arguments)
 
-    assert (ran.code, ran.out) == (Exit.USAGE, "")
+    assert (ran.code, ran.out) == (ExitCode.USAGE, "")
     assert said in ran.err
 
 
@@ -182,7 +182,7 @@ def test_wait_that_times_out_names_the_holder(shell):
 
     ran = shell("lock", "acquire", "a", "--timeout", "5", "--wait", "300ms")
 
-    assert ran.code == Exit.CONFLICT
+    assert ran.code == ExitCode.CONFLICT
     assert "'holder' holds 'a'" in ran.err
 
 
@@ -256,7 +256,7 @@ def test_command_exits_with_outcome_unknown_if_the_node_dies_before_responding(c
             connection.recv(65_536)
     waiter.communicate(timeout=60)
 
-    assert waiter.returncode == Exit.UNKNOWN
+    assert waiter.returncode == ExitCode.UNKNOWN
 
 
 def test_acquire_with_keep_alive_replaces_a_session_that_expired_during_an_outage(shell, lines):
@@ -285,7 +285,7 @@ def test_wait_for_a_lock_whose_token_is_in_the_environment_is_refused_at_once(sh
     own = shell("lock", "acquire", "a", *wait, GORILLA_LOCK_TOKEN=token)
     other = shell("lock", "acquire", "other", *wait, GORILLA_LOCK_TOKEN=token)
 
-    assert (own.code, other.code) == (Exit.USAGE, Exit.CONFLICT)
+    assert (own.code, other.code) == (ExitCode.USAGE, ExitCode.CONFLICT)
     assert "'a' is already held around this command" in own.err
 
 
@@ -298,7 +298,7 @@ def test_deadlock_is_refused_and_its_cycle_is_shown(shell):
     waiter.send_signal(signal.SIGINT)
     waiter.communicate(timeout=20)
 
-    assert ran.code == Exit.CONFLICT
+    assert ran.code == ExitCode.CONFLICT
     assert "bert waits for a, held by anna" in ran.err
 
 
@@ -332,7 +332,7 @@ def test_lock_is_released_if_its_token_cannot_be_printed(shell, resources):
             check=False,
         )
 
-    assert (done.returncode, shell.json("lock", "list")) == (Exit.IO, [])
+    assert (done.returncode, shell.json("lock", "list")) == (ExitCode.IO, [])
     assert done.stderr == "gorilla: The output can't be written: No space left on device.\n"
 
 
@@ -351,7 +351,7 @@ def test_reused_lock_is_not_released_if_its_token_cannot_be_printed(shell, share
             check=False,
         )
 
-    assert (done.returncode, shell("lock", "status", "a", token).code) == (Exit.IO, 0)
+    assert (done.returncode, shell("lock", "status", "a", token).code) == (ExitCode.IO, 0)
     assert "is not released" in done.stderr
 
 
@@ -368,7 +368,7 @@ def test_checkpoint_save_with_a_lock_token_uses_the_time_as_its_sequence_number(
                 client.checkpoints.save("a", token, 1, sequence=earlier, release=release)
         client.checkpoints.save("a", token, 3, sequence=earlier + 3_600_000_000)
     behind = shell(*save, "4")
-    assert (behind.code, shell.done("checkpoint", "show", "a", "-q")) == (Exit.CONFLICT, "3\n")
+    assert (behind.code, shell.done("checkpoint", "show", "a", "-q")) == (ExitCode.CONFLICT, "3\n")
     assert "clock" in behind.err
 
 
@@ -392,11 +392,11 @@ def test_policy_set_lists_the_holds_that_the_new_policy_ends_or_shortens(shell):
 
 def test_policy_set_checks_all_pages_of_held_locks_but_truncates_its_report(shell, monkeypatch):
     monkeypatch.setattr("gorilla.cli.policy.PAGE_SIZE", 2)
-    monkeypatch.setattr("gorilla.cli.policy.LOCKS_LISTED_MAX", 3)
+    monkeypatch.setattr("gorilla.cli.policy.AFFECTED_LOCKS_LISTED_MAX", 3)
     shell.token(*(f"job/{number}" for number in range(7)))
 
     ran = shell("policy", "set", "job/", "--max-lifetime", "5m")
-    monkeypatch.setattr("gorilla.cli.policy.LOCKS_CHECKED_MAX", 6)
+    monkeypatch.setattr("gorilla.cli.policy.AFFECTED_LOCKS_CHECKED_MAX", 6)
     partly = shell("policy", "set", "job/", "--max-lifetime", "5m")
 
     assert ran.err.count("held by") == 3
@@ -425,7 +425,7 @@ def test_acquire_with_an_unknown_outcome_explains_how_to_retry():
         )  # fmt: skip
 
     first, second = ran.err.splitlines()
-    assert ran.code == Exit.UNKNOWN
+    assert ran.code == ExitCode.UNKNOWN
     owner = re.fullmatch(
         r"If it was acquired, (\S+) holds it. Run this again with --reuse --owner \1", first
     )

@@ -7,9 +7,9 @@ import time
 
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from gorilla.cli.terminal import notices
-from gorilla.cli.terminal.notices import WaitLog
+from gorilla.cli.terminal.notices import LockWaitLogger
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client
 from gorilla.client.outer_holds import OUTER_HOLDS_VARIABLE
@@ -44,7 +44,7 @@ def test_wait_for_a_lock_of_an_enclosing_run_is_refused_at_once(shell, inner):
         shell, "nightly", "--owner", "me", "--", *GORILLA, "run", "between", "--", *GORILLA, *inner
     )
 
-    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert (ran.code, ran.out) == (ExitCode.USAGE, ""), ran
     assert "'nightly' is already held around this command, by 'me' since " in ran.err
     assert ran.took_s < SOON_S
 
@@ -53,7 +53,7 @@ def test_nested_campaign_for_the_same_election_is_refused(shell):
     again = (*GORILLA, "elect", "boss", "--", "echo", "inner")
     ran = process("elect", "boss", "--", *again, **shell.environment)
 
-    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert (ran.code, ran.out) == (ExitCode.USAGE, ""), ran
 
 
 @pytest.mark.parametrize("kind", [("--shared",), ("--limit", "2")])
@@ -66,7 +66,7 @@ def test_nested_run_can_share_the_shared_lock_or_semaphore_of_its_enclosing_run(
 def test_nested_run_with_no_wait_exits_with_a_conflict(shell):
     ran = run(shell, "r", "--", *GORILLA, "run", "r", "--no-wait", "--", "echo", "inner")
 
-    assert (ran.code, ran.out) == (Exit.CONFLICT, "")
+    assert (ran.code, ran.out) == (ExitCode.CONFLICT, "")
 
 
 def test_nested_run_waits_for_a_semaphore_slot_of_another_holder(shell):
@@ -111,7 +111,9 @@ def test_long_wait_is_logged_repeatedly_but_an_election_wait_only_on_changes(
     with Client(served.url) as client:
         for only_changes in (False, True):
             stderr = io.StringIO()
-            with WaitLog(client, Output(stderr=stderr), ["a"], "bert", only_changes=only_changes):
+            with LockWaitLogger(
+                client, Output(stderr=stderr), ["a"], "bert", only_changes=only_changes
+            ):
                 time.sleep(1.0)
             ended = stderr.getvalue()
             time.sleep(0.2)
@@ -129,7 +131,7 @@ def test_wait_is_not_logged_after_the_client_has_hung_up(served, monkeypatch):
     client = Client(served.url)
     client.hang_up()
 
-    with WaitLog(client, Output(stderr=stderr), ["a"], "bert"):
+    with LockWaitLogger(client, Output(stderr=stderr), ["a"], "bert"):
         time.sleep(0.5)
 
     assert stderr.getvalue() == ""
@@ -143,7 +145,7 @@ def test_command_reports_that_no_node_has_responded_yet_while_it_retries(argumen
 
     ran = gorilla(*arguments, "--endpoint", DEAD, "--deadline", "4")
 
-    assert (ran.code, ran.err.startswith(begun)) == (Exit.UNAVAILABLE, True), ran
+    assert (ran.code, ran.err.startswith(begun)) == (ExitCode.UNAVAILABLE, True), ran
     terminal = Terminal(*arguments, "--endpoint", DEAD, "--deadline", "9")
     terminal.wait_for("no answer yet", within_s=8.0)
     terminal.type("\x03")
@@ -180,4 +182,4 @@ def test_wait_capped_by_a_policy_is_reported_when_an_idempotency_key_is_given(sh
         "lock", "acquire", "d/1", "--timeout", "9", "--wait", "30", "--idempotency-key", "k"
     )
 
-    assert (ran.code, "The wait took 1" in ran.err) == (Exit.CONFLICT, True), ran
+    assert (ran.code, "The wait took 1" in ran.err) == (ExitCode.CONFLICT, True), ran

@@ -12,8 +12,8 @@ from gorilla.api.access.slowdown import DELAY_S_MAX
 from gorilla.cli.cluster import doctor as examination, probe
 from gorilla.cli.cluster.checks import check_tokens
 from gorilla.cli.cluster.doctor import doctor
-from gorilla.cli.failures import Exit
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import ExitCode
+from gorilla.cli.invocation import CliState
 from gorilla.domain.access import Right
 from gorilla.wire.access import TokenBody
 from tests.support.api.access import grant, guarded_api
@@ -30,7 +30,7 @@ async def run_doctor(token, *apis):
     absent = {name: None for name in os.environ if name not in wanted}
     ran = await asyncio.to_thread(
         CliRunner().invoke, doctor, ["--no-lock", "--seconds", "0.5", "-o", "json"],
-        obj=Cli(), env={**absent, **wanted}, standalone_mode=False, catch_exceptions=False,
+        obj=CliState(), env={**absent, **wanted}, standalone_mode=False, catch_exceptions=False,
     )  # fmt: skip
     return ran.return_value, json.loads(ran.stdout)["findings"]
 
@@ -40,7 +40,7 @@ async def test_the_doctor_blames_a_token_that_is_refused_and_not_the_network():
         code, findings = await run_doctor("gorilla_revoked", api)
 
     [refused] = [one for one in findings if one["grade"] != "ok"]
-    assert code == Exit.DENIED
+    assert code == ExitCode.DENIED
     assert (refused["check"], refused["grade"]) == ("access", "bad")
     assert "refuses this client with 401: The token is not known" in refused["text"]
     assert "Give a valid token" in refused["remedy"]
@@ -51,7 +51,7 @@ async def test_doctor_names_the_node_that_rejects_a_token_that_other_nodes_accep
         code, findings = await run_doctor(api.tokens["root"], api, other)
 
     [refused] = [one for one in findings if "refuses this client" in one["text"]]
-    assert code == Exit.REFUSED
+    assert code == ExitCode.REFUSED
     assert refused["about"] == f"127.0.0.1:{other.api.port}"
     assert "time of day" in refused["remedy"]
 

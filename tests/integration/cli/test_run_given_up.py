@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from gorilla.cli.run.lock import Acquirer, JobOptions
+from gorilla.cli.run.lock import JobLockAcquirer, JobOptions
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client
 
@@ -23,7 +23,7 @@ def test_aborted_acquisition_releases_the_lock_under_any_policy(served, mode, ru
     options = JobOptions(resource="report", timeout=60.0, wait=0.0, owner="ann", mode=mode)
     with Client(served.url) as own, Client(served.url) as other, ThreadPoolExecutor(1) as thread:
         other.policies.set("report", max_timeout=60, **rules)
-        acquirer = Acquirer(own, options, lambda _: None, Output(stderr=io.StringIO()))
+        acquirer = JobLockAcquirer(own, options, lambda _: None, Output(stderr=io.StringIO()))
         taken = thread.submit(acquirer.acquire).result()
 
         assert acquirer.abort_wait(lambda: other)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from tests.support.api.server import MemorySnapshots, running_api
 from tests.support.cli.invoking import gorilla
 from tests.support.service.node import Node
@@ -17,5 +17,5 @@ async def test_snapshot_create_fails_at_the_deadline_if_the_node_has_no_state():
         line = f"snapshot create --endpoint {api.base_url} --deadline 1"
         ran = await asyncio.to_thread(gorilla, *line.split())
 
-    assert ran.code == Exit.UNAVAILABLE
+    assert ran.code == ExitCode.UNAVAILABLE
     assert "this node has no state yet" in ran.err

@@ -8,7 +8,7 @@ import os
 import pytest
 from click.testing import CliRunner
 
-from gorilla.cli.invocation import Cli
+from gorilla.cli.invocation import CliState
 from gorilla.cli.token_audit import audit
 from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessMode
@@ -29,7 +29,7 @@ async def run_audit(api, *arguments, token=None, code=0):
     )
     absent = {name: None for name in os.environ if name not in wanted}
     ran = await asyncio.to_thread(
-        CliRunner().invoke, audit, list(arguments), obj=Cli(), env={**absent, **wanted}
+        CliRunner().invoke, audit, list(arguments), obj=CliState(), env={**absent, **wanted}
     )
     assert (ran.exception is None) == (code == 0), ran
     return ran

@@ -35,7 +35,7 @@ async def collect_page(prefix=None, **options):
         ]
         while len(api.node.replica.table.waiters) < len(waits):
             await asyncio.sleep(0.01)
-        found = await face(lambda c: top.TopCollector(c, prefix).collect())
+        found = await face(lambda c: top.TopPageCollector(c, prefix).collect())
         for wait in waits:
             wait.cancel()
     contended = [(one.resource, one.waiting) for one in found.contended]
@@ -81,7 +81,7 @@ async def test_top_and_lock_show_say_why_a_lock_needs_attention():
         run = await face(lambda c: c.acquire("cron", owner="carla", timeout=60, once_for="night"))
         await api.ask("DELETE", f"/api/v1/locks/cron/{run.token}?exitCode=3")
         await api.node.concerns.sweep()
-        content = await face(lambda c: top.TopCollector(c, None).collect())
+        content = await face(lambda c: top.TopPageCollector(c, None).collect())
         state = await face(lambda c: c.show("quiet"))
         for wait in waits:
             wait.cancel()
@@ -111,7 +111,7 @@ async def test_top_shows_a_wait_for_any_of_several_locks_only_once():
         for path, body in requests:
             waits.append(asyncio.create_task(api.ask("POST", path, json=body | wait)))
             await until(lambda: len(api.node.replica.table.waiters) == len(waits))
-        content = await face(lambda c: top.TopCollector(c, None).collect())
+        content = await face(lambda c: top.TopPageCollector(c, None).collect())
         for task in waits:
             task.cancel()
 

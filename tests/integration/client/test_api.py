@@ -22,7 +22,7 @@ from gorilla.client.calls import (
 )
 from gorilla.client.calls.options import build_release_query
 from gorilla.client.core import events
-from gorilla.client.core.batch import Batch
+from gorilla.client.core.batch import BatchBuilder
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireAnyBody, AcquireBody
@@ -88,7 +88,7 @@ def calls() -> dict[str, Call]:
         "checkFencingToken": locks.check_fencing("a", 7, stale=True),
         "extendGroup": groups.extend("g", 3, "o"),
         "releaseGroup": groups.release("g", outcome=ended),
-        "runBatch": Batch().call(),
+        "runBatch": BatchBuilder().call(),
         "openSession": sessions.open("o", 3, ["x"]),
         "keepSession": sessions.send_heartbeat("s"),
         "listSessions": sessions.list_sessions(7),
@@ -239,7 +239,7 @@ async def test_cluster_with_a_full_idempotency_key_table_still_serves_writes(kin
             ask = {"owner": "anna", "timeout": 10, "idempotency_key": "mine"}
             await face(lambda c: c.acquire("job", **ask))
 
-        assert node.replica.table.key_count == 2
+        assert node.replica.table.idempotency_key_count == 2
     assert caught.value.bound == "idempotency_keys_max"
 
 

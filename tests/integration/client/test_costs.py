@@ -90,10 +90,10 @@ async def run(program: str, url: str) -> subprocess.CompletedProcess[str]:
 
 async def test_client_imports_few_modules_and_makes_few_function_calls_per_short_hold():
     async with running_api() as api:
-        before = api.server.requests
+        before = api.server.request_count
         modules, calls, wakeups = json.loads((await run(PROGRAM, api.base_url)).stdout)
 
-        assert api.server.requests - before == 2 * 21
+        assert api.server.request_count - before == 2 * 21
     assert SLOW_TO_LOAD.isdisjoint(modules)
     assert sum(name.startswith("gorilla") for name in modules) <= OWN_MODULES_MAX
     assert calls <= CALLS_MAX

@@ -79,12 +79,12 @@ async def test_checkpoint_save_that_exceeds_the_callers_quota_is_not_retried(kin
     ):
         a, b = [await face(lambda c, n=name: c.acquire(n, owner="o", timeout=60)) for name in "ab"]
         await face(lambda c: c.checkpoints.save("a", a.token, 1))
-        before = guarded.api.server.requests
+        before = guarded.api.server.request_count
 
         with pytest.raises(QuotaExceeded, match="max_checkpoints"):
             await face(lambda c: c.checkpoints.save("b", b.token, 1))
 
-        assert guarded.api.server.requests == before + 1
+        assert guarded.api.server.request_count == before + 1
 
 
 async def test_deadlock_involving_a_lock_held_by_an_enclosing_run_is_detected(kind, monkeypatch):

@@ -24,11 +24,11 @@ async def test_many_locks_are_extended_and_released_by_few_requests(kind):
             await face(lambda c, n=n: c.lock(f"shard/{n}", timeout=9, owner="me").acquire())
             for n in range(HOLDS)
         ]
-        before, tokens = api.server.requests, [lock.token for lock in held]
+        before, tokens = api.server.request_count, [lock.token for lock in held]
         await until(lambda: all(one.token != t for one, t in zip(held, tokens, strict=True)), 30.0)
-        extending = api.server.requests - before
+        extending = api.server.request_count - before
         await face.close()
-        releasing = api.server.requests - before - extending
+        releasing = api.server.request_count - before - extending
 
         assert extending < HOLDS / 2
         assert releasing < HOLDS / 2
@@ -113,7 +113,7 @@ async def test_short_holds_share_one_thread_that_ends_with_their_client():
         earlier = set(keeper_threads())
         [thread] = await asyncio.to_thread(work, api.base_url) - earlier
 
-        assert api.server.requests == 2 * 21
+        assert api.server.request_count == 2 * 21
         await until(lambda: not thread.is_alive())
 
 

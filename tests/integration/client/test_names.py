@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from gorilla.client import AlreadyHeld, AsyncClient, Client, InvalidRequest
 from tests.support.api.server import RunningApi, running_api
 from tests.support.cli.invoking import process
@@ -60,7 +60,7 @@ async def test_error_names_the_invisible_character_in_a_lock_name(kind: str):
 def test_election_name_with_leading_white_space_is_refused(shell):
     ran = process("elect", " scheduler", "--", "echo", "ran", **shell.environment)
 
-    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert (ran.code, ran.out) == (ExitCode.USAGE, ""), ran
     assert "must not begin with white space" in ran.err
     with Client() as client, pytest.raises(ValueError, match="must not begin with white space"):
         client.election("\u00a0scheduler")
@@ -71,12 +71,12 @@ def test_nested_run_is_refused_across_unicode_normal_forms(shell):
 
     ran = process("run", APART, "--", *inner, **shell.environment)
 
-    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert (ran.code, ran.out) == (ExitCode.USAGE, ""), ran
     assert "is already held around this command" in ran.err
 
 
 def test_a_run_under_a_name_that_ends_in_a_space_is_refused(shell):
     ran = process("run", "nightly-backup ", "--", "echo", "ran", **shell.environment)
 
-    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert (ran.code, ran.out) == (ExitCode.USAGE, ""), ran
     assert "character 15 of 15 is U+0020 SPACE; leave it out" in ran.err

@@ -13,7 +13,7 @@ from gorilla.client import AsyncClient, Forbidden, Unauthenticated, Unavailable,
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.access import Right
 from gorilla.identity.issuers import TrustedIssuers
-from gorilla.service.access.authentication import AccessMode, ConfiguredRule, RuleKind
+from gorilla.service.access.authentication import AccessMode, AccessRuleKind, ConfiguredAccessRule
 from gorilla.service.time import SystemClock
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import until
@@ -271,7 +271,9 @@ async def test_a_run_whose_token_is_revoked_says_why_its_command_was_ended(monke
 
 async def test_revoking_a_token_reports_a_configured_token_of_the_same_name(monkeypatch):
     async with guarded_api() as api:
-        chief = ConfiguredRule(kind=RuleKind.TOKEN, name="chief", grant=grant(Right.OPERATE))
+        chief = ConfiguredAccessRule(
+            kind=AccessRuleKind.TOKEN, name="chief", grant=grant(Right.OPERATE)
+        )
         api.api.api._access._control.configured_rules = (chief,)
         monkeypatch.setenv("GORILLA_ENDPOINTS", api.api.base_url)
         monkeypatch.setenv("GORILLA_TOKEN", await api.allow("boss", grant(Right.OPERATE)))

@@ -18,7 +18,7 @@ from gorilla.client.errors import Silence
 from gorilla.client.transports import (
     common as transport,
 )
-from gorilla.client.transports.blocking import Attempt
+from gorilla.client.transports.blocking import InFlightRequest
 from gorilla.client.transports.connections import Connection
 from tests.support.client.faces import FACES, open_client
 from tests.support.client.scripted import problem
@@ -357,7 +357,7 @@ def connected_pair() -> tuple[Connection, socket.socket, socket.socket]:
 
 def test_the_node_sees_a_hang_up_although_a_child_has_inherited_the_connection():
     connection, ours, theirs = connected_pair()
-    attempt = Attempt(is_waiting=True)
+    attempt = InFlightRequest(is_waiting=True)
     attempt.attach(connection)
     with theirs, ours.dup():
         attempt.hang_up()
@@ -367,7 +367,7 @@ def test_the_node_sees_a_hang_up_although_a_child_has_inherited_the_connection()
 
 def test_abort_in_a_forked_child_leaves_the_parents_connection_open(monkeypatch):
     connection, ours, theirs = connected_pair()
-    attempt = Attempt(is_waiting=False)
+    attempt = InFlightRequest(is_waiting=False)
     attempt.attach(connection)
     with theirs, ours.dup(), monkeypatch.context() as child:
         child.setattr(os, "getpid", os.getppid)

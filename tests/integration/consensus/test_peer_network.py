@@ -41,9 +41,9 @@ async def test_three_nodes_link_with_each_other_and_exchange_messages():
                 assert received["from"] != name
         info = cluster.networks["n1"].info("id-n3")
         assert (info.name, info.version, info.cluster_id) == ("n3", "1.2.3", "cluster")
-        assert set(cluster.networks["n1"].linked()) == {"id-n2", "id-n3"}
-        assert cluster.networks["n1"].heard_s("id-n3") < DEADLINE_S
-        assert cluster.networks["n1"].heard_s("id-n9") is None
+        assert set(cluster.networks["n1"].connected_member_ids()) == {"id-n2", "id-n3"}
+        assert cluster.networks["n1"].seconds_since_heard("id-n3") < DEADLINE_S
+        assert cluster.networks["n1"].seconds_since_heard("id-n9") is None
 
 
 @on_both_loops
@@ -226,7 +226,7 @@ async def test_idle_nodes_stay_linked_by_their_pings():
 
         assert pending
         assert cluster.handlers["n1"].count("disconnected") == 0
-        assert cluster.networks["n1"].heard_s("id-n2") < 0.2
+        assert cluster.networks["n1"].seconds_since_heard("id-n2") < 0.2
 
 
 @on_both_loops
@@ -306,7 +306,7 @@ async def test_added_member_is_connected_and_a_removed_member_stays_disconnected
 
         await added.until(lambda: "id-n2" in added.up())
         assert cluster.handlers["n2"].up() == ["id-n0"]
-        assert removed.id not in cluster.networks["n2"].linked()
+        assert removed.id not in cluster.networks["n2"].connected_member_ids()
 
 
 @on_both_loops

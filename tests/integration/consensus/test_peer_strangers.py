@@ -72,7 +72,7 @@ async def test_wiped_node_with_a_members_name_connects_only_for_cluster_formatio
         await handler.until(lambda: handler.count("linked"))
         await formation.until(lambda: formation.count("linked"))
 
-        assert cluster.networks["n1"].linked() == ()
+        assert cluster.networks["n1"].connected_member_ids() == ()
         assert cluster.handlers["n1"].count("connected") == 0
 
 
@@ -134,7 +134,7 @@ async def test_messages_sent_to_a_removed_member_arrive_before_its_link_closes(m
 
         # A ping that meets the closed socket would reset it, with what is still unread.
         monkeypatch.setattr(link, "_PING_FRAME", b"")
-        monkeypatch.setattr(link, "CLOSE_S_MAX", DEADLINE_S)
+        monkeypatch.setattr(link, "CLOSE_TIMEOUT_S", DEADLINE_S)
         network.send("id-n2", {"type": "removed", "filler": bytes(1_000_000)})
         network.flush()
         network.follow_membership(lambda: (), {"id-n2"}.__contains__)

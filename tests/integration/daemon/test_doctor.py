@@ -99,7 +99,7 @@ def test_doctor_retries_when_a_running_node_removes_a_file(monkeypatch, director
 
     monkeypatch.setattr(doctor, "ReadOnlyDirectory", Vanishing)
     with DirectoryDisk(directory):
-        found = doctor.examine(directory)
+        found = doctor.examine_data_directory(directory)
 
     assert len(gone) == 2
     assert not [one for one in found if one.grade is doctor.Severity.TROUBLE]
@@ -112,7 +112,11 @@ def test_doctor_reports_low_disk_space_and_a_read_only_file_system(monkeypatch, 
     fields[1], fields[4], fields[8] = 1, free, real.f_flag | os.ST_RDONLY
     monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result(fields))
 
-    told = [one.text for one in doctor.examine(directory) if one.grade is doctor.Severity.TROUBLE]
+    told = [
+        one.text
+        for one in doctor.examine_data_directory(directory)
+        if one.grade is doctor.Severity.TROUBLE
+    ]
 
     assert any("mounted read-only" in text for text in told)
     assert any("MiB free" in text for text in told) is (free < doctor.FREE_BYTES_MIN)

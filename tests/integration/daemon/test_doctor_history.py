@@ -9,7 +9,7 @@ from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.identity import load_or_create, save
 from gorilla.daemon.__main__ import main
 from gorilla.daemon.commands import doctor
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.service.history.records import HistoryGap, HistoryStart, WriterTerm
 from gorilla.storage import migrating
 from gorilla.storage.history import PostgresHistory
@@ -45,12 +45,12 @@ def begin_history(url, number, *, gap=0):
     async def begun():
         history, claim = PostgresHistory(url), WriterTerm(CLUSTER, 1)
         whole = HistoryStart(
-            number=number, at_ms=WALL_MS, is_whole=True, fencing_floor=FENCING_EPOCH
+            number=number, at_ms=WALL_MS, is_whole=True, fencing_floor=FENCING_EPOCH_SIZE
         )
         await history.begin(claim, whole)
         if gap:
             last = number + gap
-            await history.skip(
+            await history.record_gap(
                 claim,
                 HistoryGap(
                     first_number=number + 1, last_number=last, from_ms=WALL_MS, to_ms=WALL_MS

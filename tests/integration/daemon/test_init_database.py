@@ -7,7 +7,7 @@ import pytest
 from gorilla.config import read_env_file
 from gorilla.config.database_url import read_database_url
 from gorilla.daemon.command_line import main
-from gorilla.storage.migrating import is_current
+from gorilla.storage.migrating import is_schema_current
 from tests.support.deploy.installing import placeholder_wheel
 
 pytestmark = pytest.mark.integration
@@ -34,7 +34,7 @@ def test_the_database_is_migrated_and_every_node_gets_its_url(
     monkeypatch.setenv(VARIABLE, UNREACHABLE)
     assert init("--add=n2=10.0.0.2") == 0
 
-    assert is_current(empty_database)
+    assert is_schema_current(empty_database)
     for name in ("n1", "n2"):
         written = read_env_file(tmp_path / "made" / name / "env", {"HOME": "/"})[VARIABLE]
         assert f"{VARIABLE}={written}\n" in (tmp_path / "made" / name / "env").read_text()

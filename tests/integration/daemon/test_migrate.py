@@ -24,7 +24,7 @@ def test_migrate_needs_only_the_database_url_from_any_source(empty_database, tmp
     (tmp_path / "node.toml").write_text(f'{OF_A_NODE}[database]\nurl = "{empty_database}"\n')
 
     assert main(["migrate", "--env-file", "env"]) == 0
-    assert migrating.is_current(empty_database)
+    assert migrating.is_schema_current(empty_database)
     assert main(["migrate", "--config", "node.toml"]) == 0
     monkeypatch.setenv("GORILLA_DATABASE_URL", empty_database)
     assert main(["migrate"]) == 0

@@ -9,7 +9,7 @@ import time
 import aiohttp
 import pytest
 
-from gorilla.api.declaration import Routes
+from gorilla.api.declaration import RouteGroup
 from gorilla.api.routes.cluster import TAKE_SNAPSHOT_S_MAX
 from gorilla.client.core.retry import AUTH_FAILURE_COUNT_HEADER
 from gorilla.client.settings import ATTEMPT_TIMEOUT_S_DEFAULT, LONG_POLL_S_DEFAULT
@@ -196,7 +196,9 @@ async def test_encoded_slash_is_forwarded_unchanged_with_a_request_id(balanced):
 
 
 async def test_waiting_acquires_get_the_long_timeout(short_timeouts):
-    routes = [route for subject in Routes.__subclasses__() for route in subject.declared_routes()]
+    routes = [
+        route for subject in RouteGroup.__subclasses__() for route in subject.declared_routes()
+    ]
     waits = [
         (route.method, route.template.format(resource="a"), {"owner": "o", "wait": 30})
         for route in routes

@@ -185,7 +185,7 @@ async def test_accepted_token_is_refused_after_it_expires():
                 while not node.replica.table.waiters:
                     await asyncio.sleep(0.01)
             clock.ahead_s = 331
-            control.sweep()
+            control.invalidate_expired_identities()
             ended = await waiting
             path = f"/api/v1/locks/deploy%2Fshop/{held.json['token']}"
             replayed = await api.acquire(token, "deploy%2Fshop")
@@ -228,7 +228,7 @@ async def test_unknown_key_id_triggers_a_rate_limited_key_refresh():
             await refused(issuers, wrong)
         assert issuer.asked == ["/keys"]
 
-        clock.ahead_s += issuer_keys.KeyUrl.retry_s
+        clock.ahead_s += issuer_keys.UrlKeySource.retry_s
         issuer.keys = [SigningKey("new")]
         found = await asyncio.gather(*(issuers.verify(issuer.token()) for _ in range(5)))
 
@@ -239,10 +239,10 @@ async def test_unknown_key_id_triggers_a_rate_limited_key_refresh():
 async def test_token_with_a_new_key_gets_retry_after_while_refresh_is_rate_limited():
     async with running_issuer() as issuer:
         clock = OffsetClock()
-        clock.ahead_s = -issuer_keys.KeyUrl.retry_s
+        clock.ahead_s = -issuer_keys.UrlKeySource.retry_s
         issuers = trusting(issuer, clock=clock)
         await issuers.verify(issuer.token())
-        clock.ahead_s += issuer_keys.KeyUrl.retry_s
+        clock.ahead_s += issuer_keys.UrlKeySource.retry_s
         await refused(issuers, SigningKey("wrong").sign(issuer.claims()))
 
         clock.ahead_s += 10
@@ -261,13 +261,13 @@ async def test_token_becomes_invalid_when_its_signing_key_is_retired():
         clock = OffsetClock()
         issuers = trusting(issuer, clock=clock)
         control = Node().access(AccessMode.ENFORCE, verifiers=[issuers])
-        issuers.watch_keys(control.distrust_key)
+        issuers.set_key_retired_callback(control.invalidate_identities_for_key)
         stolen, good = issuer.token(old, exp=2**40), issuer.token(kept)
         ended, stays = await control.identify(stolen), await control.identify(good)
 
         issuer.keys = [kept, SigningKey("new")]
-        clock.ahead_s += issuer_keys.KeyUrl.refresh_s
-        await next(iter(issuers._issuers.values())).keys.read()
+        clock.ahead_s += issuer_keys.UrlKeySource.refresh_s
+        await next(iter(issuers._issuers.values())).keys.refresh()
 
         assert (ended.is_invalidated, stays.is_invalidated) == (True, False)
         assert await control.identify(good) is stays
@@ -288,7 +288,7 @@ async def test_the_keys_stay_in_use_while_the_issuer_is_down(caplog):
             issuer.is_down = True
             for _ in range(3):
                 clock.ahead_s += 2 * HOUR_S
-                await next(iter(issuers._issuers.values())).keys.read()
+                await next(iter(issuers._issuers.values())).keys.refresh()
                 assert (await issuers.verify(issuer.token())).identity
             stop.set()
             await running
@@ -318,7 +318,7 @@ async def test_token_with_an_unknown_key_gets_a_retryable_error_while_the_issuer
         issuers = trusting(issuer, clock=clock)
         await issuers.verify(issuer.token())
         issuer.keys, issuer.is_down = [SigningKey("new")], True
-        clock.ahead_s += issuer_keys.KeyUrl.retry_s
+        clock.ahead_s += issuer_keys.UrlKeySource.retry_s
         with pytest.raises(NotServedError, match="it responds with 503"):
             await issuers.verify(issuer.token())
 

@@ -12,15 +12,15 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings, strategies as st
 
 from gorilla.api.http.responses import encode_json
-from gorilla.api.presentation import fit_state_to_response
+from gorilla.api.presentation import trim_waiters_to_response_limit
 from gorilla.api.router import split_target
 from gorilla.domain.access import AccessGrant
 from gorilla.domain.commands import Acquire, AskRelease, Batch, LiftGap
 from gorilla.service.access.authentication import (
     AccessMode,
-    ConfiguredRule,
+    AccessRuleKind,
+    ConfiguredAccessRule,
     ConfiguredTokens,
-    RuleKind,
     VerifiedCredential,
     hash_token,
 )
@@ -221,7 +221,7 @@ async def test_large_session_response_lists_every_lock_but_omits_oversized_metad
             for n in range(count)
         )
         caller.api.node.consensus.write(Batch("another", 0, True, commands))
-        await until(lambda: table.held == count, 60)
+        await until(lambda: table.lease_count == count, 60)
         shown = await caller.ask("GET", f"sessions/{session}")
 
     assert len(shown["locks"]) == count
@@ -248,7 +248,7 @@ def test_waiter_list_is_truncated_only_if_released_clients_could_not_decode_it(
         fencing_token=1,
     )
 
-    readable = fit_state_to_response(state)
+    readable = trim_waiters_to_response_limit(state)
 
     assert len(readable.waiters) >= shown
     assert len(readable.waiters) + readable.more_waiters == count + 5
@@ -263,7 +263,9 @@ async def test_released_clients_can_decode_any_configured_access_rule(find_decod
     access = node.access(
         AccessMode.ENFORCE, verifiers=[ConfiguredTokens({hash_token(TOKEN): proved})]
     )
-    access.configured_rules = (ConfiguredRule(kind=RuleKind.TOKEN, name="op", grant=grant),)
+    access.configured_rules = (
+        ConfiguredAccessRule(kind=AccessRuleKind.TOKEN, name="op", grant=grant),
+    )
     async with guarded_api(node=node, access=access) as api:
         caller = Recorder(api, None)
         [own] = (await caller.ask("GET", "access"))["grants"]

@@ -71,7 +71,7 @@ def test_every_log_entry_has_the_same_effects_as_in_each_published_version(
     if level > 1:
         wanted |= {"overdue", "RotateAccessToken", "LiftGap"}
     if level > 2:
-        wanted |= {"AcquiredOnce", "InLockDelay", "CheckpointSaved", "Finished"}
+        wanted |= {"AcquiredWithLabel", "InLockDelay", "CheckpointSaved", "ReleasedWithOutcome"}
     assert wanted <= set(+seen)
 
 

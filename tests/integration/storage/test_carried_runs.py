@@ -41,12 +41,12 @@ class LostCluster(JobApi, NodeState):
         NodeState.__init__(self)
         self.archive, self.history = PostgresSnapshots(url), PostgresHistory(url)
         self.events, self.acts = [], []
-        self.node.replica.watch(lambda _index, events: self.events.extend(events))
+        self.node.replica.subscribe_to_events(lambda _index, events: self.events.extend(events))
         self.set_time("2027-03-01 00:00")
 
     def capture(self) -> CapturedState:
         table = self.node.replica.table
-        facts = {"lock_count": table.held, "fencing_counter": table.fencing_counter}
+        facts = {"lock_count": table.lease_count, "fencing_counter": table.fencing_counter}
         return replace(super().capture(), state=table.freeze(), **facts)
 
     async def snapshot(self):

@@ -10,13 +10,13 @@ from gorilla.domain.limits import FENCING_TOKEN_MAX
 from gorilla.domain.table import LockTable
 from gorilla.service.audit.records import AuditKind, AuditRecord
 from gorilla.service.errors import ArchiveError
-from gorilla.service.snapshots.archive import TokenOperation, clusters_by_name
-from gorilla.service.snapshots.restore import choose_snapshot, prepare_empty_state
+from gorilla.service.snapshots.archive import TokenOperation, find_clusters_by_name
+from gorilla.service.snapshots.restore import build_empty_state, choose_snapshot
 from gorilla.service.snapshots.writer import SnapshotWriter
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory
-from gorilla.storage.history_search import predecessor
+from gorilla.storage.history_search import find_predecessor_cluster
 from gorilla.storage.snapshots import PostgresSnapshots
 from tests.support.service.archive import ManualClock, NodeState, restore_latest
 from tests.support.service.node import Node
@@ -35,7 +35,7 @@ async def run(archive, cluster: str, name: str | None, counter: int = 1) -> int:
 
 
 async def ids(archive, name: str) -> list[str]:
-    return [one.id for one in clusters_by_name(await archive.clusters(), name)]
+    return [one.id for one in find_clusters_by_name(await archive.clusters(), name)]
 
 
 async def test_restored_cluster_replaces_the_original_unless_that_is_still_running(archive):
@@ -55,7 +55,7 @@ async def test_renamed_copy_or_disposable_cluster_does_not_replace_the_original(
     snapshot = await run(archive, "first", "shop")
     copied = await archive.reserve_fencing_floor(snapshot, node="n1", hold_ms=0)
     await run(archive, "copy", "staging", copied)
-    anew = await prepare_empty_state(
+    anew = await build_empty_state(
         archive, "shop", hold_ms=0, node="n1", wall_ms=1, is_automatic=True
     )
     await run(archive, "anew", "shop", anew.fencing_floor)
@@ -78,13 +78,13 @@ async def test_new_empty_cluster_replaces_an_earlier_one_only_if_the_name_is_una
     for cluster, name in earlier.items():
         await run(archive, cluster, name)
 
-    anew = await prepare_empty_state(archive, "gorilla", hold_ms=0, node="n1", wall_ms=1)
+    anew = await build_empty_state(archive, "gorilla", hold_ms=0, node="n1", wall_ms=1)
     await run(archive, "anew", "gorilla", anew.fencing_floor)
 
     assert await ids(archive, "gorilla") == left
     assert (await choose_snapshot(archive, cluster="first")).snapshot_id == 1
     async with archive.connect(30) as connection:
-        inherited = await predecessor(connection, "anew", anew.fencing_floor)
+        inherited = await find_predecessor_cluster(connection, "anew", anew.fencing_floor)
     assert inherited is None, "the history is not taken over"
 
 
@@ -92,7 +92,7 @@ async def test_disposable_clusters_cannot_use_up_the_fencing_tokens_that_a_resto
     snapshot = await run(archive, "c1", "tests", FENCING_TOKEN_MAX // 2)
 
     with pytest.raises(ArchiveError, match="no fencing tokens are left"):
-        await prepare_empty_state(
+        await build_empty_state(
             archive, "tests", hold_ms=0, node="n1", wall_ms=1, is_automatic=True
         )
 
@@ -141,10 +141,10 @@ async def test_cluster_restored_without_the_database_inherits_no_other_clusters_
     an_hour_later = floor + 3_600_000_000
 
     async with archive.connect(30) as connection:
-        assert await predecessor(connection, "shop", an_hour_later) is None
-        assert await predecessor(connection, "restored", floor) == "other"
+        assert await find_predecessor_cluster(connection, "shop", an_hour_later) is None
+        assert await find_predecessor_cluster(connection, "restored", floor) == "other"
         again = await archive.reserve_fencing_floor(snapshot, node="n1", hold_ms=0)
-        assert await predecessor(connection, "restored again", again) == "other"
+        assert await find_predecessor_cluster(connection, "restored again", again) == "other"
 
 
 async def test_older_schema_can_be_queried_and_records_the_cluster_name_once_migrated(

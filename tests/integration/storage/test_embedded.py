@@ -14,7 +14,7 @@ from gorilla.config.database_url import read_database_url
 from gorilla.storage.embedded import (
     FALLBACK_NAME_PREFIX,
     EmbeddedPostgres,
-    choose_directory,
+    choose_data_directory,
     find_server_url,
 )
 from gorilla.storage.embedded_programs import (
@@ -248,7 +248,7 @@ def parent():
 
 
 def place_for(directory, *parents):
-    return choose_directory(directory / ".gorilla" / "postgresql", STRANGER, parents)
+    return choose_data_directory(directory / ".gorilla" / "postgresql", STRANGER, parents)
 
 
 def test_root_can_start_postgresql_under_a_directory_closed_to_the_server_account(closed, parent):
@@ -275,7 +275,7 @@ def test_root_can_start_postgresql_under_a_directory_closed_to_the_server_accoun
 def test_directory_accessible_to_the_server_account_is_used_without_a_symlink(parent):
     wanted = parent / ".gorilla" / "postgresql"
 
-    found = choose_directory(wanted, STRANGER, [parent])
+    found = choose_data_directory(wanted, STRANGER, [parent])
 
     assert found == wanted
     assert not wanted.is_symlink()

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.events import Event
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.service.errors import SchemaOutdatedError, StorageUnavailableError
 from gorilla.service.history.records import (
     EndedBy,
@@ -111,14 +111,17 @@ async def test_restored_cluster_continues_the_history_of_the_lost_one(history, d
     execute(
         database,
         "INSERT INTO restores (snapshot_id, cluster_id, node, hold_ms, fencing_floor)"
-        f" VALUES (1, 'old', 'n1', 0, {FENCING_EPOCH})",
+        f" VALUES (1, 'old', 'n1', 0, {FENCING_EPOCH_SIZE})",
     )
-    new = EventMaker(FENCING_EPOCH)
-    new.tokens = FENCING_EPOCH
+    new = EventMaker(FENCING_EPOCH_SIZE)
+    new.tokens = FENCING_EPOCH_SIZE
     claim = WriterTerm("new", 1)
     restored_ms = at(1_000)
     beginning = HistoryStart(
-        number=FENCING_EPOCH, at_ms=restored_ms, is_whole=False, fencing_floor=FENCING_EPOCH
+        number=FENCING_EPOCH_SIZE,
+        at_ms=restored_ms,
+        is_whole=False,
+        fencing_floor=FENCING_EPOCH_SIZE,
     )
     lease = HistoryNode(old).leases("j", 1)
     begun = await history.begin(claim, beginning)
@@ -127,7 +130,7 @@ async def test_restored_cluster_continues_the_history_of_the_lost_one(history, d
     new.held[kept] = old.held[kept]
     new.released(kept)
     new.acquired("gone", "dora")
-    await history.append(claim, FENCING_EPOCH, fold_events(new.made))
+    await history.append(claim, FENCING_EPOCH_SIZE, fold_events(new.made))
 
     found = await history.find("new", HistoryQuery())
     rows = {(hold.cluster_id, hold.resource): hold for hold in found.entries}
@@ -271,7 +274,7 @@ async def test_error_for_missing_history_tables_says_how_to_create_them(empty_da
 async def write_all(history: PostgresHistory, node: HistoryNode) -> None:
     writer = HistoryWriter(history, node, node, SystemClock(), keep=KEEP)
     for _ in range(20):
-        has_more = await writer.attempt()
+        has_more = await writer.try_step()
         assert writer.health().last_error is None
         if not has_more and writer.health().behind == 0:
             return
@@ -356,11 +359,11 @@ async def new_appends(history: PostgresHistory, cluster: str) -> object:
 
 async def new_skips(history: PostgresHistory, cluster: str) -> object:
     gap = HistoryGap(first_number=WRITTEN + 1, last_number=4, from_ms=at(2), to_ms=at(5))
-    return await history.skip(WriterTerm(cluster, 2), gap)
+    return await history.record_gap(WriterTerm(cluster, 2), gap)
 
 
 async def new_settles(history: PostgresHistory, cluster: str) -> object:
-    return await history.settle(
+    return await history.reconcile_holds(
         WriterTerm(cluster, 2), WRITTEN, lost=[2], now_ms=at(9), is_done=True
     )
 

@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 from sqlalchemy import text
 
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.service.audit.records import AuditQuery
-from gorilla.service.history.records import EntryKind, HistoryQuery, Retention, WriterTerm
+from gorilla.service.history.records import HistoryEntryKind, HistoryQuery, Retention, WriterTerm
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory
@@ -114,10 +114,10 @@ async def test_restored_cluster_sees_the_old_audit_trail_before_writing_any_hist
     execute(
         database,
         "INSERT INTO restores (snapshot_id, cluster_id, node, hold_ms, fencing_floor)"
-        f" VALUES (1, 'new', 'n1', 0, {FENCING_EPOCH})",
+        f" VALUES (1, 'new', 'n1', 0, {FENCING_EPOCH_SIZE})",
     )
 
-    page = await PostgresAudit(history, lambda: FENCING_EPOCH + 1).find("newer", AuditQuery())
+    page = await PostgresAudit(history, lambda: FENCING_EPOCH_SIZE + 1).find("newer", AuditQuery())
 
     assert [record.id for record in page.records] == [2, 1]
 
@@ -168,7 +168,7 @@ async def test_time_queries_find_holds_and_waits_of_any_duration(history, databa
         return found
 
     assert await numbers(HistoryQuery(from_ms=end_ms, limit=5)) == [*lengths_ms, end_ms]
-    assert await numbers(HistoryQuery(from_ms=end_ms, kind=EntryKind.WAIT)) == lengths_ms
+    assert await numbers(HistoryQuery(from_ms=end_ms, kind=HistoryEntryKind.WAIT)) == lengths_ms
     assert await numbers(HistoryQuery(at_ms=end_ms - 1)) == [*lengths_ms, end_ms]
     assert await numbers(HistoryQuery(at_ms=end_ms - 1_000)) == [*lengths_ms[1:], end_ms]
     assert await numbers(HistoryQuery(at_ms=end_ms)) == [end_ms]

@@ -35,12 +35,12 @@ def test_empty_database_migrates_up_down_and_up_again(empty_database):
 
     assert migrating.read_current_revision(url) is None
     migrating.upgrade(url)
-    assert migrating.is_current(url)
+    assert migrating.is_schema_current(url)
     assert tables(url) == {"alembic_version", "clusters"} | SNAPSHOTS | HISTORY
 
     migrating.downgrade(url, "base")
     assert migrating.read_current_revision(url) is None
-    assert not migrating.is_current(url)
+    assert not migrating.is_schema_current(url)
     assert tables(url) == {"alembic_version"}
 
     migrating.upgrade(url)
@@ -69,7 +69,7 @@ def test_history_migrations_preserve_the_snapshot_tables(
 def test_migrating_twice_changes_nothing(database):
     migrating.upgrade(database)
 
-    assert migrating.is_current(database)
+    assert migrating.is_schema_current(database)
 
 
 @pytest.mark.parametrize("isolation", ["read committed", "serializable"])
@@ -80,7 +80,7 @@ def test_concurrent_migrations_are_serialised(empty_database, isolation):
         errors = [result.exception(timeout=60) for result in results]
 
     assert errors == [None] * 4
-    assert migrating.is_current(empty_database)
+    assert migrating.is_schema_current(empty_database)
 
 
 def test_migrated_schema_matches_the_table_definitions(database):
@@ -101,7 +101,7 @@ def test_a_database_of_a_later_release_is_left_alone(database):
         migrating.upgrade(database)
 
     assert migrating.read_current_revision(database) == "9999"
-    assert not migrating.is_current(database)
+    assert not migrating.is_schema_current(database)
 
 
 @pytest.mark.parametrize("revision", ["ae1027a6acf", "0003"])
@@ -133,7 +133,7 @@ def test_dedicated_schema_can_share_a_database_with_another_program(empty_databa
 
     migrating.upgrade(url)
 
-    assert migrating.is_current(url)
+    assert migrating.is_schema_current(url)
     assert tables(empty_database) == {"alembic_version", "clusters"}
 
 
@@ -142,7 +142,7 @@ def test_an_unknown_revision_is_refused_in_one_line(database):
         migrating.downgrade(database, "nowhere")
 
     assert "\n" not in str(refused.value)
-    assert migrating.is_current(database)
+    assert migrating.is_schema_current(database)
 
 
 def test_an_installed_package_finds_its_own_migrations(tmp_path, empty_database):
@@ -164,4 +164,4 @@ def test_an_installed_package_finds_its_own_migrations(tmp_path, empty_database)
     )
 
     assert done.stdout.strip() == str(tmp_path / "gorilla" / "storage" / "migrations")
-    assert migrating.is_current(empty_database)
+    assert migrating.is_schema_current(empty_database)

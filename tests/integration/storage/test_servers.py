@@ -149,14 +149,14 @@ def test_user_without_create_privilege_gets_a_working_grant_statement(server, da
     said = str(refused.value)
     execute(database, said[said.index("GRANT") :])
     migrating.upgrade(mine)
-    is_current = migrating.is_current(mine)
+    is_schema_current = migrating.is_schema_current(mine)
     execute(database, 'REVOKE CREATE ON SCHEMA public FROM "my locks"')
     migrating.upgrade(mine)
     execute(database, 'DROP OWNED BY "my locks"; DROP ROLE "my locks"')
 
     assert said.endswith('GRANT USAGE, CREATE ON SCHEMA public TO "my locks"')
     assert "\n" not in said
-    assert is_current
+    assert is_schema_current
 
 
 async def test_connections_to_a_server_that_takes_no_writes_are_dropped(database, server, opened):

@@ -10,16 +10,16 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 
-from gorilla.domain.commands import ENTRY_VERSION, Acquire, Batch, Entry, Stamp
-from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
+from gorilla.domain.commands import ENTRY_VERSION, Acquire, Batch, Entry, EntryStamp
+from gorilla.domain.limits import FENCING_EPOCH_SIZE, FENCING_TOKEN_MAX
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import ArchiveError, StorageUnavailableError
 from gorilla.service.snapshots.archive import (
-    MaybeStoredError,
     SnapshotCorruptError,
     SnapshotInfo,
     SnapshotNotFoundError,
     StoredSnapshot,
+    StoreOutcomeUnknownError,
 )
 from gorilla.service.snapshots.packing import PIECE_BYTES_MAX
 from gorilla.service.snapshots.restore import load_and_verify
@@ -69,7 +69,9 @@ class LostCommitResponse(PostgresSnapshots):
 async def test_lost_commit_response_is_reported_as_maybe_stored(archive, database):
     losing = LostCommitResponse(database)
 
-    with pytest.raises(MaybeStoredError, match="the connection broke, after all data was sent"):
+    with pytest.raises(
+        StoreOutcomeUnknownError, match="the connection broke, after all data was sent"
+    ):
         await losing.store(meta(), [b"bytes"])
     await losing.close()
 
@@ -194,20 +196,20 @@ async def test_retention_deletes_old_snapshots_but_never_a_clusters_newest(archi
 @pytest.mark.parametrize("isolation", ["read committed", "serializable"])
 async def test_concurrent_restores_get_distinct_fencing_floors(archive, database, isolation):
     set_isolation(database, isolation)
-    kept = await stored(archive, fencing_counter=FENCING_EPOCH - 1)
+    kept = await stored(archive, fencing_counter=FENCING_EPOCH_SIZE - 1)
 
     floors = await asyncio.gather(
         *(archive.reserve_fencing_floor(kept.id, node="n1", hold_ms=1) for _ in range(6))
     )
 
     assert len(set(floors)) == 6
-    assert min(floors) - kept.fencing_counter >= FENCING_EPOCH
+    assert min(floors) - kept.fencing_counter >= FENCING_EPOCH_SIZE
 
 
 async def test_fencing_floor_exceeds_every_stored_fencing_counter_and_earlier_floor(archive):
     first = await stored(archive, fencing_counter=5)
     floor = await archive.reserve_fencing_floor(first.id, node="n1", hold_ms=1)
-    grown = floor + 5 * FENCING_EPOCH
+    grown = floor + 5 * FENCING_EPOCH_SIZE
     await stored(archive, cluster_id="restored", fencing_counter=grown)
 
     again = await archive.reserve_fencing_floor(first.id, node="n1", hold_ms=1)
@@ -253,7 +255,7 @@ async def test_fencing_floor_cannot_be_reserved_for_a_missing_snapshot(archive, 
 
 
 async def test_restore_is_refused_when_no_fencing_tokens_are_left(archive):
-    kept = await stored(archive, fencing_counter=FENCING_TOKEN_MAX - FENCING_EPOCH)
+    kept = await stored(archive, fencing_counter=FENCING_TOKEN_MAX - FENCING_EPOCH_SIZE)
 
     with pytest.raises(ArchiveError, match="no fencing tokens are left"):
         await archive.reserve_fencing_floor(kept.id, node="n1", hold_ms=1)
@@ -273,7 +275,7 @@ class LeadingNode:
             for number, lock in enumerate(locks, start=1)
         )
         batch = Batch(f"o{self.index}", 0, True, commands)
-        self.table.apply(Entry(ENTRY_VERSION, Stamp(1, self.index, self.index), (batch,)))
+        self.table.apply(Entry(ENTRY_VERSION, EntryStamp(1, self.index, self.index), (batch,)))
 
     def cluster_id(self) -> str:
         return "c1"
@@ -281,7 +283,7 @@ class LeadingNode:
     def state_fingerprint(self) -> str:
         return self.table.chain.hex()
 
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         return True
 
     def capture(self) -> CapturedState:
@@ -291,7 +293,7 @@ class LeadingNode:
             term=self.table.term,
             applied_index=self.index,
             now_ms=self.table.now_ms,
-            lock_count=self.table.held,
+            lock_count=self.table.lease_count,
             fencing_counter=self.table.fencing_counter,
             chain=self.state_fingerprint(),
             state=self.table.freeze(),
@@ -327,7 +329,7 @@ async def test_locks_keep_working_during_a_database_outage_and_snapshots_catch_u
     assert alarm.last_error is not None
     assert "is PostgreSQL running" in alarm.last_error
     assert after.failing_since is None
-    assert node.table.held == 2
+    assert node.table.lease_count == 2
 
 
 async def test_every_lock_is_restored_from_the_database(archive):
@@ -343,8 +345,8 @@ async def test_every_lock_is_restored_from_the_database(archive):
 
     assert verified.table.digest() == node.table.digest()
     assert restore.plan.source.meta == stored
-    assert made.held == 5_000
-    assert all(made.find(name, f"secret-of-{name}") for name in names)
+    assert made.lease_count == 5_000
+    assert all(made.find_lease(name, f"secret-of-{name}") for name in names)
     assert made.fencing_counter == restore.fencing_floor > node.table.fencing_counter
 
 

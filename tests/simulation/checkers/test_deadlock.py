@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from gorilla.domain.commands import Policy, SetPolicy
-from gorilla.domain.events import Link
+from gorilla.domain.events import WaitLink
 from gorilla.domain.outcomes import Deadlock, Done, Queued
 from tests.support.sim.checkers.queues import deadlocks
 from tests.support.sim.record.examples import objections
@@ -24,12 +24,12 @@ def crossed(*, slots: int = 1) -> Log:
     return log
 
 
-def refuse(log: Log, *links: Link, **more: Any) -> None:
+def refuse(log: Log, *links: WaitLink, **more: Any) -> None:
     log.do(acquire("bob", "r", secret="s-later", **more), Deadlock(links))
 
 
-def circle(lock: str = "r", *, holds: bool = True) -> tuple[Link, ...]:
-    return Link("bob", lock, "ann", holds=holds), Link("ann", "s", "bob", holds=True)
+def circle(lock: str = "r", *, holds: bool = True) -> tuple[WaitLink, ...]:
+    return WaitLink("bob", lock, "ann", holds=holds), WaitLink("ann", "s", "bob", holds=True)
 
 
 def test_an_undetected_deadlock_is_detected():
@@ -49,7 +49,7 @@ def test_a_refusal_that_reports_the_real_cycle_is_accepted():
 @pytest.mark.parametrize(
     "links",
     [
-        (Link("bob", "r", "cay", holds=True), Link("cay", "s", "bob", holds=True)),
+        (WaitLink("bob", "r", "cay", holds=True), WaitLink("cay", "s", "bob", holds=True)),
         circle(holds=False),
         circle("q"),
         tuple(reversed(circle())),

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from gorilla.api.events.frames import EVENT_TYPE_NAMES, EventFilter, event_body
 from gorilla.api.http.responses import encode_json
-from gorilla.domain.commands import Claim, Renew
+from gorilla.domain.commands import ClaimTurn, Renew
 from gorilla.domain.events import Expired, Extended, MembersChanged, ReleasedEvent
 from gorilla.domain.outcomes import Done, Released, Renewed
 from tests.support.sim.checkers.events import (
@@ -71,7 +71,7 @@ def test_an_extension_without_its_own_event_is_detected(numbers, is_found: bool)
 
 def test_a_second_release_event_for_one_hold_is_detected():
     log = four_events()
-    log.do(Claim(1, "s"), Released(1), ReleasedEvent(*log.fields("r", "ann"), 1))
+    log.do(ClaimTurn(1, "s"), Released(1), ReleasedEvent(*log.fields("r", "ann"), 1))
 
     assert "before" in objections(event_effects.check, log.history)[0]
 
@@ -79,7 +79,7 @@ def test_a_second_release_event_for_one_hold_is_detected():
 def test_an_event_that_names_the_wrong_holder_of_a_token_is_detected():
     log = Log()
     log.grant(ANN, 1)
-    log.do(Claim(1, "s"), Released(1), ReleasedEvent(*log.fields("r", "bob"), 1))
+    log.do(ClaimTurn(1, "s"), Released(1), ReleasedEvent(*log.fields("r", "bob"), 1))
 
     assert objections(event_effects.check, log.history)
 
@@ -326,7 +326,7 @@ def test_a_stream_must_carry_exactly_the_events_that_match_its_filter(wanted, to
 def test_a_stream_filtered_by_owner_may_omit_membership_events(owner: str, is_found: bool):
     log = four_events()
     log.number += 1
-    log.do(Claim(1, "s"), Done(), MembersChanged(log.number, 0, 0, ("n0",)))
+    log.do(ClaimTurn(1, "s"), Done(), MembersChanged(log.number, 0, 0, ("n0",)))
     told = (position(3), 4) if not owner else (position(3),)
 
     found = stream(log, 3, *told, position(5), wanted=EventFilter(owner=owner))

@@ -11,7 +11,7 @@ from gorilla.service.history.queries import HistoryCompleteness, HistoryResult
 from gorilla.service.history.records import (
     EndedBy,
     EndedWait,
-    EntryKind,
+    HistoryEntryKind,
     HistoryGap,
     HistoryPage,
     HistoryQuery,
@@ -116,9 +116,9 @@ def history_with_gap() -> History:
     before = replace(SKIPPED, number=7)
     seven = replace(before, unsettled_ms=None)
     recorded.writes[1:] = [
-        write("skip", FOUR, SKIPPED, span=(5, 6), first_kept=7, shown=frozenset({1, 2, 3})),
+        write("record_gap", FOUR, SKIPPED, span=(5, 6), first_kept=7, shown=frozenset({1, 2, 3})),
         write("append", SKIPPED, before, span=(7, 7), shown=frozenset({1, 3})),
-        write("settle", before, seven, shown=frozenset({3})),
+        write("reconcile_holds", before, seven, shown=frozenset({3})),
     ]
     lost = replace(
         A,
@@ -304,7 +304,7 @@ def test_a_query_must_return_the_holders_at_the_requested_time(
 
 
 def test_a_query_must_return_the_failed_waits_at_the_requested_time():
-    asked = HistoryQuery(kind=EntryKind.WAIT, resource="a", at_ms=WALL_MS + 45)
+    asked = HistoryQuery(kind=HistoryEntryKind.WAIT, resource="a", at_ms=WALL_MS + 45)
 
     assert not told(complete_history(), asked, BERT)
     assert told(complete_history(), asked)

@@ -6,23 +6,23 @@ import pytest
 
 from gorilla.domain.commands import (
     DropPolicy,
-    ForceOne,
+    ForceReleaseOne,
     LiftGap,
     Policy,
-    ReleaseFailed,
+    ReleaseAfterFailure,
     Renew,
     SetPolicy,
 )
-from gorilla.domain.events import Event, Extended, Forced, GapLifted, ReleasedEvent
+from gorilla.domain.events import Event, Extended, ForceReleasedEvent, GapLifted, ReleasedEvent
 from gorilla.domain.outcomes import (
     CoolingDown,
     Done,
-    Full,
+    ForceReleased,
     Held,
+    LimitReached,
     Released,
     Renewed,
     Replayed,
-    Revoked,
 )
 from tests.support.sim.checkers.locks import forcing, policies
 from tests.support.sim.checkers.queues import left_behind
@@ -100,7 +100,7 @@ CHANGES = {
     "shorter": (SetPolicy(Policy("r", gap_ms=1)), True),
     "longer": (SetPolicy(Policy("r", gap_ms=900)), False),
     "lifted": (LiftGap("r", "eve", "why"), True),
-    "failed": (ReleaseFailed("r", "s"), False),
+    "failed": (ReleaseAfterFailure("r", "s"), False),
 }
 
 
@@ -111,7 +111,7 @@ def after_a_change(what: str) -> tuple[Log, bool]:
     events: list[Event] = []
     if isinstance(command, LiftGap):
         events.append(GapLifted(*log.fields("r", "eve"), 2, "why"))
-    if isinstance(command, ReleaseFailed):
+    if isinstance(command, ReleaseAfterFailure):
         log.do(command, Released(1), ReleasedEvent(*log.fields("r", "ann"), 1))
     else:
         log.do(command, Done(), *events)
@@ -134,7 +134,7 @@ def test_the_minimum_gap_between_grants_follows_the_current_policy_unless_lifted
 def test_failed_job_waives_the_minimum_gap_between_grants_only_if_the_policy_says_so(gap_ms: int):
     log = ruled(gap_ms=gap_ms)
     log.grant(ANN, 1)
-    log.do(ReleaseFailed("r", "s"), Released(1), ReleasedEvent(*log.fields("r", "ann"), 1))
+    log.do(ReleaseAfterFailure("r", "s"), Released(1), ReleasedEvent(*log.fields("r", "ann"), 1))
     log.grant(BOB, 2)
 
     assert bool(objections(policies.check, log.history)) is (gap_ms > 0)
@@ -143,19 +143,19 @@ def test_failed_job_waives_the_minimum_gap_between_grants_only_if_the_policy_say
 @pytest.mark.parametrize(
     ("ended", "outcome", "is_found"),
     [
-        ((1,), Revoked(("ann",), (1,)), False),
-        ((2,), Revoked(("bob",), (2,)), True),
-        ((1, 2), Revoked(("ann", "bob"), (1, 2)), True),
+        ((1,), ForceReleased(("ann",), (1,)), False),
+        ((2,), ForceReleased(("bob",), (2,)), True),
+        ((1, 2), ForceReleased(("ann", "bob"), (1, 2)), True),
         ((), Held("bob", 2, 0, 0), True),
-        ((), Revoked((), ()), True),
+        ((), ForceReleased((), ()), True),
     ],
 )
 def test_a_forced_release_must_end_exactly_the_targeted_hold(ended, outcome, *, is_found: bool):
     log = Log()
     for number, holder in enumerate(("ann", "bob"), 1):
         log.grant(acquire(holder, slots=0), number)
-    events = [Forced(*log.fields("r", "x"), number, 0, "why", "") for number in ended]
-    log.do(ForceOne("r", 1, "why"), outcome, *events)
+    events = [ForceReleasedEvent(*log.fields("r", "x"), number, 0, "why", "") for number in ended]
+    log.do(ForceReleaseOne("r", 1, "why"), outcome, *events)
 
     assert bool(objections(forcing.check, log.history)) is is_found
 
@@ -214,7 +214,7 @@ def test_only_the_policy_with_the_longest_prefix_applies_until_it_is_dropped():
     assert objections(policies.check, log.history)
 
 
-@pytest.mark.parametrize("outcome", [Full("policies_max"), Replayed(Done())])
+@pytest.mark.parametrize("outcome", [LimitReached("policies_max"), Replayed(Done())])
 def test_a_refused_or_replayed_set_policy_command_has_no_effect(outcome):
     log = Log()
     log.do(SetPolicy(Policy("r", owners=("bob",))), outcome)

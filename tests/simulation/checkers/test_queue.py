@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from gorilla.domain.events import Acquired, Forced, WaitEndReason
+from gorilla.domain.events import Acquired, ForceReleasedEvent, WaitEndReason
 from tests.support.sim.checkers.locks import modes
 from tests.support.sim.checkers.queues import claims, queue_order
 from tests.support.sim.record.examples import objections
@@ -95,7 +95,7 @@ def test_an_overlap_with_a_hold_that_was_released_by_force_is_accepted(is_forced
     log = Log()
     log.grant(ANN, 1)
     log.hold("ann", 1, 0.001, 2.0)
-    forced = Forced(*log.fields("r", "ann"), 1, 0, "", "bob")
+    forced = ForceReleasedEvent(*log.fields("r", "ann"), 1, 0, "", "bob")
     log.entry(Step(None, "", None, (forced,) if is_forced else ()), after_ms=500)
     log.hold("bob", 2, 0.6, 2.0)
 

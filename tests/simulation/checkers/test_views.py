@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.commands import AskRelease, Renew
-from gorilla.domain.events import Extended, Link, ReleaseAsked
+from gorilla.domain.events import Extended, ReleaseAsked, WaitLink
 from gorilla.domain.explanations import ExplainedHolder, Explanation
 from gorilla.domain.outcomes import ReleaseRequest, ReleaseRequested, Renewed
 from gorilla.domain.state.waiters import Waiter
@@ -21,7 +21,7 @@ from tests.support.sim.record.queue_examples import Log, acquire, make_lease
 ANN, BOB = acquire("ann"), acquire("bob")
 HELD = LeaseView(make_lease(ANN, "r", 1), 500, 9_000, holders=1, waiting=1)
 BEHIND = Waiter(2, "n0/1", ("r",), "bob", 0, "s", 1, 1_000, b"", "", False, 0, 0, 5_000)
-LINK = Link("bob", "r", "ann", holds=True)
+LINK = WaitLink("bob", "r", "ann", holds=True)
 
 
 def queued() -> Log:
@@ -142,7 +142,7 @@ EXPLAINED = Explanation(
         {"own_ms": 500},
         {"cooling_ms": 10},
         {"sentence": "'cay' holds 'r'."},
-        {"holders": (replace(HOLDER, waits_for=(Link("ann", "s", "cay", holds=True),)),)},
+        {"holders": (replace(HOLDER, waits_for=(WaitLink("ann", "s", "cay", holds=True),)),)},
     ],
 )
 def test_an_inaccurate_explanation_is_detected(wrong):
@@ -165,7 +165,7 @@ def test_a_holder_of_a_lock_with_free_slots_must_not_be_named_as_a_blocker():
     log.grant(acquire("cay", "s", slots=2), 2)
     log.grant(acquire("dan", "s", slots=2), 3)
     log.queue(acquire("bob", "r", "s", slots=2), 4)
-    link = Link("bob", "s", "cay", holds=True)
+    link = WaitLink("bob", "s", "cay", holds=True)
     holder = replace(HOLDER, slots=2)
     told = replace(EXPLAINED, owner="eve", position=None, ahead=1, holders=(holder,))
 

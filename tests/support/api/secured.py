@@ -6,7 +6,7 @@ import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from gorilla.api.http.tls import Tls
+from gorilla.api.http.tls import ServerTlsConfig
 from gorilla.tls.files import CertificateFiles
 from tests.support.security.certificates import Certificates
 
@@ -26,7 +26,7 @@ class TlsFixture:
         self.made = Certificates(directory)
         cert, key = self.made.issue("n1")
         self.files = CertificateFiles(str(cert), str(key), str(self.made.ca) if asks else "")
-        self.tls = Tls(self.files, is_required=is_required)
+        self.tls = ServerTlsConfig(self.files, is_required=is_required)
 
     def client(self, name: str = "", days: int = 30) -> ssl.SSLContext:
         """Return a client TLS context, with a client certificate if ``name`` is given."""

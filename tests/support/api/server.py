@@ -14,10 +14,10 @@ from yarl import URL
 from gorilla.api.app import Api
 from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
 from gorilla.api.events.feed import EventFeed
-from gorilla.api.http.connection import Connections
+from gorilla.api.http.connection import ConnectionRegistry
 from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.server import HttpServer
-from gorilla.api.http.tls import Tls
+from gorilla.api.http.tls import ServerTlsConfig
 from gorilla.dashboard import dashboard_page
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import MembershipPort
@@ -157,7 +157,7 @@ class RunningApi:
         self.session = aiohttp.ClientSession()
 
     @property
-    def connections(self) -> Connections:
+    def connections(self) -> ConnectionRegistry:
         return self.server._connections
 
     async def ask(self, method: str, path: str, **options: Any) -> ApiResponse:
@@ -189,7 +189,7 @@ async def running_api(
     node: Node | None = None,
     *,
     snapshots: SnapshotOperations | None = None,
-    tls: Tls | None = None,
+    tls: ServerTlsConfig | None = None,
     **changes: Any,
 ) -> AsyncIterator[RunningApi]:
     """Serve the API of a node (by default a new leader) on a free port."""

@@ -3,7 +3,7 @@
 import threading
 from typing import Any
 
-from gorilla.cli.cluster.evidence import Sample
+from gorilla.cli.cluster.evidence import ClusterViewSample
 from gorilla.client.core.ports import AttemptFailed, NotSent
 from gorilla.wire.cluster import (
     CertificateHealthBody,
@@ -141,7 +141,7 @@ class FakeProbe:
         self.endpoints = tuple(f"http://{address(name)}" for name in names)
         return self
 
-    def fetch_view(self, url: str, timeout_s: float) -> Sample:
+    def fetch_view(self, url: str, timeout_s: float) -> ClusterViewSample:
         with self._guard:
             self.asked.append(url)
             found = self._by_url.get(url, NotSent("connection refused"))
@@ -154,7 +154,7 @@ class FakeProbe:
         if isinstance(found, Exception):
             raise found
         assert isinstance(found, ClusterBody)
-        return Sample(
+        return ClusterViewSample(
             requested_s=0.0,
             responded_s=0.0,
             requested_at_s=0.0,

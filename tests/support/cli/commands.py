@@ -8,7 +8,7 @@ import pytest
 
 from gorilla.cli.app import root
 from gorilla.cli.invocation import PROGRAM
-from gorilla.cli.options import Seconds
+from gorilla.cli.options import DurationType
 
 
 def commands(
@@ -68,7 +68,7 @@ def arguments_for(command: click.Command, context: click.Context, directory: Pat
 
 
 def _sample_value(parameter: click.Parameter, directory: Path) -> str:
-    if isinstance(parameter.type, Seconds):
+    if isinstance(parameter.type, DurationType):
         return "5"
     if isinstance(parameter.type, click.Choice):
         return str(parameter.type.choices[0])

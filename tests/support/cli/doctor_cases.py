@@ -3,8 +3,13 @@
 from datetime import UTC, datetime
 
 from gorilla.cli.cluster.checks import check_cluster, check_endpoints, check_machines
-from gorilla.cli.cluster.evidence import AddressResult, ClientSettingsSummary, Evidence, Sample
-from gorilla.diagnosis.findings import Grade
+from gorilla.cli.cluster.evidence import (
+    AddressProbeResult,
+    ClientSettingsSummary,
+    ClusterViewSample,
+    DoctorEvidence,
+)
+from gorilla.diagnosis.findings import FindingSeverity
 from tests.support.cli.cluster_views import address as address_of, view
 
 NOW = datetime(2025, 5, 4, 10, 0, tzinfo=UTC)
@@ -12,7 +17,7 @@ WALL_S = NOW.timestamp()
 
 
 def make_sample(node="n1", *, at_s=0.0, uptime=60.0, took_s=0.002, date_s=WALL_S, **changes):
-    return Sample(
+    return ClusterViewSample(
         requested_s=at_s,
         responded_s=at_s + took_s,
         requested_at_s=WALL_S + at_s,
@@ -26,7 +31,7 @@ def node(name, *, given=True, late=None, **changes):
     first = make_sample(name, **changes)
     more = {} if late is None else late
     last = make_sample(name, at_s=3.0, **{"uptime": 63.0, **changes, **more})
-    return AddressResult(
+    return AddressProbeResult(
         url=f"http://{address_of(name)}",
         given=given,
         member=name,
@@ -37,7 +42,7 @@ def node(name, *, given=True, late=None, **changes):
 
 
 def silent_address(name, *, given=True, failure="the connection was refused"):
-    return AddressResult(
+    return AddressProbeResult(
         url=f"http://{address_of(name)}",
         given=given,
         member=name if name.startswith("n") else None,
@@ -47,7 +52,7 @@ def silent_address(name, *, given=True, failure="the connection was refused"):
 
 def evidence(*addresses, trips=None, **settings):
     told = {"source": "the command line", "endpoints": tuple(a.url for a in addresses if a.given)}
-    return Evidence(
+    return DoctorEvidence(
         settings=ClientSettingsSummary(**{**told, **settings}),
         addresses=addresses,
         trips=trips,
@@ -64,7 +69,7 @@ def found(findings, check):
 
 
 def worst_grade(findings):
-    order = list(Grade)
+    order = list(FindingSeverity)
     return max((one.grade for one in findings), key=order.index)
 
 
@@ -78,6 +83,6 @@ def struct_fields(struct, **changes):
 
 def balancer(*nodes, **changes):
     told = node("n1")
-    return AddressResult(
+    return AddressProbeResult(
         **struct_fields(told, url="http://127.0.0.9:4080", member=None, nodes=nodes, **changes)
     )

@@ -20,9 +20,9 @@ from typing_extensions import override
 from gorilla.cli.run import kernel, processes, wrapper as wrapper_module
 from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.plan import TerminationTiming
-from gorilla.cli.run.processes import Command, InheritedState
+from gorilla.cli.run.processes import CommandSpec, InheritedProcessState
 from gorilla.cli.run.protocol import Ended, NotStarted
-from gorilla.cli.run.wrapper import Wrapper
+from gorilla.cli.run.wrapper import WrapperLoop
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import LockLost, LossReason
 from tests.support.tree import ROOT
@@ -60,7 +60,7 @@ class FakeLock:
         return self.deadline_s - now_s()
 
 
-class SlowStart(InheritedState):
+class SlowStart(InheritedProcessState):
     """Sleeps between fork and exec, as if the program were on a hanging file server."""
 
     @override
@@ -101,9 +101,9 @@ def main(orders: dict[str, Any], words: list[str]) -> int:
     timing = TerminationTiming(orders.get("kill_after_s", 0.3), orders.get("margin_s", 0.3))
     shares = orders.get("shares_group", False)
     group = os.getpgrp() if shares else 0
-    inherited = (SlowStart if orders.get("starts_slowly") else InheritedState).now()
-    guard = start_guard(Command(tuple(words), group, inherited))
-    wrapper = Wrapper(guard, has_terminal=shares, say=told)
+    inherited = (SlowStart if orders.get("starts_slowly") else InheritedProcessState).now()
+    guard = start_guard(CommandSpec(tuple(words), group, inherited))
+    wrapper = WrapperLoop(guard, has_terminal=shares, say=told)
     extended_s = orders.get("extended_for_s", 1e9)
     lock = wrapper.acquire(lambda: FakeLock(timeout_s, extended_s, orders.get("lost_after_s", 1e9)))
     facts = {"wrapper": os.getpid(), "guard": guard.pid, "deadline_s": lock.deadline_s}

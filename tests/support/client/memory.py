@@ -17,13 +17,13 @@ from typing_extensions import override
 from gorilla.api.app import Api
 from gorilla.api.http.request import Request
 from gorilla.client._async.factory import AsyncHoldFactory
-from gorilla.client._async.keeper import TaskKeeper
-from gorilla.client._async.tasks import TaskCleanup, TaskOwnerNameGenerator
+from gorilla.client._async.keeper import TaskLeaseKeeper
+from gorilla.client._async.tasks import TaskCleanupRunner, TaskOwnerNameGenerator
 from gorilla.client.calls import Call
 from gorilla.client.calls.call import quote_segment
-from gorilla.client.core.owners import Registry
+from gorilla.client.core.owners import ActiveHoldRegistry
 from gorilla.client.core.ports import HttpResponse, Io, NotSent, OpenedStream, ResponseLost
-from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings
 from tests.support.api.direct import request_json
@@ -140,11 +140,11 @@ class MemoryClient(AsyncHoldFactory):
     def __init__(self, node: Node, **settings: Any) -> None:
         self.io = MemoryIo(node)
         known = ClientSettings(endpoints=("http://memory-1", "http://memory-2"), **settings)
-        endpoints = Endpoints(known.endpoints, random.Random(1))
+        endpoints = EndpointSelector(known.endpoints, random.Random(1))
         self._requester = Requester(self.io, endpoints, known)
         self._runtimes: Any = None  # it has only one
-        self._registry = Registry(
-            TaskOwnerNameGenerator("test"), TaskKeeper(self._requester), TaskCleanup()
+        self._registry = ActiveHoldRegistry(
+            TaskOwnerNameGenerator("test"), TaskLeaseKeeper(self._requester), TaskCleanupRunner()
         )
         self._registry.keeper._phase = 0.0  # so that every run is the same
 

@@ -39,9 +39,9 @@ def fill(nodes: Nodes, locks: int, kept: str) -> None:
         node.run_until_idle()
         for first in range(1, locks + 1, LOCKS_PER_ENTRY):
             clock.now += ENTRY_S
-            assert node.engine.offer(first, acquires(first, LOCKS_PER_ENTRY, TTL_MS))
+            assert node.engine.submit_batch(first, acquires(first, LOCKS_PER_ENTRY, TTL_MS))
             node.run_until_idle()
-        assert node.replica.table.held == locks
+        assert node.replica.table.lease_count == locks
         node.run_until_idle()  # a snapshot that the last entry made due begins only now
         has_all = node.engine.view().snapshot_index == node.applied
         assert kept == "usual" or has_all == (kept == "snapshot")

@@ -7,18 +7,18 @@ from typing import Any
 
 from gorilla.daemon import __main__ as program
 from gorilla.daemon.node import process
-from gorilla.daemon.node.services import Services
+from gorilla.daemon.node.services import NodeServices
 from gorilla.service.errors import GorillaError
 from tests.support.api.access import ALL, grant
 
 
-def seeded_services(*arguments: Any, **more: Any) -> Services:
-    services = Services(*arguments, **more)
+def seeded_services(*arguments: Any, **more: Any) -> NodeServices:
+    services = NodeServices(*arguments, **more)
     services.seeding = asyncio.ensure_future(seed(services))
     return services
 
 
-async def seed(services: Services) -> None:
+async def seed(services: NodeServices) -> None:
     """Create the token ``root`` as soon as somebody leads."""
     digest = bytes.fromhex(os.environ["SEEDED_TOKEN_DIGEST"])
     while services.replica.table.access.get("root") is None:
@@ -29,5 +29,5 @@ async def seed(services: Services) -> None:
 
 
 if __name__ == "__main__":
-    process.Services = seeded_services
+    process.NodeServices = seeded_services
     sys.exit(program.main())

@@ -7,9 +7,9 @@ import time
 
 import msgspec
 
-from gorilla.consensus.driver import Driver
+from gorilla.consensus.driver import EngineDriver
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.membership.requests import ClusterChanges
+from gorilla.consensus.membership.requests import ClusterChangeService
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.peers.network import InviteError
 from gorilla.consensus.raft.engine import Engine
@@ -40,7 +40,7 @@ class RealClock:
 
 
 class ChangingNode:
-    """One node, which is also its own ``PeerTransport`` and ``PeerAccess``."""
+    """One node, which is also its own ``PeerTransport`` and ``NewMemberConnector``."""
 
     def __init__(self, cluster, name, members, *, joining=None):
         self.cluster, self.name, self.member = cluster, name, joining or member(name)
@@ -70,14 +70,14 @@ class ChangingNode:
             random=random.Random(name),
             joining=joining,
         )
-        self.driver = Driver(
+        self.driver = EngineDriver(
             lambda offload: build(offload=offload),
             on_change=lambda: None,
             on_failure=self.failures.append,
         )
         self.engine = self.driver.engine
         upgrade = UpgradeFinaliser(self.driver, self.replica, allowed=1)
-        self.changes = ClusterChanges(
+        self.changes = ClusterChangeService(
             self.driver, self, random.Random(name), upgrade, on_drain=self.drains.append
         )
         self.driver.start()
@@ -90,7 +90,7 @@ class ChangingNode:
     def flush(self):
         pass
 
-    # -- consensus.peers.network.PeerAccess
+    # -- consensus.peers.network.NewMemberConnector
 
     def dial(self, nodes):
         self.dialled = tuple(nodes)
@@ -229,7 +229,7 @@ class InProcessCluster:
 
     async def acquire(self, node, number):
         """Acquire a lock and return the outcome."""
-        assert node.driver.offer(number, batch(node.name, number, lock=f"l{number}"))
+        assert node.driver.submit_batch(number, batch(node.name, number, lock=f"l{number}"))
         return await self.until(lambda: node.outcomes.get(number))
 
 

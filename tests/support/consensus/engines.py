@@ -6,7 +6,7 @@ import msgspec
 
 from gorilla.consensus.driver import TIMER_DELAY_S_MIN
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.leader import COMMIT_NOTIFICATION_DELAY_S_MAX
 from gorilla.consensus.raft.settings import EngineSettings
@@ -73,7 +73,7 @@ class Node:
             retain_entries=self.retain_entries,
             retain_bytes=self.retain_bytes,
             segment_bytes=self.segment_bytes,
-            frames=SyncedFrames(self.disk, self.name),
+            frames=DataLossDetector(self.disk, self.name),
         )
         self.store = SnapshotStore(self.disk)
         self.engine = Engine(
@@ -259,7 +259,7 @@ class Cluster:
 
     def acquire(self, node, number, **what):
         """Offer an acquire command at ``node``; return whether it was accepted."""
-        return node.engine.offer(number, batch(node.name, number, **what))
+        return node.engine.submit_batch(number, batch(node.name, number, **what))
 
 
 def acquires(first, count, ttl_ms=600_000):
@@ -274,7 +274,7 @@ def acquires(first, count, ttl_ms=600_000):
 def fill(cluster, node, locks, per_entry):
     """Acquire ``locks`` locks at ``node``, ``per_entry`` in each entry."""
     for first in range(1, locks + 1, per_entry):
-        assert node.engine.offer(first, acquires(first, per_entry))
+        assert node.engine.submit_batch(first, acquires(first, per_entry))
         cluster.settle()
 
 

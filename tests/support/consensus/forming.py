@@ -9,13 +9,13 @@ import msgspec
 
 from gorilla.consensus.disk import write_atomically
 from gorilla.consensus.formation.actions import (
-    Close,
+    CloseLink,
     CommitGenesis,
-    Fail,
+    FailFormation,
     InvitationOutcome,
-    Join,
-    Save,
-    Send,
+    JoinCluster,
+    SaveIdentity,
+    SendToPeer,
     ServeChunk,
     StoreChunk,
 )
@@ -101,19 +101,19 @@ class Process:
 
     def do(self, action):
         match action:
-            case Send():
+            case SendToPeer():
                 self.send(action.peer, action.message)
-            case Save():
+            case SaveIdentity():
                 save(self.disk, action.identity)
                 self.world.check(action.identity)
                 self.check_genesis(action.identity.genesis)
-            case Close():
+            case CloseLink():
                 self.unlink(action.peer)
-            case Join():
+            case JoinCluster():
                 self.joined = True
             case InvitationOutcome():
                 self.answers.append((action.peer, action.objection))
-            case Fail():
+            case FailFormation():
                 self.failure = action.text
                 self.crash()
             case _:

@@ -10,10 +10,10 @@ from gorilla.consensus.gate import ConsensusGate
 from gorilla.daemon.node.metrics import (
     BackgroundErrorHandler,
     MetricSources,
-    RaftCounts,
+    RaftMetrics,
     register_metrics,
 )
-from gorilla.daemon.node.services import Services
+from gorilla.daemon.node.services import NodeServices
 from gorilla.service.ports import Clock
 from gorilla.service.time import SystemClock
 from tests.support.service.membership import founder
@@ -32,8 +32,8 @@ class NodeParts:
         members = {"GORILLA_MEMBERS": f"{name}=127.0.0.1:1/127.0.0.1:2"}
         config, clock = load_config(None, members | variables), clock or SystemClock()
         gate = ConsensusGate(founder(1))
-        self.services = Services(config, name, gate, clock, "1.0.0", print)
-        self.raft, self.registry = RaftCounts(), CollectorRegistry()
+        self.services = NodeServices(config, name, gate, clock, "1.0.0", print)
+        self.raft, self.registry = RaftMetrics(), CollectorRegistry()
         sources = MetricSources(
             name=name,
             version="1.0.0",

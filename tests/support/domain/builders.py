@@ -11,9 +11,9 @@ from gorilla.domain.commands import (
     Batch,
     Command,
     Entry,
+    EntryStamp,
     Release,
     Renew,
-    Stamp,
 )
 from gorilla.domain.outcomes import Granted, Lease, Outcome
 from gorilla.domain.table import AppliedEntry, LockTable
@@ -47,8 +47,8 @@ def renew(
     return Renew(lock, secret, new_secret, ttl_ms, holder)
 
 
-def stamp(now_ms: int, term: int = 1) -> Stamp:
-    return Stamp(term, now_ms, WALL_MS + now_ms)
+def stamp(now_ms: int, term: int = 1) -> EntryStamp:
+    return EntryStamp(term, now_ms, WALL_MS + now_ms)
 
 
 def entry(now_ms: int, *batches: Batch, term: int = 1) -> Entry:

@@ -118,7 +118,7 @@ class AnyLockScenario:
             self.gaps[event.lock] = self.now_ms + rule.gap_ms
         elif isinstance(event, e.ReleasedEvent):
             del self.holds[event.fencing_token]
-        elif isinstance(event, e.Expired | e.Forced):
+        elif isinstance(event, e.Expired | e.ForceReleasedEvent):
             del self.holds[event.fencing_token]
             self.delays[event.lock] = self.now_ms + rule.lock_delay_ms
         elif isinstance(event, e.GapLifted):
@@ -196,7 +196,7 @@ class AnyLockScenario:
             mine = [x for x in holds if x.owner == asked.holder and x.lock in asked.locks]
             assert len(mine) == 1 or not outcome.is_new, "a repeated request got another lock"
         if (
-            isinstance(outcome, o.Held | o.Reserved | o.CoolingDown | o.InLockDelay)
+            isinstance(outcome, o.Held | o.ReservedForWaiter | o.CoolingDown | o.InLockDelay)
             and kind == "any"
         ):
             for lock in asked.locks:
@@ -206,7 +206,9 @@ class AnyLockScenario:
     def claim(self) -> None:
         if ready := [one for one in self.waits if one.claim_by_ms]:
             wait = self.rng.choice(ready)
-            self.seen["claim: " + type(self.ask(c.Claim(wait.ticket, wait.secret))).__name__] += 1
+            self.seen[
+                "claim: " + type(self.ask(c.ClaimTurn(wait.ticket, wait.secret))).__name__
+            ] += 1
 
     def release(self) -> None:
         if held := self.caller.table.leases():
@@ -216,6 +218,10 @@ class AnyLockScenario:
     def disturb(self) -> None:
         rng, lock = self.rng, self.rng.choice(list(LOCKS))
         self.twin.table = reloaded(self.twin.table)
-        leaving = [c.Leave(one.ticket, one.secret) for one in self.waits[:1]]
-        commands = [c.Force(lock, "test"), c.Force(lock, "test"), c.LiftGap(lock, "op", "test")]
+        leaving = [c.LeaveQueue(one.ticket, one.secret) for one in self.waits[:1]]
+        commands = [
+            c.ForceRelease(lock, "test"),
+            c.ForceRelease(lock, "test"),
+            c.LiftGap(lock, "op", "test"),
+        ]
         self.ask(rng.choice([*commands, *leaving]), rng.choice([1, 1, 150, 450]))

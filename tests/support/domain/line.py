@@ -1,6 +1,6 @@
 """Helpers for tests of queueing, which apply one command after another."""
 
-from gorilla.domain.commands import Acquire, AcquireAll, Claim
+from gorilla.domain.commands import Acquire, AcquireAll, ClaimTurn
 from gorilla.domain.outcomes import Queued
 from gorilla.domain.table import AppliedEntry, LockTable
 from tests.support.domain.builders import Caller, release
@@ -46,4 +46,4 @@ class Line:
         return outcome
 
     def claim(self, secret: str):
-        return self.ask(Claim(self.tickets[secret], secret))
+        return self.ask(ClaimTurn(self.tickets[secret], secret))

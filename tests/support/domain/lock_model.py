@@ -6,18 +6,18 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from gorilla.domain.commands import Acquire, Batch, Command, EndHoldOff, Entry, Release, Renew
-from gorilla.domain.limits import FENCING_EPOCH, Bounds
+from gorilla.domain.limits import FENCING_EPOCH_SIZE, Bounds
 from gorilla.domain.outcomes import (
     Done,
-    Full,
     Granted,
     Held,
+    InRestoreHoldOff,
     Lease,
+    LimitReached,
     NotFound,
     NotHolder,
     OriginForgotten,
     Outcome,
-    Recovering,
     Released,
     Renewed,
     TtlTooShort,
@@ -148,9 +148,9 @@ class Model:
 
     def grant(self, command: Acquire) -> Outcome:
         if self.now_ms < self.hold_until_ms:
-            return Recovering(self.hold_until_ms - self.now_ms)
+            return InRestoreHoldOff(self.hold_until_ms - self.now_ms)
         if len(self.held) == BOUNDS.locks:
-            return Full("locks_max")
+            return LimitReached("locks_max")
         self.counter += 1
         lease = Lease(
             lock=command.lock,
@@ -212,7 +212,7 @@ class Model:
 
     def restore(self, floor: int, hold_ms: int) -> None:
         wall_ms = self.wall_ms
-        self.counter = (max(self.counter, floor) // FENCING_EPOCH + 1) * FENCING_EPOCH
+        self.counter = (max(self.counter, floor) // FENCING_EPOCH_SIZE + 1) * FENCING_EPOCH_SIZE
         self.hold_until_ms = self.now_ms + hold_ms
         self.origins = {}
         self.held = [

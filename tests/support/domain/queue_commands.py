@@ -148,10 +148,10 @@ class Draw:
         chance, waits = self.chance, self.state.waits
         ready = [wait for wait in waits if wait.claim_by_ms]
         if not waits:
-            return c.Claim(1, "none")
+            return c.ClaimTurn(1, "none")
         wait = chance.choice(ready if ready and chance.random() < 4 / 5 else waits)
         secret = wait.secret if chance.random() < 19 / 20 else "wrong"
-        return chance.choice([c.Claim] * 4 + [c.Leave])(wait.ticket, secret)
+        return chance.choice([c.ClaimTurn] * 4 + [c.LeaveQueue])(wait.ticket, secret)
 
     def hold(self) -> c.UnkeyedCommand:
         chance, holds = self.chance, self.state.holds
@@ -167,7 +167,7 @@ class Draw:
             c.Renew(hold.lock, secret, self.secret(), ttl_ms, holder),
             c.Renew(hold.lock, secret, self.secret(), ttl_ms, holder),
             c.UndoGrant(hold.lock, secret),
-            chance.choice([c.Force(hold.lock, "why"), c.AskRelease(hold.lock, "eve")]),
+            chance.choice([c.ForceRelease(hold.lock, "why"), c.AskRelease(hold.lock, "eve")]),
         ]
         group = hold.group or secret
         together: list[c.UnkeyedCommand] = [
@@ -211,17 +211,17 @@ class Draw:
         return c.SetPolicy(policy)
 
     def repair(self) -> c.UnkeyedCommand:
-        """Return a command of cluster version 2: ``LiftGap``, ``ForceOne`` or ``ReleaseFailed``."""
+        """Return a ``LiftGap``, ``ForceReleaseOne`` or ``ReleaseAfterFailure`` (version 2)."""
         chance, state = self.chance, self.state
         if not state.holds or (state.cooling and chance.random() < 1 / 2):
             return c.LiftGap(chance.choice([*state.cooling, "a"]), "eve", "why")
         hold = chance.choice(state.holds)
         if chance.random() < 1 / 3:
             token = hold.token + chance.choice([0, 0, -1])
-            return c.ForceOne(hold.lock, max(1, token), "why")
+            return c.ForceReleaseOne(hold.lock, max(1, token), "why")
         if hold.group and chance.random() < 1 / 2:
-            return c.ReleaseFailed("", hold.group)
-        return c.ReleaseFailed(hold.lock, hold.secret)
+            return c.ReleaseAfterFailure("", hold.group)
+        return c.ReleaseAfterFailure(hold.lock, hold.secret)
 
     def look(self) -> c.UnkeyedCommand:
         members = tuple(self.chance.sample(ORIGINS, 2))

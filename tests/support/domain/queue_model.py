@@ -86,7 +86,7 @@ class Model(Rules):
         if known and known.answer[0] != "Queued":
             return self.again(known)
         if not known and len(self.keys) >= BOUNDS.keys:
-            return answer("Full", "idempotency_keys_max")
+            return answer("LimitReached", "idempotency_keys_max")
         given, of = self.do(command.command, origin, command.key, command.fingerprint)
         for wait in [w for w in self.waits if known and known.is_wait(w.ticket)]:
             if given[0] != "Queued" and wait.key == command.key:
@@ -99,7 +99,7 @@ class Model(Rules):
     ) -> Given:
         if isinstance(command, c.Acquire | c.AcquireAll):
             return self.acquire(command, origin, key, fingerprint)
-        return self.claim(command) if isinstance(command, c.Claim) else self.rule(command)
+        return self.claim(command) if isinstance(command, c.ClaimTurn) else self.rule(command)
 
     # Acquiring
 
@@ -131,7 +131,7 @@ class Model(Rules):
         for lock in locks:
             others = [*self.on(lock), *(w for w in self.queue(lock) if w.party != asked.party)]
             if others and max(others[0].slots, 1) != max(asked.slots, 1):
-                return answer("Mismatch", lock, "slots", others[0].slots), ()
+                return answer("HoldMismatch", lock, "slots", others[0].slots), ()
         return self.serve(asked, wait_ms)
 
     def forbidden(self, asked: Wait) -> Answer | None:
@@ -157,12 +157,12 @@ class Model(Rules):
             if hold.slots != asked.slots:
                 changes = {(0, 1): "upgrade", (1, 0): "downgrade"}
                 why = changes.get((hold.slots, asked.slots), "slots")
-                return answer("Mismatch", hold.lock, why, hold.slots), ()
+                return answer("HoldMismatch", hold.lock, why, hold.slots), ()
         if len(own) < len(asked.locks):
-            return answer("Mismatch", own[0].lock, "partly_held", own[0].slots), ()
+            return answer("HoldMismatch", own[0].lock, "partly_held", own[0].slots), ()
         group = [hold for hold in self.holds if hold.group and hold.group == own[0].group]
         if asked.is_group and {h.lock for h in group} != {h.lock for h in own}:
-            return answer("Mismatch", own[0].lock, "held_apart", own[0].slots), ()
+            return answer("HoldMismatch", own[0].lock, "held_apart", own[0].slots), ()
         for hold in own:
             self.lengthen(hold, asked.ttl_ms)
             hold.is_known = True
@@ -218,24 +218,24 @@ class Model(Rules):
             named = lock if asked.is_group else ""
             return answer("Held", owner(first.holder), first.token, named, left=self.left(first))
         if not self.fits(asked.slots, self.before(lock), lock):
-            return answer("Reserved", lock, owner(self.queue(lock)[0].holder))
+            return answer("ReservedForWaiter", lock, owner(self.queue(lock)[0].holder))
         return None
 
     def no_room(self, asked: Wait) -> Answer | None:
         if len(self.holds) + len(asked.locks) > BOUNDS.locks:
-            return answer("Full", "locks_max")
+            return answer("LimitReached", "locks_max")
         inside = [hold for hold in self.holds if asked.session and hold.session == asked.session]
         if asked.session and len(inside) + len(asked.locks) > BOUNDS.session_leases:
-            return answer("Full", "session_leases_max")
+            return answer("LimitReached", "session_leases_max")
         return None
 
     def enqueue(self, asked: Wait) -> Answer:
         if len(self.holds) >= BOUNDS.locks:
-            return answer("Full", "locks_max")
+            return answer("LimitReached", "locks_max")
         if len(self.waits) >= BOUNDS.waiters:
-            return answer("Full", "waiters_max")
+            return answer("LimitReached", "waiters_max")
         if any(len(self.queue(lock)) >= BOUNDS.waiters_per_lock for lock in asked.locks):
-            return answer("Full", "waiters_per_lock_max")
+            return answer("LimitReached", "waiters_per_lock_max")
         wait = replace(asked, ticket=self.numbers + 1)
         self.waits.append(wait)
         if self.deadlocks(wait):
@@ -268,7 +268,7 @@ class Model(Rules):
                 self.cooling[lock] = self.now_ms + abs(policy.gap_ms)
         return self.granted(asked, holds, is_new=True)
 
-    def claim(self, command: c.Claim) -> Given:
+    def claim(self, command: c.ClaimTurn) -> Given:
         for wait in self.waits:
             if (wait.ticket, wait.secret) == (command.ticket, command.secret):
                 return self.claimed(wait)

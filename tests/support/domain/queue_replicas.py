@@ -10,7 +10,7 @@ from gorilla.domain.events import (
     Acquired,
     Event,
     Expired,
-    Forced,
+    ForceReleasedEvent,
     GapLifted,
     ReleasedEvent,
 )
@@ -71,7 +71,7 @@ class Replicas:
             elif isinstance(event, GapLifted):
                 assert event.fencing_token > self.largest
                 self.largest = event.fencing_token
-            elif isinstance(event, ReleasedEvent | Expired | Forced):
+            elif isinstance(event, ReleasedEvent | Expired | ForceReleasedEvent):
                 assert self.live.pop(event.fencing_token) == (event.lock, event.holder)
         leases = self.table.leases("", "", 1_000)
         assert self.live == {each.fencing_token: (each.lock, each.holder) for each in leases}
@@ -105,7 +105,7 @@ class Replicas:
             assert len({(each.holder, each.session) for each in record.holders}) == len(slots)
             assert len(slots) <= BOUNDS.slots
         for waiter in frozen.waiters:
-            assert waiter.claim_by_ms or not book.is_next(waiter)
+            assert waiter.claim_by_ms or not book.is_grantable(waiter)
         queues = [book.waiters.queue(lock) for lock in book.waiters.queued_locks()]
         assert all(list(queue) == sorted(queue) for queue in queues)
         numbers = {0, *(session.number for session in frozen.sessions)}

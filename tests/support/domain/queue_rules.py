@@ -22,15 +22,15 @@ class Rules(State):
 
     def rule(self, command: c.UnkeyedCommand) -> Given:
         match command:
-            case c.Release() | c.UndoGrant() | c.ReleaseAll() | c.ReleaseFailed():
+            case c.Release() | c.UndoGrant() | c.ReleaseAll() | c.ReleaseAfterFailure():
                 return self.release(command)
             case c.Renew() | c.RenewAll():
                 return self.renew(command)
-            case c.Leave():
+            case c.LeaveQueue():
                 return self.hang_up(command)
             case c.OpenSession() | c.KeepSessionAlive() | c.EndSession():
                 return self.apply_session_command(command)
-            case c.Force() | c.ForceOne() | c.AskRelease():
+            case c.ForceRelease() | c.ForceReleaseOne() | c.AskRelease():
                 return self.force_or_ask_release(command)
         return self.administer(command)
 
@@ -59,7 +59,7 @@ class Rules(State):
         if policy in self.policies:
             return outcome_without_leases("Done", False)
         if len(rest) >= BOUNDS.policies:
-            return outcome_without_leases("Full", "policies_max")
+            return outcome_without_leases("LimitReached", "policies_max")
         self.policies = [*rest, policy]
         return outcome_without_leases("Done", True)
 
@@ -71,9 +71,11 @@ class Rules(State):
         self.note("GapLifted", command.lock, command.by, self.tokens)
         return outcome_without_leases("Done", True)
 
-    def force_or_ask_release(self, command: c.Force | c.ForceOne | c.AskRelease) -> Given:
+    def force_or_ask_release(
+        self, command: c.ForceRelease | c.ForceReleaseOne | c.AskRelease
+    ) -> Given:
         holds = self.on(command.lock)
-        if isinstance(command, c.ForceOne):
+        if isinstance(command, c.ForceReleaseOne):
             meant = [hold for hold in holds if hold.token == command.fencing_token]
             if holds and not meant:
                 last = holds[-1]
@@ -86,9 +88,11 @@ class Rules(State):
             if isinstance(command, c.AskRelease):
                 self.note("ReleaseAsked", hold.lock, hold.holder, hold.token)
             else:
-                self.end(hold, "Forced")
+                self.end(hold, "ForceReleasedEvent")
         if not isinstance(command, c.AskRelease):
-            return outcome_without_leases("Revoked", names, tuple(hold.token for hold in holds))
+            return outcome_without_leases(
+                "ForceReleased", names, tuple(hold.token for hold in holds)
+            )
         return outcome_without_leases("ReleaseRequested", names)
 
     def holds_for_secret(self, command: Any) -> list[Hold]:
@@ -97,7 +101,9 @@ class Rules(State):
             return [hold for hold in self.on(command.lock) if hold.secret == command.secret][:1]
         return [hold for hold in self.holds if hold.group == command.secret]
 
-    def release(self, command: c.Release | c.ReleaseAll | c.UndoGrant | c.ReleaseFailed) -> Given:
+    def release(
+        self, command: c.Release | c.ReleaseAll | c.UndoGrant | c.ReleaseAfterFailure
+    ) -> Given:
         holds = self.holds_for_secret(command)
         if isinstance(command, c.UndoGrant):
             holds = [hold for hold in holds if not hold.is_known]
@@ -105,10 +111,12 @@ class Rules(State):
             return NOT_FOUND
         for hold in holds:
             self.end(hold, "ReleasedEvent", 0)
-            is_excused = isinstance(command, c.ReleaseFailed) and self.policy(hold.lock).gap_ms < 0
+            is_excused = (
+                isinstance(command, c.ReleaseAfterFailure) and self.policy(hold.lock).gap_ms < 0
+            )
             if is_excused and self.latest[hold.lock] == hold.token:
                 self.cooling.pop(hold.lock, None)
-        if isinstance(command, c.Release | c.ReleaseFailed) and command.lock:
+        if isinstance(command, c.Release | c.ReleaseAfterFailure) and command.lock:
             return outcome_without_leases("Released", holds[0].token)
         return outcome_without_leases("ReleasedAll", tuple(hold.token for hold in holds))
 
@@ -166,7 +174,7 @@ class Rules(State):
             hold.ends_ms = NEVER_MS
             self.note("Extended", hold.lock, hold.holder, hold.token)
 
-    def hang_up(self, command: c.Leave) -> Given:
+    def hang_up(self, command: c.LeaveQueue) -> Given:
         for wait in self.waits:
             if (wait.ticket, wait.secret) == (command.ticket, command.secret):
                 self.leave(wait, "hung_up")
@@ -179,7 +187,7 @@ class Rules(State):
         known = next((each for each in self.sessions if each.id == command.session), None)
         if isinstance(command, c.OpenSession):
             if known is None and len(self.sessions) >= BOUNDS.sessions:
-                return outcome_without_leases("Full", "sessions_max")
+                return outcome_without_leases("LimitReached", "sessions_max")
             if known is None:
                 self.session_numbers += 1
                 ends_ms = self.now_ms + kept_ms(command.ttl_ms)

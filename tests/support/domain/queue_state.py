@@ -305,7 +305,7 @@ class State:
 
     def keep(self, key: str, fingerprint: bytes, given: Answer, of: Any) -> None:
         self.keys = [each for each in self.keys if each.key != key]
-        if given[0] not in ("Full", "Recovering") and len(self.keys) < BOUNDS.keys:
+        if given[0] not in ("LimitReached", "InRestoreHoldOff") and len(self.keys) < BOUNDS.keys:
             self.keys.append(Key(key, fingerprint, given, of, self.now_ms))
 
     def settle(self, wait: Wait, given: Answer, of: Any) -> None:

@@ -70,11 +70,13 @@ def stream(seed: int, table: LockTable, top: int, seen: Counter[str]) -> Iterato
             batches += batches[:1]
         rises = table.cluster_version < top and chance.random() < 1 / 8
         raises_to = chance.randint(table.cluster_version + 1, top) if rises else 0
-        entry = c.Entry(c.ENTRY_VERSION, c.Stamp(1, now_ms, wall_ms), tuple(batches), raises_to)
+        entry = c.Entry(
+            c.ENTRY_VERSION, c.EntryStamp(1, now_ms, wall_ms), tuple(batches), raises_to
+        )
         book = table._state
         seen["tie"] += book.timers.next_ms() in book.gaps.current.due_ms.values()
         applied = table.apply(entry)
-        seen["overdue"] += expiry.is_any_due(book)
+        seen["overdue"] += expiry.has_due_expiries(book)
         seen["aside"] += bool(book.gaps.aside)
         seen["former"] += any(token.former for token in table.access)
         seen.update(type(outcome).__name__ for _, _, outcome in applied.outcomes)
@@ -156,8 +158,8 @@ class _Draw(Draw):
         hold, ending = chance.choice(self.state.holds), chance.choice(ENDINGS)
         if chance.random() < 1 / 3:
             if hold.group and chance.random() < 1 / 2:
-                return c.Finish("", hold.group, ending)
-            return c.Finish(hold.lock, hold.secret, ending)
+                return c.ReleaseWithOutcome("", hold.group, ending)
+            return c.ReleaseWithOutcome(hold.lock, hold.secret, ending)
         value = chance.choice([b"", b"1", b'{"page":2}', b'"%b"' % (b"x" * 200)])
         save = c.SaveCheckpoint(hold.lock, hold.secret, value, chance.choice([0, 1, 5, 9]))
         if chance.random() < 1 / 5:

@@ -15,9 +15,9 @@ from gorilla.domain.commands import (
     SHARED,
     Acquire,
     AcquireAll,
-    Claim,
+    ClaimTurn,
     Command,
-    Leave,
+    LeaveQueue,
     OpenSession,
     Release,
 )
@@ -246,7 +246,7 @@ class Crowd:
         ready = [waits[ticket] for ticket in sorted(waits) if waits[ticket].claim_by_ms]
         if ready:
             waiter = ready[which % len(ready)]
-            outcome = self.ask(Claim(waiter.ticket, waiter.secret))
+            outcome = self.ask(ClaimTurn(waiter.ticket, waiter.secret))
             assert isinstance(outcome, Granted | GrantedAll)
             assert plain(self.table).stuck() == set()
 
@@ -256,7 +256,7 @@ class Crowd:
             wait = waits[which % len(waits)]
             waiter = self.table.waiters.get(wait.ticket)
             assert waiter is not None
-            self.ask(Leave(waiter.ticket, waiter.secret))
+            self.ask(LeaveQueue(waiter.ticket, waiter.secret))
 
 
 def steps(chance: random.Random) -> Iterator[Step]:

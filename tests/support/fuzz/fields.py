@@ -93,7 +93,7 @@ class Fields:
             apply_validator(rule, text)
         apply_validator(decode_percent, quote_from_bytes(data))
         try:
-            body = fields.Body(b'{"field":%b}' % data, fields.ValidationErrors())
+            body = fields.JsonBodyParser(b'{"field":%b}' % data, fields.ValidationErrors())
         except ProblemError:
             return
         raw = bytes(body.unconsumed["field"])

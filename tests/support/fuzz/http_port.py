@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from gorilla.api.app import Api
-from gorilla.api.http.tls import Tls, TlsAcceptor
+from gorilla.api.http.tls import ServerTlsConfig, TlsAcceptor
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.identity.issuers import CLOCK_LEEWAY_S, TrustedIssuer, TrustedIssuers
 from gorilla.identity.keys import KeyCache
@@ -153,7 +153,7 @@ class HttpPort:
         made = {"access": access, "tokens": self._node.tokens, "audit": self._node.audit(access)}
         api = Api(dependencies(self._node, **made))
         self._server = api.create_server()._connections
-        self._server.start_sweeping()
+        self._server.start_deadline_checks()
         routes = [(route.method, route.template, route.example) for route in api.router.routes]
         self._requests = Requests(self._tokens, routes)
 
@@ -239,7 +239,7 @@ class ConnectionStart(HttpPort):
         with tempfile.TemporaryDirectory() as directory:
             made = Certificates(Path(directory))
             files = CertificateFiles(*map(str, made.issue("n1")), str(made.ca))
-        self._tls = Tls(files, is_required=is_required)
+        self._tls = ServerTlsConfig(files, is_required=is_required)
         self._hello = b"".join(tls_flights(files.client, files.server)[0][:1])
 
     def make(self, rng):

@@ -42,7 +42,7 @@ _PLAIN_FILES = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
 NOOP = "noop"
 """Releasing a lock of this name at the next build sends that build's new command."""
 
-_COMMAND = f'''class Noop(Record, frozen=True, tag=99):
+_COMMAND = f'''class Noop(ReplicatedStruct, frozen=True, tag=99):
     """Does nothing, and only the next build knows how."""
 
     feature_level: ClassVar[int] = {NEXT_LEVEL}
@@ -67,7 +67,7 @@ _CHANGES: tuple[tuple[str, str, str], ...] = (
     # It does not look at the cluster version, which is a bug: the leader has to hold it back.
     (
         "service/locks/service.py",
-        r"\(ReleaseFailed if counts_as_failed else Release\)\(lock, secret\)",
+        r"\(ReleaseAfterFailure if counts_as_failed else Release\)\(lock, secret\)",
         rf'(Noop if lock == "{NOOP}" else Release)(lock, secret)',
     ),
 )

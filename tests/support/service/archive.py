@@ -20,10 +20,10 @@ from gorilla.service.snapshots.archive import (
     TokenChange,
 )
 from gorilla.service.snapshots.restore import (
+    build_restored_state,
     choose_snapshot,
     load_and_verify,
     plan_restore,
-    prepare_restore,
 )
 from gorilla.service.snapshots.writer import CapturedState
 
@@ -126,7 +126,7 @@ async def restore_latest(archive, snapshot_id=None, *, hold_s=None, max_timeout_
         archive, source, max_timeout_ms=max_timeout_ms, wall_ms=source.meta.taken_ms
     )
     hold = plan.hold_off(hold_s)
-    first = await prepare_restore(archive, source, hold_ms=hold.ms, node="n1", wall_ms=wall_ms)
+    first = await build_restored_state(archive, source, hold_ms=hold.ms, node="n1", wall_ms=wall_ms)
     return SimpleNamespace(
         plan=plan,
         hold=hold,
@@ -177,7 +177,7 @@ class NodeState:
     def state_fingerprint(self) -> str:
         return f"{self.index:032x}"
 
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         return self.is_leader
 
     def capture(self) -> CapturedState:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from gorilla.service.audit.records import AuditPage, AuditQuery, AuditRecord
 from gorilla.service.errors import StorageUnavailableError
-from gorilla.service.snapshots.archive import MaybeStoredError
+from gorilla.service.snapshots.archive import StoreOutcomeUnknownError
 
 
 class MemoryAudit:
@@ -27,7 +27,7 @@ class MemoryAudit:
         self.records |= {record.id: record for record in records}
         if self.lost_responses:
             self.lost_responses -= 1
-            raise MaybeStoredError("the answer was lost")
+            raise StoreOutcomeUnknownError("the answer was lost")
 
     async def find(self, cluster_id: str, question: AuditQuery) -> AuditPage:
         assert cluster_id

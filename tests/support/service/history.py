@@ -10,8 +10,8 @@ from gorilla.service.history.records import (
     GAPS_PER_QUERY_MAX,
     EndedBy,
     EndedWait,
-    EntryKind,
     HistoryChanges,
+    HistoryEntryKind,
     HistoryGap,
     HistoryPage,
     HistoryQuery,
@@ -25,7 +25,7 @@ from gorilla.wire.names import unicode_spellings
 
 
 class MemoryHistory:
-    """An in-memory ``History`` that behaves like the one in PostgreSQL.
+    """An in-memory ``HistoryStore`` that behaves like the one in PostgreSQL.
 
     Attributes:
         down: Makes every call fail with that text, before anything was done.
@@ -79,7 +79,7 @@ class MemoryHistory:
         moved = {"number": changes.last_number, "at_ms": changes.last_ms}
         return self._respond(self._move(claim, **moved))
 
-    async def skip(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
+    async def record_gap(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
         self._raise_if_down()
         state = self.states[claim.cluster_id]
         if state.number != gap.first_number - 1 or state.term > claim.term:
@@ -100,7 +100,7 @@ class MemoryHistory:
         )
         return [one for one in found if one[0] > after][:limit]
 
-    async def settle(
+    async def reconcile_holds(
         self,
         claim: WriterTerm,
         after: int,
@@ -155,7 +155,9 @@ class MemoryHistory:
             return HistoryPage(state=None, entries=(), has_more=False, gaps=(), began_ms=None)
         rows: list[Any] = [
             row
-            for row in (self.waits if question.kind is EntryKind.WAIT else self.holds).values()
+            for row in (
+                self.waits if question.kind is HistoryEntryKind.WAIT else self.holds
+            ).values()
             if row.cluster_id == cluster_id and _fits(row, question)
         ]
         rows.sort(key=lambda row: row.sort_key(), reverse=True)

@@ -1,4 +1,4 @@
-"""Contract tests that every ``History`` must pass, in memory and in PostgreSQL."""
+"""Contract tests that every ``HistoryStore`` must pass, in memory and in PostgreSQL."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -6,16 +6,22 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from gorilla.domain.events import AcquiredOnce, CheckpointSaved, Event, Finished, WaitEndReason
+from gorilla.domain.events import (
+    AcquiredWithLabel,
+    CheckpointSaved,
+    Event,
+    ReleasedWithOutcome,
+    WaitEndReason,
+)
 from gorilla.service.history.records import (
     EndedBy,
-    EntryKind,
-    History,
+    HistoryEntryKind,
     HistoryGap,
     HistoryPage,
     HistoryQuery,
     HistoryStart,
     HistoryState,
+    HistoryStore,
     Hold,
     Retention,
     WriterTerm,
@@ -28,7 +34,7 @@ ONE = WriterTerm("c1", 1)
 TWO = WriterTerm("c1", 2)
 WHOLE = HistoryStart(number=0, at_ms=WALL_MS, is_whole=True, fencing_floor=0)
 
-Case = Callable[[History], Awaitable[None]]
+Case = Callable[[HistoryStore], Awaitable[None]]
 CASES: list[Case] = []
 
 
@@ -37,25 +43,25 @@ def case(function: Case) -> Case:
     return function
 
 
-async def settle(history: History, claim: WriterTerm, **more: Any) -> HistoryState:
-    """Call ``History.settle`` at the history's current position."""
+async def settle(history: HistoryStore, claim: WriterTerm, **more: Any) -> HistoryState:
+    """Call ``HistoryStore.reconcile_holds`` at the history's current position."""
     state = await history.state(claim.cluster_id)
     assert state is not None
-    return await history.settle(claim, state.number, **more)
+    return await history.reconcile_holds(claim, state.number, **more)
 
 
-async def begun(history: History, events: Sequence[Event] = ()) -> None:
+async def begun(history: HistoryStore, events: Sequence[Event] = ()) -> None:
     """Begin a complete history, and write ``events`` to it."""
     await history.begin(ONE, WHOLE)
     if events:
         await history.append(ONE, 0, fold_events(events))
 
 
-async def found(history: History, **question: Any) -> HistoryPage:
+async def found(history: HistoryStore, **question: Any) -> HistoryPage:
     return await history.find("c1", HistoryQuery(**question))
 
 
-async def holds(history: History, **question: Any) -> list[Hold]:
+async def holds(history: HistoryStore, **question: Any) -> list[Hold]:
     entries = (await found(history, **question)).entries
     assert all(isinstance(one, Hold) for one in entries)
     return list(entries)  # type: ignore[arg-type] # just asserted
@@ -67,7 +73,7 @@ def at(number: int) -> int:
 
 
 @case
-async def a_hold_is_one_row_from_its_grant_to_its_end(history: History) -> None:
+async def a_hold_is_one_row_from_its_grant_to_its_end(history: HistoryStore) -> None:
     maker = EventMaker()
     token = maker.acquired("db", "anna", slots=3, session=4, waited_ms=250, reason="backup")
     maker.extended(token)
@@ -85,19 +91,19 @@ async def a_hold_is_one_row_from_its_grant_to_its_end(history: History) -> None:
 
 
 @case
-async def a_hold_has_its_label_its_last_checkpoint_and_its_outcome(history: History) -> None:
+async def a_hold_has_its_label_its_last_checkpoint_and_its_outcome(history: HistoryStore) -> None:
     def head(number: int, token: int) -> tuple[int, int, int, str, str, int]:
         return (number, number * 10, at(number), "db", "anna", token)
 
     await begun(history)
     for event in (
-        AcquiredOnce(*head(1, 1), 30_000, label="monday"),
+        AcquiredWithLabel(*head(1, 1), 30_000, label="monday"),
         CheckpointSaved(*head(2, 1), 7),
         CheckpointSaved(*head(3, 1), 7),
-        Finished(*head(4, 1), 30, exit_code=2**32 - 1, signal="SIGTERM", label="monday"),
-        AcquiredOnce(*head(5, 2), 30_000, label="monday"),
-        Finished(*head(6, 2), 10, succeeded=True, exit_code=0, label="monday"),
-        AcquiredOnce(*head(7, 3), 30_000, label="tuesday"),
+        ReleasedWithOutcome(*head(4, 1), 30, exit_code=2**32 - 1, signal="SIGTERM", label="monday"),
+        AcquiredWithLabel(*head(5, 2), 30_000, label="monday"),
+        ReleasedWithOutcome(*head(6, 2), 10, succeeded=True, exit_code=0, label="monday"),
+        AcquiredWithLabel(*head(7, 3), 30_000, label="tuesday"),
     ):
         await history.append(ONE, event.number - 1, fold_events([event]))
 
@@ -110,11 +116,11 @@ async def a_hold_has_its_label_its_last_checkpoint_and_its_outcome(history: Hist
         ("monday", "failed", 2**32 - 1, "SIGTERM", at(3)),
     ]
     assert [one.fencing_token for one in await holds(history, outcome="failed")] == [1]
-    assert (await found(history, kind=EntryKind.WAIT, outcome="failed")).entries == ()
+    assert (await found(history, kind=HistoryEntryKind.WAIT, outcome="failed")).entries == ()
 
 
 @case
-async def events_appended_singly_give_the_same_row_as_a_batch(history: History) -> None:
+async def events_appended_singly_give_the_same_row_as_a_batch(history: HistoryStore) -> None:
     together, apart = EventMaker(), EventMaker()
     for maker in (together, apart):
         token = maker.acquired("db", reason="x")
@@ -139,7 +145,7 @@ def _without_cluster(row: Any) -> tuple[object, ...]:
 
 
 @case
-async def every_kind_of_hold_end_is_recorded_distinctly(history: History) -> None:
+async def every_kind_of_hold_end_is_recorded_distinctly(history: HistoryStore) -> None:
     maker = EventMaker()
     tokens = [maker.acquired(f"lock-{n}", session=n % 2) for n in range(6)]
     maker.released(tokens[0])
@@ -162,13 +168,13 @@ async def every_kind_of_hold_end_is_recorded_distinctly(history: History) -> Non
 
 
 @case
-async def a_wait_that_ended_without_a_grant_is_a_row(history: History) -> None:
+async def a_wait_that_ended_without_a_grant_is_a_row(history: HistoryStore) -> None:
     maker = EventMaker()
     maker.others()
     maker.left("db", "bert", WaitEndReason.HUNG_UP, waited_ms=15)
     await begun(history, maker.made)
 
-    answer = await found(history, kind=EntryKind.WAIT)
+    answer = await found(history, kind=HistoryEntryKind.WAIT)
 
     [wait] = answer.entries
     assert (wait.resource, wait.owner, wait.why, wait.ticket) == (
@@ -184,7 +190,7 @@ async def a_wait_that_ended_without_a_grant_is_a_row(history: History) -> None:
 
 
 @case
-async def events_are_applied_only_right_after_the_last_one(history: History) -> None:
+async def events_are_applied_only_right_after_the_last_one(history: HistoryStore) -> None:
     maker = EventMaker()
     maker.many(3)
     await begun(history, maker.made[:2])
@@ -200,16 +206,18 @@ async def events_are_applied_only_right_after_the_last_one(history: History) -> 
 
 
 @case
-async def a_leader_of_an_earlier_term_writes_nothing_once_a_later_one_has(history: History) -> None:
+async def a_leader_of_an_earlier_term_writes_nothing_once_a_later_one_has(
+    history: HistoryStore,
+) -> None:
     maker = EventMaker()
     maker.many(2)
     await begun(history, maker.made[:2])
     await history.append(ONE, 2, fold_events(maker.made[2:3]))
     gap = HistoryGap(first_number=4, last_number=9, from_ms=at(3), to_ms=at(9))
-    later = await history.skip(TWO, gap)
+    later = await history.record_gap(TWO, gap)
 
     late = await history.append(ONE, 9, fold_events(maker.made[3:]))
-    skipped = await history.skip(
+    skipped = await history.record_gap(
         ONE, HistoryGap(first_number=10, last_number=12, from_ms=0, to_ms=1)
     )
     seen_late = fold_events([_grant_of_token_3()]).holds
@@ -229,7 +237,7 @@ def _grant_of_token_3() -> Event:
 
 
 @case
-async def racing_writers_apply_each_event_once(history: History) -> None:
+async def racing_writers_apply_each_event_once(history: HistoryStore) -> None:
     maker = EventMaker()
     maker.many(40)
     await begun(history)
@@ -248,7 +256,7 @@ async def racing_writers_apply_each_event_once(history: History) -> None:
 
 
 @case
-async def beginning_a_history_is_idempotent(history: History) -> None:
+async def beginning_a_history_is_idempotent(history: HistoryStore) -> None:
     first = await history.begin(ONE, WHOLE)
     late = HistoryStart(number=70, at_ms=at(70), is_whole=False, fencing_floor=0)
 
@@ -261,7 +269,7 @@ async def beginning_a_history_is_idempotent(history: History) -> None:
 
 
 @case
-async def holds_are_found_by_instant(history: History) -> None:
+async def holds_are_found_by_instant(history: HistoryStore) -> None:
     maker = EventMaker()
     first = maker.acquired("db", "anna")
     maker.acquired("other", "carl")
@@ -281,7 +289,7 @@ async def holds_are_found_by_instant(history: History) -> None:
 
 
 @case
-async def holds_are_found_by_every_filter(history: History) -> None:
+async def holds_are_found_by_every_filter(history: HistoryStore) -> None:
     maker = EventMaker()
     one = maker.acquired("app/a", "anna")
     maker.released(maker.acquired("app/b", "bert"))
@@ -311,7 +319,7 @@ async def holds_are_found_by_every_filter(history: History) -> None:
 
 @case
 async def pages_go_from_the_newest_to_the_oldest_and_new_rows_do_not_move_them(
-    history: History,
+    history: HistoryStore,
 ) -> None:
     maker = EventMaker()
     maker.many(7)
@@ -332,7 +340,7 @@ async def pages_go_from_the_newest_to_the_oldest_and_new_rows_do_not_move_them(
 
 
 @case
-async def pruning_deletes_the_oldest_rows_and_retains_open_holds(history: History) -> None:
+async def pruning_deletes_the_oldest_rows_and_retains_open_holds(history: HistoryStore) -> None:
     maker = EventMaker()
     held = maker.acquired("held for long")
     maker.many(6)
@@ -349,7 +357,7 @@ async def pruning_deletes_the_oldest_rows_and_retains_open_holds(history: Histor
 
 
 @case
-async def a_lock_is_found_under_every_spelling_of_its_name(history: History) -> None:
+async def a_lock_is_found_under_every_spelling_of_its_name(history: HistoryStore) -> None:
     maker = EventMaker()
     for name in ("b\u00fcro", "bu\u0308ro", "buro"):
         maker.acquired(name)
@@ -361,7 +369,7 @@ async def a_lock_is_found_under_every_spelling_of_its_name(history: History) -> 
 
 
 @case
-async def every_valid_lock_name_can_be_stored(history: History) -> None:
+async def every_valid_lock_name_can_be_stored(history: HistoryStore) -> None:
     names = ["ü/%2F", 'quo"te\\u0000', "\ud7ff\U0001f98d", "a:b $1 %(x)s ::", "nul\0nul"]
     maker = EventMaker()
     for name in names:
@@ -377,23 +385,25 @@ async def every_valid_lock_name_can_be_stored(history: History) -> None:
 
 
 @case
-async def reconciliation_does_nothing_after_another_write(history: History) -> None:
+async def reconciliation_does_nothing_after_another_write(history: HistoryStore) -> None:
     maker = EventMaker()
     lost = maker.acquired()
     await begun(history, maker.made)
-    await history.skip(ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(2)))
+    await history.record_gap(
+        ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(2))
+    )
     maker.number = 2
     maker.acquired("b")
     added = await history.append(ONE, 2, fold_events(maker.made[1:]))
 
-    late = await history.settle(ONE, 2, lost=[lost], now_ms=at(3), is_done=True)
+    late = await history.reconcile_holds(ONE, 2, lost=[lost], now_ms=at(3), is_done=True)
 
     assert (late.number, late.unsettled_ms) == (3, added.unsettled_ms)
     assert [hold.ended_by for hold in await holds(history)] == [None, None]
 
 
 @case
-async def after_a_gap_holds_are_compared_with_what_is_held(history: History) -> None:
+async def after_a_gap_holds_are_compared_with_what_is_held(history: HistoryStore) -> None:
     maker = EventMaker()
     gone = maker.acquired("gone")
     kept = maker.acquired("kept")
@@ -404,7 +414,7 @@ async def after_a_gap_holds_are_compared_with_what_is_held(history: History) -> 
     maker.extended(fresh)  # 5
     node = HistoryNode(maker)
 
-    skipped = await history.skip(ONE, gap)
+    skipped = await history.record_gap(ONE, gap)
     listed = await history.open_holds("c1", 0, 10)
     rest = await history.open_holds("c1", gone, 10)
     await settle(history, ONE, lost=[gone], now_ms=at(5))
@@ -427,12 +437,14 @@ async def after_a_gap_holds_are_compared_with_what_is_held(history: History) -> 
 
 
 @case
-async def end_event_overwrites_an_unknown_end(history: History) -> None:
+async def end_event_overwrites_an_unknown_end(history: HistoryStore) -> None:
     maker = EventMaker()
     token = maker.acquired("db")
     await begun(history, maker.made)
     maker.extended(token)  # 2: lost
-    await history.skip(ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(3)))
+    await history.record_gap(
+        ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(3))
+    )
     maker.expired(token)  # 3
 
     await settle(history, ONE, lost=[token], now_ms=at(3))
@@ -445,7 +457,7 @@ async def end_event_overwrites_an_unknown_end(history: History) -> None:
 
 @case
 async def extension_count_is_unknown_after_a_gap(
-    history: History,
+    history: HistoryStore,
 ) -> None:
     maker = EventMaker()
     kept = maker.acquired("kept")
@@ -454,7 +466,9 @@ async def extension_count_is_unknown_after_a_gap(
     maker.extended(gone)
     await begun(history, maker.made)
     maker.extended(kept, 90_000)  # 5: lost
-    await history.skip(ONE, HistoryGap(first_number=5, last_number=5, from_ms=at(4), to_ms=at(6)))
+    await history.record_gap(
+        ONE, HistoryGap(first_number=5, last_number=5, from_ms=at(4), to_ms=at(6))
+    )
     maker.released(gone)  # 6
 
     [lease] = HistoryNode(maker).leases("", 10)
@@ -474,12 +488,14 @@ async def extension_count_is_unknown_after_a_gap(
 
 
 @case
-async def extension_count_is_unknown_before_reconciliation(history: History) -> None:
+async def extension_count_is_unknown_before_reconciliation(history: HistoryStore) -> None:
     maker = EventMaker()
     old = maker.acquired("old")
     await begun(history, maker.made)
     maker.extended(old)  # 2: lost
-    await history.skip(ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(3)))
+    await history.record_gap(
+        ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(3))
+    )
     maker.released(old)  # 3
     new = maker.acquired("new")
     maker.extended(new)
@@ -495,7 +511,7 @@ async def extension_count_is_unknown_before_reconciliation(history: History) -> 
 
 @case
 async def reconciliation_fills_in_a_missed_grant_from_the_lease(
-    history: History,
+    history: HistoryStore,
 ) -> None:
     maker = EventMaker()
     maker.acquired("db", slots=3, session=2, waited_ms=5, reason="mine")
@@ -514,7 +530,7 @@ async def reconciliation_fills_in_a_missed_grant_from_the_lease(
 
 
 @case
-async def clock_skew_gives_the_same_end_singly_and_in_a_batch(history: History) -> None:
+async def clock_skew_gives_the_same_end_singly_and_in_a_batch(history: HistoryStore) -> None:
     maker = EventMaker()
     token = maker.acquired("db")
     maker.extended(token)
@@ -533,12 +549,12 @@ async def clock_skew_gives_the_same_end_singly_and_in_a_batch(history: History) 
 
 
 @case
-async def clock_skew_never_ends_a_hold_before_it_was_last_seen(history: History) -> None:
+async def clock_skew_never_ends_a_hold_before_it_was_last_seen(history: HistoryStore) -> None:
     maker = EventMaker()
     gone = maker.acquired("gone")
     await begun(history, maker.made)
     maker.released(gone)  # 2: lost
-    await history.skip(
+    await history.record_gap(
         ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(500), to_ms=at(500))
     )
 
@@ -549,7 +565,7 @@ async def clock_skew_never_ends_a_hold_before_it_was_last_seen(history: History)
 
 
 @case
-async def a_hold_whose_grant_was_missed_is_known_from_its_end(history: History) -> None:
+async def a_hold_whose_grant_was_missed_is_known_from_its_end(history: HistoryStore) -> None:
     maker = EventMaker()
     token = maker.acquired("db", reason="secret wish")
     maker.extended(token)
@@ -569,15 +585,15 @@ async def a_hold_whose_grant_was_missed_is_known_from_its_end(history: History) 
 
 
 @case
-async def query_returns_the_gaps_that_overlap_its_time_range(history: History) -> None:
+async def query_returns_the_gaps_that_overlap_its_time_range(history: HistoryStore) -> None:
     await begun(history)
     gaps = [
         HistoryGap(first_number=1, last_number=9, from_ms=at(0), to_ms=at(10)),
         HistoryGap(first_number=10, last_number=20, from_ms=at(15), to_ms=at(21)),
     ]
     for gap in gaps:
-        await history.skip(ONE, gap)
-    again = await history.skip(ONE, gaps[1])
+        await history.record_gap(ONE, gap)
+    again = await history.record_gap(ONE, gaps[1])
 
     async def told(**question: int) -> list[int]:
         return [gap.first_number for gap in (await found(history, **question)).gaps]

@@ -9,7 +9,7 @@ from gorilla.domain.events import (
     Event,
     Expired,
     Extended,
-    Forced,
+    ForceReleasedEvent,
     LeftEvent,
     MembersChanged,
     QueuedEvent,
@@ -50,7 +50,7 @@ class EventMaker:
         self.made.append(Expired(*self._ended(token), session))
 
     def forced(self, token: int, reason: str = "stuck", by: str = "operator") -> None:
-        self.made.append(Forced(*self._ended(token), reason, by))
+        self.made.append(ForceReleasedEvent(*self._ended(token), reason, by))
 
     def left(
         self,
@@ -174,7 +174,7 @@ class HistoryNode:
         for event in self.applied:
             if isinstance(event, Acquired):
                 held[event.fencing_token] = event
-            elif isinstance(event, ReleasedEvent | Expired | Forced):
+            elif isinstance(event, ReleasedEvent | Expired | ForceReleasedEvent):
                 held.pop(event.fencing_token, None)
         return held
 

@@ -38,7 +38,7 @@ class WriterHarness:
         """Run the writer until it has no work left."""
         for _ in range(1_000):
             failed = self.writer.health().failed_total
-            has_more = await self.writer.attempt()
+            has_more = await self.writer.try_step()
             health = self.writer.health()
             assert health.failed_total == failed, health.last_error
             if not has_more and health.behind in {None, 0}:

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from gorilla.service.errors import ChangeRefusal, ChangeRefusedError, MemberNotFoundError
+from gorilla.service.errors import ChangeRefusalReason, ChangeRefusedError, MemberNotFoundError
 from gorilla.service.ports import (
     AddMember,
     Change,
@@ -100,14 +100,16 @@ class MemoryMembership:
         )
         if new.id in self.removed:
             raise ChangeRefusedError(
-                ChangeRefusal.REMOVED, f"{new.name} was removed: wipe it first"
+                ChangeRefusalReason.REMOVED, f"{new.name} was removed: wipe it first"
             )
         self.members[new.id] = new
         return (*steps, f"{new.name} caught up and votes")
 
     def _remove(self, member: Member) -> tuple[str, ...]:
         if len(self.members) == 1:
-            raise ChangeRefusedError(ChangeRefusal.LAST_MEMBER, "the last member can't be removed")
+            raise ChangeRefusedError(
+                ChangeRefusalReason.LAST_MEMBER, "the last member can't be removed"
+            )
         steps: tuple[str, ...] = ()
         if member.id == self.leader:
             steps = self._transfer(None)
@@ -125,7 +127,9 @@ class MemoryMembership:
     def _transfer(self, to: str | None) -> tuple[str, ...]:
         others = [member for member in self.members.values() if member.id != self.leader]
         if to is None and not others:
-            raise ChangeRefusedError(ChangeRefusal.UNREACHABLE, "there is no other member to lead")
+            raise ChangeRefusedError(
+                ChangeRefusalReason.UNREACHABLE, "there is no other member to lead"
+            )
         target = others[0] if to is None else self._member(to)
         self.leader = target.id
         return (f"{target.name} leads",)
@@ -144,5 +148,5 @@ class MemoryMembership:
         for member in self.members.values():
             if member.name == name or {member.peer, member.http} & {peer, http}:
                 raise ChangeRefusedError(
-                    ChangeRefusal.EXISTS, f"{member.name} has that name or address"
+                    ChangeRefusalReason.EXISTS, f"{member.name} has that name or address"
                 )

@@ -37,9 +37,9 @@ from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, ReadPoint, Role
 from gorilla.service.replication.proposals import ProposalLimits, Proposals
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.replication.submission import Submitter
+from gorilla.service.replication.submission import CommandSubmitter
 from gorilla.service.settings import LockSettings
 from gorilla.tls.names import ClientCertificate
 from gorilla.wire.names import ELECTION_LOCK_PREFIX
@@ -228,7 +228,7 @@ class MemoryConsensus:
             progress=self.progress,
         )
 
-    def offer(self, offer: int, batch: bytes) -> bool:
+    def submit_batch(self, offer: int, batch: bytes) -> bool:
         if self.leader is None:
             return False
         fate = self.fates.popleft() if self.fates else self.fate
@@ -317,8 +317,8 @@ class Node:
         self.consensus.on_change = self.proposals.retry_now
         self.is_deaf = False
         settings = settings or LockSettings()
-        commands = Submitter(self.proposals, self.replica, self.loop, settings)
-        reads = ReadPoints(self.consensus, self.replica, self.loop, settings)
+        commands = CommandSubmitter(self.proposals, self.replica, self.loop, settings)
+        reads = ReadBarrier(self.consensus, self.replica, self.loop, settings)
         self.locks = LockService(commands, reads)
         self.commands = commands
         self.sessions = SessionService(commands, reads)

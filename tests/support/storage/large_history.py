@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from gorilla.service.history.records import EndedBy, EntryKind, HistoryQuery
+from gorilla.service.history.records import EndedBy, HistoryEntryKind, HistoryQuery
 from tests.support.storage.postgres import execute
 
 CLUSTER = "large"
@@ -47,7 +47,7 @@ def what_happened(at_ms: int | None, prefix: str = "") -> list[HistoryQuery]:
     ends = (EndedBy.FORCED, EndedBy.EXPIRED, EndedBy.SESSION)
     return [
         *(replace(period, is_ended=True, ended_by=end) for end in ends),
-        replace(period, kind=EntryKind.WAIT),
+        replace(period, kind=HistoryEntryKind.WAIT),
         replace(period, outcome="failed"),
         HistoryQuery(prefix=prefix, at_ms=at_ms),
     ]

@@ -11,10 +11,10 @@ from gorilla.domain.commands import (
     Acquire,
     Batch,
     Entry,
+    EntryStamp,
     OpenSession,
     Policy,
     SetPolicy,
-    Stamp,
 )
 from gorilla.domain.table import LockTable
 from gorilla.service.snapshots.archive import SnapshotInfo, StoredSnapshot
@@ -37,7 +37,7 @@ def table_of(names: Sequence[str], ttl_ms: int = 1_000) -> LockTable:
         some = names[first : first + PER_ENTRY]
         commands = [Acquire(name, "anna", ttl_ms, secret_of(name)) for name in some]
         batch = Batch(f"o{first}", 0, True, tuple(enumerate(commands, start=1)))
-        table.apply(Entry(ENTRY_VERSION, Stamp(1, 1_000, 1_000), (batch,)))
+        table.apply(Entry(ENTRY_VERSION, EntryStamp(1, 1_000, 1_000), (batch,)))
     return table
 
 
@@ -64,7 +64,7 @@ def store(url: str, table: LockTable) -> StoredSnapshot:
         term=table.term,
         applied_index=9,
         cluster_now_ms=table.now_ms,
-        lock_count=table.held,
+        lock_count=table.lease_count,
         fencing_counter=table.fencing_counter,
         chain=table.chain.hex(),
         format_version=packed.format_version,

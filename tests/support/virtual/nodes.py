@@ -198,7 +198,7 @@ async def _listen(server: HttpServer, host: str, port: int, _tls: None) -> None:
     """Serve at a simulated address, where there are no sockets to accept."""
     await asyncio.get_running_loop().create_server(server._connections.new_protocol, host, port)
     server.port = port
-    server._connections.start_sweeping()
+    server._connections.start_deadline_checks()
 
 
 async def _close(_server: HttpServer, _grace_s: float) -> None:

@@ -6,17 +6,17 @@ from typing import Annotated, Any
 import pytest
 from msgspec import UNSET, UnsetType
 
-from gorilla.api.calls import Call
+from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
-    LOOK_AT_LOCK_PERMISSION,
-    LOOK_PERMISSION,
     OPERATE_PERMISSION,
     PUBLIC_PERMISSION,
-    DeclarationError,
-    Reader,
+    READ_NAMED_LOCK_PERMISSION,
+    READ_SOME_LOCKS_PERMISSION,
+    ArgumentReader,
+    PermissionScope,
     RequiredPermission,
-    Routes,
-    Scope,
+    RouteDeclarationError,
+    RouteGroup,
     route,
 )
 from gorilla.api.document.openapi import build_openapi_document
@@ -27,7 +27,7 @@ from gorilla.wire.lock_requests import RequestedSeconds
 from gorilla.wire.problems import InvalidFieldsError
 from tests.support.api.direct import make_request
 
-BREAK = RequiredPermission(Right.BREAK, Scope.LOCK)
+BREAK = RequiredPermission(Right.BREAK, PermissionScope.LOCK)
 
 
 class ParkBody(WireBody, frozen=True, kw_only=True):
@@ -43,7 +43,7 @@ class StayBody(WireBody, frozen=True, kw_only=True):
     how_long: RequestedSeconds = 30
 
 
-class Parking(Routes):
+class Parking(RouteGroup):
     tag = "locks"
 
     @route("POST", "/park/{resource}", "park", BREAK, query=(FAILED_FLAG_PARAMETER,), body=ParkBody)
@@ -62,7 +62,7 @@ class Parking(Routes):
 async def call_park_route(resource, query, body, key=None):
     [declared] = Parking().bound_routes()
     path = f"/park/{resource}"
-    answer = await Call(
+    answer = await ApiCall(
         make_request("POST", path, body, key), declared, path, (resource,), query
     ).respond()
     return json.loads(answer.content)["arguments"]
@@ -102,7 +102,7 @@ def test_the_openapi_document_and_auditing_are_derived_from_the_route_declaratio
 def test_a_route_without_a_declared_permission_cannot_be_registered():
     with pytest.raises(TypeError, match="permission"):
         route("GET", "/x", "x")
-    with pytest.raises(DeclarationError, match="must declare the right"):
+    with pytest.raises(RouteDeclarationError, match="must declare the right"):
         route("GET", "/x", "x", None)(empty_handler)
 
 
@@ -110,18 +110,24 @@ def test_a_route_without_a_declared_permission_cannot_be_registered():
     ("method", "path", "permission", "more", "fault"),
     [
         ("POST", "/x", PUBLIC_PERMISSION, {}, "needs a right"),
-        ("GET", "/x", LOOK_AT_LOCK_PERMISSION, {}, "lock in its path"),
+        ("GET", "/x", READ_NAMED_LOCK_PERMISSION, {}, "lock in its path"),
         ("POST", "/x/{resource}", RequiredPermission(Right.BREAK), {}, "right to any other lock"),
-        ("GET", "/x/{resource}", LOOK_PERMISSION, {}, "right to any other lock"),
+        ("GET", "/x/{resource}", READ_SOME_LOCKS_PERMISSION, {}, "right to any other lock"),
         ("POST", "/x", OPERATE_PERMISSION, {"in_batch": True}, "can't be in a batch"),
-        ("GET", "/x/{colour}", LOOK_PERMISSION, {}, "unknown parameters"),
-        ("GET", "/x", LOOK_PERMISSION, {"query": (FAILED_FLAG_PARAMETER,)}, "does not read"),
-        ("POST", "/x", LOOK_PERMISSION, {"body": ParkBody}, "does not read"),
-        ("POST", "/x", LOOK_PERMISSION, {"body": ParkedBody}, "has no rule"),
+        ("GET", "/x/{colour}", READ_SOME_LOCKS_PERMISSION, {}, "unknown parameters"),
+        (
+            "GET",
+            "/x",
+            READ_SOME_LOCKS_PERMISSION,
+            {"query": (FAILED_FLAG_PARAMETER,)},
+            "does not read",
+        ),
+        ("POST", "/x", READ_SOME_LOCKS_PERMISSION, {"body": ParkBody}, "does not read"),
+        ("POST", "/x", READ_SOME_LOCKS_PERMISSION, {"body": ParkedBody}, "has no rule"),
     ],
 )
 def test_an_inconsistent_declaration_is_rejected(method, path, permission, more, fault):
-    with pytest.raises(DeclarationError, match=fault):
+    with pytest.raises(RouteDeclarationError, match=fault):
         route(method, path, "x", permission, **more)(empty_handler)
 
 
@@ -129,12 +135,12 @@ def test_a_handler_argument_without_a_declaration_or_a_reader_is_rejected():
     async def plain(self, call, colour) -> None:
         pass
 
-    async def read(self, call, colour: Annotated[str, Reader(empty_handler)]) -> None:
+    async def read(self, call, colour: Annotated[str, ArgumentReader(empty_handler)]) -> None:
         pass
 
-    route("GET", "/x", "x", LOOK_PERMISSION)(read)
-    with pytest.raises(DeclarationError, match="colour is not declared"):
-        route("GET", "/x", "x", LOOK_PERMISSION)(plain)
+    route("GET", "/x", "x", READ_SOME_LOCKS_PERMISSION)(read)
+    with pytest.raises(RouteDeclarationError, match="colour is not declared"):
+        route("GET", "/x", "x", READ_SOME_LOCKS_PERMISSION)(plain)
 
 
 def test_a_default_that_would_be_ignored_is_refused():
@@ -144,7 +150,9 @@ def test_a_default_that_would_be_ignored_is_refused():
     async def stay(self, call, how_long_ms) -> None:
         pass
 
-    with pytest.raises(DeclarationError, match="default of failed belongs in its Parameter"):
-        route("GET", "/x", "x", LOOK_PERMISSION, query=(FAILED_FLAG_PARAMETER,))(fail)
-    with pytest.raises(DeclarationError, match="default of how_long belongs at the handler"):
+    with pytest.raises(
+        RouteDeclarationError, match="default of failed belongs in its RequestParameter"
+    ):
+        route("GET", "/x", "x", READ_SOME_LOCKS_PERMISSION, query=(FAILED_FLAG_PARAMETER,))(fail)
+    with pytest.raises(RouteDeclarationError, match="default of how_long belongs at the handler"):
         route("POST", "/x", "x", OPERATE_PERMISSION, body=StayBody)(stay)

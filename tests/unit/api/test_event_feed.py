@@ -76,7 +76,7 @@ class WatchedNode:
     def watch(self, wanted=ALL, after=None):
         stream = MemoryStream(self.feed)
         position = self.log.last_number if after is None else after
-        self.feed.add(stream, wanted, position, position_frame(position))
+        self.feed.add_watcher(stream, wanted, position, position_frame(position))
         return stream
 
     def happen(self, count=1, holder="ann"):
@@ -343,7 +343,7 @@ def test_the_api_lists_the_same_reasons_for_leaving_a_queue_as_the_lock_table():
         (domain.ReleasedEvent(*HOLD, 9, 250), {"held": 0.25, "fencingToken": 9}),
         (domain.Expired(*HOLD, 9, 250, 4), {"held": 0.25, "session": 4, "fencingToken": 9}),
         (
-            domain.Forced(*HOLD, 9, 250, "stuck", "ops"),
+            domain.ForceReleasedEvent(*HOLD, 9, 250, "stuck", "ops"),
             {"held": 0.25, "reason": "stuck", "by": "ops", "fencingToken": 9},
         ),
         (

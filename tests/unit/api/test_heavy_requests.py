@@ -39,7 +39,7 @@ async def test_a_burst_is_served_in_order_and_a_small_request_overtakes_it():
     small = await asyncio.ensure_future(api.handle(make_request("POST", "/api/v1/locks", body)))
 
     assert small.status == 200
-    assert node.replica.table.held <= IN_FLIGHT_WEIGHT_MAX + 2
+    assert node.replica.table.lease_count <= IN_FLIGHT_WEIGHT_MAX + 2
     assert [response.status for response in await asyncio.gather(*jobs)] == [200] * JOBS
     tokens = [node.replica.table.lease(f"{job}/0").fencing_token for job in range(JOBS)]
     assert tokens == sorted(tokens)

@@ -9,50 +9,50 @@ from gorilla.api.http.responses import problem_response
 from gorilla.api.problems import problem_for_error, refusal_problem
 from gorilla.domain import limits
 from gorilla.domain.access import Right
-from gorilla.domain.events import Link
+from gorilla.domain.events import WaitLink
 from gorilla.domain.outcomes import (
     CoolingDown,
     Deadlock,
     Done,
-    Full,
     Held,
+    HoldMismatch,
+    InRestoreHoldOff,
     KeyConflict,
-    Mismatch,
+    LimitReached,
     MismatchKind,
     NotFound,
     NotHolder,
     PolicyRefused,
     PolicyRule,
-    Recovering,
-    Reserved,
+    ReservedForWaiter,
     SessionNotFound,
     TimedOut,
     TtlTooShort,
 )
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import StorageUnavailableError
-from gorilla.service.snapshots.archive import MaybeStoredError
+from gorilla.service.snapshots.archive import StoreOutcomeUnknownError
 from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import ProblemCode as Code
 from tests.support.api.access import grant, guarded_api
 
-DEADLOCK = Deadlock((Link("anna", "b", "bert", True), Link("bert", "a", "anna", False)))
+DEADLOCK = Deadlock((WaitLink("anna", "b", "bert", True), WaitLink("bert", "a", "anna", False)))
 
 REFUSALS: list[tuple[msgspec.Struct, Code]] = [
     (Held("anna", 41, 1_700_000_000_000, 12_500), Code.LOCK_HELD),
     (Held("anna", 41, 1_700_000_000_000, 12_500, "a"), Code.LOCK_HELD),
-    (Reserved("a", "anna"), Code.LOCK_HELD),
+    (ReservedForWaiter("a", "anna"), Code.LOCK_HELD),
     (NotFound(), Code.LOCK_NOT_FOUND),
     (NotHolder("anna"), Code.NOT_OWNER),
     (TtlTooShort(2_500), Code.TIMEOUT_TOO_SHORT),
-    (Full("locks_max"), Code.OVERLOADED),
-    (Full("fencing_token_max"), Code.OVERLOADED),
-    (Full("waiters_max"), Code.QUOTA_EXCEEDED),
-    (Full("idempotency_keys_max"), Code.QUOTA_EXCEEDED),
-    (Recovering(2_500), Code.RECOVERING),
+    (LimitReached("locks_max"), Code.OVERLOADED),
+    (LimitReached("fencing_token_max"), Code.OVERLOADED),
+    (LimitReached("waiters_max"), Code.QUOTA_EXCEEDED),
+    (LimitReached("idempotency_keys_max"), Code.QUOTA_EXCEEDED),
+    (InRestoreHoldOff(2_500), Code.RECOVERING),
     (DEADLOCK, Code.DEADLOCK),
-    *((Mismatch("a", why, 0), Code.MODE_CONFLICT) for why in MismatchKind),
-    *((Mismatch("a", why, 7), Code.MODE_CONFLICT) for why in MismatchKind),
+    *((HoldMismatch("a", why, 0), Code.MODE_CONFLICT) for why in MismatchKind),
+    *((HoldMismatch("a", why, 7), Code.MODE_CONFLICT) for why in MismatchKind),
     (PolicyRefused("a/", PolicyRule.OWNERS), Code.FORBIDDEN),
     (PolicyRefused("a/", PolicyRule.HOLDERS, 3), Code.POLICY_REFUSED),
     (CoolingDown("a", 2_500), Code.COOLING_DOWN),
@@ -91,12 +91,12 @@ def test_a_deadlock_problem_describes_the_cycle():
 
 
 def test_a_conflict_says_how_the_lock_is_held_and_the_remedy():
-    shared = refusal_problem(Mismatch("a", MismatchKind.SLOTS, 0))
-    counted = refusal_problem(Mismatch("a", MismatchKind.SLOTS, 7))
+    shared = refusal_problem(HoldMismatch("a", MismatchKind.SLOTS, 0))
+    counted = refusal_problem(HoldMismatch("a", MismatchKind.SLOTS, 7))
 
     assert "mode shared" in str(shared)
     assert "a limit of 7" in str(counted)
-    assert "release it first" in str(refusal_problem(Mismatch("a", MismatchKind.UPGRADE, 0)))
+    assert "release it first" in str(refusal_problem(HoldMismatch("a", MismatchKind.UPGRADE, 0)))
     conflict = msgspec.to_builtins(counted.extra["conflict"])
     assert conflict == {"resource": "a", "why": "slots", "mode": "exclusive", "limit": 7}
 
@@ -116,7 +116,10 @@ def test_a_policy_refusal_names_the_rule_by_its_api_field():
     [
         (StorageUnavailableError("it is down"), "Nothing was done: it is down."),
         (StorageUnavailableError("is it running?"), "Nothing was done: is it running?"),
-        (MaybeStoredError("is it?"), "The snapshot may or may not have been stored: is it?"),
+        (
+            StoreOutcomeUnknownError("is it?"),
+            "The snapshot may or may not have been stored: is it?",
+        ),
     ],
 )
 def test_a_database_error_detail_ends_with_one_punctuation_mark(error, told):

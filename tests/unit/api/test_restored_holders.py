@@ -37,7 +37,7 @@ async def test_a_repeated_acquire_neither_returns_nor_extends_a_restored_lease(
     await asyncio.sleep(90)
     assert await code(node, "POST", path, key, **ANNA, **fields) == "recovering"
     await asyncio.sleep(11)
-    assert node.replica.table.held == 0
+    assert node.replica.table.lease_count == 0
 
 
 @pytest.mark.parametrize("level", [1, 2, 3])
@@ -142,4 +142,4 @@ async def test_a_restored_lease_that_may_have_expired_cannot_be_verified_or_exte
     assert [response.status for response in responses] == [expected] * 6
     assert (replayed["timeout"] > 0) == (expected == 200)
     # The holder may have extended them instead, so they still exclude others.
-    assert node.replica.table.held == 4
+    assert node.replica.table.lease_count == 4

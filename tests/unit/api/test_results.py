@@ -233,7 +233,7 @@ async def test_a_release_reports_the_outcome_of_the_work_in_its_event(query, sai
         assert await api.ask("DELETE", f"{path}?{query}") is None
         event = api.last_event()
         assert {key: event[key] for key in event.keys() & {"outcome", "exitCode", "signal"}} == said
-    assert api.node.replica.table.held == 0
+    assert api.node.replica.table.lease_count == 0
 
 
 @pytest.mark.parametrize("body", [{"outcome": "succeeded"}, {"exit_code": 0, "signal": None}])

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gorilla.api.shared_responses import RECOMPUTE_PAUSE_FACTOR, SharedResponses
+from gorilla.api.shared_responses import RECOMPUTE_PAUSE_FACTOR, ResponseCoalescer
 from tests.support.service.node import on_virtual_time
 
 
@@ -25,7 +25,7 @@ class CountingResponder:
 
 @on_virtual_time
 async def test_requests_arriving_just_after_a_computation_share_the_next_computed_response():
-    shared, maker = SharedResponses(), CountingResponder()
+    shared, maker = ResponseCoalescer(), CountingResponder()
     loop = asyncio.get_running_loop()
 
     first = await shared.get_or_compute("a", maker.make)
@@ -39,7 +39,7 @@ async def test_requests_arriving_just_after_a_computation_share_the_next_compute
 
 @on_virtual_time
 async def test_a_response_is_computed_immediately_for_a_new_cache_key_or_after_an_idle_period():
-    shared, maker = SharedResponses(), CountingResponder()
+    shared, maker = ResponseCoalescer(), CountingResponder()
     loop = asyncio.get_running_loop()
 
     began_s = loop.time()
@@ -55,7 +55,7 @@ async def test_a_response_is_computed_immediately_for_a_new_cache_key_or_after_a
 
 @on_virtual_time
 async def test_a_failure_reaches_all_waiters_and_a_cancelled_waiter_affects_no_other():
-    shared, maker = SharedResponses(), CountingResponder()
+    shared, maker = ResponseCoalescer(), CountingResponder()
 
     await shared.get_or_compute("a", maker.make)
     await shared.get_or_compute("a", maker.make)

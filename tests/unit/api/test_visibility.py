@@ -6,7 +6,7 @@ import itertools
 import re
 
 from gorilla.domain.access import Right
-from gorilla.service.access.authentication import ConfiguredRule, RuleKind
+from gorilla.service.access.authentication import AccessRuleKind, ConfiguredAccessRule
 from tests.support.api.access import ALL, grant, guarded_api
 from tests.support.api.history import build_history
 from tests.support.api.server import until
@@ -36,7 +36,7 @@ async def api_with_hidden_locks():
         await api.allow("a", grant(ALL, prefixes=("a/",)))
         of_b = grant(Right.LOCK, prefixes=(f"{HIDDEN}/",))
         await api.allow("of-b", of_b)
-        rule = ConfiguredRule(kind=RuleKind.TOKEN, name="configured", grant=of_b)
+        rule = ConfiguredAccessRule(kind=AccessRuleKind.TOKEN, name="configured", grant=of_b)
         api.api.api._access._control.configured_rules = (rule,)
         waits = []
 

@@ -10,7 +10,7 @@ import click
 import pytest
 
 from gorilla.cli.app import TOP_LEVEL_COMMANDS, root
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import ExitCode
 from gorilla.cli.options import GLOBAL_OPTIONS, CommandGroup, LeafCommand
 from tests.support.cli.commands import COMMANDS, VERBS
 from tests.support.cli.invoking import DEAD, PROGRAM, Terminal, at_terminal, clean, gorilla, process
@@ -83,7 +83,12 @@ def test_every_top_level_command_loads_and_has_a_summary():
 def test_missing_subcommand_shows_the_help_and_is_a_usage_error():
     nothing, noun = gorilla(), gorilla("lock")
 
-    assert (nothing.code, noun.code, nothing.out, noun.out) == (Exit.USAGE, Exit.USAGE, "", "")
+    assert (nothing.code, noun.code, nothing.out, noun.out) == (
+        ExitCode.USAGE,
+        ExitCode.USAGE,
+        "",
+        "",
+    )
     assert nothing.err.startswith("Usage: gorilla")
     assert "acquire" in noun.err
 
@@ -107,7 +112,7 @@ def test_missing_subcommand_shows_the_help_and_is_a_usage_error():
 def test_usage_error_is_one_line_that_points_to_the_help(arguments, said):
     ran = gorilla(*arguments)
 
-    assert (ran.code, ran.out) == (Exit.USAGE, "")
+    assert (ran.code, ran.out) == (ExitCode.USAGE, "")
     assert said in ran.err
     assert ran.err.count("\n") == 1
 
@@ -130,7 +135,7 @@ def test_secret_that_begins_with_a_dash_is_not_parsed_as_an_option(command, secr
 
     ran = gorilla(*arguments, "--endpoint", DEAD, "--deadline", "1")
 
-    assert ran.code == Exit.UNAVAILABLE, ran
+    assert ran.code == ExitCode.UNAVAILABLE, ran
 
 
 def test_version_option_prints_the_version():
@@ -162,7 +167,7 @@ def test_internal_error_is_reported_as_a_bug_with_a_traceback_only_in_debug_mode
     plain = process(python=("-c", script))
     traced = process(python=("-c", script), GORILLA_DEBUG="1")
 
-    assert (plain.code, traced.code) == (Exit.SOFTWARE, Exit.SOFTWARE)
+    assert (plain.code, traced.code) == (ExitCode.SOFTWARE, ExitCode.SOFTWARE)
     assert plain.err == (
         "gorilla: This is a bug: ZeroDivisionError: oops. Set GORILLA_DEBUG=1 to see where.\n"
     )
@@ -172,7 +177,7 @@ def test_internal_error_is_reported_as_a_bug_with_a_traceback_only_in_debug_mode
 def test_confirmation_without_a_terminal_fails_before_any_request():
     ran = gorilla("lock", "force-release", "a", "--reason", "r", "--endpoint", DEAD)
 
-    assert (ran.code, ran.took_s < 5) == (Exit.USAGE, True)
+    assert (ran.code, ran.took_s < 5) == (ExitCode.USAGE, True)
     assert ran.sentence == "Confirmation is needed, but there is no terminal: add --yes."
 
 
@@ -183,7 +188,7 @@ def test_failure_is_red_on_a_terminal_unless_colour_is_disabled():
 
     codes = [terminal.end() for terminal in (red, plain, by_name)]
 
-    assert codes == [Exit.UNAVAILABLE] * 3
+    assert codes == [ExitCode.UNAVAILABLE] * 3
     assert "\x1b[31mgorilla: No node" in red.raw
     assert "\x1b" not in plain.raw + by_name.raw
     assert max(map(len, red.text.splitlines())) <= 80
@@ -208,7 +213,7 @@ def test_the_reference_page_has_every_command_option_and_exit_code():
                 assert f"`{option.opts[0]}" in page
     for option in GLOBAL_OPTIONS:
         assert option.opts[0] in page
-    for code in Exit:
+    for code in ExitCode:
         assert f"| {int(code)} | `{code.name}` |" in page
 
 

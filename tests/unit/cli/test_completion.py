@@ -8,7 +8,7 @@ from hypothesis import given, strategies as st
 
 from gorilla.cli.app import root
 from gorilla.cli.completion import (
-    WORDS_VARIABLE,
+    FISH_WORDS_ENV_VARIABLE,
     FishCompleter,
     find_open_quote,
     split_partial_line,
@@ -65,7 +65,7 @@ def test_fish_word_is_unquoted_as_fish_does(word, plain):
 def test_fish_completion_of_an_option_value_includes_the_option_name(monkeypatch):
     shell = FishCompleter(root, {}, "gorilla", "_GORILLA_COMPLETE")
 
-    monkeypatch.setenv(WORDS_VARIABLE, "gorilla\x1f--output=ya")
+    monkeypatch.setenv(FISH_WORDS_ENV_VARIABLE, "gorilla\x1f--output=ya")
     assert shell.format_completion(CompletionItem("yaml")) == "plain\t--output=yaml"
-    monkeypatch.setenv(WORDS_VARIABLE, "gorilla\x1flock\x1fshow\x1fa=")
+    monkeypatch.setenv(FISH_WORDS_ENV_VARIABLE, "gorilla\x1flock\x1fshow\x1fa=")
     assert shell.format_completion(CompletionItem("a=b", help="x\ny")) == "plain\ta=b\tx y"

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from gorilla.cli.app import _explain_with_advice
-from gorilla.cli.failures import CommandError, Exit, OutputClosed, explain_error
-from gorilla.cli.invocation import Cli
+from gorilla.cli.failures import CommandError, ExitCode, OutputClosed, explain_error
+from gorilla.cli.invocation import CliState
 from gorilla.client import errors
 from gorilla.client.core.refusals import ERROR_CLASSES, make_error
 from gorilla.client.log import log
@@ -21,22 +21,22 @@ from tests.support.cli.invoking import DEAD, clean, gorilla
 STAMP = "2025-05-04T10:11:12"
 
 CODES = {
-    Exit.USAGE: {
+    ExitCode.USAGE: {
         ProblemCode.INVALID_REQUEST,
         ProblemCode.INVALID_JSON,
         ProblemCode.BODY_TOO_LARGE,
         ProblemCode.UNSUPPORTED_MEDIA_TYPE,
         ProblemCode.METHOD_NOT_ALLOWED,
     },
-    Exit.DENIED: {ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN},
-    Exit.NOT_FOUND: {
+    ExitCode.DENIED: {ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN},
+    ExitCode.NOT_FOUND: {
         ProblemCode.LOCK_NOT_FOUND,
         ProblemCode.CHECKPOINT_NOT_FOUND,
         ProblemCode.SESSION_NOT_FOUND,
         ProblemCode.MEMBER_NOT_FOUND,
         ProblemCode.NOT_FOUND,
     },
-    Exit.CONFLICT: {
+    ExitCode.CONFLICT: {
         ProblemCode.LOCK_HELD,
         ProblemCode.WAIT_TIMEOUT,
         ProblemCode.DEADLOCK,
@@ -82,12 +82,17 @@ def test_every_api_problem_code_has_a_message_and_an_exit_code(code):
     error: Exception
     if code in ERROR_CLASSES and issubclass(ERROR_CLASSES[code], errors.RequestRefused):
         error = make_error(refusal(code))
-        expected = next((exit_ for exit_, codes in CODES.items() if code in codes), Exit.REFUSED)
+        expected = next(
+            (exit_ for exit_, codes in CODES.items() if code in codes), ExitCode.REFUSED
+        )
     elif status == 504:
-        error, expected = errors.OutcomeUnknown("no answer", refusal(code), 2), Exit.UNKNOWN
+        error, expected = errors.OutcomeUnknown("no answer", refusal(code), 2), ExitCode.UNKNOWN
     else:
         assert status == 503
-        error, expected = errors.Unavailable("nobody answers", refusal(code), 2), Exit.UNAVAILABLE
+        error, expected = (
+            errors.Unavailable("nobody answers", refusal(code), 2),
+            ExitCode.UNAVAILABLE,
+        )
 
     told = explain_error(error)
 
@@ -102,7 +107,7 @@ def test_validation_error_names_each_invalid_field():
 
     told = explain_error(make_error(refusal(ProblemCode.INVALID_REQUEST, errors=fields)))
 
-    assert told == ("timeout: must be more than 0; owner: is missing.", Exit.USAGE)
+    assert told == ("timeout: must be more than 0; owner: is missing.", ExitCode.USAGE)
 
 
 def test_lock_held_message_uses_the_clusters_explanation():
@@ -133,9 +138,9 @@ def test_deadlock_message_lists_the_cycle_of_waits():
 def test_client_side_errors_have_a_message_and_an_exit_code():
     lost = errors.LockLost("a", 7, errors.LossReason.EXPIRED)
 
-    assert explain_error(lost).code is Exit.LOST
-    assert explain_error(errors.AlreadyHeld("a", "me")).code is Exit.CONFLICT
-    assert explain_error(errors.ClosedError()).code is Exit.SOFTWARE
+    assert explain_error(lost).code is ExitCode.LOST
+    assert explain_error(errors.AlreadyHeld("a", "me")).code is ExitCode.CONFLICT
+    assert explain_error(errors.ClosedError()).code is ExitCode.SOFTWARE
     assert explain_error(errors.UnexpectedAnswer(refusal(ProblemCode.NOT_FOUND))).sentence.endswith(
         "Is the endpoint right?"
     )
@@ -147,17 +152,20 @@ def test_not_found_for_an_unknown_path_suggests_checking_the_endpoint():
     no_policy = explain_error(make_error(other))
 
     assert nothing.sentence == "There is nothing at this path. Is the endpoint right?"
-    assert (no_policy.sentence, no_policy.code) == ("There is no policy.", Exit.NOT_FOUND)
+    assert (no_policy.sentence, no_policy.code) == ("There is no policy.", ExitCode.NOT_FOUND)
 
 
 def test_local_and_internal_errors_have_their_own_exit_codes():
-    assert explain_error(CommandError("No.", Exit.USAGE)) == ("No.", Exit.USAGE)
-    assert explain_error(KeyboardInterrupt()).code is Exit.INTERRUPTED
-    assert explain_error(OutputClosed()) == ("", Exit.CLOSED_PIPE)
-    assert explain_error(FileNotFoundError(2, "No such file", "a")) == ("a: No such file.", Exit.IO)
-    assert explain_error(OSError("odd")) == ("odd.", Exit.IO)
+    assert explain_error(CommandError("No.", ExitCode.USAGE)) == ("No.", ExitCode.USAGE)
+    assert explain_error(KeyboardInterrupt()).code is ExitCode.INTERRUPTED
+    assert explain_error(OutputClosed()) == ("", ExitCode.CLOSED_PIPE)
+    assert explain_error(FileNotFoundError(2, "No such file", "a")) == (
+        "a: No such file.",
+        ExitCode.IO,
+    )
+    assert explain_error(OSError("odd")) == ("odd.", ExitCode.IO)
     bug = explain_error(ZeroDivisionError("by zero"))
-    assert bug.code is Exit.SOFTWARE
+    assert bug.code is ExitCode.SOFTWARE
     assert "ZeroDivisionError: by zero" in bug.sentence
 
 
@@ -167,7 +175,7 @@ def test_argument_that_is_not_utf_8_is_a_usage_error():
 
     told = explain_error(caught.value)
 
-    assert told == ("'caf\\udce9' can't be sent: it is not UTF-8.", Exit.USAGE)
+    assert told == ("'caf\\udce9' can't be sent: it is not UTF-8.", ExitCode.USAGE)
 
 
 def test_node_name_at_the_start_of_a_message_is_not_capitalized():
@@ -182,9 +190,9 @@ def test_troubleshooting_hint_depends_on_the_cause_not_on_the_message_text():
     hung_up = errors.OutcomeUnknown("nobody", silences=[errors.Silence.HUNG_UP])
     other = errors.Unavailable("it needs a token, and its source says: connection refused")
 
-    assert "Is Gorilla running there" in _explain_with_advice(Cli(), refused).sentence
-    assert "the port between the nodes" in _explain_with_advice(Cli(), hung_up).sentence
-    assert _explain_with_advice(Cli(), other) == explain_error(other)
+    assert "Is Gorilla running there" in _explain_with_advice(CliState(), refused).sentence
+    assert "the port between the nodes" in _explain_with_advice(CliState(), hung_up).sentence
+    assert _explain_with_advice(CliState(), other) == explain_error(other)
 
 
 @pytest.mark.parametrize("line", ["cluster status {}", "run a {} -- true"])
@@ -206,8 +214,8 @@ def test_the_phrase_nothing_was_done_appears_only_once_in_a_message():
 
 
 def test_every_exit_code_has_a_meaning():
-    assert len({code.meaning for code in Exit}) == len(Exit)
-    assert all(code.meaning.endswith(".") for code in Exit)
+    assert len({code.meaning for code in ExitCode}) == len(ExitCode)
+    assert all(code.meaning.endswith(".") for code in ExitCode)
 
 
 def test_lock_held_response_with_a_holder_is_a_conflict():
@@ -215,7 +223,7 @@ def test_lock_held_response_with_a_holder_is_a_conflict():
 
     assert (
         explain_error(make_error(refusal(ProblemCode.LOCK_HELD, holder=holder))).code
-        is Exit.CONFLICT
+        is ExitCode.CONFLICT
     )
 
 
@@ -227,14 +235,14 @@ def test_failure_at_the_default_endpoint_explains_how_to_name_other_nodes(monkey
     listed = gorilla("lock", "list", "--deadline", "0.1", **named)
     examined = gorilla("doctor", "--deadline", "0.1", "-o", "json", **named)
 
-    assert listed.code == Exit.UNAVAILABLE
+    assert listed.code == ExitCode.UNAVAILABLE
     assert ("export GORILLA_ENDPOINTS=" in listed.err) is not is_named
     assert ("export GORILLA_ENDPOINTS=" in examined.out) is not is_named
 
 
 def test_other_endpoints_are_not_suggested_if_the_default_node_responded(monkeypatch):
     monkeypatch.setattr(os, "environ", clean({}))
-    cli = Cli()
+    cli = CliState()
     assert cli.settings.values["endpoints"].source == "default"
     refusal = errors.Refusal(status=503, code="archive_unavailable", detail="no database")
 

@@ -11,10 +11,10 @@ from tests.support.tree import ROOT
 PREAMBLE = """
 import gc, os, signal, sys, threading, time
 from gorilla.cli.terminal import signals
-from gorilla.cli.terminal.signals import INTERRUPTS
+from gorilla.cli.terminal.signals import INTERRUPT_HANDLER
 signals.CLEANUP_S_MAX = 0.3
 def press(): os.kill(os.getpid(), signal.SIGINT)
-INTERRUPTS.install()
+INTERRUPT_HANDLER.install()
 """
 
 
@@ -36,7 +36,7 @@ try:
     sys.stdout.write("half a line")
     press()
 except KeyboardInterrupt:
-    INTERRUPTS.exit(130)
+    INTERRUPT_HANDLER.exit(130)
 """
     )
 
@@ -54,7 +54,7 @@ try:
     threading.Event().wait(20)
 except KeyboardInterrupt:
     print("raised again")
-    INTERRUPTS.exit(130)
+    INTERRUPT_HANDLER.exit(130)
 """
     )
 
@@ -68,7 +68,7 @@ class Fails:
     def __del__(self):
         raise ValueError("as ever")
 Fails()
-INTERRUPTS.exit(0)
+INTERRUPT_HANDLER.exit(0)
 """
     )
 
@@ -100,7 +100,7 @@ except KeyboardInterrupt:
 def test_signal_after_the_command_has_finished_kills_the_process_silently(number):
     done = run_script(
         f"""
-INTERRUPTS.is_over = True
+INTERRUPT_HANDLER.is_over = True
 try:
     os.kill(os.getpid(), {int(number)})
 finally:
@@ -116,7 +116,7 @@ def test_signal_that_was_ignored_at_startup_stays_ignored(number):
     done = run_script(
         f"""
 signal.signal({int(number)}, signal.SIG_IGN)
-INTERRUPTS.install()
+INTERRUPT_HANDLER.install()
 os.kill(os.getpid(), {int(number)})
 print("goes on")
 """

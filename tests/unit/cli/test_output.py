@@ -10,7 +10,7 @@ import msgspec
 import pytest
 import yaml
 
-from gorilla.cli.failures import CommandError, Exit, OutputClosed
+from gorilla.cli.failures import CommandError, ExitCode, OutputClosed
 from gorilla.cli.terminal.live import LiveDisplay
 from gorilla.cli.terminal.output import ROWS_PER_CHUNK, Output
 from gorilla.cli.terminal.tables import Column, NameValueList, Table
@@ -117,8 +117,8 @@ def test_streamed_items_are_one_line_or_one_yaml_document_each():
     shown = {}
     for form in ("table", "json", "yaml"):
         output, out, _ = outputs(form)
-        output.show_next({"a": 1}, "one")
-        output.show_next({"a": 2}, "two")
+        output.show_stream_item({"a": 1}, "one")
+        output.show_stream_item({"a": 2}, "two")
         shown[form] = out.text
 
     assert shown["table"] == "one\ntwo\n"
@@ -184,7 +184,7 @@ def test_broken_pipe_raises_output_closed_and_a_full_disk_is_an_io_error():
         gone.write("a")
     with pytest.raises(CommandError, match="No space left on device") as raised:
         full.write("a")
-    assert raised.value.code is Exit.IO
+    assert raised.value.code is ExitCode.IO
 
 
 def test_closed_stderr_does_not_fail_the_command():
@@ -207,7 +207,7 @@ def test_full_disk_exits_with_an_io_error_message():
             check=False,
         )
 
-    assert done.returncode == Exit.IO
+    assert done.returncode == ExitCode.IO
     assert done.stderr == "gorilla: The output can't be written: No space left on device.\n"
 
 
@@ -217,7 +217,7 @@ def test_closed_stdout_exits_with_an_io_error_message():
         ["/bin/sh", "-c", script], capture_output=True, text=True, env=clean({}), check=False
     )
 
-    assert done.returncode == Exit.IO
+    assert done.returncode == ExitCode.IO
     assert done.stderr == "gorilla: There is no standard output to write to.\n"
 
 
@@ -234,7 +234,7 @@ def test_closed_pipe_ends_a_command_silently():
             check=False,
         )
 
-    assert (done.returncode, done.stderr) == (Exit.CLOSED_PIPE, "")
+    assert (done.returncode, done.stderr) == (ExitCode.CLOSED_PIPE, "")
 
 
 def test_help_into_a_closed_pipe_exits_silently():
@@ -250,7 +250,7 @@ def test_help_into_a_closed_pipe_exits_silently():
             check=False,
         )
 
-    assert (done.returncode, done.stderr) == (Exit.CLOSED_PIPE, "")
+    assert (done.returncode, done.stderr) == (ExitCode.CLOSED_PIPE, "")
 
 
 def test_program_runs_in_a_locale_without_utf_8():
@@ -270,13 +270,15 @@ def test_yaml_output_quotes_strings_that_a_parser_could_read_as_numbers_or_boole
 
 
 @pytest.mark.parametrize(("form", "read"), [("json", json.loads), ("yaml", yaml.safe_load)])
-@pytest.mark.parametrize("way", ["show", "show_all", "show_next"])
+@pytest.mark.parametrize("way", ["show", "show_all", "show_stream_item"])
 def test_json_and_yaml_escape_control_characters_without_losing_data(form, read, way):
     text = "ü\x7f\x9b2J\u202e\u2028\xa0\U000e0001\n"
     raw = msgspec.Raw(msgspec.json.encode({text: text}))
     output, out, _ = outputs(form)
 
-    getattr(output, way)([raw], *{"show": (), "show_all": ((), list), "show_next": ("",)}[way])
+    getattr(output, way)(
+        [raw], *{"show": (), "show_all": ((), list), "show_stream_item": ("",)}[way]
+    )
 
     assert out.text.replace("\n", "").isprintable()
     assert "ü" in out.text

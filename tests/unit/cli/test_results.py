@@ -11,7 +11,7 @@ import pytest
 
 from gorilla.cli.failures import CommandError
 from gorilla.cli.run import checkpoint_socket
-from gorilla.cli.run_once import pop_once_options
+from gorilla.cli.run_once import pop_run_once_options
 from gorilla.client import LockLost, LossReason
 from tests.support.cli.invoking import DEAD, gorilla
 
@@ -119,7 +119,7 @@ def test_client_does_not_repeat_the_warning_about_a_suspicious_value(slip, caplo
 
 def parse_once_options(*, has_idempotency_key=False, **given):
     names = ("schedule", "once_for", "once_per", "time_zone", "grace", "started_at")
-    return pop_once_options(
+    return pop_run_once_options(
         dict.fromkeys(names) | given,
         is_exclusive=True,
         is_any=False,
@@ -209,7 +209,7 @@ def test_checkpoint_save_inside_gorilla_run_succeeds_only_if_it_saved_the_exact_
 
 def test_checkpoint_save_from_another_users_process_is_refused(monkeypatch):
     with checkpoint_socket.serve_checkpoint_saves(["a"], print) as variable:
-        address = json.loads(variable[checkpoint_socket.SOCKETS_VARIABLE])["a"]
+        address = json.loads(variable[checkpoint_socket.RUN_SOCKETS_ENV_VARIABLE])["a"]
         # The kernel's report for an untrusted peer: not a descendant, and another user.
         monkeypatch.setattr("socket.socket.getsockopt", lambda *_: struct.pack("iII", 1, 4711, 0))
 
@@ -236,11 +236,11 @@ def test_nested_run_without_a_socket_never_saves_a_checkpoint_to_the_outer_run(m
     def forbidden(*_):
         raise PermissionError
 
-    monkeypatch.setenv(checkpoint_socket.SOCKETS_VARIABLE, '{"a": "@outer", "b": "@outer"}')
+    monkeypatch.setenv(checkpoint_socket.RUN_SOCKETS_ENV_VARIABLE, '{"a": "@outer", "b": "@outer"}')
     monkeypatch.setattr("socket.socket", forbidden)
 
     with checkpoint_socket.serve_checkpoint_saves(["a"], print) as variable:
-        found = json.loads(variable[checkpoint_socket.SOCKETS_VARIABLE])
+        found = json.loads(variable[checkpoint_socket.RUN_SOCKETS_ENV_VARIABLE])
 
     assert found["b"] == "@outer"
     with pytest.raises(CommandError, match="no Unix socket"):

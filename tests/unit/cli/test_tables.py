@@ -7,7 +7,7 @@ from wcwidth import wcswidth
 from gorilla.cli.terminal.tables import (
     Column,
     NameValueList,
-    Styled,
+    StyledText,
     Table,
     colorize,
     escape_invisible,
@@ -125,7 +125,7 @@ def test_wide_combining_and_emoji_text_is_wrapped_and_cut_by_its_width(text):
 
 
 CELLS = st.one_of(
-    st.text(max_size=60), st.integers(), st.none(), st.builds(Styled, st.text(), st.just("bad"))
+    st.text(max_size=60), st.integers(), st.none(), st.builds(StyledText, st.text(), st.just("bad"))
 )
 
 
@@ -160,7 +160,7 @@ def test_truncated_text_fits_and_has_an_ellipsis(text, width):
 @pytest.mark.parametrize("width", [20, 50])
 def test_the_command_of_a_remedy_stays_in_one_line(width):
     command = "gorilla cluster replace a-member-with-a-long-name"
-    remedy = Styled(f"Start it. If its disk is lost: {command}", "remedy")
+    remedy = StyledText(f"Start it. If its disk is lost: {command}", "remedy")
 
     lines = render_view(Table(COLUMNS, [["n1", 1, remedy]]), width)
 

@@ -9,10 +9,10 @@ from msgspec import Raw
 from gorilla.client import Client, ClientSettings
 from gorilla.client._async.keeper import JOIN_TIMEOUT_S
 from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, UncertainReleases
-from gorilla.client.core.extension import RELEASE_TIMEOUT_S, Extension, SingleLockKind
-from gorilla.client.core.lease import Hold
+from gorilla.client.core.extension import RELEASE_TIMEOUT_S, HoldExtender, SingleLockCallBuilder
+from gorilla.client.core.lease import LeaseTracker
 from gorilla.client.core.ports import run_now
-from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.errors import ClosedError, LockLost
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.problems import ProblemCode
@@ -58,15 +58,17 @@ def test_release_is_retried_during_a_leader_election(urls: tuple[str, ...]):
     busy = Step(problem(ProblemCode.NO_QUORUM, retry_after=1), 2.1)
     io = ScriptedIo([busy, ok()])
     known = ClientSettings(endpoints=urls)
-    requester = Requester(io, Endpoints(urls, random.Random(1)), known)
-    hold = Hold("db", "secret", 1, timeout_s=30, sent_s=io.now_s(), expires_s=io.now_s() + 30)
+    requester = Requester(io, EndpointSelector(urls, random.Random(1)), known)
+    hold = LeaseTracker(
+        "db", "secret", 1, timeout_s=30, sent_s=io.now_s(), expires_s=io.now_s() + 30
+    )
     at = "2025-05-04T10:11:12"
     body = LockBody(
         id=1, owner="o", resource="db", token="secret", timeout=30, metadata=Raw(b"[]"),
         created_at=at, updated_at=at, expire_at=at, fencing_token=1,
     )  # fmt: skip
 
-    run_now(Extension(requester, hold, SingleLockKind(body)).release(UncertainReleases()))
+    run_now(HoldExtender(requester, hold, SingleLockCallBuilder(body)).release(UncertainReleases()))
 
     assert len(io.attempts) == 2
 

@@ -15,7 +15,7 @@ from gorilla.client.core.events import (
     EventTooLargeError,
     EventWatch,
 )
-from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.errors import InvalidRequest, Unavailable
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.events import (
@@ -51,7 +51,7 @@ def make_watch(
     positions: bool = False,
 ) -> EventWatch:
     settings = ClientSettings(endpoints=nodes)
-    requester = Requester(io, Endpoints(nodes, random.Random(7)), settings)
+    requester = Requester(io, EndpointSelector(nodes, random.Random(7)), settings)
     return EventWatch(requester, "p", None, ("extended", "acquired"), after, positions=positions)
 
 

@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
-from gorilla.client._sync.keeper import POOL_STALL_CHECK_INTERVAL_S, ThreadKeeper
+from gorilla.client._sync.keeper import POOL_STALL_CHECK_INTERVAL_S, ThreadLeaseKeeper
 from gorilla.client.calls import Call, locks
-from gorilla.client.core.batch import BATCH_PATH, Batch, BatchSender
+from gorilla.client.core.batch import BATCH_PATH, BatchBuilder, BatchSender
 from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S
 from gorilla.client.core.extension import RELEASE_TIMEOUT_S
 from gorilla.client.core.hold import HoldBase
 from gorilla.client.core.keeper import BATCHES_IN_FLIGHT_MAX, UNBATCHED_CALLS_IN_FLIGHT_MAX
 from gorilla.client.core.ports import HttpResponse, run_now
-from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.errors import (
     InvalidRequest,
     LockLost,
@@ -443,8 +443,8 @@ async def test_sessions_are_batched_but_groups_are_not():
 def run_jobs(count: int, work: Callable[[], object]) -> None:
     """Make a keeper run ``count`` callbacks that are due at once."""
     urls = ("http://a",)
-    endpoints = Endpoints(urls, random.Random(1))
-    keeper = ThreadKeeper(Requester(ScriptedIo([]), endpoints, ClientSettings(endpoints=urls)))
+    endpoints = EndpointSelector(urls, random.Random(1))
+    keeper = ThreadLeaseKeeper(Requester(ScriptedIo([]), endpoints, ClientSettings(endpoints=urls)))
     ended = threading.Semaphore(0)
 
     async def job() -> None:
@@ -484,11 +484,11 @@ def test_context_variables_do_not_leak_between_callbacks_on_the_same_thread():
 
 
 def test_batch_respects_the_operation_and_size_limits():
-    batch = Batch()
+    batch = BatchBuilder()
     fitted = [batch.add(locks.extend(f"a{n}", "token", 30)) for n in range(OPERATIONS_MAX + 1)]
     assert fitted == [True] * OPERATIONS_MAX + [False]
 
-    large = Batch()
+    large = BatchBuilder()
     while large.add(locks.extend("ü" * 200, "token", 30)):
         continue
     body = large.call().body
@@ -499,7 +499,7 @@ def test_batch_respects_the_operation_and_size_limits():
 def outcomes(answer: Any, count: int) -> tuple[list[Any], bool]:
     """Batch ``count`` releases; return their outcomes, and whether the endpoint was demoted."""
     urls = ("http://a", "http://b")
-    endpoints = Endpoints(urls, random.Random(1))
+    endpoints = EndpointSelector(urls, random.Random(1))
     first = endpoints.order()[0]
     sender = BatchSender(Requester(ScriptedIo([answer]), endpoints, ClientSettings(endpoints=urls)))
     calls = [locks.release(f"a{number}", "token") for number in range(count)]

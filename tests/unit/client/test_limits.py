@@ -15,7 +15,7 @@ from gorilla.client.core.limits import (
     Permit,
 )
 from gorilla.client.core.ports import run_now
-from gorilla.client.core.retry import Endpoints, send_with_retries
+from gorilla.client.core.retry import EndpointSelector, send_with_retries
 from tests.support.client.scripted import ScriptedIo, ok
 
 NEVER_S = float("inf")
@@ -76,7 +76,7 @@ def test_queueing_time_counts_towards_neither_the_lease_nor_the_attempt_timeout(
     limit, before = ConcurrencyLimit(io, 1), Permit(NEVER_S)
     limit.try_acquire(before)
     io.meanwhile = lambda: (io.pass_time(8), limit.release(before))
-    endpoints, began_s = Endpoints(ClientSettings().endpoints, random.Random(1)), io.now_s()
+    endpoints, began_s = EndpointSelector(ClientSettings().endpoints, random.Random(1)), io.now_s()
 
     answered = run_now(
         send_with_retries(io, endpoints, locks.release("a", "t"), 15.0, 6.0, limit=limit)

@@ -12,7 +12,7 @@ from gorilla.client.outer_holds import (
     OuterHold,
     encode_outer_holds,
     outer_holds,
-    refuse_if_blocked,
+    refuse_if_blocked_by_outer_hold,
 )
 from gorilla.wire.bodies import HeldLockBody, LockStateBody
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED
@@ -45,7 +45,7 @@ def state(*tokens: int, mode: str = EXCLUSIVE, limit: int = 1) -> LockStateBody:
 )
 def test_wait_that_an_outer_hold_blocks_is_refused(found, mode):
     with pytest.raises(HeldOutside) as caught:
-        refuse_if_blocked([OUTER], found, mode)
+        refuse_if_blocked_by_outer_hold([OUTER], found, mode)
 
     assert caught.value.hold == OUTER
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
@@ -61,18 +61,20 @@ def test_wait_that_an_outer_hold_blocks_is_refused(found, mode):
     ],
 )
 def test_wait_is_allowed_if_no_outer_hold_blocks_it(found, mode):
-    refuse_if_blocked([OUTER], found, mode)
+    refuse_if_blocked_by_outer_hold([OUTER], found, mode)
 
 
 def test_wait_is_refused_if_outer_holds_fill_the_semaphore():
     second = replace(OUTER, fencing_token=8)
 
     with pytest.raises(HeldOutside):
-        refuse_if_blocked([OUTER, second], state(7, 8, limit=2), EXCLUSIVE)
+        refuse_if_blocked_by_outer_hold([OUTER, second], state(7, 8, limit=2), EXCLUSIVE)
 
 
 def test_outer_hold_with_the_same_fencing_token_in_another_cluster_is_ignored():
-    refuse_if_blocked([replace(OUTER, granted_at="2025-05-04T10:11:13")], state(7), EXCLUSIVE)
+    refuse_if_blocked_by_outer_hold(
+        [replace(OUTER, granted_at="2025-05-04T10:11:13")], state(7), EXCLUSIVE
+    )
 
 
 def test_list_of_enclosing_runs_locks_is_capped_and_keeps_the_innermost():

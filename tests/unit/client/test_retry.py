@@ -9,7 +9,12 @@ import pytest
 from gorilla.client import errors
 from gorilla.client.calls import Call, cluster, groups, locks, sessions
 from gorilla.client.core.ports import NotSent, run_now
-from gorilla.client.core.retry import INTERNAL_ERRORS_MAX, CallResult, Endpoints, send_with_retries
+from gorilla.client.core.retry import (
+    INTERNAL_ERRORS_MAX,
+    CallResult,
+    EndpointSelector,
+    send_with_retries,
+)
 from gorilla.client.errors import OutcomeUnknown, Unavailable
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
@@ -41,8 +46,8 @@ def send_call(
     )
 
 
-def endpoints(*nodes: str) -> Endpoints:
-    return Endpoints(nodes, random.Random(7))
+def endpoints(*nodes: str) -> EndpointSelector:
+    return EndpointSelector(nodes, random.Random(7))
 
 
 def write() -> Call[None]:
@@ -335,7 +340,7 @@ def test_failed_node_is_avoided_while_another_node_serves():
 
 
 def test_many_clients_begin_at_different_nodes():
-    first = {Endpoints(NODES, random.Random(seed)).order()[0] for seed in range(20)}
+    first = {EndpointSelector(NODES, random.Random(seed)).order()[0] for seed in range(20)}
 
     assert first == set(NODES)
 
@@ -504,7 +509,7 @@ def acquire_with_wait(
     io: ScriptedIo, wait_s: float, key: str | None = None, urls: Sequence[str] = TWO_NODES
 ) -> CallResult[LockBody]:
     call = locks.acquire("a", AcquireBody(owner="o", timeout=30, wait=wait_s), key)
-    nodes = Endpoints(urls, random.Random(7))
+    nodes = EndpointSelector(urls, random.Random(7))
     return run_now(send_with_retries(io, nodes, call, DEADLINE_S, ATTEMPT_S))
 
 

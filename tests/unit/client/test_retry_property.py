@@ -19,7 +19,7 @@ from gorilla.client.core.ports import HttpResponse, NotSent, run_now
 from gorilla.client.core.retry import (
     REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY,
     CallResult,
-    Endpoints,
+    EndpointSelector,
     send_with_retries,
 )
 from gorilla.client.errors import GorillaError, OutcomeUnknown, RequestRefused, Unavailable
@@ -111,7 +111,9 @@ def test_reported_outcome_of_a_call_matches_its_attempts(
     script, kind, wait_s, deadline_s, nodes, seed
 ):
     io, call = ScriptedIo(script), make_call(kind, wait_s)
-    endpoints = Endpoints([f"http://n{number}" for number in range(nodes)], random.Random(seed))
+    endpoints = EndpointSelector(
+        [f"http://n{number}" for number in range(nodes)], random.Random(seed)
+    )
     started_s = io.now_s()
     result: CallResult[LockBody] | GorillaError
     try:

@@ -8,14 +8,14 @@ import msgspec
 import pytest
 
 from gorilla.client import errors
-from gorilla.client._sync.keeper import ThreadKeeper
+from gorilla.client._sync.keeper import ThreadLeaseKeeper
 from gorilla.client.calls import groups, locks
-from gorilla.client.core.acquire import Acquisition, LockAcquirer
-from gorilla.client.core.cleanup import Cleanup
+from gorilla.client.core.acquire import LockAcquirer, PendingAcquisition
+from gorilla.client.core.cleanup import CleanupRunner
 from gorilla.client.core.lock import parse_options
-from gorilla.client.core.owners import OwnerNameGenerator, Registry
+from gorilla.client.core.owners import ActiveHoldRegistry, OwnerNameGenerator
 from gorilla.client.core.ports import run_now
-from gorilla.client.core.retry import OMIT_KEEP_PLACE_FIELD_FOR_S, Endpoints, Requester
+from gorilla.client.core.retry import OMIT_KEEP_PLACE_FIELD_FOR_S, EndpointSelector, Requester
 from gorilla.client.core.wait import WAIT_END_TOLERANCE_S, acquire_by_long_polls
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.bodies import LockBody
@@ -39,7 +39,7 @@ UNKNOWN_FIELD = problem(
 
 def make_requester(io: ScriptedIo, **settings: float) -> Requester:
     known = ClientSettings(endpoints=NODES, **settings)
-    return Requester(io, Endpoints(NODES, random.Random(7)), known)
+    return Requester(io, EndpointSelector(NODES, random.Random(7)), known)
 
 
 def acquire_as_lock(
@@ -50,8 +50,10 @@ def acquire_as_lock(
 
 def acquire(requester: Requester, holder: str, **options: Any) -> None:
     spec, _, _ = parse_options(("a",), {"timeout": 30, **options})
-    registry = Registry(OwnerNameGenerator("test"), ThreadKeeper(requester), Cleanup())
-    run_now(LockAcquirer(Acquisition(requester, registry), spec, holder, "").acquire())
+    registry = ActiveHoldRegistry(
+        OwnerNameGenerator("test"), ThreadLeaseKeeper(requester), CleanupRunner()
+    )
+    run_now(LockAcquirer(PendingAcquisition(requester, registry), spec, holder, "").acquire())
 
 
 def acquire_as_plain_call(

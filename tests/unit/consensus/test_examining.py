@@ -14,7 +14,7 @@ from gorilla.consensus.identity import (
     GenesisRef,
     save,
 )
-from gorilla.consensus.journal.losses import LOSSES_FILE, SyncedFrames
+from gorilla.consensus.journal.losses import LOSSES_FILE, DataLossDetector
 from gorilla.consensus.journal.segments import segment_name
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.domain.table import LockTable
@@ -249,7 +249,7 @@ def test_unreadable_file_is_reported(name):
 def test_lost_synced_frames_are_an_error_before_a_restart_and_a_note_after():
     disk = SimDisk()
     save(disk, identity())
-    frames = SyncedFrames(disk, NODE)
+    frames = DataLossDetector(disk, NODE)
     journal = open_journal(disk, frames=frames)
     synced(journal, *range(1, 6))
     frames.write_sync_mark()
@@ -263,7 +263,7 @@ def test_lost_synced_frames_are_an_error_before_a_restart_and_a_note_after():
     assert "3 frames are missing" in gone.text
     assert "Check the machine's log" in gone.remedy
     disk = disk_with(cut)
-    open_journal(disk, frames=SyncedFrames(disk, NODE)).close()
+    open_journal(disk, frames=DataLossDetector(disk, NODE)).close()
     assert not find_errors(files_of(disk))
     assert any(
         one.place == LOSSES_FILE and "is recovering it" in one.text

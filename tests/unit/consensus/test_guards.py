@@ -165,7 +165,7 @@ def ack(index, term=3, *, success=True, reset=False, echo=0):
 
 def ledger(term=3):
     book = AckTracker()
-    book.begin(term)
+    book.begin_term(term)
     return book
 
 
@@ -189,7 +189,7 @@ def test_a_rejection_cannot_rewind_past_entries_acknowledged_in_the_same_term():
     book.validate_ack("b", ack(6), 9, sent=1)
     back = book.validate_ack("b", ack(3, success=False, reset=True, echo=5), 9, sent=7)
     assert (back["reset"], back["next_node_idx"]) == (True, 7)
-    book.begin(4)
+    book.begin_term(4)
     back = book.validate_ack("b", ack(3, term=4, success=False, reset=True, echo=8), 9, sent=8)
     assert (back["reset"], back["next_node_idx"]) == (True, 4)
 
@@ -200,7 +200,7 @@ def test_acknowledged_entries_are_resent_to_a_follower_that_lost_them():
     refusals = [ack(3, success=False, reset=True, echo=echo) for echo in (5, 8)]
     assert book.validate_ack("b", refusals[0], 9, sent=7)["next_node_idx"] == 7
     assert book.validate_ack("b", refusals[1], 9, sent=9)["next_node_idx"] == 4
-    assert book.match("b") == 0
+    assert book.match_index("b") == 0
 
 
 def test_a_member_votes_once_in_a_term():  # H49

@@ -23,7 +23,7 @@ def without_acknowledgements():
     cluster = Cluster()
     leader, follower = cluster.elect(), cluster.followers()[0]
     cluster.filter = lambda _from, _to, message: message["type"] != "next_node_idx"
-    assert follower.engine.offer(7, heavy_batch(follower))
+    assert follower.engine.submit_batch(7, heavy_batch(follower))
     cluster.run(0.3)
     return cluster, leader, follower
 
@@ -37,14 +37,14 @@ def test_a_large_forwarded_batch_is_applied_in_bounded_steps():
     for _ in range(100):
         cluster.clock.now += 0.005
         for node in cluster.nodes.values():
-            before = node.replica.table.held
+            before = node.replica.table.lease_count
             node.engine.run_iteration()
-            steps.append(node.replica.table.held - before)
+            steps.append(node.replica.table.lease_count - before)
         cluster.deliver()
 
     assert max(steps) <= 2 * ENTRY_WEIGHT_MAX
     assert sorted(follower.outcomes) == list(range(1, GROUPS + 1))
-    assert {node.replica.table.held for node in cluster.nodes.values()} == {GROUPS * LOCKS}
+    assert {node.replica.table.lease_count for node in cluster.nodes.values()} == {GROUPS * LOCKS}
 
 
 def test_a_batch_that_is_partly_in_the_log_is_not_refused():
@@ -64,7 +64,7 @@ def test_a_malformed_batch_is_dropped_without_delaying_other_batches():
     cluster = Cluster()
     leader = cluster.elect()
 
-    assert leader.engine.offer(1, b"nonsense")
+    assert leader.engine.submit_batch(1, b"nonsense")
     assert cluster.acquire(leader, 2)
     cluster.settle()
 

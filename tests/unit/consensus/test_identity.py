@@ -188,4 +188,4 @@ def test_promise_to_a_coordinator_cannot_be_changed():
 def test_identity_file_records_the_current_format_version():
     disk = MemoryDisk()
     load_or_create(disk, "n1")
-    assert msgspec.json.decode(disk.read(IDENTITY_FILE))["format"] == identities.FORMAT
+    assert msgspec.json.decode(disk.read(IDENTITY_FILE))["format"] == identities.FORMAT_VERSION

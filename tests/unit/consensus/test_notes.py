@@ -52,7 +52,7 @@ def test_a_follower_is_notified_immediately_only_of_the_commits_that_its_callers
 
 
 def test_urgent_commit_is_sent_to_all_followers_immediately(notes):
-    notes.mark_urgent(11)
+    notes.mark_commit_urgent(11)
     assert notes.should_send("a", append(11), 0.001)
     assert notes.should_send("b", append(11), 0.001)
 

@@ -12,7 +12,12 @@ from gorilla.consensus.raft.membership import (
     encode_members,
     encode_membership,
 )
-from gorilla.consensus.raft.offers import ENTRY_BATCH_BYTES, QUEUE_BYTES_MAX, Offer, OfferQueue
+from gorilla.consensus.raft.offers import (
+    ENTRY_BATCH_BYTES,
+    QUEUE_BYTES_MAX,
+    BatchQueue,
+    SubmittedBatch,
+)
 from gorilla.consensus.raft.reads import (
     PENDING_READS_MAX,
     READ_RESEND_S,
@@ -92,22 +97,22 @@ def test_membership_without_removed_ids_uses_the_older_encoding():
 def test_a_read_is_confirmed_once_a_majority_acknowledges_a_later_append():  # H24
     points, rounds = [], ReadIndexRounds()
     rounds.add_read(points.append)
-    rounds.open(term=4, sent=10, index=7)
+    rounds.start_round(term=4, sent=10, index=7)
 
     rounds.record_ack("b", term=4, echo=10)
     rounds.record_ack("b", term=3, echo=99)
-    rounds.close(3, lambda: 50)
+    rounds.confirm_acked_rounds(3, lambda: 50)
     assert points == []
 
     rounds.record_ack("b", term=4, echo=11)
-    rounds.close(3, lambda: 50)
+    rounds.confirm_acked_rounds(3, lambda: 50)
     assert points == [ReadPoint(7, 50)]
 
 
 def test_pending_reads_fail_when_leadership_is_lost():
     points, rounds = [], ReadIndexRounds()
     rounds.add_read(points.append)
-    rounds.open(term=4, sent=10, index=7)
+    rounds.start_round(term=4, sent=10, index=7)
     rounds.add_read(points.append)
     rounds.abandon()
     assert points == [None, None]
@@ -116,10 +121,10 @@ def test_pending_reads_fail_when_leadership_is_lost():
 def test_acknowledgement_from_a_removed_node_confirms_no_read():
     points, rounds = [], ReadIndexRounds()
     rounds.add_read(points.append)
-    rounds.open(term=4, sent=10, index=7)
+    rounds.start_round(term=4, sent=10, index=7)
     rounds.record_ack("c", term=4, echo=11)
     rounds.forget("c")
-    rounds.close(2, lambda: 50)
+    rounds.confirm_acked_rounds(2, lambda: 50)
     assert points == []
 
 
@@ -127,9 +132,9 @@ def test_a_confirmed_read_waits_until_its_index_is_applied_locally():
     points, reads = [], PendingReads(5)
     reads.add(points.append, deadline=9.0)
     reads.record_response(reads.mark_sent(1.0), ReadPoint(7, 50))
-    reads.resolve(6)
+    reads.complete_applied(6)
     assert points == []
-    reads.resolve(7)
+    reads.complete_applied(7)
     assert points == [ReadPoint(7, 50)]
     assert not reads.has_pending
 
@@ -162,21 +167,21 @@ def test_the_total_of_sent_and_unsent_pending_reads_is_bounded():
 
 
 def test_batches_are_dequeued_in_order_up_to_the_entry_size_limit():
-    queue = OfferQueue()
+    queue = BatchQueue()
     batches = [bytes([i]) * (ENTRY_BATCH_BYTES // 3) for i in range(4)]
-    assert all(queue.put(Offer(None, i, batch)) for i, batch in enumerate(batches))
-    assert [offer.batch for offer in queue.take()] == batches[:3]
-    assert [offer.batch for offer in queue.take()] == batches[3:]
-    assert [offer.batch for offer in queue.take()] == []
+    assert all(queue.put(SubmittedBatch(None, i, batch)) for i, batch in enumerate(batches))
+    assert [offer.batch for offer in queue.take_for_entry()] == batches[:3]
+    assert [offer.batch for offer in queue.take_for_entry()] == batches[3:]
+    assert [offer.batch for offer in queue.take_for_entry()] == []
 
 
 def test_a_batch_is_refused_if_it_is_oversized_or_the_queue_is_full():
-    queue = OfferQueue()
-    assert not queue.put(Offer(None, 1, b"x" * (ENTRY_BATCH_BYTES + 1)))
+    queue = BatchQueue()
+    assert not queue.put(SubmittedBatch(None, 1, b"x" * (ENTRY_BATCH_BYTES + 1)))
     batch = b"x" * ENTRY_BATCH_BYTES
     taken = 0
-    while queue.put(Offer("b", taken, batch)):
+    while queue.put(SubmittedBatch("b", taken, batch)):
         taken += 1
     assert taken == QUEUE_BYTES_MAX // ENTRY_BATCH_BYTES
     assert len(queue.take_all()) == taken
-    assert queue.put(Offer("b", 0, batch))
+    assert queue.put(SubmittedBatch("b", 0, batch))

@@ -11,9 +11,9 @@ from gorilla.domain.access import (
 )
 from gorilla.domain.holders import identity_of, make_holder, owner_of
 from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS, Bounds
-from gorilla.domain.outcomes import Done, Full, NotFound
+from gorilla.domain.outcomes import Done, LimitReached, NotFound
 from gorilla.domain.restore import build_restored_table
-from gorilla.domain.state.snapshot_format import read
+from gorilla.domain.state.snapshot_format import decode_snapshot
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import batch, entry, raised
 
@@ -144,7 +144,7 @@ def test_at_the_token_limit_the_token_that_expired_first_is_evicted():
     tokens.do(create("a", "a", ttl_ms=20))
     tokens.do(create("b", "b", ttl_ms=10))
 
-    assert tokens.do(create("c", "c")) == Full("access_tokens_max")
+    assert tokens.do(create("c", "c")) == LimitReached("access_tokens_max")
     assert tokens.do(create("c", "c"), at_ms=2_000) == Done()
     assert [token.name for token in tokens.table.access] == ["a", "c"]
 
@@ -169,7 +169,7 @@ def test_snapshots_and_restores_keep_the_tokens():
     assert [token.name for token in build_restored_table(tokens.table, 0, 0).access] == ["ci"]
     # Only a state with tokens needs the later format.
     assert [one[19] for one in (before, data)] == [1, 2]
-    assert read([before]).access == []
+    assert decode_snapshot([before]).access == []
 
 
 @pytest.mark.parametrize(("owner", "identity"), [("ci-1", "shop"), ("ci-1", ""), ("ö x", "a@b")])

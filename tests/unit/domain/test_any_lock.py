@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from gorilla.domain.commands import (
     AcquireV3,
-    Claim,
+    ClaimTurn,
     EndSession,
-    Leave,
+    LeaveQueue,
     OpenSession,
     Policy,
     SetPolicy,
 )
-from gorilla.domain.events import LeftEvent, Link, WaitEndReason
+from gorilla.domain.events import LeftEvent, WaitEndReason, WaitLink
 from gorilla.domain.explanations import explain
 from gorilla.domain.holders import make_holder
 from gorilla.domain.outcomes import (
@@ -103,7 +103,7 @@ def test_an_any_lock_waiter_reserves_one_free_lock_and_leaves_the_rest_to_others
 
     turns = [ready(line.do(let_go(f"has-{lock}", lock))) for lock in "abc"]
     newcomer = line.ask(wants("cay", "c", wait_ms=0))
-    claimed = line.do(Claim(line.tickets["any-ann"], "any-ann"))
+    claimed = line.do(ClaimTurn(line.tickets["any-ann"], "any-ann"))
 
     assert turns == [["any-ann"], ["s-bob-b"], []]
     assert newcomer.lease.lock == "c"
@@ -194,10 +194,10 @@ def test_nested_holds_in_opposite_orders_are_a_deadlock_of_their_holders():
     refused = line.ask(inside(line.table.lease("b"), "in-b", "a"))
 
     assert refused == Deadlock(
-        (Link("has-b", "a", "has-a", True), Link("has-a", "b", "has-b", True))
+        (WaitLink("has-b", "a", "has-a", True), WaitLink("has-a", "b", "has-b", True))
     )
     assert explain(line.table, "a", None, line.now_ms).holders[0].waits_for == refused.cycle[1:]
-    line.ask(Leave(line.tickets["any-in-a"], "any-in-a"))
+    line.ask(LeaveQueue(line.tickets["any-in-a"], "any-in-a"))
     assert isinstance(line.ask(inside(line.table.lease("b"), "in-b", "a")), Queued)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from gorilla.domain.commands import SHARED, Acquire, AcquireAll
-from gorilla.domain.events import Link, QueuedEvent
+from gorilla.domain.events import QueuedEvent, WaitLink
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import Caller
@@ -29,5 +29,5 @@ def test_blocker_chain_search_gives_up_after_too_many_long_queues(open_locks: in
 
     (queued,) = (event for event in applied.events if isinstance(event, QueuedEvent))
     assert queued.blocked_by == ("bob",)
-    told = (Link("bob", "shut", "eve", holds=True),)
+    told = (WaitLink("bob", "shut", "eve", holds=True),)
     assert queued.chain == (told if is_told else ())

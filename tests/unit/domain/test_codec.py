@@ -13,17 +13,17 @@ from gorilla.domain.commands import (
     AcquireAll,
     AcquireV4,
     Batch,
-    Claim,
+    ClaimTurn,
     Command,
     DueTime,
     Entry,
+    EntryStamp,
     IdempotentCommand,
     Policy,
     Release,
-    ReleaseFailed,
+    ReleaseAfterFailure,
     Renew,
     SetPolicy,
-    Stamp,
 )
 from gorilla.domain.table import LockTable
 from gorilla.domain.validation import is_plain_batch
@@ -32,7 +32,7 @@ from tests.support.selection import examples
 
 GOLDEN_ENTRY = Entry(
     1,
-    Stamp(7, 1_000, 1_700_000_000_000),
+    EntryStamp(7, 1_000, 1_700_000_000_000),
     (
         Batch(
             "n1",
@@ -73,7 +73,7 @@ batches = st.builds(Batch, text, number, st.booleans(), numbered)
 entries = st.builds(
     Entry,
     st.just(ENTRY_VERSION),
-    st.builds(Stamp, number, number, number),
+    st.builds(EntryStamp, number, number, number),
     st.lists(batches, max_size=3).map(tuple),
 )
 
@@ -209,7 +209,7 @@ def test_commands_within_the_limits_are_valid(command: Command):
         (replace(acquire(), wait_ms=limits.WAIT_MS_MAX + 1), "wait_ms", f"<= {limits.WAIT_MS_MAX}"),
         (replace(acquire(), session="x" * 65), "session", "<= 64"),
         (replace(acquire(), reason="x" * 256), "reason", "<= 255"),
-        (Claim(1, ""), "secret", ">= 1"),
+        (ClaimTurn(1, ""), "secret", ">= 1"),
         (IdempotentCommand("", b"f", release()), "key", ">= 1"),
         (IdempotentCommand("k", b"", release()), "fingerprint", ">= 1"),
         (IdempotentCommand("k", b"f", release(lock="")), "command.lock", ">= 1"),
@@ -277,7 +277,7 @@ def test_the_error_for_an_invalid_batch_names_the_field_and_its_limit(invalid: B
 
 
 def test_batch_with_a_later_version_command_or_trailing_bytes_skips_the_fast_path():
-    later = ReleaseFailed("db", "s1")
+    later = ReleaseAfterFailure("db", "s1")
 
     assert not is_plain_batch(codec.encode_batch(batch((1, later))))
     assert not is_plain_batch(codec.encode_batch(batch((1, IdempotentCommand("k", b"f", later)))))

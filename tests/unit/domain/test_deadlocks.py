@@ -22,11 +22,11 @@ from gorilla.domain.commands import (
     Release,
     SetPolicy,
 )
-from gorilla.domain.events import Link
+from gorilla.domain.events import WaitLink
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Deadlock, Full, Outcome, Queued
+from gorilla.domain.outcomes import Deadlock, LimitReached, Outcome, Queued
 from gorilla.domain.state.deadlocks import StepBudget
-from gorilla.domain.state.waiters import Waiter, Waiters
+from gorilla.domain.state.waiters import Waiter, WaitQueues
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL
 from tests.support.domain.builders import Caller, outcomes, raised
@@ -35,7 +35,7 @@ from tests.support.selection import sized
 
 EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(150, 300)))
 
-TOO_LARGE = Full("deadlock_steps_max")
+TOO_LARGE = LimitReached("deadlock_steps_max")
 
 SEEN = {
     "refused": 1 / 2,
@@ -128,7 +128,10 @@ def test_deadlock_check_of_one_wait_does_not_scan_all_waits():
 
     assert isinstance(given[0], Queued)
     assert given[1] == Deadlock(
-        (Link("w3", "new", "w6", holds=False), Link("w6", f"of-{locks - 1}", "w3", holds=False))
+        (
+            WaitLink("w3", "new", "w6", holds=False),
+            WaitLink("w6", f"of-{locks - 1}", "w3", holds=False),
+        )
     )
     assert max(behind, ahead) < 1_000
 
@@ -232,17 +235,17 @@ def test_deadlock_search_examines_an_owner_with_many_waits_once(monkeypatch: pyt
     asking.all(*(wants("eve", f"of-{n}") for n in range(waits)))
     asking.all(*(wants("ann", f"of-{n}") for n in range(waits)))
     looked: list[tuple[str, int]] = []
-    party_waits = Waiters.party_waits
+    party_waits = WaitQueues.party_waits
 
-    def counting(waiters: Waiters, party: tuple[str, int]) -> list[Waiter]:
+    def counting(waiters: WaitQueues, party: tuple[str, int]) -> list[Waiter]:
         looked.append(party)
         return party_waits(waiters, party)
 
     asking.all(wants("bob", "a"))
-    graph = asking.caller.table._state.graph
-    monkeypatch.setattr(Waiters, "party_waits", counting)
+    graph = asking.caller.table._state.wait_graph
+    monkeypatch.setattr(WaitQueues, "party_waits", counting)
 
-    assert graph.cycle(("bob", 0), StepBudget(10 * waits)) is None
+    assert graph.find_deadlock_cycle(("bob", 0), StepBudget(10 * waits)) is None
     assert looked.count(("ann", 0)) == 1
 
 
@@ -276,7 +279,7 @@ def test_sharers_limited_to_one_holder_by_a_policy_can_deadlock():
     outcome = asking.all(wants("cay", "b"))
 
     assert outcome == Deadlock(
-        (Link("cay", "b", "ann", holds=True), Link("ann", "s", "cay", holds=True))
+        (WaitLink("cay", "b", "ann", holds=True), WaitLink("ann", "s", "cay", holds=True))
     )
 
 
@@ -307,5 +310,5 @@ def test_a_reported_deadlock_cycle_omits_a_counted_lock_that_has_an_unblocked_ho
     outcome = asking.all(AcquireAll(("p", "q"), "ann", 600_000, "g", slots=2, wait_ms=60_000))
 
     assert outcome == Deadlock(
-        (Link("ann", "q", "bob", holds=True), Link("bob", "x", "ann", holds=True))
+        (WaitLink("ann", "q", "bob", holds=True), WaitLink("bob", "x", "ann", holds=True))
     )

@@ -24,7 +24,7 @@ def test_duplicate_command_number_in_one_batch_is_applied_once():
     applied = table.apply(entry(0, batch((1, acquire()), (1, release()))))
 
     assert [type(outcome) for outcome in outcomes(applied)] == [Granted, Granted]
-    assert table.held == 1
+    assert table.lease_count == 1
 
 
 def test_a_repeated_command_returns_its_original_grant_after_the_lease_expired():
@@ -52,7 +52,7 @@ def test_duplicate_of_a_refused_command_returns_the_stored_refusal():
     again = table.apply(entry(1_001, asked))
 
     assert isinstance(outcomes(again)[0], Held)
-    assert table.held == 0
+    assert table.lease_count == 0
 
 
 def test_command_numbers_may_arrive_in_any_order():
@@ -64,7 +64,7 @@ def test_command_numbers_may_arrive_in_any_order():
 
     assert isinstance(outcomes(late)[0], Granted)
     assert outcomes(again) == [NotFound()]
-    assert table.held == 1
+    assert table.lease_count == 1
 
 
 def test_a_command_whose_outcome_was_acknowledged_is_ignored_when_it_is_proposed_again():
@@ -106,7 +106,7 @@ def test_batch_of_an_unknown_proposer_is_applied_only_if_it_registers_the_propos
     applied = table.apply(entry(0, batch((4, acquire()), (5, release()), opens=False)))
 
     assert applied.outcomes == [("n1", 4, OriginForgotten()), ("n1", 5, OriginForgotten())]
-    assert table.held == 0
+    assert table.lease_count == 0
     assert table.unconfirmed_count("n1") == 0
 
 
@@ -153,4 +153,4 @@ def test_each_proposer_has_its_own_command_numbers():
     applied = table.apply(entry(0, batch((1, acquire("a"))), batch((1, acquire("b")), origin="n2")))
 
     assert [(origin, number) for origin, number, _ in applied.outcomes] == [("n1", 1), ("n2", 1)]
-    assert table.held == 2
+    assert table.lease_count == 2

@@ -31,7 +31,7 @@ def holding(count: int, level: int | None = None, bounds: Bounds | None = None) 
     for start in range(0, count, 1_000):
         numbers = range(start, min(start + 1_000, count))
         caller.at(0, *(acquire(f"l{n}", secret=f"s{n}") for n in numbers))
-    assert caller.table.held == count
+    assert caller.table.lease_count == count
     return caller
 
 
@@ -76,7 +76,7 @@ def test_a_full_table_makes_room_by_expiring_overdue_leases():
     asked = [acquire(f"new{n}", "bob", secret=f"new{n}") for n in range(2)]
 
     assert all(isinstance(outcome, Granted) for outcome in outcomes(caller.at(20_000, *asked)))
-    assert caller.table.held == 10
+    assert caller.table.lease_count == 10
 
 
 def test_an_overdue_session_expires_when_a_command_touches_it():

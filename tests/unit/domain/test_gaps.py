@@ -10,15 +10,23 @@ from gorilla.domain.commands import (
     AcquireAll,
     Command,
     DropPolicy,
-    ForceOne,
+    ForceReleaseOne,
     LiftGap,
     Policy,
-    ReleaseFailed,
+    ReleaseAfterFailure,
     SetPolicy,
 )
-from gorilla.domain.events import Forced, GapLifted
+from gorilla.domain.events import ForceReleasedEvent, GapLifted
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import CoolingDown, Done, Full, Granted, Held, NotFound, Revoked
+from gorilla.domain.outcomes import (
+    CoolingDown,
+    Done,
+    ForceReleased,
+    Granted,
+    Held,
+    LimitReached,
+    NotFound,
+)
 from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import BOUNDED_GAPS_LEVEL
@@ -200,9 +208,11 @@ def test_a_waiter_is_woken_when_its_shortened_gap_ends_before_other_gaps_are_adj
 def test_at_the_limit_of_active_gaps_a_grant_that_would_start_a_new_gap_is_refused():
     caller = with_gaps(2, gaps=3)
 
-    assert caller.ask(1, AcquireAll(("mail/2", "mail/3"), "ann", 1_000, "g")) == Full("gaps_max")
+    assert caller.ask(1, AcquireAll(("mail/2", "mail/3"), "ann", 1_000, "g")) == LimitReached(
+        "gaps_max"
+    )
     caller.granted(1, acquire("mail/2"))
-    assert caller.ask(2, acquire("mail/3")) == Full("gaps_max")
+    assert caller.ask(2, acquire("mail/3")) == LimitReached("gaps_max")
 
     assert caller.ask(2, acquire("mail/0")) == CoolingDown("mail/0", 59_998)
     caller.granted(2, acquire("without a gap"))
@@ -216,15 +226,15 @@ def test_gaps_beyond_the_limit_survive_the_upgrade_to_cluster_version_3():
     caller.table = reloaded(caller.table)
 
     assert {caller.table.cooling_until_ms(f"mail/{n}") for n in range(5)} == {60_000}
-    assert caller.ask(2, acquire("mail/5")) == Full("gaps_max")
+    assert caller.ask(2, acquire("mail/5")) == LimitReached("gaps_max")
 
 
 def test_a_policy_change_is_refused_while_too_many_earlier_changes_are_pending():
     caller = with_gaps(10, entry_ends=1, gap_changes=1)
     caller.ask(1, SetPolicy(Policy("mail/", gap_ms=90_000)))
 
-    assert caller.ask(1, SetPolicy(Policy("mail/", gap_ms=1))) == Full("gap_changes_max")
-    assert caller.ask(1, DropPolicy("mail/")) == Full("gap_changes_max")
+    assert caller.ask(1, SetPolicy(Policy("mail/", gap_ms=1))) == LimitReached("gap_changes_max")
+    assert caller.ask(1, DropPolicy("mail/")) == LimitReached("gap_changes_max")
     assert caller.table.policies == [Policy("mail/", gap_ms=90_000)]
 
 
@@ -257,17 +267,17 @@ def test_a_failed_run_ends_its_gap_if_the_policy_does_not_count_failures(
     caller.ask(0, SetPolicy(Policy("db", gap_ms=gap_ms)))
     caller.granted(0, acquire())
 
-    caller.ask(1, ReleaseFailed("db", "s1"))
+    caller.ask(1, ReleaseAfterFailure("db", "s1"))
 
     assert isinstance(caller.ask(2, acquire()), Granted if is_free else CoolingDown)
-    assert caller.ask(3, ReleaseFailed("db", "wrong")) == NotFound()
+    assert caller.ask(3, ReleaseAfterFailure("db", "wrong")) == NotFound()
 
 
 def test_a_failed_group_ends_the_gaps_of_all_its_locks(caller: Caller):
     caller.ask(0, SetPolicy(Policy("", gap_ms=-60_000)))
     caller.ask(0, AcquireAll(("a", "b"), "ann", 1_000, "g"))
 
-    caller.ask(1, ReleaseFailed("", "g"))
+    caller.ask(1, ReleaseAfterFailure("", "g"))
 
     assert isinstance(caller.ask(2, acquire("a")), Granted)
     assert isinstance(caller.ask(2, acquire("b")), Granted)
@@ -278,9 +288,9 @@ def test_a_failed_run_does_not_end_the_minimum_gap_started_by_a_later_grant(call
     caller.granted(0, Acquire("s", "ann", 9_000, "a", slots=0))
     caller.granted(1_000, Acquire("s", "bob", 9_000, "b", slots=0))
 
-    caller.ask(1_001, ReleaseFailed("s", "a"))
+    caller.ask(1_001, ReleaseAfterFailure("s", "a"))
     assert isinstance(caller.ask(1_002, Acquire("s", "cay", 9_000, "c", slots=0)), CoolingDown)
-    caller.ask(1_003, ReleaseFailed("s", "b"))
+    caller.ask(1_003, ReleaseAfterFailure("s", "b"))
 
     assert isinstance(caller.ask(1_004, Acquire("s", "cay", 9_000, "c", slots=0)), Granted)
 
@@ -290,11 +300,11 @@ def test_force_releasing_one_lease_does_not_affect_the_other_holders(caller: Cal
         caller.granted(0, Acquire("s", holder, 9_000, holder, slots=0)) for holder in ("ann", "bob")
     )
 
-    ended = caller.at(1, ForceOne("s", ann.fencing_token, "it hangs", "eve"))
+    ended = caller.at(1, ForceReleaseOne("s", ann.fencing_token, "it hangs", "eve"))
 
-    assert ended.outcomes[0][2] == Revoked(("ann",), (ann.fencing_token,))
+    assert ended.outcomes[0][2] == ForceReleased(("ann",), (ann.fencing_token,))
     (event,) = ended.events
-    assert isinstance(event, Forced)
+    assert isinstance(event, ForceReleasedEvent)
     assert (event.holder, event.reason, event.by) == ("ann", "it hangs", "eve")
     assert caller.table.holders("s") == (bob,)
 
@@ -306,7 +316,7 @@ def test_force_release_with_a_stale_fencing_token_is_refused_and_names_the_new_h
     caller.ask(1, release())
     healthy = caller.granted(1, acquire(holder="bob", secret="b"))
 
-    refused = caller.at(2, ForceOne("db", hung.fencing_token, "it hangs"))
+    refused = caller.at(2, ForceReleaseOne("db", hung.fencing_token, "it hangs"))
 
     outcome = refused.outcomes[0][2]
     assert isinstance(outcome, Held)
@@ -314,4 +324,6 @@ def test_force_release_with_a_stale_fencing_token_is_refused_and_names_the_new_h
     assert refused.events == []
     assert caller.table.holders("db") == (healthy,)
     caller.ask(3, release(secret="b"))
-    assert caller.ask(4, ForceOne("db", hung.fencing_token, "it hangs")) == Revoked((), ())
+    assert caller.ask(4, ForceReleaseOne("db", hung.fencing_token, "it hangs")) == ForceReleased(
+        (), ()
+    )

@@ -6,7 +6,7 @@ from collections import Counter
 from msgspec.structs import replace
 
 from gorilla.domain.commands import IdempotentCommand, Renew, RenewAll
-from gorilla.domain.holders import SEPARATOR, instance_of, make_holder, owner_of
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR, instance_of, make_holder, owner_of
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.domain.table import LockTable
 from tests.support.domain.queue_commands import Draw
@@ -30,7 +30,7 @@ def identified(command):
 
 
 def shown(applied) -> str:
-    separator = SEPARATOR.encode("unicode_escape").decode()
+    separator = HOLDER_PART_SEPARATOR.encode("unicode_escape").decode()
     return repr(applied).replace(separator + IDENTITY, "").replace(2 * separator, separator)
 
 

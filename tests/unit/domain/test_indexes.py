@@ -196,7 +196,7 @@ def test_freezing_copies_no_record_and_a_later_change_copies_one_partition():
     frozen = records.freeze()
     assert all(one is two for one, two in zip(frozen._parts, records._parts, strict=True))
 
-    records.end(leases[7])
+    records.end_lease(leases[7])
     copied = [one for one, two in zip(frozen._parts, records._parts, strict=True) if one is not two]
     assert len(copied) == 1
     assert [record.holders[0] for record in frozen] == leases

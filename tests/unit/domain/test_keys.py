@@ -6,17 +6,17 @@ from msgspec.structs import replace
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
-    Claim,
+    ClaimTurn,
     IdempotentCommand,
     OpenSession,
     Release,
 )
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
-    Full,
     Granted,
     GrantedAll,
     KeyConflict,
+    LimitReached,
     Queued,
     Replayed,
     TimedOut,
@@ -66,7 +66,7 @@ def test_an_idempotency_key_replays_the_same_request_and_refuses_a_different_one
     again = asking.ask(wants("ann"), "k")
 
     assert again == Replayed(replace(first, remaining_ms=0))
-    assert asking.table.held == 0
+    assert asking.table.lease_count == 0
     assert asking.ask(IdempotentCommand("k", b"other", wants("ann"))) == KeyConflict()
 
 
@@ -93,8 +93,8 @@ def test_a_request_beyond_the_key_limits_is_refused_without_effect(bounds, told)
     for lock in ("a", "b"):
         assert isinstance(asking.ask(wants("ann", lock, metadata=metadata), lock), Granted)
 
-    assert asking.ask(wants("ann", "c"), "c") == Full(told)
-    assert asking.table.held == 2
+    assert asking.ask(wants("ann", "c"), "c") == LimitReached(told)
+    assert asking.table.lease_count == 2
     assert isinstance(asking.ask(wants("ann", "c"), "c", at_ms=KEPT_MS + 10), Granted)
 
 
@@ -107,11 +107,11 @@ def test_a_queued_request_reserves_idempotency_storage_for_its_largest_possible_
     assert isinstance(queued, Queued)
     counted = asking.table._state.keys.stored_bytes
 
-    assert asking.ask(wants("cay", "y"), "k2") == Full("idempotency_keys_bytes_max")
+    assert asking.ask(wants("cay", "y"), "k2") == LimitReached("idempotency_keys_bytes_max")
     copy = reloaded(asking.table)
     assert copy._state.keys.stored_bytes == counted
     asking.ask(Release("db", "s-ann-db"))
-    assert isinstance(asking.ask(Claim(queued.ticket, "g-bob")), GrantedAll)
+    assert isinstance(asking.ask(ClaimTurn(queued.ticket, "g-bob")), GrantedAll)
     assert 2 * len(metadata) < asking.table._state.keys.stored_bytes <= counted
 
 
@@ -126,12 +126,12 @@ def test_outcome_of_a_wait_whose_key_expired_is_stored_only_if_there_is_room(the
 
     if then == "claimed":
         asking.ask(Release("db", "s-ann-db"))
-        assert isinstance(asking.ask(Claim(queued.ticket, "s-bob-db")), Granted)
+        assert isinstance(asking.ask(ClaimTurn(queued.ticket, "s-bob-db")), Granted)
     else:
         asking.ask(OpenSession("one", "eve", 1_000), at_ms=WAIT_MS + 10)
         assert len(asking.table.waiters) == 0
 
-    assert asking.table.key_count == 1
+    assert asking.table.idempotency_key_count == 1
 
 
 def test_outcome_of_a_wait_does_not_overwrite_a_key_that_another_request_reused():
@@ -141,7 +141,7 @@ def test_outcome_of_a_wait_does_not_overwrite_a_key_that_another_request_reused(
     # As if by another client: the key of bob's wait is forgotten, and used anew.
     assert isinstance(asking.ask(wants("cay", "other"), "k1", at_ms=KEPT_MS + 10), Granted)
     asking.ask(Release("db", "s-ann-db"))
-    assert isinstance(asking.ask(Claim(queued.ticket, "s-bob-db")), Granted)
+    assert isinstance(asking.ask(ClaimTurn(queued.ticket, "s-bob-db")), Granted)
 
     assert asking.ask(wants("cay", "other"), "k1").outcome.lease.holder == "cay"
 
@@ -183,7 +183,7 @@ def test_a_wait_is_replayed_even_if_another_identity_uses_the_same_key():
     ticket = caller.ask(2, asked).ticket
     caller.ask(3, Release("db", held.secret))
 
-    granted = caller.granted(4, Claim(ticket, asked.command.secret))
+    granted = caller.granted(4, ClaimTurn(ticket, asked.command.secret))
 
     assert caller.ask(5, asked).outcome.lease == granted
     assert caller.ask(5, by("a", wants("ant"))).outcome.lease == held
@@ -200,7 +200,7 @@ def test_retry_is_deduplicated_across_the_upgrade_and_at_nodes_with_open_access(
     caller.table.apply(raising(3, 3))
 
     assert caller.ask(4, by(second, wants("ant"))).outcome.lease == lease
-    assert caller.table.held == 0
+    assert caller.table.lease_count == 0
 
 
 def test_before_cluster_version_3_all_identities_share_the_keys():
@@ -230,7 +230,7 @@ def test_expired_keys_are_removed_incrementally_from_cluster_version_3_on(level,
     for _ in counts:
         asking.caller.table = reloaded(asking.table)
         pulse(asking.table, asking.now_ms + 1)
-        left.append(asking.table.key_count)
+        left.append(asking.table.idempotency_key_count)
 
     assert left == counts
     assert asking.table.next_cleanup_ms() is None
@@ -240,7 +240,7 @@ def test_expired_key_awaiting_removal_is_treated_as_absent():
     asking = with_old_keys(KEY_EXPIRY_LEVEL)
 
     assert isinstance(asking.ask(wants("bob", "other"), "k9"), Granted)
-    assert asking.table.key_count == 7
+    assert asking.table.idempotency_key_count == 7
 
 
 def test_expired_keys_awaiting_removal_make_room_for_new_keys():
@@ -250,4 +250,4 @@ def test_expired_keys_awaiting_removal_make_room_for_new_keys():
     *granted, refused = outcomes(asking.caller.at(asking.now_ms + 1, *commands))
 
     assert {type(outcome) for outcome in granted} == {Granted}
-    assert refused == Full("idempotency_keys_max")
+    assert refused == LimitReached("idempotency_keys_max")

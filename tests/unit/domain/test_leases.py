@@ -7,9 +7,9 @@ from gorilla.domain.events import Acquired, Expired, Extended, ReleasedEvent
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.limits import TTL_MS_MAX, Bounds
 from gorilla.domain.outcomes import (
-    Full,
     Granted,
     Held,
+    LimitReached,
     NotFound,
     NotHolder,
     Released,
@@ -61,7 +61,7 @@ def test_a_free_lock_is_granted_with_the_fields_of_the_command(caller: Caller):
     assert lease.created_wall_ms == lease.updated_wall_ms == WALL_MS + 500
     assert lease.expires_wall_ms == WALL_MS + 10_500
     assert not lease.restored
-    assert caller.table.lease("db") == caller.table.find("db", "s1") == lease
+    assert caller.table.lease("db") == caller.table.find_lease("db", "s1") == lease
 
 
 def test_a_refusal_names_the_holder_and_its_remaining_time(caller: Caller):
@@ -70,7 +70,7 @@ def test_a_refusal_names_the_holder_and_its_remaining_time(caller: Caller):
     refused = caller.ask(1_000, acquire(holder="bob", secret="b"))
 
     assert refused == Held("ann", 1, WALL_MS + 10_000, 9_000)
-    assert caller.table.find("db", "b") is None
+    assert caller.table.find_lease("db", "b") is None
 
 
 def test_a_repeated_acquire_returns_the_same_lease_and_secret(caller: Caller):
@@ -117,7 +117,7 @@ def test_a_renewal_invalidates_the_previous_secret(caller: Caller):
 
     assert caller.ask(2, renew(secret="s1", new_secret="s3")) == NotFound()
     assert caller.ask(3, release(secret="s1")) == NotFound()
-    assert caller.table.find("db", "s1") is None
+    assert caller.table.find_lease("db", "s1") is None
     assert caller.ask(4, release(secret="s2")) == Released(1)
 
 
@@ -186,7 +186,7 @@ def test_an_empty_entry_expires_leases_in_order_of_deadline_and_fencing_token(ca
         ("a", Expired),
         ("late", Expired),
     ]
-    assert caller.table.held == 1
+    assert caller.table.lease_count == 1
     assert caller.table.next_expiry_ms() == 9_009
 
 
@@ -229,7 +229,7 @@ def test_a_full_table_refuses_new_grants_and_nothing_else():
     caller = Caller(LockTable(bounds=Bounds(locks=2)))
     caller.at(0, acquire("a", secret="a"), acquire("b", secret="b"))
 
-    assert caller.ask(1, acquire("c")) == Full("locks_max")
+    assert caller.ask(1, acquire("c")) == LimitReached("locks_max")
     assert isinstance(caller.ask(2, acquire("a")), Granted)
     assert isinstance(caller.ask(3, release("b", "b")), Released)
     assert isinstance(caller.ask(4, acquire("c")), Granted)
@@ -239,7 +239,7 @@ def test_no_grant_is_made_beyond_the_largest_fencing_token():
     caller = Caller(LockTable(bounds=Bounds(fencing_token=1)))
     caller.granted(0, acquire("a"))
 
-    assert caller.ask(1, acquire("b")) == Full("fencing_token_max")
+    assert caller.ask(1, acquire("b")) == LimitReached("fencing_token_max")
     assert caller.table.fencing_counter == 1
 
 

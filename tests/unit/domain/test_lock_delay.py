@@ -7,19 +7,26 @@ from gorilla.domain.commands import (
     AcquireV3,
     DropPolicy,
     EndSession,
-    Force,
-    ForceOne,
+    ForceRelease,
+    ForceReleaseOne,
     LiftGap,
     OpenSession,
     PolicyV3,
-    ReleaseFailed,
+    ReleaseAfterFailure,
     SetPolicyV3,
     UndoGrant,
 )
 from gorilla.domain.events import GapLifted
 from gorilla.domain.explanations import explain
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import CoolingDown, Full, Granted, InLockDelay, Recovering, Renewed
+from gorilla.domain.outcomes import (
+    CoolingDown,
+    Granted,
+    InLockDelay,
+    InRestoreHoldOff,
+    LimitReached,
+    Renewed,
+)
 from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import pulse, raised, release, reloaded, renew
@@ -47,8 +54,8 @@ def in_session() -> Line:
     [
         ("db", NOTHING, 2_100),
         ("db2", NOTHING, 5_100),
-        ("db", Force("db", "why"), 1),
-        ("db", ForceOne("db", 1, "why"), 1),
+        ("db", ForceRelease("db", "why"), 1),
+        ("db", ForceReleaseOne("db", 1, "why"), 1),
     ],
     ids=["expired", "its session expired", "forced", "forced by its token"],
 )
@@ -62,7 +69,7 @@ def test_a_lost_lock_is_not_granted_before_the_delay_is_over(lock, command, afte
 
 @pytest.mark.parametrize(
     "command",
-    [release("db", "s"), ReleaseFailed("db", "s"), UndoGrant("db", "s"), EndSession("id")],
+    [release("db", "s"), ReleaseAfterFailure("db", "s"), UndoGrant("db", "s"), EndSession("id")],
 )
 def test_no_delay_follows_a_release(command):
     line = in_session()
@@ -76,7 +83,7 @@ def test_a_waiter_blocked_by_a_lock_delay_gets_an_explanation_and_is_woken_when_
     line.ask(wants("ann"))
     line.ask(wants("bob"))
 
-    assert ready(line.do(Force("db", "why"))) == []
+    assert ready(line.do(ForceRelease("db", "why"))) == []
     assert explain(line.table, "db", "bob", line.now_ms).sentence == (
         "Nobody else holds 'db'. 'ann' lost it without a release, and may still be at work. Its "
         "policy allows the next grant in 3s."
@@ -89,7 +96,7 @@ def test_a_lock_delay_does_not_affect_the_other_holders_of_a_counted_lock():
     line = delaying()
     line.ask(wants("ann", slots=3))
     line.ask(wants("bob", slots=3))
-    line.do(ForceOne("db", 1, "why"))
+    line.do(ForceReleaseOne("db", 1, "why"))
 
     assert isinstance(line.ask(wants("cay", slots=3, wait_ms=0)), InLockDelay)
     assert isinstance(line.ask(renew("db", "s-bob-db")), Renewed)
@@ -98,7 +105,7 @@ def test_a_lock_delay_does_not_affect_the_other_holders_of_a_counted_lock():
 def test_a_lock_delay_survives_dropping_its_policy_and_a_snapshot_but_can_be_lifted():
     line = delaying()
     line.ask(wants("ann"))
-    line.do(Force("db", "why"))
+    line.do(ForceRelease("db", "why"))
     line.ask(DropPolicy("db"))
     line.caller.table = reloaded(line.table)
 
@@ -112,7 +119,7 @@ def test_a_lock_delay_survives_dropping_its_policy_and_a_snapshot_but_can_be_lif
 def test_a_lock_with_a_minimum_gap_and_a_lock_delay_is_blocked_until_both_have_ended():
     line = delaying(gap_ms=60_000)
     line.ask(wants("ann"))
-    line.do(Force("db", "why"))
+    line.do(ForceRelease("db", "why"))
 
     assert line.ask(wants("bob", wait_ms=0)) == CoolingDown("db", 59_998)
 
@@ -125,7 +132,7 @@ def test_at_the_delay_limit_existing_delays_stay_and_new_grants_are_refused():
 
     asked = [line.ask(wants("bob", lock, wait_ms=0)) for lock in ("db1", "db2", "db3", "other")]
 
-    assert list(map(type, asked)) == [InLockDelay, InLockDelay, Full, Granted]
+    assert list(map(type, asked)) == [InLockDelay, InLockDelay, LimitReached, Granted]
     assert asked[2].bound == "lock_delays_max"
     assert isinstance(line.ask(wants("bob", "db3"), 3_000), Granted)
     assert not line.table.freeze().delays
@@ -153,7 +160,7 @@ def test_waiters_are_not_woken_when_an_overdue_lease_begins_a_lock_delay():
 def test_after_a_restore_the_lock_delay_is_added_to_the_pause_in_grants():
     line = delaying()
     line.ask(wants("ann", "db1"))
-    line.do(Force("db1", "why"))
+    line.do(ForceRelease("db1", "why"))
     line.ask(wants("ann", "db2"))
     line.ask(let_go("ann", "db2"))
     line.caller.table = build_restored_table(reloaded(line.table), fencing_floor=0, hold_ms=1_000)
@@ -161,6 +168,6 @@ def test_after_a_restore_the_lock_delay_is_added_to_the_pause_in_grants():
 
     asked = [line.ask(wants("bob", lock, wait_ms=0), 0) for lock in ("db1", "db2", "other")]
 
-    assert asked[:2] == [InLockDelay("db1", 1_998, "ann"), Recovering(3_000)]
+    assert asked[:2] == [InLockDelay("db1", 1_998, "ann"), InRestoreHoldOff(3_000)]
     assert isinstance(asked[2], Granted)
     assert isinstance(line.ask(wants("bob", "db2"), 4_000), Granted)

@@ -46,7 +46,7 @@ from hypothesis.stateful import (
 
 from gorilla.domain.commands import Acquire, Batch, Command, EndHoldOff, Entry, Release, Renew
 from gorilla.domain.events import Event
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.restore import build_restored_table
 from gorilla.domain.table import LockTable
@@ -180,8 +180,8 @@ class Replicas(RuleBasedStateMachine):
         ]
         assert listed == matching[:limit]
 
-    @rule(floor=st.sampled_from([0, 5, FENCING_EPOCH]), hold_ms=st.sampled_from([0, 1_500]))
-    @precondition(lambda self: self.model.counter < 20 * FENCING_EPOCH and self.model.now_ms)
+    @rule(floor=st.sampled_from([0, 5, FENCING_EPOCH_SIZE]), hold_ms=st.sampled_from([0, 1_500]))
+    @precondition(lambda self: self.model.counter < 20 * FENCING_EPOCH_SIZE and self.model.now_ms)
     def the_cluster_is_restored(self, floor: int, hold_ms: int) -> None:
         before = self.table.digest()
         after = build_restored_table(self.table, floor, hold_ms)
@@ -223,7 +223,7 @@ class Replicas(RuleBasedStateMachine):
         model, table = self.model, self.table
         assert table.now_ms == model.now_ms
         assert table.fencing_counter == model.counter
-        assert table.held == len(model.held)
+        assert table.lease_count == len(model.held)
         assert table.next_expiry_ms() == min((x.expires_at_ms for x in model.held), default=None)
         for lock in LOCKS:
             held = [lease for lease in model.held if lease.lock == lock]
@@ -232,7 +232,7 @@ class Replicas(RuleBasedStateMachine):
             assert table.largest_fencing_token(lock) == tokens.get(lock)
             for secret in SECRETS:
                 proven = held[0] if held and held[0].secret == secret else None
-                assert table.find(lock, secret) == proven
+                assert table.find_lease(lock, secret) == proven
         assert table.freeze().fencing_tokens == model.freed
         for origin in ORIGINS:
             known = model.origins.get(origin)

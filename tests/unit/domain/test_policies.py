@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from gorilla.domain.commands import (
     SHARED,
     Acquire,
-    Claim,
+    ClaimTurn,
     DropPolicy,
     EndSession,
     OpenSession,
@@ -21,9 +21,9 @@ from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
     CoolingDown,
     Done,
-    Full,
     Granted,
     Held,
+    LimitReached,
     NotFound,
     PolicyRefused,
     PolicyRule,
@@ -86,7 +86,7 @@ def test_at_the_policy_limit_a_new_policy_is_refused_but_a_replacement_is_not():
     set_policy(line, "a")
     set_policy(line, "b")
 
-    assert line.ask(SetPolicy(Policy("c"))) == Full("policies_max")
+    assert line.ask(SetPolicy(Policy("c"))) == LimitReached("policies_max")
     assert line.ask(SetPolicy(Policy("b", gap_ms=1))) == Done()
 
 
@@ -197,7 +197,7 @@ def test_a_group_is_refused_if_the_policy_of_any_lock_refuses_it(line: Line):
     set_policy(line, "b", owners=("bob",))
 
     assert line.ask(wants_all("ann", "a", "b")) == PolicyRefused("b", PolicyRule.OWNERS)
-    assert line.table.held == 0
+    assert line.table.lease_count == 0
 
 
 def test_holders_max_limits_sharers_and_refuses_a_larger_slot_count(line: Line):
@@ -239,7 +239,7 @@ def test_a_woken_waiter_is_refused_the_lock_if_a_new_policy_forbids_its_owner(li
     line.do(let_go("ann"))
     set_policy(line, "db", owners=("cay",))
 
-    applied = line.do(Claim(line.tickets["s-bob-db"], "s-bob-db"))
+    applied = line.do(ClaimTurn(line.tickets["s-bob-db"], "s-bob-db"))
 
     assert applied.outcomes[0][2] == PolicyRefused("db", PolicyRule.OWNERS)
     assert [(turn.secret, turn.left) for turn in applied.turns] == [
@@ -335,7 +335,7 @@ def test_a_retry_without_a_wait_that_a_policy_blocks_is_refused_but_stays_in_the
     told = line.ask(replace(wants("cay", "s", SHARED, wait_ms=0), secret="new"))
 
     assert isinstance(told, CoolingDown if rule == "gap" else Held)
-    assert line.table.wait(ticket, "s-cay-s") is not None
+    assert line.table.find_waiter(ticket, "s-cay-s") is not None
     if rule == "holders":
         line.do(let_go("bob", "s"))
     else:

@@ -8,14 +8,14 @@ from gorilla.domain.commands import (
     SHARED,
     Acquire,
     AcquireV3,
-    Claim,
+    ClaimTurn,
     EndSession,
-    Finish,
     IdempotentCommand,
-    Leave,
+    LeaveQueue,
     OpenSession,
     Release,
     ReleaseAll,
+    ReleaseWithOutcome,
     RenewAll,
     WorkOutcome,
 )
@@ -94,7 +94,7 @@ ENDS = {
     "label": (
         WaitEndReason.ALREADY_DONE,
         1,
-        (Finish("", "group", WorkOutcome(succeeded=True)),),
+        (ReleaseWithOutcome("", "group", WorkOutcome(succeeded=True)),),
         {"once_for": "today", "is_group": True},
     ),
     "node": (WaitEndReason.NODE_LOST, 1_000, (), {}),
@@ -139,7 +139,7 @@ def test_below_cluster_version_4_ended_pool_waits_are_all_dequeued_in_one_entry(
 @pytest.mark.parametrize("cause", ["timeout", "session", "label"])
 def test_a_wait_that_has_ended_but_is_not_yet_dequeued_is_granted_no_lock(cause):
     caller, tickets, _ = ending(cause, 4)
-    claims = [Claim(ticket, f"s{number}") for number, ticket in enumerate(tickets)]
+    claims = [ClaimTurn(ticket, f"s{number}") for number, ticket in enumerate(tickets)]
 
     applied = caller.at(caller.table.now_ms, ReleaseAll("group"), *claims)
 
@@ -166,11 +166,11 @@ def test_the_weight_of_a_command_is_the_number_of_locks_that_it_touches():
         (Acquire("gpu/0", "ann", 1, "s"), 1),
         (Release("alone", "alone"), 1),
         (EndSession("session"), 1),
-        (Claim(ticket, "wrong"), 1),
+        (ClaimTurn(ticket, "wrong"), 1),
         (wait(1), 64),
         (IdempotentCommand("key", b"f", wait(1)), 64),
-        (Claim(ticket, "s0"), 64),
-        (Leave(ticket, "s0"), 64),
+        (ClaimTurn(ticket, "s0"), 64),
+        (LeaveQueue(ticket, "s0"), 64),
         (Release("gpu/0", "group.0"), 64),
         (RenewAll("group", "new", 1), 64),
         (ReleaseAll("group"), 64 * 64),

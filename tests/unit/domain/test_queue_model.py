@@ -33,9 +33,9 @@ def played(seed: int) -> Counter[str]:
 
 SEEN = {
     **dict.fromkeys(["Granted", "Queued", "GrantedAll"], 1_000),
-    **dict.fromkeys(["Full", "Mismatch", "KeyConflict", "Released", "Held"], 300),
+    **dict.fromkeys(["LimitReached", "HoldMismatch", "KeyConflict", "Released", "Held"], 300),
     **dict.fromkeys(["ReleasedAll", "TtlTooShort", "Renewed", "PolicyRefused"], 100),
-    **dict.fromkeys(["Revoked", "ReleaseRequested", "Deadlock", "Reserved"], 30),
+    **dict.fromkeys(["ForceReleased", "ReleaseRequested", "Deadlock", "ReservedForWaiter"], 30),
     **dict.fromkeys(["RenewedAll", "SessionEnded", "CoolingDown"], 8),
     **dict.fromkeys(["Replayed Granted", "Replayed GrantedAll"], 40),
     **dict.fromkeys(["Replayed TimedOut", "Replayed PolicyRefused"], 8),
@@ -43,8 +43,8 @@ SEEN = {
     **dict.fromkeys(["left: unclaimed", "left: hung_up", "left: session_ended"], 20),
     **dict.fromkeys(["left: node_lost"], 15),
     **dict.fromkeys(["left: refused"], 4),
-    **dict.fromkeys(["GapLifted", "asked: ForceOne"], 8),
-    **dict.fromkeys(["asked: ReleaseFailed"], 100),
+    **dict.fromkeys(["GapLifted", "asked: ForceReleaseOne"], 8),
+    **dict.fromkeys(["asked: ReleaseAfterFailure"], 100),
     **dict.fromkeys(["asked: SetPolicyV3"], 30),
 }
 """The minimum count of each case in 200 runs for the test to be meaningful."""

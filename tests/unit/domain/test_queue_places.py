@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from hypothesis import given, strategies as st
 from typing_extensions import override
 
-from gorilla.domain.state.waiters import UNINDEXED_QUEUE_LENGTH_MAX, Waiter, Waiters
+from gorilla.domain.state.waiters import UNINDEXED_QUEUE_LENGTH_MAX, Waiter, WaitQueues
 
 LONG = 2_000
 ASKED = 500
@@ -44,7 +44,7 @@ def test_indexed_queue_positions_match_those_found_by_counting(
     steps: list[tuple[int, bool]], *, asked_first: bool
 ) -> None:
     queue = [waiter(ticket, f"o{ticket % 7}") for ticket in range(UNINDEXED_QUEUE_LENGTH_MAX + 20)]
-    waiters = Waiters(queue)
+    waiters = WaitQueues(queue)
     if asked_first:
         waiters.position("db", 0)
     next_ticket = len(queue)
@@ -63,7 +63,7 @@ def test_indexed_queue_positions_match_those_found_by_counting(
 
 
 def test_a_long_queue_is_scanned_once_for_all_position_queries_and_removals() -> None:
-    waiters = Waiters(waiter(ticket, f"o{ticket}") for ticket in range(LONG))
+    waiters = WaitQueues(waiter(ticket, f"o{ticket}") for ticket in range(LONG))
     queue = waiters.queues["db"] = Counted(waiters.queue("db"))
 
     for number in range(ASKED):

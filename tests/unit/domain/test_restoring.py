@@ -3,12 +3,12 @@
 import pytest
 
 from gorilla.domain import limits
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.domain.outcomes import (
     Granted,
     Held,
+    InRestoreHoldOff,
     OriginForgotten,
-    Recovering,
     Released,
     Renewed,
 )
@@ -73,10 +73,10 @@ def test_a_restore_does_not_modify_the_source_table(table: LockTable):
 @pytest.mark.parametrize(
     ("floor", "counter"),
     [
-        (0, FENCING_EPOCH),
-        (FENCING_EPOCH - 1, FENCING_EPOCH),
-        (FENCING_EPOCH, 2 * FENCING_EPOCH),
-        (FENCING_EPOCH + 5, FENCING_EPOCH + 5),
+        (0, FENCING_EPOCH_SIZE),
+        (FENCING_EPOCH_SIZE - 1, FENCING_EPOCH_SIZE),
+        (FENCING_EPOCH_SIZE, 2 * FENCING_EPOCH_SIZE),
+        (FENCING_EPOCH_SIZE + 5, FENCING_EPOCH_SIZE + 5),
     ],
 )
 def test_the_next_fencing_token_exceeds_any_that_the_lost_cluster_issued(
@@ -92,12 +92,12 @@ def test_the_next_fencing_token_exceeds_any_that_the_lost_cluster_issued(
 def test_each_restore_advances_the_fencing_and_event_counters_by_one_epoch(table: LockTable):
     twice = build_restored_table(build_restored_table(table, 0, 0), 0, 0)
 
-    assert twice.fencing_counter == 2 * FENCING_EPOCH
-    assert twice.event_counter == 2 * FENCING_EPOCH
+    assert twice.fencing_counter == 2 * FENCING_EPOCH_SIZE
+    assert twice.event_counter == 2 * FENCING_EPOCH_SIZE
 
 
 def test_two_restores_of_a_restored_cluster_share_no_event_numbers(table: LockTable):
-    floor, an_hour = 1_600 * FENCING_EPOCH + 1, 3_600_000_000
+    floor, an_hour = 1_600 * FENCING_EPOCH_SIZE + 1, 3_600_000_000
     lost = build_restored_table(table, floor, 0)
 
     first, second = (build_restored_table(lost, floor + hours * an_hour, 0) for hours in (1, 2))
@@ -118,19 +118,19 @@ def test_a_negative_hold_off_is_refused(table: LockTable):
 def test_the_hold_off_refuses_only_new_grants(table: LockTable):
     caller = Caller(build_restored_table(table, 0, 5_000))
 
-    assert caller.ask(4_001, acquire("new")) == Recovering(4_999)
+    assert caller.ask(4_001, acquire("new")) == InRestoreHoldOff(4_999)
     assert isinstance(caller.ask(4_002, acquire("db", "bob")), Held)
     assert isinstance(caller.ask(4_003, acquire("db", "ann")), Granted)
     assert isinstance(caller.ask(4_004, renew("db")), Renewed)
     assert caller.ask(4_005, release("db", "s2")) == Released(1)
-    assert caller.ask(8_999, acquire("db")) == Recovering(1)
+    assert caller.ask(8_999, acquire("db")) == InRestoreHoldOff(1)
     assert isinstance(caller.ask(9_000, acquire("db")), Granted)
 
 
 def test_the_hold_off_survives_a_snapshot(table: LockTable):
     caller = Caller(reloaded(build_restored_table(table, 0, 5_000)))
 
-    assert caller.ask(4_001, acquire("new")) == Recovering(4_999)
+    assert caller.ask(4_001, acquire("new")) == InRestoreHoldOff(4_999)
 
 
 def test_a_renewed_lease_is_no_longer_marked_as_restored(table: LockTable):

@@ -8,11 +8,11 @@ from gorilla.domain.commands import (
     Command,
     DeleteCheckpoint,
     EndSession,
-    Finish,
-    Force,
+    ForceRelease,
     ForgetRuns,
     OpenSession,
-    ReleaseFailed,
+    ReleaseAfterFailure,
+    ReleaseWithOutcome,
     SaveCheckpoint,
     UndoGrant,
     WorkOutcome,
@@ -23,21 +23,21 @@ from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
     AlreadyDone,
     Done,
-    Full,
     Granted,
+    LimitReached,
     Queued,
-    RunEnd,
+    RunEndStatus,
     StaleCheckpoint,
 )
 from gorilla.domain.restore import build_restored_table
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.domain.table import LockTable
 from gorilla.domain.validation import find_validation_error
-from gorilla.domain.versions import RESULTS_LEVEL, command_level
+from gorilla.domain.versions import WORK_RESULTS_LEVEL, command_level
 from gorilla.service.snapshots.drill import find_part_changed_by_restore
 from tests.support.domain.builders import Caller, acquire, pulse, raised, release, reloaded
 
-SUCCESS = Finish("db", "s1", WorkOutcome(succeeded=True))
+SUCCESS = ReleaseWithOutcome("db", "s1", WorkOutcome(succeeded=True))
 
 
 def once(label: str, lock: str = "db", holder: str = "ann", **more) -> AcquireV3:
@@ -56,17 +56,17 @@ def do(caller: Caller, now_ms: int, label: str, lock: str = "db") -> None:
 @pytest.mark.parametrize(
     ("ending", "end"),
     [
-        (release(), RunEnd.UNKNOWN),
-        (ReleaseFailed("db", "s1"), RunEnd.UNKNOWN),
-        (UndoGrant("db", "s1"), RunEnd.UNKNOWN),
-        (EndSession("session"), RunEnd.UNKNOWN),
-        (SaveCheckpoint("db", "s1", b"1", releases=True), RunEnd.UNKNOWN),
-        (Finish("db", "s1", WorkOutcome(succeeded=False)), RunEnd.FAILED),
-        (Force("db", "why"), RunEnd.LOST),
-        (None, RunEnd.LOST),
+        (release(), RunEndStatus.UNKNOWN),
+        (ReleaseAfterFailure("db", "s1"), RunEndStatus.UNKNOWN),
+        (UndoGrant("db", "s1"), RunEndStatus.UNKNOWN),
+        (EndSession("session"), RunEndStatus.UNKNOWN),
+        (SaveCheckpoint("db", "s1", b"1", releases=True), RunEndStatus.UNKNOWN),
+        (ReleaseWithOutcome("db", "s1", WorkOutcome(succeeded=False)), RunEndStatus.FAILED),
+        (ForceRelease("db", "why"), RunEndStatus.LOST),
+        (None, RunEndStatus.LOST),
     ],
 )
-def test_only_a_successful_run_marks_its_label_as_done(ending: Command | None, end: RunEnd):
+def test_only_a_successful_run_marks_its_label_as_done(ending: Command | None, end: RunEndStatus):
     caller = caller_with()
     caller.ask(0, OpenSession("session", "ann", 60_000))
     caller.granted(0, once("monday", session="session"))
@@ -77,7 +77,7 @@ def test_only_a_successful_run_marks_its_label_as_done(ending: Command | None, e
 
     results = caller.table.results
     assert results.runs.items["db"].last.end is end
-    assert results.failed.count("") == (end is not RunEnd.UNKNOWN)
+    assert results.failed.count("") == (end is not RunEndStatus.UNKNOWN)
     assert isinstance(caller.ask(2_000, once("monday", holder="bob")), Granted)
 
 
@@ -90,7 +90,7 @@ def test_a_successful_run_without_a_label_does_not_clear_the_failure_of_a_labell
     caller.granted(2_000, once("monday"))
     caller.ask(2_000, release())
 
-    assert caller.table.results.failed_run("db").end is RunEnd.LOST
+    assert caller.table.results.failed_run("db").end is RunEndStatus.LOST
 
 
 def test_a_lock_remembers_only_its_most_recent_run_labels():
@@ -108,7 +108,7 @@ def test_unused_labels_are_forgotten_with_an_event_and_make_room():
     do(caller, 0, "a", "unused")
     do(caller, 0, "a", "asked")
     caller.granted(0, once("a", "held"))
-    assert caller.ask(50, once("a", "new")) == Full("labelled_locks_max")
+    assert caller.ask(50, once("a", "new")) == LimitReached("labelled_locks_max")
     do(caller, 50, "b", "asked")
     assert isinstance(caller.ask(99, once("a", "asked")), AlreadyDone)
 
@@ -135,7 +135,7 @@ def busy() -> Caller:
     caller = caller_with()
     do(caller, 0, "sunday")
     caller.granted(0, once("monday", "failed"))
-    caller.ask(0, Force("failed", "why"))
+    caller.ask(0, ForceRelease("failed", "why"))
     caller.granted(0, once("monday", holder=make_holder("ann", "ci")))
     caller.ask(0, SaveCheckpoint("db", "s1", b"22", sequence=2))
     assert isinstance(caller.ask(0, once("monday", holder="bob", wait_ms=500)), Queued)
@@ -187,5 +187,5 @@ def test_a_frozen_table_is_unaffected_by_later_label_and_checkpoint_changes_whic
     ],
 )
 def test_checkpoint_and_run_commands_are_validated_and_require_their_cluster_version(good, fault):
-    assert (find_validation_error(good), command_level(good)) == (None, RESULTS_LEVEL)
+    assert (find_validation_error(good), command_level(good)) == (None, WORK_RESULTS_LEVEL)
     assert find_validation_error(replace(good, **fault)) is not None

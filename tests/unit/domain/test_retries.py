@@ -5,11 +5,11 @@ import pytest
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
-    Claim,
+    ClaimTurn,
     Command,
     IdempotentCommand,
     KeepSessionAlive,
-    Leave,
+    LeaveQueue,
     OpenSession,
     Policy,
     Release,
@@ -20,10 +20,10 @@ from gorilla.domain.commands import (
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
-    Full,
     Granted,
     Held,
     KeyConflict,
+    LimitReached,
     NotFound,
     PolicyRefused,
     Queued,
@@ -32,8 +32,8 @@ from gorilla.domain.outcomes import (
     SessionAlive,
     SessionNotFound,
     TimedOut,
-    Turn,
     WaitAlreadyEnded,
+    WaiterNotification,
 )
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import Caller, pulse, reloaded
@@ -49,7 +49,7 @@ class RequestDriver:
     def __init__(self) -> None:
         self.caller = Caller(LockTable(bounds=BOUNDS))
         self.now_ms = 0
-        self.turns: list[Turn] = []
+        self.turns: list[WaiterNotification] = []
 
     @property
     def table(self) -> LockTable:
@@ -75,7 +75,7 @@ class RequestDriver:
         return self.once(key, wants(holder, wait_ms=wait_ms))
 
     def claim(self, ticket: int, holder: str = "bob"):
-        return self.ask(Claim(ticket, f"s-{holder}"))
+        return self.ask(ClaimTurn(ticket, f"s-{holder}"))
 
     def fill(self) -> None:
         for n in range(BOUNDS.keys):
@@ -133,7 +133,7 @@ def test_a_refusal_is_replayed_for_its_idempotency_key(asking: RequestDriver):
 def test_a_request_refused_as_full_can_be_retried_with_the_same_key(asking: RequestDriver):
     for n in range(BOUNDS.locks):
         asking.ask(wants("ann", f"lock-{n}"))
-    assert asking.once("k", wants("bob")) == Full("locks_max")
+    assert asking.once("k", wants("bob")) == LimitReached("locks_max")
     assert asking.keys == []
     asking.ask(Release("lock-0", "s-ann"))
 
@@ -143,10 +143,10 @@ def test_a_request_refused_as_full_can_be_retried_with_the_same_key(asking: Requ
 def test_a_full_key_store_retains_and_replays_its_idempotency_keys(asking: RequestDriver):
     asking.fill()
 
-    assert asking.once("k", wants("ann")) == Full("idempotency_keys_max")
+    assert asking.once("k", wants("ann")) == LimitReached("idempotency_keys_max")
     assert asking.once("other-0", NOTHING) == Replayed(NotFound())
     assert asking.once("other-1", wants("ann"), of=b"another") == KeyConflict()
-    assert asking.table.held == 0
+    assert asking.table.lease_count == 0
 
 
 def test_idempotency_keys_survive_a_snapshot(asking: RequestDriver):
@@ -169,7 +169,9 @@ def test_a_retried_wait_keeps_its_queue_position_and_ends_the_earlier_call_as_re
     again = asking.once("k", Acquire("db", "bob", 3_600_000, "s-again", wait_ms=3_600_000))
 
     assert again == Queued(queued.ticket, 1)
-    assert asking.turns == [Turn("caller", queued.ticket, "s-bob", WaitEndReason.REPLACED)]
+    assert asking.turns == [
+        WaiterNotification("caller", queued.ticket, "s-bob", WaitEndReason.REPLACED)
+    ]
     assert asking.claim(queued.ticket) == WaitAlreadyEnded()
 
 
@@ -190,7 +192,7 @@ def test_a_retry_after_a_disconnect_joins_the_end_of_the_queue(asking: RequestDr
     asking.ask(wants("ann"))
     first = asking.wait("k")
     asking.ask(wants("cay", wait_ms=9_000))
-    asking.ask(Leave(first.ticket, "s-bob"))
+    asking.ask(LeaveQueue(first.ticket, "s-bob"))
     assert asking.keys == []
 
     again = asking.wait("k")
@@ -206,7 +208,7 @@ def test_a_wait_replaced_by_a_request_with_another_key_replays_as_timed_out(aski
     assert asking.wait("m").ticket == first.ticket
     assert asking.keys == ["k", "m"]
     assert asking.wait("k") == Replayed(TimedOut(1))
-    assert asking.table.wait(first.ticket, "s-bob") is not None
+    assert asking.table.find_waiter(first.ticket, "s-bob") is not None
 
 
 @pytest.mark.parametrize("key", ["m", ""])
@@ -261,7 +263,7 @@ def test_a_nearly_full_key_store_keeps_the_key_of_the_wait_rather_than_of_the_cl
     asking.once("another", NOTHING)
     asking.ask(Release("db", "s-ann"))
 
-    assert isinstance(asking.once("claim", Claim(queued.ticket, "s-bob")), Granted)
+    assert isinstance(asking.once("claim", ClaimTurn(queued.ticket, "s-bob")), Granted)
 
     assert asking.keys == ["other", "another", "k"]
 
@@ -274,6 +276,8 @@ def test_a_wait_ends_when_its_retry_is_refused(asking: RequestDriver):
     refused = asking.wait("k")
 
     assert isinstance(refused, PolicyRefused)
-    assert asking.turns == [Turn("caller", queued.ticket, "s-bob", WaitEndReason.REPLACED)]
+    assert asking.turns == [
+        WaiterNotification("caller", queued.ticket, "s-bob", WaitEndReason.REPLACED)
+    ]
     assert asking.wait("k") == Replayed(refused)
     assert asking.claim(queued.ticket) == WaitAlreadyEnded()

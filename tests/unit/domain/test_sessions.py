@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from gorilla.domain.commands import (
     SHARED,
     Acquire,
-    Claim,
+    ClaimTurn,
     EndSession,
-    Force,
+    ForceRelease,
     KeepSessionAlive,
     OpenSession,
     Release,
@@ -17,9 +17,9 @@ from gorilla.domain.commands import (
 from gorilla.domain.events import Expired, LeftEvent, ReleasedEvent, WaitEndReason
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
-    Full,
     Granted,
     Held,
+    LimitReached,
     NotFound,
     NotHolder,
     Queued,
@@ -47,12 +47,12 @@ def test_lock_reacquired_without_a_timeout_lasts_as_long_as_its_session(line: Li
 
     assert (first.remaining_ms, again.is_new, again.lease.secret) == (1_000, False, "s1")
     assert 59_000 < again.remaining_ms <= 60_000
-    line.do(Claim(9, "none"), after_ms=30_000)
-    assert line.table.held == 1
+    line.do(ClaimTurn(9, "none"), after_ms=30_000)
+    assert line.table.lease_count == 1
     copy = Caller(reloaded(line.table), "n2")
-    line.do(Claim(9, "none"), after_ms=31_000)
-    copy.at(line.now_ms, Claim(9, "none"))
-    assert line.table.held == copy.table.held == 0
+    line.do(ClaimTurn(9, "none"), after_ms=31_000)
+    copy.at(line.now_ms, ClaimTurn(9, "none"))
+    assert line.table.lease_count == copy.table.lease_count == 0
 
 
 def test_the_number_of_locks_in_a_session_is_limited():
@@ -61,14 +61,14 @@ def test_the_number_of_locks_in_a_session_is_limited():
     line.ask(replace(wants("bob", "c"), session=""))
     inside = replace(wants("ann", "a"), session="one")
     assert isinstance(line.ask(inside), Granted)
-    assert line.ask(replace(wants_all("ann", "b", "d"), session="one")) == Full(
+    assert line.ask(replace(wants_all("ann", "b", "d"), session="one")) == LimitReached(
         "session_leases_max"
     )
     assert isinstance(line.ask(replace(wants("ann", "c"), session="one")), Queued)
     assert isinstance(line.ask(replace(wants("ann", "b"), session="one")), Granted)
 
     line.ask(let_go("bob", "c"))
-    assert line.claim("s-ann-c") == Full("session_leases_max")
+    assert line.claim("s-ann-c") == LimitReached("session_leases_max")
     assert isinstance(line.ask(replace(wants("ann", "c"), session="")), Granted)
 
 
@@ -100,7 +100,7 @@ def test_a_session_beyond_the_limit_is_refused_until_another_ends():
     line = Line(LockTable(bounds=Bounds(sessions=1)))
     line.ask(OpenSession("one", "ann", 2_000))
 
-    assert line.ask(OpenSession("two", "bob", 2_000)) == Full("sessions_max")
+    assert line.ask(OpenSession("two", "bob", 2_000)) == LimitReached("sessions_max")
     assert isinstance(line.ask(OpenSession("one", "ann", 2_000)), SessionAlive)
     assert isinstance(line.ask(OpenSession("two", "bob", 2_000), after_ms=2_100), SessionAlive)
 
@@ -112,7 +112,7 @@ def test_a_keepalive_extends_a_session_by_its_ttl_without_touching_its_leases(li
         kept = line.do(KeepSessionAlive("one"), after_ms=1_900)
         assert kept.events == []
 
-    assert line.table.held == 1
+    assert line.table.lease_count == 1
     # It is kept two milliseconds longer than promised: clocks may differ.
     assert line.do(wants("eve", "z"), after_ms=2_001).events[0].lock == "z"
     assert isinstance(line.do(wants("eve", "y")).events[0], Expired)
@@ -178,7 +178,7 @@ def test_acquiring_in_a_missing_or_foreign_session_is_refused(line: Line):
     assert line.ask(inside("bob", "db")) == NotHolder("ann")
     assert line.ask(inside("ann", "db", session="two")) == SessionNotFound()
     assert line.ask(EndSession("two")) == SessionNotFound()
-    assert line.table.held == 0
+    assert line.table.lease_count == 0
 
 
 def test_a_lock_in_a_session_ends_by_its_own_timeout_if_that_comes_first(line: Line):
@@ -214,7 +214,7 @@ def test_a_lock_without_its_own_ttl_can_be_renewed_released_and_forced(line: Lin
     assert 4_990 <= renewed.remaining_ms <= 5_000
     assert line.ask(Release("a", "s-ann-a")) == NotFound()
     line.ask(Release("a", "new"))
-    line.ask(Force("b", "why"))
+    line.ask(ForceRelease("b", "why"))
 
     assert line.ask(EndSession("one")) == SessionEnded(0)
 

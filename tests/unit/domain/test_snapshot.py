@@ -97,14 +97,14 @@ def test_a_snapshot_of_version_1_is_still_read():
     table = LockTable.load([GOLDEN_BYTES])
 
     assert table.digest() == small_table().digest()
-    assert (table.term, table.now_ms, table.fencing_counter, table.held) == (2, 30, 3, 2)
+    assert (table.term, table.now_ms, table.fencing_counter, table.lease_count) == (2, 30, 3, 2)
 
 
 def test_a_snapshot_of_an_earlier_build_is_still_read():
     table = LockTable.load([EARLIER_BYTES])
 
     assert [lease.fencing_token for lease in table.leases()] == [2, 3]
-    assert (table.term, table.now_ms, table.fencing_counter, table.held) == (2, 30, 3, 2)
+    assert (table.term, table.now_ms, table.fencing_counter, table.lease_count) == (2, 30, 3, 2)
     assert (len(table.waiters), table.session_count, list(table.recent_events)) == (0, 0, [])
 
 

@@ -7,15 +7,15 @@ from gorilla.consensus.peers.handshake import NodeDescription
 from gorilla.domain import codec
 from gorilla.domain.commands import (
     Batch,
-    ForceOne,
+    ForceReleaseOne,
     IdempotentCommand,
     LiftGap,
     Policy,
     Release,
-    ReleaseFailed,
+    ReleaseAfterFailure,
     SetPolicy,
 )
-from gorilla.domain.state.snapshot_format import read
+from gorilla.domain.state.snapshot_format import decode_snapshot
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError, batch_level
 from gorilla.service.ports import MemberProgress
@@ -78,7 +78,7 @@ def test_snapshot_format_3_is_not_written_below_cluster_version_3(level, written
 
 def test_a_snapshot_without_a_cluster_version_defaults_to_version_1():
     # The bytes that a build without cluster versions wrote.
-    assert read([EARLIER_BYTES]).marks.cluster_version == 1
+    assert decode_snapshot([EARLIER_BYTES]).marks.cluster_version == 1
 
 
 def test_a_snapshot_of_a_later_cluster_version_is_refused_with_the_remedy():
@@ -154,8 +154,8 @@ def test_a_newer_command_is_kept_out_of_the_log_until_the_cluster_version_is_rai
         (Release("db", "s"), 1),
         (SetPolicy(Policy("db", gap_ms=9)), 1),
         (SetPolicy(Policy("db", gap_ms=-9)), 2),
-        (ReleaseFailed("db", "s"), 2),
-        (ForceOne("db", 7, "why"), 2),
+        (ReleaseAfterFailure("db", "s"), 2),
+        (ForceReleaseOne("db", 7, "why"), 2),
         (LiftGap("db", "eve", "why"), 2),
     ],
 )
@@ -194,11 +194,11 @@ def upgrading(allowed: int = 2) -> tuple[Node, UpgradeFinaliser]:
 async def test_the_version_is_raised_once_all_members_are_connected_and_support_it():
     node, ours = upgrading()
 
-    ours.step()
+    ours.finalise_if_possible()
     node.consensus._commit()
 
     assert node.replica.table.cluster_version == 2
-    ours.step()
+    ours.finalise_if_possible()
     assert node.replica.next_timed_entry_in_s() is None
 
 
@@ -218,8 +218,8 @@ async def test_one_outdated_or_disconnected_member_prevents_raising_the_version(
     node, ours = upgrading()
     node.consensus.progress = (progress("n2"), other)
 
-    ours.step()
-    ours.step()
+    ours.finalise_if_possible()
+    ours.finalise_if_possible()
 
     assert node.replica.next_timed_entry_in_s() is None
     assert caplog.text.count(obstacle) == 1
@@ -229,7 +229,7 @@ async def test_one_outdated_or_disconnected_member_prevents_raising_the_version(
 async def test_the_version_is_not_raised_unless_the_operator_allows_it():
     node, ours = upgrading(allowed=1)
 
-    ours.step()
+    ours.finalise_if_possible()
 
     assert node.replica.next_timed_entry_in_s() is None
 
@@ -239,7 +239,7 @@ async def test_a_follower_does_not_raise_the_version():
     node, ours = upgrading()
     node.consensus.elect(member("n2"))
 
-    ours.step()
+    ours.finalise_if_possible()
 
     assert node.replica.next_timed_entry_in_s() is None
 
@@ -248,7 +248,7 @@ async def test_a_follower_does_not_raise_the_version():
 async def test_the_cluster_version_is_never_raised_above_the_highest_supported_version():
     node, ours = upgrading(allowed=9)
 
-    ours.step()
+    ours.finalise_if_possible()
     node.consensus._commit()
 
     assert node.replica.table.cluster_version == 2

@@ -7,25 +7,25 @@ from gorilla.domain.commands import (
     SHARED,
     Acquire,
     AcquireAll,
-    Claim,
-    Leave,
+    ClaimTurn,
+    LeaveQueue,
     ReleaseAll,
     Renew,
     UndoGrant,
 )
-from gorilla.domain.events import Acquired, LeftEvent, Link, QueuedEvent, WaitEndReason
-from gorilla.domain.limits import CLAIM_MS_MAX, WAITER_ORIGIN_IDLE_MS_MAX
+from gorilla.domain.events import Acquired, LeftEvent, QueuedEvent, WaitEndReason, WaitLink
+from gorilla.domain.limits import TURN_CLAIM_MS_MAX, WAITER_ORIGIN_IDLE_MS_MAX
 from gorilla.domain.outcomes import (
     Deadlock,
     Granted,
     GrantedAll,
     Held,
-    Mismatch,
+    HoldMismatch,
     MismatchKind,
     Queued,
-    Reserved,
-    Turn,
+    ReservedForWaiter,
     WaitAlreadyEnded,
+    WaiterNotification,
 )
 from tests.support.domain.builders import Caller, batch, entry, reloaded
 from tests.support.domain.line import Line, let_go, ready, wants, wants_all
@@ -53,7 +53,7 @@ def test_a_new_request_cannot_overtake_the_waiters_of_a_free_lock(line: Line):
     line.ask(wants("bob"))
     line.do(let_go("ann"))
 
-    assert line.ask(wants("eve", wait_ms=0)) == Reserved("db", "bob")
+    assert line.ask(wants("eve", wait_ms=0)) == ReservedForWaiter("db", "bob")
     assert line.ask(wants("eve")).position == 2
 
 
@@ -87,7 +87,7 @@ def test_the_next_waiter_is_woken_if_the_first_does_not_claim_the_lock_in_time(l
     other = Caller(line.table, "another")
 
     other.at(line.now_ms + 1, wants("eve", lock="else"))
-    applied = line.caller.at(line.now_ms + CLAIM_MS_MAX)
+    applied = line.caller.at(line.now_ms + TURN_CLAIM_MS_MAX)
 
     assert [turn.left for turn in applied.turns] == [WaitEndReason.UNCLAIMED, None]
     assert line.claim("s-bob-db") == WaitAlreadyEnded()
@@ -113,7 +113,7 @@ def test_a_waiter_that_disconnects_leaves_the_queue_at_once(line: Line):
     line.ask(wants("bob"))
     line.ask(wants("cay"))
 
-    applied = line.do(Leave(line.tickets["s-bob-db"], "s-bob-db"))
+    applied = line.do(LeaveQueue(line.tickets["s-bob-db"], "s-bob-db"))
 
     (event,) = applied.events
     assert isinstance(event, LeftEvent)
@@ -143,7 +143,7 @@ def test_a_repeated_acquire_keeps_its_queue_position_and_ends_the_earlier_call_a
     applied = elsewhere.at(line.now_ms, again)
 
     assert applied.turns == [
-        Turn("caller", line.tickets["s-bob-db"], "s-bob-db", WaitEndReason.REPLACED)
+        WaiterNotification("caller", line.tickets["s-bob-db"], "s-bob-db", WaitEndReason.REPLACED)
     ]
     assert applied.outcomes[0][2] == Queued(line.tickets["s-bob-db"], 1)
     assert ready(line.do(let_go("ann"))) == ["newer"]
@@ -153,7 +153,7 @@ def test_shared_holds_coexist_and_an_exclusive_waiter_blocks_new_sharers(line: L
     assert isinstance(line.ask(wants("ann", slots=SHARED)), Granted)
     assert isinstance(line.ask(wants("bob", slots=SHARED)), Granted)
     assert line.ask(wants("cay")).position == 1
-    assert isinstance(line.ask(wants("dan", slots=SHARED, wait_ms=0)), Reserved)
+    assert isinstance(line.ask(wants("dan", slots=SHARED, wait_ms=0)), ReservedForWaiter)
     assert line.ask(wants("dan", slots=SHARED)).position == 2
     assert line.ask(wants("eve", slots=SHARED)).position == 3
 
@@ -170,7 +170,7 @@ def test_a_semaphore_admits_as_many_holders_as_it_has_slots(line: Line):
         assert isinstance(line.ask(wants(who, slots=3)), Granted)
     assert isinstance(line.ask(wants("dan", slots=3, wait_ms=0)), Held)
     assert line.ask(wants("dan", slots=3)).position == 1
-    assert line.ask(wants("eve", slots=2)) == Mismatch("db", MismatchKind.SLOTS, 3)
+    assert line.ask(wants("eve", slots=2)) == HoldMismatch("db", MismatchKind.SLOTS, 3)
 
     assert ready(line.do(let_go("bob"))) == ["s-dan-db"]
 
@@ -186,16 +186,16 @@ def test_a_semaphore_admits_as_many_holders_as_it_has_slots(line: Line):
 def test_a_holder_cannot_change_its_mode(line: Line, first: int, then: int, why: MismatchKind):
     line.ask(wants("ann", slots=first))
 
-    assert line.ask(wants("ann", slots=then)) == Mismatch("db", why, first)
+    assert line.ask(wants("ann", slots=then)) == HoldMismatch("db", why, first)
 
 
 def test_a_group_is_granted_completely_or_not_at_all(line: Line):
     line.ask(wants("ann", "b"))
     assert isinstance(line.ask(wants_all("bob", "a", "b", wait_ms=0)), Held)
-    assert line.table.held == 1
+    assert line.table.lease_count == 1
 
     line.ask(wants_all("bob", "a", "b"))
-    assert line.ask(wants("cay", "a", wait_ms=0)) == Reserved("a", "bob")
+    assert line.ask(wants("cay", "a", wait_ms=0)) == ReservedForWaiter("a", "bob")
     assert ready(line.do(let_go("ann", "b"))) == ["g-bob"]
     granted = line.claim("g-bob")
 
@@ -217,7 +217,7 @@ def test_groups_in_opposite_lock_order_do_not_block_each_other(line: Line):
 def test_acquiring_a_partly_held_group_is_refused(line: Line):
     line.ask(wants("ann", "a"))
 
-    assert line.ask(wants_all("ann", "a", "b")) == Mismatch("a", MismatchKind.PARTLY_HELD, 1)
+    assert line.ask(wants_all("ann", "a", "b")) == HoldMismatch("a", MismatchKind.PARTLY_HELD, 1)
 
 
 def test_acquiring_held_locks_as_a_different_group_is_refused(line: Line):
@@ -226,9 +226,9 @@ def test_acquiring_held_locks_as_a_different_group_is_refused(line: Line):
     line.ask(wants_all("bob", "c", "d"))
     line.ask(replace(wants_all("bob", "e"), secret="g-other"))
 
-    assert line.ask(wants_all("ann", "a", "b")) == Mismatch("a", MismatchKind.HELD_APART, 1)
-    assert line.ask(wants_all("bob", "c", "e")) == Mismatch("c", MismatchKind.HELD_APART, 1)
-    assert line.ask(wants_all("bob", "c")) == Mismatch("c", MismatchKind.HELD_APART, 1)
+    assert line.ask(wants_all("ann", "a", "b")) == HoldMismatch("a", MismatchKind.HELD_APART, 1)
+    assert line.ask(wants_all("bob", "c", "e")) == HoldMismatch("c", MismatchKind.HELD_APART, 1)
+    assert line.ask(wants_all("bob", "c")) == HoldMismatch("c", MismatchKind.HELD_APART, 1)
     assert isinstance(line.ask(wants_all("bob", "c", "d")), GrantedAll)
 
 
@@ -240,7 +240,7 @@ def test_the_wait_that_closes_a_cycle_is_refused_and_the_cycle_named(line: Line)
     outcome = line.ask(wants("bob", "a"))
 
     assert outcome == Deadlock(
-        (Link("bob", "a", "ann", holds=True), Link("ann", "b", "bob", holds=True))
+        (WaitLink("bob", "a", "ann", holds=True), WaitLink("ann", "b", "bob", holds=True))
     )
     assert len(line.table.waiters) == 1
 
@@ -252,7 +252,7 @@ def test_a_deadlock_cycle_through_an_earlier_waiter_in_a_queue_is_detected(line:
     outcome = line.ask(wants("ann", "a"))
 
     assert outcome == Deadlock(
-        (Link("ann", "a", "bob", holds=False), Link("bob", "b", "ann", holds=True))
+        (WaitLink("ann", "a", "bob", holds=False), WaitLink("bob", "b", "ann", holds=True))
     )
 
 
@@ -287,7 +287,7 @@ def test_queueing_and_granting_emit_events(line: Line):
     queued = line.do(wants("bob"))
     line.tickets["s-bob-db"] = queued.outcomes[0][2].ticket
     line.do(let_go("ann"))
-    applied = line.do(Claim(line.tickets["s-bob-db"], "s-bob-db"))
+    applied = line.do(ClaimTurn(line.tickets["s-bob-db"], "s-bob-db"))
 
     (event,) = queued.events
     assert isinstance(event, QueuedEvent)
@@ -296,7 +296,7 @@ def test_queueing_and_granting_emit_events(line: Line):
     assert (event.held.holder, event.held.until_wall_ms - event.held.since_wall_ms) == (
         "ann", 10_000,
     )  # fmt: skip
-    assert event.chain == (Link("ann", "other", "cay", holds=True),)
+    assert event.chain == (WaitLink("ann", "other", "cay", holds=True),)
     (granted,) = applied.events
     assert isinstance(granted, Acquired)
     assert (granted.holder, granted.waited_ms, granted.ticket) == ("bob", 2, event.ticket)
@@ -308,7 +308,7 @@ def test_waiters_of_two_lost_nodes_leave_in_the_same_order_after_a_snapshot(line
     ticket = first.at(line.now_ms, wants("bob")).outcomes[0][2].ticket
     second.at(line.now_ms, wants("cay"))
     first.at(line.now_ms, wants("dan"))
-    first.at(line.now_ms, Leave(ticket, "s-bob-db"))
+    first.at(line.now_ms, LeaveQueue(ticket, "s-bob-db"))
     copy = reloaded(line.table)
 
     late = entry(line.now_ms + WAITER_ORIGIN_IDLE_MS_MAX)
@@ -323,7 +323,7 @@ def test_two_groups_with_the_same_secret_are_released_together(line: Line):
 
     line.do(ReleaseAll("same"))
 
-    assert line.table.held == 0
+    assert line.table.lease_count == 0
 
 
 @pytest.mark.parametrize("then", ["nothing", "told again", "told again and extended"])
@@ -341,4 +341,4 @@ def test_undoing_a_grant_spares_a_lease_that_its_owner_has_reacquired(line: Line
         line.do(command)
         copy.at(line.now_ms, command)
 
-    assert line.table.held == copy.table.held == (0 if then == "nothing" else 3)
+    assert line.table.lease_count == copy.table.lease_count == (0 if then == "nothing" else 3)

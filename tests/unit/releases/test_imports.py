@@ -138,7 +138,7 @@ def test_every_form_of_import_resolves_an_old_path_without_a_warning():
         "from gorilla.wire.bodies import *\n"
         "from gorilla.client.errands import *\n"
         "assert (Lock, ClusterBody) == (client.Lock, client.ClusterBody)\n"
-        "assert LockBody is client.LockBody and Errands is client.core.cleanup.Cleanup\n"
+        "assert LockBody is client.LockBody and Errands is client.core.cleanup.CleanupRunner\n"
         "assert 'HeldLock' in dir(client.locks_blocking)\n"
     )
 

@@ -13,12 +13,12 @@ import msgspec
 import pytest
 
 from gorilla.domain import codec
-from gorilla.domain.commands import Command, DropPolicy, ForceOne, LiftGap, Policy, SetPolicy
+from gorilla.domain.commands import Command, DropPolicy, ForceReleaseOne, LiftGap, Policy, SetPolicy
 from gorilla.domain.events import (
     Acquired,
     Expired,
     Extended,
-    Forced,
+    ForceReleasedEvent,
     GapLifted,
     LeftEvent,
     MembersChanged,
@@ -109,13 +109,13 @@ def test_release_0_1_0_refuses_a_newer_snapshot_with_a_cluster_version_error(mon
     assert caller.ask(4, LiftGap("db", "ann", "again")) == Done()
     caller.ask(5, release())
     caller.granted(6, acquire(secret="s2"))
-    assert isinstance(caller.ask(7, ForceOne("db", lease.fencing_token, "why")), Held)
+    assert isinstance(caller.ask(7, ForceReleaseOne("db", lease.fencing_token, "why")), Held)
     assert any(isinstance(event, GapLifted) for event in table.recent_events)
     assert list(reloaded(table).recent_events) == list(table.recent_events)
 
     # What it knows of events; the other shapes are those that it has.
     known = (
-        Acquired | Extended | ReleasedEvent | Expired | Forced | QueuedEvent | LeftEvent
+        Acquired | Extended | ReleasedEvent | Expired | ForceReleasedEvent | QueuedEvent | LeftEvent
         | ReleaseAsked | MembersChanged
     )  # fmt: skip
     decoder = msgspec.msgpack.Decoder(list[known])  # type: ignore[valid-type]

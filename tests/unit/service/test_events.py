@@ -8,7 +8,7 @@ from hypothesis import given, strategies as st
 from gorilla.domain.events import Acquired, Extended, MembersChanged
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
-from gorilla.service.events import EventLog, MemberRecorder
+from gorilla.service.events import EventLog, MembershipRecorder
 from gorilla.service.ports import MemberProgress
 from gorilla.service.replication.replica import LockReplica
 from tests.support.service.node import Node, member, on_virtual_time, turns
@@ -201,7 +201,7 @@ class StubReplica:
     def __init__(self):
         self.table = LockTable()
 
-    def watch(self, watcher, adopted):
+    def subscribe_to_events(self, watcher, adopted):
         self.watcher = watcher
 
 
@@ -231,16 +231,16 @@ def noted(node: Node) -> list[tuple[str, ...]]:
 @on_virtual_time
 async def test_the_leader_records_a_membership_event_only_when_the_members_change():
     node = Node()
-    noting = MemberRecorder(node.consensus, node.replica, node.proposals)
+    noting = MembershipRecorder(node.consensus, node.replica, node.proposals)
     await node.locks.acquire(lock="db", holder="ann", ttl_ms=10_000)
-    await noting.step()
-    await noting.step()
+    await noting.record_if_changed()
+    await noting.record_if_changed()
     assert noted(node) == []
 
     node.consensus.progress = (MemberProgress(member=member("gorilla-2"), connected=True),)
     await node.locks.acquire(lock="db2", holder="ann", ttl_ms=10_000)
-    await noting.step()
-    await noting.step()
+    await noting.record_if_changed()
+    await noting.record_if_changed()
 
     assert noted(node) == [("gorilla-1", "gorilla-2")]
 
@@ -250,6 +250,6 @@ async def test_only_the_leader_records_membership_events():
     node = Node()
     node.consensus.leader = member("gorilla-2")
 
-    await MemberRecorder(node.consensus, node.replica, node.proposals).step()
+    await MembershipRecorder(node.consensus, node.replica, node.proposals).record_if_changed()
 
     assert noted(node) == []

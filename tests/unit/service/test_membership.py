@@ -14,7 +14,7 @@ from gorilla.service.errors import (
     OutcomeUnknownError,
     OverloadedError,
 )
-from gorilla.service.membership import PENDING_CHANGES_MAX, RESULT_GRACE_S, MembershipService
+from gorilla.service.membership import CHANGE_RESULT_GRACE_S, PENDING_CHANGES_MAX, MembershipService
 from gorilla.service.ports import AddMember, Change, RemoveMember, TransferLeadership
 from tests.support.service.membership import MemoryMembership
 from tests.support.service.node import on_virtual_time, turns
@@ -50,7 +50,7 @@ async def test_change_that_times_out_has_an_unknown_outcome() -> None:
     with pytest.raises(OutcomeUnknownError):
         await _service(membership).change(ADD, timeout_s=30.0)
 
-    assert loop.time() - began_s == pytest.approx(30.0 + RESULT_GRACE_S, abs=0.01)
+    assert loop.time() - began_s == pytest.approx(30.0 + CHANGE_RESULT_GRACE_S, abs=0.01)
 
 
 @on_virtual_time
@@ -66,7 +66,7 @@ async def test_dry_run_that_times_out_fails_definitely() -> None:
 async def test_a_result_that_arrives_shortly_after_the_timeout_is_still_returned() -> None:
     membership = MemoryMembership()
     membership.hold.clear()
-    asyncio.get_running_loop().call_later(30.0 + RESULT_GRACE_S / 2, membership.hold.set)
+    asyncio.get_running_loop().call_later(30.0 + CHANGE_RESULT_GRACE_S / 2, membership.hold.set)
 
     report = await _service(membership).change(ADD, timeout_s=30.0)
 

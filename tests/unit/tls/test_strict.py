@@ -15,7 +15,7 @@ from gorilla.client.settings import ClientSettings
 from gorilla.config.sections import TlsSection
 from gorilla.daemon.command_line import main
 from gorilla.daemon.node.tls import load_node_certificate
-from gorilla.diagnosis.findings import Check
+from gorilla.diagnosis.findings import CheckCategory
 from gorilla.service.time import SystemClock
 from gorilla.tls.strict import find_strictness_warnings_for_node
 from tests.support.cli.doctor_cases import balancer, evidence, found
@@ -145,7 +145,7 @@ def test_doctor_reports_a_non_strict_ca_on_any_python_version(non_strict_ca):
         url = f"https://127.0.0.1:{listener.getsockname()[1]}"
         seen = fetch_server_certificate(url, ClientSettings(ca_file="ca.pem"), 30)
 
-    told = found(check_endpoints(evidence(balancer("n1", certificate=seen))), Check.TLS)
+    told = found(check_endpoints(evidence(balancer("n1", certificate=seen))), CheckCategory.TLS)
 
     is_strict = ssl.create_default_context().verify_flags & ssl.VERIFY_X509_STRICT
     assert told[0][0] == ("bad" if is_strict else "warning")

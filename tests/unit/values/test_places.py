@@ -51,8 +51,8 @@ from gorilla.config.sections import (
 )
 from gorilla.config.values import list_settings
 from gorilla.daemon.command_line import main, parser
-from gorilla.daemon.commands.settings import Settings
-from gorilla.identity.keys import KeyFile, KeysUnavailableError
+from gorilla.daemon.commands.settings import CommandSettings
+from gorilla.identity.keys import FileKeySource, KeysUnavailableError
 from gorilla.tls.authority import CertificateAuthority
 from gorilla.tls.files import CertificateFiles, read_certificates
 from gorilla.values.secrets import read_secret_file
@@ -320,11 +320,13 @@ def in_configuration(table: str, key: str, value: object, *, by_variable: bool =
     return found
 
 
-def of_node(variables: dict[str, str], **options: Path) -> Settings:
+def of_node(variables: dict[str, str], **options: Path) -> CommandSettings:
     with pytest.MonkeyPatch.context() as patch:
         for name, value in variables.items():
             patch.setenv(name, value)
-        settings = Settings(argparse.Namespace(**{"config": None, "env_file": None, **options}))
+        settings = CommandSettings(
+            argparse.Namespace(**{"config": None, "env_file": None, **options})
+        )
     print(*settings.notes)
     return settings
 
@@ -585,7 +587,10 @@ CONTENTS: dict[str, tuple[str, Callable[[str], object]]] = {
     "(?i)tls.cert_file|GORILLA_TLS_CERT_FILE": ("certificate", partial(of_node_tls, "cert_file")),
     "(?i)tls.key_file|GORILLA_TLS_KEY_FILE": ("key", partial(of_node_tls, "key_file")),
     "(?i).*tls.(client|peer)_ca_file": ("certificate", partial(of_node_tls, "ca_file")),
-    "access.issuer.keys": ("text", lambda file: b"b\xc3\xbc" in asyncio.run(KeyFile(file).read())),
+    "access.issuer.keys": (
+        "text",
+        lambda file: b"b\xc3\xbc" in asyncio.run(FileKeySource(file).read()),
+    ),
     ".* --config FILE|GORILLA_CONFIG": ("text", partial(of_node_file, "config")),
     ".* --env-file FILE": ("text", partial(of_node_file, "env_file")),
     "gorillad .* --ca-cert FILE": ("certificate", partial(of_authority, "--ca-cert")),

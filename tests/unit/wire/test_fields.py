@@ -12,9 +12,9 @@ from hypothesis import given, strategies as st
 from gorilla.domain import limits
 from gorilla.wire import fields
 from gorilla.wire.fields import (
-    Body,
     FieldRuleError,
-    Query,
+    JsonBodyParser,
+    QueryParser,
     ValidationErrors,
     bounded_int,
     one_of,
@@ -209,7 +209,7 @@ def test_metadata_has_at_most_32_levels(opening: bytes, closing: bytes):
 # bodies and queries
 
 
-def _invalid_fields(read: Body | Query) -> list[str]:
+def _invalid_fields(read: JsonBodyParser | QueryParser) -> list[str]:
     with pytest.raises(InvalidFieldsError) as caught:
         read.finish()
     return [error.field for error in caught.value.errors]
@@ -222,14 +222,14 @@ def _invalid_fields(read: Body | Query) -> list[str]:
 )  # fmt: skip
 def test_a_body_is_one_json_object_in_utf8(body: bytes):
     with pytest.raises(ProblemError) as caught:
-        Body(body, ValidationErrors())
+        JsonBodyParser(body, ValidationErrors())
     assert caught.value.code is ProblemCode.INVALID_JSON
 
 
 def test_a_body_with_thousands_of_levels_is_refused_whether_or_not_python_can_decode_it():
     def read(content):
         errors = ValidationErrors()
-        Body(content, errors).required("a", parse_metadata)
+        JsonBodyParser(content, errors).required("a", parse_metadata)
         errors.raise_if_any()
 
     read(b'{"a":[[]]}')
@@ -239,13 +239,13 @@ def test_a_body_with_thousands_of_levels_is_refused_whether_or_not_python_can_de
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_body_with_a_byte_order_mark_is_accepted(encoding: str):
-    body = Body('{"owner": "büro"}\r\n'.encode(encoding), ValidationErrors())
+    body = JsonBodyParser('{"owner": "büro"}\r\n'.encode(encoding), ValidationErrors())
 
     assert body.required("owner", parse_owner_field) == "büro"
 
 
 def test_every_invalid_and_unknown_field_is_reported():
-    body = Body('{"a": 1, "owner": 7, "ü": 2, "given": "x"}'.encode(), ValidationErrors())
+    body = JsonBodyParser('{"a": 1, "owner": 7, "ü": 2, "given": "x"}'.encode(), ValidationErrors())
 
     assert body.required("timeout", parse_timeout_ms) is None
     assert body.required("owner", parse_owner_field) is None
@@ -255,19 +255,19 @@ def test_every_invalid_and_unknown_field_is_reported():
 
 
 def test_an_invalid_optional_field_is_reported():
-    body = Body(b'{"owner": 7}', ValidationErrors())
+    body = JsonBodyParser(b'{"owner": 7}', ValidationErrors())
     assert body.optional("owner", parse_owner_field, "y") == "y"
     assert _invalid_fields(body) == ["owner"]
 
 
 def test_valid_body_raises_no_validation_error():
-    body = Body(b' { "timeout" : 5 } ', ValidationErrors())
+    body = JsonBodyParser(b' { "timeout" : 5 } ', ValidationErrors())
     assert body.required("timeout", parse_timeout_ms) == 5_000
     body.finish()
 
 
 def test_validation_errors_are_limited_in_number_and_length():
-    body = Body(
+    body = JsonBodyParser(
         json.dumps({"x" * 200 + str(n): 0 for n in range(100)}).encode(), ValidationErrors()
     )
     with pytest.raises(InvalidFieldsError) as caught:
@@ -286,7 +286,7 @@ def test_query_parser_applies_defaults_and_reports_invalid_or_unknown_parameters
         "bad": ["0"],
         "x": [""],
     }
-    query = Query(values, errors)
+    query = QueryParser(values, errors)
 
     assert query.optional("limit", bounded_int(1, 1_000), 100) == 5
     assert query.optional("absent", bounded_int(1, 1_000), 100) == 100

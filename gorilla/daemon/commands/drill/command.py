@@ -29,10 +29,10 @@ from gorilla.daemon.commands.arguments import (
 from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.drill.report import (
     JSON_LOCKS_MAX,
-    FailedReport,
+    DrillReport,
+    FailedDrillReport,
     MissingLock,
     MissingLocksSummary,
-    Report,
     RestoreSummary,
     SnapshotSummary,
     format_json,
@@ -45,9 +45,9 @@ from gorilla.daemon.commands.drill.scratch import (
 )
 from gorilla.daemon.commands.drill.time_limit import TimeLimitError, time_limit
 from gorilla.daemon.commands.local_client import LocalClient
-from gorilla.daemon.commands.settings import Settings, add_config_options
+from gorilla.daemon.commands.settings import CommandSettings, add_config_options
 from gorilla.daemon.commands.snapshots import add_cluster_option, parse_snapshot_id, select_snapshot
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import ArchiveError
@@ -92,9 +92,9 @@ work or differs from it, 16 not enough disk space or free ports, 17 the drill ti
 """
 
 _EXIT_CODES: Final = (
-    (SnapshotNotFoundError, Exit.NO_SNAPSHOT),
-    (SnapshotCorruptError, Exit.DAMAGED),
-    (SnapshotFromLaterReleaseError, Exit.LATER_RELEASE),
+    (SnapshotNotFoundError, ExitCode.NO_SNAPSHOT),
+    (SnapshotCorruptError, ExitCode.DAMAGED),
+    (SnapshotFromLaterReleaseError, ExitCode.LATER_RELEASE),
 )
 
 
@@ -191,17 +191,17 @@ def drill(arguments: argparse.Namespace) -> int:
         report = _run_drill(arguments)
     except CommandError as error:
         if arguments.output == "json":
-            failed = FailedReport(
+            failed = FailedDrillReport(
                 exit_code=error.code, reason=error.code.name.lower(), detail=str(error)
             )
             sys.stdout.write(format_json(failed))
         raise
     sys.stdout.write(format_json(report) if arguments.output == "json" else format_text(report))
-    return Exit.DONE
+    return ExitCode.DONE
 
 
-def _run_drill(arguments: argparse.Namespace) -> Report:
-    settings = Settings(arguments, needs_members=False)
+def _run_drill(arguments: argparse.Namespace) -> DrillReport:
+    settings = CommandSettings(arguments, needs_members=False)
     _lower_priority()
     try:
         with time_limit(arguments.timeout):
@@ -211,11 +211,11 @@ def _run_drill(arguments: argparse.Namespace) -> Report:
         raise CommandError(
             f"the drill did not finish within {format_duration(arguments.timeout)}, and was "
             "stopped; set a longer limit with --timeout",
-            Exit.OVERDUE,
+            ExitCode.OVERDUE,
         ) from None
     except ArchiveError as error:
         codes = (code for kind, code in _EXIT_CODES if isinstance(error, kind))
-        code = next(codes, Exit.NO_DATABASE)
+        code = next(codes, ExitCode.NO_DATABASE)
         raise CommandError(str(error), code) from error
 
 
@@ -235,12 +235,12 @@ def _lower_priority() -> None:
 # -- the backup
 
 
-def _read_backup(arguments: argparse.Namespace, settings: Settings) -> _Backup:
+def _read_backup(arguments: argparse.Namespace, settings: CommandSettings) -> _Backup:
     with contextlib.ExitStack() as stack:
         try:
             url = stack.enter_context(database_url(settings.config))
         except CommandError as error:
-            raise CommandError(str(error), Exit.NO_DATABASE) from error
+            raise CommandError(str(error), ExitCode.NO_DATABASE) from error
         backup = asyncio.run(_load_backup(url, arguments, settings))
     limit_s, meta = arguments.max_age, backup.snapshot.meta
     if limit_s is None:
@@ -251,12 +251,14 @@ def _read_backup(arguments: argparse.Namespace, settings: Settings) -> _Backup:
             f"snapshot {meta.id} is {format_duration(backup.age_s)} old, which is more than "
             f"{format_duration(limit_s)}: gorilla doctor shows whether snapshots are failing; to "
             "allow this age, set --max-age",
-            Exit.TOO_OLD,
+            ExitCode.TOO_OLD,
         )
     return backup
 
 
-async def _load_backup(url: str, arguments: argparse.Namespace, settings: Settings) -> _Backup:
+async def _load_backup(
+    url: str, arguments: argparse.Namespace, settings: CommandSettings
+) -> _Backup:
     archive, history = PostgresSnapshots(url), PostgresHistory(url)
     try:
         start_s = time.monotonic()
@@ -301,7 +303,7 @@ async def _fetch_cluster_status(config: ClusterConfig) -> _ClusterStatus | None:
 
 def _restore_and_compare(
     arguments: argparse.Namespace, config: ClusterConfig, backup: _Backup
-) -> Report:
+) -> DrillReport:
     snapshot = backup.snapshot
     longest_ms = max(int(config.locks.max_timeout_s * 1_000), snapshot.longest_ttl_ms)
     left_ms = max(0, snapshot.table.hold_until_ms - snapshot.table.now_ms)
@@ -319,7 +321,7 @@ def _restore_and_compare(
     with scratch_directory(arguments.scratch or Path(tempfile.gettempdir())) as place:
         cluster = ScratchCluster(place, arguments.nodes, taken)
         _print_progress(
-            f"restoring {format_count(snapshot.table.held, 'lock')} into {place.directory}"
+            f"restoring {format_count(snapshot.table.lease_count, 'lock')} into {place.directory}"
         )
         start_s = time.monotonic()
         first = build_drill_state(snapshot.table, hold_ms, SystemClock().wall_ms())
@@ -327,16 +329,16 @@ def _restore_and_compare(
         cluster.restore(first)
         del first
         prepared_s = time.monotonic()
-        with cluster.running():
+        with cluster.run_nodes():
             asyncio.run(cluster.wait_until_ready())
             ready_s = time.monotonic()
             _print_progress("comparing the locks")
             # The last node received its state by replication from the first, as in a real cluster.
-            locks = cluster.locks(cluster.names[-1])
+            locks = cluster.iterate_locks(cluster.names[-1])
             count = asyncio.run(compare_locks(snapshot.table, locks))
         state = _compare_non_lock_state(snapshot.table, cluster)
     meta = snapshot.meta
-    return Report(
+    return DrillReport(
         snapshot=SnapshotSummary(
             id=meta.id,
             cluster_id=meta.cluster_id,
@@ -371,10 +373,12 @@ def _compare_non_lock_state(table: LockTable, cluster: ScratchCluster) -> Frozen
 
     """
     state = table.freeze()
-    if changed := find_part_changed_by_restore(state, cluster.state(cluster.names[-1])):
+    if changed := find_part_changed_by_restore(
+        state, cluster.read_snapshot_state(cluster.names[-1])
+    ):
         raise CommandError(
             f"the {changed} of the restored cluster differ from those of the snapshot",
-            Exit.NOT_RESTORED,
+            ExitCode.NOT_RESTORED,
         )
     return state
 
@@ -421,7 +425,7 @@ def _fields_preserved_by_restore(lock: HeldLockBody) -> tuple[object, ...]:
 def _lock_mismatch_error(lock: str) -> CommandError:
     return CommandError(
         f"the restored cluster differs from the snapshot, first at the lock {lock!a}",
-        Exit.NOT_RESTORED,
+        ExitCode.NOT_RESTORED,
     )
 
 

@@ -72,14 +72,14 @@ class MissingLocksSummary(msgspec.Struct, frozen=True, kw_only=True, rename="cam
     locks: Sequence[MissingLock] = ()
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class DrillReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     ok: Literal[True] = True
     snapshot: SnapshotSummary
     restore: RestoreSummary
     missing: MissingLocksSummary
 
 
-class FailedReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class FailedDrillReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     ok: Literal[False] = False
     exit_code: int
     reason: str
@@ -87,7 +87,7 @@ class FailedReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     detail: str
 
 
-def format_json(report: Report | FailedReport) -> str:
+def format_json(report: DrillReport | FailedDrillReport) -> str:
     return (
         escape_invisible_in_json(
             msgspec.json.format(msgspec.json.encode(report), indent=2).decode()
@@ -96,7 +96,7 @@ def format_json(report: Report | FailedReport) -> str:
     )
 
 
-def format_text(report: Report) -> str:
+def format_text(report: DrillReport) -> str:
     """Format the report as paragraphs for a terminal."""
     return (
         "\n\n".join(
@@ -107,7 +107,7 @@ def format_text(report: Report) -> str:
     )
 
 
-def _report_paragraphs(report: Report) -> Iterator[str | list[str]]:
+def _report_paragraphs(report: DrillReport) -> Iterator[str | list[str]]:
     snapshot, restore, missing = report.snapshot, report.restore, report.missing
     yield (
         f"Snapshot {snapshot.id} can be restored. It belongs to cluster "

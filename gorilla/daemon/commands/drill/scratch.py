@@ -27,11 +27,11 @@ from gorilla.config import ClusterConfig, load_config
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.restored_state import write_genesis
 from gorilla.consensus.snapshots.store import SnapshotStore
-from gorilla.daemon.commands.children import describe_exit, gorillad
+from gorilla.daemon.commands.children import build_gorillad_command, describe_exit
 from gorilla.daemon.commands.drill import scratch_removal
-from gorilla.daemon.commands.local_client import LocalClient, UnreachableError
-from gorilla.daemon.failures import CommandError, Exit
-from gorilla.domain.state.snapshot_format import FrozenTable, read
+from gorilla.daemon.commands.local_client import LocalClient, NodeUnreachableError
+from gorilla.daemon.failures import CommandError, ExitCode
+from gorilla.domain.state.snapshot_format import FrozenTable, decode_snapshot
 from gorilla.wire.bodies import HeldLockBody, LockListBody
 
 DIRECTORY_PREFIX: Final = "gorilla-drill-"
@@ -41,7 +41,7 @@ _ABANDONED_AFTER_S: Final = 60.0
 """Minimum age at which an unlocked directory counts as abandoned: a new one is not locked yet."""
 
 
-PORTS: Final = range(20_000, 32_000)
+SCRATCH_PORT_RANGE: Final = range(20_000, 32_000)
 """Ports below the ephemeral range of common systems, so no outgoing connection takes them."""
 
 READY_POLL_INTERVAL_S: Final = 0.1
@@ -94,7 +94,7 @@ def scratch_directory(parent: Path) -> Iterator[ScratchDirectory]:
     except OSError as error:
         raise CommandError(
             f"{parent} can't be used: {error.strerror}; name another directory with --scratch",
-            Exit.USAGE,
+            ExitCode.USAGE,
         ) from error
     lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     fcntl.flock(lock, fcntl.LOCK_EX)
@@ -137,7 +137,7 @@ def check_free_space(directory: Path, needed: int) -> None:
             f"the scratch cluster needs {_format_mib(needed)} in {directory.parent}, and as much "
             f"must remain free, but only {_format_mib(free)} are free: name another directory "
             "with --scratch",
-            Exit.NO_ROOM,
+            ExitCode.NO_ROOM,
         )
 
 
@@ -166,7 +166,7 @@ class ScratchCluster:
         write_genesis(self.config.data_dir(first), first, state)
 
     @contextmanager
-    def running(self) -> Iterator[None]:
+    def run_nodes(self) -> Iterator[None]:
         """Run the nodes during the block, then kill them: they need no graceful shutdown."""
         try:
             for name in self.names:
@@ -181,7 +181,9 @@ class ScratchCluster:
     def _start(self, name: str) -> subprocess.Popen[bytes]:
         given = {k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")}
         # If this process is killed, the nodes' stdin closes and they stop.
-        command = gorillad("run", "--config", str(self._path), "--node", name, "--stop-with-stdin")
+        command = build_gorillad_command(
+            "run", "--config", str(self._path), "--node", name, "--stop-with-stdin"
+        )
         with self._log_path(name).open("wb") as log:
             return subprocess.Popen(  # noqa: S603 - our own program
                 command,
@@ -226,10 +228,10 @@ class ScratchCluster:
                 why = f": {lines[-1]}" if lines else ""
                 raise CommandError(
                     f"the restored cluster does not work: {name} {describe_exit(code)}{why}",
-                    Exit.NOT_RESTORED,
+                    ExitCode.NOT_RESTORED,
                 )
 
-    async def locks(self, name: str) -> AsyncIterator[HeldLockBody]:
+    async def iterate_locks(self, name: str) -> AsyncIterator[HeldLockBody]:
         """Yield every lock that the node lists, ordered by name.
 
         Raises:
@@ -241,10 +243,10 @@ class ScratchCluster:
             path = f"/api/v1/locks?limit={LOCKS_PER_PAGE}{cursor}"
             try:
                 page = await client.request("GET", path, LockListBody, timeout_s=PAGE_TIMEOUT_S)
-            except (CommandError, UnreachableError) as error:
+            except (CommandError, NodeUnreachableError) as error:
                 self._check_alive()
                 raise CommandError(
-                    f"the restored cluster can't be read: {error}", Exit.NOT_RESTORED
+                    f"the restored cluster can't be read: {error}", ExitCode.NOT_RESTORED
                 ) from error
             for lock in page.locks:
                 yield lock
@@ -252,7 +254,7 @@ class ScratchCluster:
                 return
             cursor = f"&cursor={quote(page.cursor, safe='')}"
 
-    def state(self, name: str) -> FrozenTable:
+    def read_snapshot_state(self, name: str) -> FrozenTable:
         """Return the state in a node's local snapshot. The nodes must have been stopped.
 
         Raises:
@@ -262,20 +264,22 @@ class ScratchCluster:
         with DirectoryDisk(self.config.data_dir(name)) as disk:
             snapshot = SnapshotStore(disk).latest()
             if snapshot is None:
-                raise CommandError(f"{name} did not store the restored state", Exit.NOT_RESTORED)
-            return read(snapshot.chunks())
+                raise CommandError(
+                    f"{name} did not store the restored state", ExitCode.NOT_RESTORED
+                )
+            return decode_snapshot(snapshot.chunks())
 
     def _client(self, name: str) -> LocalClient:
         return LocalClient(self.config, self.config.member(name))
 
 
-def _write_config(path: Path, count: int, taken: Collection[int]) -> ClusterConfig:
-    ports = _free_ports(2 * count, taken)
+def _write_config(path: Path, node_count: int, taken_ports: Collection[int]) -> ClusterConfig:
+    ports = _find_free_ports(2 * node_count, taken_ports)
     members = [
         _MEMBER_TEMPLATE.format(
             name=f"n{i + 1}", host=_HOST, http=ports[2 * i], peer=ports[2 * i + 1]
         )
-        for i in range(count)
+        for i in range(node_count)
     ]
     data = msgspec.json.encode(str(path.parent / "data")).decode()
     text = _CONFIG_TEMPLATE.format(secret=secrets.token_hex(32), data=data) + "".join(members)
@@ -283,15 +287,15 @@ def _write_config(path: Path, count: int, taken: Collection[int]) -> ClusterConf
     return load_config(path, {})
 
 
-def _free_ports(count: int, taken: Collection[int]) -> list[int]:
-    """Return ``count`` free ports on this machine, none of them in ``taken``."""
+def _find_free_ports(count: int, taken_ports: Collection[int]) -> list[int]:
+    """Return ``count`` free ports on this machine, none of them in ``taken_ports``."""
     found: list[int] = []
     for _ in range(_PORT_ATTEMPTS):
-        port = secrets.choice(PORTS)
-        if port in taken or port in found:
+        port = secrets.choice(SCRATCH_PORT_RANGE)
+        if port in taken_ports or port in found:
             continue
         with suppress(OSError), socket.create_server((_HOST, port)):
             found.append(port)
         if len(found) == count:
             return found
-    raise CommandError("there are no free ports for a scratch cluster", Exit.NO_ROOM)
+    raise CommandError("there are no free ports for a scratch cluster", ExitCode.NO_ROOM)

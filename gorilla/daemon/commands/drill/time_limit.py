@@ -30,7 +30,7 @@ def time_limit(seconds: float) -> Iterator[None]:
         if before[number] is not signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)
     # asyncio logs a task's exception when the task is collected, which may be after this block.
-    logging.getLogger("asyncio").addFilter(_is_real_error)
+    logging.getLogger("asyncio").addFilter(_is_unrelated_to_interrupt)
     _raise_after(seconds, TimeLimitError)
     try:
         yield
@@ -41,7 +41,7 @@ def time_limit(seconds: float) -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _is_real_error(record: logging.LogRecord) -> bool:
+def _is_unrelated_to_interrupt(record: logging.LogRecord) -> bool:
     """Return whether an asyncio log record is about anything other than an interrupted task."""
     return record.exc_info is None or not isinstance(record.exc_info[1], KeyboardInterrupt)
 
@@ -55,10 +55,10 @@ def _raise_after(seconds: float, error: type[BaseException]) -> None:
 
 
 def _reraise_interrupt(
-    hook: Callable[["sys.UnraisableHookArgs"], object], dropped: "sys.UnraisableHookArgs"
+    hook: Callable[["sys.UnraisableHookArgs"], object], unraisable: "sys.UnraisableHookArgs"
 ) -> None:
     """Re-raise an interruption that arrived in a finalizer, where Python swallows exceptions."""
-    if issubclass(dropped.exc_type, KeyboardInterrupt):
-        _raise_after(_RERAISE_DELAY_S, dropped.exc_type)
+    if issubclass(unraisable.exc_type, KeyboardInterrupt):
+        _raise_after(_RERAISE_DELAY_S, unraisable.exc_type)
     else:
-        hook(dropped)
+        hook(unraisable)

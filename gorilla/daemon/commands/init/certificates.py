@@ -11,7 +11,7 @@ from gorilla.config import MemberConfig
 from gorilla.daemon.commands.certificate import load_authority
 from gorilla.daemon.commands.init.directory import ClusterDirectory
 from gorilla.daemon.commands.init.members import CA_FOLDER
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.tls.authority import (
     CertificateAuthority,
     create_signing_request,
@@ -35,7 +35,7 @@ class CertificateIssuer:
         self, directory: ClusterDirectory, now: datetime, cert: Path | None, key: Path | None
     ) -> None:
         if key and not cert:
-            raise CommandError("--ca-key needs --ca-cert", Exit.USAGE)
+            raise CommandError("--ca-key needs --ca-cert", ExitCode.USAGE)
         self._directory, self._now = directory, now
         self._authority = load_authority(cert, key) if cert and key else None
         self.chain = self._authority.certificates if self._authority else _read_chain(cert)
@@ -65,13 +65,13 @@ class CertificateIssuer:
         self._issue("load-balancer", hosts or ("localhost",), "haproxy", "haproxy.pem.key")
 
     @property
-    def is_available(self) -> bool:
+    def has_signing_ca(self) -> bool:
         """Whether a CA was given on the command line, or has its key in the cluster directory."""
         return bool(self.chain) or f"{CA_FOLDER}/ca.key" in self._directory.files
 
     def _issue(self, name: str, hosts: Sequence[str], stem: str, key_file: str) -> None:
         files, path = self._directory.files, self._directory.path
-        if not self.is_available:
+        if not self.has_signing_ca:
             raise CommandError(
                 f"{name} needs a certificate, and {path / CA_FOLDER} has no ca.key: give "
                 "--ca-cert, and --ca-key if you have the key"
@@ -124,7 +124,7 @@ def _read_chain(certificates: Path | None) -> bytes:
     """Read the chain of an external CA whose key is unavailable; it must include a root."""
     if certificates is None:
         return b""
-    chain = read_pem_certificates(certificates, skips=False)
+    chain = read_pem_certificates(certificates, skip_malformed=False)
     try:
         extract_root_certificates(chain)
     except ValueError as error:

@@ -34,9 +34,9 @@ from gorilla.daemon.commands.init.members import (
     parse_name_argument,
 )
 from gorilla.daemon.commands.init.proxy_and_monitoring import render_proxy_and_monitoring_files
-from gorilla.daemon.commands.init.release import refuse_downgrade, release_files
+from gorilla.daemon.commands.init.release import collect_release_files, refuse_downgrade
 from gorilla.daemon.commands.settings import DATABASE_URL_VARIABLE
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.text.unicode import trim_whitespace
 from gorilla.values.lists import split_items
@@ -158,7 +158,7 @@ def init(arguments: argparse.Namespace) -> int:
     steps = instructions.steps(added, removed)
     readme = instructions.readme(steps)
     generated["README.md"] = os.fsencode(readme)
-    directory.require_unedited(generated)
+    directory.require_no_manual_edits(generated)
     if config.database.url and (is_upgrade or url) and not arguments.no_migrate:
         upgrade_tables(config.database.url.reveal())
         sys.stdout.write("The tables of the database are up to date.\n\n")
@@ -167,7 +167,7 @@ def init(arguments: argparse.Namespace) -> int:
     print_ca_warnings(chain or directory.files["ca.pem"])
     if warning := _database_warning(config):
         sys.stderr.write(f"warning: {warning}\n")
-    return Exit.DONE
+    return ExitCode.DONE
 
 
 def _open_directory(arguments: argparse.Namespace) -> ClusterDirectory:
@@ -184,7 +184,7 @@ def _open_directory(arguments: argparse.Namespace) -> ClusterDirectory:
         raise CommandError(
             "either name the members of a new cluster, like n1=10.0.0.1, or update a directory "
             "with --refresh, --renew, --add, --remove or --new-ca",
-            Exit.USAGE,
+            ExitCode.USAGE,
         )
     if not arguments.member:
         return ClusterDirectory.load(path)
@@ -200,7 +200,7 @@ def _change_members(
         return None, None
     if len(arguments.add) > 1 or len(arguments.remove) > 1 or arguments.new_ca:
         raise CommandError(
-            "make one change at a time, and first run the commands that it prints", Exit.USAGE
+            "make one change at a time, and first run the commands that it prints", ExitCode.USAGE
         )
     if NEW_CA_FILE in directory.files:
         raise unfinished_rotation_error(directory)
@@ -209,7 +209,7 @@ def _change_members(
     removed = members.pop(trim_whitespace(arguments.remove[0]), None) if arguments.remove else None
     if arguments.remove and not (removed and (members or added)):
         names = ", ".join(member.name for member in config.members)
-        raise CommandError(f"--remove: name one of {names}, and leave at least one", Exit.USAGE)
+        raise CommandError(f"--remove: name one of {names}, and leave at least one", ExitCode.USAGE)
     if added and added.name in members:
         raise CommandError(f"{added.name} is a member already: to replace it, also give --remove")
     files, model = directory.files, directory.folder(config.members[0].name)
@@ -241,7 +241,7 @@ def _database_url(arguments: argparse.Namespace, *, may_use_variable: bool) -> s
     try:
         read_database_url(trim_whitespace(url))
     except ValueError as error:
-        raise CommandError(str(error), Exit.USAGE) from None
+        raise CommandError(str(error), ExitCode.USAGE) from None
     # Percent-encode quotes, spaces, $, # and \, so that systemd and --env-file read them alike.
     return quote(trim_whitespace(url), safe="%/:@?&=,+[]", errors="surrogateescape")
 
@@ -263,7 +263,7 @@ def _issue_certificates(
         if replaces_all or f"{member.name}/node.key" not in directory.files:
             issuer.issue_for_member(member, hosts)
     # A directory from 0.3.0 has no certificate for HAProxy, and can be refreshed without its CA.
-    if replaces_all or ("haproxy.pem.key" not in directory.files and issuer.is_available):
+    if replaces_all or ("haproxy.pem.key" not in directory.files and issuer.has_signing_ca):
         issuer.issue_for_load_balancer(hosts)
     return issuer.chain
 
@@ -285,7 +285,11 @@ def _default_wheel(directory: ClusterDirectory, *, is_upgrade: bool) -> Path | N
 def _generate_files(
     directory: ClusterDirectory, config: ClusterConfig, wheel: Path | None
 ) -> dict[str, bytes]:
-    common = directory.shared_files() | release_files(wheel) | {"ca.pem": directory.files["ca.pem"]}
+    common = (
+        directory.shared_files()
+        | collect_release_files(wheel)
+        | {"ca.pem": directory.files["ca.pem"]}
+    )
     if NEW_CA_FILE in directory.files:
         common |= {"ca-both.pem": common["ca.pem"], "ca.pem": directory.files[NEW_CA_FILE]}
     copies = {f"{to}/{name}": data for to in directory.folders for name, data in common.items()}

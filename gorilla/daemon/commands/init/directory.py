@@ -19,7 +19,7 @@ from typing import Final
 from gorilla.config import ClusterConfig, ConfigError, MemberConfig, load_config, read_env_file
 from gorilla.daemon.commands.init.members import format_member_table
 from gorilla.daemon.commands.private_files import write_private_files
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.service.access.tokens import new_token
 
 INSTALL_DIRECTORY: Final = "/etc/gorilla"
@@ -166,24 +166,30 @@ class ClusterDirectory:
                 return load_config(Path(place, "cluster.toml"), variables, is_new=is_new)
             except ConfigError as error:
                 problems = "; ".join(map(str, error.problems)).replace(place, str(self.path))
-                raise CommandError(problems, Exit.USAGE) from error
+                raise CommandError(problems, ExitCode.USAGE) from error
 
-    def require_unedited(self, generated: Mapping[str, bytes]) -> None:
+    def require_no_manual_edits(self, generated_files: Mapping[str, bytes]) -> None:
         """Raise ``CommandError`` if :meth:`save` would overwrite or delete a manual edit."""
         for name, content in self._stored.items():
-            if name == "README.md" or not (name in generated or name in self._digests):
+            if name == "README.md" or not (name in generated_files or name in self._digests):
                 continue
             is_recorded = sha256(content).hexdigest() == self._digests.get(name)
-            if not is_recorded and content != generated.get(name):
+            if not is_recorded and content != generated_files.get(name):
                 raise CommandError(
                     f"{self.path / name} was edited, but is generated. Move it out of the "
                     f"directory; settings belong in {self.path / 'cluster.toml'}"
                 )
 
-    def save(self, generated: Mapping[str, bytes]) -> None:
+    def save(self, generated_files: Mapping[str, bytes]) -> None:
         """Write the changed files, and delete the obsolete ones."""
-        digests = {name: sha256(content).hexdigest() for name, content in sorted(generated.items())}
-        wanted = {**self.files, **generated, _DIGESTS_FILE: json.dumps(digests, indent=1).encode()}
+        digests = {
+            name: sha256(content).hexdigest() for name, content in sorted(generated_files.items())
+        }
+        wanted = {
+            **self.files,
+            **generated_files,
+            _DIGESTS_FILE: json.dumps(digests, indent=1).encode(),
+        }
         changed = {name: data for name, data in wanted.items() if data != self._stored.get(name)}
         try:
             write_private_files(self.path, changed)

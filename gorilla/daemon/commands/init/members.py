@@ -8,7 +8,7 @@ from gorilla.config import Address, MemberConfig
 from gorilla.config.sections import NAME_PATTERN
 from gorilla.config.values import NAME_FORMAT_HINT
 from gorilla.daemon.commands.certificate import parse_host_argument
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.text.unicode import trim_whitespace
 
 HTTP_PORT: Final = 4_000
@@ -26,7 +26,7 @@ _MEMBER_TABLE_PATTERN: Final = re.compile(
 def parse_name_argument(text: str, argument_label: str) -> str:
     name = trim_whitespace(text)
     if not re.fullmatch(NAME_PATTERN, name):
-        raise CommandError(f"{argument_label} {text!r}: write {NAME_FORMAT_HINT}", Exit.USAGE)
+        raise CommandError(f"{argument_label} {text!r}: write {NAME_FORMAT_HINT}", ExitCode.USAGE)
     return name
 
 
@@ -35,7 +35,7 @@ def parse_member_argument(text: str) -> MemberConfig:
     name, equals, written = text.partition("=")
     if not equals or not written:
         raise CommandError(
-            f"{text!r}: write each member as name=host, like n1=10.0.0.1", Exit.USAGE
+            f"{text!r}: write each member as name=host, like n1=10.0.0.1", ExitCode.USAGE
         )
     try:
         host = parse_host_argument(written, may_be_pattern=False)
@@ -43,12 +43,14 @@ def parse_member_argument(text: str) -> MemberConfig:
         if "the port" not in str(error):
             raise
         ports = f"nodes get {HTTP_PORT} and {PEER_PORT}, which you can change in cluster.toml"
-        raise CommandError(f"{error} ({ports})", Exit.USAGE) from error
+        raise CommandError(f"{error} ({ports})", ExitCode.USAGE) from error
     http, peer = Address(host, HTTP_PORT), Address(host, PEER_PORT)
     if http.is_wildcard:
-        raise CommandError(f"{text!r}: write the address that the others reach", Exit.USAGE)
+        raise CommandError(f"{text!r}: write the address that the others reach", ExitCode.USAGE)
     if trim_whitespace(name) == CA_FOLDER:
-        raise CommandError(f"{text!r}: the CA's folder has this name; choose another", Exit.USAGE)
+        raise CommandError(
+            f"{text!r}: the CA's folder has this name; choose another", ExitCode.USAGE
+        )
     return MemberConfig(
         name=parse_name_argument(name, "the member"), http=str(http), peer=str(peer)
     )

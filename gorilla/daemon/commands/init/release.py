@@ -17,7 +17,7 @@ from typing import Final
 from gorilla import __version__
 from gorilla.daemon.commands.examples import EXAMPLES, find_example_file
 from gorilla.daemon.failures import CommandError
-from gorilla.text.extras import DISTRIBUTION
+from gorilla.text.extras import DISTRIBUTION_NAME
 
 BUILD_TIMEOUT_S: Final = 300
 
@@ -30,12 +30,12 @@ _INSTALLER_ADDED_PATHS: Final = re.compile(
 _WHEEL_REMEDY: Final = "specify a wheel with --wheel FILE"
 
 
-def release_files(wheel: Path | None) -> dict[str, bytes]:
+def collect_release_files(wheel: Path | None) -> dict[str, bytes]:
     """Return the release files for each folder: from ``wheel``, or else the running release."""
     root = Path(__file__).resolve().parents[4]
     if wheel is None and not (root / "gorilla/daemon/examples").is_dir():
         with tempfile.TemporaryDirectory() as place:
-            return release_files(_build_wheel(root, Path(place)))
+            return collect_release_files(_build_wheel(root, Path(place)))
     name, content = (wheel.name, wheel.read_bytes()) if wheel else _repack_installation(root)
     scripts = (find_example_file(path) for path in (*_INSTALLER_FILES, EXAMPLES["service"]))
     files = {script.name: script.read_bytes() for script in scripts}
@@ -97,7 +97,7 @@ def _repack_installation(packages: Path) -> tuple[str, bytes]:
     The result is reproducible, so that a refresh restarts no node needlessly.
     """
     found = next(
-        iter(importlib.metadata.distributions(name=DISTRIBUTION, path=[str(packages)])), None
+        iter(importlib.metadata.distributions(name=DISTRIBUTION_NAME, path=[str(packages)])), None
     )
     if found is None or not (recorded := found.read_text("RECORD")):
         raise CommandError(f"this installation has no record of its files: {_WHEEL_REMEDY}")

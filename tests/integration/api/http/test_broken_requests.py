@@ -110,7 +110,7 @@ async def test_data_delivered_after_the_connection_is_closed_is_not_served() -> 
         connection.data_received(_acquire(BODY, LENGTH))
 
         assert (await api.ask("GET", "/api/v1/locks/a")).json["held"] is False
-        assert api.server.requests == 2
+        assert api.server.request_count == 2
 
 
 async def test_oversized_headers_are_rejected_before_they_are_complete() -> None:
@@ -145,7 +145,7 @@ async def test_a_malformed_chunk_in_the_middle_of_a_body_is_rejected_at_once(
 ) -> None:
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         writer.write(_acquire(b'6\r\n{"owne\r\n', b"Transfer-Encoding: chunked"))
-        await until(lambda: api.server.requests == 1)
+        await until(lambda: api.server.request_count == 1)
         writer.write(b"zz\r\n\r\n")
         _expect_refusal(await read_raw(reader))
 
@@ -164,7 +164,7 @@ async def test_client_disconnect_during_the_request_body_is_not_a_server_error(
     async with running_api(registry=registry) as api:
         async with raw_connection(api.port) as (_, writer):
             writer.write(_acquire(b"{", LENGTH))
-            await until(lambda: api.server.requests == 1)
+            await until(lambda: api.server.request_count == 1)
         await until(answered)
 
     assert not caplog.records

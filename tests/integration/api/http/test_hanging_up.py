@@ -115,7 +115,7 @@ def test_a_disconnected_waiter_leaves_the_queue_even_if_its_body_filled_the_buff
             queue = api.node.replica.table.waiters.queue
             await api.ask("POST", "/api/v1/locks/a", json={"owner": "anna", "timeout": 60})
             writer.write(head)
-            await until(lambda: api.server.requests == 2)
+            await until(lambda: api.server.request_count == 2)
             writer.write(b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body))
             await until(lambda: queue("a"))
 
@@ -192,7 +192,7 @@ async def test_no_conflict_explanation_is_computed_for_waiters_that_disconnected
                 writer.write(head + body % number)
             waiters = api.node.replica.table.waiters
             await until(lambda: len(waiters) == CLIENT_COUNT, TIME_S_MAX)
-        await until(lambda: not waiters and not api.server.connections, TIME_S_MAX)
+        await until(lambda: not waiters and not api.server.connection_count, TIME_S_MAX)
     assert not explained
 
 

@@ -128,7 +128,7 @@ async def test_a_client_that_never_reads_is_disconnected() -> None:
                 writer.write(b"GET /openapi.json HTTP/1.1\r\nHost: gorilla\r\n\r\n")
                 await writer.drain()
                 await asyncio.sleep(0)
-        await until(lambda: api.server.connections == 0)
+        await until(lambda: api.server.connection_count == 0)
 
 
 async def test_connections_beyond_the_limit_get_503_until_others_close() -> None:
@@ -149,7 +149,7 @@ async def test_connections_beyond_the_limit_get_503_until_others_close() -> None
                 alive = await read_raw(probe)
             async with raw_connection(api.port) as (silent, _), asyncio.timeout(5):
                 assert await silent.read() == b""
-        await until(lambda: api.server.connections == 0)
+        await until(lambda: api.server.connection_count == 0)
         after = await api.ask("GET", "/_health")
 
     assert (refused.status, refused.json["code"], refused.closed) == (503, "overloaded", True)
@@ -176,7 +176,7 @@ def test_a_burst_beyond_the_connection_limit_gets_503s_and_logs_no_error(new_loo
             for _ in range(10):
                 _, writer = await stack.enter_async_context(raw_connection(api.port))
                 writer.write(b"GET")
-            await until(lambda: api.server.connections == 10)
+            await until(lambda: api.server.connection_count == 10)
             return await asyncio.gather(*(ask(api.port) for _ in range(400)))
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
@@ -295,7 +295,7 @@ async def test_a_client_that_leaves_its_last_response_unread_is_disconnected():
         server._listener._sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2_048)
         with connect_with_tiny_buffer(server.port) as connected:
             connected.send(b"GET / HTTP/1.0\r\n\r\n")
-            await until(lambda: server.requests == 1)
-            await until(lambda: server.connections == 0)
+            await until(lambda: server.request_count == 1)
+            await until(lambda: server.connection_count == 0)
     finally:
         await server.close(1.0)

@@ -10,7 +10,7 @@ import pytest
 import uvloop
 
 from gorilla.api.http import shedding
-from gorilla.service.replication.admission import OVERLOAD_INITIAL_LIMIT
+from gorilla.service.replication.admission import OVERLOAD_INITIAL_ADMISSION_LIMIT
 from tests.support.api.server import (
     RawResponse,
     RunningApi,
@@ -71,12 +71,12 @@ def test_all_pending_connections_are_opened_within_a_few_loop_iterations(new_loo
                 socket.create_connection(("127.0.0.1", api.port)) for _ in range(CLIENT_COUNT)
             ]
             turns = 0
-            while api.server.connections < CLIENT_COUNT:
+            while api.server.connection_count < CLIENT_COUNT:
                 turns += 1
                 await asyncio.sleep(0)
             for caller in callers:
                 caller.close()
-            await until(lambda: api.server.connections == 0)
+            await until(lambda: api.server.connection_count == 0)
             return turns
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
@@ -104,7 +104,7 @@ async def test_overloaded_node_refuses_an_acquire_without_parsing_or_proposing_i
     assert answers[1].json["requestId"] == "mine-1"
     assert health.status == 200
     assert not api.node.consensus.offered
-    assert api.server.requests == 2
+    assert api.server.request_count == 2
     told = (
         'gorilla_http_requests_total{method="POST",route="/api/v1/locks/{resource}",status="503"}'
     )
@@ -125,7 +125,7 @@ def test_connection_stays_open_after_an_overload_refusal_and_is_served_later(on_
                 writer.write(acquire("a"))
                 assert (await read_raw(reader)).status == 200
                 assert api.node.proposals.admission.reserved == 0
-            await until(lambda: api.server.connections == 0)
+            await until(lambda: api.server.connection_count == 0)
 
     on_loop(test)
 
@@ -137,7 +137,7 @@ async def test_health_probe_is_served_on_a_new_connection_under_overload() -> No
             for _ in range(2):
                 writer.write(HEALTH)
                 assert (await read_raw(reader)).status == 200
-            assert api.server.requests == 0
+            assert api.server.request_count == 0
             writer.write(HEALTH.replace(b"x\r", b"x\r\nX-Request-Id: mine\r"))
             assert (await read_raw(reader)).headers["x-request-id"] == "mine"
 
@@ -184,7 +184,7 @@ def test_the_newest_pending_connections_are_served_first(on_loop) -> None:
             await until(lambda: proposals.resolved == CLIENT_COUNT)
             for caller in callers:
                 caller.close()
-            await until(lambda: api.server.connections == 0)
+            await until(lambda: api.server.connection_count == 0)
             locks = [c.lock for b in api.node.consensus.offered for _, c in b.commands]
             assert locks.index(f"{CLIENT_COUNT - 1:02}") < locks.index("01")
 
@@ -198,17 +198,18 @@ def test_disconnected_clients_in_a_burst_are_dropped_and_the_rest_get_responses(
             for caller in gone:
                 caller.close()
             there = [
-                connect_and_acquire(api, f"there-{n}") for n in range(2 * OVERLOAD_INITIAL_LIMIT)
+                connect_and_acquire(api, f"there-{n}")
+                for n in range(2 * OVERLOAD_INITIAL_ADMISSION_LIMIT)
             ]
             streams = [await asyncio.open_connection(sock=caller) for caller in there]
             answers = [await read_raw(reader) for reader, _ in streams]
             for _, writer in streams:
                 writer.close()
-            await until(lambda: api.server.connections == 0)
+            await until(lambda: api.server.connection_count == 0)
 
             statuses = Counter(answer.status for answer in answers)
             assert statuses.keys() == {200, 503}
-            assert statuses[200] >= OVERLOAD_INITIAL_LIMIT
+            assert statuses[200] >= OVERLOAD_INITIAL_ADMISSION_LIMIT
             locks = [c.lock for b in api.node.consensus.offered for _, c in b.commands]
             assert len(locks) == statuses[200]
             assert not [lock for lock in locks if lock.startswith("gone")]

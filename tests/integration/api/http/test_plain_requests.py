@@ -11,7 +11,7 @@ import uvloop
 from gorilla.api.http import channel, connection
 from gorilla.api.http.connection import BODY_WAIT_S_MAX
 from gorilla.api.http.limits import HttpLimits
-from gorilla.api.http.parsing import read_plain_head
+from gorilla.api.http.parsing import parse_fast_path_head
 from tests.support.api.server import (
     RawResponse,
     RunningApi,
@@ -68,7 +68,7 @@ NOT_PLAIN = {
 
 @pytest.mark.parametrize("name", PLAIN)
 async def test_plain_requests_are_parsed_by_the_fast_path(name) -> None:
-    head = read_plain_head(PLAIN[name] + acquire("next"))
+    head = parse_fast_path_head(PLAIN[name] + acquire("next"))
     assert head is not None
     assert (head.method, head.size, head.body_size) == (
         "POST",
@@ -80,12 +80,12 @@ async def test_plain_requests_are_parsed_by_the_fast_path(name) -> None:
 
 @pytest.mark.parametrize("path", [b"/_health", b"/_ready", b"/api/v1/cluster"])
 def test_monitoring_requests_take_the_fast_path(path) -> None:
-    assert read_plain_head(b"GET %b HTTP/1.1\r\nHost: x\r\n\r\n" % path) is not None
+    assert parse_fast_path_head(b"GET %b HTTP/1.1\r\nHost: x\r\n\r\n" % path) is not None
 
 
 @pytest.mark.parametrize("name", NOT_PLAIN)
 async def test_unusual_requests_are_left_to_aiohttp(name) -> None:
-    assert read_plain_head(NOT_PLAIN[name]) is None
+    assert parse_fast_path_head(NOT_PLAIN[name]) is None
 
 
 async def test_a_body_sent_separately_is_awaited_until_the_body_timeout() -> None:
@@ -240,7 +240,7 @@ async def test_a_client_that_disconnects_while_waiting_leaves_the_queue() -> Non
             writer.write(acquire("a", body=b'{"owner":"bert","timeout":9,"wait":60}'))
             await until(lambda: len(queue("a")) == 1)
         await until(lambda: not queue("a"))
-        await until(lambda: api.server.connections == 0)
+        await until(lambda: api.server.connection_count == 0)
 
 
 async def test_the_idle_timeout_does_not_close_a_connection_that_waits_for_a_lock() -> None:
@@ -329,7 +329,7 @@ async def test_a_disconnect_during_a_response_with_a_pipelined_request_logs_no_e
                 await asyncio.sleep(0)
             if served.transport is not None:
                 served.transport.abort()
-            await until(lambda api=api: api.server.connections == 0)
+            await until(lambda api=api: api.server.connection_count == 0)
     gc.collect()
     assert not caplog.records
 

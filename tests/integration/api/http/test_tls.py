@@ -48,8 +48,8 @@ def test_one_port_serves_http_and_https(secured, on_loop):
                 async with secured.connection(api.port) as (reader, writer):
                     writer.write(acquire(f"secured-{number}"))
                     assert (await read_raw(reader)).status == 200
-            assert api.node.replica.table.held == 6
-            await until(lambda: api.server.connections == 0)
+            assert api.node.replica.table.lease_count == 6
+            await until(lambda: api.server.connection_count == 0)
 
     on_loop(test)
 
@@ -153,11 +153,11 @@ def test_stalled_handshakes_time_out_and_do_not_block_other_clients(secured, on_
             half = [socket.create_connection(("127.0.0.1", api.port)) for _ in range(100)]
             for one in half:
                 one.sendall(b"\x16\x03\x01\x02\x00")  # the first bytes of a handshake
-            await until(lambda: api.server.connections == 200)
+            await until(lambda: api.server.connection_count == 200)
             async with secured.connection(api.port) as (reader, writer):
                 writer.write(HEALTH)
                 assert (await read_raw(reader)).status == 200
-            await until(lambda: api.server.connections == 0)
+            await until(lambda: api.server.connection_count == 0)
             for one in (*silent, *half):
                 one.close()
 
@@ -172,7 +172,7 @@ def test_a_stopping_node_closes_silent_sockets_and_unfinished_handshakes(secured
             silent = socket.create_connection(("127.0.0.1", api.port))
             half = socket.create_connection(("127.0.0.1", api.port))
             half.sendall(b"\x16\x03\x01\x02\x00")
-            await until(lambda: api.server.connections == 2)
+            await until(lambda: api.server.connection_count == 2)
             stopped_s = loop.time()
         assert loop.time() - stopped_s < 3
         for one in (silent, half):
@@ -196,7 +196,7 @@ def test_a_burst_of_tls_connections_is_served(secured, on_loop):
 
             assert await asyncio.gather(*(one() for _ in range(100))) == [200] * 100
             assert secured.tls.counts.failed == 0
-            await until(lambda: api.server.connections == 0)
+            await until(lambda: api.server.connection_count == 0)
 
     on_loop(test)
 
@@ -213,7 +213,7 @@ def test_invalid_bytes_close_only_the_connection_that_sent_them(secured, on_loop
                 async with asyncio.timeout(5):
                     await reader.read()
             assert (await send_raw(api.port, HEALTH)).status == 200
-            await until(lambda: api.server.connections == 0)
+            await until(lambda: api.server.connection_count == 0)
 
     on_loop(test)
 
@@ -229,7 +229,7 @@ def test_a_plain_request_gets_the_https_address_when_tls_is_required(tmp_path, o
             assert answer.json["code"] == "invalid_request"
             assert answer.json["detail"] == ("This port needs TLS: use https://locks.example:4000")
             assert (await send_raw(api.port, acquire("db"))).status == 400
-            assert api.node.replica.table.held == 0
+            assert api.node.replica.table.lease_count == 0
             async with secured.connection(api.port) as (reader, writer):
                 writer.write(acquire("db"))
                 assert (await read_raw(reader)).status == 200

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from gorilla.service.errors import ArchiveError, NotServedError
-from gorilla.service.history.records import EntryKind, HistoryQuery
+from gorilla.service.history.records import HistoryEntryKind, HistoryQuery
 from tests.support.sim.record.recorded import HistoryRead, current_read
 
 if TYPE_CHECKING:
@@ -58,7 +58,9 @@ class HistoryClient:
         at_ms = rng.choice(times or [0]) + rng.choice((-1, 0, 1, 40))
         resource = rng.choice(world.resources)
         if rng.random() < 0.2:
-            return HistoryQuery(kind=EntryKind.WAIT, resource=resource, at_ms=at_ms, limit=LIMIT)
+            return HistoryQuery(
+                kind=HistoryEntryKind.WAIT, resource=resource, at_ms=at_ms, limit=LIMIT
+            )
         return HistoryQuery(resource=resource, at_ms=at_ms, limit=LIMIT)
 
     def _arrive(self, reading: HistoryRead, asked: int) -> None:

@@ -11,7 +11,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from gorilla.domain.commands import SaveCheckpoint, WorkOutcome
-from gorilla.domain.outcomes import AlreadyDone, Granted, NotFound, Released, Saved
+from gorilla.domain.outcomes import AlreadyDone, CheckpointStored, Granted, NotFound, Released
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
 from gorilla.service.locks.service import LockService
 from tests.support.sim.record.jobs import JobRun, Save
@@ -165,7 +165,7 @@ class _Job:
             answer = yield _Call(
                 lambda locks: locks.finish(LOCK, secret, WorkOutcome(True, 0)), 0.3
             )
-        return isinstance(answer, Saved | Released)
+        return isinstance(answer, CheckpointStored | Released)
 
     def _simulate_fate(self, fate: str, run: JobRun, secret: str, step: int) -> Script:
         self._world.happens(f"nightly: a holder {fate}")
@@ -187,5 +187,5 @@ class _Job:
         command = SaveCheckpoint(LOCK, secret, value, save.version[1], ending is not None, ending)
         delay_s = self._rng.uniform(0.1, 0.4) if self._rng.random() < 0.15 else 0.0
         answer = yield _Call(lambda locks: locks.save_checkpoint(command), 0.08, delay_s)
-        save.is_acknowledged = isinstance(answer, Saved)
+        save.is_acknowledged = isinstance(answer, CheckpointStored)
         return answer

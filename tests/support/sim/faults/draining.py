@@ -20,8 +20,8 @@ def drain(world: "World", rng: random.Random) -> Iterator[float]:
     """Drain a node for a while."""
     _, edge = _pick_running_node(world, rng)
     if edge is not None:
-        edge.cluster.drain(True)
-        world.scheduler.after(rng.uniform(*DRAINED_S), edge.cluster.drain, False)
+        edge.cluster.set_drained(True)
+        world.scheduler.after(rng.uniform(*DRAINED_S), edge.cluster.set_drained, False)
         yield 0.0
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from typing_extensions import override
 
 from gorilla.consensus.journal import CorruptJournalError
-from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.journal.records import HEADER_MAGIC, decode_frame
 from gorilla.consensus.journal.recovery import read_journal
 from gorilla.consensus.journal.segments import segment_name, segment_numbers
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 CUT_BYTES_MAX = 1_500
 
 
-class ObservedFrames(SyncedFrames):
-    """The real ``SyncedFrames``, which also records any falsely detected loss as an error."""
+class ObservedFrames(DataLossDetector):
+    """The real ``DataLossDetector``, which also records any falsely detected loss as an error."""
 
     def __init__(self, machine: "Machine") -> None:
         self._machine = machine

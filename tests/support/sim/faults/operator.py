@@ -262,7 +262,7 @@ class Operator:
         if not others:
             self._give_up(change)
             return
-        process.engine.membership.transfer(change.rng.choice(others))
+        process.engine.membership.begin_transfer(change.rng.choice(others))
         change.handing = (node.id, now + HAND_OVER_S_MAX)
         self._count("handed over")
 

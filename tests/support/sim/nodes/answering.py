@@ -4,26 +4,33 @@ import hashlib
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from gorilla.domain.commands import DropPolicy, Force, ForceOne, LiftGap, Policy, SetPolicy
+from gorilla.domain.commands import (
+    DropPolicy,
+    ForceRelease,
+    ForceReleaseOne,
+    LiftGap,
+    Policy,
+    SetPolicy,
+)
 from gorilla.domain.outcomes import (
     CoolingDown,
     Deadlock,
     Done,
-    Full,
+    ForceReleased,
     Granted,
     GrantedAll,
     Held,
+    HoldMismatch,
     KeyConflict,
     Lease,
-    Mismatch,
+    LimitReached,
     NotFound,
     PolicyRefused,
     Released,
     ReleasedAll,
     Renewed,
     Replayed,
-    Reserved,
-    Revoked,
+    ReservedForWaiter,
     SessionAlive,
     SessionEnded,
     SessionNotFound,
@@ -89,9 +96,9 @@ def _call_service(process: Process, call: Call) -> Awaitable[Any]:
             spec.token, failed=spec.is_failed, key=key
         ),
         RequestKind.FORCE: lambda: submit(
-            ForceOne(lock, spec.fencing, "simulated", owner)
+            ForceReleaseOne(lock, spec.fencing, "simulated", owner)
             if spec.fencing
-            else Force(lock, "simulated", owner),
+            else ForceRelease(lock, "simulated", owner),
             key,
         ),
         RequestKind.LIFT: lambda: submit(LiftGap(lock, owner, "simulated"), key),
@@ -164,17 +171,17 @@ _PLAIN: dict[type, Result] = {
     Released: Result.RELEASED,
     ReleasedAll: Result.RELEASED,
     SessionEnded: Result.RELEASED,
-    Revoked: Result.FORCED,
+    ForceReleased: Result.FORCED,
     Done: Result.RULED,
     NotFound: Result.NOT_FOUND,
     SessionNotFound: Result.NOT_FOUND,
     TtlTooShort: Result.TOO_SHORT,
     Held: Result.HELD,
-    Reserved: Result.NOT_NOW,
+    ReservedForWaiter: Result.NOT_NOW,
     Deadlock: Result.NOT_NOW,
     # While expiry is behind, the table refuses a wait that may close a cycle.
-    Full: Result.NOT_NOW,
-    Mismatch: Result.NOT_NOW,
+    LimitReached: Result.NOT_NOW,
+    HoldMismatch: Result.NOT_NOW,
     CoolingDown: Result.NOT_NOW,
     PolicyRefused: Result.NOT_NOW,
     TimedOut: Result.NOT_NOW,

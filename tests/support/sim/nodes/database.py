@@ -56,7 +56,7 @@ UNSETTLED_S_MAX = 3.0
 """How long ``old_writer`` waits for a leader to start settling a gap."""
 UNSETTLED_LOOK_S = 0.001
 _LOOK_S = 0.05
-_WRITES = {"begin", "append", "skip", "settle", "prune"}
+_WRITES = {"begin", "append", "record_gap", "reconcile_holds", "prune"}
 
 
 @dataclass(slots=True, eq=False)
@@ -238,7 +238,7 @@ class Database:
             shown=frozenset(
                 one.fencing_token for one in self.rows.holds.values() if one.ended_ms is None
             ),
-            looked_at=call.given[1] if call.name == "settle" else None,
+            looked_at=call.given[1] if call.name == "reconcile_holds" else None,
         )
         self._recorded.writes.append(write)
         self._scheduler.note("history", kind, call.node.id, f"term {claim.term}", write.span)
@@ -296,7 +296,7 @@ def _span(call: Call) -> tuple[int, int]:
 
 
 class Connections:
-    """One process's database connection; implements ``service.history.records.History``."""
+    """One process's database connection; implements ``service.history.records.HistoryStore``."""
 
     def __init__(self, node: "SimNode", events: EventLog, database: Database) -> None:
         self._node = node
@@ -313,15 +313,15 @@ class Connections:
     async def append(self, claim: WriterTerm, after: int, changes: HistoryChanges) -> HistoryState:
         return await self._ask("append", claim, after, changes)
 
-    async def skip(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
-        return await self._ask("skip", claim, gap)
+    async def record_gap(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
+        return await self._ask("record_gap", claim, gap)
 
     async def open_holds(
         self, cluster_id: str, after: int, limit: int
     ) -> Sequence[tuple[int, str]]:
         return await self._ask("open_holds", cluster_id, after, limit)
 
-    async def settle(
+    async def reconcile_holds(
         self,
         claim: WriterTerm,
         after: int,
@@ -332,7 +332,7 @@ class Connections:
         is_done: bool = False,
     ) -> HistoryState:
         more = {"seen": seen, "lost": lost, "now_ms": now_ms, "is_done": is_done}
-        return await self._ask("settle", claim, after, **more)
+        return await self._ask("reconcile_holds", claim, after, **more)
 
     async def prune(self, claim: WriterTerm, keep: Retention, rows_max: int) -> int:
         return await self._ask("prune", claim, keep, rows_max)

@@ -53,7 +53,7 @@ class Recording:
                 BATCH_DELAY_S=0.05,
                 POLL_INTERVAL_S=0.2,
                 STEP_TIMEOUT_S=8.0,
-                RECONCILED_HOLDS_MAX=2,
+                RECONCILED_HOLDS_PER_STEP_MAX=2,
             ),
             replaced(history, RETRY_S_MIN=0.05, RETRY_S_MAX=1.5),
             replaced(history_turns, TAKEOVER_DELAY_S=0.4),

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
-from gorilla.consensus.peers.handshake import Reason
+from gorilla.consensus.peers.handshake import RefusalReason
 from gorilla.consensus.raft.membership import MembershipChangeRefusedError
 from tests.support.sim.machine.disk import KilledError
 from tests.support.sim.machine.loop import NodeLoop
@@ -282,7 +282,7 @@ class SimNode:
 
     def told_removed(self, by: str) -> None:
         """Notify the process that ``by`` refuses it as a removed member."""
-        self.post(0.0, self._input, "refused", by, Reason.REMOVED, "it was removed")
+        self.post(0.0, self._input, "refused", by, RefusalReason.REMOVED, "it was removed")
 
     def deliver(self, peer: str, message: dict[str, Any]) -> None:
         """Hand a message to the process."""

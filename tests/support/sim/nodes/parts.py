@@ -9,7 +9,7 @@ import msgspec
 from typing_extensions import override
 
 from gorilla.consensus.codec import MembershipChange
-from gorilla.consensus.driver import Driver
+from gorilla.consensus.driver import EngineDriver
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.ports import Message, PeerTransport
@@ -26,10 +26,10 @@ from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import BatchUrgency, FrozenState, Member, Role
 from gorilla.service.replication import replica
-from gorilla.service.replication.proposals import IsGone, OnOutcome, Proposal, Proposals
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.proposals import IsCallerGone, OnOutcome, Proposal, Proposals
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.replication.submission import Submitter
+from gorilla.service.replication.submission import CommandSubmitter
 from gorilla.service.replication.upgrade import CHECK_INTERVAL_S, UpgradeFinaliser
 from gorilla.service.settings import LockSettings
 from tests.support.sim.checkers.raft.logs import checksum
@@ -150,7 +150,11 @@ class _ObservedProposals(Proposals):
 
     @override
     def propose(
-        self, command: Command, deadline_s: float, done: OnOutcome, is_gone: IsGone | None = None
+        self,
+        command: Command,
+        deadline_s: float,
+        done: OnOutcome,
+        is_gone: IsCallerGone | None = None,
     ) -> Proposal:
         operation = current_operation.get(None)
         # A wait's later commands are identified by its first one.
@@ -276,11 +280,15 @@ class Process:
         self.engine.on_membership_change = self._committed
         self.engine.on_apply = self._applied
         self.role = Role.FOLLOWER
-        self.driver = Driver(lambda _: self.engine, on_change=self._poke, on_failure=node.failed)
+        self.driver = EngineDriver(
+            lambda _: self.engine, on_change=self._poke, on_failure=node.failed
+        )
         self.proposals = _ObservedProposals(self.driver, loop, origin)
         settings = LockSettings(request_deadline_s=DEADLINE_S)
-        commands = Submitter(self.proposals, self.replica, loop, settings, machine.make_secret)
-        reads = ReadPoints(self.driver, self.replica, loop, settings)
+        commands = CommandSubmitter(
+            self.proposals, self.replica, loop, settings, machine.make_secret
+        )
+        reads = ReadBarrier(self.driver, self.replica, loop, settings)
         self.locks = LockService(commands, reads)
         self.sessions = SessionService(commands, reads)
         self.commands = commands
@@ -297,7 +305,7 @@ class Process:
             node.post(CHECK_INTERVAL_S, self._raise_version)
 
     def _raise_version(self) -> None:
-        self._raising.step()
+        self._raising.finalise_if_possible()
         self._node.post(CHECK_INTERVAL_S, self._raise_version)
 
     # Forwarders that resolve circular references between the components
@@ -363,7 +371,7 @@ class Process:
 
     def compact(self) -> None:
         """Make a snapshot now, unless one is being made."""
-        if self.engine._compactor.may_start():
+        if self.engine._compactor.may_start_snapshot():
             self.engine._core.forceLogCompaction()
             self.driver.wake()
 
@@ -397,7 +405,7 @@ class Process:
 
     def membership_at(self, index: int) -> Membership:
         """Return the membership as of a log index."""
-        return self.engine._membership_log.at(index)
+        return self.engine._membership_log.as_of(index)
 
     def log_entries(self) -> dict[int, tuple[int, int]]:
         """Return its log: by index, the term and a checksum of the command."""

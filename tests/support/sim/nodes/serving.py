@@ -7,12 +7,12 @@ from gorilla.domain.outcomes import (
     Deadlock,
     Granted,
     Held,
+    HoldMismatch,
     Lease,
-    Mismatch,
     NotFound,
     Released,
     Renewed,
-    Reserved,
+    ReservedForWaiter,
     TtlTooShort,
 )
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
@@ -87,9 +87,9 @@ _PLAIN: dict[type, Result] = {
     Released: Result.RELEASED,
     NotFound: Result.NOT_FOUND,
     TtlTooShort: Result.TOO_SHORT,
-    Reserved: Result.NOT_NOW,
+    ReservedForWaiter: Result.NOT_NOW,
     Deadlock: Result.NOT_NOW,
-    Mismatch: Result.NOT_NOW,
+    HoldMismatch: Result.NOT_NOW,
     WaitEnded: Result.NOT_NOW,
 }
 

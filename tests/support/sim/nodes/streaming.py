@@ -13,7 +13,7 @@ from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import StreamEndReason
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
-from gorilla.service.events import EventService, MemberRecorder, StreamStart
+from gorilla.service.events import EventService, MembershipRecorder, StreamStart
 from tests.support.sim.record.watch_history import EventLogSample, Watch
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class EventEndpoint:
         self.cluster = ClusterService(process.driver, process.replica, node.machine.clock, "1")
         service = EventService(process.events, process.driver, self.cluster)
         self.feed = EventFeed(service, LIMITS)
-        noting = MemberRecorder(process.driver, process.replica, process.proposals)
+        noting = MembershipRecorder(process.driver, process.replica, process.proposals)
         node.run_task(noting.run(asyncio.Event()))
 
 
@@ -109,7 +109,7 @@ class Stream:
             return
         self._feed = feed
         self.watch.opened = sample_event_log(self._node)
-        feed.open(self, self.watch.wanted, start)  # type: ignore[arg-type]  # all that it needs
+        feed.start_stream(self, self.watch.wanted, start)  # type: ignore[arg-type]  # all that it needs
 
     @property
     def is_open(self) -> bool:

@@ -3,14 +3,14 @@
 from contextlib import AbstractContextManager
 from typing import Any
 
-from gorilla.consensus.driver import Driver
+from gorilla.consensus.driver import EngineDriver
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.log import Log
-from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.journal.records import LogState
 from gorilla.consensus.raft import follower, guards, inbox, leader
 from gorilla.consensus.raft.guards import AckTracker, Append, Conflict, rewrite_append
-from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.outbox import Outbox
 from gorilla.consensus.raft.reads import ReadIndexRounds
@@ -38,7 +38,7 @@ def no_sync_before_promises() -> AbstractContextManager[None]:
 def votes_after_a_loss() -> AbstractContextManager[None]:
     """Let a member vote, and count it, although its disk has lost what it had confirmed."""
     return both(
-        replaced(SyncedFrames, is_missing_data=property(lambda _: False)),
+        replaced(DataLossDetector, is_missing_data=property(lambda _: False)),
         replaced(inbox, is_missing_data=lambda _: False),
     )
 
@@ -147,8 +147,8 @@ def reads_without_majority() -> AbstractContextManager[None]:
         del members
         original(self, 1, now_ms)
 
-    original = ReadIndexRounds.close
-    return replaced(ReadIndexRounds, close=close)
+    original = ReadIndexRounds.confirm_acked_rounds
+    return replaced(ReadIndexRounds, confirm_acked_rounds=close)
 
 
 def stale_reads() -> AbstractContextManager[None]:
@@ -158,7 +158,7 @@ def stale_reads() -> AbstractContextManager[None]:
         del deadline_s
         return ReadPoint(self.view().applied_index, 0)
 
-    return replaced(Driver, read_point=read_point)
+    return replaced(EngineDriver, read_point=read_point)
 
 
 def reset_ignored() -> AbstractContextManager[None]:
@@ -173,15 +173,15 @@ def reset_ignored() -> AbstractContextManager[None]:
 
 def spared_for_good() -> AbstractContextManager[None]:
     """Never resume replication to a follower that was skipped for an entry."""
-    return replaced(LeaderSide, _resume=lambda _: None)
+    return replaced(LeaderRole, _resume=lambda _: None)
 
 
 def two_of_five_commit() -> AbstractContextManager[None]:
     """Let a follower commit with the leader alone, whatever the number of voters."""
 
-    def vouch(self: Any) -> None:
+    def announce_leader_sync(self: Any) -> None:
         with replaced(leader, is_majority=lambda *_: True):
             original(self)
 
-    original = LeaderSide.vouch
-    return replaced(LeaderSide, vouch=vouch)
+    original = LeaderRole.announce_leader_sync
+    return replaced(LeaderRole, announce_leader_sync=announce_leader_sync)

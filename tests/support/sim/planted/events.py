@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gorilla.api.events.feed import EventFeed
 from gorilla.domain.events import Event, Extended
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.service.events import EventLog, EventService, MemberRecorder, StreamStart
+from gorilla.service.events import EventLog, EventService, MembershipRecorder, StreamStart
 from tests.support.sim.patching import both, replaced
 from tests.support.sim.planted.queues import frozen_without
 
@@ -34,13 +34,13 @@ def extension_not_told() -> AbstractContextManager[None]:
 def end_in_a_session_told_twice() -> AbstractContextManager[None]:
     """Emit two end events for a hold that ends with its session."""
 
-    def record_end(self: Any, lease: Any, *, expired: bool, session: int = 0) -> None:
+    def record_lease_end(self: Any, lease: Any, *, expired: bool, session: int = 0) -> None:
         original(self, lease, expired=expired, session=session)
         if session:
             original(self, lease, expired=expired)
 
-    original = WorkingState.record_end
-    return replaced(WorkingState, record_end=record_end)
+    original = WorkingState.record_lease_end
+    return replaced(WorkingState, record_lease_end=record_lease_end)
 
 
 def members_not_noted() -> AbstractContextManager[None]:
@@ -49,7 +49,7 @@ def members_not_noted() -> AbstractContextManager[None]:
     async def step(_self: Any) -> None:
         pass
 
-    return replaced(MemberRecorder, step=step)
+    return replaced(MembershipRecorder, record_if_changed=step)
 
 
 def events_lost_at_snapshot() -> AbstractContextManager[None]:
@@ -114,8 +114,8 @@ def gap_not_told() -> AbstractContextManager[None]:
         first = max(start.number, self._source.first_number - 1)
         original(self, stream, wanted, StreamStart(first, start.unknown))
 
-    original = EventFeed.open
-    return replaced(EventFeed, open=begin)
+    original = EventFeed.start_stream
+    return replaced(EventFeed, start_stream=begin)
 
 
 def unknown_not_told() -> AbstractContextManager[None]:
@@ -124,8 +124,8 @@ def unknown_not_told() -> AbstractContextManager[None]:
     def begin(self: Any, stream: Any, wanted: Any, start: StreamStart) -> None:
         original(self, stream, wanted, StreamStart(start.number))
 
-    original = EventFeed.open
-    return replaced(EventFeed, open=begin)
+    original = EventFeed.start_stream
+    return replaced(EventFeed, start_stream=begin)
 
 
 def hole_in_a_stream() -> AbstractContextManager[None]:

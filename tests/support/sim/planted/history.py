@@ -37,7 +37,7 @@ def terms_not_compared() -> AbstractContextManager[None]:
         original = getattr(MemoryHistory, name)
         return replaced(MemoryHistory, **{name: write})
 
-    return both(planted("append"), planted("skip"), planted("settle"))
+    return both(planted("append"), planted("record_gap"), planted("reconcile_holds"))
 
 
 def missing_events_not_told() -> AbstractContextManager[None]:
@@ -49,8 +49,8 @@ def missing_events_not_told() -> AbstractContextManager[None]:
         self.gaps = before
         return state
 
-    original = MemoryHistory.skip
-    return replaced(MemoryHistory, skip=skip)
+    original = MemoryHistory.record_gap
+    return replaced(MemoryHistory, record_gap=skip)
 
 
 def gap_of_what_is_there() -> AbstractContextManager[None]:
@@ -66,7 +66,7 @@ def holds_not_looked_through() -> AbstractContextManager[None]:
     """Mark the holds as settled after a gap without checking them."""
 
     async def settle(_self: Any, rows: Any, claim: WriterTerm, state: HistoryState) -> Any:
-        return await rows.settle(claim, state.number, is_done=True)
+        return await rows.reconcile_holds(claim, state.number, is_done=True)
 
     return replaced(HistoryWriter, _reconcile_holds=settle)
 
@@ -123,8 +123,8 @@ def settled_whoever_wrote_meanwhile() -> AbstractContextManager[None]:
     async def settle(self: Any, claim: WriterTerm, _after: int, **more: Any) -> Any:
         return await original(self, claim, self.states[claim.cluster_id].number, **more)
 
-    original = MemoryHistory.settle
-    return replaced(MemoryHistory, settle=settle)
+    original = MemoryHistory.reconcile_holds
+    return replaced(MemoryHistory, reconcile_holds=settle)
 
 
 def extensions_counted_behind_a_gap() -> AbstractContextManager[None]:
@@ -137,8 +137,8 @@ def extensions_counted_behind_a_gap() -> AbstractContextManager[None]:
             self._replace(self.holds[key], extensions=extensions)
         return state
 
-    original = MemoryHistory.settle
-    return replaced(MemoryHistory, settle=settle)
+    original = MemoryHistory.reconcile_holds
+    return replaced(MemoryHistory, reconcile_holds=settle)
 
 
 def complete_up_to_now() -> AbstractContextManager[None]:

@@ -93,7 +93,7 @@ def early_expiry() -> AbstractContextManager[None]:
 def any_token_works() -> AbstractContextManager[None]:
     """Accept any token for a lock as its holder's token."""
     return replaced(
-        LockRecords, find=lambda self, lock, _secret: next(iter(self.holders(lock)), None)
+        LockRecords, find_lease=lambda self, lock, _secret: next(iter(self.holders(lock)), None)
     )
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from gorilla.consensus.journal import records, recovery
 from gorilla.consensus.raft import compaction, membership_changes
-from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.consensus.raft.membership import (
     Membership,
     MembershipLog,
@@ -44,15 +44,15 @@ def old_membership_after_restart() -> AbstractContextManager[None]:
         since = max(self.index, self.started_at)
         return apply_membership_changes(self._membership, self._entries(), since=since)
 
-    original_init, original_at = MembershipLog.__init__, MembershipLog.at
-    return replaced(MembershipLog, __init__=init, at=at)
+    original_init, original_at = MembershipLog.__init__, MembershipLog.as_of
+    return replaced(MembershipLog, __init__=init, as_of=at)
 
 
 def membership_of_snapshot_too_new() -> AbstractContextManager[None]:
     """Store the newest membership in a snapshot, not the one as of its last entry (H14)."""
 
     def rebase(self: Any, index: int) -> Membership:
-        self._membership, self.index = self.at(), index
+        self._membership, self.index = self.as_of(), index
         return self._membership
 
     return replaced(MembershipLog, rebase=rebase)
@@ -80,8 +80,8 @@ def learner_counted() -> AbstractContextManager[None]:
                 matches[slowest] = max(matches[slowest], judged["next_node_idx"] - 1)
         return judged
 
-    original = LeaderSide.process_ack
-    return replaced(LeaderSide, process_ack=process_ack)
+    original = LeaderRole.process_ack
+    return replaced(LeaderRole, process_ack=process_ack)
 
 
 def removed_forgotten_at_snapshot() -> AbstractContextManager[None]:
@@ -126,8 +126,8 @@ def reads_before_applied() -> AbstractContextManager[None]:
         del applied
         original(self, 1 << 60)
 
-    original = PendingReads.resolve
-    return replaced(PendingReads, resolve=resolve)
+    original = PendingReads.complete_applied
+    return replaced(PendingReads, complete_applied=resolve)
 
 
 def torn_frames_taken() -> AbstractContextManager[None]:

@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager
 from typing import Any
 
-from gorilla.domain.commands import Force, ForceOne
+from gorilla.domain.commands import ForceRelease, ForceReleaseOne
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.rules import acquire, gaps, held_locks as holding
 from gorilla.domain.state.working_state import WorkingState
@@ -52,7 +52,7 @@ def every_failure_excused() -> AbstractContextManager[None]:
 def whoever_is_there_forced() -> AbstractContextManager[None]:
     """Force the release of all holders when only one hold was targeted."""
 
-    def force_one(book: WorkingState, command: ForceOne) -> Any:
-        return holding.force_release(book, Force(command.lock, command.reason, command.by))
+    def force_one(book: WorkingState, command: ForceReleaseOne) -> Any:
+        return holding.force_release(book, ForceRelease(command.lock, command.reason, command.by))
 
     return replaced(holding, force_one=force_one)

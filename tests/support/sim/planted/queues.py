@@ -6,12 +6,20 @@ from typing import Any
 from msgspec.structs import replace
 
 from gorilla.domain.commands import SHARED, Release, ReleaseAll
-from gorilla.domain.outcomes import Done, Granted, GrantedAll, Replayed, Reserved, TimedOut, Turn
+from gorilla.domain.outcomes import (
+    Done,
+    Granted,
+    GrantedAll,
+    Replayed,
+    ReservedForWaiter,
+    TimedOut,
+    WaiterNotification,
+)
 from gorilla.domain.rules import acquire
 from gorilla.domain.state import waiters
 from gorilla.domain.state.idempotency_keys import IdempotencyKeyStore
 from gorilla.domain.state.snapshot_format import FrozenTable
-from gorilla.domain.state.waiters import Waiters
+from gorilla.domain.state.waiters import WaitQueues
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.table import LockTable
 from gorilla.service.locks import service
@@ -25,7 +33,7 @@ def overtaking_in_the_queue() -> AbstractContextManager[None]:
 
     def blocked(*args: Any) -> Any:
         found = original(*args)
-        return None if isinstance(found, Reserved) else found
+        return None if isinstance(found, ReservedForWaiter) else found
 
     original = acquire._find_obstacle
     return replaced(acquire, _find_obstacle=blocked)
@@ -34,9 +42,9 @@ def overtaking_in_the_queue() -> AbstractContextManager[None]:
 def sharer_beside_exclusive() -> AbstractContextManager[None]:
     """Grant a shared hold despite an exclusive holder or an exclusive waiter ahead."""
 
-    def is_blocked(slots: int, before: int, most: int, *, before_alone: bool) -> bool:
-        before_alone = before_alone and slots != SHARED
-        return original(slots, before, most, before_alone=before_alone)
+    def is_blocked(slots: int, before: int, most: int, *, has_exclusive_ahead: bool) -> bool:
+        has_exclusive_ahead = has_exclusive_ahead and slots != SHARED
+        return original(slots, before, most, has_exclusive_ahead=has_exclusive_ahead)
 
     original = waiters.is_blocked
     return both(replaced(waiters, is_blocked=is_blocked), replaced(acquire, is_blocked=is_blocked))
@@ -45,7 +53,9 @@ def sharer_beside_exclusive() -> AbstractContextManager[None]:
 def claim_not_checked() -> AbstractContextManager[None]:
     """Grant every claim, and give a group its turn as soon as one of its locks is free."""
     return replaced(
-        WorkingState, is_next=lambda *_: True, _group_readiness_test=lambda _: lambda _: True
+        WorkingState,
+        is_grantable=lambda *_: True,
+        _cached_group_grantable_check=lambda _: lambda _: True,
     )
 
 
@@ -73,7 +83,7 @@ def session_end_forgets_waits() -> AbstractContextManager[None]:
     """Release a session's locks when it ends, but leave its waits queued."""
 
     def end_session(self: Any, *args: Any, **more: Any) -> int:
-        with replaced(Waiters, session_waits=lambda _self, _session: []):
+        with replaced(WaitQueues, session_waits=lambda _self, _session: []):
             return original(self, *args, **more)
 
     original = WorkingState.end_session
@@ -98,13 +108,13 @@ def hang_up_forgotten() -> AbstractContextManager[None]:
     def on_turns(self: Any, turns: Any) -> None:
         for turn in turns:
             if turn.secret not in self._calls and turn.left is None:
-                self._propose_best_effort(acquire.Claim(turn.ticket, turn.secret))
+                self._propose_best_effort(acquire.ClaimTurn(turn.ticket, turn.secret))
         original(self, turns)
 
-    original = Waits._on_turns
+    original = Waits._on_waiter_turns
     return both(
-        replaced(acquire, leave=lambda _state, _command: Done()),
-        replaced(Waits, _on_turns=on_turns),
+        replaced(acquire, leave_queue=lambda _state, _command: Done()),
+        replaced(Waits, _on_waiter_turns=on_turns),
     )
 
 
@@ -117,7 +127,7 @@ def place_given_up_at_once() -> AbstractContextManager[None]:
     """Tell a caller that its place is kept, and leave the queue."""
 
     def keep_place(self: Any, call: Any, _kept_ms: int) -> None:
-        self._propose_best_effort(acquire.Leave(call.ticket, call.secret))
+        self._propose_best_effort(acquire.LeaveQueue(call.ticket, call.secret))
 
     return replaced(Waits, _reserve_queue_position=keep_place)
 
@@ -149,7 +159,7 @@ def place_kept_for_nobody() -> AbstractContextManager[None]:
 def turn_not_told() -> AbstractContextManager[None]:
     """Reserve a lock for the next waiter without notifying its node."""
 
-    def take_turns(self: Any) -> list[Turn]:
+    def take_turns(self: Any) -> list[WaiterNotification]:
         return [turn for turn in original(self) if turn.left is not None]
 
     original = WorkingState.take_turns
@@ -171,22 +181,22 @@ def taken_back_from_its_owner() -> AbstractContextManager[None]:
 def time_promised_again() -> AbstractContextManager[None]:
     """Replay a response without subtracting the time that has passed since the request."""
 
-    def deduct_elapsed(outcome: Any, passed_s: float) -> Any:
+    def deduct_elapsed_time(outcome: Any, passed_s: float) -> Any:
         return outcome if isinstance(outcome, Replayed) else original(outcome, passed_s)
 
-    original = submission.deduct_elapsed
+    original = submission.deduct_elapsed_time
     return both(
-        replaced(submission, deduct_elapsed=deduct_elapsed),
-        replaced(service, deduct_elapsed=deduct_elapsed),
+        replaced(submission, deduct_elapsed_time=deduct_elapsed_time),
+        replaced(service, deduct_elapsed_time=deduct_elapsed_time),
     )
 
 
 def claim_ahead_is_granted() -> AbstractContextManager[None]:
     """Grant the claim of the first waiter even if the release that it expected has not come."""
 
-    def is_next(self: Any, waiter: Any) -> bool:
+    def is_grantable(self: Any, waiter: Any) -> bool:
         first = next(iter(self.waiters.queue(waiter.locks[0])), None)
         return original(self, waiter) or (len(waiter.locks) == 1 and first == waiter.ticket)
 
-    original = WorkingState.is_next
-    return replaced(WorkingState, is_next=is_next)
+    original = WorkingState.is_grantable
+    return replaced(WorkingState, is_grantable=is_grantable)

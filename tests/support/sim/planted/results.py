@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from gorilla.domain.commands import SaveCheckpoint
 from gorilla.domain.events import WaitEndReason
-from gorilla.domain.outcomes import Run, RunEnd
+from gorilla.domain.outcomes import FinishedRun, RunEndStatus
 from gorilla.domain.rules import results
-from gorilla.domain.state.results import Results
+from gorilla.domain.state.results import WorkResultStore
 from gorilla.domain.state.working_state import WorkingState
 from tests.support.sim.patching import replaced
 from tests.support.sim.planted.queues import frozen_without
@@ -53,20 +53,24 @@ def label_not_looked_up() -> AbstractContextManager[None]:
 def waiters_run_again() -> AbstractContextManager[None]:
     """Leave the waiters for a label in the queue when the label is done."""
 
-    def leave(self: WorkingState, waiter: Any, why: WaitEndReason) -> None:
+    def end_wait(self: WorkingState, waiter: Any, why: WaitEndReason) -> None:
         if why is not WaitEndReason.ALREADY_DONE:
             original(self, waiter, why)
 
-    original = WorkingState.leave
-    return replaced(WorkingState, leave=leave)
+    original = WorkingState.end_wait
+    return replaced(WorkingState, end_wait=end_wait)
 
 
 def lost_run_counts_as_done() -> AbstractContextManager[None]:
     """Record the label of a holder that died as done."""
 
-    def add_run(self: Results, lock: str, run: Run, now_ms: int, **more: Any) -> None:
-        is_lost = run.end is RunEnd.LOST
-        original(self, lock, replace(run, end=RunEnd.SUCCEEDED) if is_lost else run, now_ms, **more)
+    def add_run(
+        self: WorkResultStore, lock: str, run: FinishedRun, now_ms: int, **more: Any
+    ) -> None:
+        is_lost = run.end is RunEndStatus.LOST
+        original(
+            self, lock, replace(run, end=RunEndStatus.SUCCEEDED) if is_lost else run, now_ms, **more
+        )
 
-    original = Results.add_run
-    return replaced(Results, add_run=add_run)
+    original = WorkResultStore.add_run
+    return replaced(WorkResultStore, add_run=add_run)

@@ -41,8 +41,8 @@ def everybody_before_is_in_the_way() -> AbstractContextManager[None]:
             self._graph.holders(lock), includes_shared=True
         ) or original(self, lock)
 
-    original = blockers.Blockers.find_at_lock
-    return replaced(blockers.Blockers, find_at_lock=find_at_lock)
+    original = blockers.BlockerFinder.find_at_lock
+    return replaced(blockers.BlockerFinder, find_at_lock=find_at_lock)
 
 
 def chain_not_followed() -> AbstractContextManager[None]:

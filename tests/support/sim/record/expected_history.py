@@ -11,7 +11,7 @@ from gorilla.domain.events import (
     Event,
     Expired,
     Extended,
-    Forced,
+    ForceReleasedEvent,
     GapLifted,
     LeftEvent,
     ReleasedEvent,
@@ -22,7 +22,7 @@ CLOCK_TOLERANCE_MS = 1
 """How much the offset between wall time and cluster time may vary among events that one clock
 stamped."""
 
-Ended = ReleasedEvent | Expired | Forced
+Ended = ReleasedEvent | Expired | ForceReleasedEvent
 
 
 @dataclass(slots=True)
@@ -104,7 +104,7 @@ class ExpectedHistory:
                 self.stories[event.fencing_token] = HoldEvents(event)
             case Extended():
                 self.stories[event.fencing_token].extensions.append(event)
-            case ReleasedEvent() | Expired() | Forced():
+            case ReleasedEvent() | Expired() | ForceReleasedEvent():
                 self.stories[event.fencing_token].end = event
             case GapLifted():
                 self.stories[event.fencing_token] = _hold_for_lifted_gap(event)
@@ -116,7 +116,9 @@ def _hold_for_lifted_gap(event: GapLifted) -> HoldEvents:
     """Return the hold of zero length by which the history records a lifted gap."""
     what = (event.number, event.now_ms, event.wall_ms, event.lock, event.holder)
     grant = Acquired(*what, event.fencing_token, 0, reason="lifted the gap of its policy")
-    return HoldEvents(grant, end=Forced(*what, event.fencing_token, 0, event.reason, event.holder))
+    return HoldEvents(
+        grant, end=ForceReleasedEvent(*what, event.fencing_token, 0, event.reason, event.holder)
+    )
 
 
 class MissingRanges:
@@ -130,7 +132,7 @@ class MissingRanges:
         self._settled_at = dict.fromkeys(before, 0)
         settled_at = behind = 0
         for write in recorded.writes:
-            if write.name == "skip" and write.is_changed and write.before is not None:
+            if write.name == "record_gap" and write.is_changed and write.before is not None:
                 # The event right after a gap may carry a time from before the gap.
                 if write.before.unsettled_ms is None and write.before.number != behind:
                     settled_at = write.before.number

@@ -9,7 +9,7 @@ from typing_extensions import override
 
 from gorilla.domain.commands import Command, Policy
 from gorilla.domain.events import Event
-from gorilla.domain.outcomes import Outcome, Turn
+from gorilla.domain.outcomes import Outcome, WaiterNotification
 from tests.support.sim.record.jobs import Jobs
 from tests.support.sim.record.recorded import DatabaseRecord
 from tests.support.sim.record.votes import VoteCast
@@ -238,7 +238,7 @@ class Effects:
     heard: tuple[str, ...]
     """The origins of its batches."""
     steps: tuple[Step, ...]
-    turns: tuple[Turn, ...] = ()
+    turns: tuple[WaiterNotification, ...] = ()
     leaves_over: bool = False
     """Whether the entry left overdue expiries for the next entry."""
 

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 
 from gorilla.domain.commands import (
     AcquireCommand,
-    Claim,
+    ClaimTurn,
     Command,
     DropPolicy,
     IdempotentCommand,
     Policy,
-    ReleaseFailed,
+    ReleaseAfterFailure,
     SetPolicy,
     UnkeyedCommand,
     is_for_group,
@@ -25,7 +25,7 @@ from gorilla.domain.events import (
     Acquired,
     Event,
     Expired,
-    Forced,
+    ForceReleasedEvent,
     GapLifted,
     LeftEvent,
     QueuedEvent,
@@ -206,7 +206,7 @@ def _find_granted_wait(state: State, step: Step) -> Wait | None:
     if step.command is None or not leases:
         return None
     command = unwrap_command(step.command)
-    if isinstance(command, Claim):
+    if isinstance(command, ClaimTurn):
         return state.waits.get(command.ticket)
     mine, lock = (leases[0].holder, leases[0].session), leases[0].lock
     wanted = tuple(lease.lock for lease in leases)
@@ -227,7 +227,7 @@ def _apply_event(state: State, entry: Effects, step: Step, event: Event) -> None
                 state.cooling[event.lock] = state.now_ms + gap_ms
         case GapLifted():
             state.cooling.pop(event.lock, None)
-        case ReleasedEvent() | Expired() | Forced():
+        case ReleasedEvent() | Expired() | ForceReleasedEvent():
             state.held.get(event.lock, {}).pop(event.fencing_token, None)
         case QueuedEvent():
             wait = state.waits.get(event.ticket) or _new_wait(state, entry, step, event)
@@ -298,7 +298,7 @@ def _apply_policy_effects(state: State, command: UnkeyedCommand, step: Step) -> 
         state.rule(command.policy.prefix, command.policy)
     elif isinstance(command, DropPolicy):
         state.rule(command.prefix, None)
-    elif isinstance(command, ReleaseFailed):
+    elif isinstance(command, ReleaseAfterFailure):
         for event in step.events:
             assert isinstance(event, ReleasedEvent)
             is_latest = state.latest.get(event.lock) == event.fencing_token

@@ -5,11 +5,11 @@ from typing import Any
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
-    Claim,
+    ClaimTurn,
     Command,
     EndSession,
     IdempotentCommand,
-    Leave,
+    LeaveQueue,
     OpenSession,
     Release,
     UnkeyedCommand,
@@ -33,7 +33,7 @@ from gorilla.domain.outcomes import (
     Session,
     SessionAlive,
     SessionEnded,
-    Turn,
+    WaiterNotification,
 )
 from tests.support.sim.record.history import (
     Effects,
@@ -82,7 +82,7 @@ class Log:
     def entry(self, *steps: Step, turns: tuple[int, ...] = (), after_ms: int = 1) -> None:
         effects = self.history.effects
         now_ms = after_ms + (effects[-1].now_ms if effects else 0)
-        told = tuple(Turn("n0/1", ticket, f"s-{ticket}", None) for ticket in turns)
+        told = tuple(WaiterNotification("n0/1", ticket, f"s-{ticket}", None) for ticket in turns)
         heard = ("n0/1",) if steps and steps[0].command is not None else ()
         effects.append(Effects(now_ms / 1_000, len(effects) + 1, now_ms, heard, steps, told))
 
@@ -142,11 +142,13 @@ class Log:
 
     def claim(self, ticket: int, *numbers: int, **more: Any) -> None:
         command = self.asked[ticket]
-        self.grant(command, *numbers, by=Claim(ticket, more.pop("secret", command.secret)), **more)
+        self.grant(
+            command, *numbers, by=ClaimTurn(ticket, more.pop("secret", command.secret)), **more
+        )
 
     def leave(self, ticket: int, why: WaitEndReason = WaitEndReason.HUNG_UP, **more: Any) -> None:
         left = self._left(ticket, why)
-        self.do(Leave(ticket, self.asked[ticket].secret), Done(), *left, **more)
+        self.do(LeaveQueue(ticket, self.asked[ticket].secret), Done(), *left, **more)
 
     def again(self, command: AnyAcquire, ticket: int) -> None:
         """Add an entry in which a waiter repeats its request."""

@@ -176,7 +176,7 @@ async def test_token_revoked_during_an_acquire_undoes_the_grant_unless_a_retry_a
         slow.node.is_deaf = True
         first = asyncio.ensure_future(send(slow))
         async with asyncio.timeout(5):
-            while not table.held:
+            while not table.lease_count:
                 await asyncio.sleep(0.001)
         slow.node.is_deaf = False
         if retry in {"same key", "same owner"}:
@@ -186,7 +186,7 @@ async def test_token_revoked_during_an_acquire_undoes_the_grant_unless_a_retry_a
         refused = (await first).json
 
         assert (refused["results"][0] if path == "batch" else refused)["status"] == 401
-        assert table.held == (0 if retry == "none" else 2 if path == "locks" else 1)
+        assert table.lease_count == (0 if retry == "none" else 2 if path == "locks" else 1)
 
 
 async def acquire_lock_group_and_session(api, who):

@@ -6,16 +6,16 @@ import re
 
 import pytest
 
-from gorilla.api.declaration import PUBLIC_PERMISSION, Scope
+from gorilla.api.declaration import PUBLIC_PERMISSION, PermissionScope
 from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL
 from gorilla.service.access.authentication import (
     AccessMode,
-    ConfiguredRule,
+    AccessRuleKind,
+    ConfiguredAccessRule,
     ConfiguredTokens,
-    RuleKind,
     VerifiedCredential,
     hash_token,
 )
@@ -77,9 +77,9 @@ async def test_a_right_applies_only_within_its_prefix():
                 continue
             answered = await status(api, "a", route), await status(api, "a", route, "b%2Fx")
             allowed = tuple(each not in DENIED for each in answered)
-            if permission.scope is Scope.LOCK:
+            if permission.scope is PermissionScope.LOCK:
                 assert allowed == (True, False), route.operation_id
-            elif permission.scope is Scope.ALL:
+            elif permission.scope is PermissionScope.ALL:
                 assert allowed == (False, False), route.operation_id
             else:
                 assert allowed == (True, True), route.operation_id
@@ -315,9 +315,11 @@ async def test_an_explanation_distinguishes_identities_with_the_same_owner_name(
 async def test_an_operator_is_shown_only_the_configured_access_rules_that_its_own_rights_cover():
     lock = grant(Right.LOCK, prefixes=("a/b",))
     rules = (
-        ConfiguredRule(kind=RuleKind.TOKEN, name="chief", grant=grant(ALL)),
-        ConfiguredRule(kind=RuleKind.CERTIFICATE, name="*.ci.example", grant=lock),
-        ConfiguredRule(kind=RuleKind.ISSUER, name="github", grant=lock, claims={"job": 7}),
+        ConfiguredAccessRule(kind=AccessRuleKind.TOKEN, name="chief", grant=grant(ALL)),
+        ConfiguredAccessRule(kind=AccessRuleKind.CERTIFICATE, name="*.ci.example", grant=lock),
+        ConfiguredAccessRule(
+            kind=AccessRuleKind.ISSUER, name="github", grant=lock, claims={"job": 7}
+        ),
     )
     async with guarded_api() as api:
         path = "/api/v1/access/tokens"
@@ -341,7 +343,7 @@ async def test_an_operator_is_shown_only_the_configured_access_rules_that_its_ow
 
 async def test_reusing_the_name_of_a_configured_token_needs_all_of_its_rights():
     async with guarded_api() as api:
-        chief = ConfiguredRule(kind=RuleKind.TOKEN, name="chief", grant=grant(ALL))
+        chief = ConfiguredAccessRule(kind=AccessRuleKind.TOKEN, name="chief", grant=grant(ALL))
         api.api.api._access._control.configured_rules = (chief,)
         await api.allow("some", grant(Right.OPERATE, prefixes=("a/",)))
         body = {"name": "chief", "grants": [{"may": ["operate"], "prefixes": ["a/"]}]}

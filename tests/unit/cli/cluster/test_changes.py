@@ -7,20 +7,20 @@ import signal
 
 import pytest
 
-from gorilla.cli.cluster.changes import make_change
-from gorilla.cli.cluster.impact import Change, compute_impact
+from gorilla.cli.cluster.changes import apply_cluster_change
+from gorilla.cli.cluster.impact import RequestedClusterChange, compute_impact
 from gorilla.cli.cluster.status import wait_until_healthy, watch
-from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.terminal.output import Output
 from gorilla.client.core.ports import NotSent
 from gorilla.client.errors import ChangeRefused, OutcomeUnknown, Refusal, Unavailable
-from gorilla.diagnosis.problems import Quorum
+from gorilla.diagnosis.problems import QuorumStatus
 from gorilla.wire.problem_body import ProblemBody
 from tests.support.cli.cluster_views import FakeProbe, report, view
 
 
 class FakeCli:
-    """A fake ``Cli`` that captures the output, with a user who confirms or declines."""
+    """A fake ``CliState`` that captures the output, with a user who confirms or declines."""
 
     def __init__(self, *, form="table", says=True):
         self.stdout, self.stderr = io.StringIO(), io.StringIO()
@@ -31,7 +31,7 @@ class FakeCli:
     def confirm(self, question, *, yes):
         self.questions.append((question, yes))
         if not (yes or self.says):
-            raise CommandError("Nothing was done.", Exit.CONFLICT)
+            raise CommandError("Nothing was done.", ExitCode.CONFLICT)
 
 
 def change_options(**changes):
@@ -55,7 +55,7 @@ class ScriptedChange:
         return found
 
 
-REMOVE = Change(kind="remove", member="n3")
+REMOVE = RequestedClusterChange(kind="remove", member="n3")
 STEPS = ("remove n3",)
 
 
@@ -73,7 +73,7 @@ def test_change_is_previewed_confirmed_and_applied_once():
         report("n1", "n2", steps=STEPS), report("n1", "n2", steps=STEPS, done=True)
     )
 
-    make_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options())
+    apply_cluster_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options())
 
     assert ask.asked == [True, False]
     assert screen.questions == [("Fewer members may fail after this. Continue?", False)]
@@ -85,7 +85,7 @@ def test_declined_confirmation_applies_no_change():
     screen, ask = FakeCli(says=False), ScriptedChange(report("n1", "n2", steps=STEPS))
 
     with pytest.raises(CommandError):
-        make_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options())
+        apply_cluster_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options())
 
     assert ask.asked == [True]
 
@@ -93,8 +93,12 @@ def test_declined_confirmation_applies_no_change():
 def test_change_without_steps_needs_no_confirmation():
     screen, ask = FakeCli(says=False), ScriptedChange(report("n1", "n2", "n3"))
 
-    make_change(
-        screen, FakeProbe(view(3)), Change(kind="transfer", member="n1"), ask, **change_options()
+    apply_cluster_change(
+        screen,
+        FakeProbe(view(3)),
+        RequestedClusterChange(kind="transfer", member="n1"),
+        ask,
+        **change_options(),
     )
 
     assert ask.asked == [True]
@@ -105,8 +109,12 @@ def test_change_without_steps_needs_no_confirmation():
 def test_transfer_to_the_current_leader_is_reported_as_done(form):
     screen, ask = FakeCli(form=form), ScriptedChange(report("n1", "n2", "n3"))
 
-    make_change(
-        screen, FakeProbe(view(3)), Change(kind="transfer", member="id-n1"), ask, **change_options()
+    apply_cluster_change(
+        screen,
+        FakeProbe(view(3)),
+        RequestedClusterChange(kind="transfer", member="id-n1"),
+        ask,
+        **change_options(),
     )
 
     told = screen.stdout.getvalue()
@@ -119,10 +127,10 @@ def test_transfer_to_the_current_leader_is_reported_as_done(form):
 def test_dry_run_of_a_no_op_change_lists_no_steps():
     screen, ask = FakeCli(form="json"), ScriptedChange(report("n1", "n2", "n3"))
 
-    make_change(
+    apply_cluster_change(
         screen,
         FakeProbe(view(3)),
-        Change(kind="transfer", member="n1"),
+        RequestedClusterChange(kind="transfer", member="n1"),
         ask,
         **change_options(dry_run=True),
     )
@@ -133,7 +141,7 @@ def test_dry_run_of_a_no_op_change_lists_no_steps():
 def test_dry_run_json_has_the_quorum_at_each_stage():
     screen, ask = FakeCli(form="json"), ScriptedChange(report("n1", "n2", steps=STEPS))
 
-    make_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options(dry_run=True))
+    apply_cluster_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options(dry_run=True))
 
     assert json.loads(screen.stdout.getvalue())["stages"] == [
         {"when": "now", "members": ["n1", "n2", "n3"], "up": 3, "quorum": 2, "mayFail": 1},
@@ -146,7 +154,7 @@ def test_change_with_an_unknown_outcome_is_not_retried():
     ask = ScriptedChange(report("n1", "n2", steps=STEPS), OutcomeUnknown("no answer"))
 
     with pytest.raises(OutcomeUnknown):
-        make_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options(yes=True))
+        apply_cluster_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options(yes=True))
 
     assert ask.asked == [True, False]
     assert "Check gorilla cluster status" in screen.stderr.getvalue()
@@ -157,7 +165,7 @@ def test_quorum_table_is_shown_only_for_a_no_quorum_refusal(reason, shown):
     screen, ask = FakeCli(), ScriptedChange(change_refused_error(reason))
 
     with pytest.raises(ChangeRefused):
-        make_change(
+        apply_cluster_change(
             screen, FakeProbe(view(3, down=("n2",))), REMOVE, ask, **change_options(yes=True)
         )
 
@@ -171,7 +179,9 @@ def test_force_prints_a_warning_and_the_prompt_mentions_quorum_loss():
         report("n1", "n2", steps=STEPS), report("n1", "n2", steps=STEPS, done=True)
     )
 
-    make_change(screen, FakeProbe(view(3, down=("n2",))), REMOVE, ask, **change_options(force=True))
+    apply_cluster_change(
+        screen, FakeProbe(view(3, down=("n2",))), REMOVE, ask, **change_options(force=True)
+    )
 
     assert "--force skips the checks" in screen.stderr.getvalue()
     assert screen.questions[0][0].startswith("The cluster will have NO QUORUM.")
@@ -181,7 +191,9 @@ def test_no_change_is_requested_without_a_leader():
     ask = ScriptedChange()
 
     with pytest.raises(Unavailable, match="n1 knows no leader"):
-        make_change(FakeCli(), FakeProbe(view(3, leader=None)), REMOVE, ask, **change_options())
+        apply_cluster_change(
+            FakeCli(), FakeProbe(view(3, leader=None)), REMOVE, ask, **change_options()
+        )
 
     assert ask.asked == []
 
@@ -212,7 +224,7 @@ def test_waiting_for_health_fails_after_its_time_limit():
     with pytest.raises(CommandError, match="Not healthy after 5 s: n3") as ended:
         wait_until_healthy(cluster, screen.out, limit_s=5, pause=pauses.append)
 
-    assert ended.value.code == Exit.CONFLICT
+    assert ended.value.code == ExitCode.CONFLICT
     assert "itself was made" in str(ended.value)
 
 
@@ -245,7 +257,7 @@ def test_status_watch_prints_successive_pages_and_reports_an_outage(form):
 
 
 def make_change_spec(kind, member="", leaving=""):
-    return Change(kind=kind, member=member, leaving=leaving)
+    return RequestedClusterChange(kind=kind, member=member, leaving=leaving)
 
 
 def stage_counts(stages):
@@ -257,7 +269,7 @@ def stage_counts(stages):
     [(1, 1, 0), (2, 2, 0), (3, 2, 1), (4, 3, 1), (5, 3, 2), (6, 4, 2), (7, 4, 3)],
 )
 def test_quorum_and_fault_tolerance_follow_from_the_cluster_size(count, quorum, tolerates):
-    stage = Quorum.of(view(count).members)
+    stage = QuorumStatus.of(view(count).members)
 
     assert (stage.needed, stage.tolerates, stage.spare_members) == (quorum, tolerates, tolerates)
     said = report(*stage.members)

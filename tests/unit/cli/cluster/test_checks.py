@@ -13,10 +13,20 @@ from gorilla.cli.cluster.checks import (
     estimate_clock_rate,
     estimate_wall_clock_offset,
 )
-from gorilla.cli.cluster.evidence import AddressResult, Certificate, RoundTripTimings, WaitResult
+from gorilla.cli.cluster.evidence import (
+    AddressProbeResult,
+    CertificateStatus,
+    LongWaitProbeResult,
+    RoundTripTimings,
+)
 from gorilla.daemon.commands import doctor as examining
 from gorilla.diagnosis.checks import FREE_BYTES_MIN
-from gorilla.diagnosis.findings import Check, Grade, Verdict, build_diagnosis
+from gorilla.diagnosis.findings import (
+    CheckCategory,
+    DiagnosisVerdict,
+    FindingSeverity,
+    build_diagnosis,
+)
 from gorilla.domain import limits
 from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody
 from tests.support.cli.cluster_views import certificate
@@ -39,14 +49,22 @@ from tests.support.cli.doctor_cases import (
 def test_healthy_cluster_has_only_ok_findings():
     findings = run_checks(evidence(*three(), trips=RoundTripTimings(seconds=(0.003, 0.004))))
 
-    assert {one.grade for one in findings} == {Grade.OK}
+    assert {one.grade for one in findings} == {FindingSeverity.OK}
     assert {one.check for one in findings} >= {
-        Check.SETTINGS, Check.REACHABLE, Check.QUORUM, Check.AGREEMENT, Check.VERSIONS, Check.READY,
-        Check.LAG, Check.CLOCK, Check.DATABASE, Check.ROUND_TRIP,
-    }  # fmt: skip
+        CheckCategory.SETTINGS,
+        CheckCategory.REACHABLE,
+        CheckCategory.QUORUM,
+        CheckCategory.AGREEMENT,
+        CheckCategory.VERSIONS,
+        CheckCategory.READY,
+        CheckCategory.LAG,
+        CheckCategory.CLOCK,
+        CheckCategory.DATABASE,
+        CheckCategory.ROUND_TRIP,
+    }
     judged = build_diagnosis(findings, reached=True)
-    assert judged.verdict is Verdict.HEALTHY
-    order = list(Check)
+    assert judged.verdict is DiagnosisVerdict.HEALTHY
+    order = list(CheckCategory)
     assert [one.check for one in judged.findings] == sorted(
         (one.check for one in findings), key=order.index
     )
@@ -64,22 +82,24 @@ def test_every_finding_that_is_not_ok_has_a_remedy():
 
     findings = run_checks(seen)
 
-    assert all(one.remedy for one in findings if one.grade is not Grade.OK)
-    assert build_diagnosis(findings, reached=True).verdict is Verdict.BAD
+    assert all(one.remedy for one in findings if one.grade is not FindingSeverity.OK)
+    assert build_diagnosis(findings, reached=True).verdict is DiagnosisVerdict.BAD
 
 
 def test_each_silent_endpoint_has_a_finding_and_the_verdict_is_unreachable():
     findings = run_checks(evidence(silent_address("db-a"), silent_address("db-b")))
 
-    assert len(found(findings, Check.REACHABLE)) == 2
-    assert build_diagnosis(findings, reached=False).verdict is Verdict.UNREACHABLE
+    assert len(found(findings, CheckCategory.REACHABLE)) == 2
+    assert build_diagnosis(findings, reached=False).verdict is DiagnosisVerdict.UNREACHABLE
 
 
 def test_down_member_is_a_problem_but_one_that_only_the_cli_cannot_reach_is_a_warning():
     down = {"down": ("n3",)}
-    bad = found(check_cluster(evidence(node("n1", **down), silent_address("n3"))), Check.REACHABLE)
+    bad = found(
+        check_cluster(evidence(node("n1", **down), silent_address("n3"))), CheckCategory.REACHABLE
+    )
     hidden = evidence(node("n1"), node("n2"), silent_address("n3", given=False))
-    told = found(check_cluster(hidden), Check.REACHABLE)
+    told = found(check_cluster(hidden), CheckCategory.REACHABLE)
 
     assert bad[-1][0] == "bad"
     assert told[-1] == (
@@ -92,13 +112,13 @@ def test_down_member_is_a_problem_but_one_that_only_the_cli_cannot_reach_is_a_wa
 
 @pytest.mark.parametrize("others", [[], [node("n1", down=("n3",))], [node("n1"), node("n2")]])
 def test_remedy_for_a_rejected_certificate_does_not_say_to_start_the_node(others):
-    refused = Certificate(ends=None, failure="certificate has expired")
+    refused = CertificateStatus(ends=None, failure="certificate has expired")
     hidden = msgspec.structs.replace(silent_address("n3"), certificate=refused)
 
     *_, finding = (
         one
         for one in check_cluster(evidence(*others, hidden))
-        if one.check is Check.REACHABLE and one.about == "n3"
+        if one.check is CheckCategory.REACHABLE and one.about == "n3"
     )
 
     assert finding.remedy == "Something answers there: see the finding on its certificate."
@@ -112,8 +132,8 @@ def test_connected_but_silent_member_counts_as_down():
 
     findings = list(check_cluster(seen))
 
-    assert found(findings, Check.REACHABLE)[-1][0] == "bad"
-    assert found(findings, Check.QUORUM)[0][2] == (
+    assert found(findings, CheckCategory.REACHABLE)[-1][0] == "bad"
+    assert found(findings, CheckCategory.QUORUM)[0][2] == (
         "n1 leads; 2 of 3 members are up and 2 are needed, so no more may fail."
     )
 
@@ -132,7 +152,7 @@ def test_connected_but_silent_member_counts_as_down():
 def test_quorum_finding_depends_on_the_cluster_size_and_the_members_down(count, down, grade, part):
     seen = evidence(node("n1", count=count, down=down))
 
-    told = found(check_cluster(seen), Check.QUORUM)[-1]
+    told = found(check_cluster(seen), CheckCategory.QUORUM)[-1]
 
     assert told[0] == grade
     assert part in told[2]
@@ -148,7 +168,7 @@ def test_without_a_majority_the_remedy_is_a_restore_not_a_replacement():
 
 
 def test_a_majority_without_a_leader_is_reported_as_a_problem():
-    told = found(check_cluster(evidence(node("n1", leader=None))), Check.QUORUM)
+    told = found(check_cluster(evidence(node("n1", leader=None))), CheckCategory.QUORUM)
 
     assert told == [
         ("bad", "shop", "No leader is known, though 3 of 3 members are up and 2 are needed.")
@@ -158,7 +178,7 @@ def test_a_majority_without_a_leader_is_reported_as_a_problem():
 def test_starting_node_does_not_trigger_the_advice_to_add_members():
     alone = {"count": 1, "leader": None, "term": 0, "caught_up": False, "starting": "it reads"}
 
-    assert found(check_cluster(evidence(node("n1", **alone))), Check.QUORUM) == [
+    assert found(check_cluster(evidence(node("n1", **alone))), CheckCategory.QUORUM) == [
         ("warning", "shop", "n1 is starting: it reads.")
     ]
 
@@ -168,30 +188,34 @@ def test_two_leaders_are_a_problem_in_the_same_term_and_a_warning_in_different_t
     later = evidence(node("n1"), node("n2", leader="n2", term=8))
 
     assert "n1 and n2 each say that they lead term 7." in [
-        text for _, _, text in found(check_cluster(same), Check.AGREEMENT)
+        text for _, _, text in found(check_cluster(same), CheckCategory.AGREEMENT)
     ]
-    assert found(check_cluster(later), Check.AGREEMENT) == [
+    assert found(check_cluster(later), CheckCategory.AGREEMENT) == [
         ("warning", "n1", "It is in term 7, but n2 is in term 8.")
     ]
 
 
 def test_replica_states_that_differ_at_one_log_index_are_reported_as_a_problem():
-    told = found(check_cluster(evidence(node("n1"), node("n2", chain="cd"))), Check.AGREEMENT)
+    told = found(
+        check_cluster(evidence(node("n1"), node("n2", chain="cd"))), CheckCategory.AGREEMENT
+    )
     elsewhere = evidence(node("n1"), node("n2", chain="cd", applied_index=99))
 
     assert told == [("bad", "state", "n1 and n2 applied 100 entries, but differ.")]
-    assert found(check_cluster(elsewhere), Check.AGREEMENT)[0][0] == "ok"
+    assert found(check_cluster(elsewhere), CheckCategory.AGREEMENT)[0][0] == "ok"
 
 
 def test_endpoints_of_two_different_clusters_are_reported_as_a_problem():
-    told = found(check_cluster(evidence(node("n1"), node("n2", cluster_id="c2"))), Check.AGREEMENT)
+    told = found(
+        check_cluster(evidence(node("n1"), node("n2", cluster_id="c2"))), CheckCategory.AGREEMENT
+    )
 
     assert ("bad", "clusters", "The addresses belong to 2 clusters: n1 and n2.") in told
 
 
 def test_node_waiting_to_be_added_is_not_counted_as_a_second_cluster():
     alone = {"count": 1, "cluster_id": "", "leader": None, "term": 0, "caught_up": False}
-    waiting = AddressResult(
+    waiting = AddressProbeResult(
         **struct_fields(
             node("n3", **alone), ready=False, unready="this node belongs to no cluster yet"
         )
@@ -199,16 +223,16 @@ def test_node_waiting_to_be_added_is_not_counted_as_a_second_cluster():
 
     findings = run_checks(evidence(node("n1", down=("n3",)), waiting))
 
-    assert [grade for grade, _, _ in found(findings, Check.AGREEMENT)] == ["ok"]
-    assert [one.remedy for one in findings if one.grade is Grade.BAD] == [
+    assert [grade for grade, _, _ in found(findings, CheckCategory.AGREEMENT)] == ["ok"]
+    assert [one.remedy for one in findings if one.grade is FindingSeverity.BAD] == [
         "Add it: gorilla cluster replace n3 (or add, if it was never a member)."
     ]
-    assert "n1 leads; 2 of 3" in found(findings, Check.QUORUM)[0][2]
+    assert "n1 leads; 2 of 3" in found(findings, CheckCategory.QUORUM)[0][2]
 
 
 def test_mixed_versions_are_reported_as_an_unfinished_upgrade():
     mixed = {"n3": {"version": "1.1.0"}}
-    told = found(check_cluster(evidence(node("n1", members=mixed))), Check.VERSIONS)
+    told = found(check_cluster(evidence(node("n1", members=mixed))), CheckCategory.VERSIONS)
 
     assert told[0][2] == "An upgrade is not finished: n1, n2 1.0.0; n3 1.1.0."
 
@@ -218,29 +242,29 @@ def test_cluster_version_below_what_all_members_support_is_an_unfinalised_upgrad
     one_old = {**second, "n3": {"feature_level": 1}}
     unknown = {**second, "n3": {"feature_level": None}}
 
-    told = found(check_cluster(evidence(node("n1", members=second))), Check.VERSIONS)
+    told = found(check_cluster(evidence(node("n1", members=second))), CheckCategory.VERSIONS)
 
     assert told[-1][2] == "The cluster version is 1, but every member supports 2."
     for members in (one_old, unknown):
         seen = evidence(node("n1", members=members))
-        assert len(found(check_cluster(seen), Check.VERSIONS)) == 1
+        assert len(found(check_cluster(seen), CheckCategory.VERSIONS)) == 1
 
 
 def test_lag_above_a_thousand_entries_is_a_warning():
     behind = {"n2": {"lag": 1001}, "n3": {"lag": 1000}}
-    told = found(check_cluster(evidence(node("n1", members=behind))), Check.LAG)
+    told = found(check_cluster(evidence(node("n1", members=behind))), CheckCategory.LAG)
 
     assert told == [("warning", "n2", "It is 1001 entries behind the leader.")]
 
 
 def test_a_drained_node_is_a_warning_and_an_unready_node_is_a_problem():
     drained = evidence(node("n1", draining=True))
-    unready = AddressResult(
+    unready = AddressProbeResult(
         **{**struct_fields(node("n1")), "ready": False, "unready": "No leader."}
     )
 
-    assert found(check_cluster(drained), Check.READY)[0][0] == "warning"
-    assert found(check_cluster(evidence(unready)), Check.READY) == [
+    assert found(check_cluster(drained), CheckCategory.READY)[0][0] == "warning"
+    assert found(check_cluster(evidence(unready)), CheckCategory.READY) == [
         ("bad", "n1", "It is not ready: No leader.")
     ]
 
@@ -272,19 +296,19 @@ def test_missing_or_failing_snapshots_and_history_are_reported(snapshots, histor
         )
     )
 
-    assert [grade for grade, _, _ in found(check_cluster(seen), Check.DATABASE)] == grades
+    assert [grade for grade, _, _ in found(check_cluster(seen), CheckCategory.DATABASE)] == grades
 
 
 def test_disk_data_loss_is_reported_until_the_member_is_replaced():
     def judged(**changes):
         seen = evidence(*three(members={"n2": {"disk_losses": 2, **changes}}))
-        [finding] = [one for one in check_cluster(seen) if one.check is Check.DISK]
+        [finding] = [one for one in check_cluster(seen) if one.check is CheckCategory.DISK]
         assert finding.about == "n2"
         return finding
 
-    assert judged(relearning=True).grade is Grade.BAD
+    assert judged(relearning=True).grade is FindingSeverity.BAD
     assert "does not vote" in judged(relearning=True).text
-    assert judged().grade is Grade.WARNING
+    assert judged().grade is FindingSeverity.WARNING
     assert "2 times" in judged().text
     assert "gorilla cluster replace n2" in judged().remedy
 
@@ -294,26 +318,26 @@ def test_a_member_without_a_vote_does_not_count_towards_the_quorum():
         *three(down=("n3",), members={"n2": {"disk_losses": 1, "relearning": True}}),
     )
 
-    [(grade, _, text), *_] = found(check_cluster(seen), Check.QUORUM)
+    [(grade, _, text), *_] = found(check_cluster(seen), CheckCategory.QUORUM)
     assert grade == "bad"
     assert "1 of 3 members" in text
 
 
 def test_balancer_that_reaches_only_one_of_several_nodes_is_a_warning():
-    good = found(check_endpoints(evidence(balancer("n1", "n2", "n1"))), Check.BALANCER)
-    one = found(check_endpoints(evidence(balancer("n1", "n1", "n1"))), Check.BALANCER)
+    good = found(check_endpoints(evidence(balancer("n1", "n2", "n1"))), CheckCategory.BALANCER)
+    one = found(check_endpoints(evidence(balancer("n1", "n1", "n1"))), CheckCategory.BALANCER)
     alone = evidence(balancer("n1", "n1", samples=(make_sample(count=1),)))
 
     assert [grade for grade, _, _ in good] == ["ok"]
     assert one[0][2] == "It is not a member's address, and n1 alone answered 3 requests."
-    assert found(check_endpoints(alone), Check.BALANCER)[0][0] == "ok"
+    assert found(check_endpoints(alone), CheckCategory.BALANCER)[0][0] == "ok"
 
 
 def test_each_nodes_certificate_expiry_and_refused_renewal_are_reported():
     nodes = three(certificate=certificate(40))
     nodes[1] = node("n2", certificate=certificate(6, refused="2025-05-04T09:00:00"))
 
-    told = found(check_endpoints(evidence(*nodes)), Check.TLS)
+    told = found(check_endpoints(evidence(*nodes)), CheckCategory.TLS)
 
     assert [(grade, about) for grade, about, _ in told] == [
         ("ok", "n1"),
@@ -328,7 +352,7 @@ def test_each_nodes_certificate_expiry_and_refused_renewal_are_reported():
 def test_node_without_tls_in_a_tls_cluster_is_a_warning():
     nodes = [node("n1", certificate=certificate(40)), node("n2"), node("n3")]
 
-    told = found(check_endpoints(evidence(*nodes)), Check.TLS)
+    told = found(check_endpoints(evidence(*nodes)), CheckCategory.TLS)
 
     assert [(grade, about) for grade, about, _ in told] == [
         ("ok", "n1"),
@@ -338,7 +362,7 @@ def test_node_without_tls_in_a_tls_cluster_is_a_warning():
 
 
 def test_endpoints_that_are_member_addresses_are_not_reported_as_load_balancers():
-    assert found(check_endpoints(evidence(*three())), Check.BALANCER) == []
+    assert found(check_endpoints(evidence(*three())), CheckCategory.BALANCER) == []
 
 
 @pytest.mark.parametrize(
@@ -350,10 +374,10 @@ def test_endpoints_that_are_member_addresses_are_not_reported_as_load_balancers(
     ],
 )
 def test_wait_cut_short_by_a_load_balancer_is_graded_bad(code, took_s, grade):
-    passed = WaitResult(requested_s=20.0, took_s=took_s, code=code)
+    passed = LongWaitProbeResult(requested_s=20.0, took_s=took_s, code=code)
     seen = evidence(balancer("n1", "n2", waited=passed))
 
-    assert found(check_endpoints(seen), Check.BALANCER)[-1][0] == grade
+    assert found(check_endpoints(seen), CheckCategory.BALANCER)[-1][0] == grade
 
 
 @pytest.mark.parametrize(
@@ -361,10 +385,10 @@ def test_wait_cut_short_by_a_load_balancer_is_graded_bad(code, took_s, grade):
     [(-1, "bad"), (6.9, "bad"), (7.1, "warning"), (29.9, "warning"), (30.1, "ok")],
 )
 def test_certificate_is_graded_by_the_days_until_it_expires(days, grade):
-    ending = Certificate(ends=NOW + timedelta(days=days))
+    ending = CertificateStatus(ends=NOW + timedelta(days=days))
     seen = evidence(balancer("n1", "n2", certificate=ending), client_certificate=ending)
 
-    told = found(check_endpoints(seen), Check.TLS)
+    told = found(check_endpoints(seen), CheckCategory.TLS)
 
     assert [one[:2] for one in told] == [
         (grade, "127.0.0.9:4080"),
@@ -373,8 +397,10 @@ def test_certificate_is_graded_by_the_days_until_it_expires(days, grade):
 
 
 def test_a_certificate_that_fails_verification_is_graded_bad():
-    refused = Certificate(ends=NOW + timedelta(days=90), failure="it is signed by nobody we know")
-    told = found(check_endpoints(evidence(balancer("n1", certificate=refused))), Check.TLS)
+    refused = CertificateStatus(
+        ends=NOW + timedelta(days=90), failure="it is signed by nobody we know"
+    )
+    told = found(check_endpoints(evidence(balancer("n1", certificate=refused))), CheckCategory.TLS)
 
     assert told[0][0] == "bad"
     assert "signed by nobody we know" in told[0][2]
@@ -382,20 +408,22 @@ def test_a_certificate_that_fails_verification_is_graded_bad():
 
 def test_unencrypted_token_and_readable_secret_file_are_warnings_except_on_loopback():
     far = node("n1")
-    far = AddressResult(**struct_fields(far, url="http://10.0.0.7:4000"))
+    far = AddressProbeResult(**struct_fields(far, url="http://10.0.0.7:4000"))
     told = evidence(far, node("n2"), has_token=True, open_files=("/etc/x.toml",))
     near = evidence(*three(), has_token=True)
 
     about = [
-        name for grade, name, _ in found(check_endpoints(told), Check.SETTINGS) if grade != "ok"
+        name
+        for grade, name, _ in found(check_endpoints(told), CheckCategory.SETTINGS)
+        if grade != "ok"
     ]
     assert about == ["token", "/etc/x.toml"]
-    assert worst_grade(check_endpoints(near)) is Grade.OK
+    assert worst_grade(check_endpoints(near)) is FindingSeverity.OK
 
 
 def test_single_endpoint_is_a_warning_unless_it_is_a_balancer():
-    one = found(check_endpoints(evidence(node("n2"))), Check.SETTINGS)
-    enough = found(check_endpoints(evidence(balancer("n1", "n2"))), Check.SETTINGS)
+    one = found(check_endpoints(evidence(node("n2"))), CheckCategory.SETTINGS)
+    enough = found(check_endpoints(evidence(balancer("n1", "n2"))), CheckCategory.SETTINGS)
 
     assert [grade for grade, _, _ in one] == ["ok", "warning"]
     assert [grade for grade, _, _ in enough] == ["ok"]
@@ -412,7 +440,7 @@ def test_single_endpoint_is_a_warning_unless_it_is_a_balancer():
     ],
 )
 def test_round_trip_time_is_graded_by_its_median(trips, grade):
-    told = found(check_endpoints(evidence(*three(), trips=trips)), Check.ROUND_TRIP)
+    told = found(check_endpoints(evidence(*three(), trips=trips)), CheckCategory.ROUND_TRIP)
 
     assert [one[0] for one in told] == [grade]
 
@@ -429,7 +457,7 @@ def test_round_trip_time_is_graded_by_its_median(trips, grade):
     ],
 )
 def test_clock_drift_above_0_1_percent_is_reported_as_a_problem(uptime, grade):
-    told = found(check_machines(evidence(node("n1", late={"uptime": uptime}))), Check.CLOCK)
+    told = found(check_machines(evidence(node("n1", late={"uptime": uptime}))), CheckCategory.CLOCK)
 
     assert [one[0] for one in told] == [grade]
 
@@ -451,7 +479,9 @@ def test_clock_rate_limit_equals_the_drift_that_leases_tolerate():
 def test_wall_clock_skew_is_reported_as_a_warning(ahead_s, count):
     seen = evidence(node("n1", date_s=WALL_S + ahead_s))
 
-    told = [one for one in found(check_machines(seen), Check.CLOCK) if "wall clock" in one[2]]
+    told = [
+        one for one in found(check_machines(seen), CheckCategory.CLOCK) if "wall clock" in one[2]
+    ]
 
     assert [grade for grade, _, _ in told] == ["warning"] * count
 
@@ -474,7 +504,7 @@ def test_nodes_reached_through_mapped_addresses_are_still_checked():
     """With published container ports, the members' addresses are in another network."""
     figures = {"gorilla_data_free_bytes": 5e9}
     mapped = [
-        AddressResult(
+        AddressProbeResult(
             **struct_fields(
                 node(name), url=f"http://127.0.0.1:{port}", member=None, metrics=figures
             )
@@ -485,17 +515,17 @@ def test_nodes_reached_through_mapped_addresses_are_still_checked():
 
     findings = run_checks(evidence(*mapped, *hidden))
 
-    assert worst_grade(findings) is Grade.OK
-    assert [about for _, about, _ in found(findings, Check.DISK)] == ["n1", "n2", "n3"]
-    assert found(findings, Check.BALANCER)[0][2] == "Another address of n1."
+    assert worst_grade(findings) is FindingSeverity.OK
+    assert [about for _, about, _ in found(findings, CheckCategory.DISK)] == ["n1", "n2", "n3"]
+    assert found(findings, CheckCategory.BALANCER)[0][2] == "Another address of n1."
 
 
 def test_unknown_free_space_gets_no_finding():
-    seen = AddressResult(
+    seen = AddressProbeResult(
         **struct_fields(node("n1"), metrics={"gorilla_data_free_bytes": float("nan")})
     )
 
-    assert found(check_machines(evidence(seen)), Check.DISK) == []
+    assert found(check_machines(evidence(seen)), CheckCategory.DISK) == []
 
 
 @pytest.mark.parametrize(
@@ -503,9 +533,9 @@ def test_unknown_free_space_gets_no_finding():
 )
 def test_free_space_thresholds_match_those_of_gorillad_doctor(free_mib, grade):
     figures = {"gorilla_data_free_bytes": free_mib * 1024 * 1024}
-    seen = AddressResult(**struct_fields(node("n1"), metrics=figures))
+    seen = AddressProbeResult(**struct_fields(node("n1"), metrics=figures))
 
-    told = found(check_machines(evidence(seen)), Check.DISK)
+    told = found(check_machines(evidence(seen)), CheckCategory.DISK)
 
     assert [one[0] for one in told] == [grade]
     assert FREE_BYTES_MIN == examining.FREE_BYTES_MIN
@@ -518,17 +548,17 @@ def test_slow_disk_and_nearly_exhausted_file_descriptors_are_reported():
         "process_open_fds": 900.0,
         "process_max_fds": 1024.0,
     }
-    seen = evidence(AddressResult(**struct_fields(node("n1"), metrics=figures)))
+    seen = evidence(AddressProbeResult(**struct_fields(node("n1"), metrics=figures)))
 
-    assert "60 ms on average" in found(check_machines(seen), Check.DISK)[0][2]
-    assert "900 of at most 1024" in found(check_machines(seen), Check.RESOURCES)[0][2]
+    assert "60 ms on average" in found(check_machines(seen), CheckCategory.DISK)[0][2]
+    assert "900 of at most 1024" in found(check_machines(seen), CheckCategory.RESOURCES)[0][2]
 
 
 def test_two_urls_of_one_node_count_as_a_single_endpoint():
     respelled = msgspec.structs.replace(node("n1"), url="http://localhost:4000")
 
-    one = found(check_endpoints(evidence(node("n1"), respelled)), Check.SETTINGS)
-    two = found(check_endpoints(evidence(node("n2"), respelled)), Check.SETTINGS)
+    one = found(check_endpoints(evidence(node("n1"), respelled)), CheckCategory.SETTINGS)
+    two = found(check_endpoints(evidence(node("n2"), respelled)), CheckCategory.SETTINGS)
 
     assert one[-1][2].startswith("The only endpoint is n1")
     assert [grade for grade, _, _ in two] == ["ok"]

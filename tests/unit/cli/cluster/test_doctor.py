@@ -9,8 +9,8 @@ import pytest
 
 from gorilla.cli.cluster.certificates import CertificateError, parse_expiry, read_certificate_file
 from gorilla.cli.cluster.doctor import (
-    _detail_suffix,
     _find_member_at,
+    _format_detail_suffix,
     _merge_findings,
     _resolve_url,
     _response_detail,
@@ -20,7 +20,7 @@ from gorilla.cli.cluster.probe import _parse_date_header
 from gorilla.cli.failures import error_code
 from gorilla.client.core.ports import HttpResponse
 from gorilla.client.errors import OutcomeUnknown, Refusal, RequestRefused, Unavailable
-from gorilla.diagnosis.findings import Check, ok_finding, warning_finding
+from gorilla.diagnosis.findings import CheckCategory, ok_finding, warning_finding
 from tests.support.daemon.parts import NodeParts
 
 
@@ -54,9 +54,9 @@ def test_error_detail_of_a_response_is_passed_on():
     strange = HttpResponse(502, {}, b"<html>")
 
     assert _response_detail(said) == "Not ready: no leader."
-    assert _detail_suffix(said) == ": Not ready: no leader"
+    assert _format_detail_suffix(said) == ": Not ready: no leader"
     assert _response_detail(strange) == "it answers 502"
-    assert _detail_suffix(strange) == ""
+    assert _format_detail_suffix(strange) == ""
 
 
 def test_different_names_of_one_host_match_the_same_member():
@@ -79,10 +79,10 @@ def test_every_kind_of_client_error_has_an_error_code():
 
 def test_findings_with_the_same_text_are_merged_into_one_row():
     findings = [
-        ok_finding(Check.READY, "n1", "It is ready."),
-        ok_finding(Check.READY, "n2", "It is ready."),
-        warning_finding(Check.READY, "n3", "It is drained.", "Undrain it."),
-        ok_finding(Check.DISK, "n1", "It is ready."),
+        ok_finding(CheckCategory.READY, "n1", "It is ready."),
+        ok_finding(CheckCategory.READY, "n2", "It is ready."),
+        warning_finding(CheckCategory.READY, "n3", "It is drained.", "Undrain it."),
+        ok_finding(CheckCategory.DISK, "n1", "It is ready."),
     ]
 
     assert [(one.check.value, about) for one, about in _merge_findings(findings)] == [

@@ -2,18 +2,23 @@
 
 import pytest
 
-from gorilla.cli.cluster.evidence import AddressResult, Survey
-from gorilla.cli.cluster.impact import Change, compute_impact, format_change_report, format_plan
+from gorilla.cli.cluster.evidence import AddressProbeResult, ClusterProbeResults
+from gorilla.cli.cluster.impact import (
+    RequestedClusterChange,
+    compute_impact,
+    format_change_report,
+    format_plan,
+)
 from gorilla.cli.cluster.status import (
+    build_member_table,
     build_status,
     format_status,
     format_survey,
-    member_table,
 )
 from gorilla.cli.terminal.tables import render_view
 from gorilla.client.errors import Refusal, RequestRefused
-from gorilla.diagnosis.problems import alarms, describe_health_problems
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.diagnosis.problems import describe_health_problems, iter_alarm_messages
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody
 from gorilla.wire.hold_off import HoldOffBody
 from tests.support.cli.cluster_views import certificate, report, view
@@ -51,9 +56,11 @@ def test_a_member_waiting_to_be_added_is_shown_as_starting_rather_than_unreachab
     if is_enforced:
         detail = "this node is starting: it is waiting to be added"
         error = RequestRefused(Refusal(code="starting", status=503, detail=detail))
-        emptied = AddressResult(url=emptied.url, given=True, failure=detail, error=error)
+        emptied = AddressProbeResult(url=emptied.url, given=True, failure=detail, error=error)
 
-    shown = render_views(format_survey(Survey(addresses=(node("n1", down=("n3",)), emptied))))
+    shown = render_views(
+        format_survey(ClusterProbeResults(addresses=(node("n1", down=("n3",)), emptied)))
+    )
 
     assert "n3 is starting: it is waiting to be added." in shown
     assert "can't be reached" not in shown
@@ -69,7 +76,7 @@ def test_status_shows_each_problem_as_an_alarm():
         history=HistoryHealthBody(configured=True, behind=7, failing_since=failing),
     )
 
-    assert list(alarms(seen)) == [
+    assert list(iter_alarm_messages(seen)) == [
         "n2 is 5000 entries behind.",
         "n3 can't be reached.",
         "Snapshots have failed since 2025-05-04T10:12:00 UTC; locks still work.",
@@ -91,13 +98,13 @@ def test_status_shows_each_problem_as_an_alarm():
     ],
 )
 def test_certificate_that_expires_within_30_days_is_an_alarm(days, told):
-    assert list(alarms(view(3, certificate=certificate(days)))) == told
+    assert list(iter_alarm_messages(view(3, certificate=certificate(days)))) == told
 
 
 def test_a_renewed_certificate_that_cannot_be_used_is_an_alarm():
     seen = view(3, certificate=certificate(31, refused="2025-05-04T10:12:00"))
 
-    assert list(alarms(seen)) == [
+    assert list(iter_alarm_messages(seen)) == [
         "n1 can't use its renewed certificate since 2025-05-04T10:12:00 UTC: see its log."
     ]
 
@@ -119,7 +126,7 @@ STARTUP_PROGRESS = "it has read 43 % of its data"
 def test_starting_node_reports_its_progress_and_no_member_health():
     seen = view(1, leader=None, term=0, caught_up=False, starting=STARTUP_PROGRESS)
 
-    assert list(alarms(seen)) == [f"n1 is starting: {STARTUP_PROGRESS}."]
+    assert list(iter_alarm_messages(seen)) == [f"n1 is starting: {STARTUP_PROGRESS}."]
     told = render_views(format_status(seen))
     assert "unknown until n1 has started" in told
     assert "no more may fail" not in told
@@ -129,7 +136,7 @@ def test_starting_node_reports_its_progress_and_no_member_health():
 def test_status_of_an_empty_node_omits_cluster_details():
     empty = node("n1", count=1, cluster_id="", leader=None, term=0, starting="it waits")
 
-    shown = render_views(format_survey(Survey(addresses=(empty,))))
+    shown = render_views(format_survey(ClusterProbeResults(addresses=(empty,))))
 
     assert shown.count("unknown to n1") == 3
     assert "held" not in shown
@@ -139,7 +146,7 @@ def test_status_of_an_empty_node_omits_cluster_details():
 def test_starting_node_with_a_leader_reports_its_progress_and_member_health():
     seen = view(3, node="n2", down=("n3",), caught_up=False, starting="it has applied 3 of 7")
 
-    assert list(alarms(seen)) == [
+    assert list(iter_alarm_messages(seen)) == [
         "n3 can't be reached.",
         "n2 is starting: it has applied 3 of 7.",
     ]
@@ -167,10 +174,10 @@ def test_no_line_is_wider_than_the_terminal(width):
         for n in (1, 2, 3)
     }
     seen = view(3, members=long)
-    changed = compute_impact(seen, Change(kind="remove", member="n1"), None)
+    changed = compute_impact(seen, RequestedClusterChange(kind="remove", member="n1"), None)
     views = [
         *format_status(seen),
-        member_table(seen.members, with_addresses=True),
+        build_member_table(seen.members, with_addresses=True),
         *format_plan(changed, None),
     ]
 
@@ -180,7 +187,7 @@ def test_no_line_is_wider_than_the_terminal(width):
 
 def test_a_plan_shows_steps_the_quorum_before_and_after_and_warnings():
     answer = report("n1", "n2", "n3", "n4", steps=("let n4 learn the log", "make n4 a member"))
-    found = compute_impact(view(3), Change(kind="add", member="n4"), answer)
+    found = compute_impact(view(3), RequestedClusterChange(kind="add", member="n4"), answer)
 
     assert render_views(format_plan(found, answer)) == "\n".join(
         [
@@ -199,7 +206,9 @@ def test_a_plan_shows_steps_the_quorum_before_and_after_and_warnings():
 
 
 def test_plan_table_shows_no_quorum_for_a_change_that_loses_the_quorum():
-    found = compute_impact(view(3, down=("n3",)), Change(kind="remove", member="n2"), None)
+    found = compute_impact(
+        view(3, down=("n3",)), RequestedClusterChange(kind="remove", member="n2"), None
+    )
 
     assert "after it  n1, n3      1 of 2       2  no quorum" in render_views(
         format_plan(found, None)
@@ -232,7 +241,9 @@ def test_member_recovering_lost_data_has_no_vote_and_is_not_counted_as_up():
     seen = view(members={"n2": {"disk_losses": 1}})
     assert not list(describe_health_problems(seen))
     assert build_status(seen).up == 3
-    assert list(alarms(seen)) == ["The disk of n2 has lost confirmed data: run gorilla doctor."]
+    assert list(iter_alarm_messages(seen)) == [
+        "The disk of n2 has lost confirmed data: run gorilla doctor."
+    ]
 
 
 def test_hold_off_after_a_restore_is_an_alarm_or_unknown_if_the_node_is_too_old():
@@ -242,6 +253,8 @@ def test_hold_off_after_a_restore_is_an_alarm_or_unknown_if_the_node_is_too_old(
 
     assert (status.healthy, status.alarms) == (False, ("No.",))
     assert "too old to report" in render_views(
-        format_status(view(3, fencing_counter=FENCING_EPOCH)), 200
+        format_status(view(3, fencing_counter=FENCING_EPOCH_SIZE)), 200
     )
-    assert "Hold-off" not in render_views(format_status(view(3, fencing_counter=FENCING_EPOCH - 1)))
+    assert "Hold-off" not in render_views(
+        format_status(view(3, fencing_counter=FENCING_EPOCH_SIZE - 1))
+    )

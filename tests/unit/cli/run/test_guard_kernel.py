@@ -9,7 +9,7 @@ from math import inf
 import pytest
 
 from gorilla.cli.run import kernel, processes as process_tree
-from gorilla.cli.run.kernel import Selector, SignalReader
+from gorilla.cli.run.kernel import DeadlineSelector, SignalReader
 from gorilla.cli.run.processes import iter_descendants, list_children, parent_pid
 from gorilla.client.core.clock import now_s
 from tests.support.cli.guarded import beating, beats
@@ -26,7 +26,7 @@ def system(request, monkeypatch):
 
 @pytest.fixture
 def watch(system):
-    watch = Selector()
+    watch = DeadlineSelector()
     yield watch
     watch.close()
 
@@ -96,7 +96,7 @@ def test_all_descendants_are_found_with_or_without_proc_children_files(
     has_lists, monkeypatch, tmp_path
 ):
     if not has_lists:
-        monkeypatch.setattr(process_tree, "list_children", process_tree._search_children)
+        monkeypatch.setattr(process_tree, "list_children", process_tree._scan_proc_for_children)
     process = subprocess.Popen(beating(tmp_path, "nest", "daemon"))
     until(lambda: len(beats(tmp_path)) == 6, "all its processes beat")
 

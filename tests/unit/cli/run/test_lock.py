@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gorilla.cli.run.lock import Acquirer, JobOptions
+from gorilla.cli.run.lock import JobLockAcquirer, JobOptions
 from gorilla.cli.terminal.output import Output
 from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.errors import LockHeld, OutcomeUnknown, Refusal, Unavailable
@@ -38,7 +38,9 @@ def test_acquire_with_an_unknown_outcome_reports_how_long_the_lock_may_stay_held
 ):
     stderr = io.StringIO()
     options = JobOptions(resource="report", timeout=60.0, wait=0.0, owner="ann", mode="exclusive")
-    acquirer = Acquirer(FailingClient(error), options, lambda _lost: None, Output(stderr=stderr))
+    acquirer = JobLockAcquirer(
+        FailingClient(error), options, lambda _lost: None, Output(stderr=stderr)
+    )
 
     with pytest.raises(type(error)):
         acquirer.acquire()

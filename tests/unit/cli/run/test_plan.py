@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from gorilla.cli.run.plan import (
-    EXTENSION_TIME_S_MIN,
     LATE_SIGNAL_WAIT_S,
+    LEASE_EXTENSION_WINDOW_S_MIN,
     LEFTOVER_REPORT_DELAY_S,
     DueSignal,
     LeftoverProcessTracker,
@@ -16,7 +16,7 @@ from gorilla.cli.run.plan import (
     TerminationReason,
     TerminationTiming,
     compute_timing,
-    fatal_signal,
+    signal_from_exit_code,
 )
 from gorilla.client.core.lease import EXTEND_AFTER_LEASE_FRACTION
 
@@ -57,7 +57,7 @@ def test_every_accepted_lease_leaves_time_to_extend_before_sigterm(timeout_s, ki
     except ValueError:
         return
     extends_s = timeout_s * EXTEND_AFTER_LEASE_FRACTION
-    assert timing.sigterm_time_s(timeout_s) - extends_s >= EXTENSION_TIME_S_MIN * 0.999
+    assert timing.sigterm_time_s(timeout_s) - extends_s >= LEASE_EXTENSION_WINDOW_S_MIN * 0.999
     assert timing.margin_s >= 0.02 * timeout_s
 
 
@@ -150,7 +150,7 @@ def make_tracker(*, waits_for_all=False):
     [(0, None), (1, None), (128, None), (255, None), (137, 9), (143, 15), (130, 2), (145, None)],
 )
 def test_exit_code_above_128_maps_to_its_fatal_signal(code, number):
-    assert fatal_signal(code) == number
+    assert signal_from_exit_code(code) == number
 
 
 @pytest.mark.parametrize("code", [0, 1, 127, 255])

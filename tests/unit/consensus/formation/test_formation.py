@@ -29,7 +29,7 @@ def assert_waits_to_be_added(wiped, lost):
     """Assert that the node has no cluster and explains how to replace its lost directory."""
     assert wiped.failure is None
     assert not stored(wiped).formed
-    [waiting] = wiped.rules.waiting()
+    [waiting] = wiped.rules.awaited_members()
     assert "is waiting to be added" in waiting.reason
     assert f"with another data directory ({stored(lost).node_id}" in waiting.reason
     assert 'add this one with "replaces"' in waiting.reason
@@ -48,7 +48,7 @@ def deliver_until(world, condition, but_not_to=None):
 
 
 def reasons(process):
-    return {one.name: one.reason for one in process.rules.waiting()}
+    return {one.name: one.reason for one in process.rules.awaited_members()}
 
 
 def assert_one_cluster(*processes):
@@ -72,7 +72,7 @@ def test_three_nodes_form_one_cluster_using_their_directory_ids(world):
 def test_a_cluster_of_one_forms_at_once(world):
     alone = world.start("n1", ("n1",))
     assert_one_cluster(alone)
-    assert alone.rules.waiting() == ()
+    assert alone.rules.awaited_members() == ()
 
 
 def test_cluster_formation_does_not_begin_while_a_member_is_missing(world):
@@ -82,7 +82,7 @@ def test_cluster_formation_does_not_begin_while_a_member_is_missing(world):
 
     assert not n1.joined
     assert stored(n2).promised_to is None
-    assert n1.rules.waiting() == (
+    assert n1.rules.awaited_members() == (
         AwaitedMember("n2", "it is connected, but has not agreed yet"),
         AwaitedMember("n3", "not heard from yet"),
     )
@@ -284,7 +284,7 @@ def test_two_restored_members_form_no_cluster_and_say_why(world):
     world.settle()
 
     assert [stored(one).promised_to for one in nodes] == [None] * 3
-    assert "restored both here and on n2" in nodes[2].rules.waiting()[-1].reason
+    assert "restored both here and on n2" in nodes[2].rules.awaited_members()[-1].reason
 
 
 def test_interrupted_genesis_download_restarts_and_completes(world):

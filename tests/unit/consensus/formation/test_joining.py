@@ -3,7 +3,13 @@
 import msgspec
 import pytest
 
-from gorilla.consensus.formation.actions import Close, InvitationOutcome, Join, Save, Send
+from gorilla.consensus.formation.actions import (
+    CloseLink,
+    InvitationOutcome,
+    JoinCluster,
+    SaveIdentity,
+    SendToPeer,
+)
 from gorilla.consensus.formation.messages import ClusterAnnouncement, Invite, InviteAccepted, encode
 from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.peers.handshake import PeerInfo
@@ -29,7 +35,7 @@ def invite(inviter, newcomer):
 
 
 def reasons(process):
-    return {one.name: one.reason for one in process.rules.waiting()}
+    return {one.name: one.reason for one in process.rules.awaited_members()}
 
 
 def rules_of(identity, names=("n1", "n2", "n3")):
@@ -66,7 +72,7 @@ def test_wiped_member_advises_replacement_only_if_a_majority_survives(lost, reme
     emptied = [world.wipe(one) for one in nodes[:lost]]
     world.settle()
 
-    [awaited] = emptied[0].rules.waiting()
+    [awaited] = emptied[0].rules.awaited_members()
 
     assert remedy in awaited.public
     assert ("replace" in awaited.public + awaited.reason) == (lost == 1)
@@ -113,10 +119,10 @@ def test_invitation_is_saved_to_disk_before_it_is_accepted():
 
     saved, answer, closed, joined = rules.received("one", invitation())
 
-    assert isinstance(saved, Save)
-    assert answer == Send("one", encode(InviteAccepted()))
-    assert closed == Close("two")
-    assert joined == Join(saved.identity)
+    assert isinstance(saved, SaveIdentity)
+    assert answer == SendToPeer("one", encode(InviteAccepted()))
+    assert closed == CloseLink("two")
+    assert joined == JoinCluster(saved.identity)
     assert rules.received("one", invitation()) == [answer]
 
 
@@ -211,7 +217,7 @@ def test_configured_members_from_two_different_clusters_are_reported():
         voters = (member(name, node_id),)
         assert rules.received(node_id, encode(ClusterAnnouncement(cluster_id, voters, None))) == []
 
-    [waiting] = rules.waiting()
+    [waiting] = rules.awaited_members()
 
     assert waiting.reason == (
         "n1, n2 belong to different clusters (c, d): correct the list of members of n3"
@@ -225,4 +231,4 @@ def test_formed_message_from_an_older_release_is_decoded():
     rules.linked(info("n1", "one", "c"))
 
     assert rules.received("one", msgspec.msgpack.decode(msgspec.msgpack.encode(message))) == []
-    assert rules.waiting()[0].name == "the cluster"
+    assert rules.awaited_members()[0].name == "the cluster"

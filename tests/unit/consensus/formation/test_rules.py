@@ -4,12 +4,12 @@ import msgspec
 import pytest
 
 from gorilla.consensus.formation.actions import (
-    Close,
+    CloseLink,
     CommitGenesis,
-    Fail,
-    Join,
-    Save,
-    Send,
+    FailFormation,
+    JoinCluster,
+    SaveIdentity,
+    SendToPeer,
     StoreChunk,
 )
 from gorilla.consensus.formation.messages import (
@@ -64,7 +64,7 @@ def test_a_damaged_initial_snapshot_is_not_adopted():
 
     actions = rules.received("one", encode(Chunk(0, STATE[::-1])))
 
-    assert actions == [Close("one")]
+    assert actions == [CloseLink("one")]
     assert not rules.identity.formed
 
 
@@ -74,7 +74,7 @@ def test_genesis_above_the_size_limit_is_refused():
 
     [failure] = rules.received("one", offer)
 
-    assert isinstance(failure, Fail)
+    assert isinstance(failure, FailFormation)
     assert "at most 17179869184 are allowed" in failure.text
 
 
@@ -82,7 +82,7 @@ def test_genesis_longer_than_announced_closes_the_link():
     rules, offer = promised_node()
     rules.received("one", offer)
 
-    assert rules.received("one", encode(Chunk(0, STATE + b"!"))) == [Close("one")]
+    assert rules.received("one", encode(Chunk(0, STATE + b"!"))) == [CloseLink("one")]
     assert not rules.identity.formed
 
 
@@ -96,7 +96,7 @@ def test_duplicate_and_out_of_order_genesis_chunks_are_ignored():
     assert rules.received("one", encode(Chunk(9, STATE[9:]))) == []
     actions = rules.received("one", encode(Chunk(5, STATE[5:])))
 
-    assert any(isinstance(action, Save) for action in actions)
+    assert any(isinstance(action, SaveIdentity) for action in actions)
     assert rules.identity.cluster_id == "c"
 
 
@@ -113,7 +113,7 @@ def test_duplicate_and_out_of_order_genesis_chunks_are_ignored():
 )
 def test_malformed_formation_message_closes_the_link(message):
     rules, _ = promised_node()
-    assert rules.received("one", message) == [Close("one")]
+    assert rules.received("one", message) == [CloseLink("one")]
 
 
 def test_unsolicited_promise_is_ignored(world):
@@ -123,7 +123,7 @@ def test_unsolicited_promise_is_ignored(world):
     assert n1.rules.received("two", encode(Promise())) == []
     actions = n1.rules.received("two", encode(FormationState(names=("n1", "n2"), promised_to=None)))
 
-    assert actions == [Send("two", ask("n1", "n2"))]
+    assert actions == [SendToPeer("two", ask("n1", "n2"))]
     assert not n1.rules.identity.formed
 
 
@@ -133,7 +133,7 @@ def test_node_does_not_join_a_cluster_formed_with_another_data_directory_under_i
 
     [failure] = rules.received("one", offer)
 
-    assert isinstance(failure, Fail)
+    assert isinstance(failure, FailFormation)
     assert "formed without this data directory of n2" in failure.text
 
 
@@ -141,14 +141,14 @@ def test_node_without_a_cluster_does_not_serve_the_initial_snapshot(world):
     n1 = world.start("n1", NAMES)
     n1.rules.linked(PeerInfo(name="n2", id="two", version="1", cluster_id=None, protocol=1))
     fetch = {"type": "formation.fetch", "offset": 0}
-    assert n1.rules.received("two", fetch) == [Close("two")]
+    assert n1.rules.received("two", fetch) == [CloseLink("two")]
 
 
 def test_formed_node_announces_its_cluster_to_a_peer_that_connects_later(world):
     alone = world.start("n1", ("n1",))
     info = PeerInfo(name="n2", id="two", version="1", cluster_id=None, protocol=1)
     [told] = alone.rules.linked(info)
-    assert isinstance(told, Send)
+    assert isinstance(told, SendToPeer)
     assert told.message["cluster_id"] == stored(alone).cluster_id
 
 
@@ -166,9 +166,9 @@ def test_promise_to_the_coordinator_is_saved_to_disk_before_it_is_sent(world):
 
     saved, sent = rules.received("one", ask(*NAMES))
 
-    assert isinstance(saved, Save)
+    assert isinstance(saved, SaveIdentity)
     assert saved.identity.promised_to == "one"
-    assert sent == Send("one", encode(Promise()))
+    assert sent == SendToPeer("one", encode(Promise()))
     assert rules.received("one", ask(*NAMES)) == [sent]
 
 
@@ -208,9 +208,9 @@ def test_new_cluster_is_saved_to_disk_before_it_is_announced(world):
 
     saved, told, joined = rules.received("two", encode(Promise()))
 
-    assert isinstance(saved, Save)
+    assert isinstance(saved, SaveIdentity)
     assert told.message["type"] == "formation.formed"
-    assert joined == Join(saved.identity)
+    assert joined == JoinCluster(saved.identity)
 
 
 def test_the_initial_snapshot_is_saved_to_disk_before_the_node_joins():
@@ -219,7 +219,13 @@ def test_the_initial_snapshot_is_saved_to_disk_before_the_node_joins():
 
     actions = rules.received("one", encode(Chunk(0, STATE)))
 
-    assert [type(action) for action in actions] == [StoreChunk, CommitGenesis, Save, Close, Join]
+    assert [type(action) for action in actions] == [
+        StoreChunk,
+        CommitGenesis,
+        SaveIdentity,
+        CloseLink,
+        JoinCluster,
+    ]
 
 
 def test_connection_errors_are_recorded_only_for_configured_members(world):

@@ -12,7 +12,7 @@ from gorilla.consensus.journal.records import (
     HEADER_MAGIC,
     Append,
     Close,
-    Forget,
+    Compact,
     Header,
     LogState,
     MalformedRecordError,
@@ -28,7 +28,7 @@ from gorilla.consensus.journal.records import (
     encode_header,
     encode_record,
     find_frame,
-    frame_seed,
+    frame_checksum_seed,
 )
 from tests.support.consensus.journals import FIRST, add, disk_with, files_of, held, open_journal
 from tests.support.consensus.simdisk import SimDisk
@@ -39,7 +39,7 @@ records = st.one_of(
     st.builds(Truncate, u64),
     st.builds(SetTerm, u64, st.none() | st.text(max_size=40)),
     st.builds(SetCommit, u64),
-    st.builds(Forget, u64),
+    st.builds(Compact, u64),
     st.just(Reset()),
     st.just(Close()),
 )
@@ -80,14 +80,14 @@ def test_segment_headers_round_trip(header):
 def test_frame_is_found_at_any_offset_but_only_with_the_seed_that_encoded_it(
     payload, sequence, before, after
 ):
-    seed = frame_seed("me")
+    seed = frame_checksum_seed("me")
     data = before + encode_frame(FRAME_MAGIC, sequence, payload, seed) + after
     at = find_frame(data, 0, seed)
 
     assert at == len(before)
     frame = decode_frame(FRAME_MAGIC, data, at, seed)
     assert (frame.sequence, frame.payload, frame.end) == (sequence, payload, len(data) - len(after))
-    assert find_frame(data, 0, frame_seed("somebody else")) is None
+    assert find_frame(data, 0, frame_checksum_seed("somebody else")) is None
 
 
 @given(st.binary(max_size=40), st.data())
@@ -170,7 +170,7 @@ def test_segment_whose_file_name_contradicts_its_header_is_refused():
 
 def test_unknown_record_in_an_intact_frame_is_refused_with_its_offset():
     start = decode_frame(HEADER_MAGIC, GOLDEN, 0).end
-    strange = encode_frame(FRAME_MAGIC, 2, struct.pack("<IB", 0, 99), frame_seed("node-A"))
+    strange = encode_frame(FRAME_MAGIC, 2, struct.pack("<IB", 0, 99), frame_checksum_seed("node-A"))
 
     with pytest.raises(CorruptJournalError, match="unknown kind 99") as caught:
         open_journal(disk_with({FIRST: GOLDEN[:start] + strange}), node="node-A")

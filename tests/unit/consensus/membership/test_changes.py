@@ -243,7 +243,7 @@ async def test_member_recovering_from_data_loss_counts_as_down_in_changes(cluste
     send = leader.send
     leader.send = lambda to, what: what["type"] == "relearned" or send(to, what)
     frames = lossy.journal.frames
-    frames.merge_stamps({lossy.member.id: frames.stamp + 1}, ())
+    frames.merge_synced_positions({lossy.member.id: frames.stamp + 1}, ())
     await cluster.until(lambda: any(one.relearning for one in leader.driver.view().progress))
 
     with pytest.raises(ChangeRefusedError, match=f"{lossy.name} must first recover") as refused:
@@ -291,7 +291,7 @@ async def test_draining_node_can_lead_but_hands_over_as_soon_as_possible(cluster
     leader = await cluster.leader()
     others = [one for one in cluster.nodes.values() if one is not drained]
     for one in others:
-        one.engine.membership.drain(draining=True)  # they delay their campaigns too
+        one.engine.membership.set_draining(draining=True)  # they delay their campaigns too
     await cluster.change(drained, TransferLeadership(to=drained.name))
     assert (await cluster.leader()) is drained
 
@@ -312,7 +312,7 @@ async def test_draining_leader_does_not_hand_over_to_a_lagging_member(cluster, m
         (to == behind.member.id and bool(what.get("entries"))) or send(to, what)
     )
     for node in (leader, drained):
-        node.changes.draining.set(draining=True)
+        node.changes.draining.set_draining(draining=True)
     for number in range(1, 10):
         await cluster.acquire(leader, number)
     stop = asyncio.Event()

@@ -8,9 +8,9 @@ from gorilla.consensus.membership.plan import (
     LeaderView,
     MemberState,
     is_change_in_effect,
-    pin_replaced_member,
     plan,
-    split_resumed_change,
+    resolve_replaced_member_id,
+    split_off_completed_steps,
 )
 from gorilla.service.errors import ChangeRefusedError, MemberNotFoundError
 from gorilla.service.ports import (
@@ -128,7 +128,7 @@ def test_change_of_an_unknown_member_raises_member_not_found(change):
 
 def test_new_node_is_a_learner_before_it_becomes_a_voter():
     made = plan(cluster(newcomer="id-d"), add(), force=False)
-    assert steps(made) == [("AddLearner", None, "d"), ("Propose", "add", "d")]
+    assert steps(made) == [("AddLearner", None, "d"), ("ProposeChange", "add", "d")]
     report = made.report(done=False)
     assert [m.name for m in report.members] == list("abcd")
     assert (report.done, report.quorum, report.tolerates) == (False, 3, 1)
@@ -138,8 +138,8 @@ def test_dead_member_is_removed_only_after_its_replacement_has_caught_up():
     made = plan(cluster(down="c", newcomer="id-n"), add("n", replaces="c"), force=False)
     assert steps(made) == [
         ("AddLearner", None, "n"),
-        ("Propose", "rem", "c"),
-        ("Propose", "add", "n"),
+        ("ProposeChange", "rem", "c"),
+        ("ProposeChange", "add", "n"),
     ]
     assert [m.name for m in made.members] == list("abn")
 
@@ -151,27 +151,27 @@ def test_replacement_may_reuse_the_name_and_addresses_of_the_old_member():
 
 def test_removed_leader_hands_over_to_the_most_up_to_date_member():
     made = plan(cluster(behind={"b": 3}), RemoveMember(member="id-a"), force=False)
-    assert steps(made) == [("HandOver", None, "c"), ("Propose", "rem", "a")]
+    assert steps(made) == [("HandOverLeadership", None, "c"), ("ProposeChange", "rem", "a")]
     assert [str(step) for step in made.steps] == ["hand leadership over to c", "remove a"]
 
 
 def test_leadership_transfer_avoids_a_member_recovering_from_data_loss():
     made = plan(cluster(behind={"c": 3}, lossy="b"), TransferLeadership(), force=False)
-    assert steps(made) == [("HandOver", None, "c")]
+    assert steps(made) == [("HandOverLeadership", None, "c")]
 
 
 def test_member_recovering_from_data_loss_can_be_replaced():
     made = plan(cluster(lossy="b", newcomer="id-n"), add("n", replaces="b"), force=False)
     assert steps(made) == [
         ("AddLearner", None, "n"),
-        ("Propose", "rem", "b"),
-        ("Propose", "add", "n"),
+        ("ProposeChange", "rem", "b"),
+        ("ProposeChange", "add", "n"),
     ]
 
 
 def test_a_dead_member_of_three_can_be_removed():
     made = plan(cluster(down="c"), RemoveMember(member="c"), force=False)
-    assert steps(made) == [("Propose", "rem", "c")]
+    assert steps(made) == [("ProposeChange", "rem", "c")]
     assert made.report(done=True).tolerates == 0
 
 
@@ -184,7 +184,7 @@ def test_move_changes_only_the_given_address():
 def test_a_transfer_to_the_leader_itself_has_no_steps():
     assert plan(cluster(), TransferLeadership(to="a"), force=False).steps == ()
     assert steps(plan(cluster(), TransferLeadership(to="b"), force=False)) == [
-        ("HandOver", None, "b")
+        ("HandOverLeadership", None, "b")
     ]
 
 
@@ -197,7 +197,9 @@ def replaced(name="c"):
 
 
 def test_same_name_replacement_is_complete_only_when_the_member_id_has_changed():
-    change = pin_replaced_member(add("c", replaces="c"), [one.member for one in cluster().members])
+    change = resolve_replaced_member_id(
+        add("c", replaces="c"), [one.member for one in cluster().members]
+    )
     assert change.replaces == "id-c"
     assert not is_change_in_effect(cluster(), change)
     assert not is_change_in_effect(cluster("ab"), change)
@@ -206,8 +208,8 @@ def test_same_name_replacement_is_complete_only_when_the_member_id_has_changed()
 
 def test_resumed_change_skips_the_completed_removal():
     change = add(replaces="id-c")
-    assert split_resumed_change(cluster(), change) == (change, ())
-    assert split_resumed_change(cluster("ab"), change) == (add(), ("remove id-c",))
+    assert split_off_completed_steps(cluster(), change) == (change, ())
+    assert split_off_completed_steps(cluster("ab"), change) == (add(), ("remove id-c",))
     assert is_change_in_effect(cluster("ab"), RemoveMember(member="c"))
     assert not is_change_in_effect(cluster(), RemoveMember(member="c"))
 

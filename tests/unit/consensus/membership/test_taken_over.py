@@ -52,7 +52,7 @@ async def test_retried_replacement_does_not_mistake_the_old_member_for_the_new_o
 
     async def lose_the_leader():
         await cluster.until(lambda: leader.engine.membership.learners)
-        leader.engine.membership.transfer(other.member.id)
+        leader.engine.membership.begin_transfer(other.member.id)
         leader.driver.wake()
         await cluster.until(lambda: other.engine.membership.is_serving_leader)
         cluster.unlink(other, leader)

@@ -12,8 +12,8 @@ from gorilla.consensus.peers.handshake import (
     HandshakeSuccess,
     LinkRefused,
     NodeDescription,
-    Reason,
     Refusal,
+    RefusalReason,
 )
 
 OLD, NEW, WRONG = Secret("the old secret"), Secret("the new secret"), Secret("another secret")
@@ -28,7 +28,7 @@ def admit(_peer):
 
 
 def refuse(_peer):
-    return Refusal(Reason.NOT_A_MEMBER, "n2 is not a member")
+    return Refusal(RefusalReason.NOT_A_MEMBER, "n2 is not a member")
 
 
 def of_first_release(message):
@@ -76,7 +76,9 @@ def test_an_old_release_accepts_a_dialer_with_two_secrets_only_if_it_knows_the_f
 
     assert isinstance(reached[0], HandshakeSuccess)
     assert turned_down[0] == LinkRefused(
-        Refusal(Reason.AUTHENTICATION_FAILED, "authentication failed"), by_peer=True, peer_name="n1"
+        Refusal(RefusalReason.AUTHENTICATION_FAILED, "authentication failed"),
+        by_peer=True,
+        peer_name="n1",
     )
 
 
@@ -84,7 +86,7 @@ def test_an_old_release_accepts_a_dialer_with_two_secrets_only_if_it_knows_the_f
 def test_peer_that_knows_neither_secret_is_refused(mine, theirs):
     outcomes = run_handshake(mine, theirs)
 
-    assert {outcome.refusal.reason for outcome in outcomes} == {Reason.AUTHENTICATION_FAILED}
+    assert {outcome.refusal.reason for outcome in outcomes} == {RefusalReason.AUTHENTICATION_FAILED}
 
 
 @pytest.mark.parametrize(("dialler", "acceptor"), TOGETHER)

@@ -15,15 +15,15 @@ from gorilla.consensus.peers.handshake import (
     HandshakeSuccess,
     LinkRefused,
     NodeDescription,
-    Reason,
     Refusal,
+    RefusalReason,
     require_secret_unless_loopback,
 )
 
 SECRET = Secret("correct horse battery staple")
 N1 = NodeDescription(name="n1", id="id-of-n1", version="1.0.0", cluster_id="c")
 N2 = NodeDescription(name="n2", id="id-of-n2", version="1.1.0", cluster_id="c")
-STRANGE_TEXT = Refusal(Reason.NOT_A_MEMBER, "n2 is not a member")
+STRANGE_TEXT = Refusal(RefusalReason.NOT_A_MEMBER, "n2 is not a member")
 
 
 def admit_all(_peer):
@@ -103,7 +103,7 @@ def test_a_dialer_with_a_wrong_secret_is_told_only_that_authentication_failed(wr
 
     transcript = run_handshake(dialer, acceptor)
 
-    expected = Refusal(Reason.AUTHENTICATION_FAILED, "authentication failed")
+    expected = Refusal(RefusalReason.AUTHENTICATION_FAILED, "authentication failed")
     assert dialer.outcome == LinkRefused(expected, by_peer=True, peer_name="n1")
     assert acceptor.outcome == LinkRefused(expected, by_peer=False, peer_name="n2")
     assert transcript.by_acceptor[-1] == {
@@ -217,7 +217,7 @@ def test_nodes_without_a_common_protocol_refuse_each_other_with_both_versions():
     run_handshake(dialer, acceptor)
 
     assert isinstance(dialer.outcome, LinkRefused)
-    assert dialer.outcome.refusal.reason == Reason.PROTOCOL
+    assert dialer.outcome.refusal.reason == RefusalReason.PROTOCOL
     assert dialer.outcome.refusal.text == (
         "no common peer protocol: n1 (Gorilla 1.0.0) speaks 1 to 1, n2 (Gorilla 1.1.0) speaks "
         "2 to 3; upgrade n1 first"

@@ -4,7 +4,7 @@ import asyncio
 from types import SimpleNamespace
 
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.network import LINK_LOST, PeerNetwork
+from gorilla.consensus.peers.network import LINK_LOST_OBJECTION, PeerNetwork
 from gorilla.service.ports import Member
 
 
@@ -31,7 +31,7 @@ class LinkLosingFormation:
         if is_lost:
             link = self.network._current[joiner.id]
             self.network.closed(link, "reset")
-        answer.set_result(LINK_LOST if is_lost else None)
+        answer.set_result(LINK_LOST_OBJECTION if is_lost else None)
         return answer
 
 

@@ -126,7 +126,7 @@ def test_a_diverged_follower_is_caught_up_in_a_few_heartbeats():  # H27
     cluster.cut.clear()
     cluster.run(0.8)
     assert old.replica.table.digest() == third.replica.table.digest()
-    assert old.replica.table.held == 59
+    assert old.replica.table.lease_count == 59
 
 
 def test_conflict_search_never_goes_back_past_acknowledged_entries():
@@ -190,7 +190,7 @@ def test_a_follower_restarted_in_the_same_term_is_caught_up():
 
 
 def test_lagging_follower_gets_a_bounded_number_of_bytes_per_iteration(monkeypatch):
-    monkeypatch.setattr(leading, "ITERATION_BYTES_MAX", 2_000)
+    monkeypatch.setattr(leading, "SENT_BYTES_PER_ITERATION_MAX", 2_000)
     monkeypatch.setattr(raft_core, "APPEND_BYTES_MAX", 500)
     cluster = Cluster()
     leader = cluster.elect()

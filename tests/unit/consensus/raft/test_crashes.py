@@ -28,7 +28,7 @@ def test_every_acknowledged_grant_survives_after_all_nodes_were_killed(power):  
         cluster.restart(name, power=power, seed=seed)
     cluster.elect()
 
-    assert {node.replica.table.held for node in cluster.nodes.values()} == {39}
+    assert {node.replica.table.lease_count for node in cluster.nodes.values()} == {39}
     assert len(cluster.digests()) == 1
 
 
@@ -149,7 +149,7 @@ def test_node_killed_while_its_snapshot_is_written_recovers_from_its_log():  # H
     cluster.restart("a", power=True)
     assert node.store.latest() is None
     cluster.run(0.1)
-    assert node.replica.table.held == 19
+    assert node.replica.table.lease_count == 19
 
 
 def test_a_log_whose_snapshot_is_gone_is_refused():  # H2, H22

@@ -6,7 +6,7 @@ The other files in this directory cover appends, crashes, elections, membership,
 
 import pytest
 
-from gorilla.consensus.driver import Driver
+from gorilla.consensus.driver import EngineDriver
 from gorilla.consensus.journal import JournalFailedError
 from gorilla.consensus.raft.library import FailStopError
 from gorilla.domain.outcomes import Granted, Held
@@ -148,13 +148,13 @@ async def test_exception_while_applying_stops_the_node_at_that_entry():  # H18, 
         seen.append(index)
         raise ValueError("a callback of ours that fails")
 
-    node.replica.watch(watcher)
-    driver = Driver(lambda _: node.engine, on_change=lambda: None, on_failure=failures.append)
-    assert driver.offer(1, batch(node.name, 1))
+    node.replica.subscribe_to_events(watcher)
+    driver = EngineDriver(lambda _: node.engine, on_change=lambda: None, on_failure=failures.append)
+    assert driver.submit_batch(1, batch(node.name, 1))
     for _ in range(4):
         driver._run()
     driver.received("b", append_message(node))
 
     assert [str(error) for error in failures] == ["a callback of ours that fails"]
     assert len(seen) == 1
-    assert not driver.offer(2, b"anything")
+    assert not driver.submit_batch(2, b"anything")

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from gorilla.consensus.journal.losses import LOSSES_FILE, MARKS_FILE, SyncedFrames
+from gorilla.consensus.journal.losses import LOSSES_FILE, SYNC_MARKS_FILE, DataLossDetector
 from gorilla.consensus.journal.segments import segment_name
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, Node, acknowledgement, newcomer
@@ -140,33 +140,33 @@ def test_ordinary_power_loss_is_not_reported_as_data_loss():
 
 def test_partly_written_sync_records_and_those_of_another_member_do_not_indicate_data_loss():
     disk = SimDisk()
-    frames = SyncedFrames(disk, "a")
-    frames.opened(5)
-    frames.synced(9)
+    frames = DataLossDetector(disk, "a")
+    frames.record_opened(5)
+    frames.record_synced(9)
     frames.write_sync_mark()
-    file = disk.append(MARKS_FILE)
+    file = disk.append(SYNC_MARKS_FILE)
     file.write(b"\xff" * 17)
 
-    other = SyncedFrames(disk, "b")
-    other.opened(1)
+    other = DataLossDetector(disk, "b")
+    other.record_opened(1)
     assert not other.is_missing_data
 
 
 def test_data_loss_is_remembered_across_restarts_until_recovered():
     disk = SimDisk()
-    before = SyncedFrames(disk, "a")
-    before.opened(9)
+    before = DataLossDetector(disk, "a")
+    before.record_opened(9)
     before.write_sync_mark()
-    again = SyncedFrames(disk, "a")
-    again.opened(8)
+    again = DataLossDetector(disk, "a")
+    again.record_opened(8)
     assert again.is_missing_data
     assert LOSSES_FILE in disk.names()
     disk.crash(random.Random(1), power=True)
-    after = SyncedFrames(disk, "a")
-    after.opened(20)
+    after = DataLossDetector(disk, "a")
+    after.record_opened(20)
     assert after.is_missing_data
     after.mark_recovered()
-    assert not SyncedFrames(disk, "a").is_missing_data
+    assert not DataLossDetector(disk, "a").is_missing_data
     assert segment_name(1) not in disk.names()
 
 
@@ -191,7 +191,7 @@ def test_acknowledgement_from_a_release_without_loss_detection_counts():
     cluster = Cluster()
     leader = cluster.elect()
     victim = cluster.followers()[0]
-    leader.journal.frames.record_stamp(victim.name, (2 << 48) + 9)
+    leader.journal.frames.record_synced_position(victim.name, (2 << 48) + 9)
     old = acknowledgement(leader, leader.journal.last_index)
 
     cluster.fill(leader, [1])
@@ -202,26 +202,26 @@ def test_acknowledgement_from_a_release_without_loss_detection_counts():
 
 def test_failure_to_write_a_sync_mark_is_tolerated():
     disk = SimDisk()
-    frames = SyncedFrames(disk, "a")
-    frames.opened(1)
+    frames = DataLossDetector(disk, "a")
+    frames.record_opened(1)
     disk.fail_at("write", 1)
-    frames.synced(2)
+    frames.record_synced(2)
     frames.write_sync_mark()
-    frames.synced(3)
+    frames.record_synced(3)
     frames.write_sync_mark()
     assert frames.frame == 3
 
 
 def test_sync_marks_file_stays_within_its_size_limit():
     disk = SimDisk()
-    frames = SyncedFrames(disk, "a")
-    frames.opened(1)
+    frames = DataLossDetector(disk, "a")
+    frames.record_opened(1)
     for frame in range(2, 12_000):
-        frames.synced(frame)
+        frames.record_synced(frame)
         frames.write_sync_mark()
-    assert len(disk.read(MARKS_FILE)) <= 64 * 1024
-    after = SyncedFrames(disk, "a")
-    after.opened(11_998)
+    assert len(disk.read(SYNC_MARKS_FILE)) <= 64 * 1024
+    after = DataLossDetector(disk, "a")
+    after.record_opened(11_998)
     assert after.is_missing_data
 
 
@@ -273,11 +273,11 @@ def test_learner_that_lost_data_recovers_it_and_becomes_a_voter():
 
 def test_close_succeeds_even_if_the_last_sync_mark_cannot_be_written():
     disk = SimDisk()
-    frames = SyncedFrames(disk, "a")
-    frames.opened(1)
-    frames.synced(2)
+    frames = DataLossDetector(disk, "a")
+    frames.record_opened(1)
+    frames.record_synced(2)
     frames.write_sync_mark()
-    frames.synced(3)
+    frames.record_synced(3)
     disk.fail_at("write", 1)
     frames.close()
     frames.close()

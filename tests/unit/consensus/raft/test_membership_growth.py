@@ -205,7 +205,7 @@ def test_partitioned_member_follows_a_leader_that_was_added_in_its_absence():
     cluster.run(1)
     leader.engine.membership.change("add", newcomer("d"))
     cluster.run(0.5)
-    leader.engine.membership.transfer("d")
+    leader.engine.membership.begin_transfer("d")
     cluster.run(1)
     assert cluster.nodes["d"].role is Role.LEADER
     assert "d" not in membership(away)
@@ -225,7 +225,7 @@ def test_a_leader_hands_over_to_the_member_that_was_named_and_can_then_be_remove
     target = cluster.followers()[-1]
     with pytest.raises(MembershipChangeRefusedError, match="hand leadership over first"):
         old.engine.membership.change("rem", newcomer(old.name))
-    old.engine.membership.transfer(target.name)
+    old.engine.membership.begin_transfer(target.name)
     cluster.run(1)
     assert cluster.leader() is target
     remove(cluster, old.name)
@@ -240,11 +240,11 @@ def test_former_leader_drops_its_learners():
     join(cluster, "d")
     cluster.run(0.3)
     target = next(n for n in cluster.followers() if n.name != "d")
-    old.engine.membership.transfer(target.name)
+    old.engine.membership.begin_transfer(target.name)
     cluster.run(1)
     assert cluster.leader() is target
     assert old.engine.membership.learners == {}
-    target.engine.membership.transfer(old.name)
+    target.engine.membership.begin_transfer(old.name)
     cluster.run(1)
     assert cluster.leader() is old
     add_again = newcomer("d")

@@ -6,7 +6,7 @@ from gorilla.consensus.codec import MembershipChange, _encoder
 from gorilla.consensus.formation.genesis import GENESIS_FILE
 from gorilla.consensus.identity import DirectoryIdentity, GenesisRef
 from gorilla.consensus.raft.library import FailStopError
-from gorilla.consensus.restored_state import _MAGIC, seed_snapshot
+from gorilla.consensus.restored_state import _MAGIC, create_snapshot_from_genesis
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.ports import Role
 from gorilla.service.snapshots.packing import pack_chunks
@@ -95,7 +95,7 @@ def test_a_member_whose_removal_was_overwritten_gets_the_log_again():
     cluster.run(4)
 
     if leads(cluster) != [leader]:
-        cluster.leader().engine.membership.transfer(leader.name)
+        cluster.leader().engine.membership.begin_transfer(leader.name)
         cluster.run(1)
     assert cluster.leader() is leader
     cluster.fill(leader, range(100, 103))
@@ -130,7 +130,7 @@ def restored_from(node, name, members):
         members=tuple(members),
         genesis=GenesisRef(size=1, sha256=""),
     )
-    assert seed_snapshot(disk, SnapshotStore(disk), identity)
+    assert create_snapshot_from_genesis(disk, SnapshotStore(disk), identity)
     return disk
 
 
@@ -145,10 +145,10 @@ def test_a_node_that_is_added_to_a_restored_cluster_gets_the_restored_state():
     cluster.connect("a")
     cluster.relink("b", "c")
     leader = cluster.elect()
-    assert leader.replica.table.held == 4
+    assert leader.replica.table.lease_count == 4
 
     new = add(cluster, "d")
 
-    assert new.replica.table.held == 4
+    assert new.replica.table.lease_count == 4
     assert len(cluster.digests()) == 1
     assert membership(new) == list("abcd")

@@ -73,5 +73,5 @@ def test_read_is_not_delayed_while_many_leases_expire_in_chunks():
         if seen:
             break
 
-    assert leader.replica.table.held == 0
+    assert leader.replica.table.lease_count == 0
     assert seen[0] < 0.02

@@ -30,9 +30,9 @@ def test_long_log_is_applied_one_chunk_per_iteration():
 
     node.kill()
     node.start()
-    held = [node.replica.table.held]
+    held = [node.replica.table.lease_count]
     while node.engine.run_iteration():
-        held.append(node.replica.table.held)
+        held.append(node.replica.table.lease_count)
         assert node.engine.view().leader is None
         assert not cluster.acquire(node, 10**6), "a state that is not whole grants nothing"
 
@@ -51,7 +51,7 @@ def test_entry_larger_than_the_per_iteration_limit_is_applied_whole():
     node.start()
     node.run_until_idle()
 
-    assert node.replica.table.held == 3 * PER_ENTRY
+    assert node.replica.table.lease_count == 3 * PER_ENTRY
 
 
 def test_a_follower_accepts_new_entries_while_replaying_its_log():
@@ -91,7 +91,7 @@ def replaying_follower(entries, **options):
     leader.run_until_idle()
     cluster.deliver()
     away.engine.run_iteration()
-    assert away.engine.is_behind
+    assert away.engine.has_unapplied_entries
     return cluster, leader, away
 
 
@@ -120,7 +120,7 @@ def test_caught_up_node_wins_the_election_over_a_replaying_node(seed):
         other.run_until_idle()
         away.engine.run_iteration()
         cluster.deliver()
-        assert away.engine.is_behind
+        assert away.engine.has_unapplied_entries
 
     assert other.role is Role.LEADER
 
@@ -146,7 +146,7 @@ def test_no_snapshot_is_taken_while_the_log_is_being_replayed():
     node.settings = EngineSettings(iteration_commands=CHUNK_COMMANDS, compact_commands=1_000)
     node.start()
     node.engine.run_iteration()
-    while node.replica.table.held < 99 * PER_ENTRY:
+    while node.replica.table.lease_count < 99 * PER_ENTRY:
         assert node.engine.view().snapshot_index == 0
         node.engine.run_iteration()
     node.run_until_idle()
@@ -172,7 +172,7 @@ def test_frozen_snapshot_state_is_freed_off_the_event_loop():
 
 
 def test_large_snapshot_is_synced_in_chunks(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(compaction, "SYNC_BYTES", 1_000)
+    monkeypatch.setattr(compaction, "SNAPSHOT_SYNC_INTERVAL_BYTES", 1_000)
     waiting = []
 
     def noting(work):

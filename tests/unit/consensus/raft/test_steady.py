@@ -5,7 +5,7 @@ import math
 import pytest
 
 from gorilla.consensus.raft.engine import Engine
-from gorilla.consensus.raft.leader import COMMIT_NOTIFICATION_DELAY_S_MAX, LeaderSide
+from gorilla.consensus.raft.leader import COMMIT_NOTIFICATION_DELAY_S_MAX, LeaderRole
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, acknowledgement
@@ -29,7 +29,7 @@ def test_replicating_an_entry_does_not_trigger_the_engines_periodic_maintenance(
     assert cluster.acquire(follower, 1)
     cluster.settle()
 
-    assert {node.replica.table.held for node in cluster.nodes.values()} == {1}
+    assert {node.replica.table.lease_count for node in cluster.nodes.values()} == {1}
     assert housekeepings == []
 
 
@@ -48,7 +48,7 @@ def test_lease_that_expires_between_housekeeping_runs_is_expired_on_time():
     cluster.settle()
     began = cluster.clock.now
 
-    while leader.replica.table.held and cluster.clock.now < began + 1:
+    while leader.replica.table.lease_count and cluster.clock.now < began + 1:
         cluster.clock.now += leader.due_in_s
         for _ in range(2):
             for node in cluster.nodes.values():
@@ -115,7 +115,7 @@ def test_in_flight_entry_is_not_sent_again():  # H51
 def test_a_replica_that_requests_previews_is_shown_each_entry_once_before_it_commits():
     cluster, leader, follower = steady()
     seen = []
-    follower.replica.wants_previews = True
+    follower.replica.wants_uncommitted_entries = True
     follower.replica.preview_entry = lambda payload: seen.append((payload, follower.applied))
     applied = follower.applied
 
@@ -131,7 +131,7 @@ def appended_to(leader):
     return {peer for peer, message in leader.post.sent if message.get("entries")}
 
 
-def test_follower_not_needed_for_quorum_gets_the_entry_with_its_commit_notification():
+def test_sending_an_entry_to_a_follower_not_needed_for_the_quorum_is_briefly_deferred():
     cluster, leader, follower = steady()
     _, other = cluster.followers()
     assert cluster.acquire(follower, 1)
@@ -144,7 +144,7 @@ def test_follower_not_needed_for_quorum_gets_the_entry_with_its_commit_notificat
     cluster.clock.now += COMMIT_NOTIFICATION_DELAY_S_MAX
     assert appended_to(leader) == {other.name}
     cluster.settle()
-    assert other.replica.table.held == 1
+    assert other.replica.table.lease_count == 1
 
 
 @pytest.mark.parametrize("asker", ["leader", "other"])
@@ -187,16 +187,16 @@ def test_all_followers_get_an_entry_at_once_if_leader_and_proposer_are_not_a_maj
             test_leader_steps_down_at_once_on_an_acknowledgement_with_a_higher_term,
         ),
         (
-            LeaderSide,
+            LeaderRole,
             "_pulse_s",
             property(lambda _: math.inf, lambda *_: None),
             test_lease_that_expires_between_housekeeping_runs_is_expired_on_time,
         ),
         (
-            LeaderSide,
+            LeaderRole,
             "_resume",
             lambda _: None,
-            test_follower_not_needed_for_quorum_gets_the_entry_with_its_commit_notification,
+            test_sending_an_entry_to_a_follower_not_needed_for_the_quorum_is_briefly_deferred,
         ),
     ],
     ids=[

@@ -4,7 +4,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.domain.versions import LATENCY_OPTIMISATIONS_LEVEL
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, batch, newcomer, read_on
@@ -57,12 +57,12 @@ def test_with_more_voters_or_an_unfinished_upgrade_a_follower_waits_for_the_lead
 def read_misses_a_vouched_entry():
     """Read at the leader's commit index, although a follower may have acknowledged more."""
 
-    def vouch(self):
+    def announce_leader_sync(self):
         original(self)
         self._vouched = 0
 
-    original = LeaderSide.vouch
-    return replaced(LeaderSide, vouch=vouch)
+    original = LeaderRole.announce_leader_sync
+    return replaced(LeaderRole, announce_leader_sync=announce_leader_sync)
 
 
 @pytest.mark.parametrize("bug", [nullcontext, read_misses_a_vouched_entry])
@@ -108,10 +108,10 @@ def vouched_before_the_sync():
     def propose(self, now):
         original(self, now)
         if self.may_vouch:
-            self.vouch()
+            self.announce_leader_sync()
 
-    original = LeaderSide._propose
-    return replaced(LeaderSide, _propose=propose)
+    original = LeaderRole._propose
+    return replaced(LeaderRole, _propose=propose)
 
 
 @pytest.mark.parametrize("bug", [nullcontext, vouched_before_the_sync])
@@ -157,7 +157,7 @@ def test_a_follower_that_has_moved_to_a_later_term_does_not_commit_early():
 def test_a_follower_that_lost_acknowledged_data_does_not_commit_early():
     cluster, leader, (follower, _) = formed()
     frames = follower.journal.frames
-    frames.merge_stamps({follower.name: frames.stamp + 10}, ())
+    frames.merge_synced_positions({follower.name: frames.stamp + 10}, ())
 
     offer_without_acknowledgement(cluster, leader, follower)
 
@@ -180,7 +180,7 @@ def test_follower_does_not_commit_early_during_a_membership_change():
 def test_learner_is_not_told_to_commit_early():
     _, leader, _ = formed()
     leader.engine._core.add_learner(newcomer("d"), is_linked=True)
-    assert leader.engine.offer(1, batch(leader.name, 1))
+    assert leader.engine.submit_batch(1, batch(leader.name, 1))
     leader.engine._leading._hands_lock_over = True
 
     leader.run_until_idle()

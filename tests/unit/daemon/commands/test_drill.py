@@ -18,7 +18,7 @@ from gorilla.daemon.commands.drill.scratch import (
     scratch_directory,
 )
 from gorilla.daemon.commands.drill.time_limit import TimeLimitError, time_limit
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 
 
 def test_scratch_directory_is_private_and_removed_after_the_block(tmp_path):
@@ -69,7 +69,7 @@ def test_unusable_scratch_parent_is_a_usage_error(tmp_path):
     with pytest.raises(CommandError, match="name another directory with --scratch") as refused:
         absent.__enter__()
 
-    assert refused.value.code == Exit.USAGE
+    assert refused.value.code == ExitCode.USAGE
 
 
 def test_drill_is_refused_without_enough_free_space(tmp_path):
@@ -78,11 +78,11 @@ def test_drill_is_refused_without_enough_free_space(tmp_path):
     with pytest.raises(CommandError, match="as much must remain free") as refused:
         check_free_space(tmp_path, 1 << 60)
 
-    assert refused.value.code == Exit.NO_ROOM
+    assert refused.value.code == ExitCode.NO_ROOM
 
 
 def test_scratch_nodes_use_no_port_of_the_real_cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr(scratch_cluster, "PORTS", range(20_000, 20_040))
+    monkeypatch.setattr(scratch_cluster, "SCRATCH_PORT_RANGE", range(20_000, 20_040))
     taken = set(range(20_000, 20_030))
 
     with scratch_directory(tmp_path) as made:

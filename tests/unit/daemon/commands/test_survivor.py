@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from gorilla.consensus.codec import NO_OP, PAYLOAD_PREFIX
+from gorilla.consensus.codec import NO_OP_ENTRY_TYPE, PAYLOAD_PREFIX
 from gorilla.consensus.identity import DirectoryIdentity, save
 from gorilla.consensus.snapshots.store import SnapshotStore
-from gorilla.daemon.commands.survivor import read_survivor
+from gorilla.daemon.commands.survivor import read_surviving_member_state
 from gorilla.daemon.failures import CommandError
 from gorilla.domain import codec
-from gorilla.domain.commands import Acquire, Batch, Stamp
+from gorilla.domain.commands import Acquire, Batch, EntryStamp
 from gorilla.domain.table import LockTable
 from gorilla.service.snapshots.restore import all_leases
 from tests.support.consensus.journals import NODE, files_of, open_journal
@@ -20,11 +20,11 @@ from tests.support.consensus.snapshot_files import meta_of, name_of
 def payload(index: int) -> bytes:
     acquire = Acquire(f"lock-{index}", "anna", 60_000, f"secret-{index}")
     batch = codec.encode_batch(Batch(f"origin-{index}", 0, True, ((1, acquire),)))
-    return codec.encode_entry(Stamp(1, index, index), [batch])
+    return codec.encode_entry(EntryStamp(1, index, index), [batch])
 
 
 def entry(index: int) -> tuple[bytes, int, int]:
-    return (bytes((NO_OP,)) if index == 1 else PAYLOAD_PREFIX + payload(index), index, 1)
+    return (bytes((NO_OP_ENTRY_TYPE,)) if index == 1 else PAYLOAD_PREFIX + payload(index), index, 1)
 
 
 def write_member(directory, *, last: int, snapshot: int = 0) -> None:
@@ -57,7 +57,7 @@ def test_reading_a_surviving_nodes_log_applies_each_entry_once_even_if_uncommitt
     write_member(tmp_path, last=last, snapshot=snapshot)
     before = {path: path.read_bytes() for path in tmp_path.iterdir()}
 
-    found = read_survivor(tmp_path)
+    found = read_surviving_member_state(tmp_path)
 
     assert [lease.lock for lease in all_leases(found.table)] == [f"lock-{n}" for n in range(2, 7)]
     assert (found.meta.node, found.meta.applied_index, found.meta.fencing_counter) == ("n3", 6, 5)
@@ -69,11 +69,11 @@ def test_damaged_survivor_directory_is_refused_with_an_alternative(tmp_path):
     (tmp_path / name_of(4)).write_bytes(b"damage")
 
     with pytest.raises(CommandError, match=r"can't be read: .* leave out --from"):
-        read_survivor(tmp_path)
+        read_surviving_member_state(tmp_path)
 
 
 def test_survivor_without_any_state_is_refused(tmp_path):
     write_member(tmp_path, last=1)
 
     with pytest.raises(CommandError, match="had not received any state"):
-        read_survivor(tmp_path)
+        read_surviving_member_state(tmp_path)

@@ -14,7 +14,7 @@ from gorilla.client.settings import ENDPOINT_DEFAULT
 from gorilla.config import ClusterConfig, MemberConfig, load_config
 from gorilla.daemon.commands.ports import check_addresses_free
 from gorilla.daemon.commands.up import Supervisor, print_ready
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.storage.embedded_programs import EmbeddedPostgresError
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
@@ -119,7 +119,7 @@ async def test_sighup_stays_ignored_under_nohup():
     handler = signal.getsignal(signal.SIGHUP)
     send()
 
-    assert (handler, await finished(task)) == (signal.SIG_IGN, Exit.DONE)
+    assert (handler, await finished(task)) == (signal.SIG_IGN, ExitCode.DONE)
 
 
 @pytest.mark.parametrize("taken", ["127.0.0.1", "::1"])
@@ -147,7 +147,7 @@ async def test_signal_stops_every_node_gracefully(number):
 
     send(number)
 
-    assert await finished(task) == Exit.DONE
+    assert await finished(task) == ExitCode.DONE
     assert migrated == ["postgresql://not-asked/here"]
     assert "n1      | n1 stops in order" in lines.getvalue()
     assert "n2      | n2 stops in order" in lines.getvalue()
@@ -160,7 +160,7 @@ async def test_node_terminated_while_still_loading_does_not_count_as_failed():
 
     send()
 
-    assert await finished(task) == Exit.DONE
+    assert await finished(task) == ExitCode.DONE
     assert "n1 was ended" not in lines.getvalue()
 
 
@@ -170,7 +170,7 @@ async def test_exit_of_one_node_is_reported_and_the_others_keep_running():
     await lines.until("n1 ended with exit code 3", "n2 is up")
     send()
 
-    assert await finished(task) == Exit.FAILED
+    assert await finished(task) == ExitCode.FAILED
     assert "n1      | no disk" in lines.getvalue()
     assert "n2      | n2 stops in order" in lines.getvalue()
 
@@ -187,20 +187,20 @@ async def test_sigusr1_restarts_only_the_nodes_that_exited():
     await lines.until("there is no node to start again")
     send()
 
-    assert await finished(task) == Exit.DONE
+    assert await finished(task) == ExitCode.DONE
     assert lines.getvalue().count(" is up") == 2
     assert "n1      | n1 stops in order" in lines.getvalue()
 
 
 async def test_a_node_that_was_removed_from_its_cluster_is_not_started_again():
-    task, lines = supervise(two_members(), {"n1": f"raise SystemExit({Exit.REMOVED:d})"})
+    task, lines = supervise(two_members(), {"n1": f"raise SystemExit({ExitCode.REMOVED:d})"})
     await lines.until("n1 ended with exit code 71", "n2 is up")
 
     send(signal.SIGUSR1)
     await lines.until("there is no node to start again")
     send()
 
-    assert await finished(task) == Exit.FAILED
+    assert await finished(task) == ExitCode.FAILED
     assert "kill -USR1" not in lines.getvalue()
 
 
@@ -219,7 +219,7 @@ async def test_nodes_run_with_a_warning_when_postgresql_is_not_installed(without
 
     send()
 
-    assert await finished(task) == Exit.DONE
+    assert await finished(task) == ExitCode.DONE
     assert migrated == []
     assert "database: none, so there are no snapshots and no history" in lines.getvalue()
     assert "apt-get install postgresql" in lines.getvalue()
@@ -242,7 +242,7 @@ async def test_startup_fails_if_no_installed_postgresql_can_open_the_existing_da
 async def test_supervisor_exits_when_no_node_is_left():
     task, lines = supervise(two_members(), {"n1": FAILS, "n2": FAILS})
 
-    assert await finished(task) == Exit.FAILED
+    assert await finished(task) == ExitCode.FAILED
     assert "no node is running any more" in lines.getvalue()
 
 
@@ -254,7 +254,7 @@ async def test_second_ctrl_c_kills_the_nodes_that_have_not_stopped():
     await lines.until("n2 stops in order")
     send(signal.SIGINT)
 
-    assert await finished(task) == Exit.FAILED
+    assert await finished(task) == ExitCode.FAILED
     assert "n1 did not stop in time" in lines.getvalue()
 
 
@@ -281,7 +281,7 @@ async def test_a_node_that_does_not_stop_is_killed_after_the_deadline(monkeypatc
 
     send()
 
-    assert await finished(task) == Exit.FAILED
+    assert await finished(task) == ExitCode.FAILED
     assert "n1 did not stop in time" in lines.getvalue()
 
 
@@ -317,7 +317,7 @@ async def test_port_in_use_is_reported_with_the_setting_that_changes_it():
         with pytest.raises(CommandError) as caught:
             await finished(task)
 
-    assert caught.value.code == Exit.USAGE
+    assert caught.value.code == ExitCode.USAGE
     assert str(caught.value) == (
         f"127.0.0.1:{port} (peer of n2) is already in use: stop the program that listens there "
         f"(ss -ltnp 'sport = :{port}'), or change peer of member n2 (or GORILLA_MEMBER_N2_PEER)"
@@ -348,7 +348,7 @@ async def test_first_leader_is_printed_with_the_urls_and_leader_changes_are_repo
     await lines.until("n1 leads now (term 4)")
 
     send()
-    assert await finished(task) == Exit.DONE
+    assert await finished(task) == ExitCode.DONE
     await runner.cleanup()
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.daemon.node.startup import StartProgress, StartupAbortedError
+from gorilla.daemon.node.startup import StartupAbortedError, StartupReadProgress
 
 MIB = 1024 * 1024
 
@@ -17,7 +17,7 @@ def disk(tmp_path):
 
 
 def test_startup_progress_is_based_on_bytes_read_and_counts_snapshot_bytes_twice(disk):
-    reading = StartProgress(disk, lambda: False)
+    reading = StartupReadProgress(disk, lambda: False)
     assert reading.percent() == 0
 
     with reading:
@@ -32,7 +32,7 @@ def test_startup_progress_is_based_on_bytes_read_and_counts_snapshot_bytes_twice
 
 
 def test_reads_after_the_progress_context_exits_are_not_counted(disk):
-    reading = StartProgress(disk, lambda: True)
+    reading = StartupReadProgress(disk, lambda: True)
     with reading:
         pass
 
@@ -42,7 +42,7 @@ def test_reads_after_the_progress_context_exits_are_not_counted(disk):
 
 def test_stop_signal_aborts_reading(disk):
     stops = iter((False, False, True))
-    reading = StartProgress(disk, lambda: next(stops))
+    reading = StartupReadProgress(disk, lambda: next(stops))
 
     with pytest.raises(StartupAbortedError), reading:
         disk.read("journal-1.log")
@@ -52,4 +52,4 @@ def test_stop_signal_aborts_reading(disk):
 
 def test_progress_of_an_empty_directory_is_zero(tmp_path):
     with DirectoryDisk(tmp_path) as empty:
-        assert StartProgress(empty, lambda: False).percent() == 0
+        assert StartupReadProgress(empty, lambda: False).percent() == 0

@@ -8,9 +8,9 @@ import pytest
 
 from gorilla.daemon.node.tracing import (
     export_otel_variables,
+    find_tracing_warnings,
     is_tracing_requested,
     start_tracing,
-    tracing_notes,
 )
 from gorilla.text.extras import install_command
 
@@ -46,17 +46,17 @@ def test_otel_variables_decide_whether_tracing_is_enabled(environment, expected)
 
 
 def test_valid_tracing_settings_produce_no_warnings():
-    assert list(tracing_notes(ENDPOINT)) == []
+    assert list(find_tracing_warnings(ENDPOINT)) == []
 
 
 def test_without_the_packages_a_node_says_what_to_install_and_sends_nothing(monkeypatch):
     monkeypatch.setitem(os.environ, *next(iter(ENDPOINT.items())))
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk", None)
 
-    (note,) = tracing_notes(ENDPOINT)
+    (note,) = find_tracing_warnings(ENDPOINT)
 
     assert note.endswith(install_command("tracing"))
-    assert list(tracing_notes({})) == []
+    assert list(find_tracing_warnings({})) == []
     assert start_tracing("n1", "1.0.0", int) is None
 
 
@@ -64,13 +64,15 @@ def test_grpc_protocol_or_an_endpoint_without_a_scheme_produces_a_warning():
     without_scheme = {"OTEL_EXPORTER_OTLP_ENDPOINT": "collector:4318"}
     grpc = {**ENDPOINT, "OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"}
 
-    assert ["must begin with http://" in note for note in tracing_notes(without_scheme)] == [True]
-    assert ["port 4318" in note for note in tracing_notes(grpc)] == [True]
+    assert [
+        "must begin with http://" in note for note in find_tracing_warnings(without_scheme)
+    ] == [True]
+    assert ["port 4318" in note for note in find_tracing_warnings(grpc)] == [True]
 
 
 @pytest.mark.parametrize(("propagators", "expected"), [("b3", [True]), ("b3,tracecontext", [])])
 def test_propagators_without_tracecontext_produce_a_warning(propagators, expected):
-    notes = tracing_notes({**ENDPOINT, "OTEL_PROPAGATORS": propagators})
+    notes = find_tracing_warnings({**ENDPOINT, "OTEL_PROPAGATORS": propagators})
 
     assert ["traceparent" in note for note in notes] == expected
 
@@ -92,7 +94,7 @@ def test_propagators_without_tracecontext_produce_a_warning(propagators, expecte
     ],
 )
 def test_values_that_opentelemetry_would_ignore_produce_a_warning(variables, expected):
-    notes = list(tracing_notes(ENDPOINT | {f"OTEL_{k}": v for k, v in variables.items()}))
+    notes = list(find_tracing_warnings(ENDPOINT | {f"OTEL_{k}": v for k, v in variables.items()}))
 
     assert [expected in note for note in notes] == [True] * (expected is not None)
     assert "hush" not in str(notes)

@@ -50,7 +50,7 @@ async def test_token_expiry_invalidates_its_identity_and_runs_the_invalidation_c
 
 def test_invalidation_callback_runs_immediately_if_the_identity_is_already_invalid():
     identity = Identity("ci", NO_PERMISSIONS)
-    identity.end()
+    identity.invalidate()
     ended = []
 
     identity.on_invalidated(lambda: ended.append(1))()
@@ -190,7 +190,7 @@ async def test_expired_certificate_no_longer_authenticates():
     identity.on_invalidated(lambda: ended.append(True))
 
     node.clock.wall_step_ms += 1_000
-    control.sweep()
+    control.invalidate_expired_identities()
 
     assert ended == [True], "what was begun for it is over"
     with pytest.raises(UnauthenticatedError, match="The certificate of 'cert:ci' has expired"):

@@ -62,7 +62,7 @@ async def test_history_is_reported_complete_only_up_to_a_gap_until_holds_are_rec
     setting.maker.many(20)
     setting.node.kept = 8
     for _ in range(3):
-        await setting.writer.attempt()
+        await setting.writer.try_step()
 
     assert setting.history.states["c1"].unsettled_ms is not None
     assert await complete_until(setting, WALL_MS + 9_000) == WALL_MS + 10

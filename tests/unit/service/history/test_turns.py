@@ -7,8 +7,8 @@ from gorilla.domain.versions import FIRST_LEVEL, SHARED_HISTORY_LEVEL
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.history.writer import POLL_INTERVAL_S, RETRY_S_MAX
 from gorilla.service.history.writer_order import (
+    HIGHER_PRIORITY_WRITERS_MAX,
     TAKEOVER_DELAY_S,
-    WRITERS_AHEAD_MAX,
     compute_writer_rank,
 )
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, Role
@@ -57,10 +57,10 @@ def nodes_ahead(seen: ConsensusView, version: int = SHARED_HISTORY_LEVEL) -> int
 def test_writer_rank_orders_followers_by_name_and_puts_the_leader_last():
     assert [nodes_ahead(view(f"n{number}")) for number in range(1, 6)] == [
         0,
-        WRITERS_AHEAD_MAX,
+        HIGHER_PRIORITY_WRITERS_MAX,
         1,
         2,
-        WRITERS_AHEAD_MAX,
+        HIGHER_PRIORITY_WRITERS_MAX,
     ]
     assert nodes_ahead(view("n2", leader="n1")) == 0
 
@@ -108,7 +108,7 @@ class TwoWriters:
         )
         self.second.node.ahead = 1
         for one in (self.first, self.second):
-            one.node.ahead_with_gap = WRITERS_AHEAD_MAX + 1
+            one.node.ahead_with_gap = HIGHER_PRIORITY_WRITERS_MAX + 1
         self._stop = asyncio.Event()
 
     async def __aenter__(self) -> "TwoWriters":
@@ -205,13 +205,13 @@ async def test_lagging_writer_does_not_mark_a_hold_as_ended_if_it_has_not_seen_t
     await ahead.settle()
     ahead.maker.many(3)
     ahead.node.kept = late.node.kept = 2
-    await ahead.writer.attempt()
+    await ahead.writer.try_step()
     new = ahead.maker.acquired("new")
     late.node.seen = len(ahead.maker.made) - 1
     while ("c1", new) not in ahead.history.holds:
-        await ahead.writer.attempt()
+        await ahead.writer.try_step()
     while late.writer._reconciling is None or not late.writer._reconciling.is_past_open:
-        await late.writer.attempt()
+        await late.writer.try_step()
 
     # The grant event is dropped before it is written.
     ahead.maker.many(3)

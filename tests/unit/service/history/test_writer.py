@@ -48,7 +48,7 @@ async def test_a_node_not_eligible_to_write_history_does_not_query_the_database(
     setting.history.down = "not to be asked"
     setting.node.term = None
 
-    assert not await setting.writer.attempt()
+    assert not await setting.writer.try_step()
 
     assert setting.writer.health().failing_since is None
     assert setting.writer.health().last_number is None
@@ -61,7 +61,7 @@ async def test_writer_is_idle_without_a_cluster_or_without_a_history():
     setting.node.cluster = ""
     none = HistoryWriter(None, setting.node, setting.node, setting.clock, keep=KEEP)
 
-    await setting.writer.attempt()
+    await setting.writer.try_step()
     await none.run(asyncio.Event())
 
     assert setting.history.states == {}
@@ -144,7 +144,7 @@ async def test_events_are_written_once_when_the_commit_response_is_lost():
     setting.history.lost_responses = 2
 
     for _ in range(10):
-        await setting.writer.attempt()
+        await setting.writer.try_step()
 
     assert setting.history.appended == [(1, 6)]
     assert setting.tokens == [1, 2, 3]
@@ -166,8 +166,8 @@ async def test_new_leader_continues_the_history_and_fences_off_the_old_one():
 
     # The old leader still believes that it leads.
     old.node.seen = None
-    await old.writer.attempt()
-    late = await old.writer.attempt()
+    await old.writer.try_step()
+    late = await old.writer.try_step()
 
     assert not late
     assert old.history.appended == [(1, 8), (9, 20), (21, 24)]
@@ -295,10 +295,10 @@ async def test_failing_prune_raises_the_alarm_but_events_are_still_written():
 
     setting.history.prune = failing
     for _ in range(3):
-        await setting.writer.attempt()
+        await setting.writer.try_step()
     setting.maker.many(1)
     for _ in range(3):
-        await setting.writer.attempt()
+        await setting.writer.try_step()
 
     assert setting.writer.health().last_error == "no right to delete"
     assert setting.tokens == [1, 2, 3]
@@ -359,7 +359,7 @@ async def test_dropped_events_are_recorded_as_a_gap_and_holds_ending_in_it_as_un
     seen = setting.maker.acquired("seen late")
     setting.maker.many(2)
     setting.node.kept = 4
-    await setting.writer.attempt()
+    await setting.writer.try_step()
     setting.history.down = None
 
     await setting.settle()
@@ -408,7 +408,7 @@ async def test_next_leader_finishes_an_interrupted_reconciliation():
         setting.maker.released(token)
     setting.maker.many(50)
     setting.node.kept = 2
-    await setting.writer.attempt()
+    await setting.writer.try_step()
     unsettled = setting.history.states["c1"].unsettled_ms
     new = WriterHarness(setting.history, setting.maker)
     new.node.term = 2
@@ -416,7 +416,7 @@ async def test_next_leader_finishes_an_interrupted_reconciliation():
 
     await new.settle()
     # The old leader's reconciliation comes too late.
-    await setting.writer.attempt()
+    await setting.writer.try_step()
 
     assert unsettled == WALL_MS + 50
     ends = {hold.ended_by for hold in setting.history.holds.values() if hold.fencing_token < 6}
@@ -434,7 +434,7 @@ async def test_re_elected_leader_restarts_the_reconciliation():
     setting.maker.many(1)
     setting.node.kept = 2
     for _ in range(4):
-        await setting.writer.attempt()
+        await setting.writer.try_step()
     assert setting.writer._reconciling.token > first
 
     # Another node led meanwhile, and this node learned that only when it led again.
@@ -462,7 +462,7 @@ async def test_many_holds_are_reconciled_page_by_page():
     setting.maker.many(1)
     setting.node.kept = 2
     steps = 0
-    while await setting.writer.attempt():
+    while await setting.writer.try_step():
         steps += 1
 
     left = [hold for hold in setting.history.holds.values() if hold.ended_by is None]
@@ -482,7 +482,7 @@ async def test_a_writer_that_fell_behind_catches_up_while_new_events_arrive():
     for _ in range(60):
         # Events occur during each step, so the full log drops its oldest events.
         setting.maker.others()
-        await setting.writer.attempt()
+        await setting.writer.try_step()
 
     assert setting.writer.health().behind < 10
     assert len(setting.history.gaps) == 1
@@ -497,7 +497,7 @@ async def test_new_gap_during_reconciliation_restarts_it():
     setting.maker.many(2)
     setting.node.kept = 2
     for _ in range(3):
-        await setting.writer.attempt()
+        await setting.writer.try_step()
     assert setting.writer._reconciling.token > tokens[0]
 
     # This hold is already reconciled, and its end event is dropped before it is written.
@@ -518,7 +518,7 @@ async def test_hold_that_ends_during_reconciliation_has_an_unknown_extension_cou
     setting.maker.many(2)
     setting.node.kept = 3
     while setting.writer._reconciling is None or not setting.writer._reconciling.is_past_open:
-        await setting.writer.attempt()
+        await setting.writer.try_step()
 
     setting.maker.released(token)
     await setting.settle()
@@ -568,7 +568,7 @@ async def test_gap_warning_names_the_failure_that_prevented_writing(caplog):
     setting.history.down = "database refuses"
     setting.node.kept = 10
     setting.maker.many(50)
-    await setting.writer.attempt()
+    await setting.writer.try_step()
     setting.history.down = None
 
     await setting.settle()
@@ -654,7 +654,7 @@ class SteppedNode:
     async def _work(self) -> None:
         while True:
             await self.gated.gate()
-            await self.writer.attempt()
+            await self.writer.try_step()
 
     async def go(self, count: int) -> None:
         for _ in range(count):

@@ -9,8 +9,8 @@ import pytest
 
 from gorilla.service.jobs.calendar import (
     EARLY_START_MS_MAX,
-    Calendar,
-    JobStart,
+    CronSchedule,
+    ScheduledJobStart,
     ScheduleError,
     canonical_expression,
 )
@@ -41,7 +41,7 @@ def changes_of(zone: str) -> list[datetime]:
 @pytest.mark.parametrize("zone", ZONES)
 @pytest.mark.parametrize("line", LINES, ids=lambda line: line.expression)
 def test_due_times_match_cron_across_both_daylight_saving_changes(line, zone):
-    calendar, changes = Calendar(line.expression, zone), changes_of(zone)
+    calendar, changes = CronSchedule(line.expression, zone), changes_of(zone)
     assert len(changes) == 2
 
     for day in changes:
@@ -55,7 +55,7 @@ def test_due_times_match_cron_across_both_daylight_saving_changes(line, zone):
 
 @pytest.mark.parametrize("expression", ["0 */2 * * *", "* 3 * * *", "*/30 23,0-2 * * *"])
 def test_due_times_are_found_across_a_clock_change_that_is_not_on_the_hour(expression):
-    calendar = Calendar(expression, "Pacific/Chatham")
+    calendar = CronSchedule(expression, "Pacific/Chatham")
     change_ms = wall_ms("2025-04-05 14:00")
 
     for now_ms in range(change_ms - 7_200_000, change_ms + 7_200_000, 600_000):
@@ -65,7 +65,7 @@ def test_due_times_are_found_across_a_clock_change_that_is_not_on_the_hour(expre
 
 def test_a_schedule_that_always_falls_in_the_skipped_daylight_saving_hour_is_refused():
     with pytest.raises(ScheduleError, match="no due time"):
-        JobStart("* 2 25-31 3 */7", "Europe/Berlin").resolve(wall_ms("2027-06-01 00:00"))
+        ScheduledJobStart("* 2 25-31 3 */7", "Europe/Berlin").resolve(wall_ms("2027-06-01 00:00"))
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_a_schedule_that_always_falls_in_the_skipped_daylight_saving_hour_is_ref
     ],
 )
 def test_job_start_maps_to_the_latest_due_time_or_to_an_imminent_one(expression, started, due):
-    _, found = JobStart(expression).resolve(wall_ms(f"2027-{started}"))
+    _, found = ScheduledJobStart(expression).resolve(wall_ms(f"2027-{started}"))
 
     assert found.wall_ms == wall_ms(f"2027-{due}")
 
@@ -99,8 +99,8 @@ def test_job_start_maps_to_the_latest_due_time_or_to_an_imminent_one(expression,
 def test_the_same_cron_line_in_different_time_zones_resolves_to_the_same_run(
     expression, in_berlin, in_utc
 ):
-    berlin, _ = JobStart(expression, "Europe/Berlin").resolve(wall_ms(in_berlin))
-    utc, _ = JobStart(expression).resolve(wall_ms(in_utc))
+    berlin, _ = ScheduledJobStart(expression, "Europe/Berlin").resolve(wall_ms(in_berlin))
+    utc, _ = ScheduledJobStart(expression).resolve(wall_ms(in_utc))
 
     assert berlin == utc
 
@@ -145,11 +145,11 @@ def test_any_expression_is_refused_or_has_due_times_and_a_description():
     for _ in range(sized(600, 20_000)):
         expression = " ".join(chance.choices(terms, k=chance.choice([5, 5, 6])))
         try:
-            _, due = JobStart(expression, "Europe/Berlin").resolve(now_ms)
+            _, due = ScheduledJobStart(expression, "Europe/Berlin").resolve(now_ms)
         except ScheduleError:
             continue
         accepted += 1
-        calendar = Calendar(due.expression, due.zone)
+        calendar = CronSchedule(due.expression, due.zone)
         assert calendar.expression == due.expression, expression
         assert due.previous_wall_ms < due.wall_ms <= now_ms + EARLY_START_MS_MAX
         assert now_ms < calendar.after(due.wall_ms)

@@ -5,7 +5,14 @@ import asyncio
 import pytest
 
 from gorilla.domain import codec
-from gorilla.domain.commands import Batch, Claim, Command, IdempotentCommand, Release, Stamp
+from gorilla.domain.commands import (
+    Batch,
+    ClaimTurn,
+    Command,
+    EntryStamp,
+    IdempotentCommand,
+    Release,
+)
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Granted
 from gorilla.service.errors import DrainingError
@@ -16,14 +23,14 @@ def of_another_node(command: Command) -> Batch:
     return Batch("another", 0, opens=True, commands=((1, command),))
 
 
-async def preview_entry(node: Node, command: Command) -> list[Claim]:
+async def preview_entry(node: Node, command: Command) -> list[ClaimTurn]:
     """Show the node an entry that is not committed; return the claims that it has sent."""
-    assert node.replica.wants_previews
+    assert node.replica.wants_uncommitted_entries
     batch = codec.encode_batch(of_another_node(command))
-    node.replica.preview_entry(codec.encode_entry(Stamp(1, 0, 0), [batch]))
+    node.replica.preview_entry(codec.encode_entry(EntryStamp(1, 0, 0), [batch]))
     await asyncio.sleep(0.01)
     sent = [command for batch in node.consensus.offered for _, command in batch.commands]
-    return [command for command in sent if isinstance(command, Claim)]
+    return [command for command in sent if isinstance(command, ClaimTurn)]
 
 
 @pytest.mark.parametrize("has_key", [False, True])
@@ -81,7 +88,7 @@ async def test_wait_that_expires_during_an_early_claim_is_reported_as_a_timeout(
     node.consensus.deliver_delayed()
 
     assert (await call).why is WaitEndReason.TIMEOUT
-    assert not node.replica.wants_previews
+    assert not node.replica.wants_uncommitted_entries
 
 
 @on_virtual_time

@@ -9,9 +9,9 @@ import pytest
 from gorilla.domain.outcomes import (
     Granted,
     Held,
+    InRestoreHoldOff,
     NotFound,
     NotHolder,
-    Recovering,
     Released,
     Renewed,
     TtlTooShort,
@@ -140,7 +140,7 @@ async def test_restored_cluster_refuses_grants_with_the_remaining_hold_off():
 
     outcome = await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000)
 
-    assert outcome == Recovering(30_000)
+    assert outcome == InRestoreHoldOff(30_000)
 
 
 @on_virtual_time

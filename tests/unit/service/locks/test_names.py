@@ -22,16 +22,16 @@ from gorilla.domain.outcomes import (
     PolicyRefused,
     Released,
     Renewed,
-    Reserved,
+    ReservedForWaiter,
 )
 from gorilla.domain.table import LockTable
 from gorilla.service.locks.names import find_name_error, find_new_prefix_error, stored_prefix
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.waits import WaitEnded
-from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.replication.submission import Submitter
+from gorilla.service.replication.submission import CommandSubmitter
 from gorilla.service.settings import LockSettings
 from tests.support.api.direct import request_json
 from tests.support.selection import sized
@@ -243,7 +243,7 @@ async def test_waiters_for_a_non_nfc_name_get_the_lock_under_its_nfc_name_in_ord
     first = await waiting(node, "bob", lock=COMPOSED)
     second = await waiting(node, "cid", lock=APART)
     group = await node.locks.acquire(lock=(COMPOSED,), holder="dan", ttl_ms=9_000)
-    assert isinstance(group, Held | Reserved)
+    assert isinstance(group, Held | ReservedForWaiter)
 
     await node.locks.release(APART, secret)
     granted = await first
@@ -380,8 +380,8 @@ class LaggingNode:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._replica = LockReplica(node.clock, lambda *_: None, lambda _: None, "behind")
-        commands = Submitter(node.proposals, self._replica, node.loop, LockSettings())
-        reads = ReadPoints(node.consensus, self._replica, node.loop, LockSettings())
+        commands = CommandSubmitter(node.proposals, self._replica, node.loop, LockSettings())
+        reads = ReadBarrier(node.consensus, self._replica, node.loop, LockSettings())
         self.locks = LockService(commands, reads)
         self.catch_up()
 
@@ -411,7 +411,7 @@ class RandomOwners:
             assert held <= {owner}, f"{owner} was given what {held - {owner}} has"
 
     def is_held(self, lease: Lease) -> bool:
-        return self.node.replica.table.find(lease.lock, lease.secret) is not None
+        return self.node.replica.table.find_lease(lease.lock, lease.secret) is not None
 
     async def step(self) -> None:
         """Maybe release the lock, then let several owners request it concurrently."""

@@ -123,7 +123,7 @@ def test_prefix_counts_follow_acquires_and_releases(seed):
     compared = 0
     for number in range(1, 400):
         lock = chance.choice(NAMES)
-        held = stand.replica.table.find(lock, f"secret-{lock}")
+        held = stand.replica.table.find_lease(lock, f"secret-{lock}")
         stand.propose(release(lock, held.secret) if held else acquire(lock), first=number)
         for scope, figures in followed:
             if chance.random() < 1 / 2 and any(

@@ -67,7 +67,7 @@ async def test_session_lists_its_leases_and_releases_them_when_it_ends():
     assert [round(shown.remaining_ms, -3) for shown in view.leases] == [10_000, 5_000]
     assert view.waits == ()
     assert ended == SessionEnded(2)
-    assert node.replica.table.held == 0
+    assert node.replica.table.lease_count == 0
 
 
 @on_virtual_time

@@ -9,10 +9,10 @@ import pytest
 from gorilla.domain import codec
 from gorilla.service.replication.admission import (
     ADMISSION_LIMIT_MIN,
-    DISCONNECTS_THRESHOLD,
+    DISCONNECTS_PER_S_THRESHOLD,
     MEASUREMENT_INTERVAL_S,
     OVERLOAD_DURATION_S,
-    OVERLOAD_INITIAL_LIMIT,
+    OVERLOAD_INITIAL_ADMISSION_LIMIT,
     AdmissionControl,
 )
 from tests.support.service.node import Node, acquired, on_virtual_time
@@ -30,12 +30,12 @@ class SlowLeader:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._hand_over = node.consensus.offer
+        self._hand_over = node.consensus.submit_batch
         self._free_s = 0.0
         self.written = 0
-        node.consensus.offer = self.offer  # type: ignore[method-assign]
+        node.consensus.submit_batch = self.submit_batch  # type: ignore[method-assign]
 
-    def offer(self, offer: int, batch: bytes) -> bool:
+    def submit_batch(self, offer: int, batch: bytes) -> bool:
         count = len(codec.decode_batch(batch).commands)
         loop = self._node.loop
         self._free_s = max(self._free_s, loop.time()) + count / CAPACITY
@@ -54,7 +54,7 @@ async def load(node: Node, times: float, count: Callable[[str], None]) -> None:
     ends_s = loop.time() + SETTLED_S + COUNTED_S
 
     async def ask(name: str) -> None:
-        if not admission.has_room(node.proposals.pending, loop.time()):
+        if not admission.can_admit(node.proposals.pending, loop.time()):
             count("refused")
             return
         # As in the API, a disconnect does not cancel a command that has started.
@@ -126,11 +126,11 @@ def test_sustained_high_latency_lowers_the_concurrency_limit_until_latency_recov
 
 def test_an_idle_period_resets_the_concurrency_limit() -> None:
     stood = admission_after([(n / 100, 1.0, 100 if n < 299 else 1) for n in range(300)])
-    assert not stood.has_room(500, 3.0)
+    assert not stood.can_admit(500, 3.0)
     # Slots reserved by slow clients don't count as work.
     stood.reserved = 100
-    assert stood.has_room(0, 4.0)
-    assert stood.has_room(500, 4.0)
+    assert stood.can_admit(0, 4.0)
+    assert stood.can_admit(500, 4.0)
 
 
 def test_a_burst_after_an_idle_period_does_not_lower_the_concurrency_limit() -> None:
@@ -143,7 +143,7 @@ def test_a_burst_after_an_idle_period_does_not_lower_the_concurrency_limit() -> 
 
 def test_disconnecting_clients_lower_the_target_latency() -> None:
     admission = AdmissionControl(10_000)
-    for _ in range(DISCONNECTS_THRESHOLD):
+    for _ in range(DISCONNECTS_PER_S_THRESHOLD):
         admission.record_hang_up(0.0)
     for n in range(300):
         admission.record_latency(n * MEASUREMENT_INTERVAL_S / 10, 0.2, 20)
@@ -152,15 +152,15 @@ def test_disconnecting_clients_lower_the_target_latency() -> None:
 
 def test_many_clients_disconnecting_unserved_lower_the_concurrency_limit_temporarily() -> None:
     admission = AdmissionControl(10_000)
-    admission.record_unread_hang_ups(5.0, DISCONNECTS_THRESHOLD - 1)
+    admission.record_disconnects_before_read(5.0, DISCONNECTS_PER_S_THRESHOLD - 1)
     assert not admission.is_limiting
-    admission.record_unread_hang_ups(5.0, DISCONNECTS_THRESHOLD)
-    assert admission.has_room(OVERLOAD_INITIAL_LIMIT - 1, 5.5)
-    assert not admission.has_room(OVERLOAD_INITIAL_LIMIT, 5.5)
+    admission.record_disconnects_before_read(5.0, DISCONNECTS_PER_S_THRESHOLD)
+    assert admission.can_admit(OVERLOAD_INITIAL_ADMISSION_LIMIT - 1, 5.5)
+    assert not admission.can_admit(OVERLOAD_INITIAL_ADMISSION_LIMIT, 5.5)
     # An idle period proves nothing here: all requests may still be unread.
-    assert admission.has_room(0, 5.5)
+    assert admission.can_admit(0, 5.5)
     assert admission.is_limiting
-    assert admission.has_room(0, 5.0 + OVERLOAD_DURATION_S + 2 * MEASUREMENT_INTERVAL_S)
+    assert admission.can_admit(0, 5.0 + OVERLOAD_DURATION_S + 2 * MEASUREMENT_INTERVAL_S)
     assert not admission.is_limiting
 
 
@@ -173,5 +173,5 @@ def test_occasional_disconnects_do_not_lower_the_target_latency() -> None:
 
 def test_last_tenth_of_the_capacity_is_reserved_for_lock_holders() -> None:
     admission = AdmissionControl(100)
-    assert admission.has_room(89, 0.0)
-    assert not admission.has_room(90, 0.0)
+    assert admission.can_admit(89, 0.0)
+    assert not admission.can_admit(90, 0.0)

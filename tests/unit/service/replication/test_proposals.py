@@ -483,13 +483,13 @@ async def test_new_commands_are_refused_when_too_many_have_overtaken_the_oldest_
 async def test_without_a_leader_a_new_command_does_not_trigger_a_resend_of_the_queue():
     node = Node(elected=False)
     attempts = []
-    offer = node.consensus.offer
+    offer = node.consensus.submit_batch
 
     def count(number: int, batch: bytes) -> bool:
         attempts.append(number)
         return offer(number, batch)
 
-    node.consensus.offer = count
+    node.consensus.submit_batch = count
     waiting = []
     for index in range(20):
         waiting.append(submit(node, acquire(f"lock-{index}")))
@@ -602,7 +602,7 @@ async def test_draining_returns_immediately_if_nothing_is_pending():
 async def test_outcome_delivered_synchronously_while_proposing_is_accepted():
     node = Node()
     node.consensus.fate = Fate.DROP
-    offer = node.consensus.offer
+    offer = node.consensus.submit_batch
 
     def answer_at_once(number: int, batch: bytes) -> bool:
         taken = offer(number, batch)
@@ -610,7 +610,7 @@ async def test_outcome_delivered_synchronously_while_proposing_is_accepted():
             node.proposals.resolve(command_number, NotFound())
         return taken
 
-    node.consensus.offer = answer_at_once
+    node.consensus.submit_batch = answer_at_once
 
     assert await submit(node, acquire("db")) == NotFound()
     assert node.proposals._offers == {}
@@ -624,7 +624,7 @@ class RecordingConsensus(MemoryConsensus):
         self.numbers: list[int] = []
 
     @override
-    def offer(self, offer: int, batch: bytes) -> bool:
+    def submit_batch(self, offer: int, batch: bytes) -> bool:
         self.numbers.append(offer)
         return False
 
@@ -751,7 +751,7 @@ class ScheduleRun:
         self.tasks: list[asyncio.Task[object]] = []
         self.grants: Counter[str] = Counter()
         self._releases = 0
-        self.node.replica.watch(self._count)
+        self.node.replica.subscribe_to_events(self._count)
 
     def _count(self, _index: int, events: Sequence[Event]) -> None:
         self.grants.update(event.lock for event in events if isinstance(event, Acquired))

@@ -8,11 +8,11 @@ from gorilla.domain.commands import (
     Batch,
     DropPolicy,
     Entry,
+    EntryStamp,
     IdempotentCommand,
     Policy,
     Release,
     SetPolicy,
-    Stamp,
 )
 from gorilla.domain.events import Acquired, Event
 from gorilla.domain.lease_clock import deadline_ms
@@ -32,14 +32,14 @@ from tests.support.service.replicas import OURS, ReplicaHarness, acquire
 
 def test_a_new_leader_resumes_cluster_time_from_the_last_applied_entry():
     stand = ReplicaHarness()
-    stand.apply(Entry(1, Stamp(3, 70_000, stand.clock.wall)))
+    stand.apply(Entry(1, EntryStamp(3, 70_000, stand.clock.wall)))
     stand.pass_ms(60_000)
 
     stand.replica.start_leading(4)
     stand.pass_ms(1_234.5)
 
     assert stand.replica.now_ms() == 71_234
-    assert stand.propose(acquire("db")).stamp == Stamp(4, 71_234, stand.clock.wall)
+    assert stand.propose(acquire("db")).stamp == EntryStamp(4, 71_234, stand.clock.wall)
 
 
 def test_cluster_time_never_goes_back_when_the_clock_does():
@@ -71,7 +71,7 @@ def test_cluster_time_does_not_advance_without_a_leader():
 
 def test_a_follower_extrapolates_cluster_time_from_the_last_applied_entry():
     stand = ReplicaHarness()
-    stand.apply(Entry(1, Stamp(1, 70_000, stand.clock.wall)))
+    stand.apply(Entry(1, EntryStamp(1, 70_000, stand.clock.wall)))
 
     stand.pass_ms(250)
 
@@ -80,7 +80,7 @@ def test_a_follower_extrapolates_cluster_time_from_the_last_applied_entry():
 
 def test_replica_refuses_to_lead_a_term_older_than_its_state():
     stand = ReplicaHarness()
-    stand.apply(Entry(1, Stamp(5, 100, stand.clock.wall)))
+    stand.apply(Entry(1, EntryStamp(5, 100, stand.clock.wall)))
 
     with pytest.raises(AssertionError):
         stand.replica.start_leading(4)
@@ -117,7 +117,7 @@ def test_an_overdue_lease_produces_one_expiry_entry_and_counts_as_pending_until_
     assert stand.replica.next_timed_entry_in_s() is None
     stand.apply(pulse)
     assert not stand.replica.has_unapplied_expiry()
-    assert stand.replica.table.held == 0
+    assert stand.replica.table.lease_count == 0
 
 
 def test_periodic_time_entries_bound_how_much_a_leader_change_extends_a_lease():
@@ -182,7 +182,7 @@ def test_a_lease_that_expires_after_the_previous_expiry_entry_gets_a_new_entry()
 
     assert second is not None
     stand.apply(second)
-    assert stand.replica.table.held == 0
+    assert stand.replica.table.lease_count == 0
 
 
 def test_time_entry_lost_in_a_leader_change_is_composed_again():
@@ -302,7 +302,9 @@ def test_an_index_is_never_applied_twice():
 def test_watchers_receive_events_with_their_log_index():
     stand = ReplicaHarness()
     seen: list[tuple[int, list[type[Event]]]] = []
-    stand.replica.watch(lambda index, events: seen.append((index, [type(e) for e in events])))
+    stand.replica.subscribe_to_events(
+        lambda index, events: seen.append((index, [type(e) for e in events]))
+    )
     stand.replica.start_leading(1)
 
     stand.propose(acquire("db"))
@@ -372,7 +374,7 @@ def test_loading_a_snapshot_replaces_the_state():
     target.replica.load(12, frozen.chunks())
 
     assert target.replica.applied_index == 12
-    assert target.replica.table.held == 1
+    assert target.replica.table.lease_count == 1
     assert target.replica.state_digest_at(12) == source.replica.state_digest_at(1)
     assert target.replica.state_digest_at(11) is None
     target.replica.start_leading(4)
@@ -420,7 +422,7 @@ def test_leases_too_many_for_one_entry_expire_over_several_and_block_reads_until
         assert pulse is not None
         assert stand.compose() is None, "one is on its way"
         stand.apply(pulse)
-        held.append(stand.replica.table.held)
+        held.append(stand.replica.table.lease_count)
 
     assert held == [3, 1, 0]
     assert stand.compose() is None
@@ -445,7 +447,7 @@ def test_leader_pauses_between_expiry_chunks_unless_a_read_is_waiting():
     stand.apply(second)
     stand.pass_ms(EXPIRY_ENTRY_PAUSE_MS + 1)
     assert stand.replica.next_timed_entry_in_s() == 0
-    assert stand.replica.table.held == 2
+    assert stand.replica.table.lease_count == 2
 
 
 def cleaned_up(stand: ReplicaHarness) -> int:
@@ -471,7 +473,7 @@ def test_idle_leader_cleans_up_old_idempotency_keys_and_then_writes_nothing():
 
     assert cleaned_up(stand) == 3
 
-    assert stand.replica.table.key_count == 0
+    assert stand.replica.table.idempotency_key_count == 0
     assert stand.replica.next_timed_entry_in_s() is None
 
 

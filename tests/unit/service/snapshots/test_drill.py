@@ -8,13 +8,13 @@ import pytest
 from gorilla.api.presentation import held_lock_body
 from gorilla.daemon.commands.drill.command import compare_locks
 from gorilla.daemon.commands.drill.report import (
+    DrillReport,
     MissingLocksSummary,
-    Report,
     RestoreSummary,
     SnapshotSummary,
     format_text,
 )
-from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.domain.table import LockTable
 from gorilla.service.history.records import HistoryGap, HistoryStart, WriterTerm, fold_events
 from gorilla.service.locks.reads import LeaseView
@@ -83,7 +83,7 @@ async def test_drill_detects_a_missing_added_or_changed_lock(names, first):
     with pytest.raises(CommandError, match=f"first at the lock '{first}'") as raised:
         await compare_locks(table_of(["a", "b", "c"]), shown(table_of(names)))
 
-    assert raised.value.code == Exit.NOT_RESTORED
+    assert raised.value.code == ExitCode.NOT_RESTORED
 
 
 @pytest.mark.parametrize("age_ms", [0, 30 * 86_400_000])
@@ -151,7 +151,7 @@ async def test_missing_locks_are_marked_incomplete_after_a_history_gap():
     assert not found.is_complete
 
 
-REPORT = Report(
+REPORT = DrillReport(
     snapshot=SnapshotSummary(
         id=17,
         cluster_id="c1",

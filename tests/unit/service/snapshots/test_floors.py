@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.service.errors import ArchiveError
 from gorilla.service.snapshots.fencing_floors import fencing_floor
 
@@ -14,8 +14,8 @@ BUSY = 100_000 * 60
 
 DUMPS = {
     "never restored": (5, NOW_MS - MINUTE_MS),
-    "restored by 0.3.0": (2 * FENCING_EPOCH + 5, NOW_MS - MINUTE_MS),
-    "ahead of the clock": (2_000 * FENCING_EPOCH, NOW_MS - MINUTE_MS),
+    "restored by 0.3.0": (2 * FENCING_EPOCH_SIZE + 5, NOW_MS - MINUTE_MS),
+    "ahead of the clock": (2_000 * FENCING_EPOCH_SIZE, NOW_MS - MINUTE_MS),
     "recorded by a clock that was ahead": ((NOW_MS + YEAR_MS) * 1_000, NOW_MS + YEAR_MS),
 }
 
@@ -36,7 +36,7 @@ def test_fencing_floor_exceeds_all_earlier_tokens_even_with_an_old_database_dump
 def test_fencing_floor_far_exceeds_recorded_tokens_even_if_the_clock_is_behind(now_ms):
     counter = NOW_MS * 1_000
 
-    assert fencing_floor([(counter, NOW_MS)], now_ms) > counter + FENCING_EPOCH
+    assert fencing_floor([(counter, NOW_MS)], now_ms) > counter + FENCING_EPOCH_SIZE
 
 
 def test_fencing_floor_exceeds_the_token_given_by_the_operator():

@@ -11,13 +11,13 @@ from gorilla.domain.commands import (
     Acquire,
     Batch,
     Entry,
+    EntryStamp,
     OpenSession,
     Release,
     Renew,
-    Stamp,
 )
-from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.domain.outcomes import Granted, Recovering, Released, Renewed
+from gorilla.domain.limits import FENCING_EPOCH_SIZE
+from gorilla.domain.outcomes import Granted, InRestoreHoldOff, Released, Renewed
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.snapshots.archive import (
@@ -33,13 +33,13 @@ from gorilla.service.snapshots.archive import (
 )
 from gorilla.service.snapshots.packing import FORMAT_VERSION
 from gorilla.service.snapshots.restore import (
+    build_empty_state,
     choose_snapshot,
     hold_off_for_empty_state,
     hold_off_for_restore,
     load_and_verify,
     plan_restore,
-    prepare_empty_state,
-    withdraw_tokens,
+    replay_token_revocations,
 )
 from gorilla.service.snapshots.writer import CapturedState, SnapshotWriter
 from tests.support.service.archive import (
@@ -57,7 +57,7 @@ TAKEN_AT_MS = ManualClock().wall_ms()
 def apply(table: LockTable, now_ms: int, *commands: Acquire | Release | Renew, origin: str = "o"):
     numbered = tuple(enumerate(commands, start=1))
     batch = Batch(f"{origin}{now_ms}", 0, True, numbered)
-    applied = table.apply(Entry(ENTRY_VERSION, Stamp(1, now_ms, now_ms), (batch,)))
+    applied = table.apply(Entry(ENTRY_VERSION, EntryStamp(1, now_ms, now_ms), (batch,)))
     return [outcome for _, _, outcome in applied.outcomes]
 
 
@@ -76,7 +76,7 @@ async def store_snapshot(
                 term=table.term,
                 applied_index=9,
                 now_ms=table.now_ms,
-                lock_count=table.held,
+                lock_count=table.lease_count,
                 fencing_counter=table.fencing_counter,
                 chain=table.chain.hex(),
                 state=table.freeze(),
@@ -107,11 +107,11 @@ async def test_locks_are_restored_with_their_tokens_and_full_timeouts(archive, t
     restore = await prepared(archive)
     made = LockTable.load(restore.genesis)
 
-    back = made.find("db", "secret-of-db")
+    back = made.find_lease("db", "secret-of-db")
     assert back is not None
     assert back.restored
     assert back.expires_at_ms - made.now_ms >= 60_000
-    assert made.held == 2
+    assert made.lease_count == 2
     assert restore.plan.source.longest_ttl_ms == 120_000
 
 
@@ -124,7 +124,7 @@ async def test_first_fencing_token_after_a_restore_exceeds_all_earlier_ones(arch
 
     assert made.fencing_counter - 1 == restore.fencing_floor == archive.floors[-1]
     assert isinstance(granted, Granted)
-    assert granted.lease.fencing_token > table.fencing_counter + FENCING_EPOCH
+    assert granted.lease.fencing_token > table.fencing_counter + FENCING_EPOCH_SIZE
 
 
 async def test_two_restores_of_one_snapshot_get_different_fencing_floors(archive, table):
@@ -151,10 +151,10 @@ async def test_a_restore_delays_new_grants_but_allows_extensions_and_releases(ar
     (still,) = apply(made, start_ms + HOUR_MS, acquire("new"))
     (granted,) = apply(made, start_ms + restore.hold.ms, acquire("new"))
 
-    assert isinstance(early, Recovering)
+    assert isinstance(early, InRestoreHoldOff)
     assert isinstance(extended, Renewed)
     assert isinstance(released, Released)
-    assert isinstance(still, Recovering), "a slow clock of the lost holder is allowed for"
+    assert isinstance(still, InRestoreHoldOff), "a slow clock of the lost holder is allowed for"
     assert isinstance(granted, Granted)
 
 
@@ -393,13 +393,13 @@ async def test_restarting_with_an_empty_state_delays_grants_and_raises_the_fenci
     await store_snapshot(archive, table)
     hold = hold_off_for_empty_state(None, HOUR_MS)
 
-    anew = await prepare_empty_state(archive, "gorilla", hold_ms=hold.ms, node="n1", wall_ms=1)
+    anew = await build_empty_state(archive, "gorilla", hold_ms=hold.ms, node="n1", wall_ms=1)
     made = LockTable.load(anew.genesis)
     (early,) = apply(made, HOUR_MS, acquire("db"))
     (granted,) = apply(made, hold.ms, acquire("db"))
 
-    assert isinstance(early, Recovering)
-    assert granted.lease.fencing_token > table.fencing_counter + FENCING_EPOCH
+    assert isinstance(early, InRestoreHoldOff)
+    assert granted.lease.fencing_token > table.fencing_counter + FENCING_EPOCH_SIZE
 
 
 async def test_the_error_for_an_empty_archive_suggests_checking_the_database_url(archive):
@@ -434,7 +434,9 @@ def test_restored_token_reflects_later_revocations_and_rotations(acts, is_kept, 
     )
     tokens = AccessTokens([token])
 
-    said = withdraw_tokens(tokens, [TokenChange(act, "ci", at_ms) for act, at_ms in acts], TAKEN_MS)
+    said = replay_token_revocations(
+        tokens, [TokenChange(act, "ci", at_ms) for act, at_ms in acts], TAKEN_MS
+    )
 
     assert [one.grants for one in tokens] == [GRANTS] * is_kept
     assert [tokens.find(digest) is not None for digest in (NEW, OLD, FORMER)] == [is_valid] * 3

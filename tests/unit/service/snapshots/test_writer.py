@@ -159,7 +159,7 @@ async def test_writer_catches_up_and_clears_the_alarm_when_the_archive_returns(
     health = writer.health()
     assert indexes(archive) == [2]
     assert (health.failing_since, health.last_error) == (None, None)
-    assert writer.pause_s() == 60
+    assert writer.next_step_delay_s() == 60
 
 
 async def test_writer_backs_off_up_to_a_minute_with_jitter(archive, node, clock):
@@ -170,9 +170,9 @@ async def test_writer_backs_off_up_to_a_minute_with_jitter(archive, node, clock)
     for _ in range(9):
         await writer.step()
         jitter = 1.0
-        longest.append(writer.pause_s())
+        longest.append(writer.next_step_delay_s())
         jitter = 0.0
-        shortest.append(writer.pause_s())
+        shortest.append(writer.next_step_delay_s())
 
     assert longest == [1, 2, 4, 8, 16, 32, 60, 60, 60]
     assert shortest == [pause / 2 for pause in longest]

@@ -13,16 +13,18 @@ from gorilla.domain.commands import SaveCheckpoint
 from gorilla.domain.events import (
     Acquired,
     AcquiredJob,
-    AcquiredOnce,
+    AcquiredWithLabel,
     Event,
     Expired,
     Extended,
-    Finished,
-    Forced,
+    ForceReleasedEvent,
     ReleaseAsked,
     ReleasedEvent,
+    ReleasedWithOutcome,
 )
 from gorilla.domain.outcomes import (
+    CheckpointStored,
+    ForceReleased,
     Granted,
     GrantedAll,
     Lease,
@@ -32,19 +34,17 @@ from gorilla.domain.outcomes import (
     ReleaseRequested,
     Renewed,
     RenewedAll,
-    Revoked,
-    Saved,
     SessionEnded,
 )
 from tests.support.sim.record.expected_events import ExpectedEvents
 from tests.support.sim.record.history import History, QueueOperation, RequestKind, Result, Step
 
-Held = Acquired | Extended | ReleasedEvent | Expired | Forced | ReleaseAsked
-_ENDS = (ReleasedEvent, Expired, Forced)
+Held = Acquired | Extended | ReleasedEvent | Expired | ForceReleasedEvent | ReleaseAsked
+_ENDS = (ReleasedEvent, Expired, ForceReleasedEvent)
 _KINDS: dict[type[Event], type[Event]] = {
-    AcquiredOnce: Acquired,
+    AcquiredWithLabel: Acquired,
     AcquiredJob: Acquired,
-    Finished: ReleasedEvent,
+    ReleasedWithOutcome: ReleasedEvent,
 }
 """Maps event types that only add fields to their base type."""
 
@@ -91,7 +91,7 @@ def _check_step(step: Step) -> Iterator[str]:
         kind = ReleaseAsked if isinstance(step.outcome, ReleaseRequested) else ReleasedEvent
         if [one for one, _ in told] != [kind] * _count(step.outcome):
             yield f"{step.outcome} has the events {found}"
-    elif isinstance(step.command, SaveCheckpoint) and isinstance(step.outcome, Saved):
+    elif isinstance(step.command, SaveCheckpoint) and isinstance(step.outcome, CheckpointStored):
         if told != [(ReleasedEvent, step.outcome.fencing_token)] * step.command.releases:
             yield f"{step.command} has the events {found}"
     elif told != _expected(step.outcome) and not _is_repeated_acquire(step.outcome, told):
@@ -112,8 +112,8 @@ def _expected(outcome: Outcome | None) -> list[tuple[type[Event], int]]:
             return [(ReleasedEvent, token)]
         case ReleasedAll(fencing_tokens=tokens):
             return [(ReleasedEvent, token) for token in tokens]
-        case Revoked(fencing_tokens=tokens):
-            return [(Forced, token) for token in tokens]
+        case ForceReleased(fencing_tokens=tokens):
+            return [(ForceReleasedEvent, token) for token in tokens]
     return []
 
 

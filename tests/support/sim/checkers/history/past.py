@@ -8,7 +8,7 @@ correctly, and nothing that happened before ``completeUpTo`` is missing.
 from collections.abc import Iterator
 
 from gorilla.service.history.queries import HistoryResult
-from gorilla.service.history.records import EndedBy, EntryKind, HistoryQuery, Hold
+from gorilla.service.history.records import EndedBy, HistoryEntryKind, HistoryQuery, Hold
 from tests.support.sim.record.expected_history import ExpectedHistory, HoldEvents, MissingRanges
 from tests.support.sim.record.history import History
 from tests.support.sim.record.recorded import HistoryRead
@@ -33,7 +33,7 @@ def _settled_positions(history: History) -> dict[int, int]:
     """Map each position of the stored history to the last event settled at that point."""
     settled, most = dict[int, int](), 0
     for write in history.recorded.writes:
-        if write.name == "settle" and write.is_changed:
+        if write.name == "reconcile_holds" and write.is_changed:
             most = max(most, write.last_applied)
         settled[write.after.number] = most
     return settled
@@ -69,10 +69,10 @@ def _check_response(
 
 
 def _find_incomparable(
-    canon: ExpectedHistory, missing: MissingRanges, kind: EntryKind, settled: int
+    canon: ExpectedHistory, missing: MissingRanges, kind: HistoryEntryKind, settled: int
 ) -> set[int]:
     """Return the holds or waits that gaps make impossible to compare with the log."""
-    if kind is EntryKind.WAIT:
+    if kind is HistoryEntryKind.WAIT:
         # A wait is stored only when it ends, so a gap there also hides it at earlier times.
         return {number for number in canon.left if missing.span_of(number)}
     return {
@@ -105,7 +105,7 @@ def _check_complete_time(
 
 def _expected_matches(canon: ExpectedHistory, asked: HistoryQuery, number: int) -> Iterator[int]:
     """Yield the fencing tokens of the holds, or the numbers of the waits, that match a query."""
-    if asked.kind is EntryKind.HOLD:
+    if asked.kind is HistoryEntryKind.HOLD:
         yield from (t for t, story in canon.stories.items() if _was_held(story, asked, number))
         return
     at_ms = asked.at_ms or 0

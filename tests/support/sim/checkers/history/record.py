@@ -8,7 +8,7 @@ wrong.
 
 from collections.abc import Iterator
 
-from gorilla.domain.events import Acquired, Extended, Forced, LeftEvent, ReleasedEvent
+from gorilla.domain.events import Acquired, Extended, ForceReleasedEvent, LeftEvent, ReleasedEvent
 from gorilla.service.history.records import EndedBy, Hold
 from tests.support.sim.record.expected_history import (
     Ended,
@@ -80,7 +80,7 @@ def _check_hold_row(
 
 def _check_row_was_observable(history: History, story: HoldEvents) -> Iterator[str]:
     """Report a row whose events all fell into gaps and that no settling pass can have seen."""
-    looks = [one.last_applied for one in history.recorded.writes if one.name == "settle"]
+    looks = [one.last_applied for one in history.recorded.writes if one.name == "reconcile_holds"]
     if not any(map(story.is_held_at, looks)):
         yield f"is known of a hold that began and ended in gaps: {story}"
 
@@ -89,7 +89,7 @@ def _find_closing_write(history: History, token: int) -> tuple[Write, tuple[int,
     """Return the last write that found a hold ended, and the last gap before that write."""
     found, before, gap = None, frozenset[int](), (0, 0)
     for write in history.recorded.writes:
-        if write.name == "skip" and write.is_changed:
+        if write.name == "record_gap" and write.is_changed:
             gap = write.span
         if token in before and token not in write.shown:
             found = write, gap
@@ -106,7 +106,7 @@ def _check_unknown_end(
 ) -> Iterator[str]:
     """Check the recorded bounds of an end within a gap, if one clock stamped all the times."""
     assert story.end is not None
-    if lost_by is None or lost_by[0].name != "settle":
+    if lost_by is None or lost_by[0].name != "reconcile_holds":
         yield f"is not known to have ended: {row}"
         return
     write, gap = lost_by
@@ -168,7 +168,7 @@ def _check_end(story: HoldEvents, row: Hold, *, is_known: bool) -> Iterator[str]
 def _expected_end(end: Ended, row: Hold) -> tuple[int, EndedBy, str | None, str | None, int]:
     at_ms = max(end.wall_ms, row.granted_ms)
     is_release = isinstance(end, ReleasedEvent)
-    if isinstance(end, Forced):
+    if isinstance(end, ForceReleasedEvent):
         return at_ms, EndedBy.FORCED, end.reason, end.by, end.held_ms
     if end.session:
         why = "its session was ended" if is_release else "its session ran out"

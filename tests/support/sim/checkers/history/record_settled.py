@@ -17,7 +17,7 @@ def check(history: History) -> Iterator[str]:
         return
     canon, settled_at, number, held = ExpectedHistory(history), 0, -1, frozenset[int]()
     for write in history.recorded.writes:
-        if write.name == "settle" and write.is_changed:
+        if write.name == "reconcile_holds" and write.is_changed:
             settled_at = max(settled_at, write.last_applied)
         if write.after.unsettled_ms is not None or write.after.number < settled_at:
             continue

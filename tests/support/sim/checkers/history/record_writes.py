@@ -30,7 +30,7 @@ def check(history: History) -> Iterator[str]:
         wanted = write.span[1] + 1
     if wanted != recorded.state.number + 1:
         yield f"was written up to {wanted - 1} and says {recorded.state.number}"
-    skipped = [one.span for one in moved if one.name == "skip"]
+    skipped = [one.span for one in moved if one.name == "record_gap"]
     if skipped != [(gap.first_number, gap.last_number) for gap in recorded.gaps]:
         yield f"{skipped} were skipped, told is {recorded.gaps}"
 
@@ -43,9 +43,9 @@ def _check_settling_order(write: Write, skipping: set[tuple[str, int]]) -> Itera
     if write.is_changed and write.looked_at not in {None, write.after.number}:
         yield f"settled what was looked up at {write.looked_at}, before another wrote: {write}"
     writer = (write.node, write.term)
-    if write.name == "settle" and write.is_changed and writer in skipping:
+    if write.name == "reconcile_holds" and write.is_changed and writer in skipping:
         yield f"at {write.at:.3f} looked through holds right behind a gap: {write}"
-    if write.name == "skip" and write.is_changed:
+    if write.name == "record_gap" and write.is_changed:
         skipping.add(writer)
     elif write.name == "append" and write.is_changed:
         skipping.clear()  # also for a writer that was paused while another one appended
@@ -66,5 +66,5 @@ def _check_write(write: Write) -> Iterator[str]:
             yield "moved on without events"
     elif write.is_changed and (write.span[0], after.number) != (before.number + 1, write.span[1]):
         yield "was not written where the history is"
-    if write.name == "skip" and write.is_changed and write.span[1] >= write.first_kept:
+    if write.name == "record_gap" and write.is_changed and write.span[1] >= write.first_kept:
         yield f"is told to be lost, and was there from {write.first_kept} on"

@@ -6,9 +6,9 @@ holder, if there is one.
 
 from collections.abc import Iterator
 
-from gorilla.domain.commands import ForceOne
-from gorilla.domain.events import Forced
-from gorilla.domain.outcomes import Held, Revoked
+from gorilla.domain.commands import ForceReleaseOne
+from gorilla.domain.events import ForceReleasedEvent
+from gorilla.domain.outcomes import ForceReleased, Held
 from tests.support.sim.record.history import History, Step
 from tests.support.sim.record.lock_log import State, scenes, unwrap_command
 
@@ -19,7 +19,7 @@ def check(history: History) -> Iterator[str]:
     for scene in scenes(history):
         if scene.event is None and scene.step is not None and scene.step.command is not None:
             command = unwrap_command(scene.step.command)
-            if isinstance(command, ForceOne):
+            if isinstance(command, ForceReleaseOne):
                 found = _check_force(
                     scene.state, command, scene.step, held.get(command.lock, set())
                 )
@@ -28,10 +28,12 @@ def check(history: History) -> Iterator[str]:
             held = {lock: set(holds) for lock, holds in scene.state.held.items()}
 
 
-def _check_force(state: State, command: ForceOne, step: Step, before: set[int]) -> Iterator[str]:
-    ended = [event.fencing_token for event in step.events if isinstance(event, Forced)]
+def _check_force(
+    state: State, command: ForceReleaseOne, step: Step, before: set[int]
+) -> Iterator[str]:
+    ended = [event.fencing_token for event in step.events if isinstance(event, ForceReleasedEvent)]
     match step.outcome:
-        case Revoked(fencing_tokens=tokens):
+        case ForceReleased(fencing_tokens=tokens):
             wanted = [command.fencing_token] if before else []
             if not ended == list(tokens) == wanted:
                 yield f"ended {ended} of {before}, and told of {tokens}"

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from gorilla.domain.commands import (
     AcquireCommand,
-    Claim,
+    ClaimTurn,
     IdempotentCommand,
 )
 from gorilla.domain.events import LeftEvent, WaitEndReason
@@ -65,7 +65,7 @@ def _superseded(scene: Scene, keys: dict[int, str]) -> str:
 def _check_outcome(scene: Scene, answers: dict[str, object]) -> Iterator[str]:
     assert scene.step is not None
     outcome, command = scene.step.outcome, scene.step.command
-    if scene.granted is not None and scene.granted.key and isinstance(command, Claim):
+    if scene.granted is not None and scene.granted.key and isinstance(command, ClaimTurn):
         key = scene.granted.key
         if key in answers:
             yield f"at {scene.entry.index} key {key} had {answers[key]} and has {outcome}"

@@ -7,7 +7,7 @@ names the run that succeeded.
 from collections.abc import Iterator
 from itertools import pairwise
 
-from gorilla.domain.events import AcquiredOnce, Finished
+from gorilla.domain.events import AcquiredWithLabel, ReleasedWithOutcome
 from tests.support.sim.record.expected_events import ExpectedEvents
 from tests.support.sim.record.history import History
 
@@ -17,9 +17,9 @@ def check(history: History) -> Iterator[str]:
     jobs, done = history.jobs, dict[str, int]()
     succeeded = {(run.label, run.fencing) for run in jobs.runs if run.has_succeeded}
     for event in ExpectedEvents(history).events if jobs.labels else ():
-        if isinstance(event, AcquiredOnce) and event.label in done:
+        if isinstance(event, AcquiredWithLabel) and event.label in done:
             yield f"granted after {done[event.label]} had done it: {event}"
-        elif isinstance(event, Finished) and event.succeeded:
+        elif isinstance(event, ReleasedWithOutcome) and event.succeeded:
             done.setdefault(event.label, event.fencing_token)
             if (event.label, event.fencing_token) not in succeeded:
                 yield f"a success that nobody reported: {event}"

@@ -9,7 +9,7 @@ the hold does not end before that.
 import math
 from collections.abc import Iterator
 
-from gorilla.domain.events import Acquired, Expired, Forced, ReleasedEvent
+from gorilla.domain.events import Acquired, Expired, ForceReleasedEvent, ReleasedEvent
 from tests.support.sim.record.history import History, Hold
 from tests.support.sim.record.lock_log import is_compatible, scenes
 
@@ -31,7 +31,7 @@ def _check_log(history: History) -> Iterator[str]:
                     f"at {scene.entry.index} {event.holder} gets {event.lock} ({event.slots})"
                     f" beside {beside}"
                 )
-        elif isinstance(event, ReleasedEvent | Expired | Forced):
+        elif isinstance(event, ReleasedEvent | Expired | ForceReleasedEvent):
             held = scene.state.held.get(event.lock, {}).get(event.fencing_token)
             if held is None or held.holder != event.holder:
                 yield f"at {scene.entry.index} ends what nobody holds: {event}"
@@ -40,11 +40,11 @@ def _check_log(history: History) -> Iterator[str]:
 def _ends(history: History) -> dict[int, tuple[float, bool]]:
     """Map each fencing token to when its hold ended (true seconds), and whether by force."""
     return {
-        event.fencing_token: (entry.at, isinstance(event, Forced))
+        event.fencing_token: (entry.at, isinstance(event, ForceReleasedEvent))
         for entry in history.effects
         for step in entry.steps
         for event in step.events
-        if isinstance(event, ReleasedEvent | Expired | Forced)
+        if isinstance(event, ReleasedEvent | Expired | ForceReleasedEvent)
     }
 
 

@@ -14,7 +14,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from gorilla.domain.commands import Policy
-from gorilla.domain.events import Acquired, Expired, Extended, Forced, QueuedEvent, ReleasedEvent
+from gorilla.domain.events import (
+    Acquired,
+    Expired,
+    Extended,
+    ForceReleasedEvent,
+    QueuedEvent,
+    ReleasedEvent,
+)
 from gorilla.domain.limits import CLOCK_DRIFT_PPM
 from gorilla.domain.outcomes import CoolingDown, Outcome
 from tests.support.sim.record.history import History
@@ -83,7 +90,7 @@ def _check_scene(scene: Scene, lives: _HoldLifetimes) -> Iterator[str]:
             most_ms = state.policy(event.lock).wait_ms_max
             if most_ms and event.wait_ms > most_ms:
                 yield f"may wait for {most_ms}: {event}"
-        case ReleasedEvent() | Expired() | Forced() as event:
+        case ReleasedEvent() | Expired() | ForceReleasedEvent() as event:
             lives.end(event.fencing_token)
         case None if scene.step is not None:
             yield from _check_refusal(state, scene.step.outcome)

@@ -6,7 +6,7 @@ grant in the log.
 
 from collections.abc import Iterator
 
-from gorilla.domain.commands import Acquire, AcquireAll, AcquireV3, Claim
+from gorilla.domain.commands import Acquire, AcquireAll, AcquireV3, ClaimTurn
 from gorilla.domain.events import Acquired
 from tests.support.sim.record.history import History, QueueOperation, RequestKind, Result
 from tests.support.sim.record.lock_log import Scene, new_leases, scenes, unwrap_command
@@ -49,7 +49,7 @@ def _check_complete_grant(scene: Scene) -> Iterator[str]:
         return
     command, locks = unwrap_command(step.command), tuple(one.lock for one in leases)
     asked: tuple[str, ...] = ()
-    if isinstance(command, Claim):
+    if isinstance(command, ClaimTurn):
         asked = scene.granted.locks if scene.granted is not None else ()
     elif isinstance(command, AcquireAll | AcquireV3):
         asked = command.locks

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from gorilla.domain.commands import AskRelease
-from gorilla.domain.events import Acquired, Link, ReleaseAsked
+from gorilla.domain.events import Acquired, ReleaseAsked, WaitLink
 from gorilla.domain.explanations import HOLDERS_SHOWN_MAX, Explanation
 from gorilla.domain.outcomes import Lease, ReleaseRequested, Renewed, RenewedAll
 from gorilla.service.locks.reads import LeasePage, LockView
@@ -208,7 +208,9 @@ def _check_explained_holders(state: State, look: Inspection, told: Explanation) 
         yield from _check_chain(state, row[1], row[2], holder.waits_for)
 
 
-def _check_chain(state: State, holder: str, session: int, links: tuple[Link, ...]) -> Iterator[str]:
+def _check_chain(
+    state: State, holder: str, session: int, links: tuple[WaitLink, ...]
+) -> Iterator[str]:
     """Check a chain of blockers: every link exists, and a blocked waiter has a link."""
     waits = [one for one in state.waits.values() if (one.holder, one.session) == (holder, session)]
     if not links and any(_is_blocked(state, wait, lock) for wait in waits for lock in wait.locks):
@@ -227,7 +229,7 @@ def _is_blocked(state: State, wait: Wait, lock: str) -> bool:
     return not is_compatible(wait.slots, before) or len(before) >= most
 
 
-def _link_exists(state: State, link: Link) -> bool:
+def _link_exists(state: State, link: WaitLink) -> bool:
     waits = [
         one
         for one in state.ahead(link.lock)

@@ -7,7 +7,7 @@ ticket, and neither is a client that received a refusal.
 
 from collections.abc import Iterator
 
-from gorilla.domain.commands import Claim, Leave
+from gorilla.domain.commands import ClaimTurn, LeaveQueue
 from gorilla.domain.events import Acquired, LeftEvent
 from gorilla.domain.outcomes import Done, Queued
 from tests.support.sim.record.history import History, RequestKind, Result, Step
@@ -41,10 +41,10 @@ def _check_claim(scene: Scene, step: Step, left: dict[int, LeftEvent]) -> Iterat
     command, index = unwrap_command(step.command), scene.entry.index
     if isinstance(step.outcome, Queued) and step.outcome.ticket in left:
         yield f"at {index} ticket {step.outcome.ticket} left and queues again"
-    if isinstance(command, Leave) and isinstance(step.outcome, Done):
+    if isinstance(command, LeaveQueue) and isinstance(step.outcome, Done):
         if command.ticket in scene.state.waits:
             yield f"at {index} ticket {command.ticket} hung up and queues on"
-    elif isinstance(command, Claim) and new_leases(step):
+    elif isinstance(command, ClaimTurn) and new_leases(step):
         if command.ticket in left:
             yield f"at {index} a claim is granted to one who had left: {left[command.ticket]}"
         elif scene.granted is None or scene.granted.secret != command.secret:

@@ -51,7 +51,9 @@ class _WaiterTracker:
             if not state.is_eligible(wait):
                 # A new policy may block a waiter that had its turn; it still has the time to claim.
                 self.next_since.pop(ticket, None)
-                claim_by_ms = self.told.get(ticket, -limits.CLAIM_MS_MAX) + limits.CLAIM_MS_MAX
+                claim_by_ms = (
+                    self.told.get(ticket, -limits.TURN_CLAIM_MS_MAX) + limits.TURN_CLAIM_MS_MAX
+                )
                 if entry.now_ms >= max(wait.until_ms, claim_by_ms):
                     yield f"at {entry.index} {wait} waits for longer than it wanted to"
                 continue
@@ -59,7 +61,7 @@ class _WaiterTracker:
             since_ms, _, _ = self.next_since.setdefault(ticket, now)
             if ticket not in self.told:
                 yield f"at {entry.index} {wait} is not told its turn"
-            elif entry.now_ms - since_ms >= limits.CLAIM_MS_MAX:
+            elif entry.now_ms - since_ms >= limits.TURN_CLAIM_MS_MAX:
                 yield f"at {entry.index} {wait} has had its turn since {since_ms}"
 
     def _served_late(self, state: State, entry: Effects) -> Iterator[str]:
