@@ -20,7 +20,7 @@ def make_request(method: str, target: str, body: object = None, key: str | None 
         body=b"" if body is None else msgspec.json.encode(body),
         request_id="direct",
         is_disconnected=lambda: False,
-        admit=lambda waits: None,
+        admit_acquire=lambda may_wait: None,
         disconnect_future=lambda: asyncio.get_running_loop().create_future(),
     )
 

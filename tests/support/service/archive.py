@@ -164,7 +164,7 @@ class NodeState:
 
     def __init__(self, state: FrozenState | None = None) -> None:
         self.cluster = "c1"
-        self.is_leader = True
+        self.is_leading = True
         self.index = 1
         self.state: FrozenState = ListedState([b"state"]) if state is None else state
 
@@ -178,7 +178,7 @@ class NodeState:
         return f"{self.index:032x}"
 
     def is_leader(self) -> bool:
-        return self.is_leader
+        return self.is_leading
 
     def capture(self) -> CapturedState:
         return CapturedState(

@@ -143,7 +143,7 @@ async def test_missing_locks_are_marked_incomplete_after_a_history_gap():
     maker.acquired()
     history = await written(maker)
     gap = HistoryGap(first_number=2, last_number=9, from_ms=WALL_MS + 10, to_ms=WALL_MS + 90)
-    await history.skip(ONE, gap)
+    await history.record_gap(ONE, gap)
 
     found = await find_grants_since_snapshot(history, snapshot_at(1, 1), last_event=1)
 

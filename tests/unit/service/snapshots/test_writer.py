@@ -73,7 +73,7 @@ async def test_a_follower_reports_the_leaders_last_snapshot_and_stores_no_period
 ):
     leader = SnapshotWriter(archive, NodeState(), clock)
     await leader.take()
-    node.is_leader = False
+    node.is_leading = False
     node.apply()
     clock.now_s += 25
 
@@ -85,7 +85,7 @@ async def test_a_follower_reports_the_leaders_last_snapshot_and_stores_no_period
 
 
 async def test_follower_stores_a_snapshot_on_demand(writer, archive, node):
-    node.is_leader = False
+    node.is_leading = False
 
     await writer.take()
 
