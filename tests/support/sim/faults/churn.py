@@ -84,7 +84,7 @@ def transfer_to(world: "World", rng: random.Random) -> Iterator[float]:
     leader = rng.choice(leaders)
     others = [one for one in leader.voters_now() if one != leader.id]
     if others:
-        leader.ask_membership("transfer", rng.choice(others))
+        leader.ask_membership("begin_transfer", rng.choice(others))
         world.scheduler.after(rng.uniform(0.3, 1.5), leader.ask_membership, "end_transfer")
         yield 0.0
 

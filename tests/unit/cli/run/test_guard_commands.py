@@ -100,7 +100,7 @@ def test_sigterm_reaches_the_commands_children_but_sigusr1_does_not(shares_group
         run.process.send_signal(signal.SIGUSR1)
         assert run.wait() == 3
         assert is_alive(inner)
-        assert f"rest=(Process(pid={inner}, " in run.read_stderr()
+        assert f"rest=(ProcessInfo(pid={inner}, " in run.read_stderr()
         os.kill(inner, signal.SIGKILL)
         (tmp_path / "inner").unlink()
 
@@ -158,7 +158,7 @@ def test_daemon_left_by_the_command_is_reported_but_not_killed(tmp_path):
     with running(tmp_path, *beating(tmp_path, "daemon", "for=0.2")) as run:
         assert run.wait() == 0
         (left,) = [pid for pid in beats(tmp_path) if is_alive(pid)]
-        assert f"rest=(Process(pid={left}, " in run.read_stderr()
+        assert f"rest=(ProcessInfo(pid={left}, " in run.read_stderr()
         os.kill(left, signal.SIGKILL)
 
 

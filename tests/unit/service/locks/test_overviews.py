@@ -69,8 +69,8 @@ def compare(table, scope, figures):
     beginnings = [top_level_prefix(lock) for lock in locks]
     counts = sorted({(-beginnings.count(one), one) for one in beginnings if one})
 
-    assert (figures.locks, figures.hold_count) == (len(locks), len(leases))
-    assert figures.waiting == len(waits)
+    assert (figures.held_lock_count, figures.hold_count) == (len(locks), len(leases))
+    assert figures.waiter_count == len(waits)
     most = overview_figures.RANKING_LIMIT_MAX
     holds = sorted((one.fencing_token, one.lock) for one in leases)
     assert figures.locks_waited_for.first(most) == [one for one in waited if one[0]][:most]
