@@ -219,7 +219,6 @@ MOVED: Final = {
     "gorilla.client.core.lease:EXTEND_AFTER": (
         "gorilla.client.core.lease:EXTEND_AFTER_LEASE_FRACTION"
     ),
-    "gorilla.client.core.lease:Hold": "gorilla.client.core.lease:LeaseTracker",
     "gorilla.client.core.lock:LOOK_S": "gorilla.client.core.lock:RESERVATION_RETRY_INTERVAL_S",
     "gorilla.client.core.options": "gorilla.client.core.lock",
     "gorilla.client.core.options:ELECTIONS": "gorilla.client.core.lock:ELECTION_LOCK_PREFIX",
@@ -360,7 +359,6 @@ MOVED: Final = {
     "gorilla.client.held:LockView": "gorilla.client.core.hold:HeldLockView",
     "gorilla.client.holding": "gorilla.client.core.lease",
     "gorilla.client.holding:EXTEND_AFTER": "gorilla.client.core.lease:EXTEND_AFTER_LEASE_FRACTION",
-    "gorilla.client.holding:Hold": "gorilla.client.core.lease:LeaseTracker",
     "gorilla.client.holding:Standing": "gorilla.client.core.lease:LeaseState",
     "gorilla.client.http_aiohttp": "gorilla.client.transports.aiohttp",
     "gorilla.client.http_aiohttp:Attempt": "gorilla.client.transports.aiohttp:InFlightRequest",

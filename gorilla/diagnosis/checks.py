@@ -489,7 +489,7 @@ def diagnose_node(report: NodeReport) -> Diagnosis:
 def _run_node_checks(report: NodeReport) -> Iterator[Finding]:
     about, view = report.about, report.view
     if _is_partitioned(view):
-        # The others may be healthy, which only they can report.
+        # The other nodes may be healthy, but this node can't tell.
         yield _partitioned_finding(view)
     else:
         yield from _check_connections(view)

@@ -64,7 +64,7 @@ def decode_batch(data: bytes) -> Batch:
 
 
 def encode_entry(stamp: EntryStamp, batches: Sequence[bytes], raises_to: int = 0) -> bytes:
-    """Return an encoded entry with the given encoded batches.
+    """Encode an entry from already encoded batches.
 
     Args:
         stamp: The term and timestamps that the leader assigned to the entry.

@@ -129,7 +129,7 @@ class LimitReached(ReplicatedStruct, frozen=True, tag=8):
 
 
 class InRestoreHoldOff(ReplicatedStruct, frozen=True, tag=9):
-    """Refused: after a restore, nothing is granted until all lost grants must have expired."""
+    """Refused: after a restore, nothing is granted until lost grants have certainly expired."""
 
     remaining_ms: int
 

@@ -306,7 +306,7 @@ class PostgresHistory(Database):
             state = await _lock_cursor(connection, writer)
             if state.term > writer.term:
                 return 0
-            # Every writer prunes soon after it starts, and no command does.
+            # Warn here, because every node prunes soon after it starts, and no CLI command does.
             if not self._has_warned and (missing := missing_migration(schema_revision(connection))):
                 log.warning("%s: run `gorillad migrate`", missing)
                 self._has_warned = True

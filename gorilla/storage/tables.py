@@ -103,7 +103,7 @@ snapshot_pieces = Table(
     Column("number", Integer, primary_key=True, autoincrement=False),
     Column("data", LargeBinary, nullable=False),
 )
-"""The bytes of snapshots, in rows of at most 8 MiB: PostgreSQL does not accept values of gigabytes.
+"""The bytes of snapshots, in rows of at most 8 MiB: PostgreSQL does not accept gigabyte values.
 """
 
 restores = Table(

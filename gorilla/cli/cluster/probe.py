@@ -380,7 +380,7 @@ class ParallelMap(Generic[T, R]):
             threading.Thread(target=self._run, name="gorilla-parallel", daemon=True).start()
 
     def wait(self, seconds: float | None = None) -> None:
-        """Wait for the next result, at most ``seconds``.
+        """Wait up to ``seconds`` for the next result.
 
         Raises:
             Exception: Any exception that the function raised.

@@ -291,7 +291,7 @@ class PlainCalls:
             endpoint: The node to query, or None for any node.
 
         Raises:
-            NotFound: The node's release does not have this call.
+            NotFound: The node's version does not support this call.
 
         """
         from gorilla.client.calls import overviews

@@ -235,7 +235,7 @@ def _validate_exit_status(
 
 
 class HistoryQuery(TypedDict, total=False):
-    """Filters of the history; a filter that is omitted or None matches every entry.
+    """History filters; a filter that is omitted or None matches every entry.
 
     A time is a string like ``2025-05-04T10:11:12``, in UTC unless it has an offset, or a
     ``datetime`` with a time zone.

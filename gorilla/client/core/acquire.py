@@ -31,7 +31,7 @@ from gorilla.client.core.extension import (
 )
 from gorilla.client.core.grant_warnings import warn_if_already_held, warn_if_earlier_period_failed
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
-from gorilla.client.core.lease import LeaseTracker
+from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
 from gorilla.client.core.wait import (
     NO_WAIT,
@@ -119,7 +119,7 @@ class LockSpec(Struct, frozen=True, kw_only=True):
     is_any: bool = False
     recurrence: "Recurrence | None" = None
     wait_s: float | None = 0.0
-    session: LeaseTracker | None = None
+    session: Hold | None = None
     extends: bool = True
     max_lifetime_s: float | None = None
     accepts_reuse: bool = False
@@ -460,7 +460,7 @@ class LockAcquirer:
         spec, kind, now_s = self._spec, make_hold_call_builder(result.value), self._requester.now_s
         timeout_s, uncertain, left_s = spec.timeout_s, self._cleanup.uncertain, kind.left_s
         granted = kind.locks
-        hold = LeaseTracker(
+        hold = Hold(
             resource=", ".join([lock.resource for lock in granted]),
             secret=kind.secrets[0],
             fencing_token=max([lock.fencing_token for lock in granted]),

@@ -17,7 +17,7 @@ from gorilla.client.calls import Call, groups, locks, sessions
 from gorilla.client.calls.call import Query, reject_mismatched_responses
 from gorilla.client.calls.options import FAILED, SUCCEEDED
 from gorilla.client.core.cleanup import UncertainReleases
-from gorilla.client.core.lease import LeaseTracker
+from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import (
     LAST_ATTEMPT_RESERVE_S_MAX,
     CallResult,
@@ -230,9 +230,7 @@ class HoldExtender:
 
     """
 
-    def __init__(
-        self, requester: Requester, hold: LeaseTracker, kind: HoldCallBuilder[Any]
-    ) -> None:
+    def __init__(self, requester: Requester, hold: Hold, kind: HoldCallBuilder[Any]) -> None:
         self.requester = requester
         self.hold = hold
         self.kind = kind

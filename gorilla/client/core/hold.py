@@ -28,7 +28,7 @@ from gorilla.client.core.extension import (
     HoldExtender,
 )
 from gorilla.client.core.keeper import LeaseKeeper, ScheduledHold
-from gorilla.client.core.lease import LeaseState, LeaseTracker
+from gorilla.client.core.lease import Hold, LeaseState
 from gorilla.client.core.owners import ActiveHoldRegistry
 from gorilla.client.core.ports import WrongEventLoop
 from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, Unavailable
@@ -122,7 +122,7 @@ class HoldView:
     def __init__(self, extension: HoldExtender, owner: str) -> None:
         self._extension = extension
         self._kind: HoldCallBuilder[Any] = extension.kind
-        self._hold: LeaseTracker = extension.hold
+        self._hold: Hold = extension.hold
         self._requester = extension.requester
         self._pid = os.getpid()
         self._label: str | None = None

@@ -29,7 +29,7 @@ class LeaseState(enum.Enum):
     RELEASED = "released"
 
 
-class LeaseTracker(Struct):
+class Hold(Struct):
     """The lease state of a single lock, a group of locks, or a session.
 
     Attributes:
@@ -53,7 +53,7 @@ class LeaseTracker(Struct):
     sent_s: float
     expires_s: float
     ends_s: float = inf
-    session: "LeaseTracker | None" = None
+    session: "Hold | None" = None
     is_session: bool = False
     standing: LeaseState = LeaseState.HELD
     error: LockLost | None = None

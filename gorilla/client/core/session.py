@@ -24,7 +24,7 @@ from gorilla.client.core.extension import (
 from gorilla.client.core.hold import EndReason, HoldBase, HoldCallbacks, HoldRegistry, OnLost
 from gorilla.client.core.holder import HoldContextManagerBase
 from gorilla.client.core.keeper import LeaseKeeper
-from gorilla.client.core.lease import LeaseTracker
+from gorilla.client.core.lease import Hold
 from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
@@ -71,7 +71,7 @@ async def open_session(
     acquisition.undo = partial(undo_interrupted_call, requester, [call], end)
     result = await requester.request(call)
     body = result.value
-    hold = LeaseTracker(
+    hold = Hold(
         resource=f"session {body.number}",
         secret=body.id,
         fencing_token=0,
@@ -119,7 +119,7 @@ class SessionBase(HoldBase):
         return body.number
 
     @property
-    def hold(self) -> LeaseTracker:
+    def hold(self) -> Hold:
         """The state of the session's lease; deprecated."""
         self._warn_deprecated_member("hold")
         return self._hold

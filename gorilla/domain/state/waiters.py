@@ -172,7 +172,7 @@ class WaitQueues:
         return sorted(lock for lock in self.queues if lock.startswith(prefix))
 
     def party_waits(self, party: Party) -> list[Waiter]:
-        """Return the waits of ``party``, in order of tickets."""
+        """Return the waits of ``party``, in ticket order."""
         return list(self.iter_party_waits(party))
 
     def iter_party_waits(self, party: Party) -> Iterator[Waiter]:
@@ -184,7 +184,7 @@ class WaitQueues:
         return (self._waiters[ticket] for ticket in reversed(self._of_party.get(party, {})))
 
     def party_waits_at(self, party: Party, locks: Iterable[str]) -> list[Waiter]:
-        """Return the waits of ``party`` for any of ``locks``, in order of tickets."""
+        """Return the waits of ``party`` for any of ``locks``, in ticket order."""
         tickets, wanted = self._of_party.get(party), set(locks)
         if tickets is None:
             return []
@@ -195,16 +195,16 @@ class WaitQueues:
         return [self._waiters[ticket] for ticket in sorted(found)]
 
     def session_waits(self, session_number: int) -> list[Waiter]:
-        """Return the waits in a session, of all holder instances, in order of tickets."""
+        """Return the waits in a session, of all holder instances, in ticket order."""
         return [self._waiters[ticket] for ticket in self._of_session.get(session_number, ())]
 
     def origin_waits(self, origin: str, count_max: int | None = None) -> list[Waiter]:
-        """Return the waiters of a node process in order of tickets, or the first ``count_max``."""
+        """Return the waiters of a node process in ticket order, or the first ``count_max``."""
         tickets = sorted(self._of_origin.get(origin, ()))[:count_max]
         return [self._waiters[ticket] for ticket in tickets]
 
     def waits_nested_in(self, lease: Lease) -> list[Waiter]:
-        """Return the waits that declare ``lease`` as an outer hold, in order of tickets."""
+        """Return the waits that declare ``lease`` as an outer hold, in ticket order."""
         return [self._waiters[ticket] for ticket in self._inside.get(lease.fencing_token, ())]
 
     def origins(self) -> list[str]:

@@ -391,7 +391,7 @@ async def build_restored_state(
 
     """
     meta, table = source.meta, source.table
-    # The archive knows the counters of its own snapshots.
+    # The snapshot's own fencing counter and wall time.
     own = (meta.fencing_counter, table.now_ms + table.wall_offset_ms)
     floor = fencing_floor([own] if meta.id == SURVIVING_MEMBER_SNAPSHOT_ID else [], wall_ms, above)
     if archive is not None:

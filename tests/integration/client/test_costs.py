@@ -100,7 +100,7 @@ async def test_client_imports_few_modules_and_makes_few_function_calls_per_short
     assert wakeups <= 5, "only a hold that begins while the timer is at work wakes it"
 
 
-async def test_holder_imports_no_more_modules_to_extend_save_lose_or_release_a_lock():
+async def test_holder_needs_no_import_after_the_grant_for_extension_checkpoint_loss_or_release():
     async with running_api() as api:
         done = await run(LATE_PROGRAM, api.base_url)
 

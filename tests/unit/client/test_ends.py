@@ -10,7 +10,7 @@ from gorilla.client import Client, ClientSettings
 from gorilla.client._async.keeper import JOIN_TIMEOUT_S
 from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, UncertainReleases
 from gorilla.client.core.extension import RELEASE_TIMEOUT_S, HoldExtender, SingleLockCallBuilder
-from gorilla.client.core.lease import LeaseTracker
+from gorilla.client.core.lease import Hold
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.errors import ClosedError, LockLost
@@ -59,9 +59,7 @@ def test_release_is_retried_during_a_leader_election(urls: tuple[str, ...]):
     io = ScriptedIo([busy, ok()])
     known = ClientSettings(endpoints=urls)
     requester = Requester(io, EndpointSelector(urls, random.Random(1)), known)
-    hold = LeaseTracker(
-        "db", "secret", 1, timeout_s=30, sent_s=io.now_s(), expires_s=io.now_s() + 30
-    )
+    hold = Hold("db", "secret", 1, timeout_s=30, sent_s=io.now_s(), expires_s=io.now_s() + 30)
     at = "2025-05-04T10:11:12"
     body = LockBody(
         id=1, owner="o", resource="db", token="secret", timeout=30, metadata=Raw(b"[]"),

@@ -374,7 +374,7 @@ async def test_leftover_lock_can_be_reacquired_as_part_of_a_group():
 
 
 @on_virtual_time
-async def test_leftover_group_can_be_reacquired_individually_or_as_another_group():
+async def test_locks_of_an_interrupted_group_can_be_reacquired_singly_or_in_another_group():
     one = client()
     await leave_unconfirmed_hold(one, one.locks(["a", "b", "c"], timeout=600))
 

@@ -154,7 +154,7 @@ def test_wait_is_not_split_if_the_caller_gives_a_key_or_keep_place():
 
 
 @pytest.mark.parametrize("ask", [acquire_as_lock, acquire_as_plain_call])
-def test_older_node_gets_waits_without_keep_place(ask):
+def test_waits_sent_to_an_older_node_omit_the_keep_place_field(ask):
     io = ScriptedIo(
         [
             UNKNOWN_FIELD,
