@@ -211,9 +211,10 @@ def test_status_without_a_quorum_shows_partial_results_quickly(nodes):
         assert f"Start {' or '.join(still)}, or repair the network" in " ".join(ran.out.split())
     asked = {one["url"]: one for one in json.loads(told.out)["asked"]}
     assert asked[nodes.url(alone)]["node"] == alone
-    # On a busy machine, the time can be over before the request is sent.
+    # Either the command stops waiting first, or the transport does, perhaps before it has sent.
+    timeouts = ("no answer", "no response in time", "no connection in time")
     failures = [asked[nodes.url(name)]["failure"] for name in still]
-    assert [x for x in failures if not x.startswith(("no answer", "no connection in time"))] == []
+    assert [x for x in failures if not x.startswith(timeouts)] == []
     assert all(nodes.url(name) in one_known.out for name in nodes.forming)
     assert members.out.count("127.0.0.1") == 6
     assert "there is no leader" in members.err
