@@ -36,7 +36,7 @@ def main() -> int:
                 return 0
             response = response or f"{answer.status}: {answer.read().decode(errors='replace')}"
         except (OSError, http.client.HTTPException) as error:
-            failure = failure or f"no answer: {error}"
+            failure = failure or f"no response: {error}"
         finally:
             connection.close()
     sys.stderr.write(f"gorilla-probe: {path}: {response or failure}\n")

@@ -12,7 +12,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No node of {{ $labels.job }} answers."
+          summary: "No node of {{ $labels.job }} responds."
           runbook_url: docs/operations/alerts.md#gorilladown
 
       # A target that service discovery no longer lists has no `up`, not even 0.

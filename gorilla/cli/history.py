@@ -380,7 +380,9 @@ def _show_incidents(
     if at is None and last.cursor is not None:
         cli.out.say(f"These are the latest {count}; --limit N shows more.")
     if last.source == "node":
-        cli.out.say(f"One node answered with what it saw: {unset_to_none(last.detail)}.", "warn")
+        cli.out.say(
+            f"One node responded with its own records: {unset_to_none(last.detail)}.", "warn"
+        )
     unknown = format_incompleteness_warning(
         "the record of incidents", last.complete_since, at or time_range.get("since")
     )

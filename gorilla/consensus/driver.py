@@ -319,7 +319,7 @@ class EngineDriver:
         return taken
 
     async def read_point(self, deadline_s: float) -> ReadPoint:
-        """Wait until this node may answer a linearizable read from its own state."""
+        """Wait until this node may serve a linearizable read from its own state."""
         future: asyncio.Future[ReadPoint | None] = self._loop.create_future()
 
         def done(point: ReadPoint | None) -> None:

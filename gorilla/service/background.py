@@ -179,7 +179,7 @@ class FailureAlarm:
             async with asyncio.timeout(timeout_s):
                 return await work
         except TimeoutError:
-            self.record_failure(StorageUnavailableError(f"no answer within {timeout_s:.0f} s"))
+            self.record_failure(StorageUnavailableError(f"no response within {timeout_s:.0f} s"))
         except ArchiveError as error:
             self.record_failure(error)
         except Exception as error:

@@ -83,5 +83,5 @@ class MembershipService:
                 )
         except TimeoutError as error:
             if dry_run:
-                raise NoLeaderError(f"no leader answered within {timeout_s:g} s") from error
+                raise NoLeaderError(f"no leader responded within {timeout_s:g} s") from error
             raise OutcomeUnknownError(timeout_s) from error

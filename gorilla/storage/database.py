@@ -51,7 +51,7 @@ _REASONS_BY_MESSAGE: Final = (
     ("the database system is", "is starting or stopping; another attempt follows"),
     ("connection refused", "refuses the connection: is PostgreSQL running there?"),
     ("no such file", "has no socket at this path: is PostgreSQL running?"),
-    ("timeout", "does not answer in time: can it be reached from here?"),
+    ("timeout", "does not respond in time: can it be reached from here?"),
     ("could not translate host name", "has a host name that can't be resolved"),
     ("failed to resolve host", "has a host name that can't be resolved"),
     ("name or service not known", "has a host name that can't be resolved"),
@@ -262,7 +262,7 @@ def translate_errors(url: URL) -> Iterator[None]:
         yield
     except TimeoutError as error:
         raise StorageUnavailableError(
-            f"database {format_url(url)} does not answer in time"
+            f"database {format_url(url)} does not respond in time"
         ) from error
     except (SQLAlchemyError, psycopg.Error, OSError) as error:
         raise to_archive_error(error, url) from error

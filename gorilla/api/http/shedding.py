@@ -47,7 +47,7 @@ which costs more than responding."""
 REFUSAL_BATCH_WINDOW_S: Final = 0.01
 """Delayed 503 responses that are due within this interval are sent together."""
 
-_OVERLOADED_MESSAGE: Final = "this node is overloaded and can't answer in time; nothing was done"
+_OVERLOADED_MESSAGE: Final = "this node is overloaded and can't respond in time; nothing was done"
 
 _POLL_HALF_CLOSED: Final = getattr(select, "POLLRDHUP", 0)
 """The poll flag for a half-closed connection; a full close is always reported."""

@@ -164,7 +164,7 @@ def _check_balancer(evidence: DoctorEvidence, address: AddressProbeResult) -> It
             "If other nodes are ready, configure the load balancer to use only those.",
         )
     if len(nodes) > 1 or len(serving) <= 1:
-        text = f"A load balancer: {', '.join(nodes)} answered {asked} requests."
+        text = f"A load balancer: {', '.join(nodes)} served {asked} requests."
         yield ok_finding(CheckCategory.BALANCER, about, text)
     elif nodes and others:
         yield ok_finding(CheckCategory.BALANCER, about, f"Another address of {nodes[0]}.")
@@ -172,7 +172,7 @@ def _check_balancer(evidence: DoctorEvidence, address: AddressProbeResult) -> It
         yield warning_finding(
             CheckCategory.BALANCER,
             about,
-            f"It is not a member's address, and {nodes[0]} alone answered {asked} requests.",
+            f"It is not a member's address, and {nodes[0]} alone served {asked} requests.",
             "If it is a load balancer, check that it knows every node and that /_ready succeeds.",
         )
 
@@ -309,7 +309,7 @@ def _check_reachability(evidence: DoctorEvidence) -> Iterator[Finding]:
             yield ok_finding(
                 CheckCategory.REACHABLE,
                 address.label,
-                f"{address.url} answers in {_fastest_response_ms(address):.1f} ms.",
+                f"{address.url} responds in {_fastest_response_ms(address):.1f} ms.",
             )
         elif address.is_denied:
             yield _access_denied_finding(
@@ -328,7 +328,7 @@ def _check_reachability(evidence: DoctorEvidence) -> Iterator[Finding]:
             yield bad_finding(
                 CheckCategory.REACHABLE,
                 address.label,
-                f"No node answers at {address.url}: {address.failure}.",
+                f"No node responds at {address.url}: {address.failure}.",
                 _unreachable_remedy(
                     address, f"Start it. {DEFAULT_ENDPOINT_HINT}" if is_default else repair
                 ),
@@ -340,7 +340,7 @@ def _check_reachability(evidence: DoctorEvidence) -> Iterator[Finding]:
             yield grade(
                 CheckCategory.REACHABLE,
                 address.label,
-                f"{address.url} answers the other members, but not this machine: "
+                f"{address.url} responds to the other members, but not to this machine: "
                 f"{address.failure}.",
                 _unreachable_remedy(
                     address,
@@ -362,7 +362,7 @@ def _access_denied_finding(address: AddressProbeResult, *, is_accepted_elsewhere
     # Only a warning for a member's own address: clients may be meant to use only the configured
     # endpoints, such as a load balancer that adds the credential.
     grade = bad_finding if address.given else warning_finding
-    text = f"It answers, but refuses this client with {address.failure}."
+    text = f"It responds, but refuses this client with {address.failure}."
     return grade(CheckCategory.ACCESS, address.label, text, remedy)
 
 
@@ -370,7 +370,7 @@ def _member_down_finding(address: AddressProbeResult, view: ClusterBody | None) 
     return bad_finding(
         CheckCategory.REACHABLE,
         address.label,
-        f"No node answers at {address.url}: {address.failure}.",
+        f"No node responds at {address.url}: {address.failure}.",
         _unreachable_remedy(address, member_down_remedy(address.member or address.host, view)),
     )
 
@@ -378,7 +378,7 @@ def _member_down_finding(address: AddressProbeResult, view: ClusterBody | None) 
 def _unreachable_remedy(address: AddressProbeResult, default_remedy: str) -> str:
     """Return advice to check the certificate if it was rejected, or else ``default_remedy``."""
     if address.certificate is not None and address.certificate.failure:
-        return "Something answers there: see the finding on its certificate."
+        return "Something responds there: see the finding on its certificate."
     return default_remedy
 
 
@@ -393,7 +393,7 @@ def _check_nodes_agree(evidence: DoctorEvidence) -> Iterator[Finding]:
         return
     view = max(views, key=lambda one: one.term)
     count = len({view.node for view in views})
-    nodes = "The one node that answers is" if count == 1 else f"{count} nodes are all"
+    nodes = "The one node that responds is" if count == 1 else f"{count} nodes are all"
     yield ok_finding(CheckCategory.AGREEMENT, view.name, f"{nodes} in term {view.term}.")
 
 

@@ -248,7 +248,7 @@ def _merge_findings(findings: Iterable[Finding]) -> Iterator[tuple[Finding, str]
 
 def _summarize_diagnosis(diagnosis: Diagnosis) -> str:
     if diagnosis.verdict is DiagnosisVerdict.UNREACHABLE:
-        return "No node answers."
+        return "No node responds."
     grades = Counter(finding.grade for finding in diagnosis.findings)
     bad, warnings, notes = (
         grades[FindingSeverity.BAD],
@@ -422,11 +422,11 @@ class EvidenceCollector:
         if isinstance(found, ClusterViewSample):
             return found
         if found.status == HTTPStatus.OK:
-            raise ValueError("its answer is not from Gorilla")
+            raise ValueError("its response is not from Gorilla")
         refusal = parse_refusal(found)
         if refusal is not None and refusal.code in _NODE_PROBLEM_CODES:
             raise make_error(refusal)
-        raise ValueError(f"it answers {found.status}{_format_detail_suffix(found)}")
+        raise ValueError(f"it responds with {found.status}{_format_detail_suffix(found)}")
 
     def _fetch_readiness(self, url: str) -> tuple[bool | None, str]:
         try:
@@ -449,7 +449,7 @@ class EvidenceCollector:
         )
 
     def _discover_nodes(self, url: str) -> tuple[str, ...]:
-        """Return the names of the nodes that answer at ``url``, with one connection per request."""
+        """Return the names of the nodes behind ``url``, using one connection per request."""
         call = msgspec.structs.replace(ready(), headers=_CONNECTION_CLOSE_HEADER)
         found = []
         for _ in range(BALANCER_PROBE_REQUESTS):
@@ -476,13 +476,13 @@ def _response_detail(response: HttpResponse) -> str:
     try:
         body = msgspec.json.decode(response.body, type=dict[str, object])
     except msgspec.MsgspecError:
-        return f"it answers {response.status}"
-    return str(body.get("detail") or f"it answers {response.status}")
+        return f"it responds with {response.status}"
+    return str(body.get("detail") or f"it responds with {response.status}")
 
 
 def _format_detail_suffix(response: HttpResponse) -> str:
     detail = _response_detail(response)
-    return "" if detail.startswith("it answers") else f": {detail.rstrip('.')}"
+    return "" if detail.startswith("it responds with") else f": {detail.rstrip('.')}"
 
 
 def _mark_address_failed(address: AddressProbeResult, error: Exception) -> AddressProbeResult:
@@ -551,7 +551,7 @@ def time_single_round_trip(settings: ClientSettings, url: str) -> RoundTripTimin
         response = probe.send(url, acquiring, TEST_REQUEST_TIMEOUT_S)
         if response.status != HTTPStatus.OK:
             refusal = parse_refusal(response)
-            detail = f"it answers {response.status}" if refusal is None else refusal.detail
+            detail = f"it responds with {response.status}" if refusal is None else refusal.detail
             return RoundTripTimings(code=_problem_code(response), detail=detail)
         token = acquiring.decode(response.body).token
         probe.send(url, locks.release(resource, token), TEST_REQUEST_TIMEOUT_S)

@@ -77,7 +77,7 @@ class AddressProbeResult(msgspec.Struct, frozen=True, kw_only=True):
     metrics: Mapping[str, float] | None = None
     """The node's metrics that have no labels, or None if they are not available."""
     nodes: tuple[str, ...] = ()
-    """The names of the nodes that answered repeated requests to this address. Several different
+    """The names of the nodes that served repeated requests to this address. Several different
     names indicate a load balancer."""
     certificate: CertificateStatus | None = None
     waited: LongWaitProbeResult | None = None
@@ -182,7 +182,7 @@ class ClusterProbeResults(msgspec.Struct, frozen=True, kw_only=True):
         what = (
             "can serve"
             if any(address.startup_progress for address in self.addresses)
-            else "answers"
+            else "responds"
         )
         silences = (address.silence for address in self.addresses)
         return Unavailable(f"no node {what} ({details})", silences=silences)

@@ -211,8 +211,8 @@ def _query_addresses_in_parallel(
             is_led = True
             until_s = min(until_s, now_s() + WAIT_AFTER_LEADER_RESPONSE_S)
         if queries.left and now_s() - began_s >= PROGRESS_INTERVAL_S:
-            progress(f"Asking: {len(urls) - queries.left} of {len(urls)} answered…")
-    late = f"no answer within {now_s() - began_s:.1f} s"
+            progress(f"Asking: {len(urls) - queries.left} of {len(urls)} responded…")
+    late = f"no response within {now_s() - began_s:.1f} s"
     return [
         one or AddressProbeResult(url=url, given=url in probe.endpoints, failure=late)
         for url, one in zip(urls, queries.found, strict=True)

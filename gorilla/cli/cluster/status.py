@@ -278,7 +278,7 @@ _ACCESS_DENIED_REMEDY: Final = (
 )
 _STILL_STARTING_REMEDY: Final = "No node has started yet; their logs have the details."
 _NO_RESPONSE_REMEDY: Final = (
-    "No node answers. Check that the nodes are running and that the endpoints are right; "
+    "No node responds. Check that the nodes are running and that the endpoints are right; "
     "gorilla context show says where they come from."
 )
 
@@ -355,7 +355,7 @@ def _format_response_row(address: AddressProbeResult) -> list[Cell]:
             StyledText(f"it is starting: {address.startup_progress}", "warn"),
         ]
     if view is None:
-        what = "refused" if address.is_denied else "no answer"
+        what = "refused" if address.is_denied else "unavailable"
         return [address.url, None, StyledText(f"{what}: {address.failure.rstrip('.')}", "bad")]
     quorum = QuorumStatus.of(view.members)
     up = f"{quorum.up} of {len(quorum.members)} members up"

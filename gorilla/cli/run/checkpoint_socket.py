@@ -95,7 +95,7 @@ def request_save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
         try:
             response = msgspec.json.decode(_read_line(wrapper), type=_SaveResponse)
         except (OSError, msgspec.MsgspecError) as error:
-            message = "The checkpoint may not be saved: gorilla run did not answer."
+            message = "The checkpoint may not be saved: gorilla run did not respond."
             raise CommandError(message, ExitCode.UNKNOWN) from error
     if response.code is not ExitCode.OK:
         raise CommandError(response.sentence, response.code)

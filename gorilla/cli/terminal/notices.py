@@ -63,7 +63,7 @@ class SlowResponseNoticeClient(Client):
     def _print_no_response_notice(self) -> None:
         if not self._is_first_call_over:
             settings = self.settings
-            silence = f"no answer yet from {', '.join(settings.endpoints)}; trying"
+            silence = f"no response yet from {', '.join(settings.endpoints)}; trying"
             hold_off = self._requester.endpoints.hold_off
             why = f"{hold_off} Trying" if hold_off else silence
             self._say(f"gorilla: {why} for up to {settings.deadline_s:g} s.")

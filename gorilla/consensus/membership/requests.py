@@ -215,7 +215,7 @@ class ClusterChangeService:
         try:
             future.set_result(decode_response(message["answer"]))
         except msgspec.MsgspecError as error:
-            log.warning("the leader's answer is of a later release: %s", error)
+            log.warning("the leader's response is from a later release: %s", error)
             future.set_result(None)
 
     def _on_unlinked(self, peer: str) -> None:

@@ -161,7 +161,7 @@ def describe_dial_error(error: OSError | ValueError) -> str:
         case ConnectionRefusedError():
             return "connection refused"
         case TimeoutError():
-            return "no answer"
+            return "no response"
         case socket.gaierror():
             return f"its name can't be resolved: {error.strerror}"
         case OSError():

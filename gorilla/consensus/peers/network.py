@@ -410,7 +410,7 @@ class PeerNetwork:
                 ):
                     objection = await self._invite(self._formation, joiner, members)
         except TimeoutError as error:
-            raise InviteError(f"{joiner.name} did not answer the invitation in time") from error
+            raise InviteError(f"{joiner.name} did not respond to the invitation in time") from error
         if objection is not None:
             raise InviteError(f"{joiner.name} does not join: {objection}")
 
@@ -514,7 +514,7 @@ class PeerNetwork:
         if dialled is not None and info.name != dialled and info.id != self._me.id:
             return Refusal(
                 RefusalReason.WRONG_PEER,
-                f"{info.name} answers at the address of {dialled}: one of their addresses is wrong",
+                f"{info.name} uses the address of {dialled}: one of their addresses is wrong",
             )
         refusal = find_refusal(self._me, self._cluster_id, self._members(), info, self._removed)
         if refusal is not None:

@@ -301,7 +301,7 @@ def _examine_history(
             Severity.TROUBLE, HISTORY_FINDING_SUBJECT, str(error), _MIGRATE_REMEDY
         )
     except (ArchiveError, TimeoutError) as error:
-        text = str(error) or f"the database did not answer within {DATABASE_TIMEOUT_S:.0f} s"
+        text = str(error) or f"the database did not respond within {DATABASE_TIMEOUT_S:.0f} s"
         failing = DirectoryFinding(
             Severity.TROUBLE, HISTORY_FINDING_SUBJECT, text, _UNREACHABLE_REMEDY
         )

@@ -83,9 +83,7 @@ class LocalClient:
         except aiohttp.ClientConnectorError as error:
             raise NodeUnreachableError(str(error)) from error
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise CommandError(
-                f"{name} did not answer: {str(error) or 'no response in time'}"
-            ) from error
+            raise CommandError(f"{name} did not respond: {str(error) or 'timed out'}") from error
 
     async def try_get(
         self, path: str, response_type: type[ResponseT], timeout_s: float
@@ -138,6 +136,6 @@ def _decode_response(content: bytes, response_type: type[ResponseT], *, ok: bool
         problem = msgspec.json.decode(content, type=_ErrorResponse)
     except msgspec.DecodeError as error:
         raise CommandError(
-            "the node's answer can't be read: does the node run another release?"
+            "the node's response can't be read: does the node run another release?"
         ) from error
     raise RequestRefusedError(problem.detail, problem.code)

@@ -226,6 +226,6 @@ async def _take_on_any_member(
         raise starting
     names = ", ".join(member.name for member in members)
     raise CommandError(
-        f"no node answers ({names}): start one first, because only a running node can take a "
+        f"no node responds ({names}): start one first, because only a running node can take a "
         "snapshot"
     )

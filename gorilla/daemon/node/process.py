@@ -385,7 +385,7 @@ class NodeProcess:
         """Shut down gracefully: drain requests and transfer leadership, so that no client fails."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self._config.node.stop_deadline_s
-        log.info("stopping: /_ready answers 503 from now on")
+        log.info("stopping: /_ready returns 503 from now on")
         services.cluster.start_draining()
         server.ask_clients_to_reconnect()
         # The balancer needs a moment to notice; until then, requests are served as usual.

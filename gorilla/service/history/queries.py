@@ -91,8 +91,8 @@ class HistoryService:
                 found = await self._history.find(cluster_id, query)
         except TimeoutError as error:
             raise StorageUnavailableError(
-                f"the database did not answer within {QUERY_TIMEOUT_S:.0f} s; it answers faster if "
-                "you ask for one resource or owner, or for a shorter time"
+                f"the database did not respond within {QUERY_TIMEOUT_S:.0f} s; a query is faster "
+                "if you ask for one resource or owner, or for a shorter time"
             ) from error
         finally:
             self._waiting -= 1

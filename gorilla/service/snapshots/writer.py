@@ -193,7 +193,7 @@ class SnapshotWriter:
                 async with asyncio.timeout(STORE_TIMEOUT_S):
                     stored = await self._store(self._archive)
             except TimeoutError as error:
-                failure = StoreOutcomeUnknownError(f"no answer within {STORE_TIMEOUT_S:.0f} s")
+                failure = StoreOutcomeUnknownError(f"no response within {STORE_TIMEOUT_S:.0f} s")
                 self._alarm.record_failure(failure)
                 raise failure from error
             except ArchiveError as error:

@@ -212,13 +212,13 @@ def test_status_without_a_quorum_shows_partial_results_quickly(nodes):
     asked = {one["url"]: one for one in json.loads(told.out)["asked"]}
     assert asked[nodes.url(alone)]["node"] == alone
     # Either the command stops waiting first, or the transport does, perhaps before it has sent.
-    timeouts = ("no answer", "no response in time", "no connection in time")
+    timeouts = ("no response", "no connection in time")
     failures = [asked[nodes.url(name)]["failure"] for name in still]
     assert [x for x in failures if not x.startswith(timeouts)] == []
     assert all(nodes.url(name) in one_known.out for name in nodes.forming)
     assert members.out.count("127.0.0.1") == 6
     assert "there is no leader" in members.err
-    assert "Asking: 1 of 3 answered…" in terminal
+    assert "Asking: 1 of 3 responded…" in terminal
 
 
 def test_status_without_any_response_quickly_lists_the_endpoints(nodes):
@@ -226,8 +226,8 @@ def test_status_without_any_response_quickly_lists_the_endpoints(nodes):
 
     assert ran.code == 69
     assert ran.took_s < SOON_S
-    assert ran.out.count("no answer: connection refused") == 2
-    assert ran.err.startswith("gorilla: No node answers")
+    assert ran.out.count("unavailable: connection refused") == 2
+    assert ran.err.startswith("gorilla: No node responds")
 
 
 def test_invalid_cluster_changes_fail_with_a_clear_message(nodes):

@@ -101,7 +101,7 @@ def test_doctor_output_fits_the_terminal(columns):
     text = at_terminal("doctor", "--seconds", "0.5", columns=columns, GORILLA_ENDPOINTS=DEAD)
 
     assert max(map(len, text.splitlines())) <= columns
-    assert "No node answers at" in text
+    assert "No node responds at" in text
 
 
 def test_doctor_finds_every_member_through_a_single_endpoint_but_warns_about_it(nodes):
@@ -186,7 +186,7 @@ def test_each_dead_endpoint_is_reported_and_the_verdict_is_unreachable():
 
     assert (told.ran.code, told.document["verdict"]) == (69, "unreachable")
     assert len(told.of("reachable", "bad")) == 2
-    assert "No node answers." in told.ran.err
+    assert "No node responds." in told.ran.err
 
 
 def test_doctor_reports_a_database_outage_and_that_locks_still_work(nodes, server):

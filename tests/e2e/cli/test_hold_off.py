@@ -55,7 +55,7 @@ async def test_commands_report_the_post_restore_hold_off_until_an_operator_ends_
             text = " ".join((done.stdout + done.stderr).split())
             assert done.returncode == code, done
             assert "After a restore, no lock is granted until 20" in text, done
-            assert "no answer yet" not in text
+            assert "no response yet" not in text
         assert not json.loads(gorilla("cluster", "status", "-o", "json").stdout)["healthy"]
         assert all(3_000 < gauge(url) <= 3_600 for url in urls)
 

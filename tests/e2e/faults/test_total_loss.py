@@ -260,7 +260,7 @@ def test_node_without_a_cluster_reports_why_it_waits_even_if_access_is_enforced(
     assert (status.code, doctor.code) == (69, 3)
     for ran in (status, doctor):
         assert "`gorillad restore` or `gorillad begin-anew` on n1" in " ".join(ran.out.split())
-        assert "No node answers" not in ran.out + ran.err
+        assert "No node responds" not in ran.out + ran.err
 
 
 @pytest.mark.long

@@ -395,7 +395,7 @@ async def test_a_database_outage_is_reported_and_locks_keep_working() -> None:
 
 async def test_a_snapshot_that_may_have_been_stored_returns_outcome_unknown() -> None:
     snapshots = MemorySnapshots()
-    snapshots.failure = StoreOutcomeUnknownError("database db:5432/x does not answer in time")
+    snapshots.failure = StoreOutcomeUnknownError("database db:5432/x does not respond in time")
     async with running_api(snapshots=snapshots) as api:
         answered = await api.ask("POST", "/api/v1/snapshots")
 

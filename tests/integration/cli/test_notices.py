@@ -141,13 +141,13 @@ def test_wait_is_not_logged_after_the_client_has_hung_up(served, monkeypatch):
     "arguments", [("lock", "show", "x"), ("lock", "acquire", "x", "--timeout", "5", "--wait", "1")]
 )
 def test_command_reports_that_no_node_has_responded_yet_while_it_retries(arguments):
-    begun = "gorilla: no answer yet from http://127.0.0.1:1; trying for up to 4 s.\n"
+    begun = "gorilla: no response yet from http://127.0.0.1:1; trying for up to 4 s.\n"
 
     ran = gorilla(*arguments, "--endpoint", DEAD, "--deadline", "4")
 
     assert (ran.code, ran.err.startswith(begun)) == (ExitCode.UNAVAILABLE, True), ran
     terminal = Terminal(*arguments, "--endpoint", DEAD, "--deadline", "9")
-    terminal.wait_for("no answer yet", within_s=8.0)
+    terminal.wait_for("no response yet", within_s=8.0)
     terminal.type("\x03")
     terminal.end()
 

@@ -107,7 +107,7 @@ def test_unresponsive_database_is_reported_after_a_timeout(capsys, node, databas
     assert main(["doctor"]) == 1
 
     line, remedy = history_lines(capsys)
-    assert "did not answer within" in line
+    assert "did not respond within" in line
     assert "->" in remedy
 
 

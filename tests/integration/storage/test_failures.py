@@ -82,7 +82,7 @@ async def test_unresponsive_host_times_out():
 
         said = await refusal(f"postgresql://me@127.0.0.1:{port}/locks?connect_timeout=2")
 
-    assert "does not answer in time" in said
+    assert "does not respond in time" in said
     assert time.monotonic() - started < 15
 
 
@@ -166,7 +166,7 @@ async def test_connection_to_a_frozen_server_times_out():
         finally:
             os.kill(pid, signal.SIGCONT)
 
-    assert "does not answer in time" in said
+    assert "does not respond in time" in said
     assert time.monotonic() - started < 15
 
 

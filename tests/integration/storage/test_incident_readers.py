@@ -38,7 +38,7 @@ async def test_cluster_history_shows_elections_lost_members_and_deadlocks():
     assert "member lost" in lost
     assert "after n1; nobody led for 3" in second
     assert "nobody led for 1m" in first
-    assert "One node answered with what it saw" in ran.err
+    assert "One node responded with its own records" in ran.err
 
 
 @pytest.mark.parametrize(

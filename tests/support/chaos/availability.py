@@ -61,7 +61,7 @@ class Minority:
             if one.result not in UNINFORMATIVE_RESULTS:
                 yield f"answered without a majority: {one}"
             elif status not in {503, 504}:
-                yield f"no answer (status {status}) instead of 503: {one}"
+                yield f"no response (status {status}) instead of 503: {one}"
             elif status == 504 and self.is_cut_off and one.invoked_at > self.since + KNOWN_S:
                 yield f"504 where nothing can have been under way: {one}"
 

@@ -45,7 +45,7 @@ class Change(Nemesis):
                 return reply.body
             if is_done(await self._membership_or_none()):
                 return {"steps": ["done, the answer was lost"]}
-            told = "no answer" if reply is None else f"{reply.status} {reply.body.get('detail')}"
+            told = "no response" if reply is None else f"{reply.status} {reply.body.get('detail')}"
             await asyncio.sleep(RETRY_DELAY_S)
         raise AssertionError(f"{method} {path} at {self.at} was never done: {told}")
 

@@ -51,7 +51,7 @@ class Workload:
         self.operations: list[Operation] = []
         self.statuses: dict[str, int] = {}
         self.ended: dict[int, tuple[int, float]] = {}
-        """By the operation's number: its status (0: no answer), and when the client knew."""
+        """By the operation's number: its status (0: no response), and when the client knew."""
         self.unexpected: list[str] = []
         self.waited = 0
         """Grants that were queued for."""

@@ -150,7 +150,7 @@ class FakeProbe:
         if found is self.SILENCE:
             # Block far beyond the timeout: callers must not rely on it.
             self._is_over.wait(20 * timeout_s)
-            found = AttemptFailed("no answer in time")
+            found = AttemptFailed("no response in time")
         if isinstance(found, Exception):
             raise found
         assert isinstance(found, ClusterBody)

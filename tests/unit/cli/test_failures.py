@@ -86,7 +86,7 @@ def test_every_api_problem_code_has_a_message_and_an_exit_code(code):
             (exit_ for exit_, codes in CODES.items() if code in codes), ExitCode.REFUSED
         )
     elif status == 504:
-        error, expected = errors.OutcomeUnknown("no answer", refusal(code), 2), ExitCode.UNKNOWN
+        error, expected = errors.OutcomeUnknown("no response", refusal(code), 2), ExitCode.UNKNOWN
     else:
         assert status == 503
         error, expected = (

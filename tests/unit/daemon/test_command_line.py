@@ -354,7 +354,7 @@ def test_snapshots_take_fails_without_a_running_node(capsys, monkeypatch):
 
     assert main(["snapshots", "take"]) == 1
 
-    assert "no node answers (n1)" in capsys.readouterr().err
+    assert "no node responds (n1)" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

@@ -175,7 +175,7 @@ def test_a_minority_may_respond_with_503_or_504_but_must_respond(story):
 
     violations = minority_of(story, {1: 503, 2: 504, 3: 0})
 
-    assert [text[:9] for text in violations] == ["no answer"]
+    assert [text[:11] for text in violations] == ["no response"]
 
 
 def test_a_504_from_a_node_that_has_long_been_cut_off_is_reported(story):

@@ -354,7 +354,7 @@ class Connections:
             async with asyncio.timeout(CALL_S_MAX):
                 return await answer
         except TimeoutError as error:
-            raise StorageUnavailableError("no answer came") from error
+            raise StorageUnavailableError("no response") from error
         finally:
             call.is_over = True
 

@@ -45,7 +45,7 @@ class HistoryRead:
     term: int = 0
     """Term of the last entry that the node had applied then."""
     told: HistoryResult | None = None
-    """None: no answer came."""
+    """None: no response."""
 
     def __str__(self) -> str:
         asked = self.question

@@ -151,7 +151,7 @@ def test_dry_run_json_has_the_quorum_at_each_stage():
 
 def test_change_with_an_unknown_outcome_is_not_retried():
     screen = FakeCli()
-    ask = ScriptedChange(report("n1", "n2", steps=STEPS), OutcomeUnknown("no answer"))
+    ask = ScriptedChange(report("n1", "n2", steps=STEPS), OutcomeUnknown("no response"))
 
     with pytest.raises(OutcomeUnknown):
         apply_cluster_change(screen, FakeProbe(view(3)), REMOVE, ask, **change_options(yes=True))
@@ -211,7 +211,7 @@ def test_waiting_for_health_reports_each_problem_once_until_healthy():
 
     assert screen.stderr.getvalue().splitlines() == [
         "Waiting: n3 can't be reached.",
-        "Waiting: No node answers (http://balancer:4000: connection refused). Nothing was done.",
+        "Waiting: No node responds (http://balancer:4000: connection refused). Nothing was done.",
         "The cluster is healthy.",
     ]
     assert len(pauses) == 3
@@ -253,7 +253,7 @@ def test_status_watch_prints_successive_pages_and_reports_an_outage(form):
         assert len(pages) in {3, 4}
     else:
         assert told.count("MEMBER") >= 2
-        assert "no answer: connection refused" in told
+        assert "unavailable: connection refused" in told
 
 
 def make_change_spec(kind, member="", leaving=""):

@@ -105,8 +105,8 @@ def test_down_member_is_a_problem_but_one_that_only_the_cli_cannot_reach_is_a_wa
     assert told[-1] == (
         "warning",
         "n3",
-        "http://127.0.0.3:4000 answers the other members, but not this machine: the connection was "
-        "refused.",
+        "http://127.0.0.3:4000 responds to the other members, but not to this machine: the "
+        "connection was refused.",
     )
 
 
@@ -121,13 +121,13 @@ def test_remedy_for_a_rejected_certificate_does_not_say_to_start_the_node(others
         if one.check is CheckCategory.REACHABLE and one.about == "n3"
     )
 
-    assert finding.remedy == "Something answers there: see the finding on its certificate."
+    assert finding.remedy == "Something responds there: see the finding on its certificate."
 
 
 def test_connected_but_silent_member_counts_as_down():
     stopped = {"n3": {"heard": 3.0}}
     seen = evidence(
-        node("n1", members=stopped), silent_address("n3", given=False, failure="no answer")
+        node("n1", members=stopped), silent_address("n3", given=False, failure="no response")
     )
 
     findings = list(check_cluster(seen))
@@ -329,7 +329,7 @@ def test_balancer_that_reaches_only_one_of_several_nodes_is_a_warning():
     alone = evidence(balancer("n1", "n1", samples=(make_sample(count=1),)))
 
     assert [grade for grade, _, _ in good] == ["ok"]
-    assert one[0][2] == "It is not a member's address, and n1 alone answered 3 requests."
+    assert one[0][2] == "It is not a member's address, and n1 alone served 3 requests."
     assert found(check_endpoints(alone), CheckCategory.BALANCER)[0][0] == "ok"
 
 

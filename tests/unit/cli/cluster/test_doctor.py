@@ -55,7 +55,7 @@ def test_error_detail_of_a_response_is_passed_on():
 
     assert _response_detail(said) == "Not ready: no leader."
     assert _format_detail_suffix(said) == ": Not ready: no leader"
-    assert _response_detail(strange) == "it answers 502"
+    assert _response_detail(strange) == "it responds with 502"
     assert _format_detail_suffix(strange) == ""
 
 

@@ -73,7 +73,7 @@ def test_authentication_error_is_reported_instead_of_no_response():
     assert around.best_view is None
     assert around.no_view_error() is error
     assert "refused: Who are you?" in render_survey(around)
-    assert "No node answers" not in render_survey(around)
+    assert "No node responds" not in render_survey(around)
     with pytest.raises(Unauthenticated):
         fetch_leader_view(FakeProbe(n1=error))
 
@@ -90,8 +90,8 @@ def test_silent_nodes_are_waited_for_only_until_the_deadline():
 
     assert now_s() - began_s < cluster.deadline_s + SLACK_S
     assert [one.failure for one in around.addresses][2] == "connection refused"
-    assert all(one.failure.startswith("no answer within 0.4") for one in around.addresses[:2])
-    with pytest.raises(Unavailable, match=r"no node answers \(http://127.0.0.1:4000: no answer"):
+    assert all(one.failure.startswith("no response within 0.4") for one in around.addresses[:2])
+    with pytest.raises(Unavailable, match=r"no node responds \(http://127.0.0.1:4000: no response"):
         raise around.no_view_error()
 
 
@@ -134,7 +134,7 @@ def test_progress_line_is_shown_on_a_terminal_and_then_erased():
     query_members(cluster, Output(color=False, stderr=stderr).progress)
     cluster.close()
 
-    assert "Asking: 1 of 2 answered…" in stderr.getvalue()
+    assert "Asking: 1 of 2 responded…" in stderr.getvalue()
     assert stderr.getvalue().endswith("\r\x1b[K")
 
 
@@ -161,9 +161,9 @@ def test_status_without_a_quorum_shows_each_nodes_response_and_a_remedy():
     assert "Leader     none, in term 7" in told
     table = told[told.index("ASKED") :].splitlines()
     assert [line.split(maxsplit=2)[1:] for line in table[1:4]] == [
-        ["-", "no answer: connection refused"],
+        ["-", "unavailable: connection refused"],
         ["n2", "no leader in term 7, 1 of 3 members up"],
-        ["-", "no answer: connection refused"],
+        ["-", "unavailable: connection refused"],
     ]
     assert "Start n1 or n3, or repair the network to it: 1 more member must be up." in " ".join(
         told.split()
@@ -199,10 +199,10 @@ def test_status_lists_the_failed_endpoints_if_no_node_responds():
     around = query_members(FakeProbe(n1=REFUSED))
     document = build_status_document(around)
 
-    assert "no answer: connection refused" in render_survey(around)
+    assert "unavailable: connection refused" in render_survey(around)
     assert "gorilla context show" in render_survey(around)
     assert isinstance(document, UnavailableStatus)
-    assert "No node answers" in document.unavailable
+    assert "No node responds" in document.unavailable
     assert msgspec.to_builtins(document)["asked"][0]["failure"] == "connection refused"
 
 

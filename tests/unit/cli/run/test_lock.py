@@ -28,7 +28,7 @@ class FailingClient:
 @pytest.mark.parametrize(
     ("error", "is_told"),
     [
-        (OutcomeUnknown("no answer"), True),
+        (OutcomeUnknown("no response"), True),
         (Unavailable("nobody is there"), False),
         (LockHeld(Refusal(code="lock_held", status=409, detail="ann has it")), False),
     ],
