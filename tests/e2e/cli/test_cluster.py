@@ -69,6 +69,14 @@ def heard_s(nodes, name):
     return min(one["heard"] for one in members if one["name"] != name)
 
 
+def start_new_node(nodes, name):
+    """Start a node with an empty data directory, and wait until it can be added."""
+    # The log is appended to, and an earlier process of this name may have logged the same line.
+    (nodes.directory / f"{name}.log").unlink(missing_ok=True)
+    nodes.start(name)
+    until(lambda: "waiting to be added" in nodes.log(name), f"{name} waits to be added")
+
+
 def address_options(nodes, name):
     body = nodes.body(name)
     return ("--peer", body["peer"], "--http", body["http"])
@@ -124,8 +132,7 @@ def test_status_watch_shows_a_leadership_transfer_and_prints_the_last_status_on_
 
 
 def test_dry_run_and_declined_confirmation_change_nothing(nodes):
-    nodes.start("n4")
-    until(lambda: "waiting to be added" in nodes.log("n4"), "n4 waits to be added")
+    start_new_node(nodes, "n4")
     add = ("cluster", "add", "n4", *address_options(nodes, "n4"))
 
     dry = run(nodes, *add, "--dry-run")
@@ -250,8 +257,7 @@ def test_invalid_cluster_changes_fail_with_a_clear_message(nodes):
 
 
 def test_a_node_is_added_and_removed_again(nodes):
-    nodes.start("n4")
-    until(lambda: "waiting to be added" in nodes.log("n4"), "n4 waits to be added")
+    start_new_node(nodes, "n4")
     terminal = Terminal(
         "cluster", "add", "n4", *address_options(nodes, "n4"), "--watch", **endpoints(nodes)
     )
@@ -274,8 +280,7 @@ def test_a_member_that_lost_its_disk_is_replaced_under_its_own_name(nodes):
     lost = a_follower(nodes)
     nodes.kill(lost)
     shutil.rmtree(nodes.data(lost))
-    nodes.start(lost)
-    until(lambda: "waiting to be added" in nodes.log(lost), f"{lost} waits to be added")
+    start_new_node(nodes, lost)
 
     # The new node is the first endpoint, and knows no cluster yet.
     ran = run(
