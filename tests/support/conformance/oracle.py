@@ -50,10 +50,15 @@ def _no_start_at_zero(history: History) -> Iterator[str]:
 def _no_success_after_loss(history: History) -> Iterator[str]:
     # A holder learns of a forced release only from a node. If none served its own release, the
     # block ends with a warning (docs/safety.md); a scenario that expects the loss still fails.
-    is_knowable = not any("could not be released" in one for one in history.warnings)
+    # Warnings have no timestamp, so each one excuses a single block.
+    excuses = sum("could not be released" in one for one in history.warnings)
     for block in _started(history):
-        if block.is_success and (loss := _loss(history, block, counts_forced=is_knowable)):
+        if not block.is_success or not _loss(history, block):
+            continue
+        if loss := _loss(history, block, counts_forced=excuses == 0):
             yield f"the block ended as a success although {loss}"
+        else:
+            excuses -= 1
 
 
 def _label_only_after_success(history: History) -> Iterator[str]:

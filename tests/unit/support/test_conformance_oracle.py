@@ -18,6 +18,7 @@ DAILY = Schedule(DAY_S, some_due_time=-7200)
 ON_TIME = replace(WORKED, label="today", schedule=DAILY, due_at=-7200)
 CATCH_UP = replace(ON_TIME, label="yesterday", started_at=-8000, due_at=-7200 - DAY_S)
 OK = {"labels_done": {"today"}, "jobs": {"a": "ok"}}
+UNRELEASED = "a could not be released (no response)"
 
 
 def history(block=WORKED, *, facts=None, **changes):
@@ -38,6 +39,13 @@ def after_a_save(saver, *, is_current):
     return History(("a",), 10, [first, second], exchanges, checkpoint=FIRST.value, **OK)
 
 
+def two_forced_successes(warnings):
+    second = replace(WORKED, began=10, started=12, finished=18, ended=19, samples=[(12, 9)])
+    regrant = replace(GRANT, at=11, response={"resource": "a", "fencingToken": 6})
+    forced = {("a", 5): 7, ("a", 6): 17}
+    return History(("a",), 10, [WORKED, second], [GRANT, regrant], forced=forced, warnings=warnings)
+
+
 def broken(found, expected=()):
     return {violation.rule for violation in oracle.judge(found, expected)}
 
@@ -47,9 +55,7 @@ GOOD = {
     "a rival after the lease": history(STOPPED, facts=rival(11)),
     "a rival after the work's own release": history(releasing=[7], facts=rival(7.5)),
     "a forced holder within its lease": history(STOPPED, facts=rival(3, forced={("a", 5): 2.5})),
-    "a forced holder that reached no node, and warned": history(
-        facts={"forced": {("a", 5): 7}, "warnings": ["a could not be released (no response)"]}
-    ),
+    "forced holders that reached no node, and warned": two_forced_successes([UNRELEASED] * 2),
     "a new grant after a forced one": history(facts={"forced": {("a", 4): 0.5}}),
     "a label after a success": history(label="x", facts={"labels_done": {"x"}}),
     "a job that is ok after a success": history(ON_TIME, facts=OK),
@@ -82,6 +88,8 @@ BAD = [
     ("2 start at 0", history(STOPPED, samples=[(2, 0)])),
     ("3 success after loss", history(STOPPED, error=None)),
     ("3 success after loss", history(facts={"forced": {("a", 5): 7}})),
+    ("3 success after loss", two_forced_successes([UNRELEASED])),
+    ("3 success after loss", history(STOPPED, error=None, facts={"warnings": [UNRELEASED]})),
     ("3 success after loss", history(samples=[(2, 1)], facts=rival(7))),
     ("4 label", history(REFUSED, label="x", facts={"labels_done": {"x"}})),
     ("4 label", history(label="x", has_failed=True, facts={"labels_done": {"x"}})),
