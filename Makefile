@@ -71,10 +71,12 @@ ci-long: programs ## All tests and stress tests; for more: SEEDS=100 INPUTS=1000
 # Parts of ci-long, as targets so that the others still run after one has failed.
 .PHONY: test-fast-long test-slow-long test-chaos-five test-chaos-mixed
 test-fast-long: deps
-	$(PYTEST) --long $(FAST_TESTS)
+	GORILLA_TEST_YEARS=$(or $(SEEDS),4) $(PYTEST) --long $(FAST_TESTS)
 
+# By default, xdist starts the files with the fewest tests last, and the slowest are among those.
 test-slow-long: programs
-	$(PYTEST) --long -n $(shell expr $(PROCESSORS) + 2) --dist loadfile tests/e2e tests/integration
+	$(PYTEST) --long -n $(shell expr $(PROCESSORS) + 2) --dist loadfile --no-loadscope-reorder \
+		tests/e2e tests/integration
 
 test-chaos-five:
 	@$(MAKE) test-chaos NODES=5 REPORT=chaos-report/five

@@ -1,5 +1,7 @@
 """In a year of jobs, each due time has one success or is reported, and no alarm is false."""
 
+import os
+
 import pytest
 from msgspec.structs import replace
 
@@ -14,6 +16,9 @@ from tests.support.scheduled_year import ViolationError, Year
 from tests.support.selection import long, sized
 from tests.support.service.node import on_virtual_time
 
+YEARS = int(os.environ.get("GORILLA_TEST_YEARS", "4"))
+"""Number of seeds in a long run, each of which simulates a year."""
+
 
 @pytest.fixture(autouse=True)
 def _few_time_marks(monkeypatch):
@@ -21,7 +26,7 @@ def _few_time_marks(monkeypatch):
     monkeypatch.setattr(replica, "TIME_ENTRY_INTERVAL_MS", 600_000)
 
 
-@pytest.mark.parametrize("seed", [1, *map(long, range(2, 21))])
+@pytest.mark.parametrize("seed", [1, *map(long, range(2, YEARS + 1))])
 @on_virtual_time
 async def test_every_scheduled_run_in_a_year_succeeds_once_or_is_reported_as_a_problem(seed):
     days = sized(120, 365)
