@@ -436,9 +436,9 @@ class LockTable(TableReader):
         old_ms = state.keys.next_expiry_ms() if state.keys.expires_incrementally else None
         return None if old_ms is None else old_ms + limits.IDEMPOTENCY_KEY_CLEANUP_DELAY_MS
 
-    def unconfirmed_count(self, origin: str) -> int:
+    def count_stored_outcomes(self, origin: str) -> int:
         """Return the number of outcomes stored for a proposing process until it confirms them."""
-        return self._origins.unconfirmed_count(origin)
+        return self._origins.count_stored_outcomes(origin)
 
     # Applying log entries
 

@@ -121,7 +121,9 @@ class AccessCheck:
                 return await control.identify_linearizably(credential), ""
             return await control.identify(credential), ""
         except UnauthenticatedError as error:
-            if route.permission.in_grace and (expired := control.find_grace_period_identity(error)):
+            if route.permission.in_grace and (
+                expired := control.find_recently_expired_identity(error)
+            ):
                 return expired, ""
             if not is_enforced:
                 # The audit record then also names the missing right.

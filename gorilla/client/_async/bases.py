@@ -133,13 +133,13 @@ class TaskLockBase(LockBase[L]):
         return self._current_binding().owners.current()
 
     @override
-    def _enter(
+    def _record_entered_hold(
         self, table: HoldTable[L], block: WithBlock[L] | None, frame: int, actor: str, held: L
     ) -> None:
         body = asyncio.current_task()
         if self._callbacks.cancel_on_lost and body is not None:
             held._cancel_on_loss(body)
-        super()._enter(table, block, frame, actor, held)
+        super()._record_entered_hold(table, block, frame, actor, held)
 
 
 def check_decorated(function: object) -> None:

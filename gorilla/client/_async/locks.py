@@ -50,7 +50,7 @@ class AsyncHoldContextManager(AsyncExitBase[H]):
         binding = self._current_binding()
         actor = binding.owners.current()
         return await self._acquire_hold(
-            binding, partial(self._enter, binding.table, block, frame, actor)
+            binding, partial(self._record_entered_hold, binding.table, block, frame, actor)
         )
 
 

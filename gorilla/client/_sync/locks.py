@@ -51,7 +51,9 @@ class HoldContextManager(ExitBase[H]):
         frame = id(inspect.currentframe().f_back) if is_statement else 0  # type: ignore[union-attr]
         binding = self._current_binding()
         actor = binding.owners.current()
-        return self._acquire_hold(binding, partial(self._enter, binding.table, block, frame, actor))
+        return self._acquire_hold(
+            binding, partial(self._record_entered_hold, binding.table, block, frame, actor)
+        )
 
 
 class HeldLock(HoldBase, HeldLockView):

@@ -100,7 +100,7 @@ class HoldContextManagerBase(Generic[H]):
     async def _acquire_and_register(self, acquisition: PendingAcquisition) -> H:
         """Acquire and return the hold, keeping ``acquisition`` able to undo every step."""
 
-    def _enter(
+    def _record_entered_hold(
         self, table: HoldTable[H], block: WithBlock[H] | None, frame: int, actor: str, held: H
     ) -> None:
         """Record the hold of ``block``, which is None if ``__enter__`` was called explicitly."""

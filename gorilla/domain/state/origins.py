@@ -83,7 +83,7 @@ class OriginStore:
         known = self._origins.get(origin)
         return None if known is None else known.used_ms
 
-    def unconfirmed_count(self, origin: str) -> int:
+    def count_stored_outcomes(self, origin: str) -> int:
         """Return the number of outcomes that are remembered for ``origin``."""
         known = self._origins.get(origin)
         return 0 if known is None else len(known.outcomes)

@@ -342,7 +342,7 @@ class AccessControl:
         """Return the time until an expiring credential expires; negative if it already has."""
         return identity.ends_wall_ms - self._clock.wall_ms()
 
-    def find_grace_period_identity(self, error: UnauthenticatedError) -> Identity | None:
+    def find_recently_expired_identity(self, error: UnauthenticatedError) -> Identity | None:
         """Return an expired token's identity during its grace period for extend and release."""
         if (
             isinstance(error, TokenNoLongerValidError)

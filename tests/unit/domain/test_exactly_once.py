@@ -76,7 +76,7 @@ def test_a_command_whose_outcome_was_acknowledged_is_ignored_when_it_is_proposed
 
     assert [number for _, number, _ in again.outcomes] == [3]
     assert table.lease("db") is None
-    assert table.unconfirmed_count("n1") == 1
+    assert table.count_stored_outcomes("n1") == 1
 
 
 def test_acknowledging_a_very_large_command_number_discards_only_the_outcomes_up_to_it():
@@ -86,10 +86,10 @@ def test_acknowledging_a_very_large_command_number_discards_only_the_outcomes_up
     table.apply(entry(1, batch(confirmed=1 << 61)))
     table.apply(entry(2, batch(confirmed=(1 << 61) + 99)))
 
-    assert table.unconfirmed_count("n1") == 1
+    assert table.count_stored_outcomes("n1") == 1
     table.apply(entry(3, batch(confirmed=1 << 62)))
     table.apply(entry(4, batch(confirmed=1 << 63)))
-    assert table.unconfirmed_count("n1") == 0
+    assert table.count_stored_outcomes("n1") == 0
 
 
 def test_an_outdated_acknowledgement_does_not_let_an_acknowledged_command_apply_again():
@@ -107,7 +107,7 @@ def test_batch_of_an_unknown_proposer_is_applied_only_if_it_registers_the_propos
 
     assert applied.outcomes == [("n1", 4, OriginForgotten()), ("n1", 5, OriginForgotten())]
     assert table.lease_count == 0
-    assert table.unconfirmed_count("n1") == 0
+    assert table.count_stored_outcomes("n1") == 0
 
 
 def test_proposer_is_forgotten_after_its_idle_timeout():
@@ -117,7 +117,7 @@ def test_proposer_is_forgotten_after_its_idle_timeout():
 
     remembered = table.apply(entry(ORIGIN_IDLE_MS_MAX, asked))
     pulse(table, 2 * ORIGIN_IDLE_MS_MAX)
-    still = table.unconfirmed_count("n1")
+    still = table.count_stored_outcomes("n1")
     forgotten = table.apply(entry(2 * ORIGIN_IDLE_MS_MAX + 1, asked))
 
     assert isinstance(outcomes(remembered)[0], Granted)
@@ -133,7 +133,7 @@ def test_exceeding_the_proposer_limit_evicts_the_least_recently_used_proposer():
 
     table.apply(entry(ORIGINS_MAX, batch((1, release()), origin="new")))
 
-    assert [table.unconfirmed_count(name) for name in ("n0", "n1", "n2", "new")] == [1, 0, 1, 1]
+    assert [table.count_stored_outcomes(name) for name in ("n0", "n1", "n2", "new")] == [1, 0, 1, 1]
 
 
 def test_commands_beyond_a_proposers_stored_outcome_limit_are_not_applied():

@@ -236,7 +236,9 @@ class Replicas(RuleBasedStateMachine):
         assert table.freeze().fencing_tokens == model.freed
         for origin in ORIGINS:
             known = model.origins.get(origin)
-            assert table.unconfirmed_count(origin) == (0 if known is None else len(known.answers))
+            assert table.count_stored_outcomes(origin) == (
+                0 if known is None else len(known.answers)
+            )
 
     @invariant()
     def what_was_frozen_stays(self) -> None:

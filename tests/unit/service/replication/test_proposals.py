@@ -79,7 +79,7 @@ async def test_a_batch_acknowledges_the_outcomes_of_all_earlier_resolved_command
     await submit(node, acquire("three"))
 
     assert [batch.confirmed for batch in node.consensus.offered] == [0, 1, 2]
-    assert node.replica.table.unconfirmed_count(node.proposals.origin) == 1
+    assert node.replica.table.count_stored_outcomes(node.proposals.origin) == 1
 
 
 @on_virtual_time
