@@ -3,6 +3,7 @@
 Times are processor times of one lock table, without the network and the disk.
 """
 
+import argparse
 import gc
 import time
 import tracemalloc
@@ -32,23 +33,23 @@ from gorilla.domain.versions import JOBS_LEVEL
 
 T = TypeVar("T")
 
-SIZES: Final = ((10_000, 100), (10_000, 4_096), (100_000, 100), (100_000, 640))
-"""Checkpoints and the bytes of each; the last reaches both limits."""
-
 _STAMP: Final = EntryStamp(1, 1, 1_700_000_000_000)
 _PER_ENTRY: Final = 1_000
-_SAVES: Final = 10_000
-_LABELS: Final = 20_000
 
 
 def main() -> None:
     """Measure each size, and print a table."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.checkpoints", description=__doc__)
+    parser.add_argument("--thousands", type=int, default=100, help="the most checkpoints")
+    most = parser.parse_args().thousands * 1_000
+    save_count, run_count = most // 10, most // 5
     print("checkpoints  value  memory MB  save µs  freeze ms  longest step ms  all ms  MB  load ms")
-    for count, size in SIZES:
+    # By default, the last size reaches the limits on both the number and the bytes of checkpoints.
+    for count, size in ((most // 10, 100), (most // 10, 4_096), (most, 100), (most, 640)):
         feeder, grown = _grown(_checkpoints(count, size))
         lock = f"jobs/{count // 2:08}"
         feeder.feed(iter([Acquire(lock, "worker", 600_000, "secret")]))
-        saves = (SaveCheckpoint(lock, "secret", b"7" * size, n + 1) for n in range(_SAVES))
+        saves = (SaveCheckpoint(lock, "secret", b"7" * size, n + 1) for n in range(save_count))
         _, save_ms = _timed(partial(feeder.feed, saves))
         frozen, freeze_ms = _timed(feeder.table.freeze)
         steps, chunks, lengths = frozen.steps(), [], []
@@ -57,16 +58,16 @@ def main() -> None:
             lengths.append(step[1])
         _, load_ms = _timed(partial(LockTable.load, chunks))
         print(
-            f"{count:11,} {size:6,} {grown / 1e6:10.1f} {save_ms * 1e3 / _SAVES:8.1f}"
+            f"{count:11,} {size:6,} {grown / 1e6:10.1f} {save_ms * 1e3 / save_count:8.1f}"
             f" {freeze_ms:10.1f} {max(lengths):16.1f} {sum(lengths):7.0f}"
             f" {sum(map(len, chunks)) / 1e6:3.0f} {load_ms:8.0f}"
         )
-    feeder, grown = _grown(_labels())
+    feeder, grown = _grown(_labels(run_count))
     chunks = list(feeder.table.freeze().chunks())
     _, load_ms = _timed(partial(LockTable.load, chunks))
     print(
-        f"a scheduled run: {grown / _LABELS:.0f} bytes, {sum(map(len, chunks)) / _LABELS:.0f} in a"
-        f" snapshot, {load_ms * 1e3 / _LABELS:.1f} µs to load"
+        f"a scheduled run: {grown / run_count:.0f} bytes, {sum(map(len, chunks)) / run_count:.0f}"
+        f" in a snapshot, {load_ms * 1e3 / run_count:.1f} µs to load"
     )
 
 
@@ -94,8 +95,8 @@ def _checkpoints(count: int, size: int) -> Iterator[Command]:
         yield SaveCheckpoint(f"jobs/{n:08}", "secret", b"7" * size, releases=True)
 
 
-def _labels() -> Iterator[Command]:
-    for n in range(_LABELS):
+def _labels(count: int) -> Iterator[Command]:
+    for n in range(count):
         lock = f"jobs/{n // 100:08}"
         owner, due_ms = f"deploy@worker-7.example.org/{n:06}-9f3a61c2", _STAMP.wall_ms + n
         due = DueTime("0 22 * * *", "Europe/Berlin", 0, due_ms, due_ms, due_ms - 1)

@@ -164,7 +164,7 @@ def test_dashboard_benchmark_measures_more_load_with_more_open_pages():
     ("arguments", "last"),
     [
         ("access --tls --rounds=1 --revocations=3", r"revoked token after \d"),
-        ("checkpoints", r"a scheduled run: \d+ bytes"),
+        ("checkpoints --thousands=2", r"a scheduled run: \d+ bytes"),
         ("encrypted --connections=2 --seconds=0.5 --rounds=1", r"2 +TLS +[1-9]"),
         ("memory --thousands=2", r"its lock +[\d,]+ bytes"),
         ("overload --rate=2 --crowd=50 --seconds=1", r"terms at the end: \[\d"),
