@@ -1,6 +1,7 @@
 """Processes that are killed, paused or restarted."""
 
 import asyncio
+import os
 import signal
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from tests.support.chaos.nemesis import (
     LEADER_S_MAX,
     RESTART_S_MAX,
     Nemesis,
+    restart_bound_s,
     until,
 )
 
@@ -85,9 +87,13 @@ class KillMajority(Kill):
 class KillAll(Kill):
     name = "kill all"
     foreign_max = FOREIGN_AT_START_MAX
-    first_s_max = RESTART_S_MAX
     counts_from_heal = True
     hold_s = 1.0
+
+    @override
+    async def start(self) -> None:
+        await super().start()
+        self.first_s_max = restart_bound_s(len(self.victims), os.cpu_count() or 1)
 
     @override
     async def choose(self) -> list[str]:

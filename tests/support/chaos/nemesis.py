@@ -11,6 +11,13 @@ from tests.support.chaos.machine import FOREIGN_MAX
 LEADER_S_MAX = 3.0
 FOLLOWER_GAP_S_MAX = 0.5
 RESTART_S_MAX = 5.0
+STARTS_PER_PROCESSOR = 1.5
+"""The load for which ``RESTART_S_MAX`` holds: three nodes that start on two processors."""
+
+
+def restart_bound_s(nodes: int, processors: int) -> float:
+    """Return the time limit after ``nodes`` start at once; their startup is CPU-bound."""
+    return RESTART_S_MAX * max(1, nodes / processors / STARTS_PER_PROCESSOR)
 
 
 class Nemesis:

@@ -14,7 +14,7 @@ from tests.support.chaos.faults_of_network import (
 )
 from tests.support.chaos.faults_of_processes import KillAll, KillFollower, KillLeader, PauseLeader
 from tests.support.chaos.machine import FOREIGN_AT_START_MAX
-from tests.support.chaos.nemesis import FOLLOWER_GAP_S_MAX, LEADER_S_MAX, RESTART_S_MAX, Nemesis
+from tests.support.chaos.nemesis import FOLLOWER_GAP_S_MAX, LEADER_S_MAX, Nemesis
 
 FIRST_S_MAX = 5.0
 UNDER_S = 1.5
@@ -90,8 +90,12 @@ class KillAllUnderJumps(CombinedFault):
     foreign_max = FOREIGN_AT_START_MAX
     hold_s = 1.0
     kinds = (ClockStrobe, KillAll)
-    first_s_max = RESTART_S_MAX
     counts_from_heal = True
+
+    @override
+    async def start(self) -> None:
+        await super().start()
+        self.first_s_max = self.parts[1].first_s_max
 
     @override
     async def heal(self) -> None:
