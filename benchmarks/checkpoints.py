@@ -40,8 +40,12 @@ _PER_ENTRY: Final = 1_000
 def main() -> None:
     """Measure each size, and print a table."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.checkpoints", description=__doc__)
-    parser.add_argument("--thousands", type=int, default=100, help="the most checkpoints")
+    parser.add_argument(
+        "--thousands", type=int, default=100, help="maximum number of checkpoints, in thousands"
+    )
     most = parser.parse_args().thousands * 1_000
+    if most <= 0:
+        parser.error("--thousands must be at least 1")
     save_count, run_count = most // 10, most // 5
     print("checkpoints  value  memory MB  save µs  freeze ms  longest step ms  all ms  MB  load ms")
     # By default, the last size reaches the limits on both the number and the bytes of checkpoints.

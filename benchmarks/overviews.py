@@ -5,7 +5,7 @@ between two overviews.
 
 ``CPU``      processor time of the node for one request: what it would take on an idle machine.
 ``answer``   the response time, which depends on what else the machine does.
-``silence``  longest time in which the node did not respond ``/_health`` meanwhile.
+``silence``  longest time in which the node did not respond to ``/_health`` meanwhile.
 """
 
 import argparse

@@ -64,7 +64,7 @@ class Verdict:
             found.append(f"bound: no response for {self.gap_s:.2f} s (bound {self.gap_s_max} s)")
         if self.first_s_max is not None and (self.first_s or 1e9) > self.first_s_max:
             told = "never" if self.first_s is None else f"after {self.first_s:.2f} s"
-            found.append(f"bound: first success {told} (bound {self.first_s_max} s)")
+            found.append(f"bound: first success {told} (bound {self.first_s_max:.1f} s)")
         (self.late if self.is_overloaded else self.violations).extend(found)
 
 

@@ -8,6 +8,7 @@ import pytest
 from tests.support.chaos.availability import Minority, first_success, longest_gap
 from tests.support.chaos.judge import judge
 from tests.support.chaos.machine import FOREIGN_AT_START_MAX, FOREIGN_MAX, LATE_S_MAX, MachineLoad
+from tests.support.chaos.nemesis import restart_bound_s
 from tests.support.chaos.report import Report, markdown
 from tests.support.chaos.round import Verdict
 from tests.support.chaos.workload import BALANCED, Workload
@@ -248,6 +249,11 @@ def test_a_run_without_any_successful_request_violates_the_recovery_time_bound()
     verdict.judge_bounds()
 
     assert "never" in verdict.violations[0]
+
+
+def test_the_restart_bound_grows_only_beyond_three_nodes_on_two_processors():
+    assert restart_bound_s(nodes=3, processors=2) == restart_bound_s(nodes=5, processors=8) == 5
+    assert restart_bound_s(nodes=6, processors=2) == 10
 
 
 def test_time_bounds_are_not_checked_for_a_fault_that_was_not_injected():
