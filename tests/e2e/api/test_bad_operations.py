@@ -129,11 +129,10 @@ def test_member_restarted_with_an_empty_directory_does_not_join_and_logs_the_rem
     kept = nodes.directory / "kept"
     shutil.move(nodes.data(wiped), kept)
 
-    said = len(nodes.log(wiped))
     nodes.start(wiped)
-    until(lambda: "waiting to be added" in nodes.log(wiped)[said:], "it says that it waits")
+    until(lambda: "waiting to be added" in nodes.log_since_start(wiped), "it says that it waits")
 
-    line = nodes.log(wiped)[said:].splitlines()[-1]
+    line = nodes.log_since_start(wiped).splitlines()[-1]
     assert "bring that one back, or, if it is lost, add this one with" in line
     assert not nodes.is_ready(wiped)
     assert_other_nodes_serve(nodes, without=wiped)

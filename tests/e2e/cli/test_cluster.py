@@ -71,10 +71,8 @@ def heard_s(nodes, name):
 
 def start_new_node(nodes, name):
     """Start a node with an empty data directory, and wait until it can be added."""
-    # The log is appended to, and an earlier process of this name may have logged the same line.
-    (nodes.directory / f"{name}.log").unlink(missing_ok=True)
     nodes.start(name)
-    until(lambda: "waiting to be added" in nodes.log(name), f"{name} waits to be added")
+    until(lambda: "waiting to be added" in nodes.log_since_start(name), f"{name} waits to be added")
 
 
 def address_options(nodes, name):

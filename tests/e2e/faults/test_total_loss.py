@@ -181,10 +181,8 @@ def test_restoring_a_snapshot_twice_never_repeats_a_fencing_token(nodes):
 
 def start_and_wait(nodes: Nodes, why: str) -> None:
     """Start the nodes; the first one says why it forms no cluster."""
-    (nodes.directory / "n1.log").unlink(missing_ok=True)
     nodes.start()
-    log = nodes.directory / "n1.log"
-    until(lambda: log.exists() and why in log.read_text(), f"n1 says {why!r}", 120)
+    until(lambda: why in nodes.log_since_start("n1"), f"n1 says {why!r}", 120)
 
 
 def start_recorded_cluster(nodes: Nodes, database: str) -> dict:

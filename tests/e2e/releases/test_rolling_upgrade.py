@@ -73,11 +73,10 @@ async def release_noop(nodes, name, lock):
 
 async def log_of_failed_start(nodes, name):
     """Start a node that must exit by itself; return what it logged."""
-    before = len(nodes.log(name))
     nodes.start(name)
     code = await asyncio.to_thread(nodes.processes[name].wait, START_S_MAX)
     assert code not in {0, None}
-    return nodes.log(name)[before:]
+    return nodes.log_since_start(name)
 
 
 async def test_a_cluster_is_upgraded_rolled_back_upgraded_again_and_finalised_under_load(

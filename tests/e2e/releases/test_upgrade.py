@@ -265,11 +265,10 @@ def assert_rollback_is_refused(nodes: Nodes, old: Path) -> None:
     assert LATER_FORMAT in verdict.stderr + verdict.stdout
     assert list(nodes.data("n2").glob("snapshot-*"))
     assert nodes.stop("n2") == [0]
-    before = len(nodes.log("n2"))
     nodes.builds["n2"] = old
     nodes.start("n2")
     assert nodes.processes["n2"].wait(START_S_MAX) not in {0, None}
-    log = nodes.log("n2")[before:]
+    log = nodes.log_since_start("n2")
     assert LATER_FORMAT in log
     assert "start one that knows it" in log
     assert "Traceback" not in log

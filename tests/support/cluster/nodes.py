@@ -44,6 +44,7 @@ class Nodes:
         self.module = "gorilla.daemon"
         """The program that the nodes run."""
         self.processes: dict[str, forking.ForkedProcess | subprocess.Popen[bytes]] = {}
+        self._log_offsets: dict[str, int] = {}
         members = ",".join(
             f"{n}=127.0.0.1:{self.http[n]}/127.0.0.1:{self.peer[n]}" for n in self.names
         )
@@ -62,6 +63,7 @@ class Nodes:
             if self.is_running(name):
                 continue
             log = self.directory / f"{name}.log"
+            self._log_offsets[name] = log.stat().st_size if log.exists() else 0
             environment = self.environment | self.own.get(name, {})
             self.processes[name] = forking.start(
                 self.command(name),
@@ -111,6 +113,10 @@ class Nodes:
 
     def log(self, name: str) -> str:
         return (self.directory / f"{name}.log").read_text()
+
+    def log_since_start(self, name: str) -> str:
+        """Return the output of the node's latest process; :meth:`log` includes earlier ones."""
+        return (self.directory / f"{name}.log").read_bytes()[self._log_offsets[name] :].decode()
 
     def gorillad(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run another command with the same configuration."""
