@@ -244,8 +244,11 @@ def check_mixed_cluster(nodes: Nodes, level: int, kept: dict) -> None:
         assert_refuses_level_3(nodes)
     else:
         use_level_3_features(nodes)
-    assert acquire_scheduled(first)["code"] == "upgrade_unfinished"
-    assert "schedule" in {fault["field"] for fault in acquire_scheduled(third)["errors"]}
+    if level < 4:
+        assert acquire_scheduled(first)["code"] == "upgrade_unfinished"
+        assert "schedule" in {fault["field"] for fault in acquire_scheduled(third)["errors"]}
+    else:
+        use_level_4_features(nodes)
     complete_failed_run(first, "by-new")
     complete_failed_run(third, "by-old")
     assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
@@ -279,13 +282,14 @@ def assert_still_held(nodes: Nodes, kept: dict) -> None:
     assert seen.body["id"] == kept["id"]
 
 
-def assert_refuses_to_finalise(nodes: Nodes, jobs: Gorilla) -> None:
+def assert_refuses_to_finalise(nodes: Nodes, jobs: Gorilla, level: int) -> None:
     """Check that an old third node blocks finalising: as follower, as leader, and as endpoint."""
     first, _, third = map(nodes.url, nodes.names)
+    behind, has_command = "n3 supports feature level", level >= 4
     for leader, url, obstacle in (
-        ("n2", first, "n3 supports feature level"),
-        ("n3", first, "The leader, n3, runs an older release"),
-        ("n3", third, "does not know how to finalise"),
+        ("n2", first, behind),
+        ("n3", first, behind if has_command else "The leader, n3, runs an older release"),
+        ("n3", third, behind if has_command else "does not know how to finalise"),
     ):
         if nodes.leader() != leader:
             assert call(first, "POST", "/api/v1/cluster/leader", {"to": leader}).status == 200
@@ -298,7 +302,7 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
     """Upgrade again; the command raises the version only once the last node has come."""
     nodes = load.nodes
     await load.roll(ROOT, THIS, "n1", "n2")
-    await asyncio.to_thread(assert_refuses_to_finalise, nodes, jobs)
+    await asyncio.to_thread(assert_refuses_to_finalise, nodes, jobs, level)
     assert versions(nodes) == {level}
     await load.roll(ROOT, THIS, "n3")
     leader = nodes.leader()
@@ -312,7 +316,8 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
         use_level_3_features(nodes)
     if level == 1:
         use_level_2_features(nodes)
-    use_level_4_features(nodes)
+    if level < 4:
+        use_level_4_features(nodes)
     for number in range(120):  # so that every node has a snapshot of the new version
         acquire(nodes.url("n1"), f"more-{number}")
     await until_states_equal(nodes)
@@ -355,7 +360,8 @@ async def test_cluster_of_an_earlier_release_is_upgraded_and_rolled_back_under_l
         assert verify_snapshot(nodes, old, of_new).returncode == 0
         assert_still_held(nodes, kept)
 
-        await finalise(load, jobs, old, level)
+        if level < FEATURE_LEVEL:
+            await finalise(load, jobs, old, level)
         assert_still_held(nodes, kept)
         assert_retains_level_3_state(nodes.url("n2"))
         assert_retains_level_4_state(nodes.url("n2"))

@@ -72,6 +72,8 @@ def test_every_log_entry_has_the_same_effects_as_in_each_published_version(
         wanted |= {"overdue", "RotateAccessToken", "LiftGap"}
     if level > 2:
         wanted |= {"AcquiredWithLabel", "InLockDelay", "CheckpointSaved", "ReleasedWithOutcome"}
+    if level > 3:
+        wanted |= {"AcquireV4", "RetireJob", "EndHoldOff"}
     assert wanted <= set(+seen)
 
 

@@ -2,8 +2,8 @@
 
 That is: entries that can't end all that is due, deadlines that tie, identities, access tokens,
 batches that come twice, a wall clock that jumps, and what cluster version 3 added: checkpoints,
-labels, outcomes, lock delays, any free lock and outer holds; and the periods and schedules of
-cluster version 4.
+labels, outcomes, lock delays, any free lock and outer holds; and the periods, schedules and
+bounded dequeues of cluster version 4.
 """
 
 import random
@@ -53,6 +53,7 @@ def bounds_of(seed: int) -> Bounds:
         labels_per_lock=chance.choice([1, 2, 100]),
         labelled_locks=chance.choice([2, 100]),
         runs_kept_ms=chance.choice([8_000, BOUNDS.runs_kept_ms]),
+        entry_leaves=chance.choice([1, 3, BOUNDS.entry_leaves]),
     )
 
 
@@ -111,6 +112,8 @@ class _Draw(Draw):
             return self.token()
         if chance.random() < 1 / 8:
             return self.gap()
+        if self.state.version >= 4 and chance.random() < 1 / 100:
+            return c.EndHoldOff()
         command = super().command(origin)
         if has_access and isinstance(command, c.IdempotentCommand):
             identity = chance.choice([b"", b"r" * 16, b"b" * 16])

@@ -2,7 +2,7 @@
 
 ``tests/released/VERSION.bin`` holds logs drawn as in ``test_domain_queue_model``, each with the
 running digest and the snapshot that the release's own code made of it. Those of 0.2.0 also have
-access tokens and holders with an identity; those of 0.3.0 come from ``table_streams``. The files
+access tokens and holders with an identity; later ones come from ``table_streams``. The files
 never change: if a test here fails, the change needs a new feature level.
 """
 
@@ -92,7 +92,7 @@ def test_snapshot_of_an_earlier_release_loads_completely(version):
         assert b"".join(table.freeze().chunks()) == snapshot
 
 
-def test_the_newest_release_fixture_covers_every_section_of_a_version_3_snapshot():
+def test_the_newest_release_fixture_covers_every_section_of_its_snapshot_format():
     released = kept(NEWEST)
     tables = [LockTable.load([data], released.bounds).freeze() for _, _, data in released.runs]
 
