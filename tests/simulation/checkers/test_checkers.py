@@ -20,7 +20,9 @@ from tests.support.sim.checkers.raft import (
     logs,
     majority,
     memberships,
+    read_index,
     votes,
+    vouching,
 )
 from tests.support.sim.record.examples import HistoryBuilder, applied, objections
 from tests.support.sim.record.history import (
@@ -33,9 +35,11 @@ from tests.support.sim.record.history import (
     LeaderElected,
     LogSample,
     MembershipChanged,
+    ReadConfirmed,
     Result,
     SentChange,
     SnapshotLoaded,
+    Vouched,
 )
 from tests.support.sim.record.observing import Observer
 from tests.support.sim.record.queue_examples import Log, acquire
@@ -124,6 +128,20 @@ def committed(holders: str, memberships: list[str]) -> Committed:
     return Committed(1.0, "n0", 7, 3, tuple(holders), tuple(map(tuple, memberships)))
 
 
+@pytest.mark.parametrize(("synced_index", "is_early"), [(6, True), (7, False)])
+def test_vouching_before_the_sync_is_detected(synced_index: int, is_early: bool):
+    history = History(vouched=[Vouched(1.0, "n0", 7, synced_index)])
+
+    assert bool(objections(vouching.check, history)) is is_early
+
+
+@pytest.mark.parametrize(("index", "is_stale"), [(6, True), (7, False)])
+def test_a_read_index_below_an_applied_entry_is_detected(index: int, is_stale: bool):
+    history = History(reads=[ReadConfirmed(1.0, "n0", index, applied_before=7)])
+
+    assert bool(objections(read_index.check, history)) is is_stale
+
+
 def test_a_leader_that_lacks_an_applied_entry_is_detected():
     history = History(led=[LeaderElected(1.0, "n0", 3), LeaderElected(2.0, "n1", 4, lacks=(7,))])
 
@@ -148,6 +166,7 @@ def test_a_new_leader_needs_only_the_entries_committed_before_its_term():
         journal=SimpleNamespace(getCurrentTerm=lambda: 7),
         holds=is_there,
         had=is_there,
+        has_synced=lambda index: True,
         look_at_membership=lambda: None,
         process=None,
         voters=("n0",),

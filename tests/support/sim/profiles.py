@@ -13,6 +13,8 @@ class Profile:
 
     name: str
     nodes: int = 3
+    sizes: tuple[int, ...] = (5, 3, 1, 3)
+    """The cluster sizes that the fault ``member_resize`` cycles through."""
     duration_s: float = 10.0
     """How long there are clients and faults."""
     settle_s_max: float = 20.0
@@ -172,6 +174,29 @@ _SHORT_HOLDS = Profile(
     is_latest=True,
 )
 
+_CUTS: Weights = {
+    "one_way": 4,
+    "reset": 2,
+    "isolate_leader": 1,
+    "power": 2,
+    "power_at_disk": 2,
+    "crash_leader": 1,
+    "compact": 1,
+}
+
+_VOUCHING = replace(
+    _SHORT_HOLDS,
+    name="vouching",  # followers that commit early, while the number of voters crosses three
+    sizes=(4, 3, 2, 3, 4, 2, 1, 3),
+    faults=_CUTS | {"member_resize": 12, "member_replace": 2, "transfer_to": 3, "transfer": 2},
+    fault_gap_s=0.2,
+    duration_s=3.0,
+    compact_after=12,
+    retain=3,
+    chunk_bytes=512,
+    rotate_bytes=1_200,
+)
+
 _BASE = (
     Profile(name="calm", slow=0.0, duration_s=6.0),
     Profile(name="crash", faults=_CRASHES),
@@ -208,6 +233,39 @@ _BASE = (
         rulers=1,
         calm_s=1.0,
         is_searched=False,
+    ),
+    _VOUCHING,
+    replace(
+        _VOUCHING,
+        name="vouching_far",  # the same between distant nodes, where reads overtake commits
+        faults=_VOUCHING.faults | {"pause_leader": 1},
+        fault_gap_s=0.5,
+        duration_s=8.0,
+        peer_way_s=(0.001, 0.02),
+        slow_s=0.3,
+        think_s=0.03,
+        reads=0.5,
+        timeouts_s=(0.1, 0.8),
+        patience_s=(0.6, 2.0),
+    ),
+    replace(
+        _VOUCHING,
+        name="vouching_pair",  # two voters, and frequent snapshots
+        nodes=2,
+        faults=_CUTS | {"crash": 3, "compact": 4, "transfer": 3},
+        fault_gap_s=0.35,
+        compact_after=6,
+        retain=1,
+    ),
+    replace(
+        _VOUCHING,
+        name="vouching_forgetting",  # disks that lose an entry which a follower has committed
+        faults=_CUTS | {"forget": 6},
+        fault_gap_s=0.35,
+        compact_after=40,
+        retain=10,
+        rotate_bytes=4_000,
+        forgets=True,
     ),
     _QUEUEING,
     replace(
@@ -384,4 +442,5 @@ PROFILES: dict[str, Profile] = {profile.name: profile for profile in _BASE} | {
     f"{profile.name}5": replace(profile, name=f"{profile.name}5", nodes=5)
     for profile in _BASE
     if profile.name not in {"drift", "slewed", "late_acks", "late_writes"}
+    and not profile.name.startswith("vouching")
 }

@@ -17,7 +17,7 @@ from tests.support.sim.clients.policies import PolicyOperator
 from tests.support.sim.clients.queueing import QueueingClient
 from tests.support.sim.clients.watching import WatcherGroup
 from tests.support.sim.clients.workload import Client, Request
-from tests.support.sim.faults import churn, upgrades
+from tests.support.sim.faults import upgrades
 from tests.support.sim.faults.nemesis import Fault, Nemesis, plan
 from tests.support.sim.faults.operator import Operator
 from tests.support.sim.machine.network import LatencyModel, Network
@@ -81,7 +81,7 @@ class World(RequestCarrier):
             self._add_node(machine)
         self.operators = [Operator(self), Operator(self)]
         """Two independent operators; only the cluster serialises their changes."""
-        self.sizes = list(churn.CLUSTER_SIZES)
+        self.sizes = list(profile.sizes)
         """The target cluster sizes, the next one first."""
         self.faults = plan(profile, seed) if faults is None else faults
         self.nemesis = Nemesis(self, self.faults)
@@ -330,8 +330,6 @@ class World(RequestCarrier):
     def sends(self, node: str, peer: str, message: dict[str, Any]) -> None:
         """Put a node's message on the network."""
         self.says(node, peer, message)
-        if "vouched" in message:
-            self.happens("shortcut: an entry is vouched for")
         self.network.send(node, peer, message)
 
     def level_of(self, peer: str) -> int:

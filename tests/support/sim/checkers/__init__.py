@@ -35,7 +35,9 @@ from tests.support.sim.checkers.raft import (
     logs,
     majority,
     memberships,
+    read_index,
     votes,
+    vouching,
 )
 from tests.support.sim.record.history import History, Violation
 
@@ -45,6 +47,8 @@ ALL: dict[str, Callable[[History], Iterator[str]]] = {
     "logs": logs.check,
     "acks": acks.check,
     "majority": majority.check,
+    "vouching": vouching.check,
+    "read index": read_index.check,
     "memberships": memberships.check,
     "apply order": apply_order.check,
     "digests": digests.check,

@@ -9,8 +9,6 @@ if TYPE_CHECKING:
     from tests.support.sim.world import World
 
 MEMBERS_MAX = 5
-CLUSTER_SIZES = (5, 3, 1, 3)
-"""The cluster sizes that ``resize`` cycles through."""
 
 
 def grow(world: "World", rng: random.Random) -> Iterator[float]:
@@ -30,7 +28,7 @@ def shrink(world: "World", rng: random.Random) -> Iterator[float]:
 
 
 def resize(world: "World", rng: random.Random) -> Iterator[float]:
-    """Add or remove one member, following the sizes 3, 5, 3, 1, 3 and so on."""
+    """Add or remove one member, following the profile's cluster sizes."""
     count, path = len(world.members()), world.sizes
     if count == path[0]:
         path.append(path.pop(0))

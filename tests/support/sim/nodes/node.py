@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from gorilla.consensus.peers.handshake import RefusalReason
 from gorilla.consensus.raft.membership import MembershipChangeRefusedError
+from gorilla.consensus.raft.reads import OnReadPoint
+from gorilla.service.ports import ReadPoint
 from tests.support.sim.machine.disk import KilledError
 from tests.support.sim.machine.loop import NodeLoop
 from tests.support.sim.machine.scheduler import Event, Scheduler
@@ -17,6 +19,7 @@ from tests.support.sim.record.history import (
     JournalOpened,
     LeaderElected,
     MembershipChanged,
+    ReadConfirmed,
     SnapshotLoaded,
 )
 
@@ -41,6 +44,7 @@ class Surroundings(Protocol):
     """What a node sees of the simulated world."""
 
     scheduler: Scheduler
+    newest_applied: int
 
     def sends(self, node: str, peer: str, message: dict[str, Any]) -> None:
         """Send a node's message over the network."""
@@ -251,6 +255,12 @@ class SimNode:
         """Return whether the node has this entry, or is excused because its disk lost data."""
         return self.machine.has_forgotten or self.holds(index, term)
 
+    def has_synced(self, index: int) -> bool:
+        """Return whether the node's log is synced up to ``index``, or its disk is excused."""
+        if self.machine.has_forgotten or self.machine.disk.is_faulty:
+            return True
+        return self.journal is not None and self.journal.durable_index >= index
+
     def is_beyond(self, term: int) -> bool:
         """Return whether the node has moved past ``term``, or its term can't be read."""
         if self.journal is None or self.machine.disk.is_faulty:
@@ -352,6 +362,18 @@ class SimNode:
         if role == "leader":
             lacks = self.world.missing_committed_entries(self, term)
             self.machine.history.led.append(LeaderElected(self.scheduler.now, self.id, term, lacks))
+
+    def record_read(self, done: OnReadPoint) -> OnReadPoint:
+        """Wrap the callback of a read that is requested now, so that its index is recorded."""
+        applied_before = self.world.newest_applied
+
+        def record(point: ReadPoint | None) -> None:
+            if point is not None:
+                read = ReadConfirmed(self.scheduler.now, self.id, point.index, applied_before)
+                self.machine.history.reads.append(read)
+            done(point)
+
+        return record
 
     def record_loaded(self) -> None:
         """Record that the node has loaded a snapshot."""

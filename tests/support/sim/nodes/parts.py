@@ -15,6 +15,7 @@ from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.ports import Message, PeerTransport
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.membership import Membership
+from gorilla.consensus.raft.reads import OnReadPoint
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.domain import codec
@@ -217,10 +218,15 @@ class _ObservedReplica(LockReplica):
 
 
 class _ObservedEngine(Engine):
-    """The real engine, which also reports the entries and membership changes that it applies."""
+    """The real engine, which also reports reads, and the entries and changes that it applies."""
 
     on_membership_change: Callable[[int, MembershipChange], None]
     on_apply: Callable[[int, int, bytes], None]
+    record_read: Callable[[OnReadPoint], OnReadPoint]
+
+    @override
+    def request_read(self, done: OnReadPoint, deadline: float) -> None:
+        super().request_read(self.record_read(done), deadline)
 
     @override
     def _apply(self, index: int, payload: bytes) -> int:
@@ -279,6 +285,7 @@ class Process:
         )
         self.engine.on_membership_change = self._committed
         self.engine.on_apply = self._applied
+        self.engine.record_read = node.record_read
         self.role = Role.FOLLOWER
         self.driver = EngineDriver(
             lambda _: self.engine, on_change=self._poke, on_failure=node.failed

@@ -9,6 +9,7 @@ from gorilla.consensus.journal.log import Log
 from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.journal.records import LogState
 from gorilla.consensus.raft import follower, guards, inbox, leader
+from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.guards import AckTracker, Append, Conflict, rewrite_append
 from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.consensus.raft.library import RaftCore
@@ -185,3 +186,38 @@ def two_of_five_commit() -> AbstractContextManager[None]:
 
     original = LeaderRole.announce_leader_sync
     return replaced(LeaderRole, announce_leader_sync=announce_leader_sync)
+
+
+def read_misses_a_vouched_entry() -> AbstractContextManager[None]:
+    """Read at the leader's commit index, although a follower may have acknowledged more."""
+
+    def announce_leader_sync(self: Any) -> None:
+        original(self)
+        self._vouched = 0
+
+    original = LeaderRole.announce_leader_sync
+    return replaced(LeaderRole, announce_leader_sync=announce_leader_sync)
+
+
+def vouched_before_the_sync() -> AbstractContextManager[None]:
+    """Vouch for an entry that the leader has not synced."""
+
+    def propose(self: Any, now: float) -> None:
+        original(self, now)
+        if self.may_vouch:
+            self.announce_leader_sync()
+
+    original = LeaderRole._propose
+    return replaced(LeaderRole, _propose=propose)
+
+
+def applied_before_the_sync() -> AbstractContextManager[None]:
+    """Let a follower apply a vouched entry before its own sync."""
+
+    def run_iteration(self: Any) -> bool:
+        if not self._core.leads:
+            self._apply_committed(self._core.now, has_housekeeping=False)
+        return original(self)
+
+    original = Engine.run_iteration
+    return replaced(Engine, run_iteration=run_iteration)

@@ -278,7 +278,7 @@ class AckCounted:
 
 @dataclass(slots=True, frozen=True)
 class Committed:
-    """The first application of an entry, with the nodes whose logs had it at that moment."""
+    """The first application of an entry, with the nodes that had synced it at that moment."""
 
     at: float
     node: str
@@ -287,6 +287,28 @@ class Committed:
     holders: tuple[str, ...]
     memberships: tuple[tuple[str, ...], ...]
     """The memberships that may have committed it: the newest of every log that has it."""
+
+
+@dataclass(slots=True, frozen=True)
+class Vouched:
+    """A leader told a follower that it has synced the entry at ``index``."""
+
+    at: float
+    leader: str
+    index: int
+    synced_index: int
+    """The last index that the leader had really synced."""
+
+
+@dataclass(slots=True, frozen=True)
+class ReadConfirmed:
+    """A node received the index that a linearizable read has to wait for."""
+
+    at: float
+    node: str
+    index: int
+    applied_before: int
+    """The highest index that any node had applied when the read was requested."""
 
 
 @dataclass(slots=True, frozen=True)
@@ -381,6 +403,8 @@ class History:
     opened: list[JournalOpened] = field(default_factory=list)
     counted: list[AckCounted] = field(default_factory=list)
     commits: list[Committed] = field(default_factory=list)
+    vouched: list[Vouched] = field(default_factory=list)
+    reads: list[ReadConfirmed] = field(default_factory=list)
     changes: list[MembershipChanged] = field(default_factory=list)
     sent_changes: list[SentChange] = field(default_factory=list)
     applied: list[Applied] = field(default_factory=list)

@@ -11,6 +11,7 @@ from tests.support.sim.record.history import (
     History,
     MembershipChanged,
     SentChange,
+    Vouched,
 )
 from tests.support.sim.record.votes import VoteCast
 
@@ -34,7 +35,8 @@ class Observer:
         """By index, the term of the node that applied it first: it was committed by then."""
         self.happened: dict[str, int] = {}
         """The run's counters, by name."""
-        self._newest = 0
+        self.newest_applied = 0
+        """The highest index that any node has applied."""
         self._sizes: dict[int, int] = {}
         self._counted: dict[tuple[str, str], MatchPoint] = {}
 
@@ -44,11 +46,18 @@ class Observer:
             self.happened[what] = self.happened.get(what, 0) + times
 
     def says(self, node: str, peer: str, message: dict[str, Any]) -> None:
-        """Record the vote or the membership changes in a node's message."""
+        """Record the vote, the vouched entry or the membership changes in a node's message."""
         candidate = {"response_vote": peer, "request_vote": node}.get(message["type"])
         if candidate is not None:
             vote = VoteCast(self.scheduler.now, node, message["term"], candidate)
             self.history.votes.append(vote)
+        if "vouched" in message:
+            self.happens("shortcut: an entry is vouched for")
+            journal = self.nodes[node].journal
+            assert journal is not None
+            self.history.vouched.append(
+                Vouched(self.scheduler.now, node, message["prevLogIdx"], journal.durable_index)
+            )
         for command, index, term in message.get("entries", ()):
             process = self.nodes[node].process if node in self.nodes else None
             if (
@@ -72,10 +81,10 @@ class Observer:
         )
 
     def applies(self, node: SimNode, index: int, term: int) -> None:
-        """Record which nodes have an entry when it is first applied."""
-        if index <= self._newest:
+        """Record which nodes have synced an entry when it is first applied."""
+        if index <= self.newest_applied:
             return
-        self._newest = index
+        self.newest_applied = index
         self.applied[index] = term
         self._committed_in[index] = term if node.journal is None else node.journal.getCurrentTerm()
         nodes = [*self.nodes.values(), *self.retired]
@@ -92,7 +101,7 @@ class Observer:
                 node=node.id,
                 index=index,
                 term=term,
-                holders=tuple(one.id for one in holders),
+                holders=tuple(one.id for one in holders if one.has_synced(index)),
                 memberships=tuple(memberships),
             )
         )

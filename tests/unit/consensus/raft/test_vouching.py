@@ -4,11 +4,10 @@ from contextlib import nullcontext
 
 import pytest
 
-from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.domain.versions import LATENCY_OPTIMISATIONS_LEVEL
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, batch, newcomer, read_on
-from tests.support.sim.patching import replaced
+from tests.support.sim.planted.consensus import read_misses_a_vouched_entry, vouched_before_the_sync
 
 
 def formed(count=3, version=LATENCY_OPTIMISATIONS_LEVEL):
@@ -54,17 +53,6 @@ def test_with_more_voters_or_an_unfinished_upgrade_a_follower_waits_for_the_lead
     assert not follower.outcomes
 
 
-def read_misses_a_vouched_entry():
-    """Read at the leader's commit index, although a follower may have acknowledged more."""
-
-    def announce_leader_sync(self):
-        original(self)
-        self._vouched = 0
-
-    original = LeaderRole.announce_leader_sync
-    return replaced(LeaderRole, announce_leader_sync=announce_leader_sync)
-
-
 @pytest.mark.parametrize("bug", [nullcontext, read_misses_a_vouched_entry])
 @pytest.mark.parametrize("reader", ["leader", "third"])
 def test_a_read_sees_a_write_that_only_a_follower_has_acknowledged(reader, bug):
@@ -100,18 +88,6 @@ def test_an_entry_committed_early_by_a_follower_survives_power_loss_and_either_n
 
     assert left.role is Role.LEADER
     assert third.replica.table.lease("lock") is not None
-
-
-def vouched_before_the_sync():
-    """Vouch for an entry that the leader has not synced."""
-
-    def propose(self, now):
-        original(self, now)
-        if self.may_vouch:
-            self.announce_leader_sync()
-
-    original = LeaderRole._propose
-    return replaced(LeaderRole, _propose=propose)
 
 
 @pytest.mark.parametrize("bug", [nullcontext, vouched_before_the_sync])

@@ -1,9 +1,8 @@
-"""When an entry is first applied anywhere, it is in the logs of a majority.
+"""When an entry is first applied anywhere, a majority has synced it.
 
 This holds for every entry, whichever leader committed it, because nodes can't lose what they
 acknowledged. The majority is that of the membership that the leader counted by: the newest in its
-log, committed or not. A log counts with its contents in memory, and a dead process's log with its
-contents at death, so that the check raises no false alarm.
+log, committed or not. A dead process's log counts with what was synced at its death.
 """
 
 from collections.abc import Iterator
@@ -12,13 +11,14 @@ from tests.support.sim.record.history import Committed, History
 
 
 def check(history: History) -> Iterator[str]:
-    """Yield every entry that was applied before a majority had it."""
+    """Yield every entry that was applied before a majority had synced it."""
     for commit in history.commits:
         if not any(_is_majority(commit, membership) for membership in commit.memberships):
             have = ", ".join(commit.holders) or "nobody"
             yield (
                 f"{commit.node} applies {commit.index} of term {commit.term} at {commit.at:.3f}"
-                f" when only {have} have it, of {' or '.join(map(str, commit.memberships))}"
+                f" when only {have} have synced it,"
+                f" of {' or '.join(map(str, commit.memberships))}"
             )
 
 
