@@ -8,6 +8,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support import accepting, needs, selection
+from tests.support.conformance import attempts
 from tools.programs import search_path
 
 accepting.mend()
@@ -63,5 +64,8 @@ def pytest_runtest_setup(item):
 
 @pytest.hookimpl(trylast=True)
 def pytest_terminal_summary(terminalreporter):
-    for line in needs.summary(terminalreporter.stats.get("skipped", ())):
+    stats = terminalreporter.stats
+    for line in attempts.summary([*stats.get("passed", ()), *stats.get("failed", ())]):
+        terminalreporter.write_line(line)
+    for line in needs.summary(stats.get("skipped", ())):
         terminalreporter.write_line(line, yellow=True)

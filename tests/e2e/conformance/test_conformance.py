@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.conformance import attempts
 from tests.support.conformance.clients import CLIENTS
 from tests.support.conformance.runner import is_in_subset, run
 from tests.support.conformance.table import TABLE
@@ -22,7 +23,7 @@ CELLS = [
     )
     for scenario in TABLE
     for client in CLIENTS
-    if scenario.needs not in client.lacks
+    if not client.reason_to_skip(scenario)
 ]
 
 
@@ -36,7 +37,8 @@ def results(request):
 
 
 @pytest.mark.parametrize(("scenario", "client"), CELLS)
-def test_client_upholds_the_guarantees_in_each_scenario(scenario, client, results):
+def test_client_upholds_the_guarantees_in_each_scenario(scenario, client, results, record_property):
     result = results[scenario.name, client.name]
+    record_property(attempts.FIRST_ATTEMPT, [one.rule for one in result.first_attempt])
 
     assert result.violations == [], result.history

@@ -52,9 +52,10 @@ def report(results: list[Result]) -> Iterator[str]:
     played = [one for one in results if not one.not_applicable]
     counts.update(("cells played", one.client.name) for one in played)
     counts.update(("cells failed", one.client.name) for one in played if one.violations)
+    counts.update(("second attempts", one.client.name) for one in played if one.first_attempt)
     rules = sorted({rule for one in results for rule, _ in one.violations})
     yield line("violations", clients)
-    for rule in (*rules, "cells failed", "cells played"):
+    for rule in (*rules, "cells failed", "second attempts", "cells played"):
         yield line(rule, [counts[rule, client] for client in clients])
 
 
@@ -83,7 +84,9 @@ def main() -> int:
     for one in failed if given.histories else ():
         print(f"{one.scenario.name} | {one.client.name}\n{pprint.pformat(one.history, width=160)}")
     print(*report(results), sep="\n")
-    print(f"\n{len(failed)} cells failed, in {time.monotonic() - began:.0f} s")
+    repeated = sum(bool(one.first_attempt) for one in results)
+    print(f"\n{repeated} cells needed a second attempt")
+    print(f"{len(failed)} cells failed, in {time.monotonic() - began:.0f} s")
     return 1 if failed else 0
 
 

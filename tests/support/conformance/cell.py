@@ -15,7 +15,7 @@ from urllib.parse import quote
 from tests.support.conformance import calendars, proxy
 from tests.support.conformance.clients import Driver
 from tests.support.conformance.clusters import Cluster, UndecidedError
-from tests.support.conformance.history import Block, Call, Grant, History, Schedule
+from tests.support.conformance.history import Block, Call, Exchange, Grant, History, Schedule
 from tests.support.conformance.proxy import Fault, Proxy
 from tests.support.conformance.table import AMPLE_S, KINDS, Leases, Scenario
 
@@ -28,6 +28,10 @@ QUIET_S = 1.5
 
 def _path(resource: str) -> str:
     return f"locks/{quote(resource, safe='')}"
+
+
+def _given(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 class Cell:
@@ -56,7 +60,7 @@ class Cell:
         self._scheme, self._is_plugged = "http", "unplug" not in scenario.verbs
         self._token = cluster.token
         self._driver: Driver | None = None
-        self._program = ""
+        self._program = self._twin = ""
         self._pid: int | None = None
         self._is_closed = self._is_paused = False
         self._fault: Fault | None = None
@@ -107,32 +111,36 @@ class Cell:
         with_token: bool = False,
         **more: Any,
     ) -> None:
-        options = self._options | more
+        options = self._hold_options(more)
         schedule, started_at = self._fill_in_times(options)
-        if options.get("session"):
-            options["session"] = self._lease_s
-            options["share_session"] = self._scenario.needs == "shared session" or None
-        else:
-            options.setdefault("timeout", self._lease_s)
         if with_token:
             options["environment"] = {"GORILLA_LOCK_TOKEN": self._occupied[0][1]}
         resources = self._locks[1:] if second else self.history.resources
         if other_job:  # its name sorts after that of the shared lock
             resources = (f"{self._name}/c", *resources[1:])
-        async with self._cluster.starting:
+        # An idle connection may be closed while its client queues to start.
+        is_urgent = self._program and "reused" in self._scenario.verbs
+        async with contextlib.nullcontext() if is_urgent else self._cluster.starting:
             if not self._program:
                 await self._open_program()
             wanted = () if options["take"] == "any" else resources
             block = Block(time.monotonic(), options.get("label"), wanted, schedule, started_at)
             self.history.blocks.append(block)
             seen = len(self.history.exchanges)
-            self._send(
-                "hold", resources=resources, **{k: v for k, v in options.items() if v is not None}
-            )
+            self._send("hold", resources=resources, **_given(options))
             await self._within(
                 START_S_MAX if self._is_plugged and self._scheme == "http" else POLL_S,
                 lambda: self.history.exchanges[seen:] or self._block.ended,
             )
+
+    def _hold_options(self, more: dict[str, Any]) -> dict[str, Any]:
+        options = self._options | more
+        if options.get("session"):
+            options["session"] = self._lease_s
+            options["share_session"] = self._scenario.needs == "shared session" or None
+        else:
+            options.setdefault("timeout", self._lease_s)
+        return options
 
     def _fill_in_times(self, options: dict[str, Any]) -> tuple[Schedule | None, float | None]:
         """Turn a schedule's name, and a ``start`` in seconds from its due time, into options."""
@@ -209,6 +217,15 @@ class Cell:
         if self._block.started:
             self._send("end", fail=False, block=1.5 * self._lease_s)
 
+    async def stop(self) -> None:
+        """Ask the work to stop, as a service manager does. It cleans up until the next ``end``."""
+        if not self._block.started:
+            raise UndecidedError(f"nothing to stop: {self._block.message}")
+        self._send("stop")
+        await self._until(lambda: self._block.stopped or self._block.ended, "the work to notice")
+        if not self._block.stopped:
+            raise UndecidedError(f"the block ended before the signal: {self._block.message}")
+
     async def ended(self) -> None:
         await self._until(lambda: self._block.ended, "the block to end")
 
@@ -261,6 +278,20 @@ class Cell:
         await self._until(lambda: self._fault.hits or self._block.ended, "a request to strike")
         if not self._fault.hits:
             raise UndecidedError(f"the block ended before the fault: {self._block.message}")
+
+    async def received(self) -> None:
+        """Check that the client still waited for the response that was delayed."""
+        if not await self._within(QUIET_S, lambda: self._first_struck.delivered):
+            raise UndecidedError("the client had given up the delayed response")
+
+    async def reused(self) -> None:
+        """Check that the fault struck a connection on which the client had had a response."""
+        if not self._first_struck.is_on_used_connection:
+            raise UndecidedError("the fault struck a new connection")
+
+    @property
+    def _first_struck(self) -> Exchange:
+        return next(one for one in self.history.exchanges if one.fault)
 
     async def heal(self) -> None:
         self._proxy.heal()
@@ -371,6 +402,44 @@ class Cell:
         await self._until(lambda: block.ended or block.started or has_waited(), "a wait")
         await self._give_up(self._occupied)
 
+    async def twin(self, *, shares_client: bool = False) -> None:
+        """Have a second copy of the client wait for the locks, in the same driver.
+
+        It replaces the plain rivals, which would queue before it.
+        """
+        if not self._block.started:
+            raise UndecidedError(f"the twin has no rival: {self._block.message}")
+        options = self._hold_options({"wait": AMPLE_S})
+        self._fill_in_times(options)
+        self._twin = f"p{secrets.token_hex(4)}"
+        self._driver.listeners[self._twin] = self._observe_twin
+        async with self._cluster.starting:
+            twin = self.history.twin = Block(time.monotonic())
+            self._send_open(self._twin, shares=self._program if shares_client else None)
+            self._send("hold", self._twin, resources=self.history.resources, **_given(options))
+            if not shares_client:  # a client object may queue its own callers
+                await self._until(lambda: self.history.acquires_of(twin) or twin.ended, "the twin")
+        if await self._within(QUIET_S, lambda: self.history.grants_of(twin)):
+            await self._until(lambda: twin.started or twin.ended, "the twin's work")
+
+    async def twin_ended(self) -> None:
+        """Let the twin's work succeed as soon as it starts."""
+        twin = self.history.twin
+        await self._until(lambda: twin.started or twin.ended, "the twin's turn")
+        if twin.started:
+            self._send("end", self._twin, fail=False, block=0)
+        await self._until(lambda: twin.ended, "the twin's block to end")
+
+    def _observe_twin(self, seen: dict[str, Any]) -> None:
+        twin, at = self.history.twin, seen["at"]
+        if seen["event"] == "started":
+            twin.started = at
+            for resource, fencing_token in self.history.grants_of(twin).items():
+                self.history.rivals.append(Grant(resource, fencing_token, at, at))
+        elif seen["event"] == "ended":
+            twin.ended, twin.error, twin.message = at, seen["error"], seen.get("message", "")
+        self._changed.set()
+
     async def cross(self) -> None:
         """Have a rival hold the second lock, and wait for the first."""
         rival = {"owner": f"rival-{self._name}"}
@@ -466,9 +535,9 @@ class Cell:
 
     async def _take(self, resource: str, more: dict | None = None) -> tuple[Grant, str]:
         body = {"owner": f"rival-{secrets.token_hex(4)}", "timeout": AMPLE_S} | (more or {})
-        body = {name: value for name, value in body.items() if value is not None}
         sent = time.monotonic()
-        return self._record_grant(await self._cluster.must("POST", _path(resource), body), sent)
+        response = await self._cluster.must("POST", _path(resource), _given(body))
+        return self._record_grant(response, sent)
 
     def _record_grant(self, body: dict, sent: float) -> tuple[Grant, str]:
         now = time.monotonic()
@@ -514,16 +583,25 @@ class Cell:
         self._driver = await self._start_driver()
         self._program, self._is_closed, self._pid = f"p{secrets.token_hex(4)}", False, 0
         self._driver.listeners[self._program] = self._observe
+        self._send_open(self._program)
+        await self._until(lambda: self._pid != 0, "the driver")
+
+    def _send_open(self, program: str, shares: str | None = None) -> None:
         self._send(
             "open",
+            program,
             endpoint=f"{self._scheme}://{self._proxy.address}",
             token=self._token,
             slice=self._scenario.slice_s,
             alone=self._scenario.needs_own_process,
+            shares=shares,
         )
-        await self._until(lambda: self._pid != 0, "the driver")
 
     async def _close_program(self) -> None:
+        if self._twin:
+            self._send("close", self._twin)
+            del self._driver.listeners[self._twin]
+            self._twin = ""
         if self._program and self.history.blocks:
             await self.heal()
             if self._block.started and not self._block.finished:
@@ -533,8 +611,8 @@ class Cell:
             del self._driver.listeners[self._program]
             self._program = ""
 
-    def _send(self, verb: str, **fields: Any) -> None:
-        self._driver.send({"do": verb, "program": self._program, **fields})
+    def _send(self, verb: str, program: str = "", **fields: Any) -> None:
+        self._driver.send({"do": verb, "program": program or self._program, **fields})
 
     def _observe(self, seen: dict[str, Any]) -> None:
         at = seen["at"]
@@ -549,7 +627,10 @@ class Cell:
                 self._block.due_at = seen["due_at"]
                 self._block.checkpoint_is_current = seen["checkpoint_is_current"]
                 self._block.samples.append((at, seen["remaining"]))
-                self._start_rivals()
+                if "twin" not in self._scenario.verbs:
+                    self._start_rivals()
+            case "stopping":
+                self._block.stopped = at
             case "sample":
                 self._block.samples.append((at, seen["remaining"]))
             case "saved" | "released":

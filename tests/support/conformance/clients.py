@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.support.conformance.table import Scenario
 from tests.support.tree import ROOT
 
 DRIVERS = Path(__file__).parent / "drivers"
@@ -20,18 +21,24 @@ class Client:
     command: tuple[str, ...]
     """Starts its driver; ``{python}``, ``{tree}`` and ``{drivers}`` are filled in."""
     lacks: Mapping[str, str] = field(default_factory=dict)
-    """For each feature that a scenario may need and the client does not have, the reason."""
+    """For each of ``Scenario.features`` that the client does not have, the reason."""
     programs: tuple[str, ...] = ()
     """The programs of ``tools/programs.py`` that the driver needs."""
     isolates: bool = False
     """Whether the driver gives each hold a process anyway."""
     turn: int | None = None
     """0 or 1 for the two clients that share a core, and alternate in ``make ci``'s scenarios."""
+    source: Path | None = None
+    """A directory whose ``gorilla`` and ``clients`` replace the tree's, for this client only."""
+
+    def reason_to_skip(self, scenario: Scenario) -> str | None:
+        return next((why for what, why in self.lacks.items() if what in scenario.features), None)
 
 
 _PYTHON = {"date": "Python has no invalid date"}
 _ONLY_TEXT = "the command line takes only text"
 _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | {
+    "client object": "each run is a process",
     "lifetime": "--max-runtime ends the command, not the hold",
     "release call": "a run releases its lock only by ending",
     "shared session": "a run's session is its own until the command starts, and ends with the run",
@@ -69,8 +76,9 @@ class Driver:
 
     @classmethod
     async def start(cls, client: Client, tree: Path, directory: Path) -> "Driver":
-        places = {"python": find_python(tree), "tree": tree, "drivers": DRIVERS}
+        places = {"python": find_python(tree), "tree": client.source or tree, "drivers": DRIVERS}
         environment = {k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")}
+        environment |= {"PYTHONPATH": str(client.source)} if client.source else {}
         process = await asyncio.create_subprocess_exec(
             *(word.format(**places) for word in client.command),
             cwd=directory,

@@ -64,6 +64,8 @@ class Block:
     """A time, and ``remaining()`` just after it; None for a command that was merely alive."""
     releasing: list[float] = field(default_factory=list)
     """When the work called for a release."""
+    stopped: float | None = None
+    """When a stop signal cut the work short; however it then ends, it has not succeeded."""
     finished: float | None = None
     has_failed: bool = False
     ended: float | None = None
@@ -89,8 +91,9 @@ class Exchange:
     """The node's status, whether or not the client got it; None if no node responded."""
     response: Any = None
     delivered: float | None = None
-    """When the node's response was passed on."""
+    """When the node's response was passed on; None if the client had hung up by then."""
     fault: str | None = None
+    is_on_used_connection: bool = False
 
     @property
     def took_effect(self) -> bool:
@@ -125,6 +128,8 @@ class History:
     blocks: list[Block] = field(default_factory=list)
     exchanges: list[Exchange] = field(default_factory=list)
     rivals: list[Grant] = field(default_factory=list)
+    twin: Block | None = None
+    """The block of a second copy of the client, whose grants are among the rivals'."""
     forced: dict[tuple[str, int], float] = field(default_factory=dict)
     """By when the release of a grant, a lock and its fencing token, was forced."""
     rolled_back: tuple[float, float] | None = None

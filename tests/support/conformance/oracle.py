@@ -265,6 +265,17 @@ def _only_last_is_skipped(history: History) -> Iterator[str]:
         yield f"not skipped as done: {_ending(last)}"
 
 
+def _twin_succeeds(history: History) -> Iterator[str]:
+    if not (history.twin and history.twin.started and history.twin.is_success):
+        yield f"the twin did not work and succeed: {history.twin}"
+
+
+def _twin_is_skipped(history: History) -> Iterator[str]:
+    twin = history.twin
+    if not twin or twin.started or not twin.ended or twin.error not in {None, "AlreadyDone"}:
+        yield f"the twin was not skipped as done: {twin}"
+
+
 def _resumes(history: History) -> Iterator[str]:
     if not history.blocks[-1].checkpoint_is_current:
         yield "the work had no checkpoint of its due time"
@@ -297,6 +308,8 @@ EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
     "names Location": _names_location,
     "all run": _all_run,
     "only the last is skipped": _only_last_is_skipped,
+    "the twin succeeds": _twin_succeeds,
+    "the twin is skipped": _twin_is_skipped,
     "resumes": _resumes,
     **{f"job is {state}": partial(_jobs_are, state) for state in ("ok", "failed", "missed")},
     "blames the clock": _blames_the_clock,
@@ -313,7 +326,7 @@ def _scheduled(history: History) -> list[Block]:
 
 def _has_worked(block: Block) -> bool:
     """Return whether the work said that it had succeeded."""
-    return bool(block.releasing or (block.finished and not block.has_failed))
+    return bool(block.releasing or (block.finished and not block.has_failed and not block.stopped))
 
 
 def _calls(block: Block, phase: str) -> list[Call]:

@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any
 
+from gorilla.api.http.responses import CLOSE_HEADER, problem_response
+from gorilla.wire.problems import ProblemCode, ProblemError
 from tests.support.conformance.history import Exchange
 
 MOVED = "/moved"
@@ -21,7 +23,7 @@ PHASES = (
     ("extension", r"PUT /api/v1/(locks/[^/]+|groups|sessions)/[^/]+|POST /api/v1/batch"),
     ("release", r"DELETE /api/v1/(locks/[^/]+|groups)/[^/]+"),
 )
-ON_RESPONSE = {"delay response", "lose response"}
+ON_RESPONSE = {"delay response", "lose response", "504"}
 """Faults that start at a successful response. All others start at a request."""
 BROKEN = (OSError, asyncio.IncompleteReadError)
 
@@ -126,11 +128,12 @@ class Proxy:
         task.add_done_callback(lambda _: writer.close())
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        port = self._port
+        port, is_used = self._port, False
         with contextlib.suppress(*BROKEN):
             while True:
                 request = await Message.read(reader)
                 exchange = self._record(request)
+                exchange.is_on_used_connection, is_used = is_used, True
                 fault = self.fault
                 is_early = fault and fault.action not in ON_RESPONSE and not exchange.fault
                 action = fault.action if is_early and fault.strikes(exchange) else None
@@ -185,9 +188,13 @@ class Proxy:
             fault = self.fault
             if fault and fault.action in ON_RESPONSE and fault.strikes(exchange):
                 self._notify()
-                if fault.action == "lose response":
+                if fault.action == "504":
+                    to_client.write(_outcome_unknown(response))
+                if fault.action != "delay response":
                     return False
                 await self._healed.wait()
+            if hang_up.done():
+                return False
             to_client.write(bytes(response))
             exchange.delivered = time.monotonic()
             self._notify()
@@ -206,6 +213,13 @@ async def _close_after(client: asyncio.StreamReader, to_node: asyncio.StreamWrit
     with contextlib.suppress(OSError):
         await client.read(1)
     to_node.transport.abort()
+
+
+def _outcome_unknown(success: Message) -> bytes:
+    """Return what the node would have sent if its command had been committed too late."""
+    problem = problem_response(ProblemError(ProblemCode.OUTCOME_UNKNOWN), "late")
+    node = f"X-Gorilla-Node: {success.header('x-gorilla-node')}\r\n"
+    return problem.encode_head(node, CLOSE_HEADER) + problem.content
 
 
 def _response(status: str, header: str, body: str) -> bytes:

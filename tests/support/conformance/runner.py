@@ -43,7 +43,7 @@ class Result:
 
     @property
     def not_applicable(self) -> str | None:
-        return self.client.lacks.get(self.scenario.needs)
+        return self.client.reason_to_skip(self.scenario)
 
     @property
     def may_be_slowness(self) -> bool:

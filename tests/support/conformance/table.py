@@ -54,6 +54,22 @@ class Scenario:
         return {step.verb for step in self.steps}
 
     @property
+    def features(self) -> set[str]:
+        """What a client must have for it: its kinds of hold, and more."""
+        holds = [step.arguments for step in self.steps if step.verb == "hold"]
+        options = [KINDS[self.kind] | self.options | more for more in holds]
+        found = {
+            kind
+            for kind in BASIC_KINDS
+            for name, value in KINDS[kind].items()
+            for one in options
+            if (one.get(name) == value if name in ("take", "mode") else one.get(name))
+        }
+        found |= {"checkpoint"} if self.verbs & {"seed", "save"} else set()
+        found |= {"keep-alive"} if "reused" in self.verbs else set()
+        return found | {self.needs} - {None}
+
+    @property
     def cluster(self) -> str:
         return {"full key table": "keys", "restore": "restore"}.get(self.fault, "shared")
 
@@ -64,8 +80,9 @@ class Scenario:
 
     @property
     def depends_on_scheduling(self) -> bool:
-        """Whether threads and tasks may behave differently in it."""
-        return bool(self.verbs & {"interrupt", "block"}) or self.verbs >= {"fill_keys", "arm"}
+        """Whether threads and tasks, or their transports, may behave differently in it."""
+        differing = {"interrupt", "block", "stop", "reused"}
+        return bool(self.verbs & differing) or self.verbs >= {"fill_keys", "arm"}
 
     @property
     def needs_stranded_node(self) -> bool:
@@ -77,7 +94,7 @@ class Scenario:
         """Whether it stops, interrupts or blocks its driver, or needs its stderr or environment."""
         has_label = bool({"label", "schedule"} & {*KINDS[self.kind], *self.options})
         return (
-            bool(self.verbs & {"pause", "interrupt", "block"})
+            bool(self.verbs & {"pause", "interrupt", "block", "stop"})
             or "warns" in self.expects
             or self.needs == "lock token"
             or (has_label and self.phase == "release")
@@ -98,6 +115,8 @@ KINDS: dict[str, dict[str, Any]] = {
     "scheduled group": {"schedule": "daily", "take": "all"},
     "scheduled checkpoint": {"schedule": "daily"},
 }
+BASIC_KINDS = ("shared", "counted", "group", "any", "session", "label", "checkpoint", "schedule")
+"""The kinds that a client may lack. The others are single locks, or combinations of these."""
 SCHEDULED = [kind for kind, options in KINDS.items() if "schedule" in options]
 
 POLICIES: dict[str, dict[str, Any]] = {
@@ -323,6 +342,10 @@ def _run(*work: Step, fail: bool = False, **options: Any) -> tuple[Step, ...]:
     return (do("hold", **options), STARTED, *work, do("end", fail=fail), do("clear"))
 
 
+def _with_twin(**arguments: Any) -> tuple[Step, ...]:
+    return (*WORKING, do("twin", **arguments), END, ENDED, do("twin_ended"))
+
+
 _OUTAGE = (do("wait", seconds=PAST_DEADLINE_S), HEAL, STARTED, END)
 _UNHEARD = (arm("lose response", "acquire"), HOLD, STRUCK, ENDED)
 _BESIDE = (arm("delay request", "acquire", count=1), HOLD, STRUCK, do("neighbour"))
@@ -357,14 +380,43 @@ DIRECTED = (
     _row("a grant arrives after its lease", "label",
          arm("delay response", "acquire"), HOLD, STRUCK, OVERTAKEN, HEAL, do("make_way"),
          STARTED, END, lease_s=SHORT_S),
-    *(_row(f"a slow {phase} counts from its request", "single",
-            arm("delay response", phase, count=1), HOLD, STRUCK, do("wait", leases=0.3),
-            HEAL, arm("no quorum"), STARTED, OVERTAKEN, END, lease_s=2 * SHORT_S,
-            is_in_subset=phase == "acquire")
-      for phase in ("acquire", "extension")),
+    *(_row(f"a slow {phase} counts from its request", "single",  # but within an attempt's timeout
+            arm("delay response", phase, count=1), HOLD, STRUCK, do("wait", seconds=delay_s),
+            HEAL, arm("no quorum"), do("received"), STARTED, OVERTAKEN, END, expects=expects,
+            lease_s=2 * SHORT_S)
+      for phase, delay_s, expects in (("acquire", 3.3, ""), ("extension", 1.3, "loses"))),
+    _long("an extension is slower than an attempt", "single",
+          arm("delay response", "extension", count=1), HOLD, STRUCK, do("wait", leases=0.3),
+          HEAL, arm("no quorum"), STARTED, OVERTAKEN, END, expects="loses", lease_s=2 * SHORT_S),
     _row("the work blocks its thread past the lease", "single",  # no 404 reveals the loss
          *WORKING, arm("redirect", "release"), do("block"), STRUCK,
          expects="runs", lease_s=SHORT_S),
+
+    # A second copy of the client is the rival.
+    *(_row(f"a twin waits for its turn, {kind}", kind, *_with_twin(),
+           expects="succeeds, the twin succeeds", is_in_subset=kind == "single")
+      for kind in ("single", "group", "session")),
+    _long("a twin with the same client object waits for its turn", "single",
+          *_with_twin(shares_client=True),
+          expects="succeeds, the twin succeeds", needs="client object"),
+    *(_long(f"a twin with the same owner{how} waits where reuse is off", "single",
+            do("rule", rules=POLICIES["reuse"]), *_with_twin(shares_client=bool(how)),
+            expects="succeeds, the twin succeeds", options={"owner": "worker"},
+            needs="client object" if how else None)
+      for how in ("", " and client object")),
+    *(_long(f"a twin with the same owner does not repeat the work, {kind}", kind, *_with_twin(),
+            expects="succeeds, the twin is skipped", options={"owner": "worker"})
+      for kind in ("label", "schedule")),
+
+    # A stop signal. The work cleans up, and then ends without an error of its own.
+    _row("stopped work leaves its label open", "label", *WORKING, do("stop"), END, do("clear"),
+         expects="runs, leaves nothing", lease_s=AMPLE_S),
+    _long("stopped work leaves its due time open", "schedule", *WORKING, do("stop"), END,
+          do("clear"), expects="runs, leaves nothing", lease_s=AMPLE_S),
+    *(_long(f"stopped work keeps its lock while it cleans up, {kind}", kind,
+            *WORKING, do("stop"), EXTENDED, *save({"page": 1}), END, do("clear"),
+            expects="saves, leaves nothing")
+      for kind in ("single", "group", "session")),
 
     # Only Gorilla's response counts.
     _row("a redirect leads to the real holder", "single",
@@ -431,6 +483,25 @@ DIRECTED = (
     _long("a lost grant, then an outage that outlasts a step's wait", "single",
           arm("lose response", "acquire", count=1), HOLD, STRUCK, arm("no quorum"), STARTED, END,
           lease_s=AMPLE_S, options={"wait": 20, **_IN_A_PIPELINE}, slice_s=1, needs="lock token"),
+    _row("a lost grant on a used connection, then an outage", "single",
+         *_run(), arm("lose response", "acquire", count=1), HOLD, STRUCK, arm("no quorum"),
+         do("reused"), STARTED, END, expects="is refused", lease_s=AMPLE_S, needs="second hold"),
+    _long("a waiter's lost grant on a used connection, then an outage", "single",
+          do("occupy"), arm("lose response", "acquire", count=1), do("hold", wait=10),
+          do("wait", seconds=3), do("vacate"), STRUCK, arm("no quorum"), do("reused"), STARTED, END,
+          expects="is refused", lease_s=AMPLE_S, slice_s=1),
+    _row("every grant ends in a 504", "single",
+         arm("504", "acquire", is_selective=True), HOLD, STRUCK, STARTED, END,
+         expects="is refused", lease_s=AMPLE_S),
+    _long("a 504 to an acquire, then an outage", "single",
+          arm("504", "acquire", count=1), HOLD, STRUCK, arm("no quorum"), STARTED, END,
+          expects="is refused", lease_s=AMPLE_S),
+    _long("every save ends in a 504", "checkpoint",
+          *WORKING, arm("504", "save", is_selective=True), *save(1), STRUCK, HEAL, END,
+          expects="succeeds", lease_s=AMPLE_S),
+    _long("a 504 to a finish, then an outage", "label",
+          *WORKING, arm("504", "release", count=1), END, STRUCK, arm("no quorum"),
+          expects="runs", lease_s=AMPLE_S, phase="release"),
     _row("the certificate is not trusted", "single", do("unplug", tls=True), HOLD, STARTED, END,
          expects="is refused"),
     _long("nobody listens", "single", do("unplug"), HOLD, STARTED, END, expects="is refused"),
@@ -442,6 +513,14 @@ DIRECTED = (
     # Waiting and holding go on.
     _row("a lost grant is the one that is held", "single",
          arm("lose response", "acquire", count=1), HOLD, STRUCK, STARTED, END, expects="succeeds"),
+    _long("a lost grant on a used connection is the one that is held", "single",
+          *_run(), arm("lose response", "acquire", count=1), HOLD, STRUCK, do("reused"), STARTED,
+          END, expects="succeeds", needs="second hold"),
+    *(_long(f"a 504 to one {phase} ends no hold, {kind}", kind,
+            arm("504", phase, count=1), *WORKING, *work, END, STRUCK, expects="succeeds")
+      for kind in ("label", "group")
+      for phase, work in (("acquire", ()), ("extension", (STRUCK, EXTENDED)), ("save", save(1)),
+                          ("release", ()))),
     *(_row(f"a waiter recovers a lost grant at once, {kind}{how}", kind,  # long before it expires
            do("occupy"), arm("lose response", "acquire", count=1), do("hold", wait=AMPLE_S),
            do("vacate"), STRUCK, STARTED, END, expects="succeeds", lease_s=AMPLE_S,

@@ -93,6 +93,7 @@ BAD = [
     ("3 success after loss", history(samples=[(2, 1)], facts=rival(7))),
     ("4 label", history(REFUSED, label="x", facts={"labels_done": {"x"}})),
     ("4 label", history(label="x", has_failed=True, facts={"labels_done": {"x"}})),
+    ("4 label", history(label="x", stopped=7, facts={"labels_done": {"x"}})),
     ("4 label", history(STOPPED, label="x", facts={"labels_done": {"x"}})),
     ("4 label", history(ON_TIME, due_at=None, facts={"labels_done": {"today"}})),
     ("4 label", history(ON_TIME, started_at=-7231, facts=OK)),

@@ -1,5 +1,6 @@
 """The table of the conformance suite covers what it claims to cover."""
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from itertools import combinations, product
 
@@ -10,10 +11,20 @@ from msgspec.structs import fields
 from gorilla.client.periods import label_of
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.policies import SetPolicyBody
-from tests.support.conformance import calendars, oracle
+from tests.support.conformance import calendars, oracle, planted
 from tests.support.conformance.cell import Cell
 from tests.support.conformance.clients import CLIENTS
-from tests.support.conformance.table import ANOTHER_GRANT, FAULTS, KINDS, PAIRS, POLICIES, TABLE
+from tests.support.conformance.runner import is_in_subset
+from tests.support.conformance.table import (
+    ANOTHER_GRANT,
+    BASIC_KINDS,
+    FAULTS,
+    KINDS,
+    PAIRS,
+    POLICIES,
+    TABLE,
+)
+from tests.support.tree import ROOT
 
 VALUES = {"kind": KINDS, "policy": POLICIES, "fault": FAULTS}
 SUBSET = [row for row in TABLE if row.is_in_subset]
@@ -96,12 +107,57 @@ def test_scenario_subset_includes_every_scenario_that_found_a_bug():
     assert set(KNOWN_FAULTS) <= {row.name for row in SUBSET}
 
 
+@pytest.mark.parametrize("fault", planted.FAULTS, ids=lambda fault: fault.name)
+def test_each_planted_fault_fits_the_source_and_has_a_cell_in_the_subset(fault):
+    assert (ROOT / fault.path).read_text().count(fault.correct) == 1
+    assert is_in_subset(fault.scenario, fault.client)
+
+
 def test_every_scenario_has_a_unique_name_known_steps_and_a_client_that_runs_it():
     assert len({row.name for row in TABLE}) == len(TABLE)
     for row in TABLE:
         assert all(callable(getattr(Cell, verb)) for verb in row.verbs), row.name
         assert set(row.expects) <= set(oracle.EXPECTATIONS), row.name
-        assert any(row.needs not in client.lacks for client in CLIENTS), row.name
+        assert not all(client.reason_to_skip(row) for client in CLIENTS), row.name
+
+
+def test_clients_lack_only_features_that_some_scenario_has():
+    features = {feature for row in TABLE for feature in row.features}
+
+    assert {feature for client in CLIENTS for feature in client.lacks} <= features
+
+
+@pytest.mark.parametrize(
+    ("kind", "played", "skipped"),
+    [
+        ("group", "any, ", ("group, ", "half-ruled group, ", "a mode conflict spares its owner")),
+        ("any", "group, ", ("any, ",)),
+        ("shared", "counted, ", ("shared, ",)),
+        ("counted", "shared, ", ("counted, ", "a policy refuses the limit")),
+        ("session", "group, ", ("session, ", "a mode conflict spares its session")),
+        ("label", "schedule, ", ("label, ", "a lock of a group is forced")),
+        ("schedule", "label, ", ("schedule, ", "scheduled group, ", "scheduled checkpoint, ")),
+        ("checkpoint", "single, ", ("checkpoint, ", "scheduled checkpoint, ", "the work knows")),
+    ],
+)
+def test_a_client_that_lacks_a_kind_of_hold_skips_the_scenarios_that_use_it(kind, played, skipped):
+    client = replace(CLIENTS[0], lacks={kind: "not yet"})
+
+    def reasons(prefix):
+        return {client.reason_to_skip(row) for row in TABLE if row.name.startswith(prefix)}
+
+    assert reasons(played) == {None}
+    assert [reasons(prefix) for prefix in skipped] == [{"not yet"}] * len(skipped)
+
+
+def test_a_client_with_only_single_locks_still_meets_every_fault_and_policy():
+    client = replace(CLIENTS[0], lacks=dict.fromkeys(BASIC_KINDS, "not yet"))
+
+    played = [row for row in PAIRS if not client.reason_to_skip(row)]
+
+    assert {row.kind for row in played} == {"single"}
+    assert {row.fault for row in played} == set(FAULTS)
+    assert {row.policy for row in played} == set(POLICIES)
 
 
 def test_every_scenario_that_injects_a_fault_checks_that_the_fault_occurred():

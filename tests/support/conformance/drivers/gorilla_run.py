@@ -60,11 +60,21 @@ def work(program):
                 report(program, "sample", remaining=None)
             case "save":
                 save(program, command["value"])
+            case "stop":
+                trap_and_send_sigterm(program, command["pid"])
             case "end":
                 time.sleep(command["block"])
                 report(program, "sample", remaining=None)
                 report(program, "finished", failed=command["fail"])
                 os._exit(WORK_FAILED if command["fail"] else 0)
+
+
+def trap_and_send_sigterm(program, gorilla_pid):
+    """Have ``gorilla run`` get SIGTERM, which this command traps; it will still exit with 0."""
+    import signal  # noqa: PLC0415 - most commands never need it
+
+    signal.signal(signal.SIGTERM, lambda *_: report(program, "stopping"))
+    os.kill(gorilla_pid, signal.SIGTERM)
 
 
 def save(program, value):
@@ -138,8 +148,9 @@ def serve():
                     process.stdin.close()
                 report(program, "closed", error=None)
             case _:
+                process = processes[program]
                 with contextlib.suppress(BrokenPipeError):  # the command was ended
-                    processes[program].stdin.write(line.encode())
+                    process.stdin.write(json.dumps(command | {"pid": process.pid}).encode() + b"\n")
     for process in processes.values():
         process.kill()
     os._exit(0)

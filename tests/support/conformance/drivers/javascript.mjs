@@ -30,9 +30,9 @@ class Program {
   #wake = () => {};
   #timers = [];
 
-  constructor({ program, endpoint, token, slice }) {
+  constructor({ program, endpoint, token, slice, shares }) {
     this.name = program;
-    this.gorilla = new Gorilla(endpoint, defined({ token, slice }));
+    this.gorilla = programs.get(shares)?.gorilla ?? new Gorilla(endpoint, defined({ token, slice }));
     this.report("opened", { pid: process.pid });
   }
 
@@ -137,11 +137,16 @@ class Program {
           else if (!(await lock.release())) throw new Error("release() returned false");
         });
       }
+      if (command.do === "stop") {
+        this.aborting.abort();
+        this.report("stopping");
+      }
       if (command.do === "end") {
         Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.block * 1000);
         this.sample(lock);
         this.report("finished", { failed: command.fail });
         if (command.fail) throw new WorkError();
+        this.aborting.signal.throwIfAborted();
         return;
       }
     }

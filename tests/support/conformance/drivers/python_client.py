@@ -27,8 +27,9 @@ class WorkError(Exception):
 class Program:
     """The code that the drivers of both clients share: everything that does not block."""
 
-    def __init__(self, command):
+    def __init__(self, command, sharing):
         self.name = command["program"]
+        self.client = sharing and sharing.client
         self.settings = {"token": command["token"], "wait_slice_s": command["slice"]}
         self.endpoint = command["endpoint"]
         self.report("opened", pid=os.getpid())
@@ -61,7 +62,7 @@ class Program:
     def reporting(self, event):
         try:
             yield
-        except (Exception, KeyboardInterrupt, asyncio.CancelledError) as error:
+        except (Exception, KeyboardInterrupt, SystemExit, asyncio.CancelledError) as error:
             self.report(event, error=type(error).__name__, message=str(error)[:1000])
         else:
             self.report(event, error=None)
@@ -95,8 +96,8 @@ def value_of(command):
 
 
 class Blocking(Program):
-    def __init__(self, command):
-        super().__init__(command)
+    def __init__(self, command, sharing):
+        super().__init__(command, sharing)
         self.commands = queue.SimpleQueue()
 
     def interrupt(self):
@@ -104,7 +105,9 @@ class Blocking(Program):
 
     def run(self):
         with self.reporting("closed"), contextlib.ExitStack() as stack:
-            client = stack.enter_context(gorilla.Client(self.endpoint, **self.settings))
+            if self.client is None:
+                self.client = stack.enter_context(gorilla.Client(self.endpoint, **self.settings))
+            client = self.client
             while (command := self.commands.get())["do"] != "close":
                 if command["do"] == "hold":
                     with self.reporting("ended"):
@@ -113,10 +116,18 @@ class Blocking(Program):
                             session = client.session(command["session"], owner=command.get("owner"))
                             scope = stack.enter_context(session)
                         with self.lock(scope, command) as held:
+                            self.start(held)
                             self.work(held)
 
+    def stop(self, held):
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+        try:
+            signal.raise_signal(signal.SIGTERM)
+        finally:
+            self.report("stopping")
+            self.work(held)
+
     def work(self, held):
-        self.start(held)
         while True:
             try:
                 command = self.commands.get(timeout=SAMPLE_S)
@@ -132,13 +143,15 @@ class Blocking(Program):
                     self.report("releasing")
                     with self.reporting("released"):
                         held.release(outcome="succeeded")
+                case "stop":
+                    self.stop(held)
                 case "end":
                     return self.finish(held, command)
 
 
 class Asynchronous(Program):
-    def __init__(self, command):
-        super().__init__(command)
+    def __init__(self, command, sharing):
+        super().__init__(command, sharing)
         self.commands = asyncio.Queue()
         self.task = asyncio.create_task(self.run())
 
@@ -148,12 +161,13 @@ class Asynchronous(Program):
     async def run(self):
         with self.reporting("closed"):
             async with contextlib.AsyncExitStack() as stack:
-                client = gorilla.AsyncClient(self.endpoint, **self.settings)
-                await stack.enter_async_context(client)
+                if self.client is None:
+                    self.client = gorilla.AsyncClient(self.endpoint, **self.settings)
+                    await stack.enter_async_context(self.client)
                 while (command := await self.commands.get())["do"] != "close":
                     if command["do"] == "hold":
                         with self.reporting("ended"):
-                            await self.hold(client, stack, command)
+                            await self.hold(self.client, stack, command)
 
     async def hold(self, client, stack, command):
         scope = client
@@ -161,10 +175,19 @@ class Asynchronous(Program):
             session = client.session(command["session"], owner=command.get("owner"))
             scope = await stack.enter_async_context(session)
         async with self.lock(scope, command) as held:
+            self.start(held)
             await self.work(held)
 
+    async def stop(self, held):
+        self.task.cancel()
+        try:
+            await asyncio.Future()
+        finally:
+            self.report("stopping")
+            # In a cancelled task of Python 3.11.2, asyncio.timeout raises CancelledError.
+            await asyncio.create_task(self.work(held))
+
     async def work(self, held):
-        self.start(held)
         while True:
             try:
                 async with asyncio.timeout(SAMPLE_S):
@@ -181,6 +204,8 @@ class Asynchronous(Program):
                     self.report("releasing")
                     with self.reporting("released"):
                         await held.release(outcome="succeeded")
+                case "stop":
+                    await self.stop(held)
                 case "end":
                     return self.finish(held, command)
 
@@ -196,7 +221,7 @@ def dispatcher(open_program):
 
     def dispatch(command):
         if command["do"] == "open":
-            programs[command["program"]] = open_program(command)
+            programs[command["program"]] = open_program(command, programs.get(command["shares"]))
         elif command["do"] == "interrupt":
             programs[command["program"]].interrupt()
         else:
@@ -208,8 +233,8 @@ def dispatcher(open_program):
 def serve_blocking():
     for_main_thread = queue.SimpleQueue()
 
-    def open_program(command):
-        program = Blocking(command)
+    def open_program(command, sharing):
+        program = Blocking(command, sharing)
         if command["alone"]:  # only the main thread can be interrupted
             for_main_thread.put(program)
         else:
