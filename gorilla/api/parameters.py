@@ -76,9 +76,10 @@ def _secret_parameter(description: str) -> PathParameter:
 
 PATH_PARAMETERS: Final = {
     "resource": PathParameter(
-        "The lock's name, percent-encoded as UTF-8; write a slash in it as %2F. Names are compared "
-        "in NFC. The name of a new lock must not begin or end with white space, or contain "
-        "invisible characters.",
+        "The lock's name, percent-encoded as UTF-8 exactly once: a slash is sent as %2F. If your "
+        "client encodes path parameters itself, pass the plain name, because %252F names another "
+        "lock. Names are compared in NFC. The name of a new lock must not begin or end with white "
+        "space, or contain invisible characters.",
         validate_name_text,
         msgspec.json.schema(Resource),
         "example/report",

@@ -1,6 +1,6 @@
 """Converts the services' data to response bodies."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final, Literal, TypeVar
 
 import msgspec
@@ -8,6 +8,11 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from gorilla.api.http.responses import encode_json
+from gorilla.diagnosis.problems import (
+    ENCODED_TWICE_REMEDY,
+    SEPARATE_SPELLINGS_TEXT,
+    describe_spellings,
+)
 from gorilla.domain import lease_clock
 from gorilla.domain.commands import SHARED, Policy
 from gorilla.domain.events import WaitLink
@@ -386,6 +391,15 @@ def explanation_body(
         if hold_off
         else explanation.sentence,
     )
+
+
+def add_other_spellings(body: ExplanationBody, spellings: Sequence[str]) -> ExplanationBody:
+    """Add a warning if the lock's name is also in use with another percent-encoding."""
+    if not spellings:
+        return body
+    names = describe_spellings([body.resource, *spellings])
+    warning = f"Warning: {names} {SEPARATE_SPELLINGS_TEXT}. {ENCODED_TWICE_REMEDY}."
+    return replace(body, other_spellings=tuple(spellings), sentence=f"{body.sentence} {warning}")
 
 
 def lock_delay_body(owner: str, remaining_ms: int) -> LockDelayBody:

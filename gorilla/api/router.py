@@ -25,8 +25,9 @@ from gorilla.wire.problems import (
 QUERY_PARAMETERS_MAX: Final = 32
 
 ESCAPE_SLASH_HINT: Final = (
-    "Write a / in the name of a lock as %2F: /api/v1/locks/team%2Fdeploy is the path of the lock "
-    "'team/deploy'."
+    "Percent-encode a lock's name exactly once: /api/v1/locks/team%2Fdeploy is the path of the "
+    "lock 'team/deploy'. Some HTTP libraries encode that again, to team%252Fdeploy, which is "
+    "another lock: check that the response's resource is your name."
 )
 """The hint in the error for a path that may contain a lock name with an unescaped slash."""
 

@@ -11,6 +11,7 @@ const FINDINGS_TOLD = new Map([
   ["access", ["note", "warning", "bad"]],
   ["disk", ["bad"]],
   ["limits", ["bad"]],
+  ["names", ["warning"]],
   ["background", ["bad"]],
 ]);
 

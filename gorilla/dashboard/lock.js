@@ -152,6 +152,16 @@ function verdict(state, why, job) {
   );
 }
 
+/** @param {ExplanationBody} why */
+const spellingsNote = ({ otherSpellings }) =>
+  otherSpellings &&
+  element(
+    "p",
+    "note",
+    bold("This lock does not exclude ", listed(otherSpellings.map(lockLink)), "."),
+    " The names differ only in percent-encoding. If they are meant to be one lock, a client encodes the name twice.",
+  );
+
 /** Without a leader, this node knows only how it was. No holder is to blame for its silence.
  * @param {LockStateBody} state */
 function pausedVerdict({ holders }) {
@@ -434,6 +444,7 @@ async function lockView({ name }) {
     ];
     return [
       lockTop(name, isServed && actsOn(state)),
+      spellingsNote(why),
       isServed ? verdict(state, why, isUpToDate(cluster) ? knownJob : null) : pausedVerdict(state),
       columns(main, side),
     ];

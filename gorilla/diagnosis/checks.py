@@ -1,7 +1,7 @@
 """The doctor's checks of one node, and of the cluster as that node sees it. No I/O."""
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Final, Literal
 
@@ -38,6 +38,8 @@ LIMIT_USAGE_WARNING_FRACTION: Final = 0.8
 LIMIT_USAGE_CRITICAL_FRACTION: Final = 0.99
 
 CERTIFICATE_EXPIRY_CRITICAL_DAYS: Final = 7
+
+NAMES_WITH_SPELLINGS_LISTED_MAX: Final = 5
 
 _BYTES_PER_MIB: Final = 1024 * 1024
 
@@ -81,6 +83,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """The available values of the node's unlabelled metrics, by metric name."""
     near_limits: tuple[LimitUsage, ...] = ()
     """The limits of which at least ``LIMIT_USAGE_WARNING_FRACTION`` is used."""
+    spellings: tuple[Sequence[str], ...] = ()
+    """The spellings of each lock name that is in use with several percent-encodings."""
 
 
 # -- a node
@@ -245,6 +249,17 @@ def _near_limit_finding(usage: LimitUsage) -> Finding:
         bad_finding if usage.used >= LIMIT_USAGE_CRITICAL_FRACTION * usage.most else warning_finding
     )
     return grade(CheckCategory.LIMITS, usage.name, f"{text}.", remedy)
+
+
+def _spellings_finding(spellings: Sequence[Sequence[str]]) -> Finding:
+    first, *others = map(problems.describe_spellings, spellings[:NAMES_WITH_SPELLINGS_LISTED_MAX])
+    if len(spellings) > NAMES_WITH_SPELLINGS_LISTED_MAX:
+        others.append("and more")
+    text = f"{first} {problems.SEPARATE_SPELLINGS_TEXT}."
+    if others:
+        text += f" Likewise: {'; '.join(others)}."
+    remedy = f"{problems.ENCODED_TWICE_REMEDY}."
+    return warning_finding(CheckCategory.NAMES, "lock names", text, remedy)
 
 
 def _is_partitioned(view: ClusterBody) -> bool:
@@ -499,6 +514,8 @@ def _run_node_checks(report: NodeReport) -> Iterator[Finding]:
     yield from check_lag(view, (report,))
     yield from check_node_resources(report)
     yield from map(_near_limit_finding, report.near_limits)
+    if report.spellings:
+        yield _spellings_finding(report.spellings)
     if access := problems.find_access_health(view):
         yield check_node_access(about, access, view.cluster_version)
     if view.certificate is not None:

@@ -34,6 +34,7 @@ class CheckCategory(StrEnum):
     DISK = "disk"
     RESOURCES = "resources"
     LIMITS = "limits"
+    NAMES = "names"
     JOBS = "jobs"
     BACKGROUND = "background"
     DATABASE = "database"

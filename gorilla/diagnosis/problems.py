@@ -37,6 +37,13 @@ RESTORE_FROM_SURVIVOR_REMEDY: Final = (
     " --from (docs/operations/backup-and-restore.md)"
 )
 """The advice to show if a majority of the members have lost their disks."""
+SEPARATE_SPELLINGS_TEXT: Final = (
+    "differ only in percent-encoding, but are separate locks that don't exclude each other"
+)
+ENCODED_TWICE_REMEDY: Final = (
+    "If they are meant to be one lock, correct the client that encodes the name twice"
+    " (docs/guides/http.md#names-in-paths)"
+)
 
 
 # -- members, as the reporting node sees them
@@ -160,6 +167,11 @@ def describe_access_limits_in_upgrade(health: AccessHealthBody, cluster_version:
 
 def describe_open_access(node: str) -> str:
     return f"Access is open: whoever can reach {node} may break every lock"
+
+
+def describe_spellings(names: Sequence[str]) -> str:
+    *first, last = (f"'{name}'" for name in names)
+    return f"{', '.join(first)} and {last}"
 
 
 # -- the problems of a cluster, one line each

@@ -87,6 +87,9 @@ class ExplanationBody(WireBody, frozen=True, kw_only=True):
     """Seconds for which a policy still delays the next grant."""
     lock_delay: LockDelayBody | UnsetType = UNSET
     hold_off: HoldOffBody | UnsetType = UNSET
+    other_spellings: tuple[Resource, ...] | UnsetType = UNSET
+    """Locks in use whose names differ from this one only in percent-encoding. They are separate
+    locks, so a client has probably encoded the name twice. Never present in a refusal."""
     estimate: Seconds | None
     """Estimated seconds until the owner's turn, based on the lock's recent hold times. null if too
     little is known, or if the current hold is already longer than all of them."""

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -20,6 +21,7 @@ from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
 from gorilla.api.parameters import page_size_parameter
 from gorilla.diagnosis.checks import (
     LIMIT_USAGE_WARNING_FRACTION,
+    NAMES_WITH_SPELLINGS_LISTED_MAX,
     LimitUsage,
     NodeReport,
     diagnose_node,
@@ -58,6 +60,7 @@ class ClusterRoutes(RouteGroup):
         self._registry = deps.registry
         self._replica = deps.commands.replica
         self._snapshots = deps.snapshots
+        self._spellings = deps.overviews.spellings
 
     @route("GET", "/api/v1/cluster", "getCluster", READ_SOME_LOCKS_PERMISSION, while_starting=True)
     async def get_cluster(self, _call: ApiCall) -> ClusterBody:
@@ -136,6 +139,7 @@ class ClusterRoutes(RouteGroup):
         """
         readiness, view = self._cluster.readiness(), self._cluster_body()
         failed = [check.detail for check in readiness.checks if not check.ok]
+        spellings = self._spellings.iter_spellings(call.caller.may_see)
         report = NodeReport(
             about=view.node,
             view=view,
@@ -143,6 +147,7 @@ class ClusterRoutes(RouteGroup):
             unready=f"{'; '.join(failed)}.",
             figures=dict(self._metric_values()),
             near_limits=tuple(self._find_nearly_reached_limits(call.caller.visible_prefixes)),
+            spellings=tuple(islice(spellings, NAMES_WITH_SPELLINGS_LISTED_MAX + 1)),
         )
         return msgspec.convert(diagnose_node(report), FindingsBody, from_attributes=True)
 

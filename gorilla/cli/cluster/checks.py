@@ -65,7 +65,9 @@ def run_all_checks(evidence: DoctorEvidence) -> Diagnosis:
         for address in evidence.addresses
     )
     found = [one for check in checks for one in check(evidence)]
-    found += (msgspec.convert(one, Finding, from_attributes=True) for one in evidence.limits)
+    found += (
+        msgspec.convert(one, Finding, from_attributes=True) for one in evidence.state_findings
+    )
     return build_diagnosis(found, reached=is_reached)
 
 

@@ -104,8 +104,9 @@ def doctor(
     The doctor queries every endpoint, and every member that the endpoints report. It checks whether
     they are up, agree, run the same version, are ready and keep up with the leader; their clocks,
     disks and database; the load balancer, TLS, tokens that expire soon, and how long acquiring a
-    lock takes; jobs that are missed, failed or overrun, and the limits on labels and checkpoints.
-    It changes nothing except a temporary lock.
+    lock takes; jobs that are missed, failed or overrun; the limits on labels, checkpoints and
+    idempotency keys; and lock names that were encoded twice. It changes nothing except a temporary
+    lock.
 
     Exit codes: 0 healthy, maybe with warnings; 3 something is bad (with --strict, also for a
     warning); 69 no node responded; 77 every node that responded refused your token.
@@ -157,7 +158,7 @@ def _collect_evidence(
         caller=caller,
         tokens=tokens,
         jobs=_fetch_problem_jobs(cli, responding),
-        limits=collector.fetch_limit_findings(addresses),
+        state_findings=collector.fetch_state_findings(addresses),
         missing_migration=collector.find_missing_migration(addresses),
     )
 
@@ -350,15 +351,17 @@ class EvidenceCollector:
         has_token = (settings.token, settings.token_file) != (None, None)
         return caller if has_token else None, () if listed is None else listed.tokens
 
-    def fetch_limit_findings(
+    def fetch_state_findings(
         self, addresses: Sequence[AddressProbeResult]
     ) -> tuple[FindingBody, ...]:
-        """Return the findings on cluster-wide limits, as the first ready node reports them."""
+        """Return the findings on limits and lock names, as the first ready node reports them."""
         bodies = (
             self._try_request(address.url, diagnose()) for address in addresses if address.ready
         )
         found = next((body.findings for body in bodies if body is not None), ())
-        return tuple(one for one in found if one.check == CheckCategory.LIMITS)
+        return tuple(
+            one for one in found if one.check in {CheckCategory.LIMITS, CheckCategory.NAMES}
+        )
 
     def find_missing_migration(
         self, addresses: Sequence[AddressProbeResult]

@@ -229,8 +229,8 @@ class DoctorEvidence(ClusterProbeResults, frozen=True, kw_only=True):
     jobs: JobListBody | GorillaError | None = None
     """The first page of the jobs that are missed, failed or overrun. It is the error if that
     request failed, and None if no node was queried."""
-    limits: tuple[FindingBody, ...] = ()
-    """A node's findings on the cluster-wide limits, such as those on labels and checkpoints."""
+    state_findings: tuple[FindingBody, ...] = ()
+    """A node's findings on the replicated state: the cluster-wide limits, and lock names."""
     missing_migration: str | GorillaError | None = None
     """A description of what a missing database migration breaks, or the error from reading the
     history, or None."""

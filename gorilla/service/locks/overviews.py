@@ -39,6 +39,7 @@ from gorilla.service.locks.abnormal_ends import AbnormalEnd, RecentAbnormalEnds
 from gorilla.service.locks.concerns import SWEEP_PAUSE_S, ConcernMonitor, LockConcern, QueueSummary
 from gorilla.service.locks.prefixes import NAME_SEGMENT_PATTERN, top_level_prefix
 from gorilla.service.locks.reads import LeaseView, LockReader
+from gorilla.service.locks.spellings import SpellingMonitor
 from gorilla.service.pacing import LEASES_PER_STEP, ScanScheduler
 from gorilla.service.ports import EventSource
 from gorilla.service.replication.read_points import ReadBarrier
@@ -507,6 +508,7 @@ class OverviewService:
     ) -> None:
         self.concerns = concerns
         self.jobs = JobMonitor(locks.replica, reads, loop, lambda: concerns.is_up_to_date)
+        self.spellings = SpellingMonitor(locks.replica, loop)
         self._abnormal_ends = RecentAbnormalEnds(events)
         self._locks = locks
         self._reads = reads
@@ -516,13 +518,15 @@ class OverviewService:
         self._statistics: OrderedDict[tuple[str, ...], OverviewStatistics] = OrderedDict()
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Track abnormal ends, concerns and job states in the background until ``stop`` is set."""
+        """Track abnormal ends, concerns, job states and spellings until ``stop`` is set."""
         sweep_at_s = 0.0
         while not await wait_for_event(stop, SWEEP_PAUSE_S):
             self._abnormal_ends.catch_up()
             if self._loop.time() >= sweep_at_s:
                 pause_s = max(await self.concerns.sweep(), await self.jobs.sweep())
                 sweep_at_s = self._loop.time() + pause_s
+            if self.concerns.is_up_to_date:
+                await self.spellings.sweep_if_due()
 
     async def overview(
         self,
