@@ -37,6 +37,7 @@ from gorilla.api.parameters import (
     page_size_parameter,
 )
 from gorilla.api.presentation import (
+    add_other_spellings,
     explanation_body,
     group_body,
     held_lock_body,
@@ -128,6 +129,7 @@ class LockRoutes(RouteGroup):
         self._locks = deps.locks
         self._reader = AcquireRequestParser(HeavyRequestThrottle(deps.commands))
         self._concerns = deps.overviews.concerns
+        self._spellings = deps.overviews.spellings
         self._incidents = None if deps.audit is None else deps.audit.trail.incidents
 
     async def _read_acquire(self, call: ApiCall) -> ParsedAcquire:
@@ -468,7 +470,8 @@ class LockRoutes(RouteGroup):
             resource, owner, identity=caller.holder_identity, stale=stale, may_see=caller.may_see
         )
         call.set_age_header(age_ms, stale=stale)
-        return self._explanation_body(found)
+        spellings = self._spellings.find_other_spellings(found.lock, caller.may_see)
+        return add_other_spellings(self._explanation_body(found), spellings)
 
     async def _acquire_or_raise(self, call: ApiCall, parsed: ParsedAcquire, kind: type[G]) -> G:
         """Acquire a lock or a group and return the grant, or raise the problem for its refusal."""

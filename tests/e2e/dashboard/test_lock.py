@@ -155,3 +155,22 @@ async def test_a_lock_with_many_holders_still_shows_its_queue(tmp_path):
             )
             assert await page.evaluate(bottom) < 2500
         assert console_errors(page) == []
+
+
+async def test_a_name_that_was_encoded_twice_gets_a_banner_and_links_to_its_other_lock(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "POST", "locks/cron%2Fbackup", owner="shell", timeout=600)
+        await ask(url, "POST", "locks/cron%252Fbackup", owner="spring", timeout=600)
+        for slash in ("%2F", "%252F"):  # a long name must not widen the page
+            await ask(url, "POST", f"locks/{'x' * 100}{slash}a", owner="anna", timeout=600)
+
+        await page.open(f"{url}/#/lock/cron/backup")
+        await page.until("This lock does not exclude cron%2Fbackup.", "#view .note")
+        await page.evaluate("document.querySelector('#view .note a').click()")
+        await page.until("spring has held this lock", "#view .lead")
+        await page.until("This lock does not exclude cron/backup.", "#view .note")
+        await page.until("'cron/backup' and 'cron%2Fbackup' differ only in", "#banner")
+        await page.until("x%2Fa", "#banner")
+        await check_layout(page, tmp_path, "page-spellings")
+        assert console_errors(page) == []

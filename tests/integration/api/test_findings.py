@@ -158,3 +158,30 @@ async def test_nearly_exhausted_capacity_limit_is_reported_with_the_prefix_that_
     assert "a/" not in str(own["locks with labels"])
     assert (full["locks with labels"]["grade"], full["checkpoints"]["grade"]) == ("bad", "warning")
     assert "gorilla job retire --prefix" in refused["detail"]
+
+
+async def test_spellings_of_a_name_are_reported_only_to_callers_who_may_see_them():
+    async with guarded_api() as api:
+        await api.allow("cron", grant(Right.LOOK, prefixes=("cron/",)))
+        for name in ("cron/a b", "cron/a%20b", "cron%2Fa%20b", "cron/x", "cron%2Fx"):
+            await api.acquire("root", quote(name, safe=""))
+        for number in range(5):
+            await api.acquire("root", f"z{number}%2Fa")
+            await api.acquire("root", f"z{number}%252Fa")
+        await api.node.overviews.spellings.sweep_if_due()
+
+        async def fetch_warnings(who):
+            found = (await api.ask(who, "GET", "/api/v1/cluster/findings")).json["findings"]
+            (finding,) = (one for one in found if one["check"] == "names")
+            return finding, (await api.ask(who, "GET", "/api/v1/locks/cron%2Fx/explain")).json
+
+        whole, explained = await fetch_warnings("root")
+        own, explained_own = await fetch_warnings("cron")
+
+    assert whole["grade"] == "warning"
+    assert whole["text"].startswith("'cron/a b', 'cron/a%20b' and 'cron%2Fa%20b' differ only in")
+    assert whole["text"].endswith("'z2/a' and 'z2%2Fa'; and more.")
+    assert explained["otherSpellings"] == ["cron%2Fx"]
+    assert own["text"].startswith("'cron/a b' and 'cron/a%20b' differ only in")
+    assert "%2F" not in str((own, explained_own))
+    assert "Warning" not in explained_own["sentence"]
