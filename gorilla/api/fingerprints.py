@@ -15,6 +15,9 @@ CACHED_BODIES_MAX: Final = 1_024
 
 _FINGERPRINT_BYTES: Final = 16
 
+_CACHED_IDENTITIES_MAX: Final = 20_000
+_digests_by_identity: Final[dict[str, bytes]] = {}
+
 _encode_json_sorted = msgspec.json.Encoder(order="sorted").encode
 
 
@@ -46,7 +49,23 @@ def fingerprint_request(
     )
     if not identity:
         return digest.digest()
-    return digest.digest() + blake2b(identity.encode(), digest_size=_FINGERPRINT_BYTES).digest()
+    return digest.digest() + identity_digest(identity)
+
+
+def identity_digest(identity: str) -> bytes:
+    """Return the part of a fingerprint that stands for the caller's identity."""
+    digest = _digests_by_identity.get(identity)
+    if digest is None:
+        if len(_digests_by_identity) >= _CACHED_IDENTITIES_MAX:
+            _digests_by_identity.clear()
+        digest = blake2b(identity.encode(), digest_size=_FINGERPRINT_BYTES).digest()
+        _digests_by_identity[identity] = digest
+    return digest
+
+
+def identity_of_digest(digest: bytes) -> str | None:
+    """Reverse :func:`identity_digest`; None unless this node has recently seen the identity."""
+    return next((name for name, known in _digests_by_identity.items() if known == digest), None)
 
 
 def _canonicalise_json(body: bytes) -> bytes:

@@ -26,6 +26,7 @@ from gorilla.domain.outcomes import (
     ReservedForWaiter,
     SessionNotFound,
     StaleCheckpoint,
+    Superseded,
     TimedOut,
     TtlTooShort,
 )
@@ -79,7 +80,13 @@ _PER_ITEM_LIMIT_NAMES: Final = {"waiters_per_lock_max", "session_leases_max", "d
 _DELETE_CHECKPOINTS_HINT: Final = (
     " Delete checkpoints that are no longer needed (DELETE /api/v1/checkpoints/NAME)."
 )
+_NUMBER_REQUESTS_HINT: Final = (
+    " One identity may use only a part of it. A key is retained for 11 minutes, but numbered "
+    "requests, as clients send from 0.5.0 on, share one record for each slot."
+)
 _REMEDY_BY_LIMIT_NAME: Final = {
+    "idempotency_keys_max": _NUMBER_REQUESTS_HINT,
+    "idempotency_keys_bytes_max": _NUMBER_REQUESTS_HINT,
     "checkpoints_max": _DELETE_CHECKPOINTS_HINT,
     "checkpoints_bytes_max": _DELETE_CHECKPOINTS_HINT,
     "labelled_locks_max": " Retire the jobs that are no longer used: gorilla job retire --prefix "
@@ -390,6 +397,11 @@ def _session_not_found_problem(_outcome: SessionNotFound) -> ProblemError:
 @refusal_problem.register
 def _idempotency_conflict_problem(_outcome: KeyConflict) -> ProblemError:
     return ProblemError(ProblemCode.IDEMPOTENCY_CONFLICT)
+
+
+@refusal_problem.register
+def _superseded_problem(_outcome: Superseded) -> ProblemError:
+    return ProblemError(ProblemCode.REQUEST_SUPERSEDED)
 
 
 @refusal_problem.register

@@ -258,7 +258,10 @@ class ReleaseAll(ReplicatedStruct, frozen=True, tag=12):
 
 
 class RenewAll(ReplicatedStruct, frozen=True, tag=13):
-    """Extend all leases of the group ``secret``, or none; ``new_secret`` replaces the secret."""
+    """Extend all leases of the group ``secret``, or none; ``new_secret`` replaces the secret.
+
+    If the two are equal, each lease keeps its own secret too, from cluster version 5 on.
+    """
 
     secret: Secret
     new_secret: Secret

@@ -103,11 +103,20 @@ SESSION_LEASES_MAX: Final = 10_000
 """Maximum leases in one session: they all end in one entry (about 20 ms), on every node."""
 
 IDEMPOTENCY_KEYS_MAX: Final = 500_000
-"""Maximum idempotency keys stored. A new key gets ``LimitReached``; none is evicted early."""
+"""Maximum idempotency keys stored, where a slot counts as one. A new key gets ``LimitReached``;
+none is evicted early."""
 
 IDEMPOTENCY_KEYS_BYTES_MAX: Final = 128 * 1024 * 1024
 """Maximum total encoded size of the outcomes stored with idempotency keys. A waiting request counts
 as its largest possible grant. In memory, the outcomes take up to about twice this size."""
+
+IDENTITY_KEYS_PER_FREE_KEY: Final = 4
+"""From cluster version 5 on, an identity may store this many times the keys and bytes that are
+still free. That is four fifths of what the others leave, so room always remains for them."""
+
+KEY_BYTES_RESERVE_DIVISOR: Final = 8
+"""Slots in use may exceed the limit of bytes by this part of it, so that their clients outlast a
+flood of new keys."""
 
 IDEMPOTENCY_KEY_RETENTION_MS: Final = 660_000
 """Cluster time for which an idempotency key is retained: ten minutes, plus a minute's margin."""

@@ -248,6 +248,13 @@ class KeyConflict(ReplicatedStruct, frozen=True, tag=22):
     """Refused: the idempotency key was used for another request."""
 
 
+class Superseded(ReplicatedStruct, frozen=True, tag=80):
+    """Not applied: the key's slot has moved on to another request.
+
+    An earlier attempt under the same key may have taken effect.
+    """
+
+
 class WaitAlreadyEnded(ReplicatedStruct, frozen=True, tag=23):
     """The wait with this ticket has already ended."""
 
@@ -352,6 +359,7 @@ UnreplayedOutcome = (
     | ForceReleased
     | ReleaseRequested
     | KeyConflict
+    | Superseded
     | WaitAlreadyEnded
     | ReleasedAll
     | RenewedAll

@@ -79,7 +79,12 @@ def build_restored_state(
         # There are no waiters: their nodes are gone, and so are their callers.
         waiters=[],
         sessions=[_restore_session(one, from_ms, offset_ms, lost_ms) for one in frozen.sessions],
-        keys=[key for key in frozen.keys if not isinstance(key.outcome, Queued)],
+        # The slot of a lost wait retains its number.
+        keys=[
+            msgspec.structs.replace(key, outcome=None) if isinstance(key.outcome, Queued) else key
+            for key in frozen.keys
+            if key.slot or not isinstance(key.outcome, Queued)
+        ],
         # Events between the last one and the new counter are lost: a watcher that resumes from an
         # earlier event is notified of a gap.
         events=[],

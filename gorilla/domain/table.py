@@ -1,7 +1,6 @@
 """The lock table, which applies committed entries in order, identically on every node."""
 
 from collections.abc import Iterable, Sequence
-from functools import partial
 from hashlib import blake2b
 from itertools import islice
 from typing import Final, assert_never
@@ -76,7 +75,6 @@ from gorilla.domain.versions import (
     BOUNDED_APPLY_LEVEL,
     FEATURE_LEVEL,
     GAP_LIFT_AND_FORCE_ONE_LEVEL,
-    KEY_EXPIRY_LEVEL,
     require_support,
 )
 
@@ -160,6 +158,13 @@ class TableReader:
     @property
     def idempotency_key_count(self) -> int:
         return len(self._state.keys)
+
+    def idempotency_key_shares(self) -> dict[bytes, float]:
+        """Return the used fraction of each identity's share of the key table, by its digest.
+
+        The empty digest stands for the whole table.
+        """
+        return self._state.keys.used_shares()
 
     @property
     def gap_count(self) -> int:
@@ -469,7 +474,7 @@ class LockTable(TableReader):
     def _raise_cluster_version(self, cluster_version: int) -> None:
         state = self._state
         before, state.cluster_version = state.cluster_version, cluster_version
-        state.keys.expires_incrementally = cluster_version >= KEY_EXPIRY_LEVEL
+        state.keys.set_cluster_version(cluster_version)
         if before < GAP_LIFT_AND_FORCE_ONE_LEVEL <= cluster_version:
             gaps.shorten_legacy_gaps(state)
             state.wake_waiters()
@@ -533,26 +538,20 @@ class LockTable(TableReader):
             outcomes.append((name, number, outcome))
 
     def _execute(self, command: Command, origin: str) -> Outcome:
-        # Fast path: almost every command is one of these two kinds.
-        if type(command) is Acquire:
-            return acquire.acquire(self._state, command, origin)
-        if type(command) is Release:
-            return held_locks.release(self._state, command)
         if isinstance(command, IdempotentCommand):
-            return idempotency.execute_once(self._state, command, partial(self._dispatch, origin))
+            return idempotency.execute_once(self._state, command, origin, self._dispatch)
         return self._dispatch(origin, command, NO_REQUEST_KEY)
 
     def _dispatch(  # noqa: C901  one case a command
         self, origin: str, command: UnkeyedCommand, request_key: RequestKey
     ) -> UnreplayedOutcome:
-        if isinstance(command, Acquire):
-            return acquire.acquire(self._state, command, origin, request_key)
-        if isinstance(command, AcquireAll):
-            return acquire.acquire_all(self._state, command, origin, request_key)
         state = self._state
+        # Almost every command is one of these two kinds, and a pattern is slower to match.
+        if isinstance(command, Acquire):
+            return acquire.acquire(state, command, origin, request_key)
+        if isinstance(command, Release):
+            return held_locks.release(state, command)
         match command:
-            case Release():
-                return held_locks.release(state, command)
             case Renew():
                 return held_locks.renew(state, command)
             case ClaimTurn():
@@ -561,6 +560,8 @@ class LockTable(TableReader):
                 return acquire.leave_queue(state, command)
             case AcquireV3():
                 return acquire.acquire_v3(state, command, origin, request_key)
+            case AcquireAll():
+                return acquire.acquire_all(state, command, origin, request_key)
             case KeepSessionAlive():
                 return sessions.keep_session_alive(state, command)
             case OpenSession():

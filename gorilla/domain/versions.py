@@ -76,7 +76,14 @@ LATENCY_OPTIMISATIONS_LEVEL: Final = 4
 before their turn, and a follower may commit an entry that the leader has synced. Neither changes
 the effect of an entry."""
 
-FEATURE_LEVEL: Final = 4
+NUMBERED_REQUESTS_LEVEL: Final = 5
+"""From this level on, a numbered key replaces the outcome of its slot, and an identity has a share
+of the key table."""
+
+KEPT_GROUP_SECRETS_LEVEL: Final = 5
+"""From this level on, the extension of a group can leave all of its secrets unchanged."""
+
+FEATURE_LEVEL: Final = 5
 """The highest level that this software supports."""
 
 COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {

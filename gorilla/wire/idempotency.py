@@ -1,4 +1,4 @@
-"""Validates Idempotency-Key headers, and handles the job instance id that a key may contain."""
+"""Validates Idempotency-Key headers, and handles the job instance and slot in a key."""
 
 from typing import Final
 
@@ -32,8 +32,24 @@ def key_with_instance(instance: str, key: str) -> str:
     return f"{INSTANCE_PREFIX}{instance};{key}"
 
 
+def number_key(key: str, slot: str, number: int) -> str:
+    """Append a slot and the request's number in it, so that a node retains one response per slot.
+
+    Args:
+        key: An ordinary key. It is new for each call, so that cloned processes, which share their
+            slots, never get each other's responses.
+        slot: A secret of 16 to 64 URL-safe characters, used for one call at a time.
+        number: Higher than that of the slot's previous call; at most 15 digits.
+
+    """
+    return f"{key};slot={slot};seq={number}"
+
+
 def extract_key_instance(key: str) -> str:
-    """Return the instance prefix of an idempotency key, or the whole key if it has none."""
+    """Return the instance prefix of an idempotency key, or the whole key if it has none.
+
+    A slot must never stand for the instance: its calls come from different jobs.
+    """
     named = key.partition(";")[0]
     # An empty ID, as from an unset variable, must not merge all jobs into one.
     return named if named.startswith(INSTANCE_PREFIX) and named != INSTANCE_PREFIX else key

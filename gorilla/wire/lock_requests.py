@@ -153,6 +153,14 @@ ReuseFlag = Annotated[
     ),
     ParsedBy(parse_json_bool),
 ]
+_KeepTokenFlag = Annotated[
+    bool,
+    Meta(
+        description="true: the token stays valid, so the request is safe to repeat without an "
+        "Idempotency-Key, and can't race with a release. Default: false.",
+    ),
+    ParsedBy(parse_json_bool),
+]
 RunOnceLabel = Annotated[
     Label,
     Meta(
@@ -270,6 +278,7 @@ class ExtendBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     timeout: RequestedSeconds
     owner: Annotated[Owner, ParsedBy(parse_optional_owner)] | UnsetType | None = UNSET
+    keep_token: _KeepTokenFlag | UnsetType = UNSET
 
 
 class GroupBody(WireBody, frozen=True, kw_only=True):

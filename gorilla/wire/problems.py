@@ -29,6 +29,7 @@ class ProblemCode(StrEnum):
     WAIT_TIMEOUT = "wait_timeout"
     DEADLOCK = "deadlock"
     IDEMPOTENCY_CONFLICT = "idempotency_conflict"
+    REQUEST_SUPERSEDED = "request_superseded"
     MODE_CONFLICT = "mode_conflict"
     WAIT_REPLACED = "wait_replaced"
     COOLING_DOWN = "cooling_down"
@@ -116,6 +117,13 @@ PROBLEMS: Final[dict[ProblemCode, ProblemKind]] = {
     ),
     ProblemCode.IDEMPOTENCY_CONFLICT: ProblemKind(
         409, "Idempotency conflict", "The Idempotency-Key was used with another request."
+    ),
+    ProblemCode.REQUEST_SUPERSEDED: ProblemKind(
+        409,
+        "Request superseded",
+        "The slot in the Idempotency-Key has already been used with this number or a higher one. "
+        "This attempt did nothing, but an earlier attempt may have. Use a slot for one call at a "
+        "time, and raise its number for each.",
     ),
     ProblemCode.MODE_CONFLICT: ProblemKind(
         409,

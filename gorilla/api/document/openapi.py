@@ -56,7 +56,11 @@ _AGE_HEADER_DOC: Final = (
     "With consistency=stale: the approximate age of the data (milliseconds).",
 )
 
-_IDEMPOTENCY_PROBLEMS: Final = (ProblemCode.IDEMPOTENCY_CONFLICT, ProblemCode.QUOTA_EXCEEDED)
+_IDEMPOTENCY_PROBLEMS: Final = (
+    ProblemCode.IDEMPOTENCY_CONFLICT,
+    ProblemCode.REQUEST_SUPERSEDED,
+    ProblemCode.QUOTA_EXCEEDED,
+)
 """Problem codes that any route with an idempotency key may return because of the key."""
 
 _COMMON_PROBLEMS: Final = (ProblemCode.INVALID_REQUEST, ProblemCode.INTERNAL)
@@ -90,7 +94,9 @@ _IDEMPOTENCY_KEY_PARAMETER: Final[dict[str, object]] = {
     "in": "header",
     "required": False,
     "description": "Makes the request safe to repeat: for ten minutes, the same request with the "
-    "same key gets the first response, and nothing is done twice.",
+    "same key gets the first response, and nothing is done twice. A key that ends with "
+    ";slot=SLOT;seq=N is numbered: from cluster version 5 on, only the response to the slot's "
+    "highest number is retained, and a lower number is never executed.",
     "schema": {
         "type": "string",
         "minLength": 1,

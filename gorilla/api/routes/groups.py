@@ -45,7 +45,13 @@ class GroupRoutes(RouteGroup):
         body=ExtendBody,
         example={"timeout": 60, "owner": "worker-1"},
         links=GROUP_LINKS,
-        problems=(Code.LOCK_NOT_FOUND, Code.NOT_OWNER, Code.TIMEOUT_TOO_SHORT, *WRITE_PROBLEMS),
+        problems=(
+            Code.LOCK_NOT_FOUND,
+            Code.NOT_OWNER,
+            Code.TIMEOUT_TOO_SHORT,
+            Code.UPGRADE_UNFINISHED,
+            *WRITE_PROBLEMS,
+        ),
     )
     async def extend(
         self,
@@ -53,19 +59,26 @@ class GroupRoutes(RouteGroup):
         group: str,
         timeout_ms: int,
         owner: str | None,
+        keep_token: bool | None,
         key: IdempotencyKey | None,
     ) -> GroupBody:
         """Extend several locks at once.
 
         Extends all remaining locks of the group, or none: they are held for timeout from now on.
-        The group and the tokens are replaced; the old ones are no longer valid.
+        Without keepToken, the group and the tokens are replaced, and the old ones are no longer
+        valid. Here keepToken needs cluster version 5.
 
         Returns:
-            The locks are extended and have new tokens.
+            The locks are extended, and have new tokens unless keepToken is true.
         """
         await self._authorise_group(call.caller, group)
         outcome = await self._locks.renew_all(
-            group, ttl_ms=timeout_ms, holder=owner, key=key, is_gone=call.request.is_disconnected
+            group,
+            ttl_ms=timeout_ms,
+            holder=owner,
+            keeps_secret=bool(keep_token),
+            key=key,
+            is_gone=call.request.is_disconnected,
         )
         renewed = call.expect_outcome(_require_group_found(call, outcome), RenewedAll)
         return group_body(renewed.leases, renewed.remaining_ms, may_be_over=call.replayed)

@@ -217,15 +217,16 @@ class LockRoutes(RouteGroup):
         token: str,
         timeout_ms: int,
         owner: str | None,
+        keep_token: bool | None,
         key: IdempotencyKey | None,
     ) -> LockBody:
         """Extend a lock.
 
-        Extends the lock: it is held for timeout from now on. The token is replaced; the old one is
-        no longer valid. The id and createdAt stay the same.
+        Extends the lock: it is held for timeout from now on. Without keepToken, the token is
+        replaced, and the old one is no longer valid. The id and createdAt stay the same.
 
         Returns:
-            The lock is extended and has a new token.
+            The lock is extended, and has a new token unless keepToken is true.
         """
         outcome = call.unwrap_replayed(
             await self._locks.renew(
@@ -233,6 +234,7 @@ class LockRoutes(RouteGroup):
                 token,
                 ttl_ms=timeout_ms,
                 holder=owner,
+                keeps_secret=bool(keep_token),
                 key=key,
                 is_gone=call.request.is_disconnected,
             )

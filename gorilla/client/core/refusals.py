@@ -53,6 +53,7 @@ ERROR_CLASSES: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.WAIT_TIMEOUT: errors.WaitTimeout,
     ProblemCode.DEADLOCK: errors.Deadlock,
     ProblemCode.IDEMPOTENCY_CONFLICT: errors.IdempotencyConflict,
+    ProblemCode.REQUEST_SUPERSEDED: OutcomeUnknown,
     ProblemCode.MODE_CONFLICT: errors.ModeConflict,
     ProblemCode.WAIT_REPLACED: errors.WaitReplaced,
     ProblemCode.COOLING_DOWN: errors.CoolingDown,

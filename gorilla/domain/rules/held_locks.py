@@ -35,6 +35,7 @@ from gorilla.domain.outcomes import (
 from gorilla.domain.rules import gaps
 from gorilla.domain.state.policies import apply_cap
 from gorilla.domain.state.working_state import WorkingState
+from gorilla.domain.versions import KEPT_GROUP_SECRETS_LEVEL
 
 _NOT_FOUND = NotFound()
 
@@ -113,9 +114,12 @@ def renew_all(state: WorkingState, command: RenewAll) -> UnreplayedOutcome:
     if not leases:
         return _NOT_FOUND
     group = command.new_secret
+    secrets = [f"{group}.{n}" for n in range(len(leases))]
+    if group == command.secret and state.cluster_version >= KEPT_GROUP_SECRETS_LEVEL:
+        secrets = [lease.secret for lease in leases]
     renewed = tuple(
-        extend_lease(state, lease, f"{group}.{n}", command.ttl_ms, restored=False, group=group)
-        for n, lease in enumerate(leases)
+        extend_lease(state, lease, secret, command.ttl_ms, restored=False, group=group)
+        for lease, secret in zip(leases, secrets, strict=True)
     )
     return RenewedAll(renewed, min(map(state.remaining_ms, renewed)))
 

@@ -12,7 +12,6 @@ from gorilla.domain.commands import (
     is_for_group,
 )
 from gorilla.domain.events import WaitEndReason
-from gorilla.domain.holders import HOLDER_PART_SEPARATOR
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.outcomes import (
     Granted,
@@ -24,6 +23,7 @@ from gorilla.domain.outcomes import (
     RenewedAll,
     Replayed,
     SessionAlive,
+    Superseded,
     UnreplayedOutcome,
 )
 from gorilla.domain.rules.acquire import RequestKey
@@ -31,7 +31,9 @@ from gorilla.domain.state.idempotency_keys import (
     REQUEST_DIGEST_BYTES,
     KeyRecord,
     estimate_grant_bytes,
+    is_of_another_identity,
     is_same_request,
+    scope_to_identity,
 )
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import IDENTITY_KEYS_LEVEL
@@ -40,25 +42,26 @@ from gorilla.domain.versions import IDENTITY_KEYS_LEVEL
 def execute_once(
     state: WorkingState,
     command: IdempotentCommand,
-    execute: Callable[[UnkeyedCommand, RequestKey], UnreplayedOutcome],
+    origin: str,
+    execute: Callable[[str, UnkeyedCommand, RequestKey], UnreplayedOutcome],
 ) -> Outcome:
     """Execute a command at most once for its idempotency key; a repeat gets the first outcome."""
-    key = command.key
-    if command.fingerprint[REQUEST_DIGEST_BYTES:] and state.cluster_version >= IDENTITY_KEYS_LEVEL:
-        key = _choose_storage_key(state, command)
-    known = state.keys.find(key, state.now_ms)
-    if known is not None and not is_same_request(known.fingerprint, command.fingerprint):
-        return KeyConflict()
-    if known is not None and not isinstance(known.outcome, Queued):
-        return Replayed(_refresh_remaining_time(state, known.outcome))
-    full = state.keys.capacity_refusal() if known is None else None
-    if full is not None:
-        return full
+    keys, now_ms, key, fingerprint = state.keys, state.now_ms, command.key, command.fingerprint
+    slot, number, known = keys.find_slot(key, fingerprint, now_ms)
+    outcome: UnreplayedOutcome | None = None
+    if known is not None and number > known.number:
+        known, outcome = None, keys.capacity_refusal(fingerprint, is_slot_in_use=True)
+    else:
+        if not slot:
+            key = _choose_storage_key(state, command)
+            known = keys.find(key, now_ms)
+        if (unexecuted := _refuse_or_replay(state, key, fingerprint, known)) is not None:
+            return unexecuted
     # A request that is still queued, or whose wait ended without a recorded outcome, is executed
     # again. If it is still queued, it retains its place.
-    outcome = execute(command.command, (key, command.fingerprint))
+    outcome = outcome or execute(origin, command.command, (key, fingerprint))
     size = 0
-    if isinstance(outcome, Queued):
+    if type(outcome) is Queued:
         request = command.command
         locks = 1
         if isinstance(request, AcquireAll | AcquireV3) and is_for_group(request):
@@ -66,42 +69,70 @@ def execute_once(
         size = estimate_grant_bytes(request, locks)
     elif known is not None:
         _end_wait_of_refused_retry(state, known)
-    state.keys.store(key, command.fingerprint, outcome, state.now_ms, granted_bytes=size)
+    keys.store(key, fingerprint, outcome, now_ms, granted_bytes=size, slot=slot, number=number)
     return outcome
 
 
+def _refuse_or_replay(
+    state: WorkingState, key: str, fingerprint: bytes, known: KeyRecord | None
+) -> Outcome | None:
+    """Return the outcome of a request that must not be executed, or None.
+
+    ``known`` is the record of the key, or of its slot if the key's number is not higher.
+    """
+    keys, now_ms = state.keys, state.now_ms
+    if known is None:
+        keys.make_room(now_ms)
+        return keys.capacity_refusal(fingerprint)
+    if known.key != key:
+        return Superseded()
+    if not is_same_request(known.fingerprint, fingerprint):
+        return KeyConflict()
+    if known.outcome is None:
+        return keys.capacity_refusal(fingerprint, is_slot_in_use=True)
+    if isinstance(known.outcome, Queued):
+        return None
+    if known.slot:  # a repeat is a use of the slot, too
+        keys.store(
+            key, known.fingerprint, known.outcome, now_ms, slot=known.slot, number=known.number
+        )
+    return Replayed(_refresh_remaining_time(state, known.outcome))
+
+
 def is_repeated_request(state: WorkingState, key: str, fingerprint: bytes) -> bool:
-    """Return whether this request was made before with this key, so that it is a repeat."""
-    records = (
-        state.keys.get(one, state.now_ms) for one in (key, _identity_scoped_key(key, fingerprint))
-    )
+    """Return whether this request may have been made before with this key, so it is not new."""
+    slot, number, latest = state.keys.find_slot(key, fingerprint, state.now_ms)
+    if slot:
+        if latest is None or number > latest.number:
+            return False
+        # A superseded request is never executed, but an earlier attempt may have taken effect.
+        return latest.key != key or latest.outcome is not None
+    names = (key, scope_to_identity(key, fingerprint[REQUEST_DIGEST_BYTES:]))
+    records = (state.keys.get(name, state.now_ms) for name in names)
     return any(one is not None and is_same_request(one.fingerprint, fingerprint) for one in records)
 
 
-def _identity_scoped_key(key: str, fingerprint: bytes) -> str:
-    return f"{key}{HOLDER_PART_SEPARATOR}{fingerprint[REQUEST_DIGEST_BYTES:].hex()}"
-
-
 def _choose_storage_key(state: WorkingState, command: IdempotentCommand) -> str:
-    """Return the key under which an authenticated caller's request is stored.
+    """Return the name under which a plain key is stored.
 
     This is the client's key unless another identity already uses it. So a retry still finds its
     first attempt if that was made before cluster version 3, or if one of the two went to a node
     that does not enforce access control.
     """
     identity = command.fingerprint[REQUEST_DIGEST_BYTES:]
-    own = _identity_scoped_key(command.key, command.fingerprint)
+    if not identity or state.cluster_version < IDENTITY_KEYS_LEVEL:
+        return command.key
+    own = scope_to_identity(command.key, identity)
     if state.keys.find(own, state.now_ms) is not None:
         return own
     plain = state.keys.find(command.key, state.now_ms)
-    is_taken = plain is not None and plain.fingerprint[REQUEST_DIGEST_BYTES:] not in {b"", identity}
-    return own if is_taken else command.key
+    return own if is_of_another_identity(plain, identity) else command.key
 
 
 def _end_wait_of_refused_retry(state: WorkingState, key_record: KeyRecord) -> None:
     """End the wait of a request whose retry was refused, since a key has only one outcome."""
-    assert isinstance(key_record.outcome, Queued)
-    wait = state.waiters.get(key_record.outcome.ticket)
+    queued = key_record.outcome
+    wait = state.waiters.get(queued.ticket) if isinstance(queued, Queued) else None
     if wait is not None and wait.key == key_record.key:
         state.end_wait(wait, WaitEndReason.REPLACED)
 

@@ -1,12 +1,18 @@
-"""Stores the first outcome of each idempotency key for the promised retention time."""
+"""Stores the first outcome of each idempotency key for the promised retention time.
 
+A *plain* key has a record of its own. A *numbered* key ends with a slot and a number, and only the
+slot's highest number has a record (docs/adr/0033-numbered-requests.md).
+"""
+
+import re
 from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 
-from gorilla.domain.limits import Bounds
+from gorilla.domain.holders import HOLDER_PART_SEPARATOR
+from gorilla.domain.limits import IDENTITY_KEYS_PER_FREE_KEY, KEY_BYTES_RESERVE_DIVISOR, Bounds
 from gorilla.domain.outcomes import (
     InRestoreHoldOff,
     LimitReached,
@@ -15,11 +21,14 @@ from gorilla.domain.outcomes import (
     UnreplayedOutcome,
 )
 from gorilla.domain.structs import ReplicatedStruct
+from gorilla.domain.versions import KEY_EXPIRY_LEVEL, NUMBERED_REQUESTS_LEVEL
 
 UNSTORED_OUTCOMES = (OriginForgotten, LimitReached, InRestoreHoldOff)
 """Outcomes that are not stored: nothing was done, and the same request may be retried."""
 
-_encoder: Final = msgspec.msgpack.Encoder()
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+_find_slot_and_number: Final = re.compile(r";slot=([\w-]{16,64});seq=(\d{1,15})\Z", re.ASCII).search
 
 REQUEST_DIGEST_BYTES: Final = 16
 """Size of the request's digest in a fingerprint; a digest of the caller's identity may follow."""
@@ -28,18 +37,23 @@ _GRANT_OVERHEAD_BYTES: Final = 256
 """Encoded size of a grant, excluding the fields copied from its request."""
 
 
-class KeyRecord(ReplicatedStruct, frozen=True, gc=True):
+class KeyRecord(ReplicatedStruct, frozen=True):
     """An idempotency key, with the fingerprint and the outcome of its request."""
 
     key: str
     fingerprint: bytes
-    outcome: UnreplayedOutcome
-    """The request's outcome, which is ``Queued`` while the request waits."""
+    outcome: UnreplayedOutcome | None
+    """The request's outcome, which is ``Queued`` while the request waits. None in a slot whose
+    request did nothing, and may be retried."""
     at_ms: int
     """Cluster time at which the outcome was stored."""
     size: int = 0
     """Encoded size of the outcome; for a waiting request, the largest size that its grant may
     have."""
+    # The following fields were added in cluster version 5.
+    slot: str = ""
+    """The name under which a numbered key is stored, or empty for a plain key."""
+    number: int = 0
 
 
 def is_same_request(stored_fingerprint: bytes, new_fingerprint: bytes) -> bool:
@@ -53,8 +67,21 @@ def is_same_request(stored_fingerprint: bytes, new_fingerprint: bytes) -> bool:
     return len(shorter) == REQUEST_DIGEST_BYTES and longer.startswith(shorter)
 
 
+def scope_to_identity(name: str, identity: bytes) -> str:
+    """Return the name under which a key or slot is stored if another identity already uses it."""
+    return f"{name}{HOLDER_PART_SEPARATOR}{identity.hex()}"
+
+
+class _IdentityUsage(msgspec.Struct, gc=False):
+    count: int = 0
+    size: int = 0
+
+
+_NO_USAGE: Final = _IdentityUsage()
+
+
 class IdempotencyKeyStore:
-    """The idempotency keys in order of use. Keys expire by age, and are never evicted for room.
+    """The keys and slots in order of use. They expire by age, and are never evicted for room.
 
     Attributes:
         expires_incrementally: If true, expired keys are ignored until :meth:`remove_expired`
@@ -65,9 +92,14 @@ class IdempotencyKeyStore:
     def __init__(self, bounds: Bounds, records: Iterable[KeyRecord] = ()) -> None:
         """Index ``records``, which must be in order of use, oldest first."""
         self._bounds = bounds
-        self.expires_incrementally = False
-        self._records = OrderedDict((record.key, record) for record in records)
-        self._bytes = sum(record.size for record in self._records.values())
+        self.expires_incrementally = self._has_slots = False
+        self._records: OrderedDict[str, KeyRecord] = OrderedDict()
+        self._bytes = 0
+        self._usage: dict[bytes, _IdentityUsage] = {}
+        """The records of each identity, by its digest."""
+        for record in records:
+            self._records[record.slot or record.key] = record
+            self._count_record(record, 1)
 
     def __len__(self) -> int:
         return len(self._records)
@@ -77,13 +109,43 @@ class IdempotencyKeyStore:
         """Encoded size of all outcomes."""
         return self._bytes
 
-    def capacity_refusal(self) -> LimitReached | None:
-        """Return a refusal if there is no room for another key, or None."""
-        if len(self._records) >= self._bounds.keys:
+    def set_cluster_version(self, cluster_version: int) -> None:
+        self.expires_incrementally = cluster_version >= KEY_EXPIRY_LEVEL
+        self._has_slots = cluster_version >= NUMBERED_REQUESTS_LEVEL
+
+    def capacity_refusal(
+        self, fingerprint: bytes = b"", *, is_slot_in_use: bool = False
+    ) -> LimitReached | None:
+        """Return a refusal if the table or the caller's share has no room for an outcome, or None.
+
+        A slot that is in use needs no further record, and has some bytes in reserve.
+        """
+        count_max, bytes_max = self._bounds.keys, self._bounds.keys_bytes
+        if is_slot_in_use:
+            bytes_max += bytes_max // KEY_BYTES_RESERVE_DIVISOR
+        own = _NO_USAGE
+        if self._usage and self._has_slots:
+            own = self._usage.get(fingerprint[REQUEST_DIGEST_BYTES:], own)
+        if not is_slot_in_use and own.count >= IDENTITY_KEYS_PER_FREE_KEY * (count_max - len(self)):
             return LimitReached("idempotency_keys_max")
-        if self._bytes >= self._bounds.keys_bytes:
+        if own.size >= IDENTITY_KEYS_PER_FREE_KEY * (bytes_max - self._bytes):
             return LimitReached("idempotency_keys_bytes_max")
         return None
+
+    def used_shares(self) -> dict[bytes, float]:
+        """Return the used fraction of each identity's share, and under ``b""`` of the table."""
+        bounds = self._bounds
+        free_count, free_bytes = bounds.keys - len(self), bounds.keys_bytes - self._bytes
+        shares = {b"": max(len(self) / bounds.keys, self._bytes / bounds.keys_bytes)}
+        part = (
+            IDENTITY_KEYS_PER_FREE_KEY / (IDENTITY_KEYS_PER_FREE_KEY + 1) if self._has_slots else 1
+        )
+        for identity, own in self._usage.items():
+            shares[identity] = max(
+                own.count / max(1, part * (own.count + free_count)),
+                own.size / max(1, part * (own.size + free_bytes)),
+            )
+        return shares
 
     def find(self, key: str, now_ms: int) -> KeyRecord | None:
         """Return the record of ``key``, or None if it is unknown or has expired at ``now_ms``.
@@ -91,7 +153,7 @@ class IdempotencyKeyStore:
         This also removes expired keys, at least enough to make room for a new one.
         """
         if self.expires_incrementally:
-            self._make_room(now_ms)
+            self.make_room(now_ms)
         else:
             self.remove_expired(now_ms, len(self._records))
         return self.get(key, now_ms)
@@ -103,6 +165,28 @@ class IdempotencyKeyStore:
             return None
         return record
 
+    def find_slot(
+        self, key: str, fingerprint: bytes, now_ms: int
+    ) -> tuple[str, int, KeyRecord | None]:
+        """Return the slot and number of a key, and the slot's record; no slot for a plain key.
+
+        A numbered key stays plain if it was stored before the cluster had slots.
+        """
+        found = _find_slot_and_number(key) if self._has_slots else None
+        if found is None or (key in self._records and self.get(key, now_ms) is not None):
+            return "", 0, None
+        slot = HOLDER_PART_SEPARATOR + found[1]  # no plain key has this character
+        record = self.get(slot, now_ms)
+        if identity := fingerprint[REQUEST_DIGEST_BYTES:]:
+            if self.get(scope_to_identity(key, identity), now_ms) is not None:
+                return "", 0, None
+            # As with a plain key, only the second identity's name is scoped.
+            scoped = scope_to_identity(slot, identity)
+            own = self.get(scoped, now_ms)
+            if own is not None or is_of_another_identity(record, identity):
+                slot, record = scoped, own
+        return slot, int(found[2]), record
+
     def remove_expired(self, now_ms: int, count_max: int) -> int:
         """Remove up to ``count_max`` keys that have expired at ``now_ms``; return how many."""
         forgotten = 0
@@ -110,7 +194,7 @@ class IdempotencyKeyStore:
             oldest = next(iter(self._records.values()))
             if now_ms - oldest.at_ms <= self._bounds.key_kept_ms:
                 break
-            self._forget(oldest.key)
+            self._forget(oldest.slot or oldest.key)
             forgotten += 1
         return forgotten
 
@@ -120,7 +204,8 @@ class IdempotencyKeyStore:
             return oldest.at_ms + self._bounds.key_kept_ms + 1
         return None
 
-    def _make_room(self, now_ms: int) -> None:
+    def make_room(self, now_ms: int) -> None:
+        """Remove expired keys until the table has room for another record."""
         while self.capacity_refusal() is not None and self.remove_expired(now_ms, 1):
             continue
 
@@ -128,15 +213,17 @@ class IdempotencyKeyStore:
         self,
         key: str,
         fingerprint: bytes,
-        outcome: UnreplayedOutcome,
+        outcome: UnreplayedOutcome | None,
         now_ms: int,
         *,
         granted_bytes: int = 0,
+        slot: str = "",
+        number: int = 0,
     ) -> None:
         """Store the outcome of a request, unless the outcome allows a retry.
 
-        The outcome is also dropped if the store is full, because a wait that this request ended
-        took the last free slot.
+        The outcome of a plain key is also dropped if the store is full, because a wait that this
+        request ended took the last room. A slot always retains its number.
 
         Args:
             key: The idempotency key, for which there was room before the request was executed.
@@ -145,16 +232,27 @@ class IdempotencyKeyStore:
             now_ms: Cluster time.
             granted_bytes: For a queued request, the maximum size of its grant; see
                 :func:`estimate_grant_bytes`.
+            slot: The key's slot, from :meth:`find_slot`.
+            number: The key's number, likewise.
 
         """
-        self._forget(key)
-        if self.expires_incrementally:
-            self._make_room(now_ms)
-        if isinstance(outcome, UNSTORED_OUTCOMES) or len(self._records) >= self._bounds.keys:
+        stored = None if type(outcome) in UNSTORED_OUTCOMES else outcome
+        if not slot:
+            self._forget(key)
+            if self.expires_incrementally:
+                self.make_room(now_ms)
+            if stored is None or len(self._records) >= self._bounds.keys:
+                return
+        size = granted_bytes or len(_encode(stored))
+        record = KeyRecord(key, fingerprint, stored, now_ms, size, slot, number)
+        earlier = self._records.pop(slot, None)
+        self._records[slot or key] = record
+        if earlier is not None and not (self._usage or fingerprint[REQUEST_DIGEST_BYTES:]):
+            self._bytes += size - earlier.size  # the common case, without two calls
             return
-        size = granted_bytes if isinstance(outcome, Queued) else len(_encoder.encode(outcome))
-        self._records[key] = KeyRecord(key, fingerprint, outcome, now_ms, size)
-        self._bytes += size
+        self._count_record(record, 1)
+        if earlier is not None:
+            self._count_record(earlier, -1)
 
     def finish_wait(
         self, key: str, fingerprint: bytes, ticket: int, outcome: UnreplayedOutcome, now_ms: int
@@ -162,36 +260,59 @@ class IdempotencyKeyStore:
         """Store the final outcome of the wait with ``ticket``.
 
         A wait may outlast the retention of its key. Then the key is stored again if there is room,
-        unless another request has used it meanwhile. If it is not stored, only the current caller
-        gets the outcome, and a retry counts as a new request.
+        unless another request has used it or its slot meanwhile. If it is not stored, only the
+        current caller gets the outcome, and a retry counts as a new request or is superseded.
         """
-        record = self.find(key, now_ms)
-        if record is None:
-            if self.capacity_refusal() is None:
-                self.store(key, fingerprint, outcome, now_ms)
-        elif _is_queued_with_ticket(record, ticket):
-            self.store(key, fingerprint, outcome, now_ms)
+        slot, number, record = self.find_slot(key, fingerprint, now_ms)
+        if not slot:
+            record = self.find(key, now_ms)
+        if (
+            self.capacity_refusal(fingerprint) is None
+            if record is None or record.number < number
+            else _is_waiting(record, key, ticket)
+        ):
+            self.store(key, fingerprint, outcome, now_ms, slot=slot, number=number)
 
-    def forget_wait(self, key: str, ticket: int) -> None:
-        """Forget ``key`` if it belongs to the wait of ``ticket``, which ended without a grant."""
-        record = self._records.get(key)
-        if record is not None and _is_queued_with_ticket(record, ticket):
-            self._forget(key)
+    def forget_wait(self, key: str, fingerprint: bytes, ticket: int, now_ms: int) -> None:
+        """Let ``key`` be executed again if it belongs to the wait of ``ticket``, which failed."""
+        slot, number, record = self.find_slot(key, fingerprint, now_ms)
+        if _is_waiting(record if slot else self._records.get(key), key, ticket):
+            if slot:
+                self.store(key, fingerprint, None, now_ms, slot=slot, number=number)
+            else:
+                self._forget(key)
 
     def copy_records(self) -> list[KeyRecord]:
         """Return a copy of the records, oldest first."""
         return list(self._records.values())
 
-    def _forget(self, key: str) -> None:
-        record = self._records.pop(key, None)
+    def _forget(self, name: str) -> None:
+        record = self._records.pop(name, None)
         if record is not None:
-            self._bytes -= record.size
+            self._count_record(record, -1)
+
+    def _count_record(self, record: KeyRecord, sign: int) -> None:
+        """Add a record to the totals of the table and its identity, or with -1 subtract it."""
+        self._bytes += sign * record.size
+        if identity := record.fingerprint[REQUEST_DIGEST_BYTES:]:
+            usage = self._usage.get(identity) or self._usage.setdefault(identity, _IdentityUsage())
+            usage.count += sign
+            usage.size += sign * record.size
+            if not usage.count:
+                del self._usage[identity]
 
 
 def estimate_grant_bytes(request: msgspec.Struct, lock_count: int) -> int:
     """Return the maximum encoded size of a grant, in which each lease repeats the request."""
-    return lock_count * (len(_encoder.encode(request)) + _GRANT_OVERHEAD_BYTES)
+    return lock_count * (len(_encode(request)) + _GRANT_OVERHEAD_BYTES)
 
 
-def _is_queued_with_ticket(record: KeyRecord, ticket: int) -> bool:
-    return isinstance(record.outcome, Queued) and record.outcome.ticket == ticket
+def is_of_another_identity(record: KeyRecord | None, identity: bytes) -> bool:
+    return record is not None and record.fingerprint[REQUEST_DIGEST_BYTES:] not in {b"", identity}
+
+
+def _is_waiting(record: KeyRecord | None, key: str, ticket: int) -> bool:
+    """Return whether ``record`` is that of the request under ``key`` that waits with ``ticket``."""
+    if record is None or not isinstance(record.outcome, Queued):
+        return False
+    return (record.key, record.outcome.ticket) == (key, ticket)

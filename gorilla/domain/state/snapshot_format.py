@@ -19,7 +19,8 @@ So data of later levels is written in shapes that every release of this format v
 Access tokens have no such shape: a state that has any is written in format version 2, which
 releases without tokens reject immediately, naming the remedy. Likewise, every state of cluster
 version 3 is written in format version 3, the first with the sections and fields of level 3. Format
-version 4, for cluster version 4, adds fields to waiters, checkpoints, runs and work.
+version 4, for cluster version 4, adds fields to waiters, checkpoints, runs and work. Format version
+5 adds a slot and a number to idempotency keys.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -43,8 +44,9 @@ from gorilla.domain.state.results import Checkpoint, JobRun, RunHistory, RunInPr
 from gorilla.domain.state.timers import GapChange, GapEnds, LockDelay
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import ReplicatedStruct
+from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL
 
-SNAPSHOT_VERSION: Final = 4
+SNAPSHOT_VERSION: Final = 5
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
 _FORMAT_V3_FEATURE_LEVEL: Final = 3
@@ -229,7 +231,8 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         is_v3 = self.marks.cluster_version >= _FORMAT_V3_FEATURE_LEVEL
         yield self._encode_versioned_items(self.waiters)
         yield _encode_items(self.sessions)
-        yield _encode_items(self.keys)
+        has_slots = self.marks.cluster_version >= NUMBERED_REQUESTS_LEVEL
+        yield _encode_items(self.keys if has_slots else (astuple(one)[:-2] for one in self.keys))
         yield _encode_items(policy for policy in self.policies if not isinstance(policy, PolicyV3))
         yield _encode_sorted_items(self.cooling)
         yield _encode_items(map(_to_stored_event, self.events))
@@ -244,7 +247,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
 
     def _encode_versioned_items(self, items: Iterable[ReplicatedStruct]) -> Iterator[bytes | None]:
         """Like :func:`_encode_items`, but without the fields of later format versions."""
-        if self.format_version == SNAPSHOT_VERSION:
+        if self.format_version > _FORMAT_V3_FEATURE_LEVEL:
             return _encode_items(items)
         is_v3 = self.marks.cluster_version >= _FORMAT_V3_FEATURE_LEVEL
         return _encode_items(_fields_for_older_format(item, is_v3=is_v3) for item in items)

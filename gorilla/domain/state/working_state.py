@@ -47,7 +47,7 @@ from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.timers import ActiveGaps, LockDelays, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
 from gorilla.domain.state.waiters import Party, Waiter, WaitQueues, is_blocked, unblocked_waiters
-from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOBS_LEVEL, KEY_EXPIRY_LEVEL
+from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOBS_LEVEL
 
 _GET_CLAIM_DEADLINE: Final = attrgetter("claim_by_ms")
 
@@ -115,7 +115,7 @@ class WorkingState:
         self.access = AccessTokens(frozen.access)
         self.results = WorkResultStore(bounds, frozen.checkpoints, frozen.runs, frozen.work)
         self.keys = IdempotencyKeyStore(bounds, frozen.keys)
-        self.keys.expires_incrementally = self.cluster_version >= KEY_EXPIRY_LEVEL
+        self.keys.set_cluster_version(self.cluster_version)
         self.gaps = ActiveGaps(frozen.cooling, frozen.gap_changes)
         self.delays = LockDelays(frozen.delays)
         self.timers = Timers[tuple[int, int]]()
@@ -374,7 +374,7 @@ class WorkingState:
                     waiter.key, waiter.fingerprint, waiter.ticket, outcome, self.now_ms
                 )
             else:
-                self.keys.forget_wait(waiter.key, waiter.ticket)
+                self.keys.forget_wait(waiter.key, waiter.fingerprint, waiter.ticket, self.now_ms)
         self.turns.append(WaiterNotification(waiter.origin, waiter.ticket, waiter.secret, why))
 
     def reserve_wait_removal(self, waiter: Waiter) -> bool:

@@ -42,6 +42,7 @@ from gorilla.domain.versions import (
     ANY_LOCK_LEVEL,
     GAP_LIFT_AND_FORCE_ONE_LEVEL,
     JOBS_LEVEL,
+    KEPT_GROUP_SECRETS_LEVEL,
     OWNER_INSTANCES_LEVEL,
     WORK_RESULTS_LEVEL,
 )
@@ -383,16 +384,18 @@ class LockService(LockReader):
         *,
         ttl_ms: int,
         holder: str | None = None,
+        keeps_secret: bool = False,
         key: IdempotencyKey | None = None,
         is_gone: IsCallerGone | None = None,
     ) -> Outcome:
-        """Renew the lease that has this secret for ``ttl_ms`` from now, under a new secret.
+        """Renew the lease that has this secret for ``ttl_ms`` from now.
 
         Args:
             lock: The lock's name.
-            secret: The lease's current secret, which the renewal invalidates.
+            secret: The lease's current secret, which the renewal replaces.
             ttl_ms: As in :meth:`acquire`.
             holder: When given, the lease must be this holder's.
+            keeps_secret: Whether the secret stays instead, so that the renewal can be repeated.
             key: The idempotency key, if there is one.
             is_gone: As in :meth:`acquire`; if nothing is done, the old secret stays valid.
 
@@ -406,7 +409,9 @@ class LockService(LockReader):
         if not lock.isascii():
             lock = stored_name_for_secret(self.replica.table, lock, secret)
         capped_ms = min(ttl_ms, self._settings.max_timeout_ms)
-        command = Renew(lock, secret, self._make_secret(), capped_ms, holder)
+        command = Renew(
+            lock, secret, secret if keeps_secret else self._make_secret(), capped_ms, holder
+        )
         return await self._commands.submit(command, key, is_gone)
 
     async def release_all(
@@ -425,6 +430,7 @@ class LockService(LockReader):
         *,
         ttl_ms: int,
         holder: str | None = None,
+        keeps_secret: bool = False,
         key: IdempotencyKey | None = None,
         is_gone: IsCallerGone | None = None,
     ) -> Outcome:
@@ -432,7 +438,9 @@ class LockService(LockReader):
         if not has_secret_length(group):
             return NotFound()
         capped_ms = min(ttl_ms, self._settings.max_timeout_ms)
-        command = RenewAll(group, self._make_secret(), capped_ms, holder)
+        if keeps_secret:
+            await self._require_cluster_version(KEPT_GROUP_SECRETS_LEVEL)
+        command = RenewAll(group, group if keeps_secret else self._make_secret(), capped_ms, holder)
         return await self._commands.submit_if_supported(command, key, is_gone)
 
     async def group_locks(self, group: str) -> tuple[str, ...]:

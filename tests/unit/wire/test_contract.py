@@ -35,7 +35,7 @@ CODES_BY_STATUS = {
     404: "lock_not_found session_not_found checkpoint_not_found member_not_found not_found",
     405: "method_not_allowed",
     409: "lock_held not_owner timeout_too_short wait_timeout deadlock idempotency_conflict "
-    "mode_conflict wait_replaced cooling_down policy_refused change_refused "
+    "request_superseded mode_conflict wait_replaced cooling_down policy_refused change_refused "
     "holder_changed upgrade_unfinished token_exists already_done checkpoint_outdated",
     413: "body_too_large",
     415: "unsupported_media_type",

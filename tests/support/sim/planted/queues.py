@@ -139,7 +139,7 @@ def key_forgotten_at_take_over() -> AbstractContextManager[None]:
         self: Any, key: str, fingerprint: Any, ticket: int, outcome: Any, at: int
     ) -> None:
         if isinstance(outcome, TimedOut):
-            self.forget_wait(key, ticket)
+            self.forget_wait(key, fingerprint, ticket, at)
         else:
             settled(self, key, fingerprint, ticket, outcome, at)
 
