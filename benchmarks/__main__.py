@@ -2,7 +2,7 @@
 
 It starts three real nodes and a PostgreSQL for their history, as ``make run`` does, with their data
 in ``.gorilla``. One load process keeps one request in flight on each connection (the connections
-are spread over the nodes), and measures two things:
+are spread over the nodes). It sends what the Python client sends, and measures two things:
 
 ``acquire``  every request acquires a name that nobody has used: one write each.
 ``pair``     acquire, then release what was acquired: two writes, counted and timed as one.
@@ -29,6 +29,7 @@ connections share each sync. Figures from a busy machine, or from one whose disk
 import argparse
 import contextlib
 import json
+import os
 import statistics
 import subprocess
 import sys
@@ -42,6 +43,7 @@ from benchmarks.machine import cpu_s, description, fdatasync_ms
 from benchmarks.started import defer_interrupts, run_in_directory, say
 from tests.support.cluster.local_cluster import ROOT
 from tests.support.cluster.nodes import Nodes
+from tests.support.costs.requests import KEYS
 
 LOAD_S_MAX = 60.0
 HEADINGS = ("", "connections", "/s", "p50", "p99", "max", "errors", "CPU", "ceiling /s", "ratio")
@@ -50,6 +52,7 @@ HEADINGS = ("", "connections", "/s", "p50", "p99", "max", "errors", "CPU", "ceil
 def main() -> int:
     """Measure and print; returns the exit code."""
     arguments = parse()
+    os.environ["BENCH_KEYS"] = arguments.keys
     return run_in_directory(partial(measure, arguments.connections, arguments.seconds))
 
 
@@ -63,6 +66,7 @@ def parse() -> argparse.Namespace:
         "--connections", type=counts, default=[1, 8, 64], help="client counts, one run each: 1,8,64"
     )
     parser.add_argument("--seconds", type=float, default=5.0, help="length of a run (default 5)")
+    parser.add_argument("--keys", choices=KEYS, default="numbered", help="the idempotency keys")
     return parser.parse_args()
 
 

@@ -14,7 +14,6 @@ Both ways share the machine in one run, so the ratios say more than the figures.
 
 import argparse
 import http.client
-import json
 import statistics
 import sys
 import time
@@ -24,9 +23,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.machine import cpu_s, description, fdatasync_ms
+from benchmarks.sending import exchange
 from benchmarks.started import run_in_directory, say, started_nodes
 from gorilla.client import Client
 from tests.support.cluster.nodes import Nodes
+from tests.support.costs.requests import Request, Requests
 
 LEASE_S: Final = 3.0
 SETTLE_S: Final = 1.5
@@ -36,9 +37,6 @@ KEPT_S: Final = 4.0
 
 SINGLE: Final = "single"
 BATCH: Final = "batch"
-
-Operation = tuple[str, str, dict[str, object] | None]
-"""Method, path and body."""
 
 
 def main() -> int:
@@ -81,45 +79,27 @@ def operate(nodes: Nodes, locks: int, way: str) -> tuple[float, float]:
     """Acquire and release locks; return operations per second, and CPU seconds per 1,000."""
     connection = http.client.HTTPConnection("127.0.0.1", nodes.http[nodes.names[0]])
     ask = partial(send_as_batch if way == BATCH else send_singly, connection)
-    body = {"owner": "bench", "timeout": 60}
+    # The operations of a batch are in flight together, so each has a slot of its own.
+    threads = [Requests() for _ in range(locks)] if way == BATCH else [Requests()] * locks
     count, before_s, began_s = 0, nodes_cpu_s(nodes), time.perf_counter()
     while time.perf_counter() < began_s + 1.0:
-        given = ask([("POST", f"/api/v1/locks/bench-{n}", body) for n in range(locks)])
-        ask(
-            [
-                ("DELETE", f"/api/v1/locks/{lock['resource']}/{lock['token']}", None)
-                for lock in given
-            ]
-        )
+        given = ask([thread.acquire(f"bench-{n}") for n, thread in enumerate(threads)])
+        ask([threads[n].release(lock["resource"], lock["token"]) for n, lock in enumerate(given)])
         count += 2 * locks
     took_s = time.perf_counter() - began_s
     connection.close()
     return count / took_s, (nodes_cpu_s(nodes) - before_s) / count * 1_000
 
 
-def send_singly(connection: http.client.HTTPConnection, asked: Sequence[Operation]) -> list[Any]:
-    return [exchange(connection, *one) for one in asked]
+def send_singly(connection: http.client.HTTPConnection, asked: Sequence[Request]) -> list[Any]:
+    return [exchange(connection, one) for one in asked]
 
 
-def send_as_batch(connection: http.client.HTTPConnection, asked: Sequence[Operation]) -> list[Any]:
-    operations = [
-        {"method": method, "path": path, **({"body": body} if body else {})}
-        for method, path, body in asked
-    ]
-    answer = exchange(connection, "POST", "/api/v1/batch", {"operations": operations})
+def send_as_batch(connection: http.client.HTTPConnection, asked: Sequence[Request]) -> list[Any]:
+    operations = [request.as_operation() for request in asked]
+    answer = exchange(connection, Requests().build("POST", "batch", {"operations": operations}))
     assert all(result["status"] in {200, 204} for result in answer["results"]), answer
     return [result.get("body") for result in answer["results"]]
-
-
-def exchange(
-    connection: http.client.HTTPConnection, method: str, path: str, body: dict[str, object] | None
-) -> Any:
-    sent = None if body is None else json.dumps(body)
-    connection.request(method, path, sent, {"Content-Type": "application/json"})
-    answer = connection.getresponse()
-    content = answer.read()
-    assert answer.status in {200, 204}, content
-    return json.loads(content) if content else None
 
 
 def keep_alive(nodes: Nodes, locks: int, way: str) -> tuple[float, float]:

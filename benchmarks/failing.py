@@ -3,7 +3,6 @@
 import asyncio
 import base64
 import contextlib
-import os
 import secrets
 import signal
 import subprocess
@@ -14,10 +13,12 @@ from typing import Any, Final, Protocol
 
 import aiohttp
 
-from benchmarks.peers.clusters import ETCD_SETTINGS, etcd_commands
+from benchmarks.peers.clusters import etcd_commands
+from benchmarks.sending import send
 from benchmarks.started import defer_interrupts, started_nodes
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import until_states_equal
+from tests.support.costs.requests import Threads
 
 LEASE_S: Final = 600
 POLL_S: Final = 0.05
@@ -58,6 +59,7 @@ class Gorilla:
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
         self.names = nodes.names
+        self.threads = Threads()
         self.kill, self.start, self.signal = nodes.kill, nodes.start, nodes.signal
 
     async def leader(self) -> str:
@@ -68,18 +70,18 @@ class Gorilla:
         return leader
 
     async def cycle(self, session: aiohttp.ClientSession, name: str, succeeded: OnSuccess) -> None:
-        lock = f"{self.nodes.url(name)}/api/v1/locks/{secrets.token_hex(8)}"
-        async with session.post(lock, json={"owner": "bench", "timeout": 30}) as answer:
-            token = (await answer.json())["token"] if answer.status == 200 else None
-        if token is not None:
-            succeeded()
-            async with session.delete(f"{lock}/{token}") as answer:
-                if answer.status == 204:
+        url, lock = self.nodes.url(name), secrets.token_hex(8)
+        with self.threads.borrow() as requests:
+            status, grant = await send(session, requests.acquire(lock, timeout=30), url)
+            if status == 200:
+                succeeded()
+                status, _ = await send(session, requests.release(lock, grant["token"]), url)
+                if status == 204:
                     succeeded()
 
 
 class Etcd:
-    """Nodes of etcd with default settings, used through its JSON gateway."""
+    """Nodes of etcd with default settings; its JSON gateway is fast enough to time an outage."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -94,7 +96,6 @@ class Etcd:
         with (self.directory / "log").open("ab") as log, defer_interrupts():
             self.processes[name] = subprocess.Popen(
                 self.commands[name],
-                env=os.environ | ETCD_SETTINGS,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

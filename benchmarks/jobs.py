@@ -20,6 +20,7 @@ from benchmarks.overviews import HealthProbe, MeasuredNode
 from benchmarks.restart import status, until
 from benchmarks.started import run_in_directory
 from tests.support.cluster.nodes import Nodes
+from tests.support.costs.requests import Request, Requests
 
 ZONES: Final = ("Europe/Berlin", "America/New_York", "UTC")
 PER_BATCH: Final = 100
@@ -49,9 +50,10 @@ def measure_all(jobs: int, runs: int, directory: Path) -> None:
         port, pid = nodes.http[name], nodes.processes[name].pid
         until(lambda: status(port, "/_ready") == 200, nodes)
         node, empty_mb, empty_s = MeasuredNode(port, pid), _resident_mb(pid), cpu_s(pid)
+        threads = [Requests() for _ in range(PER_BATCH)]
         for days_ago in reversed(range(runs)):
             for first in range(0, jobs, PER_BATCH):
-                _run(node, range(first, min(jobs, first + PER_BATCH)), days_ago)
+                _run(node, threads, range(first, min(jobs, first + PER_BATCH)), days_ago)
         run_ms = (cpu_s(pid) - empty_s) * 1_000 / (jobs * runs)
         print(f"\n{jobs:,} jobs with {runs} runs each: CPU {run_ms:.2f} ms for a run")
         time.sleep(IDLE_S)  # the node stores its snapshot, and judges the last runs
@@ -65,39 +67,35 @@ def measure_all(jobs: int, runs: int, directory: Path) -> None:
         node.measure("a team's problems", "/api/v1/jobs?prefix=team-0/&state=problem", ROUNDS)
         node.measure("the worst 100", "/api/v1/jobs", ROUNDS)
         node.measure("overview", "/api/v1/overview", ROUNDS, node.change)
-        print(msgspec.json.decode(node.ask("GET", "/api/v1/jobs?limit=1"))["counts"])
+        print(msgspec.json.decode(node.get("/api/v1/jobs?limit=1"))["counts"])
     finally:
         nodes.close()
 
 
-def _run(node: MeasuredNode, numbers: range, days_ago: int) -> None:
+def _run(node: MeasuredNode, threads: list[Requests], numbers: range, days_ago: int) -> None:
     """Let each of these jobs run once."""
     now = datetime.now(UTC)
+    jobs = {number: f"team-{number % 20}%2Fjob-{number}" for number in numbers}
     starts = [
-        {
-            "method": "POST",
-            "path": f"/api/v1/locks/team-{number % 20}%2Fjob-{number}",
-            "body": {
-                "owner": f"deploy@worker-{number % 50}.example.org/{number + days_ago}-9f3a61c2",
-                "timeout": 60,
-                "schedule": f"{number % 60} {number // 60 % 24} * * *",
-                "timeZone": ZONES[number // 1_440 % len(ZONES)],
-                "startedAt": (now - timedelta(days_ago + 2 * (number % 10 == 0))).isoformat(),
-            },
-        }
-        for number in numbers
+        threads[number % PER_BATCH].acquire(
+            job,
+            owner=f"deploy@worker-{number % 50}.example.org/{number + days_ago}-9f3a61c2",
+            schedule=f"{number % 60} {number // 60 % 24} * * *",
+            timeZone=ZONES[number // 1_440 % len(ZONES)],
+            startedAt=(now - timedelta(days_ago + 2 * (number % 10 == 0))).isoformat(),
+        )
+        for number, job in jobs.items()
     ]
     releases = [
-        {"method": "DELETE", "path": f"{start['path']}/{grant['token']}?exitCode=0"}
-        for start, grant in zip(starts, _batch(node, starts), strict=True)
+        threads[number % PER_BATCH].release_at(f"locks/{job}/{grant['token']}?exitCode=0")
+        for (number, job), grant in zip(jobs.items(), _batch(node, starts), strict=True)
         if "token" in grant  # at a change of summer time, two starts may have one due time
     ]
     _batch(node, releases)
 
 
-def _batch(node: MeasuredNode, operations: list[Any]) -> list[Any]:
-    response = msgspec.json.decode(node.ask("POST", "/api/v1/batch", {"operations": operations}))
-    bodies = [result.get("body") or {} for result in response["results"]]
+def _batch(node: MeasuredNode, requests: list[Request]) -> list[Any]:
+    bodies = [result.get("body") or {} for result in node.send_batch(requests)]
     assert all(body.get("code") in {None, "already_done"} for body in bodies), bodies
     return bodies
 

@@ -1,9 +1,10 @@
 """The load generator: a separate process that shares only processor time with the nodes.
 
 ``python -m benchmarks.load MODE CONNECTIONS SECONDS HOST:PORT…`` keeps one request in flight on
-every connection and prints one JSON document. It speaks just enough HTTP for these responses,
-because a client library would cost more than the server. ``BENCH_TOKEN`` is sent as a bearer token,
-and with ``BENCH_CA_FILE`` the connections use TLS.
+every connection and prints one JSON document. It sends the Python client's requests, but speaks
+just enough HTTP for their responses, because a client library would cost more than the server.
+``BENCH_TOKEN`` is sent as a bearer token, with ``BENCH_CA_FILE`` the connections use TLS, and
+``BENCH_KEYS`` may be ``plain`` or ``none``.
 """
 
 import asyncio
@@ -19,13 +20,15 @@ from typing import cast
 import uvloop
 from typing_extensions import override
 
+from tests.support.costs.requests import Keys, Requests
+
 MODES = ("acquire", "pair")
 WARM_UP_S = 0.5
 LATE_S_MAX = 10.0
 """How long after the end an answer is waited for."""
 
-_TOKEN = os.environ.get("BENCH_TOKEN")
-HEAD = f"Authorization: Bearer {_TOKEN}\r\n".encode() if _TOKEN else b""
+TOKEN = os.environ.get("BENCH_TOKEN", "")
+KEYS = cast("Keys", os.environ.get("BENCH_KEYS", "numbered"))
 
 
 @dataclass
@@ -46,7 +49,7 @@ class Connection(asyncio.Protocol):
     def __init__(self, run: "Run", number: int) -> None:
         self.run = run
         self.name = f"{run.prefix}-{number}"
-        self.owner = number
+        self.requests = Requests(KEYS, TOKEN)
         self.count = 0
         self.buffer = b""
         self.asked_s = 0.0
@@ -71,20 +74,13 @@ class Connection(asyncio.Protocol):
             return
         self.count += 1
         self.is_releasing = False
-        body = b'{"owner":"o%d","timeout":600}' % self.owner
+        request = self.requests.acquire(f"{self.name}-{self.count}", timeout=600).encode()
         self.asked_s = time.perf_counter()
-        self.transport.write(
-            b"POST /api/v1/locks/%s-%d HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n%b"
-            b"Content-Length: %d\r\n\r\n%s"
-            % (self.name.encode(), self.count, HEAD, len(body), body)
-        )
+        self.transport.write(request)
 
-    def release(self, token: bytes) -> None:
+    def release(self, token: str) -> None:
         self.is_releasing = True
-        self.transport.write(
-            b"DELETE /api/v1/locks/%s-%d/%s HTTP/1.1\r\nHost: x\r\n%b\r\n"
-            % (self.name.encode(), self.count, token, HEAD)
-        )
+        self.transport.write(self.requests.release(f"{self.name}-{self.count}", token).encode())
 
     @override
     def data_received(self, data: bytes) -> None:
@@ -112,7 +108,7 @@ class Connection(asyncio.Protocol):
             self.run.errors += 1
             self.acquire()
         elif self.run.mode == "pair" and not self.is_releasing:
-            self.release(json.loads(body)["token"].encode())
+            self.release(json.loads(body)["token"])
         else:
             now_s = time.perf_counter()
             if self.asked_s >= self.run.begins_s:

@@ -17,15 +17,15 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final
-
-import msgspec
+from typing import Any, Final
 
 from benchmarks.machine import cpu_s, description
 from benchmarks.restart import ANSWER_S_MAX, POLL_S, status, until
+from benchmarks.sending import exchange
 from benchmarks.started import run_in_directory, say
 from tests.support.cluster.filled import fill
 from tests.support.cluster.nodes import Nodes
+from tests.support.costs.requests import Request, Requests
 
 ROUNDS: Final = 200
 
@@ -69,21 +69,24 @@ class MeasuredNode:
         self._port = port
         self._pid = pid
         self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=ANSWER_S_MAX)
+        self._requests = Requests()
 
-    def ask(self, method: str, path: str, body: object = None) -> bytes:
-        sent = None if body is None else msgspec.json.encode(body)
-        self._connection.request(method, path, sent, {"Content-Type": "application/json"})
-        answer = self._connection.getresponse()
-        content = answer.read()
-        assert answer.status < 300, content
+    def get(self, path: str) -> bytes:
+        self._connection.request("GET", path)
+        response = self._connection.getresponse()
+        content = response.read()
+        assert response.status < 300, content
         return content
+
+    def send_batch(self, requests: list[Request]) -> list[Any]:
+        """Send requests as one batch, and return their results."""
+        body = {"operations": [request.as_operation() for request in requests]}
+        return exchange(self._connection, self._requests.build("POST", "batch", body))["results"]
 
     def change(self) -> None:
         """Acquire a lock and release it."""
-        lock = msgspec.json.decode(
-            self.ask("POST", "/api/v1/locks/bench", {"owner": "bench", "timeout": 60})
-        )
-        self.ask("DELETE", f"/api/v1/locks/bench/{lock['token']}")
+        grant = exchange(self._connection, self._requests.acquire("bench"))
+        exchange(self._connection, self._requests.release("bench", grant["token"]))
 
     def measure(
         self, what: str, path: str, rounds: int, between: Callable[[], None] = lambda: None
@@ -93,7 +96,7 @@ class MeasuredNode:
             for _ in range(rounds):
                 between()
                 before_s, started_s = cpu_s(self._pid), time.monotonic()
-                self.ask("GET", path)
+                self.get(path)
                 answers_s.append(time.monotonic() - started_s)
                 spent_s.append(cpu_s(self._pid) - before_s)
         print(

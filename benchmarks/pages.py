@@ -21,11 +21,12 @@ from typing import Final
 import aiohttp
 
 from benchmarks.machine import cpu_s, description
+from benchmarks.sending import send
 from benchmarks.started import run_in_directory, say
 from tests.support.cluster.filled import fill
 from tests.support.cluster.nodes import Nodes
+from tests.support.costs.requests import Requests
 from tests.support.dashboard.browser import Page, browser_page
-from tests.support.dashboard.cases import ask
 
 PHASE_S: Final = 15.0
 SETTLING_S: Final = 5.0
@@ -93,10 +94,12 @@ async def changing(url: str) -> AsyncIterator[None]:
     """Acquire a lock and release it once a second."""
 
     async def change() -> None:
-        while True:
-            lock = await ask(url, "POST", "locks/bench", owner="bench", timeout=60)
-            await ask(url, "DELETE", f"locks/bench/{lock['token']}")
-            await asyncio.sleep(1)
+        requests = Requests()
+        async with aiohttp.ClientSession(url) as session:
+            while True:
+                _, grant = await send(session, requests.acquire("bench"))
+                await send(session, requests.release("bench", grant["token"]))
+                await asyncio.sleep(1)
 
     task = asyncio.create_task(change())
     try:

@@ -27,9 +27,11 @@ import uvloop
 from benchmarks.__main__ import child
 from benchmarks.machine import cpu_s, description
 from benchmarks.pages import count_responses
+from benchmarks.sending import send
 from benchmarks.started import run_in_directory, say
 from tests.support.cluster.filled import fill
 from tests.support.cluster.nodes import Nodes
+from tests.support.costs.requests import Requests, Threads
 
 SETTLING_S: Final = 5.0
 REDRAW_S, CALM_S = 2.0, 5.0
@@ -109,25 +111,25 @@ async def measure(nodes: Nodes, rate: int, seconds: float) -> str:
 async def change(session: aiohttp.ClientSession, rate: int, seconds: float) -> list[float | None]:
     """Acquire and release ``rate`` locks a second, and return each acquire's latency."""
     count = max(1, round(rate * seconds))
-    began_s = time.monotonic()
+    began_s, threads = time.monotonic(), Threads()
 
     async def one(number: int) -> float | None:
         await asyncio.sleep(began_s + number / rate - time.monotonic())
-        return await cycle(session, number)
+        with threads.borrow() as requests:
+            return await cycle(session, requests, f"bench-{number}")
 
     return await asyncio.gather(*map(one, range(count)))
 
 
-async def cycle(session: aiohttp.ClientSession, number: int) -> float | None:
+async def cycle(session: aiohttp.ClientSession, requests: Requests, lock: str) -> float | None:
     """Acquire a lock and release it; returns how long it took to get it (seconds)."""
-    path, began_s = f"/api/v1/locks/bench-{number}", time.monotonic()
-    async with session.post(path, json={"owner": "bench", "timeout": 60}) as answer:
-        lock = await answer.json()
-        if answer.status == OVERLOADED:
-            return None
+    began_s = time.monotonic()
+    status, grant = await send(session, requests.acquire(lock))
+    if status == OVERLOADED:
+        return None
     taken_s = time.monotonic() - began_s
-    async with session.delete(f"{path}/{lock['token']}") as answer:
-        assert answer.status < 300, await answer.text()
+    status, problem = await send(session, requests.release(lock, grant["token"]))
+    assert status < 300, problem
     return taken_s
 
 

@@ -23,6 +23,7 @@ import statistics
 from collections.abc import Sequence
 
 from gorilla.config.sections import ConsensusSection
+from tests.support.costs.callers import ShippedCaller
 from tests.support.virtual.callers import Caller, leader
 from tests.support.virtual.machines import Machine
 from tests.support.virtual.nodes import VirtualCluster
@@ -71,7 +72,7 @@ class Clients:
     def __init__(self, cluster: VirtualCluster) -> None:
         self._cluster = cluster
         self._callers = {
-            region: Caller(cluster.machine(f"{region} client"), f"client in {region}")
+            region: ShippedCaller(cluster.machine(f"{region} client"), f"client in {region}")
             for region in REGIONS
         }
         for region, caller in self._callers.items():
@@ -111,7 +112,7 @@ class Clients:
             return began_s
 
         async def wait() -> float:
-            _, lease = await second.acquire("wanted", wait=30)
+            _, lease = await second.acquire("wanted", wait_s=30)
             had_s = second.machine.now
             await second.release("wanted", lease["token"])
             return had_s
@@ -125,7 +126,7 @@ class Survivor:
     """A client that acquires one lock after the other, and notes when it had success."""
 
     def __init__(self, machine: Machine, region: str) -> None:
-        self._caller, self._region = Caller(machine, f"client in {region}"), region
+        self._caller, self._region = ShippedCaller(machine, f"survivor in {region}"), region
         self._successes_s: list[float] = []
         machine.begin(self._work())
 

@@ -1,5 +1,6 @@
 """Three real nodes to measure, on the disk where ``make run`` keeps its data."""
 
+import argparse
 import asyncio
 import contextlib
 import os
@@ -15,9 +16,9 @@ from tests.support.cluster.nodes import Nodes
 
 
 @contextlib.contextmanager
-def working_directory() -> Iterator[Path]:
-    """A directory on the disk where ``make run`` keeps its data, gone afterwards."""
-    parent = ROOT / ".gorilla"
+def working_directory(parent: Path | None = None) -> Iterator[Path]:
+    """A directory in ``parent``, or where ``make run`` keeps its data; gone afterwards."""
+    parent = parent or ROOT / ".gorilla"
     parent.mkdir(exist_ok=True)
     made = Path(tempfile.mkdtemp(prefix=f"bench-{os.getpid()}-", dir=parent))
     made.chmod(0o755)  # for root, PostgreSQL runs under another account
@@ -27,10 +28,21 @@ def working_directory() -> Iterator[Path]:
         shutil.rmtree(made)
 
 
-def run_in_directory(measure: Callable[[Path], None]) -> int:
+def add_directory_option(parser: argparse.ArgumentParser) -> None:
+    """Add ``--directory``, which chooses the disk that is measured."""
+
+    def directory(text: str) -> Path:
+        if not Path(text).is_dir():
+            raise argparse.ArgumentTypeError(f"there is no directory {text}")
+        return Path(text).resolve()
+
+    parser.add_argument("--directory", type=directory, help="for all data (default .gorilla/)")
+
+
+def run_in_directory(measure: Callable[[Path], None], parent: Path | None = None) -> int:
     """Measure in a working directory; returns the exit code, also after Ctrl-C."""
     try:
-        with working_directory() as directory:
+        with working_directory(parent) as directory:
             measure(directory)
     except KeyboardInterrupt:
         say("interrupted")

@@ -29,6 +29,7 @@ class Program(NamedTuple):
         conda: Its package in conda-forge, if there is one.
         aliases: Its other names.
         unpacks: Whether Debian's package is small, and works when it is only unpacked.
+        suite: The release of Debian to unpack it from, if the machine's may be too old.
         since: The minimum version.
         is_long: Whether only the tests of ``make ci-long`` need it.
 
@@ -38,6 +39,7 @@ class Program(NamedTuple):
     conda: str | None = None
     aliases: tuple[str, ...] = ()
     unpacks: bool = False
+    suite: str | None = None
     since: tuple[int, ...] = ()
     is_long: bool = False
 
@@ -49,6 +51,10 @@ PROGRAMS: Final = {
     "chromium": Program("chromium", aliases=("chromium-browser", "google-chrome")),
     "curl": Program("curl", "curl"),
     "etcd": Program("etcd-server", "etcd", is_long=True),
+    # The peer of the benchmarks; conda-forge and Debian 12 have only 3.4.
+    "etcd-3.5": Program(
+        "etcd-server", aliases=("etcd",), unpacks=True, suite="trixie", since=(3, 5), is_long=True
+    ),
     "fish": Program("fish", "fish"),
     "git": Program("git", "git"),
     "haproxy": Program("haproxy", unpacks=True),

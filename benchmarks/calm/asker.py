@@ -5,6 +5,8 @@ from typing import cast
 
 from typing_extensions import override
 
+from tests.support.costs.requests import Requests
+
 
 class HttpConnection(asyncio.Protocol):
     """One HTTP connection with at most one request in flight."""
@@ -12,6 +14,7 @@ class HttpConnection(asyncio.Protocol):
     def __init__(self) -> None:
         self.answer: asyncio.Future[tuple[int, bytes]] | None = None
         self.buffer = b""
+        self.requests = Requests()
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

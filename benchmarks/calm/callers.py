@@ -9,6 +9,8 @@ from contextlib import asynccontextmanager
 from typing import Any, Final
 
 from benchmarks.calm.asker import HttpConnection
+from gorilla.client.core.retry import LOCK_WAIT_S_MIN
+from gorilla.client.settings import LONG_POLL_S_DEFAULT
 from tests.support.cluster.nodes import Nodes
 
 OPENED_A_SECOND: Final = 2_000
@@ -44,8 +46,7 @@ async def connect_to(address: Address) -> HttpConnection:
 
 async def acquire(asker: HttpConnection, lock: str, owner: str, wait_s: int) -> tuple[str, str]:
     """Acquire a lock with a wait; return the code of a refusal, or "granted" and the token."""
-    body = {"owner": owner, "timeout": 60, "wait": wait_s}
-    status, document = await _post(asker, f"locks/{lock}", body)
+    status, document = await _wait(asker, f"locks/{lock}", wait_s, owner=owner)
     return ("granted", document["token"]) if status == 200 else (document["code"], "")
 
 
@@ -53,8 +54,7 @@ async def acquire_several(
     asker: HttpConnection, route: str, locks: list[str], owner: str, wait_s: int
 ) -> tuple[str, str]:
     """Like :func:`acquire`, at ``any-lock`` or ``locks``; return the release path as well."""
-    body = {"resources": locks, "owner": owner, "timeout": 600, "wait": wait_s}
-    status, document = await _post(asker, route, body)
+    status, document = await _wait(asker, route, wait_s, resources=locks, owner=owner, timeout=600)
     if status != 200:
         return document["code"], ""
     if "group" in document:
@@ -62,11 +62,18 @@ async def acquire_several(
     return "granted", f"locks/{document['resource']}/{document['token']}"
 
 
-async def _post(asker: HttpConnection, route: str, fields: object) -> tuple[int, Any]:
-    body = json.dumps(fields)
-    head = f"POST /api/v1/{route} HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
-    status, answer = await asker.ask(f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode())
-    return status, json.loads(answer)
+async def _wait(
+    asker: HttpConnection, route: str, wait_s: float, **fields: object
+) -> tuple[int, Any]:
+    """Acquire as the client does: in long polls, of which all but the last keep the place."""
+    until_s = time.monotonic() + wait_s
+    while True:
+        request = asker.requests.acquire_at(route, wait_s, **fields)
+        status, content = await asker.ask(request.encode())
+        document = json.loads(content)
+        if document.get("code") != "wait_timeout" or wait_s <= LONG_POLL_S_DEFAULT:
+            return status, document
+        wait_s = max(LOCK_WAIT_S_MIN, until_s - time.monotonic())
 
 
 async def release(asker: HttpConnection, lock: str, token: str) -> int:
@@ -75,8 +82,7 @@ async def release(asker: HttpConnection, lock: str, token: str) -> int:
 
 
 async def delete(asker: HttpConnection, path: str) -> int:
-    request = f"DELETE /api/v1/{path} HTTP/1.1\r\nHost: x\r\n\r\n"
-    return (await asker.ask(request.encode()))[0]
+    return (await asker.ask(asker.requests.release_at(path).encode()))[0]
 
 
 async def paced(count: int, seconds: float) -> AsyncIterator[int]:

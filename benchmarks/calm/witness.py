@@ -90,13 +90,13 @@ class Witness:
 
     async def use(self, number: int) -> None:
         """Acquire and release one lock again and again, as somebody else would."""
-        asker, path = await self.connected(), f"/api/v1/locks/unrelated-{secrets.token_hex(4)}"
+        asker, lock = await self.connected(), f"unrelated-{secrets.token_hex(4)}"
         due_s = time.perf_counter() + number * CYCLE_S / CLIENTS_EACH
         while not self.stop.is_set():
             await asyncio.sleep(max(0.0, due_s - time.perf_counter()))
             try:
                 async with asyncio.timeout(ANSWER_S_MAX):
-                    await self.cycle(asker, path, due_s)
+                    await self.cycle(asker, lock, due_s)
             except OSError:
                 self.seen.failed += 1
                 asker.transport.close()
@@ -104,17 +104,15 @@ class Witness:
             due_s += CYCLE_S
         asker.transport.close()
 
-    async def cycle(self, asker: HttpConnection, path: str, due_s: float) -> None:
-        body = b'{"owner":"unrelated","timeout":30}'
-        head = f"POST {path} HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
-        length = f"Content-Length: {len(body)}\r\n\r\n"
-        status, answer = await asker.ask(f"{head}{length}".encode() + body)
+    async def cycle(self, asker: HttpConnection, lock: str, due_s: float) -> None:
+        request = asker.requests.acquire(lock, owner="unrelated", timeout=30)
+        status, answer = await asker.ask(request.encode())
         if status != 200:
             self.seen.refused += 1
             return
         self.seen.acquires_ms.append((time.perf_counter() - due_s) * 1e3)
         token = json.loads(answer)["token"]
-        await asker.ask(f"DELETE {path}/{token} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+        await asker.ask(asker.requests.release(lock, token).encode())
 
 
 async def watch(what: str, addresses: list[str]) -> Observations:

@@ -27,6 +27,7 @@ from pathlib import Path
 from benchmarks.machine import description
 from benchmarks.overload.crowd import Crowd
 from benchmarks.started import run_in_directory, started_nodes
+from tests.support.costs.requests import KEYS
 
 STEADY_CLIENTS = 64
 STEADY_TIMEOUT_S = 10.0
@@ -87,7 +88,9 @@ class Bench:
 def measure(arguments: argparse.Namespace, directory: Path) -> None:
     print(description(), flush=True)
     with started_nodes(directory, arguments.nodes) as nodes:
-        bench = Bench(Crowd(directory, list(nodes.http.values()), arguments.seconds))
+        bench = Bench(
+            Crowd(directory, list(nodes.http.values()), arguments.seconds, arguments.keys)
+        )
         print(f"\n{'':18} cycles/s        refused  given up  errors    health        held up")
         bench.load("at its best", STEADY_CLIENTS, 0, STEADY_TIMEOUT_S)
         for times in arguments.rate:
@@ -120,6 +123,7 @@ def main() -> int:
     parser.add_argument("--crowd", type=counts, default=[4_000])
     parser.add_argument("--patience", type=float, default=0.4)
     parser.add_argument("--seconds", type=float, default=8.0)
+    parser.add_argument("--keys", choices=KEYS, default="numbered")
     return run_in_directory(partial(measure, parser.parse_args()))
 
 

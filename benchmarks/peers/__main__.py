@@ -1,10 +1,15 @@
 """Compares Gorilla's acquire-release rate with etcd and ZooKeeper, three durable nodes each.
 
 Gorilla runs as under ``make run``: with a durable PostgreSQL, to which it writes the history. The
-load is a small C program that speaks each service's own protocol: REST to Gorilla and to the JSON
-gateway of etcd, and to ZooKeeper the recipe of its manual. The leases of etcd and the sessions of
-ZooKeeper are opened before a run and closed after it. Clients are spread over the nodes, followers
-first, so a single client is at a follower in every service.
+load is a small C program that speaks each service's own protocol. Gorilla gets the requests of its
+Python client; etcd (3.5 or later) gets the calls of its own Mutex over gRPC, and for one lock those
+of its Lock service, which runs that Mutex in the node; ZooKeeper gets the recipe of its manual. The
+leases of etcd and the sessions of ZooKeeper are opened before a run and closed after it. Clients
+are spread over the nodes, followers first, so a single client is at a follower in every service.
+
+The services ``unkeyed`` and ``plain`` are further clusters of Gorilla, whose requests have no
+idempotency keys, or plain keys. Those fill the table after about 200,000 cycles, and runs that are
+refused for that are left out; so measure ``plain`` in few and short runs.
 
 ``own``       each client has its own lock.
 ``one-lock``  all clients want the same lock, and wait for it.
@@ -21,7 +26,7 @@ written and the service has come to rest.
 A round has two runs for each service and load. The first gives the rate: each client begins its
 next cycle (acquire, then release) at once. The second gives the p99 at half the rate of the slowest
 service, counted from when a cycle was due, so a stall also counts for every cycle that it delays.
-The default takes about 25 minutes. The output is Markdown.
+The default takes about 30 minutes. The output is Markdown.
 """
 
 import argparse
@@ -37,16 +42,16 @@ from benchmarks.__main__ import counts
 from benchmarks.machine import description, fdatasync_ms
 from benchmarks.peers import relay
 from benchmarks.peers.bench import Bench
-from benchmarks.peers.clusters import NODES, Service, etcd, gorilla, zookeeper
+from benchmarks.peers.clusters import NODES, Service, etcd, find_etcd, gorilla, zookeeper
+from benchmarks.peers.generator import compile_generator
 from benchmarks.peers.plot import plot
 from benchmarks.peers.report import TITLES, Report
 from benchmarks.peers.results import Kind, Load, Note, Results
 from benchmarks.programs import compiled
-from benchmarks.started import run_in_directory, say
+from benchmarks.started import add_directory_option, run_in_directory, say
 from tests.support.tree import ROOT
 
-LOAD_SOURCES = [Path(__file__).with_name(name) for name in ("load.c", "rest.c", "zookeeper.c")]
-DEFAULT_SERVICES = ("gorilla", "etcd", "zookeeper")
+DEFAULT_SERVICES = ("gorilla", "unkeyed", "etcd", "zookeeper")
 WARM_UP_S, ZOOKEEPER_WARM_UP_S = 10.0, 180.0
 DELAY_MS_MAX = 100.0
 
@@ -58,11 +63,13 @@ def main() -> int:
     if arguments.report:
         publish(results, arguments.plot)
         return 0
+    if "etcd" in arguments.services:
+        find_etcd()
     results.path.parent.mkdir(parents=True, exist_ok=True)
     results.path.touch()
     say(f"raw results go to {results.path}")
     try:
-        return run_in_directory(partial(measure, arguments, results))
+        return run_in_directory(partial(measure, arguments, results), arguments.directory)
     finally:
         publish(results, arguments.plot)
 
@@ -76,7 +83,7 @@ def publish(results: Results, plot_file: Path | None) -> None:
 
 def measure(arguments: argparse.Namespace, results: Results, directory: Path) -> None:
     results.add(Note(f"{description()}; fdatasync {fdatasync_ms(directory):.2f} ms (median)."))
-    program = compiled(directory / "load", LOAD_SOURCES, with_tls="secured" in arguments.services)
+    program = compile_generator(directory, with_tls="secured" in arguments.services)
     loads = [Load("own", clients) for clients in arguments.clients]
     loads += [Load("one-lock", clients) for clients in arguments.contenders]
     if loads := [load for load in loads if load.kind in arguments.loads]:
@@ -104,6 +111,8 @@ def start_services(
         "zookeeper": zookeeper,
         "secured": partial(gorilla, is_secured=True),
         "gorilla": gorilla,
+        "unkeyed": partial(gorilla, keys="none"),
+        "plain": partial(gorilla, keys="plain"),
         "before": partial(gorilla, tree=arguments.before and arguments.before.resolve()),
     }
     services = {}
@@ -167,6 +176,7 @@ def build_parser() -> argparse.ArgumentParser:
     raw = ROOT / ".gorilla" / time.strftime("peers-%Y%m%d-%H%M%S.jsonl")
     add("--raw", type=Path, default=raw, help="a new file for raw results (default in .gorilla/)")
     add("--report", type=Path, help="measure nothing: print and plot this file of raw results")
+    add_directory_option(parser)
     return parser
 
 

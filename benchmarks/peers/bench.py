@@ -1,7 +1,6 @@
 """Loads the running services alternately, and checks and records each run."""
 
 import json
-import os
 import subprocess
 import time
 from collections.abc import Collection
@@ -10,15 +9,18 @@ from pathlib import Path
 
 from benchmarks.machine import family_cpu_s
 from benchmarks.peers.clusters import Service
+from benchmarks.peers.generator import generator_command, generator_environment
 from benchmarks.peers.relay import direct_connections
 from benchmarks.peers.report import TITLES
 from benchmarks.peers.results import Load, Note, Results, Run
 from benchmarks.peers.warm_up import COMPARED, warm_up
 from benchmarks.started import say
+from gorilla.wire.problems import ProblemCode
 
 LOAD_S_MAX = 60.0
 PACE_PART = 0.5
 ATTEMPTS_MAX = 3
+QUOTA_CODE = ProblemCode.QUOTA_EXCEEDED.value
 ONE_WAY_TRIPS_MIN = 4
 """A cycle is two writes, and each needs at least a round trip between two nodes."""
 
@@ -75,19 +77,25 @@ class Bench:
     def compare(self, load: Load, paced: Collection[str]) -> None:
         """Measure every service's rate, then the latency of ``paced`` at a rate that all
         sustain."""
-        pace = PACE_PART * min(self.turn(name, load).rate for name in self.services)
-        for name in self.services:
+        runs = {name: run for name in self.services if (run := self.turn(name, load))}
+        for name in runs:
             if name in paced:
-                self.turn(name, load, pace)
+                self.turn(name, load, PACE_PART * min(run.rate for run in runs.values()))
 
-    def turn(self, name: str, load: Load, pace: float = 0.0) -> Run:
-        """Measure and record one run; a run between zones is repeated if the leader changed."""
+    def turn(self, name: str, load: Load, pace: float = 0.0) -> Run | None:
+        """Measure and record one run; a run between zones is repeated if the leader changed.
+
+        Returns None if plain keys have filled the table: the run would time only refusals.
+        """
         service = self.services[name]
         for _ in range(ATTEMPTS_MAX):
             ports = service.followers_first()
             run = self.observe(name, load, ports, pace)
             is_valid = load.kind != "zones" or service.followers_first() == ports
             self.rest(name)
+            if service.keys == "plain" and QUOTA_CODE in run.refusals:
+                self.note(name, f"no figure for {load.label}, because the table of keys was full")
+                return None
             if is_valid:
                 self.results.add(run)
                 figure = f"p99 {run.p99_ms:.1f} ms" if pace else f"{run.rate:,.0f} a second"
@@ -106,11 +114,11 @@ class Bench:
         before_s, began_s = family_cpu_s(others), time.monotonic()
         run = self.run_load(name, load, ports, self.seconds, pace)
         run.others_cpu = (family_cpu_s(others) - before_s) / (time.monotonic() - began_s)
-        if not run.count:
+        if not run.count and QUOTA_CODE not in run.refusals:
             raise SystemExit(f"{name} completed no cycle: use a quiet machine, or more --seconds")
         if service.commit_index:
             run.entries = service.commit_index() - first_index
-        if service.relay:
+        if service.relay and run.count:
             traffic = service.relay.set_delay(load.delay_ms)
             run.relayed_chunks, run.relayed_ms = traffic.chunks, traffic.held_ms
             check_relayed(service, run)
@@ -131,13 +139,11 @@ class Bench:
     def run_load(
         self, name: str, load: Load, ports: list[int], seconds: float, pace: float = 0.0
     ) -> Run:
-        """Run the load program to its end; its clients take the ports in turn."""
+        """Run the load program to its end."""
         service = self.services[name]
-        lock = "ONE" if load.kind == "one-lock" else "OWN"
-        arguments = [service.protocol, load.clients, seconds, f"{pace:.3f}", lock, *ports]
         ended = subprocess.run(
-            [self.program, *map(str, arguments)],
-            env={**os.environ, "LOAD_TOKEN": service.token} if service.token else None,
+            generator_command(self.program, service.protocol, load, ports, seconds, pace),
+            env=generator_environment(load, service.keys, service.token),
             check=True,
             stdout=subprocess.PIPE,
             text=True,

@@ -1,7 +1,6 @@
 """Three nodes of each service, as its own manual starts them, with their data on one disk."""
 
 import contextlib
-import os
 import re
 import shutil
 import socket
@@ -21,11 +20,12 @@ from benchmarks.started import defer_interrupts
 from gorilla.client import Client
 from tests.support.cluster.local_cluster import ROOT, free_ports
 from tests.support.cluster.nodes import Nodes
+from tests.support.costs.requests import Keys
 from tests.support.security.certificates import Certificates
+from tools.programs import find
 
 NODES = 3
 READY_S_MAX = 60.0
-ETCD_SETTINGS = {"ETCD_UNSUPPORTED_ARCH": "arm64"} if os.uname().machine == "aarch64" else {}
 ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
 
 
@@ -48,6 +48,7 @@ class Service:
     history: History | None = None
     token: str = ""
     """The token that clients must send, over TLS; if empty, neither token nor TLS is used."""
+    keys: Keys = "numbered"
 
     @property
     def pids(self) -> list[int]:
@@ -72,6 +73,7 @@ def gorilla(
     tree: Path | None = None,
     *,
     is_secured: bool = False,
+    keys: Keys = "numbered",
     relay: Relay | None = None,
 ) -> Iterator[Service]:
     """Start nodes of this tree, or of another one, as ``make run`` does.
@@ -99,6 +101,7 @@ def gorilla(
             commit_index=partial(commit_index, ports, token),
             history=History(nodes, token),
             token=token,
+            keys=keys,
         )
 
 
@@ -140,18 +143,30 @@ def lock_token(nodes: Nodes) -> str:
 def etcd(directory: Path, relay: Relay | None = None) -> Iterator[Service]:
     """Start etcd with its default settings."""
     commands, ports = etcd_commands(directory, relay)
-    with processes(commands, directory, ETCD_SETTINGS) as pids:
+    with processes(commands, directory) as pids:
         for port in ports:
             until(lambda port=port: b'"true"' in http(port, "/health"))
         version = version_in(http(ports[0], "/version").decode().partition("etcdserver")[2])
         yield Service("etcd", version, ports, pids, partial(role_in_metrics, "etcd_server"), relay)
 
 
+def find_etcd() -> str:
+    """Return the path of an etcd that is recent enough, or exit with the remedy."""
+    if program := find("etcd-3.5"):
+        return program
+    older = find("etcd")
+    found = (
+        f"{older} is {version_in(printed([older, '--version'], ROOT))}" if older else "none found"
+    )
+    raise SystemExit(
+        f"etcd 3.5 or later is needed ({found}). Put one on the PATH, or unpack that of Debian 13: "
+        ".venv/bin/python -m tools.install.programs etcd-3.5"
+    )
+
+
 def etcd_commands(directory: Path, relay: Relay | None = None) -> tuple[list[list[str]], list[int]]:
     """Return the command of each etcd node, and the nodes' client ports."""
-    program = shutil.which("etcd")
-    if program is None:
-        raise MissingError("etcd", "etcd-server")
+    program = find_etcd()
     clients = free_ports(NODES)
     peers, bound = peer_ports(relay)
     cluster = ",".join(f"e{n}=http://127.0.0.1:{port}" for n, port in enumerate(peers))
@@ -196,7 +211,7 @@ def zookeeper(directory: Path, relay: Relay | None = None) -> Iterator[Service]:
         )
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         commands.append([java, "-Xmx1g", "-cp", str(ZOOKEEPER), main, str(settings)])
-    with processes(commands, directory, {}) as pids:
+    with processes(commands, directory) as pids:
         for port in clients:
             until(lambda port=port: b"Mode: " in send_raw(port, b"srvr"))
         version = version_in(send_raw(clients[0], b"srvr").decode())
@@ -221,9 +236,7 @@ def peer_ports(relay: Relay | None) -> tuple[list[int], list[int]]:
 
 
 @contextlib.contextmanager
-def processes(
-    commands: list[list[str]], directory: Path, settings: dict[str, str]
-) -> Iterator[list[int]]:
+def processes(commands: list[list[str]], directory: Path) -> Iterator[list[int]]:
     """Run commands until the block ends; give their process ids."""
     started: list[subprocess.Popen[bytes]] = []
     try:
@@ -232,7 +245,6 @@ def processes(
                 made = subprocess.Popen(
                     command,
                     cwd=directory,
-                    env=os.environ | settings,
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=log,

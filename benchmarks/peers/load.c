@@ -6,7 +6,8 @@
  * their time counts from when they were due, whether or not a client was free: a service that stands
  * still is charged for all that had to wait. Prints one JSON document.
  *
- * With LOAD_TOKEN in the environment, clients send that access token, over TLS. */
+ * With LOAD_PERIODS in the environment, the load lasts that many times SECONDS without a break, and
+ * prints a document for each period. With LOAD_TLS, clients use TLS. gorilla.c names two more. */
 #include "load.h"
 
 #include <arpa/inet.h>
@@ -26,13 +27,17 @@
 #endif
 
 static const double RAMP_S = 0.25, LATE_S_MAX = 10.0;
-enum { SAMPLES_MAX = 1 << 22, EVENTS_MAX = 256 };
+enum { SAMPLES_MAX = 1 << 22, EVENTS_MAX = 256, REFUSALS_MAX = 16 };
 
 int is_contended;
 
 static double samples_s[SAMPLES_MAX];
 static size_t sample_count;
 static long errors, total; /* total: all completed cycles, also those of the ramp */
+static struct {
+    char code[CODE_MAX];
+    long count;
+} refusals[REFUSALS_MAX];
 
 static double now_s(void) {
     struct timespec now;
@@ -108,6 +113,35 @@ static double percentile_ms(double part) {
     return sample_count ? samples_s[(size_t)((double)(sample_count - 1) * part)] * 1e3 : 0.0;
 }
 
+/* Codes beyond REFUSALS_MAX count only as errors. */
+static void count_failure(const struct client *client) {
+    errors++;
+    for (int i = 0; i < REFUSALS_MAX && *client->refusal; i++) {
+        if (!refusals[i].count || !strcmp(refusals[i].code, client->refusal)) {
+            strcpy(refusals[i].code, client->refusal);
+            refusals[i].count++;
+            return;
+        }
+    }
+}
+
+/* Prints the figures of a period, and resets them. */
+static void report(double seconds) {
+    qsort(samples_s, sample_count, sizeof *samples_s, by_size);
+    printf("{\"count\": %zu, \"total\": %ld, \"errors\": %ld, \"seconds\": %g, \"p50_ms\": %.3f, "
+           "\"p99_ms\": %.3f, \"max_ms\": %.3f, \"refusals\": {",
+           sample_count, total, errors, seconds, percentile_ms(0.5), percentile_ms(0.99),
+           percentile_ms(1.0));
+    for (int i = 0; i < REFUSALS_MAX && refusals[i].count; i++) {
+        printf("%s\"%s\": %ld", i ? ", " : "", refusals[i].code, refusals[i].count);
+    }
+    puts("}}");
+    fflush(stdout);
+    memset(refusals, 0, sizeof refusals);
+    sample_count = 0;
+    total = errors = 0;
+}
+
 /* When the next cycle is due; those that nobody was free for stay due. */
 struct schedule {
     double next_s, ends_s, every_s;
@@ -138,11 +172,11 @@ static enum progress heard(const struct dialog *dialog, struct client *client) {
 }
 
 static void run(const struct dialog *dialog, struct client *clients, int count, double seconds,
-                double rate) {
+                double rate, int periods) {
     struct epoll_event events[EVENTS_MAX];
     struct client **idle = calloc((size_t)count, sizeof *idle);
     int timer = timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK), poller = epoll_create1(0);
-    int idle_count = 0, opening = count;
+    int idle_count = 0, opening = count, period = 1;
     double begins_s = 0.0;
     struct schedule schedule = {0};
     struct epoll_event wanted = {.events = EPOLLIN, .data.ptr = NULL};
@@ -168,7 +202,7 @@ static void run(const struct dialog *dialog, struct client *clients, int count, 
                 client->is_open = 1;
                 opening--;
             } else if (progress == FAILED) {
-                errors++;
+                count_failure(client);
             } else {
                 total++;
                 if (client->due_s >= begins_s && sample_count < SAMPLES_MAX) {
@@ -183,7 +217,11 @@ static void run(const struct dialog *dialog, struct client *clients, int count, 
         double now = now_s();
         if (begins_s == 0.0) {
             begins_s = now + RAMP_S;
-            schedule = (struct schedule){now, begins_s + seconds, rate > 0.0 ? 1.0 / rate : 0.0};
+            double ends_s = begins_s + periods * seconds;
+            schedule = (struct schedule){now, ends_s, rate > 0.0 ? 1.0 / rate : 0.0};
+        }
+        for (; period < periods && now >= begins_s + period * seconds; period++) {
+            report(seconds);
         }
         while (idle_count && is_due(&schedule, now)) {
             begin(dialog, idle[--idle_count], &schedule, now);
@@ -225,29 +263,22 @@ int main(int argc, char **argv) {
         return 2;
     }
     is_contended = !strcmp(argv[5], "ONE");
-    const char *token = getenv("LOAD_TOKEN");
-    if (token) {
-        snprintf(authorization, sizeof authorization, "Authorization: Bearer %s\r\n", token);
-    }
+    const char *periods = getenv("LOAD_PERIODS");
     struct client *clients = calloc((size_t)count, sizeof *clients);
     for (int i = 0; i < count; i++) {
         clients[i].number = i;
         clients[i].fd = connected(atoi(argv[6 + i % (argc - 6)]));
 #ifdef WITH_TLS
-        if (token) {
+        if (getenv("LOAD_TLS")) {
             encrypt_connection(&clients[i]);
         }
 #endif
     }
     double seconds = atof(argv[3]);
-    run(dialog, clients, count, seconds, atof(argv[4]));
+    run(dialog, clients, count, seconds, atof(argv[4]), periods ? atoi(periods) : 1);
     if (dialog->close) {
         close_sessions(dialog, clients, count);
     }
-    qsort(samples_s, sample_count, sizeof *samples_s, by_size);
-    printf("{\"count\": %zu, \"total\": %ld, \"errors\": %ld, \"seconds\": %g, \"p50_ms\": %.3f, "
-           "\"p99_ms\": %.3f, \"max_ms\": %.3f}\n",
-           sample_count, total, errors, seconds, percentile_ms(0.5), percentile_ms(0.99),
-           percentile_ms(1.0));
+    report(seconds);
     return 0;
 }

@@ -4,7 +4,7 @@
 
 #include <stddef.h>
 
-enum { BUFFER_MAX = 16384, TEXT_MAX = 512 };
+enum { BUFFER_MAX = 16384, TEXT_MAX = 512, CODE_MAX = 48 };
 
 struct client {
     int fd;
@@ -13,11 +13,13 @@ struct client {
     int step;                /* where it is in a dialog */
     int is_open;             /* whether it may begin cycles */
     int status;              /* of the last answer, where it is HTTP */
-    int xid;
+    int xid;                 /* counts its requests */
+    unsigned long long lease; /* etcd's */
     double due_s;            /* when the cycle that is under way was due */
     size_t have;             /* bytes in `in` */
-    char session[TEXT_MAX];  /* a lease, or the last of those that queue before it */
+    char session[TEXT_MAX];  /* Gorilla: its instance and slot; etcd: its lock's name */
     char held[TEXT_MAX];     /* a token, key or path: what to release */
+    char refusal[CODE_MAX];  /* why its last cycle failed, if the service says so */
     unsigned char in[BUFFER_MAX];
 };
 
@@ -35,7 +37,6 @@ struct dialog {
 
 extern const struct dialog gorilla, etcd, zookeeper;
 extern int is_contended; /* whether all clients want the same lock */
-extern char authorization[TEXT_MAX]; /* a line of a header, or nothing */
 
 void send_all(struct client *, const void *, size_t);
 

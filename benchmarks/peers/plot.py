@@ -9,7 +9,7 @@ Rates = Mapping[str, Mapping[str, float]]
 
 TEXT = "#7a828e"
 OWN = "#2f81f7"
-OTHERS = ("#79b0f5", "#9198a1", "#c98a1b", "#3f9e63")
+OTHERS = ("#79b0f5", "#9198a1", "#c98a1b", "#3f9e63", "#a371f7")
 """The first service has its own colour, and the others these in turn."""
 
 COLUMNS = 2

@@ -9,13 +9,15 @@ from benchmarks.peers.results import Load, Note, Record, Run
 
 TITLES = {
     "gorilla": "Gorilla",
+    "unkeyed": "without keys",
+    "plain": "with plain keys",
     "secured": "with TLS and tokens",
     "etcd": "etcd",
     "zookeeper": "ZooKeeper",
     "before": "before",
 }
 """The services, in the order of the columns."""
-PUBLISHED = ("gorilla", "secured", "etcd", "zookeeper")
+PUBLISHED = ("gorilla", "unkeyed", "plain", "secured", "etcd", "zookeeper")
 MISSING = "-"
 
 Column = tuple[str, Callable[[Load], str]]
@@ -32,7 +34,7 @@ class Report:
     def markdown(self) -> str:
         """Return the tables that have figures, and the notes."""
         unpaced, paced = self.extent(is_paced=False), self.extent(is_paced=True)
-        ratios = [self.ratio_column(peer) for peer in ("etcd", "zookeeper")]
+        ratios = [self.ratio_column(peer) for peer in ("unkeyed", "plain", "etcd", "zookeeper")]
         parts = [
             self.table(
                 f"Cycles per second; {unpaced}. Ratios are those of the medians:",
@@ -45,7 +47,7 @@ class Report:
             ),
             self.table(
                 "Log entries per cycle at the full rate:",
-                [*map(self.entries_column, ("gorilla", "secured"))],
+                [*map(self.entries_column, ("gorilla", "unkeyed", "plain", "secured"))],
             ),
         ]
         if any(run.service == "before" for run in self.runs):

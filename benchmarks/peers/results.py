@@ -39,6 +39,8 @@ class Run(msgspec.Struct, tag="run", omit_defaults=True):
     p50_ms: float
     p99_ms: float
     max_ms: float
+    refusals: dict[str, int] = {}
+    """Gorilla's failed cycles, by problem code."""
     others_cpu: float = 0.0
     """The share of one processor that the idle services took."""
     entries: int | None = None

@@ -10,10 +10,16 @@ from typing import Final
 from tools.install import InstallError, write_wrapper_script
 
 COMMAND_TIMEOUT_S: Final = 120.0
+SOURCE: Final = (
+    "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian"
+)
 
 
-def unpack(package: str, program: str, target: Path) -> None:
+def unpack(package: str, program: str, target: Path, suite: str | None = None) -> None:
     """Unpack a package and the libraries that the machine lacks; ``target/bin/program`` runs it.
+
+    With ``suite``, the package comes from that release of Debian, and without its libraries: that
+    release's C library would not work with this machine's loader.
 
     Raises:
         InstallError: The package could not be downloaded or unpacked.
@@ -27,8 +33,12 @@ def unpack(package: str, program: str, target: Path) -> None:
         # them.
         Path(scratch, "lists", "partial").mkdir(parents=True)
         apt = ["apt-get", "-q", f"-oDir::State::Lists={scratch}/lists", f"-oDir::Cache={scratch}"]
+        if suite:
+            Path(scratch, "sources.list").write_text(f"{SOURCE} {suite} main\n")
+            apt += [f"-oDir::Etc::SourceList={scratch}/sources.list", "-oDir::Etc::SourceParts=-"]
         _run([*apt, "-oAcquire::Languages=none", "-oAcquire::Retries=0", "update"], scratch)
-        plan = _run([*apt, "--simulate", "--no-install-recommends", "install", package], scratch)
+        simulate = [*apt, "--simulate", "--no-install-recommends", "install", package]
+        plan = "" if suite else _run(simulate, scratch)
         _run([*apt, "download", *{package, *re.findall(r"(?m)^Inst (lib\S+)", plan)}], scratch)
         for archive in Path(scratch).glob("*.deb"):
             _run(["dpkg", "--extract", str(archive), str(target)], scratch)

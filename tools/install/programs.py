@@ -1,5 +1,7 @@
 """``make programs``: installs the missing programs that tests need into the environment.
 
+``--long`` adds those of ``make ci-long``; with names as arguments, only those programs count.
+
 A program that can't be installed is no error: its tests are skipped.
 """
 
@@ -16,7 +18,7 @@ from gorilla.storage.embedded_programs import EmbeddedPostgresError
 from tools.install import InstallError, debian, say, write_wrapper_script
 from tools.install.conda import CondaForge
 from tools.install.postgresql import has_server, install_server
-from tools.programs import PROGRAMS, PROGRAMS_DIRECTORY, missing, search_path
+from tools.programs import PROGRAMS, PROGRAMS_DIRECTORY, find, missing, search_path
 
 FAILURES_DIRECTORY: Final = PROGRAMS_DIRECTORY.with_name("failed")
 """A directory with a file for each package that failed to install, giving the date and the
@@ -25,11 +27,13 @@ reason."""
 _CANNOT_RUN_EXIT_CODES: Final = (126, 127)
 
 
-def main(*, is_long: bool = False) -> None:
-    """Install what is missing for ``make ci``, or for ``make ci-long``."""
+def main(*only: str, is_long: bool = False) -> None:
+    """Install what is missing for ``make ci``, or for ``make ci-long``, or of ``only``."""
     FAILURES_DIRECTORY.mkdir(parents=True, exist_ok=True)
     wanted: dict[str, list[str]] = {}
-    for name in missing(is_long=is_long):
+    if unknown := set(only) - set(PROGRAMS):
+        sys.exit(f"unknown program {', '.join(sorted(unknown))}; choose from {', '.join(PROGRAMS)}")
+    for name in [one for one in only if not find(one)] if only else missing(is_long=is_long):
         program = PROGRAMS[name]
         if program.conda or program.unpacks:
             wanted.setdefault(program.conda or program.debian, []).append(name)
@@ -38,7 +42,7 @@ def main(*, is_long: bool = False) -> None:
     with CondaForge(Path(sys.prefix)) as conda:
         no_data = PROGRAMS_DIRECTORY.with_name("no-data")
         with contextlib.suppress(EmbeddedPostgresError):  # the tests report it
-            if not has_server(no_data):
+            if not only and not has_server(no_data):
                 _install_unless_failed_today(
                     "postgresql", functools.partial(install_server, no_data, conda)
                 )
@@ -66,12 +70,14 @@ def _install_unless_failed_today(package: str, install: Callable[[], None]) -> N
 def _install(package: str, names: Sequence[str], conda: CondaForge) -> None:
     """Install a package in a directory of its own, and expose only the wanted programs."""
     target = PROGRAMS_DIRECTORY.with_name("packages") / package
-    if PROGRAMS[names[0]].conda:
+    program = PROGRAMS[names[0]]
+    if program.conda:
         say(f"installing {', '.join(names)} from conda-forge in {PROGRAMS_DIRECTORY}")
         conda.install(package, target)
     else:
-        say(f"unpacking this system's package {package} for {PROGRAMS_DIRECTORY}")
-        debian.unpack(package, names[0], target)
+        source = f"Debian {program.suite}'s" if program.suite else "this system's"
+        say(f"unpacking {source} package {package} for {PROGRAMS_DIRECTORY}")
+        debian.unpack(package, (program.aliases or names)[0], target, program.suite)
     absent = []
     for name in names:
         paths = (target / "bin" / one for one in (name, *PROGRAMS[name].aliases))
@@ -101,4 +107,4 @@ def _is_runnable(path: Path) -> bool:
 
 
 if __name__ == "__main__":
-    main(is_long=sys.argv[1:] == ["--long"])
+    main(*(name for name in sys.argv[1:] if name != "--long"), is_long="--long" in sys.argv)

@@ -1,4 +1,4 @@
-"""Counts what a lock costs: ``make costs [BEFORE=another-tree] [KEEP=1]``.
+"""Counts what a lock costs: ``make costs [BEFORE=another-tree] [KEEP=1] [KEYS=plain|none]``.
 
 For another tree take ``git worktree add ../before COMMIT``.
 """
@@ -6,6 +6,7 @@ For another tree take ``git worktree add ../before COMMIT``.
 import argparse
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -13,6 +14,7 @@ import msgspec
 from tests.support.costs import allowed
 from tests.support.costs.counting import Cost, count
 from tests.support.costs.loads import LOADS
+from tests.support.costs.requests import KEYS
 
 PARTS_MAX = 15
 """The most changed items that are shown for each load, largest first."""
@@ -23,7 +25,7 @@ Costs = dict[str, Cost]
 def main() -> None:
     """Count the costs of all loads, and print, compare or store them."""
     arguments = _arguments()
-    now = {name: count(load) for name, load in LOADS.items()}
+    now = {name: count(replace(load, keys=arguments.keys)) for name, load in LOADS.items()}
     if arguments.json:
         sys.stdout.buffer.write(msgspec.json.encode(now))
         return
@@ -31,6 +33,8 @@ def main() -> None:
     print(allowed.table(figures))
     if arguments.before is not None:
         _compare(now, _count_in(arguments.before))
+    if arguments.keys != "numbered":
+        return  # the allowed figures are those of the shipped clients
     if arguments.keep:
         allowed.write(figures)
     for load, of_load in figures.items():
@@ -61,7 +65,11 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--before", type=Path, help="tree to compare messages and functions with")
     parser.add_argument("--keep", action="store_true", help="store the figures as allowed")
     parser.add_argument("--json", action="store_true", help="print all counts as JSON")
-    return parser.parse_args()
+    parser.add_argument("--keys", choices=KEYS, default="numbered", help="this tree's requests")
+    arguments = parser.parse_args()
+    if arguments.keep and arguments.keys != "numbered":
+        parser.error("--keep stores only the figures of numbered keys")
+    return arguments
 
 
 if __name__ == "__main__":

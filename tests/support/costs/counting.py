@@ -5,6 +5,8 @@ the same code gives the same figures on a slow machine as on a fast one.
 """
 
 import cProfile
+import functools
+import sys
 from collections import Counter
 from pathlib import Path
 from types import CodeType
@@ -42,6 +44,7 @@ class Cost(msgspec.Struct, frozen=True):
 def count(load: Load) -> Cost:
     """Run a load, and return its cost per cycle."""
     profile = cProfile.Profile()
+    _clear_caches()
     with VirtualCluster(NODES, lambda *_: ONE_WAY_S, has_history=load.has_history) as cluster:
         crowd = Crowd(cluster, load)
         crowd.work(WARM_UP)
@@ -60,6 +63,15 @@ def count(load: Load) -> Cost:
     figures["messages between nodes"] = messages.total()
     cycles = load.clients * load.cycles
     return Cost(_per_cycle(figures, cycles), _per_cycle(messages + calls, cycles))
+
+
+def _clear_caches() -> None:
+    """Forget what earlier runs left in bounded caches: they have seen the same "random" keys."""
+    cached = type(functools.lru_cache(len))
+    modules = [module for name, module in sys.modules.items() if name.startswith("gorilla.")]
+    for value in [value for module in modules for value in vars(module).values()]:
+        if type(value) is cached and value.cache_info().maxsize:
+            value.cache_clear()
 
 
 def _per_cycle(total: Counter[str], cycles: int) -> dict[str, float]:

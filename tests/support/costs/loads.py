@@ -4,7 +4,9 @@ from collections.abc import Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tests.support.virtual.callers import Caller, leader
+from tests.support.costs.callers import ShippedCaller
+from tests.support.costs.requests import WAIT_S, Keys
+from tests.support.virtual.callers import leader
 from tests.support.virtual.nodes import VirtualCluster
 
 TIMEOUT_S = 60.0
@@ -21,6 +23,7 @@ class Load:
     """Whether all wait for the same lock instead. Each releases it at once and requests it again,
     without regard to the others, so their acquires do not share entries."""
     has_history: bool = False
+    keys: Keys = "numbered"
 
 
 LOADS = {
@@ -40,7 +43,7 @@ class Crowd:
         nodes = [name for name in cluster.nodes if name != leading] + [leading]
         self._workers = [
             _Worker(
-                Caller(cluster.machine(f"client-{number}"), f"worker-{number}"),
+                ShippedCaller(cluster.machine(f"client-{number}"), f"worker-{number}", load.keys),
                 nodes[number % len(nodes)],
                 "hot" if load.is_contended else f"job-{number}",
             )
@@ -70,13 +73,13 @@ class Crowd:
 
 @dataclass(slots=True)
 class _Worker:
-    caller: Caller
+    caller: ShippedCaller
     node: str
     lock: str
     token: str = ""
 
-    async def acquire(self, **more: object) -> None:
-        status, lease = await self.caller.acquire(self.lock, **more)
+    async def acquire(self, wait_s: float = 0.0) -> None:
+        status, lease = await self.caller.acquire(self.lock, wait_s)
         assert status == 200, lease
         self.token = lease["token"]
 
@@ -86,5 +89,5 @@ class _Worker:
 
     async def take_turns(self, cycles: int) -> None:
         for _ in range(cycles):
-            await self.acquire(wait=TIMEOUT_S)
+            await self.acquire(WAIT_S)
             await self.release()

@@ -1,0 +1,151 @@
+"""The requests of the shipped Python client, for ``make costs`` and for every benchmark.
+
+The client itself costs more than a node, so load generators build its requests here.
+``tests/e2e/deploy/test_benchmark_requests.py`` compares the two.
+"""
+
+import contextlib
+import random
+from collections.abc import Iterator
+from typing import Final, Literal, NamedTuple, get_args
+
+import msgspec
+
+from gorilla import __version__
+from gorilla.client.settings import LONG_POLL_S_DEFAULT
+from gorilla.client.transports.http1 import encode_request
+from gorilla.wire.fields import KEPT_PLACE_S_MAX
+
+Keys = Literal["numbered", "plain", "none"]
+"""The idempotency keys: as the clients send them, as they did up to 0.4.0, or none."""
+
+KEYS: Final = get_args(Keys)
+TIMEOUT_S: Final = 60
+WAIT_S: Final = 60.0
+"""How long a load's clients wait for a contended lock."""
+HOST: Final = "127.0.0.1:4000"
+
+_HEADERS: Final = {
+    "Accept": "application/json",
+    "Accept-Encoding": "identity",
+    "User-Agent": f"gorilla-client/{__version__}",
+}
+
+
+class Request(NamedTuple):
+    """An HTTP request, without the headers that a transport adds."""
+
+    method: str
+    target: str
+    headers: dict[str, str]
+    body: bytes | None
+
+    def encode(self) -> bytes:
+        """Return the request as it is sent."""
+        return encode_request(self.method, self.target, HOST, self.headers, self.body)
+
+    def as_operation(self) -> dict[str, object]:
+        """Return the request as an operation of a batch."""
+        operation = {
+            "method": self.method,
+            "path": self.target,
+            "body": self.body and msgspec.Raw(self.body),
+            "idempotencyKey": self.headers.get("Idempotency-Key"),
+        }
+        return {name: value for name, value in operation.items() if value}
+
+
+class Requests:
+    """Builds the requests of one thread of a client: one call at a time, so one slot."""
+
+    def __init__(self, keys: Keys = "numbered", token: str = "", seed: int | None = None) -> None:
+        """``token`` is an access token; with a ``seed``, the requests are always the same."""
+        self._keys = keys
+        self._random = random.Random(seed)
+        self._headers = _HEADERS | ({"Authorization": f"Bearer {token}"} if token else {})
+        self._instance = f"{self._random.getrandbits(40):010x}"
+        self._slot = f"{self._random.getrandbits(96):024x}"
+        self._number = 0
+
+    def acquire(self, lock: str, wait_s: float = 0.0, **fields: object) -> Request:
+        """Return an acquire, or the next long poll of a wait that has ``wait_s`` left."""
+        return self.acquire_at(f"locks/{lock}", wait_s, **fields)
+
+    def acquire_at(self, route: str, wait_s: float = 0.0, **fields: object) -> Request:
+        """Like :meth:`acquire`, at any route that acquires."""
+        instance = f"{self._instance}.1"
+        body = {"owner": f"worker:12345/{instance}", "timeout": TIMEOUT_S, **fields}
+        if wait_s:
+            body["wait"] = min(float(wait_s), LONG_POLL_S_DEFAULT)
+        if wait_s > LONG_POLL_S_DEFAULT:
+            body["keepPlace"] = KEPT_PLACE_S_MAX
+        return self.build("POST", route, body, self._next_key(f"instance={instance};"))
+
+    def release(self, lock: str, token: str) -> Request:
+        """Return a release."""
+        return self.release_at(f"locks/{lock}/{token}")
+
+    def release_at(self, route: str) -> Request:
+        """Like :meth:`release`, at any route that releases."""
+        return self.build("DELETE", route, None, self._next_key(""))
+
+    def build(self, method: str, route: str, body: object = None, key: str = "") -> Request:
+        """Return any request; ``route`` follows ``/api/v1/``."""
+        headers, content = self._headers.copy(), None
+        if body is not None:
+            headers["Content-Type"], content = "application/json", msgspec.json.encode(body)
+        if key:
+            headers["Idempotency-Key"] = key
+        return Request(method, f"/api/v1/{route}", headers, content)
+
+    def _next_key(self, prefix: str) -> str:
+        if self._keys == "none":
+            return ""
+        if self._keys == "plain":
+            return f"{prefix}{self._random_text()}{self._random_text()}"
+        return f"{prefix}{self._random_text()};slot={self._slot};seq={self._next_number()}"
+
+    def _random_text(self) -> str:
+        return f"{self._random.getrandbits(48):012x}"
+
+    def _next_number(self) -> str:
+        self._number += 1
+        return str(self._number)
+
+
+class Templates(Requests):
+    """The same requests with placeholders, which ``benchmarks/peers/gorilla.c`` fills in."""
+
+    def environment(self, *, is_contended: bool = False) -> dict[str, str]:
+        """Return the variables that give the templates to a load generator in C."""
+        requests = {
+            "LOAD_ACQUIRE": self.acquire("bench-$l", WAIT_S if is_contended else 0.0),
+            "LOAD_RELEASE": self.release("bench-$l", "$t"),
+        }
+        # Replaced after encoding, so that Content-Length is that of the real body.
+        return {
+            name: request.encode().decode().replace(self._slot, "$s").replace(self._instance, "$i")
+            for name, request in requests.items()
+        }
+
+    def _random_text(self) -> str:
+        return "$r"
+
+    def _next_number(self) -> str:
+        return "$n"
+
+
+class Threads:
+    """For concurrent cycles: like the client, uses only as many slots as are needed at once."""
+
+    def __init__(self) -> None:
+        self._idle: list[Requests] = []
+
+    @contextlib.contextmanager
+    def borrow(self) -> Iterator[Requests]:
+        """Reserve a thread's requests for the block."""
+        requests = self._idle.pop() if self._idle else Requests()
+        try:
+            yield requests
+        finally:
+            self._idle.append(requests)
