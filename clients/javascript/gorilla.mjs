@@ -9,7 +9,9 @@ const PAUSE_MS = 100; // first pause after all nodes were asked; it doubles
 const PAUSE_MS_MAX = 2_000;
 const RELEASE_MS = 5_000; // a release takes no longer; the lock expires anyway
 const SLICE_S = 45; // longest wait of one request: balancers often cut what is silent for a minute
-const UNKEPT_S = 290; // the same where a node keeps no places; Node's fetch gives up after 300
+const SHORT_SLICE_S = 4; // near the front of a queue: only a missing response reveals a silent node
+const WAITERS_PER_SLICE_S = 25; // a request waits a second longer for every so many places, or waits of its client
+const UNKEPT_S = 290; // longest wait where a node keeps no places; Node's fetch gives up after 300
 const KEEP_PLACE_S = 5; // so long a place in the queue stays for the next request
 const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer fires at once
 const OUTAGE_MS = 1_000; // a wait warns after failures for this long; an election is shorter
@@ -607,6 +609,7 @@ export class Gorilla {
   #attemptMs = variableMs("GORILLA_ATTEMPT") ?? ATTEMPT_MS;
   #keysFull; // when the cluster last had no room for an idempotency key
   #hasWarnedOfOutage = false;
+  #waits = 0; // requests in flight that queue for a lock
   #abandoned = new Set(); // acquisitions that may have a grant which nobody uses
 
   /**
@@ -697,12 +700,13 @@ export class Gorilla {
     const { wait } = acquisition;
     const began = new Moment();
     const left = () => wait - began.ago / 1000;
-    let [keeps, longest, replaced, hasUndone] = [true, this.#slice, 0, false];
+    let [keeps, longest, position, replaced, hasUndone] = [true, this.#slice, 0, 0, false];
     // If this program itself may be in the way, a request without a wait finds that out at once.
     let isProbe = variable("GORILLA_LOCK_TOKEN") !== undefined || this.#abandonedAt(acquisition).length > 0;
     for (;;) {
       const abandoned = this.#abandonedAt(acquisition);
-      const most = !keeps ? UNKEPT_S : abandoned.length ? Math.min(longest, 1) : longest;
+      const usual = SHORT_SLICE_S + Math.floor(Math.max(position, this.#waits) / WAITERS_PER_SLICE_S);
+      const most = keeps ? Math.min(longest, abandoned.length ? 1 : usual) : UNKEPT_S;
       const slice = isProbe || !wait ? undefined : Math.max(0, Math.min(left(), most));
       const isKept = keeps && slice !== undefined && left() > most;
       const attempts = new Attempts();
@@ -720,6 +724,7 @@ export class Gorilla {
         }
         const { code } = refusal;
         if (code === "wait_timeout") {
+          position = Number(refusal.problem.place?.position) || position;
           const took = sent.ago / 1000; // less than was requested: the cluster allows no more
           if (took < slice - 0.1) longest = Math.min(longest, Math.max(1, took));
         }
@@ -757,14 +762,18 @@ export class Gorilla {
       attempts,
       isExpected: isGrant,
       mayDropKey: () => !attempts.isUncertain,
+      // The node ends such a wait by its own timer, even while the cluster has no leader.
+      isPunctual: isKept && slice <= SHORT_SLICE_S,
       headers: queues ? outerHoldsHeader() : {},
       waitsFor: acquisition.wait ? acquisition.names.join(", ") : undefined,
     };
+    if (queues) this.#waits++;
     try {
       // Each attempt of a wait names the time that is left, which takes a key of its own.
       const options = { body, key: queues ? newKey : newKey(), signal, patience: (slice ?? 0) * 1000 };
       return await this.ask("POST", path, { ...options, [INTERNAL]: internal });
     } finally {
+      if (queues) this.#waits--;
       acquisition.isUncertain ||= attempts.isUncertain;
     }
   }
@@ -941,7 +950,8 @@ export class Gorilla {
     for (let number = 0, first = this.#good; left() >= (number ? neededMs : 1); number++) {
       const index = (first + number) % count;
       const sent = new Moment();
-      const result = await this.#attempt(this.#endpoints[index], call, Math.min(left(), call.attempt + patience));
+      const extraMs = call.isPunctual && !number ? Math.max(0, patience - call.attempt / 2) : patience;
+      const result = await this.#attempt(this.#endpoints[index], call, Math.min(left(), call.attempt + extraMs));
       const { status, problem } = result;
       if (problem && /^idempotency_keys/.test(problem.bound) && !attempts.isKeyless && call.mayDropKey?.()) {
         if (!(this.#keysFull?.ago < KEYLESS_MS))

@@ -24,8 +24,8 @@ ENDPOINTS_MAX: Final = 32
 DEADLINE_S_DEFAULT: Final = 15.0
 ATTEMPT_TIMEOUT_S_DEFAULT: Final = 6.0
 LONG_POLL_S_DEFAULT: Final = 45.0
-"""Default length of a long poll in seconds; most proxies close a connection after an idle
-minute."""
+"""Default for the maximum length of a long poll in seconds; most proxies close a connection after
+an idle minute."""
 
 PORT_MAX: Final = 65_535
 
@@ -68,8 +68,9 @@ class ClientSettings:
             added.
         attempt_s: Time limit of one attempt (seconds); the wait for a lock is added.
         wait_slice_s: Maximum wait of one request (seconds). A longer wait is split into several
-            long polls, which keep the waiter's place in the queue. It must be shorter than the idle
-            timeout of any proxies in between, which is often a minute.
+            long polls, which keep the waiter's place in the queue and last 4 s near its front. It
+            must be shorter than the idle timeout of any proxies in between, which is often a
+            minute.
 
     """
 

@@ -77,6 +77,8 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
         headers: Additional headers.
         feature: Name of the feature that the call needs and that nodes of earlier releases lack, if
             any.
+        is_punctual: Whether a working node responds as soon as the wait ends, so that the first
+            attempt gets only half of an attempt's timeout on top of the wait.
 
     """
 
@@ -95,6 +97,7 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     accept: str = JSON_MEDIA_TYPE
     headers: Mapping[str, str] | None = None
     feature: str | None = None
+    is_punctual: bool = False
 
     def shortened(self, left_s: float) -> "Call[T]":
         """Return the same call with its wait reduced to ``left_s`` seconds.

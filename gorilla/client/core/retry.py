@@ -511,6 +511,8 @@ class _CallAttempts(Generic[T]):
         self._attempts += 1
         # A retry may restart the wait at the node, and is then answered only after the full wait.
         extra_wait_s = self._wait_s if self._uncertain else wait_left_s
+        if self._call.is_punctual and self._attempts == 1:
+            extra_wait_s = max(0.0, extra_wait_s - self._attempt_s / 2)
         timeout_s = min(self.until_s - now_s, self._attempt_s + extra_wait_s)
         try:
             response = await self._send(endpoint, self._call, timeout_s)

@@ -2,8 +2,11 @@
 
 One request can't last as long as users want to wait: a cluster limits the wait, and most
 intermediaries (load balancers, proxies, NAT gateways) close a connection that is idle for a minute.
-So a wait is split into long polls of ``ClientSettings.wait_slice_s``. All but the last send
+So a wait is split into long polls of at most ``ClientSettings.wait_slice_s``. All but the last send
 ``keepPlace``, and the last ends when the whole wait does.
+
+A node may go silent just after it has claimed the lock, and only a missing response reveals that.
+So the polls are short near the front of a queue (docs/adr/0017-places-kept-between-requests.md).
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -55,6 +58,13 @@ WAIT_END_TOLERANCE_S: Final = 0.1
 LONG_POLL_S_MIN: Final = 1.0
 """Minimum length of a long poll (seconds), even if the cluster times out waits sooner."""
 
+_SHORT_POLL_S: Final = 4.0
+"""Length of a long poll near the front of a queue (seconds)."""
+
+_WAITERS_PER_POLL_S: Final = 25
+"""Each poll costs the cluster a command, so it lasts a second longer for every so many places in
+the queue, or waits of this client."""
+
 
 class LongPoll(Struct, frozen=True):
     """One long poll: the part of a wait that a single request covers.
@@ -92,6 +102,8 @@ class LongPolls:
         """When the whole wait times out, on the client's own clock."""
         self._most_s = min(requester.settings.wait_slice_s, LONG_POLL_S_MIN if is_polling else inf)
         self._slice = NO_WAIT
+        self._position = 0
+        """The place in the queue at the end of the latest poll; 0 if it is unknown."""
         self._lost = 0
         """Number of attempts of earlier long polls that got no response, and may arrive late."""
 
@@ -106,11 +118,12 @@ class LongPolls:
             return NO_WAIT
         if self._requester.endpoints.omits_keep_place(self._poll_started_s):
             return LongPoll(max(LOCK_WAIT_S_MIN, min(left_s, WAIT_S_MAX)))
-        if left_s <= self._most_s:
+        waits = self._requester._limits.waits
+        waiters = max(self._position, waits.granted + waits.queued)
+        poll_s = min(self._most_s, _SHORT_POLL_S + waiters // _WAITERS_PER_POLL_S)
+        if left_s <= poll_s:
             return LongPoll(max(LOCK_WAIT_S_MIN, left_s))
-        return LongPoll(
-            self._most_s, KEPT_PLACE_S_MAX, max(0.0, min(left_s, WAIT_S_MAX) - self._most_s)
-        )
+        return LongPoll(poll_s, KEPT_PLACE_S_MAX, max(0.0, min(left_s, WAIT_S_MAX) - poll_s))
 
     async def retry_through_outages(self, request: Callable[[], Awaitable[T]]) -> T:
         """Retry ``request`` while no node can serve it, until the wait times out.
@@ -137,6 +150,8 @@ class LongPolls:
         """Return whether ``error`` ends only the current long poll, and not the whole wait."""
         if isinstance(error, WaitTimeout):
             self._lost += error.refusal.lost
+            if (place := error.place) is not None:
+                self._position = place.position
             now_s = self._requester.now_s()
             took_s = now_s - self._poll_started_s
             if took_s < self._slice.wait_s - WAIT_END_TOLERANCE_S:
@@ -193,6 +208,9 @@ async def send_long_poll(
 ) -> CallResult[T]:
     """Send one long poll with retries, allowing extra time for an outage."""
     deadline_s = requester.settings.deadline_s + poll.outage_s
+    if poll.keep_s and poll.wait_s <= _SHORT_POLL_S:
+        # The node ends such a poll by its own timer, even while the cluster has no leader.
+        call = replace(call, is_punctual=True)
     return await requester.request(call, deadline_s=deadline_s, on_send=on_send)
 
 

@@ -92,6 +92,7 @@ async def test_a_lock_is_extended_elsewhere_while_its_node_is_stopped(
 async def test_waiter_keeps_its_place_when_its_node_is_stopped(
     program: Program, place: Place, monkeypatch: pytest.MonkeyPatch
 ):
+    monkeypatch.setattr(common, "LIVENESS_PROBE_WAIT_THRESHOLD_S", 1.0)
     monkeypatch.setattr(common, "PROBE_INTERVAL_S", 0.3)
     monkeypatch.setattr(common, "PROBE_RETRY_DELAY_S", 0.1)
     monkeypatch.setattr(common, "PROBE_TIMEOUT_S", 0.5)

@@ -101,6 +101,7 @@ async def test_the_body_of_an_async_block_is_cancelled_when_its_lock_is_lost(pla
 async def test_delayed_first_attempt_does_not_cancel_the_wait_of_its_retry(
     program: Program, place: Place, monkeypatch: pytest.MonkeyPatch
 ):
+    monkeypatch.setattr(common, "LIVENESS_PROBE_WAIT_THRESHOLD_S", 1.0)
     monkeypatch.setattr(common, "PROBE_INTERVAL_S", 0.3)
     monkeypatch.setattr(common, "PROBE_RETRY_DELAY_S", 0.1)
     monkeypatch.setattr(common, "PROBE_TIMEOUT_S", 0.3)

@@ -2,20 +2,22 @@
 // NODES: the URLs of real nodes; DEAD: a URL at which nobody listens; CERT and KEY: a pair from a private CA.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import { hostname } from "node:os";
-import test from "node:test";
+import { describe, it, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Gorilla, GorillaError, LockLost, OutcomeUnknown, Refused, Unavailable } from "gorilla-lock";
-import { proxyOf, refusingNode } from "./faulty.mjs";
+import { boundingNode, proxyOf, refusingNode } from "./faulty.mjs";
 
 const [node] = process.env.NODES.split(",");
 const gorilla = new Gorilla(node);
 const fresh = (name) => `js/${name}/${randomUUID()}`;
 const pathOf = (resource) => `/api/v1/locks/${encodeURIComponent(resource)}`;
-const isHeld = async (resource) => (await gorilla.ask("GET", pathOf(resource))).body.held;
+const show = async (resource) => (await gorilla.ask("GET", pathOf(resource))).body;
+const isHeld = async (resource) => (await show(resource)).held;
 const force = (resource) => gorilla.ask("DELETE", `${pathOf(resource)}?reason=test`);
 const checkpointOf = (resource) => gorilla.withLock(resource, (lock) => lock.checkpoint);
 
@@ -343,6 +345,35 @@ test("a wait that ends in an outage remembers a request that may have been grant
   const server = http.createServer(() => server.close().closeAllConnections());
   const client = new Gorilla(await listen(t, server), { slice: 0.2 });
   await assert.rejects(client.acquire(fresh("unknown"), { wait: 0.8 }), OutcomeUnknown);
+});
+
+describe("long polls", { concurrency: true }, () => {
+  it("a waiter collects the grant of a silent node from another", async (t) => {
+    const [proxy, resource] = [await proxied(t), fresh("silent")];
+    proxy.loses = () => "hold";
+    const first = await gorilla.acquire(resource);
+    const waiting = new Gorilla([proxy.url, node]).acquire(resource, { wait: 100 });
+    while (!(await show(resource)).waiters.length) await sleep(20);
+    await first.release();
+    while (!(await isHeld(resource))) await sleep(20);
+    const { fencingToken } = await show(resource);
+    const lock = await waiting;
+    assert.equal(lock.fencingToken, fencingToken);
+    assert.equal(await lock.release(), true);
+  });
+
+  it("they grow with the place in the queue, and with the waits of the client", async (t) => {
+    const [deep, stop] = [await boundingNode(60, { position: 500 }), new AbortController()];
+    t.after(deep.close);
+    setMaxListeners(30, stop.signal);
+    const client = new Gorilla(deep.url, { name: "deep" });
+    const waits = Array.from({ length: 30 }, () => client.acquire("a", { wait: 100, signal: stop.signal }));
+    while (deep.bodies.length < 60) await sleep(20);
+    stop.abort();
+    await Promise.allSettled(waits);
+    const count = (seconds) => deep.bodies.filter(({ wait }) => Math.ceil(wait) === seconds).length;
+    assert.deepEqual([count(4), count(5), count(24)], [25, 5, 30]);
+  });
 });
 
 test("an aborted acquire leaves no grant of any kind, but spares one that another job may use", async (t) => {

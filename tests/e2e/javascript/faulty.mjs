@@ -83,14 +83,14 @@ export async function refusingNode(field) {
 }
 
 /** A node that lets nobody wait for longer than `bound` seconds, and grants nothing. */
-export async function boundingNode(bound) {
+export async function boundingNode(bound, place) {
   const bodies = [];
   const server = http.createServer(async (request, response) => {
     const chunks = [];
     for await (const chunk of request) chunks.push(chunk);
     const body = JSON.parse(Buffer.concat(chunks).toString());
     bodies.push(body);
-    const problem = { status: 409, code: "wait_timeout", detail: "Not yet." };
+    const problem = { status: 409, code: "wait_timeout", detail: "Not yet.", place };
     setTimeout(() => {
       response.writeHead(problem.status, { "content-type": "application/problem+json" });
       response.end(JSON.stringify(problem));

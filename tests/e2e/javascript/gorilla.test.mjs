@@ -164,7 +164,7 @@ test("where nobody may wait for so long, requests are as long as they may be", a
   const patient = new Gorilla(node.url);
   await assert.rejects(patient.acquire(fresh("bound"), { wait: 6 }), { code: "wait_timeout" });
   const [first, second] = node.bodies;
-  assert.equal(first.keepPlace, undefined);
+  assert(first.wait > 3.5, `${first.wait}`);
   assert.equal(second.keepPlace, 5);
   assert(second.wait < 2.5, `${second.wait}`);
   assert.equal(node.bodies.at(-1).keepPlace, undefined);

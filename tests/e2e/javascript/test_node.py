@@ -92,7 +92,7 @@ def test_javascript_client_tests_of_arguments_values_and_environment_pass(
 
     printed = run(*command, env=variables, cwd=tmp_path)
 
-    count = len(re.findall(r"(?m)^test\(", cases.read_text(encoding="utf-8")))
+    count = len(re.findall(r"(?m)^(?:test|  it)\(", cases.read_text(encoding="utf-8")))
     assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
 
 

@@ -290,7 +290,7 @@ async def test_a_long_wait_that_is_interrupted_as_it_begins_leaves_no_thread(mon
     def wait(url: str) -> None:
         with Client(url) as client:
             with pytest.raises(KeyboardInterrupt):
-                client.acquire("job", owner="bert", timeout=60, wait=60)
+                client.acquire("job", owner="bert", timeout=60, wait=60, idempotency_key="k")
             for thread in threading.enumerate():
                 if thread.name == "gorilla-watch":
                     thread.join(10)

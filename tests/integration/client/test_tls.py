@@ -112,6 +112,7 @@ async def test_one_file_may_hold_the_certificate_and_its_key(kind, files):
 
 async def test_wait_over_tls_is_retried_when_its_node_freezes(kind, files, monkeypatch):
     for name, seconds in (
+        ("LIVENESS_PROBE_WAIT_THRESHOLD_S", 1.0),
         ("PROBE_INTERVAL_S", 0.2),
         ("PROBE_RETRY_DELAY_S", 0.1),
         ("PROBE_TIMEOUT_S", 0.2),

@@ -171,7 +171,7 @@ async def test_lease_granted_after_a_wait_lasts_its_whole_timeout():
     one = client()
     first = await one.lock("db", timeout=100, owner="first").acquire()
     second = asyncio.ensure_future(one.lock("db", timeout=30, wait=60).acquire())
-    await asyncio.sleep(40)
+    await asyncio.sleep(43.5)  # late in a long poll
     await first.release()
     held = await second
 
@@ -184,13 +184,13 @@ async def test_lease_granted_after_a_wait_lasts_its_whole_timeout():
 async def test_wait_time_is_deducted_from_the_lease_if_the_status_read_fails():
     one = client()
     first = await one.lock("db", timeout=100, owner="first").acquire()
-    second = asyncio.ensure_future(one.lock("db", timeout=60, wait=60).acquire())
-    await asyncio.sleep(20)
+    second = asyncio.ensure_future(one.lock("db", timeout=20, wait=60).acquire())
+    await asyncio.sleep(3)
     one.io.fate = lambda call: Fate.NOT_SENT if call.method == "GET" else Fate.SERVED
     await first.release()
     held = await second
 
-    assert 0 < held.remaining() <= 40
+    assert 0 < held.remaining() <= 17
     await held.release()
 
 

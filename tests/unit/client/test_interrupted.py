@@ -177,7 +177,7 @@ async def test_cancellation_during_the_status_read_after_a_wait_releases_the_gra
     one = MemoryClient(Node())
     first = await one.lock("db", timeout=60).acquire()
     second = asyncio.ensure_future(one.lock("db", timeout=30, wait=60).acquire())
-    await asyncio.sleep(10)
+    await asyncio.sleep(3.5)
     one.io.fate = lambda call: Fate.SILENT if call.method == "GET" else Fate.SERVED
     await first.release()
     await asyncio.sleep(1)

@@ -9,19 +9,19 @@ import pytest
 
 from gorilla.client import errors
 from gorilla.client._sync.keeper import ThreadLeaseKeeper
-from gorilla.client.calls import groups, locks
+from gorilla.client.calls import Call, groups, locks
 from gorilla.client.core.acquire import LockAcquirer, PendingAcquisition
 from gorilla.client.core.cleanup import CleanupRunner
 from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import ActiveHoldRegistry, OwnerNameGenerator
-from gorilla.client.core.ports import run_now
+from gorilla.client.core.ports import HttpResponse, ResponseLost, run_now
 from gorilla.client.core.retry import OMIT_KEEP_PLACE_FIELD_FOR_S, EndpointSelector, Requester
 from gorilla.client.core.wait import WAIT_END_TOLERANCE_S, acquire_by_long_polls
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
 from gorilla.wire.problems import ProblemCode as Code
-from tests.support.client.memory import MemoryClient
+from tests.support.client.memory import MemoryClient, holders
 from tests.support.client.scripted import ScriptedIo, Step, lost, ok, problem, refused
 from tests.support.service.node import Node, on_virtual_time, turns
 
@@ -31,7 +31,7 @@ LOCK = (
     b'"fencingToken":7}'
 )
 NODES = ("http://a:4000", "http://b:4000")
-WAIT_TIMEOUT_RESPONSE = problem(Code.WAIT_TIMEOUT, waited=45)
+WAIT_TIMEOUT_RESPONSE = problem(Code.WAIT_TIMEOUT, waited=4)
 UNKNOWN_FIELD = problem(
     Code.INVALID_REQUEST, errors=[{"field": "keepPlace", "message": "is not a known field"}]
 )
@@ -77,28 +77,28 @@ def sent_waits(io: ScriptedIo) -> list[tuple[float, float]]:
 def test_long_wait_is_split_into_long_polls_that_add_up_to_the_wait(ask):
     io = ScriptedIo(
         [
-            Step(WAIT_TIMEOUT_RESPONSE, 45.0),
-            Step(WAIT_TIMEOUT_RESPONSE, 45.0),
-            Step(WAIT_TIMEOUT_RESPONSE, 10.0),
+            Step(WAIT_TIMEOUT_RESPONSE, 4.0),
+            Step(WAIT_TIMEOUT_RESPONSE, 4.0),
+            Step(WAIT_TIMEOUT_RESPONSE, 2.0),
         ]
     )
 
     with pytest.raises(errors.WaitTimeout):
-        ask(io, 100.0)
+        ask(io, 10.0)
 
-    assert sent_waits(io) == [(45.0, 5), (45.0, 5), (10.0, 0)]
-    assert io.now_s() == 1_100.0
+    assert sent_waits(io) == [(4.0, 5), (4.0, 5), (2.0, 0)]
+    assert io.now_s() == 1_010.0
     assert len({one.call.key for one in io.attempts}) == 3
-    assert [one.timeout_s for one in io.attempts][-1] == 16.0
+    assert [one.timeout_s for one in io.attempts] == [7.0, 7.0, 8.0]
 
 
 @pytest.mark.parametrize("ask", [acquire_as_lock, acquire_as_plain_call])
 def test_short_wait_is_one_request_without_keep_place(ask):
     io = ScriptedIo([ok(LOCK)])
 
-    ask(io, 45.0)
+    ask(io, 4.0)
 
-    assert sent_waits(io) == [(45.0, 0)]
+    assert sent_waits(io) == [(4.0, 0)]
 
 
 def test_acquire_without_a_wait_omits_wait_and_keep_place():
@@ -114,11 +114,11 @@ def test_acquire_without_a_wait_omits_wait_and_keep_place():
 
 
 def test_unlimited_wait_repeats_long_polls_until_granted():
-    io = ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 45.0)] * 100 + [ok(LOCK)])
+    io = ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 4.0)] * 100 + [ok(LOCK)])
 
     acquire_as_lock(io, None)
 
-    assert set(sent_waits(io)) == {(45.0, 5)}
+    assert set(sent_waits(io)) == {(4.0, 5)}
 
 
 def test_long_poll_length_is_configurable():
@@ -132,15 +132,39 @@ def test_long_poll_length_is_configurable():
         ClientSettings(wait_slice_s=0)
 
 
+@pytest.mark.parametrize(
+    ("position", "poll_s", "timeout_s"), [(24, 4, 7), (25, 5, 11), (500, 24, 30), (10_000, 45, 51)]
+)
+def test_long_polls_grow_with_the_place_in_the_queue(position: int, poll_s: int, timeout_s: int):
+    deep = problem(Code.WAIT_TIMEOUT, place={"position": position})
+    first = problem(Code.WAIT_TIMEOUT, place={"position": 1})
+    io = ScriptedIo([Step(deep, 4.0), Step(first, poll_s), ok(LOCK)])
+
+    acquire_as_lock(io, None)
+
+    assert sent_waits(io) == [(4, 5), (poll_s, 5), (4, 5)]
+    assert io.attempts[1].timeout_s == timeout_s
+
+
+def test_only_the_first_attempt_of_a_short_poll_has_a_shorter_timeout():
+    io, brief = ScriptedIo([lost(), ok(LOCK)]), ScriptedIo([ok(LOCK)])
+
+    acquire_as_lock(io, None)
+    acquire_as_lock(brief, None, wait_slice_s=1.0)
+
+    assert [one.timeout_s for one in io.attempts] == [7.0, 10.0]
+    assert brief.attempts[0].timeout_s == 6.0, "a node may need 5 s to report that it did nothing"
+
+
 def test_group_wait_is_split_into_long_polls_too():
     group = b'{"group":"g","locks":[' + LOCK + b"]}"
-    io = ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 45.0), ok(group)])
-    body = AcquireAllBody(resources=("a",), owner="o", timeout=30, wait=60)
+    io = ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 4.0), ok(group)])
+    body = AcquireAllBody(resources=("a",), owner="o", timeout=30, wait=7)
 
     given = run_now(acquire_by_long_polls(make_requester(io), groups.acquire, body, None))
 
     assert given.group == "g"
-    assert sent_waits(io) == [(45.0, 5), (15.0, 0)]
+    assert sent_waits(io) == [(4.0, 5), (3.0, 0)]
 
 
 def test_wait_is_not_split_if_the_caller_gives_a_key_or_keep_place():
@@ -168,7 +192,7 @@ def test_waits_sent_to_an_older_node_omit_the_keep_place_field(ask):
         ask(io, 399.0)
 
     waits = [(round(wait_s, 1), kept) for wait_s, kept in sent_waits(io)]
-    assert waits == [(45.0, 5), (300.0, 0), (45.0, 5), (99.0, 0)]
+    assert waits == [(4.0, 5), (300.0, 0), (4.0, 5), (99.0, 0)]
 
 
 def test_missing_support_for_keep_place_is_remembered_for_a_while():
@@ -196,14 +220,14 @@ def test_other_validation_errors_are_raised_without_a_retry():
 
 
 def test_long_polls_shrink_to_the_wait_limit_of_the_cluster():
-    io = ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 10.0)] * 9 + [Step(WAIT_TIMEOUT_RESPONSE, 5.0)])
+    io = ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 2.0)] * 9 + [Step(WAIT_TIMEOUT_RESPONSE, 1.0)])
 
     with pytest.raises(errors.WaitTimeout):
-        acquire_as_lock(io, 95.0)
+        acquire_as_lock(io, 19.0)
 
-    assert sent_waits(io)[0] == (45.0, 5)
-    assert sent_waits(io)[1:] == [(10.0, 5)] * 8 + [(5.0, 0)]
-    assert io.now_s() == 1_095.0
+    assert sent_waits(io)[0] == (4.0, 5)
+    assert sent_waits(io)[1:] == [(2.0, 5)] * 8 + [(1.0, 0)]
+    assert io.now_s() == 1_019.0
 
 
 def test_long_polls_keep_their_configured_length_after_a_fallback_for_an_older_node():
@@ -211,14 +235,14 @@ def test_long_polls_keep_their_configured_length_after_a_fallback_for_an_older_n
         [
             UNKNOWN_FIELD,
             Step(WAIT_TIMEOUT_RESPONSE, 60.0),
-            Step(WAIT_TIMEOUT_RESPONSE, 45.0),
+            Step(WAIT_TIMEOUT_RESPONSE, 4.0),
             ok(LOCK),
         ]
     )
 
     acquire_as_lock(io, 600.0)
 
-    assert [wait_s for wait_s, kept in sent_waits(io) if kept] == [45.0, 45.0, 45.0]
+    assert [wait_s for wait_s, kept in sent_waits(io) if kept] == [4.0, 4.0, 4.0]
 
 
 def test_immediate_wait_timeout_does_not_cause_a_flood_of_long_polls():
@@ -226,16 +250,16 @@ def test_immediate_wait_timeout_does_not_cause_a_flood_of_long_polls():
 
     acquire_as_lock(io, 600.0)
 
-    assert sent_waits(io) == [(45.0, 5), (1.0, 5), (1.0, 5)]
+    assert sent_waits(io) == [(4.0, 5), (1.0, 5), (1.0, 5)]
 
 
 @pytest.mark.parametrize("ask", [acquire_as_lock, acquire_as_plain_call])
-@pytest.mark.parametrize(("wait_s", "lost_s"), [(45.05, 0.0), (60.0, 14.9), (60.0, 20.0)])
+@pytest.mark.parametrize(("wait_s", "lost_s"), [(4.05, 0.0), (6.0, 1.95), (6.0, 5.0)])
 def test_wait_that_elapses_during_a_long_poll_gives_up_its_reserved_queue_position(
     ask, wait_s: float, lost_s: float
 ):
     io = ScriptedIo(
-        [Step(lost(), lost_s), Step(WAIT_TIMEOUT_RESPONSE, 45.0), Step(WAIT_TIMEOUT_RESPONSE, 0.05)]
+        [Step(lost(), lost_s), Step(WAIT_TIMEOUT_RESPONSE, 4.0), Step(WAIT_TIMEOUT_RESPONSE, 0.05)]
     )
 
     with pytest.raises(errors.WaitTimeout):
@@ -247,22 +271,22 @@ def test_wait_that_elapses_during_a_long_poll_gives_up_its_reserved_queue_positi
 
 def test_wait_replaced_by_a_delayed_earlier_long_poll_is_retried():
     replaced = problem(Code.WAIT_REPLACED)
-    io = ScriptedIo([lost(), Step(WAIT_TIMEOUT_RESPONSE, 45.0), replaced, ok(LOCK)])
+    io = ScriptedIo([lost(), Step(WAIT_TIMEOUT_RESPONSE, 4.0), replaced, ok(LOCK)])
 
     acquire_as_lock(io, 200.0, owner="o")
 
     with pytest.raises(errors.WaitReplaced):
         acquire_as_lock(
-            ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 45.0), replaced]), 200.0, owner="bob"
+            ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 4.0), replaced]), 200.0, owner="bob"
         )
 
 
 def test_long_wait_survives_an_outage():
-    io = ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 45.0), *[Step(refused(), 1.0)] * 70, ok(LOCK)])
+    io = ScriptedIo([Step(WAIT_TIMEOUT_RESPONSE, 4.0), *[Step(refused(), 1.0)] * 70, ok(LOCK)])
 
     acquire_as_lock(io, 3_600.0)
 
-    assert 1_100 < io.now_s() < 1_200
+    assert 1_074 < io.now_s() < 1_160
 
 
 @pytest.mark.parametrize("ask", [acquire_as_lock, acquire_as_plain_call])
@@ -292,6 +316,57 @@ async def test_queue_order_is_preserved_across_many_long_polls():
     await asyncio.gather(*running)
 
     assert order == list(range(6))
+
+
+@pytest.mark.parametrize("after_s", [0.1, 3.9, 100.1])
+@on_virtual_time
+async def test_waiter_collects_the_grant_of_a_silent_node_from_another(after_s: float):
+    node = Node()
+    held = await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000_000)
+    one, silent = MemoryClient(node), []
+    send = one.io.send
+
+    async def withhold_grant(endpoint: str, call: Call[Any], timeout_s: float) -> HttpResponse:
+        until_s = node.loop.time() + timeout_s
+        response = await send(endpoint, call, timeout_s)
+        if response.status == 200 and not silent:
+            silent.append(endpoint)
+        if endpoint in silent:
+            await asyncio.sleep(until_s - node.loop.time())
+            raise ResponseLost("no response in time")
+        return response
+
+    one.io.send = withhold_grant
+    waiting = asyncio.ensure_future(one.lock("db", timeout=30, wait=None).acquire())
+    await asyncio.sleep(after_s)
+    await node.locks.release("db", held.lease.secret)
+    await asyncio.sleep(0.01)
+    [claimed] = node.replica.table.holders("db")
+
+    async with asyncio.timeout(7):
+        collected = await waiting
+
+    assert silent
+    assert collected.fencing_token == claimed.fencing_token
+    await collected.release()
+    assert holders(one) == []
+
+
+@on_virtual_time
+async def test_many_waits_of_one_client_send_about_25_long_polls_a_second_at_most():
+    node = Node()
+    one = MemoryClient(node)
+    for number in range(200):
+        await node.locks.acquire(lock=f"db{number}", holder="ann", ttl_ms=1_000_000)
+    waits = [one.lock(f"db{number}", timeout=30, wait=36).acquire() for number in range(200)]
+    ends = asyncio.gather(*waits, return_exceptions=True)
+    await asyncio.sleep(10)
+    one.io.sent.clear()
+    await asyncio.sleep(24)
+    polls = [call for call in one.io.sent if call.wait_s]
+
+    assert {type(end) for end in await ends} == {errors.WaitTimeout}
+    assert 0 < len(polls) <= 25 * 24
 
 
 @on_virtual_time
@@ -335,7 +410,7 @@ async def test_unsuccessful_wait_times_out_on_time_and_leaves_the_queue():
     assert len(node.replica.table.waiters) == 0
 
 
-@pytest.mark.parametrize("after_s", [20.0, 45.0, 45.0001, 60.0])
+@pytest.mark.parametrize("after_s", [2.0, 4.0, 4.0001, 60.0])
 @on_virtual_time
 async def test_cancelled_waiter_leaves_no_place_in_the_queue(after_s: float):
     node = Node()
