@@ -23,6 +23,7 @@ const REPLACED_MAX = 8; // how often late copies of its own requests may end a w
 const ABANDONED_MS = 60_000; // how long a request that got no response may still lead to a grant
 const ABANDONED_MAX = 256; // abandoned acquires that a client remembers
 const UNDOS_MAX = 8; // of those, how many one refusal looks into
+const FREE_SLOTS_MAX = 4_096; // idle slots for numbered requests, in one process
 const NAME_CHARS_MAX = 255;
 const RESOURCES_MAX = 64;
 const LABEL_WARNINGS_MAX = 100; // in one process
@@ -472,6 +473,64 @@ function outerHoldsHeader() {
   return items.length ? { "Gorilla-Outer-Holds": items.join() } : {};
 }
 
+// Idempotency keys
+
+/** Slots that no request uses, the most recently freed last. Shared, so that short-lived clients reuse them too. */
+const freeSlots = [];
+
+/** URL-safe random characters; `length` is a multiple of 4. */
+function randomText(length) {
+  const bytes = crypto.getRandomValues(new Uint8Array((length / 4) * 3));
+  return btoa(String.fromCharCode(...bytes))
+    .replaceAll("+", "-")
+    .replaceAll("/", "_");
+}
+
+/**
+ * The key of one request: a number in a slot. The cluster retains only the response to a slot's
+ * highest number, so the slot must serve no other request while this one may be repeated.
+ */
+class NumberedKey {
+  #prefix;
+  #slot;
+  #text;
+
+  /** Where reuse is off, `instance` tells the cluster which requests are the same holder's. */
+  constructor(instance) {
+    this.#prefix = instance ? `instance=${instance};` : "";
+  }
+
+  get text() {
+    this.#slot ??= freeSlots.pop() ?? NumberedKey.#newSlot();
+    // The random part keeps apart the keys of a process and of its clone, which have the same slots.
+    this.#text ??= `${this.#prefix}${randomText(12)};slot=${this.#slot.id};seq=${++this.#slot.number}`;
+    return this.#text;
+  }
+
+  static #newSlot() {
+    return { id: randomText(24), number: 0 };
+  }
+
+  /** Take the next number, after which the cluster executes no late copy of an earlier one. */
+  advance() {
+    this.#text = undefined;
+  }
+
+  /** Leave a slot that the cluster has refused. The free ones may be no better. */
+  replaceSlot() {
+    [this.#slot, this.#text] = [NumberedKey.#newSlot(), undefined];
+  }
+
+  dropSlot() {
+    [this.#slot, this.#text] = [undefined, undefined];
+  }
+
+  freeSlot() {
+    if (this.#slot && freeSlots.length < FREE_SLOTS_MAX) freeSlots.push(this.#slot);
+    this.dropSlot();
+  }
+}
+
 // Responses
 
 /** What the attempts of one request have shown. It outlives a call, so that a later call can repeat the request. */
@@ -480,6 +539,8 @@ class Attempts {
   isUncertain = false;
   /** The idempotency key is left out, because the cluster has no room for it. */
   isKeyless = false;
+  /** The key of an uncertain attempt was given up, so no later response says what that attempt did. */
+  isSuperseded = false;
 }
 
 /** Whether `body` is a lock with a secret and a lease, granted to `owner`. */
@@ -581,8 +642,6 @@ class Acquisition {
       ...((!reuses || hasLabel) && { reuse: reuses }), // nodes before 0.3 reject the field
     };
   }
-
-  newKey = () => `instance=${this.instance};${newId()}`;
 
   isGrant = (body) => {
     // Without its label, a hold for a due time would be released without an outcome.
@@ -750,7 +809,7 @@ export class Gorilla {
 
   /** Send one request for the lock, which queues for `slice` seconds if that is given. */
   async #request(acquisition, attempts, slice, isKept) {
-    const { path, signal, newKey, isGrant } = acquisition;
+    const { path, signal, instance, isGrant } = acquisition;
     const queues = slice !== undefined;
     const began = new Moment();
     const body = () => {
@@ -760,6 +819,8 @@ export class Gorilla {
     };
     const internal = {
       attempts,
+      numbered: new NumberedKey(instance),
+      isKeyPerAttempt: queues, // each attempt of a wait names the time that is left
       isExpected: isGrant,
       mayDropKey: () => !attempts.isUncertain,
       // The node ends such a wait by its own timer, even while the cluster has no leader.
@@ -769,9 +830,7 @@ export class Gorilla {
     };
     if (queues) this.#waits++;
     try {
-      // Each attempt of a wait names the time that is left, which takes a key of its own.
-      const options = { body, key: queues ? newKey : newKey(), signal, patience: (slice ?? 0) * 1000 };
-      return await this.ask("POST", path, { ...options, [INTERNAL]: internal });
+      return await this.ask("POST", path, { body, signal, patience: (slice ?? 0) * 1000, [INTERNAL]: internal });
     } finally {
       if (queues) this.#waits--;
       acquisition.isUncertain ||= attempts.isUncertain;
@@ -890,7 +949,7 @@ export class Gorilla {
 
   /** Release what a private acquisition holds: the same request returns its grant, with the secret. */
   async #releaseUnused(acquisition) {
-    const { kind, names, owner, path, newKey, isGrant } = acquisition;
+    const { kind, names, owner, path, instance, isGrant } = acquisition;
     const read = (name) => this.ask("GET", pathOf(name), { deadline: RELEASE_MS });
     const states = await Promise.all((kind === "any" ? names : [names[0]]).map(read));
     const isAmong = (list) => states.some(({ body }) => body[list].some((one) => isSameName(one.owner, owner)));
@@ -905,10 +964,15 @@ export class Gorilla {
         [INTERNAL]: { mayDropKey: () => true, ...internal },
       });
     try {
-      const { body: grant } = await write("POST", path, { body, key: newKey() }, { isExpected: isGrant });
+      const { body: grant } = await write(
+        "POST",
+        path,
+        { body },
+        { numbered: new NumberedKey(instance), isExpected: isGrant },
+      );
       acquisition.isUndone = true;
       const target = kind === "group" ? groupPath(grant.group) : leasePath(grant);
-      await write("DELETE", target, { key: newId() }, { isExpected: null });
+      await write("DELETE", target, {}, { numbered: new NumberedKey(), isExpected: null });
     } catch (error) {
       if (!(error instanceof Refused)) throw error;
     }
@@ -934,7 +998,15 @@ export class Gorilla {
     const call = { attempts: new Attempts(), ...given, ...options?.[INTERNAL], method: method.toUpperCase(), path };
     call.isWrite = call.method !== "GET" && call.method !== "HEAD";
     if (call.body && !call.isWrite) throw new TypeError(`body: can't be sent with ${call.method}`);
-    return this.#retry(call);
+    let mayBeRepeated = false;
+    try {
+      return await this.#retry(call);
+    } catch (error) {
+      mayBeRepeated = call.outlivesCall && call.attempts.isUncertain && !(error instanceof Refused);
+      throw error;
+    } finally {
+      if (!mayBeRepeated) call.numbered?.freeSlot();
+    }
   }
 
   async #retry(call) {
@@ -946,7 +1018,9 @@ export class Gorilla {
     const isUncertain = () => isWrite && attempts.isUncertain;
     const summary = () => [...failures].map(([url, { why }]) => `${url}: ${why}`).join("; ") || "no time was left";
     let [denial, denials, outage, neededMs] = [undefined, 0, undefined, ATTEMPT_MS_MIN];
-    if (call.mayDropKey && !attempts.isUncertain) attempts.isKeyless = this.#keysFull?.ago < KEYLESS_MS;
+    // A slot that the cluster already has needs no room.
+    const lacksRoom = this.#keysFull?.ago < KEYLESS_MS && !freeSlots.length;
+    if (call.mayDropKey && !attempts.isUncertain) attempts.isKeyless = lacksRoom;
     for (let number = 0, first = this.#good; left() >= (number ? neededMs : 1); number++) {
       const index = (first + number) % count;
       const sent = new Moment();
@@ -958,7 +1032,15 @@ export class Gorilla {
           warn("the cluster has no room for idempotency keys: writes go without");
         this.#keysFull = new Moment();
         attempts.isKeyless = true;
+        call.numbered?.dropSlot();
         continue;
+      }
+      // Another process, such as a clone of this one, has used the slot. This attempt did nothing.
+      const isSuperseded = problem?.code === "request_superseded" && call.numbered !== undefined;
+      if (isSuperseded) call.numbered.replaceSlot();
+      if (isSuperseded && attempts.isUncertain) {
+        attempts.isSuperseded = true;
+        throw unknownOutcome(new GorillaError(problem.detail));
       }
       if (status === 401 && problem) {
         // That node's clock or settings may be wrong, or the access token has been renewed meanwhile.
@@ -967,13 +1049,13 @@ export class Gorilla {
         if (++denials < count || (await isRenewed())) continue;
       }
       const isFull = /checkpoints/.test(problem?.bound); // only an operator makes room
-      if (status < 500 && (status !== 429 || isFull)) {
+      if (status < 500 && (status !== 429 || isFull) && !isSuperseded) {
         this.#good = index;
         this.#hasWarnedOfOutage = false;
         if (!problem) return { status, body: result.body, text: result.text, sent };
         throw this.#errorOf(call, problem);
       }
-      const failure = problem ? { why: problem.detail, isUncertain: status !== 503 && status !== 429 } : result;
+      const failure = problem ? { why: problem.detail, isUncertain: status >= 500 && status !== 503 } : result;
       attempts.isUncertain ||= failure.isUncertain === true;
       failures.set(this.#endpoints[index], failure);
       attempts.isMisconfigured = failures.size === count && [...failures.values()].every((one) => one.isPermanent);
@@ -997,9 +1079,10 @@ export class Gorilla {
   }
 
   /** After an uncertain attempt, a refusal is definite only if the cluster has stored it under the same key. */
-  #errorOf({ attempts, isWrite, key }, problem) {
+  #errorOf({ attempts, isWrite, key, numbered, isKeyPerAttempt }, problem) {
     const refusal = new Refused(problem.status, problem);
-    const isStored = isString(key) && !attempts.isKeyless && isTableRefusal(refusal);
+    const hasOneKey = numbered ? !isKeyPerAttempt && !attempts.isSuperseded : isString(key);
+    const isStored = hasOneKey && !attempts.isKeyless && isTableRefusal(refusal);
     return isWrite && attempts.isUncertain && !isStored ? unknownOutcome(refusal) : refusal;
   }
 
@@ -1008,7 +1091,9 @@ export class Gorilla {
     const { method, signal, attempts, secret } = call;
     const body = call.body && JSON.stringify(call.body());
     const headers = new Headers({ ...call.headers, ...(body && { "Content-Type": "application/json" }) });
-    if (call.key && !attempts.isKeyless) headers.set("Idempotency-Key", isFunction(call.key) ? call.key() : call.key);
+    if (call.isKeyPerAttempt) call.numbered.advance();
+    if (call.numbered && !attempts.isKeyless) headers.set("Idempotency-Key", call.numbered.text);
+    if (call.key) headers.set("Idempotency-Key", isFunction(call.key) ? call.key() : call.key);
     let token;
     try {
       token = await this.#token();
@@ -1049,6 +1134,9 @@ export class Gorilla {
 
 /** A group lasts as long as its earliest lock. */
 const shortestMs = (leases) => 1000 * Math.min(...leases.map((lease) => lease.timeout));
+
+/** A request that a later call repeats if its outcome is unknown. Until then, it keeps its slot. */
+const newRepeatableRequest = () => ({ attempts: new Attempts(), numbered: new NumberedKey(), outlivesCall: true });
 
 const SUCCEEDED = "?outcome=succeeded";
 const FAILED = "?failed=true"; // nodes of 0.2 know no other outcome, and those of 0.1 ignore it
@@ -1145,7 +1233,7 @@ export class Lock {
       this.#requireHeld();
       const { token } = this.#leases[0];
       try {
-        return await this.#save(body, "", {});
+        return await this.#save(body, "");
       } catch (error) {
         const code = refusalIn(error)?.code;
         if (code === "checkpoint_outdated" && body.sequence < this.#sequence) return;
@@ -1228,17 +1316,18 @@ export class Lock {
     await this.#settleExtension(limits);
     const earlier = this.#release;
     if (earlier?.query !== query || JSON.stringify(earlier.checkpoint) !== JSON.stringify(checkpoint)) {
-      this.#mayBeReleased ||= earlier?.attempts.isUncertain ?? false;
+      this.#mayBeReleased ||= earlier?.request.attempts.isUncertain ?? false;
       const body = checkpoint === undefined ? undefined : { ...this.#numbered(checkpoint), release: true };
-      this.#release = { query, checkpoint, body, key: newId(), attempts: new Attempts() };
+      earlier?.request.numbered.freeSlot();
+      this.#release = { query, checkpoint, body, request: newRepeatableRequest() };
     }
-    const { body, key, attempts } = this.#release;
+    const { body, request } = this.#release;
     const mayBeReleased = () => this.#mayBeReleased || this.#acquisition.isUndone;
     try {
       // The cluster releases whatever is left of a group, so only an extension shows that all of it is held.
-      if (needsAll && this.#group && !attempts.isUncertain) await this.#extend(limits);
-      if (body) await this.#save(body, query, { key, attempts });
-      else await this.#ask("DELETE", query, { key, ...limits }, { attempts, isExpected: null });
+      if (needsAll && this.#group && !request.attempts.isUncertain) await this.#extend(limits);
+      if (body) await this.#save(body, query, request);
+      else await this.#ask("DELETE", query, limits, { ...request, isExpected: null });
       this.#isGone = true;
     } catch (error) {
       const refusal = refusalIn(error);
@@ -1278,13 +1367,13 @@ export class Lock {
     return { checkpoint, sequence: this.#sequence };
   }
 
-  async #save(body, query, { key, attempts = new Attempts() }) {
+  async #save(body, query, request) {
     const [lease] = this.#leases;
     const isExpected = (saved) =>
       isSameName(saved.resource, lease.resource) && saved.fencingToken === lease.fencingToken && "savedAt" in saved;
-    const internal = { attempts, isExpected, mayDropKey: () => true, secret: lease.token };
+    const internal = { ...request, isExpected, mayDropKey: () => true, secret: lease.token };
     const path = `${leasePath(lease)}/checkpoint${query}`;
-    const { body: saved } = await this.#gorilla.ask("PUT", path, { body: () => body, key, [INTERNAL]: internal });
+    const { body: saved } = await this.#gorilla.ask("PUT", path, { body: () => body, [INTERNAL]: internal });
     if (body.sequence < this.#savedSequence) return;
     const isRemoved = body.checkpoint === null;
     this.#savedSequence = body.sequence;
@@ -1374,11 +1463,11 @@ export class Lock {
         ? isGroup(body) && body.locks.every((one) => leases.some((lease) => isSameHold(one, lease)))
         : isSameHold(body, leases[0]);
     for (let timeout = this.#acquisition.timeout, tries = 0; ; tries++) {
-      this.#extension ??= { body: { timeout }, key: newId(), attempts: new Attempts() };
-      const { body, key, attempts } = this.#extension;
+      this.#extension ??= { body: { timeout }, ...newRepeatableRequest() };
+      const { body, ...request } = this.#extension;
       let response;
       try {
-        response = await this.#ask("PUT", "", { body: () => body, key, ...limits }, { attempts, isExpected });
+        response = await this.#ask("PUT", "", { body: () => body, ...limits }, { ...request, isExpected });
       } catch (error) {
         const refusal = refusalIn(error);
         const isTooShort = refusal?.code === "timeout_too_short" && tries <= RESOURCES_MAX;

@@ -347,6 +347,76 @@ test("a wait that ends in an outage remembers a request that may have been grant
   await assert.rejects(client.acquire(fresh("unknown"), { wait: 0.8 }), OutcomeUnknown);
 });
 
+const numberOf = ({ key }) => key.match(/^(?:instance=\w+;)?[\w-]{12};slot=(?<slot>[\w-]{24});seq=(?<seq>\d+)$/).groups;
+const writesAt = (proxy) => proxy.requests.filter(({ method }) => method !== "GET");
+
+test("every write of a hold is numbered, and new clients reuse the slot", async (t) => {
+  const [proxy, resource] = [await proxied(t), fresh("numbered")];
+  await new Gorilla(proxy.url).withLock(resource, { wait: 10, timeout: 3 }, async () => {
+    await assert.rejects(new Gorilla(proxy.url).acquire(resource), { code: "lock_held" });
+    while (!proxy.requests.some(({ method }) => method === "PUT")) await sleep(20);
+  });
+  await new Gorilla(proxy.url).withLock([resource, fresh("other")], () => 0);
+  await (await new Gorilla(proxy.url).acquireAny([resource])).finish({ checkpoint: 1 });
+  const numbers = writesAt(proxy).map(numberOf);
+  assert.equal(new Set(numbers.map(({ slot }) => slot)).size, 1);
+  assert(numbers.every(({ seq }, at) => at === 0 || Number(seq) > Number(numbers[at - 1].seq)));
+});
+
+test("a request that may be repeated keeps its slot from other calls", async (t) => {
+  const [proxy, other] = [await proxied(t), await proxied(t)];
+  const cycle = () => new Gorilla(other.url).withLock(fresh("between"), () => 0);
+  const first = (method) => proxy.requests.find((one) => one.method === method);
+  const lock = await new Gorilla(proxy.url).acquire(fresh("repeated"), { timeout: 6 });
+  proxy.loses = ({ method }) => method === "PUT" && "hold";
+  while (!first("PUT")) await sleep(20);
+  await cycle();
+  assert(writesAt(other).every((one) => numberOf(one).slot !== numberOf(first("PUT")).slot));
+  proxy.loses = () => false;
+  assert.equal(await lock.release(), true);
+
+  setVariables(t, { GORILLA_DEADLINE: "1s" });
+  const finishing = await new Gorilla(proxy.url).acquire(fresh("repeated"), { wait: 30 });
+  proxy.loses = () => true;
+  await assert.rejects(finishing.finish(), OutcomeUnknown);
+  await gorilla.withLock(fresh("between"), () => 0);
+  proxy.loses = () => false;
+  await finishing.finish();
+});
+
+test("a superseded request goes on in a new slot, unless an earlier attempt was uncertain", async (t) => {
+  const proxy = await proxied(t);
+  const client = new Gorilla(proxy.url);
+  /** Use the slot of a request with a higher number, as a clone of this process would. */
+  const supersede = async (request) => {
+    const { slot, seq } = numberOf(request);
+    const key = `clone;slot=${slot};seq=${Number(seq) + 100}`;
+    await gorilla.ask("POST", pathOf(fresh("clone")), { key, body: () => ({ owner: "clone", timeout: 1 }) });
+  };
+  const loseAndSupersede = () => {
+    proxy.loses = (request) => {
+      if (request.method === "GET") return false;
+      proxy.loses = () => false;
+      return supersede(request).then(() => true);
+    };
+  };
+  const lock = await client.acquire(fresh("superseded"));
+  await supersede(writesAt(proxy)[0]);
+  assert.equal(await lock.release(), true);
+  const [acquired, refused, released] = writesAt(proxy).map((one) => numberOf(one).slot);
+  assert.deepEqual([refused === acquired, released === acquired], [true, false]);
+
+  const finishing = await client.acquire(fresh("superseded"));
+  loseAndSupersede();
+  await assert.rejects(finishing.finish(), OutcomeUnknown);
+  await assert.rejects(finishing.finish(), OutcomeUnknown, "its own release is no loss");
+
+  loseAndSupersede();
+  assert.equal(await client.withLock(fresh("superseded"), { wait: 30 }, () => "a wait goes on"), "a wait goes on");
+  loseAndSupersede();
+  await assert.rejects(client.acquire(fresh("superseded")), OutcomeUnknown);
+});
+
 describe("long polls", { concurrency: true }, () => {
   it("a waiter collects the grant of a silent node from another", async (t) => {
     const [proxy, resource] = [await proxied(t), fresh("silent")];

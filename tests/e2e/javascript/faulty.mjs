@@ -18,7 +18,7 @@ export async function proxyOf(target) {
     onward.on("response", async (answer) => {
       const parts = [];
       for await (const part of answer) parts.push(part);
-      const fate = proxy.loses(seen);
+      const fate = await proxy.loses(seen);
       if (fate === "hold") return; // it is answered, and nobody hears of it
       if (fate) return request.socket.destroy();
       response.writeHead(answer.statusCode, answer.headers);

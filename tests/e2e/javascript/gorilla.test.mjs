@@ -1,5 +1,5 @@
 // The package against real nodes. NODES: their URLs; PIDS: their processes; DEAD: a URL at which
-// nobody listens.
+// nobody listens; ROUNDS: how often a worker repeats its calls.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import http from "node:http";
@@ -259,6 +259,24 @@ test("of many who want a lock one has it at a time", async () => {
     numbers,
     numbers.toSorted((a, b) => a - b),
   );
+});
+
+test("cycles, refusals, long polls and extensions leave a handful of records", async () => {
+  const records = async () => {
+    await new Gorilla(nodes[0]).ask("GET", "/api/v1/locks/caught-up");
+    return Number((await (await fetch(`${nodes[0]}/metrics`)).text()).match(/^gorilla_idempotency_keys (\S+)/m)[1]);
+  };
+  const [before, taken] = [await records(), fresh("taken")];
+  const work = async () => {
+    for (let round = 0; round < Number(process.env.ROUNDS); round++) {
+      // The release of a group begins with an extension.
+      await new Gorilla(nodes).withLock([fresh("cycle")], () => 0);
+      await assert.rejects(gorilla.acquire(taken, { wait: round % 2 ? 0.001 : 0 }), Refused);
+    }
+  };
+  await gorilla.withLock(taken, () => Promise.all(Array.from({ length: 8 }, work)));
+  const added = (await records()) - before;
+  assert(added > 0 && added <= 9, `${added}`);
 });
 
 test("a lock outlives the node that granted it", async () => {

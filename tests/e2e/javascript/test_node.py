@@ -16,6 +16,7 @@ from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.cluster.real_cluster import running_nodes
 from tests.support.security.certificates import Certificates
+from tests.support.selection import sized
 from tests.support.tree import ROOT
 from tools.javascript.__main__ import TOOLS, install
 
@@ -54,12 +55,13 @@ def environment(tmp_path_factory):
             "PATH": os.environ["PATH"],
             "NODES": ",".join(map(nodes.url, nodes.names)),
             "PIDS": ",".join(str(nodes.processes[name].pid) for name in nodes.names),
+            "ROUNDS": str(sized(10, 250)),
             "DEAD": f"http://127.0.0.1:{free_ports(1)[0]}",
         }
 
 
 def test_all_javascript_test_cases_are_discovered():
-    assert len(NAMES) == len(set(NAMES)) == 17
+    assert len(NAMES) == len(set(NAMES)) == 18
 
 
 def test_the_package_has_the_version_of_the_project():
