@@ -169,7 +169,6 @@ groups:
             label_replace(gorilla_locks_held / 2000000, "limit", "locks", "", "")
             or label_replace(gorilla_waiters / 200000, "limit", "waiters", "", "")
             or label_replace(gorilla_sessions / 200000, "limit", "sessions", "", "")
-            or label_replace(gorilla_idempotency_keys / 500000, "limit", "keys", "", "")
             or label_replace(gorilla_running_gaps / 1000000, "limit", "gaps", "", "")
             or label_replace(gorilla_lock_delays / 1000000, "limit", "lock_delays", "", "")
             or label_replace(gorilla_checkpoints / 100000, "limit", "checkpoints", "", "")
@@ -181,6 +180,22 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of its limit for {{ $labels.limit }}."
           runbook_url: docs/operations/alerts.md#gorillalimitnear
+
+      # These two fire without a delay: keys last eleven minutes, so the last fifth fills within three.
+      - alert: GorillaKeysNearLimit
+        # Nodes before 0.5.0 report only the count.
+        expr: max by (job) (gorilla_idempotency_table_usage or gorilla_idempotency_keys / 500000) > 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of its table of idempotency keys."
+          runbook_url: docs/operations/alerts.md#gorillakeysnearlimit
+
+      - alert: GorillaKeyShareNearLimit
+        expr: max by (job, identity) (gorilla_idempotency_share_usage) > 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ or $labels.identity "An identity (gorilla doctor names it)" }} has used {{ $value | humanizePercentage }} of its share of the idempotency keys of {{ $labels.job }}.'
+          runbook_url: docs/operations/alerts.md#gorillakeysharenearlimit
 
       - alert: GorillaFilesNearLimit
         expr: process_open_fds{job=~"gorilla.*"} / process_max_fds > 0.8

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
@@ -41,6 +41,9 @@ CERTIFICATE_EXPIRY_CRITICAL_DAYS: Final = 7
 
 NAMES_WITH_SPELLINGS_LISTED_MAX: Final = 5
 
+NUMBERED_REQUESTS_CLUSTER_VERSION: Final = 5
+"""Below this cluster version, even a numbered request leaves a key of its own."""
+
 _BYTES_PER_MIB: Final = 1024 * 1024
 
 HISTORY_LAG_WARNING_EVENTS: Final = 8_192
@@ -69,6 +72,14 @@ class LimitUsage(msgspec.Struct, frozen=True, kw_only=True):
     prefix_share: float
 
 
+class KeyShareUsage(NamedTuple):
+    """An identity's usage of its share of the table of idempotency keys."""
+
+    identity: str | None
+    """The identity's name, or None if the caller may not see it."""
+    fraction: float
+
+
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """A node's report on its own state: its cluster view, readiness and metrics."""
 
@@ -83,6 +94,10 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """The available values of the node's unlabelled metrics, by metric name."""
     near_limits: tuple[LimitUsage, ...] = ()
     """The limits of which at least ``LIMIT_USAGE_WARNING_FRACTION`` is used."""
+    key_table_fraction: float = 0.0
+    """The used fraction of the table of idempotency keys, by count or bytes."""
+    near_key_shares: tuple[KeyShareUsage, ...] = ()
+    """The fullest shares of that table, from ``LIMIT_USAGE_WARNING_FRACTION`` on."""
     spellings: tuple[Sequence[str], ...] = ()
     """The spellings of each lock name that is in use with several percent-encodings."""
 
@@ -249,6 +264,29 @@ def _near_limit_finding(usage: LimitUsage) -> Finding:
         bad_finding if usage.used >= LIMIT_USAGE_CRITICAL_FRACTION * usage.most else warning_finding
     )
     return grade(CheckCategory.LIMITS, usage.name, f"{text}.", remedy)
+
+
+def _check_idempotency_keys(report: NodeReport) -> Iterator[Finding]:
+    remedy = (
+        "Upgrade the clients, which then number their requests; over plain HTTP, number them "
+        "yourself, and extend with keepToken. Reuse one client instead of starting a process for "
+        "each lock (docs/operations/alerts.md#gorillakeysnearlimit)."
+    )
+    if report.view.cluster_version < NUMBERED_REQUESTS_CLUSTER_VERSION:
+        remedy = f"Upgrade all nodes, and run gorilla cluster finalise. {remedy}"
+    usages = [
+        (identity or "another identity", "its share of the idempotency keys", fraction)
+        for identity, fraction in report.near_key_shares
+    ]
+    if report.key_table_fraction >= LIMIT_USAGE_WARNING_FRACTION:
+        usages.insert(0, ("idempotency keys", "their table", report.key_table_fraction))
+    for about, room, fraction in usages:
+        text = (
+            f"{min(fraction, 1):.0%} of {room} is in use; at the limit, requests with new keys "
+            "get 429, and clients go on without safe retries."
+        )
+        grade = bad_finding if fraction >= LIMIT_USAGE_CRITICAL_FRACTION else warning_finding
+        yield grade(CheckCategory.LIMITS, about, text, remedy)
 
 
 def _spellings_finding(spellings: Sequence[Sequence[str]]) -> Finding:
@@ -514,6 +552,7 @@ def _run_node_checks(report: NodeReport) -> Iterator[Finding]:
     yield from check_lag(view, (report,))
     yield from check_node_resources(report)
     yield from map(_near_limit_finding, report.near_limits)
+    yield from _check_idempotency_keys(report)
     if report.spellings:
         yield _spellings_finding(report.spellings)
     if access := problems.find_access_health(view):

@@ -18,15 +18,19 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
+from gorilla.api.fingerprints import identity_digest
+from gorilla.api.key_shares import find_fullest_shares, name_identity
 from gorilla.api.parameters import page_size_parameter
 from gorilla.diagnosis.checks import (
     LIMIT_USAGE_WARNING_FRACTION,
     NAMES_WITH_SPELLINGS_LISTED_MAX,
+    KeyShareUsage,
     LimitUsage,
     NodeReport,
     diagnose_node,
 )
 from gorilla.domain.access import Right
+from gorilla.service.access.rights import Caller
 from gorilla.service.errors import ArchiveNotConfiguredError
 from gorilla.service.locks.prefixes import largest_prefix
 from gorilla.service.snapshots.archive import StoredSnapshot
@@ -47,6 +51,8 @@ _HEALTH_CHECK_METRICS: Final = (
     "process_max_fds",
 )
 """The metrics that the health checks use."""
+
+_KEY_SHARES_LISTED_MAX: Final = 5
 
 _CHECKPOINT_BYTES_LIMIT_NAME: Final = "checkpoint bytes"
 
@@ -140,6 +146,7 @@ class ClusterRoutes(RouteGroup):
         readiness, view = self._cluster.readiness(), self._cluster_body()
         failed = [check.detail for check in readiness.checks if not check.ok]
         spellings = self._spellings.iter_spellings(call.caller.may_see)
+        table_fraction, shares = find_fullest_shares(self._replica.table, _KEY_SHARES_LISTED_MAX)
         report = NodeReport(
             about=view.node,
             view=view,
@@ -147,6 +154,12 @@ class ClusterRoutes(RouteGroup):
             unready=f"{'; '.join(failed)}.",
             figures=dict(self._metric_values()),
             near_limits=tuple(self._find_nearly_reached_limits(call.caller.visible_prefixes)),
+            key_table_fraction=table_fraction,
+            near_key_shares=tuple(
+                KeyShareUsage(self._name_if_visible(digest, call.caller), fraction)
+                for digest, fraction in shares
+                if fraction >= LIMIT_USAGE_WARNING_FRACTION
+            ),
             spellings=tuple(islice(spellings, NAMES_WITH_SPELLINGS_LISTED_MAX + 1)),
         )
         return msgspec.convert(diagnose_node(report), FindingsBody, from_attributes=True)
@@ -195,6 +208,12 @@ class ClusterRoutes(RouteGroup):
                 prefix=None if is_hidden else prefix,
                 prefix_share=share,
             )
+
+    def _name_if_visible(self, digest: bytes, caller: Caller) -> str | None:
+        """Name an identity to itself, and to callers who see every lock and so every holder."""
+        if digest == identity_digest(caller.holder_identity):
+            return caller.holder_identity
+        return name_identity(self._replica.table, digest) if caller.may_see is None else None
 
     def _checkpoint_size(self, lock: str) -> int:
         return len(self._replica.table.results.checkpoints.items[lock].value)

@@ -22,6 +22,7 @@ from typing_extensions import override
 
 from gorilla.api.http.streams import StreamEndReason
 from gorilla.api.http.tls import TlsCounts
+from gorilla.api.key_shares import find_fullest_shares, name_identity
 from gorilla.daemon.node.services import NodeServices
 from gorilla.domain.table import LockTable
 from gorilla.service.background import TASK_NAME_KEY
@@ -115,6 +116,7 @@ class MetricSources(msgspec.Struct, frozen=True, kw_only=True):
     journal_bytes: Callable[[], int]
     free_bytes: Callable[[], int]
     named_jobs_max: int = 0
+    named_identities_max: int = 0
 
     @property
     def view(self) -> ConsensusView:
@@ -193,6 +195,15 @@ def _jobs_by_state(node: MetricSources) -> MetricValue:
 def _least_healthy_jobs(node: MetricSources) -> list[JobStatus]:
     statuses = node.services.overviews.jobs.statuses() if node.named_jobs_max else None
     return nsmallest(node.named_jobs_max, (statuses or {}).values(), key=lambda job: job.rank)
+
+
+def _fullest_key_shares(node: MetricSources) -> MetricValue:
+    _, shares = find_fullest_shares(node.table, node.named_identities_max or 1)
+    # /metrics needs no token, and even a digest would confirm a guessed name.
+    return {
+        (name_identity(node.table, digest) if node.named_identities_max else "",): fraction
+        for digest, fraction in shares
+    } or {("",): 0}
 
 
 METRICS: Final = (
@@ -376,6 +387,20 @@ METRICS: Final = (
         "idempotency_keys",
         "Idempotency keys in this node's copy of the lock table.",
         lambda node: node.table.idempotency_key_count,
+    ),
+    MetricDeclaration(
+        "gauge",
+        "idempotency_table_usage",
+        "Used fraction of the table of idempotency keys, by count or bytes, whichever is higher.",
+        lambda node: node.table.idempotency_key_shares()[b""],
+    ),
+    MetricDeclaration(
+        "gauge",
+        "idempotency_share_usage",
+        "Used fraction of an identity's share of that table. Only for the fullest share, without "
+        "the identity's name.",
+        _fullest_key_shares,
+        labels=("identity",),
     ),
     MetricDeclaration(
         "gauge",

@@ -1,11 +1,14 @@
 """``gorilla doctor`` on real nodes, healthy and not; a real PostgreSQL, a real load balancer."""
 
 import asyncio
+import contextlib
 import json
 import signal
+import urllib.request
 
 import pytest
 
+from gorilla.client import Client
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cli.invoking import DEAD, at_terminal, gorilla
@@ -219,3 +222,48 @@ def test_round_trip_check_gives_up_quickly_without_a_quorum(nodes):
     assert "no_quorum" in told.of("round trip", "bad")[0]["text"]
     # A lock was tried for 2 s, where others try for 15.
     assert told.ran.took_s < 12
+
+
+def test_doctor_names_an_identity_that_fills_its_keys_and_a_name_that_was_encoded_twice(tmp_path):
+    with contextlib.closing(Nodes(tmp_path, 1, GORILLA_ACCESS_MODE="enforce")) as nodes:
+        nodes.module = "tests.support.conformance.few_keys"
+        nodes.start()
+        asyncio.run(nodes.until_ready())
+        url = nodes.url("n1")
+        operator = nodes.gorillad("token", "bootstrap", "--node", "n1").stdout.strip()
+        with Client(url, token=operator) as client:
+            token = client.tokens.create("ci-shop", [{"may": ["lock"]}]).token
+            for name in ("cron/backup", "cron%2Fbackup"):
+                client.release(name, client.acquire(name, owner="anna", timeout=60).token)
+        for batch in range(7):
+            send_plain_keys(url, token, [f"{batch}-{number}" for number in range(200)])
+        nodes.stop()  # a restarted node has only the identity's digest and its token
+        nodes.start()
+        asyncio.run(nodes.until_ready())
+
+        def run_doctor():
+            return doctor(url, "--no-lock", "--seconds", "0.5", GORILLA_TOKEN=operator)
+
+        until(lambda: run_doctor().of("names", "warning"), "the doctor reports the spellings")
+        (finding,) = run_doctor().of("limits")
+        explained = gorilla(
+            "lock", "explain", "cron/backup", GORILLA_ENDPOINTS=url, GORILLA_TOKEN=operator
+        )
+        with urllib.request.urlopen(f"{url}/metrics", timeout=20) as response:
+            metrics = response.read().decode()
+
+    assert (finding["about"], finding["grade"]) == ("ci-shop", "warning")
+    assert finding["text"].startswith("88% of its share")
+    assert "'cron%2Fbackup'" in explained.out
+    assert 'gorilla_idempotency_share_usage{identity=""} 0.87' in metrics
+    assert "gorilla_idempotency_table_usage 0.70" in metrics
+    assert "ci-shop" not in metrics
+
+
+def send_plain_keys(url, token, keys):
+    """Send one batch of releases that change nothing, but each leave a key."""
+    release = {"method": "DELETE", "path": f"/api/v1/locks/db/{'x' * 24}"}
+    body = {"operations": [{**release, "idempotencyKey": key} for key in keys]}
+    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    request = urllib.request.Request(f"{url}/api/v1/batch", json.dumps(body).encode(), headers)
+    urllib.request.urlopen(request, timeout=20).close()

@@ -219,9 +219,10 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
         set(),
     ),
     ("GorillaLimitNear", metric_change("gorilla_sessions", f"{SESSIONS_MAX * 0.85}"), set()),
+    ("GorillaKeysNearLimit", metric_change("gorilla_idempotency_table_usage", "0.85"), set()),
     (
-        "GorillaLimitNear",
-        metric_change("gorilla_idempotency_keys", f"{IDEMPOTENCY_KEYS_MAX * 0.85}"),
+        "GorillaKeyShareNearLimit",
+        metric_change('gorilla_idempotency_share_usage{identity="ci"}', "0.85"),
         set(),
     ),
     (
@@ -349,6 +350,38 @@ def test_cluster_in_another_namespace_neither_masks_nor_triggers_alerts(
 
 def test_alert_for_a_missing_cluster_fires_if_no_node_was_ever_scraped(tmp_path):
     assert_alerts_fired(tmp_path, {'up{job="other"}': "1x10"}, 10, {"GorillaGone"})
+
+
+def test_key_alert_fires_for_a_node_that_reports_only_the_count(tmp_path):
+    series = {'gorilla_idempotency_keys{job="gorilla"}': f"{IDEMPOTENCY_KEYS_MAX * 0.85}x1"}
+    fired = {"GorillaKeysNearLimit"}
+
+    assert_alerts_fired(tmp_path, series, 1, fired, write_rule_file(fired, tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("identity", "named"), [("ci", "ci"), ("", "An identity (gorilla doctor names it)")]
+)
+def test_key_share_alert_names_the_identity_or_says_how_to_find_it(tmp_path, identity, named):
+    alert, labels = "GorillaKeyShareNearLimit", {"job": "gorilla", "severity": "warning"}
+    series = f'gorilla_idempotency_share_usage{{job="gorilla",identity="{identity}"}}'
+    expected = {
+        "exp_labels": labels | ({"identity": identity} if identity else {}),
+        "exp_annotations": {
+            "summary": f"{named} has used 85% of its share of the idempotency keys of gorilla.",
+            "runbook_url": f"docs/operations/alerts.md#{alert.lower()}",
+        },
+    }
+    test = {
+        "input_series": [{"series": series, "values": "0.85"}],
+        "alert_rule_test": [{"eval_time": "0m", "alertname": alert, "exp_alerts": [expected]}],
+    }
+    path = tmp_path / "promtool.yaml"
+    path.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [test]}))
+
+    said = promtool("test", "rules", str(path))
+
+    assert said.returncode == 0, said.stdout + said.stderr
 
 
 def write_rule_file(alerts: set[str], directory: Path) -> Path:

@@ -10,6 +10,8 @@ from gorilla.diagnosis.findings import DiagnosisVerdict, FindingSeverity
 from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
+from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL
+from gorilla.service.access.authentication import AccessMode
 from gorilla.wire.cluster import AccessHealthBody
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import running_api
@@ -185,3 +187,60 @@ async def test_spellings_of_a_name_are_reported_only_to_callers_who_may_see_them
     assert own["text"].startswith("'cron/a b' and 'cron/a%20b' differ only in")
     assert "%2F" not in str((own, explained_own))
     assert "Warning" not in explained_own["sentence"]
+
+
+async def use_keys(api, who, numbers, **fields):
+    """Acquire a lock under a new plain key for each number; return the last response."""
+    body = {"owner": "w", "timeout": 30, **fields}
+    for number in numbers:
+        path, headers = f"/api/v1/locks/{who}-{number}", {"Idempotency-Key": f"{who}-{number}"}
+        response = await api.ask(who, "POST", path, json=body, headers=headers)
+    return response
+
+
+async def fetch_limit_grades(api, who):
+    found = (await api.ask(who, "GET", "/api/v1/cluster/findings")).json["findings"]
+    return {one["about"]: one["grade"] for one in found if one["check"] == "limits"}
+
+
+async def test_a_full_key_share_names_its_identity_only_to_itself_and_to_who_sees_all_locks():
+    async with guarded_api(node=Node(table=LockTable(raised().freeze(), Bounds(keys=20)))) as api:
+        await api.allow("reader", grant(Right.LOOK))
+        for name in ("shop", "blog"):
+            await api.allow(name, grant(Right.LOCK, prefixes=(name,)))
+
+        await use_keys(api, "shop", range(12))
+        assert await fetch_limit_grades(api, "root") == {}
+
+        assert (await use_keys(api, "shop", [12])).status == 200
+        for who in ("reader", "shop"):
+            assert await fetch_limit_grades(api, who) == {"shop": "warning"}
+        assert await fetch_limit_grades(api, "blog") == {"another identity": "warning"}
+
+        assert (await use_keys(api, "shop", range(13, 17))).status == 429
+        assert await fetch_limit_grades(api, "root") == {
+            "idempotency keys": "warning",
+            "shop": "bad",
+        }
+
+
+@pytest.mark.parametrize(
+    "bounds", [Bounds(keys=10), Bounds(keys_bytes=10_000)], ids=["count", "bytes"]
+)
+async def test_the_key_table_is_reported_before_it_is_full_without_access_control(bounds):
+    node = Node(table=LockTable(raised().freeze(), bounds))
+    async with guarded_api(AccessMode.OPEN, node) as api:
+        grades = []
+        while (await use_keys(api, None, [len(grades)], metadata=["x" * 800])).status == 200:
+            grades.append((await fetch_limit_grades(api, None)).get("idempotency keys"))
+
+    assert list(dict.fromkeys(grades)) == [None, "warning", "bad"]
+
+
+@pytest.mark.parametrize("version", [NUMBERED_REQUESTS_LEVEL - 1, NUMBERED_REQUESTS_LEVEL])
+def test_finalising_is_advised_for_a_full_key_table_only_while_it_would_help(version):
+    report = NodeReport(about="n1", view=view(cluster_version=version), key_table_fraction=0.8)
+
+    (finding,) = (one for one in diagnose_node(report).findings if one.check == "limits")
+
+    assert ("cluster finalise" in finding.remedy) == (version < NUMBERED_REQUESTS_LEVEL)
