@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from importlib.util import find_spec
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 import click
@@ -36,7 +36,7 @@ from gorilla.cli.options import (
     split_choices,
 )
 from gorilla.cli.terminal.tables import Cell, Column, StyledText, Table
-from gorilla.client.calls import Call, locks, sessions
+from gorilla.client.calls import locks, sessions
 from gorilla.client.core.ports import Io, run_now
 from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.errors import GorillaError
@@ -179,8 +179,6 @@ after this time."""
 
 CONTENDED_LOCK_WAIT_S: Final = 5
 
-T = TypeVar("T")
-
 
 class Workload(ABC):
     """The operation that one benchmark client repeats, and the lock that the client holds."""
@@ -199,10 +197,10 @@ class Workload(ABC):
         """Release the lock or session that this client holds."""
         token, self._token = self._token, ""
         if token:
-            await _send_without_idempotency_key(requester, locks.release(self.resource, token))
+            await requester.value(locks.release(self.resource, token))
 
     async def _acquire(self, requester: Requester, body: AcquireBody) -> "LockBody":
-        lock = await _send_without_idempotency_key(requester, locks.acquire(self.resource, body))
+        lock = await requester.value(locks.acquire(self.resource, body))
         self._token = lock.token
         return lock
 
@@ -239,9 +237,7 @@ class ExtendWorkload(Workload):
         if not self._token:
             await self._acquire(requester, AcquireBody(owner=self.owner, timeout=LOCK_TIMEOUT_S))
         try:
-            lock = await _send_without_idempotency_key(
-                requester, locks.extend(self.resource, self._token, LOCK_TIMEOUT_S)
-            )
+            lock = await requester.value(locks.extend(self.resource, self._token, LOCK_TIMEOUT_S))
         except GorillaError:
             self._token = ""  # the lock may have been extended, and its new token is unknown
             raise
@@ -257,19 +253,17 @@ class SessionWorkload(Workload):
 
     @override
     async def run_operation(self, requester: Requester) -> None:
-        session = await _send_without_idempotency_key(
-            requester, sessions.open(self.owner, LOCK_TIMEOUT_S)
-        )
+        session = await requester.value(sessions.open(self.owner, LOCK_TIMEOUT_S))
         self._session = session.id
         body = AcquireBody(owner=self.owner, session=session.id)
-        await _send_without_idempotency_key(requester, locks.acquire(self.resource, body))
+        await requester.value(locks.acquire(self.resource, body))
         await self.finish(requester)
 
     @override
     async def finish(self, requester: Requester) -> None:
         session, self._session = self._session, ""
         if session:
-            await _send_without_idempotency_key(requester, sessions.end(session))
+            await requester.value(sessions.end(session))
 
 
 WORKLOADS: Final[dict[str, type[Workload]]] = {
@@ -278,15 +272,6 @@ WORKLOADS: Final[dict[str, type[Workload]]] = {
     "extend": ExtendWorkload,
     "sessions": SessionWorkload,
 }
-
-
-async def _send_without_idempotency_key(requester: Requester, call: Call[T]) -> T:
-    """Send a call without an idempotency key.
-
-    A cluster retains idempotency keys for eleven minutes, and a benchmark's keys would leave no
-    room for those of other clients.
-    """
-    return await requester.value(msgspec.structs.replace(call, key=None))
 
 
 # -- the load: the same coroutines run with asyncio if aiohttp is installed, else in threads

@@ -7,27 +7,36 @@ newer cluster.
 import os
 import threading
 from binascii import b2a_base64
+from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import fields, is_dataclass
 from functools import cache
 from math import isfinite
 from typing import Final, Generic, TypeVar
+from weakref import ref
 
 import msgspec
 from msgspec.structs import astuple, replace
 
 from gorilla import keep_old_names
 from gorilla.client.errors import make_type_error
-from gorilla.wire.idempotency import key_with_instance
+from gorilla.wire.idempotency import key_with_instance, number_key
 
 T = TypeVar("T")
 S = TypeVar("S", bound=msgspec.Struct)
 
 IDEMPOTENCY_KEY_BYTES: Final = 18
-"""Number of random bytes in an idempotency key (144 bits)."""
+"""Number of random bytes in a plain idempotency key (144 bits)."""
 
 INSTANCE_ID_BYTES: Final = 9
 """Number of random bytes in a job instance id, which only has to be unique per owner."""
+
+_SLOT_ID_BYTES: Final = 18
+_CALL_ID_BYTES: Final = 9
+"""Number of random bytes that distinguish a call from that of a clone with the same slots."""
+
+_FREE_SLOTS_MAX: Final = 16_384
+"""Number of free slots that a process retains: the batches of eight of the keeper's lanes."""
 
 JSON_MEDIA_TYPE: Final = "application/json"
 
@@ -51,6 +60,72 @@ os.register_at_fork(
 )
 
 
+class _Reservation:
+    """Keeps a slot in use for as long as this object exists."""
+
+
+class _Slot(ref[_Reservation]):
+    """A slot, for which a cluster retains the response to the highest number."""
+
+    __slots__ = ("id", "number", "pid")
+    id: str
+    number: int
+    pid: int
+
+
+_slots: Final[dict[str, _Slot]] = {}
+"""The slots of this process, by id. A slot that is removed while in use never becomes free."""
+
+_free_slots: Final[deque[_Slot]] = deque()
+"""The most recently freed slot is reused first, so that a burst's slots expire at the cluster."""
+
+
+class _NumberedKey:
+    """A key with the next number of a free slot; all copies of a call share this object.
+
+    The slot is in use for as long as anything refers to the call, and so could resend it. The weak
+    reference's callback is a C function, and each step on the pool is atomic. So no mutex is
+    needed, and an exception from a signal handler can at worst lose a slot.
+
+    Attributes:
+        is_slot_new: Whether the cluster has to make room for the slot.
+        senders: Number of batches and retry loops in which the key may have taken effect.
+        successor: The key that replaces this one, which was superseded before it took effect.
+
+    """
+
+    __slots__ = ("is_slot_new", "reservation", "senders", "slot_id", "successor", "text")
+
+    def __init__(self) -> None:
+        pid, last = os.getpid(), _take_free_slot()
+        if last is not None and last.pid != pid:  # servers that fork in C run no fork hooks
+            _forget_slots()
+            last = None
+        self.slot_id = _random_url_safe_text(_SLOT_ID_BYTES) if last is None else last.id
+        self.reservation: _Reservation | None = _Reservation()
+        slot = _Slot(self.reservation, _free_slots.append)
+        slot.id, slot.number, slot.pid = self.slot_id, 1 if last is None else last.number + 1, pid
+        _slots[slot.id] = slot
+        self.text = number_key(_random_url_safe_text(_CALL_ID_BYTES), slot.id, slot.number)
+        self.is_slot_new = last is None
+        self.senders = 0
+        self.successor: _NumberedKey | None = None
+
+
+def _take_free_slot() -> _Slot | None:
+    try:
+        while len(_free_slots) > _FREE_SLOTS_MAX:
+            _slots.pop(_free_slots.popleft().id, None)
+        return _free_slots.pop()
+    except IndexError:
+        return None
+
+
+def _forget_slots() -> None:
+    _slots.clear()
+    _free_slots.clear()
+
+
 class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     """One API operation: its request, its response decoder, and the rules for retrying it.
 
@@ -61,6 +136,7 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
             ``ValueError`` if the body is invalid.
         body: The encoded body, which is the same in every attempt, or None if there is no body.
         key: The Idempotency-Key, which makes the call safe to retry.
+        numbered: The state of ``key``; None if the call has no key, or if the caller chose it.
         writes: Whether the call changes the cluster's state.
         repeatable: Whether the call may be retried after an attempt with an unknown outcome.
         retries_until_deadline: Whether to retry until the deadline, even if the outcome may then be
@@ -87,6 +163,7 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     decode: Callable[[bytes], T]
     body: bytes | None = None
     key: str | None = None
+    numbered: _NumberedKey | None = None
     writes: bool = False
     repeatable: bool = True
     retries_until_deadline: bool = False
@@ -107,15 +184,62 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
         """
         return self if self.with_wait is None else self.with_wait(max(0.0, left_s))
 
+    def begin_sending(self, *, is_table_full: bool = False) -> "Call[T]":
+        """Return the call to send now, which counts as possibly done until :meth:`mark_not_done`.
+
+        A full key table has no room for a new slot, so such a call loses its key, unless an earlier
+        attempt may have taken effect under that key.
+        """
+        call, numbered = self, self.numbered
+        if numbered is None or self.key is None:
+            return self
+        replaced = numbered.text
+        while numbered.successor is not None:
+            numbered = numbered.successor
+            call = replace(self, key=self.key.replace(replaced, numbered.text), numbered=numbered)
+        if is_table_full and numbered.is_slot_new and not numbered.senders:
+            return call.without_key()
+        numbered.senders += 1
+        return call
+
+    def mark_not_done(self, *, is_final: bool = False) -> None:
+        """Record that the attempts since :meth:`begin_sending` had no effect.
+
+        With ``is_final``, no attempt ever will. That frees the slot, which the traceback of the
+        refusal would otherwise keep in use.
+        """
+        if self.numbered is not None:
+            self.numbered.senders -= 1
+            if is_final:
+                self.numbered.reservation = None
+
+    def renumbered(self, *, is_uncertain: bool) -> "Call[T] | None":
+        """Return a superseded call in a new slot; None if an earlier attempt may have taken effect.
+
+        The result is what :meth:`begin_sending` returns from now on, for all copies of the call.
+        """
+        numbered = self.numbered
+        if numbered is None:
+            return None  # the caller may have sent its own key before
+        if numbered.slot_id in _slots:
+            _forget_slots()  # a clone of this process uses the slot, and has all others too
+        if is_uncertain or numbered.senders > 1:
+            return None
+        numbered.successor = _NumberedKey()
+        return self.begin_sending()
+
     def without_key(self) -> "Call[T]":
         """Return the same call without its idempotency key, for a cluster whose key table is full.
 
         Valid only if no attempt can have taken effect, and ``retryable_without_key`` is not None.
         """
         shorter = self.with_wait
+        if self.numbered is not None:
+            _slots.pop(self.numbered.slot_id, None)  # reuse only slots that the cluster has
         return replace(
             self,
             key=None,
+            numbered=None,
             retryable_without_key=None,
             repeatable=bool(self.retryable_without_key),
             with_wait=shorter and (lambda left_s: shorter(left_s).without_key()),
@@ -154,12 +278,14 @@ def build_write_call(
     The write must be harmless to retry without the key; otherwise wrap it in
     :func:`mark_unsafe_without_key`.
     """
+    numbered = _NumberedKey() if key is None else None
     return Call(
         method=method,
         path=build_request_target(path, query),
         decode=decode,
         body=None if body is None else _encode(body),
-        key=new_idempotency_key() if key is None else key,
+        key=key if numbered is None else numbered.text,
+        numbered=numbered,
         retryable_without_key=True if key is None else None,
         writes=True,
     )
@@ -226,7 +352,7 @@ def build_waiting_call(
 
 
 def new_idempotency_key() -> str:
-    """Return a new random idempotency key."""
+    """Return a new plain idempotency key; the client's own keys are numbered instead."""
     return _random_url_safe_text(IDEMPOTENCY_KEY_BYTES)
 
 

@@ -57,7 +57,9 @@ def save_checkpoint(
     call = _build_save_call(resource, token, body, key, None)
     # The sequence number already makes retries safe, so the cluster need not store an idempotency
     # key for each save.
-    return replace(call, key=None, retryable_without_key=None) if sequence and key is None else call
+    if sequence and key is None:
+        return replace(call, key=None, numbered=None, retryable_without_key=None)
+    return call
 
 
 def save_and_release(

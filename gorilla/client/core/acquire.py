@@ -217,6 +217,7 @@ class PendingAcquisition:
             # ``close()`` waits for this reservation to end, so that the locks it releases are not
             # granted to this acquisition.
             self.registry.unreserve(self.keys, self)
+            self.undo = None  # a reference cycle, which would keep the call's slot in use
 
 
 class LockAcquirer:
@@ -472,6 +473,8 @@ class LockAcquirer:
         extension = HoldExtender(self._requester, hold, kind)
         if spec.is_private or result.value.repeated is False:
             self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_TIMEOUT_S)
+        else:
+            self._acquisition.undo = None  # other programs may be using the grant
         if timeout_s is not None:
             short_grants = self._acquisition.registry.short_grants
             short_grants.check(hold.resource, timeout_s, left_s, granted)

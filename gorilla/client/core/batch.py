@@ -110,9 +110,11 @@ class BatchSender:
             return [None] * len(calls)
         requester, batch = self._requester, BatchBuilder()
         endpoints, sent_s = requester.endpoints, requester.now_s()
-        is_keyless = endpoints.omits_keys(sent_s)
+        is_table_full = endpoints.omits_keys(sent_s)
         for call in calls:
-            if not batch.add(call.without_key() if is_keyless else call):
+            sending = call.begin_sending(is_table_full=is_table_full)
+            if not batch.add(sending):
+                sending.mark_not_done()
                 break
         endpoint = endpoints.order()[0]
         outcomes: Sequence[BatchedCallOutcome]
@@ -124,6 +126,9 @@ class BatchSender:
                 endpoint, str(error), None, is_definite=isinstance(error, NotSent)
             )
             outcomes = [failure] * len(batch.calls)
+        for call, outcome in zip(batch.calls, outcomes, strict=True):
+            if outcome is None or isinstance(outcome, Unavailable):
+                call.mark_not_done()
         if any(map(is_retryable, outcomes)):
             endpoints.failed(endpoint)
         return outcomes

@@ -512,6 +512,8 @@ class HoldExtender:
 
     async def _send_release(self, until_s: float) -> None:
         call, earlier = replace(self.release_call(), retries_until_deadline=True), self._release
+        if self.is_gone:
+            return  # only an interruption repeats a release that has got its response
         if earlier is not None and (earlier.path, earlier.body) == (call.path, call.body):
             call = earlier  # reuse the idempotency key, to get the first release's result
         self._release = call
@@ -520,6 +522,7 @@ class HoldExtender:
                 call, deadline_s=max(LAST_ATTEMPT_RESERVE_S_MAX, until_s - self.requester.now_s())
             )
             self.is_gone = True
+            self._release = None  # frees its slot, even if the program keeps the hold
         except RequestRefused as error:
             if self.checkpoint is None or isinstance(error, NotFound):
                 raise

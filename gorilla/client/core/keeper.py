@@ -432,6 +432,7 @@ class LeaseKeeper(ABC):
                 _record_extension_failure(
                     scheduled_hold, error, now_s + _retry_delay_s(scheduled_hold, now_s)
                 )
+        calls.clear()  # one hold's error has this frame, and would keep all the slots in use
 
     async def _send_batch(self, calls: dict[ScheduledHold, Call[Any]]) -> None:
         urgent = min(calls, key=lambda scheduled_hold: scheduled_hold.extension.hold.until_s)

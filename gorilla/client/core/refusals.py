@@ -53,7 +53,7 @@ ERROR_CLASSES: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.WAIT_TIMEOUT: errors.WaitTimeout,
     ProblemCode.DEADLOCK: errors.Deadlock,
     ProblemCode.IDEMPOTENCY_CONFLICT: errors.IdempotencyConflict,
-    ProblemCode.REQUEST_SUPERSEDED: OutcomeUnknown,
+    ProblemCode.REQUEST_SUPERSEDED: errors.Conflict,  # of one attempt; `retry.py` never raises it
     ProblemCode.MODE_CONFLICT: errors.ModeConflict,
     ProblemCode.WAIT_REPLACED: errors.WaitReplaced,
     ProblemCode.COOLING_DOWN: errors.CoolingDown,

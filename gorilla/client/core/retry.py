@@ -13,8 +13,9 @@ then.
 A 401 is the verdict of one node, whose clock or settings may be wrong, so other nodes are tried
 too.
 
-A cluster stores a limited number of keys. When its key table is full, writes omit their key for a
-while. After an attempt with an unknown outcome, only a success is definite then.
+A cluster stores a limited number of keys. When its key table is full, writes that would need a new
+slot omit their key for a while. After an attempt with an unknown outcome, only a success is
+definite then.
 
 :class:`Requester` is the entry point, and :func:`send_with_retries` is the retry loop.
 """
@@ -136,7 +137,7 @@ BACKOFF_S_MAX: Final = 1.0
 bound is ``BACKOFF_S_INITIAL``."""
 
 OMIT_IDEMPOTENCY_KEYS_FOR_S: Final = 30.0
-"""Seconds for which writes omit their idempotency key after the cluster's key table was full."""
+"""Seconds for which writes in new slots omit their key after the cluster's key table was full."""
 
 OMIT_KEEP_PLACE_FIELD_FOR_S: Final = 30.0
 """Seconds for which requests omit ``keepPlace`` after a node rejected the field as unknown."""
@@ -218,7 +219,7 @@ class EndpointSelector:
                 self._urls = [*others[:place], url, *others[place:]]
 
     def omits_keys(self, now_s: float) -> bool:
-        """Return whether writes omit their key, because the cluster's key table was just full."""
+        """Return whether writes in new slots omit their key: the key table was just full."""
         return now_s < self._keys_again_s
 
     def start_omitting_keys(self, now_s: float) -> None:
@@ -457,10 +458,8 @@ class _CallAttempts(Generic[T]):
         self._io = io
         self._send = send
         self._endpoints = endpoints
-        self._call = call
         self._started_s = io.now_s()
-        if call.retryable_without_key is not None and endpoints.omits_keys(self._started_s):
-            self._call = call.without_key()
+        self._call = call.begin_sending(is_table_full=endpoints.omits_keys(self._started_s))
         self._attempt_s = attempt_s
         self._wait_s = call.wait_s
         self.until_s = self._started_s + deadline_s + call.wait_s
@@ -507,7 +506,7 @@ class _CallAttempts(Generic[T]):
         if self._attempts and not self._uncertain and self._wait_s:
             # No node has received the request, so it is safe to shorten its wait to the time that
             # is left.
-            self._call = self._call.shortened(max(LOCK_WAIT_S_MIN, wait_left_s))
+            self._call = self._call.shortened(max(LOCK_WAIT_S_MIN, wait_left_s)).begin_sending()
         self._attempts += 1
         # A retry may restart the wait at the node, and is then answered only after the full wait.
         extra_wait_s = self._wait_s if self._uncertain else wait_left_s
@@ -571,6 +570,7 @@ class _CallAttempts(Generic[T]):
         if self._uncertain and self._call.writes:
             detail = f"no definite response{took}, so it may have been done ({causes})"
             raise OutcomeUnknown(detail, *known)
+        self._call.mark_not_done()
         if self._last is not None and self._should_raise_refusal(self._last):
             raise make_error(self._last)
         if self._denials:
@@ -614,6 +614,8 @@ class _CallAttempts(Generic[T]):
             self._handle_server_error(endpoint, self._last)
         elif response.status == 429:  # noqa: PLR2004  too much of something
             self._handle_throttling(endpoint, self._last)
+        elif self._last.code == ProblemCode.REQUEST_SUPERSEDED:
+            self._handle_superseded(endpoint, self._last)
         else:
             self._handle_refusal(endpoint, self._last)
         return None
@@ -633,6 +635,7 @@ class _CallAttempts(Generic[T]):
                 bound,
             )
         self._endpoints.start_omitting_keys(self._io.now_s())
+        self._call.mark_not_done()
         self._call = self._call.without_key()
         return True
 
@@ -684,6 +687,15 @@ class _CallAttempts(Generic[T]):
         added = {"Connection": "close", AUTH_FAILURE_COUNT_HEADER: str(len(self._denials))}
         self._call = replace(self._call, headers={**(self._call.headers or {}), **added})
 
+    def _handle_superseded(self, endpoint: str, refusal: Refusal) -> None:
+        """Move the call to a new slot, unless an earlier attempt may have taken effect."""
+        self._failure_causes[endpoint] = format_refusal(refusal)
+        call = self._call.renumbered(is_uncertain=self._uncertain)
+        if call is None:
+            self._uncertain = True
+            self.give_up()
+        self._call = call
+
     def _handle_refusal(self, endpoint: str, refusal: Refusal) -> None:
         if refusal.code == ProblemCode.UNAUTHENTICATED:
             self._handle_unauthenticated(endpoint, refusal)
@@ -702,8 +714,10 @@ class _CallAttempts(Generic[T]):
                 return
         self._endpoints.mark_good(endpoint)
         self._failure_causes[endpoint] = format_refusal(refusal)
-        if self._uncertain and self._call.writes and not self._is_stored_under_key(refusal):
+        is_stored = self._is_stored_under_key(refusal)
+        if self._uncertain and self._call.writes and not is_stored:
             self.give_up()
+        self._call.mark_not_done(is_final=is_stored)
         raise make_error(replace(refusal, lost=self._late))
 
     def _is_stored_under_key(self, refusal: Refusal) -> bool:

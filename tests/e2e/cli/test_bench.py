@@ -62,7 +62,7 @@ def test_bench_measures_every_workload_and_cleans_up_afterwards(url):
         assert one["seconds"] == pytest.approx(2, abs=0.8)
         assert 0 < one["p50Ms"] <= one["p90Ms"] <= one["p99Ms"] <= one["p999Ms"] <= one["maxMs"]
     assert in_use(url) == (0, 0, 0)
-    assert count_idempotency_keys(url) == 0
+    assert 0 < count_idempotency_keys(url) <= 2 * 4, "a few slots, however many operations"
 
 
 def count_idempotency_keys(url):

@@ -8,6 +8,7 @@ import pytest
 
 from gorilla.client import errors
 from gorilla.client.calls import Call, cluster, groups, locks, sessions
+from gorilla.client.calls.call import _forget_slots
 from gorilla.client.core.ports import NotSent, run_now
 from gorilla.client.core.retry import (
     INTERNAL_ERRORS_MAX,
@@ -349,6 +350,7 @@ KEY_TABLE_FULL = problem(Code.QUOTA_EXCEEDED, retry_after=5, bound="idempotency_
 
 
 def test_writes_omit_the_idempotency_key_for_a_while_when_the_key_table_is_full(caplog):
+    _forget_slots()  # those of other tests would each be tried once
     io = ScriptedIo([KEY_TABLE_FULL, ok()])
     nodes = endpoints(A)
 

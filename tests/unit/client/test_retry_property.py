@@ -48,6 +48,7 @@ COMMON: list[Outcome] = [
     problem(Code.NO_QUORUM, retry_after=1),
     problem(Code.LOCK_HELD),
     problem(Code.OUTCOME_UNKNOWN),
+    problem(Code.REQUEST_SUPERSEDED),
     problem(Code.QUOTA_EXCEEDED, retry_after=5, bound="idempotency_keys_max"),
 ]
 RARE: list[Outcome] = [
@@ -125,12 +126,13 @@ def test_reported_outcome_of_a_call_matches_its_attempts(
     uncertain = [number for number, one in enumerate(outcomes) if may_have_acted(one)]
 
     asked_last = io.attempts[-1].call
-    check_reported_outcome(
-        result, asked_last, outcomes[-1], is_uncertain=bool(uncertain) and call.writes
-    )
+    superseded = outcomes.count(problem(Code.REQUEST_SUPERSEDED))
+    was_sent_before = bool(superseded) and asked_last.numbered is None  # for all the client knows
+    is_uncertain = (bool(uncertain) or was_sent_before) and call.writes
+    check_reported_outcome(result, asked_last, outcomes[-1], is_uncertain=is_uncertain)
     if isinstance(result, CallResult):
         assert result.sent_s == io.attempts[-1].at_s
-    check_requests(io, uncertain, kind, wait_s)
+    check_requests(io, uncertain, kind, wait_s, superseded)
     assert io.now_s() <= started_s + deadline_s + call.wait_s + 1e-6
 
 
@@ -152,13 +154,15 @@ def check_reported_outcome(
         assert isinstance(result, OutcomeUnknown)
 
 
-def check_requests(io: ScriptedIo, uncertain: list[int], kind: str, wait_s: float) -> None:
+def check_requests(
+    io: ScriptedIo, uncertain: list[int], kind: str, wait_s: float, superseded: int
+) -> None:
     sent = [attempt.sent for attempt in io.attempts]
     if uncertain:
         assert len(set(sent[uncertain[0] :])) == 1, "another request after one that may have acted"
     if kind != "acquire" or not wait_s:
         assert len({request[:-1] for request in sent}) == 1, "another request"
-        assert len(set(sent)) <= 2, "one key, or none"
+        assert len(set(sent)) <= 2 + superseded, "one key until it is superseded, or none"
     if kind == "own key":
         assert {attempt.call.key for attempt in io.attempts} == {"mine"}
     if kind == "change" and uncertain:
