@@ -6,6 +6,7 @@ import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 from urllib.request import Request, urlopen
 
 from benchmarks.started import say, started_nodes
@@ -26,15 +27,23 @@ class History:
         self.nodes = nodes
         self.headers = {"Authorization": f"Bearer {token}"} if token else {}
         self.url = nodes.environment["GORILLA_DATABASE_URL"]
+        self._has_begun = False
         self.behind_max = 0
         self.catch_up_s_max = 0.0
 
     def behind(self) -> int:
         """Return how many events the database lacks; only this route asks the database itself."""
+        until(
+            lambda: self._has_begun or self._read_position(), "the history begins", CATCH_UP_S_MAX
+        )
+        self._has_begun = True
+        return int(self._read_position()["behind"])
+
+    def _read_position(self) -> Any:
         url = f"{self.nodes.url('n1')}/api/v1/history?limit=1"
         try:
             with urlopen(Request(url, headers=self.headers), timeout=ANSWER_S_MAX) as answer:
-                return int(json.load(answer)["completeUpTo"]["behind"])
+                return json.load(answer)["completeUpTo"]
         except OSError as error:
             log = self.nodes.log("n1")[-2000:]
             raise SystemExit(f"the history can't be read: {error}\n{log}") from error

@@ -1,4 +1,4 @@
-"""Bytes of memory per held lock, waiter, session and idempotency key: ``make bench-memory``."""
+"""Bytes of memory per held lock, waiter, session, slot and plain key: ``make bench-memory``."""
 
 import argparse
 import gc
@@ -19,6 +19,8 @@ from gorilla.domain.commands import (
     OpenSession,
 )
 from gorilla.domain.table import LockTable
+from gorilla.domain.versions import FEATURE_LEVEL
+from tests.support.costs.requests import Requests
 
 _PER_ENTRY: Final = 1_000
 _TTL_MS: Final = 600_000
@@ -35,6 +37,8 @@ def main() -> None:
         ("held lock", bytes_per(_acquire, [])),
         ("waiter", bytes_per(_wait, locks)),
         ("session", bytes_per(_session, [])),
+        ("slot, refused", bytes_per(lambda n: _numbered(n, "jobs/00000000"), locks)),
+        ("slot and its lock", bytes_per(lambda n: _numbered(n, f"jobs/{n:08}"), [])),
         ("idempotency key, refused", bytes_per(lambda n: _once(n, "jobs/00000000"), locks)),
         ("idempotency key and its lock", bytes_per(lambda n: _once(n, f"jobs/{n:08}"), [])),
     ]
@@ -55,16 +59,22 @@ def _session(n: int) -> Command:
     return OpenSession(f"secret-of-24-chars-{n:08}", f"worker-{n:08}", _TTL_MS)
 
 
-def _once(n: int, lock: str) -> Command:
+def _numbered(n: int, lock: str) -> Command:
+    return _once(n, lock, Requests(seed=n).acquire(lock).headers["Idempotency-Key"])
+
+
+def _once(n: int, lock: str, key: str = "") -> Command:
     asked = Acquire(lock, f"worker-{n:08}", _TTL_MS, f"secret-of-24-chars-{n:08}")
-    return IdempotentCommand(f"0b8f7a52-73d1-4b0e-9c55-{n:012}", n.to_bytes(16, "big"), asked)
+    return IdempotentCommand(
+        key or f"0b8f7a52-73d1-4b0e-9c55-{n:012}", n.to_bytes(16, "big"), asked
+    )
 
 
 def _bytes_per(count: int, make: Callable[[int], Command], before: Sequence[Command]) -> int:
     """Return how much a table grows by each of ``count`` commands."""
     table = LockTable()
     numbered = tuple(enumerate(before, start=1))
-    table.apply(_entry(Batch("bench", 0, opens=True, commands=numbered)))
+    table.apply(_entry(Batch("bench", 0, opens=True, commands=numbered), FEATURE_LEVEL))
     number = len(before)
     gc.collect()
     tracemalloc.start()
@@ -82,8 +92,8 @@ def _bytes_per(count: int, make: Callable[[int], Command], before: Sequence[Comm
     return round(grown / count)
 
 
-def _entry(batch: Batch) -> Entry:
-    return Entry(ENTRY_VERSION, EntryStamp(1, 1, 1_700_000_000_000), (batch,))
+def _entry(batch: Batch, raises_to: int = 0) -> Entry:
+    return Entry(ENTRY_VERSION, EntryStamp(1, 1, 1_700_000_000_000), (batch,), raises_to)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from benchmarks.calm.asker import HttpConnection
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN
-from gorilla.client.settings import LONG_POLL_S_DEFAULT
 from tests.support.cluster.nodes import Nodes
 
 OPENED_A_SECOND: Final = 2_000
@@ -66,13 +65,14 @@ async def _wait(
     asker: HttpConnection, route: str, wait_s: float, **fields: object
 ) -> tuple[int, Any]:
     """Acquire as the client does: in long polls, of which all but the last keep the place."""
-    until_s = time.monotonic() + wait_s
+    until_s, position = time.monotonic() + wait_s, 0
     while True:
-        request = asker.requests.acquire_at(route, wait_s, **fields)
+        request = asker.requests.acquire_at(route, wait_s, position, **fields)
         status, content = await asker.ask(request.encode())
         document = json.loads(content)
-        if document.get("code") != "wait_timeout" or wait_s <= LONG_POLL_S_DEFAULT:
+        if document.get("code") != "wait_timeout" or b'"keepPlace"' not in (request.body or b""):
             return status, document
+        position = document.get("place", {}).get("position", position)
         wait_s = max(LOCK_WAIT_S_MIN, until_s - time.monotonic())
 
 

@@ -1,7 +1,6 @@
 """Smoke tests of ``python -m benchmarks``: the output is checked, not the figures."""
 
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -9,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.peers.clusters import ZOOKEEPER
+from benchmarks.peers.clusters import ZOOKEEPER, find_etcd
 from tests.support import needs
 from tests.support.tree import ROOT
+from tools import programs
 
 pytestmark = pytest.mark.e2e
 
@@ -64,9 +64,8 @@ def markdown_tables(lines):
 
 @pytest.mark.long
 def test_peers_benchmark_compares_gorilla_with_warmed_up_etcd_and_zookeeper(tmp_path):
-    for program, package in (("cc", "gcc libc6-dev"), ("etcd", "etcd-server")):
-        if shutil.which(program) is None:
-            needs.lacks(program, f"install it (Debian: apt-get install {package})")
+    needs.program("cc")
+    needs.program("etcd-3.5")
     if not ZOOKEEPER.exists():
         needs.lacks("ZooKeeper", "install it (Debian: apt-get install zookeeper)")
     short = ["--rounds=1", "--seconds=1", "--warm-up-max=2", "--clients=2", "--contenders=2"]
@@ -75,7 +74,7 @@ def test_peers_benchmark_compares_gorilla_with_warmed_up_etcd_and_zookeeper(tmp_
 
     rates, p99s, entries = markdown_tables(lines)
     assert [row["clients"] for row in rates] == ["2", "2 on one lock", "1, nodes 1 ms apart"]
-    for name in ("Gorilla", "etcd", "ZooKeeper"):
+    for name in ("Gorilla", "without keys", "etcd", "ZooKeeper"):
         assert 0 < int(rates[2][name]) <= 250  # two round trips of 2 ms
         assert float(p99s[2][name]) >= 4
     assert 2 <= float(entries[2]["Gorilla"]) < 2.5
@@ -87,12 +86,61 @@ def test_peers_benchmark_compares_gorilla_with_warmed_up_etcd_and_zookeeper(tmp_
     assert run_benchmark("benchmarks.peers", f"--report={tmp_path / 'raw'}") == lines
 
 
+def test_an_old_etcd_is_refused_with_the_remedy(tmp_path, monkeypatch):
+    (tmp_path / "etcd").write_text("#!/bin/sh\necho etcd Version: 3.4.23\n")
+    (tmp_path / "etcd").chmod(0o755)
+    monkeypatch.setattr(programs, "search_path", lambda: str(tmp_path))
+
+    with pytest.raises(
+        SystemExit, match=r"3\.5 or later .+ is 3\.4\.23.+install\.programs etcd-3\.5"
+    ):
+        find_etcd()
+
+
+@pytest.mark.long
+def test_lasting_benchmark_prints_each_minute_and_finds_the_history_complete():
+    needs.program("cc")
+    short = ["--minutes=2", "--minute-s=2", "--clients=4"]
+
+    _, _, headings, *rows, _, ratio, refusals, _, _, history = run_benchmark(
+        "benchmarks.lasting", *short
+    )
+
+    assert headings.split()[:2] == ["minute", "cycles/s"]
+    first, last = (row.split() for row in rows)
+    assert (first[0], last[0]) == ("1", "2")
+    assert first[8] == last[8] == "4"  # a slot for each client
+    assert re.fullmatch(r"minute 2 ÷ minute 1: \d+\.\d\d", ratio)
+    assert refusals == "refusals: none"
+    assert re.match(r"history complete: .+ clients' [1-9]", history)
+
+
+@pytest.mark.long
+def test_held_locks_benchmark_keeps_its_locks_beyond_their_timeout():
+    short = ["--minutes=2", "--minute-s=6", "--locks=50", "--timeout=10"]
+
+    lines = run_benchmark("benchmarks.held", *short)
+
+    assert [row.split()[:3] for row in lines[3:6]] == [[minute, "50", "0"] for minute in "012"]
+    assert {"lost locks: 0", "held after the client has closed: 0"} <= set(lines)
+    assert re.match(r"history complete: .+ clients' 50 holds", lines[-1])
+
+
+@pytest.mark.long
+def test_failover_benchmark_measures_etcd_in_the_same_rounds():
+    needs.program("etcd-3.5")
+
+    lines = run_benchmark("benchmarks.failover", "--rounds=1", "--beside=etcd")
+
+    assert [line.partition(": kill")[0] for line in lines[-2:]] == ["etcd", "gorilla"]
+
+
 @pytest.mark.long
 def test_benchmark_compares_and_plots_a_cluster_with_and_without_tls_and_tokens(tmp_path):
     if not Path("/usr/include/openssl/ssl.h").exists():
         needs.lacks("OpenSSL's headers", "install them (Debian: apt-get install libssl-dev)")
     short = ["--rounds=1", "--seconds=1", "--warm-up-max=1", "--clients=2", "--contenders=2"]
-    chosen = ["--services=gorilla,secured", "--loads=own,one-lock", "--p99-services=gorilla"]
+    chosen = ["--services=gorilla,plain,secured", "--loads=own,one-lock", "--p99-services=gorilla"]
     files = [f"--plot={tmp_path / 'rates.svg'}", f"--raw={tmp_path / 'raw'}"]
 
     lines = run_benchmark("benchmarks.peers", *short, *chosen, *files)
@@ -102,7 +150,7 @@ def test_benchmark_compares_and_plots_a_cluster_with_and_without_tls_and_tokens(
     assert list(p99s[0]) == ["clients", "Gorilla"]
     assert "- Failed cycles: none." in lines
     drawn = (tmp_path / "rates.svg").read_text()
-    assert drawn.count("<rect") == 4
+    assert drawn.count("<rect") == 6
     assert all(f">{row['with TLS and tokens']}</text>" in drawn for row in rates)
 
 

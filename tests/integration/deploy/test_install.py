@@ -103,6 +103,14 @@ def test_kubernetes_is_installed_only_for_the_long_tests(requested):
     assert "kubernetes-server" in requested
 
 
+def test_only_the_named_programs_are_installed(requested):
+    programs.main("kube-apiserver")
+
+    assert requested == ["kubernetes-server"]
+    with pytest.raises(SystemExit, match="unknown program fsh; choose from"):
+        programs.main("fsh")
+
+
 def test_search_path_includes_usr_sbin(monkeypatch):
     monkeypatch.setenv("PATH", "/mine")
 

@@ -1,7 +1,7 @@
 """The requests of the shipped Python client, for ``make costs`` and for every benchmark.
 
 The client itself costs more than a node, so load generators build its requests here.
-``tests/e2e/deploy/test_benchmark_requests.py`` compares the two.
+``tests/integration/deploy/test_benchmark_requests.py`` compares the two.
 """
 
 import contextlib
@@ -12,6 +12,7 @@ from typing import Final, Literal, NamedTuple, get_args
 import msgspec
 
 from gorilla import __version__
+from gorilla.client.core.wait import _SHORT_POLL_S, _WAITERS_PER_POLL_S
 from gorilla.client.settings import LONG_POLL_S_DEFAULT
 from gorilla.client.transports.http1 import encode_request
 from gorilla.wire.fields import KEPT_PLACE_S_MAX
@@ -71,13 +72,16 @@ class Requests:
         """Return an acquire, or the next long poll of a wait that has ``wait_s`` left."""
         return self.acquire_at(f"locks/{lock}", wait_s, **fields)
 
-    def acquire_at(self, route: str, wait_s: float = 0.0, **fields: object) -> Request:
-        """Like :meth:`acquire`, at any route that acquires."""
+    def acquire_at(
+        self, route: str, wait_s: float = 0.0, position: int = 0, **fields: object
+    ) -> Request:
+        """Like :meth:`acquire`, at any route; ``position`` is the last known place in the queue."""
         instance = f"{self._instance}.1"
         body = {"owner": f"worker:12345/{instance}", "timeout": TIMEOUT_S, **fields}
+        poll_s = min(LONG_POLL_S_DEFAULT, _SHORT_POLL_S + position // _WAITERS_PER_POLL_S)
         if wait_s:
-            body["wait"] = min(float(wait_s), LONG_POLL_S_DEFAULT)
-        if wait_s > LONG_POLL_S_DEFAULT:
+            body["wait"] = min(float(wait_s), poll_s)
+        if wait_s > poll_s:
             body["keepPlace"] = KEPT_PLACE_S_MAX
         return self.build("POST", route, body, self._next_key(f"instance={instance};"))
 
