@@ -52,6 +52,11 @@ SEEDS = {
     "queueing": 8,
     "queueing5": 3,
     "queueing_churn": 4,
+    "numbered": 4,
+    "numbered5": 1,
+    "numbered_full": 2,
+    "numbered_expiry": 2,
+    "numbered_upgrade": 4,
     "nightly": 4,
     "nightly5": 2,
     "watching": 3,
@@ -79,7 +84,7 @@ RUNS += ONCE_BROKEN
 
 def is_short(profile: str, seed: int) -> bool:
     """Return whether ``make ci`` runs this seed: seed 1 of most profiles, one with five nodes."""
-    is_long = profile.endswith("5") or profile == "short_queueing"
+    is_long = profile.endswith("5") or profile in {"short_queueing", "numbered", "numbered_full"}
     return seed == 1 and (not is_long or profile == "everything5")
 
 
@@ -180,6 +185,14 @@ PLANTED_LONG = [
     "several-in-part",
     "hang-up-forgotten",
     "turn-not-told",
+    "instance-from-the-slot",
+    "numbered-grant-undone",
+    "slot-evicted-for-room",
+    "late-wait-overwrites-number",
+    "failed-wait-forgets-number",
+    "skipped-number-refused",
+    "lower-number-executed",
+    "key-lost-at-finalisation",
     "extended-past-its-lifetime",
     "policy-not-asked-at-claim",
     "lost-holder-saves",

@@ -26,6 +26,7 @@ from tests.support.sim.planted import (
     policies,
     queues,
     results,
+    slots,
     views,
 )
 from tests.support.sim.profiles import PROFILES
@@ -117,6 +118,21 @@ _QUEUES = (
     Mutant(queues.taken_back_from_its_owner, _QUEUEING, by=("modes",)),
     Mutant(queues.time_promised_again, _QUEUEING, by=("modes",)),
 )
+_NUMBERED = ("numbered", "numbered5")
+_SLOTS = (
+    Mutant(slots.instance_from_the_slot, _NUMBERED, by=("modes",)),
+    Mutant(slots.numbered_grant_undone, _NUMBERED, by=("keys",)),
+    Mutant(slots.slot_evicted_for_room, ("numbered_full",), by=("slots",)),
+    Mutant(slots.slot_expires_while_in_use, ("numbered_expiry",), by=("slots",)),
+    Mutant(slots.numbers_lost_at_snapshot, _NUMBERED, by=("slots",)),
+    Mutant(slots.late_wait_overwrites_number, _NUMBERED, by=("slots",)),
+    Mutant(slots.failed_wait_forgets_number, _NUMBERED, by=("slots",)),
+    Mutant(slots.skipped_number_refused, _NUMBERED, by=("slots",)),
+    Mutant(slots.lower_number_executed, _NUMBERED, by=("slots",)),
+    Mutant(slots.slot_shared_by_identities, _NUMBERED, by=("slots",)),
+    Mutant(slots.key_lost_at_finalisation, ("numbered_upgrade",), by=("keys",)),
+    Mutant(slots.kept_group_renumbered, _NUMBERED, by=("kept tokens",)),
+)
 _POLICIES = (
     Mutant(policies.gap_lost_at_snapshot, _QUEUEING, by=("policies", "digests")),
     Mutant(policies.policies_lost_at_snapshot, _QUEUEING, by=("policies",)),
@@ -190,6 +206,7 @@ _ALL = (
     *_LOCKS,
     *_MEMBERS,
     *_QUEUES,
+    *_SLOTS,
     *_POLICIES,
     *_DEADLOCKS,
     *_RESULTS,

@@ -2,7 +2,12 @@
 
 from dataclasses import dataclass, field, replace
 
-from gorilla.domain.limits import EVENTS_REMEMBERED_MAX
+from gorilla.domain.limits import (
+    EVENTS_REMEMBERED_MAX,
+    IDEMPOTENCY_KEY_RETENTION_MS,
+    IDEMPOTENCY_KEYS_MAX,
+)
+from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL
 
 Weights = dict[str, float]
 
@@ -46,6 +51,12 @@ class Profile:
     calm_s: float = 0.0
     """How long clients continue after the faults. Above 0, the run uses the queueing clients (see
     ``queueing``)."""
+    is_numbered: bool = False
+    """Whether the queueing clients number their requests (see ``numbering``)."""
+    keys_max: int = IDEMPOTENCY_KEYS_MAX
+    """How many keys and slots the table has room for."""
+    key_kept_ms: int = IDEMPOTENCY_KEY_RETENTION_MS
+    """How long the table retains a key or slot."""
     rulers: int = 0
     """Number of operators who set and drop policies until the faults are over."""
     machines: int = 0
@@ -74,6 +85,8 @@ class Profile:
     """Number of clients that watch the event stream."""
     is_latest: bool = False
     """Whether every seed has the latest cluster version; otherwise odd ones may have the first."""
+    first_version: int | None = None
+    """The version that a cluster of the latest release starts with, until ``raise_version``."""
     is_upgraded: bool = False
     """Whether nodes change between two releases, one of which has commands unknown to the other."""
     forgets: bool = False
@@ -126,6 +139,15 @@ _QUEUEING = Profile(
     retain=3,
     chunk_bytes=512,
     is_searched=False,
+)
+
+_NUMBERED = replace(
+    _QUEUEING,
+    name="numbered",  # slots, late duplicates, and jobs that must not share a hold
+    is_numbered=True,
+    waits_s=(0.1, 2.0),
+    inspectors=0,
+    calm_s=2.0,
 )
 
 _DATABASE: Weights = {
@@ -276,6 +298,15 @@ _BASE = (
         | {"transfer": 2, "compact": 1},
         fault_gap_s=0.5,
         restart_s=0.5,
+    ),
+    _NUMBERED,
+    replace(_NUMBERED, name="numbered_full", keys_max=50),
+    replace(_NUMBERED, name="numbered_expiry", key_kept_ms=1_000),
+    replace(
+        _NUMBERED,
+        name="numbered_upgrade",  # calls whose attempts come before and after the finalisation
+        first_version=NUMBERED_REQUESTS_LEVEL - 1,
+        faults=_NUMBERED.faults | {"raise_version": 8},
     ),
     replace(
         _SMALL,
@@ -442,5 +473,5 @@ PROFILES: dict[str, Profile] = {profile.name: profile for profile in _BASE} | {
     f"{profile.name}5": replace(profile, name=f"{profile.name}5", nodes=5)
     for profile in _BASE
     if profile.name not in {"drift", "slewed", "late_acks", "late_writes"}
-    and not profile.name.startswith("vouching")
+    and not profile.name.startswith(("vouching", "numbered_"))
 }

@@ -4,18 +4,21 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from gorilla.api.events import feed as event_feed
 from gorilla.consensus.raft import library, offers
 from gorilla.consensus.raft.membership import RemovedError
 from gorilla.consensus.snapshots import shipping
+from gorilla.domain.limits import Bounds
 from gorilla.domain.versions import FIRST_LEVEL, ClusterVersionError
 from gorilla.service.ports import Member
 from gorilla.service.replication import proposals, replica
 from tests.support.sim import checkers
 from tests.support.sim.clients.inspecting import Inspector
 from tests.support.sim.clients.nightly import Cron
+from tests.support.sim.clients.numbering import NumberingClient
 from tests.support.sim.clients.policies import PolicyOperator
 from tests.support.sim.clients.queueing import QueueingClient
-from tests.support.sim.clients.watching import WatcherGroup
+from tests.support.sim.clients.watching import PIECE_EVENTS, WatcherGroup
 from tests.support.sim.clients.workload import Client, Request
 from tests.support.sim.faults import upgrades
 from tests.support.sim.faults.nemesis import Fault, Nemesis, plan
@@ -73,6 +76,7 @@ class World(RequestCarrier):
         self.profile = profile
         self.seed = seed
         super().__init__(Scheduler(seed, is_tracing=is_tracing))
+        self.history.key_kept_ms = profile.key_kept_ms
         weather = LatencyModel(*profile.peer_way_s, profile.slow, profile.slow_s)
         self.network = Network(self.scheduler, weather)
         self.resources = [f"lock-{number}" for number in range(profile.resources)]
@@ -85,7 +89,8 @@ class World(RequestCarrier):
         """The target cluster sizes, the next one first."""
         self.faults = plan(profile, seed) if faults is None else faults
         self.nemesis = Nemesis(self, self.faults)
-        kind = QueueingClient if profile.calm_s else Client
+        queueing = NumberingClient if profile.is_numbered else QueueingClient
+        kind = queueing if profile.calm_s else Client
         self.clients = [
             kind(self, f"owner-{number}", self.make_clock()) for number in range(profile.clients)
         ]
@@ -114,7 +119,14 @@ class World(RequestCarrier):
     def run(self) -> Outcome:
         """Run the simulation to its end, and apply the checkers."""
         size, append = self.profile.chunk_bytes, self.profile.append_bytes
+        bounds = Bounds(
+            events=self.profile.events_remembered,
+            entry_ends=1,
+            keys=self.profile.keys_max,
+            key_kept_ms=self.profile.key_kept_ms,
+        )
         with (
+            replaced(ObservedTable, usual_bounds=bounds),
             replaced(shipping, CHUNK_BYTES=size, WINDOW_BYTES=4 * size),
             replaced(library, APPEND_BYTES_MAX=append),
             replaced(offers, ENTRY_BATCH_BYTES=append // 2),
@@ -125,7 +137,7 @@ class World(RequestCarrier):
             ),
             upgrades.patch_command_levels(is_upgraded=self.profile.is_upgraded),
             self.recording.shortened_intervals(),
-            self.audience.small_limits(),
+            replaced(event_feed, CHUNK_EVENTS_MAX=PIECE_EVENTS),
             without_collector(),
         ):
             self._run()

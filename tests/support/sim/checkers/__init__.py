@@ -16,6 +16,7 @@ from tests.support.sim.checkers.locks import (
     definite,
     fencing,
     forcing,
+    kept_tokens,
     keys,
     labels,
     linearizable,
@@ -24,6 +25,7 @@ from tests.support.sim.checkers.locks import (
     policies,
     sessions,
     several,
+    slots,
     views,
 )
 from tests.support.sim.checkers.queues import claims, deadlocks, left_behind, places, queue_order
@@ -63,6 +65,8 @@ ALL: dict[str, Callable[[History], Iterator[str]]] = {
     "deadlocks": deadlocks.check,
     "left behind": left_behind.check,
     "keys": keys.check,
+    "slots": slots.check,
+    "kept tokens": kept_tokens.check,
     "sessions": sessions.check,
     "several": several.check,
     "policies": policies.check,

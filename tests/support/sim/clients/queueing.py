@@ -32,7 +32,7 @@ LONG_POLL_MS = (50, 800)
 SESSION_MS = (1_200, 4_000)
 """How long a session lives after each heartbeat, shortest and longest."""
 
-_RETRIED_RESULTS = {Result.UNKNOWN, Result.DEFINITE, Result.HUNG_UP}
+RETRIED_RESULTS = {Result.UNKNOWN, Result.DEFINITE, Result.HUNG_UP}
 
 
 def is_counted(lock: str) -> bool:
@@ -86,6 +86,13 @@ class BelievedHold:
     session: str
     is_open_ended: bool
     """Whether the hold has no timeout, and lasts as long as its session."""
+    job: str
+    tokens: tuple[str, ...]
+    """The token of each lock."""
+
+    @property
+    def is_group(self) -> bool:
+        return self.tokens != (self.token,)
 
 
 class QueueingClient:
@@ -149,7 +156,7 @@ class QueueingClient:
             return self._choose_session_request()
         if self.beliefs and draw < 0.65:
             return self._choose_hold_request(self._rng.choice(self.beliefs))
-        return self._acquire()
+        return self._keyed(self._acquire())
 
     def _target_recent_hold(self, spec: RequestSpec) -> RequestSpec:
         """Target a forced release at a recent hold, or leave it aimed at any holder."""
@@ -180,7 +187,7 @@ class QueueingClient:
         left = [one for one in self.beliefs if one.session != session]
         if draw < 0.75:  # abandon the session: the cluster expires it with its locks
             self.beliefs = left
-            return self._acquire()
+            return self._keyed(self._acquire())
         self.beliefs = left
         self._ended.add(session)
         self._stop_relying_on({one.fencing for one in self._holds() if one.session == session})
@@ -188,16 +195,18 @@ class QueueingClient:
 
     def _choose_hold_request(self, belief: BelievedHold) -> RequestSpec:
         if len(belief.locks) == 1 and self._rng.random() < 0.2:
-            timeout_ms = int(self._rng.uniform(*self._world.profile.timeouts_s) * 1_000)
-            spec = RequestSpec(
-                RequestKind.EXTEND, belief.locks, belief.slots, timeout_ms, 0, belief.session
-            )
-            return self._keyed(replace(spec, token=belief.token))
+            return self._keyed(self._extend(belief))
         self.beliefs.remove(belief)
         self._stop_relying_on(set(belief.fencing))
-        kind = RequestKind.RELEASE if len(belief.locks) == 1 else RequestKind.RELEASE_ALL
+        kind = RequestKind.RELEASE_ALL if belief.is_group else RequestKind.RELEASE
         is_failed = self._aims.random() < 0.3
         return self._keyed(RequestSpec(kind, belief.locks, token=belief.token, is_failed=is_failed))
+
+    def _extend(self, belief: BelievedHold) -> RequestSpec:
+        timeout_ms = int(self._rng.uniform(*self._world.profile.timeouts_s) * 1_000)
+        kind = RequestKind.EXTEND_ALL if belief.is_group else RequestKind.EXTEND
+        spec = RequestSpec(kind, belief.locks, belief.slots, timeout_ms, 0, belief.session)
+        return replace(spec, token=belief.token, job=belief.job)
 
     def _acquire(self) -> RequestSpec:
         rng, counted = self._rng, self._rng.random() < 0.4
@@ -220,11 +229,11 @@ class QueueingClient:
                 int(self._places.uniform(*span)) for span in (LONG_POLL_MS, KEEP_MS)
             )
             spec = replace(spec, wait_ms=wait_ms, keep_ms=keep_ms)
-        return self._keyed(spec)
+        return spec
 
     # Requests in flight
 
-    def _ask(self, spec: RequestSpec) -> None:
+    def _ask(self, spec: RequestSpec) -> Call:
         """Send a request; :meth:`answered` receives its response or its timeout."""
         world, rng = self._world, self._rng
         up = [node.id for node in world.nodes.values() if node.is_up]
@@ -238,6 +247,7 @@ class QueueingClient:
         world.scheduler.after(patience_s, self._give_up, call, Result.UNKNOWN)
         if wait_s and rng.random() < 0.15:
             world.scheduler.after(rng.uniform(0.0, wait_s), self._give_up, call, Result.HUNG_UP)
+        return call
 
     def _give_up(self, call: Call, result: Result) -> None:
         """Give up on a call, and usually let the node notice the disconnect."""
@@ -257,14 +267,19 @@ class QueueingClient:
         ask.result = response.result
         if response.kept_ms:
             ask.kept_ms, ask.kept_from = response.kept_ms, response.sent_at
-            self._again = self._keyed(replace(ask.spec, key=""))
-        if response.result not in _RETRIED_RESULTS:
+        if response.result not in RETRIED_RESULTS:
             ask.returned_at = self._world.scheduler.now
-        elif ask.spec.kind is not RequestKind.FORCE:
-            self._again = ask.spec
         ask.fencing = tuple(number for _, number, _ in response.leases)
         ask.tokens = tuple(token for _, _, token in response.leases)
         self._world.scheduler.note("answer", ask)
+        self._continue_after(call, response)
+
+    def _continue_after(self, call: Call, response: QueueResponse) -> None:
+        spec = call.operation.spec
+        if response.kept_ms:
+            self._again = self._keyed(replace(spec, key=""))
+        elif response.result in RETRIED_RESULTS and spec.kind is not RequestKind.FORCE:
+            self._again = spec
         self._learn(call, response)
         self._pause()
 
@@ -301,7 +316,14 @@ class QueueingClient:
         slots, session = spec.slots, spec.session
         locks = tuple(lock for lock, _, _ in response.leases)
         belief = BelievedHold(
-            locks, slots, numbers, response.token, session, response.is_open_ended
+            locks,
+            slots,
+            numbers,
+            response.token,
+            session,
+            response.is_open_ended,
+            spec.job,
+            ask.tokens,
         )
         if response.remaining_ms and not self._given_up & set(numbers):
             self.beliefs.append(belief)
@@ -312,7 +334,9 @@ class QueueingClient:
             return
         now = self._world.scheduler.now
         for lock, number in zip(belief.locks, belief.fencing, strict=True):
-            hold = Hold(self.name, belief.session, lock, belief.slots, number, now, until)
+            hold = Hold(
+                self.name, belief.session, lock, belief.slots, number, now, until, belief.job
+            )
             self._world.history.holds.append(hold)
 
     def _holds(self) -> list[Hold]:

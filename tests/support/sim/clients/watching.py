@@ -5,20 +5,12 @@ that it received. Some have a filter; some start from now and some from the firs
 watcher requests an arbitrary event number.
 """
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from msgspec.structs import replace
-
-from gorilla.api.events import feed as event_feed
 from gorilla.api.events.frames import EventFilter
 from gorilla.client.core.events import EventReader
-from gorilla.domain import limits
 from tests.support.api.streams import EventStreamParser
-from tests.support.sim.nodes.observed_table import ObservedTable
 from tests.support.sim.nodes.streaming import Stream, sample_event_log
-from tests.support.sim.patching import replaced
 from tests.support.sim.record.watch_history import Line, Readiness, Watch
 
 if TYPE_CHECKING:
@@ -152,17 +144,6 @@ class WatcherGroup:
         self._world = world
         self._watching = world.history.watching
         self._watching.remembered_max = world.profile.events_remembered
-
-    @contextmanager
-    def small_limits(self) -> Iterator[None]:
-        """Patch in small limits: events in a snapshot, expiries per entry and events per chunk."""
-        remembered = self._world.profile.events_remembered
-        bounds = replace(limits.BOUNDS, events=remembered, entry_ends=1)
-        with (
-            replaced(ObservedTable, usual_bounds=bounds),
-            replaced(event_feed, CHUNK_EVENTS_MAX=PIECE_EVENTS),
-        ):
-            yield
 
     def look(self) -> None:
         """Record every node's event log, and whether the node is ready to serve events."""

@@ -100,6 +100,7 @@ SCHEDULES: dict[str, Schedule] = {
     "upgrade": upgrades.upgrade,
     "roll_back": upgrades.roll_back,
     "finalise": upgrades.finalise,
+    "raise_version": upgrades.raise_version,
     "database_away": database.away,
     "database_hung": database.hung,
     "database_slow": database.slow,

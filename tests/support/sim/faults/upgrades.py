@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 
 from gorilla.domain.commands import Renew
-from gorilla.domain.versions import COMMAND_LEVELS, FIRST_LEVEL, batch_level
+from gorilla.domain.versions import COMMAND_LEVELS, FEATURE_LEVEL, FIRST_LEVEL, batch_level
 from gorilla.service.replication import replica
 from tests.support.sim.patching import replaced
 
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from tests.support.sim.world import World
 
 NEW_LEVEL = FIRST_LEVEL + 1
+ENTRIES_BEFORE_RAISE = 40
 
 
 def patch_command_levels(*, is_upgraded: bool) -> AbstractContextManager[None]:
@@ -64,3 +65,13 @@ def finalise(world: "World", rng: random.Random) -> Iterator[float]:
             world.kill(node, "restart to finalise an upgrade")
             world.nemesis.restart_later(node)
     yield 0.0
+
+
+def raise_version(world: "World", _rng: random.Random) -> Iterator[float]:
+    """Finalise an upgrade while all nodes keep running, as soon as a leader can."""
+    while not any(one.cluster_version == FEATURE_LEVEL for one in world.history.effects[-1:]):
+        # Requests under the earlier version come first, or there would be nothing to find later.
+        for node in world.leaders() if len(world.history.effects) > ENTRIES_BEFORE_RAISE else ():
+            assert node.process is not None
+            node.post(0.0, node.process.finalise)
+        yield 0.1

@@ -29,15 +29,18 @@ from gorilla.domain.outcomes import (
     Released,
     ReleasedAll,
     Renewed,
+    RenewedAll,
     Replayed,
     ReservedForWaiter,
     SessionAlive,
     SessionEnded,
     SessionNotFound,
+    Superseded,
     TimedOut,
     TtlTooShort,
 )
-from gorilla.service.errors import NotServedError, OutcomeUnknownError
+from gorilla.service.errors import NotServedError, OutcomeUnknownError, UpgradeUnfinishedError
+from gorilla.service.locks.service import LockService
 from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import IdempotencyKey
 from tests.support.sim.clients.queueing import Call, QueueResponse
@@ -71,6 +74,8 @@ async def _serve(process: Process, call: Call, reply: Reply) -> None:
     current_operation.set(call.operation)
     try:
         response = to_response(await _call_service(process, call))
+    except UpgradeUnfinishedError:
+        response = QueueResponse(Result.NOT_NOW)
     except NotServedError:
         response = QueueResponse(Result.DEFINITE)
     except OutcomeUnknownError:
@@ -84,14 +89,17 @@ def _call_service(process: Process, call: Call) -> Awaitable[Any]:
     sessions, locks, submit = process.sessions, process.locks, process.commands.submit_if_supported
     ttl_ms = spec.timeout_ms
     calls: dict[RequestKind, Callable[[], Awaitable[Any]]] = {
-        RequestKind.ACQUIRE: lambda: locks.acquire(lock=lock, **_acquire_arguments(call, key)),
-        RequestKind.SEVERAL: lambda: locks.acquire(
-            lock=spec.locks, **_acquire_arguments(call, key)
-        ),
+        RequestKind.ACQUIRE: lambda: _acquire(locks, lock, call, key),
+        RequestKind.SEVERAL: lambda: _acquire(locks, spec.locks, call, key),
         RequestKind.RELEASE: lambda: locks.release(
             lock, spec.token, failed=spec.is_failed, key=key
         ),
-        RequestKind.EXTEND: lambda: locks.renew(lock, spec.token, ttl_ms=ttl_ms, key=key),
+        RequestKind.EXTEND: lambda: locks.renew(
+            lock, spec.token, ttl_ms=ttl_ms, keeps_secret=spec.keeps_token, key=key
+        ),
+        RequestKind.EXTEND_ALL: lambda: locks.renew_all(
+            spec.token, ttl_ms=ttl_ms, keeps_secret=spec.keeps_token, key=key
+        ),
         RequestKind.RELEASE_ALL: lambda: locks.release_all(
             spec.token, failed=spec.is_failed, key=key
         ),
@@ -111,24 +119,29 @@ def _call_service(process: Process, call: Call) -> Awaitable[Any]:
     return calls[spec.kind]()
 
 
-def _acquire_arguments(call: Call, key: IdempotencyKey | None) -> dict[str, Any]:
-    spec = call.operation.spec
-    return {
-        "holder": call.operation.client,
-        "ttl_ms": spec.timeout_ms,
-        "slots": spec.slots,
-        "wait_ms": spec.wait_ms,
-        "keep_ms": spec.keep_ms,
-        "session": spec.session,
-        "key": key,
-        "hung_up": call.hung_up,
-    }
+async def _acquire(
+    locks: LockService, lock: str | tuple[str, ...], call: Call, key: IdempotencyKey | None
+) -> Any:
+    spec, owner = call.operation.spec, call.operation.client
+    return await locks.acquire(
+        lock=lock,
+        holder=await locks.make_unique_owner(owner, key) if spec.job else owner,
+        ttl_ms=spec.timeout_ms,
+        slots=spec.slots,
+        wait_ms=spec.wait_ms,
+        keep_ms=spec.keep_ms,
+        session=spec.session,
+        key=key,
+        hung_up=call.hung_up,
+    )
 
 
 def _key(spec: RequestSpec) -> IdempotencyKey | None:
     if not spec.key:
         return None
-    return IdempotencyKey(spec.key, hashlib.blake2b(repr(spec).encode(), digest_size=16).digest())
+    parts = filter(None, (repr(spec), spec.identity))
+    digests = (hashlib.blake2b(part.encode(), digest_size=16).digest() for part in parts)
+    return IdempotencyKey(spec.key, b"".join(digests))
 
 
 def to_response(outcome: Any) -> QueueResponse:
@@ -144,9 +157,12 @@ def to_response(outcome: Any) -> QueueResponse:
             return QueueResponse(
                 Result.RENEWED, (_row(lease),), lease.secret, left_ms, not lease.ttl_ms
             )
-        case GrantedAll(leases=leases, remaining_ms=left_ms):
+        case (
+            GrantedAll(leases=leases, remaining_ms=left_ms)
+            | RenewedAll(leases=leases, remaining_ms=left_ms)
+        ):
             return QueueResponse(
-                Result.GRANTED,
+                Result.GRANTED if isinstance(outcome, GrantedAll) else Result.RENEWED,
                 tuple(map(_row, leases)),
                 leases[0].group,
                 left_ms,
@@ -187,4 +203,5 @@ _PLAIN: dict[type, Result] = {
     TimedOut: Result.NOT_NOW,
     WaitEnded: Result.NOT_NOW,
     KeyConflict: Result.CONFLICT,
+    Superseded: Result.SUPERSEDED,
 }

@@ -64,5 +64,15 @@ def record(table: LockTable, index: int, at: float, history: History) -> None:
         next_ms = table.next_expiry_ms()
         leaves_over = next_ms is not None and next_ms <= table.now_ms
         steps = tuple(table.steps)
-        effects = Effects(at, index, table.now_ms, table.heard, steps, turns, leaves_over)
-        history.effects.append(effects)
+        history.effects.append(
+            Effects(
+                at,
+                index,
+                table.now_ms,
+                table.heard,
+                steps,
+                turns,
+                leaves_over,
+                table.cluster_version,
+            )
+        )

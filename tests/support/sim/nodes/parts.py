@@ -78,10 +78,10 @@ class Machine:
         profile = world.profile
         needs_later = profile.rulers or profile.machines or profile.is_recorded or profile.is_latest
         is_later = (needs_later or world.seed % 2 == 0) and not profile.is_upgraded
-        self.first_level = FEATURE_LEVEL if is_later else FIRST_LEVEL
-        """The cluster version that its cluster began with."""
-        self.level = self.first_level
+        self.level = FEATURE_LEVEL if is_later else FIRST_LEVEL
         """The highest feature level that the software on it supports."""
+        self.first_level = profile.first_version or self.level
+        """The cluster version that its cluster began with."""
         self.was_upgraded = False
         """Whether it ever ran the newer release; only then may the older one be too old."""
         self.allowed_level = FIRST_LEVEL
@@ -374,6 +374,11 @@ class Process:
             self.engine.begin_step_down()
         else:
             self.engine.cancel_step_down()
+        self.driver.wake()
+
+    def finalise(self) -> None:
+        """Raise the cluster version to this release's level, if this node can do so now."""
+        UpgradeFinaliser(self.driver, self.replica, self.level).finalise_if_possible()
         self.driver.wake()
 
     def compact(self) -> None:

@@ -9,7 +9,9 @@ from typing_extensions import override
 
 from gorilla.domain.commands import Command, Policy
 from gorilla.domain.events import Event
+from gorilla.domain.limits import IDEMPOTENCY_KEY_RETENTION_MS
 from gorilla.domain.outcomes import Outcome, WaiterNotification
+from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.sim.record.jobs import Jobs
 from tests.support.sim.record.recorded import DatabaseRecord
 from tests.support.sim.record.votes import VoteCast
@@ -55,6 +57,8 @@ class Result(StrEnum):
     """The holder was released by force (force)."""
     CONFLICT = "conflict"
     """The key belongs to another request, which no simulated client should cause."""
+    SUPERSEDED = "superseded"
+    """The key's slot has moved on, so this attempt did nothing."""
     RULED = "ruled"
     """The policy was set or dropped."""
     HUNG_UP = "hung up"
@@ -105,6 +109,7 @@ class RequestKind(StrEnum):
     RELEASE = "release"
     RELEASE_ALL = "release several"
     EXTEND = "extend"
+    EXTEND_ALL = "extend several"
     OPEN = "open session"
     KEEP = "keep session"
     END = "end session"
@@ -136,6 +141,12 @@ class RequestSpec:
     """The fencing token of the hold to release by force; 0 for any holder."""
     is_failed: bool = False
     """Whether the release reports failed work."""
+    identity: str = ""
+    """The authenticated caller, as far as keys and slots are concerned; empty: anonymous."""
+    job: str = ""
+    """For an acquire with ``"reuse": false``, the job that sends it; its long polls share this."""
+    keeps_token: bool = False
+    """Whether the extension leaves the token unchanged."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -214,6 +225,8 @@ class Hold:
     fencing: int
     since: float
     until: float
+    job: str = ""
+    """See ``RequestSpec.job``."""
 
 
 @dataclass(slots=True, frozen=True)
@@ -241,6 +254,7 @@ class Effects:
     turns: tuple[WaiterNotification, ...] = ()
     leaves_over: bool = False
     """Whether the entry left overdue expiries for the next entry."""
+    cluster_version: int = FEATURE_LEVEL
 
 
 @dataclass(slots=True, frozen=True)
@@ -396,6 +410,8 @@ class History:
     holds: list[Hold] = field(default_factory=list)
     effects: list[Effects] = field(default_factory=list)
     """What each entry caused, by index."""
+    key_kept_ms: int = IDEMPOTENCY_KEY_RETENTION_MS
+    """How long the table must retain keys and slots."""
     calm_from: float = math.inf
     """Start (true seconds) of the fault-free period in which clients still send requests."""
     led: list[LeaderElected] = field(default_factory=list)

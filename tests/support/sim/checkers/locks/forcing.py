@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from gorilla.domain.commands import ForceReleaseOne
 from gorilla.domain.events import ForceReleasedEvent
+from gorilla.domain.holders import owner_of
 from gorilla.domain.outcomes import ForceReleased, Held
 from tests.support.sim.record.history import History, Step
 from tests.support.sim.record.lock_log import State, scenes, unwrap_command
@@ -38,6 +39,6 @@ def _check_force(
             if not ended == list(tokens) == wanted:
                 yield f"ended {ended} of {before}, and told of {tokens}"
         case Held(holder=holder, fencing_token=token):
-            there = [(one.holder, one.fencing) for one in state.holders(command.lock)]
+            there = [(owner_of(one.holder), one.fencing) for one in state.holders(command.lock)]
             if ended or command.fencing_token in before or (holder, token) not in there:
                 yield f"ended {ended} of {before}, and told of {holder} with {token}"

@@ -2,26 +2,33 @@
 
 In the log: a key has at most one grant or session, and once it has an outcome, a repeat replays
 that outcome and has no effect. A wait that another request superseded has the outcome of a timeout.
-At the clients: all grants under one key have the same fencing tokens and lock tokens, and no key
-conflict is reported.
+No node undoes a keyed grant, which another node may have replayed. At the clients: all grants under
+one key have the same fencing tokens and lock tokens, and no key conflict is reported.
+
+This holds for numbered keys too, but their repeats may be superseded instead (see ``slots``). A key
+that is repeated after its retention time is exempt from then on.
 """
 
-from collections.abc import Iterator
+import math
+from collections.abc import Container, Iterator
 
 from gorilla.domain.commands import (
     AcquireCommand,
     ClaimTurn,
     IdempotentCommand,
+    UndoGrant,
 )
-from gorilla.domain.events import LeftEvent, WaitEndReason
+from gorilla.domain.events import Acquired, LeftEvent, ReleasedEvent, WaitEndReason
 from gorilla.domain.outcomes import (
     Granted,
     GrantedAll,
     Outcome,
     Queued,
     Renewed,
+    RenewedAll,
     Replayed,
     SessionAlive,
+    Superseded,
     TimedOut,
 )
 from gorilla.domain.state.idempotency_keys import UNSTORED_OUTCOMES
@@ -30,9 +37,10 @@ from tests.support.sim.record.lock_log import Scene, scenes, unwrap_command
 
 
 def check(history: History) -> Iterator[str]:
-    """Yield every key that had two effects, or two answers."""
+    """Yield every key that had two effects or two answers, or whose grant was undone."""
     answers: dict[str, object] = {}
     keys: dict[int, str] = {}
+    expired_at = _find_expired_keys(history)
     for scene in scenes(history):
         if isinstance(scene.event, LeftEvent):
             wait = scene.state.waits.get(scene.event.ticket)
@@ -41,8 +49,48 @@ def check(history: History) -> Iterator[str]:
         elif scene.event is None and scene.step is not None:
             if key := _superseded(scene, keys):
                 answers[key] = _replay_identity(TimedOut(0))
-            yield from _check_outcome(scene, answers)
-    yield from _check_responses(history)
+            if scene.entry.index < expired_at.get(_key_of(scene), math.inf):
+                yield from _check_outcome(scene, answers)
+    yield from _check_undone_grants(history)
+    yield from _check_responses(history, expired_at)
+
+
+def _key_of(scene: Scene) -> str:
+    """Return the key of a step's command, or of the wait that it claims; "" if there is none."""
+    assert scene.step is not None
+    command = scene.step.command
+    if isinstance(command, ClaimTurn) and scene.granted is not None:
+        return scene.granted.key
+    return command.key if isinstance(command, IdempotentCommand) else ""
+
+
+def _find_expired_keys(history: History) -> dict[str, int]:
+    """Return the index at which each key was first executed again after its retention time."""
+    executed_ms: dict[str, int] = {}
+    expired_at: dict[str, int] = {}
+    for entry in history.effects:
+        for step in entry.steps:
+            if isinstance(step.command, IdempotentCommand) and not isinstance(
+                step.outcome, Replayed | Superseded
+            ):
+                key = step.command.key
+                if entry.now_ms - executed_ms.get(key, entry.now_ms) > history.key_kept_ms:
+                    expired_at.setdefault(key, entry.index)
+                executed_ms[key] = entry.now_ms
+    return expired_at
+
+
+def _check_undone_grants(history: History) -> Iterator[str]:
+    keys: dict[int, str] = {}
+    for scene in scenes(history):
+        if scene.step is None:
+            continue
+        if isinstance(scene.event, Acquired):
+            keys[scene.event.fencing_token] = _key_of(scene)
+        elif isinstance(scene.event, ReleasedEvent) and isinstance(scene.step.command, UndoGrant):
+            key = keys.get(scene.event.fencing_token)
+            if key:
+                yield f"at {scene.entry.index} a node undoes the grant of key {key}"
 
 
 def _superseded(scene: Scene, keys: dict[int, str]) -> str:
@@ -73,7 +121,7 @@ def _check_outcome(scene: Scene, answers: dict[str, object]) -> Iterator[str]:
     if (
         not isinstance(command, IdempotentCommand)
         or outcome is None
-        or isinstance(outcome, UNSTORED_OUTCOMES)
+        or isinstance(outcome, (*UNSTORED_OUTCOMES, Superseded))
     ):
         return
     known, essence = answers.get(command.key), _replay_identity(outcome)
@@ -91,8 +139,8 @@ def _replay_identity(outcome: Outcome | None) -> object:
     match outcome:
         case Granted(lease=lease) | Renewed(lease=lease):
             return (type(outcome).__name__, lease.fencing_token, lease.secret)
-        case GrantedAll(leases=leases):
-            return ("GrantedAll", *((one.fencing_token, one.secret) for one in leases))
+        case GrantedAll(leases=leases) | RenewedAll(leases=leases):
+            return (type(outcome).__name__, *((one.fencing_token, one.secret) for one in leases))
         case SessionAlive(session=session):
             return ("SessionAlive", session.id)
         case TimedOut():
@@ -100,12 +148,16 @@ def _replay_identity(outcome: Outcome | None) -> object:
     return (type(outcome).__name__, outcome)
 
 
-def _check_responses(history: History) -> Iterator[str]:
+def _check_responses(history: History, expired: Container[str]) -> Iterator[str]:
     first: dict[str, tuple[tuple[int, ...], tuple[str, ...]]] = {}
     for ask in history.asks:
         if ask.result is Result.CONFLICT:
             yield f"a key of its own is told to be another's: {ask}"
-        if ask.spec.key and ask.result in {Result.GRANTED, Result.RENEWED}:
+        if (
+            ask.spec.key
+            and ask.spec.key not in expired
+            and ask.result in {Result.GRANTED, Result.RENEWED}
+        ):
             got = (ask.fencing, ask.tokens)
             if first.setdefault(ask.spec.key, got) != got:
                 yield f"one key, two grants: {ask}, and before {first[ask.spec.key]}"

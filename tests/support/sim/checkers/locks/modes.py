@@ -3,7 +3,7 @@
 In the log: every grant is compatible with the holders at that point. At the clients: at no instant
 do more clients rely on a lock than may hold it. A client relies on a lock from the response until
 the remaining time has passed on its own clock, it requests the release, or the release is forced;
-the hold does not end before that.
+the hold does not end before that. Two jobs of one owner that don't reuse holds are two holders.
 """
 
 import math
@@ -67,6 +67,9 @@ def _find_conflicting_holds(holds: list[tuple[float, Hold]]) -> Iterator[str]:
     open_holds: list[tuple[float, Hold]] = []
     for until, hold in holds:
         open_holds = [one for one in open_holds if one[0] > hold.since]
+        for _, one in open_holds:
+            if one.fencing == hold.fencing and one.job != hold.job:
+                yield f"two jobs rely on one hold: {one} and {hold}"
         others = {one.fencing: one.slots for _, one in open_holds if one.fencing != hold.fencing}
         if not is_compatible(hold.slots, list(others.values())):
             beside = "; ".join(f"{one} until {end:.4f}" for end, one in open_holds)

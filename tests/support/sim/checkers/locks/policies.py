@@ -22,6 +22,7 @@ from gorilla.domain.events import (
     QueuedEvent,
     ReleasedEvent,
 )
+from gorilla.domain.holders import owner_of
 from gorilla.domain.limits import CLOCK_DRIFT_PPM
 from gorilla.domain.outcomes import CoolingDown, Outcome
 from tests.support.sim.record.history import History
@@ -109,7 +110,9 @@ def _check_grant(state: State, event: Acquired) -> Iterator[str]:
     policy, others = state.policy(event.lock), len(state.holders(event.lock))
     if state.cooling.get(event.lock, 0) > state.now_ms:
         yield f"granted before {state.cooling[event.lock]}: {event}"
-    if policy.owners and not any(_matches_owner(event.holder, one) for one in policy.owners):
+    if policy.owners and not any(
+        _matches_owner(owner_of(event.holder), one) for one in policy.owners
+    ):
         yield f"not one of {policy.owners}: {event}"
     if policy.holders_max and others >= policy.holders_max:
         yield f"beside {others} under {policy}: {event}"

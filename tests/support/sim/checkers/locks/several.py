@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from gorilla.domain.commands import Acquire, AcquireAll, AcquireV3, ClaimTurn
 from gorilla.domain.events import Acquired
+from gorilla.domain.holders import owner_of
 from tests.support.sim.record.history import History, QueueOperation, RequestKind, Result
 from tests.support.sim.record.lock_log import Scene, new_leases, scenes, unwrap_command
 
@@ -23,7 +24,11 @@ def check(history: History) -> Iterator[str]:
             if isinstance(event, Acquired):
                 if event.fencing_token <= max(granted_at, default=0):
                     yield f"at {scene.entry.index} the number does not rise: {event}"
-                granted_at[event.fencing_token] = (event.lock, event.holder, scene.entry.at)
+                granted_at[event.fencing_token] = (
+                    event.lock,
+                    owner_of(event.holder),
+                    scene.entry.at,
+                )
     for ask in history.asks:
         yield from _check_response(ask, granted_at)
 

@@ -14,7 +14,7 @@ from tests.support.sim.record.history import History, RequestKind, Result, Step
 from tests.support.sim.record.lock_log import Scene, new_leases, scenes, unwrap_command
 
 _GRANTS = {RequestKind.ACQUIRE, RequestKind.SEVERAL}
-_REFUSALS = {Result.DEFINITE, Result.NOT_NOW, Result.HELD, Result.NOT_FOUND}
+_REFUSALS = {Result.DEFINITE, Result.NOT_NOW, Result.HELD, Result.NOT_FOUND, Result.SUPERSEDED}
 
 
 def check(history: History) -> Iterator[str]:

@@ -7,8 +7,12 @@ lowered the limit on holders.
 """
 
 from collections.abc import Iterator
+from itertools import product
+
+from msgspec.structs import replace
 
 from gorilla.domain.commands import AcquireCommand, requested_locks
+from gorilla.domain.holders import owner_of
 from gorilla.domain.outcomes import Deadlock, Queued
 from tests.support.domain.wait_graphs import Plain, Wait, is_real_cycle
 from tests.support.sim.record.history import History
@@ -52,8 +56,27 @@ def _check_false_deadlock(scene: Scene, refused: Deadlock) -> Iterator[str]:
     graph.waits.append(Wait(NEWEST, party, locks, command.slots))
     if party not in graph.stuck():
         yield f"at {scene.entry.index} {party} is refused {locks}, and could have got it: {refused}"
-    elif refused.cycle[0].waiter != command.holder or not is_real_cycle(graph, refused):
+    elif not any(
+        one.cycle[0].waiter == command.holder and is_real_cycle(graph, one)
+        for one in _resolve_owners(graph, refused)
+    ):
         yield f"at {scene.entry.index} {party} is told of a circle that is none: {refused}"
+
+
+def _resolve_owners(graph: Plain, refused: Deadlock) -> Iterator[Deadlock]:
+    """Yield every cycle of holders that a reported cycle may mean: it omits owners' instances."""
+    links = refused.cycle
+    waiting = sorted({wait.party[0] for wait in graph.waits})
+    choices = [[one for one in waiting if owner_of(one) == link.waiter] for link in links]
+    for waiters in product(*choices):
+        holders = (*waiters[1:], waiters[0])
+        if list(map(owner_of, holders)) == [link.holder for link in links]:
+            yield Deadlock(
+                tuple(
+                    replace(link, waiter=waiter, holder=holder)
+                    for link, waiter, holder in zip(links, waiters, holders, strict=True)
+                )
+            )
 
 
 def _graph(state: State) -> Plain:
