@@ -187,13 +187,14 @@ class ApiCall:
 
     def parse_header(self, name: str, rule: Callable[[str], T], default: T) -> T:
         given = self.headers.getall(name, ())
-        if not given:
-            return default
         if len(given) > 1:
             self.errors.add(name, "is given more than once")
-            return default
-        value = self.errors.check(name, rule, given[0])
-        return default if value is None else value
+        elif given:
+            try:
+                return rule(given[0])
+            except FieldRuleError as error:
+                self.errors.add(name, str(error))
+        return default
 
     async def body(self) -> JsonBodyParser:
         """Read the body on first use, and return it split into fields.
@@ -229,19 +230,22 @@ class ApiCall:
 
     def parse_idempotency_key(self) -> IdempotencyKey | None:
         """Return the idempotency key and request fingerprint, or None; read the body first."""
-        key = (
-            self.parse_header(IDEMPOTENCY_KEY_HEADER, validate_idempotency_key, None)
-            if IDEMPOTENCY_KEY_HEADER in self.headers
-            else None
-        )
+        if IDEMPOTENCY_KEY_HEADER not in self.headers:
+            return None
+        key = self.parse_header(IDEMPOTENCY_KEY_HEADER, validate_idempotency_key, None)
         if key is None:
             return None
         segments, content = self._path.split("/"), b""
+        if self._is_escaped:
+            segments = [
+                one if "%" not in one and one.isascii() else decode_segment_if_valid(one)
+                for one in segments
+            ]
         if self.route.body is not None:
             content = (self.buffered_body or b"") if self._body is None else self._body.content
         fingerprint = fingerprint_request(
             self.route.method,
-            list(map(decode_segment_if_valid, segments)) if self._is_escaped else segments,
+            segments,
             parse_query(self.query_text) if self.query_text else {},
             content,
             self.caller.holder_identity,

@@ -14,6 +14,8 @@ CACHED_BODIES_MAX: Final = 1_024
 ``CACHED_BODY_BYTES_MAX``. The cache helps because a job sends the same body repeatedly."""
 
 _FINGERPRINT_BYTES: Final = 16
+_EMPTY_DIGEST: Final = blake2b(digest_size=_FINGERPRINT_BYTES)
+"""Copying a digest is faster than creating one."""
 
 _CACHED_IDENTITIES_MAX: Final = 20_000
 _digests_by_identity: Final[dict[str, bytes]] = {}
@@ -40,16 +42,12 @@ def fingerprint_request(
             response.
 
     """
-    what = [method, list(path), {name: list(values) for name, values in query.items()}]
-    digest = blake2b(_encode_json_sorted(what), digest_size=_FINGERPRINT_BYTES)
-    digest.update(
-        _canonicalise_json(body)
-        if len(body) > CACHED_BODY_BYTES_MAX
-        else _canonicalise_json_cached(body)
-    )
-    if not identity:
-        return digest.digest()
-    return digest.digest() + identity_digest(identity)
+    if body:
+        is_large = len(body) > CACHED_BODY_BYTES_MAX
+        body = _canonicalise_json(body) if is_large else _canonicalise_json_cached(body)
+    digest = _EMPTY_DIGEST.copy()
+    digest.update(_encode_json_sorted((method, path, query)) + body)
+    return digest.digest() + identity_digest(identity) if identity else digest.digest()
 
 
 def identity_digest(identity: str) -> bytes:

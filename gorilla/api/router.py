@@ -6,6 +6,7 @@ is a name like any other.
 
 import re
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from operator import itemgetter
 from typing import Final
 from urllib.parse import unquote_to_bytes
@@ -182,6 +183,11 @@ def decode_percent(text: str) -> str:
     """
     if text.isascii() and "%" not in text:
         return text
+    return _decode_escapes(text)
+
+
+@lru_cache(maxsize=1_024)  # a name is decoded for the handler and the fingerprint of each request
+def _decode_escapes(text: str) -> str:
     if _INVALID_PERCENT_ESCAPE_REGEX.search(text):
         raise FieldRuleError("has an invalid percent sequence")
     try:

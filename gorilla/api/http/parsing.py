@@ -32,6 +32,7 @@ from gorilla.api.http.limits import (
 )
 from gorilla.api.http.responses import BrokenRequestError
 from gorilla.wire.fields import BODY_BYTES_MAX
+from gorilla.wire.idempotency import IDEMPOTENCY_KEY_HEADER
 
 HEAD_END: Final = b"\r\n\r\n"
 
@@ -40,7 +41,7 @@ _HEADERS_TOO_LARGE_MESSAGE: Final = (
     f"The headers together exceed {HEADER_BYTES_MAX} bytes. In a browser, delete cookies."
 )
 
-Headers = CIMultiDictProxy[str]
+Headers = CIMultiDictProxy[str] | CIMultiDict[str]
 
 
 class RequestHead(msgspec.Struct, gc=False):
@@ -70,6 +71,8 @@ _FAST_PATH_HEAD_REGEX: Final = re.compile(
     rb"((?:\r\n[^\r]+)+)\r\n\r\n"
 )
 _FAST_PATH_HEADERS_REGEX: Final = re.compile(rb"(?:\r\n[\w!#$%&'*+.^`|~-]+:[\t -~]*)+")
+_split_at_key_header: Final = re.compile(rb"\r\n[Ii]dempotency-[Kk]ey: ([!-~]+)(?![^\r])").split
+"""Proxies such as HAProxy send the names of headers in lower case."""
 _HEADER_LINE_REGEX: Final = re.compile(r"\r\n([^:]+):[ \t]*((?:[^\r]*[!-~])?)")
 _SLOW_PATH_HEADERS: Final = {
     "transfer-encoding",
@@ -86,10 +89,17 @@ _FAST_PATH_METHODS: Final = {method.encode(): method for method in ("GET", "POST
 def parse_fast_path_head(buffer: bytes | bytearray) -> RequestHead | None:
     """Parse a simple request head at the start of ``buffer``; return None if it needs aiohttp."""
     found = _FAST_PATH_HEAD_REGEX.match(buffer, 0, FAST_PATH_REQUEST_BYTES_MAX)
-    plain = None if found is None else _parse_fast_path_headers(found[3])
-    if found is None or plain is None:
+    if found is None:
+        return None
+    # Every write has its own idempotency key, so the other headers are cached without it.
+    parts = _split_at_key_header(found[3], 1)
+    key = parts.pop(1) if parts[1:] else None
+    if (plain := _parse_fast_path_headers(*parts)) is None:
         return None
     headers, body_size, request_id = plain
+    if key is not None:
+        headers = headers.copy()
+        headers[IDEMPOTENCY_KEY_HEADER] = key.decode()
     target = found[2].decode()
     return RequestHead(
         _FAST_PATH_METHODS[found[1]], target, headers, found.end(), body_size, request_id
@@ -97,11 +107,13 @@ def parse_fast_path_head(buffer: bytes | bytearray) -> RequestHead | None:
 
 
 @lru_cache(maxsize=1_024)
-def _parse_fast_path_headers(lines: bytes) -> tuple[Headers, int, str | None] | None:
+def _parse_fast_path_headers(*lines_around_key: bytes) -> tuple[Headers, int, str | None] | None:
     """Return the headers, body size and request id, or None if the headers need aiohttp.
 
-    The result is cached, as most requests of a client have the same headers.
+    The result is cached, as most requests of a client have the same headers. An idempotency key
+    between two parts gets an empty value.
     """
+    lines = b"\r\nIdempotency-Key:".join(lines_around_key)
     if not _FAST_PATH_HEADERS_REGEX.fullmatch(lines):
         return None
     pairs = _HEADER_LINE_REGEX.findall(lines.decode())

@@ -69,7 +69,7 @@ def execute_once(
         size = estimate_grant_bytes(request, locks)
     elif known is not None:
         _end_wait_of_refused_retry(state, known)
-    keys.store(key, fingerprint, outcome, now_ms, granted_bytes=size, slot=slot, number=number)
+    keys.store(key, fingerprint, outcome, now_ms, slot, number, size)
     return outcome
 
 
@@ -93,9 +93,7 @@ def _refuse_or_replay(
     if isinstance(known.outcome, Queued):
         return None
     if known.slot:  # a repeat is a use of the slot, too
-        keys.store(
-            key, known.fingerprint, known.outcome, now_ms, slot=known.slot, number=known.number
-        )
+        keys.store(key, known.fingerprint, known.outcome, now_ms, known.slot, known.number)
     return Replayed(_refresh_remaining_time(state, known.outcome))
 
 

@@ -99,7 +99,8 @@ class IdempotencyKeyStore:
         """The records of each identity, by its digest."""
         for record in records:
             self._records[record.slot or record.key] = record
-            self._count_record(record, 1)
+            self._bytes += record.size
+            self._count_for_identity(record, 1)
 
     def __len__(self) -> int:
         return len(self._records)
@@ -120,13 +121,17 @@ class IdempotencyKeyStore:
 
         A slot that is in use needs no further record, and has some bytes in reserve.
         """
-        count_max, bytes_max = self._bounds.keys, self._bounds.keys_bytes
+        bytes_max = self._bounds.keys_bytes
         if is_slot_in_use:
+            if 2 * self._bytes < bytes_max:
+                return None  # the common case: no share can be full
             bytes_max += bytes_max // KEY_BYTES_RESERVE_DIVISOR
         own = _NO_USAGE
         if self._usage and self._has_slots:
             own = self._usage.get(fingerprint[REQUEST_DIGEST_BYTES:], own)
-        if not is_slot_in_use and own.count >= IDENTITY_KEYS_PER_FREE_KEY * (count_max - len(self)):
+        if not is_slot_in_use and own.count >= IDENTITY_KEYS_PER_FREE_KEY * (
+            self._bounds.keys - len(self)
+        ):
             return LimitReached("idempotency_keys_max")
         if own.size >= IDENTITY_KEYS_PER_FREE_KEY * (bytes_max - self._bytes):
             return LimitReached("idempotency_keys_bytes_max")
@@ -176,8 +181,11 @@ class IdempotencyKeyStore:
         if found is None or (key in self._records and self.get(key, now_ms) is not None):
             return "", 0, None
         slot = HOLDER_PART_SEPARATOR + found[1]  # no plain key has this character
-        record = self.get(slot, now_ms)
-        if identity := fingerprint[REQUEST_DIGEST_BYTES:]:
+        record = self._records.get(slot)  # inlined ``get``, because every request comes here
+        if record is not None and now_ms - record.at_ms > self._bounds.key_kept_ms:
+            record = None
+        if len(fingerprint) > REQUEST_DIGEST_BYTES:
+            identity = fingerprint[REQUEST_DIGEST_BYTES:]
             if self.get(scope_to_identity(key, identity), now_ms) is not None:
                 return "", 0, None
             # As with a plain key, only the second identity's name is scoped.
@@ -215,10 +223,9 @@ class IdempotencyKeyStore:
         fingerprint: bytes,
         outcome: UnreplayedOutcome | None,
         now_ms: int,
-        *,
-        granted_bytes: int = 0,
         slot: str = "",
         number: int = 0,
+        granted_bytes: int = 0,
     ) -> None:
         """Store the outcome of a request, unless the outcome allows a retry.
 
@@ -230,29 +237,34 @@ class IdempotencyKeyStore:
             fingerprint: The fingerprint of the request.
             outcome: The outcome of the request.
             now_ms: Cluster time.
-            granted_bytes: For a queued request, the maximum size of its grant; see
-                :func:`estimate_grant_bytes`.
             slot: The key's slot, from :meth:`find_slot`.
             number: The key's number, likewise.
+            granted_bytes: For a queued request, the maximum size of its grant; see
+                :func:`estimate_grant_bytes`.
 
         """
-        stored = None if type(outcome) in UNSTORED_OUTCOMES else outcome
+        records = self._records
+        if type(outcome) in UNSTORED_OUTCOMES:
+            outcome = None
         if not slot:
             self._forget(key)
             if self.expires_incrementally:
                 self.make_room(now_ms)
-            if stored is None or len(self._records) >= self._bounds.keys:
+            if outcome is None or len(records) >= self._bounds.keys:
                 return
-        size = granted_bytes or len(_encode(stored))
-        record = KeyRecord(key, fingerprint, stored, now_ms, size, slot, number)
-        earlier = self._records.pop(slot, None)
-        self._records[slot or key] = record
-        if earlier is not None and not (self._usage or fingerprint[REQUEST_DIGEST_BYTES:]):
-            self._bytes += size - earlier.size  # the common case, without two calls
-            return
-        self._count_record(record, 1)
+        size = granted_bytes or len(_encode(outcome))
+        earlier = records.get(slot)
+        record = records[slot or key] = KeyRecord(
+            key, fingerprint, outcome, now_ms, size, slot, number
+        )
+        self._bytes += size
+        if len(fingerprint) > REQUEST_DIGEST_BYTES:
+            self._count_for_identity(record, 1)
         if earlier is not None:
-            self._count_record(earlier, -1)
+            records.move_to_end(slot)
+            self._bytes -= earlier.size
+            if self._usage:
+                self._count_for_identity(earlier, -1)
 
     def finish_wait(
         self, key: str, fingerprint: bytes, ticket: int, outcome: UnreplayedOutcome, now_ms: int
@@ -271,14 +283,14 @@ class IdempotencyKeyStore:
             if record is None or record.number < number
             else _is_waiting(record, key, ticket)
         ):
-            self.store(key, fingerprint, outcome, now_ms, slot=slot, number=number)
+            self.store(key, fingerprint, outcome, now_ms, slot, number)
 
     def forget_wait(self, key: str, fingerprint: bytes, ticket: int, now_ms: int) -> None:
         """Let ``key`` be executed again if it belongs to the wait of ``ticket``, which failed."""
         slot, number, record = self.find_slot(key, fingerprint, now_ms)
         if _is_waiting(record if slot else self._records.get(key), key, ticket):
             if slot:
-                self.store(key, fingerprint, None, now_ms, slot=slot, number=number)
+                self.store(key, fingerprint, None, now_ms, slot, number)
             else:
                 self._forget(key)
 
@@ -289,11 +301,11 @@ class IdempotencyKeyStore:
     def _forget(self, name: str) -> None:
         record = self._records.pop(name, None)
         if record is not None:
-            self._count_record(record, -1)
+            self._bytes -= record.size
+            self._count_for_identity(record, -1)
 
-    def _count_record(self, record: KeyRecord, sign: int) -> None:
-        """Add a record to the totals of the table and its identity, or with -1 subtract it."""
-        self._bytes += sign * record.size
+    def _count_for_identity(self, record: KeyRecord, sign: int) -> None:
+        """Add a record to the usage of its identity, or with -1 subtract it."""
         if identity := record.fingerprint[REQUEST_DIGEST_BYTES:]:
             usage = self._usage.get(identity) or self._usage.setdefault(identity, _IdentityUsage())
             usage.count += sign

@@ -95,3 +95,15 @@ def test_differently_written_numbers_have_different_fingerprints():
 @pytest.mark.parametrize("body", [b'{"a":' + b"[" * 30_000, b"\xff", b'{"a":"\\ud800"}'])
 def test_invalid_json_is_fingerprinted_by_its_raw_bytes(body: bytes):
     assert fingerprint(body) == fingerprint(body) != fingerprint()
+
+
+def test_fingerprints_equal_those_of_released_nodes():
+    # Otherwise a retry at an upgraded node would conflict with its first attempt.
+    path, query = ["", "api", "v1", "locks", "a/é"], {"b": ["2"], "a": ["1"]}
+    assert fingerprint_request("PUT", path, query, b'{"timeout": 1.0}', "ci").hex() == (
+        "3b7f6bb8121af72fb0247aeda1e71fbd48531c69a108911dd6b7a190cb60975e"
+    )
+    assert (
+        fingerprint_request("DELETE", ["", "x"], {}, b"").hex()
+        == "7e15c0aba9fbb2da1a4696b2831e79d6"
+    )

@@ -11,7 +11,7 @@ import uvloop
 from gorilla.api.http import channel, connection
 from gorilla.api.http.connection import BODY_WAIT_S_MAX
 from gorilla.api.http.limits import HttpLimits
-from gorilla.api.http.parsing import parse_fast_path_head
+from gorilla.api.http.parsing import _parse_fast_path_headers, parse_fast_path_head
 from tests.support.api.server import (
     RawResponse,
     RunningApi,
@@ -86,6 +86,17 @@ def test_monitoring_requests_take_the_fast_path(path) -> None:
 @pytest.mark.parametrize("name", NOT_PLAIN)
 async def test_unusual_requests_are_left_to_aiohttp(name) -> None:
     assert parse_fast_path_head(NOT_PLAIN[name]) is None
+
+
+@pytest.mark.parametrize("name", ["Idempotency-Key", "idempotency-key"])
+def test_requests_that_differ_only_in_their_keys_share_the_parsed_headers(name) -> None:
+    parse_fast_path_head(acquire("a", f"{name}: first"))
+    misses = _parse_fast_path_headers.cache_info().misses
+
+    heads = [parse_fast_path_head(acquire("a", f"{name}: {key}")) for key in "xy"]
+
+    assert [head.headers.getall(name) for head in heads] == [["x"], ["y"]]
+    assert _parse_fast_path_headers.cache_info().misses == misses
 
 
 async def test_a_body_sent_separately_is_awaited_until_the_body_timeout() -> None:
