@@ -177,6 +177,9 @@ class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     metrics_named_jobs: Annotated[int, Meta(ge=0, le=500)] = 0
     """How many jobs get metrics labelled with their names, starting with those in the worst state.
     /metrics needs no token, so anyone who can reach the node sees these names."""
+    metrics_named_identities: Annotated[int, Meta(ge=0, le=20)] = 0
+    """How many identities get a metric labelled with their names, starting with the fullest share
+    of the idempotency keys. Anyone who can reach the node sees these names."""
 
 
 class AccessSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

@@ -397,8 +397,8 @@ METRICS: Final = (
     MetricDeclaration(
         "gauge",
         "idempotency_share_usage",
-        "Used fraction of an identity's share of that table. Only for the fullest share, without "
-        "the identity's name.",
+        "Used fraction of an identity's share of that table. Only for the fullest "
+        "http.metrics_named_identities shares; by default for the fullest, without a name.",
         _fullest_key_shares,
         labels=("identity",),
     ),

@@ -195,6 +195,7 @@ class NodeProcess:
             journal_bytes=lambda: 0 if journal is None else journal.bytes_on_disk,
             free_bytes=disk.free_bytes,
             named_jobs_max=self._config.http.metrics_named_jobs,
+            named_identities_max=self._config.http.metrics_named_identities,
         )
         register_metrics(self._registry, sources)
         start_log = log_progress(services.cluster.describe_startup_progress)

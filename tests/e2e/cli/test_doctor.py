@@ -237,7 +237,9 @@ def test_doctor_names_an_identity_that_fills_its_keys_and_a_name_that_was_encode
                 client.release(name, client.acquire(name, owner="anna", timeout=60).token)
         for batch in range(7):
             send_plain_keys(url, token, [f"{batch}-{number}" for number in range(200)])
+        unnamed = fetch_metrics(url)
         nodes.stop()  # a restarted node has only the identity's digest and its token
+        nodes.environment["GORILLA_HTTP_METRICS_NAMED_IDENTITIES"] = "5"
         nodes.start()
         asyncio.run(nodes.until_ready())
 
@@ -249,15 +251,20 @@ def test_doctor_names_an_identity_that_fills_its_keys_and_a_name_that_was_encode
         explained = gorilla(
             "lock", "explain", "cron/backup", GORILLA_ENDPOINTS=url, GORILLA_TOKEN=operator
         )
-        with urllib.request.urlopen(f"{url}/metrics", timeout=20) as response:
-            metrics = response.read().decode()
+        named = fetch_metrics(url)
 
     assert (finding["about"], finding["grade"]) == ("ci-shop", "warning")
     assert finding["text"].startswith("88% of its share")
     assert "'cron%2Fbackup'" in explained.out
-    assert 'gorilla_idempotency_share_usage{identity=""} 0.87' in metrics
-    assert "gorilla_idempotency_table_usage 0.70" in metrics
-    assert "ci-shop" not in metrics
+    assert 'gorilla_idempotency_share_usage{identity=""} 0.87' in unnamed
+    assert 'gorilla_idempotency_share_usage{identity="ci-shop"} 0.87' in named
+    assert "gorilla_idempotency_table_usage 0.70" in named
+    assert "ci-shop" not in unnamed
+
+
+def fetch_metrics(url):
+    with urllib.request.urlopen(f"{url}/metrics", timeout=20) as response:
+        return response.read().decode()
 
 
 def send_plain_keys(url, token, keys):
