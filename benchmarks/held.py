@@ -22,7 +22,7 @@ from benchmarks.history import default_cluster
 from benchmarks.machine import description
 from benchmarks.minutes import HEADINGS, SAMPLE_S, Gauges, build_parser, positive, print_row
 from benchmarks.started import run_in_directory, say
-from gorilla.client import Client, HeldLock
+from gorilla.client import Client, GorillaError, HeldLock
 
 THREADS: Final = 16
 
@@ -78,7 +78,10 @@ def acquire_all(client: Client, locks: int, timeout_s: int) -> list[HeldLock]:
     say(f"{locks:,} locks are acquired")
     began_s = time.monotonic()
     with ThreadPoolExecutor(THREADS) as pool:
-        held = list(pool.map(acquire, range(locks)))
+        try:
+            held = list(pool.map(acquire, range(locks)))
+        except GorillaError as error:
+            raise SystemExit(f"a lock was not acquired: {error}") from error
     say(f"that took {time.monotonic() - began_s:.0f} s")
     return held
 
