@@ -23,6 +23,8 @@ const REPLACED_MAX = 8; // how often late copies of its own requests may end a w
 const ABANDONED_MS = 60_000; // how long a request that got no response may still lead to a grant
 const ABANDONED_MAX = 256; // abandoned acquires that a client remembers
 const UNDOS_MAX = 8; // of those, how many one refusal looks into
+const UNDO_WAIT_MS = 3_000; // how long it waits for their undos; less than a place in the queue stays
+const UNDO_STALL_MS = 1_000; // an undo that takes longer is started again by the next call that needs it
 const FREE_SLOTS_MAX = 4_096; // idle slots for numbered requests, in one process
 const NAME_CHARS_MAX = 255;
 const RESOURCES_MAX = 64;
@@ -144,14 +146,34 @@ const pause = (ms, signal) =>
     if (signal?.aborted) end();
   });
 
-async function waitAtMost(ms, promise) {
+/**
+ * Return whether `promise` was fulfilled in time. Every wait for another call's promise needs this:
+ * Cloudflare Workers drop the background work of a call that has ended, and its promises hang or reject.
+ */
+async function waitAtMost(ms, promise, signal) {
+  if (!promise) return true;
   const done = new AbortController();
-  await Promise.race([promise, pause(ms, done.signal)]);
-  done.abort();
+  const stop = () => done.abort();
+  signal?.addEventListener("abort", stop);
+  if (signal?.aborted) stop();
+  try {
+    return await Promise.race([promise.then(() => true), pause(ms, done.signal).then(() => false)]);
+  } catch {
+    return false;
+  } finally {
+    signal?.removeEventListener("abort", stop);
+    stop();
+  }
 }
 
 /** A pause that does not keep the process alive. */
 const idle = (ms) => new Promise((resolve) => setTimeout(resolve, ms).unref?.());
+
+/** Return a function that gives the milliseconds that are left of `ms`, but always enough for an attempt. */
+function countdown(ms) {
+  const began = new Moment();
+  return () => Math.max(Math.min(ms, ATTEMPT_MS_MIN), ms - began.ago);
+}
 
 // JSON
 
@@ -618,7 +640,7 @@ class Acquisition {
   isUndone = false;
   /** When the caller stopped using it. */
   abandoned;
-  /** The undo that is in flight. */
+  /** The undo that is in flight: when it `began`, and the promise `done`. */
   undoing;
 
   /** @param {"one" | "group" | "any"} kind */
@@ -759,6 +781,7 @@ export class Gorilla {
     const { wait } = acquisition;
     const began = new Moment();
     const left = () => wait - began.ago / 1000;
+    const deadlineLeftMs = () => this.#deadlineMs + 1000 * left();
     let [keeps, longest, position, replaced, hasUndone] = [true, this.#slice, 0, 0, false];
     // If this program itself may be in the way, a request without a wait finds that out at once.
     let isProbe = variable("GORILLA_LOCK_TOKEN") !== undefined || this.#abandonedAt(acquisition).length > 0;
@@ -770,8 +793,10 @@ export class Gorilla {
       const isKept = keeps && slice !== undefined && left() > most;
       const attempts = new Attempts();
       const sent = new Moment();
+      // An undo, and the request before it, count towards the deadline.
+      const deadline = Math.min(this.#deadlineMs, hasUndone ? Math.max(ATTEMPT_MS_MIN, deadlineLeftMs()) : Infinity);
       try {
-        const granted = await this.#request(acquisition, attempts, slice, isKept);
+        const granted = await this.#request(acquisition, attempts, slice, isKept, deadline);
         return await this.#lockOf(acquisition, granted);
       } catch (error) {
         const refusal = refusalIn(error);
@@ -788,7 +813,9 @@ export class Gorilla {
           if (took < slice - 0.1) longest = Math.min(longest, Math.max(1, took));
         }
         if (BLOCKED.has(code) && abandoned.length) {
-          await this.#undoBlockers(abandoned, refusal);
+          const ms = Math.min(UNDO_WAIT_MS, deadlineLeftMs() / 2);
+          await waitAtMost(ms, this.#undoBlockers(abandoned, refusal), acquisition.signal);
+          acquisition.signal?.throwIfAborted();
           if (!hasUndone) {
             hasUndone = true;
             continue;
@@ -808,7 +835,7 @@ export class Gorilla {
   }
 
   /** Send one request for the lock, which queues for `slice` seconds if that is given. */
-  async #request(acquisition, attempts, slice, isKept) {
+  async #request(acquisition, attempts, slice, isKept, deadline) {
     const { path, signal, instance, isGrant } = acquisition;
     const queues = slice !== undefined;
     const began = new Moment();
@@ -830,7 +857,8 @@ export class Gorilla {
     };
     if (queues) this.#waits++;
     try {
-      return await this.ask("POST", path, { body, signal, patience: (slice ?? 0) * 1000, [INTERNAL]: internal });
+      const options = { body, signal, deadline, patience: (slice ?? 0) * 1000 };
+      return await this.ask("POST", path, { ...options, [INTERNAL]: internal });
     } finally {
       if (queues) this.#waits--;
       acquisition.isUncertain ||= attempts.isUncertain;
@@ -868,7 +896,7 @@ export class Gorilla {
     }
     const exact = /\d{16}/.test(text) ? parseExactly(text) : body;
     const grant = { leases, group: body.group, leaseMs, sent, checkpoint: (exact.locks?.[0] ?? exact).checkpoint };
-    return new Lock(this, grant, acquisition, () => this.#abandon(acquisition));
+    return new Lock(this, grant, acquisition, () => this.#abandon(acquisition), this.#deadlineMs);
   }
 
   /**
@@ -939,12 +967,23 @@ export class Gorilla {
     }
   }
 
-  #undo(acquisition) {
-    acquisition.undoing ??= this.#releaseUnused(acquisition)
-      .then(() => acquisition.abandoned.ago > ABANDONED_MS && this.#abandoned.delete(acquisition))
-      .catch(() => undefined) // it stays abandoned, for the next undo
-      .finally(() => (acquisition.undoing = undefined));
-    return acquisition.undoing;
+  /**
+   * Undo, or join the undo in flight unless it has stalled. A stalled one may go on at any time: it
+   * acts as the abandoned holder, so it never gets the secret of a later call's lock.
+   */
+  async #undo(acquisition) {
+    const earlier = acquisition.undoing;
+    if (earlier && (await waitAtMost(UNDO_STALL_MS - earlier.began.ago, earlier.done))) return;
+    if (acquisition.undoing === earlier) {
+      const done = this.#releaseUnused(acquisition)
+        .then(() => acquisition.abandoned.ago > ABANDONED_MS && this.#abandoned.delete(acquisition))
+        .catch(() => undefined) // it stays abandoned, for the next undo
+        .finally(() => {
+          if (acquisition.undoing?.done === done) acquisition.undoing = undefined;
+        });
+      acquisition.undoing = { began: new Moment(), done };
+    }
+    await waitAtMost(DEADLINE_MS, acquisition.undoing?.done);
   }
 
   /** Release what a private acquisition holds: the same request returns its grant, with the secret. */
@@ -1145,6 +1184,7 @@ export class Lock {
   #gorilla;
   #acquisition;
   #abandon;
+  #deadlineMs;
   #leases; // the locks with their secrets, as of the last extension
   #group; // the secret of a group
   #leaseMs; // what was given, counted from #sent
@@ -1158,7 +1198,7 @@ export class Lock {
   #extending; // the background extension, until it has succeeded or is given up
   #ending; // how the program last tried to release it
   #release; // the latest release request
-  #releasing = Promise.resolve(); // releases take turns
+  #releasing; // resolves when all releases so far have ended; they take turns
   #mayBeReleased = false; // an earlier, different release request has an unknown outcome
   #isGone = false; // the cluster has said that the secret holds nothing
   #isReleased = false;
@@ -1169,11 +1209,12 @@ export class Lock {
     runBlock = (lock, work) => lock.#runBlock(work);
   }
 
-  constructor(gorilla, { leases, group, leaseMs, sent, checkpoint }, acquisition, abandon) {
+  constructor(gorilla, { leases, group, leaseMs, sent, checkpoint }, acquisition, abandon, deadlineMs) {
     const [first] = leases;
     this.#gorilla = gorilla;
     this.#acquisition = acquisition;
     this.#abandon = abandon;
+    this.#deadlineMs = deadlineMs;
     this.resource = first.resource;
     this.resources = Object.freeze(leases.map((lease) => lease.resource));
     this.owner = first.owner;
@@ -1229,17 +1270,21 @@ export class Lock {
   /** Save a JSON value for the next holder; null removes it. A lock that is lost saves nothing. */
   async saveCheckpoint(checkpoint) {
     const body = this.#numbered(jsonCopy("checkpoint", checkpoint));
+    const left = countdown(this.#deadlineMs);
     for (;;) {
       this.#requireHeld();
       const { token } = this.#leases[0];
       try {
-        return await this.#save(body, "");
+        return await this.#save(body, "", { deadline: left() });
       } catch (error) {
         const code = refusalIn(error)?.code;
         if (code === "checkpoint_outdated" && body.sequence < this.#sequence) return;
         if (code !== "lock_not_found") throw error;
         // A save must not hold up an extension, so one may have replaced the token meanwhile.
-        await this.#extending;
+        if (!(await waitAtMost(left(), this.#extending))) {
+          const why = "the checkpoint's token may be outdated, and the extension that replaces it got no response";
+          throw error instanceof OutcomeUnknown ? error : new Unavailable(why);
+        }
         if (this.#leases[0].token === token && !this.#isOver) this.#lose(refusalIn(error).message);
       }
     }
@@ -1289,16 +1334,20 @@ export class Lock {
     this.remaining();
     this.#stop();
     this.#ending = ending;
-    const released = this.#releasing.then(() => this.#endInTurn(ending));
-    this.#releasing = released.catch(() => undefined);
+    const released = this.#endInTurn(ending, this.#releasing);
+    this.#releasing = Promise.allSettled([this.#releasing, released]);
     return released;
   }
 
-  async #endInTurn(ending) {
+  async #endInTurn(ending, earlier) {
+    const left = countdown(ending.query === SUCCEEDED ? this.#deadlineMs : RELEASE_MS);
+    if (!(await waitAtMost(left(), earlier))) {
+      throw this.signal.reason ?? new OutcomeUnknown("an earlier release has no response yet");
+    }
     if (this.#isReleased) throw new LockLost(this, "it was released");
     if (!this.signal.aborted) {
       try {
-        await this.#sendRelease(ending);
+        await this.#sendRelease(ending, left);
         this.#isReleased = true;
         if (this.#acquisition.isUncertain) this.#abandon(); // a late copy of its request may still be granted
         return;
@@ -1311,9 +1360,8 @@ export class Lock {
     throw this.signal.reason;
   }
 
-  async #sendRelease({ query, checkpoint, needsAll }) {
-    const limits = query === SUCCEEDED ? {} : { deadline: RELEASE_MS };
-    await this.#settleExtension(limits);
+  async #sendRelease({ query, checkpoint, needsAll }, left = countdown(RELEASE_MS)) {
+    await this.#settleExtension(left);
     const earlier = this.#release;
     if (earlier?.query !== query || JSON.stringify(earlier.checkpoint) !== JSON.stringify(checkpoint)) {
       this.#mayBeReleased ||= earlier?.request.attempts.isUncertain ?? false;
@@ -1325,9 +1373,9 @@ export class Lock {
     const mayBeReleased = () => this.#mayBeReleased || this.#acquisition.isUndone;
     try {
       // The cluster releases whatever is left of a group, so only an extension shows that all of it is held.
-      if (needsAll && this.#group && !request.attempts.isUncertain) await this.#extend(limits);
-      if (body) await this.#save(body, query, request);
-      else await this.#ask("DELETE", query, limits, { ...request, isExpected: null });
+      if (needsAll && this.#group && !request.attempts.isUncertain) await this.#extend({ deadline: left() });
+      if (body) await this.#save(body, query, { deadline: left() }, request);
+      else await this.#ask("DELETE", query, { deadline: left() }, { ...request, isExpected: null });
       this.#isGone = true;
     } catch (error) {
       const refusal = refusalIn(error);
@@ -1350,14 +1398,16 @@ export class Lock {
   }
 
   /** Find out the present secret: an extension that is in flight, or got no response, replaces it. */
-  async #settleExtension(limits) {
+  async #settleExtension(left) {
     if (this.#extension) {
       // Without a key, only the response in flight has the new secret.
-      await waitAtMost(this.#extension.attempts.isKeyless ? RELEASE_MS : IN_FLIGHT_MS, this.#extending);
+      const ms = this.#extension.attempts.isKeyless ? RELEASE_MS : IN_FLIGHT_MS;
+      await waitAtMost(Math.min(ms, left()), this.#extending);
     }
     this.#cancelling.abort();
-    await this.#extending;
-    if (this.#extension?.attempts.isUncertain) await this.#extend(limits);
+    const hasEnded = await waitAtMost(ATTEMPT_MS_MIN, this.#extending);
+    if (this.#extension && !hasEnded) this.#extension.attempts.isUncertain = true;
+    if (this.#extension?.attempts.isUncertain) await this.#extend({ deadline: left() });
     this.#extension = undefined;
   }
 
@@ -1367,13 +1417,13 @@ export class Lock {
     return { checkpoint, sequence: this.#sequence };
   }
 
-  async #save(body, query, request) {
+  async #save(body, query, limits, request) {
     const [lease] = this.#leases;
     const isExpected = (saved) =>
       isSameName(saved.resource, lease.resource) && saved.fencingToken === lease.fencingToken && "savedAt" in saved;
     const internal = { ...request, isExpected, mayDropKey: () => true, secret: lease.token };
     const path = `${leasePath(lease)}/checkpoint${query}`;
-    const { body: saved } = await this.#gorilla.ask("PUT", path, { body: () => body, [INTERNAL]: internal });
+    const { body: saved } = await this.#gorilla.ask("PUT", path, { body: () => body, ...limits, [INTERNAL]: internal });
     if (body.sequence < this.#savedSequence) return;
     const isRemoved = body.checkpoint === null;
     this.#savedSequence = body.sequence;

@@ -1,5 +1,6 @@
 // What only the JavaScript client has: its arguments, values, environment and runtime.
 // NODES: the URLs of real nodes; DEAD: a URL at which nobody listens; CERT and KEY: a pair from a private CA.
+// LONG: 1 to run the slow cases and the repetitions too.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
@@ -14,6 +15,8 @@ import { boundingNode, proxyOf, refusingNode } from "./faulty.mjs";
 
 const [node] = process.env.NODES.split(",");
 const gorilla = new Gorilla(node);
+const isLong = process.env.LONG === "1";
+const longTest = isLong ? test : () => undefined;
 const fresh = (name) => `js/${name}/${randomUUID()}`;
 const pathOf = (resource) => `/api/v1/locks/${encodeURIComponent(resource)}`;
 const show = async (resource) => (await gorilla.ask("GET", pathOf(resource))).body;
@@ -417,8 +420,86 @@ test("a superseded request goes on in a new slot, unless an earlier attempt was 
   await assert.rejects(client.acquire(fresh("superseded")), OutcomeUnknown);
 });
 
+/** Requests that `stalls` selects ignore their signal and hang until `resume`, like those of an ended Worker. */
+function stallingFetch(t) {
+  const { fetch } = globalThis;
+  const stalled = { stalls: () => false, count: 0 };
+  const resumed = new Promise((resolve) => (stalled.resume = resolve));
+  t.mock.method(globalThis, "fetch", async (url, options) => {
+    if (!stalled.stalls(options.method, url)) return fetch(url, options);
+    stalled.count++;
+    await resumed;
+    return fetch(url, { ...options, signal: undefined });
+  });
+  return stalled;
+}
+
+/** Leave a grant that the caller never heard of, and whose undo stalls before it asks for the secret. */
+async function abandonGrant(t, resource, options) {
+  const [proxy, stalled, stop] = [await proxied(t), stallingFetch(t), new AbortController()];
+  const client = new Gorilla(proxy.url);
+  proxy.loses = () => !stop.signal.aborted && (stop.abort() ?? "hold");
+  stalled.stalls = (method) => method === "POST" && stop.signal.aborted && stalled.count === 0;
+  await assert.rejects(client.acquire(resource, { timeout: 600, signal: stop.signal, ...options }));
+  while (!stalled.count) await sleep(20);
+  return { client, proxy, stalled };
+}
+
+test("a call replaces a stalled undo, which later spares that call's lock", { timeout: 60_000 }, async (t) => {
+  for (const reuse of isLong ? [true, false] : [true]) {
+    const resource = fresh("stalled");
+    const { client, proxy, stalled } = await abandonGrant(t, resource, { owner: "twin", reuse: false });
+    const lock = await client.acquire(resource, { owner: "twin", reuse, wait: 30 });
+    const lateUndo = new Promise((responded) => (proxy.loses = () => responded()));
+    stalled.resume();
+    await lateUndo;
+    await client.ask("GET", pathOf(resource));
+    assert.equal(await lock.release(), true);
+  }
+});
+
+test("a call keeps its deadline and its signal while every undo stalls", { timeout: 60_000 }, async (t) => {
+  setVariables(t, { GORILLA_DEADLINE: "2s" });
+  const resource = fresh("stalled");
+  const { client, proxy, stalled } = await abandonGrant(t, resource);
+  stalled.stalls = (method) => method === "GET";
+  await assert.rejects(client.acquire(resource), { code: "lock_held" });
+  const [stop, sent] = [new AbortController(), proxy.requests.length];
+  stalled.stalls = (method) => method === "GET" && (stop.abort() ?? true);
+  await assert.rejects(client.acquire(resource, { wait: Infinity, signal: stop.signal }), { name: "AbortError" });
+  assert(proxy.requests.length > sent);
+});
+
+longTest("the calls of a lock end although an extension or a release has stalled", { timeout: 60_000 }, async (t) => {
+  const [resource, stalled] = [fresh("stalled"), stallingFetch(t)];
+  stalled.stalls = (method) => method === "PUT" && stalled.count === 0;
+  const extending = await gorilla.acquire(resource, { timeout: 9 });
+  while (!stalled.count) await sleep(20);
+  assert.equal(await extending.release(), true);
+
+  setVariables(t, { GORILLA_DEADLINE: "500ms" });
+  const releasing = await new Gorilla(node).acquire(resource, { wait: 30 });
+  stalled.stalls = (method) => method === "DELETE";
+  releasing.release();
+  await assert.rejects(releasing.finish(), OutcomeUnknown);
+});
+
+longTest("a save ends although an extension's new token never arrives", { timeout: 60_000 }, async (t) => {
+  setVariables(t, { GORILLA_DEADLINE: "500ms" });
+  const proxy = await proxied(t);
+  const lock = await new Gorilla(proxy.url).acquire(fresh("save"), { timeout: 4, wait: 30 });
+  await new Promise((extended) => {
+    proxy.loses = ({ method, url }) => method === "PUT" && !url.endsWith("/checkpoint") && (extended() ?? "hold");
+  });
+  await assert.rejects(lock.saveCheckpoint(1), GorillaError);
+  assert.equal(lock.signal.aborted, false);
+  proxy.loses = () => false;
+  await lock.release();
+});
+
 describe("long polls", { concurrency: true }, () => {
   it("a waiter collects the grant of a silent node from another", async (t) => {
+    setVariables(t, { GORILLA_ATTEMPT: "3s" });
     const [proxy, resource] = [await proxied(t), fresh("silent")];
     proxy.loses = () => "hold";
     const first = await gorilla.acquire(resource);

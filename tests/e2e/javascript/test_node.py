@@ -88,13 +88,14 @@ def test_javascript_client_tests_of_arguments_values_and_environment_pass(
     project, environment, tmp_path
 ):
     cert, key = Certificates(tmp_path).issue("node")
-    variables = {**environment, "CERT": str(cert), "KEY": str(key)}
+    variables = {**environment, "CERT": str(cert), "KEY": str(key), "LONG": sized("0", "1")}
     cases = project / "client.test.mjs"
     command = (needs.program("node"), "--expose-gc", "--test-force-exit", cases)
 
     printed = run(*command, env=variables, cwd=tmp_path)
 
-    count = len(re.findall(r"(?m)^(?:test|  it)\(", cases.read_text(encoding="utf-8")))
+    calls = sized("test|  it", "test|  it|longTest")
+    count = len(re.findall(rf"(?m)^(?:{calls})\(", cases.read_text(encoding="utf-8")))
     assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
 
 
