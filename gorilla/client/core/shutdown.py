@@ -85,7 +85,7 @@ class _BulkRelease:
 
     async def run(self, holds: Sequence[HoldBase]) -> None:
         self._until_s += RELEASE_TIMEOUT_PER_HOLD_S * len(holds)
-        is_late = self._left_s <= 0
+        is_late, started_s = self._left_s <= 0, self._requester.now_s()
         try:
             for held in holds:
                 if (lost := held.lost) is not None:
@@ -98,6 +98,8 @@ class _BulkRelease:
                     held._stop_and_unregister(EndReason.CLOSED)
                 elif not held._is_lost_or_released:
                     self._pending[held._stop_and_unregister(EndReason.RELEASED)] = None
+            # That takes seconds for very many holds, and is no silence of the cluster.
+            self._answered_s += self._requester.now_s() - started_s
             await self._release_pending()
         except BaseException as error:
             if is_interruption(error):

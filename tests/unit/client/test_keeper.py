@@ -243,6 +243,23 @@ async def test_holds_that_exceed_one_batch_are_all_extended_and_released_on_clos
 
 
 @on_virtual_time
+async def test_time_that_close_needs_to_stop_very_many_holds_does_not_count_as_silence():
+    one = client()
+    held = await acquire_many(one, over_s=0.0)
+    remove = one._registry.keeper.remove
+
+    def remove_as_slowly_as_thousands(scheduled_hold: Any) -> None:
+        one.io.clock_skew_s += 1.2 * RELEASE_TIMEOUT_S / HOLDS
+        remove(scheduled_hold)
+
+    one._registry.keeper.remove = remove_as_slowly_as_thousands
+
+    await one.close()
+
+    assert not any(holders(one, lock.resource) for lock in held)
+
+
+@on_virtual_time
 async def test_hanging_requests_of_long_leases_are_bounded_and_do_not_delay_a_short_lease():
     one = client()
     long = [await one.locks([f"long/{n}"], timeout=300).acquire() for n in range(HOLDS)]
