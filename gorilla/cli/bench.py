@@ -179,6 +179,9 @@ after this time."""
 
 CONTENDED_LOCK_WAIT_S: Final = 5
 
+_NUMBERED_REQUESTS_VERSION: Final = 5
+"""The cluster version from which a cluster retains a response for each slot, not for each write."""
+
 
 class Workload(ABC):
     """The operation that one benchmark client repeats, and the lock that the client holds."""
@@ -605,6 +608,12 @@ def _confirm_benchmark(cli: CliState, *, yes: bool) -> None:
         )
     if why:
         cli.out.say(f"This puts load on the cluster {view.name}, but {' and '.join(why)}.", "warn")
+        if view.cluster_version < _NUMBERED_REQUESTS_VERSION:
+            cli.out.say(
+                f"Below cluster version {_NUMBERED_REQUESTS_VERSION}, it can also use up the "
+                "idempotency keys of all clients for eleven minutes.",
+                "warn",
+            )
         cli.confirm("Continue?", yes=yes)
 
 
