@@ -17,6 +17,11 @@ PARTIAL_FILE_SUFFIX: Final = ".part"
 
 _READ_CHUNK_BYTES: Final = 1024 * 1024
 
+_PADDING_FREE_BYTES_MIN: Final = 1024 * 1024
+"""Free space below which no file is padded, so that zeros never take the last of a disk."""
+
+_NO_SPACE_ERRNOS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+
 _FLUSH_UNSUPPORTED_ERRNOS: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 """Errors from a file system that can't flush a drive cache, such as a network file system."""
 
@@ -109,9 +114,9 @@ def _add_error_context(error: OSError, path: Path, operation: str) -> OSError:
 class _DirectoryFile:
     def __init__(self, path: Path) -> None:
         self._path = path
-        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
-        self._fd = os.open(path, flags, 0o600)
-        self._size = os.fstat(self._fd).st_size
+        # Not O_APPEND, which would write after the padding.
+        self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._size = os.lseek(self._fd, 0, os.SEEK_END)
 
     def write(self, data: bytes) -> None:
         start = self._size
@@ -122,6 +127,16 @@ class _DirectoryFile:
         except OSError as error:
             operation = f"writing {len(data)} bytes at byte {start}"
             raise _add_error_context(error, self._path, operation) from error
+
+    def pad(self, end: int) -> None:
+        try:
+            if _count_free_bytes(self._fd) >= _PADDING_FREE_BYTES_MIN:
+                # Not fallocate: the first write to each of its blocks still changes metadata.
+                os.pwrite(self._fd, bytes(max(0, end - self._size)), self._size)
+        except OSError as error:
+            if error.errno not in _NO_SPACE_ERRNOS:
+                operation = f"writing {end - self._size} bytes at byte {self._size}"
+                raise _add_error_context(error, self._path, operation) from error
 
     def sync(self) -> None:
         if self._fd < 0:
@@ -143,6 +158,11 @@ class _DirectoryFile:
         fd, self._fd = self._fd, -1
         if fd >= 0:
             os.close(fd)
+
+
+def _count_free_bytes(file: Path | int) -> int:
+    space = os.statvfs(file)
+    return space.f_bavail * space.f_frsize
 
 
 def _bad_descriptor_error() -> OSError:
@@ -237,8 +257,7 @@ class DirectoryDisk:
 
     def free_bytes(self) -> int:
         """Return the free disk space available to this process."""
-        space = os.statvfs(self.directory)
-        return space.f_bavail * space.f_frsize
+        return _count_free_bytes(self.directory)
 
     def _path(self, name: str) -> Path:
         validate_file_name(name)

@@ -233,10 +233,9 @@ class DirectoryExamination:
             else "a crash cut it off; none of it was acknowledged, and the next start removes it"
         )
         for cut in recovered.cuts:
-            place = f"{cut.name} at byte {cut.at}"
-            self._add_finding(
-                Severity.NOTE, place, f"an unfinished frame of {cut.size} bytes at the end: {why}"
-            )
+            if cut.size:
+                text = f"an unfinished frame of {cut.size} bytes at the end: {why}"
+                self._add_finding(Severity.NOTE, f"{cut.name} at byte {cut.at}", text)
         for name in recovered.leftovers:
             self._add_finding(
                 Severity.NOTE, name, "unfinished, or no longer needed: the next start removes it"

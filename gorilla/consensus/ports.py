@@ -15,12 +15,19 @@ class AppendFile(Protocol):
 
     def write(self, data: bytes) -> None: ...
 
+    def pad(self, end: int) -> None:
+        """Write zeros from :meth:`size` to offset ``end``; fewer or none if space is short.
+
+        Later writes replace the zeros. Readers see them, and so does whoever opens the file again.
+        """
+        ...
+
     def sync(self) -> None:
         """Make everything written so far durable (fdatasync). An error is never retried."""
         ...
 
     def size(self) -> int:
-        """Return the number of bytes written so far, whether or not they are synced."""
+        """Return the number of bytes written so far, synced or not, without the padding."""
         ...
 
     def close(self) -> None:

@@ -189,6 +189,7 @@ class Journal(LibraryJournal):
         try:
             if self._failure is None:
                 self.sync()
+                self._segments.remove_padding()
         finally:
             self._failure = self._failure or "it is closed"
             self._segments.close()
@@ -266,7 +267,7 @@ class Journal(LibraryJournal):
 
     @property
     def bytes_on_disk(self) -> int:
-        """Total size of all segment files (bytes)."""
+        """Total size of all segment files, without the padding (bytes)."""
         self._check_usable()
         return self._segments.size
 

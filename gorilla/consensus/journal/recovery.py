@@ -1,9 +1,9 @@
 """Journal recovery: repairs what a crash can leave behind, and rejects any other damage.
 
-A crash can leave only these: a torn frame at the end of the last segment (it was being written, so
-none of it was acknowledged); a newest segment without an intact header, or a previous segment
-without its closing frame (both from an interrupted rotation); and segments that should have been
-removed. Anything else is damage to data that was acknowledged.
+A crash can leave only these: padding and a torn frame at the end of the last segment (the frame was
+being written, so none of it was acknowledged); a newest segment without an intact header, or a
+previous segment without its closing frame (both from an interrupted rotation); and segments that
+should have been removed. Anything else is damage to data that was acknowledged.
 """
 
 import logging
@@ -46,7 +46,7 @@ class RecoveryReport(NamedTuple):
     frames: int = 0
     """Intact frames, headers not counted."""
     bytes_cut: int = 0
-    """Length of the torn frame that was cut from the end; 0 after a clean stop."""
+    """Length of the torn frame that was cut from the end; 0 if there was at most padding."""
     cut_file: str | None = None
     """Name of the file whose torn frame was truncated."""
     removed: tuple[str, ...] = ()
@@ -66,13 +66,13 @@ class SegmentSummary(NamedTuple):
 
 
 class TornFrame(NamedTuple):
-    """A torn frame at the end of a segment, which recovery truncates."""
+    """What follows a segment's last intact frame, and is truncated by recovery."""
 
     name: str
     at: int
     """Offset at which the file is truncated (bytes)."""
     size: int
-    """Number of bytes removed."""
+    """Length of the torn frame without the zeros after it (bytes); 0 for padding alone."""
 
 
 @dataclass(slots=True)
@@ -107,6 +107,8 @@ class _ScannedSegment:
     """Offset after the last intact frame."""
     size: int
     is_closed: bool
+    torn_bytes: int = 0
+    """Number of bytes after ``end``, without trailing zeros."""
 
 
 def recover(disk: Disk, node: str, *, must_exist: bool) -> RecoveredJournal:
@@ -123,7 +125,9 @@ def recover(disk: Disk, node: str, *, must_exist: bool) -> RecoveredJournal:
     result = read_journal(disk, node, must_exist=must_exist)
     _remove_leftovers(disk, result)
     for cut in result.cuts:
-        log.warning("%s: cutting a torn frame of %d bytes", cut.name, cut.size)
+        if cut.size:
+            log.warning("%s: cutting a torn frame of %d bytes", cut.name, cut.size)
+        # Durable before the next write, so that no piece of a torn frame mixes with a new frame.
         disk.truncate(cut.name, cut.at)
     return result
 
@@ -145,12 +149,12 @@ def read_journal(disk: ReadableDisk, node: str, *, must_exist: bool) -> Recovere
     result.leftovers = stale + ([unfinished] if unfinished else [])
     open_ended = scans[-1:] if result.close_sequence is None else scans[-2:]
     result.cuts = [
-        TornFrame(scan.name, scan.end, scan.size - scan.end)
+        TornFrame(scan.name, scan.end, scan.torn_bytes)
         for scan in open_ended
         if scan.end < scan.size
     ]
     newest = next((cut for cut in result.cuts if cut.name == scans[-1].name), None)
-    if newest is not None:
+    if newest is not None and newest.size:
         result.report = result.report._replace(bytes_cut=newest.size, cut_file=newest.name)
     return result
 
@@ -202,14 +206,22 @@ def _scan_segment(disk: ReadableDisk, node: str, number: int) -> _ScannedSegment
         return None
     header = _check_header(name, node, number, first)
     scan = _ScannedSegment(name, header, first.sequence, [], first.end, len(data), is_closed=False)
-    while scan.end < len(data) and not scan.is_closed:
-        frame = decode_frame(FRAME_MAGIC, data, scan.end, seed)
-        if frame is None:
-            break
-        _add_frame(scan, frame)
-    if scan.end < len(data) and find_frame(data, scan.end, seed) is not None:
-        raise CorruptJournalError(name, scan.end, "the frame is damaged, but intact ones follow it")
-    return scan
+    reread_to = 0
+    while True:
+        while not scan.is_closed and (frame := decode_frame(FRAME_MAGIC, data, scan.end, seed)):
+            _add_frame(scan, frame)
+        later = find_frame(data, scan.end, seed)
+        if later is None:
+            scan.torn_bytes = len(data[scan.end :].rstrip(b"\0"))
+            return scan
+        if later <= reread_to:
+            raise CorruptJournalError(
+                name, scan.end, "the frame is damaged, but intact ones follow it"
+            )
+        # A running node may have filled the padding while it was read. The node writes in order,
+        # so whatever precedes an intact frame is complete by now.
+        data = data[: scan.end] + disk.read(name, scan.end, later - scan.end) + data[later:]
+        reread_to = later
 
 
 def _check_header(name: str, node: str, number: int, frame: Frame) -> Header:

@@ -8,8 +8,17 @@ A rotation follows this order, so that a crash between any two steps is distingu
 3. frames go to the new segment.
 
 A segment is removed when all its entries are below the first retained entry of the durable log.
+
+The active segment is *padded*: zeros follow its last frame, so that most syncs don't change the
+file's size, which would cost a commit of the file system's own journal. Recovery, also that of
+releases that don't pad, cuts the zeros like a torn frame. It would refuse them in two places:
+
+- After a torn header. So padding begins with a segment's first frame, when the header is durable.
+- Before a successor without a header. So padding ends at the segment's size limit, and the frame
+  that causes a rotation has overwritten all of it.
 """
 
+import contextlib
 import re
 import time
 from collections.abc import Callable
@@ -31,6 +40,8 @@ from gorilla.consensus.journal.records import (
 from gorilla.consensus.ports import AppendFile, Disk, ReadableDisk
 
 _FILE_NAME_PATTERN: Final = re.compile(r"journal-(\d{16})\.log")
+
+_PADDING_BYTES_MAX: Final = 32 * 1024
 
 
 def segment_name(number: int) -> str:
@@ -80,6 +91,9 @@ class SegmentWriter:
         self._node = node
         self._seed = frame_checksum_seed(node)
         self._segment_bytes = segment_bytes
+        self._padding_step = min(_PADDING_BYTES_MAX, segment_bytes // 2 + 1)
+        self._padded_to = 0
+        """Offset up to which the active segment is padded, unless the disk was short of space."""
         self.closed: list[ClosedSegment] = []
         """The segments before the active one, oldest first."""
         self.is_full = False
@@ -124,7 +138,7 @@ class SegmentWriter:
 
     @property
     def size(self) -> int:
-        """Total size of all segment files (bytes)."""
+        """Total size of all segment files, without the padding (bytes)."""
         return sum(segment.size for segment in self.closed) + self._file.size()
 
     @property
@@ -136,11 +150,15 @@ class SegmentWriter:
         """Write one frame and make it durable."""
         active = self._file
         active.write(encode_frame(FRAME_MAGIC, self._sequence + 1, payload, self._seed))
+        size = active.size()
+        if size > self._padded_to:
+            self._padded_to = min(size + -size % self._padding_step, self._segment_bytes)
+            active.pad(self._padded_to)
         started_s = time.perf_counter()
         active.sync()
         self._sequence += 1
         self.frames.record_synced(self._sequence)
-        self.is_full = active.size() > self._segment_bytes
+        self.is_full = size > self._segment_bytes
         if self._on_sync is not None:
             self._on_sync(time.perf_counter() - started_s)
 
@@ -161,6 +179,13 @@ class SegmentWriter:
             self._disk.remove(segment_name(self.closed[0].number))
             del self.closed[0]
 
+    def remove_padding(self) -> None:
+        """Cut the padding before a clean stop. If that fails, the next start cuts it."""
+        size = self._file.size()
+        if size < self._padded_to:
+            with contextlib.suppress(OSError):
+                self._disk.truncate(segment_name(self._number), size)
+
     def close(self) -> None:
         """Close the active file without syncing; a second call does nothing."""
         if self._active is not None:
@@ -175,6 +200,7 @@ class SegmentWriter:
         active.sync()
         self._disk.sync_directory()
         self._active, self._number, self._sequence = active, number, sequence
+        self._padded_to = 0
 
     def _write_closing_frame(self, file: AppendFile, sequence: int) -> int:
         """Write a segment's closing frame, sync and close the file, and return its size."""

@@ -27,7 +27,7 @@ from tests.support.cluster.writers import (
     find_lost_grants,
     missing_from_lists,
 )
-from tests.support.consensus.journals import disk_with, open_journal
+from tests.support.consensus.journals import disk_with, open_journal, without_padding
 from tests.support.selection import sized
 from tests.support.waiting import until
 
@@ -145,6 +145,6 @@ async def test_node_with_a_truncated_journal_recovers_the_entries_from_its_peers
 
 def truncate_journal(nodes: Nodes, name: str, rng: random.Random) -> None:
     path = newest_journal(nodes.data(name))
-    size = path.stat().st_size
+    size = len(without_padding(path.read_bytes()))
     with path.open("r+b") as file:
         file.truncate(size - rng.randrange(1, min(CUT_BYTES, size // 2)))

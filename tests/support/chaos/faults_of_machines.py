@@ -16,6 +16,7 @@ from tests.support.chaos.nemesis import (
     Nemesis,
     until,
 )
+from tests.support.consensus.journals import without_padding
 
 JUMPS_S = (1.0, -1.0, 60.0, -60.0, 3_600.0, -3_600.0)
 FAIL_STOP_CODE = 70
@@ -197,9 +198,11 @@ class DamagedJournal(KillFollower):
         (self.victim,) = self.victims
         self.path = max(self.nodes.data(self.victim).glob("journal-*.log"))
         self.whole = self.path.read_bytes()
-        self.path.write_bytes(self.damaged(self.whole))
+        damaged = self.damaged(without_padding(self.whole))
+        self.path.write_bytes(damaged.ljust(len(self.whole), b"\0"))
 
     def damaged(self, data: bytes) -> bytes:
+        """Return what becomes of the frames; the file keeps at least its size."""
         raise AssertionError("damages nothing")
 
 
@@ -215,7 +218,7 @@ class TornJournal(DamagedJournal):
     @override
     async def proof(self) -> str | None:
         gone = await super().proof()
-        more = self.path.stat().st_size - len(self.whole)
+        more = len(self.path.read_bytes().rstrip(b"\0")) - len(self.whole.rstrip(b"\0"))
         return f"{gone}, {self.path.name} is {more:+} bytes" if gone and more else None
 
 
@@ -226,7 +229,7 @@ class CutJournal(TornJournal):
 
     @override
     def damaged(self, data: bytes) -> bytes:
-        return data[: -self.rng.randrange(1, min(CUT_BYTES_MAX, len(data) // 2))]
+        return data.rstrip(b"\0")[: -self.rng.randrange(1, min(CUT_BYTES_MAX, len(data) // 2))]
 
 
 class ForgetfulDisk(Kill):
@@ -254,7 +257,7 @@ class ForgetfulDisk(Kill):
         await super().start()
         self.is_cut_off = False
         path = max(self.nodes.data(self.forgetful).glob("journal-*.log"))
-        self.whole = path.stat().st_size
+        self.whole = len(without_padding(path.read_bytes()))
         with path.open("r+b") as file:
             file.truncate(
                 self.whole - self.rng.randrange(1, min(FORGOTTEN_BYTES_MAX, self.whole // 2))

@@ -7,6 +7,7 @@ from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.records import (
     FRAME_HEADER_STRUCT,
+    FRAME_MAGIC,
     HEADER_MAGIC,
     JournalEntry,
     decode_frame,
@@ -100,10 +101,15 @@ SMALL = 250
 def frame_starts(data: bytes) -> list[int]:
     """Return the start offset of each frame in a segment, followed by the end of the last."""
     starts = [decode_frame(HEADER_MAGIC, data, 0).end]
-    while starts[-1] < len(data):
+    while data.startswith(FRAME_MAGIC, starts[-1], len(data) - FRAME_HEADER_STRUCT.size):
         length = FRAME_HEADER_STRUCT.unpack_from(data, starts[-1])[2]
         starts.append(starts[-1] + FRAME_HEADER_STRUCT.size + length)
     return starts
+
+
+def without_padding(data: bytes) -> bytes:
+    """Return a segment up to the end of its last frame, which may itself end with zeros."""
+    return data[: frame_starts(data)[-1]]
 
 
 def one_segment(*frames: int) -> bytes:
@@ -114,12 +120,15 @@ def one_segment(*frames: int) -> bytes:
         add(journal, *range(index + 1, index + count + 1))
         journal.sync()
         index += count
+    journal.close()
     return disk.read(FIRST)
 
 
 def many_segments(entries: int = 17) -> dict[str, bytes]:
     disk = SimDisk()
-    synced(open_journal(disk, segment_bytes=SMALL), *range(1, entries + 1))
+    journal = open_journal(disk, segment_bytes=SMALL)
+    synced(journal, *range(1, entries + 1))
+    journal.close()
     return files_of(disk)
 
 

@@ -19,8 +19,20 @@ class DeadProcessError(AssertionError):
 @dataclass(slots=True)
 class _Inode:
     data: bytearray = field(default_factory=bytearray)
-    synced: int = 0
-    """Number of bytes that survive a power loss."""
+    synced_size: int = 0
+    """The file's size at its last sync; a power loss leaves at least that."""
+    unsynced: range = range(0)
+    """The offsets written since the last sync, without padding. They held zeros or nothing."""
+
+    def write(self, offset: int, data: bytes) -> None:
+        end = offset + len(data)
+        assert offset <= len(self.data), "holes are not simulated"
+        assert not any(self.data[offset:end]), "only padding may be overwritten"
+        self.data[offset:end] = data
+        self.unsynced = range(self.unsynced.start if self.unsynced else offset, end)
+
+    def sync(self) -> None:
+        self.synced_size, self.unsynced = len(self.data), range(0)
 
 
 @dataclass(slots=True)
@@ -49,34 +61,56 @@ class SimFile:
         self._inode = inode
         self._life = disk.life
         self._open = True
+        self._size = len(inode.data)
 
     def write(self, data: bytes) -> None:
         self._check()
-        disk, inode, start = self._disk, self._inode, len(self._inode.data)
+        disk = self._disk
         disk._step("write", self._name, "before")
         half = len(data) // 2
         # A full disk takes what fits; a kill may come in the middle of a write.
-        inode.data += data[:half]
+        self._put(data[:half])
         disk._fail("write")
         disk._step("write", self._name, "within")
-        inode.data += data[half:]
-        assert len(inode.data) == start + len(data)
+        self._put(data[half:])
         disk._step("write", self._name, "after")
+
+    def pad(self, end: int) -> None:
+        self._check()
+        disk, data = self._disk, self._inode.data
+        missing = end - len(data)
+        if missing <= 0:
+            return
+        disk._step("pad", self._name, "before")
+        data += bytes(missing // 2)
+        try:
+            disk._fail("pad")
+            disk._step("pad", self._name, "within")
+        except OSError as error:
+            if error.errno == errno.ENOSPC:
+                return
+            raise
+        data += bytes(end - len(data))
+        disk._step("pad", self._name, "after")
 
     def sync(self) -> None:
         self._check()
         disk = self._disk
         disk._step("sync", self._name, "before")
         disk._fail("sync")
-        self._inode.synced = len(self._inode.data)
+        self._inode.sync()
         disk._step("sync", self._name, "after")
 
     def size(self) -> int:
         self._check()
-        return len(self._inode.data)
+        return self._size
 
     def close(self) -> None:
         self._open = False
+
+    def _put(self, data: bytes) -> None:
+        self._inode.write(self._size, data)
+        self._size += len(data)
 
     def _check(self) -> None:
         if not self._open:
@@ -100,6 +134,7 @@ class SimDisk:
         """Size of the pages in which unsynced data may be lost independently. With 0, only a suffix
         is lost."""
         self.lost = {"files cut": 0, "files torn": 0, "pages lost": 0, "names lost": 0}
+        self.lost |= {"writes into padding lost": 0, "padding cut": 0}
         """Counts of the losses caused by power failures so far, by kind."""
         self._names: dict[str, _Inode] = {}
         self._durable: dict[str, _Inode] = {}
@@ -133,29 +168,36 @@ class SimDisk:
             self._lose_data(inode, rng)
 
     def _lose_data(self, inode: _Inode, rng: random.Random) -> None:
-        unsynced = len(inode.data) - inode.synced
-        if unsynced == 0:
-            return
-        kept = rng.choice((0, unsynced, rng.randint(0, unsynced)))
-        self.lost["files cut"] += kept < unsynced
-        del inode.data[inode.synced + kept :]
-        if kept and rng.random() < 0.5:
-            # The length reached the disk, the last piece of the data did not.
-            self.lost["files torn"] += 1
-            torn = rng.randint(1, kept)
-            fill = bytes(torn) if rng.random() < 0.5 else rng.randbytes(torn)
-            inode.data[len(inode.data) - torn :] = fill
-        if self.page_bytes and rng.random() < 0.5:
-            self._lose_pages(inode, rng)
-        inode.synced = len(inode.data)
+        data, unsynced, size = inode.data, inode.unsynced, len(inode.data)
+        if unsynced:
+            kept = rng.choice((0, len(unsynced), rng.randint(0, len(unsynced))))
+            if kept < len(unsynced):
+                is_padding = unsynced.start + kept < inode.synced_size
+                self.lost["writes into padding lost" if is_padding else "files cut"] += 1
+            del data[unsynced.start + kept :]
+            if kept and rng.random() < 0.5:
+                # The length reached the disk, the last piece of the data did not.
+                self.lost["files torn"] += 1
+                torn = rng.randint(1, kept)
+                data[-torn:] = bytes(torn) if rng.random() < 0.5 else rng.randbytes(torn)
+            if self.page_bytes and rng.random() < 0.5:
+                self._lose_pages(data, unsynced.start, rng)
+            data += bytes(max(0, inode.synced_size - len(data)))
+        if size > max(inode.synced_size, unsynced.stop):
+            # New padding. The file's size reaches the disk independently of the data before it.
+            least = len(data) if unsynced else inode.synced_size
+            kept_size = rng.choice((least, size, rng.randint(least, size)))
+            self.lost["padding cut"] += kept_size < size
+            data[least:] = bytes(kept_size - least)
+        inode.sync()
 
-    def _lose_pages(self, inode: _Inode, rng: random.Random) -> None:
-        """Lose random unsynced pages, even ones before pages that reached the disk."""
+    def _lose_pages(self, data: bytearray, offset: int, rng: random.Random) -> None:
+        """Lose random pages from ``offset`` on, even ones before pages that reached the disk."""
         size = self.page_bytes
-        for start in range(inode.synced, len(inode.data), size):
+        for page in range(offset - offset % size, len(data), size):
             if rng.random() < 0.4:
-                end = min(start + size, len(inode.data))
-                inode.data[start:end] = bytes(end - start)
+                start, end = max(page, offset), min(page + size, len(data))
+                data[start:end] = bytes(end - start)
                 self.lost["pages lost"] += 1
 
     def _make_durable(self, change: _Change) -> None:
@@ -170,6 +212,7 @@ class SimDisk:
     def damage(self, name: str, offset: int, data: bytes) -> None:
         """Overwrite bytes in place, as bit rot does."""
         inode = self._find(name)
+        assert offset >= 0, offset
         inode.data[offset : offset + len(data)] = data
 
     # -- the port
@@ -194,7 +237,7 @@ class SimDisk:
         inode = self._find(name)
         self._step("truncate", name, "before")
         del inode.data[size:]
-        inode.synced = len(inode.data)
+        inode.sync()
         self._step("truncate", name, "after")
 
     def rename(self, old: str, new: str) -> None:

@@ -1,6 +1,7 @@
 """The contract of ``Disk``, real and simulated, followed by the specifics of each."""
 
 import errno
+import itertools
 import os
 import random
 import subprocess
@@ -53,6 +54,19 @@ def test_reopening_a_file_appends_to_its_contents(disk):
     put(disk, "a", b"two")
 
     assert disk.read("a") == b"onetwo"
+
+
+def test_padding_is_visible_to_readers_and_replaced_by_later_writes(disk):
+    file = disk.append("a")
+    file.write(b"one")
+    file.pad(8)
+    file.write(b"two")
+    file.pad(2)
+
+    assert (file.size(), disk.read("a")) == (6, b"onetwo\0\0")
+    file.write(b"three")
+    assert (file.size(), disk.read("a")) == (11, b"onetwothree")
+    file.close()
 
 
 def test_directory_listing_is_sorted_and_includes_every_file(disk):
@@ -208,6 +222,27 @@ def test_a_power_loss_keeps_what_was_synced_and_any_prefix_of_the_rest():
 
     assert {b"safe", b"safel", b"safeloose"} <= kept
     assert any(len(data) == 9 and data != b"safeloose" for data in kept), "never torn"
+
+
+def test_a_power_loss_keeps_any_pages_of_a_write_into_padding_and_any_part_of_new_padding():
+    kept = set()
+    for seed in range(600):
+        disk = SimDisk()
+        disk.page_bytes = 2
+        put(disk, "a", b"")
+        file = disk.append("a")
+        file.write(b"s")
+        file.pad(6)
+        file.sync()
+        file.write(b"abbcc")
+        file.pad(9)
+        disk.crash(random.Random(seed), power=True)
+        kept.add(disk.read("a"))
+
+    pages = itertools.product((b"sa", b"s\0"), (b"bb", b"\0\0"), (b"cc", b"\0\0"))
+    assert {b"".join(each) for each in pages} <= {data[:6] for data in kept}
+    assert {data[:1] for data in kept} == {b"s"}
+    assert {len(data) for data in kept} == {6, 7, 8, 9}
 
 
 def test_a_power_loss_may_undo_each_unsynced_directory_operation():

@@ -50,6 +50,7 @@ def healthy(**changes) -> dict[str, bytes]:
     save(disk, identity(**changes))
     journal = open_journal(disk, segment_bytes=SMALL)
     synced(journal, *range(1, 13))
+    journal.close()
     store = SnapshotStore(disk)
     meta = meta_of(6)
     fitting = {"last": entry(6), "previous": entry(5), "term": 1}
@@ -184,6 +185,12 @@ def test_torn_last_frame_is_a_note_and_not_an_error():
     notes = [one for one in found if one.grade is Severity.NOTE]
     assert [one.place for one in notes] == [f"{newest} at byte {last}"]
     assert "a crash cut it off" in notes[0].text
+
+
+def test_padding_is_not_reported():
+    found = examine(changed(THIRD, lambda data: data + bytes(100))(healthy()))
+
+    assert {one.grade for one in found} == {Severity.OK}
 
 
 def genesis_ref():

@@ -42,20 +42,25 @@ class ObservedFrames(DataLossDetector):
 
 
 def truncate_journal(machine: "Machine", rng: random.Random) -> bool:
-    """Truncate the journal of a stopped machine, and return whether that was possible.
+    """Drop the last frames of a stopped machine's journal; return whether that was possible.
 
-    The journal is left alone if the truncation would make the node refuse to start.
+    The file either gets shorter, or keeps its size and has zeros in their place. The journal is
+    left alone if the node would refuse to start, or would lose no frame.
     """
     files = machine.disk.files
     name = segment_name(segment_numbers(files)[-1])
     data = files.read(name)
     header = decode_frame(HEADER_MAGIC, data, 0)
-    if header is None or header.end >= len(data):
+    end = len(data.rstrip(b"\0"))
+    if header is None or header.end >= end:
         return False
-    at = rng.randrange(max(header.end, len(data) - CUT_BYTES_MAX), len(data))
-    if not _is_readable(files, machine.member_id, {name: data[:at]}):
+    at = rng.randrange(max(header.end, end - CUT_BYTES_MAX), end)
+    if not _loses_frames(files, machine.member_id, {name: data[:at]}):
         return False
-    files.truncate(name, at)
+    if rng.random() < 0.5:
+        files.truncate(name, at)
+    else:
+        files.damage(name, at, bytes(end - at))
     machine.has_forgotten = True
     # The node can't remember its votes now; the other checkers show that no harm results.
     votes = machine.history.votes
@@ -63,12 +68,12 @@ def truncate_journal(machine: "Machine", rng: random.Random) -> bool:
     return True
 
 
-def _is_readable(files: SimDisk, node: str, changed: dict[str, bytes]) -> bool:
+def _loses_frames(files: SimDisk, node: str, changed: dict[str, bytes]) -> bool:
     copy = SimDisk()
     for name in files.names():
         copy.append(name).write(changed.get(name, files.read(name)))
     try:
-        read_journal(copy, node, must_exist=True)
+        kept = read_journal(copy, node, must_exist=True)
     except CorruptJournalError:
         return False
-    return True
+    return kept.sequence < read_journal(files, node, must_exist=True).sequence

@@ -86,7 +86,11 @@ class MachineDisk:
     def _on_op(self, operation: str) -> None:
         if self.is_dead:
             raise KilledError(f"{operation} by a dying process")
-        if self._is_full and operation.startswith("write") and operation.endswith("within"):
+        if (
+            self._is_full
+            and operation.startswith(("write", "pad"))
+            and operation.endswith("within")
+        ):
             self.failed["disk full"] += 1
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         if operation.startswith("sync") and operation.endswith("after"):

@@ -57,6 +57,7 @@ class JournalMachine(RuleBasedStateMachine):
     )
     def start(self, segment_bytes: int, retain: int) -> None:
         self.disk = SimDisk()
+        self.disk.page_bytes = 16
         self.settings = {"segment_bytes": segment_bytes, "retain_entries": retain}
         self.retain = retain
         self.journal = open_journal(self.disk, **self.settings)
@@ -159,7 +160,9 @@ class JournalMachine(RuleBasedStateMachine):
         self.disk.crash(rng, power=power)
         self.reopen([self.durable])
 
-    @rule(operation=st.sampled_from(["write", "sync", "sync_directory"]), nth=st.integers(1, 4))
+    @rule(
+        operation=st.sampled_from(["write", "pad", "sync", "sync_directory"]), nth=st.integers(1, 4)
+    )
     def disk_fails(self, operation: str, nth: int) -> None:
         before, wrote = self.durable, self.journal.dirty
         self.disk.fail_at(operation, nth)

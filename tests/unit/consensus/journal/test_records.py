@@ -130,7 +130,7 @@ def test_a_journal_writes_the_golden_bytes_of_version_1():
     journal.add(b"X", 2, 7)
     journal.setRaftCommitIndex(1)
 
-    journal.sync()
+    journal.close()
 
     assert files_of(disk) == {FIRST: GOLDEN}
 
@@ -195,7 +195,7 @@ def test_frame_bytes_inside_a_command_are_not_mistaken_for_a_frame():
     journal.sync()
     forged = encode_frame(FRAME_MAGIC, 4, b"", zlib.crc32(b"")) + encode_frame(FRAME_MAGIC, 4, b"")
     journal.add(forged * 3, 2, 1)
-    journal.sync()
+    journal.close()
     whole = disk.read(FIRST)
 
     again = open_journal(disk_with({FIRST: whole[:-1]}))

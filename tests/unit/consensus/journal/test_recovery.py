@@ -40,7 +40,7 @@ def cut_at(disk: Disk, data: bytes, size: int) -> None:
     journal = open_journal(disk, must_exist=True)
 
     assert held(journal) == [*range(1, last + 1)]
-    assert journal.recovered.bytes_cut == size - starts[frames]
+    assert journal.recovered.bytes_cut == len(data[starts[frames] : size].rstrip(b"\0"))
     assert len(disk.read(FIRST)) == starts[frames]
     synced(journal, last + 1)
     journal.close()
@@ -64,7 +64,7 @@ def test_a_real_journal_cut_at_any_byte_of_its_last_frame_keeps_every_whole_fram
 
 def test_garbage_after_the_last_frame_is_cut():
     data = one_segment(1, 1)
-    for tail in (b"\0" * 5000, b"\xff" * 70, b"\xf7gjf" + b"\0" * 40, b"\xf7gjf"):
+    for tail in (b"\0" * 5000 + b"x", b"\xff" * 70, b"\xf7gjf" + b"\0" * 40 + b"x", b"\xf7gjf"):
         disk = disk_with({FIRST: data + tail})
         journal = open_journal(disk)
 

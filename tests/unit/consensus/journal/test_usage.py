@@ -129,6 +129,8 @@ def test_truncation_and_compaction_cannot_empty_the_log(journal):
 
 
 def test_journal_sync_makes_one_disk_write_and_one_disk_sync(disk, journal):
+    journal.setCurrentTerm(1, None)
+    journal.sync()  # adds padding
     seen: list[str] = []
     disk.on_op = seen.append
     add(journal, *range(1, 50))

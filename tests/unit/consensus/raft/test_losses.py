@@ -8,7 +8,7 @@ from gorilla.consensus.journal.losses import LOSSES_FILE, SYNC_MARKS_FILE, DataL
 from gorilla.consensus.journal.segments import segment_name
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, Node, acknowledgement, newcomer
-from tests.support.consensus.journals import files_of
+from tests.support.consensus.journals import files_of, without_padding
 from tests.support.consensus.simdisk import SimDisk
 
 
@@ -30,9 +30,9 @@ def roll_back_disk(node, files):
 
 
 def cut(node, size=200):
-    """Truncate the last ``size`` bytes of the journal, although they were synced."""
+    """Turn the last ``size`` bytes of the journal back into padding, although they were synced."""
     name = max(name for name in node.disk.names() if name.startswith("journal-"))
-    node.disk.truncate(name, len(node.disk.read(name)) - size)
+    node.disk.damage(name, len(without_padding(node.disk.read(name))) - size, bytes(size))
 
 
 def stop(cluster, name):
@@ -97,7 +97,7 @@ def test_member_that_lost_data_does_not_elect_a_leader_missing_committed_entries
     if whole_disk:
         roll_back_disk(victim, old)
     else:
-        cut(victim, 800)
+        cut(victim, 300)
     cluster.remove(leader.name)
     cluster.cut.clear()
     start(cluster, victim.name)
