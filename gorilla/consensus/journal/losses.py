@@ -36,6 +36,9 @@ the lower bits, so a stamp only ever grows."""
 
 _SYNC_MARK_STRUCT: Final = struct.Struct("<QI")
 _MARKS_FILE_BYTES_MAX: Final = 64 * 1024
+_MARKS_RETRY_FRAMES: Final = 100
+"""Frames after which a failed mark is tried again. A node outlives a short lack of space if its
+frames fit into the journal's padding."""
 
 
 class DataLossRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -118,9 +121,9 @@ class DataLossDetector:
         self._node = node
         self._checksum_seed = _checksum_seed(node)
         self._marks: AppendFile | None = None
-        self._marked = 0
-        self._marks_disk = disk
-        """The disk for the marks file; None if there is no disk or writing a mark has failed."""
+        self._next_marked = 1
+        """The lowest frame number for which a mark is written."""
+        self._has_mark_failed = False
         self._others: dict[str, int] = {}
         self.losses = DataLossRecord() if disk is None else load_losses(disk)
         self.frame = 0
@@ -151,25 +154,25 @@ class DataLossDetector:
         This is called after an iteration's acknowledgements are sent, so it delays no request. A
         lost or stale mark only makes the detection less sensitive.
         """
-        if self._marks_disk is None or self.frame == self._marked:
+        if self._disk is None or self.frame < self._next_marked:
             return
-        self._marked = self.frame
+        self._next_marked = self.frame + 1
         try:
             if self._marks is None or self._marks.size() >= _MARKS_FILE_BYTES_MAX:
-                self._marks = self._start_marks_file(self._marks_disk)
+                self._marks = self._start_marks_file(self._disk)
             self._marks.write(
                 _SYNC_MARK_STRUCT.pack(
                     self.stamp, _position_checksum(self.stamp, self._checksum_seed)
                 )
             )
         except OSError as error:
-            self._marks_disk = None
+            self._next_marked = self.frame + _MARKS_RETRY_FRAMES
             self._close_marks_file()
-            log.warning(
-                "%s can't be written, and this is not tried again before the next start: %s",
-                SYNC_MARKS_FILE,
-                error,
-            )
+            if not self._has_mark_failed:
+                log.warning(
+                    "%s can't be written, and is tried again later: %s", SYNC_MARKS_FILE, error
+                )
+            self._has_mark_failed = True
 
     # -- exchanged between members
 

@@ -1,10 +1,16 @@
 """A member whose disk lost synced data does not vote until it has recovered."""
 
+import errno
 import random
 
 import pytest
 
-from gorilla.consensus.journal.losses import LOSSES_FILE, SYNC_MARKS_FILE, DataLossDetector
+from gorilla.consensus.journal.losses import (
+    LOSSES_FILE,
+    SYNC_MARKS_FILE,
+    DataLossDetector,
+    read_last_synced_position,
+)
 from gorilla.consensus.journal.segments import segment_name
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, Node, acknowledgement, newcomer
@@ -200,16 +206,20 @@ def test_acknowledgement_from_a_release_without_loss_detection_counts():
     assert leader.engine._core.match_index(victim.name) == leader.journal.last_index
 
 
-def test_failure_to_write_a_sync_mark_is_tolerated():
+def test_sync_marks_are_written_again_after_the_disk_was_full_for_a_while(caplog):
+    """The journal's padding can carry a node through that time."""
     disk = SimDisk()
     frames = DataLossDetector(disk, "a")
     frames.record_opened(1)
-    disk.fail_at("write", 1)
-    frames.record_synced(2)
-    frames.write_sync_mark()
-    frames.record_synced(3)
-    frames.write_sync_mark()
-    assert frames.frame == 3
+    disk.fail_at("write", 1, errno.ENOSPC)
+    disk.fail_at("write", 2, errno.ENOSPC)
+
+    for frame in range(2, 301):
+        frames.record_synced(frame)
+        frames.write_sync_mark()
+
+    assert read_last_synced_position(disk, "a") == 300
+    assert len(caplog.messages) == 1
 
 
 def test_sync_marks_file_stays_within_its_size_limit():
