@@ -41,7 +41,7 @@ def damage(directory):
 
 
 def tear(directory):
-    os.truncate(directory / FIRST, (directory / FIRST).stat().st_size - 3)
+    os.truncate(directory / FIRST, frame_starts((directory / FIRST).read_bytes())[-1] - 3)
 
 
 def leave_partial_snapshot(directory):
