@@ -164,33 +164,30 @@ def _check_acknowledged(history: History, lives: dict[int, _TokenEvents]) -> Ite
 
 def _implied_events(
     ask: QueueOperation, tokens: dict[str, int]
-) -> list[tuple[int, type[Event], tuple[str, ...]]]:
-    """Return the events that the operation's response implies: (token, kind, possible locks)."""
+) -> list[tuple[int, type[Event], str]]:
+    """Return the events that the operation's response implies: (token, kind, lock or "")."""
     pairs = list(zip(ask.spec.locks, ask.fencing, strict=False))
     if ask.result is Result.GRANTED:
-        return [(number, Acquired, (lock,)) for lock, number in pairs]
+        return [(number, Acquired, lock) for lock, number in pairs]
     if ask.result is Result.RENEWED:
-        # A group may have lost some of its locks.
-        return [(number, Extended, ask.spec.locks) for number in ask.fencing]
+        # A client does not always know which locks its group still has.
+        lock = ask.spec.locks[0] if ask.kind is RequestKind.EXTEND else ""
+        return [(number, Extended, lock) for number in ask.fencing]
     if (
         ask.result is Result.RELEASED
         and ask.kind is RequestKind.RELEASE
         and ask.spec.token in tokens
     ):
-        return [(tokens[ask.spec.token], ReleasedEvent, ask.spec.locks)]
+        return [(tokens[ask.spec.token], ReleasedEvent, ask.spec.locks[0])]
     return []
 
 
 def _had_event(
-    lives: dict[int, _TokenEvents],
-    number: int,
-    kind: type[Event],
-    locks: tuple[str, ...],
-    ask: QueueOperation,
+    lives: dict[int, _TokenEvents], number: int, kind: type[Event], lock: str, ask: QueueOperation
 ) -> bool:
     """Return whether a token had an event of this kind before the response was returned."""
     life = lives.get(number)
-    if life is None or owner_of(life.holder) != ask.client or life.lock not in locks:
+    if life is None or owner_of(life.holder) != ask.client or lock not in {"", life.lock}:
         return False
     pairs = zip(life.kinds, life.at, strict=True)
     return any(one is kind and at <= ask.returned_at for one, at in pairs)
