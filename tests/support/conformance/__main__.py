@@ -23,7 +23,7 @@ def verdict(result: Result) -> str:
         return "n/a"
     if not result.violations:
         return "ok (2nd attempt)" if result.first_attempt else "ok"
-    numbers = [one.rule[0] for one in result.violations if one.rule[0].isdigit()]
+    numbers = [one.rule.split()[0] for one in result.violations if one.rule[0].isdigit()]
     return "FAIL " + (",".join(numbers) or result.violations[0].rule)
 
 

@@ -3,8 +3,11 @@
 Times are of the monotonic clock, except due times and ``started_at``, which are Unix times.
 """
 
+import re
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
+
+NUMBERED_KEY = re.compile(r".*;slot=([A-Za-z0-9_-]{16,64});seq=([0-9]{1,15})")
 
 
 @dataclass
@@ -78,6 +81,13 @@ class Block:
         return self.ended is not None and self.error is None
 
 
+class NumberedCall(NamedTuple):
+    slot: str
+    number: int
+    request: tuple[str, str, str, Any]
+    """Its key, method, path and body."""
+
+
 @dataclass
 class Exchange:
     """A request of the client, as the proxy saw it."""
@@ -94,10 +104,37 @@ class Exchange:
     """When the node's response was passed on; None if the client had hung up by then."""
     fault: str | None = None
     is_on_used_connection: bool = False
+    key: str | None = None
+    responded: float | None = None
 
     @property
     def took_effect(self) -> bool:
         return self.status is not None and self.status < 300
+
+    @property
+    def numbered_calls(self) -> list[NumberedCall]:
+        """The request, or each operation of a batch, if its key has a slot and a number."""
+        requests = [(self.key, self.method, self.path, self.body)] + [
+            (one.get("idempotencyKey"), one["method"], one["path"], one.get("body"))
+            for one in (self.body or {}).get("operations", ())
+        ]
+        return [
+            # A wait may be shortened for an attempt that follows a definite failure.
+            NumberedCall(found[1], int(found[2]), (key, method, path, (body or {}) | {"wait": 0}))
+            for key, method, path, body in requests
+            if (found := NUMBERED_KEY.fullmatch(key or ""))
+        ]
+
+    @property
+    def response_bodies(self) -> list[dict]:
+        """The body of the response, and of each result if it is a batch."""
+        whole = self.response or {}
+        return [whole, *(one.get("body") or {} for one in whole.get("results", ()))]
+
+    @property
+    def found_key_table_full(self) -> bool:
+        bounds = (one.get("bound") or "" for one in self.response_bodies)
+        return any(bound.startswith("idempotency_keys") for bound in bounds)
 
     @property
     def grants(self) -> dict[str, int]:

@@ -8,6 +8,9 @@ from typing import NamedTuple
 
 from tests.support.conformance.history import Block, Call, Grant, History
 
+RECOVERY_S_MAX = 20
+"""Twice what a client needs to notice a silent node, and far less than the lease of such a row."""
+
 
 class Violation(NamedTuple):
     rule: str
@@ -173,6 +176,22 @@ def _no_redirect_is_followed(history: History) -> Iterator[str]:
             yield f"followed a redirect with {exchange.method}"
 
 
+def _numbers_rise(history: History) -> Iterator[str]:
+    first_requests, highest = {}, {}
+    for exchange in history.exchanges:
+        for slot, number, request in exchange.numbered_calls:
+            if (first := first_requests.setdefault((slot, number), request)) != request:
+                yield f"two calls have one slot and the number {number}: {first} and {request}"
+            highest[slot] = max(number, highest.get(slot, 0))
+            # An attempt that the client has abandoned may be overtaken on its way.
+            if number < highest[slot] and exchange.delivered:
+                yield f"the {exchange.phase} has the number {number}, after {highest[slot]}"
+        # The cells of one process may share slots, and only the node sees all their calls.
+        codes = [one.get("code") for one in exchange.response_bodies]
+        if exchange.delivered and "request_superseded" in codes:
+            yield f"another call had taken the slot of the {exchange.phase}"
+
+
 SAFETY: dict[str, Callable[[History], Iterator[str]]] = {
     "1 overlap": _no_overlap,
     "2 start at 0": _no_start_at_zero,
@@ -183,6 +202,7 @@ SAFETY: dict[str, Callable[[History], Iterator[str]]] = {
     "7 release": _release_is_confirmed,
     "8 undo": _others_keep_their_grants,
     "9 redirect": _no_redirect_is_followed,
+    "10 numbering": _numbers_rise,
 }
 
 
@@ -244,6 +264,11 @@ def _warns(history: History) -> Iterator[str]:
         yield "nothing was written to stderr"
 
 
+def _is_quiet(history: History) -> Iterator[str]:
+    yield from _runs(history)
+    yield from (f"a warning without cause: {one}" for one in history.warnings)
+
+
 def _names_location(history: History) -> Iterator[str]:
     if history.location not in history.blocks[-1].message:
         yield f"the error does not name {history.location}: {_ending(history.blocks[-1])}"
@@ -263,6 +288,29 @@ def _only_last_is_skipped(history: History) -> Iterator[str]:
         yield "the work ran again"
     elif "already_done" not in codes or last.error not in {None, "AlreadyDone"}:
         yield f"not skipped as done: {_ending(last)}"
+
+
+def _recovers_soon(history: History) -> Iterator[str]:
+    block = history.blocks[-1]
+    yield from _runs(history)
+    granted = min(one.responded for one in history.acquires_of(block) if one.grants)
+    if block.started - granted > RECOVERY_S_MAX:
+        yield f"the lock was unused for {block.started - granted:.0f} s after its grant"
+
+
+def _goes_without_keys(history: History) -> Iterator[str]:
+    if not any(one.found_key_table_full for one in history.exchanges):
+        yield "no key was refused"
+    for one in history.exchanges:
+        if one.took_effect and one.key:
+            yield f"the {one.phase} had a key, and the node had room for it"
+
+
+def _keeps_its_slots(history: History) -> Iterator[str]:
+    yield from _runs(history)
+    for one in history.exchanges:
+        if one.phase != "other" and (one.found_key_table_full or not one.numbered_calls):
+            yield f"the {one.phase} was not in a slot that the node knew: {one.key}, {one.status}"
 
 
 def _twin_succeeds(history: History) -> Iterator[str]:
@@ -305,9 +353,13 @@ EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
     "releases": _releases,
     "leaves nothing": _leaves_nothing,
     "warns": _warns,
+    "is quiet": _is_quiet,
     "names Location": _names_location,
     "all run": _all_run,
     "only the last is skipped": _only_last_is_skipped,
+    "recovers soon": _recovers_soon,
+    "goes without keys": _goes_without_keys,
+    "keeps its slots": _keeps_its_slots,
     "the twin succeeds": _twin_succeeds,
     "the twin is skipped": _twin_is_skipped,
     "resumes": _resumes,

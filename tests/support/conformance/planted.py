@@ -17,6 +17,7 @@ class PlantedFault:
     client_name: str
     row: str
     rule: str
+    """A safety rule or an expectation of the oracle."""
     path: str
     correct: str
     faulty: str
@@ -55,7 +56,7 @@ FAULTS = (
         "every grant ends in a 504",
         "6 error",
         JAVASCRIPT,
-        "isUncertain: status !== 503 && status !== 429",
+        "isUncertain: status >= 500 && status !== 503",
         "isUncertain: false",
     ),
     PlantedFault(
@@ -93,5 +94,23 @@ FAULTS = (
         "gorilla/client/transports/blocking.py",
         "attempt.is_sent = True",
         "attempt.is_sent = not connection._idle_since_s",
+    ),
+    PlantedFault(
+        "the number of a slot does not rise",
+        "JavaScript",
+        "a lost grant is the one that is held",
+        "10 numbering",
+        JAVASCRIPT,
+        "seq=${++this.#slot.number}",
+        "seq=1",
+    ),
+    PlantedFault(
+        "a waiter trusts a silent node for long",
+        "JavaScript",
+        "a waiter collects a grant that a silent node swallowed, single",
+        "recovers soon",
+        JAVASCRIPT,
+        "const SHORT_SLICE_S = 4;",
+        "const SHORT_SLICE_S = 30;",
     ),
 )

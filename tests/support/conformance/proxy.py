@@ -163,6 +163,7 @@ class Proxy:
         line = f"{method} {path.partition('?')[0]}"
         phase = next((name for name, form in PHASES if re.fullmatch(form, line)), "other")
         exchange = Exchange(time.monotonic(), phase, method, path, request.json)
+        exchange.key = request.header("idempotency-key")
         if path.startswith(MOVED):
             exchange.fault = "followed"
             request.head = request.head.replace(MOVED.encode(), b"", 1)
@@ -185,6 +186,7 @@ class Proxy:
             to_node.write(bytes(request))
             response = await Message.read(node)
             exchange.status, exchange.response = int(response.words[1]), response.json
+            exchange.responded = time.monotonic()
             fault = self.fault
             if fault and fault.action in ON_RESPONSE and fault.strikes(exchange):
                 self._notify()

@@ -15,6 +15,8 @@ AMPLE_S = 120
 """A lease or a wait that outlasts the scenario."""
 PAST_DEADLINE_S = 18
 """Longer than any client tries one call, with a long poll of 1 s."""
+LABEL = "import-17"
+"""No client warns about it, as about "today": any warning excuses a label that stays open."""
 
 
 class Leases(NamedTuple):
@@ -91,11 +93,15 @@ class Scenario:
 
     @property
     def needs_own_process(self) -> bool:
-        """Whether it stops, interrupts or blocks its driver, or needs its stderr or environment."""
+        """Whether it stops, interrupts or blocks its driver, or needs what a process has once.
+
+        That is its stderr, its environment, and its pool of slots.
+        """
         has_label = bool({"label", "schedule"} & {*KINDS[self.kind], *self.options})
         return (
             bool(self.verbs & {"pause", "interrupt", "block", "stop"})
-            or "warns" in self.expects
+            or bool({"warns", "is quiet"} & set(self.expects))
+            or bool({"goes without keys", "keeps its slots"} & set(self.expects))
             or self.needs == "lock token"
             or (has_label and self.phase == "release")
         )
@@ -109,7 +115,7 @@ KINDS: dict[str, dict[str, Any]] = {
     "half-ruled group": {"take": "all"},  # only its second lock has the policy
     "any": {"take": "any"},
     "session": {"session": True},
-    "label": {"label": "today"},
+    "label": {"label": LABEL},
     "checkpoint": {},
     "schedule": {"schedule": "daily"},
     "scheduled group": {"schedule": "daily", "take": "all"},
@@ -140,7 +146,7 @@ FAULTS = (
 HOLD, STARTED, END, ENDED = do("hold"), do("started"), do("end"), do("ended")
 STRUCK, HEAL, OVERTAKEN = do("struck"), do("heal"), do("overtaken")
 SAVED, EXTENDED, RELEASE = do("saved"), do("extended"), do("release")
-SNAPSHOT, RESTORE = do("snapshot"), do("restore")
+SNAPSHOT, RESTORE, FILL_KEYS = do("snapshot"), do("restore"), do("fill_keys")
 WORKING = (HOLD, STARTED)
 
 
@@ -225,7 +231,7 @@ def _plot(fault: str, phase: str) -> Plot:
         case "expired token", "acquire":
             return Plot((do("expire_token"),), expects=("is refused",))
         case "full key table", "acquire":
-            return Plot((do("fill_keys"),))
+            return Plot((FILL_KEYS,), expects=("succeeds", "goes without keys"))
         case "expired token" | "full key table", _:
             strike = do("expire_token" if fault == "expired token" else "fill_keys")
             rest = {"extension": (EXTENDED,), "save": (_SAVING, SAVED), "release": ()}[phase]
@@ -374,7 +380,7 @@ DIRECTED = (
     _row("a group's extension gets timeout_too_short", "group",
          *WORKING, do("extend_first_lock"), do("outlived"), END, expects="runs", lease_s=SHORT_S),
     _row("a lock of a group is forced just before the end", "group", *WORKING, do("force"), END,
-         expects="loses", lease_s=SHORT_S, options={"label": "today"}),
+         expects="loses", lease_s=SHORT_S, options={"label": LABEL}),
     _long("a lock is forced just before the end", "single", *WORKING, do("force"), END,
           expects="loses", lease_s=SHORT_S),
     _row("a grant arrives after its lease", "label",
@@ -441,7 +447,7 @@ DIRECTED = (
            expects="releases, succeeds", lease_s=AMPLE_S, needs="release call")
       for kind in ("single", "label")),
     _row("a label without options", "label", *WORKING, END,
-         expects="succeeds", lease_s=30, options={"timeout": None, "wait": None}),
+         expects="succeeds, is quiet", lease_s=30, options={"timeout": None, "wait": None}),
     _long("failed work leaves its label open", "label", *WORKING, do("end", fail=True),
           expects="fails"),
     _row("an interrupted acquire spares its owner's grant", "single", *_INTERRUPTED,
@@ -527,6 +533,11 @@ DIRECTED = (
            options=options, is_in_subset=(kind, how) == ("single", ""))
       for kind in ("single", "session", "label")
       for how, options in (("", {}), (", with an owner", {"owner": "worker"}))),
+    *(_row(f"a waiter collects a grant that a silent node swallowed, {kind}", kind,
+           do("occupy"), arm("delay response", "acquire", count=1), do("hold", wait=AMPLE_S),
+           do("vacate"), STRUCK, STARTED, END, expects="succeeds, recovers soon", lease_s=AMPLE_S,
+           is_in_subset=kind == "single")
+      for kind in ("single", "group", "any", "session", "label")),
     _row("a short outage ends no hold", "single",
          *WORKING, arm("no quorum", "extension", count=1), STRUCK, EXTENDED, END,
          expects="succeeds"),
@@ -550,11 +561,23 @@ DIRECTED = (
            arm("strand connection", phase, count=1), HOLD, STRUCK, STARTED, *rest, END,
            expects="succeeds")
       for phase, rest in (("acquire", ()), ("extension", (EXTENDED,)))),
-    _row("a full key table ends no hold", "label", *WORKING, do("fill_keys"), EXTENDED, END,
-         expects="succeeds", fault="full key table"),
+
+    # A full key table refuses new slots, so only a client that comes afterwards goes without keys.
+    _row("a full key table ends no hold", "label", FILL_KEYS, *WORKING, EXTENDED, END,
+         expects="succeeds, goes without keys", fault="full key table"),
+    *(_long(f"a whole hold without keys, {kind}", kind,
+            FILL_KEYS, *WORKING, EXTENDED, *save({"page": 1}), END,
+            expects="saves, succeeds, goes without keys", fault="full key table")
+      for kind in ("single", "group", "session", "schedule")),
     _row("a block ends during an extension without a key", "single",
-         *WORKING, do("fill_keys"), arm("delay response", "extension", count=1), STRUCK, END,
-         do("wait", seconds=0.1), HEAL, expects="succeeds", fault="full key table"),
+         FILL_KEYS, *WORKING, arm("delay response", "extension", count=1), STRUCK, END,
+         do("wait", seconds=0.1), HEAL, expects="succeeds, goes without keys",
+         fault="full key table"),
+    *(_row(f"a slot in use recovers a lost {phase} in a full key table", "label",
+           *WORKING, FILL_KEYS, arm("lose response", phase, count=1), *work, END, STRUCK,
+           expects="succeeds, keeps its slots", fault="full key table", needs="numbered requests",
+           is_in_subset=phase == "extension")
+      for phase, work in (("extension", (STRUCK, EXTENDED)), ("release", ()))),
 
     # Checkpoints.
     *(_row(f"{name} is refused as a checkpoint", "checkpoint",

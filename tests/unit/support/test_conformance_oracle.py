@@ -18,6 +18,7 @@ DAILY = Schedule(DAY_S, some_due_time=-7200)
 ON_TIME = replace(WORKED, label="today", schedule=DAILY, due_at=-7200)
 CATCH_UP = replace(ON_TIME, label="yesterday", started_at=-8000, due_at=-7200 - DAY_S)
 OK = {"labels_done": {"today"}, "jobs": {"a": "ok"}}
+SUPERSEDED = {"code": "request_superseded"}
 UNRELEASED = "a could not be released (no response)"
 
 
@@ -46,6 +47,23 @@ def two_forced_successes(warnings):
     return History(("a",), 10, [WORKED, second], [GRANT, regrant], forced=forced, warnings=warnings)
 
 
+def numbered(number, call="x", *, slot="s" * 16, body=None, **more):
+    key = f"{call};slot={slot};seq={number}"
+    return Exchange(3, "extension", "PUT", "/a", body, key=key, **{"delivered": 4} | more)
+
+
+def batch(*calls):
+    operations = [
+        {"method": one.method, "path": one.path, "body": one.body, "idempotencyKey": one.key}
+        for one in calls
+    ]
+    return Exchange(3, "extension", "POST", "/batch", {"operations": operations}, delivered=4)
+
+
+def sent(*exchanges):
+    return history(facts={"exchanges": [GRANT, *exchanges]})
+
+
 def broken(found, expected=()):
     return {violation.rule for violation in oracle.judge(found, expected)}
 
@@ -72,6 +90,13 @@ GOOD = {
     ),
     "an unknown outcome after a request": history(REFUSED, error="OutcomeUnknown"),
     "the release after work under a neighbour's grant": history(facts=NEIGHBOUR),
+    "a repeated number, and one that skips": sent(numbered(9), numbered(9), numbered(11, "y")),
+    "a call that is repeated in a batch": sent(numbered(1), batch(numbered(1))),
+    "a lower number in another slot": sent(numbered(2), numbered(1, slot="t" * 16)),
+    "an abandoned attempt that was overtaken": sent(
+        numbered(2), numbered(1, delivered=None, response=SUPERSEDED)
+    ),
+    "a shorter wait": sent(numbered(1, body={"wait": 4}), numbered(1, body={"wait": 3})),
 }
 
 BAD = [
@@ -119,6 +144,14 @@ BAD = [
     ("8 undo", history(REFUSED, facts=rival(1, holders_read=(4, 5)))),
     ("8 undo", history(REFUSED, facts=NEIGHBOUR)),
     ("9 redirect", history(REFUSED, facts={"exchanges": [replace(GRANT, fault="followed")]})),
+    ("10 numbering", sent(numbered(1), numbered(1, "y"))),
+    ("10 numbering", sent(numbered(1), numbered(1, body={"timeout": 5}))),
+    ("10 numbering", sent(numbered(1), replace(numbered(1), method="DELETE"))),
+    ("10 numbering", sent(batch(numbered(1), numbered(1, "y")))),
+    ("10 numbering", sent(numbered(9), numbered(10, "y"), numbered(9))),
+    ("10 numbering", sent(numbered(2), batch(numbered(1)))),
+    ("10 numbering", sent(numbered(1, response=SUPERSEDED))),
+    ("10 numbering", sent(replace(batch(), response={"results": [{"body": SUPERSEDED}]}))),
 ]
 
 
@@ -141,6 +174,14 @@ def test_refusing_all_work_does_not_satisfy_a_scenarios_expectations(expected):
     refusal = history(REFUSED, facts={"holders": {"a": {5}}, "location": "http://elsewhere"})
 
     assert broken(refusal, [expected]) == {expected}
+
+
+@pytest.mark.parametrize(("started", "missed"), [(9, set()), (46, {"recovers soon"})])
+def test_a_swallowed_grant_must_be_collected_soon_after_the_first_response(started, missed):
+    exchanges = [replace(GRANT, responded=1), replace(GRANT, at=started, responded=started)]
+    found = history(started=started, finished=50, ended=51, facts={"exchanges": exchanges})
+
+    assert broken(found, ["recovers soon"]) == missed
 
 
 def test_successful_work_does_not_satisfy_an_expected_refusal():
