@@ -69,6 +69,9 @@ PRUNED_ROWS_PER_STEP_MAX: Final = 2_000
 """Maximum number of rows deleted in one pruning step."""
 
 PRUNE_INTERVAL_S: Final = 300.0
+PRUNE_INTERVAL_EVENTS: Final = 20_000
+"""Pruning is due after this time, or after writing this many events. At full rate, five minutes
+would add more rows than the default limit, and deleting them at once would starve the writer."""
 
 
 class HistorySource(Protocol):
@@ -171,6 +174,7 @@ class HistoryWriter:
         self._read_at_number = 0
         self._reconciling: _ReconcileProgress | None = None
         self._prune_at_s = 0.0
+        self._prune_at_written = PRUNE_INTERVAL_EVENTS
         self._written_total = 0
         self._gaps_total = 0
 
@@ -425,7 +429,8 @@ class HistoryWriter:
         Pruning always writes, so its success can clear the alarm when there is no event to write.
         """
         now_s = self._clock.monotonic()
-        is_time = now_s >= self._prune_at_s or (may_clear_alarm and self._alarm.count > 0)
+        is_due = now_s >= self._prune_at_s or self._written_total >= self._prune_at_written
+        is_time = is_due or (may_clear_alarm and self._alarm.count > 0)
         if not is_time or not self._schedule.is_writer(rank):
             return False
         has_more = (
@@ -434,6 +439,7 @@ class HistoryWriter:
         )
         if not has_more:
             self._prune_at_s = now_s + PRUNE_INTERVAL_S
+            self._prune_at_written = self._written_total + PRUNE_INTERVAL_EVENTS
         return has_more
 
     def _oldest_event_ms(self) -> int:

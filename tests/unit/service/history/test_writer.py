@@ -325,6 +325,26 @@ async def test_rows_beyond_the_limit_are_pruned_periodically_in_batches():
 
 
 @on_virtual_time
+async def test_a_busy_history_is_pruned_as_it_grows():
+    setting = WriterHarness()
+    keep = Retention(days=30, rows=100)
+    setting.writer = HistoryWriter(
+        setting.history, setting.node, setting.node, setting.clock, keep=keep
+    )
+    stop = asyncio.Event()
+    running = asyncio.create_task(setting.writer.run(stop))
+    for _ in range(24):
+        setting.maker.many(500)
+        setting.node.wake()
+        await asyncio.sleep(1)
+    stop.set()
+    await running
+
+    assert setting.tokens[-1] == 12_000
+    assert len(setting.tokens) < 3_000
+
+
+@on_virtual_time
 async def test_writer_uses_larger_transactions_to_catch_up_with_a_slow_database():
     setting = WriterHarness()
     setting.slow_down()
