@@ -20,8 +20,12 @@ WITH_PROGRAMS := PATH="$$($(BIN)/python -m tools.programs --path)"
 # more of them run in parallel; the tests of one file share their cluster.
 PROCESSORS := $(shell getconf _NPROCESSORS_ONLN)
 WORKERS ?= $(if $(filter 1 2,$(PROCESSORS)),6,8)
-FAST_TESTS := -n $(shell expr $(PROCESSORS) + 1) --dist worksteal tests/test_tidy.py tests/unit tests/simulation
+ON_ALL_PROCESSORS := -n $(shell expr $(PROCESSORS) + 1) --dist worksteal
+FAST_TESTS := $(ON_ALL_PROCESSORS) tests/test_tidy.py tests/unit tests/simulation
 SIDE_BY_SIDE := -n $(WORKERS) --dist loadfile --no-loadscope-reorder
+AFFECTED := .testmon_cache
+FILE_READERS := grep -rlwE --include='test_*.py' \
+	'ROOT|__file__|from (tools|gorilla\.dashboard|tests\.support\.(docs|deploy))' tests/unit
 HASH := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
 	--no-emit-index-url --no-annotate --custom-compile-command "make lock" \
 	$(if $(ONLY),$(addprefix --upgrade-package ,$(ONLY)),--upgrade)
@@ -87,6 +91,21 @@ test-chaos-mixed:
 .PHONY: check
 check: deps ## Lint and the fast tests, which need no other program
 	@$(MAKE) -j2 lint test-fast
+
+.PHONY: quick
+quick: deps ## Lint, and the unit tests that your edits affect; no substitute for check or ci
+	@$(MAKE) -j2 lint test-affected
+
+# testmon follows only the Python code that a test executes. So if any other file has changed, the
+# tests that read files of this tree run too. Workers take too long to start for a few tests.
+.PHONY: test-affected
+test-affected: deps ## The tests of quick; the first run takes all unit tests
+	@mkdir -p $(AFFECTED)
+	@git ls-files -zco --exclude-standard ':!*.py' | xargs -0 cksum >$(AFFECTED)/files 2>&1 || :
+	TESTMON_DATAFILE=$(AFFECTED)/data $(PYTEST) -p testmon.pytest_testmon --testmon \
+		$(if $(wildcard $(AFFECTED)/data),,$(ON_ALL_PROCESSORS)) tests/unit
+	$(PYTEST) tests/test_tidy.py $$(cmp -s $(AFFECTED)/files $(AFFECTED)/tested || $(FILE_READERS))
+	@mv $(AFFECTED)/files $(AFFECTED)/tested
 
 .PHONY: test-fast
 test-fast: deps ## The tests of test-unit and test-simulation, on all processors
@@ -294,7 +313,7 @@ clean: ## Remove the environment, caches and the data of `make run` (including i
 		[ "$$(cat "$$place/linked-from" 2>/dev/null)" = "$$(pwd -P)/postgresql" ]; \
 		then echo "rm -rf $$place"; rm -rf "$$place"; fi
 	rm -rf $(VENV) .gorilla .mypy_cache .pytest_cache .ruff_cache .hypothesis \
-		.import_linter_cache dist build
+		.import_linter_cache $(AFFECTED) dist build
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 .PHONY: help
