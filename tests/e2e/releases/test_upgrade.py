@@ -3,18 +3,22 @@
 import asyncio
 import importlib.metadata
 import itertools
+import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from gorilla.domain.state.snapshot_format import SNAPSHOT_VERSION
 from gorilla.domain.versions import FEATURE_LEVEL
+from gorilla.wire.idempotency import IDEMPOTENCY_KEY_HEADER, REPLAYED_HEADER, number_key
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster import forking
 from tests.support.cluster.clients import Clients
 from tests.support.cluster.nodes import START_S_MAX, Nodes
-from tests.support.cluster.real_cluster import acquire, call, until_states_equal
+from tests.support.cluster.real_cluster import Reply, acquire, call, until_states_equal
+from tests.support.releases import released_client
 from tests.support.releases.builds import NEWEST, OLDER, RELEASES, released_build
 from tests.support.selection import long
 from tests.support.storage.postgres import execute
@@ -27,6 +31,7 @@ LOCKS = "/api/v1/locks"
 POLICIES = "/api/v1/policies"
 LIFTING = {"owner": "anna", "reason": "the run failed"}
 LATER_FORMAT = f"snapshot of format version {SNAPSHOT_VERSION}"
+SLOT = "slot-of-the-upgrade-test"
 THIS = importlib.metadata.version("gorilla-lock")
 
 
@@ -237,6 +242,37 @@ def assert_retains_level_4_state(url: str) -> None:
     assert states == {"scheduled": "missed", "nightly": "unscheduled"}
 
 
+def acquire_numbered(url: str, lock: str, number: int) -> Reply:
+    """Send an attempt of the call with this number, as a shipped client does."""
+    key = {IDEMPOTENCY_KEY_HEADER: number_key(f"call-{number}", SLOT, number)}
+    request = {"owner": "anna", "timeout": 600, "reuse": False}
+    return call(url, "POST", f"{LOCKS}/{lock}", request, headers=key)
+
+
+def assert_replays(url: str, first: Reply, number: int) -> None:
+    again = acquire_numbered(url, first.body["resource"], number)
+    assert (again.status, again.headers[REPLAYED_HEADER]) == (200, "true"), again
+    assert again.body["token"] == first.body["token"]
+
+
+def use_level_5_features(nodes: Nodes) -> Reply:
+    """Leave a slot whose latest call is number 3, and return that call's response."""
+    first, _, third = map(nodes.url, nodes.names)
+    latest = acquire_numbered(first, "numbered", 3)
+    assert acquire_numbered(third, "late", 2).body["code"] == "request_superseded"
+    return latest
+
+
+def run_released_client(url: str, old: Path) -> None:
+    done = subprocess.run(
+        [sys.executable, "-P", released_client.__file__, url],
+        env={**os.environ, "PYTHONPATH": str(old)},
+        capture_output=True, text=True, timeout=START_S_MAX, check=False,
+    )  # fmt: skip
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.startswith(str(old))
+
+
 def check_mixed_cluster(nodes: Nodes, level: int, kept: dict) -> None:
     """The first two nodes are of this build, the third of the release."""
     first, _, third = map(nodes.url, nodes.names)
@@ -304,6 +340,8 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
     await load.roll(ROOT, THIS, "n1", "n2")
     await asyncio.to_thread(assert_refuses_to_finalise, nodes, jobs, level)
     assert versions(nodes) == {level}
+    # The old node stores this key as a plain one. The call's next attempt follows the finalising.
+    pending = acquire_numbered(nodes.url("n3"), "pending", 1) if level >= 3 else None
     await load.roll(ROOT, THIS, "n3")
     leader = nodes.leader()
     follower = next(nodes.url(name) for name in nodes.names if name != leader)
@@ -312,12 +350,15 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
     assert done.returncode == 0, done
     assert FEATURE_LEVEL in versions(nodes)
     until(lambda: versions(nodes) == {FEATURE_LEVEL}, "every node has applied the new version")
+    if pending:
+        assert_replays(follower, pending, 1)
     if level < 3:
         use_level_3_features(nodes)
     if level == 1:
         use_level_2_features(nodes)
     if level < 4:
         use_level_4_features(nodes)
+    latest = use_level_5_features(nodes)
     for number in range(120):  # so that every node has a snapshot of the new version
         acquire(nodes.url("n1"), f"more-{number}")
     await until_states_equal(nodes)
@@ -326,6 +367,7 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
     nodes.start("n2")
     await nodes.until_ready("n2")
     await until_states_equal(nodes)
+    assert_replays(nodes.url("n2"), latest, 3)
 
 
 @pytest.mark.parametrize("version", [*map(long, OLDER), NEWEST])
@@ -343,6 +385,8 @@ async def test_cluster_of_an_earlier_release_is_upgraded_and_rolled_back_under_l
     complete_failed_run(nodes.url("n1"), "dropped")
     of_old = take_snapshot(nodes)
     begin_jobs(jobs, old)
+    if level >= 3:
+        await asyncio.to_thread(released_client.use_locks, nodes.url("n1"))
 
     async with Load(nodes) as load:
         await load.roll(ROOT, THIS, "n1", "n2")
@@ -366,6 +410,8 @@ async def test_cluster_of_an_earlier_release_is_upgraded_and_rolled_back_under_l
         assert_retains_level_3_state(nodes.url("n2"))
         assert_retains_level_4_state(nodes.url("n2"))
         assert acquire(nodes.url("n2"), "nightly")["checkpoint"] == 7
+        if level >= 3:
+            await asyncio.to_thread(run_released_client, nodes.url("n2"), old)
 
     assert load.check() == []
     end_jobs(jobs)

@@ -53,7 +53,12 @@ def running_balancer(nodes: Nodes, shipped: Shipped = HAPROXY) -> Iterator[Balan
 
 
 def call(
-    url: str, method: str, path: str, body: object = None, timeout_s: float = CALL_S_MAX
+    url: str,
+    method: str,
+    path: str,
+    body: object = None,
+    timeout_s: float = CALL_S_MAX,
+    headers: dict[str, str] | None = None,
 ) -> Reply:
     """Send one request; ``path`` must be percent-encoded.
 
@@ -64,7 +69,7 @@ def call(
     request = urllib.request.Request(
         url + path,
         data=None if body is None else json.dumps(body).encode(),
-        headers={"Content-Type": "application/json"},
+        headers={"Content-Type": "application/json", **(headers or {})},
         method=method,
     )
     try:
