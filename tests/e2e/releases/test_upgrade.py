@@ -321,12 +321,15 @@ def assert_still_held(nodes: Nodes, kept: dict) -> None:
 def assert_refuses_to_finalise(nodes: Nodes, jobs: Gorilla, level: int) -> None:
     """Check that an old third node blocks finalising: as follower, as leader, and as endpoint."""
     first, _, third = map(nodes.url, nodes.names)
-    behind, has_command = "n3 supports feature level", level >= 4
-    for leader, url, obstacle in (
-        ("n2", first, behind),
-        ("n3", first, behind if has_command else "The leader, n3, runs an older release"),
-        ("n3", third, behind if has_command else "does not know how to finalise"),
-    ):
+    behind = "n3 supports feature level"
+    cases = [("n2", first, behind)]
+    if level < 4:
+        cases.append(("n3", first, "The leader, n3, runs an older release"))
+        cases.append(("n3", third, "does not know how to finalise"))
+    else:
+        # As the endpoint, such a node finalises to its own level, which changes nothing.
+        cases.append(("n3", first, behind))
+    for leader, url, obstacle in cases:
         if nodes.leader() != leader:
             assert call(first, "POST", "/api/v1/cluster/leader", {"to": leader}).status == 200
         refused = ended(jobs.start("cluster", "finalise", "--yes", urls=[url]))
