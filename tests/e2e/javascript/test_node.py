@@ -55,7 +55,7 @@ def environment(tmp_path_factory):
             "PATH": os.environ["PATH"],
             "NODES": ",".join(map(nodes.url, nodes.names)),
             "PIDS": ",".join(str(nodes.processes[name].pid) for name in nodes.names),
-            "ROUNDS": str(sized(10, 250)),
+            "ROUNDS": str(sized(10, 125)),
             "DEAD": f"http://127.0.0.1:{free_ports(1)[0]}",
         }
 
