@@ -307,9 +307,11 @@ def _goes_without_keys(history: History) -> Iterator[str]:
 
 
 def _keeps_its_slots(history: History) -> Iterator[str]:
+    """Only the fault's phase counts: a release that overlaps an extension needs a second slot."""
     yield from _runs(history)
+    struck = {one.phase for one in history.exchanges if one.fault}
     for one in history.exchanges:
-        if one.phase != "other" and (one.found_key_table_full or not one.numbered_calls):
+        if one.phase in struck and (one.found_key_table_full or not one.numbered_calls):
             yield f"the {one.phase} was not in a slot that the node knew: {one.key}, {one.status}"
 
 

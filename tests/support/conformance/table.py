@@ -576,8 +576,9 @@ DIRECTED = (
     *(_row(f"a slot in use recovers a lost {phase} in a full key table", "label",
            *WORKING, FILL_KEYS, arm("lose response", phase, count=1), *work, END, STRUCK,
            expects="succeeds, keeps its slots", fault="full key table", needs="numbered requests",
-           is_in_subset=phase == "extension")
-      for phase, work in (("extension", (STRUCK, EXTENDED)), ("release", ()))),
+           lease_s=lease_s, is_in_subset=phase == "extension")
+      for phase, work, lease_s in (("extension", (STRUCK, EXTENDED), LONG_S),
+                                   ("release", (), AMPLE_S))),
 
     # Checkpoints.
     *(_row(f"{name} is refused as a checkpoint", "checkpoint",
