@@ -276,7 +276,8 @@ class Cell:
 
     async def struck(self) -> None:
         await self._until(lambda: self._fault.hits or self._block.ended, "a request to strike")
-        if not self._fault.hits:
+        # A block that has lost its lock may end before its release is sent.
+        if not await self._within(QUIET_S * self._scale, lambda: self._fault.hits):
             raise UndecidedError(f"the block ended before the fault: {self._block.message}")
 
     async def received(self) -> None:
