@@ -66,5 +66,11 @@ class TaskCleanupRunner(CleanupRunner):
     async def wait(self, keys: LockKeys | None = None, /) -> None:
         self._loop = self._loop or asyncio.get_running_loop()
         tasks = [task for task, own in self._tasks.items() if keys is None or own & keys]
-        if tasks:
-            await asyncio.wait(tasks, timeout=2 * CLEANUP_TIMEOUT_S)
+        if not tasks:
+            return
+        _, late = await asyncio.wait(tasks, timeout=2 * CLEANUP_TIMEOUT_S)
+        if late and keys is not None:
+            # A cleanup acts as the same owner, so it would release the lock that is acquired next.
+            for task in late:
+                task.cancel()
+            await asyncio.wait(late, timeout=CLEANUP_TIMEOUT_S)

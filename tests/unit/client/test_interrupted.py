@@ -190,6 +190,22 @@ async def test_cancellation_during_the_status_read_after_a_wait_releases_the_gra
 
 
 @on_virtual_time
+async def test_delayed_cleanup_of_a_cancelled_wait_spares_the_next_hold_of_its_task():
+    one = MemoryClient(Node())
+    first = await one.lock("db", timeout=60, owner="first").acquire()
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0.3):
+            await one.lock("db", timeout=30, wait=60).acquire()
+    await first.release()
+    # The pause between the cleanup's requests ends late, as in an event loop that was blocked.
+    one.io.pause = lambda seconds: asyncio.sleep(seconds + 2 * CLEANUP_TIMEOUT_S)
+
+    async with one.lock("db", timeout=30) as held:
+        await asyncio.sleep(2 * CLEANUP_TIMEOUT_S)
+        assert holders(one) == [held.owner]
+
+
+@on_virtual_time
 async def test_cancelled_release_is_completed_in_the_background():
     one = MemoryClient(Node())
     held = await one.lock("db", timeout=600).acquire()
