@@ -52,6 +52,7 @@ SEEDS = {
     "queueing": 8,
     "queueing5": 3,
     "queueing_churn": 4,
+    "hang_ups": 3,
     "numbered": 4,
     "numbered5": 1,
     "numbered_full": 2,
@@ -84,7 +85,12 @@ RUNS += ONCE_BROKEN
 
 def is_short(profile: str, seed: int) -> bool:
     """Return whether ``make ci`` runs this seed: seed 1 of most profiles, one with five nodes."""
-    is_long = profile.endswith("5") or profile in {"short_queueing", "numbered", "numbered_full"}
+    is_long = profile.endswith("5") or profile in {
+        "short_queueing",
+        "hang_ups",
+        "numbered",
+        "numbered_full",
+    }
     return seed == 1 and (not is_long or profile == "everything5")
 
 
@@ -184,10 +190,12 @@ PLANTED_LONG = [
     "session-end-forgets-waits",
     "several-in-part",
     "hang-up-forgotten",
+    "taken-back-from-its-owner",
     "turn-not-told",
     "instance-from-the-slot",
     "numbered-grant-undone",
     "slot-evicted-for-room",
+    "slot-expires-while-in-use",
     "late-wait-overwrites-number",
     "failed-wait-forgets-number",
     "skipped-number-refused",

@@ -115,7 +115,7 @@ _QUEUES = (
     Mutant(queues.place_given_up_at_once, _QUEUEING, by=("places",)),
     Mutant(queues.place_kept_for_nobody, _QUEUEING, by=("left behind",)),
     Mutant(queues.turn_not_told, _QUEUEING, by=("left behind",)),
-    Mutant(queues.taken_back_from_its_owner, _QUEUEING, by=("modes",)),
+    Mutant(queues.taken_back_from_its_owner, ("hang_ups",), by=("modes",)),
     Mutant(queues.time_promised_again, _QUEUEING, by=("modes",)),
 )
 _NUMBERED = ("numbered", "numbered5")

@@ -51,6 +51,8 @@ class Profile:
     calm_s: float = 0.0
     """How long clients continue after the faults. Above 0, the run uses the queueing clients (see
     ``queueing``)."""
+    early_hang_ups: float = 0.0
+    """Share of the queueing clients' requests whose caller hangs up at once."""
     is_numbered: bool = False
     """Whether the queueing clients number their requests (see ``numbering``)."""
     keys_max: int = IDEMPOTENCY_KEYS_MAX
@@ -145,6 +147,7 @@ _NUMBERED = replace(
     _QUEUEING,
     name="numbered",  # slots, late duplicates, and jobs that must not share a hold
     is_numbered=True,
+    early_hang_ups=0.1,
     waits_s=(0.1, 2.0),
     inspectors=0,
     calm_s=2.0,
@@ -298,6 +301,24 @@ _BASE = (
         | {"transfer": 2, "compact": 1},
         fault_gap_s=0.5,
         restart_s=0.5,
+    ),
+    replace(
+        _QUEUEING,
+        name="hang_ups",  # retries at another node that overtake the undoing of a grant
+        faults={"one_way": 1, "pause": 1},
+        fault_gap_s=2.0,
+        duration_s=4.0,
+        early_hang_ups=0.6,
+        slow=0.1,
+        slow_s=0.15,
+        think_s=0.01,
+        waits_s=(0.1, 0.3),
+        clients=6,
+        resources=16,
+        rulers=0,
+        inspectors=0,
+        calm_s=0.5,
+        is_latest=True,
     ),
     _NUMBERED,
     replace(_NUMBERED, name="numbered_full", keys_max=50),

@@ -20,7 +20,7 @@ from tests.support.sim.clients.queueing import (
     QueueResponse,
 )
 from tests.support.sim.machine.scheduler import NodeClock
-from tests.support.sim.record.history import RequestKind, RequestSpec, Result
+from tests.support.sim.record.history import RequestKind, RequestSpec
 
 if TYPE_CHECKING:
     from tests.support.sim.world import World
@@ -30,8 +30,6 @@ COMMON_SLOT = "slot-of-every-identity"
 NUMBER_STEPS = {1: 85, 2: 5, 1_000: 5, 0: 5}
 """By how much a slot's number rises, with weights. A cloned process uses a number twice."""
 DUPLICATE_DELAY_S = (0.0, 3.0)
-EARLY_HANG_UP_S = (0.0, 0.05)
-"""When an impatient caller hangs up: about while its command is being committed."""
 
 _ACQUIRES = {RequestKind.ACQUIRE, RequestKind.SEVERAL}
 
@@ -104,14 +102,6 @@ class NumberingClient(QueueingClient):
         group.locks, group.fencing = group.locks[1:], group.fencing[1:]
         group.tokens = group.tokens[1:]
         return spec
-
-    @override
-    def _ask(self, spec: RequestSpec) -> Call:
-        call = super()._ask(spec)
-        if self._draws.random() < 0.1:
-            delay_s = self._draws.uniform(*EARLY_HANG_UP_S)
-            self._world.scheduler.after(delay_s, self._give_up, call, Result.HUNG_UP)
-        return call
 
     @override
     def _continue_after(self, call: Call, response: QueueResponse) -> None:

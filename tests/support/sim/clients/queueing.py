@@ -29,6 +29,8 @@ KEEP_MS = (300, 1_000)
 """Range of the time for which a queue place is reserved between requests."""
 LONG_POLL_MS = (50, 800)
 """Range of the wait of each long poll that reserves its place."""
+EARLY_HANG_UP_S = (0.0, 0.05)
+"""When an impatient caller hangs up: about while its command is being committed."""
 SESSION_MS = (1_200, 4_000)
 """How long a session lives after each heartbeat, shortest and longest."""
 
@@ -108,6 +110,7 @@ class QueueingClient:
         self._rng = world.scheduler.random(f"queuer {name}")
         self._places = world.scheduler.random(f"places of {name}")
         self._aims = world.scheduler.random(f"aims of {name}")
+        self._hang_ups = world.scheduler.random(f"hang-ups of {name}")
         self._stopped = False
         self._again: RequestSpec | None = None
         self._repeats = 0
@@ -247,6 +250,9 @@ class QueueingClient:
         world.scheduler.after(patience_s, self._give_up, call, Result.UNKNOWN)
         if wait_s and rng.random() < 0.15:
             world.scheduler.after(rng.uniform(0.0, wait_s), self._give_up, call, Result.HUNG_UP)
+        if self._hang_ups.random() < world.profile.early_hang_ups:
+            delay_s = self._hang_ups.uniform(*EARLY_HANG_UP_S)
+            world.scheduler.after(delay_s, self._give_up, call, Result.HUNG_UP)
         return call
 
     def _give_up(self, call: Call, result: Result) -> None:

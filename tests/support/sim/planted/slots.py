@@ -54,9 +54,12 @@ def slot_evicted_for_room() -> AbstractContextManager[None]:
 def slot_expires_while_in_use() -> AbstractContextManager[None]:
     """Count the retention of a slot from its first use instead of its last."""
 
-    def store(self: Any, key: str, fingerprint: bytes, outcome: Any, at: int, **more: Any) -> None:
-        earlier = self.get(more.get("slot", ""), at)
-        original(self, key, fingerprint, outcome, at if earlier is None else earlier.at_ms, **more)
+    def store(
+        self: Any, key: str, fingerprint: bytes, outcome: Any, at: int, slot: str = "", *more: int
+    ) -> None:
+        earlier = self.get(slot, at)
+        first_use_ms = at if earlier is None else earlier.at_ms
+        original(self, key, fingerprint, outcome, first_use_ms, slot, *more)
 
     original = IdempotencyKeyStore.store
     return replaced(IdempotencyKeyStore, store=store)
@@ -80,7 +83,7 @@ def late_wait_overwrites_number() -> AbstractContextManager[None]:
     ) -> None:
         slot, number, _ = self.find_slot(key, fingerprint, at)
         if slot:
-            self.store(key, fingerprint, outcome, at, slot=slot, number=number)
+            self.store(key, fingerprint, outcome, at, slot, number)
         else:
             original(self, key, fingerprint, ticket, outcome, at)
 
