@@ -40,7 +40,6 @@ def measure(arguments: argparse.Namespace, directory: Path) -> None:
     print(f"{description()}\n", flush=True)
     with default_cluster(directory) as (nodes, database):
         gauges = Gauges(nodes, database)
-        gauges.sample()  # the first search loads modules, which is no cost of a lock
         empty = gauges.memory_bytes()
 
         def bytes_per_lock(*, is_peak: bool = False) -> list[float]:

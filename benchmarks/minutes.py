@@ -33,19 +33,23 @@ class Gauges:
 
     def __init__(self, nodes: Nodes, database: EmbeddedPostgres) -> None:
         self._nodes, self._database, self._history = nodes, database, History(nodes)
+        self._history.catch_up()
         self._behind_max = 0.0
         self._holds = self._last_fencing_token = 0
         self._first_term = self.highest("raft_term")
 
     def sample(self) -> None:
         """Note the backlog, and count the new holds before they can be pruned."""
-        self._behind_max = max(self._behind_max, self._history.behind())
-        [(count, last)] = execute(
+        # Not from the history's route, which a busy node may refuse.
+        happened = self.highest("event_number")
+        [(count, last, written)] = execute(
             self._history.url,
-            "SELECT count(*), max(fencing_token) FROM history_holds"
+            "SELECT count(*), max(fencing_token), (SELECT number FROM history_cursors)"
+            " FROM history_holds"
             " WHERE cluster_id = (SELECT cluster_id FROM history_cursors)"
             f" AND fencing_token > {self._last_fencing_token}",
         )
+        self._behind_max = max(self._behind_max, happened - written)
         self._holds += count
         self._last_fencing_token = last or self._last_fencing_token
 
