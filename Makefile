@@ -206,8 +206,9 @@ sim-long: deps ## Many simulated runs of every profile: make sim-long SEEDS=500
 		--seed $(or $(SEED),1) --count $(or $(SEEDS),100) --jobs $$(nproc) --shrink
 
 .PHONY: costs
-costs: deps ## Count the messages, syncs and calls of an acquire and release: BEFORE=another-tree KEEP=1
-	@$(BIN)/python -m tests.support.costs $(if $(BEFORE),--before $(BEFORE)) $(if $(KEEP),--keep)
+costs: deps ## Count the messages, syncs and calls of an acquire and release: BEFORE=another-tree KEEP=1 KEYS=none
+	@$(BIN)/python -m tests.support.costs $(if $(BEFORE),--before $(BEFORE)) $(if $(KEEP),--keep) \
+		$(if $(KEYS),--keys $(KEYS))
 
 .PHONY: sim-mutants
 sim-mutants: deps ## Plant bugs one at a time, and check that the simulation finds each
@@ -259,6 +260,14 @@ bench-peers: deps ## Compare with etcd and ZooKeeper, in alternating runs: ROUND
 	@$(BIN)/python -m benchmarks.peers --rounds $(or $(ROUNDS),3) $(ARGS) \
 		$(if $(BEFORE),--before $(BEFORE)) $(if $(SECURED),--secured) $(if $(PLOT),--plot $(PLOT))
 
+.PHONY: bench-lasting
+bench-lasting: deps ## Whether the full rate lasts, with memory, disk and history each minute: MINUTES=15 ARGS=--help
+	@$(BIN)/python -m benchmarks.lasting --minutes $(or $(MINUTES),15) $(ARGS)
+
+.PHONY: bench-held
+bench-held: deps ## Memory of locks that the Python client keeps alive: LOCKS=100000 MINUTES=15 ARGS=--help
+	@$(BIN)/python -m benchmarks.held --locks $(or $(LOCKS),100000) --minutes $(or $(MINUTES),15) $(ARGS)
+
 .PHONY: bench-caller
 bench-caller: deps ## Client-side cost of a lock, in a program and in gorilla run: BEFORE=another-tree
 	@$(BIN)/python -m benchmarks.caller $(if $(BEFORE),--before $(BEFORE))
@@ -268,7 +277,7 @@ bench-tls: deps ## Overhead of TLS between the nodes, compared with a cluster wi
 	@$(BIN)/python -m benchmarks.encrypted --rounds $(or $(ROUNDS),5)
 
 .PHONY: bench-memory
-bench-memory: deps ## Memory of a held lock, a waiter, a session and an idempotency key
+bench-memory: deps ## Memory of a held lock, a waiter, a session, a slot and a plain idempotency key
 	@$(BIN)/python -m benchmarks.memory
 
 .PHONY: bench-regions

@@ -11,6 +11,7 @@ responses and events, and whatever the allocator has not returned.
 """
 
 import argparse
+import logging
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -33,6 +34,7 @@ def main() -> int:
     parser.add_argument("--locks", type=positive, default=100_000, help="default 100000")
     parser.add_argument("--timeout", type=positive, default=300, help="seconds (default 300)")
     arguments = parser.parse_args()
+    logging.getLogger("gorilla").setLevel(logging.CRITICAL)  # a line for each lost lock
     return run_in_directory(partial(measure, arguments), arguments.directory)
 
 
