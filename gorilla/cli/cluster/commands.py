@@ -310,6 +310,17 @@ def finalise(cli: CliState, /, timeout: float, *, dry_run: bool, yes: bool) -> N
     request = partial(cli.client().cluster.finalise, timeout=timeout)
     report = request(dry_run=True)
     if not report.steps:
+        # A node finalises only to its own level, so an older one finds nothing to do.
+        view = cli.client().cluster.status()
+        newer = [
+            one.name for one in view.members if (one.feature_level or 0) > view.cluster_version
+        ]
+        if newer:
+            raise CommandError(
+                "The upgrade is not finalised: a member runs an older release than "
+                f"{', '.join(sorted(newer))}. Upgrade every member, and try again.",
+                ExitCode.REFUSED,
+            )
         cli.out.show(structs.replace(report, done=not dry_run), "The upgrade is already finalised.")
         return
     step = report.steps[0]

@@ -327,8 +327,7 @@ def assert_refuses_to_finalise(nodes: Nodes, jobs: Gorilla, level: int) -> None:
         cases.append(("n3", first, "The leader, n3, runs an older release"))
         cases.append(("n3", third, "does not know how to finalise"))
     else:
-        # As the endpoint, such a node finalises to its own level, which changes nothing.
-        cases.append(("n3", first, behind))
+        cases += [("n3", first, behind), ("n3", third, "runs an older release than n1, n2")]
     for leader, url, obstacle in cases:
         if nodes.leader() != leader:
             assert call(first, "POST", "/api/v1/cluster/leader", {"to": leader}).status == 200
