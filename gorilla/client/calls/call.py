@@ -67,10 +67,10 @@ class _Reservation:
 class _Slot(ref[_Reservation]):
     """A slot, for which a cluster retains the response to the highest number."""
 
-    __slots__ = ("id", "number", "pid")
-    id: str
-    number: int
-    pid: int
+    # With these defaults, a slot whose creation was interrupted counts as another process's.
+    id = ""
+    number = 0
+    pid = 0
 
 
 _slots: Final[dict[str, _Slot]] = {}
