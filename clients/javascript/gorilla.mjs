@@ -808,7 +808,9 @@ export class Gorilla {
         }
         const { code } = refusal;
         if (code === "wait_timeout") {
-          position = Number(refusal.problem.place?.position) || position;
+          const { place } = refusal.problem;
+          // A short request that loses its place would never reach the front.
+          if (place) position = place.keptFor === undefined ? Infinity : Number(place.position) || 0;
           const took = sent.ago / 1000; // less than was requested: the cluster allows no more
           if (took < slice - 0.1) longest = Math.min(longest, Math.max(1, took));
         }

@@ -65,6 +65,9 @@ _WAITERS_PER_POLL_S: Final = 25
 """Each poll costs the cluster a command, so it lasts a second longer for every so many places in
 the queue, or waits of this client."""
 
+_BACK_OF_QUEUE: Final = 1_000_000
+"""A position at which a poll has the maximum length."""
+
 
 class LongPoll(Struct, frozen=True):
     """One long poll: the part of a wait that a single request covers.
@@ -151,7 +154,8 @@ class LongPolls:
         if isinstance(error, WaitTimeout):
             self._lost += error.refusal.lost
             if (place := error.place) is not None:
-                self._position = place.position
+                # A short poll that loses its place would never reach the front.
+                self._position = _BACK_OF_QUEUE if place.kept_for is UNSET else place.position
             now_s = self._requester.now_s()
             took_s = now_s - self._poll_started_s
             if took_s < self._slice.wait_s - WAIT_END_TOLERANCE_S:

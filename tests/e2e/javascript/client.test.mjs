@@ -513,8 +513,19 @@ describe("long polls", { concurrency: true }, () => {
     assert.equal(await lock.release(), true);
   });
 
+  it("they have the maximum length if they lose their place", async (t) => {
+    const [unkept, stop] = [await boundingNode(60, { position: 3 }), new AbortController()];
+    t.after(unkept.close);
+    const waiting = new Gorilla(unkept.url).acquire("a", { wait: 100, signal: stop.signal });
+    while (unkept.bodies.length < 2) await sleep(20);
+    stop.abort();
+    await assert.rejects(waiting);
+    const [first, second] = unkept.bodies.map(({ wait }) => Math.ceil(wait));
+    assert.deepEqual([first, second], [4, 45]);
+  });
+
   it("they grow with the place in the queue, and with the waits of the client", async (t) => {
-    const [deep, stop] = [await boundingNode(60, { position: 500 }), new AbortController()];
+    const [deep, stop] = [await boundingNode(60, { position: 500, keptFor: 5 }), new AbortController()];
     t.after(deep.close);
     setMaxListeners(30, stop.signal);
     const client = new Gorilla(deep.url, { name: "deep" });

@@ -136,14 +136,24 @@ def test_long_poll_length_is_configurable():
     ("position", "poll_s", "timeout_s"), [(24, 4, 7), (25, 5, 11), (500, 24, 30), (10_000, 45, 51)]
 )
 def test_long_polls_grow_with_the_place_in_the_queue(position: int, poll_s: int, timeout_s: int):
-    deep = problem(Code.WAIT_TIMEOUT, place={"position": position})
-    first = problem(Code.WAIT_TIMEOUT, place={"position": 1})
+    deep = problem(Code.WAIT_TIMEOUT, place={"position": position, "keptFor": 5})
+    first = problem(Code.WAIT_TIMEOUT, place={"position": 1, "keptFor": 5})
     io = ScriptedIo([Step(deep, 4.0), Step(first, poll_s), ok(LOCK)])
 
     acquire_as_lock(io, None)
 
     assert sent_waits(io) == [(4, 5), (poll_s, 5), (4, 5)]
     assert io.attempts[1].timeout_s == timeout_s
+
+
+def test_polls_that_lose_their_place_have_the_maximum_length():
+    # So it is without a key where reuse is off; short polls would never reach the front.
+    not_kept = problem(Code.WAIT_TIMEOUT, place={"position": 3})
+    io = ScriptedIo([Step(not_kept, 4.0), ok(LOCK)])
+
+    acquire_as_lock(io, None)
+
+    assert sent_waits(io) == [(4, 5), (45, 5)]
 
 
 def test_only_the_first_attempt_of_a_short_poll_has_a_shorter_timeout():
