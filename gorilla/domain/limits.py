@@ -112,7 +112,7 @@ as its largest possible grant. In memory, the outcomes take up to about twice th
 
 IDENTITY_KEYS_PER_FREE_KEY: Final = 4
 """From cluster version 5 on, an identity may store this many times the keys and bytes that are
-still free. That is four fifths of what the others leave, so room always remains for them."""
+still free. That is four fifths of what the others leave, so a fifth remains for them."""
 
 KEY_BYTES_RESERVE_DIVISOR: Final = 8
 """Slots in use may exceed the limit of bytes by this part of it, so that their clients outlast a

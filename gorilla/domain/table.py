@@ -160,7 +160,7 @@ class TableReader:
         return len(self._state.keys)
 
     def idempotency_key_shares(self) -> dict[bytes, float]:
-        """Return the used fraction of each identity's share of the key table, by its digest.
+        """Return the used fraction of each large identity's share of the key table, by its digest.
 
         The empty digest stands for the whole table.
         """

@@ -33,6 +33,9 @@ _find_slot_and_number: Final = re.compile(r";slot=([\w-]{16,64});seq=(\d{1,15})\
 REQUEST_DIGEST_BYTES: Final = 16
 """Size of the request's digest in a fingerprint; a digest of the caller's identity may follow."""
 
+_LARGE_PART_MIN: Final = 0.05
+"""The part of the table from which an identity is reported as a cause of its filling."""
+
 _GRANT_OVERHEAD_BYTES: Final = 256
 """Encoded size of a grant, excluding the fields copied from its request."""
 
@@ -138,19 +141,28 @@ class IdempotencyKeyStore:
         return None
 
     def used_shares(self) -> dict[bytes, float]:
-        """Return the used fraction of each identity's share, and under ``b""`` of the table."""
-        bounds = self._bounds
-        free_count, free_bytes = bounds.keys - len(self), bounds.keys_bytes - self._bytes
-        shares = {b"": max(len(self) / bounds.keys, self._bytes / bounds.keys_bytes)}
-        part = (
-            IDENTITY_KEYS_PER_FREE_KEY / (IDENTITY_KEYS_PER_FREE_KEY + 1) if self._has_slots else 1
-        )
+        """Return the used fraction of each large identity's share, and under ``b""`` of the table.
+
+        Below cluster version 5, an identity's share is the whole table.
+        """
+        count_max, bytes_max = self._bounds.keys, self._bounds.keys_bytes
+        shares = {b"": max(len(self) / count_max, self._bytes / bytes_max)}
         for identity, own in self._usage.items():
-            shares[identity] = max(
-                own.count / max(1, part * (own.count + free_count)),
-                own.size / max(1, part * (own.size + free_bytes)),
+            uses = (
+                self._used_share(own.count, len(self), count_max),
+                self._used_share(own.size, self._bytes, bytes_max),
             )
+            if any(uses):
+                shares[identity] = max(uses)
         return shares
+
+    def _used_share(self, own: int, total: int, limit: int) -> float:
+        if own < _LARGE_PART_MIN * limit:
+            return 0.0  # in a full table every share is used up, also that of a bystander
+        if not self._has_slots:
+            return own / limit
+        room = own + max(0, limit - total)
+        return min(1.0, (own + own / IDENTITY_KEYS_PER_FREE_KEY) / room)
 
     def find(self, key: str, now_ms: int) -> KeyRecord | None:
         """Return the record of ``key``, or None if it is unknown or has expired at ``now_ms``.
@@ -229,8 +241,8 @@ class IdempotencyKeyStore:
     ) -> None:
         """Store the outcome of a request, unless the outcome allows a retry.
 
-        The outcome of a plain key is also dropped if the store is full, because a wait that this
-        request ended took the last room. A slot always retains its number.
+        The outcome of a new plain key is also dropped if the store is full, because a wait that
+        this request ended took the last room. A slot always retains its number.
 
         Args:
             key: The idempotency key, for which there was room before the request was executed.
@@ -247,10 +259,11 @@ class IdempotencyKeyStore:
         if type(outcome) in UNSTORED_OUTCOMES:
             outcome = None
         if not slot:
+            is_new = key not in records
             self._forget(key)
             if self.expires_incrementally:
                 self.make_room(now_ms)
-            if outcome is None or len(records) >= self._bounds.keys:
+            if outcome is None or (is_new and len(records) >= self._bounds.keys):
                 return
         size = granted_bytes or len(_encode(outcome))
         earlier = records.get(slot)

@@ -238,6 +238,32 @@ def test_identities_that_fill_their_shares_leave_room_for_others():
     assert isinstance(driver.send(wants("later"), "k", identity="a", after_ms=KEPT_MS), Granted)
 
 
+@pytest.mark.parametrize(
+    ("level", "flood", "blamed"),
+    [(NUMBERED_REQUESTS_LEVEL - 1, "f", {b"f" * 16}), (NUMBERED_REQUESTS_LEVEL, "", set())],
+)
+def test_a_full_table_is_not_blamed_on_an_identity_with_few_keys(level, flood, blamed):
+    driver = Driver(level, keys=30)
+    driver.send(wants(), "k", identity="a")
+    fill(driver, flood)
+
+    assert driver.table.idempotency_key_shares().keys() == {b"", *blamed}
+
+
+def test_a_plain_key_retains_its_grant_although_a_slot_has_overfilled_the_table():
+    driver = Driver(keys=2)
+    driver.queue("expires")
+    driver.send(wants("x", "bob"), after_ms=KEPT_MS)
+    ticket = driver.send(wants("x", "cy", wait_ms=100_000), "waits").ticket
+    driver.send(wants(wait_ms=100_000), key(1))  # stores the key of the wait that it takes over
+    assert driver.table.idempotency_key_count == 3
+
+    driver.send(Release("x", "s-bob-x"))
+    granted = driver.send(ClaimTurn(ticket, "s-cy-x"))
+
+    assert driver.send(wants("x", "cy"), "waits").outcome.lease == granted.lease
+
+
 def test_identities_have_no_shares_before_the_upgrade():
     assert fill(Driver(NUMBERED_REQUESTS_LEVEL - 1, keys=10), "a") == (10, FULL)
 
