@@ -28,6 +28,7 @@ def unpack(package: str, program: str, target: Path, suite: str | None = None) -
     if shutil.which("apt-get") is None:
         raise InstallError("conda-forge does not have it, and there is no apt-get here")
     shutil.rmtree(target, ignore_errors=True)
+    target.mkdir(parents=True)  # dpkg creates no parent directories
     with tempfile.TemporaryDirectory() as scratch:
         # Private package lists: the machine's may be stale or absent, and only root can update
         # them.
