@@ -131,8 +131,8 @@ class JournalSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw
     retain_entries: Annotated[int, Meta(ge=0, le=10_000_000)] = 10_000
     """How many compacted entries are retained anyway, so that a node that was briefly down needs no
     snapshot. The value must be less than compact_entries."""
-    retain_mib: Annotated[int, Meta(ge=1, le=65_536)] = 64
-    """Maximum total size of the retained entries."""
+    retain_mib: Annotated[int, Meta(ge=1, le=65_536)] = 16
+    """Maximum total size of the retained entries, which stay in memory."""
 
 
 class LocksSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
