@@ -54,6 +54,7 @@ LINEAR_PATTERNS = (
     r"PRI |",
     r"\bgzip\b",
     r"%(?![0-9A-Fa-f]{2})",
+    r"%[0-9A-F]{2}",
     r"[\x00-\x1f\x7f-\x9f]",
     r'"(?:[^"\\]|\\.)*"|',
     r"\s",
