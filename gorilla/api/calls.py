@@ -187,14 +187,13 @@ class ApiCall:
 
     def parse_header(self, name: str, rule: Callable[[str], T], default: T) -> T:
         given = self.headers.getall(name, ())
+        if not given:
+            return default
         if len(given) > 1:
             self.errors.add(name, "is given more than once")
-        elif given:
-            try:
-                return rule(given[0])
-            except FieldRuleError as error:
-                self.errors.add(name, str(error))
-        return default
+            return default
+        value = self.errors.check(name, rule, given[0])
+        return default if value is None else value
 
     async def body(self) -> JsonBodyParser:
         """Read the body on first use, and return it split into fields.

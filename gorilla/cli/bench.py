@@ -43,6 +43,7 @@ from gorilla.client.errors import GorillaError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import wrap_io_with_tokens
+from gorilla.diagnosis.checks import NUMBERED_REQUESTS_CLUSTER_VERSION
 from gorilla.text.quantities import format_count
 from gorilla.values.lists import split_items
 from gorilla.values.numbers import parse_integer
@@ -178,9 +179,6 @@ LOCK_TIMEOUT_S: Final = 10
 after this time."""
 
 CONTENDED_LOCK_WAIT_S: Final = 5
-
-_NUMBERED_REQUESTS_VERSION: Final = 5
-"""The cluster version from which a cluster retains a response for each slot, not for each write."""
 
 
 class Workload(ABC):
@@ -608,10 +606,10 @@ def _confirm_benchmark(cli: CliState, *, yes: bool) -> None:
         )
     if why:
         cli.out.say(f"This puts load on the cluster {view.name}, but {' and '.join(why)}.", "warn")
-        if view.cluster_version < _NUMBERED_REQUESTS_VERSION:
+        if view.cluster_version < NUMBERED_REQUESTS_CLUSTER_VERSION:
             cli.out.say(
-                f"Below cluster version {_NUMBERED_REQUESTS_VERSION}, it can also use up the "
-                "idempotency keys of all clients for eleven minutes.",
+                f"Below cluster version {NUMBERED_REQUESTS_CLUSTER_VERSION}, it can also use up "
+                "the idempotency keys of all clients for eleven minutes.",
                 "warn",
             )
         cli.confirm("Continue?", yes=yes)

@@ -291,11 +291,11 @@ class IdempotencyKeyStore:
         slot, number, record = self.find_slot(key, fingerprint, now_ms)
         if not slot:
             record = self.find(key, now_ms)
-        if (
-            self.capacity_refusal(fingerprint) is None
-            if record is None or record.number < number
-            else _is_waiting(record, key, ticket)
-        ):
+        if record is None or record.number < number:
+            may_store = self.capacity_refusal(fingerprint) is None
+        else:
+            may_store = _is_waiting(record, key, ticket)
+        if may_store:
             self.store(key, fingerprint, outcome, now_ms, slot, number)
 
     def forget_wait(self, key: str, fingerprint: bytes, ticket: int, now_ms: int) -> None:
