@@ -6,6 +6,8 @@ history in the database is compared with the cycles that the clients completed.
 
 ``cycles/s``  acquires with their release, per second; ``p99`` and ``max`` are their milliseconds.
 ``failed``    cycles that failed; the codes of the refusals end the row.
+``nodes µs``  processor time of a cycle in all nodes; ``DB µs`` is that in PostgreSQL, and
+              ``load µs`` that in the generator, whose constant work shows the machine's speed.
 """
 
 import argparse
@@ -24,13 +26,15 @@ import msgspec
 
 from benchmarks.calm.callers import format_counts
 from benchmarks.history import default_cluster
-from benchmarks.machine import description, fdatasync_ms
+from benchmarks.machine import description, family_cpu_s, fdatasync_ms
 from benchmarks.minutes import HEADINGS, SAMPLE_S, Gauges, build_parser, positive, print_row
 from benchmarks.peers.bench import LOAD_S_MAX
 from benchmarks.peers.generator import compile_generator, generator_command, generator_environment
 from benchmarks.peers.results import Load, Run
 from benchmarks.started import defer_interrupts, run_in_directory
 from tests.support.costs.requests import KEYS
+
+OWN_HEADINGS = ("minute", "cycles/s", "p99", "max", "failed", "nodes µs", "DB µs", "load µs")
 
 
 def main() -> int:
@@ -51,12 +55,24 @@ def measure(arguments: argparse.Namespace, directory: Path) -> None:
     with default_cluster(directory) as (nodes, database):
         gauges, ports = Gauges(nodes, database), list(nodes.http.values())
         command = generator_command(program, "gorilla", load, ports, arguments.minute_s)
-        print_row(("minute", "cycles/s", "p99", "max", "failed"), HEADINGS)
-        with printed_lines(command, environment) as lines:
+        print_row(OWN_HEADINGS, HEADINGS)
+        with printed_lines(command, environment) as (generator, lines):
+            postmaster = int((database.data / "postmaster.pid").read_text().split()[0])
+            parts = [
+                [process.pid for process in nodes.processes.values()],
+                [postmaster],
+                [generator],
+            ]
+            used_s = [family_cpu_s(pids) for pids in parts]
             for minute in range(1, arguments.minutes + 1):
                 line = next_line(lines, gauges, arguments.minute_s + LOAD_S_MAX)
                 runs.append(run := Run("gorilla", load, 0.0, **msgspec.json.decode(line)))
-                figures = (minute, run.rate, run.p99_ms, run.max_ms, run.errors)
+                before_s, used_s = used_s, [family_cpu_s(pids) for pids in parts]
+                us_per_cycle = [
+                    1e6 * (now - then) / max(1, run.total)
+                    for then, now in zip(before_s, used_s, strict=True)
+                ]
+                figures = (minute, run.rate, run.p99_ms, run.max_ms, run.errors, *us_per_cycle)
                 cells = [f"{figure:,.0f}" for figure in figures]
                 print_row(cells, gauges.cells(), format_counts(Counter(run.refusals)))
         ratio = f"{runs[-1].rate / runs[0].rate:.2f}" if runs[0].rate else "-"
@@ -69,8 +85,10 @@ def measure(arguments: argparse.Namespace, directory: Path) -> None:
 
 
 @contextlib.contextmanager
-def printed_lines(command: list[str], environment: dict[str, str]) -> Iterator[queue.Queue[str]]:
-    """Run a command until the block ends, and give its lines; an empty one follows the last."""
+def printed_lines(
+    command: list[str], environment: dict[str, str]
+) -> Iterator[tuple[int, queue.Queue[str]]]:
+    """Run a command until the block ends; give its pid and its lines, then an empty line."""
     lines = queue.Queue[str]()
 
     def read() -> None:
@@ -86,7 +104,7 @@ def printed_lines(command: list[str], environment: dict[str, str]) -> Iterator[q
             reader.start()
             stack.callback(reader.join)
             stack.callback(process.kill)
-        yield lines
+        yield process.pid, lines
 
 
 def next_line(lines: queue.Queue[str], gauges: Gauges, timeout_s: float) -> str:

@@ -40,7 +40,8 @@ def add_directory_option(parser: argparse.ArgumentParser) -> None:
 
 
 def run_in_directory(measure: Callable[[Path], None], parent: Path | None = None) -> int:
-    """Measure in a working directory; returns the exit code, also after Ctrl-C."""
+    """Measure in a working directory; returns the exit code, also after Ctrl-C or SIGTERM."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # or the nodes would run on
     try:
         with working_directory(parent) as directory:
             measure(directory)

@@ -109,7 +109,7 @@ def test_lasting_benchmark_prints_each_minute_and_finds_the_history_complete():
     assert headings.split()[:2] == ["minute", "cycles/s"]
     first, last = (row.split() for row in rows)
     assert (first[0], last[0]) == ("1", "2")
-    assert first[8] == last[8] == "4"  # a slot for each client
+    assert first[11] == last[11] == "4"  # a slot for each client
     assert re.fullmatch(r"minute 2 ÷ minute 1: \d+\.\d\d", ratio)
     assert refusals == "refusals: none"
     assert re.match(r"history complete: .+ clients' [1-9]", history)
