@@ -177,6 +177,25 @@ class AcquireV4(AcquireV3, frozen=True, tag=60, gc=False):
         return super().find_inconsistency()
 
 
+class StartTerms(ReplicatedStruct, frozen=True):
+    """How the table treats a start of a scheduled job, as judged by the proposing node."""
+
+    is_off_schedule: bool = False
+    """Whether to record the start as far from its due time."""
+    overdue_wall_ms: int = 0
+    """The wall time from which the request is refused and its wait ends, or 0 for never."""
+    attempts: int = 0
+    """How many runs of one due time may start, or 0 if the request states no limit."""
+
+
+class AcquireV5(AcquireV4, frozen=True, tag=62, gc=False):
+    """An acquire for a scheduled job, with terms other than the default."""
+
+    feature_level: ClassVar[int] = 5
+
+    terms: StartTerms = StartTerms()
+
+
 AcquireCommand = Acquire | AcquireAll | AcquireV3
 
 
@@ -470,6 +489,7 @@ UnkeyedCommand = (
     | AcquireAll
     | AcquireV3
     | AcquireV4
+    | AcquireV5
     | ClaimTurn
     | LeaveQueue
     | OpenSession

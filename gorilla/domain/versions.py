@@ -83,6 +83,10 @@ of the key table."""
 KEPT_GROUP_SECRETS_LEVEL: Final = 5
 """From this level on, the extension of a group can leave all of its secrets unchanged."""
 
+START_TERMS_LEVEL: Final = 5
+"""From this level on, a schedule records starts that are far from its due times, a start can be
+overdue or out of attempts, and waiting due times run oldest first."""
+
 FEATURE_LEVEL: Final = 5
 """The highest level that this software supports."""
 

@@ -200,6 +200,8 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     failed_run: RunBody | UnsetType = UNSET
     """The job's last run, if it failed in an earlier period; present only if the request has the
     Gorilla-Period header. This hold is not a retry of that run."""
+    schedule_warning: str | UnsetType = UNSET
+    """Why this start of a scheduled job looks like a mistake; show it to a person."""
 
 
 class HeldLockBody(WireBody, frozen=True, kw_only=True):

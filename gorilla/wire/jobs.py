@@ -21,14 +21,41 @@ from gorilla.wire.bodies import (
 JobStateName = Annotated[
     Literal["missed", "failed", "running", "pending", "ok", "unscheduled"],
     Meta(
-        description="missed: a due time and its grace have passed without a run. failed: the run "
-        "for the latest due time failed or was lost. pending: no run has succeeded yet, and the "
-        "grace has not passed. ok: the latest due time whose grace has passed has a successful "
-        "run, or a later one has. unscheduled: the job states no schedule, so nothing shows "
-        "whether it is on time."
+        description="missed: a due time and its grace have passed without a run. failed: the "
+        "latest run that has ended failed or was lost. A run in progress ends neither state. "
+        "running: a run is in progress, and the job is neither missed nor failed. pending: no run "
+        "has succeeded yet, and the grace has not passed. ok: the latest due time whose grace has "
+        "passed has a successful run, or a later one has. unscheduled: the job states no "
+        "schedule, so nothing shows whether it is on time."
     ),
 ]
-OverrunFlag = Annotated[bool, Meta(description="true: a run is still going at the next due time.")]
+OverrunFlag = Annotated[
+    bool,
+    Meta(
+        description="true: a run is still going at the next due time, or the latest success took "
+        "longer than the time between two due times."
+    ),
+]
+_RunningFlag = Annotated[bool, Meta(description="true: a run is in progress, in whatever state.")]
+_FailingFlag = Annotated[
+    bool,
+    Meta(description="true: a run failed and none has succeeded since, also in the state missed."),
+]
+_OffSchedule = Annotated[
+    str,
+    Meta(
+        description="Present if the job is repeatedly started far from its due times: the pattern "
+        "of those starts, and the likely cause.",
+        examples=["starts every day, but is due every week"],
+    ),
+]
+_FutureRun = Annotated[
+    Label,
+    Meta(
+        description="Present if a clock is or was wrong: the label of a run that was made before "
+        "its due time. That run is no evidence for the present, and its due time won't run again."
+    ),
+]
 _JobCount = Annotated[int, Meta(ge=0)]
 
 
@@ -44,6 +71,10 @@ class ScheduleBody(WireBody, frozen=True, kw_only=True):
     grace: Seconds
     state: JobStateName
     overrun: OverrunFlag
+    running: _RunningFlag | UnsetType = UNSET
+    failing: _FailingFlag | UnsetType = UNSET
+    off_schedule: _OffSchedule | UnsetType = UNSET
+    future_run: _FutureRun | UnsetType = UNSET
     due_at: Timestamp
     """The due time that the state field refers to; if several were missed, the first."""
     due_at_ms: Milliseconds
@@ -83,6 +114,12 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     resource: Resource
     state: JobStateName
     overrun: OverrunFlag
+    running: _RunningFlag | UnsetType = UNSET
+    failing: _FailingFlag | UnsetType = UNSET
+    off_schedule: _OffSchedule | UnsetType = UNSET
+    future_run: _FutureRun | UnsetType = UNSET
+    problem: bool | UnsetType = UNSET
+    """true: the job needs attention, because of its state or of a flag other than running."""
     schedules: tuple[ScheduleBody, ...]
     """The job's schedules, worst state first. Replaced schedules come last, and job lists include
     them for 30 days."""
@@ -103,12 +140,17 @@ class JobCountsBody(WireBody, frozen=True, kw_only=True):
     ok: _JobCount
     unscheduled: _JobCount
     overrun: _JobCount
-    """The number of jobs that are still running after their next due time."""
+    """The number of jobs with the flag overrun that are neither missed nor failed."""
     scheduled: _JobCount
     """The number of jobs that have a schedule, in any state."""
     on_time: _JobCount
-    """The number of scheduled jobs that are ok, or that are running and not yet past their next due
-    time."""
+    """The number of scheduled jobs that are ok or running, and have no problem."""
+    off_schedule: _JobCount | UnsetType = UNSET
+    """The number of jobs with the field offSchedule, in any state."""
+    future_run: _JobCount | UnsetType = UNSET
+    """The number of jobs with the field futureRun, in any state."""
+    problems: _JobCount | UnsetType = UNSET
+    """The number of jobs that need attention."""
 
 
 class JobListBody(WireBody, frozen=True, kw_only=True):
@@ -128,5 +170,4 @@ class JobSummaryBody(WireBody, frozen=True, kw_only=True):
 
     counts: JobCountsBody
     problems: tuple[JobBody, ...]
-    """The jobs that were missed, have failed or are running past their next due time, most severe
-    first. The list may be truncated."""
+    """The jobs that need attention, most severe first. The list may be truncated."""

@@ -42,7 +42,7 @@ from gorilla.wire.fields import (
     validate_printable,
 )
 from gorilla.wire.names import may_fit_in_nfc, to_nfc
-from gorilla.wire.schedules import CronExpression, StartedAtTimestamp, TimeZone
+from gorilla.wire.schedules import ATTEMPTS_MAX, CronExpression, StartedAtTimestamp, TimeZone
 
 RESOURCES_MAX: Final = 64
 """Largest number of locks in one request."""
@@ -179,6 +179,25 @@ GraceSeconds = Annotated[
         examples=[900],
     ),
 ]
+_SkipOverdueFlag = Annotated[
+    bool,
+    Meta(
+        description="true: from the schedule's next due time on, the request is refused with "
+        "overdue, and its wait ends. Default: false. Needs cluster version 5.",
+    ),
+    ParsedBy(parse_json_bool),
+]
+_Attempts = Annotated[
+    int,
+    Meta(
+        ge=1,
+        le=ATTEMPTS_MAX,
+        description="How many runs of one due time may start; further requests are refused with "
+        "attempts_exhausted. Default: no limit. Needs cluster version 5.",
+        examples=[1],
+    ),
+    ParsedBy(json_int_rule(1, ATTEMPTS_MAX)),
+]
 AnyMetadata = Annotated[
     Any,
     Meta(
@@ -203,26 +222,6 @@ _Resources = Annotated[
     ParsedBy(parse_resources),
 ]
 
-ONE_OF_TIMEOUT_AND_SESSION: Final[dict[str, object]] = {
-    "if": {"required": ["session"]},
-    "else": {"required": ["timeout"]},
-    "dependentRequired": {
-        "keepPlace": ["wait"],
-        **{name: ["schedule"] for name in ("timeZone", "startedAt", "grace")},
-    },
-    "dependentSchemas": {
-        "limit": {
-            "if": {"required": ["mode"], "properties": {"mode": {"const": SHARED}}},
-            "then": {"properties": {"limit": {"maximum": 1}}},
-        },
-        "onceFor": {"properties": {"mode": {"const": EXCLUSIVE}, "limit": {"maximum": 1}}},
-        "schedule": {
-            "properties": {"mode": {"const": EXCLUSIVE}, "limit": {"maximum": 1}, "onceFor": False}
-        },
-    },
-}
-"""JSON Schema for the constraints between acquire fields, which their types can't express."""
-
 
 class _LockRequest(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The fields common to all acquire requests."""
@@ -240,30 +239,60 @@ class _LockRequest(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     reuse: ReuseFlag | UnsetType = UNSET
 
 
-class AcquireBody(_LockRequest, frozen=True, kw_only=True):
+class _JobRequest(_LockRequest, frozen=True, kw_only=True):
+    """The fields of a request for work that is done once. Those after ``schedule`` require it."""
+
+    once_for: RunOnceLabel | UnsetType = UNSET
+    schedule: CronExpression | UnsetType = UNSET
+    time_zone: TimeZone | UnsetType = UNSET
+    started_at: StartedAtTimestamp | UnsetType = UNSET
+    grace: GraceSeconds | UnsetType = UNSET
+    skip_overdue: _SkipOverdueFlag | UnsetType = UNSET
+    attempts: _Attempts | UnsetType = UNSET
+
+
+_JOB_FIELDS: Final = tuple(
+    zip(_JobRequest.__struct_fields__, _JobRequest.__struct_encode_fields__, strict=True)
+)
+
+SCHEDULE_OPTIONS: Final = dict(_JOB_FIELDS[_JOB_FIELDS.index(("schedule", "schedule")) + 1 :])
+"""The options that go with a schedule: their names in Python, and in a request."""
+
+ONE_OF_TIMEOUT_AND_SESSION: Final[dict[str, object]] = {
+    "if": {"required": ["session"]},
+    "else": {"required": ["timeout"]},
+    "dependentRequired": {
+        "keepPlace": ["wait"],
+        **{name: ["schedule"] for name in SCHEDULE_OPTIONS.values()},
+    },
+    "dependentSchemas": {
+        "limit": {
+            "if": {"required": ["mode"], "properties": {"mode": {"const": SHARED}}},
+            "then": {"properties": {"limit": {"maximum": 1}}},
+        },
+        "onceFor": {"properties": {"mode": {"const": EXCLUSIVE}, "limit": {"maximum": 1}}},
+        "schedule": {
+            "properties": {"mode": {"const": EXCLUSIVE}, "limit": {"maximum": 1}, "onceFor": False}
+        },
+    },
+}
+"""JSON Schema for the constraints between acquire fields, which their types can't express."""
+
+
+class AcquireBody(_JobRequest, frozen=True, kw_only=True):
     """A request for one lock."""
 
     limit: _RequestedLimit | UnsetType = UNSET
     """The maximum number of simultaneous holders. All requests must give the same limit while the
     lock is held or has waiters. Not allowed with mode shared."""
-    once_for: RunOnceLabel | UnsetType = UNSET
-    schedule: CronExpression | UnsetType = UNSET
-    time_zone: TimeZone | UnsetType = UNSET
-    started_at: StartedAtTimestamp | UnsetType = UNSET
-    grace: GraceSeconds | UnsetType = UNSET
 
 
 # kw_only is omitted, so that msgspec puts the class's own field before the inherited ones.
-class AcquireAllBody(_LockRequest, frozen=True):
+class AcquireAllBody(_JobRequest, frozen=True):
     """A request for several locks at once: all of them, or none."""
 
     resources: _Resources
     """The names of the locks, each only once."""
-    once_for: RunOnceLabel | UnsetType = UNSET
-    schedule: CronExpression | UnsetType = UNSET
-    time_zone: TimeZone | UnsetType = UNSET
-    started_at: StartedAtTimestamp | UnsetType = UNSET
-    grace: GraceSeconds | UnsetType = UNSET
 
 
 class AcquireAnyBody(_LockRequest, frozen=True):

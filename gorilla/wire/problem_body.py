@@ -96,6 +96,8 @@ class ProblemBody(WireBody, frozen=True, kw_only=True):
     """The remaining period after a restore in which no lock is granted (for recovering)."""
     done: RunBody | UnsetType = UNSET
     """The successful run: who completed it, and when (for already_done)."""
+    schedule_warning: str | UnsetType = UNSET
+    """Why this start of a scheduled job looks like a mistake; show it to a person."""
     conflict: ConflictBody | UnsetType = UNSET
     policy: BrokenRuleBody | UnsetType = UNSET
     bound: str | UnsetType = UNSET

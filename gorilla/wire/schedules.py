@@ -1,14 +1,15 @@
-"""The body fields and the header with which an acquire request declares its job's schedule.
+"""The body fields and the headers with which an acquire request declares its job's schedule.
 
 Only their form is validated here. The node evaluates the schedule, so clients need no cron library.
 """
 
+import re
 from datetime import UTC, datetime
 from typing import Annotated, Final
 
 from msgspec import Meta
 
-from gorilla.wire.fields import FieldRuleError, ParsedBy, bounded_int, parse_json_string
+from gorilla.wire.fields import FieldRuleError, ParsedBy, bounded_int, one_of, parse_json_string
 
 EXPRESSION_CHARS_MAX: Final = 200
 ZONE_CHARS_MAX: Final = 64
@@ -21,6 +22,31 @@ refuse unknown fields."""
 PERIOD_S_MAX: Final = 366 * 24 * 3600
 
 parse_period_header: Final = bounded_int(1, PERIOD_S_MAX)
+
+ATTEMPTS_MAX: Final = 10
+
+UTC_OFFSET_HEADER: Final = "Gorilla-Utc-Offset"
+"""The header with the UTC offset of the client's machine at the job's start, like ``+05:30``."""
+UTC_OFFSET_PATTERN: Final = r"^[+-]([01][0-9]|2[0-3]):[0-5][0-9]$"
+
+START_HEADER: Final = "Gorilla-Start"
+EXPLICIT_START: Final = "explicit"
+"""The value of :data:`START_HEADER` if the user gave the job's start time."""
+
+parse_start_header: Final = one_of(EXPLICIT_START)
+
+
+def parse_utc_offset_minutes(text: str) -> int:
+    """Parse a UTC offset like ``+05:30``."""
+    if not re.fullmatch(UTC_OFFSET_PATTERN, text):
+        raise FieldRuleError("must be an offset from UTC, like +05:30 or -08:00")
+    return int(text[:3]) * 60 + int(text[0] + text[4:])
+
+
+def split_zone_prefix(schedule: str) -> tuple[str | None, str]:
+    """Return the zone of a leading ``CRON_TZ=`` or ``TZ=`` (or None), and the cron expression."""
+    found = re.fullmatch(r"\s*(?:CRON_)?TZ=(\S*)\s*(.*)", schedule, re.DOTALL)
+    return (found[1], found[2]) if found else (None, schedule)
 
 
 def validate_expression_length(text: str) -> str:
@@ -57,7 +83,8 @@ CronExpression = Annotated[
         max_length=EXPRESSION_CHARS_MAX,
         description="A cron expression, or a name such as @daily. The request is for the latest "
         "due time at or before startedAt, and is refused with already_done if a run for that due "
-        "time has succeeded. Works like onceFor, and excludes it. Needs cluster version 4.",
+        "time has succeeded. Works like onceFor, and excludes it. A prefix like "
+        "CRON_TZ=Europe/Berlin overrides timeZone. Needs cluster version 4.",
         examples=["0 22 * * *"],
     ),
     ParsedBy(lambda raw: validate_expression_length(parse_json_string(raw))),

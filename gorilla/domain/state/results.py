@@ -63,6 +63,12 @@ class Schedule(ReplicatedStruct, frozen=True):
     first_due_wall_ms: int
     last_start_wall_ms: int
     last_due_wall_ms: int
+    # The following fields were added in cluster version 5.
+    off_starts_wall_ms: tuple[int, ...] = ()
+    """The latest starts that were far from their due times, oldest first. Starts that follow each
+    other closely, as those of several machines do, count as one."""
+    attempts: int = 0
+    """How many runs of one due time may start, or 0 for no limit."""
 
 
 class RunHistory(ReplicatedStruct, frozen=True):

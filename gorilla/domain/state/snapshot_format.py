@@ -20,7 +20,7 @@ Access tokens have no such shape: a state that has any is written in format vers
 releases without tokens reject immediately, naming the remedy. Likewise, every state of cluster
 version 3 is written in format version 3, the first with the sections and fields of level 3. Format
 version 4, for cluster version 4, adds fields to waiters, checkpoints, runs and work. Format version
-5 adds a slot and a number to idempotency keys.
+5 adds a slot and a number to idempotency keys, and fields to schedules.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -44,12 +44,13 @@ from gorilla.domain.state.results import Checkpoint, JobRun, RunHistory, RunInPr
 from gorilla.domain.state.timers import GapChange, GapEnds, LockDelay
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import ReplicatedStruct
-from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL
+from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL, START_TERMS_LEVEL
 
 SNAPSHOT_VERSION: Final = 5
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
 _FORMAT_V3_FEATURE_LEVEL: Final = 3
+_FORMAT_V4_SCHEDULE_FIELDS: Final = 8
 _OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int]]] = {
     Waiter: (17, 20),
     Checkpoint: (5, 5),
@@ -247,10 +248,19 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
 
     def _encode_versioned_items(self, items: Iterable[ReplicatedStruct]) -> Iterator[bytes | None]:
         """Like :func:`_encode_items`, but without the fields of later format versions."""
-        if self.format_version > _FORMAT_V3_FEATURE_LEVEL:
+        if self.marks.cluster_version >= START_TERMS_LEVEL:
             return _encode_items(items)
+        if self.format_version > _FORMAT_V3_FEATURE_LEVEL:
+            return _encode_items(map(_fields_for_format_4, items))
         is_v3 = self.marks.cluster_version >= _FORMAT_V3_FEATURE_LEVEL
         return _encode_items(_fields_for_older_format(item, is_v3=is_v3) for item in items)
+
+
+def _fields_for_format_4(item: ReplicatedStruct) -> object:
+    if not isinstance(item, RunHistory):
+        return item
+    schedules = [astuple(one)[:_FORMAT_V4_SCHEDULE_FIELDS] for one in item.schedules]
+    return [schedules if field is item.schedules else field for field in astuple(item)]
 
 
 def _fields_for_older_format(item: ReplicatedStruct, *, is_v3: bool) -> tuple[object, ...]:

@@ -18,6 +18,7 @@ from gorilla.domain.commands import (
     AcquireCommand,
     AcquireV3,
     AcquireV4,
+    AcquireV5,
     DueTime,
     Release,
     ReleaseAfterFailure,
@@ -26,6 +27,7 @@ from gorilla.domain.commands import (
     Renew,
     RenewAll,
     SaveCheckpoint,
+    StartTerms,
     WorkOutcome,
     is_for_group,
     requested_locks,
@@ -44,6 +46,7 @@ from gorilla.domain.versions import (
     JOBS_LEVEL,
     KEPT_GROUP_SECRETS_LEVEL,
     OWNER_INSTANCES_LEVEL,
+    START_TERMS_LEVEL,
     WORK_RESULTS_LEVEL,
 )
 from gorilla.service.access.rights import resolve_holder_name
@@ -173,6 +176,7 @@ class LockService(LockReader):
         once_for: str = "",
         period_s: int = 0,
         due: DueTime | None = None,
+        start_terms: StartTerms | None = None,
         outer: tuple[tuple[str, int, int], ...] = (),
         key: IdempotencyKey | None = None,
         hung_up: asyncio.Future[None] | None = None,
@@ -201,6 +205,7 @@ class LockService(LockReader):
             period_s: The period from which the label was derived; ignored if the cluster version
                 has no periods.
             due: The due time from which the label was derived.
+            start_terms: The terms of a scheduled start, unless they are the default.
             outer: The caller's enclosing holds (see ``AcquireV3.outer``); ignored if the cluster
                 version does not support them.
             key: The idempotency key, if there is one.
@@ -236,6 +241,11 @@ class LockService(LockReader):
             fields = (locks, *terms, not (is_any or isinstance(lock, str)), outer, once_for)
             is_job = due is not None or (period_s and await self._has_cluster_version(JOBS_LEVEL))
             command = AcquireV4(*fields, period_s, due) if is_job else AcquireV3(*fields)
+            if start_terms is not None:
+                if start_terms.overdue_wall_ms or start_terms.attempts:
+                    await self._require_cluster_version(START_TERMS_LEVEL)
+                if self.replica.table.cluster_version >= START_TERMS_LEVEL:
+                    command = AcquireV5(*fields, period_s, due, start_terms)
             names = "".join(locks)
         elif isinstance(lock, str):
             command, names = Acquire(lock, *terms), lock
