@@ -8,14 +8,31 @@ from msgspec.structs import replace
 
 from gorilla.api.calls import ApiCall
 from gorilla.api.fingerprints import CACHED_BODIES_MAX, CACHED_BODY_BYTES_MAX
-from gorilla.api.parameters import PERIOD_HEADER_PARAMETER
-from gorilla.domain.commands import DueTime
-from gorilla.service.jobs.calendar import ScheduledJobStart, ScheduleError
+from gorilla.domain.commands import DueTime, StartTerms
+from gorilla.domain.state.results import RunHistory
+from gorilla.service.jobs.calendar import ScheduleError
+from gorilla.service.jobs.starts import ScheduledJobStart
+from gorilla.service.locks.names import stored_name
+from gorilla.service.locks.service import LockService
 from gorilla.service.replication.heavy_requests import HeavyRequestThrottle
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import FieldRuleError, JsonBodyParser, parse_wait_ms
-from gorilla.wire.lock_requests import EXCLUSIVE, RESOURCES_MAX, AcquireAnyBody, compute_slots
-from gorilla.wire.schedules import parse_period_header
+from gorilla.wire.lock_requests import (
+    EXCLUSIVE,
+    RESOURCES_MAX,
+    SCHEDULE_OPTIONS,
+    AcquireAnyBody,
+    compute_slots,
+)
+from gorilla.wire.schedules import (
+    PERIOD_HEADER,
+    START_HEADER,
+    UTC_OFFSET_HEADER,
+    parse_period_header,
+    parse_start_header,
+    parse_utc_offset_minutes,
+    split_zone_prefix,
+)
 
 _NAME_BYTES_PER_COST_UNIT: Final = 256
 
@@ -41,34 +58,59 @@ class ParsedAcquire(msgspec.Struct):
     period_s: int = 0
     start: ScheduledJobStart | None = None
     due: DueTime | None = None
+    start_terms: StartTerms | None = None
+    schedule_warning: str = ""
 
 
 class AcquireRequestParser:
     """Parses acquire requests, and caches valid bodies: a job sends the same body each time."""
 
-    def __init__(self, heavy: HeavyRequestThrottle) -> None:
+    def __init__(self, locks: LockService, heavy: HeavyRequestThrottle) -> None:
+        self._locks = locks
         self._heavy = heavy
         self._parsed_bodies: dict[bytes | None, ParsedAcquire] = {}
         """Parsed single-lock requests, by their raw body."""
         self._schedule_lock = asyncio.Lock()
 
-    async def add_period_or_due_time(
-        self, call: ApiCall, parsed: ParsedAcquire, wall_ms: int
-    ) -> None:
+    async def add_period_or_due_time(self, call: ApiCall, parsed: ParsedAcquire) -> None:
         """Add the period header or the schedule's due time to an acquire for run-once work."""
         if parsed.start is None:
-            parsed.period_s = call.parse_header(
-                PERIOD_HEADER_PARAMETER.name, parse_period_header, 0
-            )
+            parsed.period_s = call.parse_header(PERIOD_HEADER, parse_period_header, 0)
             return
+        start = replace(
+            parsed.start,
+            is_explicit=bool(call.parse_header(START_HEADER, parse_start_header, "")),
+            utc_offset_minutes=call.parse_header(UTC_OFFSET_HEADER, parse_utc_offset_minutes, None),
+        )
+        zone, expression = split_zone_prefix(start.expression)
+        if zone is not None:
+            start = replace(start, expression=expression, zone=zone, utc_offset_minutes=None)
+        if call.errors:
+            return
+        try:
+            await self._resolve_start(parsed, start)
+        except ScheduleError as error:
+            is_in_prefix = zone is not None and error.field == "timeZone"
+            call.errors.add(
+                *(("schedule", f"its zone {error}") if is_in_prefix else (error.field, str(error)))
+            )
+
+    async def _resolve_start(self, parsed: ParsedAcquire, start: ScheduledJobStart) -> None:
+        now_ms = await self._locks.job_clock.now_ms()
+        if not start.stored_spellings(self._runs_of(parsed)):
+            await self._locks.catch_up()  # this node may not know of another spelling yet
         # Evaluating a rare schedule takes milliseconds, so a batch of them must not share one
         # iteration of the event loop.
         async with self._schedule_lock:
             await asyncio.sleep(0)  # noqa: TID251  no wait, only a turn for others
-            try:
-                parsed.once_for, parsed.due = parsed.start.resolve(wall_ms)
-            except ScheduleError as error:
-                call.errors.add(error.field, str(error))
+            runs = self._runs_of(parsed)
+            parsed.once_for, parsed.due = label, due = start.resolve(now_ms, runs)
+            parsed.start_terms = start.terms(label, due, runs, now_ms)
+            parsed.schedule_warning = start.warning(due, runs, now_ms)
+
+    def _runs_of(self, parsed: ParsedAcquire) -> RunHistory | None:
+        table = self._locks.replica.table
+        return table.results.runs.items.get(stored_name(table, parsed.locks[0]))
 
     async def read(self, call: ApiCall) -> ParsedAcquire:
         if not call.segments:
@@ -148,7 +190,7 @@ def _parse_acquire(call: ApiCall, body: JsonBodyParser, locks: tuple[str, ...]) 
 
 def _parse_label_fields(call: ApiCall, body: JsonBodyParser, parsed: ParsedAcquire) -> None:
     if not body.has("schedule"):
-        for name in filter(body.has, ("timeZone", "grace", "startedAt")):
+        for name in filter(body.has, SCHEDULE_OPTIONS.values()):
             call.errors.add(name, f"requires schedule: give a cron expression, or leave {name} out")
     elif body.has("onceFor"):
         call.errors.add("schedule", "makes the label, so leave out onceFor")
@@ -158,6 +200,8 @@ def _parse_label_fields(call: ApiCall, body: JsonBodyParser, parsed: ParsedAcqui
         call.parse_body_field("timeZone", "UTC"),
         call.parse_body_field("grace", 0),
         call.parse_body_field("startedAt", None),
+        call.parse_body_field("skipOverdue", default=False),
+        call.parse_body_field("attempts", 0),
     )
     parsed.start = start if start.expression else None
     if not (parsed.once_for or parsed.start):

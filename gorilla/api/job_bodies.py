@@ -1,7 +1,7 @@
 """Builds the response bodies for jobs."""
 
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from msgspec import UNSET
 
@@ -9,7 +9,7 @@ from gorilla.api.presentation import run_body
 from gorilla.domain.holders import owner_of
 from gorilla.domain.state.results import JobRun, parse_label_expression
 from gorilla.service.jobs.monitor import JobCounts, JobView
-from gorilla.service.jobs.states import ActiveRun, JobState, RunListEntry, ScheduleStatus
+from gorilla.service.jobs.states import ActiveRun, JobState, JobStatus, RunListEntry, ScheduleStatus
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 
@@ -24,8 +24,8 @@ def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
     schedules = (x for x in status.schedules if x.replaced_by is None or x.due_wall_ms >= since_ms)
     return JobBody(
         resource=status.runs.lock,
-        state=status.state.value,
-        overrun=status.is_overrun,
+        **_state_and_flags(status),
+        problem=status.is_problem,
         schedules=tuple(_schedule_body(one, now_ms) for one in schedules),
         runs=tuple(_job_run_body(entry, now_ms) for entry in view.runs),
         last_success=UNSET if status.last_success is None else run_body(status.last_success),
@@ -39,7 +39,21 @@ def job_counts_body(counts: JobCounts) -> JobCountsBody:
         overrun=counts.overrun,
         scheduled=counts.scheduled,
         on_time=counts.on_time,
+        off_schedule=counts.off_schedule,
+        future_run=counts.future_run,
+        problems=counts.problems,
     )
+
+
+def _state_and_flags(status: JobStatus | ScheduleStatus) -> dict[str, Any]:
+    return {
+        "state": status.state.value,
+        "overrun": status.is_overrun,
+        "running": status.is_running,
+        "failing": status.is_failing,
+        "off_schedule": status.off_schedule or UNSET,
+        "future_run": status.future_run or UNSET,
+    }
 
 
 def _schedule_body(status: ScheduleStatus, now_ms: int) -> ScheduleBody:
@@ -50,8 +64,7 @@ def _schedule_body(status: ScheduleStatus, now_ms: int) -> ScheduleBody:
         description=calendar.description,
         time_zone=schedule.zone,
         grace=ms_to_seconds(calendar.grace_ms(status.due_wall_ms, schedule.grace_ms)),
-        state=status.state.value,
-        overrun=status.is_overrun,
+        **_state_and_flags(status),
         due_at=format_timestamp(status.due_wall_ms),
         due_at_ms=status.due_wall_ms,
         next_due_at=format_timestamp(next_ms),

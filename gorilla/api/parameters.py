@@ -178,6 +178,26 @@ PERIOD_HEADER_PARAMETER: Final = RequestParameter(
     place="header",
 )
 
+UTC_OFFSET_HEADER_PARAMETER: Final = RequestParameter(
+    schedules.UTC_OFFSET_HEADER,
+    "With schedule: the offset of the caller's machine at startedAt, for a client that has guessed "
+    "timeZone. The request is refused if that zone has another offset.",
+    schedules.parse_utc_offset_minutes,
+    {"type": "string", "pattern": schedules.UTC_OFFSET_PATTERN},
+    default=None,
+    place="header",
+)
+
+START_HEADER_PARAMETER: Final = RequestParameter(
+    schedules.START_HEADER,
+    "With schedule: explicit says that the start is deliberate, like a catch-up or a repeat, so it "
+    "does not count as off schedule.",
+    schedules.parse_start_header,
+    {"type": "string", "enum": [schedules.EXPLICIT_START]},
+    default="",
+    place="header",
+)
+
 OUTER_HOLDS_HEADER_PARAMETER: Final = RequestParameter(
     outer_holds.OUTER_HOLDS_HEADER,
     "With wait: the holds that can't end before this request does, such as that of an enclosing "

@@ -1,6 +1,7 @@
 """Routes for jobs: locks that were requested with a schedule or a label."""
 
 import re
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -31,14 +32,16 @@ from gorilla.domain.access import Right
 from gorilla.domain.commands import ForgetRuns, RetireJob
 from gorilla.domain.outcomes import Done, NotFound
 from gorilla.domain.versions import JOBS_LEVEL
-from gorilla.service.jobs.calendar import canonical_expression
+from gorilla.service.jobs.calendar import ScheduleError, canonical_expression
 from gorilla.service.jobs.monitor import JobSortKey
+from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.jobs.states import JobState, JobStatus
 from gorilla.service.locks.names import stored_name
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, validate_name_text
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
+from gorilla.wire.schedules import split_zone_prefix
 from gorilla.wire.times import format_timestamp
 
 _JOBS_PATH: Final = "/api/v1/jobs"
@@ -56,7 +59,10 @@ def _parse_job_cursor(cursor: str) -> JobSortKey:
 
 def _parse_schedule_parameter(text: str) -> str:
     # An empty expression would retire the whole job.
-    return canonical_expression(validate_name_text(text))[:NAME_CHARS_MAX] or text
+    return (
+        canonical_expression(split_zone_prefix(validate_name_text(text))[1])[:NAME_CHARS_MAX]
+        or text
+    )
 
 
 _CURSOR_PARAMETER: Final = RequestParameter(
@@ -90,7 +96,7 @@ class JobRoutes(RouteGroup):
             PREFIX_PARAMETER,
             choice_parameter(
                 "state",
-                "Only jobs in this state; problem: those that are missed, failed or overrun.",
+                "Only jobs in this state; problem: those that need attention.",
                 (*map(str, JobState), _PROBLEM_STATE_FILTER),
             ),
             page_size_parameter("jobs"),
@@ -198,6 +204,11 @@ class JobRoutes(RouteGroup):
         has_jobs = self._replica.table.cluster_version >= JOBS_LEVEL
         kind = RetireJob if schedule or has_jobs else ForgetRuns
         lock = stored_name(self._replica.table, resource)
+        if schedule:
+            runs = self._replica.table.results.runs.items.get(lock)
+            with suppress(ScheduleError):  # then the job has no such schedule
+                spellings = ScheduledJobStart(schedule).stored_spellings(runs)
+                schedule = schedule if schedule in spellings else next(iter(spellings), schedule)
         command = kind(lock, schedule, call.caller.format_actor(by), reason)
         outcome = call.unwrap_replayed(await self._commands.submit_if_supported(command, key))
         if isinstance(outcome, NotFound):

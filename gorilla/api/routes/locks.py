@@ -33,6 +33,8 @@ from gorilla.api.parameters import (
     OUTER_HOLDS_HEADER_PARAMETER,
     PERIOD_HEADER_PARAMETER,
     PREFIX_PARAMETER,
+    START_HEADER_PARAMETER,
+    UTC_OFFSET_HEADER_PARAMETER,
     name_parameter,
     page_size_parameter,
 )
@@ -122,12 +124,20 @@ _ACQUIRE_PROBLEMS: Final = (
 _NO_FREE_LOCK_PROBLEMS: Final = (Code.LOCK_HELD, Code.COOLING_DOWN)
 
 
+_JOB_ACQUIRE_HEADERS: Final = (
+    OUTER_HOLDS_HEADER_PARAMETER,
+    PERIOD_HEADER_PARAMETER,
+    START_HEADER_PARAMETER,
+    UTC_OFFSET_HEADER_PARAMETER,
+)
+
+
 class LockRoutes(RouteGroup):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
         self._locks = deps.locks
-        self._reader = AcquireRequestParser(HeavyRequestThrottle(deps.commands))
+        self._reader = AcquireRequestParser(deps.locks, HeavyRequestThrottle(deps.commands))
         self._concerns = deps.overviews.concerns
         self._spellings = deps.overviews.spellings
         self._incidents = None if deps.audit is None else deps.audit.trail.incidents
@@ -141,7 +151,7 @@ class LockRoutes(RouteGroup):
                 OUTER_HOLDS_HEADER_PARAMETER.name, parse_outer_holds, ()
             )
         if parsed.once_for or parsed.start:
-            await self._reader.add_period_or_due_time(call, parsed, self._locks.replica.wall_ms())
+            await self._reader.add_period_or_due_time(call, parsed)
         if parsed.reuse is False or not self._locks.allows_reacquire(locks):
             parsed.holder = await self._locks.make_unique_owner(owner, parsed.key)
             if parsed.key is None:
@@ -165,7 +175,7 @@ class LockRoutes(RouteGroup):
         _LOCK_PATH,
         "acquireLock",
         RequiredPermission(Right.LOCK, PermissionScope.LOCK, stores_identity=True),
-        headers=(OUTER_HOLDS_HEADER_PARAMETER, PERIOD_HEADER_PARAMETER),
+        headers=_JOB_ACQUIRE_HEADERS,
         body=AcquireBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={"owner": "worker-1", "timeout": 30, "reuse": False, "metadata": ["build", 7]},
@@ -195,6 +205,7 @@ class LockRoutes(RouteGroup):
         body = lock_body(lease, granted.remaining_ms, may_be_over=call.replayed, repeated=repeated)
         if parsed.once_for:
             body = with_run_once_label(body, self._locks.replica.table)
+            body = _with_schedule_warning(body, parsed)
         checkpoints = self._locks.replica.table.results.checkpoints.items
         return with_checkpoint(body, checkpoints) if checkpoints else body
 
@@ -248,7 +259,7 @@ class LockRoutes(RouteGroup):
         _LOCKS_PATH,
         "acquireLocks",
         RequiredPermission(Right.LOCK, stores_identity=True),
-        headers=(OUTER_HOLDS_HEADER_PARAMETER, PERIOD_HEADER_PARAMETER),
+        headers=_JOB_ACQUIRE_HEADERS,
         body=AcquireAllBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={
@@ -283,6 +294,7 @@ class LockRoutes(RouteGroup):
         locks = tuple(
             with_checkpoint(with_run_once_label(lock, table), checkpoints) for lock in body.locks
         )
+        locks = (*(_with_schedule_warning(lock, parsed) for lock in locks[:1]), *locks[1:])
         return msgspec.structs.replace(body, locks=locks)
 
     @route(
@@ -495,6 +507,7 @@ class LockRoutes(RouteGroup):
             once_for=parsed.once_for,
             period_s=parsed.period_s,
             due=parsed.due,
+            start_terms=parsed.start_terms,
             outer=parsed.outer,
             key=parsed.key,
             # Only waiting requests are watched for a disconnect.
@@ -575,6 +588,8 @@ class LockRoutes(RouteGroup):
         if isinstance(outcome, NotHolder):
             return ProblemError(Code.NOT_OWNER, "The session belongs to another owner.")
         problem = refusal_problem(outcome)
+        if parsed.schedule_warning:
+            problem.extra["scheduleWarning"] = parsed.schedule_warning
         if isinstance(outcome, InRestoreHoldOff):
             hold_off = describe_hold_off(self._locks.replica, refused_ms=outcome.remaining_ms)
             assert hold_off is not None
@@ -625,6 +640,10 @@ class LockRoutes(RouteGroup):
             first = first or found
         assert first is not None
         return first
+
+
+def _with_schedule_warning(body: LockBody, parsed: ParsedAcquire) -> LockBody:
+    return msgspec.structs.replace(body, schedule_warning=parsed.schedule_warning or UNSET)
 
 
 def _repeated_grant_flag(granted: Granted | GrantedAll, parsed: ParsedAcquire) -> bool | UnsetType:

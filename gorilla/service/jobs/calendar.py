@@ -1,4 +1,4 @@
-"""Computes the due times of a cron expression, and maps a job's start to its due time.
+"""Computes the due times of a cron expression.
 
 The node evaluates the calendar before it proposes a command, so the lock table depends neither on a
 calendar nor on a time zone database (docs/adr/0030-scheduled-jobs.md).
@@ -6,29 +6,18 @@ calendar nor on a time zone database (docs/adr/0030-scheduled-jobs.md).
 
 import re
 from bisect import bisect_left
+from collections.abc import Hashable
 from datetime import UTC, datetime, timedelta, timezone
 from functools import cached_property, lru_cache
 from itertools import chain
 from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-import msgspec
 from cronsim import CronSim, CronSimError
 
-from gorilla.domain.commands import DueTime
 from gorilla.domain.state.results import scheduled_label
-from gorilla.text.quantities import format_duration
 from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
-from gorilla.wire.times import LAST_WALL_MS, datetime_to_ms, format_timestamp
-
-EARLY_START_MS_MAX: Final = 30_000
-EARLY_START_FRACTION_MAX: Final = 0.1
-"""A job that starts early counts for the next due time if it is early by at most
-``EARLY_START_MS_MAX`` and at most this fraction of the schedule's interval."""
-
-START_AHEAD_MS_MAX: Final = 3_600_000
-"""How far a job's start time may be ahead of the node's clock; a later start would use up a future
-run."""
+from gorilla.wire.times import LAST_WALL_MS, datetime_to_ms
 
 DEFAULT_GRACE_MS: Final = 3_600_000
 GRACE_FRACTION_MAX: Final = 0.5
@@ -116,6 +105,10 @@ class CronSchedule:
         """Whether the schedule has seconds, or a wildcard minute or hour. Cron runs such jobs by
         the new time immediately after a clock change. Other jobs run exactly once on such a day,
         even if their time is skipped or repeated."""
+        self.key: Hashable = self.expression
+        """Equal for expressions that have the same due times, however they are spelled."""
+        self.ambiguity = ""
+        """A warning if schedulers read the expression in different ways."""
 
     @cached_property
     def description(self) -> str:
@@ -223,45 +216,3 @@ def _nearest_due_across_offsets(calendar: CronSchedule, epoch_s: int, direction:
         span = range(epoch_s, changed + direction, direction)
         epoch_s = span[bisect_left(span, 1, key=has_changed)]
     return 0
-
-
-class ScheduledJobStart(msgspec.Struct, frozen=True):
-    """The schedule and start time of a scheduled job, as given in an acquire request."""
-
-    expression: str
-    zone: str = "UTC"
-    grace_ms: int = 0
-    wall_ms: int | None = None
-    """The wall time at which the job started, or None for the current time."""
-
-    def resolve(self, now_wall_ms: int) -> tuple[str, DueTime]:
-        """Return the label and the due time that this start belongs to.
-
-        Raises:
-            ScheduleError: The schedule is invalid, or the start is too far ahead.
-
-        """
-        calendar = get_calendar(self.expression, self.zone)
-        started_ms = now_wall_ms if self.wall_ms is None else self.wall_ms
-        if (ahead_ms := started_ms - now_wall_ms) > START_AHEAD_MS_MAX:
-            raise ScheduleError(
-                "startedAt",
-                f"is {format_duration(ahead_ms // 1_000)} ahead of the cluster's clock "
-                f"({format_timestamp(now_wall_ms)} UTC), so it would use up a future run: "
-                "correct the clock of the machine that is wrong",
-            )
-        due_ms = calendar.at_or_before(started_ms)
-        if not due_ms:
-            raise ScheduleError(
-                "schedule", f"has no due time up to {format_timestamp(started_ms)} UTC"
-            )
-        next_ms = calendar.after(due_ms)
-        if next_ms - started_ms <= min(
-            EARLY_START_MS_MAX, EARLY_START_FRACTION_MAX * (next_ms - due_ms)
-        ):
-            due_ms = next_ms
-        previous_ms = calendar.at_or_before(due_ms - 1)
-        due = DueTime(
-            calendar.expression, self.zone, self.grace_ms, started_ms, due_ms, previous_ms
-        )
-        return calendar.label(due_ms), due

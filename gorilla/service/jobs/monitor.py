@@ -4,14 +4,17 @@ A state is recomputed only when its job has changed or the state's validity has 
 over the jobs runs in short steps, so it delays no request.
 """
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from itertools import islice
 from typing import Final, TypeVar
 
 import msgspec
 
 from gorilla.service.access.rights import intersect_prefixes
+from gorilla.service.errors import NotServedError
+from gorilla.service.jobs.clock import LeaderClock
 from gorilla.service.jobs.states import (
     JobState,
     JobStatus,
@@ -41,6 +44,8 @@ _SCAN_COST_PER_VIEW: Final = 250
 """The cost of listing one job's runs, where examining one lease costs 1. ``_SCAN_COST_PER_STATUS``
 is the cost of computing one schedule's state, in the same unit."""
 
+_FAILED_OR_MISSED: Final = (JobState.FAILED, JobState.MISSED)
+
 JobSortKey = tuple[int, str]
 """A job's sort key in lists: its rank and its name."""
 
@@ -59,16 +64,20 @@ class JobCounts(msgspec.Struct):
     overrun: int = 0
     scheduled: int = 0
     on_time: int = 0
+    off_schedule: int = 0
+    future_run: int = 0
+    problems: int = 0
 
-    def add(self, status: JobStatus, count: int) -> None:
-        """Add ``count`` jobs that are in the same state as ``status``."""
-        self.states[status.state] += count
-        if status.schedules:
-            is_running = status.state is JobState.RUNNING
-            self.scheduled += count
-            self.overrun += count * (is_running and status.is_overrun)
-            if not status.is_overrun and (is_running or status.state is JobState.OK):
-                self.on_time += count
+    def add(self, status: JobStatus) -> None:
+        self.states[status.state] += 1
+        self.scheduled += bool(status.schedules)
+        if status.is_problem:
+            self.problems += 1
+            self.overrun += status.is_overrun and status.state not in _FAILED_OR_MISSED
+            self.off_schedule += bool(status.off_schedule)
+            self.future_run += bool(status.future_run)
+        elif status.schedules and status.state is not JobState.PENDING:
+            self.on_time += 1
 
 
 class JobPage(msgspec.Struct, frozen=True):
@@ -80,18 +89,20 @@ class JobPage(msgspec.Struct, frozen=True):
 
 
 class JobMonitor:
-    """Computes and caches the states of jobs, from this node's replica and wall clock."""
+    """Computes and caches the states of jobs, from this node's replica and the leader's clock."""
 
     def __init__(
         self,
         replica: LockReplica,
         reads: ReadBarrier,
+        clock: LeaderClock,
         loop: EventLoop,
         is_up_to_date: Callable[[], bool],
     ) -> None:
         """Create the monitor; ``is_up_to_date`` returns whether the replica has caught up."""
         self._replica = replica
         self._reads = reads
+        self._clock = clock
         self._is_up_to_date = is_up_to_date
         self._steps = ScanScheduler(loop)
         self._known: dict[str, JobStatus] = {}
@@ -106,13 +117,16 @@ class JobMonitor:
         if not self._is_up_to_date():
             self._swept = None
             return 0.0
+        if self._replica.table.results.runs.items:
+            with suppress(NotServedError):  # the estimate must do
+                await self._clock.now_ms()
         found: dict[str, JobStatus] = {}
 
         def on_status(status: JobStatus) -> None:
             found[status.runs.lock] = status
 
         steps = await self._steps.run_iterator(
-            self._compute_statuses(("",), self._replica.wall_ms(), on_status)
+            self._compute_statuses(("",), self._clock.estimate_ms(), on_status)
         )
         self._swept, self._known = found, found.copy()
         return min(SWEEP_PAUSE_S_MAX, steps * SWEEP_PAUSE_PER_STEP_S)
@@ -120,7 +134,8 @@ class JobMonitor:
     async def read_time(self, *, stale: bool) -> tuple[int, int | None]:
         """Return the wall time of the replica's state and, for a stale read, the state's age."""
         _, age_ms = await self._reads.read_time(stale=stale)
-        return self._replica.wall_ms() - (age_ms or 0), age_ms
+        now_ms = self._clock.estimate_ms() if stale else await self._clock.now_ms()
+        return now_ms - (age_ms or 0), age_ms
 
     def show(self, lock: str, now_ms: int) -> JobView | None:
         """Return the job that runs under ``lock``, or None."""
@@ -134,7 +149,7 @@ class JobMonitor:
     async def list_problem_jobs(
         self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None
     ) -> JobPage | None:
-        """Return the missed, failed and overrunning jobs; None if this node is not up to date."""
+        """Return the jobs that need attention; None if this node is not up to date."""
         return await self._read_local_page(
             prefix, limit, visible_prefixes, lambda status: status.is_problem
         )
@@ -157,7 +172,7 @@ class JobMonitor:
     ) -> JobPage | None:
         if not self._is_up_to_date():
             return None
-        now_ms = self._replica.wall_ms()
+        now_ms = self._clock.estimate_ms()
         return await self.page(
             now_ms,
             prefix=prefix,
@@ -177,19 +192,16 @@ class JobMonitor:
         after: JobSortKey = (0, ""),
     ) -> JobPage:
         """Return a page of the matching jobs under ``visible_prefixes``, worst first."""
-        alike: defaultdict[tuple[int, bool], list[JobStatus]] = defaultdict(list)
+        counts = JobCounts()
         ranked: dict[int, list[JobStatus]] = {}
 
         def on_status(status: JobStatus) -> None:
-            alike[status.rank, bool(status.schedules)].append(status)
+            counts.add(status)
             if is_wanted(status) and (status.rank, status.runs.lock) > after:
                 ranked.setdefault(status.rank, []).append(status)
 
         scope = tuple(intersect_prefixes(sorted(unicode_spellings(prefix)), visible_prefixes))
         await self._steps.run_iterator(self._compute_statuses(scope, now_ms, on_status))
-        counts = JobCounts()
-        for statuses in alike.values():
-            counts.add(statuses[0], len(statuses))
         found = list(islice((one for rank in sorted(ranked) for one in ranked[rank]), limit + 1))
         views: list[JobView] = []
 

@@ -4,7 +4,7 @@ The lock table records only starts and runs. Missed due times are derived from t
 calendar and the current time, so a job that does not run causes no writes.
 """
 
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from contextlib import suppress
 from enum import StrEnum
 from heapq import merge
@@ -24,6 +24,8 @@ from gorilla.domain.state.results import (
 )
 from gorilla.domain.table import TableReader
 from gorilla.service.jobs.calendar import CronSchedule, ScheduleError, get_calendar
+from gorilla.service.jobs.off_schedule import find_disagreement
+from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS, FAILED_RUN_ENDS
 from gorilla.wire.times import LAST_WALL_MS
 
 
@@ -40,9 +42,10 @@ class JobState(StrEnum):
 
 _SEVERITY_RANKS: Final = {state: 2 * place for place, state in enumerate(JobState)}
 _LAST_PROBLEM_RANK: Final = _SEVERITY_RANKS[JobState.RUNNING] - 1
-"""The sort rank of a job that is still running at its next due time, which is the least severe
-problem."""
-_FAILED_RUN_ENDS: Final = (RunEndStatus.FAILED, RunEndStatus.LOST)
+"""The sort rank of a job whose only problem is a flag."""
+
+SLOW_RUN_FACTOR_MAX: Final = 2
+"""A job that is too slow is also missed if a run takes this many times as long as its last one."""
 
 
 class ActiveRun(msgspec.Struct, frozen=True):
@@ -59,46 +62,53 @@ class MissedRun(msgspec.Struct, frozen=True):
     due_wall_ms: int
 
 
-class ScheduleStatus(msgspec.Struct, frozen=True, kw_only=True):
-    schedule: Schedule
-    calendar: CronSchedule
+class _Condition(msgspec.Struct, frozen=True, kw_only=True):
+    """The state and flags of a schedule or a job; ``gorilla.wire.jobs`` describes them."""
+
     state: JobState
     is_overrun: bool
-    due_wall_ms: int
-    """The due time that ``state`` refers to."""
+    is_running: bool
+    is_failing: bool
+    off_schedule: str
+    future_run: str
     until_wall_ms: int
-    """The time until which ``state`` stays valid, provided that no run starts or ends."""
-    replaced_by: Schedule | None = None
+    """The time until which all this stays valid, provided that no run starts or ends."""
 
-
-class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The computed state of a job; it is outdated as soon as the table's ``runs`` change."""
-
-    runs: RunHistory
-    active: ActiveRun | None
-    state: JobState
-    is_overrun: bool
-    schedules: tuple[ScheduleStatus, ...]
-    """Sorted worst first, with replaced schedules last."""
-    since_wall_ms: int
-    until_wall_ms: int
-    """The state is valid from ``since_wall_ms`` until this time."""
-    rank: int
-    """Sort rank among jobs; the worst state has the lowest rank."""
+    @property
+    def rank(self) -> int:
+        """Sort rank; the worst state has the lowest rank."""
+        rank = _SEVERITY_RANKS[self.state]
+        has_flag = self.is_overrun or self.off_schedule or self.future_run
+        return min(rank, _LAST_PROBLEM_RANK) if has_flag else rank
 
     @property
     def is_problem(self) -> bool:
         return self.rank <= _LAST_PROBLEM_RANK
 
+
+class ScheduleStatus(_Condition, frozen=True, kw_only=True):
+    schedule: Schedule
+    calendar: CronSchedule
+    due_wall_ms: int
+    """The due time that ``state`` refers to."""
+    missed_wall_ms: int
+    """The time from which the schedule counts as missed."""
+    replaced_by: Schedule | None = None
+
+
+class JobStatus(_Condition, frozen=True, kw_only=True):
+    """The computed state of a job; it is outdated as soon as the table's ``runs`` change."""
+
+    runs: RunHistory
+    active: ActiveRun | None
+    schedules: tuple[ScheduleStatus, ...]
+    """Sorted worst first, with replaced schedules last."""
+    since_wall_ms: int
+    """The state is valid from this time until ``until_wall_ms``."""
+
     @property
     def last_success(self) -> JobRun | None:
         return self.runs.done[-1] if self.runs.done else None
-
-
-def _severity_rank(state: JobState, *, is_overrun: bool) -> int:
-    return (
-        _LAST_PROBLEM_RANK if is_overrun and state is JobState.RUNNING else _SEVERITY_RANKS[state]
-    )
 
 
 def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> JobStatus:
@@ -111,27 +121,24 @@ def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> Job
         with suppress(ScheduleError):
             schedules.append(_schedule_status(runs, schedule, active, now_ms))
     _mark_replaced_schedules(runs, schedules)
-    schedules.sort(
-        key=lambda one: (
-            bool(one.replaced_by),
-            _severity_rank(one.state, is_overrun=one.is_overrun),
-        )
-    )
-    states = [one.state for one in schedules if one.replaced_by is None]
+    schedules.sort(key=lambda one: (bool(one.replaced_by), one.rank))
+    live = [one for one in schedules if one.replaced_by is None]
+    states = [one.state for one in live]
     # Scheduled runs fail through their schedules; among other runs, only the latest counts.
     last = runs.last
+    if last and last.end in FAILED_RUN_ENDS and not (live and last.due_wall_ms):
+        states.append(JobState.FAILED)
     if active is not None:
         states.append(JobState.RUNNING)
-    elif last and last.end in _FAILED_RUN_ENDS and not (states and last.due_wall_ms):
-        states.append(JobState.FAILED)
-    state = min(states, key=_SEVERITY_RANKS.__getitem__, default=JobState.UNSCHEDULED)
-    is_overrun = any(one.is_overrun for one in schedules)
     return JobStatus(
         runs=runs,
         active=active,
-        state=state,
-        is_overrun=is_overrun,
-        rank=_severity_rank(state, is_overrun=is_overrun),
+        state=min(states, key=_SEVERITY_RANKS.__getitem__, default=JobState.UNSCHEDULED),
+        is_overrun=any(one.is_overrun for one in schedules if one in live or one.is_running),
+        is_running=active is not None,
+        is_failing=JobState.FAILED in states or any(one.is_failing for one in live),
+        off_schedule=next(filter(None, (one.off_schedule for one in live)), ""),
+        future_run=next(filter(None, (one.future_run for one in live)), ""),
         schedules=tuple(schedules),
         since_wall_ms=now_ms if schedules else 0,
         until_wall_ms=min((one.until_wall_ms for one in schedules), default=LAST_WALL_MS),
@@ -139,40 +146,62 @@ def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> Job
 
 
 def _mark_replaced_schedules(runs: RunHistory, schedules: list[ScheduleStatus]) -> None:
-    """Mark a missed schedule as replaced if a new schedule appeared after its last start.
+    """Mark the schedules that another has replaced; ``schedules`` has the latest started first.
 
-    A new schedule replaces only the earliest missed one, so changing a daily schedule does not hide
-    a missed monthly schedule on the same lock.
+    Of several spellings of one calendar, the latest replaces the others. A missed schedule is
+    replaced if a new one appeared after its last start. A new schedule replaces only the earliest
+    missed one, so changing a daily schedule does not hide a missed monthly one on the same lock.
     """
+    latest_spellings: dict[Hashable, Schedule] = {}
+    for place, status in enumerate(schedules):
+        latest = latest_spellings.setdefault(status.calendar.key, status.schedule)
+        if latest is not status.schedule:
+            schedules[place] = replace(status, replaced_by=latest)
     used: set[Schedule] = set()
     for place, status in sorted(enumerate(schedules), key=lambda one: one[1].due_wall_ms):
-        if status.state is JobState.MISSED:
+        if status.state is JobState.MISSED and status.replaced_by is None:
             unused = (one for one in runs.successors_of(status.schedule) if one not in used)
-            if (successor := next(unused, None)) is not None:
+            if (successor := next(unused, None)) and _may_replace(runs, successor, status):
                 used.add(successor)
                 schedules[place] = replace(status, replaced_by=successor)
+
+
+def _may_replace(runs: RunHistory, successor: Schedule, status: ScheduleStatus) -> bool:
+    """Return false while the old schedule has a problem that no success has ended."""
+    was_healthy = successor.first_start_wall_ms < status.missed_wall_ms and not status.is_failing
+    later = (run for run in runs.done if run.wall_ms > status.schedule.last_start_wall_ms)
+    new = {one.expression for one in runs.successors_of(status.schedule)}
+    return was_healthy or any(run.schedule_or_period in new for run in later)
 
 
 def _schedule_status(
     runs: RunHistory, schedule: Schedule, active: ActiveRun | None, now_ms: int
 ) -> ScheduleStatus:
     calendar = get_calendar(schedule.expression, schedule.zone)
-    done = {run.label for run in runs.done}
     if active is not None and not _belongs_to_schedule(schedule, active.work):
         active = None
-    latest = _latest_run(runs, schedule, active)
-    run_labels = done if latest is None else done | {latest.label}
-    # The first due time without a run, and the time from which it counts as missed.
-    after_ms = max(schedule.first_due_wall_ms - 1, latest.due_wall_ms if latest else 0)
-    open_ms = _next_due_without_run(calendar, after_ms, run_labels)
-    missed_ms = open_ms + calendar.grace_ms(open_ms, schedule.grace_ms)
+    failures = (run for run in runs.undone if run.end in FAILED_RUN_ENDS)
+    ended = [run for run in (*runs.done, *failures) if _belongs_to_schedule(schedule, run)]
+    present_ms = now_ms + CLOCK_TOLERANCE_MS
+    own: list[JobRun | RunInProgress] = [*ended, active.work] if active else [*ended]
+    future = min((x for x in own if x.due_wall_ms > present_ms), key=_due_time, default=None)
+    ended = [run for run in ended if run.due_wall_ms <= present_ms]
+    done = {run.label for run in runs.done}
+    latest = max(ended, key=_due_time, default=None)
+    success = max(
+        (x for x in ended if x.end is RunEndStatus.SUCCEEDED), key=_due_time, default=None
+    )
+    slow = success if success and _was_too_slow(calendar, success) else None
+    covering = active if active and active.work.due_wall_ms <= present_ms else None
+    open_ms, missed_ms = _find_open_due_time(schedule, calendar, done, latest, slow, covering)
     overrun_ms = LAST_WALL_MS
     if active is not None:
         began_ms = max(active.work.due_wall_ms, active.lease.created_wall_ms)
         overrun_ms = _next_due_without_run(calendar, began_ms, {active.work.label})
+    is_failing = latest is not None and latest.label not in done
     if now_ms >= missed_ms:
         state, due_ms = JobState.MISSED, open_ms
-    elif isinstance(latest, JobRun) and latest.label not in done:
+    elif latest is not None and is_failing:
         state, due_ms = JobState.FAILED, latest.due_wall_ms
     elif active is not None:
         state, due_ms = JobState.RUNNING, active.work.due_wall_ms
@@ -180,32 +209,83 @@ def _schedule_status(
         state, due_ms = JobState.OK, latest.due_wall_ms
     else:
         state, due_ms = JobState.PENDING, open_ms
+    changes_ms = [missed_ms, overrun_ms, LAST_WALL_MS]
+    if future is not None:
+        changes_ms.append(future.due_wall_ms - CLOCK_TOLERANCE_MS)
+    elif success is not None and success.due_wall_ms > success.wall_ms + CLOCK_TOLERANCE_MS:
+        future = success  # or a clock that is minutes ahead would be a problem only at times
+    # A new schedule is the usual remedy.
+    starts_ms = () if runs.successors_of(schedule) else schedule.off_starts_wall_ms
+    if disagreement := find_disagreement(calendar, starts_ms, now_ms):
+        changes_ms.append(disagreement.until_wall_ms)
     return ScheduleStatus(
         schedule=schedule,
         calendar=calendar,
         state=state,
-        is_overrun=now_ms >= overrun_ms,
+        is_overrun=now_ms >= overrun_ms or slow is not None,
+        is_running=active is not None,
+        is_failing=is_failing,
+        off_schedule=disagreement.cause if disagreement else "",
+        future_run=future.label if future else "",
         due_wall_ms=due_ms,
-        until_wall_ms=min(at for at in (missed_ms, overrun_ms, LAST_WALL_MS) if at > now_ms),
+        missed_wall_ms=missed_ms,
+        until_wall_ms=min(at for at in changes_ms if at > now_ms),
     )
 
 
+def _find_open_due_time(
+    schedule: Schedule,
+    calendar: CronSchedule,
+    done: set[str],
+    latest: JobRun | None,
+    slow: JobRun | None,
+    active: ActiveRun | None,
+) -> tuple[int, int]:
+    """Return the first due time without a run, and the time from which it counts as missed.
+
+    Args:
+        latest: The ended run for the latest due time.
+        slow: The latest success, if it was too slow. The due times that it delayed are part of that
+            problem, and not a second one that comes and goes.
+
+    """
+
+    def find_after(after_ms: int, labels: set[str]) -> tuple[int, int]:
+        open_ms = _next_due_without_run(calendar, after_ms, labels)
+        # A schedule's first start may be long after its due time.
+        from_ms = max(open_ms, schedule.first_start_wall_ms)
+        return open_ms, from_ms + calendar.grace_ms(open_ms, schedule.grace_ms)
+
+    labels = done if latest is None else done | {latest.label}
+    after_ms = max(
+        schedule.first_due_wall_ms - 1,
+        latest.due_wall_ms if latest else 0,
+        slow.wall_ms if slow else 0,
+    )
+    open_ms, missed_ms = find_after(after_ms, labels)
+    # A run that began when the job was missed already has yet to prove itself.
+    if active is None or active.lease.created_wall_ms >= missed_ms:
+        return open_ms, missed_ms
+    open_ms, missed_ms = find_after(
+        max(after_ms, active.work.due_wall_ms), labels | {active.work.label}
+    )
+    if slow is not None:
+        usual_ms = SLOW_RUN_FACTOR_MAX * (slow.held_ms or 0)
+        missed_ms = max(missed_ms, active.lease.created_wall_ms + usual_ms)
+    return open_ms, missed_ms
+
+
+def _was_too_slow(calendar: CronSchedule, run: JobRun) -> bool:
+    next_ms = _next_due_without_run(calendar, run.due_wall_ms, {run.label})
+    return (run.held_ms or 0) >= next_ms - run.due_wall_ms
+
+
 def _belongs_to_schedule(schedule: Schedule, run: JobRun | RunInProgress) -> bool:
-    return bool(run.due_wall_ms) and run.label.endswith(f"[{schedule.expression}]")
+    return bool(run.due_wall_ms) and parse_label_expression(run.label) == schedule.expression
 
 
-def _latest_run(
-    runs: RunHistory, schedule: Schedule, active: ActiveRun | None
-) -> JobRun | RunInProgress | None:
-    """Return the run for the latest due time, ignoring ended runs that reported no outcome."""
-    failures = (run for run in runs.undone if run.end in _FAILED_RUN_ENDS)
-    ended = (run for run in (*runs.done, *failures) if _belongs_to_schedule(schedule, run))
-    latest = max(ended, key=lambda run: run.due_wall_ms, default=None)
-    if active is None:
-        return latest
-    # A machine in another time zone uses the same label for a different instant.
-    is_later = latest and latest.due_wall_ms > active.work.due_wall_ms
-    return latest if latest and is_later and latest.label != active.work.label else active.work
+def _due_time(run: JobRun | RunInProgress) -> int:
+    return run.due_wall_ms
 
 
 def _next_due_without_run(calendar: CronSchedule, after_ms: int, run_labels: set[str]) -> int:
@@ -250,7 +330,7 @@ def _run_sort_key(entry: RunListEntry) -> tuple[int, int]:
 def _successes_retained_since_ms(status: ScheduleStatus, runs: RunHistory, *, is_full: bool) -> int:
     """Return the time since which all successful runs are retained, so misses can be detected."""
     schedule = status.schedule
-    own = (run for run in runs.done if parse_label_expression(run.label) == schedule.expression)
+    own = (run for run in runs.done if _belongs_to_schedule(schedule, run))
     oldest_ms = next((run.wall_ms for run in own), 0) if is_full else 0
     return max(schedule.first_due_wall_ms, oldest_ms)
 

@@ -38,7 +38,8 @@ from gorilla.service.jobs.monitor import JobMonitor
 from gorilla.service.locks.abnormal_ends import AbnormalEnd, RecentAbnormalEnds
 from gorilla.service.locks.concerns import SWEEP_PAUSE_S, ConcernMonitor, LockConcern, QueueSummary
 from gorilla.service.locks.prefixes import NAME_SEGMENT_PATTERN, top_level_prefix
-from gorilla.service.locks.reads import LeaseView, LockReader
+from gorilla.service.locks.reads import LeaseView
+from gorilla.service.locks.service import LockService
 from gorilla.service.locks.spellings import SpellingMonitor
 from gorilla.service.pacing import LEASES_PER_STEP, ScanScheduler
 from gorilla.service.ports import EventSource
@@ -500,14 +501,16 @@ class LockSearch:
 class OverviewService:
     def __init__(
         self,
-        locks: LockReader,
+        locks: LockService,
         reads: ReadBarrier,
         events: EventSource,
         loop: EventLoop,
         concerns: ConcernMonitor,
     ) -> None:
         self.concerns = concerns
-        self.jobs = JobMonitor(locks.replica, reads, loop, lambda: concerns.is_up_to_date)
+        self.jobs = JobMonitor(
+            locks.replica, reads, locks.job_clock, loop, lambda: concerns.is_up_to_date
+        )
         self.spellings = SpellingMonitor(locks.replica, loop)
         self._abnormal_ends = RecentAbnormalEnds(events)
         self._locks = locks

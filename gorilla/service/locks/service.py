@@ -51,6 +51,7 @@ from gorilla.domain.versions import (
 )
 from gorilla.service.access.rights import resolve_holder_name
 from gorilla.service.errors import GorillaError, NotServedError, UpgradeUnfinishedError
+from gorilla.service.jobs.clock import LeaderClock
 from gorilla.service.locks.names import (
     PROBE_LEASE_PREFIX,
     make_probe_lease_release,
@@ -97,9 +98,14 @@ class LockService(LockReader):
         self._loop = commands.loop
         self._settings = commands.settings
         self._make_secret = commands.make_secret
+        self.job_clock = LeaderClock(commands)
         self.waits = Waits(
             self.proposals, self.replica, self._loop, self._settings.request_deadline_s
         )
+
+    async def catch_up(self) -> None:
+        """Wait until this node's table has all that was committed. Raises as :meth:`status`."""
+        await self._reads.wait_for_linearizable_read()
 
     async def resolve_holder(
         self, owner: str, identity: str, locks: tuple[str, ...], session: str

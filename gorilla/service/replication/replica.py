@@ -429,7 +429,7 @@ class LockReplica:
         return self.table.now_ms + int((self._clock.monotonic() - self._applied_s) * 1_000)
 
     def wall_ms(self) -> int:
-        """Return this node's wall time. Job due times depend on it; leases do not."""
+        """Return this node's wall time; leases do not depend on it."""
         return self._clock.wall_ms()
 
     def last_entry_age_ms(self) -> int:

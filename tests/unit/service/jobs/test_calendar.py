@@ -8,12 +8,11 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from gorilla.service.jobs.calendar import (
-    EARLY_START_MS_MAX,
     CronSchedule,
-    ScheduledJobStart,
     ScheduleError,
     canonical_expression,
 )
+from gorilla.service.jobs.starts import EARLY_START_MS_MAX, ScheduledJobStart
 from gorilla.wire.times import datetime_to_ms
 from tests.support.api.jobs import wall_ms
 from tests.support.cron import Line, starts

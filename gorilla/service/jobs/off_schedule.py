@@ -1,0 +1,134 @@
+"""Finds out whether a job's scheduler disagrees with its schedule, and guesses the cause.
+
+The table records the starts that were far from their due times. Catch-ups and people start a job at
+any time, but a scheduler does so regularly, so only a pattern in those starts is a problem.
+"""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from gorilla.service.jobs.calendar import CronSchedule
+from gorilla.text.quantities import DAY_S, HOUR_S, format_duration
+
+_HOUR_MS: Final = HOUR_S * 1_000
+_DAY_MS: Final = DAY_S * 1_000
+_WEEK_MS: Final = 7 * _DAY_MS
+_PERIOD_NAMES: Final = {_HOUR_MS: "hour", _DAY_MS: "day", _WEEK_MS: "week", 30 * _DAY_MS: "month"}
+
+SAME_TIME_STARTS_MIN: Final = 3
+SAME_TIME_TOLERANCE_MS: Final = 30_000
+"""This many starts at the same time of day, within the tolerance, are a pattern."""
+
+EVEN_STARTS_MIN: Final = 4
+EVEN_TOLERANCE_FRACTION: Final = 0.1
+"""So are this many consecutive starts whose gaps differ from their mean by at most this fraction,
+and by at most an hour: a timer with a random delay."""
+
+_ZONE_STEP_MS: Final = 15 * 60_000
+_START_DELAY_MS_MAX: Final = 60_000
+"""Time zones differ by multiples of the step, and a job may need this long to start."""
+
+
+class Disagreement(NamedTuple):
+    """The likely cause of a job's starts off schedule, and when it is over unless they go on."""
+
+    cause: str
+    until_wall_ms: int
+
+
+def find_disagreement(
+    calendar: CronSchedule, starts_ms: Sequence[int], now_ms: int
+) -> Disagreement | None:
+    """Return the disagreement that a schedule's recorded starts show at ``now_ms``, or None."""
+    # Later ones were recorded by a leader with a wrong clock.
+    starts_ms = sorted(one for one in starts_ms if one <= now_ms + _HOUR_MS)
+    found, until_ms = None, now_ms
+    for pattern in _find_patterns(calendar, starts_ms):
+        silence_ms = _cycle_ms(calendar) + 2 * max(_gaps_ms(pattern))
+        end_ms = pattern[-1] + silence_ms
+        for start_ms in starts_ms:
+            if start_ms < end_ms:
+                end_ms = max(end_ms, start_ms + silence_ms)
+        if end_ms > until_ms:
+            found, until_ms = pattern, end_ms
+    return None if found is None else Disagreement(_describe(calendar, found), until_ms)
+
+
+def _find_patterns(calendar: CronSchedule, starts_ms: Sequence[int]) -> Iterator[Sequence[int]]:
+    for place, last_ms in enumerate(starts_ms, 1):
+        latest = starts_ms[max(0, place - EVEN_STARTS_MIN) : place]
+        if len(latest) == EVEN_STARTS_MIN and _are_alike(_gaps_ms(latest)):
+            yield latest
+            continue
+        same = [x for x in starts_ms[:place] if _is_near_multiple(last_ms - x, _DAY_MS)]
+        same = same[-SAME_TIME_STARTS_MIN:]
+        # Machines that reboot at a fixed hour now and then are no scheduler.
+        if len(same) == SAME_TIME_STARTS_MIN and max(_gaps_ms(same)) <= _DAY_MS + max(
+            _WEEK_MS, calendar.after(last_ms) - calendar.at_or_before(last_ms)
+        ):
+            yield same
+
+
+def _gaps_ms(times_ms: Sequence[int]) -> list[int]:
+    return [later - earlier for earlier, later in pairwise(times_ms)]
+
+
+def _are_alike(lengths_ms: Sequence[int]) -> bool:
+    mean_ms = sum(lengths_ms) / len(lengths_ms)
+    tolerance_ms = min(_HOUR_MS, EVEN_TOLERANCE_FRACTION * mean_ms)
+    return all(abs(one - mean_ms) <= tolerance_ms for one in lengths_ms)
+
+
+def _is_near_multiple(ms: int, step_ms: int, tolerance_ms: int = SAME_TIME_TOLERANCE_MS) -> bool:
+    return (ms + tolerance_ms) % step_ms <= 2 * tolerance_ms
+
+
+def _cycle_ms(calendar: CronSchedule) -> int:
+    """Return how long a scheduler may seem to agree: it may start Monday's job every day."""
+    hour, *days = calendar.expression.split()[-4:]
+    return _WEEK_MS if set(days) != {"*"} else _HOUR_MS if hour == "*" else _DAY_MS
+
+
+def _describe(calendar: CronSchedule, starts_ms: Sequence[int]) -> str:
+    last_ms = starts_ms[-1]
+    due_times = [calendar.at_or_before(one) for one in starts_ms]
+    next_times = [calendar.after(one) for one in starts_ms]
+    if due_times[1:] == next_times[:-1]:  # one start between each two due times
+        is_late = last_ms - due_times[-1] <= next_times[-1] - last_ms
+        meant = due_times if is_late else next_times
+        offsets = [abs(start - due) for start, due in zip(starts_ms, meant, strict=True)]
+        if _are_alike(offsets):
+            return _describe_offset(offsets[-1], "late" if is_late else "early")
+    gap_ms = min(_gaps_ms(starts_ms))
+    intervals = _gaps_ms([due_times[-1], next_times[-1], calendar.after(next_times[-1])])
+    if gap_ms < min(intervals) and max(intervals) < (1 + 2 * EVEN_TOLERANCE_FRACTION) * min(
+        intervals
+    ):
+        # The table records at most one start an hour.
+        least = "at least " if gap_ms < 2 * _HOUR_MS else ""
+        return f"starts {least}every {_period(gap_ms)}, but is due every {_period(intervals[0])}"
+    local = datetime.fromtimestamp(last_ms // 1_000, calendar.zone)
+    return (
+        f"starts at times that are not due, like {local:%A %H:%M}: "
+        "does the scheduler have another schedule or time zone?"
+    )
+
+
+def _describe_offset(offset_ms: int, direction: str) -> str:
+    if offset_ms > _HOUR_MS / 2 - _START_DELAY_MS_MAX and _is_near_multiple(
+        offset_ms, _ZONE_STEP_MS, _START_DELAY_MS_MAX
+    ):
+        offset_ms = round(offset_ms / _ZONE_STEP_MS) * _ZONE_STEP_MS
+        cause = "is the time zone wrong?" if offset_ms < _DAY_MS else "is the day wrong?"
+    else:
+        cause = "does the scheduler have another schedule, or is a clock wrong?"
+    return f"always starts {format_duration(offset_ms / 1_000)} {direction}: {cause}"
+
+
+def _period(length_ms: int) -> str:
+    for period_ms, name in _PERIOD_NAMES.items():
+        if abs(length_ms - period_ms) <= EVEN_TOLERANCE_FRACTION * period_ms:
+            return name
+    return format_duration(length_ms // 1_000)

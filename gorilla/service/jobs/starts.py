@@ -1,0 +1,174 @@
+"""Maps a job's start to its due time, and judges whether the start looks like a mistake."""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from typing import Final
+
+import msgspec
+
+from gorilla.domain.commands import DueTime, StartTerms
+from gorilla.domain.outcomes import RunEndStatus
+from gorilla.domain.state.results import RunHistory
+from gorilla.service.jobs.calendar import CronSchedule, ScheduleError, get_calendar
+from gorilla.text.quantities import format_duration
+from gorilla.wire.times import format_timestamp
+
+EARLY_START_MS_MAX: Final = 30_000
+EARLY_START_FRACTION_MAX: Final = 0.1
+"""A job that starts early counts for the next due time if it is early by at most
+``EARLY_START_MS_MAX`` and at most this fraction of the schedule's interval."""
+
+START_AHEAD_MS_MAX: Final = 3_600_000
+"""How far a job's start time may be ahead of the leader's clock; a later start would use up a
+future run."""
+
+CLOCK_TOLERANCE_MS: Final = 60_000
+"""How far a start or a due time may be ahead of the leader's clock before a clock counts as
+wrong."""
+
+FAILED_RUN_ENDS: Final = (RunEndStatus.FAILED, RunEndStatus.LOST)
+
+
+class ScheduledJobStart(msgspec.Struct, frozen=True):
+    """The schedule and start time of a scheduled job, as given in an acquire request."""
+
+    expression: str
+    zone: str = "UTC"
+    grace_ms: int = 0
+    wall_ms: int | None = None
+    """The wall time at which the job started, or None for the current time."""
+    skips_overdue: bool = False
+    attempts: int = 0
+    is_explicit: bool = False
+    """Whether a user chose the start time, which then says nothing about the scheduler."""
+    utc_offset_minutes: int | None = None
+    """The offset of the machine whose zone the client has named, or None."""
+
+    def stored_spellings(self, runs: RunHistory | None) -> list[str]:
+        """Return the job's expressions that have this calendar, the latest started first."""
+        key = get_calendar(self.expression, self.zone).key
+        stored = (one.expression for one in reversed(runs.schedules if runs else ()))
+        return [one for one in stored if get_calendar(one, "UTC").key == key]
+
+    def resolve(self, now_wall_ms: int, runs: RunHistory | None = None) -> tuple[str, DueTime]:
+        """Return the label and the due time that this start belongs to.
+
+        A label contains its expression, so a respelled schedule uses the spelling in ``runs``.
+
+        Raises:
+            ScheduleError: The schedule or the zone is wrong, or the start is too far ahead.
+
+        """
+        started_ms = now_wall_ms if self.wall_ms is None else self.wall_ms
+        if (ahead_ms := started_ms - now_wall_ms) > START_AHEAD_MS_MAX:
+            raise ScheduleError("startedAt", _describe_start_ahead(ahead_ms, now_wall_ms))
+        spellings = self.stored_spellings(runs) or [self.expression]
+        found = [self._find_due_time(get_calendar(x, self.zone), started_ms) for x in spellings]
+        # Nodes of 0.4.0 store each spelling, and any of them may have the run.
+        done = (one for one in found if runs and runs.find_successful_run(one[0]))
+        return next(done, found[0])
+
+    def _find_due_time(self, calendar: CronSchedule, started_ms: int) -> tuple[str, DueTime]:
+        due_ms = calendar.at_or_before(started_ms)
+        if not due_ms:
+            raise ScheduleError(
+                "schedule", f"has no due time up to {format_timestamp(started_ms)} UTC"
+            )
+        offset = _local_time(calendar, started_ms).utcoffset() or timedelta()
+        if self.utc_offset_minutes not in {None, offset // timedelta(minutes=1)}:
+            raise ScheduleError(
+                "timeZone",
+                f"the client took {self.zone} for the zone of its machine, but the machine has "
+                "another offset from UTC: give the scheduler's zone, like Europe/Berlin",
+            )
+        next_ms = calendar.after(due_ms)
+        if next_ms - started_ms <= min(
+            EARLY_START_MS_MAX, EARLY_START_FRACTION_MAX * (next_ms - due_ms)
+        ):
+            due_ms = next_ms
+        previous_ms = calendar.at_or_before(due_ms - 1)
+        due = DueTime(
+            calendar.expression, self.zone, self.grace_ms, started_ms, due_ms, previous_ms
+        )
+        return calendar.label(due_ms), due
+
+    def terms(
+        self, label: str, due: DueTime, runs: RunHistory | None, now_wall_ms: int
+    ) -> StartTerms | None:
+        """Return how the table is to treat this start; None for the default."""
+        calendar = get_calendar(due.expression, due.zone)
+        is_retry = runs is not None and (
+            any(run.label == label and run.end in FAILED_RUN_ENDS for run in runs.undone)
+            and not runs.find_successful_run(label)
+        )
+        # Released clients don't say that a start time is explicit, but an old one probably is.
+        is_recent = now_wall_ms - due.started_wall_ms <= START_AHEAD_MS_MAX
+        terms = StartTerms(
+            is_off_schedule=_is_far_from_due_time(calendar, due)
+            and is_recent
+            and not (self.is_explicit or is_retry),
+            overdue_wall_ms=calendar.after(due.wall_ms) if self.skips_overdue else 0,
+            attempts=self.attempts,
+        )
+        return None if terms == StartTerms() else terms
+
+    def warning(self, due: DueTime, runs: RunHistory | None, now_wall_ms: int) -> str:
+        """Return why this start looks like a mistake, or an empty text."""
+        return " ".join(self._warnings(due, runs or RunHistory("", 0), now_wall_ms))
+
+    def _warnings(self, due: DueTime, runs: RunHistory, now_wall_ms: int) -> Iterator[str]:
+        calendar, started_ms = get_calendar(due.expression, due.zone), due.started_wall_ms
+        known = next((one for one in runs.schedules if one.expression == due.expression), None)
+        if (ahead_ms := started_ms - now_wall_ms) > CLOCK_TOLERANCE_MS:
+            yield f"This start {_describe_start_ahead(ahead_ms, now_wall_ms)}."
+        if _is_far_from_due_time(calendar, due):
+            due_at = f"{_local_time(calendar, due.wall_ms):%Y-%m-%d %H:%M} ({due.zone})"
+            if known is not None and known.zone != due.zone:
+                yield (
+                    f"The job was last started in the time zone {known.zone}, but this start is "
+                    f"for the due time {due_at}. Give the job's zone if that is not intended."
+                )
+            if not self.is_explicit:
+                yield (
+                    f"This start is {format_duration((started_ms - due.wall_ms) // 1_000)} after "
+                    f"its due time {due_at}. Does the scheduler have another schedule than "
+                    f"'{due.expression}', or another time zone? If the start is deliberate, give "
+                    "its time (--started-at, started_at, startedAt)."
+                )
+        if known is None or known.first_due_wall_ms == due.wall_ms:
+            yield from _warnings_for_new_schedule(calendar, due, runs)
+
+
+def _warnings_for_new_schedule(
+    calendar: CronSchedule, due: DueTime, runs: RunHistory
+) -> Iterator[str]:
+    scheduled = [run for run in runs.done if run.due_wall_ms]
+    if any(run.schedule_or_period == due.expression for run in scheduled):
+        return
+    if calendar.ambiguity:
+        yield calendar.ambiguity
+    # The same day's run, if a daily job was moved.
+    since_ms = (due.previous_wall_ms + due.wall_ms) // 2
+    for run in reversed(scheduled):
+        if run.due_wall_ms > since_ms:
+            yield (
+                f"The schedule '{due.expression}' is new, and the job has already succeeded for "
+                f"{run.label}. If the schedule was moved, this run repeats that work."
+            )
+            return
+
+
+def _is_far_from_due_time(calendar: CronSchedule, due: DueTime) -> bool:
+    return due.started_wall_ms - due.wall_ms >= calendar.grace_ms(due.wall_ms, due.grace_ms)
+
+
+def _describe_start_ahead(ahead_ms: int, now_wall_ms: int) -> str:
+    return (
+        f"is {format_duration(ahead_ms // 1_000)} ahead of the cluster's clock "
+        f"({format_timestamp(now_wall_ms)} UTC), so it would use up a future run: "
+        "correct the clock of the machine that is wrong"
+    )
+
+
+def _local_time(calendar: CronSchedule, wall_ms: int) -> datetime:
+    return datetime.fromtimestamp(wall_ms // 1_000, calendar.zone)
