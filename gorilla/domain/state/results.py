@@ -5,7 +5,7 @@ value is in memory only once (docs/adr/0028-what-holds-leave-behind.md).
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from msgspec.structs import replace
@@ -87,6 +87,12 @@ class RunHistory(ReplicatedStruct, frozen=True):
     shortest_periods_s: tuple[int, ...] = ()
     """For each form of run label (date, local time, UTC time), the shortest period that a request
     has declared."""
+
+    @property
+    def holder(self) -> str:
+        """The holder of the latest scheduled start, or else of the latest run; empty if none."""
+        latest = self.schedules or ((self.last,) if self.last else self.done or self.undone)
+        return latest[-1].holder if latest else ""
 
     def find_successful_run(self, label: str, period_s: int = 0) -> JobRun | None:
         """Return the successful run for ``label``; a day and a week may have the same label.
@@ -185,9 +191,16 @@ class WorkResultStore:
         checkpoints: Iterable[Checkpoint],
         runs: Collection[RunHistory],
         work: Iterable[RunInProgress],
+        count_job: Callable[[str, int], None],
     ) -> None:
-        """Index ``checkpoints`` and ``runs``, which must be sorted by lock."""
+        """Index ``checkpoints`` and ``runs``, which must be sorted by lock.
+
+        ``count_job`` is called with a holder and 1 or -1 when it gains or loses a record of runs.
+        """
         self._bounds = bounds
+        self._count_job = count_job
+        for one in runs:
+            count_job(one.holder, 1)
         self.checkpoints = PerLockMap(checkpoints)
         self.checkpoint_bytes = sum(len(one.value) for one in self.checkpoints.items.values())
         self.runs = PerLockMap(runs)
@@ -243,6 +256,9 @@ class WorkResultStore:
 
     def set_runs(self, lock: str, runs: RunHistory | None) -> None:
         """Set the runs of ``lock``, or remove them (None)."""
+        for record, delta in ((runs, 1), (self.runs.items.get(lock), -1)):
+            if record is not None:
+                self._count_job(record.holder, delta)
         if self.failed_run(lock) is not None:
             self.failed.remove(lock)
         if runs is None:

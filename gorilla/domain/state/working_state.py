@@ -59,6 +59,8 @@ class UsageKind(StrEnum):
     WAITS = "waits"
     SESSIONS = "sessions"
     CHECKPOINTS = "checkpoints"
+    JOBS = "jobs"
+    """The locks with recorded runs or schedules, by ``RunHistory.holder``."""
 
 
 class IdentityUsage:
@@ -79,6 +81,10 @@ class IdentityUsage:
             self._counts[key] = count
         else:
             del self._counts[key]
+
+    def adjust_job_count(self, holder: str, delta: int) -> None:
+        if HOLDER_PART_SEPARATOR in holder:
+            self.adjust_count(UsageKind.JOBS, holder, delta)
 
 
 class OverdueExpirer(Protocol):
@@ -113,7 +119,9 @@ class WorkingState:
         self.sessions = SessionStore(frozen.sessions)
         self.policies = PolicyIndex(frozen.policies)
         self.access = AccessTokens(frozen.access)
-        self.results = WorkResultStore(bounds, frozen.checkpoints, frozen.runs, frozen.work)
+        self.results = WorkResultStore(
+            bounds, frozen.checkpoints, frozen.runs, frozen.work, self.usage.adjust_job_count
+        )
         self.keys = IdempotencyKeyStore(bounds, frozen.keys)
         self.keys.set_cluster_version(self.cluster_version)
         self.gaps = ActiveGaps(frozen.cooling, frozen.gap_changes)

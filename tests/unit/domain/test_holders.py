@@ -42,6 +42,7 @@ def counts(table: LockTable) -> Counter:
             UsageKind.WAITS: len(table.waiters),
             UsageKind.SESSIONS: table.session_count,
             UsageKind.CHECKPOINTS: len(table.results.checkpoints.items),
+            UsageKind.JOBS: sum(bool(one.holder) for one in table.results.runs.items.values()),
         }
     )
 
