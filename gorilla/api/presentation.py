@@ -127,6 +127,13 @@ def with_run_once_label(body: LockBody, table: TableReader) -> LockBody:
         and failed.schedule_or_period == work.period_s
     ):
         body = replace(body, failed_run=run_body(failed))
+    runs = table.results.runs.items.get(body.resource) if work.due_wall_ms else None
+    if runs is not None and runs.may_have_dropped(work.label, work.due_wall_ms):
+        warning = (
+            f"The due time {work.label!r} is older than the runs that the cluster retains, so its "
+            "work may have been done already."
+        )
+        body = replace(body, schedule_warning=warning)
     return replace(
         body,
         once_for=work.label or UNSET,

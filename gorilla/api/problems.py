@@ -10,8 +10,10 @@ from gorilla.domain.commands import SHARED
 from gorilla.domain.events import WaitEndReason, WaitLink
 from gorilla.domain.outcomes import (
     AlreadyDone,
+    AttemptsExhausted,
     CoolingDown,
     Deadlock,
+    FinishedRun,
     Held,
     HoldMismatch,
     InLockDelay,
@@ -21,9 +23,11 @@ from gorilla.domain.outcomes import (
     MismatchKind,
     NotFound,
     NotHolder,
+    Overdue,
     PolicyRefused,
     PolicyRule,
     ReservedForWaiter,
+    RunEndStatus,
     SessionNotFound,
     StaleCheckpoint,
     Superseded,
@@ -49,10 +53,12 @@ from gorilla.service.errors import (
 from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import SECRET_CHARS
 from gorilla.service.snapshots.archive import StoreOutcomeUnknownError
-from gorilla.text.quantities import format_duration
+from gorilla.text.quantities import format_count, format_duration
+from gorilla.text.shell import shell_join
 from gorilla.wire.bodies import HolderBody
 from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody
 from gorilla.wire.problems import ProblemCode, ProblemError
+from gorilla.wire.schedules import ATTEMPTS_MAX
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 log = logging.getLogger("gorilla.api.problem_answers")  # log lines have always had this name
@@ -369,6 +375,45 @@ def _run_already_done_problem(outcome: AlreadyDone) -> ProblemError:
         f"{done.owner!r} has done {outcome.lock!r} for {done.label!r}, at {done.at} UTC.",
         extra={"resource": outcome.lock, "done": done},
     )
+
+
+@refusal_problem.register
+def _overdue_problem(outcome: Overdue) -> ProblemError:
+    detail = (
+        f"The start of {outcome.lock!r} for {outcome.label!r} is skipped, because the next due "
+        f"time came at {format_timestamp(outcome.next_due_wall_ms)} UTC."
+    )
+    running = " Another start for the same due time is still running." if outcome.is_running else ""
+    return ProblemError(ProblemCode.OVERDUE, detail + running, extra={"resource": outcome.lock})
+
+
+@refusal_problem.register
+def _attempts_exhausted_problem(outcome: AttemptsExhausted) -> ProblemError:
+    lock, label, allowed = outcome.lock, outcome.label, outcome.attempts + 1
+    forget = shell_join("gorilla", "label", "forget", *["--"] * lock.startswith("-"), lock, label)
+    if outcome.last is None:
+        cause = "is older than the runs that the cluster retains, so it may have run already"
+    else:
+        used = format_count(outcome.attempts, "attempt")
+        cause = f"has used its {used}; the last one {_describe_attempt(outcome.last)}"
+    # Forgetting a label does not bring back the runs that were dropped.
+    is_raised = outcome.last is None and allowed <= ATTEMPTS_MAX
+    remedy = f"start it with --attempts {allowed}." if is_raised else f"start it after: {forget}"
+    detail = f"The run of {lock!r} for {label!r} {cause}. To run it once more, {remedy}"
+    return ProblemError(ProblemCode.ATTEMPTS_EXHAUSTED, detail, extra={"resource": lock})
+
+
+def _describe_attempt(run: FinishedRun) -> str:
+    body = run_body(run)
+    if run.end is RunEndStatus.LOST:
+        end = "lost its lock"
+    elif run.end is RunEndStatus.UNKNOWN:
+        end = "ended without an outcome"
+    elif run.signal or run.exit_code is not None:
+        end = f"failed with {run.signal or f'exit code {run.exit_code}'}"
+    else:
+        end = "failed"
+    return f"by {body.owner!r} {end} at {body.at} UTC"
 
 
 @refusal_problem.register

@@ -10,6 +10,7 @@ from gorilla.api.calls import ApiCall
 from gorilla.api.parameters import RequestParameter, choice_parameter, flag_parameter
 from gorilla.api.router import parse_query
 from gorilla.domain.commands import WorkOutcome
+from gorilla.service.locks.service import UnstartedWork
 from gorilla.wire.fields import QueryParser, ValidationErrors
 from gorilla.wire.problems import ProblemError
 from gorilla.wire.results import (
@@ -49,6 +50,21 @@ OUTCOME_PARAMETERS: Final = (
     FAILED_FLAG_PARAMETER,
 )
 
+_STARTED_PARAMETER: Final = RequestParameter(
+    "started",
+    "false: the work never began, so this run does not count for the attempts of its schedule. It "
+    "is recorded from cluster version 5 on.",
+    # Earlier releases ignore this name, so no value may make a release fail.
+    lambda text: text != "false",
+    {"type": "string", "examples": ["false"]},
+    default=True,
+)
+
+RELEASE_PARAMETERS: Final = (*OUTCOME_PARAMETERS, _STARTED_PARAMETER)
+
+WorkReport = WorkOutcome | UnstartedWork | None
+"""What a release says about the work under the lock."""
+
 _NAMES_BY_LOWERCASE: Final = {one.name.lower(): one.name for one in OUTCOME_PARAMETERS}
 _CANONICAL_NAMES: Final = frozenset(_NAMES_BY_LOWERCASE.values())
 
@@ -62,7 +78,7 @@ async def parse_outcome(call: ApiCall) -> WorkOutcome | None:
     )
 
 
-async def parse_outcome_leniently(call: ApiCall) -> WorkOutcome | None:
+async def parse_outcome_leniently(call: ApiCall) -> WorkReport:
     """Parse a release's reported outcome, also accepting it in the body or under alias names.
 
     Returns None if no outcome is reported. A release accepts unknown parameters and any body, so an
@@ -72,13 +88,15 @@ async def parse_outcome_leniently(call: ApiCall) -> WorkOutcome | None:
     if not call.query_text and call.buffered_body == b"":
         return None
     given = parse_query(call.query_text)
+    has_started = all(map(_STARTED_PARAMETER.rule, given.pop(_STARTED_PARAMETER.name, ())))
     if call.buffered_body != b"" or not given.keys() <= _CANONICAL_NAMES:
         others = [*given.items(), *(await _read_body_as_query(call)).items()]
         given = _find_outcome_aliases(others, given) | given
     query = QueryParser(given, call.errors)
-    return _combine_outcome(
+    ending = _combine_outcome(
         *[query.optional(one.name, one.rule, one.default) for one in OUTCOME_PARAMETERS]
     )
+    return ending if has_started else UnstartedWork(ending)
 
 
 def _find_outcome_aliases(

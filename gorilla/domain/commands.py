@@ -15,6 +15,7 @@ from gorilla.domain.access import (
     RevokeAccessToken,
     RotateAccessToken,
 )
+from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.structs import (
     DurationMs,
     Holder,
@@ -172,7 +173,7 @@ class AcquireV4(AcquireV3, frozen=True, tag=60, gc=False):
 
     @override
     def find_inconsistency(self) -> str | None:
-        if self.due is not None and not self.once_for.endswith(f"[{self.due.expression}]"):
+        if self.due is not None and parse_label_expression(self.once_for) != self.due.expression:
             return "the label must name the schedule"
         return super().find_inconsistency()
 
@@ -182,9 +183,9 @@ class StartTerms(ReplicatedStruct, frozen=True):
 
     is_off_schedule: bool = False
     """Whether to record the start as far from its due time."""
-    overdue_wall_ms: int = 0
+    overdue_wall_ms: Annotated[int, InclusiveBounds(0)] = 0
     """The wall time from which the request is refused and its wait ends, or 0 for never."""
-    attempts: int = 0
+    attempts: Annotated[int, InclusiveBounds(0)] = 0
     """How many runs of one due time may start, or 0 if the request states no limit."""
 
 
@@ -437,6 +438,17 @@ class ReleaseWithOutcome(ReplicatedStruct, frozen=True, tag=41):
     ending: WorkOutcome
 
 
+class ReleaseUnstarted(ReplicatedStruct, frozen=True, tag=63):
+    """Release a lease under which no work began, so that its run does not count as an attempt."""
+
+    feature_level: ClassVar[int] = 5
+
+    lock: LockNameOrEmpty
+    """The lock to release, or empty for all locks that were granted together under ``secret``."""
+    secret: Secret
+    ending: WorkOutcome | None = None
+
+
 class SaveCheckpoint(ReplicatedStruct, frozen=True, tag=42):
     """Replace the checkpoint of ``lock``, if ``secret`` belongs to its exclusive lease."""
 
@@ -509,6 +521,7 @@ UnkeyedCommand = (
     | LiftGap
     | EndHoldOff
     | ReleaseWithOutcome
+    | ReleaseUnstarted
     | SaveCheckpoint
     | DeleteCheckpoint
     | ForgetRuns
@@ -547,7 +560,7 @@ class EntryStamp(ReplicatedStruct, frozen=True):
     term: int
     now_ms: int
     wall_ms: int
-    """Milliseconds since 1970 (UTC) on the leader's wall clock; no decision depends on it."""
+    """Milliseconds since 1970 (UTC) on the leader's wall clock; no lease depends on it."""
 
 
 class Batch(ReplicatedStruct, frozen=True, gc=True):

@@ -44,12 +44,13 @@ class WaitEndReason(StrEnum):
     UNCLAIMED = "unclaimed"
     """The waiter's turn came, but its node did not claim the lock in time."""
     REPLACED = "replaced"
-    """A newer request of the same owner replaced the wait."""
+    """A newer request of the same owner replaced the wait, or the waiter queued again behind an
+    earlier due time of its job."""
     SESSION_ENDED = "session_ended"
     """The waiter's session was closed or expired."""
     REFUSED = "refused"
-    """The waiter's turn came, but a policy or a limit refused the grant. Below cluster version 4,
-    also used instead of ``ALREADY_DONE``."""
+    """The waiter's turn came, but a policy, a limit or the terms of a job refused the grant. Below
+    cluster version 4, also used instead of ``ALREADY_DONE``."""
     ALREADY_DONE = "already_done"
     """Another holder has completed the work for the same label."""
     GOT_ANOTHER = "got_another"

@@ -162,6 +162,17 @@ UNSUCCESSFUL_RUNS_MAX: Final = 20
 SCHEDULES_PER_LOCK_MAX: Final = 16
 """Maximum schedules of one lock; a new schedule replaces the least recently started."""
 
+OFF_SCHEDULE_STARTS_MAX: Final = 8
+"""Maximum number of starts far from their due times that a schedule remembers."""
+
+ORDERED_WAITERS_MAX: Final = 256
+"""Number of waiters, from the front of a queue, among which a job's earliest due time goes
+first."""
+
+PAUSE_AFTER_HOLD_OFF_MS: Final = 8_000
+"""How long after a hold-off the waiting starts of a job are collected. Clients retry at least every
+5 s, and a long poll queues for at least 9 s."""
+
 LABELLED_LOCKS_MAX: Final = 20_000
 """Maximum number of locks with recorded run-once labels; at the limit, a labelled grant of any
 other lock is refused."""

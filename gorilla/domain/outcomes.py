@@ -335,6 +335,26 @@ class AlreadyDone(ReplicatedStruct, frozen=True, tag=42):
     run: FinishedRun
 
 
+class Overdue(ReplicatedStruct, frozen=True, tag=81):
+    """Refused: the due time after that of ``label`` has come."""
+
+    lock: str
+    label: str
+    next_due_wall_ms: int
+    is_running: bool
+    """Whether another holder is running the work of ``label``."""
+
+
+class AttemptsExhausted(ReplicatedStruct, frozen=True, tag=82):
+    """Refused: ``attempts`` runs for ``label`` may have started, and no more are allowed."""
+
+    lock: str
+    label: str
+    attempts: int
+    last: FinishedRun | None
+    """The last attempt, or None if the lock no longer retains all runs of that time."""
+
+
 UnreplayedOutcome = (
     Granted
     | Renewed
@@ -369,6 +389,8 @@ UnreplayedOutcome = (
     | CheckpointStored
     | StaleCheckpoint
     | AlreadyDone
+    | Overdue
+    | AttemptsExhausted
 )
 
 
@@ -394,3 +416,9 @@ class WaiterNotification(msgspec.Struct, frozen=True, array_like=True, gc=False)
     left: WaitEndReason | None
     """Why the wait ended, or None if the waiter's turn has come and the node must claim the
     lock."""
+
+
+class WaitRefused(WaiterNotification, frozen=True, gc=False):
+    """The notification of a wait that ended with a refusal of the job's start."""
+
+    refusal: Overdue | AttemptsExhausted

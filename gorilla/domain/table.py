@@ -41,6 +41,7 @@ from gorilla.domain.commands import (
     Release,
     ReleaseAfterFailure,
     ReleaseAll,
+    ReleaseUnstarted,
     ReleaseWithOutcome,
     Renew,
     RenewAll,
@@ -592,7 +593,7 @@ class LockTable(TableReader):
                 return gaps.lift_gap(state, command)
             case EndHoldOff():
                 return hold_off.end_hold_off(state)
-            case ReleaseWithOutcome():
+            case ReleaseWithOutcome() | ReleaseUnstarted():
                 return results.finish_run(state, command)
             case SaveCheckpoint():
                 return results.save_checkpoint(state, command)

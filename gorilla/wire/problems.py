@@ -34,6 +34,8 @@ class ProblemCode(StrEnum):
     WAIT_REPLACED = "wait_replaced"
     COOLING_DOWN = "cooling_down"
     ALREADY_DONE = "already_done"
+    OVERDUE = "overdue"
+    ATTEMPTS_EXHAUSTED = "attempts_exhausted"
     CHECKPOINT_OUTDATED = "checkpoint_outdated"
     POLICY_REFUSED = "policy_refused"
     CHANGE_REFUSED = "change_refused"
@@ -140,6 +142,12 @@ PROBLEMS: Final[dict[ProblemCode, ProblemKind]] = {
     ),
     ProblemCode.ALREADY_DONE: ProblemKind(
         409, "Already done", "A hold for this label was released with outcome succeeded."
+    ),
+    ProblemCode.OVERDUE: ProblemKind(
+        409, "Overdue", "The schedule's next due time has come, so this start is skipped."
+    ),
+    ProblemCode.ATTEMPTS_EXHAUSTED: ProblemKind(
+        409, "Attempts exhausted", "This due time has used all of its attempts, without a success."
     ),
     ProblemCode.CHECKPOINT_OUTDATED: ProblemKind(
         409,

@@ -60,6 +60,7 @@ SEEDS = {
     "numbered_upgrade": 4,
     "nightly": 4,
     "nightly5": 2,
+    "mailing": 4,
     "watching": 3,
     "watching5": 1,
     "recording": 4,

@@ -13,9 +13,8 @@ from gorilla.api.declaration import (
 )
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.presentation import group_body
-from gorilla.api.run_outcomes import OUTCOME_PARAMETERS, parse_outcome_leniently
+from gorilla.api.run_outcomes import RELEASE_PARAMETERS, WorkReport, parse_outcome_leniently
 from gorilla.domain.access import Right
-from gorilla.domain.commands import WorkOutcome
 from gorilla.domain.outcomes import NotFound, ReleasedAll, RenewedAll
 from gorilla.service.access.rights import UNRESTRICTED_CALLER, Caller
 from gorilla.service.replication.submission import IdempotencyKey
@@ -88,7 +87,7 @@ class GroupRoutes(RouteGroup):
         _GROUP_PATH,
         "releaseGroup",
         _HOLDER_PERMISSION,
-        query=OUTCOME_PARAMETERS,
+        query=RELEASE_PARAMETERS,
         strict_query=False,
         problems=(Code.LOCK_NOT_FOUND, *WRITE_PROBLEMS),
     )
@@ -97,7 +96,7 @@ class GroupRoutes(RouteGroup):
         call: ApiCall,
         group: str,
         key: IdempotencyKey | None,
-        work_outcome: Annotated[WorkOutcome | None, ArgumentReader(parse_outcome_leniently)],
+        work_outcome: Annotated[WorkReport, ArgumentReader(parse_outcome_leniently)],
     ) -> None:
         """Release several locks at once.
 

@@ -50,10 +50,10 @@ from gorilla.api.presentation import (
 )
 from gorilla.api.problems import refusal_problem, token_refusal_problem
 from gorilla.api.routes.groups import GROUP_LINKS
-from gorilla.api.run_outcomes import OUTCOME_PARAMETERS, parse_outcome_leniently
+from gorilla.api.run_outcomes import RELEASE_PARAMETERS, WorkReport, parse_outcome_leniently
 from gorilla.domain import holders
 from gorilla.domain.access import Right
-from gorilla.domain.commands import SHARED, WorkOutcome
+from gorilla.domain.commands import SHARED
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.explanations import Explanation, filter_visible_links
 from gorilla.domain.outcomes import (
@@ -112,6 +112,8 @@ _ACQUIRE_PROBLEMS: Final = (
     Code.WAIT_TIMEOUT,
     Code.WAIT_REPLACED,
     Code.ALREADY_DONE,
+    Code.OVERDUE,
+    Code.ATTEMPTS_EXHAUSTED,
     Code.COOLING_DOWN,
     Code.POLICY_REFUSED,
     Code.SESSION_NOT_FOUND,
@@ -337,7 +339,7 @@ class LockRoutes(RouteGroup):
         _LEASE_PATH,
         "releaseLock",
         _HOLDER_PERMISSION,
-        query=OUTCOME_PARAMETERS,
+        query=RELEASE_PARAMETERS,
         strict_query=False,
         in_batch=True,
         problems=(Code.LOCK_NOT_FOUND, *WRITE_PROBLEMS),
@@ -349,7 +351,7 @@ class LockRoutes(RouteGroup):
         resource: str,
         token: str,
         key: IdempotencyKey | None,
-        work_outcome: Annotated[WorkOutcome | None, ArgumentReader(parse_outcome_leniently)],
+        work_outcome: Annotated[WorkReport, ArgumentReader(parse_outcome_leniently)],
     ) -> None:
         """Release a lock.
 
@@ -643,7 +645,8 @@ class LockRoutes(RouteGroup):
 
 
 def _with_schedule_warning(body: LockBody, parsed: ParsedAcquire) -> LockBody:
-    return msgspec.structs.replace(body, schedule_warning=parsed.schedule_warning or UNSET)
+    warning = f"{body.schedule_warning or ''} {parsed.schedule_warning}".strip()
+    return msgspec.structs.replace(body, schedule_warning=warning or UNSET)
 
 
 def _repeated_grant_flag(granted: Granted | GrantedAll, parsed: ParsedAcquire) -> bool | UnsetType:

@@ -53,7 +53,7 @@ from gorilla.domain.outcomes import (
     WaitAlreadyEnded,
     WaiterNotification,
 )
-from gorilla.domain.rules import results
+from gorilla.domain.rules import results, schedules
 from gorilla.domain.rules.held_locks import (
     extend_lease,
     extend_to_session,
@@ -146,26 +146,20 @@ def _apply_acquire_command(
         if request.is_any:
             request = replace(request, locks=_eligible_any_of_locks(state, request))
         if isinstance(command, AcquireV4):
-            request = _record_job_start(state, command, request)
+            request = schedules.with_job_fields(state, command, request)
+            if request.once_for and not policy_refusal(state, request):
+                schedules.record_start(state, command, request)
     outcome = (
         policy_refusal(state, request)
         or (request.once_for and results.already_done_refusal(state, request))
         or _regrant_own_leases(state, request)
+        or (request.once_for and schedules.start_refusal(state, request))
         or _find_slot_mismatch(state, request)
         or _grant_or_queue(state, request, may_wait=wait_ms > 0)
     )
     if len(request.locks) < len(locks) and isinstance(outcome, Held):
         return replace(outcome, lock=outcome.lock or request.locks[0])
     return outcome
-
-
-def _record_job_start(state: WorkingState, command: AcquireV4, request: Waiter) -> Waiter:
-    """Return the request with the job's period or due time added, and record the job's start."""
-    due_wall_ms = 0 if command.due is None else command.due.wall_ms
-    request = replace(request, period_s=command.period_s, due_wall_ms=due_wall_ms)
-    if request.once_for and not policy_refusal(state, request):
-        results.record_job_schedule(state, request, command.due)
-    return request
 
 
 def _verified_outer_holds(state: WorkingState, command: AcquireV3) -> tuple[tuple[str, int], ...]:
@@ -532,6 +526,9 @@ def claim_turn(state: WorkingState, command: ClaimTurn) -> UnreplayedOutcome:
         for lock in waiter.locks if waiter.turn_at else ():
             state.mark_for_wake(lock)
         return Queued(waiter.ticket, queue_position(state, waiter))
+    if waiter.once_for and (refused := schedules.start_refusal(state, waiter)) is not None:
+        state.end_wait(waiter, WaitEndReason.REFUSED, refused)
+        return refused
     chosen = replace(waiter, locks=(waiter.turn_at,)) if waiter.turn_at else waiter
     refusal = policy_refusal(state, chosen) or capacity_refusal(state, chosen)
     if refusal is not None:
@@ -541,6 +538,8 @@ def claim_turn(state: WorkingState, command: ClaimTurn) -> UnreplayedOutcome:
             WaitAlreadyEnded() if waiter.turn_at and isinstance(refusal, PolicyRefused) else refusal
         )
     state.dequeue(waiter)
+    if waiter.due_wall_ms and _should_give_way(state, waiter):
+        return _queue_again(state, waiter)
     for lock in waiter.locks:
         if not waiter.competes_for(lock):
             fields = (*state.next_event_fields(lock, waiter.holder), waiter.ticket)
@@ -550,6 +549,28 @@ def claim_turn(state: WorkingState, command: ClaimTurn) -> UnreplayedOutcome:
     outcome = grant(state, chosen)
     if waiter.key:
         state.keys.finish_wait(waiter.key, waiter.fingerprint, waiter.ticket, outcome, state.now_ms)
+    return outcome
+
+
+def _should_give_way(state: WorkingState, waiter: Waiter) -> bool:
+    """Return whether a scheduled job, just dequeued, lets an earlier due time run first.
+
+    It does not if its wait is over, or if others wait for it: queueing again could close a cycle.
+    """
+    return (
+        waiter.until_ms > state.now_ms
+        and schedules.is_earlier_due_time_waiting(state, waiter)
+        and not state.is_waited_for(waiter.party)
+        and not _is_outer_hold_contended(state, waiter)
+    )
+
+
+def _queue_again(state: WorkingState, waiter: Waiter) -> UnreplayedOutcome:
+    """Continue a wait at the end of its queues, so that no other waiter is overtaken."""
+    state.record_wait_end(waiter, WaitEndReason.REPLACED)
+    outcome = _queue_request(state, replace(waiter, claim_by_ms=0))
+    if waiter.key and isinstance(outcome, Queued):
+        state.keys.move_wait(waiter.key, waiter.fingerprint, waiter.ticket, outcome, state.now_ms)
     return outcome
 
 

@@ -26,7 +26,7 @@ from gorilla.domain.commands import (
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Session
-from gorilla.domain.rules import gaps, results
+from gorilla.domain.rules import gaps, results, schedules
 from gorilla.domain.state import timers
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
@@ -109,7 +109,7 @@ def _end_next_timer(state: WorkingState) -> int:
     if not state.reserve_wait_removal(waiter):
         state.timers.set(key, waiter.due_ms)
         return 0
-    state.end_wait(waiter, _wait_end_reason(state, waiter))
+    _end_due_wait(state, waiter)
     return 1
 
 
@@ -128,6 +128,12 @@ def _end_next_lock_delay(state: WorkingState) -> bool:
     if lock is not None:
         state.end_lock_delay(lock)
     return lock is not None
+
+
+def _end_due_wait(state: WorkingState, waiter: Waiter) -> None:
+    why = _wait_end_reason(state, waiter)
+    may_be_refused = waiter.once_for and why is WaitEndReason.TIMEOUT
+    state.end_wait(waiter, why, schedules.start_refusal(state, waiter) if may_be_refused else None)
 
 
 def _wait_end_reason(state: WorkingState, waiter: Waiter) -> WaitEndReason:
@@ -206,7 +212,7 @@ class _OverdueExpirer:
         queue = state.waiters.queue(lock)
         for waiter in [queue[ticket] for ticket in sorted(queue.keys() - self._examined)]:
             if waiter.due_ms <= state.now_ms and state.reserve_wait_removal(waiter):
-                state.end_wait(waiter, _wait_end_reason(state, waiter))
+                _end_due_wait(state, waiter)
             else:
                 sessions.add(waiter.session)
         if state.cluster_version >= BOUNDED_DEQUEUES_LEVEL:

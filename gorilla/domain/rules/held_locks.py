@@ -29,6 +29,7 @@ from gorilla.domain.outcomes import (
     ReleaseRequested,
     Renewed,
     RenewedAll,
+    RunEndStatus,
     TtlTooShort,
     UnreplayedOutcome,
 )
@@ -75,7 +76,10 @@ def undo_grant(state: WorkingState, command: UndoGrant) -> UnreplayedOutcome:
         leases = [] if lease is None else [lease]
     else:
         leases = state.group_leases(command.secret)
-    return _release_leases(state, [lease for lease in leases if not lease.is_known])
+    unknown = [lease for lease in leases if not lease.is_known]
+    for lease in unknown:
+        state.record_run_end(lease, RunEndStatus.UNKNOWN, has_started=False)
+    return _release_leases(state, unknown)
 
 
 def _release_leases(state: WorkingState, leases: list[Lease]) -> UnreplayedOutcome:

@@ -5,11 +5,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.domain import limits
 from gorilla.domain.commands import (
     DeleteCheckpoint,
-    DueTime,
     ForgetRuns,
+    ReleaseUnstarted,
     ReleaseWithOutcome,
     RetireJob,
     SaveCheckpoint,
@@ -46,7 +45,6 @@ from gorilla.domain.state.results import (
     RunInProgress,
     Schedule,
     WorkResultStore,
-    parse_label_expression,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.state.working_state import UsageKind, WorkingState
@@ -125,7 +123,9 @@ def _set_checkpoint(state: WorkingState, lock: str, new: Checkpoint | None) -> C
 # Outcomes
 
 
-def finish_run(state: WorkingState, command: ReleaseWithOutcome) -> UnreplayedOutcome:
+def finish_run(
+    state: WorkingState, command: ReleaseWithOutcome | ReleaseUnstarted
+) -> UnreplayedOutcome:
     """Release a lease, or the rest of a group, with the outcome of its work."""
     if command.lock:
         lease = state.records.find_lease(command.lock, command.secret)
@@ -134,19 +134,25 @@ def finish_run(state: WorkingState, command: ReleaseWithOutcome) -> UnreplayedOu
         leases = state.group_leases(command.secret)
     if not leases:
         return NotFound()
+    has_started = isinstance(command, ReleaseWithOutcome)
     for lease in leases:
-        _release_with_outcome(state, lease, command.ending)
+        _release_with_outcome(state, lease, command.ending, has_started=has_started)
     tokens = tuple(lease.fencing_token for lease in leases)
     return Released(*tokens) if command.lock else ReleasedAll(tokens)
 
 
-def _release_with_outcome(state: WorkingState, lease: Lease, ending: WorkOutcome | None) -> None:
+def _release_with_outcome(
+    state: WorkingState, lease: Lease, ending: WorkOutcome | None, *, has_started: bool = True
+) -> None:
     state.end_lease(lease)
     if ending is None:
+        state.record_run_end(lease, RunEndStatus.UNKNOWN, has_started=has_started)
         state.record_lease_end(lease, expired=False)
         return
     end = RunEndStatus.SUCCEEDED if ending.succeeded else RunEndStatus.FAILED
-    label = state.record_run_end(lease, end, ending.exit_code, ending.signal)
+    label = state.record_run_end(
+        lease, end, ending.exit_code, ending.signal, has_started=has_started
+    )
     fields = (*state.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
     held_ms = state.now_ms - lease.granted_ms
     state.record(
@@ -185,38 +191,11 @@ def labelled_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
     return request.locks[:1] if state.cluster_version >= JOBS_LEVEL else request.locks
 
 
-def record_job_schedule(state: WorkingState, request: Waiter, due: DueTime | None) -> None:
-    """Record the period or the schedule of a request, whether or not it gets the lock."""
-    if not (request.period_s or due) or label_capacity_refusal(state, request):
-        return
-    runs = state.results.renew_retention(request.locks[0], state.now_ms)
-    if due is not None:
-        runs = replace(runs, schedules=schedules_after_start(runs, due, request.holder))
-    state.results.set_runs(runs.lock, with_recorded_period(runs, request.period_s))
-
-
 def with_recorded_period(runs: RunHistory, period_s: int) -> RunHistory:
     longest_first = sorted({period_s, *runs.shortest_periods_s} - {0}, reverse=True)
     # A label has one of three forms, depending on the period: a date, a local time, or a UTC time.
     by_form = {(one >= _DAY_S, one > _HOUR_S): one for one in longest_first}
     return replace(runs, shortest_periods_s=tuple(by_form.values()))
-
-
-def schedules_after_start(runs: RunHistory, due: DueTime, holder: str) -> tuple[Schedule, ...]:
-    """Return a lock's schedules updated for a job's start, least recently started first."""
-    start = (due.started_wall_ms, due.wall_ms)
-    first, others = start, []
-    for known in runs.schedules:
-        if known.expression != due.expression:
-            others.append(known)
-        elif due.started_wall_ms < known.last_start_wall_ms:
-            return runs.schedules  # a rerun of an earlier start changes no setting
-        # A schedule that returns after being replaced counts as new, and replaces its successor.
-        elif known.last_due_wall_ms >= due.previous_wall_ms or not runs.successors_of(known):
-            first = (known.first_start_wall_ms, known.first_due_wall_ms)
-    others.sort(key=lambda one: one.last_start_wall_ms)
-    started = Schedule(due.expression, due.zone, due.grace_ms, holder, *first, *start)
-    return (*others, started)[-limits.SCHEDULES_PER_LOCK_MAX :]
 
 
 def already_done_refusal(state: WorkingState, request: Waiter) -> AlreadyDone | None:
@@ -228,9 +207,7 @@ def already_done_refusal(state: WorkingState, request: Waiter) -> AlreadyDone | 
                 request.once_for, request.period_s
             )
             if found is None and run is not None:
-                found = AlreadyDone(
-                    lock, FinishedRun(*(getattr(run, x) for x in FinishedRun.__struct_fields__))
-                )
+                found = AlreadyDone(lock, run.as_finished_run())
     return found
 
 
@@ -258,9 +235,8 @@ def begin_run(state: WorkingState, lock: str, request: Waiter) -> None:
 
 def schedule_settings(state: WorkingState, lock: str, request: Waiter) -> tuple[str, int]:
     """Return the time zone and grace period of the request's schedule; empty if it has none."""
-    expression = parse_label_expression(request.once_for) if request.due_wall_ms else None
-    own = (x for x in state.results.runs.items[lock].schedules if x.expression == expression)
-    return next(((one.zone, one.grace_ms) for one in own), ("", 0))
+    schedule = state.results.runs.items[lock].find_schedule(request.once_for)
+    return (schedule.zone, schedule.grace_ms) if schedule and request.due_wall_ms else ("", 0)
 
 
 def forget_runs(state: WorkingState, command: ForgetRuns) -> UnreplayedOutcome:
@@ -299,7 +275,10 @@ def remove_runs(results: WorkResultStore, command: ForgetRuns) -> list[FinishedR
     )
     if not command.label:
         # Otherwise, all earlier due times would count as missed runs.
-        restarted = (replace(one, first_due_wall_ms=one.last_due_wall_ms) for one in rest.schedules)
+        restarted = (
+            replace(one, first_due_wall_ms=one.last_due_wall_ms, dropped_due_wall_ms=0)
+            for one in rest.schedules
+        )
         rest = replace(rest, schedules=tuple(restarted))
     is_needed = rest.done or rest.last or rest.undone or rest.schedules or results.label_of(lock)
     results.set_runs(lock, rest if is_needed else None)

@@ -298,6 +298,15 @@ class IdempotencyKeyStore:
         if may_store:
             self.store(key, fingerprint, outcome, now_ms, slot, number)
 
+    def move_wait(
+        self, key: str, fingerprint: bytes, ticket: int, queued: Queued, now_ms: int
+    ) -> None:
+        """Record that the wait with ``ticket`` continues under the ticket of ``queued``."""
+        slot, number, record = self.find_slot(key, fingerprint, now_ms)
+        record = record if slot else self._records.get(key)
+        if record is not None and _is_waiting(record, key, ticket):
+            self.store(key, fingerprint, queued, now_ms, slot, number, record.size)
+
     def forget_wait(self, key: str, fingerprint: bytes, ticket: int, now_ms: int) -> None:
         """Let ``key`` be executed again if it belongs to the wait of ``ticket``, which failed."""
         slot, number, record = self.find_slot(key, fingerprint, now_ms)

@@ -10,11 +10,16 @@ from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
+from gorilla.domain.labels import (
+    parse_label_expression as parse_label_expression,  # noqa: PLC0414  exported
+    scheduled_label as scheduled_label,  # noqa: PLC0414  exported
+)
 from gorilla.domain.limits import UNSUCCESSFUL_RUNS_MAX, Bounds
 from gorilla.domain.outcomes import FinishedRun, RunEndStatus
 from gorilla.domain.state.leases import SortedNames
 from gorilla.domain.state.timers import Timers
 from gorilla.domain.structs import ReplicatedStruct
+from gorilla.domain.versions import JOBS_LEVEL, START_TERMS_LEVEL
 
 
 class Checkpoint(ReplicatedStruct, frozen=True):
@@ -28,22 +33,19 @@ class Checkpoint(ReplicatedStruct, frozen=True):
     """The label of the hold that saved the checkpoint, from cluster version 4 on."""
 
 
-def scheduled_label(due: str, expression: str) -> str:
-    """Return the run label for a due time; the cron expression makes it unique per schedule."""
-    return f"{due} [{expression}]"
-
-
-def parse_label_expression(label: str) -> str:
-    """Return the cron expression in a label made by :func:`scheduled_label`."""
-    return label.partition(" [")[2][:-1]
-
-
 class JobRun(FinishedRun, frozen=True, gc=False):
     """A run with the fields of cluster version 4; a subclass, so outcomes are encoded as before."""
 
     held_ms: int | None = None
     period_s: int = 0
     due_wall_ms: int = 0
+    attempts: int | None = None
+    """For an unsuccessful scheduled run from cluster version 5 on: how many runs of its due time,
+    up to this one, may have started."""
+
+    def as_finished_run(self) -> FinishedRun:
+        """Return the fields that an outcome has."""
+        return FinishedRun(*(getattr(self, name) for name in FinishedRun.__struct_fields__))
 
     @property
     def schedule_or_period(self) -> str | int:
@@ -69,6 +71,8 @@ class Schedule(ReplicatedStruct, frozen=True):
     other closely, as those of several machines do, count as one."""
     attempts: int = 0
     """How many runs of one due time may start, or 0 for no limit."""
+    dropped_due_wall_ms: int = 0
+    """The latest due time whose run was dropped to make room for others, or 0 if none was."""
 
 
 class RunHistory(ReplicatedStruct, frozen=True):
@@ -105,6 +109,24 @@ class RunHistory(ReplicatedStruct, frozen=True):
             if run.label == label and (not period_s or run.period_s in counted):
                 return run
         return None
+
+    def find_schedule(self, label: str) -> Schedule | None:
+        """Return the schedule that the label of a due time names."""
+        expression = parse_label_expression(label)
+        return next((one for one in self.schedules if one.expression == expression), None)
+
+    def may_have_dropped(self, label: str, due_wall_ms: int) -> bool:
+        """Return whether a due time is so old that the record of its run may have been dropped."""
+        schedule = self.find_schedule(label)
+        return schedule is not None and 0 < due_wall_ms <= schedule.dropped_due_wall_ms
+
+    def count_attempts(self, label: str, due_wall_ms: int) -> int:
+        """Return how many ended runs of a due time may have started; in doubt, a run counts."""
+        count = int(self.may_have_dropped(label, due_wall_ms))
+        for run in self.undone:
+            if run.label == label:
+                count = count + 1 if run.attempts is None else max(count, run.attempts)
+        return count
 
     def successors_of(self, schedule: Schedule) -> list[Schedule]:
         """Return the schedules first started after the last start of ``schedule``, in order."""
@@ -244,13 +266,22 @@ class WorkResultStore:
         self.set_runs(lock, runs)
         return runs
 
-    def add_run(self, lock: str, run: JobRun, now_ms: int, *, records_unsuccessful: bool) -> None:
+    def add_run(
+        self, lock: str, run: JobRun, now_ms: int, *, cluster_version: int, has_started: bool = True
+    ) -> None:
         """Record a finished run. A run without an outcome does not hide an earlier failure."""
-        runs = self.renew_retention(lock, now_ms)
+        runs, dropped = self.renew_retention(lock, now_ms), None
         if run.end is RunEndStatus.SUCCEEDED:
-            runs = replace(runs, done=_append_run(runs.done, run, self._bounds.labels_per_lock))
-        elif records_unsuccessful:
-            runs = replace(runs, undone=_append_run(runs.undone, run, UNSUCCESSFUL_RUNS_MAX))
+            done, dropped = _append_run(runs.done, run, self._bounds.labels_per_lock)
+            runs = replace(runs, done=done)
+        elif cluster_version >= JOBS_LEVEL:
+            if run.due_wall_ms and cluster_version >= START_TERMS_LEVEL:
+                before = runs.count_attempts(run.label, run.due_wall_ms)
+                run = replace(run, attempts=before + has_started)
+            undone, dropped = _append_run(runs.undone, run, UNSUCCESSFUL_RUNS_MAX)
+            runs = replace(runs, undone=undone)
+        if dropped is not None and cluster_version >= START_TERMS_LEVEL:
+            runs = _with_dropped_run_noted(runs, dropped, run.wall_ms)
         hides_failure = run.end is RunEndStatus.UNKNOWN and _last_failure(runs) is not None
         self.set_runs(lock, runs if hides_failure else replace(runs, last=run))
 
@@ -271,8 +302,10 @@ class WorkResultStore:
             self.failed.add(lock)
 
 
-def _append_run(runs: tuple[JobRun, ...], new_run: JobRun, count_max: int) -> tuple[JobRun, ...]:
-    """Append a run; at the limit, drop the oldest run of the largest series.
+def _append_run(
+    runs: tuple[JobRun, ...], new_run: JobRun, count_max: int
+) -> tuple[tuple[JobRun, ...], JobRun | None]:
+    """Append a run; at the limit, drop the oldest run of the largest series, and return it too.
 
     This prevents a job that runs every minute from evicting the runs of a monthly job on the same
     lock. The run for the latest due time is retained too, however many earlier due times are caught
@@ -280,13 +313,28 @@ def _append_run(runs: tuple[JobRun, ...], new_run: JobRun, count_max: int) -> tu
     """
     runs = (*runs, new_run)
     if len(runs) <= count_max:
-        return runs
+        return runs, None
     series = [run.schedule_or_period for run in runs]
     largest = Counter(series).most_common(1)[0][0]
     oldest, *others = (place for place, one in enumerate(series) if one == largest)
     if others and all(runs[place].due_wall_ms < runs[oldest].due_wall_ms for place in others):
         oldest = others[0]
-    return runs[:oldest] + runs[oldest + 1 :]
+    return runs[:oldest] + runs[oldest + 1 :], runs[oldest]
+
+
+def _with_dropped_run_noted(runs: RunHistory, dropped: JobRun, wall_ms: int) -> RunHistory:
+    """Note in its schedule that a run was dropped, unless a later run of its label has the count.
+
+    A due time in the future is not noted, because all due times until then would be in doubt.
+    """
+    schedule = runs.find_schedule(dropped.label)
+    if schedule is None or not schedule.dropped_due_wall_ms < dropped.due_wall_ms <= wall_ms:
+        return runs
+    is_success = dropped.end is RunEndStatus.SUCCEEDED
+    if not is_success and any(run.label == dropped.label for run in (*runs.done, *runs.undone)):
+        return runs
+    noted = replace(schedule, dropped_due_wall_ms=dropped.due_wall_ms)
+    return replace(runs, schedules=tuple(noted if x is schedule else x for x in runs.schedules))
 
 
 def _last_failure(runs: RunHistory | None) -> JobRun | None:

@@ -20,7 +20,7 @@ Access tokens have no such shape: a state that has any is written in format vers
 releases without tokens reject immediately, naming the remedy. Likewise, every state of cluster
 version 3 is written in format version 3, the first with the sections and fields of level 3. Format
 version 4, for cluster version 4, adds fields to waiters, checkpoints, runs and work. Format version
-5 adds a slot and a number to idempotency keys, and fields to schedules.
+5 adds a slot and a number to idempotency keys, and fields to waiters, runs and schedules.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -40,7 +40,7 @@ from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.state.idempotency_keys import KeyRecord
 from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.origins import Origin
-from gorilla.domain.state.results import Checkpoint, JobRun, RunHistory, RunInProgress
+from gorilla.domain.state.results import Checkpoint, JobRun, RunHistory, RunInProgress, Schedule
 from gorilla.domain.state.timers import GapChange, GapEnds, LockDelay
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import ReplicatedStruct
@@ -50,15 +50,15 @@ SNAPSHOT_VERSION: Final = 5
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
 _FORMAT_V3_FEATURE_LEVEL: Final = 3
-_FORMAT_V4_SCHEDULE_FIELDS: Final = 8
-_OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int]]] = {
-    Waiter: (17, 20),
-    Checkpoint: (5, 5),
-    RunHistory: (4, 4),
-    JobRun: (7, 7),
-    RunInProgress: (3, 3),
+_OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int, int, int]]] = {
+    Waiter: (17, 17, 20, 22),
+    Checkpoint: (5, 5, 5, 6),
+    RunHistory: (4, 4, 4, 7),
+    JobRun: (7, 7, 7, 10),
+    Schedule: (8, 8, 8, 8),
+    RunInProgress: (3, 3, 3, 5),
 }
-"""Number of fields of each struct in format versions 1 and 2, and in version 3."""
+"""Number of fields of each struct in format versions 1 to 4."""
 _MAGIC: Final = "gorilla-table"
 _CHUNK_BYTES: Final = 256 * 1024
 _ITEMS_BETWEEN_PAUSES: Final = 1_000
@@ -250,25 +250,20 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         """Like :func:`_encode_items`, but without the fields of later format versions."""
         if self.marks.cluster_version >= START_TERMS_LEVEL:
             return _encode_items(items)
-        if self.format_version > _FORMAT_V3_FEATURE_LEVEL:
-            return _encode_items(map(_fields_for_format_4, items))
-        is_v3 = self.marks.cluster_version >= _FORMAT_V3_FEATURE_LEVEL
-        return _encode_items(_fields_for_older_format(item, is_v3=is_v3) for item in items)
+        version = self.format_version
+        return _encode_items(_fields_for_older_format(item, version) for item in items)
 
 
-def _fields_for_format_4(item: ReplicatedStruct) -> object:
-    if not isinstance(item, RunHistory):
-        return item
-    schedules = [astuple(one)[:_FORMAT_V4_SCHEDULE_FIELDS] for one in item.schedules]
-    return [schedules if field is item.schedules else field for field in astuple(item)]
-
-
-def _fields_for_older_format(item: ReplicatedStruct, *, is_v3: bool) -> tuple[object, ...]:
-    fields = astuple(item)[: _OLDER_FIELD_COUNTS[type(item)][is_v3]]
-    if not isinstance(item, RunHistory):
-        return fields
-    done = [_fields_for_older_format(run, is_v3=is_v3) for run in item.done]
-    return (*fields[:2], done, item.last and _fields_for_older_format(item.last, is_v3=is_v3))
+def _fields_for_older_format(item: ReplicatedStruct, version: int) -> tuple[object, ...]:
+    fields = astuple(item)
+    if isinstance(item, RunHistory):
+        done, undone, schedules = (
+            [_fields_for_older_format(one, version) for one in part]
+            for part in (item.done, item.undone, item.schedules)
+        )
+        last = item.last and _fields_for_older_format(item.last, version)
+        fields = (*fields[:2], done, last, undone, schedules, *fields[6:])
+    return fields[: _OLDER_FIELD_COUNTS[type(item)][version - 1]]
 
 
 def decode_snapshot(chunks: Iterable[bytes]) -> FrozenTable:

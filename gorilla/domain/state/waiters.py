@@ -2,7 +2,8 @@
 
 A wait for several locks is in each of their queues under one ticket, and all queues are ordered by
 ticket. So the oldest wait is first in each of its queues, and waits for several locks never block
-each other permanently.
+each other permanently. A scheduled job that lets an earlier due time go first queues again, under a
+new ticket.
 
 A wait for any one of several locks is queued in the same way. Its turn reserves only one of them:
 in the other queues it then retains its place, but blocks nobody
@@ -108,6 +109,11 @@ class Waiter(ReplicatedStruct, frozen=True):
     # The following fields were added in cluster version 4; see ``RunInProgress``.
     period_s: int = 0
     due_wall_ms: int = 0
+    # The following fields were added in cluster version 5; see ``StartTerms``.
+    attempts: int = 0
+    overdue_wall_ms: int = 0
+    overdue_ms: int = 0
+    """The cluster time that corresponded to ``overdue_wall_ms`` when the request arrived."""
 
     @property
     def is_any(self) -> bool:

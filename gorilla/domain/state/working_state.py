@@ -28,13 +28,16 @@ from gorilla.domain.holders import HOLDER_PART_SEPARATOR, identity_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
+    AttemptsExhausted,
     InRestoreHoldOff,
     Lease,
     LimitReached,
+    Overdue,
     RunEndStatus,
     Session,
     TimedOut,
     WaiterNotification,
+    WaitRefused,
 )
 from gorilla.domain.state import timers
 from gorilla.domain.state.deadlocks import WaitGraph
@@ -275,7 +278,13 @@ class WorkingState:
             self.touched[lease.lock] = None
 
     def record_run_end(
-        self, lease: Lease, end: RunEndStatus, exit_code: int | None = None, signal: str = ""
+        self,
+        lease: Lease,
+        end: RunEndStatus,
+        exit_code: int | None = None,
+        signal: str = "",
+        *,
+        has_started: bool = True,
     ) -> str:
         """Record the outcome of a lease's run if it has a run-once label, and return that label."""
         work = self.results.work.pop(lease.lock, None)
@@ -285,7 +294,10 @@ class WorkingState:
         fields = (work.label, lease.holder, lease.fencing_token, self.wall_ms, end)
         held_ms = self.now_ms - lease.granted_ms if has_jobs else None
         run = JobRun(*fields, exit_code, signal, held_ms, work.period_s, work.due_wall_ms)
-        self.results.add_run(lease.lock, run, self.now_ms, records_unsuccessful=has_jobs)
+        version = self.cluster_version
+        self.results.add_run(
+            lease.lock, run, self.now_ms, cluster_version=version, has_started=has_started
+        )
         return work.label
 
     def group_leases(self, secret: str) -> list[Lease]:
@@ -365,9 +377,26 @@ class WorkingState:
                 for lease in self.records.holders(lock):
                     self._adjust_contended_count(lease, -1)
 
-    def end_wait(self, waiter: Waiter, why: WaitEndReason) -> None:
-        """End a wait without a grant, and notify the waiter's node."""
+    def end_wait(
+        self, waiter: Waiter, why: WaitEndReason, refusal: Overdue | AttemptsExhausted | None = None
+    ) -> None:
+        """End a wait without a grant, and notify the waiter's node; ``refusal`` is its outcome."""
         self.dequeue(waiter)
+        self.record_wait_end(waiter, why)
+        if waiter.key:
+            if refusal is not None or why is WaitEndReason.TIMEOUT:
+                outcome = refusal or TimedOut(self.now_ms - waiter.since_ms)
+                self.keys.finish_wait(
+                    waiter.key, waiter.fingerprint, waiter.ticket, outcome, self.now_ms
+                )
+            else:
+                self.keys.forget_wait(waiter.key, waiter.fingerprint, waiter.ticket, self.now_ms)
+        fields = (waiter.origin, waiter.ticket, waiter.secret, why)
+        self.turns.append(
+            WaiterNotification(*fields) if refusal is None else WaitRefused(*fields, refusal)
+        )
+
+    def record_wait_end(self, waiter: Waiter, why: WaitEndReason) -> None:
         waited_ms = self.now_ms - waiter.since_ms
         for lock in waiter.locks:
             self.record(
@@ -375,15 +404,6 @@ class WorkingState:
                     *self.next_event_fields(lock, waiter.holder), waiter.ticket, waited_ms, why
                 )
             )
-        if waiter.key:
-            if why is WaitEndReason.TIMEOUT:
-                outcome = TimedOut(waited_ms)
-                self.keys.finish_wait(
-                    waiter.key, waiter.fingerprint, waiter.ticket, outcome, self.now_ms
-                )
-            else:
-                self.keys.forget_wait(waiter.key, waiter.fingerprint, waiter.ticket, self.now_ms)
-        self.turns.append(WaiterNotification(waiter.origin, waiter.ticket, waiter.secret, why))
 
     def reserve_wait_removal(self, waiter: Waiter) -> bool:
         """Count an ended wait against the entry's removal limit; return whether it fits."""

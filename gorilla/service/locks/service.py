@@ -23,6 +23,7 @@ from gorilla.domain.commands import (
     Release,
     ReleaseAfterFailure,
     ReleaseAll,
+    ReleaseUnstarted,
     ReleaseWithOutcome,
     Renew,
     RenewAll,
@@ -86,6 +87,12 @@ class FencingCheck(msgspec.Struct, frozen=True):
     """The largest token ever granted for the lock; None if the table has no record of one."""
     age_ms: int | None = None
     """For a stale read, the approximate age of the state; None for a linearizable one."""
+
+
+class UnstartedWork(msgspec.Struct, frozen=True):
+    """A holder's report that its work never began, perhaps with an outcome that says why."""
+
+    ending: WorkOutcome | None
 
 
 class LockService(LockReader):
@@ -366,7 +373,12 @@ class LockService(LockReader):
         return await self._commands.submit(command, key)
 
     async def finish(
-        self, lock: str, secret: str, ending: WorkOutcome, *, key: IdempotencyKey | None = None
+        self,
+        lock: str,
+        secret: str,
+        ending: WorkOutcome | UnstartedWork,
+        *,
+        key: IdempotencyKey | None = None,
     ) -> Outcome:
         """Release a lock, or a group if ``lock`` is empty, and record the outcome of the work.
 
@@ -374,6 +386,8 @@ class LockService(LockReader):
         """
         if not has_secret_length(secret):
             return NotFound()
+        if isinstance(ending, UnstartedWork):
+            return await self._release_unstarted(lock, secret, ending.ending, key)
         # A node that lags behind must not drop a success: the work would be done again.
         is_known = self.replica.table.cluster_version >= WORK_RESULTS_LEVEL
         if is_known or (ending.succeeded and await self._has_cluster_version(WORK_RESULTS_LEVEL)):
@@ -382,6 +396,19 @@ class LockService(LockReader):
         if lock:
             return await self.release(lock, secret, failed=not ending.succeeded, key=key)
         return await self.release_all(secret, failed=not ending.succeeded, key=key)
+
+    async def _release_unstarted(
+        self, lock: str, secret: str, ending: WorkOutcome | None, key: IdempotencyKey | None
+    ) -> Outcome:
+        """Like :meth:`finish`; below cluster version 5, the run will count as an attempt."""
+        if self.replica.table.cluster_version >= START_TERMS_LEVEL:
+            lock = lock and stored_name_for_secret(self.replica.table, lock, secret)
+            return await self._commands.submit(ReleaseUnstarted(lock, secret, ending), key)
+        if ending is not None:
+            return await self.finish(lock, secret, ending, key=key)
+        if lock:
+            return await self.release(lock, secret, key=key)
+        return await self.release_all(secret, key=key)
 
     async def save_checkpoint(
         self, command: SaveCheckpoint, key: IdempotencyKey | None = None

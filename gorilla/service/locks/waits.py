@@ -46,6 +46,7 @@ from gorilla.domain.outcomes import (
     Queued,
     WaitAlreadyEnded,
     WaiterNotification,
+    WaitRefused,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.versions import JOBS_LEVEL
@@ -182,7 +183,10 @@ class WaitingAcquire:
         passed_ms = ceil((now_s - self.since_s) * 1_000)
         self.waited_before_ms = max(0, cluster_ms - waiter.since_ms - passed_ms)
         whole_ms = waiter.until_ms - cluster_ms + passed_ms
-        if whole_ms < self.command.wait_ms:
+        if waiter.until_ms == waiter.overdue_ms:
+            # The caller waits as long as it asked to, unless the table refuses it as overdue first.
+            self.keep_ms = max(0, min(self.keep_ms, whole_ms - self.wait_ms))
+        elif whole_ms < self.command.wait_ms:
             self.wait_ms = max(whole_ms - self.keep_ms, whole_ms // 2)
             self.keep_ms = min(self.keep_ms, whole_ms - self.wait_ms)
 
@@ -366,6 +370,8 @@ class Waits:
                     self._kept.pop(turn.secret, None)
                 elif turn.secret not in self._kept:
                     self._propose_best_effort(LeaveQueue(turn.ticket, turn.secret))
+            elif type(turn) is WaitRefused:
+                self._set_result(call, turn.refusal)
             elif turn.left in _MAYBE_ALREADY_DONE_REASONS and (
                 done := self._find_already_done_outcome(call)
             ):
@@ -471,6 +477,8 @@ class Waits:
             self._set_result(call, outcome)
         elif isinstance(outcome, Queued):
             call.is_claiming = False
+            if outcome.ticket != call.ticket:  # it queues again, behind an earlier due time
+                call.ticket, call.has_turn = outcome.ticket, False
             if call.is_left:
                 self._propose_best_effort(LeaveQueue(outcome.ticket, call.secret))
             elif self._is_closed:

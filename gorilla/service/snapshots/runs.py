@@ -9,9 +9,11 @@ from msgspec.structs import replace
 
 from gorilla.domain.commands import DueTime, ForgetRuns, RetireJob
 from gorilla.domain.holders import make_holder
+from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.outcomes import RunEndStatus
-from gorilla.domain.rules.results import remove_runs, schedules_after_start, with_recorded_period
-from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, parse_label_expression
+from gorilla.domain.rules.results import remove_runs, with_recorded_period
+from gorilla.domain.rules.schedules import schedules_after_start
+from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import JOBS_LEVEL, WORK_RESULTS_LEVEL
 from gorilla.service.history.records import SESSION_EXPIRED_REASON, EndedBy, Hold
@@ -110,7 +112,9 @@ class _RunReplay:
             run = replace(
                 run, held_ms=hold.held_ms, period_s=work.period_s, due_wall_ms=work.due_wall_ms
             )
-        self._results.add_run(lock, run, self._table.now_ms, records_unsuccessful=self._has_jobs)
+        # The history does not say whether the work began, so every run counts as an attempt.
+        table = self._table
+        self._results.add_run(lock, run, table.now_ms, cluster_version=table.cluster_version)
 
     def _replay_removal(self, removal: RunRemoval) -> None:
         known = self._results.runs.items

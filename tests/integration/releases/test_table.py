@@ -93,4 +93,4 @@ def test_table_reloaded_from_a_snapshot_stays_identical_to_the_original():
                 assert reloaded(anew).digest() == build_restored_table(table, 0, 0).digest()
                 assert all(anew.cooling_until_ms(x) == table.cooling_until_ms(x) for x in SLOTS)
 
-    assert {"aside", "former", "overdue", "SetPolicyV3", "AcquireV4"} <= set(+seen)
+    assert {"aside", "former", "overdue", "SetPolicyV3", "AcquireV4", "Overdue"} <= set(+seen)

@@ -110,6 +110,17 @@ async def test_finished_job_runs_and_job_states_survive_a_restore(lost):
     assert await api.run(at, "broken", **NIGHTLY) == "ran"
 
 
+async def test_attempts_before_and_after_the_snapshot_count_after_a_restore(lost):
+    await lost.run("2027-03-01 21:00", code=3, attempts=2, **NIGHTLY)
+    await lost.snapshot()
+    await lost.run("2027-03-01 21:05", code=3, **NIGHTLY)
+
+    api, _ = await lost.restore()
+
+    assert await api.run("2027-03-01 22:00", **NIGHTLY) == "attempts_exhausted"
+    assert await api.run("2027-03-02 21:00", **NIGHTLY) == "ran"
+
+
 async def test_forgotten_labels_and_retired_jobs_stay_removed_after_a_restore(lost):
     await lost.run("2027-03-01 00:01", "early", onceFor="a")
     await lost.run("2027-03-01 00:02", "reused", onceFor="a", code=1)

@@ -2,8 +2,8 @@
 
 That is: entries that can't end all that is due, deadlines that tie, identities, access tokens,
 batches that come twice, a wall clock that jumps, and what cluster version 3 added: checkpoints,
-labels, outcomes, lock delays, any free lock and outer holds; and the periods, schedules and
-bounded dequeues of cluster version 4.
+labels, outcomes, lock delays, any free lock and outer holds; the periods, schedules and bounded
+dequeues of cluster version 4; and the terms of starts of version 5.
 """
 
 import random
@@ -16,9 +16,9 @@ from msgspec.structs import asdict, replace
 
 from gorilla.domain import access, commands as c
 from gorilla.domain.holders import instance_of, make_holder, owner_of
+from gorilla.domain.labels import scheduled_label
 from gorilla.domain.limits import Bounds
 from gorilla.domain.rules import expiry
-from gorilla.domain.state.results import scheduled_label
 from gorilla.domain.table import LockTable
 from tests.support.domain.queue_commands import ORIGINS, PREFIXES, SLOTS, Draw
 from tests.support.domain.queue_state import BOUNDS
@@ -92,6 +92,7 @@ def _state_of(table: LockTable) -> Any:
     leases = (lease for record in frozen.records for lease in record.holders)
     return SimpleNamespace(
         version=table.cluster_version,
+        wall_ms=table.now_ms + table.wall_offset_ms,
         holds=[SimpleNamespace(**asdict(one), token=one.fencing_token) for one in leases],
         waits=frozen.waiters,
         sessions=frozen.sessions,
@@ -141,7 +142,12 @@ class _Draw(Draw):
             expression, "UTC", 0, 10 * day + self.chance.randint(-1, 9), 10 * day, 10 * day - 10
         )
         fields["once_for"] = scheduled_label(str(day), expression)
-        return c.AcquireV4(locks, **fields, due=due)
+        if self.state.version < 5 or self.chance.random() < 1 / 4:
+            return c.AcquireV4(locks, **fields, due=due)
+        overdue_ms = self.state.wall_ms + STEP_MS * self.chance.randint(0, 4)
+        choices = ([False, True], [0, 0, overdue_ms], [0, 1, 1, 2])
+        terms = c.StartTerms(*map(self.chance.choice, choices))
+        return c.AcquireV5(locks, **fields, due=due, terms=terms)
 
     def choice(self) -> c.UnkeyedCommand:
         """Return a request for any of several locks, perhaps from inside other holds."""
@@ -159,6 +165,9 @@ class _Draw(Draw):
                 return c.RetireJob(lock, chance.choice(["", *SCHEDULES]), "eve", "why")
             return chance.choice([c.DeleteCheckpoint(lock, "eve", "why"), forget])
         hold, ending = chance.choice(self.state.holds), chance.choice(ENDINGS)
+        if self.state.version >= 5 and chance.random() < 1 / 6:
+            lock, secret = ("", hold.group) if hold.group else (hold.lock, hold.secret)
+            return c.ReleaseUnstarted(lock, secret, chance.choice([None, ending]))
         if chance.random() < 1 / 3:
             if hold.group and chance.random() < 1 / 2:
                 return c.ReleaseWithOutcome("", hold.group, ending)

@@ -156,6 +156,10 @@ _RESULTS = (
     Mutant(results.label_not_looked_up, _NIGHTLY, by=("labels",)),
     Mutant(results.waiters_run_again, _NIGHTLY, by=("labels",)),
     Mutant(results.lost_run_counts_as_done, _NIGHTLY, by=("labels",)),
+    Mutant(results.lost_run_is_no_attempt, ("mailing",), by=("starts",)),
+    Mutant(results.unstarted_run_is_an_attempt, ("mailing",), by=("starts",)),
+    Mutant(results.terms_not_checked_at_a_claim, ("mailing",), by=("starts",)),
+    Mutant(results.due_times_in_order_of_arrival, ("mailing",), by=("starts",)),
 )
 _VIEWS = (
     Mutant(views.shown_without_the_last_waiter, _QUEUEING, by=("views",)),

@@ -63,6 +63,8 @@ class Profile:
     """Number of operators who set and drop policies until the faults are over."""
     machines: int = 0
     """Number of machines that run a nightly job with checkpoints (see ``nightly``)."""
+    mailers: int = 0
+    """Number of machines that run a scheduled job with limited attempts (see ``mailing``)."""
     inspectors: int = 0
     """Number of operators who inspect locks and send release requests until the clients stop."""
     waits_s: tuple[float, float] | None = None
@@ -339,6 +341,18 @@ _BASE = (
         resources=1,
         machines=5,
         events_remembered=10,  # or 200 nights spend most of their time on digests of the state
+    ),
+    replace(
+        _SMALL,
+        name="mailing",  # a scheduled job with two attempts, whose starts pile up in any order
+        faults={"crash_leader": 4, "crash": 1, "power": 1, "isolate_leader": 1, "compact": 2},
+        fault_gap_s=3.0,
+        duration_s=24.0,
+        clients=0,
+        resources=1,
+        mailers=4,
+        is_latest=True,
+        events_remembered=10,
     ),
     _RECORDING,
     replace(

@@ -13,6 +13,7 @@ from gorilla.domain.versions import FIRST_LEVEL, ClusterVersionError
 from gorilla.service.ports import Member
 from gorilla.service.replication import proposals, replica
 from tests.support.sim import checkers
+from tests.support.sim.clients import mailing
 from tests.support.sim.clients.inspecting import Inspector
 from tests.support.sim.clients.nightly import Cron
 from tests.support.sim.clients.numbering import NumberingClient
@@ -160,6 +161,7 @@ class World(RequestCarrier):
         self.scheduler.after(LOG_SAMPLE_INTERVAL_S, self._sample_logs)
         self.nemesis.begin()
         self.cron.begin()
+        mailing.begin(self)
         askers = (*self.clients, *self.rulers, *self.inspectors, *self.recording.historians)
         for one in (*askers, *self.audience.watchers):
             one.begin()

@@ -26,6 +26,7 @@ from tests.support.sim.checkers.locks import (
     sessions,
     several,
     slots,
+    starts,
     views,
 )
 from tests.support.sim.checkers.queues import claims, deadlocks, left_behind, places, queue_order
@@ -73,6 +74,7 @@ ALL: dict[str, Callable[[History], Iterator[str]]] = {
     "forcing": forcing.check,
     "checkpoints": checkpoints.check,
     "labels": labels.check,
+    "starts": starts.check,
     "views": views.check,
     "record": record.check,
     "record writes": record_writes.check,

@@ -31,7 +31,7 @@ FATES = ("dies", "dies", "stalls", "fails", "works")
 
 
 @dataclass(slots=True)
-class _Call:
+class Call:
     do: Callable[[LockService], Awaitable[Any]]
     patience_s: float
     delay_s: float = 0.0
@@ -39,7 +39,7 @@ class _Call:
     is_open: bool = True
 
 
-Script = Generator[_Call | float, Any, Any]
+Script = Generator[Call | float, Any, Any]
 
 
 class Cron:
@@ -51,15 +51,18 @@ class Cron:
         self.running = 0
 
     def begin(self) -> None:
-        profile, scheduler = self._world.profile, self._world.scheduler
+        profile = self._world.profile
         for night in range(int(profile.duration_s / NIGHT_S) if profile.machines else 0):
             label, fates = f"night-{night}", self._rng.choices(FATES, k=3)
             self._world.history.jobs.labels.append(label)
             for machine in range(profile.machines):
                 job = _Job(self._world, f"machine-{machine}/{label}", label, fates)
                 late_s = self._rng.uniform(0, NIGHT_S if self._rng.random() < 0.2 else 0.05)
-                self.running += 1
-                scheduler.after(night * NIGHT_S + late_s, self._resume, job.script(), None)
+                self.start(night * NIGHT_S + late_s, job.script())
+
+    def start(self, after_s: float, script: Script) -> None:
+        self.running += 1
+        self._world.scheduler.after(after_s, self._resume, script, None)
 
     def _resume(self, script: Script, answer: object) -> None:
         scheduler = self._world.scheduler
@@ -75,7 +78,7 @@ class Cron:
         scheduler.after(way_s, self._arrive, script, wanted)
         scheduler.after(wanted.patience_s, self._answer, script, wanted, None)
 
-    def _arrive(self, script: Script, call: _Call) -> None:
+    def _arrive(self, script: Script, call: Call) -> None:
         world = self._world
         node = self._rng.choice(list(world.nodes.values()))
 
@@ -95,7 +98,7 @@ class Cron:
         else:
             self._answer(script, call, None)
 
-    def _answer(self, script: Script, call: _Call, answer: object) -> None:
+    def _answer(self, script: Script, call: Call, answer: object) -> None:
         if call.is_open:
             call.is_open = False
             self._resume(script, answer)
@@ -116,7 +119,7 @@ class _Job:
     def script(self) -> Script:
         """Retry the acquire until the night's work is done or this process dies."""
         while True:
-            outcome, saved, at = (yield _Call(self._acquire, WAIT_S + 1)) or (None, None, 0.0)
+            outcome, saved, at = (yield Call(self._acquire, WAIT_S + 1)) or (None, None, 0.0)
             if isinstance(outcome, AlreadyDone):
                 self._jobs.skipped.append((self._label, outcome.run.fencing_token))
                 self._world.happens("nightly: told that it is done")
@@ -162,15 +165,13 @@ class _Job:
         if self._rng.random() < 0.5:
             answer = yield from self._save(run, secret, STEPS, WorkOutcome(True, 0))
         else:
-            answer = yield _Call(
-                lambda locks: locks.finish(LOCK, secret, WorkOutcome(True, 0)), 0.3
-            )
+            answer = yield Call(lambda locks: locks.finish(LOCK, secret, WorkOutcome(True, 0)), 0.3)
         return isinstance(answer, CheckpointStored | Released)
 
     def _simulate_fate(self, fate: str, run: JobRun, secret: str, step: int) -> Script:
         self._world.happens(f"nightly: a holder {fate}")
         if fate == "fails":
-            yield _Call(lambda locks: locks.finish(LOCK, secret, WorkOutcome(False, 1)), 0.3)
+            yield Call(lambda locks: locks.finish(LOCK, secret, WorkOutcome(False, 1)), 0.3)
         elif fate == "stalls":
             # It wakes up after its lease has expired, and does not check its clock.
             yield TTL_S + self._rng.uniform(0.0, 0.3)
@@ -186,6 +187,6 @@ class _Job:
         value = json.dumps({"label": self._label, "done": done, "version": save.version}).encode()
         command = SaveCheckpoint(LOCK, secret, value, save.version[1], ending is not None, ending)
         delay_s = self._rng.uniform(0.1, 0.4) if self._rng.random() < 0.15 else 0.0
-        answer = yield _Call(lambda locks: locks.save_checkpoint(command), 0.08, delay_s)
+        answer = yield Call(lambda locks: locks.save_checkpoint(command), 0.08, delay_s)
         save.is_acknowledged = isinstance(answer, CheckpointStored)
         return answer

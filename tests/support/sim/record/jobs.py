@@ -1,6 +1,14 @@
-"""The record of a nightly job's runs and checkpoints. Times are true seconds."""
+"""The record of a nightly job's runs and checkpoints, and of a mailing's starts.
+
+Times are true seconds.
+"""
 
 from dataclasses import dataclass, field
+from typing import Any
+
+MAILING_LOCK = "mailing"
+ATTEMPTS = 2
+"""The limit of the mailing."""
 
 Version = tuple[int, int]
 """A checkpoint's version: the fencing token of the hold that saved it, and its sequence."""
@@ -29,6 +37,17 @@ class Save:
 
 
 @dataclass(slots=True)
+class ScheduledStart:
+    """One machine's start of the mailing for one due time."""
+
+    label: str
+    due_wall_ms: int
+    overdue_wall_ms: int = 0
+    outcome: Any = None
+    has_begun: bool = False
+
+
+@dataclass(slots=True)
 class Jobs:
     labels: list[str] = field(default_factory=list)
     """The labels of all nights of the run."""
@@ -36,3 +55,7 @@ class Jobs:
     saves: list[Save] = field(default_factory=list)
     skipped: list[tuple[str, int]] = field(default_factory=list)
     """For each "already done" response: the label, and the fencing token that it named."""
+    starts: dict[str, ScheduledStart] = field(default_factory=dict)
+    """The starts of the mailing, by holder."""
+    is_limit_stored: bool = False
+    """Whether a request with the mailing's limit has had a response."""

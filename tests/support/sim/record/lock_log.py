@@ -6,7 +6,7 @@ iterate over its scenes and report violations.
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from gorilla.domain.commands import (
     AcquireCommand,
@@ -94,6 +94,8 @@ class State:
     queues: dict[str, dict[int, Wait]] = field(default_factory=dict)
     """By lock and ticket, in the order of the log."""
     waits: dict[int, Wait] = field(default_factory=dict)
+    left: Wait | None = None
+    """The wait that left its queues last."""
     sessions: dict[str, Session] = field(default_factory=dict)
     policies: dict[str, Policy] = field(default_factory=dict)
     """By prefix."""
@@ -235,12 +237,15 @@ def _apply_event(state: State, entry: Effects, step: Step, event: Event) -> None
             state.queues.setdefault(event.lock, {})[event.ticket] = wait
         case LeftEvent():
             state.queues.get(event.lock, {}).pop(event.ticket, None)
-            state.waits.pop(event.ticket, None)
+            state.left = state.waits.pop(event.ticket, state.left)
 
 
 def _new_wait(state: State, entry: Effects, step: Step, event: QueuedEvent) -> Wait:
     assert step.command is not None
     command = unwrap_command(step.command)
+    if isinstance(command, ClaimTurn):  # it gives way to an earlier due time
+        assert state.left is not None
+        return replace(state.left, ticket=event.ticket)
     assert isinstance(command, AcquireCommand)
     session = state.sessions.get(command.session)
     return Wait(

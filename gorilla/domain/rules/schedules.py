@@ -1,0 +1,185 @@
+"""The rules for starts of scheduled jobs: what they record, which are refused, and their order."""
+
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from gorilla.domain import limits
+from gorilla.domain.commands import AcquireV4, AcquireV5, DueTime, StartTerms
+from gorilla.domain.outcomes import AttemptsExhausted, Overdue
+from gorilla.domain.rules import results
+from gorilla.domain.state.results import RunHistory, Schedule
+from gorilla.domain.state.waiters import Waiter
+from gorilla.domain.state.working_state import WorkingState
+from gorilla.domain.versions import START_TERMS_LEVEL
+
+_DEFAULT_TERMS: Final = StartTerms()
+_HOUR_MS: Final = 3_600_000
+
+
+def with_job_fields(state: WorkingState, command: AcquireV4, request: Waiter) -> Waiter:
+    """Return the request with the period, or the due time and the terms, of its command."""
+    due_wall_ms = 0 if command.due is None else command.due.wall_ms
+    terms = _terms_of(command)
+    request = replace(
+        request, period_s=command.period_s, due_wall_ms=due_wall_ms, attempts=terms.attempts
+    )
+    if not terms.overdue_wall_ms:
+        return request
+    left_ms = max(0, min(terms.overdue_wall_ms, limits.WALL_MS_MAX) - state.wall_ms)
+    return replace(
+        request,
+        overdue_wall_ms=terms.overdue_wall_ms,
+        overdue_ms=state.now_ms + left_ms,
+        until_ms=min(request.until_ms, state.now_ms + left_ms),
+    )
+
+
+def _terms_of(command: AcquireV4) -> StartTerms:
+    return command.terms if isinstance(command, AcquireV5) else _DEFAULT_TERMS
+
+
+# Recording starts
+
+
+def record_start(state: WorkingState, command: AcquireV4, request: Waiter) -> None:
+    """Record the period or the schedule of a request, whether or not it gets the lock."""
+    due = command.due
+    if not (request.period_s or due) or results.label_capacity_refusal(state, request):
+        return
+    runs = state.results.renew_retention(request.locks[0], state.now_ms)
+    if due is not None and state.cluster_version >= START_TERMS_LEVEL:
+        known = (_without_future_times(one, due, state.wall_ms) for one in runs.schedules)
+        runs = replace(runs, schedules=tuple(known))
+        _pause_grants_after_hold_off(state, request, runs, due)
+    if due is not None:
+        schedules = schedules_after_start(runs, due, request.holder)
+        terms = _terms_of(command)
+        runs = replace(runs, schedules=tuple(_with_terms(one, due, terms) for one in schedules))
+    state.results.set_runs(runs.lock, results.with_recorded_period(runs, request.period_s))
+
+
+def schedules_after_start(runs: RunHistory, due: DueTime, holder: str) -> tuple[Schedule, ...]:
+    """Return a lock's schedules updated for a job's start, least recently started first."""
+    start = (due.started_wall_ms, due.wall_ms)
+    started = Schedule(due.expression, due.zone, due.grace_ms, holder, *start, *start)
+    others = []
+    for known in runs.schedules:
+        if known.expression != due.expression:
+            others.append(known)
+            continue
+        if due.started_wall_ms < known.last_start_wall_ms:
+            return runs.schedules  # a rerun of an earlier start changes no setting
+        # A schedule that returns after being replaced counts as new, and replaces its successor.
+        is_new = known.last_due_wall_ms < due.previous_wall_ms and bool(runs.successors_of(known))
+        first = started if is_new else known
+        started = replace(
+            started,
+            first_start_wall_ms=first.first_start_wall_ms,
+            first_due_wall_ms=first.first_due_wall_ms,
+            off_starts_wall_ms=known.off_starts_wall_ms,
+            attempts=known.attempts,
+            dropped_due_wall_ms=known.dropped_due_wall_ms,
+        )
+    others.sort(key=lambda one: one.last_start_wall_ms)
+    return (*others, started)[-limits.SCHEDULES_PER_LOCK_MAX :]
+
+
+def _without_future_times(schedule: Schedule, due: DueTime, wall_ms: int) -> Schedule:
+    """Replace the times that a wrong clock has left in ``schedule`` by those of a new start."""
+    latest_ms, start_ms = wall_ms + _HOUR_MS, due.started_wall_ms
+    due_ms = due.wall_ms if schedule.expression == due.expression else start_ms
+    if max(schedule.first_start_wall_ms, schedule.first_due_wall_ms) > latest_ms:
+        schedule = replace(schedule, first_start_wall_ms=start_ms, first_due_wall_ms=due_ms)
+    if schedule.last_start_wall_ms > latest_ms:
+        schedule = replace(schedule, last_start_wall_ms=start_ms, last_due_wall_ms=due_ms)
+    if schedule.dropped_due_wall_ms > latest_ms:
+        schedule = replace(schedule, dropped_due_wall_ms=due.previous_wall_ms)
+    off_starts = tuple(one for one in schedule.off_starts_wall_ms if one <= latest_ms)
+    return replace(schedule, off_starts_wall_ms=off_starts)
+
+
+def _with_terms(schedule: Schedule, due: DueTime, terms: StartTerms) -> Schedule:
+    if schedule.expression != due.expression:
+        return schedule
+    # Any start for the latest due time sets the limit, even if another machine's was later.
+    if terms.attempts and due.wall_ms >= schedule.last_due_wall_ms:
+        schedule = replace(schedule, attempts=terms.attempts)
+    # With a little less than the window, a timer whose period divides it is recorded evenly,
+    # whatever its jitter.
+    apart_ms = min(_HOUR_MS, (due.wall_ms - due.previous_wall_ms) // 2) * 19 // 20
+    start_ms, known = due.started_wall_ms, schedule.off_starts_wall_ms
+    if terms.is_off_schedule and all(abs(start_ms - one) > apart_ms for one in known):
+        latest = sorted((*known, start_ms))[-limits.OFF_SCHEDULE_STARTS_MAX :]
+        schedule = replace(schedule, off_starts_wall_ms=tuple(latest))
+    return schedule
+
+
+# Refusing starts
+
+
+def start_refusal(state: WorkingState, request: Waiter) -> AttemptsExhausted | Overdue | None:
+    """Refuse a request whose due time has no attempt left, or is followed by the next."""
+    lock, label = request.locks[0], request.once_for
+    # While the last attempt runs, standbys wait: the attempt may still succeed.
+    is_running = state.results.label_of(lock) == label
+    if not is_running and (exhausted := _attempts_refusal(state, request)) is not None:
+        return exhausted
+    # Cluster time stands still without a leader, and the wall clock may be set back.
+    if request.overdue_wall_ms and (
+        state.wall_ms >= request.overdue_wall_ms or state.now_ms >= request.overdue_ms
+    ):
+        return Overdue(lock, label, request.overdue_wall_ms, is_running)
+    return None
+
+
+def _attempts_refusal(state: WorkingState, request: Waiter) -> AttemptsExhausted | None:
+    runs, label = state.results.runs.items.get(request.locks[0]), request.once_for
+    if runs is None:
+        return None
+    schedule = runs.find_schedule(label)
+    limit = request.attempts or (0 if schedule is None else schedule.attempts)
+    count = runs.count_attempts(label, request.due_wall_ms) if limit else 0
+    if not 0 < limit <= count:
+        return None
+    own = [run for run in runs.undone if run.label == label]
+    if not own or runs.may_have_dropped(label, request.due_wall_ms):
+        return AttemptsExhausted(runs.lock, label, count, None)
+    last = next((run for run in own if run.attempts == count), own[-1])
+    return AttemptsExhausted(runs.lock, label, count, last.as_finished_run())
+
+
+# The order of waiting due times
+
+
+def is_earlier_due_time_waiting(state: WorkingState, waiter: Waiter) -> bool:
+    """Return whether one of the first waiters of a job's lock has an earlier due time."""
+    lock = waiter.locks[0]
+    return state.cluster_version >= START_TERMS_LEVEL and any(
+        0 < other.due_wall_ms < waiter.due_wall_ms
+        and other.locks[0] == lock
+        and other.once_for != waiter.once_for  # time zones differ
+        for other in islice(state.waiters.queue(lock).values(), limits.ORDERED_WAITERS_MAX)
+    )
+
+
+def _pause_grants_after_hold_off(
+    state: WorkingState, request: Waiter, runs: RunHistory, due: DueTime
+) -> None:
+    """Begin a short gap if a hold-off has just ended, and an earlier due time may be waiting.
+
+    Nothing queues during a hold-off, so the starts that have piled up return in any order. In the
+    gap they all queue, and can then be served oldest first.
+    """
+    if not state.hold_until_ms or request.overdue_wall_ms:
+        return
+    since_ms = state.hold_until_ms + state.policies.for_lock(runs.lock).lock_delay_ms
+    until_ms = since_ms + limits.PAUSE_AFTER_HOLD_OFF_MS
+    if (
+        since_ms <= state.now_ms < until_ms < request.until_ms
+        and state.gaps.until_ms(runs.lock) < until_ms
+        and len(state.gaps) < state.bounds.gaps
+        and all(run.due_wall_ms != due.previous_wall_ms for run in (*runs.done, *runs.undone))
+    ):
+        state.set_gap_end(runs.lock, until_ms)
