@@ -122,12 +122,12 @@ groups:
           summary: "{{ $labels.job }} fails to serve {{ $value | humanizePercentage }} of its requests."
           runbook_url: docs/operations/alerts.md#gorillarequestsfail
 
-      # A lock's last run may have succeeded although another of its schedules has failed.
+      # GorillaJobFailed reports failed runs, except on nodes before 0.4.0, which know no jobs.
       - alert: GorillaLocksNeedALook
         expr: |
           max by (job, kind) (
-            gorilla_lock_concerns
-            or label_replace(gorilla_jobs{state="failed"}, "kind", "failed", "", "")
+            gorilla_lock_concerns{kind!="failed"}
+            or (gorilla_lock_concerns unless on (job) gorilla_jobs{state="failed"})
           ) > 0
         for: 5m
         labels: {severity: warning}
@@ -135,9 +135,28 @@ groups:
           summary: "Locks of {{ $labels.job }} need attention: {{ $value }} {{ $labels.kind }}."
           runbook_url: docs/operations/alerts.md#gorillalocksneedalook
 
-      # A node that can't tell reports NaN, which max ignores.
+      # The alerts on jobs use the last known count. A node that can't tell reports NaN, which max
+      # ignores and ">= 0" drops, so an election or a restart resolves none of them.
+      - alert: GorillaJobFailed
+        # Nodes of 0.4.0 report only the state.
+        expr: |
+          last_over_time(
+            (max by (job) (gorilla_jobs_failed or gorilla_jobs{state="failed"}) >= 0)[1d:1m]
+          ) > 0
+        for: 5m  # time for a standby to repeat the run
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.job }} that have failed, and not succeeded since: {{ $value }}."
+          runbook_url: docs/operations/alerts.md#gorillajobfailed
+
+      # If a missed job runs and fails, this alert lasts until the one above fires.
       - alert: GorillaJobsMissed
-        expr: max by (job) (gorilla_jobs_missed) > 0
+        expr: |
+          last_over_time((max by (job) (gorilla_jobs_missed) >= 0)[1d:1m]) > 0
+          or max by (job) (
+            ALERTS{alertname="GorillaJobsMissed", alertstate="firing"}
+            and on (job) ALERTS{alertname="GorillaJobFailed", alertstate="pending"}
+          )
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -145,12 +164,28 @@ groups:
           runbook_url: docs/operations/alerts.md#gorillajobsmissed
 
       - alert: GorillaJobsOverrun
-        expr: max by (job) (gorilla_jobs_overrun) > 0
+        expr: last_over_time((max by (job) (gorilla_jobs_overrun) >= 0)[1d:1m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs of {{ $labels.job }} that are still running after their next due time: {{ $value }}."
+          summary: "Jobs of {{ $labels.job }} whose runs last past their next due time: {{ $value }}."
           runbook_url: docs/operations/alerts.md#gorillajobsoverrun
+
+      - alert: GorillaJobOffSchedule
+        expr: last_over_time((max by (job) (gorilla_jobs_off_schedule) >= 0)[1d:1m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.job }} that are started at other times than they are due: {{ $value }}."
+          runbook_url: docs/operations/alerts.md#gorillajoboffschedule
+
+      - alert: GorillaJobClockWrong
+        expr: last_over_time((max by (job) (gorilla_jobs_future_run) >= 0)[1d:1m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.job }} with a run that was made before its due time: {{ $value }}."
+          runbook_url: docs/operations/alerts.md#gorillajobclockwrong
 
       - alert: GorillaWaitsGrow
         expr: |

@@ -193,7 +193,17 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
         metric_change('gorilla_lock_concerns{kind="silent"}', "1", "follower"),
         set(),
     ),
-    ("GorillaLocksNeedALook", metric_change('gorilla_jobs{state="failed"}', "1"), set()),
+    (
+        "GorillaJobFailed",
+        [
+            Change("gorilla_jobs_failed", "1"),
+            Change('gorilla_jobs{state="failed"}', "1"),
+            Change('gorilla_lock_concerns{kind="failed"}', "1"),
+        ],
+        set(),
+    ),
+    ("GorillaJobOffSchedule", metric_change("gorilla_jobs_off_schedule", "1"), set()),
+    ("GorillaJobClockWrong", metric_change("gorilla_jobs_future_run", "1"), set()),
     (
         "GorillaJobsMissed",  # another node can't tell
         [
@@ -382,6 +392,60 @@ def test_key_share_alert_names_the_identity_or_says_how_to_find_it(tmp_path, ide
     said = promtool("test", "rules", str(path))
 
     assert said.returncode == 0, said.stdout + said.stderr
+
+
+JOB_ALERTS = {
+    "GorillaJobFailed": "gorilla_jobs_failed",
+    "GorillaJobsMissed": "gorilla_jobs_missed",
+    "GorillaJobsOverrun": "gorilla_jobs_overrun",
+    "GorillaJobOffSchedule": "gorilla_jobs_off_schedule",
+    "GorillaJobClockWrong": "gorilla_jobs_future_run",
+}
+FIRING = 'ALERTS{alertstate="firing"}'
+FAILED_STATE = 'gorilla_jobs{job="gorilla",state="failed"}'
+FAILED_CONCERN = 'gorilla_lock_concerns{job="gorilla",kind="failed"}'
+
+
+def test_job_alerts_last_while_no_node_can_tell_and_end_with_the_problem(tmp_path):
+    # An election, a restart of all nodes, and then a success that only one of them lives to see.
+    unknown = "1x9 NaN NaN 1 stale _x10 NaN"
+    series = {
+        f'{metric}{{job="gorilla",instance="{node}"}}': f"{unknown} {end}"
+        for metric in JOB_ALERTS.values()
+        for node, end in (("n1", "1 1 1 1 1 0x9"), ("n2", "1 stale"))
+    }
+    minutes_firing = {f'{{alertname="{name}"}}': 24 for name in JOB_ALERTS}
+    expected = {f"sum by (alertname) (count_over_time({FIRING}[33m30s]))": minutes_firing}
+
+    evaluate(tmp_path, series, 39, expected, [write_rule_file(set(JOB_ALERTS), tmp_path)])
+
+
+def test_a_missed_job_that_runs_and_fails_is_reported_without_a_gap(tmp_path):
+    series = {
+        'gorilla_jobs_missed{job="gorilla"}': "1x9 0x20",
+        'gorilla_jobs_failed{job="gorilla"}': "0x9 1x20",
+    }
+    expected = {
+        f"sum(count_over_time({FIRING}[29m30s]))": {"{}": 30},
+        f"count by (alertname) ({FIRING})": {'{alertname="GorillaJobFailed"}': 1},
+    }
+
+    evaluate(tmp_path, series, 30, expected, [write_rule_file(set(JOB_ALERTS), tmp_path)])
+
+
+@pytest.mark.parametrize(
+    ("series", "fired"),
+    [
+        ({'gorilla_jobs_failed{job="gorilla"}': "0 1 1 1 0x9"}, set()),
+        ({FAILED_STATE: "1x10", FAILED_CONCERN: "1x10"}, {"GorillaJobFailed"}),
+        ({FAILED_CONCERN: "1x10"}, {"GorillaLocksNeedALook"}),
+    ],
+    ids=["a standby repairs it", "nodes of 0.4.0", "nodes of 0.3.0"],
+)
+def test_a_failed_run_fires_one_alert_if_it_lasts(tmp_path, series, fired):
+    own = write_rule_file({*JOB_ALERTS, "GorillaLocksNeedALook"}, tmp_path)
+
+    assert_alerts_fired(tmp_path, series, 10, fired, own)
 
 
 def write_rule_file(alerts: set[str], directory: Path) -> Path:
