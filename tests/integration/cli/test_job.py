@@ -9,8 +9,9 @@ from urllib.parse import quote
 import pytest
 
 from gorilla.api.routes.jobs import JobRoutes
-from gorilla.cli import bulk, job
+from gorilla.cli import bulk
 from gorilla.cli.failures import ExitCode
+from gorilla.cli.jobs import job
 from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
