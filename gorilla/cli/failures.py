@@ -183,6 +183,9 @@ def _explain_client_error(error: BaseException) -> ExplainedError | None:
         (outer_holds.HeldOutside, ExitCode.USAGE, _describe_generic_error),
         (errors.AlreadyHeld, ExitCode.CONFLICT, _describe_generic_error),
         (errors.AlreadyDone, ExitCode.CONFLICT, _describe_already_done_error),
+        # No conflicts: --conflict-exit-code 0 must not report undone work as a success.
+        (errors.Overdue, ExitCode.REFUSED, _describe_refusal),
+        (errors.AttemptsExhausted, ExitCode.REFUSED, _describe_refusal),
         (errors.InvalidRequest, ExitCode.USAGE, _describe_invalid_request),
         (errors.Unauthenticated, ExitCode.DENIED, _describe_unauthenticated),
         (errors.Forbidden, ExitCode.DENIED, _describe_refusal),

@@ -6,26 +6,22 @@ from datetime import UTC, datetime, tzinfo
 from typing import Any, Final, TypeVar
 
 import click
+from msgspec.structs import replace
 
 from gorilla.cli.failures import CommandError
-from gorilla.cli.options import TIMEOUT_TYPE, option
+from gorilla.cli.options import TIMEOUT_TYPE, CommandDecorator, IntegerRange, flag, option
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.client.name_warnings import mark_as_warned
 from gorilla.text.quantities import MINUTE_S
 from gorilla.values.durations import parse_duration_s
 from gorilla.values.labels import find_label_warning
+from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
+from gorilla.wire.schedules import ATTEMPTS_MAX
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
-_RUN_ONCE_OPTIONS: Final = ("schedule", "once_for", "once_per")
-
-_OPTION_DEPENDENCIES: Final = {
-    "time_zone": ("schedule", "once_per"),
-    "grace": ("schedule",),
-    "started_at": ("schedule",),
-}
-"""Maps each dependent option to the options of which at least one must be given with it."""
+_LABEL_OPTIONS: Final = ("schedule", "once_for", "once_per")
 
 
 def _validate_cron_expression(
@@ -57,37 +53,50 @@ def _parse_period(ctx: click.Context, _option: click.Parameter, text: str | None
     return seconds
 
 
+RUN_ONCE_OPTIONS: Final[dict[str, CommandDecorator]] = {
+    "schedule": option(
+        "--schedule CRON",
+        "The job's schedule, like '0 22 * * *' or @daily. Only if no holder has succeeded for its "
+        "latest due time yet.",
+        callback=_validate_cron_expression,
+    ),
+    "time_zone": option(
+        "--time-zone ZONE",
+        "Time zone of --schedule or --once-per, like Europe/Berlin. [TZ, or this machine's]",
+    ),
+    "grace": option(
+        "--grace SECONDS",
+        "How long after a due time a job without a run counts as missed. [1h, at most half the "
+        "interval]",
+        TIMEOUT_TYPE,
+    ),
+    "started_at": option(
+        "--started-at WHEN",
+        "Count as a start at this time, like '2025-05-04 22:00', to repeat an earlier run of "
+        "--schedule. [now]",
+    ),
+    "skip_overdue": flag(
+        "--skip-overdue",
+        "Give up when the next due time comes, so that starts don't pile up behind a hung run or "
+        "an outage.",
+    ),
+    "attempts": option(
+        "--attempts N",
+        "How many runs of one due time may start, on all machines together. [no limit]",
+        IntegerRange(1, ATTEMPTS_MAX),
+    ),
+    "once_for": option("--once-for LABEL", "Only if no holder has succeeded for this label yet."),
+    "once_per": option(
+        "--once-per PERIOD",
+        "Like --once-for, with a label for the current period: 1d is today, 1h is this hour.",
+        callback=_parse_period,
+    ),
+}
+"""The options that :func:`pop_run_once_options` reads, by the names of their parameters."""
+
+
 def add_run_once_options(command: _F) -> _F:
-    """Declare the options that :func:`pop_run_once_options` reads."""
-    for declare in (
-        option(
-            "--once-per PERIOD",
-            "Like --once-for, with a label for the current period: 1d is today, 1h is this hour.",
-            callback=_parse_period,
-        ),
-        option("--once-for LABEL", "Only if no holder has succeeded for this label yet."),
-        option(
-            "--started-at WHEN",
-            "Count as a start at this time, like '2025-05-04 22:00', to repeat an earlier run of "
-            "--schedule. [now]",
-        ),
-        option(
-            "--grace SECONDS",
-            "How long after a due time a job without a run counts as missed. [1h, at most half "
-            "the interval]",
-            TIMEOUT_TYPE,
-        ),
-        option(
-            "--time-zone ZONE",
-            "Time zone of --schedule or --once-per, like Europe/Berlin. [this machine's]",
-        ),
-        option(
-            "--schedule CRON",
-            "The job's schedule, like '0 22 * * *' or @daily. Only if no holder has succeeded for "
-            "its latest due time yet.",
-            callback=_validate_cron_expression,
-        ),
-    ):
+    for declare in reversed(RUN_ONCE_OPTIONS.values()):
         command = declare(command)
     return command
 
@@ -98,8 +107,9 @@ def pop_run_once_options(
     """Remove the run-once options from ``options``, and return them as arguments for the client.
 
     Call this before waiting for the lock, so that a job that waits past midnight still counts for
-    the day on which it started. With ``has_idempotency_key``, the request must
-    be identical when repeated, so the node supplies the start time.
+    the day on which it started. With ``has_idempotency_key``, the request must be identical when
+    repeated, so the node supplies the start time. A schedule and its options are returned as one
+    ``Recurrence``, under ``schedule``.
 
     Raises:
         CommandError: The options contradict each other.
@@ -108,11 +118,12 @@ def pop_run_once_options(
     """
     once = {
         name: value
-        for name in (*_RUN_ONCE_OPTIONS, *_OPTION_DEPENDENCIES)
-        if (value := options.pop(name)) is not None
+        for name in RUN_ONCE_OPTIONS
+        if (value := options.pop(name, None)) is not None and value is not False
     }
-    kinds = [name for name in _RUN_ONCE_OPTIONS if name in once]
-    for name, needed in _OPTION_DEPENDENCIES.items():
+    kinds = [name for name in _LABEL_OPTIONS if name in once]
+    for name in SCHEDULE_OPTIONS:
+        needed = ("schedule", "once_per") if name == "time_zone" else ("schedule",)
         if name in once and once.keys().isdisjoint(needed):
             raise CommandError(
                 f"{_option_flag(name)} goes with {' or '.join(map(_option_flag, needed))}."
@@ -133,13 +144,17 @@ def pop_run_once_options(
     if "once_for" in once:
         _check_label(once["once_for"])
         return once
-    now = wall_clock_now()
+    now, typed = wall_clock_now(), once.pop("started_at", None)
     from gorilla.client.recurrence import pop_and_parse_recurrence  # noqa: PLC0415 - most runs have none
 
-    zone = pop_and_parse_recurrence(once | {"started_at": now}).zone
-    if "started_at" in once:
-        return once | {"started_at": _parse_started_at(once["started_at"], zone)}
-    return once if has_idempotency_key else once | {"started_at": now}
+    start = pop_and_parse_recurrence(dict(once))
+    if "once_per" in once:
+        return once if has_idempotency_key else once | {"started_at": now}
+    if typed is not None:
+        start = replace(start, started_at=_parse_started_at(typed, start.zone), is_explicit=True)
+    elif not has_idempotency_key:
+        start = replace(start, started_at=now)
+    return {"schedule": start}
 
 
 def _option_flag(name: str) -> str:

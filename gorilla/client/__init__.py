@@ -33,7 +33,8 @@ _NAMES_BY_MODULE = {
     "client.calls.options": "AcquireOptions ChangeOptions Grant HistoryQuery ReleaseOptions Rules",
     "client.core.lock": "AsyncLockOptions LockOptions",
     "client.errors": (
-        "AlreadyDone AlreadyHeld ChangeRefused ClosedError Conflict CoolingDown Deadlock "
+        "AlreadyDone AlreadyHeld AttemptsExhausted ChangeRefused ClosedError Conflict CoolingDown "
+        "Deadlock Overdue "
         "Forbidden ForkedError GorillaError IdempotencyConflict InvalidRequest LockHeld LockLost "
         "LockNotFound LossReason MemberNotFound ModeConflict NotFound NotOwner OutcomeUnknown "
         "PolicyRefused QuotaExceeded RateLimited Refusal RequestRefused ServerError SessionLost "

@@ -203,6 +203,13 @@ class WaitTimeout(_LockContentionError):
         return _unset_to_none(self.problem.place) if self.problem else None
 
 
+class Overdue(WaitTimeout):
+    """With ``skip_overdue``: the next due time came first, so this start did not run.
+
+    During an outage, a newer start of the same job ends the wait instead.
+    """
+
+
 class Deadlock(Conflict):
     """Waiting would complete a cycle of owners that wait for each other."""
 
@@ -267,6 +274,10 @@ class AlreadyDone(Conflict):
     def done(self) -> RunBody | None:
         """The run that succeeded: its label, its owner, and when it ended."""
         return _unset_to_none(self.problem.done) if self.problem else None
+
+
+class AttemptsExhausted(Conflict):
+    """The due time has had as many runs as ``attempts`` allows, and none has succeeded."""
 
 
 class ChangeRefused(Conflict):

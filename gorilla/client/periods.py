@@ -11,7 +11,7 @@ import os
 import re
 import time
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from functools import lru_cache, partial
@@ -37,6 +37,8 @@ _ZONE_SAMPLE_TIMES_S: Final = range(-(2**31), 2**31, 100 * DAY_S)
 """Past and future timestamps at which UTC offsets are compared, to distinguish time zones that have
 the same rules today."""
 _ETC_GMT_OFFSET_HOURS: Final = range(-12, 15)
+_UTC_VARIABLE_PATTERN: Final = r"(?i)(Etc/)?(UTC|UCT|GMT|Universal|Zulu|Greenwich)|.*\D0+|/.*|"
+"""Matches the values of ``TZ`` that may mean UTC even if no zone of that name can be loaded."""
 
 _SUGGESTED_PERIOD_BY_WORD: Final = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
 
@@ -82,13 +84,21 @@ def parse_zone(zone: str | tzinfo) -> tzinfo:
     """
     if isinstance(zone, tzinfo):
         return zone
-    if zone.strip().upper() == "UTC":  # also on machines without a database of time zones
+    # Also on machines without a database of time zones, or with another zone mounted over this one.
+    if zone.strip().upper() in {"UTC", "ETC/UTC"}:
         return UTC
     from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # noqa: PLC0415  slow to load
 
     try:
         return ZoneInfo(zone.strip())
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:
+        if found := re.fullmatch(r"(?i)(?:GMT|UTC)([+-]0?[1-9]|-1[0-2]|\+1[0-4])", zone.strip()):
+            hours = int(found[1])
+            raise ValueError(
+                f"{zone!r} is ambiguous: use a name like Europe/Berlin. For {abs(hours)} h "
+                f"{'ahead of' if hours > 0 else 'behind'} UTC all year, write Etc/GMT{-hours:+d}, "
+                "whose sign is inverted"
+            ) from error
         known = _known_zones()
         wanted = zone.strip().lower().replace(" ", "_")
         meant = [name for name in known if f"/{name.lower()}".endswith(f"/{wanted}")]
@@ -109,13 +119,66 @@ def zone_name(zone: tzinfo | None) -> str:
         ValueError: No such name can be found.
 
     """
+    if zone is None:
+        variable = os.environ.get("TZ", "").removeprefix(":")
+        return _find_zone_name(None, _local_zone_names(variable))
+    # The attributes that zoneinfo, pytz and dateutil use.
+    names = (str(getattr(zone, name, "")) for name in ("key", "zone", "_filename"))
+    return _find_zone_name(zone, names)
+
+
+def machine_zone_name() -> str:
+    """Return an IANA name for the zone of ``/etc/localtime``, whatever ``TZ`` says.
+
+    Raises:
+        ValueError: No such name can be found.
+
+    """
+    if "TZ" not in os.environ:
+        return zone_name(None)
+    from zoneinfo import ZoneInfo  # noqa: PLC0415  slow to load
+
+    try:
+        with open(_LOCALTIME_PATH, "rb") as file:  # noqa: PTH123  pathlib is slow to load
+            zone = ZoneInfo.from_file(file)
+    except (OSError, ValueError):
+        return "UTC"  # as for the C library
+    return _find_zone_name(zone, _local_zone_names(""))
+
+
+def describe_zone_doubt(chosen: str) -> str | None:
+    """Return why the scheduler may use another zone than ``zone_name(None)``, which is ``chosen``.
+
+    No doubt is proof: in a container, the scheduler usually follows ``TZ`` too.
+    """
+    variable, offsets = os.environ.get("TZ", "").removeprefix(":"), _sample_offsets(None)
+    is_utc = re.fullmatch(_UTC_VARIABLE_PATTERN, variable)
+    if chosen == "UTC" and not (is_utc or _zone_matches_offsets(variable, offsets)):
+        cause = f"the system can't load the zone in TZ={variable}"
+    elif (other := os.environ.get("CRON_TZ")) and other != chosen:
+        cause = f"only some crons start jobs by CRON_TZ={other}"
+    else:
+        try:
+            own = machine_zone_name()
+            if _sample_offsets(parse_zone(own)) == offsets:
+                return None
+        except ValueError:
+            return None
+        cause = f"that comes from TZ, and Debian's cron and systemd go by the machine's zone, {own}"
+    return (
+        f"The schedule was read in {chosen}, but {cause}. Give the scheduler's time zone with "
+        "--time-zone or time_zone."
+    )
+
+
+def _find_zone_name(zone: tzinfo | None, candidates: Iterable[str]) -> str:
     offsets = _sample_offsets(zone)
     distinct = {offset_s for _, offset_s in offsets}
     if distinct == {0}:
         return "UTC"
-    for claimed in _candidate_zone_names(zone):
+    for claimed in candidates:
         name = re.sub(r"^(.*/zoneinfo[^/]*/)?(posix/|right/)?", "", claimed.strip())
-        if "/" in name and _zone_matches_offsets(name, offsets):
+        if _is_place_name(name) and _zone_matches_offsets(name, offsets):
             return name
     hours, rest_s = divmod(min(distinct), HOUR_S)
     if len(distinct) == 1 and not rest_s and hours in _ETC_GMT_OFFSET_HOURS:
@@ -152,13 +215,17 @@ def _sample_offsets(zone: tzinfo | None) -> _UtcOffsetSamples:
     return tuple(offsets.items())
 
 
-def _candidate_zone_names(zone: tzinfo | None) -> Iterator[str]:
-    """Yield possible names and file paths of the time zone, the most likely first."""
-    if zone is not None:
-        # The attributes that zoneinfo, pytz and dateutil use.
-        yield from (str(getattr(zone, name, "")) for name in ("key", "zone", "_filename"))
-        return
-    variable = os.environ.get("TZ", "").removeprefix(":")
+def _is_place_name(name: str) -> bool:
+    """Return whether a zone is named after a place, and not after a fixed offset.
+
+    The file of a fixed offset proves nothing: images link ``/etc/localtime`` to ``Etc/UTC``, so a
+    mount replaces that file.
+    """
+    return "/" in name and not name.startswith("Etc/")
+
+
+def _local_zone_names(variable: str) -> Iterator[str]:
+    """Yield possible names and paths of the local zone for a value of ``TZ``, likeliest first."""
     yield variable
     yield os.path.realpath(variable or _LOCALTIME_PATH)
     with suppress(OSError), open(_TIMEZONE_PATH, errors="replace") as file:  # noqa: PTH123  pathlib is slow to load
@@ -184,13 +251,25 @@ def _known_zones() -> list[str]:
 @lru_cache(maxsize=8)
 def _find_zone_by_offsets(offsets: _UtcOffsetSamples, history: _UtcOffsetSamples) -> str | None:
     """Return the known zone that has these ``offsets``, and best matches ``history``."""
+    current = _read_current_zone_names()
 
-    def likeness(name: str) -> int:
+    def likeness(name: str) -> tuple[int, bool]:
         zone = parse_zone(name)
-        return sum(_offset_s(zone, at_s) == offset_s for at_s, offset_s in history)
+        return sum(_offset_s(zone, at_s) == offset_s for at_s, offset_s in history), name in current
 
-    fitting = (name for name in _known_zones() if _zone_matches_offsets(name, offsets))
+    places = filter(_is_place_name, _known_zones())
+    fitting = (name for name in places if _zone_matches_offsets(name, offsets))
     return max(fitting, key=likeness, default=None)
+
+
+def _read_current_zone_names() -> set[str]:
+    """Return a set of words that has Asia/Kolkata, but no former names like Asia/Calcutta."""
+    from zoneinfo import TZPATH  # noqa: PLC0415  slow to load
+
+    for directory in TZPATH:
+        with suppress(OSError), open(f"{directory}/zone1970.tab", encoding="latin-1") as file:  # noqa: PTH123
+            return set(file.read().split())
+    return set()
 
 
 def label_of(

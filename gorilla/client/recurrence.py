@@ -1,18 +1,38 @@
-"""Parses the options of recurring work (``schedule``, ``once_per``) into request fields."""
+"""Parses the options of recurring work (``schedule``, ``once_per``) into fields and headers."""
 
+import time
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, tzinfo
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gorilla.client.errors import make_type_error
 from gorilla.client.name_warnings import warn_once
-from gorilla.client.periods import label_of, parse_period, parse_zone, to_seconds, zone_name
-from gorilla.text.quantities import MINUTE_S
-from gorilla.wire.schedules import validate_expression_length
+from gorilla.client.periods import (
+    describe_zone_doubt,
+    label_of,
+    parse_period,
+    parse_zone,
+    to_seconds,
+    zone_name,
+)
+from gorilla.text.quantities import HOUR_S, MINUTE_S
+from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
+from gorilla.wire.schedules import (
+    ATTEMPTS_MAX,
+    EXPLICIT_START,
+    PERIOD_HEADER,
+    START_HEADER,
+    UTC_OFFSET_HEADER,
+    split_zone_prefix,
+    validate_expression_length,
+)
 
-_DURATION_OPTION_TYPE: Final = ((str, int, float, timedelta), "a length of time, like '1d'")
+_PERIOD_OPTIONS: Final = frozenset({"time_zone", "started_at"})
+"""The options of a schedule that also go with ``once_per``."""
 
 
 class Recurrence(Struct, frozen=True, kw_only=True):
@@ -22,6 +42,7 @@ class Recurrence(Struct, frozen=True, kw_only=True):
         zone: The time zone, or None for this machine's zone.
         schedule_fields: The fields of a request that are the same at each start.
         started_at: The job's start time, or None to use the time of each acquire.
+        is_explicit: Whether the user gave the start time.
 
     """
 
@@ -29,65 +50,103 @@ class Recurrence(Struct, frozen=True, kw_only=True):
     zone: tzinfo | None
     schedule_fields: dict[str, Any]
     started_at: datetime | None
+    is_explicit: bool
 
-    def start(self, *, is_keyed: bool = False) -> dict[str, Any]:
-        """Return the fields for all requests of an acquire that begins now.
+    def start(self, *, is_keyed: bool = False) -> "Recurrence":
+        """Fix the start time for all requests of an acquire that begins now.
 
         With ``is_keyed``, the caller may retry the request under its own idempotency key. The body
-        must then stay the same, so the node supplies the start time.
+        must then stay the same, so the node supplies a schedule's start time.
         """
-        moment = self.started_at or datetime.now(UTC)  # noqa: TID251  schedulers go by the wall clock
+        if self.started_at is not None or (is_keyed and self.period_s is None):
+            return self
+        return replace(self, started_at=datetime.now(UTC))  # noqa: TID251  schedulers go by the wall clock
+
+    def build_fields(self) -> dict[str, Any]:
+        """Return the fields of this start's requests."""
+        moment = self.started_at
+        if moment is None:
+            return self.schedule_fields
         if self.period_s is not None:
             return {"once_for": label_of(self.period_s, moment, self.zone)}
-        if is_keyed and self.started_at is None:
-            return self.schedule_fields
         return {**self.schedule_fields, "started_at": moment.astimezone(UTC).isoformat()}
+
+    def build_headers(self) -> dict[str, str]:
+        """Return the headers of this start's requests."""
+        if self.period_s is not None:
+            return {PERIOD_HEADER: str(self.period_s)}
+        headers = {START_HEADER: EXPLICIT_START} if self.is_explicit else {}
+        if self.zone is None and self.started_at is not None:
+            offset_s = time.localtime(self.started_at.timestamp()).tm_gmtoff
+            hours, rest_s = divmod(abs(offset_s), HOUR_S)
+            sign = "-" if offset_s < 0 else "+"
+            headers[UTC_OFFSET_HEADER] = f"{sign}{hours:02}:{rest_s // MINUTE_S:02}"
+        return headers
+
+    def describe_zone_doubt(self) -> str | None:
+        """Return why the zone that the client chose may not be the scheduler's, or None."""
+        return None if self.zone else describe_zone_doubt(self.schedule_fields["time_zone"])
 
 
 def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
     """Remove and parse the options of recurring work; at least one must be set.
+
+    The command line passes a parsed :class:`Recurrence` as ``schedule``, so that several acquires
+    share one start time that is not explicit.
 
     Raises:
         TypeError: A value has a wrong type.
         ValueError: A value is invalid, or does not go with the others; the message names it.
 
     """
+    if isinstance(parsed := options.get("schedule"), Recurrence):
+        del options["schedule"]
+        return parsed
     kinds = [name for name in ("schedule", "once_per", "once_for") if options.get(name) is not None]
     if len(kinds) > 1:
         raise ValueError(f"{kinds[0]}: makes the label, so leave out {kinds[1]}")
-    for name, needed in (
-        ("time_zone", ("once_per", "schedule")),
-        ("started_at", ("once_per", "schedule")),
-        ("grace", ("schedule",)),
-    ):
+    for name in SCHEDULE_OPTIONS:
+        needed = ("once_per", "schedule") if name in _PERIOD_OPTIONS else ("schedule",)
         if options.get(name) is not None and set(needed).isdisjoint(kinds):
             raise ValueError(f"{name}: requires {' or '.join(needed)}")
-
-    def take(name: str, types: Any, words: str, read: Any) -> Any:  # noqa: ANN401
-        value = options.pop(name, None)
-        if isinstance(value, bool) or not isinstance(value, (*types, type(None))):
-            raise make_type_error(name, words, value)
+    fields = {
+        name: _parse_option(name, value)
+        for name in ("schedule", "once_per", *SCHEDULE_OPTIONS)
+        if (value := options.pop(name, None)) is not None
+    }
+    zone, started_at = fields.pop("time_zone", None), fields.pop("started_at", None)
+    if "schedule" in fields:
+        # The prefix is sent as a field, which nodes of earlier releases understand too.
+        prefix_zone, fields["schedule"] = fields["schedule"]
         try:
-            return None if value is None else read(value)
-        except ValueError as error:
-            raise ValueError(f"{name}: {error}") from None
-
-    schedule = take(
-        "schedule", (str,), "a cron expression, like '0 22 * * *'", validate_expression_length
-    )
-    zone = take("time_zone", (str, tzinfo), "a name or a tzinfo", parse_zone)
-    fields = {"schedule": schedule, "grace": take("grace", *_DURATION_OPTION_TYPE, _parse_grace_s)}
-    if schedule is not None:
-        try:
-            fields["time_zone"] = zone_name(zone)
+            fields["time_zone"] = zone_name(zone or prefix_zone)
+            if zone and prefix_zone and (other := zone_name(prefix_zone)) != fields["time_zone"]:
+                raise ValueError(f"contradicts the zone {other} in the schedule: leave one out")  # noqa: TRY301
         except ValueError as error:
             raise ValueError(f"time_zone: {error}") from None
+        zone = zone or prefix_zone
     return Recurrence(
-        period_s=take("once_per", *_DURATION_OPTION_TYPE, _parse_period_s),
+        period_s=fields.pop("once_per", None),
         zone=zone,
-        schedule_fields={name: value for name, value in fields.items() if value is not None},
-        started_at=take("started_at", (datetime,), "a datetime", _require_time_zone),
+        schedule_fields=fields,
+        started_at=started_at,
+        is_explicit=started_at is not None,
     )
+
+
+def _parse_option(name: str, value: object) -> Any:  # noqa: ANN401
+    types, words, parse = _OPTION_RULES[name]
+    if not isinstance(value, types) or isinstance(value, bool) != (bool in types):
+        raise make_type_error(name, words, value)
+    try:
+        return parse(value)
+    except ValueError as error:
+        raise ValueError(f"{name}: {error}") from None
+
+
+def _parse_schedule(text: str) -> tuple[tzinfo | None, str]:
+    name, expression = split_zone_prefix(text)
+    return None if name is None else parse_zone(name), validate_expression_length(expression)
 
 
 def _parse_period_s(value: str | float | timedelta) -> int:
@@ -112,3 +171,28 @@ def _require_time_zone(moment: datetime) -> datetime:
     if moment.utcoffset() is None:
         raise ValueError("must have a time zone; astimezone() gives it that of this machine")
     return moment
+
+
+def _validate_attempts(count: int) -> int:
+    if not 1 <= count <= ATTEMPTS_MAX:
+        raise ValueError(f"must be 1 to {ATTEMPTS_MAX}")
+    return count
+
+
+class _OptionRule(NamedTuple):
+    types: tuple[type, ...]
+    description: str
+    parse: Callable[[Any], object]
+
+
+_DURATION_TYPE: Final = ((str, int, float, timedelta), "a length of time, like '1d'")
+
+_OPTION_RULES: Final = {
+    "schedule": _OptionRule((str,), "a cron expression, like '0 22 * * *'", _parse_schedule),
+    "once_per": _OptionRule(*_DURATION_TYPE, _parse_period_s),
+    "time_zone": _OptionRule((str, tzinfo), "a name or a tzinfo", parse_zone),
+    "started_at": _OptionRule((datetime,), "a datetime", _require_time_zone),
+    "grace": _OptionRule(*_DURATION_TYPE, _parse_grace_s),
+    "skip_overdue": _OptionRule((bool,), "True or False", bool),
+    "attempts": _OptionRule((int,), "an integer", _validate_attempts),
+}

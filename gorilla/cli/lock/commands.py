@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
@@ -38,7 +38,7 @@ from gorilla.cli.options import (
     read_secret,
     resolve_lock_mode,
 )
-from gorilla.cli.run_once import add_run_once_options, pop_run_once_options
+from gorilla.cli.run_once import RUN_ONCE_OPTIONS, add_run_once_options, pop_run_once_options
 from gorilla.cli.terminal.notices import (
     LockWaitLogger,
     refuse_endless_wait,
@@ -66,6 +66,9 @@ from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, GroupBody
 from gorilla.wire.lock_views import ForcedBody
 from gorilla.wire.results import EXIT_CODE_MAX, FAILED, SUCCEEDED
+
+if TYPE_CHECKING:
+    from gorilla.client.core.start_queue import QueuedStart
 
 T = TypeVar("T")
 
@@ -191,7 +194,7 @@ def acquire(
     process or its machine dies, the lock expires within --timeout.
 
     A due time or a label is done when you release the lock with --outcome succeeded. If it is done
-    already, the exit code is 1.
+    already, the exit code is 1; if it is overdue or has no attempts left, 3.
     """
     timeout_s, is_any = options["timeout"], bool(alternatives)
     if timeout_s is None and options["session"] is None:
@@ -235,7 +238,9 @@ def acquire(
         cli, owner, timeout_s, keep_alive_s=keep_alive, while_pid=while_pid
     ) as opener:
         while True:
-            session = _retry_during_outage(cli, opener, until_s)
+            session = _retry_during_outage(
+                cli, opener, until_s, _queue_start(cli, resources[0], options)
+            )
             try:
                 granted = acquire_with(options | {"session": session.id}, is_kept_alive=True)
             except SessionNotFound:  # an outage has lasted longer than the session
@@ -246,23 +251,40 @@ def acquire(
                 return
 
 
-def _retry_during_outage(cli: CliState, call: Callable[[], T], until_s: float) -> T:
+def _queue_start(cli: CliState, resource: str, options: dict[str, Any]) -> "QueuedStart | None":
+    """Let a scheduled start that waits see the other starts on this machine; return its place."""
+    if "schedule" not in options or not options["wait"] or options["idempotency_key"] is not None:
+        return None
+    from gorilla.cli.run.start_directory import queue_start  # noqa: PLC0415 - most locks have no schedule
+
+    return queue_start(cli.client(), cli.out, resource, options["schedule"], options["wait"])
+
+
+def _retry_during_outage(
+    cli: CliState, call: Callable[[], T], until_s: float, queued: "QueuedStart | None" = None
+) -> T:
     """Call ``call``, and retry it during an outage until the wait's deadline ``until_s``."""
     has_warned, unknown = False, None
-    while True:
-        try:
-            return call()
-        except (Unavailable, OutcomeUnknown) as error:
-            # Prefer OutcomeUnknown: Unavailable would claim that the earlier calls had no effect
-            # either.
-            unknown = error if isinstance(error, OutcomeUnknown) else unknown
-            if now_s() + _RETRY_PAUSE_S >= until_s:
-                raise unknown or error from None
-            if not has_warned:
-                left = format_duration(until_s - now_s())
-                cli.out.warn(f"{explain_error(error).sentence} Trying again for up to {left}.")
-            has_warned = True
-            time.sleep(_RETRY_PAUSE_S)
+    try:
+        while True:
+            try:
+                return call()
+            except (Unavailable, OutcomeUnknown) as error:
+                # Prefer OutcomeUnknown: Unavailable would claim that the earlier calls had no
+                # effect either.
+                unknown = error if isinstance(error, OutcomeUnknown) else unknown
+                if now_s() + _RETRY_PAUSE_S >= until_s:
+                    raise unknown or error from None
+                if queued is not None:
+                    queued.enter_or_yield(unknown or error)
+                if not has_warned:
+                    left = format_duration(until_s - now_s())
+                    cli.out.warn(f"{explain_error(error).sentence} Trying again for up to {left}.")
+                has_warned = True
+                time.sleep(_RETRY_PAUSE_S)
+    finally:
+        if queued is not None:
+            queued.leave()
 
 
 def _warn_of_max_lifetime(cli: CliState, grant: LockBody | GroupBody, keep_alive_s: float) -> None:
@@ -295,11 +317,12 @@ def _acquire_and_show_locks(
 ) -> LockBody | GroupBody:
     owner, session, reuse = options["owner"], options["session"], options["reuse"]
     is_new_owner = owner is None and session is None
+    queued = _queue_start(cli, resources[0], options)
     if is_new_owner:
         owner = cli.new_owner_name()
     elif owner is None:
         owner = _retry_during_outage(
-            cli, partial(cli.client().sessions.show, session), until_s
+            cli, partial(cli.client().sessions.show, session), until_s, queued
         ).owner
     # Suppress the client's warning about a repeated grant: this command prints its own warning,
     # which names the command-line options.
@@ -323,15 +346,16 @@ def _acquire_and_show_locks(
         _show_granted_locks(cli, granted, quiet=quiet, with_name=is_any)
         cli.out.flush()
     except (OutputClosed, CommandError):  # the token could not be printed
+        started = not (options.keys() & RUN_ONCE_OPTIONS.keys())
         # Another job with the same owner, session or key may share this grant, even if it is new.
         if not (
             is_new_owner or is_kept_alive or (reuse is False and not options["idempotency_key"])
         ):
             cli.out.warn(f"The lock is not released: another job of {owner!r} may be using it.")
         elif isinstance(granted, GroupBody):
-            cli.client().release_group(granted.group)
+            cli.client().release_group(granted.group, started=started)
         else:
-            cli.client().release(granted.resource, granted.token)
+            cli.client().release(granted.resource, granted.token, started=started)
         raise
     warn_if_timeout_lowered(
         cli.client(), cli.out, options["timeout"], _first_lock_to_expire(granted)

@@ -21,7 +21,7 @@ GORILLA_ONLY_OPTIONS: Final = frozenset({"--no-wait", "--pass-token", "--wait-al
 other options there are valid for ``gorilla`` too, the user probably misplaced them."""
 
 JOB_SAFEGUARD_OPTIONS: Final = frozenset(
-    {"--max-runtime", "--once-for", "--once-per", "--schedule"}
+    {"--max-runtime", "--once-for", "--once-per", "--schedule", "--skip-overdue"}
 )
 """Options of ``gorilla`` that protect a job. Passing one to the wrapped command by mistake would
 silently disable that protection, so it causes a warning."""
@@ -63,6 +63,8 @@ def _parse_words(
             continue
         name, equals, value = word.partition("=")
         if name not in options and not name.startswith("--"):
+            while word[2:] and (first := options.get(word[:2])) and first.is_flag:
+                word = f"-{word[2:]}"  # of -qc, only the last option can have a value
             name, equals, value = word[:2], word[2:], word[2:]
         option = options.get(name)
         if option is None or option.is_flag:
@@ -118,7 +120,7 @@ class CommandWithProgram(LeafCommand):
         try:
             return super().invoke(ctx)
         except CommandError as error:
-            if error.code is not ExitCode.NOT_COMMAND:
+            if error.code is not ExitCode.NOT_COMMAND or not ctx.params["command"]:
                 raise
             advice = self._suggest_correction(ctx, ctx.meta[_ORIGINAL_ARGS_KEY])
             raise CommandError(f"{error} {advice}".rstrip(), error.code) from error
@@ -203,7 +205,7 @@ def _find_legacy_trailing_options(
     for word in _parse_words(words[1:], options):
         if not word.name:
             continue
-        if word.option is None or "--help" in word.option.opts:
+        if word.option is None or not {"--help", "--command"}.isdisjoint(word.option.opts):
             return ()
         if not word.option.is_flag:
             try:

@@ -1,20 +1,25 @@
 """``gorilla run`` and ``gorilla elect``: a command that runs only while a lock is held."""
 
+import os
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import click
 import msgspec
+from typing_extensions import override
 
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
-from gorilla.cli.invocation import PROGRAM, CliState
+from gorilla.cli.invocation import PROGRAM, CliState, current_user
 from gorilla.cli.options import (
     HOLDER_LIMIT_OPTION,
     REASON_OPTION,
     RESOURCE_ARGUMENT,
     TIMEOUT_TYPE,
     WAIT_TYPE,
+    CommandDecorator,
     IntegerRange,
+    LeafCommand,
     check_lock_names,
     complete_lock_names,
     flag,
@@ -25,21 +30,36 @@ from gorilla.cli.run.arguments import CommandWithProgram
 from gorilla.cli.run.job import LockedJob, RunOutcome
 from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.run.plan import LEASE_S_DEFAULT
-from gorilla.cli.run.wrapper import WaitAborted
-from gorilla.cli.run_once import add_run_once_options, pop_run_once_options
+from gorilla.cli.run.wrapper import WaitAborted, has_controlling_terminal
+from gorilla.cli.run_once import RUN_ONCE_OPTIONS, pop_run_once_options
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.lock import ELECTION_LEASE_S_DEFAULT, election_lock_name
-from gorilla.client.errors import AlreadyDone, GorillaError, LockLost, OutcomeUnknown, Unavailable
+from gorilla.client.errors import (
+    AlreadyDone,
+    AttemptsExhausted,
+    GorillaError,
+    LockHeld,
+    LockLost,
+    OutcomeUnknown,
+    Overdue,
+    Unavailable,
+)
+
+_F = TypeVar("_F", bound=Callable[..., Any])
 
 EXIT_CODE_MAX: Final = 255
+
+UNSTARTED_RUN_DEADLINE_S: Final = 3.0
+UNSTARTED_RUN_LEASE_S: Final = 10.0
+"""The deadline of each request that records a run that can't start, and the lease of that run."""
 
 CAMPAIGN_PAUSE_S_MIN: Final = 1.0
 CAMPAIGN_PAUSE_S_MAX: Final = 30.0
 """Bounds in seconds of the pause before the next election campaign. The pause doubles each time,
 and is reset after a leadership term that outlasts the maximum pause."""
 
-_COMMAND_ARGUMENT: Final = click.argument(
-    "command", metavar="[--] COMMAND...", nargs=-1, required=True, type=click.UNPROCESSED
+_command_argument: Final = partial(
+    click.argument, "command", metavar="[--] COMMAND...", nargs=-1, type=click.UNPROCESSED
 )
 _MAX_RUNTIME_OPTION: Final = option(
     "--max-runtime SECONDS",
@@ -57,89 +77,138 @@ _kill_after_option: Final = partial(
 )
 
 
+_RUN_OPTIONS_BY_SECTION: Final[dict[str, dict[str, CommandDecorator]]] = {
+    "The command": {
+        "line": option(
+            "-c, --command LINE",
+            "Instead of COMMAND, run this line with $SHELL, so that its pipes, && and redirections "
+            "are under the lock too.",
+            to="line",
+        ),
+        "max_runtime": _MAX_RUNTIME_OPTION,
+        "kill_after": _kill_after_option(WAIT_TYPE),
+        "wait_all": flag(
+            "--wait-all", "Hold the lock until all the command's descendants have exited too."
+        ),
+    },
+    "Running once": RUN_ONCE_OPTIONS,
+    "Waiting": {
+        "wait": option(
+            "--wait SECONDS",
+            "Longest time to wait for the lock, also through an outage. [no limit; without a "
+            "schedule or a label, an outage at the start ends it]",
+            WAIT_TYPE,
+        ),
+        "no_wait": flag("--no-wait", "Don't wait for the lock."),
+        "conflict_exit_code": option(
+            "--conflict-exit-code N",
+            "Exit code when somebody else holds the lock.",
+            IntegerRange(0, EXIT_CODE_MAX),
+            default=int(ExitCode.CONFLICT),
+        ),
+        "quiet": flag(
+            "-q, --quiet",
+            "Don't report who holds the lock while waiting, or who has done the work.",
+        ),
+    },
+    "The lock": {
+        "also": option(
+            "--and RESOURCE",
+            "Hold this lock too; repeat for more. All are acquired in one step.",
+            to="also",
+            multiple=True,
+            shell_complete=complete_lock_names,
+        ),
+        "alternatives": option(
+            "--or RESOURCE",
+            "Take this lock instead if it is free first; repeat for more. GORILLA_LOCK_RESOURCE "
+            "says which one you got.",
+            to="alternatives",
+            multiple=True,
+            shell_complete=complete_lock_names,
+        ),
+        "shared": flag("--shared", "Share the lock with other shared holders."),
+        "limit": HOLDER_LIMIT_OPTION,
+        "timeout": option(
+            "--timeout SECONDS",
+            "How long the lock outlives a crash; it is extended automatically. --max-runtime "
+            "limits the command's time.",
+            TIMEOUT_TYPE,
+            default=LEASE_S_DEFAULT,
+        ),
+    },
+    "The holder": {
+        "owner": option(
+            "--owner NAME",
+            "Name of the holder, for people and policies. Runs of one owner exclude each other "
+            "too.",
+        ),
+        "no_reuse": _NO_REUSE_OPTION,
+        "reason": REASON_OPTION,
+        "session": flag(
+            "--session",
+            "Hold the lock in a session. Locks that the command acquires in the session end with "
+            "it.",
+        ),
+        "pass_token": flag(
+            "--pass-token",
+            "Pass the lock's secret to the command as GORILLA_LOCK_TOKEN. Implies --session.",
+        ),
+    },
+}
+"""The options of ``gorilla run``, by the sections of its help and the names of their parameters."""
+
+
+class RunCommand(CommandWithProgram):
+    """A command with the options of ``gorilla run``, which its help groups by purpose."""
+
+    @override
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        rest = {one.name: one for one in self.params}
+        for title, names in _RUN_OPTIONS_BY_SECTION.items():
+            records = [rest.pop(name).get_help_record(ctx) for name in names if name in rest]
+            if shown := [record for record in records if record is not None]:
+                with formatter.section(title):
+                    formatter.write_dl(shown)
+        LeafCommand(self.name, params=list(rest.values())).format_options(ctx, formatter)
+
+
+def add_run_options(**replaced: CommandDecorator | None) -> CommandDecorator:
+    """Declare the command to run, and the options that :func:`parse_run_options` reads.
+
+    ``replaced`` maps the names of parameters to other declarations, or to None to omit them.
+    """
+    declarations = {
+        name: declare
+        for section in _RUN_OPTIONS_BY_SECTION.values()
+        for name, declare in section.items()
+    } | replaced
+
+    def decorate(command: _F, /) -> _F:
+        for declare in filter(None, reversed(declarations.values())):
+            command = declare(command)
+        return _command_argument(required=False)(command)
+
+    return decorate
+
+
 @click.command(
     "run",
-    cls=CommandWithProgram,
+    cls=RunCommand,
     examples=[
         "gorilla run nightly-backup --no-wait -- ./backup.sh",
+        "gorilla run nightly-backup --no-wait -c 'pg_dump shop | gzip > shop.gz'",
         "gorilla run deploy/shop --wait 10m --reason 'release 4.2' -- ./deploy.sh shop",
-        "gorilla run cron/backup --schedule '0 22 * * *' --wait 6h -- ./backup.sh",
+        "gorilla run cron/backup --schedule '0 22 * * *' --skip-overdue -- ./backup.sh",
         "gorilla run gpu/0 --or gpu/1 --or gpu/2 -- ./train.sh",
         "gorilla run accounts/7 --and accounts/8 -- ./transfer.sh",
         "gorilla run partner-api --limit 4 -- ./export.sh",
     ],
 )
 @RESOURCE_ARGUMENT
-@_COMMAND_ARGUMENT
-@option(
-    "--and RESOURCE",
-    "Hold this lock too; repeat for more. All are acquired in one step.",
-    to="also",
-    multiple=True,
-    shell_complete=complete_lock_names,
-)
-@option(
-    "--or RESOURCE",
-    "Take this lock instead if it is free first; repeat for more. GORILLA_LOCK_RESOURCE says "
-    "which one you got.",
-    to="alternatives",
-    multiple=True,
-    shell_complete=complete_lock_names,
-)
-@add_run_once_options
-@option(
-    "--wait SECONDS",
-    "Longest time to wait for the lock, also through an outage. [no limit; without a schedule or "
-    "a label, an outage at the start ends it]",
-    WAIT_TYPE,
-)
-@flag("--no-wait", "Don't wait for the lock.")
-@option(
-    "--timeout SECONDS",
-    "How long the lock outlives a crash; it is extended automatically. --max-runtime limits the "
-    "command's time.",
-    TIMEOUT_TYPE,
-    default=LEASE_S_DEFAULT,
-)
-@_kill_after_option(WAIT_TYPE)
-@_MAX_RUNTIME_OPTION
-@flag("--shared", "Share the lock with other shared holders.")
-@HOLDER_LIMIT_OPTION
-@option(
-    "--owner NAME",
-    "Name of the holder, for people and policies. Runs of one owner exclude each other too.",
-)
-@_NO_REUSE_OPTION
-@REASON_OPTION
-@flag(
-    "--session",
-    "Hold the lock in a session. Locks that the command acquires in the session end with it.",
-)
-@flag(
-    "--pass-token",
-    "Pass the lock's secret to the command as GORILLA_LOCK_TOKEN. Implies --session.",
-)
-@flag("--wait-all", "Hold the lock until all the command's descendants have exited too.")
-@option(
-    "--conflict-exit-code N",
-    "Exit code when somebody else holds the lock.",
-    IntegerRange(0, EXIT_CODE_MAX),
-    default=int(ExitCode.CONFLICT),
-)
-@flag("-q, --quiet", "Don't report who holds the lock while waiting, or who has done the work.")
+@add_run_options()
 @click.pass_obj
-def run(
-    cli: CliState,
-    /,
-    *,
-    command: tuple[str, ...],
-    also: tuple[str, ...],
-    alternatives: tuple[str, ...],
-    no_wait: bool,
-    shared: bool,
-    conflict_exit_code: int,
-    **given: Any,
-) -> int:
+def run(cli: CliState, /, **given: Any) -> int:
     """Run a command while holding a lock.
 
     If the lock is lost, or might be lost, the command and all its descendants are terminated before
@@ -151,11 +220,36 @@ def run(
     With --schedule, --once-for or --once-per, the same line can run on many machines. One runs the
     command, and exit code 0 marks the due time or the label as done. The others wait, take over if
     it fails or dies, and otherwise exit with 0. With --schedule, the command gets GORILLA_DUE_AT,
-    and gorilla job list shows a due time without a run as missed.
+    and gorilla job list shows a due time without a run as missed. A start that is overdue or finds
+    the attempts used up exits with 3.
 
     The command can save its progress with gorilla checkpoint save. The next run finds it in
     GORILLA_CHECKPOINT.
     """
+    return run_job(cli, *parse_run_options(cli, **given))
+
+
+def parse_run_options(
+    cli: CliState,
+    /,
+    *,
+    command: tuple[str, ...],
+    line: str | None,
+    also: tuple[str, ...] = (),
+    alternatives: tuple[str, ...] = (),
+    no_wait: bool = False,
+    shared: bool = False,
+    limit: int | None = None,
+    **given: Any,
+) -> tuple[tuple[str, ...], JobOptions]:
+    """Check the parameters of :func:`add_run_options`; return the command's words and the options.
+
+    Raises:
+        CommandError: The options contradict each other.
+        ValueError: A value is invalid; the message begins with its name.
+
+    """
+    words = _choose_command(command, line)
     if no_wait and given["wait"]:
         raise CommandError("Use either --wait or --no-wait, not both.")
     if no_wait:
@@ -164,27 +258,94 @@ def run(
         raise CommandError("Use either --and or --or, not both. One run can be inside another.")
     others = also or alternatives
     check_lock_names(cli.out, (given["resource"], *others), added=others)
-    mode, is_any = resolve_lock_mode(shared=shared, limit=given["limit"]), bool(alternatives)
-    is_exclusive = not shared and given["limit"] in {None, 1}
+    mode, is_any = resolve_lock_mode(shared=shared, limit=limit), bool(alternatives)
+    is_exclusive = not shared and limit in {None, 1}
     once = pop_run_once_options(given, is_exclusive=is_exclusive, is_any=is_any)
     given["outlives_outages"] = bool(once) if given["wait"] is None else given["wait"] > 0
-    options = _build_job_options(cli, others=others, is_any=is_any, once=once, mode=mode, **given)
-    with LockedJob(cli, command, options) as job:
+    return words, _build_job_options(
+        cli, others=others, is_any=is_any, once=once, mode=mode, limit=limit, **given
+    )
+
+
+def _choose_command(words: tuple[str, ...], line: str | None) -> tuple[str, ...]:
+    if line is None:
+        if not words:
+            raise click.UsageError("Missing argument: give a COMMAND, or -c LINE.")
+        return words
+    if words:
+        raise CommandError(
+            f"Use either -c LINE or COMMAND, not both. If {words[0]!r} belongs to the line, put "
+            "the whole line between quotes."
+        )
+    if not line.strip():
+        raise CommandError("-c: the line is empty. Is its variable set?")
+    return os.environ.get("SHELL") or "/bin/sh", "-c", line
+
+
+def run_job(cli: CliState, words: tuple[str, ...], options: JobOptions) -> int:
+    """Run a command once under its lock, and return this program's exit code."""
+    try:
+        job = LockedJob(cli, words, options)
+    except CommandError as error:
+        if error.code in {ExitCode.NOT_COMMAND, ExitCode.NOT_EXECUTABLE}:
+            record_unstarted_run(cli, options, error.code)
+        raise
+    with job:
         try:
             lock = job.acquire()
         except WaitAborted as signalled:
             return 128 + signalled.number
         except AlreadyDone as done:
-            if not options.quiet:
-                cli.out.say(f"{PROGRAM}: {explain_error(done).sentence}")
+            _report_done_work(cli, options, done)
             return ExitCode.OK
         except GorillaError as error:
             failure = explain_error(error)
             if failure.code is not ExitCode.CONFLICT:
                 raise
             cli.out.say(f"{PROGRAM}: {failure.sentence}", "bad")
-            return conflict_exit_code
+            return options.conflict_exit_code
         return job.run(lock).code
+
+
+def record_unstarted_run(cli: CliState, options: JobOptions, exit_code: int) -> None:
+    """Record a failed run that uses up no attempt, for a scheduled job that can't be started.
+
+    This is quick and raises nothing, so that the caller can report the real cause.
+    """
+    if options.scheduled_start is None:
+        return
+    try:
+        client = cli.client(deadline_s=UNSTARTED_RUN_DEADLINE_S)
+        # A job is known by its first lock, so the others are not needed.
+        lock = client.acquire(
+            options.resource,
+            owner=options.owner,
+            timeout=UNSTARTED_RUN_LEASE_S,
+            reason=options.reason,
+            **options.once,
+        )
+        client.release(lock.resource, lock.token, exit_code=int(exit_code), started=False)
+    except (AlreadyDone, AttemptsExhausted, LockHeld, Overdue):
+        return  # another run decides the state of this due time
+    except (GorillaError, CommandError, ValueError) as error:
+        cli.out.warn(f"the cluster may not know of this failure: {explain_error(error).sentence}")
+
+
+def _report_done_work(cli: CliState, options: JobOptions, error: AlreadyDone) -> None:
+    """Report who has done the work; warn if this machine's scheduler has started it twice."""
+    sentence, start, here = explain_error(error).sentence, options.scheduled_start, current_user()
+    owners = (options.owner, error.done.owner if error.done else "")
+    is_own = all(owner.startswith(f"{here}:") for owner in owners)
+    if is_own and start is not None and not start.is_explicit and not has_controlling_terminal():
+        is_explained = error.problem is not None and error.problem.schedule_warning
+        doubt = None if is_explained else start.describe_zone_doubt()
+        cli.out.warn(
+            f"{options.resource!r} is skipped, although no other machine did its work: {sentence} "
+            "Give each command a lock of its own, and the schedule by which it is really started. "
+            f"{doubt or ''}".rstrip()
+        )
+    elif not options.quiet:
+        cli.out.say(f"{PROGRAM}: {sentence}")
 
 
 @click.command(
@@ -196,7 +357,7 @@ def run(
     ],
 )
 @click.argument("name")
-@_COMMAND_ARGUMENT
+@_command_argument(required=True)
 @option(
     "--timeout SECONDS",
     "How long a term outlives a crash of its leader. To limit the command's time, use "

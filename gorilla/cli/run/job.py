@@ -192,6 +192,8 @@ class LockedJob:
     def _build_command_result(self, exit_report: Ended | NotStarted) -> CommandResult:
         """Return the command's result for the release; success is reported only if certain."""
         code = int(_wrapper_exit_code(exit_report))
+        if self._options.once and (isinstance(exit_report, NotStarted) or exit_report.code is None):
+            return CommandResult(exit_code=code, started=False)
         if code == ExitCode.OK and self.wrapper.termination_signal is not None:
             return CommandResult()  # a command that was asked to stop may be unfinished
         if isinstance(exit_report, Ended) and exit_report.is_killed and exit_report.why is None:

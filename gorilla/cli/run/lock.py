@@ -5,7 +5,7 @@ import os
 import threading
 from collections.abc import Callable
 from math import inf
-from typing import Any, Final, TypedDict, cast
+from typing import TYPE_CHECKING, Any, Final, TypedDict, cast
 
 import msgspec
 
@@ -23,6 +23,7 @@ from gorilla.client import Client, HeldGroup, HeldLock, HeldSession, LockOptions
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import extract_instance_id
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN
 from gorilla.client.errors import (
     CoolingDown,
@@ -42,6 +43,10 @@ from gorilla.client.outer_holds import (
 )
 from gorilla.text.quantities import format_duration
 from gorilla.wire.lock_requests import EXCLUSIVE
+
+if TYPE_CHECKING:
+    from gorilla.client.core.start_queue import QueuedStart
+    from gorilla.client.recurrence import Recurrence
 
 DUE_AT_VARIABLE: Final = "GORILLA_DUE_AT"
 CHECKPOINT_VARIABLES: Final = (
@@ -98,6 +103,11 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     wait_all: bool = False
     pass_token: bool = False
     quiet: bool = False
+    conflict_exit_code: int = ExitCode.CONFLICT
+
+    @property
+    def scheduled_start(self) -> "Recurrence | None":
+        return self.once.get("schedule")
 
     @property
     def resources(self) -> tuple[str, ...]:
@@ -118,6 +128,7 @@ class CommandResult(TypedDict, total=False):
 
     exit_code: int
     signal: str
+    started: bool
 
 
 class AcquiredLock(msgspec.Struct, frozen=True):
@@ -228,6 +239,12 @@ class JobLockAcquirer:
         self._instance = ""
         """The instance id of the acquiring thread. If a policy forbids an owner to reuse its hold,
         only a request with this id is granted the same hold again."""
+        self._queued: QueuedStart | None = None
+        if options.scheduled_start is not None and options.wait != 0:
+            from gorilla.cli.run.start_directory import queue_start  # noqa: PLC0415 - most runs have no schedule
+
+            start = options.scheduled_start
+            self._queued = queue_start(client, out, options.resource, start, options.wait)
 
     def acquire(self) -> AcquiredLock:
         """Acquire the lock, and wait for it as long as requested.
@@ -238,11 +255,23 @@ class JobLockAcquirer:
             HeldOutside: An enclosing run holds the lock, so the wait would never end.
 
         """
-        options = self._options
         self._instance = extract_instance_id(self._client._registry.owners.current())  # noqa: SLF001  it is not public
+        try:
+            return self._acquire_through_outages()
+        finally:
+            self._leave_local_queue()
+
+    def _leave_local_queue(self) -> None:
+        if self._queued is not None:
+            self._queued.leave()
+
+    def _acquire_through_outages(self) -> AcquiredLock:
+        options = self._options
         unknown: OutcomeUnknown | None = None
         has_warned = False
         while True:
+            if self._queued is not None:
+                run_now(self._queued.wait_for_older_starts(self._until_s))
             try:
                 return self._try_to_acquire()
             except (Unavailable, OutcomeUnknown, LockLost) as error:
@@ -257,6 +286,8 @@ class JobLockAcquirer:
                             f"can get it for up to {format_duration(options.timeout)}."
                         )
                     raise unknown from None
+                if self._queued is not None:
+                    self._queued.enter_or_yield(unknown or error)
                 if not has_warned:
                     left = (
                         ""
@@ -298,6 +329,7 @@ class JobLockAcquirer:
 
         """
         self._aborted.set()
+        self._leave_local_queue()
         if self._options.session:
             return _end_session(self._session)
         self._client.hang_up()
@@ -312,9 +344,11 @@ class JobLockAcquirer:
             client = new_client()
             granted = client._send_call(spec.call(options.owner, self._instance))  # noqa: SLF001  only this names an instance
             if options.is_group:
-                client.release_group(granted.group, failed=True)
+                client.release_group(granted.group, failed=True, started=not options.once)
             else:
-                client.release(granted.resource, granted.token, failed=True)
+                client.release(
+                    granted.resource, granted.token, failed=True, started=not options.once
+                )
         except RequestRefused:
             return True
         except GorillaError:
@@ -330,7 +364,7 @@ class JobLockAcquirer:
             timing = _compute_termination_timing(timeout_s, options.kill_after)
         except BaseException:
             with contextlib.suppress(GorillaError):  # the first error is the one that is reported
-                held_lock.release(failed=True)
+                held_lock.release(failed=True, started=not options.once)
             raise
         if is_timeout_lowered(options.timeout, timeout_s):
             rule = describe_limiting_rule(self._client, holds[0].resource, timeout_s)
@@ -374,6 +408,7 @@ class JobLockAcquirer:
             try:
                 return self._send_acquire_request(0)
             except (LockHeld, CoolingDown) as error:
+                self._leave_local_queue()
                 refuse_endless_wait(
                     self._client, options.resources, options.mode, is_any=options.is_any
                 )

@@ -1,6 +1,6 @@
 """Builds the API calls for groups: several locks that are acquired together."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
 
@@ -17,11 +17,18 @@ from gorilla.client.calls.locks import LOCKS_PATH, build_acquire_call, is_reques
 from gorilla.wire.lock_requests import AcquireAllBody, ExtendBody, GroupBody
 from gorilla.wire.names import to_nfc
 
+if TYPE_CHECKING:
+    from gorilla.client.recurrence import Recurrence
+
 _GROUPS_PATH: Final = "/api/v1/groups"
 
 
 def acquire(
-    body: AcquireAllBody, key: str | None = None, *, instance: str = "", period_s: int | None = None
+    body: AcquireAllBody,
+    key: str | None = None,
+    *,
+    instance: str = "",
+    start: "Recurrence | None" = None,
 ) -> Call[GroupBody]:
     """Acquire several locks atomically, waiting for up to ``body.wait``."""
 
@@ -33,7 +40,7 @@ def acquire(
 
     decode = reject_mismatched_responses(decoder(GroupBody), fits)
     return build_acquire_call(
-        LOCKS_PATH, decode, body, frozenset(body.resources), key, instance, period_s
+        LOCKS_PATH, decode, body, frozenset(body.resources), key, instance, start
     )
 
 

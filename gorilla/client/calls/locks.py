@@ -37,9 +37,9 @@ from gorilla.wire.lock_requests import (
     LiftGapBody,
 )
 from gorilla.wire.names import to_nfc
-from gorilla.wire.schedules import PERIOD_HEADER
 
 if TYPE_CHECKING:
+    from gorilla.client.recurrence import Recurrence
     from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
 
 T = TypeVar("T")
@@ -67,7 +67,7 @@ def acquire(
     key: str | None = None,
     *,
     instance: str = "",
-    period_s: int | None = None,
+    start: "Recurrence | None" = None,
 ) -> Call[LockBody]:
     """Acquire a lock, waiting for up to ``body.wait``."""
     return build_acquire_call(
@@ -77,7 +77,7 @@ def acquire(
         resource,
         key,
         instance,
-        period_s,
+        start,
     )
 
 
@@ -125,12 +125,11 @@ def build_acquire_call(
     requested_locks: Hashable,
     key: str | None,
     instance: str,
-    period_s: int | None = None,
+    start: "Recurrence | None" = None,
 ) -> Call[T]:
     """Build the acquire call for one lock, a group, or any one of several locks.
 
-    ``requested_locks`` identifies the locks; ``period_s`` is the ``once_per`` period from which
-    the run-once label was derived.
+    ``requested_locks`` identifies the locks; ``start`` supplies the headers of recurring work.
     """
     if body.metadata is not UNSET:
         require_json("metadata", body.metadata)
@@ -139,6 +138,8 @@ def build_acquire_call(
         feature = "requests for any one of several locks"
     elif body.once_for is not UNSET:
         feature = "labels (once for, once per)"
+    elif body.skip_overdue or body.attempts:
+        feature = "the options to skip overdue starts and to limit attempts"
     elif body.schedule is not UNSET:
         feature = "schedules"
 
@@ -151,7 +152,7 @@ def build_acquire_call(
                 build_write_call("POST", path, decode, asked, key=key), instance
             ),
         )
-        return call if period_s is None else replace(call, headers={PERIOD_HEADER: str(period_s)})
+        return call if start is None else replace(call, headers=start.build_headers())
 
     return build_waiting_call(
         make, requested_wait_s(body), fixed=key is not None, waiter=(requested_locks, body.owner)

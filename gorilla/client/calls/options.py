@@ -9,6 +9,7 @@ from gorilla import keep_old_names
 from gorilla.client.errors import make_type_error
 from gorilla.client.name_warnings import warn_if_suspicious_label, warn_if_suspicious_lock_name
 from gorilla.wire.fields import NAME_CHARS_MAX
+from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
 
 if TYPE_CHECKING:
     from gorilla.client.recurrence import Recurrence
@@ -18,7 +19,7 @@ TimeArgument = str | datetime
 SUCCEEDED: Final = "succeeded"
 FAILED: Final = "failed"
 
-_RECURRENCE_OPTIONS: Final = frozenset({"schedule", "once_per", "time_zone", "grace", "started_at"})
+_RECURRENCE_OPTIONS: Final = frozenset({"schedule", "once_per", *SCHEDULE_OPTIONS})
 
 _CONTROL_TO_SPACE: Final = dict.fromkeys([*range(0x20), *range(0x7F, 0xA0)], " ")
 
@@ -60,6 +61,10 @@ class AcquireOptions(TypedDict, total=False):
     """Time after a due time until a job that has not run counts as missed."""
     started_at: datetime | None
     """The start time that determines the due time or period; by default the time of the call."""
+    skip_overdue: bool | None
+    """Whether to give up with ``Overdue`` when the next due time comes."""
+    attempts: int | None
+    """How many runs of one due time may start; further requests raise ``AttemptsExhausted``."""
     reuse: bool | None
     """Whether an existing hold of the same owner is returned again (True), or treated as another
     owner's hold (False). By default the hold is returned, but a warning is logged."""
@@ -67,6 +72,8 @@ class AcquireOptions(TypedDict, total=False):
 
 def pop_recurrence_options(options: dict[str, Any]) -> "Recurrence | None":
     """Remove and parse the options of recurring work; None if all are unset."""
+    if "skip_overdue" in options and options["skip_overdue"] is False:
+        del options["skip_overdue"]  # the default; nodes of earlier releases reject the field
     for name in _RECURRENCE_OPTIONS & options.keys():
         if options[name] is not None:
             from gorilla.client.recurrence import pop_and_parse_recurrence  # noqa: PLC0415  not for a plain lock
@@ -78,15 +85,14 @@ def pop_recurrence_options(options: dict[str, Any]) -> "Recurrence | None":
 
 def build_acquire_fields(
     options: AcquireOptions, key: str | None
-) -> tuple[dict[str, Any], int | None]:
-    """Return the fields of an acquire request's body, and the period of ``once_per`` (seconds)."""
+) -> tuple[dict[str, Any], "Recurrence | None"]:
+    """Return the fields of an acquire request's body, and the start of recurring work, if any."""
     given: dict[str, Any] = {**options}
     warn_if_suspicious_label(options.get("once_for"))
     if (recurrence := pop_recurrence_options(given)) is not None:
-        given |= recurrence.start(is_keyed=key is not None)
-    return validate_acquire_options(
-        cast("AcquireOptions", given)
-    ), recurrence.period_s if recurrence else None
+        recurrence = recurrence.start(is_keyed=key is not None)
+        given |= recurrence.build_fields()
+    return validate_acquire_options(cast("AcquireOptions", given)), recurrence
 
 
 def validate_acquire_options(options: AcquireOptions) -> dict[str, Any]:
@@ -178,6 +184,8 @@ class ReleaseOptions(TypedDict, total=False):
     signal: str | int | None
     """The signal that ended the work, such as ``"SIGTERM"``; without an ``outcome``, it means
     ``failed``."""
+    started: bool
+    """False if the work never began, so that this run does not count as one of the ``attempts``."""
 
 
 def build_release_query(options: ReleaseOptions) -> dict[str, str | int | bool | None]:
@@ -199,12 +207,19 @@ def build_release_query(options: ReleaseOptions) -> dict[str, str | int | bool |
         if outcome == SUCCEEDED:
             raise ValueError(f"outcome: can't be {SUCCEEDED!r} with failed=True")
         outcome = FAILED
+    query: dict[str, str | int | bool | None]
     if code is None and signal is None:
-        return {"failed": True} if outcome == FAILED else {"outcome": outcome}
-    code, signal = _validate_exit_status(code, signal)
-    outcome = outcome or (FAILED if code or signal else SUCCEEDED)
-    failed = outcome == FAILED or None
-    return {"failed": failed, "outcome": outcome, "exitCode": code, "signal": signal}
+        query = {"failed": True} if outcome == FAILED else {"outcome": outcome}
+    else:
+        code, signal = _validate_exit_status(code, signal)
+        outcome = outcome or (FAILED if code or signal else SUCCEEDED)
+        failed = outcome == FAILED or None
+        query = {"failed": failed, "outcome": outcome, "exitCode": code, "signal": signal}
+    if "started" in options and options["started"] is False:
+        if outcome == SUCCEEDED:
+            raise ValueError("started: can't be False if the work has succeeded")
+        query["started"] = False
+    return query
 
 
 def _validate_exit_status(

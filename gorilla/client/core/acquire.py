@@ -29,7 +29,11 @@ from gorilla.client.core.extension import (
     HoldExtender,
     make_hold_call_builder,
 )
-from gorilla.client.core.grant_warnings import warn_if_already_held, warn_if_earlier_period_failed
+from gorilla.client.core.grant_warnings import (
+    warn_if_already_held,
+    warn_if_earlier_period_failed,
+    warn_if_start_is_doubtful,
+)
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
@@ -44,6 +48,7 @@ from gorilla.client.core.wait import (
 from gorilla.client.errors import (
     AlreadyHeld,
     ClosedError,
+    Conflict,
     CoolingDown,
     Deadlock,
     GorillaError,
@@ -65,6 +70,7 @@ from gorilla.wire.fields import validate_name_text
 from gorilla.wire.lock_requests import (
     EXCLUSIVE,
     RESOURCES_MAX,
+    SCHEDULE_OPTIONS,
     SHARED,
     AcquireAllBody,
     AcquireAnyBody,
@@ -75,6 +81,7 @@ from gorilla.wire.lock_requests import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from gorilla.client.calls.call import Query
     from gorilla.client.recurrence import Recurrence
 
 SLOW_GRANT_LEASE_FRACTION: Final = 0.1
@@ -176,15 +183,14 @@ class LockSpec(Struct, frozen=True, kw_only=True):
         timeout_s = self.timeout_s
         timeout = UNSET if timeout_s is None else min(timeout_s, timeout_s_max)
         body = with_long_poll(replace(self.body, owner=owner, timeout=timeout), poll)
-        period_s = self.recurrence.period_s if self.recurrence else None
         if self.is_group:
             several = AcquireAllBody(resources=self.resources, **asdict(body))
-            return groups.acquire(several, instance=instance, period_s=period_s)
+            return groups.acquire(several, instance=instance, start=self.recurrence)
         if self.is_any:
             fields = {name: value for name, value in asdict(body).items() if value is not UNSET}
             any_one = AcquireAnyBody(resources=self.resources, **fields)
             return locks.acquire_any(any_one, instance=instance)
-        return locks.acquire(self.resources[0], body, instance=instance, period_s=period_s)
+        return locks.acquire(self.resources[0], body, instance=instance, start=self.recurrence)
 
 
 class PendingAcquisition:
@@ -251,9 +257,21 @@ class LockAcquirer:
                 until its timeout; a retry by the same owner gets the same lock.
 
         """
-        if self._spec.wait_s == 0:
-            return await self._request_lock()
-        return await self._slices.retry_through_outages(self._wait)
+        start = self._spec.recurrence
+        if start is not None:
+            self._slices.coordinate_with_other_starts(self._spec.resources[0], start)
+        try:
+            if self._spec.wait_s == 0:
+                extension = await self._request_lock()
+            else:
+                extension = await self._slices.retry_through_outages(self._wait)
+        except Conflict as error:
+            if start is not None:
+                warn_if_start_is_doubtful(self._requester, start, error)
+            raise
+        if start is not None:
+            warn_if_start_is_doubtful(self._requester, start, extension.kind.body)
+        return extension
 
     async def _wait(self) -> HoldExtender:
         spec = self._spec
@@ -343,11 +361,21 @@ class LockAcquirer:
         kind = make_hold_call_builder(body)
         try:
             await self._requester.request(
-                kind.release(), deadline_s=CLEANUP_TIMEOUT_S, attempt_s=CLEANUP_TIMEOUT_S / 2
+                kind.release(self._build_cleanup_query(kind)),
+                deadline_s=CLEANUP_TIMEOUT_S,
+                attempt_s=CLEANUP_TIMEOUT_S / 2,
             )
         except BaseException:
             self._cleanup.uncertain.add(kind.secrets)
             raise
+
+    def _build_cleanup_query(self, kind: HoldCallBuilder[Any]) -> "Query | None":
+        """Return the query of a cleanup: run-once work that never began must cost no attempt."""
+        lock, cleanup = kind.locks[0], self._cleanup
+        has_label = self._spec.label or cleanup.uncertain_acquires.has_label(self._acquisition.keys)
+        if not has_label or cleanup.seen.may_be_old(lock.resource, self._owner, lock.fencing_token):
+            return None
+        return {"started": False}
 
     async def _release_conflicting_hold(self, error: ModeConflict) -> None:
         """Release the owner's leftover hold; re-acquiring it in its mode yields the token."""
@@ -364,7 +392,7 @@ class LockAcquirer:
     ) -> LockSpec:
         """Return a spec that requests one lock as the same holder, to get its existing lease."""
         mode = UNSET if mode == EXCLUSIVE else mode
-        no_job = dict.fromkeys(("once_for", "schedule", "time_zone", "started_at", "grace"), UNSET)
+        no_job = dict.fromkeys(("once_for", "schedule", *SCHEDULE_OPTIONS), UNSET)
         body = replace(self._spec.body, mode=mode, limit=limit, **no_job)
         return replace(
             self._spec,
@@ -438,7 +466,8 @@ class LockAcquirer:
         )
         if has_label or (body.repeated is not False and self._is_previously_held_grant(kind)):
             with suppress(NotFound):
-                await self._requester.request(kind.release(), deadline_s=RELEASE_TIMEOUT_S)
+                release = kind.release(self._build_cleanup_query(kind))
+                await self._requester.request(release, deadline_s=RELEASE_TIMEOUT_S)
             self._cleanup.uncertain.discard(kind.secrets)
             return False
         # A generated owner name is unique to this client, but other programs may know a session's
@@ -472,6 +501,8 @@ class LockAcquirer:
         )
         extension = HoldExtender(self._requester, hold, kind)
         if spec.is_private or result.value.repeated is False:
+            if spec.label is not None:
+                extension.outcome = {"started": False}  # until the program receives the hold
             self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_TIMEOUT_S)
         else:
             self._acquisition.undo = None  # other programs may be using the grant

@@ -1,16 +1,24 @@
-"""Logs warnings about grants that differ from what the program probably expects."""
+"""Logs warnings about grants and starts that differ from what the program probably expects."""
 
 import threading
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from gorilla.client.errors import Conflict
 from gorilla.client.log import log
 from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
 
+if TYPE_CHECKING:
+    from gorilla.client.core.retry import Requester
+    from gorilla.client.recurrence import Recurrence
+
 WARNED_LOCK_NAMES_MAX: Final = 4096
+
+ZONE_DIFFERENCE_S_MIN: Final = 15 * 60
+"""The smallest difference between the UTC offsets of two time zones."""
 
 SHORT_GRANT_TOLERANCE_FRACTION: Final = 0.01
 SHORT_GRANT_TOLERANCE_S: Final = 0.05
@@ -75,6 +83,26 @@ def warn_if_earlier_period_failed(grant: LockBody | GroupBody) -> None:
             lock.once_for,
             lock.failed_run.label,
         )
+
+
+def warn_if_start_is_doubtful(
+    requester: "Requester", start: "Recurrence", outcome: LockBody | GroupBody | Conflict
+) -> None:
+    """Show the node's warning about a scheduled start, and the likely cause on this machine."""
+    if isinstance(outcome, Conflict):
+        warning, late_s = outcome.problem and outcome.problem.schedule_warning, 0.0
+    else:
+        lock = outcome.locks[0] if isinstance(outcome, GroupBody) else outcome
+        warning, late_s = lock.schedule_warning, 0.0
+        if start.is_explicit and start.started_at and lock.due_at_ms:
+            # Nodes don't judge an explicit start, but only the client knows where its zone is from.
+            late_s = start.started_at.timestamp() - lock.due_at_ms / 1_000
+    if not warning and late_s < ZONE_DIFFERENCE_S_MIN:
+        return
+    doubt = start.describe_zone_doubt()
+    if warning or doubt:
+        warning = warning or f"This start is {format_duration(late_s)} after its due time."
+        requester.endpoints.show_warning(f"{warning} {doubt}" if doubt else warning)
 
 
 def _grant_length_s(lock: LockBody) -> float:

@@ -402,6 +402,7 @@ class HoldBase(HoldView):
 
     def _mark_delivered_to_caller(self) -> None:
         """Allow background extensions from now on, since the program has received the hold."""
+        self._extension.outcome = None  # the work may begin
         self._kept.is_handed_over = True
 
     def _stop_extending(self) -> None:

@@ -2,14 +2,17 @@
 
 Excess requests queue in the client, in arrival order. Each HTTP method has its own limit, so
 acquires (POST), extensions (PUT), releases (DELETE) and reads (GET) never queue behind each other.
-Requests that wait for a lock have a separate limit.
+Requests that wait for a lock have a separate limit, and ``start_queue.py`` limits the starts of a
+job that wait for a cluster.
 """
 
 import contextlib
 import resource
 from collections import OrderedDict
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from typing import Any, Final
+
+from msgspec import Struct
 
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import Io, Wakeup
@@ -22,6 +25,31 @@ WAITING_REQUESTS_MAX: Final = 2_048
 
 _METHODS: Final = ("GET", "POST", "PUT", "DELETE")
 _BATCH_PATH: Final = "/api/v1/batch"
+
+
+class WaitingStart(Struct, frozen=True, eq=False):
+    """A start of a scheduled job that waits for the cluster, for up to ``wait_s`` in all."""
+
+    job: str
+    started_wall_s: float
+    wait_s: float
+
+
+class WaitingStarts:
+    """The waiting starts of one client; the command line substitutes those of the whole machine."""
+
+    def __init__(self) -> None:
+        self._own: set[WaitingStart] = set()
+
+    def add(self, start: WaitingStart) -> None:
+        self._own.add(start)
+
+    def discard(self, start: WaitingStart) -> None:
+        self._own.discard(start)
+
+    def count(self, job: str, is_wanted: Callable[[WaitingStart], bool]) -> int:
+        """Return how many starts of ``job`` are waiting and wanted."""
+        return sum(start.job == job and is_wanted(start) for start in self._own.copy())
 
 
 class Permit:

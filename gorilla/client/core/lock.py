@@ -68,13 +68,21 @@ class LockOptions(TypedDict, total=False):
     schedule: str | None
     """The cron expression by which the job is started, such as ``"0 22 * * *"`` or ``"@daily"``.
     Like ``once_for``, with a label for the latest due time at or before the start. The cluster
-    reports a due time without a run as missed."""
+    reports a due time without a run as missed. A prefix like ``CRON_TZ=Europe/Berlin`` gives the
+    time zone."""
     grace: str | float | timedelta | None
     """Time after a due time until a job that has not run counts as missed; by default an hour, or
     half the time to the next due time if that is less."""
     started_at: datetime | None
     """The start time that determines the due time or period, with a time zone; by default the time
-    of each acquire. Use a past time to repeat a failed run."""
+    of each acquire. Use a past time to repeat a failed run. A start with this option is never
+    reported as off schedule."""
+    skip_overdue: bool | None
+    """Whether to give up with :class:`Overdue` when the next due time of ``schedule`` comes, so
+    that starts don't pile up behind a hung run or an outage. False by default."""
+    attempts: int | None
+    """How many runs of one due time may start, 1 to 10; by default any number. Further requests
+    raise :class:`AttemptsExhausted`."""
     once_per: str | float | timedelta | None
     """A period length, such as ``"1d"`` or ``"15m"``: the label names the period in which the lock
     is requested. The length must divide a day, or be whole days."""
@@ -175,7 +183,7 @@ def parse_options(
     given = _validate_options(options)
     recurrence = pop_recurrence_options(given)
     if recurrence is not None:
-        given |= recurrence.start()
+        given |= recurrence.start().build_fields()
     elif "once_for" in given:
         warn_if_suspicious_label(given["once_for"])
     is_once = recurrence is not None or given.get("once_for") is not None
@@ -274,7 +282,8 @@ class LockBase(HoldContextManagerBase[H]):
     async def _acquire_and_register(self, acquisition: PendingAcquisition) -> H:
         spec, session, registry = self._spec, self._session, acquisition.registry
         if spec.recurrence is not None:
-            spec = replace(spec, body=replace(spec.body, **spec.recurrence.start()))
+            start = spec.recurrence.start()
+            spec = replace(spec, recurrence=start, body=replace(spec.body, **start.build_fields()))
         actor = registry.owners.current()
         # All locks of a session use its owner, whichever thread or task acquires them.
         named = spec.body.owner or (None if session is None else session.owner)

@@ -16,6 +16,7 @@ from gorilla.client.errors import (
     RequestRefused,
     Unavailable,
 )
+from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
 from gorilla.wire.problems import PROBLEMS, ProblemCode
 
 if TYPE_CHECKING:
@@ -34,7 +35,9 @@ _BODY_EXCERPT_CHARS: Final = 120
 _REDIRECT_EXCERPT_CHARS: Final = 400
 _SECRET_IN_PATH_PATTERN: Final = r"(/api/v1/(?:locks/[^/?]+|groups|sessions)/)[^/?]+"  # noqa: S105  a pattern
 
-_UNKNOWN_FIELD_PATTERN: Final = "(onceFor|schedule): is not a known field"
+_UNKNOWN_FIELD_PATTERN: Final = (
+    f"(onceFor|schedule|{'|'.join(SCHEDULE_OPTIONS.values())}): is not a known field"
+)
 
 ERROR_CLASSES: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.INVALID_REQUEST: errors.InvalidRequest,
@@ -59,6 +62,8 @@ ERROR_CLASSES: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.COOLING_DOWN: errors.CoolingDown,
     ProblemCode.POLICY_REFUSED: errors.PolicyRefused,
     ProblemCode.ALREADY_DONE: errors.AlreadyDone,
+    ProblemCode.OVERDUE: errors.Overdue,
+    ProblemCode.ATTEMPTS_EXHAUSTED: errors.AttemptsExhausted,
     ProblemCode.CHECKPOINT_OUTDATED: errors.Conflict,
     ProblemCode.CHANGE_REFUSED: errors.ChangeRefused,
     ProblemCode.HOLDER_CHANGED: errors.LockHeld,

@@ -33,7 +33,7 @@ from msgspec.structs import replace
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core import limits
-from gorilla.client.core.limits import ConcurrencyLimit, ConcurrencyLimits, Permit
+from gorilla.client.core.limits import ConcurrencyLimit, ConcurrencyLimits, Permit, WaitingStarts
 from gorilla.client.core.ports import AttemptFailed, HttpResponse, Io, NotSent, ResponseLost
 from gorilla.client.core.refusals import (
     UNEXPECTED_RESPONSE_CODE,
@@ -101,6 +101,8 @@ REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY: Final = frozenset({
     ProblemCode.COOLING_DOWN,
     ProblemCode.POLICY_REFUSED,
     ProblemCode.ALREADY_DONE,
+    ProblemCode.OVERDUE,
+    ProblemCode.ATTEMPTS_EXHAUSTED,
 })  # fmt: skip
 """Refusals that the lock table stores under the idempotency key; they apply to all attempts."""
 
@@ -189,7 +191,7 @@ class EndpointSelector:
         self._places_again_s = float("-inf")
         self._warns_again_s = float("-inf")
         self.warn: Callable[[str], object] | None = None
-        """If set, receives the outage warnings instead of the log."""
+        """If set, receives the warnings about outages and schedules instead of the log."""
         self.hold_off = ""
         """The message of the latest refusal due to the hold-off (the pause in granting after a
         restore)."""
@@ -238,8 +240,13 @@ class EndpointSelector:
         """Log a rate-limited warning that a wait for a lock continues during an outage."""
         if now_s >= self._warns_again_s:
             self._warns_again_s = now_s + OUTAGE_WARNING_INTERVAL_S
-            message = f"still trying to acquire the lock, but the cluster does not serve: {cause}"
-            (self.warn or partial(log.warning, "%s"))(message)
+            self.show_warning(
+                f"still trying to acquire the lock, but the cluster does not serve: {cause}"
+            )
+
+    def show_warning(self, message: str) -> None:
+        """Log a warning that the command line shows too."""
+        (self.warn or partial(log.warning, "%s"))(message)
 
     def pause_s(self, rounds: int) -> float:
         """Return the backoff after ``rounds`` rounds (from 1): exponential, with full jitter."""
@@ -274,6 +281,7 @@ class Requester:
         self.endpoints = endpoints
         self._watch = watch
         self._limits = ConcurrencyLimits(io)
+        self.waiting_starts = WaitingStarts()
 
     async def pause(self, seconds: float) -> None:
         """Sleep for ``seconds``.

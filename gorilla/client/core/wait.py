@@ -12,18 +12,21 @@ So the polls are short near the front of a queue (docs/adr/0017-places-kept-betw
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call, locks
+from gorilla.client.core.grant_warnings import warn_if_start_is_doubtful
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
 from gorilla.client.errors import (
+    Conflict,
     GorillaError,
     InvalidRequest,
     OutcomeUnknown,
+    Overdue,
     RequestRefused,
     Unavailable,
     WaitReplaced,
@@ -37,10 +40,16 @@ from gorilla.client.outer_holds import (
     read_exported_lock_token,
     refuse_if_blocked_by_outer_hold,
 )
+from gorilla.wire.bodies import LockBody
 from gorilla.wire.fields import KEPT_PLACE_S_MAX
-from gorilla.wire.lock_requests import AcquireAllBody, AcquireAnyBody, AcquireBody
+from gorilla.wire.lock_requests import AcquireAllBody, AcquireAnyBody, AcquireBody, GroupBody
+
+if TYPE_CHECKING:
+    from gorilla.client.core.start_queue import QueuedStart
+    from gorilla.client.recurrence import Recurrence
 
 T = TypeVar("T")
+G = TypeVar("G", LockBody, GroupBody)
 B = TypeVar("B", AcquireBody, AcquireAllBody, AcquireAnyBody)
 
 WAIT_S_MAX: Final = 300.0
@@ -109,6 +118,15 @@ class LongPolls:
         """The place in the queue at the end of the latest poll; 0 if it is unknown."""
         self._lost = 0
         """Number of attempts of earlier long polls that got no response, and may arrive late."""
+        self._queued: QueuedStart | None = None
+
+    def coordinate_with_other_starts(self, resource: str, start: "Recurrence") -> None:
+        """During an outage, let the other starts of a scheduled job end or delay this wait."""
+        if self._is_wait and start.period_s is None:
+            from gorilla.client.core.start_queue import QueuedStart  # noqa: PLC0415  not for a plain lock
+
+            wait_s = self.until_s - self._poll_started_s
+            self._queued = QueuedStart(self._requester, resource, start, wait_s)
 
     def next(self) -> LongPoll:
         """Return the next long poll to send."""
@@ -126,7 +144,9 @@ class LongPolls:
         poll_s = min(self._most_s, _SHORT_POLL_S + waiters // _WAITERS_PER_POLL_S)
         if left_s <= poll_s:
             return LongPoll(max(LOCK_WAIT_S_MIN, left_s))
-        return LongPoll(poll_s, KEPT_PLACE_S_MAX, max(0.0, min(left_s, WAIT_S_MAX) - poll_s))
+        # A job's starts look at each other only between two calls, so those must end soon.
+        outage_s = 0.0 if self._queued else max(0.0, min(left_s, WAIT_S_MAX) - poll_s)
+        return LongPoll(poll_s, KEPT_PLACE_S_MAX, outage_s)
 
     async def retry_through_outages(self, request: Callable[[], Awaitable[T]]) -> T:
         """Retry ``request`` while no node can serve it, until the wait times out.
@@ -134,24 +154,36 @@ class LongPolls:
         Raises:
             OutcomeUnknown: Any of the requests may have taken effect.
             Unavailable: None of the requests has taken effect.
+            Overdue: The same, and a newer start of the job waits instead.
 
         """
-        unknown, pause_s = None, OUTAGE_BACKOFF_S_MIN
-        while True:
-            try:
-                return await request()
-            except (Unavailable, OutcomeUnknown) as error:
-                unknown = error if isinstance(error, OutcomeUnknown) else unknown
-                now_s = self._requester.now_s()
-                if now_s >= self.until_s:
-                    raise unknown or error from None
-                self._requester.endpoints.note_outage(now_s, str(error))
-                await self._requester.pause(min(pause_s, self.until_s - now_s))
-            pause_s = min(OUTAGE_BACKOFF_S_MAX, 2 * pause_s)
+        unknown, pause_s, queued = None, OUTAGE_BACKOFF_S_MIN, self._queued
+        try:
+            while True:
+                if queued is not None:
+                    await queued.wait_for_older_starts(self.until_s)
+                try:
+                    return await request()
+                except (Unavailable, OutcomeUnknown) as error:
+                    unknown = error if isinstance(error, OutcomeUnknown) else unknown
+                    now_s = self._requester.now_s()
+                    if now_s >= self.until_s:
+                        raise unknown or error from None
+                    if queued is not None:
+                        self._lost += error.attempts if error is unknown else 0
+                        queued.enter_or_yield(unknown or error)
+                    self._requester.endpoints.note_outage(now_s, str(error))
+                    await self._requester.pause(min(pause_s, self.until_s - now_s))
+                pause_s = min(OUTAGE_BACKOFF_S_MAX, 2 * pause_s)
+        finally:
+            if queued is not None:
+                queued.leave()
 
     def continues_after(self, error: GorillaError) -> bool:
         """Return whether ``error`` ends only the current long poll, and not the whole wait."""
-        if isinstance(error, WaitTimeout):
+        if isinstance(error, WaitTimeout) and not isinstance(error, Overdue):
+            if self._queued is not None:
+                self._queued.leave()  # the cluster orders the starts that it has queued
             self._lost += error.refusal.lost
             if (place := error.place) is not None:
                 # A short poll that loses its place would never reach the front.
@@ -178,17 +210,20 @@ class LongPolls:
 
 
 async def acquire_by_long_polls(
-    requester: Requester, build_call: Callable[[B, str | None], Call[T]], body: B, key: str | None
-) -> T:
+    requester: Requester,
+    build_call: Callable[[B, str | None], Call[G]],
+    body: B,
+    key: str | None,
+    resources: Sequence[str] = (),
+    start: "Recurrence | None" = None,
+) -> G:
     """Send the acquire that ``build_call`` builds for ``body``, split into long polls if it waits.
 
-    If the caller gave a key or ``keep_place``, there is only one request.
+    If the caller gave a key or ``keep_place``, there is only one request. ``resources`` and
+    ``start`` describe recurring work.
     """
-    if key is not None or body.wait is UNSET or body.keep_place is not UNSET:
-        return await requester.value(build_call(body, key))
-    slices = LongPolls(requester, float(body.wait))
 
-    async def request() -> T:
+    async def request() -> G:
         while True:
             poll = slices.next()
             try:
@@ -201,7 +236,22 @@ async def acquire_by_long_polls(
                 if not slices.continues_after(error):
                     raise
 
-    return await slices.retry_through_outages(request)
+    grant: G
+    try:
+        if key is not None or body.wait is UNSET or body.keep_place is not UNSET:
+            grant = await requester.value(build_call(body, key))
+        else:
+            slices = LongPolls(requester, float(body.wait))
+            if start is not None and resources:
+                slices.coordinate_with_other_starts(resources[0], start)
+            grant = await slices.retry_through_outages(request)
+    except Conflict as error:
+        if start is not None:
+            warn_if_start_is_doubtful(requester, start, error)
+        raise
+    if start is not None:
+        warn_if_start_is_doubtful(requester, start, grant)
+    return grant
 
 
 async def send_long_poll(
