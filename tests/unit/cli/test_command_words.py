@@ -1,5 +1,7 @@
 """Options before a command's first word are ours, those after it are the command's."""
 
+import re
+
 import click
 import pytest
 from click.shell_completion import ShellComplete
@@ -68,6 +70,7 @@ def test_unknown_or_incomplete_option_before_the_command_is_rejected(args):
         # No working script contains these lines, or the options may be the command's own.
         (["az", "vm", "create", "--name", "a", "--no-wait"], None),
         (["az", "-h", "--no-wait"], None),
+        (["sh", "-c", "x", "--no-wait"], None),
         (["x", "--timeout", "soon", "--no-wait"], None),
         (["x", "--timeout", "30s", "--token", "secret"], None),
         (["--", "./backup.sh", "--no-wait"], None),
@@ -114,6 +117,15 @@ def test_gorilla_options_are_not_completed_after_the_wrapped_command():
 
     assert "--no-wait" in offered("run", "a")
     assert offered("run", "a", "pg_dump") == set()
+
+
+def test_help_lists_each_option_once_in_the_section_of_its_purpose():
+    text = gorilla("run", "--help").out
+    listed = re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", text.partition("The command:\n")[2])
+
+    own = [one.opts[-1] for one in run.params if isinstance(one, click.Option)]
+    assert listed[: len(own) + 1] == [*own, "--help"]
+    assert text.index("Running once:") < text.index("  --attempts") < text.index("Waiting:")
 
 
 def test_an_option_typed_with_an_em_dash_is_not_parsed_as_a_lock_name():

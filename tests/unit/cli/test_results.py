@@ -11,8 +11,9 @@ import pytest
 
 from gorilla.cli.failures import CommandError
 from gorilla.cli.run import checkpoint_socket
-from gorilla.cli.run_once import pop_run_once_options
+from gorilla.cli.run_once import RUN_ONCE_OPTIONS, pop_run_once_options
 from gorilla.client import LockLost, LossReason
+from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
 from tests.support.cli.invoking import DEAD, gorilla
 
 
@@ -30,6 +31,15 @@ from tests.support.cli.invoking import DEAD, gorilla
         ("run a --once-per 1d --time-zone Mars true", 2, "--time-zone: 'Mars' is no time zone"),
         ("run a --time-zone UTC true", 2, "goes with --schedule or --once-per"),
         ("run a --once-per 1d --grace 1h true", 2, "--grace goes with --schedule"),
+        ("run a --once-per 1d --skip-overdue true", 2, "--skip-overdue goes with --schedule"),
+        ("lock acquire a --timeout 5 --attempts 1", 2, "--attempts goes with --schedule"),
+        ("run a --schedule @daily --attempts 11 true", 2, "1<=x<=10"),
+        ("run a --schedule 'TZ=Mars @daily' true", 2, "--schedule: 'Mars' is no time zone"),
+        ("run a --schedule 'TZ=UTC @daily' --time-zone CET true", 2, "--time-zone: contradicts"),
+        ("run a", 2, "give a COMMAND, or -c LINE"),
+        ("run a -c ' '", 2, "the line is empty"),
+        ("run a -c rm -- -r x", 2, "put the whole line between quotes"),
+        ("run a -c --quiet", 2, "-c needs a value before --quiet"),
         ("run a --schedule @daily --once-per 1d true", 2, "either --schedule or --once-per"),
         ("run a --schedule @daily --or b true", 2, "-- gorilla run A --or B -- COMMAND"),
         ("run a --schedule --wait 6h true", 2, "--schedule needs a value before --wait"),
@@ -118,30 +128,36 @@ def test_client_does_not_repeat_the_warning_about_a_suspicious_value(slip, caplo
 
 
 def parse_once_options(*, has_idempotency_key=False, **given):
-    names = ("schedule", "once_for", "once_per", "time_zone", "grace", "started_at")
     return pop_run_once_options(
-        dict.fromkeys(names) | given,
-        is_exclusive=True,
-        is_any=False,
-        has_idempotency_key=has_idempotency_key,
+        given, is_exclusive=True, is_any=False, has_idempotency_key=has_idempotency_key
     )
+
+
+def test_every_option_of_a_schedule_is_on_the_command_line():
+    assert SCHEDULE_OPTIONS.keys() <= RUN_ONCE_OPTIONS.keys()
 
 
 @pytest.mark.parametrize(
     "typed", ["2025-05-04 22:00", "2025-05-04T22:00:00", "2025-05-04T20:00Z", "2025-05-04T21:00+01"]
 )
-def test_a_start_time_without_an_offset_is_in_the_zone_of_the_job(typed):
-    once = parse_once_options(schedule="@daily", time_zone="Europe/Berlin", started_at=typed)
+@pytest.mark.parametrize(
+    "job", [{"time_zone": "Europe/Berlin"}, {"schedule": "CRON_TZ=Europe/Berlin @daily"}], ids=str
+)
+def test_a_start_time_without_an_offset_is_in_the_zone_of_the_job(typed, job):
+    start = parse_once_options(**{"schedule": "@daily"} | job, started_at=typed)["schedule"]
 
-    assert once["started_at"] == datetime(2025, 5, 4, 20, tzinfo=UTC)
+    assert (start.started_at, start.is_explicit) == (datetime(2025, 5, 4, 20, tzinfo=UTC), True)
 
 
-@pytest.mark.parametrize("kind", [{"schedule": "@daily"}, {"once_per": 86_400}])
-def test_the_start_time_defaults_to_now_unless_an_idempotency_key_is_given(kind):
-    before, once, after = datetime.now(UTC), parse_once_options(**kind), datetime.now(UTC)
+def test_the_start_time_defaults_to_now_unless_an_idempotency_key_is_given():
+    before = datetime.now(UTC)
+    start, period = parse_once_options(schedule="@daily"), parse_once_options(once_per=60)
 
-    assert before <= once["started_at"] <= after
-    assert parse_once_options(**kind, has_idempotency_key=True) == kind
+    assert before <= start["schedule"].started_at <= period["started_at"] <= datetime.now(UTC)
+    assert not start["schedule"].is_explicit
+    keyed = {"has_idempotency_key": True}
+    assert parse_once_options(schedule="@daily", **keyed)["schedule"].started_at is None
+    assert parse_once_options(once_per=60, **keyed) == {"once_per": 60}
 
 
 def test_checkpoint_save_returns_the_wrappers_result_and_fails_after_the_run():

@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from dateutil import tz
 
+from gorilla.client import periods
 from gorilla.client.periods import label_of, parse_period, parse_zone, zone_name
 
 ZONES = ["Europe/Berlin", "Europe/London", "America/Santiago", "Australia/Lord_Howe"]
@@ -92,6 +93,8 @@ def test_an_unknown_time_zone_is_refused_with_an_example(name):
     [
         (parse_zone, "europe/berlin", "write Europe/Berlin$"),
         (parse_zone, "New York", "write America/New_York$"),
+        (parse_zone, "GMT-5", r"5 h behind UTC all year, write Etc/GMT\+5,"),
+        (parse_zone, "utc+02", "2 h ahead of UTC all year, write Etc/GMT-2,"),
         (parse_period, "daily", "write 1d, not daily"),
         (parse_period, "@hourly", "write 1h, not @hourly"),
     ],
@@ -142,6 +145,30 @@ def test_misnamed_time_zone_file_is_identified_by_its_utc_offsets(tmp_path, set_
     set_machine_zone(str(mounted))
 
     assert zone_name(None) == "Africa/Cairo"
+
+
+def test_zone_that_is_mounted_over_the_file_of_utc_gets_its_own_name(tmp_path):
+    covered = tmp_path / "zoneinfo" / "Etc" / "UTC"
+    covered.parent.mkdir(parents=True)
+    covered.write_bytes(zone_file("Asia/Kolkata").read_bytes())
+    (covered.parents[1] / "zone1970.tab").write_bytes(zone_file("zone1970.tab").read_bytes())
+    program = """
+from gorilla.client.periods import parse_zone, zone_name
+print(zone_name(None), zone_name(parse_zone("Etc/UTC")))
+"""
+    variables = {"TZ": f":{covered}", "PYTHONTZPATH": str(covered.parents[1])}
+
+    names = subprocess.check_output([sys.executable, "-c", program], env=variables)
+
+    assert names == b"Asia/Kolkata UTC\n"
+
+
+@pytest.mark.parametrize(("file", "name"), [("Europe/Berlin", "Europe/Berlin"), ("none", "UTC")])
+def test_name_of_the_machines_own_zone_ignores_tz(file, name, set_machine_zone, monkeypatch):
+    monkeypatch.setattr(periods, "_LOCALTIME_PATH", str(zone_file(file)))
+    set_machine_zone("Asia/Tokyo")
+
+    assert periods.machine_zone_name() == name
 
 
 @pytest.mark.parametrize("variable", ["AAA+1:07", "CET-1CEST,M3.5.0/2:10,M10.5.0/3"])
