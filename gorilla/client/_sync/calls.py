@@ -127,10 +127,12 @@ class PlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> LockBody:
         """Acquire a lock; it is held until it is released or its timeout expires."""
-        fields, period_s = build_acquire_fields(options, idempotency_key)
+        fields, start = build_acquire_fields(options, idempotency_key)
         body = AcquireBody(**fields)
-        make = partial(locks.acquire, resource, instance=new_instance_id(), period_s=period_s)
-        lock = run_now(acquire_by_long_polls(self._requester, make, body, idempotency_key))
+        make = partial(locks.acquire, resource, instance=new_instance_id(), start=start)
+        lock = run_now(
+            acquire_by_long_polls(self._requester, make, body, idempotency_key, (resource,), start)
+        )
         if options.get("reuse") is None:
             warn_if_already_held(lock)
         return lock
@@ -171,10 +173,14 @@ class PlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> GroupBody:
         """Acquire several locks atomically: all of them, or none."""
-        fields, period_s = build_acquire_fields(options, idempotency_key)
+        fields, start = build_acquire_fields(options, idempotency_key)
         body = AcquireAllBody(resources=validate_resources(resources), **fields)
-        make = partial(groups.acquire, instance=new_instance_id(), period_s=period_s)
-        group = run_now(acquire_by_long_polls(self._requester, make, body, idempotency_key))
+        make = partial(groups.acquire, instance=new_instance_id(), start=start)
+        group = run_now(
+            acquire_by_long_polls(
+                self._requester, make, body, idempotency_key, body.resources, start
+            )
+        )
         if options.get("reuse") is None:
             warn_if_already_held(group)
         return group

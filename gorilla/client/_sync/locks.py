@@ -151,6 +151,8 @@ class Lock(LockBase[L], HoldContextManager[L]):
             WaitTimeout: The lock did not become free in time.
             Deadlock: Waiting would cause a deadlock.
             AlreadyDone: The work for the lock's label has already succeeded.
+            Overdue: With ``skip_overdue``, the next due time came first.
+            AttemptsExhausted: The due time has had all its ``attempts``.
             AlreadyHeld: This thread already holds the lock, and does not wait.
             Unavailable: No node could serve the request; nothing was done.
             OutcomeUnknown: The lock may have been acquired; retrying is safe.
@@ -227,7 +229,8 @@ class Lock(LockBase[L], HoldContextManager[L]):
         """Decorate ``function`` to run under the lock, and to be skipped if its work is done.
 
         This is for a lock with a schedule or a label: a skipped call returns None instead of
-        raising :class:`AlreadyDone`.
+        raising :class:`AlreadyDone`. :class:`Overdue` and :class:`AttemptsExhausted` are raised,
+        because nobody has done that work.
         """
         check_decorated(function)
 
