@@ -144,10 +144,8 @@ def waiting_starts(gorilla: Gorilla) -> list[str]:
     "first",
     [
         ("run", "-c", "true"),
-        ("lock", "acquire", "--timeout", "5"),
-        pytest.param(
-            ("lock", "acquire", "--timeout", "5", "--keep-alive", "5"), marks=pytest.mark.long
-        ),
+        ("lock", "acquire", "--timeout", "5", "--keep-alive", "5"),
+        pytest.param(("lock", "acquire", "--timeout", "5"), marks=pytest.mark.long),
     ],
     ids=" ".join,
 )

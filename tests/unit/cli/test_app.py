@@ -41,8 +41,8 @@ def test_every_help_example_parses(command, context):
     for line in command.examples:
         if "gorilla " not in line:
             continue
-        command_line = line.partition("gorilla ")[2].rstrip(")").partition(" > ")[0]
-        words = shlex.split(command_line, comments=True)
+        words = shlex.split(line.partition("gorilla ")[2].rstrip(")"), comments=True)
+        words = words[: words.index(">")] if ">" in words else words
         parent = click.Context(root, info_name="gorilla")
         found: click.Command = root
         while isinstance(found, click.Group):
