@@ -528,7 +528,7 @@ class LockAcquirer:
                     await extension.release(uncertain)
             raise lost
         for lock in granted:
-            self._cleanup.seen.add(lock.resource, self._owner, lock.fencing_token)
+            self._cleanup.seen.add(lock.resource, self._owner, lock.fencing_token, extension)
         return extension
 
 

@@ -9,6 +9,7 @@ import contextlib
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final, TypeVar
+from weakref import WeakValueDictionary, ref
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
@@ -74,28 +75,38 @@ class SeenFencingTokens:
     """The last fencing token that this client has held, for each lock and owner.
 
     The cluster returns the remainder of an old hold to the same owner. Writes of the old hold may
-    still be in flight, so a new hold needs a new fencing token.
+    still be in flight, and its release may be yet to come, so a new hold needs a new fencing token.
     """
 
     def __init__(self) -> None:
         self._guard = threading.Lock()
-        self._last: dict[tuple[str, str], int] = {}
+        self._last: dict[tuple[str, str], tuple[int, ref[object] | None]] = {}
+        self._evicted_in_use: WeakValueDictionary[tuple[str, str, int], object] = (
+            WeakValueDictionary()
+        )
         self._forgotten_max = 0
 
     def is_old(self, resource: str, owner: str, fencing_token: int) -> bool:
-        return fencing_token <= self._last.get((resource, owner), 0)
+        with self._guard:
+            last, _ = self._last.get((resource, owner), (0, None))
+            return fencing_token <= last or (resource, owner, fencing_token) in self._evicted_in_use
 
     def may_be_old(self, resource: str, owner: str, fencing_token: int) -> bool:
         """Like :meth:`is_old`, but also true if the token's entry may have been evicted."""
-        return fencing_token <= self._last.get((resource, owner), self._forgotten_max)
+        last, _ = self._last.get((resource, owner), (self._forgotten_max, None))
+        return fencing_token <= last
 
-    def add(self, resource: str, owner: str, fencing_token: int) -> None:
+    def add(self, resource: str, owner: str, fencing_token: int, releaser: object = None) -> None:
+        """Record a grant. Its token stays known while ``releaser``, which can end it, exists."""
         with self._guard:
             self._last.pop((resource, owner), None)
-            self._last[resource, owner] = fencing_token
+            self._last[resource, owner] = fencing_token, None if releaser is None else ref(releaser)
             while len(self._last) > SEEN_FENCING_TOKENS_MAX:
-                oldest = self._last.pop(next(iter(self._last)))
+                key = next(iter(self._last))
+                oldest, its_releaser = self._last.pop(key)
                 self._forgotten_max = max(self._forgotten_max, oldest)
+                if its_releaser is not None and (alive := its_releaser()) is not None:
+                    self._evicted_in_use[*key, oldest] = alive
 
 
 class UncertainAcquires:

@@ -354,6 +354,7 @@ class HoldBase(HoldView):
         self._label = wanted.label and (self._granted[0].once_for or wanted.label)
         self._sequence = 0
         self._frame = 0
+        self._is_releasing = False
         self._first_loss: dict[None, object] = {}
         self._finalizer: finalize[..., HoldBase] | None = None
         reports_loss = wishes.on_lost is not None or wishes.cancel_on_lost
@@ -614,6 +615,8 @@ class HoldBase(HoldView):
             await cleanup.wait(self._keys)  # a cleanup may be retrying an interrupted release
         was_held, deadline_s = not self._is_lost_or_released, self._release_deadline_s()
         try:
+            if was_held:
+                self._is_releasing = True
             self._stop_and_unregister(EndReason.RELEASED)
             if was_held or extension.has_failed_release:
                 await extension.release(cleanup.uncertain, deadline_s, checks=True)
@@ -623,6 +626,9 @@ class HoldBase(HoldView):
             if self._hold.error is None:
                 raise
         finally:
+            if was_held:
+                self._is_releasing = False
+                self._registry.remove(self._keys, self)
             await self._keeper.join_callbacks(self._kept)
         if self._hold.error is not None:
             raise self._hold.error
@@ -699,6 +705,7 @@ class HoldBase(HoldView):
     def _retry_interrupted_release(self, error: BaseException) -> None:
         """Retry the release if ``error`` is an interruption rather than a client error."""
         if not isinstance(error, GorillaError | WrongEventLoop) and os.getpid() == self._pid:
+            self._is_releasing = False  # the interruption may have come just before its reset
             self._stop_and_unregister(EndReason.INTERRUPTED)
 
     def _release_from_finalizer(self) -> None:

@@ -54,6 +54,8 @@ class RegisteredHold(Protocol):
     @property
     def _is_lost_or_released(self) -> bool: ...
 
+    _is_releasing: bool
+    """Whether the program's release is in flight, so that the owner may still have the lease."""
     _frame: int
     """The ``id`` of the frame with the hold's ``with`` statement; 0 if there is none."""
 
@@ -123,7 +125,8 @@ class ActiveHoldRegistry(Generic[H]):
 
     def _is_held(self, key: tuple[str, str]) -> bool:
         held = self._locks.get(key)
-        return held is not None and not held._is_lost_or_released
+        # In this order, because a release in another thread sets the second flag first.
+        return held is not None and (not held._is_lost_or_released or held._is_releasing)
 
     def unreserve(self, keys: LockKeys, acquisition: object) -> None:
         with self._guard:
@@ -148,6 +151,9 @@ class ActiveHoldRegistry(Generic[H]):
                 self._sessions.add(held)
 
     def remove(self, keys: LockKeys, held: H) -> None:
+        """Unregister a hold, unless its release is in flight and will do that at its end."""
+        if held._is_releasing:
+            return
         with self._guard:
             for key in keys:
                 if self._locks.get(key) is held:

@@ -12,6 +12,7 @@ import pytest
 from gorilla.client import AlreadyHeld, AsyncClient, Client, LockHeld, LockLost, WaitTimeout
 from tests.support.api.direct import request_json
 from tests.support.api.server import RunningApi, running_api, until
+from tests.support.service.node import Fate
 
 Thread = Callable[..., Any]
 
@@ -182,6 +183,28 @@ async def test_second_thread_with_the_same_owner_or_session_waits_for_the_first_
         first = await one(soon.acquire)
         with pytest.raises(AlreadyHeld):
             await two(soon.acquire)
+
+
+@pytest.mark.parametrize("named", [{"owner": "anna"}, {}])
+async def test_second_thread_does_not_request_a_lock_whose_release_is_in_flight(
+    named: dict[str, str],
+):
+    async with running_api() as api, threads(2) as (one, two), blocking(api) as client:
+        maker = client if named else await one(client.session(ttl=30).open)
+        lock = maker.lock("db", timeout=30, **named)
+        first = await one(lock.acquire)
+        consensus = api.node.consensus
+        consensus.fate, offers = Fate.DELAY, len(consensus.offered)
+        releasing = one(first.release)
+        await until(lambda: len(consensus.offered) > offers)
+        try:
+            with pytest.raises(AlreadyHeld):
+                await two(lock.acquire)
+        finally:
+            consensus.fate = Fate.DELIVER
+            consensus.deliver_delayed()
+        await releasing
+        await two((await two(lock.acquire)).release)
 
 
 async def test_async_block_can_be_entered_and_exited_in_different_tasks():
