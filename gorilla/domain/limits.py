@@ -170,8 +170,7 @@ ORDERED_WAITERS_MAX: Final = 256
 first."""
 
 PAUSE_AFTER_HOLD_OFF_MS: Final = 8_000
-"""How long after a hold-off the waiting starts of a job are collected. Clients retry at least every
-5 s, and a long poll queues for at least 9 s."""
+"""How long after a hold-off the waiting starts of a job are collected; clients retry every 5 s."""
 
 LABELLED_LOCKS_MAX: Final = 20_000
 """Maximum number of locks with recorded run-once labels; at the limit, a labelled grant of any

@@ -174,7 +174,7 @@ def test_a_run_of_several_seeds_prints_a_summary(
     assert "2 runs in" in told
 
 
-PLANTED = ["any-token-works", "early-expiry", "overtaking-in-the-queue"]
+PLANTED = ["any-token-works", "early-expiry", "overtaking-in-the-queue", "lost-run-is-no-attempt"]
 PLANTED_LONG = [
     "expiry-by-slewed-clock",
     "lease-counted-on-slewed-clock",
@@ -208,6 +208,9 @@ PLANTED_LONG = [
     "label-not-looked-up",
     "waiters-run-again",
     "lost-run-counts-as-done",
+    "unstarted-run-is-an-attempt",
+    "terms-not-checked-at-a-claim",
+    "due-times-in-order-of-arrival",
     "state-not-taken-over",
     "gap-not-told",
     "missing-events-not-told",

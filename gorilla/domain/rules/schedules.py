@@ -175,9 +175,11 @@ def _pause_grants_after_hold_off(
     if not state.hold_until_ms or request.overdue_wall_ms:
         return
     since_ms = state.hold_until_ms + state.policies.for_lock(runs.lock).lock_delay_ms
-    until_ms = since_ms + limits.PAUSE_AFTER_HOLD_OFF_MS
+    # A request spends at most half of its wait in the gap; its next long poll extends the gap.
+    halfway_ms = (state.now_ms + request.until_ms) // 2
+    until_ms = min(since_ms + limits.PAUSE_AFTER_HOLD_OFF_MS, halfway_ms)
     if (
-        since_ms <= state.now_ms < until_ms < request.until_ms
+        since_ms <= state.now_ms < until_ms
         and state.gaps.until_ms(runs.lock) < until_ms
         and len(state.gaps) < state.bounds.gaps
         and all(run.due_wall_ms != due.previous_wall_ms for run in (*runs.done, *runs.undone))

@@ -378,7 +378,8 @@ class Waits:
                 self._set_result(call, done)
             elif turn.left is not None:
                 self._end_wait(call, turn.left)
-            else:
+            # An early claim may have used the turn in the same entry, and queued again.
+            elif turn.ticket >= (call.ticket or 0):
                 call.ticket, call.has_turn = turn.ticket, True
                 if len(call.locks) <= UNTHROTTLED_WEIGHT_MAX:
                     self._claim(call)

@@ -2,12 +2,15 @@
 
 import asyncio
 import shlex
+from datetime import UTC, datetime
 from urllib.parse import urlencode
 
 import pytest
 
 from gorilla.domain import limits
+from gorilla.domain.restore import build_restored_table
 from tests.support.api.jobs import JobApi
+from tests.support.client.memory import MemoryClient
 from tests.support.domain.builders import raised
 from tests.support.service.node import Node, on_virtual_time
 
@@ -74,7 +77,7 @@ async def test_a_standby_is_refused_after_the_last_attempt_and_the_named_command
     assert (problem["status"], problem["code"]) == (409, EXHAUSTED)
     assert "1 attempt; the last one by 'cron' failed with exit code 3" in problem["detail"]
     assert await api.state() == "failed"
-    *command, lock, label = shlex.split(problem["detail"].partition("start it after: ")[2])
+    *command, lock, label = shlex.split(problem["detail"].split("`")[1])
     assert command == ["gorilla", "label", "forget"]
     assert await api.send("DELETE", f"runs/{lock}?{urlencode({'label': label})}") is None
     assert await api.run("2027-03-02 09:00", locks, code=3, **MAILING) == "ran"
@@ -151,3 +154,19 @@ async def test_waiting_due_times_are_granted_oldest_first_and_one_that_gave_way_
     await asyncio.sleep(0.1)
 
     assert not api.node.replica.table.waiters
+
+
+@on_virtual_time
+async def test_clients_that_retry_through_a_hold_off_run_their_due_times_oldest_first():
+    node, ran = Node(table=build_restored_table(raised(), 0, 60_000)), []
+
+    async def machine(minute: int) -> None:
+        await asyncio.sleep(minute * 7 % 10 / 2)
+        started = datetime(2020, 5, 4, 9, minute, tzinfo=UTC)
+        terms = {"timeout": 30, "wait": 600, "started_at": started, "time_zone": "UTC", **MINUTELY}
+        async with MemoryClient(node).lock("job", **terms):
+            ran.append(minute)
+
+    await asyncio.gather(*map(machine, range(10)))
+
+    assert ran == list(range(10))

@@ -414,15 +414,22 @@ def test_due_times_that_return_in_any_order_after_a_hold_off_run_oldest_first():
     assert serve_queue(caller, now_ms) == ["-2", "-1", "0"]
 
 
+def test_the_pause_after_a_hold_off_does_not_use_up_a_short_wait():
+    caller = restored_after(-3)
+    caller.ask(1_000, start(wait_ms=2_000))
+
+    assert [turn.left for turn in caller.at(2_000).turns] == [None]
+
+
 @pytest.mark.parametrize(
     ("done_hour", "now_ms", "command"),
     [
         (-1, 1_000, start(wait_ms=9_000)),
-        (-3, 1_000, start(wait_ms=2_000)),
+        (-3, 1_000, start()),
         (-3, 1_000, start(wait_ms=9_000, overdue_wall_ms=WALL_MS + HOUR_MS)),
         (-3, 9_000, start(wait_ms=9_000)),
     ],
-    ids=["no backlog", "short wait", "skips overdue starts", "later"],
+    ids=["no backlog", "no wait", "skips overdue starts", "later"],
 )
 def test_other_starts_after_a_hold_off_are_granted_at_once(done_hour, now_ms, command):
     restored_after(done_hour).granted(now_ms, command)

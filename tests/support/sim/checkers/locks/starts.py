@@ -3,18 +3,18 @@
 The machines begin the work of a due time no more often than its limit allows. A start is refused
 for its attempts only if the log has that many grants that were not released as unstarted. A start
 that skips overdue due times is never granted at or after the next one. A waiter whose wait is not
-over is not granted while an earlier due time is queued.
+over is not granted while an earlier due time is queued, and gives up its place only for one.
 """
 
 from collections import Counter
 from collections.abc import Iterator
 
 from gorilla.domain.commands import ReleaseUnstarted
-from gorilla.domain.events import AcquiredJob, ReleasedWithOutcome
+from gorilla.domain.events import AcquiredJob, LeftEvent, ReleasedWithOutcome, WaitEndReason
 from gorilla.domain.outcomes import AttemptsExhausted
 from tests.support.sim.record.history import History
 from tests.support.sim.record.jobs import ATTEMPTS, ScheduledStart
-from tests.support.sim.record.lock_log import Scene, scenes
+from tests.support.sim.record.lock_log import Scene, Wait, scenes
 
 
 def check(history: History) -> Iterator[str]:
@@ -27,6 +27,9 @@ def check(history: History) -> Iterator[str]:
             yield from _check_grant(scene, event, starts)
         elif isinstance(event, ReleasedWithOutcome) and scene.step is not None:
             counted[event.label] -= isinstance(scene.step.command, ReleaseUnstarted)
+        elif isinstance(event, LeftEvent) and event.why is WaitEndReason.REPLACED:
+            earlier = _earlier_waits(scene, event, starts)
+            yield from () if earlier else (f"lost its place for no earlier due time: {event}",)
     begun = Counter(start.label for start in starts.values() if start.has_begun)
     yield from (f"{label} was begun {n} times" for label, n in begun.items() if n > ATTEMPTS)
     for start in starts.values():
@@ -43,6 +46,11 @@ def _check_grant(
         yield f"granted although overdue: {event}"
     wait = scene.granted
     if wait is None or scene.entry.now_ms < wait.until_ms:
-        for other in scene.state.ahead(event.lock):
-            if starts[other.holder].due_wall_ms < event.due_wall_ms:
-                yield f"granted before {other}: {event}"
+        yield from (f"granted before {x}: {event}" for x in _earlier_waits(scene, event, starts))
+
+
+def _earlier_waits(
+    scene: Scene, event: AcquiredJob | LeftEvent, starts: dict[str, ScheduledStart]
+) -> list[Wait]:
+    due_ms = starts[event.holder].due_wall_ms
+    return [one for one in scene.state.ahead(event.lock) if starts[one.holder].due_wall_ms < due_ms]

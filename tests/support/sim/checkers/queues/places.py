@@ -41,7 +41,8 @@ def _check_repeated_request(step: Step, replaced: list[Wait]) -> Iterator[str]:
     if step.command is None or not isinstance(step.outcome, Queued):
         return
     command = unwrap_command(step.command)
-    if not isinstance(command, AcquireCommand):
+    # A scheduled job may give way to an earlier due time; ``starts`` checks that.
+    if not isinstance(command, AcquireCommand) or getattr(command, "due", None):
         return
     is_group = is_for_group(command)
     locks = requested_locks(command)
