@@ -11,6 +11,7 @@ So the polls are short near the front of a queue (docs/adr/0017-places-kept-betw
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -223,7 +224,7 @@ async def acquire_by_long_polls(
     ``start`` describe recurring work.
     """
 
-    async def request() -> G:
+    async def request(slices: LongPolls) -> G:
         while True:
             poll = slices.next()
             try:
@@ -244,7 +245,7 @@ async def acquire_by_long_polls(
             slices = LongPolls(requester, float(body.wait))
             if start is not None and resources:
                 slices.coordinate_with_other_starts(resources[0], start)
-            grant = await slices.retry_through_outages(request)
+            grant = await slices.retry_through_outages(partial(request, slices))
     except Conflict as error:
         if start is not None:
             warn_if_start_is_doubtful(requester, start, error)

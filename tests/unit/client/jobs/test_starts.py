@@ -23,7 +23,8 @@ from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client.core.start_queue import STUCK_AFTER_S
 from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
 from tests.support.client.memory import Fate, MemoryClient, client, holders
-from tests.support.service.node import WALL_START_MS, on_virtual_time
+from tests.support.service.node import WALL_START_MS, Node, on_virtual_time
+from tests.support.service.restores import restore
 
 NOW = datetime.fromtimestamp(WALL_START_MS / 1_000, UTC)
 """The wall time at which a node starts: 22:13:20."""
@@ -73,10 +74,6 @@ async def run_with_plain_calls(one: Client, **options) -> str:
 both_ways = pytest.mark.parametrize("run", [run_with_lock_object, run_with_plain_calls])
 
 
-def new_client() -> Client:
-    return Client(client().io.node)
-
-
 def set_fate(one: MemoryClient, fate: Fate) -> None:
     one.io.fate = lambda _call: fate
 
@@ -101,7 +98,7 @@ def test_every_option_of_a_schedule_has_a_type_and_a_parser(declared):
 @both_ways
 @on_virtual_time
 async def test_wait_behind_a_hung_run_ends_at_the_next_due_time(run):
-    one = new_client()
+    one = Client(Node())
     hung = await MemoryClient(one.io.node).lock("db", timeout=30).acquire()
 
     with pytest.raises(Overdue):
@@ -115,7 +112,7 @@ async def test_wait_behind_a_hung_run_ends_at_the_next_due_time(run):
 @pytest.mark.parametrize(("fate", "end"), [(Fate.NOT_SENT, Overdue), (Fate.LOST, OutcomeUnknown)])
 @on_virtual_time
 async def test_during_an_outage_only_the_newest_start_goes_on_waiting(run, fate, end):
-    one = new_client()
+    one = Client(Node())
     set_fate(one, fate)
     *older, newest = await start_each_minute(run, one, 3, skip_overdue=True)
 
@@ -158,20 +155,21 @@ async def test_start_is_not_ended_by_that_of_another_schedule(other):
 
 
 @both_ways
+@pytest.mark.parametrize("is_hold_off", [False, True])
 @on_virtual_time
-async def test_starts_run_oldest_first_after_an_outage(run):
-    one, labels = new_client(), []
+async def test_starts_run_oldest_first_after_an_outage_or_a_hold_off(run, is_hold_off):
+    one, labels = Client(restore(Node()) if is_hold_off else Node()), []
 
     async def record(*arguments, **options):
         labels.append(await run(*arguments, **options))
 
-    set_fate(one, Fate.NOT_SENT)
-    starts = await start_each_minute(record, one, 8)
+    set_fate(one, Fate.SERVED if is_hold_off else Fate.NOT_SENT)
+    starts = await start_each_minute(record, one, 5)  # as long as the hold-off
     set_fate(one, Fate.SERVED)
     await asyncio.gather(record(one, **MINUTELY), *starts)
 
     assert labels == sorted(labels)
-    assert len(set(labels)) == 9
+    assert len(set(labels)) == 6
 
 
 @on_virtual_time
@@ -201,15 +199,17 @@ async def test_decorated_job_whose_attempts_are_used_up_raises_instead_of_return
 
 
 @pytest.mark.parametrize("names", [["db"], ["db", "x"]])
+@pytest.mark.parametrize("cancel_s", [1, 6], ids=["in flight", "while its lease is confirmed"])
 @on_virtual_time
-async def test_grant_that_the_program_never_received_uses_no_attempt(names):
+async def test_grant_that_the_program_never_received_uses_no_attempt(names, cancel_s):
     one = client()
     make = one.locks if len(names) > 1 else lambda names, **options: one.lock(*names, **options)
     lock = make(names, attempts=1, wait=0, **MINUTELY)
     set_fate(one, Fate.SLOW)
     cancelled = asyncio.ensure_future(lock.acquire())
-    await asyncio.sleep(1)
+    await asyncio.sleep(cancel_s)
     assert holders(one)
+    assert not cancelled.done()
     set_fate(one, Fate.SERVED)
     cancelled.cancel()
     await asyncio.sleep(3)
@@ -265,7 +265,7 @@ async def test_request_says_who_chose_its_zone_and_start_time(options, zone, hea
 @both_ways
 @on_virtual_time
 async def test_start_far_from_its_due_time_logs_one_warning_for_each_call(run, caplog):
-    one, daily = new_client(), MINUTELY | {"schedule": "@daily"}
+    one, daily = Client(Node()), MINUTELY | {"schedule": "@daily"}
     blocker = await MemoryClient(one.io.node).lock("db", timeout=30).acquire()
     waiting = asyncio.ensure_future(run(one, **daily))
     await asyncio.sleep(20)
