@@ -35,6 +35,7 @@ class _LazyCommand(NamedTuple):
 
 TOP_LEVEL_COMMANDS: Final[dict[str, _LazyCommand]] = {
     "run": _LazyCommand("run.commands", "Run a command while holding a lock, and never longer."),
+    "cron": _LazyCommand("jobs.cron", "Run a crontab line once, on one of several machines."),
     "elect": _LazyCommand("run.commands", "Run a command while elected as the only leader."),
     "lock": _LazyCommand("lock.commands", "Acquire, release, inspect and repair locks."),
     "cluster": _LazyCommand("cluster.commands", "Show the cluster; change its members and leader."),

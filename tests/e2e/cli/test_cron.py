@@ -1,0 +1,191 @@
+"""``gorilla cron`` as a process, started with cron's environment or by a person."""
+
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from gorilla.cli.failures import ExitCode
+from tests.support.cli.runs import ended
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.releases.builds import released_build
+from tests.support.tree import ROOT
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.e2e
+
+BY_HAND = {"TERM": "xterm", "SHELL": "/nonexistent/fish"}
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory):
+    with running_nodes(tmp_path_factory.mktemp("nodes"), count=1) as nodes:
+        yield nodes.url("n1")
+
+
+class Machine:
+    """A machine whose crontab has one job, which was due ``ago``."""
+
+    def __init__(self, home: Path, url: str) -> None:
+        self.home, self.url, self.command = home, url, ""
+        self.install("gorilla", f'PYTHONPATH={ROOT} exec {sys.executable} -m gorilla.cli "$@"')
+        self.install("crontab", f"cat - {home}/table")
+
+    def install(self, name: str, script: str) -> None:
+        (self.home / name).write_text(f"#!/bin/sh\n{script}\n")
+        (self.home / name).chmod(0o755)
+
+    def schedule(self, command: str, *variables: str, ago: timedelta = timedelta()) -> str:
+        due = datetime.now(UTC).astimezone() - ago
+        fields, self.command = f"{due.minute} {due.hour} * * *", command
+        (self.home / "table").write_text("\n".join([*variables, f"{fields} {command}", ""]))
+        return fields
+
+    def start(self, command: str = "", text: str = "", **variables: str) -> subprocess.Popen[str]:
+        (self.home / "input").write_text(text)
+        bare = {"PATH": f"{self.home}:/usr/bin:/bin", "HOME": str(self.home), "SHELL": "/bin/sh"}
+        with (self.home / "input").open() as given:
+            (self.home / "input").unlink()
+            return subprocess.Popen(
+                ["/bin/sh", "-c", command or self.command],
+                cwd=variables.get("PWD", self.home),
+                env=bare | {"GORILLA_ENDPOINTS": self.url} | variables,
+                stdin=given,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                text=True,
+                start_new_session=True,
+            )
+
+    def run(self, command: str = "", **variables: str) -> tuple[int, str, str]:
+        done = ended(self.start(command, **variables))
+        return done.returncode, done.stdout, done.stderr
+
+    def get(self, path: str) -> dict:
+        return call(self.url, "GET", f"/api/v1/{path}").body
+
+
+@pytest.fixture
+def machine(url, tmp_path):
+    return Machine(tmp_path, url)
+
+
+def test_a_standby_takes_over_quietly_and_its_command_gets_its_own_input(machine):
+    machine.schedule("gorilla cron relay -c 'read -r word; echo $word; . ./$word'")
+    machine.install("first", "until [ -e go ]; do sleep 0.02; done; exit 5")
+    machine.install("second", "true")
+
+    holder = machine.start(text="first\n")
+    try:
+        until(lambda: machine.get("locks/relay")["held"], "the first machine runs the job")
+        standby = machine.start(text="second\n")
+        until(lambda: machine.get("locks/relay")["waiters"], "the second machine waits")
+        [lease] = machine.get("locks/relay")["holders"]
+    finally:
+        (machine.home / "go").touch()
+
+    assert [(one.returncode, one.stdout, one.stderr) for one in map(ended, (holder, standby))] == [
+        (5, "first\n", ""),
+        (0, "second\n", ""),
+    ]
+    assert 240 < lease["timeout"] <= 300
+
+
+def test_typed_by_hand_it_runs_the_latest_due_time_as_cron_would_and_then_says_so(machine):
+    machine.install("own-shell", 'echo own shell; exec /bin/sh "$@"')
+    machine.schedule(
+        "MODE=full gorilla cron typed -c 'echo $MODE $TARGET; pwd -P'",
+        f"SHELL={machine.home}/own-shell",
+        "TARGET=shop",
+        "MODE=quick",
+        ago=timedelta(hours=5),
+    )
+
+    first, second = (machine.run(**BY_HAND, PWD="/", TZ="Pacific/Chatham") for _ in range(2))
+
+    assert first == (0, f"own shell\nfull shop\n{machine.home.resolve()}\n", "")
+    assert second[:2] == (0, "")
+    assert "has done the run due" in second[2]
+    assert len(second[2].splitlines()) == 1
+
+
+def test_a_late_start_by_a_scheduler_gets_a_warning(machine):
+    machine.schedule("gorilla cron late -- echo ran", ago=timedelta(hours=5))
+
+    code, out, err = machine.run()
+
+    assert (code, out) == (0, "ran\n")
+    assert "warning" in err
+
+
+def test_a_pipe_outside_the_quotes_fails_the_job_and_the_printed_line_mends_it(machine):
+    fields = machine.schedule("gorilla cron piped --attempts 1 -c 'echo dump' | tr a-z A-Z > out")
+
+    _, _, err = machine.run()
+    state, damaged = machine.get("jobs/piped")["state"], (machine.home / "out").read_text()
+    machine.schedule(err.splitlines()[-1].removeprefix(fields))
+
+    assert "in line 1 of crontab -l, `|` is outside the quotes" in err
+    assert (state, damaged) == ("failed", "")
+    assert machine.run() == (0, "", "")
+    assert (machine.home / "out").read_text() == "DUMP\n"
+
+
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("@daily gorilla cron other -c 'echo ran'", "No line with `gorilla cron refused`"),
+        ("@reboot gorilla cron refused -c 'echo ran'", "@reboot in line 1 of crontab -l"),
+        ("0 0 3 * * * * gorilla cron refused -c 'echo ran'", "more than five time fields"),
+    ],
+)
+def test_nothing_runs_without_a_known_schedule(line, cause, machine):
+    (machine.home / "table").write_text(f"{line}\n")
+
+    code, out, err = machine.run("gorilla cron refused -c 'echo ran'")
+
+    assert (code, out) == (ExitCode.USAGE, "")
+    assert cause in err
+
+
+def test_a_past_due_time_is_skipped_only_on_request_if_the_start_is_given(machine):
+    earlier = "gorilla cron past --schedule @daily --started-at '2025-05-04 00:00' -c 'echo ran'"
+
+    assert machine.run(f"{earlier} --skip-overdue")[:2] == (ExitCode.REFUSED, "")
+    assert machine.run(earlier) == (0, "ran\n", "")
+
+
+def test_a_cluster_of_the_previous_release_needs_no_skip_overdue(tmp_path, tmp_path_factory):
+    nodes = Nodes(tmp_path, 1)
+    nodes.builds["n1"] = released_build("0.4.0", tmp_path_factory)
+    try:
+        nodes.start()
+        until(lambda: nodes.ask("n1", "/_ready") is not None, "the node is ready", 120)
+        machine = Machine(tmp_path, nodes.url("n1"))
+        machine.schedule("gorilla cron old -c 'echo ran'")
+
+        code, out, err = machine.run()
+
+        assert (code, out) == (ExitCode.REFUSED, "")
+        assert "Until the cluster has version 5, gorilla cron needs --no-skip-overdue" in err
+        assert machine.run(f"{machine.command} --no-skip-overdue") == (0, "ran\n", "")
+    finally:
+        nodes.close()
+
+
+def test_it_loads_only_its_own_modules_beyond_those_of_a_scheduled_run(machine):
+    fields = machine.schedule("gorilla cron light -- true")
+
+    def list_modules(command: str) -> set[str]:
+        _, _, err = machine.run(command, PYTHONPROFILEIMPORTTIME="1")
+        return {line.split()[-1] for line in err.splitlines() if line.startswith("import time:")}
+
+    added = list_modules("") - list_modules(f"gorilla run heavy --schedule '{fields}' -- true")
+    added -= {"gorilla.cli.run", "gorilla.cli.run.commands"}  # import_module is not profiled
+
+    assert "gorilla.cli.jobs.own_line" in added
+    assert [name for name in added if not name.startswith("gorilla.cli.jobs")] == []
+    assert len(added) <= 7
