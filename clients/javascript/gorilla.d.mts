@@ -5,6 +5,8 @@ export interface Problem {
   detail: string;
   holder?: { owner: string; expireAt: string; fencingToken: number };
   done?: Run;
+  /** Why this start of a scheduled job looks like a mistake. The client has logged it. */
+  scheduleWarning?: string;
   errors?: { field: string; message: string }[];
   [member: string]: unknown;
 }
@@ -75,14 +77,24 @@ export interface LockOptions {
 }
 
 export interface ScheduleOptions extends LockOptions {
-  /** A cron expression. Refused with `already_done` if work for the latest due time has succeeded. */
+  /**
+   * A cron expression; a prefix like `CRON_TZ=Europe/Berlin` overrides `timeZone`.
+   * Refused with `already_done` if work for the latest due time has succeeded.
+   */
   schedule: string;
   /** The IANA name of the schedule's time zone (this machine's). */
   timeZone?: string;
   /** How long after a due time a job without a run is missed (seconds; an hour, or half the interval). */
   grace?: number;
-  /** The call is for the latest due time at or before this moment (that of the call). */
+  /**
+   * The call is for the latest due time at or before this moment (that of the call).
+   * Giving it marks a start that is far from its due time as deliberate.
+   */
   startedAt?: Date;
+  /** Refused with `overdue` once the next due time has come, or a newer call waits during an outage. */
+  skipOverdue?: boolean;
+  /** How many runs of one due time may start (1 to 10; no limit). Then refused with `attempts_exhausted`. */
+  attempts?: number;
 }
 
 export interface OnceOptions extends Partial<ScheduleOptions> {
@@ -141,7 +153,10 @@ export class Gorilla {
     work: Work<T, Checkpoint>,
   ): Promise<OnceResult<T>>;
 
-  /** As `withLock`, unless work for the due time has succeeded. It waits for whoever is at work now. */
+  /**
+   * As `withLock`, unless work for the due time has succeeded. It waits for whoever is at work now.
+   * `overdue` and `attempts_exhausted` reject, because the work is not done.
+   */
   runOnce<T, Checkpoint = unknown>(
     resource: Resource,
     options: ScheduleOptions,

@@ -25,6 +25,10 @@ const ABANDONED_MAX = 256; // abandoned acquires that a client remembers
 const UNDOS_MAX = 8; // of those, how many one refusal looks into
 const UNDO_WAIT_MS = 3_000; // how long it waits for their undos; less than a place in the queue stays
 const UNDO_STALL_MS = 1_000; // an undo that takes longer is started again by the next call that needs it
+const ENDED_LEASES_MAX = 1_024; // leases of given owners whose end a client remembers
+const NEWER_STARTS_MAX = 8; // in an outage, so many newer calls for a job end a wait with skipOverdue in any case
+const ATTEMPTS_MAX = 10;
+const WEEK_MS = 7 * 24 * 3_600_000;
 const FREE_SLOTS_MAX = 4_096; // idle slots for numbered requests, in one process
 const NAME_CHARS_MAX = 255;
 const RESOURCES_MAX = 64;
@@ -40,11 +44,11 @@ const NO_HANDSHAKE =
 const TABLE_REFUSALS = new Set([
   ...["lock_not_found", "session_not_found", "not_found", "lock_held", "not_owner", "timeout_too_short"],
   ...["wait_timeout", "deadlock", "idempotency_conflict", "mode_conflict", "cooling_down"],
-  ...["policy_refused", "already_done"],
+  ...["policy_refused", "already_done", "overdue", "attempts_exhausted"],
 ]);
 
 /** Refusals that a grant to an abandoned acquire can cause. */
-const BLOCKED = new Set(["lock_held", "wait_timeout", "mode_conflict", "deadlock"]);
+const BLOCKED = new Set(["lock_held", "wait_timeout", "mode_conflict", "deadlock", "attempts_exhausted"]);
 
 /** Never the same twice; `crypto.randomUUID` is missing in pages that came over plain HTTP. */
 const newId = () =>
@@ -110,11 +114,15 @@ const isTableRefusal = ({ code, problem }) => TABLE_REFUSALS.has(code) || (code 
 
 const rejectsField = (refusal, name) => refusal?.problem.errors?.some(({ field }) => field === name) ?? false;
 
-/** Nodes before 0.4 reject `schedule` like a misspelt field: name the cause, as a node in an upgrade does. */
-function explainUnknownSchedule(refusal) {
-  const isUnknown = ({ field, message }) => field === "schedule" && message === "is not a known field";
-  if (!refusal.problem.errors?.some(isUnknown)) return refusal;
-  const detail = "This node does not support schedules. Upgrade all nodes to 0.4 or later, and finalise the upgrade.";
+/** Older nodes reject a job's option like a misspelt field: name the cause, as a node in an upgrade does. */
+function explainUnknownJobOption(refusal) {
+  const isUnknown = (name) =>
+    refusal.problem.errors?.some(({ field, message }) => field === name && message === "is not a known field");
+  const name = Object.keys(SCHEDULE_OPTIONS).find(isUnknown);
+  if (!name) return refusal;
+  const [what, release] = name === "schedule" ? ["schedules", "0.4"] : [`the option ${name}`, "0.5"];
+  const remedy = `Upgrade all nodes to ${release} or later, and finalise the upgrade.`;
+  const detail = `This node does not support ${what}. ${remedy}`;
   return new Refused(409, { status: 409, code: "upgrade_unfinished", detail });
 }
 
@@ -259,11 +267,18 @@ const ANY_LOCK_OPTIONS = {
   session: NAME,
   keepPlace: SECONDS,
 };
+/** The options of a job. The third item converts a value for the request; undefined leaves the field out. */
 const SCHEDULE_OPTIONS = {
   schedule: [isName, 'a cron expression, such as "0 22 * * *"'],
   timeZone: [isName, 'the name of a time zone, such as "Europe/Berlin"'],
-  grace: FINITE_LENGTH,
-  startedAt: [isDate, "a valid Date"],
+  grace: [...FINITE_LENGTH, Number],
+  startedAt: [isDate, "a valid Date", (date) => date.toISOString()],
+  skipOverdue: [...BOOLEAN, (value) => value || undefined], // nodes before 0.5 reject the field
+  attempts: [
+    (value) => Number.isInteger(numberOf(value)) && value >= 1 && value <= ATTEMPTS_MAX,
+    `an integer from 1 to ${ATTEMPTS_MAX}`,
+    Number,
+  ],
 };
 const LOCK_OPTIONS = { ...ANY_LOCK_OPTIONS, onceFor: NAME, ...SCHEDULE_OPTIONS };
 const ASK_OPTIONS = {
@@ -323,32 +338,74 @@ function resourcesOf(values) {
 
 // Schedules and labels
 
-/** The fields that state a schedule. They are made once, so that a wait keeps its due time. */
-function scheduleFields(options) {
-  const { schedule, timeZone, grace, startedAt = new Date() } = options;
-  if (schedule === undefined) {
-    const stray = Object.keys(SCHEDULE_OPTIONS).find((name) => name in options);
-    if (stray) throw new TypeError(`${stray}: needs the option schedule`);
-    return {};
-  }
+/** The fields and headers that state a schedule. They are made once, so that a wait keeps its due time. */
+async function scheduleRequest(options) {
+  const given = Object.keys(SCHEDULE_OPTIONS).filter((name) => name in options);
+  if (!given.length) return {};
+  if (!("schedule" in options)) throw new TypeError(`${given[0]}: needs the option schedule`);
   if ("onceFor" in options) throw new TypeError("schedule: can't be combined with a label; the due time is the label");
-  return {
-    schedule,
-    timeZone: timeZone ?? machineTimeZone(),
-    grace: grace === undefined ? undefined : Number(grace),
-    startedAt: startedAt.toISOString(),
-  };
+  const convert = (name) => (SCHEDULE_OPTIONS[name][2] ?? String)(options[name]);
+  const fields = Object.fromEntries(given.map((name) => [name, convert(name)]));
+  const headers = fields.startedAt ? { "Gorilla-Start": "explicit" } : {};
+  fields.startedAt ??= new Date().toISOString();
+  // Nodes before 0.5 don't know the prefix.
+  const prefixed = /^\s*(?:CRON_)?TZ=(?<timeZone>\S+)\s+(?<schedule>\S.*)$/.exec(fields.schedule);
+  Object.assign(fields, prefixed?.groups);
+  if (!fields.timeZone) {
+    const startedAt = new Date(fields.startedAt);
+    fields.timeZone = await machineTimeZone(startedAt);
+    headers["Gorilla-Utc-Offset"] = machineOffset(startedAt);
+  }
+  return { ...fields, headers };
 }
 
-/** For a TZ that is no IANA name, Intl reports nothing, Etc/Unknown, or an offset such as GMT+03:00. */
-function machineTimeZone() {
-  const name = globalThis.Intl?.DateTimeFormat().resolvedOptions().timeZone;
-  // A TZ with rules for summer time is reported as UTC.
-  const hasRules = globalThis.process?.env?.TZ?.includes(",");
-  if (name && name !== "Etc/Unknown" && !name.includes(":") && !hasRules) return name;
+/** The offset from UTC that `Date` uses at a moment, like +05:30. */
+function machineOffset(date) {
+  const east = -Math.round(date.getTimezoneOffset());
+  const parts = [Math.floor(Math.abs(east) / 60), Math.abs(east) % 60];
+  return (east < 0 ? "-" : "+") + parts.map((part) => String(part).padStart(2, "0")).join(":");
+}
+
+/** Whether a zone has the offsets of `Date`, in each week of the year from `start`. */
+function hasMachineOffsets(timeZone, start) {
+  try {
+    const { format } = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
+    const dates = Array.from({ length: 53 }, (_, week) => new Date(start.getTime() + week * WEEK_MS));
+    return dates.every((date) => (format(date).match(/GMT(.+)/)?.[1] ?? "+00:00") === machineOffset(date));
+  } catch {
+    return false; // no such zone
+  }
+}
+
+/** Name the zone by which `Date`, and so the program's scheduler, tells the time. Intl's name may be a guess. */
+async function machineTimeZone(start) {
+  const setting = variable("TZ")?.replace(/^:/, "");
+  const named = setting?.startsWith("/") ? await zoneOfFile(setting) : zoneOfIntl(setting);
+  if (named) {
+    const hours = start.getTimezoneOffset() / 60; // POSIX inverts the sign, as this method does
+    const fixed = hours ? `Etc/GMT${hours > 0 ? "+" : ""}${hours}` : "UTC";
+    const fits = (name) => hasMachineOffsets(name, start);
+    const found = [named, fixed].find(fits) ?? Intl.supportedValuesOf?.("timeZone").find(fits);
+    if (found) return found;
+  }
   throw new TypeError(
     "timeZone: this machine's time zone is unknown; pass the scheduler's zone, such as \"Europe/Berlin\", or set TZ",
   );
+}
+
+/** For a TZ that is no IANA name, Intl reports nothing, Etc/Unknown, or an offset such as GMT+03:00. */
+function zoneOfIntl(setting) {
+  const name = globalThis.Intl?.DateTimeFormat().resolvedOptions().timeZone;
+  // A TZ with rules for summer time is reported as UTC.
+  return name === "Etc/Unknown" || name?.includes(":") || setting?.includes(",") ? undefined : name;
+}
+
+async function zoneOfFile(path) {
+  try {
+    return (await nodeModule("node:fs")).realpathSync(path).replace(/^.*\/zoneinfo[^/]*\/(posix\/|right\/)?/, "");
+  } catch {
+    return undefined;
+  }
 }
 
 const SAME_EVERY_TIME = "so the work runs only once, ever";
@@ -578,6 +635,8 @@ const isLease = (body, resource, owner) =>
 const isSameHold = (body, lease) =>
   isLease(body, lease.resource, lease.owner) && body.fencingToken === lease.fencingToken;
 
+const leaseId = ({ fencingToken, resource }) => `${fencingToken} ${resource}`;
+
 const isGroup = (body) => isString(body.group) && Array.isArray(body.locks) && body.locks.length > 0;
 
 /**
@@ -642,12 +701,18 @@ class Acquisition {
   abandoned;
   /** The undo that is in flight: when it `began`, and the promise `done`. */
   undoing;
+  /** The fencing token of the lock that the caller received. No work has begun under any other. */
+  deliveredToken;
+  #hasWarned = false;
 
   /** @param {"one" | "group" | "any"} kind */
   constructor(kind, names, options, clientName) {
-    const { timeout = 30, wait = 0, owner, signal, reuse, ...fields } = options;
+    const { timeout = 30, wait = 0, owner, signal, reuse, headers, ...fields } = options;
     const hasLabel = fields.onceFor !== undefined || fields.schedule !== undefined;
-    Object.assign(this, { kind, names, signal, timeout: Number(timeout), wait: Number(wait) });
+    Object.assign(this, { kind, names, signal, headers, hasLabel, timeout: Number(timeout), wait: Number(wait) });
+    this.waitEndMs = performance.now() + 1000 * this.wait;
+    /** Calls with the same text are starts of one job by one schedule. */
+    this.job = fields.skipOverdue && JSON.stringify([names[0].normalize(), fields.schedule, fields.timeZone]);
     this.path = { one: pathOf(names[0]), group: "/api/v1/locks", any: "/api/v1/any-lock" }[kind];
     this.owner = owner ?? `${[...clientName].slice(0, NAME_CHARS_MAX - 25).join("")}/${newId()}`;
     // A label turns reuse off. A generated owner needs no such protection, and with reuse its
@@ -675,6 +740,18 @@ class Acquisition {
   overlaps(other) {
     return this.names.some((name) => other.names.some((one) => isSameName(one, name)));
   }
+
+  /** Whether this call tries for at least as long as `older`, which may be for the same due time. */
+  outlasts(older) {
+    return this.waitEndMs >= older.waitEndMs && (!this.signal || this.signal === older.signal);
+  }
+
+  /** Log what a grant or a refusal says about the schedule, once. */
+  warnOfSchedule(body) {
+    if (this.#hasWarned || !isString(body?.scheduleWarning)) return;
+    this.#hasWarned = true;
+    warn(`${this.names[0]}: ${body.scheduleWarning}`);
+  }
 }
 
 /** Run `work(lock)`, and release the lock. It is set in `Lock`, whose private members it needs. */
@@ -692,6 +769,8 @@ export class Gorilla {
   #hasWarnedOfOutage = false;
   #waits = 0; // requests in flight that queue for a lock
   #abandoned = new Set(); // acquisitions that may have a grant which nobody uses
+  #starts = new Map(); // by job: the acquisitions with skipOverdue that have no result yet, in order of their calls
+  #endedLeases = new Map(); // leases of given owners that were released or lost, each with its release in flight
 
   /**
    * @param {string | string[]} [endpoints] URLs of nodes, or of what stands before them.
@@ -755,17 +834,21 @@ export class Gorilla {
   async #acquire(kind, names, options) {
     if ("metadata" in options) options.metadata = jsonCopy("metadata", options.metadata);
     if ("session" in options && !("owner" in options)) throw new TypeError("session: needs the session's owner");
-    Object.assign(options, scheduleFields(options));
+    Object.assign(options, await scheduleRequest(options));
     if ("onceFor" in options) warnOfLabelMistake(options.onceFor);
     this.#name ??= await processName();
     const acquisition = new Acquisition(kind, names, options, this.#name);
     this.#adoptInstance(acquisition);
+    const { job } = acquisition;
+    if (job) this.#starts.set(job, (this.#starts.get(job) ?? new Set()).add(acquisition));
     try {
       const lock = await this.#queue(acquisition);
       lock.remaining(); // the response may have come after the end of the lease
       lock.signal.throwIfAborted();
+      acquisition.deliveredToken = lock.fencingToken;
       return lock;
     } catch (error) {
+      acquisition.warnOfSchedule(error?.problem);
       if (!acquisition.isUncertain && !acquisition.isGranted) throw error;
       this.#abandon(acquisition);
       this.#undoInBackground(acquisition);
@@ -773,7 +856,24 @@ export class Gorilla {
       const isOwn = acquisition.isUncertain && error?.problem?.holder?.owner === acquisition.owner;
       const isInconclusive = error instanceof Refused && (isOwn || !isTableRefusal(error));
       throw isInconclusive || error instanceof Unavailable ? unknownOutcome(error) : error;
+    } finally {
+      if (this.#starts.get(job)?.delete(acquisition) && !this.#starts.get(job).size) this.#starts.delete(job);
     }
+  }
+
+  /**
+   * In an outage, no node ends an overdue wait, and the client has no calendar. So a call gives way
+   * to a newer start of its job. The order is strict, so the newest always goes on.
+   */
+  #giveWayToNewerStart(acquisition) {
+    const starts = [...(this.#starts.get(acquisition.job) ?? [])];
+    const timeOf = ({ body }) => Date.parse(body.startedAt);
+    const [ownMs, place] = [timeOf(acquisition), starts.indexOf(acquisition)];
+    const isNewer = (other, at) => (timeOf(other) - ownMs || at - place) > 0 && timeOf(other) <= Date.now();
+    const newer = starts.filter(isNewer);
+    if (newer.length < NEWER_STARTS_MAX && !newer.some((other) => other.outlasts(acquisition))) return;
+    const detail = `No node can serve the request for ${acquisition.names[0]}, and a newer call waits in its place.`;
+    throw new Refused(409, { status: 409, code: "overdue", detail });
   }
 
   /** Request the lock until the wait is over. A long wait is several requests, each keeping its place for the next. */
@@ -797,6 +897,7 @@ export class Gorilla {
       const deadline = Math.min(this.#deadlineMs, hasUndone ? Math.max(ATTEMPT_MS_MIN, deadlineLeftMs()) : Infinity);
       try {
         const granted = await this.#request(acquisition, attempts, slice, isKept, deadline);
+        if (await this.#releaseIfEnded(acquisition, granted.body)) continue;
         return await this.#lockOf(acquisition, granted);
       } catch (error) {
         const refusal = refusalIn(error);
@@ -804,6 +905,7 @@ export class Gorilla {
           const isOutage = error instanceof Unavailable || error instanceof OutcomeUnknown;
           if (!isOutage || attempts.isMisconfigured || left() <= 0) throw error;
           await pause(PAUSE_MS, acquisition.signal);
+          this.#giveWayToNewerStart(acquisition);
           continue;
         }
         const { code } = refusal;
@@ -830,7 +932,7 @@ export class Gorilla {
         } else {
           const goesOn = code === "wait_timeout" && (isKept || left() > 0.1); // a kept place must be given up
           const isOwnCopy = code === "wait_replaced" && acquisition.isUncertain && ++replaced <= REPLACED_MAX;
-          if (!goesOn && !isOwnCopy) throw explainUnknownSchedule(refusal);
+          if (!goesOn && !isOwnCopy) throw explainUnknownJobOption(refusal);
         }
       }
     }
@@ -854,7 +956,8 @@ export class Gorilla {
       mayDropKey: () => !attempts.isUncertain,
       // The node ends such a wait by its own timer, even while the cluster has no leader.
       isPunctual: isKept && slice <= SHORT_SLICE_S,
-      headers: queues ? outerHoldsHeader() : {},
+      headers: { ...acquisition.headers, ...(queues && outerHoldsHeader()) },
+      onOutage: () => this.#giveWayToNewerStart(acquisition),
       waitsFor: acquisition.wait ? acquisition.names.join(", ") : undefined,
     };
     if (queues) this.#waits++;
@@ -867,11 +970,42 @@ export class Gorilla {
     }
   }
 
+  /** Remember that the leases of a given owner have ended for the program, though maybe not in the cluster. */
+  #noteEnd(leases, releasing) {
+    for (const lease of leases) this.#endedLeases.set(leaseId(lease), releasing);
+    for (const id of this.#endedLeases.keys()) {
+      if (this.#endedLeases.size <= ENDED_LEASES_MAX) break;
+      this.#endedLeases.delete(id);
+    }
+  }
+
+  /**
+   * Release a grant that repeats such a lease, and return whether it did. Otherwise the earlier
+   * call's release would end the lock during this call's work.
+   */
+  async #releaseIfEnded({ kind, signal }, grant) {
+    const id = leaseId(kind === "group" ? grant.locks[0] : grant);
+    if (grant.repeated === false || !this.#endedLeases.has(id)) return false;
+    // The earlier release goes first, because it has the outcome of the work.
+    await waitAtMost(this.#deadlineMs, this.#endedLeases.get(id), signal);
+    await this.#releaseGrant(kind, grant, "", signal).catch((error) => {
+      if (refusalIn(error)?.code !== "lock_not_found") throw error;
+    });
+    return true;
+  }
+
+  #releaseGrant(kind, grant, query, signal) {
+    const [path, secret] = kind === "group" ? [groupPath(grant.group), grant.group] : [leasePath(grant), grant.token];
+    const internal = { numbered: new NumberedKey(), isExpected: null, mayDropKey: () => true, secret };
+    return this.ask("DELETE", path + query, { deadline: RELEASE_MS, signal, [INTERNAL]: internal });
+  }
+
   /** Make the Lock for a grant, once it is known how long the grant surely lasts. */
   async #lockOf(acquisition, { body, text, sent }) {
     const { owner, signal } = acquisition;
     acquisition.isGranted = true;
     const leases = acquisition.kind === "group" ? body.locks : [body];
+    acquisition.warnOfSchedule(leases[0]);
     if (body.repeated && acquisition.warnsOfReuse && !acquisition.isUncertain) {
       warn(
         `${owner} already held ${leases[0].resource}: if another job has the same owner, both are ` +
@@ -898,7 +1032,9 @@ export class Gorilla {
     }
     const exact = /\d{16}/.test(text) ? parseExactly(text) : body;
     const grant = { leases, group: body.group, leaseMs, sent, checkpoint: (exact.locks?.[0] ?? exact).checkpoint };
-    return new Lock(this, grant, acquisition, () => this.#abandon(acquisition), this.#deadlineMs);
+    const abandon = () => this.#abandon(acquisition);
+    const noteEnd = (releasing) => acquisition.isPrivate || this.#noteEnd(leases, releasing);
+    return new Lock(this, grant, acquisition, { abandon, noteEnd }, this.#deadlineMs);
   }
 
   /**
@@ -990,30 +1126,21 @@ export class Gorilla {
 
   /** Release what a private acquisition holds: the same request returns its grant, with the secret. */
   async #releaseUnused(acquisition) {
-    const { kind, names, owner, path, instance, isGrant } = acquisition;
+    const { kind, names, owner, path, instance, isGrant, headers } = acquisition;
     const read = (name) => this.ask("GET", pathOf(name), { deadline: RELEASE_MS });
     const states = await Promise.all((kind === "any" ? names : [names[0]]).map(read));
     const isAmong = (list) => states.some(({ body }) => body[list].some((one) => isSameName(one.owner, owner)));
     if (!isAmong("holders") && !isAmong("waiters")) return;
     // The shortest wait, with no place kept, takes a waiter out of the queue.
     const wait = isAmong("holders") ? undefined : 0.001;
-    const body = () => ({ ...acquisition.body, timeout: Math.min(acquisition.timeout, 5), wait, keepPlace: undefined });
-    const write = (method, target, options, internal) =>
-      this.ask(method, target, {
-        ...options,
-        deadline: RELEASE_MS,
-        [INTERNAL]: { mayDropKey: () => true, ...internal },
-      });
+    const timeout = Math.min(acquisition.timeout, 5);
+    const body = () => ({ ...acquisition.body, timeout, wait, keepPlace: undefined });
+    const internal = { numbered: new NumberedKey(instance), isExpected: isGrant, mayDropKey: () => true, headers };
     try {
-      const { body: grant } = await write(
-        "POST",
-        path,
-        { body },
-        { numbered: new NumberedKey(instance), isExpected: isGrant },
-      );
+      const { body: grant } = await this.ask("POST", path, { body, deadline: RELEASE_MS, [INTERNAL]: internal });
       acquisition.isUndone = true;
-      const target = kind === "group" ? groupPath(grant.group) : leasePath(grant);
-      await write("DELETE", target, {}, { numbered: new NumberedKey(), isExpected: null });
+      const isUnused = (grant.locks?.[0] ?? grant).fencingToken !== acquisition.deliveredToken;
+      await this.#releaseGrant(kind, grant, acquisition.hasLabel && isUnused ? NOT_STARTED : "");
     } catch (error) {
       if (!(error instanceof Refused)) throw error;
     }
@@ -1108,6 +1235,7 @@ export class Gorilla {
         this.#hasWarnedOfOutage = true;
         warn(`no node can serve the request for ${call.waitsFor}; trying until the wait is over (${summary()})`);
       }
+      if (failures.size === count && outage.ago >= OUTAGE_MS) call.onOutage?.();
       if (number % count === count - 1) {
         const backoff = Math.min(PAUSE_MS_MAX, PAUSE_MS * 2 ** (number / count));
         await pause(Math.min(left(), Math.max(result.retryMs ?? 0, backoff * Math.random())), signal);
@@ -1180,12 +1308,14 @@ const shortestMs = (leases) => 1000 * Math.min(...leases.map((lease) => lease.ti
 const newRepeatableRequest = () => ({ attempts: new Attempts(), numbered: new NumberedKey(), outlivesCall: true });
 
 const SUCCEEDED = "?outcome=succeeded";
+const NOT_STARTED = "?started=false"; // the hold doesn't count as an attempt
 const FAILED = "?failed=true"; // nodes of 0.2 know no other outcome, and those of 0.1 ignore it
 
 export class Lock {
   #gorilla;
   #acquisition;
   #abandon;
+  #noteEnd;
   #deadlineMs;
   #leases; // the locks with their secrets, as of the last extension
   #group; // the secret of a group
@@ -1211,11 +1341,12 @@ export class Lock {
     runBlock = (lock, work) => lock.#runBlock(work);
   }
 
-  constructor(gorilla, { leases, group, leaseMs, sent, checkpoint }, acquisition, abandon, deadlineMs) {
+  constructor(gorilla, { leases, group, leaseMs, sent, checkpoint }, acquisition, { abandon, noteEnd }, deadlineMs) {
     const [first] = leases;
     this.#gorilla = gorilla;
     this.#acquisition = acquisition;
     this.#abandon = abandon;
+    this.#noteEnd = noteEnd;
     this.#deadlineMs = deadlineMs;
     this.resource = first.resource;
     this.resources = Object.freeze(leases.map((lease) => lease.resource));
@@ -1338,6 +1469,7 @@ export class Lock {
     this.#ending = ending;
     const released = this.#endInTurn(ending, this.#releasing);
     this.#releasing = Promise.allSettled([this.#releasing, released]);
+    if (!this.#isGone) this.#noteEnd(this.#releasing.then(() => undefined)); // retains no error
     return released;
   }
 
@@ -1476,6 +1608,7 @@ export class Lock {
       this.#cancelling.abort();
       this.#aborting.abort(error);
       this.#reject(error);
+      if (!this.#isGone) this.#noteEnd();
       // The other locks of a group may last much longer.
       if (this.#group) this.release();
     }

@@ -84,12 +84,13 @@ test("wrong arguments throw a TypeError before any request", async (t) => {
     [/^label:/, () => client.runOnce("a", { schedule: undefined }, work)],
     [/^work:/, () => client.runOnce("a", { schedule: "@daily" })],
     ...Object.entries({ schedule: "", timeZone: 2, grace: "1h", startedAt: new Date(NaN) })
-      .concat([["startedAt", Date.now()]])
+      .concat([["startedAt", Date.now()]], [["skipOverdue", "yes"]])
+      .concat([0, 11, 1.5, true].map((value) => ["attempts", value]))
       .map(([name, value]) => [
         new RegExp(`^${name}: must`),
         () => client.acquire("a", { schedule: "@daily", [name]: value }),
       ]),
-    ...Object.entries({ timeZone: "UTC", grace: 60, startedAt: new Date() }).map(([name, value]) => [
+    ...Object.entries({ timeZone: "UTC", grace: 60, startedAt: new Date(), attempts: 1 }).map(([name, value]) => [
       new RegExp(`^${name}: needs the option schedule`),
       () => client.runOnce("a", "today", { [name]: value }, work),
     ]),
@@ -433,6 +434,38 @@ function stallingFetch(t) {
   });
   return stalled;
 }
+
+test("a release in flight never ends the next hold of the same owner", { timeout: 60_000 }, async (t) => {
+  for (const resource of [fresh("handover"), [fresh("handover"), fresh("other")]]) {
+    const [proxy, stalled] = [await proxied(t), stallingFetch(t)];
+    const [client, options] = [new Gorilla(proxy.url), { owner: "worker", reuse: true }];
+    const first = await client.acquire(resource, options);
+    stalled.stalls = (method) => method === "DELETE" && stalled.count === 0;
+    const releasing = first.release();
+    while (!stalled.count) await sleep(20);
+    proxy.loses = () => stalled.resume(); // once the next request has got the same lease
+
+    const second = await client.acquire(resource, options);
+
+    assert.equal(await releasing, true);
+    assert(second.fencingToken > first.fencingToken);
+    assert.equal(await second.release(), true);
+  }
+});
+
+test("work that outlives its lock never releases the next hold of the same owner", async (t) => {
+  const [resource, options] = [fresh("outlived"), { owner: "worker", reuse: true }];
+  const first = await gorilla.acquire(resource, options);
+  const { now } = Date;
+  const clock = t.mock.method(Date, "now", () => now() + 60_000);
+  assert.equal(first.remaining(), 0);
+  clock.mock.restore();
+
+  const second = await gorilla.acquire(resource, options);
+  await first.release({ failed: true });
+
+  assert.equal(await second.release(), true);
+});
 
 /** Leave a grant that the caller never heard of, and whose undo stalls before it asks for the secret. */
 async function abandonGrant(t, resource, options) {

@@ -2,14 +2,18 @@
 import http from "node:http";
 
 export async function proxyOf(target) {
-  const proxy = { requests: [], loses: () => false };
+  const proxy = { requests: [], loses: () => false, isDown: false };
   const server = http.createServer(async (request, response) => {
     const chunks = [];
     for await (const chunk of request) chunks.push(chunk);
     const body = Buffer.concat(chunks);
     const key = request.headers["idempotency-key"];
-    const seen = { method: request.method, url: request.url, key, body: body.toString() };
+    const seen = { method: request.method, url: request.url, headers: request.headers, key, body: body.toString() };
     proxy.requests.push(seen);
+    if (proxy.isDown) {
+      response.writeHead(503, { "content-type": "application/problem+json" });
+      return response.end(JSON.stringify({ status: 503, code: "no_quorum", detail: "No majority." }));
+    }
     const onward = http.request(target + request.url, {
       method: request.method,
       headers: { ...request.headers, host: new URL(target).host },

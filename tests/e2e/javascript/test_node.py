@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import tomllib
+from importlib.resources import files
 from pathlib import Path
 
 import pytest
@@ -96,6 +97,17 @@ def test_javascript_client_tests_of_arguments_values_and_environment_pass(
 
     calls = sized("test|  it", "test|  it|longTest")
     count = len(re.findall(rf"(?m)^(?:{calls})\(", cases.read_text(encoding="utf-8")))
+    assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
+
+
+def test_javascript_tests_of_scheduled_jobs_pass(project, environment, tmp_path):
+    guide, zones = ROOT / "docs" / "guides" / "javascript.md", files("tzdata") / "zoneinfo"
+    variables = {**environment, "GUIDE": str(guide), "ZONES": str(zones)}
+    cases = project / "schedules.test.mjs"
+
+    printed = run(needs.program("node"), "--test-force-exit", cases, env=variables, cwd=tmp_path)
+
+    count = len(re.findall(r"(?m)^test\(", cases.read_text(encoding="utf-8")))
     assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
 
 
