@@ -242,6 +242,15 @@ def _is_refused(history: History) -> Iterator[str]:
         yield "the work ran" if block.started else _ending(block)
 
 
+def _is_refused_as(code: str, history: History) -> Iterator[str]:
+    """The client must stop at the refusal, and must not report the work as done."""
+    block = history.blocks[-1]
+    yield from _is_refused(history)
+    codes = [one.response.get("code") for one in history.acquires_of(block) if one.status]
+    if codes[-1:] != [code] or codes.count(code) > 1 or block.error == "AlreadyDone":
+        yield f"the responses were {codes}, and then: {_ending(block)}"
+
+
 def _saves(history: History) -> Iterator[str]:
     yield from _runs(history)
     last = [call for call in _calls(history.blocks[-1], "save") if call.is_json][-1:]
@@ -351,6 +360,10 @@ EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
     "fails": _fails,
     "loses": _loses,
     "is refused": _is_refused,
+    **{
+        f"is refused as {code}": partial(_is_refused_as, code)
+        for code in ("overdue", "attempts_exhausted")
+    },
     "saves": _saves,
     "releases": _releases,
     "leaves nothing": _leaves_nothing,

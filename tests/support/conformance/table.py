@@ -608,6 +608,14 @@ DIRECTED = (
            do("occupy"), do("hold", schedule="often", wait=AMPLE_S), do("overdue"), do("vacate"),
            STARTED, END, expects="succeeds", slice_s=1, is_in_subset=kind == "schedule")
       for kind in ("schedule", "scheduled group")),
+    *(_row(f"a wait ends when it is overdue, {kind}", kind,
+           do("occupy"), do("hold", schedule="often", wait=AMPLE_S, skip_overdue=True), ENDED,
+           expects="is refused as overdue", slice_s=1, is_in_subset=kind == "schedule")
+      for kind in ("schedule", "scheduled group")),
+    *(_row(f"a second attempt is refused, {kind}", kind, *_run(fail=True), *_run(),
+           expects="is refused as attempts_exhausted, job is failed",
+           options={"attempts": 1, "start": 0}, is_in_subset=kind == "schedule")
+      for kind in ("schedule", "scheduled group")),
     _long("two schedules on one lock both run", "schedule",  # with the same due time
           *_run(), *_run(schedule="weekly"), *_run(),
           expects="only the last is skipped, job is ok"),

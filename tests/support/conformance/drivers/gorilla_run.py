@@ -26,6 +26,7 @@ FLAGS = {
     "schedule": "--schedule",
     "time_zone": "--time-zone",
     "started_at": "--started-at",
+    "attempts": "--attempts",
 }
 
 
@@ -99,6 +100,7 @@ def arguments(command):
         words += ["--timeout", str(timeout), "--kill-after", "0.5"]
     words += ["--shared"] * (command.get("mode") == "shared")
     words += ["--session"] * ("session" in command)
+    words += ["--skip-overdue"] * ("skip_overdue" in command)
     return words + ["--pass-token"] * ("pass_token" in command)
 
 

@@ -71,12 +71,13 @@ class Program {
 
   async hold(command) {
     const { resources, take, label, session, timeout, wait, mode, limit, owner } = command;
-    const { schedule, time_zone: timeZone, started_at: start } = command;
+    const { schedule, time_zone: timeZone, started_at: start, skip_overdue: skipOverdue, attempts } = command;
     const startedAt = start && new Date(start);
     Object.assign(process.env, command.environment);
     this.#commands = [];
     this.aborting = new AbortController();
-    const options = defined({ timeout, wait, mode, limit, owner, schedule, timeZone, startedAt });
+    const job = { schedule, timeZone, startedAt, skipOverdue, attempts };
+    const options = defined({ timeout, wait, mode, limit, owner, ...job });
     if (session) {
       options.owner ??= this.name;
       options.timeout ??= session;

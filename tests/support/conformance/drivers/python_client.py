@@ -16,7 +16,7 @@ from gorilla import client as gorilla
 
 SAMPLE_S = 1
 OPTIONS = ("timeout", "wait", "mode", "limit", "owner", "max_lifetime")
-CALENDAR_OPTIONS = ("schedule", "once_per", "time_zone")
+CALENDAR_OPTIONS = ("schedule", "once_per", "time_zone", "skip_overdue", "attempts")
 NOT_JSON = {"nan": math.nan, "infinity": {"best": [math.inf]}, "set": {1, 2}, "bytes": b"\xff"}
 
 
