@@ -6,29 +6,35 @@ calendar nor on a time zone database (docs/adr/0030-scheduled-jobs.md).
 
 import re
 from bisect import bisect_left
-from collections.abc import Hashable
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import cached_property, lru_cache
-from itertools import chain
 from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from cronsim import CronSim, CronSimError
+from cronsim import CronSimError
 
 from gorilla.domain.state.results import scheduled_label
+from gorilla.service.jobs.wall_times import WallTimes, parse_expression
 from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
-from gorilla.wire.times import LAST_WALL_MS, datetime_to_ms
+from gorilla.wire.times import LAST_WALL_MS
 
 DEFAULT_GRACE_MS: Final = 3_600_000
 GRACE_FRACTION_MAX: Final = 0.5
 """The default grace period is ``DEFAULT_GRACE_MS``, but at most this fraction of the interval, so
 that every missed due time is reported."""
 
-_CLOCK_CHANGES_MAX: Final = 20
-"""Maximum number of UTC offset changes that the search for a due time crosses: about ten years."""
-_OFFSET_PROBE_INTERVAL_S: Final = 14 * 24 * 3600
-"""Interval at which UTC offsets are sampled; no time zone changes its offset and changes it back
-within this time."""
+CLOCK_CHANGE_HOURS: Final = frozenset({21, 22, 23, 0, 1, 2, 3})
+"""The hours of the day in which some zone's clock skips or repeats times."""
+
+_WILDCARD_SEARCH_STEPS_MAX: Final = 32
+"""Bounds the search if clock changes skip every matching time: to about ten years."""
+
+_CHANGE_S_MAX: Final = 26 * 3600
+"""The largest difference between two UTC offsets, and so the largest clock change."""
+
+_SECOND: Final = timedelta(seconds=1)
+_EPOCH: Final = datetime.fromtimestamp(0, UTC).replace(tzinfo=None)
+_LAST_SEARCH_S: Final = LAST_WALL_MS // 1_000 - 2 * _CHANGE_S_MAX
 
 _CALENDAR_CACHE_SIZE: Final = 4_096
 _DUE_TIME_CACHE_SIZE: Final = 32_768
@@ -65,7 +71,7 @@ class ScheduleError(ValueError):
 
 def canonical_expression(expression: str) -> str:
     """Return the canonical spelling of a cron expression, without validating it."""
-    text = expression.strip().lower()
+    text = expression.strip().lower().replace("?", "*")
     fields = re.sub(r"\b0+(?=[0-9])", "", _NAMED_SCHEDULES.get(text, text)).split()
     if len(fields) >= _CRON_FIELD_COUNT:
         fields[-2] = _names_to_numbers(fields[-2], _MONTHS, 1)
@@ -80,6 +86,22 @@ def _names_to_numbers(field: str, names: str, first_number: int) -> str:
     return field
 
 
+def _find_syntax_error(expression: str) -> str:
+    """Return why an expression is invalid, or an empty string."""
+    canonical = canonical_expression(expression)
+    try:
+        parse_expression(canonical)
+    except CronSimError as error:
+        reason, words = str(error).lower(), expression.split()
+        if re.search(r"[,/-] | [,-]", canonical):
+            return "a list, range or step can't contain a space"
+        # With six words, the library reads every field one place further to the right.
+        if len(words) == _CRON_FIELD_COUNT + 1 and not _find_syntax_error(" ".join(words[:-1])):
+            return f"{words[-1]!r} is a word too many; if the first is the second: {reason}"
+        return reason
+    return "too long" if len(canonical) > EXPRESSION_CHARS_MAX else ""  # upper case can be longer
+
+
 class CronSchedule:
     """The due times of an expression in a time zone, in milliseconds since 1970."""
 
@@ -87,41 +109,48 @@ class CronSchedule:
         """Raise :class:`ScheduleError` if the expression or the zone is invalid."""
         self.expression = canonical_expression(expression)
         self.zone = _parse_zone(zone)
-        try:
-            self._parsed = CronSim(self.expression, datetime.fromtimestamp(0, UTC))
-        except CronSimError as error:
-            raise ScheduleError(
-                "schedule", f"{_INVALID_CRON_MESSAGE} ({str(error).lower()})"
-            ) from error
-        if len(self.expression) > EXPRESSION_CHARS_MAX:  # upper case can be longer
-            raise ScheduleError("schedule", _INVALID_CRON_MESSAGE)
-        minute, hour, *others = self.expression.split()
-        # The next matching day may be decades away or never come; searching for it would stall the
-        # node.
-        if re.search("#0*5" if others[-3] == "*" else "[#L]", others[-1]):
-            message = "may have L or #1 to #4 after its weekday, and only with * as its day"
+        if reason := _find_syntax_error(expression):
+            message = f"{_INVALID_CRON_MESSAGE}, not {expression!r} ({reason})"
             raise ScheduleError("schedule", message)
-        self.is_wildcard = len(others) > _CRON_FIELD_COUNT - 2 or "*" in {minute[0], hour[0]}
-        """Whether the schedule has seconds, or a wildcard minute or hour. Cron runs such jobs by
-        the new time immediately after a clock change. Other jobs run exactly once on such a day,
-        even if their time is skipped or repeated."""
-        self.key: Hashable = self.expression
-        """Equal for expressions that have the same due times, however they are spelled."""
-        self.ambiguity = ""
-        """A warning if schedulers read the expression in different ways."""
+        self._parsed = parse_expression(self.expression)
+        *_, minute, hour, day, _, weekday = self.expression.split()
+        if re.search("#0*5" if day == "*" else "[#L]", weekday):
+            message = "may have L or #1 to #4 after its weekday, and only with * as its day"
+            raise ScheduleError("schedule", f"{message}, unlike {expression!r}")
+        self.wall_times = WallTimes(self._parsed)
+        self.is_wildcard = "*" in {minute[0], hour[0]}
+        """Whether the schedule has a wildcard minute or hour. Cron runs such jobs by the new time
+        immediately after a clock change. Other jobs run exactly once on such a day, even if their
+        time is skipped or repeated."""
+        meets_changes = not CLOCK_CHANGE_HOURS.isdisjoint(self._parsed.hours)
+        self.key = (self.wall_times.key, self.is_wildcard and meets_changes)
+        """Equal for expressions that have the same due times in every zone, however spelled."""
 
     @cached_property
     def description(self) -> str:
         """An English description of the schedule."""
         return self._parsed.explain()
 
+    @property
+    def ambiguity(self) -> str:
+        """How other schedulers read the expression, with the remedy; empty if they all agree."""
+        *time, day, month, weekday = self.expression.split()
+        if not self._parsed.day_and or {day, weekday} & {"*", "*/1"}:
+            return ""
+        either = " ".join((*time, day.replace("*", "1-31"), month, weekday.replace("*", "0-6")))
+        return (
+            f"{self.expression!r} is due when both its day and its weekday match, as in Debian's "
+            "cron, but Kubernetes and croner start it when either matches; with those, write "
+            f"{either!r}."
+        )
+
     def after(self, wall_ms: int) -> int:
         """Return the first due time after ``wall_ms``; ``LAST_WALL_MS`` if there is none."""
-        return _first_due_after(self, wall_ms // 1_000)
+        return _find_due_ms(self, wall_ms // 1_000 + 1, 1) or LAST_WALL_MS
 
     def at_or_before(self, wall_ms: int) -> int:
         """Return the latest due time up to ``wall_ms``; 0 if there is none since 1970."""
-        return _last_due_up_to(self, wall_ms // 1_000)
+        return _find_due_ms(self, wall_ms // 1_000, -1)
 
     def label(self, due_ms: int) -> str:
         """Return the label of a due time.
@@ -136,7 +165,8 @@ class CronSchedule:
         wall = local.replace(tzinfo=None)
         if local.utcoffset() != (local - timedelta(seconds=1)).utcoffset():
             # Daylight saving may have skipped the job's time. Use that time, as other zones do.
-            wall = next(CronSim(self.expression, wall + timedelta(seconds=1), reverse=True), wall)
+            wall_s = self.wall_times.find_nearest((wall - _EPOCH) // _SECOND, -1)
+            wall = wall if wall_s is None else _EPOCH + wall_s * _SECOND
         text = wall.isoformat(timespec="minutes" if len(fields) == _CRON_FIELD_COUNT else "seconds")
         suffix = "Z" if is_utc else local.strftime("%z") if local.fold else ""
         return scheduled_label(text + suffix, self.expression)
@@ -165,54 +195,55 @@ def get_calendar(expression: str, zone: str) -> CronSchedule:
 
 
 @lru_cache(maxsize=_DUE_TIME_CACHE_SIZE)
-def _first_due_after(calendar: CronSchedule, epoch_s: int) -> int:
-    if epoch_s * 1_000 >= LAST_WALL_MS:
-        return LAST_WALL_MS
-    if calendar.is_wildcard:
-        return _nearest_due_across_offsets(calendar, epoch_s + 1, 1) or LAST_WALL_MS
-    times = CronSim(calendar.expression, datetime.fromtimestamp(epoch_s, calendar.zone))
-    # In the repeated hour when daylight saving ends, the library may return a time that is past.
-    later = (due_ms for due_ms in map(datetime_to_ms, times) if due_ms > epoch_s * 1_000)
-    return next(later, LAST_WALL_MS)
+def _find_due_ms(calendar: CronSchedule, epoch_s: int, direction: int) -> int:
+    """Return the first due time from ``epoch_s`` in ``direction`` (±1), or 0 if there is none."""
+    find = _find_wildcard_due_s if calendar.is_wildcard else _find_fixed_due_s
+    return 1_000 * max(0, find(calendar, min(epoch_s, _LAST_SEARCH_S), direction))
 
 
-@lru_cache(maxsize=_DUE_TIME_CACHE_SIZE)
-def _last_due_up_to(calendar: CronSchedule, epoch_s: int) -> int:
-    if calendar.is_wildcard:
-        return max(0, _nearest_due_across_offsets(calendar, epoch_s, -1))
-    moment = datetime.fromtimestamp(epoch_s + 1, calendar.zone)
-    times = map(datetime_to_ms, CronSim(calendar.expression, moment, reverse=True))
-    due_ms = next((due_ms for due_ms in times if due_ms <= epoch_s * 1_000), 0)
-    # Searching backwards through a repeated hour, the library skips the hour's first occurrence.
-    while due_ms > 0 and (next_ms := calendar.after(due_ms)) <= epoch_s * 1_000:
-        due_ms = next_ms
-    return max(0, due_ms)
+def _find_fixed_due_s(calendar: CronSchedule, epoch_s: int, direction: int) -> int:
+    """Search a schedule whose times are due when the wall clock first reaches or passes them."""
+    zone, is_forward = calendar.zone, direction > 0
+    past_s = epoch_s - is_forward
+    if datetime.fromtimestamp(past_s, zone).fold:
+        # In a repeated hour, the clock has already reached the hour's end.
+        past_s = _find_clock_change_s(zone, past_s, past_s - _CHANGE_S_MAX)
+    reached_s = past_s + _get_offset_s(zone, past_s)
+    wall_s = calendar.wall_times.find_nearest(reached_s + is_forward, direction)
+    if wall_s is None:
+        return 0
+    wall = (_EPOCH + wall_s * _SECOND).replace(tzinfo=zone)
+    first_s, second_s = (int(wall.replace(fold=fold).timestamp()) for fold in (0, 1))
+    is_skipped = second_s < first_s
+    return _find_clock_change_s(zone, second_s, first_s) if is_skipped else first_s
 
 
-def _nearest_due_across_offsets(calendar: CronSchedule, epoch_s: int, direction: int) -> int:
-    """Return the first due time from ``epoch_s`` in ``direction`` (±1), or 0 if none.
-
-    The cron library is given one fixed UTC offset at a time. Given the time zone itself, it loops
-    forever at a clock change that is not on the hour, as in Pacific/Chatham.
-    """
-
-    def offset_at(at: int) -> timedelta:
-        return datetime.fromtimestamp(at, calendar.zone).utcoffset() or timedelta()
-
-    def has_changed(at: int) -> bool:
-        return offset_at(at) != offset
-
-    for _ in range(_CLOCK_CHANGES_MAX):
-        offset = offset_at(epoch_s)
-        moment = datetime.fromtimestamp(epoch_s - direction, timezone(offset))
-        due = next(CronSim(calendar.expression, moment, reverse=direction < 0), None)
-        if due is None:
+def _find_wildcard_due_s(calendar: CronSchedule, epoch_s: int, direction: int) -> int:
+    """Search a schedule whose times are due whenever the wall clock shows them."""
+    zone = calendar.zone
+    for _ in range(_WILDCARD_SEARCH_STEPS_MAX):
+        offset_s = _get_offset_s(zone, epoch_s)
+        wall_s = calendar.wall_times.find_nearest(epoch_s + offset_s, direction)
+        if wall_s is None:
             break
-        due_s = int(due.timestamp())
-        probes = chain(range(epoch_s, due_s, direction * _OFFSET_PROBE_INTERVAL_S), [due_s])
-        changed = next((probe for probe in probes if has_changed(probe)), None)
-        if changed is None:
-            return due_s * 1_000
-        span = range(epoch_s, changed + direction, direction)
-        epoch_s = span[bisect_left(span, 1, key=has_changed)]
+        # Only a clock change near either end can repeat or skip a matching time.
+        distance_s = abs(wall_s - offset_s - epoch_s)
+        probe_s = epoch_s + direction * min(distance_s, _CHANGE_S_MAX)
+        if _get_offset_s(zone, probe_s) != offset_s:
+            epoch_s = _find_clock_change_s(zone, epoch_s, probe_s)
+        elif distance_s <= _CHANGE_S_MAX:
+            return probe_s
+        else:
+            epoch_s += direction * max(_CHANGE_S_MAX, distance_s - _CHANGE_S_MAX)
     return 0
+
+
+def _get_offset_s(zone: ZoneInfo, epoch_s: int) -> int:
+    return (datetime.fromtimestamp(epoch_s, zone).utcoffset() or timedelta()) // _SECOND
+
+
+def _find_clock_change_s(zone: ZoneInfo, from_s: int, to_s: int) -> int:
+    """Return the first second from ``from_s`` towards ``to_s`` that has another UTC offset."""
+    offset_s, direction = _get_offset_s(zone, from_s), 1 if from_s < to_s else -1
+    span = range(from_s, to_s + direction, direction)
+    return span[bisect_left(span, 1, key=lambda at_s: _get_offset_s(zone, at_s) != offset_s)]
