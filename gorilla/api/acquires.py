@@ -14,6 +14,7 @@ from gorilla.service.jobs.calendar import ScheduleError
 from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.locks.names import stored_name
 from gorilla.service.locks.service import LockService
+from gorilla.service.pacing import FairLock
 from gorilla.service.replication.heavy_requests import HeavyRequestThrottle
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import FieldRuleError, JsonBodyParser, parse_wait_ms
@@ -70,7 +71,7 @@ class AcquireRequestParser:
         self._heavy = heavy
         self._parsed_bodies: dict[bytes | None, ParsedAcquire] = {}
         """Parsed single-lock requests, by their raw body."""
-        self._schedule_lock = asyncio.Lock()
+        self._schedule_lock = FairLock()
 
     async def add_period_or_due_time(self, call: ApiCall, parsed: ParsedAcquire) -> None:
         """Add the period header or the schedule's due time to an acquire for run-once work."""
@@ -88,25 +89,29 @@ class AcquireRequestParser:
         if call.errors:
             return
         try:
-            await self._resolve_start(parsed, start)
+            await self._resolve_start(parsed, start, call.caller.holder_identity)
         except ScheduleError as error:
             is_in_prefix = zone is not None and error.field == "timeZone"
             call.errors.add(
                 *(("schedule", f"its zone {error}") if is_in_prefix else (error.field, str(error)))
             )
 
-    async def _resolve_start(self, parsed: ParsedAcquire, start: ScheduledJobStart) -> None:
+    async def _resolve_start(
+        self, parsed: ParsedAcquire, start: ScheduledJobStart, identity: str
+    ) -> None:
         now_ms = await self._locks.job_clock.now_ms()
-        if not start.stored_spellings(self._runs_of(parsed)):
+        for has_caught_up in (False, True):
+            # Evaluating a new schedule takes a millisecond or more, so a batch of them must not
+            # share one iteration of the event loop.
+            async with self._schedule_lock.hold(identity):
+                await asyncio.sleep(0)  # noqa: TID251  no wait, only a turn for others
+                runs = self._runs_of(parsed)
+                if has_caught_up or start.stored_spellings(runs):
+                    parsed.once_for, parsed.due = label, due = start.resolve(now_ms, runs)
+                    parsed.start_terms = start.terms(label, due, runs, now_ms)
+                    parsed.schedule_warning = start.warning(due, runs, now_ms)
+                    return
             await self._locks.catch_up()  # this node may not know of another spelling yet
-        # Evaluating a rare schedule takes milliseconds, so a batch of them must not share one
-        # iteration of the event loop.
-        async with self._schedule_lock:
-            await asyncio.sleep(0)  # noqa: TID251  no wait, only a turn for others
-            runs = self._runs_of(parsed)
-            parsed.once_for, parsed.due = label, due = start.resolve(now_ms, runs)
-            parsed.start_terms = start.terms(label, due, runs, now_ms)
-            parsed.schedule_warning = start.warning(due, runs, now_ms)
 
     def _runs_of(self, parsed: ParsedAcquire) -> RunHistory | None:
         table = self._locks.replica.table

@@ -175,7 +175,7 @@ class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     """Whether the web page offers to request or force the release of locks. The API always allows
     both to callers that have the permission."""
     metrics_named_jobs: Annotated[int, Meta(ge=0, le=500)] = 0
-    """How many jobs get metrics labelled with their names, starting with those in the worst state.
+    """How many jobs get metrics labelled with their names, starting with each identity's worst.
     /metrics needs no token, so anyone who can reach the node sees these names."""
     metrics_named_identities: Annotated[int, Meta(ge=0, le=20)] = 0
     """How many identities get a metric labelled with their names, starting with the fullest share
@@ -201,6 +201,9 @@ class AccessSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     """Maximum number of sessions per identity, or 0 for no limit."""
     max_checkpoints: Annotated[int, Meta(ge=0, le=100_000)] = 0
     """Maximum number of checkpoints last saved by one identity, or 0 for no limit."""
+    max_jobs: Annotated[int, Meta(ge=0, le=20_000)] = 0
+    """Maximum number of jobs (locks with a schedule or a label) last started by one identity, or 0
+    for no limit."""
     max_requests_per_s: Annotated[int, Meta(ge=0, le=1_000_000)] = 0
     """Requests per second that a node accepts from one identity, or 0 for no limit. Extensions,
     releases and the state of a session are always served."""

@@ -2,10 +2,12 @@
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import accumulate, count
 from typing import Final, Generic, TypeVar
+from weakref import WeakValueDictionary
 
 from gorilla.service.background import RecurringTimer
 from gorilla.service.time import EventLoop
@@ -73,25 +75,39 @@ class ThrottledQueue(Generic[T]):
             self._process_chunk()
 
 
+class FairLock:
+    """A lock that goes to the waiting identities in turn, however many requests each has."""
+
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+        self._queues: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        """Lets one request of each identity wait for the lock; an entry ends with its requests."""
+
+    @asynccontextmanager
+    async def hold(self, identity: str) -> AsyncIterator[None]:
+        async with self._queues.setdefault(identity, asyncio.Lock()), self._lock:
+            yield
+
+
 class ScanScheduler:
     """Runs a node's long scans in short steps, one step at a time, to bound their total load."""
 
     def __init__(self, loop: EventLoop) -> None:
         self._loop = loop
-        self._step_lock = asyncio.Lock()
+        self._step_lock = FairLock()
 
-    async def run_steps(self, step: Callable[[], bool]) -> None:
-        """Call ``step`` until it returns that nothing is left to do.
+    async def run_steps(self, step: Callable[[], bool], identity: str = "") -> None:
+        """Call ``step`` until it returns that nothing is left to do; identities take turns.
 
         The caller resumes in the same event loop iteration as the last step.
         """
         while True:
-            async with self._step_lock:
+            async with self._step_lock.hold(identity):
                 if step():
                     return
                 await self._pause()
 
-    async def run_iterator(self, work: Iterator[int]) -> int:
+    async def run_iterator(self, work: Iterator[int], identity: str = "") -> int:
         """Run the iterator ``work``, which yields its costs, in steps; return the step count."""
         steps = 0
 
@@ -100,7 +116,7 @@ class ScanScheduler:
             steps += 1
             return all(done < LEASES_PER_STEP for done in accumulate(work))
 
-        await self.run_steps(step)
+        await self.run_steps(step, identity)
         return steps
 
     async def _pause(self) -> None:

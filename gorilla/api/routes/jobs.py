@@ -140,6 +140,7 @@ class JobRoutes(RouteGroup):
             visible_prefixes=visible_prefixes,
             is_wanted=is_wanted,
             after=cursor,
+            identity=call.caller.holder_identity,
         )
         last = page.jobs[-1].status if page.has_more else None
         return JobListBody(
@@ -168,7 +169,8 @@ class JobRoutes(RouteGroup):
         """
         now_ms, age_ms = await self._jobs.read_time(stale=stale)
         call.set_age_header(age_ms, stale=stale)
-        view = self._jobs.show(stored_name(self._replica.table, resource), now_ms)
+        lock = stored_name(self._replica.table, resource)
+        view = await self._jobs.show(lock, now_ms, call.caller.holder_identity)
         if view is None:
             raise ProblemError(Code.NOT_FOUND, f"{resource!r} has no schedule and no label.")
         return job_body(view, with_replaced=True)

@@ -7,6 +7,7 @@ still carried out.
 """
 
 from collections.abc import Coroutine
+from contextlib import closing
 from functools import partial
 from typing import Annotated, Any, Final, TypeVar
 
@@ -521,7 +522,8 @@ class LockRoutes(RouteGroup):
         if caller is UNRESTRICTED_CALLER:
             outcome: object = await acquiring
         else:
-            outcome = await self._run_within_quota(caller, parsed, acquiring)
+            run = self._start_job_within_quota if parsed.once_for else self._run_within_quota
+            outcome = await run(caller, parsed, acquiring)
             if caller.is_invalidated:
                 await self._locks.undo_undelivered_grant(outcome, parsed.key)
                 caller.check_valid()
@@ -555,6 +557,16 @@ class LockRoutes(RouteGroup):
                 acquire_request.holder, acquire_request.session, acquire_request.locks
             )
         )
+
+    async def _start_job_within_quota(
+        self, caller: Caller, parsed: ParsedAcquire, acquiring: Coroutine[Any, Any, object]
+    ) -> object:
+        table = self._locks.replica.table
+        lock, jobs = stored_name(table, parsed.locks[0]), table.results.runs.items
+        is_repeat = partial(self._locks.is_repeated_request, parsed.key)
+        with closing(acquiring):
+            async with caller.reserve_job(lock, jobs, is_repeat):
+                return await self._run_within_quota(caller, parsed, acquiring)
 
     def _run_within_quota(
         self,

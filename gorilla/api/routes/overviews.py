@@ -83,7 +83,12 @@ class OverviewRoutes(RouteGroup):
         """
         visible_prefixes = call.caller.visible_prefixes
         compute = partial(
-            self._encode_overview, prefix, limit, visible_prefixes, with_leaders=leaders == "listed"
+            self._encode_overview,
+            prefix,
+            limit,
+            visible_prefixes,
+            call.caller.holder_identity,
+            with_leaders=leaders == "listed",
         )
         return Response(
             200,
@@ -182,7 +187,10 @@ class OverviewRoutes(RouteGroup):
         )
         locks = tuple(map(held_lock_body, found.leases))
         jobs = await self._overviews.jobs.search(
-            trim_whitespace(q) or q, limit, call.caller.visible_prefixes
+            trim_whitespace(q) or q,
+            limit,
+            call.caller.visible_prefixes,
+            call.caller.holder_identity,
         )
         return SearchBody(
             locks=locks,
@@ -214,9 +222,11 @@ class OverviewRoutes(RouteGroup):
         return encode_json(body)
 
     async def _job_summary(
-        self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None
+        self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None, identity: str
     ) -> JobSummaryBody | UnsetType:
-        page = await self._overviews.jobs.list_problem_jobs(prefix, limit, visible_prefixes)
+        page = await self._overviews.jobs.list_problem_jobs(
+            prefix, limit, visible_prefixes, identity
+        )
         if page is None:
             return UNSET
         problems = await self._overviews.jobs.build_response_bodies(page, job_body)
@@ -227,10 +237,11 @@ class OverviewRoutes(RouteGroup):
         prefix: str,
         limit: int,
         visible_prefixes: tuple[str, ...] | None,
+        identity: str,
         *,
         with_leaders: bool,
     ) -> bytes:
-        jobs = await self._job_summary(prefix, limit, visible_prefixes)
+        jobs = await self._job_summary(prefix, limit, visible_prefixes, identity)
         found = await self._overviews.overview(
             prefix=prefix, limit=limit, visible_prefixes=visible_prefixes, with_leaders=with_leaders
         )

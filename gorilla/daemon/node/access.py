@@ -170,5 +170,6 @@ def _identity_limits(config: ClusterConfig) -> IdentityLimits:
         waits=access.max_waits,
         sessions=access.max_sessions,
         checkpoints=access.max_checkpoints,
+        jobs=access.max_jobs,
         requests_per_s=access.max_requests_per_s,
     )

@@ -11,7 +11,7 @@ import os
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Mapping
-from heapq import nsmallest
+from functools import partial
 from itertools import accumulate
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -192,9 +192,33 @@ def _jobs_by_state(node: MetricSources) -> MetricValue:
     return {(state.value,): None if statuses is None else counts[state] for state in JobState}
 
 
-def _least_healthy_jobs(node: MetricSources) -> list[JobStatus]:
-    statuses = node.services.overviews.jobs.statuses() if node.named_jobs_max else None
-    return nsmallest(node.named_jobs_max, (statuses or {}).values(), key=lambda job: job.rank)
+def _named_jobs(node: MetricSources) -> list[JobStatus]:
+    return node.services.overviews.jobs.choose_named_jobs(node.named_jobs_max)
+
+
+_JOB_PROBLEMS: Final[dict[str, tuple[str, Callable[[JobStatus], bool]]]] = {
+    "missed": (
+        "Jobs in the state missed: a due time and its grace have passed without a run",
+        lambda job: job.state is JobState.MISSED,
+    ),
+    "failed": (
+        "Jobs with a failed run and no success since, also while they run again or are missed",
+        lambda job: job.is_failing,
+    ),
+    "overrun": (
+        "Jobs that are still running at the next due time, or whose latest success took that long",
+        lambda job: job.is_overrun,
+    ),
+    "off_schedule": (
+        "Jobs that are repeatedly started far from their due times",
+        lambda job: bool(job.off_schedule),
+    ),
+    "future_run": (
+        "Jobs with a run that was made before its due time, because a clock is or was wrong",
+        lambda job: bool(job.future_run),
+    ),
+}
+"""For each problem of a job: the help of the metric that counts such jobs, and its condition."""
 
 
 def _fullest_key_shares(node: MetricSources) -> MetricValue:
@@ -429,35 +453,44 @@ METRICS: Final = (
     MetricDeclaration(
         "gauge",
         "jobs",
-        "Jobs by state: missed, failed, running, pending, ok or unscheduled. NaN while this node "
-        "can't tell, because it has no leader or is behind.",
+        "Jobs by state: missed, failed, running, pending, ok or unscheduled. A job stays missed or "
+        "failed while it runs again. NaN while this node can't tell, because it has no leader or "
+        "is behind.",
         _jobs_by_state,
         labels=("state",),
     ),
-    MetricDeclaration(
-        "gauge",
-        "jobs_missed",
-        "Jobs without a run by a due time and its grace (the alarm); NaN while this node can't "
-        "tell.",
-        lambda node: _count_jobs(node, lambda job: job.state is JobState.MISSED),
-    ),
-    MetricDeclaration(
-        "gauge",
-        "jobs_overrun",
-        "Jobs with a run that is still going after the next due time (the alarm); NaN while this "
-        "node can't tell.",
-        lambda node: _count_jobs(node, lambda job: job.is_overrun),
+    *(
+        MetricDeclaration(
+            "gauge",
+            f"jobs_{problem}",
+            f"{meaning} (the alarm); NaN while this node can't tell.",
+            partial(_count_jobs, is_counted=has_problem),
+        )
+        for problem, (meaning, has_problem) in _JOB_PROBLEMS.items()
     ),
     MetricDeclaration(
         "gauge",
         "job_state",
-        "Always 1; the labels are a job and its state. Only for the worst http.metrics_named_jobs "
-        "jobs, by default none.",
+        "Always 1; the labels are a job and its state. Only for http.metrics_named_jobs jobs, by "
+        "default none: the worst of each identity.",
         lambda node: {
             (job.runs.lock, job.state.value, str(job.is_overrun).lower()): 1
-            for job in _least_healthy_jobs(node)
+            for job in _named_jobs(node)
         },
         labels=("resource", "state", "overrun"),
+    ),
+    MetricDeclaration(
+        "gauge",
+        "job_problem",
+        f"1 for each problem that a job has, as long as it lasts: {', '.join(_JOB_PROBLEMS)}. For "
+        "the same jobs as gorilla_job_state.",
+        lambda node: {
+            (job.runs.lock, problem): 1
+            for job in _named_jobs(node)
+            for problem, (_, has_problem) in _JOB_PROBLEMS.items()
+            if has_problem(job)
+        },
+        labels=("resource", "problem"),
     ),
     MetricDeclaration(
         "gauge",
@@ -466,7 +499,7 @@ METRICS: Final = (
         "the same jobs as gorilla_job_state.",
         lambda node: {
             (job.runs.lock,): job.last_success.wall_ms / 1_000 if job.last_success else 0
-            for job in _least_healthy_jobs(node)
+            for job in _named_jobs(node)
         },
         labels=("resource",),
     ),

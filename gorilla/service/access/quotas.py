@@ -7,7 +7,8 @@ nodes, and through locks granted after a wait.
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Coroutine
+from contextlib import asynccontextmanager
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -51,6 +52,7 @@ class IdentityLimits(msgspec.Struct, frozen=True, kw_only=True):
     waits: int = 0
     sessions: int = 0
     checkpoints: int = 0
+    jobs: int = 0
     requests_per_s: int = 0
 
 
@@ -62,6 +64,7 @@ class Quotas:
 
     Attributes:
         has_usage_limits: Whether any quota other than the rate limit is set.
+        has_job_limit: Whether the quota of jobs is set.
 
     """
 
@@ -73,14 +76,18 @@ class Quotas:
             UsageKind.WAITS: limits.waits,
             UsageKind.SESSIONS: limits.sessions,
             UsageKind.CHECKPOINTS: limits.checkpoints,
+            UsageKind.JOBS: limits.jobs,
         }
         self.has_usage_limits = any(self._limits.values())
+        self.has_job_limit = bool(limits.jobs)
         self._requests_per_s = limits.requests_per_s
         self._loop = loop
         self._usage = usage
         self._in_flight: Counter[tuple[UsageKind, str]] = Counter()
         """The quota reserved by in-flight requests, per kind and identity. The replicated state may
         already count these requests too."""
+        self._starting_jobs: dict[str, list[str]] = {}
+        """For each identity, the lock of every in-flight request that may create a job."""
         self._next_completion: asyncio.Future[None] | None = None
         """Resolved when the next in-flight request completes."""
         self._refilled_at_s: dict[str, float] = {}
@@ -131,6 +138,29 @@ class Quotas:
             if amount:
                 self._release_reservation(key, amount)
 
+    @asynccontextmanager
+    async def reserve_job(
+        self, identity: str, lock: str, jobs: Container[str], is_repeat: IsRepeatedRequest
+    ) -> AsyncIterator[None]:
+        """Reserve quota during a request that adds ``lock`` to ``jobs``.
+
+        Several machines start the same job and may wait for hours, so reservations are by name.
+
+        Raises:
+            QuotaExceededError: The quota would be exceeded.
+
+        """
+        new = {one for one in self._starting_jobs.get(identity, ()) if one not in jobs}
+        if lock not in new:
+            await self.require_quota(UsageKind.JOBS, identity, len(new) + 1, is_repeat)
+        self._starting_jobs.setdefault(identity, []).append(lock)
+        try:
+            yield
+        finally:
+            self._starting_jobs[identity].remove(lock)
+            if not self._starting_jobs[identity]:
+                del self._starting_jobs[identity]
+
     async def _wait_for_quota(
         self,
         key: tuple[UsageKind, str],
@@ -163,6 +193,10 @@ class Quotas:
             f"{identity!r} may have {self._limits[kind]} {kind} at once ({setting}); nothing was"
             " done."
         )
+        if kind is UsageKind.JOBS:
+            message += (
+                " Retire jobs that are no longer used (gorilla job retire), or raise the limit."
+            )
         return QuotaExceededError(message, setting, RATE_LIMIT_BURST_S)
 
     def _release_reservation(self, key: tuple[UsageKind, str], amount: int) -> None:

@@ -4,7 +4,8 @@ An :class:`Identity` has :class:`Permissions`. Each request gets a :class:`Calle
 ``require…`` methods refuse an unauthorised request, or in warn mode only record it.
 """
 
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Container, Coroutine, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -415,6 +416,14 @@ class Caller:
         return self._quotas.run_within_quota(
             kind, self.identity.name, extra_usage, request, is_repeat
         )
+
+    def reserve_job(
+        self, lock: str, jobs: Container[str], is_repeat: IsRepeatedRequest
+    ) -> AbstractAsyncContextManager[None]:
+        """Return the context for a start of ``lock``, which needs quota if not in ``jobs``."""
+        if self._quotas is None or not self._quotas.has_job_limit or lock in jobs:
+            return nullcontext()
+        return self._quotas.reserve_job(self.identity.name, lock, jobs, is_repeat)
 
     def require_grants(self, grants: tuple[AccessGrant, ...], *, are_stored: bool = False) -> None:
         """Check that the caller has every right in ``grants``, and so may delegate them.

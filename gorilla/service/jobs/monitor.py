@@ -1,7 +1,7 @@
 """Monitors the states of all jobs, for lists, overviews and metrics.
 
 A state is recomputed only when its job has changed or the state's validity has expired. Every pass
-over the jobs runs in short steps, so it delays no request.
+over the jobs runs in short steps, so it delays no request, and identities take turns at the steps.
 """
 
 from collections import Counter
@@ -15,6 +15,7 @@ import msgspec
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.errors import NotServedError
 from gorilla.service.jobs.clock import LeaderClock
+from gorilla.service.jobs.shares import JobShares
 from gorilla.service.jobs.states import (
     JobState,
     JobStatus,
@@ -42,7 +43,7 @@ SWEEP_PAUSE_S_MAX: Final = 10.0
 _SCAN_COST_PER_STATUS: Final = 50
 _SCAN_COST_PER_VIEW: Final = 250
 """The cost of listing one job's runs, where examining one lease costs 1. ``_SCAN_COST_PER_STATUS``
-is the cost of computing one schedule's state, in the same unit."""
+is the cost of computing one schedule's state, in the same unit. Rare schedules cost a multiple."""
 
 _FAILED_OR_MISSED: Final = (JobState.FAILED, JobState.MISSED)
 
@@ -86,6 +87,8 @@ class JobPage(msgspec.Struct, frozen=True):
     counts: JobCounts
     """Counts over all examined jobs, including those not on this page."""
     now_wall_ms: int
+    identity: str
+    """The identity that reads the page."""
 
 
 class JobMonitor:
@@ -107,10 +110,15 @@ class JobMonitor:
         self._steps = ScanScheduler(loop)
         self._known: dict[str, JobStatus] = {}
         self._swept: dict[str, JobStatus] | None = None
+        self._shares = JobShares()
 
     def statuses(self) -> Mapping[str, JobStatus] | None:
         """Return the latest sweep's job states by lock; None if this node is not up to date."""
         return self._swept if self._is_up_to_date() else None
+
+    def choose_named_jobs(self, count: int) -> list[JobStatus]:
+        """Return up to ``count`` of :meth:`statuses`, shared among the identities."""
+        return self._shares.choose(count) if self.statuses() else []
 
     async def sweep(self) -> float:
         """Refresh the state of every job; return the seconds until the next sweep."""
@@ -121,14 +129,21 @@ class JobMonitor:
             with suppress(NotServedError):  # the estimate must do
                 await self._clock.now_ms()
         found: dict[str, JobStatus] = {}
+        ranked: dict[int, list[JobStatus]] = {}
+        shares = JobShares()
 
         def on_status(status: JobStatus) -> None:
             found[status.runs.lock] = status
+            ranked.setdefault(status.rank, []).append(status)
 
-        steps = await self._steps.run_iterator(
-            self._compute_statuses(("",), self._clock.estimate_ms(), on_status)
-        )
-        self._swept, self._known = found, found.copy()
+        def examine() -> Iterator[int]:
+            yield from self._compute_statuses(("",), self._clock.estimate_ms(), on_status)
+            for status in _worst_first(ranked):
+                shares.add(status)
+                yield 1
+
+        steps = await self._steps.run_iterator(examine())
+        self._swept, self._known, self._shares = found, found.copy(), shares
         return min(SWEEP_PAUSE_S_MAX, steps * SWEEP_PAUSE_PER_STEP_S)
 
     async def read_time(self, *, stale: bool) -> tuple[int, int | None]:
@@ -137,30 +152,37 @@ class JobMonitor:
         now_ms = self._clock.estimate_ms() if stale else await self._clock.now_ms()
         return now_ms - (age_ms or 0), age_ms
 
-    def show(self, lock: str, now_ms: int) -> JobView | None:
+    async def show(self, lock: str, now_ms: int, identity: str = "") -> JobView | None:
         """Return the job that runs under ``lock``, or None."""
-        runs = self._replica.table.results.runs.items.get(lock)
-        if runs is None:
-            return None
-        return self._build_job_view(
-            compute_job_status(self._replica.table, runs, now_ms), now_ms, RUNS_PER_JOB_IN_DETAIL
-        )
+        view: JobView | None = None
+
+        def describe() -> Iterator[int]:
+            nonlocal view
+            table = self._replica.table
+            if runs := table.results.runs.items.get(lock):
+                status = compute_job_status(table, runs, now_ms)
+                yield _SCAN_COST_PER_STATUS * _weigh_searches(status)
+                view = self._build_job_view(status, now_ms, RUNS_PER_JOB_IN_DETAIL)
+                yield _weigh_view(status, RUNS_PER_JOB_IN_DETAIL)
+
+        await self._steps.run_iterator(describe(), identity)
+        return view
 
     async def list_problem_jobs(
-        self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None
+        self, prefix: str, limit: int, visible_prefixes: tuple[str, ...] | None, identity: str = ""
     ) -> JobPage | None:
         """Return the jobs that need attention; None if this node is not up to date."""
         return await self._read_local_page(
-            prefix, limit, visible_prefixes, lambda status: status.is_problem
+            prefix, limit, visible_prefixes, lambda status: status.is_problem, identity
         )
 
     async def search(
-        self, text: str, limit: int, visible_prefixes: tuple[str, ...] | None
+        self, text: str, limit: int, visible_prefixes: tuple[str, ...] | None, identity: str = ""
     ) -> JobPage | None:
         """Return the jobs whose names contain ``text``; None if this node is not up to date."""
         folded = to_nfc(text).casefold()
         return await self._read_local_page(
-            "", limit, visible_prefixes, lambda x: folded in x.runs.lock.casefold()
+            "", limit, visible_prefixes, lambda x: folded in x.runs.lock.casefold(), identity
         )
 
     async def _read_local_page(
@@ -169,6 +191,7 @@ class JobMonitor:
         limit: int,
         visible_prefixes: tuple[str, ...] | None,
         is_wanted: Callable[[JobStatus], bool],
+        identity: str,
     ) -> JobPage | None:
         if not self._is_up_to_date():
             return None
@@ -179,6 +202,7 @@ class JobMonitor:
             limit=limit,
             visible_prefixes=visible_prefixes,
             is_wanted=is_wanted,
+            identity=identity,
         )
 
     async def page(
@@ -190,6 +214,7 @@ class JobMonitor:
         visible_prefixes: tuple[str, ...] | None,
         is_wanted: Callable[[JobStatus], bool],
         after: JobSortKey = (0, ""),
+        identity: str = "",
     ) -> JobPage:
         """Return a page of the matching jobs under ``visible_prefixes``, worst first."""
         counts = JobCounts()
@@ -201,17 +226,17 @@ class JobMonitor:
                 ranked.setdefault(status.rank, []).append(status)
 
         scope = tuple(intersect_prefixes(sorted(unicode_spellings(prefix)), visible_prefixes))
-        await self._steps.run_iterator(self._compute_statuses(scope, now_ms, on_status))
-        found = list(islice((one for rank in sorted(ranked) for one in ranked[rank]), limit + 1))
+        await self._steps.run_iterator(self._compute_statuses(scope, now_ms, on_status), identity)
+        found = list(islice(_worst_first(ranked), limit + 1))
         views: list[JobView] = []
 
         def describe() -> Iterator[int]:
             for status in found[:limit]:
                 views.append(self._build_job_view(status, now_ms, RUNS_PER_JOB_IN_LIST))
-                yield _SCAN_COST_PER_VIEW * max(1, len(status.schedules))
+                yield _weigh_view(status, RUNS_PER_JOB_IN_LIST)
 
-        await self._steps.run_iterator(describe())
-        return JobPage(views, len(found) > limit, counts, now_ms)
+        await self._steps.run_iterator(describe(), identity)
+        return JobPage(views, len(found) > limit, counts, now_ms, identity)
 
     async def build_response_bodies(
         self, page: JobPage, build_body: Callable[[JobView], T]
@@ -222,9 +247,9 @@ class JobMonitor:
         def make() -> Iterator[int]:
             for view in page.jobs:
                 bodies.append(build_body(view))
-                yield _SCAN_COST_PER_STATUS * (1 + len(view.status.schedules))
+                yield _SCAN_COST_PER_STATUS * (1 + _weigh_searches(view.status))
 
-        await self._steps.run_iterator(make())
+        await self._steps.run_iterator(make(), page.identity)
         return tuple(bodies)
 
     def _compute_statuses(
@@ -242,7 +267,7 @@ class JobMonitor:
                 status and is_current and status.since_wall_ms <= now_ms < status.until_wall_ms
             ):
                 status = self._known[lock] = compute_job_status(table, runs, now_ms)
-                work += 1 + _SCAN_COST_PER_STATUS * len(runs.schedules)
+                work += 1 + _SCAN_COST_PER_STATUS * _weigh_searches(status)
             on_status(status)
             yield work
 
@@ -250,3 +275,15 @@ class JobMonitor:
         table = self._replica.table
         runs = recent_runs(status, now_ms, runs_max, table.bounds.labels_per_lock)
         return JobView(status, runs, len(table.waiters.queue(status.runs.lock)), now_ms)
+
+
+def _weigh_searches(status: JobStatus) -> int:
+    return sum(one.calendar.wall_times.search_cost for one in status.schedules)
+
+
+def _weigh_view(status: JobStatus, runs_max: int) -> int:
+    return _SCAN_COST_PER_VIEW * max(1, _weigh_searches(status)) * runs_max // RUNS_PER_JOB_IN_LIST
+
+
+def _worst_first(ranked: dict[int, list[JobStatus]]) -> Iterator[JobStatus]:
+    return (status for rank in sorted(ranked) for status in ranked[rank])

@@ -374,7 +374,7 @@ async def test_successes_evicted_from_the_run_list_are_not_shown_as_missed():
     for minute in range(60):
         for hours in ("*", "0-9", "0-8", "0-7"):
             await api.run(f"2027-03-01 03:{minute:02}", schedule=f"* {hours} * * *")
-    view = api.node.overviews.jobs.show("job", wall_ms("2027-03-01 03:59"))
+    view = await api.node.overviews.jobs.show("job", wall_ms("2027-03-01 03:59"))
 
     entries = recent_runs(view.status, view.now_wall_ms, 240, limits.LABELS_PER_LOCK_MAX)
 

@@ -152,8 +152,8 @@ async def test_tokens_that_expire_soon_are_counted():
 
 async def test_job_metrics_are_nan_while_the_job_status_is_unknown():
     async with NodeParts(GORILLA_HTTP_METRICS_NAMED_JOBS="5") as node:
-        assert math.isnan(node.metric("jobs_missed"))
-        assert math.isnan(node.metric("jobs_overrun"))
+        for problem in ("missed", "failed", "overrun", "off_schedule", "future_run"):
+            assert math.isnan(node.metric(f"jobs_{problem}"))
         assert math.isnan(node.metric("jobs", state="failed"))
 
 
@@ -183,3 +183,29 @@ async def test_jobs_are_counted_and_only_the_worst_get_labelled_series_if_enable
         pytest.approx(wall_ms("2027-03-01 22:00") / 1e3, abs=30) if named else None
     )
     assert "backup" not in text
+
+
+async def test_each_problem_of_a_job_has_a_count_and_a_series_that_a_new_run_does_not_change():
+    api, nightly = JobApi(), {"schedule": "0 22 * * *"}
+    await api.run("2028-03-01 22:00", "future", **nightly)
+    await api.run("2027-03-01 22:00", "stopped", code=1, **nightly)
+    for day in "1234":
+        await api.run(f"2027-03-0{day} 17:00", "early", **nightly)
+    await api.run("2027-03-04 22:00", "failing", code=1, **nightly)
+    api.set_time("2027-03-04 22:05")
+    async with NodeParts(GORILLA_HTTP_METRICS_NAMED_JOBS="5") as node:
+        node.services.overviews.jobs = api.node.overviews.jobs
+        for _ in ("idle", "running"):
+            await api.node.overviews.jobs.sweep()
+
+            assert set(re.findall(r'problem="(\w+)",resource="(\w+)"', node.scrape())) == {
+                ("missed", "stopped"),
+                ("failed", "stopped"),
+                ("failed", "failing"),
+                ("off_schedule", "early"),
+                ("future_run", "future"),
+            }
+            counts = [node.metric(f"jobs_{x}") for x in ("failed", "off_schedule", "future_run")]
+            assert counts == [2, 1, 1]
+            await api.start("failing", **nightly)
+            await api.start("stopped", **nightly)
