@@ -287,7 +287,7 @@ class ConcernBody(WireBody, frozen=True, kw_only=True):
     kind: Literal["silent", "overdue", "failed"]
     """The kind of concern. silent: the lock has waiters, and the holder has shown no activity for a
     long time. overdue: the lock has waiters, and has been held far longer than usual. failed: its
-    last run for a label failed or was lost, and no other holder has taken over."""
+    last run for a label failed or was lost, even if the next run is in progress."""
     owner: Owner
     fencing_token: FencingToken
     since: Timestamp

@@ -6,7 +6,7 @@ a majority.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from enum import StrEnum
 from functools import partial
 from itertools import chain, islice
@@ -68,7 +68,7 @@ class ConcernKind(StrEnum):
     OVERDUE = "overdue"
     """The lock has waiters, and has been held far longer than usual."""
     FAILED = "failed"
-    """The last run for a label failed or was lost, and no other run has taken over."""
+    """The last run for a label failed or was lost. A run in progress does not clear this."""
 
 
 class ConcernSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,15 +119,22 @@ def usual_hold_range(lengths_ms: Sequence[int]) -> UsualHoldRange | None:
 def find_concern(
     table: TableReader, lock: str, usual: UsualHoldRange | None, settings: ConcernSettings
 ) -> LockConcern | None:
-    """Return why ``lock`` needs attention, or None."""
+    """Return why ``lock`` needs attention, or None. A holder that blocks others comes first."""
+    concern = _find_blocking_holder(table, lock, usual, settings)
+    if concern is not None or (run := table.results.failed_run(lock)) is None:
+        return concern
+    queue = summarise_queue(table, lock)
+    return LockConcern(
+        kind=ConcernKind.FAILED, lock=lock, since_wall_ms=run.wall_ms, hold=run, queue=queue
+    )
+
+
+def _find_blocking_holder(
+    table: TableReader, lock: str, usual: UsualHoldRange | None, settings: ConcernSettings
+) -> LockConcern | None:
     holders, waiters = table.holders(lock), table.waiters.queue(lock)
-    if not holders:
-        run = None if waiters else table.results.failed_run(lock)
-        if run is None:
-            return None
-        return LockConcern(kind=ConcernKind.FAILED, lock=lock, since_wall_ms=run.wall_ms, hold=run)
     # Waiters that accept any lock of a pool are not blocked by the holder of one of its locks.
-    if all(waiter.is_any for waiter in islice(waiters.values(), WAITERS_CHECKED_MAX)):
+    if not holders or all(one.is_any for one in islice(waiters.values(), WAITERS_CHECKED_MAX)):
         return None
     found = partial(LockConcern, lock=lock, usual=usual, queue=summarise_queue(table, lock))
     for lease in holders:
@@ -239,7 +246,7 @@ class ConcernMonitor:
         failed: list[str] = []
         work = chain(
             self._examine_contended_locks(found, long_holds),
-            self._find_locks_with_failed_runs(failed),
+            self._find_locks_with_failed_runs(failed, found),
         )
         steps = await self._steps.run_iterator(work)
         self._found, self._failed = found, SortedNames(failed)
@@ -259,17 +266,18 @@ class ConcernMonitor:
                 continue
             if len(long_holds) < CONCERNS_PER_SWEEP_MAX:
                 long_holds[lock] = holders[0].fencing_token
-            if len(concern_kinds) < CONCERNS_PER_SWEEP_MAX and (
-                concern := self._evaluate_lock(lock)
-            ):
+            has_room = len(concern_kinds) < CONCERNS_PER_SWEEP_MAX
+            concern = self._evaluate_lock(lock) if has_room else None
+            if concern is not None and concern.kind is not ConcernKind.FAILED:
                 concern_kinds[lock] = concern.kind
 
-    def _find_locks_with_failed_runs(self, failed: list[str]) -> Iterator[int]:
-        """Fill ``failed`` with idle locks whose last run failed; yield each lock's work cost."""
-        table = self._locks.replica.table
-        for lock in list(table.results.failed.starting_with("", "")):
+    def _find_locks_with_failed_runs(
+        self, failed: list[str], listed: Container[str]
+    ) -> Iterator[int]:
+        """Fill ``failed`` with the unlisted locks whose last run failed; yield each lock's cost."""
+        for lock in list(self._locks.replica.table.results.failed.starting_with("", "")):
             yield 1
-            if not table.holders(lock) and not table.waiters.queue(lock):
+            if lock not in listed:
                 failed.append(lock)
 
     def _iter_contended_locks(self) -> Iterator[str]:

@@ -209,15 +209,14 @@ async def test_the_client_can_fetch_the_overview_and_search(kind):
     assert ([one.resource for one in found.locks], found.is_complete) == (["shop/a"], False)
 
 
-async def test_failed_job_is_flagged_until_it_runs_again_for_callers_who_may_see_it():
+async def test_failed_job_is_flagged_until_it_succeeds_for_callers_who_may_see_it():
     async with guarded_api() as api:
         await api.allow("shop", grant(Right.LOOK, prefixes=("shop/",)))
 
-        async def run(lock, end=None):
+        async def run(lock, end):
             body = {"owner": "cron-1", "timeout": 60, "onceFor": "night"}
             held = (await api.ask("root", "POST", f"/api/v1/locks/{lock}", json=body)).json
-            if end:
-                await api.ask("root", "DELETE", f"/api/v1/locks/{lock}/{held['token']}?{end}")
+            await api.ask("root", "DELETE", f"/api/v1/locks/{lock}/{held['token']}?{end}")
             await api.node.concerns.sweep()
 
         async def overview(who):
@@ -228,7 +227,7 @@ async def test_failed_job_is_flagged_until_it_runs_again_for_callers_who_may_see
         await run("shop%2Fmail", "exitCode=0")
         whole, own = await overview("root"), await overview("shop")
         shown = (await api.ask("shop", "GET", "/api/v1/locks/shop%2Ffeed")).json
-        await run("shop%2Ffeed")
+        await run("shop%2Ffeed", "exitCode=0")
         later = await overview("shop")
 
     assert (names(whole["concerns"]), whole["concernCount"]) == (["pay/roll", "shop/feed"], 2)

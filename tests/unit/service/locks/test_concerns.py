@@ -239,8 +239,22 @@ async def test_failed_runs_under_one_prefix_do_not_hide_those_under_another(monk
     for lock in [*(f"a/{number}" for number in range(6)), "b/backup"]:
         await node.take(lock, ttl_s=1, once_for="night")
     await asyncio.sleep(2)
-    await node.take("a/0", once_for="night")
 
     assert await node.swept(("b/",)) == (["b/backup"], 1)
-    assert await node.swept(limit=2) == (["a/1", "a/2"], 6)
-    assert node.concerns.counts()[ConcernKind.FAILED] == 6
+    assert await node.swept(limit=2) == (["a/0", "a/1"], 7)
+    assert node.concerns.counts()[ConcernKind.FAILED] == 7
+
+
+@on_virtual_time
+async def test_a_failed_lock_stays_flagged_while_it_is_held_and_is_listed_once():
+    node = ConcernNode()
+    await node.take("backup", ttl_s=1, once_for="night")
+    await asyncio.sleep(2)
+    await node.take("backup", once_for="night")
+    await node.queue("backup")
+
+    for seconds, kind in ((100, "failed"), (210, "silent")):
+        await asyncio.sleep(seconds)
+
+        assert (await node.swept(), node.kind("backup")) == ((["backup"], 1), kind)
+        assert node.concerns.counts()[kind] == 1
