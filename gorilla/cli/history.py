@@ -24,6 +24,7 @@ from gorilla.cli.options import (
     flag,
     limit_option,
     option,
+    selector_option,
 )
 from gorilla.cli.terminal.instants import INSTANT_TYPE, ParsedTime, format_instant
 from gorilla.cli.terminal.tables import Cell, Column, StyledText, join_nonempty
@@ -60,12 +61,14 @@ _TIME_OPTION_PREPOSITIONS: Final = {"at": "at", "since": "from", "until": "up to
     ],
 )
 @click.argument("resource", required=False, shell_complete=complete_lock_names)
-@option("--owner NAME", "Only entries of this owner.")
+@selector_option("--owner NAME", "Only entries of this owner.")
 @PREFIX_OPTION
 @option("--since TIME", "Only entries that had not ended before this time.", INSTANT_TYPE)
 @option("--until TIME", "Only entries that had begun by this time.", INSTANT_TYPE)
-@option("--at TIME", "Only entries in progress at this time, or on this day.", INSTANT_TYPE)
-@option(
+@selector_option(
+    "--at TIME", "Only entries in progress at this time, or on this day.", INSTANT_TYPE
+)
+@selector_option(
     "--ended HOW",
     f"How it ended, or whether it did: {', '.join(ENDED_OPTION_CHOICES)}.",
     click.Choice(ENDED_OPTION_CHOICES),

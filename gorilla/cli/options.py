@@ -328,6 +328,24 @@ def flag(spec: str, text: str, **settings: Any) -> CommandDecorator:
     return option(spec, text, is_flag=True, **settings)
 
 
+def selector_option(spec: str, text: str, kind: object = None, **settings: Any) -> CommandDecorator:
+    """Declare an option that selects what a command checks, lists or deletes.
+
+    Other options can be overridden by repeating them. Here, that would drop a part of the selection
+    in silence, so a second value is refused.
+    """
+    return option(spec, text, kind, multiple=True, callback=_require_single_value, **settings)
+
+
+def _require_single_value(
+    ctx: click.Context, parameter: click.Parameter, values: Sequence[object]
+) -> object:
+    if len(set(values)) > 1 and not ctx.resilient_parsing:
+        message = f"{parameter.opts[0]} is given more than once. Run the command once for each"
+        raise click.UsageError(message, ctx)
+    return values[0] if values else None
+
+
 def limit_option(default: int, maximum: int | None = None) -> CommandDecorator:
     """Declare ``--limit`` of a command that shows a list."""
     return option("--limit N", "Show at most this many.", IntegerRange(1, maximum), default=default)
@@ -340,7 +358,7 @@ def _parse_option_spec(spec: str) -> tuple[list[str], str | None]:
 
 
 RESOURCE_ARGUMENT: Final = click.argument("resource", shell_complete=complete_lock_names)
-PREFIX_OPTION: Final = option(
+PREFIX_OPTION: Final = selector_option(
     "--prefix TEXT",
     "Only locks whose names begin with this text.",
     SEARCH_PREFIX_TYPE,

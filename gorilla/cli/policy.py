@@ -18,6 +18,7 @@ from gorilla.cli.options import (
     IntegerRange,
     flag,
     option,
+    selector_option,
 )
 from gorilla.cli.terminal.tables import Cell, Column, StyledText
 from gorilla.cli.terminal.times import format_exact_duration, seconds_between
@@ -43,7 +44,7 @@ def policy() -> None:
 @policy.command(
     "list", examples=["gorilla policy list", "gorilla policy list --resource deploy/shop"]
 )
-@option("--resource NAME", "Show only the policy that applies to this lock.")
+@selector_option("--resource NAME", "Show only the policy that applies to this lock.")
 @click.pass_obj
 def list_(cli: CliState, resource: str | None) -> None:
     """List the policies."""

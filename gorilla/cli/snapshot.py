@@ -25,6 +25,7 @@ from gorilla.cli.options import (
     CommandGroup,
     limit_option,
     option,
+    selector_option,
 )
 from gorilla.cli.terminal.tables import Cell, Column
 from gorilla.cli.terminal.times import format_timestamp
@@ -130,7 +131,7 @@ _CONFIG_OPTION = option(
     "--config FILE", "The nodes' TOML file (default $GORILLA_CONFIG).", FILE_TYPE
 )
 _ENV_FILE_OPTION = option("--env-file FILE", "File with NAME=value lines for gorillad.", FILE_TYPE)
-_CLUSTER_OPTION = option(
+_CLUSTER_OPTION = selector_option(
     "--cluster ID|NAME",
     "The cluster whose latest snapshot to use; by default, that of cluster.name.",
 )

@@ -1,6 +1,6 @@
 """``gorilla token audit``: lists callers that lack a permission, and suggests tokens for them."""
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 import click
@@ -10,7 +10,7 @@ from msgspec import UNSET, UnsetType
 from gorilla.cli.cluster.probe import ClusterProbe, map_in_parallel, open_probe, query_members
 from gorilla.cli.incomplete_records import format_incompleteness_warning
 from gorilla.cli.invocation import CliState
-from gorilla.cli.options import IntegerRange, LeafCommand, flag, option
+from gorilla.cli.options import IntegerRange, LeafCommand, flag, option, selector_option
 from gorilla.cli.terminal.instants import INSTANT_TYPE, ParsedTime
 from gorilla.cli.terminal.tables import Cell, Column, StyledText, Table
 from gorilla.cli.terminal.times import format_api_timestamp
@@ -19,6 +19,7 @@ from gorilla.client.calls.access import AuditQuery
 from gorilla.client.core.ports import AttemptFailed
 from gorilla.client.errors import GorillaError, Unavailable
 from gorilla.text.shell import shell_join
+from gorilla.values.prefixes import drop_covered_prefixes
 from gorilla.wire.access import RIGHTS
 from gorilla.wire.audit import AuditBody, AuditRecordBody
 
@@ -51,7 +52,7 @@ class _MemberAuditPages(msgspec.Struct, kw_only=True):
     ],
 )
 @option("--since TIME", "Only records from this time on.", INSTANT_TYPE)
-@option("--identity NAME", "Only this identity; '' means unauthenticated callers.")
+@selector_option("--identity NAME", "Only this identity; '' means unauthenticated callers.")
 @flag("--acts", "Show uses of the rights break and operate instead.")
 @option(
     "--limit N", "Show at most N callers or actions.", IntegerRange(1), default=LIST_LIMIT_DEFAULT
@@ -323,18 +324,7 @@ def find_covering_prefixes(records: Iterable[AuditRecordBody]) -> tuple[str, ...
         found = {name.partition("/")[0] + ("/" if "/" in name else "") for name in found}
     if len(found) > SUGGESTED_PREFIXES_MAX:
         return ("",)
-    return _drop_covered_prefixes(found)
-
-
-def _drop_covered_prefixes(prefixes: Collection[str]) -> tuple[str, ...]:
-    """Return the prefixes that no other prefix covers, sorted."""
-    return tuple(
-        sorted(
-            prefix
-            for prefix in prefixes
-            if not any(prefix != other and prefix.startswith(other) for other in prefixes)
-        )
-    )
+    return drop_covered_prefixes(found)
 
 
 def _suggest_create_command(missing_rights: Sequence[MissingRight]) -> str | None:

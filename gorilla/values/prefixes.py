@@ -6,12 +6,22 @@ trimmed or split here. An *error* is almost never intended, and is rejected in n
 """
 
 import re
+from collections.abc import Collection
 from typing import Final
 
 from gorilla.text.unicode import trim_whitespace
 
 _QUOTED_TEXT_PATTERN: Final = r"([\"']).*\1|[“„‘‚«].*[”“’‘»]"  # noqa: RUF001 - quotes of word processors
 _LIST_HINT: Final = "a comma or semicolon separates nothing here; give only one {} at a time"
+
+
+def drop_covered_prefixes(prefixes: Collection[str]) -> tuple[str, ...]:
+    """Return the prefixes that no other prefix covers, sorted."""
+    return tuple(
+        prefix
+        for prefix in sorted(set(prefixes))
+        if not any(prefix != other and prefix.startswith(other) for other in prefixes)
+    )
 
 
 def find_prefix_error(prefix: str) -> str | None:

@@ -37,6 +37,7 @@ from gorilla.cli.options import (
     parse_json_or_keep_text,
     read_secret,
     resolve_lock_mode,
+    selector_option,
 )
 from gorilla.cli.run_once import RUN_ONCE_OPTIONS, add_run_once_options, pop_run_once_options
 from gorilla.cli.terminal.notices import (
@@ -90,7 +91,7 @@ _RELEASE_BY_FENCING_TOKEN_VERSION: Final = 2
 """The first cluster version that can force-release a single hold."""
 
 _TOKEN_ARGUMENT: Final = click.argument("token", required=False, type=SECRET_TYPE)
-_GROUP_OPTION: Final = option(
+_GROUP_OPTION: Final = selector_option(
     "--group TOKEN", "Group token of several locks, instead of RESOURCE and TOKEN."
 )
 _REQUIRED_REASON_OPTION: Final = option(
@@ -545,7 +546,7 @@ def _read_group_token(token: str) -> str:
     ],
 )
 @PREFIX_OPTION
-@option("--owner NAME", "Only locks that this owner holds.")
+@selector_option("--owner NAME", "Only locks that this owner holds.")
 @limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all locks, however many there are.", to="everything")
 @STALE_OPTION
@@ -637,7 +638,7 @@ def request_release(cli: CliState, /, resource: str, owner: str | None, reason: 
 @RESOURCE_ARGUMENT
 @_REQUIRED_REASON_OPTION
 @_BY_OPTION
-@option(
+@selector_option(
     "--fencing-token N",
     "End only the hold with this fencing token; if it has ended, nothing is done.",
     IntegerRange(1, (1 << 53) - 1),

@@ -16,6 +16,7 @@ from gorilla.cli.options import (
     LeafCommand,
     MultiChoice,
     option,
+    selector_option,
     split_choices,
 )
 from gorilla.cli.terminal.output import Output
@@ -87,7 +88,7 @@ _WIDE_TERMINAL_COLUMNS_MIN: Final = 100
     ],
 )
 @PREFIX_OPTION
-@option("--owner NAME", "Only events of this owner.")
+@selector_option("--owner NAME", "Only events of this owner.")
 @option(
     "--type TYPE",
     f"Only events of this type; repeat for several: {', '.join(EVENT_BODIES)}.",

@@ -26,6 +26,26 @@ def test_global_options_work_before_or_after_the_command_and_the_last_wins(tmp_p
     assert "value: 5\n    source: option --deadline" in twice.out
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "checkpoint delete --yes --prefix a/ --prefix b/",
+        "label list --failed --prefix a/ --prefix b/",
+        "job list --state missed --state failed",
+        "job retire a --reason r --yes --schedule @daily --schedule @weekly",
+        "lock list --owner anna --owner ben",
+        "lock force-release a --reason r --yes --fencing-token 1 --fencing-token 2",
+        "history --ended forced --ended expired",
+        "snapshot verify --cluster a --cluster b",
+    ],
+)
+def test_a_second_value_of_an_option_that_selects_is_refused_and_not_dropped(line):
+    ran = gorilla(*line.split(), GORILLA_ENDPOINTS=DEAD, GORILLA_DEADLINE="0.1")
+
+    assert ran.code == ExitCode.USAGE
+    assert f"{line.split()[-2]} is given more than once" in ran.err
+
+
 @pytest.mark.parametrize(("command", "context"), VERBS)
 def test_every_command_has_help_with_an_example_that_can_be_run(command, context):
     assert isinstance(command, LeafCommand)

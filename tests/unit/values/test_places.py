@@ -430,7 +430,9 @@ def gorilla_options() -> Iterator[Place]:
     for command, context in COMMANDS:
         for one in command.get_params(context):
             name = f"{one.opts[-1]} {one.metavar or ''}".strip()
-            kind = kind_of(f"{name}..." if one.multiple and "--owner" in name else name)
+            # An option that selects is `multiple` only so that its callback can refuse a repeat.
+            is_list = one.multiple and one.callback is None
+            kind = kind_of(f"{name}..." if is_list and "--owner" in name else name)
             if isinstance(one.type, click.types.IntParamType):
                 kind = "number"
             path = f"{context.command_path} {name}"
