@@ -70,6 +70,7 @@ def _schedule_body(status: ScheduleStatus, now_ms: int) -> ScheduleBody:
         next_due_at=format_timestamp(next_ms),
         next_due_at_ms=next_ms,
         started_by=owner_of(schedule.holder),
+        attempts=schedule.attempts or UNSET,
         replaced_by=UNSET if status.replaced_by is None else status.replaced_by.expression,
     )
 

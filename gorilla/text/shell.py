@@ -1,6 +1,7 @@
 """Quotes commands that users paste into a shell: sh, bash, zsh or fish."""
 
 import re
+from collections.abc import Sequence
 from itertools import groupby
 from typing import Final
 
@@ -31,6 +32,13 @@ def shell_quote(value: object) -> str:
 def shell_join(*words: object) -> str:
     """Return a command line with each word quoted."""
     return " ".join(map(shell_quote, words))
+
+
+def format_command(command: str, arguments: Sequence[str], *options: str) -> str:
+    """Return a command line in which no argument can be read as an option."""
+    has_dash = any(argument.startswith("-") for argument in arguments)
+    words = (*options, "--", *arguments) if has_dash else (*arguments, *options)
+    return f"{command} {shell_join(*words)}"
 
 
 def _quote_printable(text: str) -> str:

@@ -69,6 +69,8 @@ class ScheduleBody(WireBody, frozen=True, kw_only=True):
     time_zone: str
     """The time zone that was given when the job was last started."""
     grace: Seconds
+    attempts: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
+    """How many runs of one due time may start; absent if there is no limit."""
     state: JobStateName
     overrun: OverrunFlag
     running: _RunningFlag | UnsetType = UNSET

@@ -44,7 +44,7 @@ from gorilla.diagnosis.findings import (
 )
 from gorilla.diagnosis.problems import describe_node_starting, find_access_health, is_up
 from gorilla.text.quantities import format_duration
-from gorilla.text.shell import shell_join, shell_quote
+from gorilla.text.shell import format_command, shell_join, shell_quote
 from gorilla.wire.access import EXPIRY_WARNING_S, is_expiring
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.problems import ProblemCode
@@ -641,10 +641,8 @@ def check_jobs(evidence: DoctorEvidence) -> Iterator[Finding]:
             CheckCategory.JOBS, "jobs", f"{format_job_counts(page.counts)}.", "gorilla job list"
         )
         for job in page.jobs:
-            problem, remedy = (
-                describe_job_problem(job),
-                shell_join("gorilla", "job", "show", job.resource),
-            )
+            problem = describe_job_problem(job)
+            remedy = format_command("gorilla job show", [job.resource])
             yield warning_finding(
                 CheckCategory.JOBS, job.resource, f"{problem[0].upper()}{problem[1:]}.", remedy
             )

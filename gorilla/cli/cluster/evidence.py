@@ -227,8 +227,8 @@ class DoctorEvidence(ClusterProbeResults, frozen=True, kw_only=True):
     tokens: tuple[TokenBody, ...] = ()
     """The access tokens that this client may list."""
     jobs: JobListBody | GorillaError | None = None
-    """The first page of the jobs that are missed, failed or overrun. It is the error if that
-    request failed, and None if no node was queried."""
+    """The first page of the jobs that have a problem. It is the error if that request failed, and
+    None if no node was queried."""
     state_findings: tuple[FindingBody, ...] = ()
     """A node's findings on the replicated state: the cluster-wide limits, and lock names."""
     missing_migration: str | GorillaError | None = None

@@ -1,17 +1,20 @@
 """``gorilla job``: whether scheduled jobs ran, and how to repeat or retire them."""
 
-from collections.abc import Iterator, Sequence
+import heapq
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final
 
 import click
+from msgspec import UNSET
 
 from gorilla.cli.bulk import remove_each_with_progress, require_name_or_prefix
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.lock.views import (
+    describe_job_problem,
     format_job_counts,
     format_job_state,
     format_outcome,
@@ -19,23 +22,28 @@ from gorilla.cli.lock.views import (
     unset_to_none,
 )
 from gorilla.cli.options import (
-    PREFIX_OPTION,
+    SEARCH_PREFIX_TYPE,
     YES_OPTION,
     CommandGroup,
     flag,
     limit_option,
     make_lock_completer,
     option,
+    selector_option,
 )
 from gorilla.cli.terminal.tables import Cell, Column, NameValueList, StyledText, Table, View
 from gorilla.cli.terminal.times import format_exact_duration, format_timestamp, seconds_between
 from gorilla.client.errors import GorillaError
-from gorilla.text.quantities import HOUR_S, format_count, format_duration
-from gorilla.text.shell import shell_join
-from gorilla.wire.jobs import JobBody, JobListBody, JobRunBody, ScheduleBody
+from gorilla.text.quantities import format_count, format_duration
+from gorilla.text.shell import format_command
+from gorilla.values.prefixes import drop_covered_prefixes
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobListBody, JobRunBody, ScheduleBody
 
 LIST_LIMIT_DEFAULT: Final = 100
 PAGE_SIZE_MAX: Final = 1_000
+
+_EARLY_START_MS_MAX: Final = 60_000
+"""How long before its due time a run can take place if all clocks are right."""
 
 _JOB_STATE_CHOICES: Final = (
     "problem",
@@ -50,6 +58,15 @@ _OUTCOME_STYLES: Final = {"succeeded": "good", "running": "", "unknown": "warn"}
 
 complete_job_names: Final = make_lock_completer(
     lambda client, start: client.runs.list(start or None)
+)
+
+_PREFIXES_OPTION: Final = option(
+    "--prefix TEXT",
+    "Only jobs whose names begin with this text; repeat for several.",
+    SEARCH_PREFIX_TYPE,
+    to="prefixes",
+    multiple=True,
+    shell_complete=complete_job_names,
 )
 
 _JOB_COLUMNS: Final = (
@@ -78,21 +95,21 @@ def job() -> None:
 
 
 @job.command("list", examples=["gorilla job list", "gorilla job list --prefix cron/ --check"])
-@PREFIX_OPTION
-@option(
+@_PREFIXES_OPTION
+@selector_option(
     "--state STATE",
-    f"Only jobs in this state: {', '.join(_JOB_STATE_CHOICES[1:])}; or problem for missed, "
-    "failed or overrun.",
+    f"Only jobs in this state: {', '.join(_JOB_STATE_CHOICES[1:])}; or problem for all jobs that "
+    "have one.",
     click.Choice(_JOB_STATE_CHOICES),
 )
-@flag("--check", "Exit with code 1 if a job is missed or failed.")
+@flag("--check", "Exit with code 1 if a job has a problem.")
 @limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all jobs, however many there are.", to="everything")
 @click.pass_obj
 def list_(
     cli: CliState,
     /,
-    prefix: str | None,
+    prefixes: tuple[str, ...],
     state: str | None,
     limit: int,
     *,
@@ -101,38 +118,80 @@ def list_(
 ) -> int:
     """List jobs, the worst first.
 
-    The summary and --check cover every job below the prefix that you may see, listed or not.
+    A job has a problem if it is missed, failed, too slow (overrun) or off schedule, or if a wrong
+    clock has left a future run. The summary and --check cover every job below the prefixes that you
+    may see, listed or not.
 
-    Exit codes with --check: 0 no job is missed or failed; 1 at least one is; 4 there is no job with
-    a schedule, so nothing was checked; 3, 69 or 77 the cluster could not report the state.
+    Exit codes with --check: 0 no job has a problem; 1 at least one has; 4 a prefix has no job with
+    a schedule, so nothing was checked there; 3, 69 or 77 the cluster could not report the state.
     """
     size = PAGE_SIZE_MAX if everything else min(limit + 1, PAGE_SIZE_MAX)
-    request = partial(cli.client().jobs.page, prefix, state=state, limit=size)
-    first = request()
+    request = partial(cli.client().jobs.page, state=state, limit=size)
+    first_pages = {prefix: request(prefix or None) for prefix in prefixes or ("",)}
+    scope = drop_covered_prefixes(first_pages)
 
-    def all_jobs(page: JobListBody) -> Iterator[JobBody]:
+    def iter_jobs(prefix: str) -> Iterator[JobBody]:
+        page = first_pages[prefix]
         yield from page.jobs
         while page.cursor is not None:
-            page = request(cursor=page.cursor)
+            page = request(prefix or None, cursor=page.cursor)
             yield from page.jobs
 
-    found = all_jobs(first)
+    found = heapq.merge(*map(iter_jobs, scope), key=_job_sort_key)
     listed = islice(found, None if everything else limit)
-    count = cli.out.show_all(listed, _JOB_COLUMNS, partial(_format_job_row, first.as_of))
+    as_of = max(page.as_of for page in first_pages.values())
+    count = cli.out.show_all(listed, _JOB_COLUMNS, partial(_format_job_row, as_of))
     if next(found, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
-    cli.out.say(f"{format_job_counts(first.counts)}.")
-    if first.counts.missed:
+    counts = _sum_counts([first_pages[prefix].counts for prefix in scope])
+    cli.out.say(f"{format_job_counts(counts)}.")
+    if counts.missed:
         _warn_of_hold_off(cli)
-    if check and (first.counts.missed or first.counts.failed):
+    if not check:
+        return ExitCode.OK
+    if any(_has_problem(cli, prefix, first_pages[prefix]) for prefix in scope):
         return ExitCode.CONFLICT
-    if check and not first.counts.scheduled:
-        raise CommandError(
-            "No job with a schedule was found, so nothing was checked. Check the prefix and your "
-            "rights; a job is known from its first gorilla run --schedule.",
-            ExitCode.NOT_FOUND,
-        )
+    for prefix, page in first_pages.items():
+        if not page.counts.scheduled:
+            where = f" below {prefix}" if prefix else ""
+            raise CommandError(
+                f"No job with a schedule was found{where}, so nothing was checked. Check the "
+                "prefix and your rights; a job is known from its first start.",
+                ExitCode.NOT_FOUND,
+            )
     return ExitCode.OK
+
+
+def _job_sort_key(body: JobBody) -> tuple[bool, int]:
+    return not describe_job_problem(body), _JOB_STATE_CHOICES.index(body.state)
+
+
+def _sum_counts(counts: Collection[JobCountsBody]) -> JobCountsBody:
+    fields = JobCountsBody.__struct_fields__
+    return JobCountsBody(**{x: sum(getattr(one, x) or 0 for one in counts) for x in fields})
+
+
+def _has_problem(cli: CliState, prefix: str, page: JobListBody) -> bool:
+    """Return whether any job below ``prefix`` has a problem; ``page`` is a page of those jobs."""
+    counts = page.counts
+    if counts.problems or counts.missed or counts.failed or counts.overrun:
+        return True
+    if counts.problems is not UNSET:
+        return False
+    # A node of 0.4.0 takes a run in progress, or a run in the future, for a success.
+    for body in cli.client().jobs.list(prefix or None, page=PAGE_SIZE_MAX):
+        if cause := _find_unreported_problem(body, page.as_of_ms):
+            cli.out.warn(f"{body.resource} is listed as {body.state}, but {cause}.")
+            return True
+    return False
+
+
+def _find_unreported_problem(body: JobBody, now_ms: int) -> str:
+    ends = (run.outcome for run in body.runs if run.outcome not in {"running", "unknown"})
+    if body.state == "running" and next(ends, "succeeded") != "succeeded":
+        return "its previous run failed or was missed"
+    is_early = any(one.due_at_ms > now_ms + _EARLY_START_MS_MAX for one in body.schedules)
+    return "its latest run is due in the future" if is_early else ""
 
 
 @job.command("show", examples=["gorilla job show cron/backup"])
@@ -144,6 +203,7 @@ def show(cli: CliState, /, resource: str) -> None:
     facts: list[tuple[str, Cell]] = [
         ("job", body.resource),
         ("state", format_job_state(body)),
+        ("problem", describe_job_problem(body) or None),
         ("last success", format_run(unset_to_none(body.last_success)) or "none is remembered"),
         ("waiting", body.waiting or None),
         ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
@@ -172,8 +232,8 @@ def _warn_of_hold_off(cli: CliState) -> None:
     ],
 )
 @click.argument("resource", required=False, shell_complete=complete_job_names)
-@PREFIX_OPTION
-@option("--schedule CRON", "Retire only this schedule of the job, and keep its runs.")
+@_PREFIXES_OPTION
+@selector_option("--schedule CRON", "Retire only this schedule of the job, and keep its runs.")
 @option("--reason TEXT", "The reason; recorded in the events and the audit trail.", required=True)
 @option("--by NAME", "Who performs this action. [you]")
 @YES_OPTION
@@ -183,7 +243,7 @@ def retire(
     /,
     *,
     resource: str | None,
-    prefix: str | None,
+    prefixes: tuple[str, ...],
     schedule: str | None,
     reason: str,
     by: str | None,
@@ -194,7 +254,8 @@ def retire(
     Its schedules, runs and labels are forgotten; its checkpoint stays. Remove the job from its
     scheduler first: the next start registers it again, and runs even if its due time was done.
     """
-    require_name_or_prefix(resource, prefix)
+    for prefix in prefixes or (None,):
+        require_name_or_prefix(resource, prefix)
     if schedule is not None and not (resource and schedule):
         raise CommandError("--schedule needs a cron expression, and RESOURCE instead of --prefix.")
     client, by = cli.client(), by or current_user()
@@ -204,14 +265,14 @@ def retire(
         client.jobs.retire(resource, schedule=schedule, by=by, reason=reason)
         cli.out.say(f"Retired {what}.")
         return
-    scheduled = client.jobs.page(prefix, limit=1).counts.scheduled
-    names = [one.resource for one in client.runs.list(prefix, page=PAGE_SIZE_MAX)]
+    scope = drop_covered_prefixes(prefixes)
+    scheduled = sum(client.jobs.page(one, limit=1).counts.scheduled for one in scope)
+    names = [runs.resource for one in scope for runs in client.runs.list(one, page=PAGE_SIZE_MAX)]
     if not names:
-        raise CommandError(f"No job's name begins with {prefix!r}.", ExitCode.NOT_FOUND)
-    question = (
-        f"Retire {format_count(len(names), 'job')} below {prefix} ({scheduled} with a schedule)?"
-    )
-    cli.confirm(question, yes=yes)
+        wanted = " or ".join(map(repr, scope))
+        raise CommandError(f"No job's name begins with {wanted}.", ExitCode.NOT_FOUND)
+    what = f"{format_count(len(names), 'job')} below {' and '.join(scope)}"
+    cli.confirm(f"Retire {what} ({scheduled} with a schedule)?", yes=yes)
     remove_each_with_progress(
         cli.out, names, partial(client.jobs.retire, by=by, reason=reason), "Retired", "job"
     )
@@ -255,6 +316,7 @@ def _format_schedule(schedule: ScheduleBody) -> NameValueList:
             *facts,
             ("state", StyledText(f"{text} (due {format_timestamp(schedule.due_at)} UTC)", style)),
             ("grace", format_duration(schedule.grace)),
+            ("attempts", f"{schedule.attempts} for each due time" if schedule.attempts else None),
             ("next due", f"{format_timestamp(schedule.next_due_at)} UTC"),
             ("started by", schedule.started_by),
         ]
@@ -273,42 +335,62 @@ def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
 
 
 def _suggest_remedies(body: JobBody) -> Iterator[str]:
-    """Yield suggested commands to repeat failed or missed runs, or to retire a schedule."""
-    live = [schedule for schedule in body.schedules if not schedule.replaced_by]
-    repeats = [
-        _build_rerun_options(body, schedule)
-        for schedule in live
-        if schedule.state in {"missed", "failed"}
-    ]
-    if body.state == "failed" and not repeats:
-        failed = (
-            run for run in body.runs if run.outcome in {"failed", "lost"} and not run.schedule
-        )
-        repeats = [[f"--once-for={run.label}"] for run in islice(failed, 1)]
+    """Yield what to do about each of the job's problems."""
+    name, live = body.resource, [one for one in body.schedules if not one.replaced_by]
+    if body.running and body.state in {"missed", "failed"}:
+        yield f"A run is in progress. The job stays {body.state} until a run succeeds."
     if body.overrun:
-        lock_show = shell_join("gorilla", "lock", "show", body.resource)
-        yield f"A run is still going after the next due time. See its holder: {lock_show}"
+        yield "Speed the job up, or run it less often. If it hangs, give it a --max-runtime."
+        if any(run.outcome == "running" for run in body.runs):
+            yield f"See its holder: {format_command('gorilla lock show', [name])}"
+    if body.off_schedule:
+        yield (
+            "Starts that are far from a due time are skipped or late. Make --schedule and "
+            "--time-zone say what the scheduler does. If the extra starts are intended, give them "
+            "--started-at now."
+        )
+    if body.future_run:
+        forget = format_command("gorilla label forget", [name, body.future_run])
+        yield f"A clock is or was ahead. Correct it, and then let that due time run: {forget}"
+    yield from _suggest_reruns(body, live)
+    for missed in (schedule for schedule in live if schedule.state == "missed"):
+        only = ["--schedule", missed.schedule] if len(live) > 1 else []
+        retiring = format_command("gorilla job retire", [name], *only, "--reason", "WHY")
+        yield f"If it is no longer meant to run: {retiring}"
+
+
+def _suggest_reruns(body: JobBody, live: Sequence[ScheduleBody]) -> Iterator[str]:
+    behind = [schedule for schedule in live if schedule.state in {"missed", "failed"}]
+    repeats = [_build_rerun_options(body, schedule) for schedule in behind]
+    failures = [run for run in body.runs if run.outcome in {"failed", "lost"}]
+    if body.state == "failed" and not repeats:
+        repeats = [[f"--once-for={run.label}"] for run in failures if not run.schedule][:1]
+    for schedule in (one for one in behind if one.attempts and one.state == "failed"):
+        for run in islice((one for one in failures if one.schedule == schedule.schedule), 1):
+            forget = format_command("gorilla label forget", [body.resource, run.label])
+            yield f"If the attempts for this due time are used up, first allow new ones: {forget}"
     if repeats:
         yield (
             "To make up for the run, add these options to the job's own line. The cluster knows "
             "neither its command nor its other locks."
         )
     for options in repeats:
-        yield shell_join("gorilla", "run", body.resource, *options, "--", "COMMAND")
-    for missed in (schedule for schedule in live if schedule.state == "missed"):
-        only = ["--schedule", missed.schedule] if len(live) > 1 else []
-        retiring = shell_join("gorilla", "job", "retire", body.resource, *only, "--reason", "WHY")
-        yield f"If it is no longer meant to run: {retiring}"
+        line = format_command("gorilla run", [body.resource], *options)
+        # Only the first -- ends the options; a second one would be taken for the command.
+        yield f"{line} COMMAND" if body.resource.startswith("-") else f"{line} -- COMMAND"
 
 
 def _build_rerun_options(body: JobBody, schedule: ScheduleBody) -> list[str]:
+    """Return the options of a rerun; it restates all settings, which it would otherwise reset."""
     # If several due times were missed, only a run for the latest due time puts the job back on
     # schedule.
     missed = (run for run in body.runs if run.outcome == "missed")
     due_at = max(
         [schedule.due_at, *(run.at for run in missed if run.schedule == schedule.schedule)]
     )
-    options = ["--schedule", schedule.schedule, "--time-zone", schedule.time_zone]
-    if schedule.grace != HOUR_S:
-        options += ["--grace", format_exact_duration(schedule.grace)]
-    return [*options, "--started-at", f"{due_at}Z"]
+    return [
+        *("--schedule", schedule.schedule, "--time-zone", schedule.time_zone),
+        *("--grace", format_exact_duration(schedule.grace)),
+        *(("--attempts", str(schedule.attempts)) if schedule.attempts else ()),
+        *("--started-at", f"{due_at}Z"),
+    ]

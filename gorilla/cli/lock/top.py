@@ -362,16 +362,13 @@ def _render_header(content: TopPageData, width: int | None) -> list[str]:
 
 def _build_problem_locks_table(content: TopPageData) -> Table:
     jobs = content.jobs.problems if content.jobs else ()
-    # A job whose last run failed is both a problem job and a concern (a lock that needs attention);
-    # the concern has more details of that run.
-    failed = {concern.resource for concern in content.concerns if concern.kind == "failed"}
-    jobs = tuple(job for job in jobs if job.state != "failed" or job.resource not in failed)
+    # A job whose last run failed is both a problem job and a concern (a lock that needs attention).
     shown = {(job.resource, "failed") for job in jobs}
     concerns = (
         concern for concern in content.concerns if (concern.resource, concern.kind) not in shown
     )
-    whys = [(job.resource, describe_job_problem(job)) for job in jobs]
-    whys += ((concern.resource, describe_lock_concern(concern)) for concern in concerns)
+    whys = [(concern.resource, describe_lock_concern(concern)) for concern in concerns]
+    whys += ((job.resource, describe_job_problem(job)) for job in jobs)
     rows: list[list[Cell]] = [[resource, StyledText(why, "warn")] for resource, why in whys]
     return Table((Column("RESOURCE", flexible=True), Column("WHY", flexible=True)), rows, cuts=True)
 

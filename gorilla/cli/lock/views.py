@@ -166,25 +166,50 @@ def format_run(run: RunBody | None) -> Cell:
 
 
 def format_job_state(job: JobBody | ScheduleBody) -> StyledText:
-    style = _JOB_STYLES.get(job.state, "warn" if job.overrun else "")
-    return StyledText(f"{job.state}, overrun" if job.overrun else job.state, style)
+    """Return the state and the flags beside it, such as ``failed, running``."""
+    flags = {
+        job.state: True,
+        "failed": job.failing or job.state == "failed",
+        "running": job.running or job.state == "running",
+        "overrun": job.overrun,
+        "off schedule": job.off_schedule,
+        "future run": job.future_run,
+    }
+    style = _JOB_STYLES.get(job.state, "")
+    if style != "bad" and (job.failing or job.overrun or job.off_schedule or job.future_run):
+        style = "warn"
+    return StyledText(", ".join(name for name, is_set in flags.items() if is_set), style)
 
 
 def describe_job_problem(job: JobBody) -> str:
-    """Return why a job is missed, failed or overrun."""
+    """Return why a job needs attention, or "" if it does not."""
     parts = [
         f"missed the run due at {format_timestamp(schedule.due_at)} UTC ({schedule.schedule})"
         for schedule in job.schedules
         if schedule.state == "missed" and not schedule.replaced_by
     ]
-    failed = next((run for run in job.runs if run.outcome in {"failed", "lost"}), None)
-    if job.state == "failed":
-        parts.append(
-            f"the run for {failed.label} {format_outcome(failed)}" if failed else "a run failed"
-        )
+    if job.failing or job.state == "failed":
+        parts.append(_describe_failed_run(job))
+    if job.running and job.state in {"missed", "failed"}:
+        parts.append("a run is in progress")
     if job.overrun:
-        parts.append("a run is still going after the next due time")
-    return "; ".join(parts)
+        parts.append("too slow: a run has lasted past the next due time")
+    if job.off_schedule:
+        parts.append(f"off schedule: {job.off_schedule}")
+    if job.future_run:
+        parts.append(f"the run for {job.future_run} was made before its due time")
+    # A later release may know more kinds of problems.
+    return "; ".join(parts) or ("needs attention" if job.problem else "")
+
+
+def _describe_failed_run(job: JobBody) -> str:
+    failing = {one.schedule for one in job.schedules if one.failing or one.state == "failed"}
+    for run in job.runs:
+        is_relevant = run.schedule in failing or not (run.schedule and failing)
+        if run.outcome in {"failed", "lost"} and is_relevant:
+            end = f"{format_outcome(run)} at {format_timestamp(run.at)} UTC"
+            return f"the run for {run.label} {end}, on {run.owner}"
+    return "a run failed"
 
 
 def format_job_counts(counts: JobCountsBody) -> str:
@@ -197,6 +222,8 @@ def format_job_counts(counts: JobCountsBody) -> str:
         "missed": counts.missed,
         "failed": counts.failed,
         "overrun": counts.overrun,
+        "off schedule": counts.off_schedule,
+        "with a future run": counts.future_run,
         "pending": counts.pending,
     }
     parts = [

@@ -6,12 +6,15 @@ import re
 import shlex
 from urllib.parse import quote
 
+import msgspec
 import pytest
 
+from gorilla.api.routes import jobs as job_routes
 from gorilla.api.routes.jobs import JobRoutes
 from gorilla.cli import bulk
 from gorilla.cli.failures import ExitCode
 from gorilla.cli.jobs import job
+from gorilla.cli.run.commands import run
 from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
@@ -39,6 +42,9 @@ class Jobs:
 
     def run(self, at, lock, code=0, **fields):
         assert self._served.run(lambda: self._api.run(at, lock, code, **fields)) == "ran"
+
+    def skip(self, at, lock, **fields):
+        assert self._served.run(lambda: self._api.run(at, lock, **fields)) == "already_done"
 
     def start(self, at, lock, **fields):
         self.set_time(at)
@@ -106,6 +112,93 @@ def test_job_list_check_ignores_the_state_filter_and_fails_without_a_scheduled_j
     assert dead.code == ExitCode.UNAVAILABLE
 
 
+@pytest.mark.usefixtures("night")
+def test_every_prefix_counts_and_a_job_below_two_counts_once(shell):
+    def given(*prefixes):
+        return [f"--prefix={prefix}" for prefix in prefixes]
+
+    listed = shell("job", "list", "--check", *given("cron/s", "cron/stopped", "cron/b", "cron/r"))
+    mistyped = shell("job", "list", "--check", *given("crno/", "cron/backup"))
+    retired = shell("job", "retire", *given("cron/s", "cron/slow", "mig"), "--reason", "r", "-y")
+
+    names = ["cron/stopped", "cron/report", "cron/slow", "cron/backup"]
+    assert (listed.code, [row[1] for row in rows(listed.out)[1:]]) == (ExitCode.CONFLICT, names)
+    assert listed.err == "1 of 4 jobs is on time; 1 missed, 1 failed, 1 overrun.\n"
+    assert (mistyped.code, "below crno/" in mistyped.err) == (ExitCode.NOT_FOUND, True)
+    assert retired.code == ExitCode.OK
+    left = {one["resource"] for one in shell.json("job", "list")}
+    assert left - {"cron/slow"} == {"cron/report", "cron/backup"}
+
+
+@pytest.fixture
+def mistakes(jobs):
+    """Jobs that look healthy at first sight, each with a problem."""
+    for day in (1, 2, 3, 4):
+        start = jobs.skip if day > 1 else jobs.run
+        start(f"2027-03-0{day} 09:00", "edited", schedule="0 9 * * 1")
+    jobs.run("2028-03-01 21:00", "ahead", **NIGHTLY)
+    jobs.run("2027-03-04 09:00", "fails", 3, schedule="@hourly")
+    jobs.start("2027-03-04 10:00", "fails", schedule="@hourly")
+    jobs.set_time("2027-03-04 10:01")
+    return jobs
+
+
+@pytest.mark.usefixtures("mistakes")
+def test_every_view_reports_a_problem_beside_a_run_in_progress_or_a_success(shell):
+    states = {row[1]: row[0] for row in rows(shell.done("job", "list"))[1:]}
+    top = shell.done("lock", "top", "--once")
+    findings = {about: text for _, about, text in doctor_on_jobs(shell)}
+
+    assert states == {
+        "fails": "failed, running",
+        "edited": "ok, off schedule",
+        "ahead": "pending, future run",
+    }
+    assert findings["jobs"].startswith("0 of 3 jobs are on time; 1 failed, 1 off schedule, 1 with")
+    for name, cause in {
+        "fails": "a run is in progress",
+        "edited": "starts every day, but is due every week",
+        "ahead": "before its due time",
+    }.items():
+        assert shell("job", "list", "--check", "--prefix", name).code == ExitCode.CONFLICT
+        assert cause in shell.done("job", "show", name)
+        assert cause in findings[name]
+        assert len(re.findall(rf"(?m)^{name} +(the run|off schedule)", top)) == 1
+
+
+@pytest.mark.usefixtures("mistakes")
+def test_the_suggested_command_removes_a_future_run(shell):
+    [line] = re.findall(r"gorilla (label forget .*)", shell.done("job", "show", "ahead"))
+
+    shell.done(*shlex.split(line))
+
+    assert "futureRun" not in shell.json("job", "show", "ahead")
+
+
+def test_check_finds_the_problems_that_a_node_of_0_4_0_lists_as_on_time(
+    shell, mistakes, monkeypatch
+):
+    job_body, counts_body = job_routes.job_body, job_routes.job_counts_body
+    replace, unset = msgspec.structs.replace, msgspec.UNSET
+
+    def released_job(view):
+        body = job_body(view)
+        latest_ms = body.runs[0].due_at_ms
+        schedules = tuple(replace(one, due_at_ms=latest_ms) for one in body.schedules)
+        return replace(body, state="running" if body.running else "ok", schedules=schedules)
+
+    monkeypatch.setattr(job_routes, "job_body", released_job)
+    monkeypatch.setattr(
+        job_routes, "job_counts_body", lambda x: replace(counts_body(x), failed=0, problems=unset)
+    )
+    mistakes.run("2027-03-04 10:02", "fine", schedule="@hourly")
+
+    checked = [shell("job", "list", "--check", "--prefix", x) for x in ("fails", "ahead", "fine")]
+
+    assert [one.code for one in checked] == [ExitCode.CONFLICT, ExitCode.CONFLICT, ExitCode.OK]
+    assert "fails is listed as running, but its previous run failed" in checked[0].err
+
+
 @pytest.fixture
 def _without_jobs(monkeypatch):
     """Have nodes respond as those of 0.3.0, which lack these routes."""
@@ -147,6 +240,22 @@ def test_running_the_suggested_command_returns_a_missed_or_failed_job_to_state_o
         assert shell.json("job", "show", lock)["state"] == "ok"
         assert "gorilla run" not in shell.done("job", "show", lock)
     assert given["--grace"] == "2h"
+
+
+def test_suggested_commands_do_not_take_a_jobs_name_for_an_option(shell, jobs):
+    name = "--prefix=cron/"
+    jobs.run("2027-03-01 21:00", name, **NIGHTLY)
+    jobs.run("2027-03-03 21:00", "cron/backup", **NIGHTLY)
+    jobs.set_time("2027-03-04 08:00")
+
+    shown = shell.done("job", "show", "--", name)
+    [rerun] = re.findall(r"(?m)^gorilla run (.*)", shown)
+    [retire] = re.findall(r"gorilla job retire (.*)", shown)
+    shell.done("job", "retire", "--yes", *shlex.split(retire))
+
+    parsed = run.make_context("run", shlex.split(rerun)).params
+    assert (parsed["resource"], parsed["command"]) == (name, ("COMMAND",))
+    assert [one["resource"] for one in shell.json("job", "list")] == ["cron/backup"]
 
 
 def test_job_show_suggests_rerunning_an_unscheduled_job_by_its_label(shell, jobs):
@@ -203,7 +312,10 @@ def test_jobs_are_retired_by_prefix_after_a_confirmation(shell, monkeypatch):
 
 @pytest.mark.parametrize(
     "words",
-    ["", "a --prefix a", "--prefix ''", "''", "a --schedule ''", "--prefix a --schedule @daily"],
+    [
+        *("", "a --prefix a", "--prefix ''", "''", "a --schedule ''"),
+        *("--prefix a --schedule @daily", "--prefix '' --prefix a"),
+    ],
 )
 def test_retire_with_ambiguous_or_empty_selectors_is_a_usage_error(words):
     line = shlex.split(f"job retire {words} --reason unused --yes")
@@ -247,12 +359,12 @@ def test_top_doctor_and_lock_show_report_each_problem_job_once(shell):
 
     assert "1 of 4 jobs is on time" in top
     needing = rows(top.partition("Need attention\n")[2].partition("\n\n")[0])[1:]
-    assert [row[0] for row in needing] == ["cron/stopped", "cron/slow", "cron/report"]
+    assert [row[0] for row in needing] == ["cron/stopped", "cron/report", "cron/slow"]
     assert needing[0][1] == missed
     assert [one[:2] for one in found] == [
         ("warning", about) for about in ("jobs", "cron/stopped", "cron/report", "cron/slow")
     ]
-    assert found[2][2].endswith("failed with exit code 3.")
+    assert found[2][2].endswith("failed with exit code 3 at 2027-03-03 21:00:00 UTC, on cron.")
     assert missed in shell.done("lock", "show", "cron/stopped")
     assert "see gorilla job list\n" in shell("label", "list", "--failed").err
     assert shell("label", "list", "--failed", "--prefix", "cron/report").err == ""
