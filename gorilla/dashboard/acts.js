@@ -29,6 +29,14 @@ function quoted(text) {
   return `'${text.replace(/['\\]/g, "'\\$&'").replace(UNSEEN, (one) => `'"$(printf '${octal(one)}')"'`)}'`;
 }
 
+/** A command line in which no name can be read as an option; `options` are quoted already.
+ * @type {(start: string, names: string[], options: string[]) => string} */
+function commandLine(start, names, options) {
+  const hasDash = names.some((name) => name.startsWith("-"));
+  const words = hasDash ? [...options, "--", ...names.map(quoted)] : [...names.map(quoted), ...options];
+  return [start, ...words].join(" ");
+}
+
 /** @type {(isForced: boolean, hold: HeldLockBody, record: ActRecord) => string} */
 function commandOf(isForced, hold, { reason, by }) {
   const verb = isForced ? "force-release" : "request-release";

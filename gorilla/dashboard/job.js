@@ -17,11 +17,22 @@ async function askJob(name) {
 /** The headline of a scheduled job that needs a look.
  * @type {(job: JobBody) => Part} */
 function jobHeadline(job) {
-  if (!job.schedules.length || !hasProblem(job)) return null;
+  if (!job.schedules.length || !problemsOf(job).length) return null;
   const run = shownState(job) === "failed" && failedRun(job);
   const where = run && [" at ", clock(run.atMs), run.owner && [", on ", named(run.owner)]];
-  return [element("em", "", stateText(job)), where, "."];
+  return [element("em", "", stateText(job)), where, fullStop(job, shownState(job))];
 }
+
+/** The node's guess at why a job is off schedule may be a question.
+ * @type {(job: JobBody, state: ShownState) => string} */
+const fullStop = ({ offSchedule }, state) => (state === "astray" && offSchedule?.endsWith("?") ? "" : ".");
+
+/** The problems that the headline does not name.
+ * @type {(job: JobBody) => Part} */
+const otherProblems = (job) =>
+  problemsOf(job)
+    .slice(1)
+    .map((state) => sentence(stateText(job, state), fullStop(job, state)));
 
 /** The headline of a scheduled job that is between two runs.
  * @type {(job: JobBody) => Part} */
@@ -31,21 +42,85 @@ function idleHeadline(job) {
   return next && [bold(stateText(job), "."), " The next run is due in ", next, "."];
 }
 
-/** For each schedule that is behind, the command that runs its latest due time without a success.
+/** For each schedule that is behind, the command that runs its latest due time without a success. It restates all
+ * settings, which it would otherwise reset.
  * @param {JobBody} job */
 function repeatCommands(job) {
   const options = job.schedules
     .filter(({ state, replacedBy }) => !replacedBy && (state === "missed" || state === "failed"))
-    .map(({ schedule, timeZone, dueAtMs }) => {
-      const latest = job.runs.find(
-        (run) => run.schedule === schedule && ["missed", "failed", "lost"].includes(run.outcome),
-      );
-      const due = utcStamp(Math.max(latest?.dueAtMs ?? 0, dueAtMs));
-      return `--schedule ${quoted(schedule)} --time-zone ${quoted(timeZone)} --started-at ${due}`;
+    .map(({ schedule, timeZone, grace, attempts, dueAtMs }) => {
+      const missed = job.runs.find((run) => run.schedule === schedule && run.outcome === "missed");
+      return [
+        `--schedule ${quoted(schedule)} --time-zone ${quoted(timeZone)} --grace ${exactDuration(grace)}`,
+        ...(attempts ? [`--attempts ${attempts}`] : []),
+        `--started-at ${utcStamp(Math.max(missed?.dueAtMs ?? 0, dueAtMs))}`,
+      ];
     });
   const failure = job.state === "failed" && failedRun(job);
-  if (failure && !failure.schedule) options.push(`--once-for ${quoted(failure.label)}`);
-  return options.map((text) => `gorilla run ${quoted(job.resource)} ${text} -- COMMAND`);
+  if (failure && !failure.schedule) options.push([`--once-for=${quoted(failure.label)}`]);
+  // Only the first -- ends the options; a second one would be taken for the command.
+  const end = job.resource.startsWith("-") ? "COMMAND" : "-- COMMAND";
+  return options.map((words) => `${commandLine("gorilla run", [job.resource], words)} ${end}`);
+}
+
+/** A duration as an option takes it.
+ * @param {number} seconds */
+const exactDuration = (seconds) =>
+  seconds % 3600 === 0 ? `${seconds / 3600}h` : seconds % 60 === 0 ? `${seconds / 60}m` : `${seconds}s`;
+
+/** @type {(job: JobBody, label: string) => HTMLElement} */
+const forgetCommand = ({ resource }, label) => command(commandLine("gorilla label forget", [resource, label], []));
+
+/** What to do about each problem of a job.
+ * @type {(job: JobBody) => Part} */
+function remediesPart(job) {
+  const commands = repeatCommands(job);
+  const failure = job.state === "failed" && failedRun(job);
+  const isLimited = failure && job.schedules.some((one) => one.schedule === failure.schedule && one.attempts);
+  /** @param {string} text */
+  const option = (text) => element("code", "", text);
+  return [
+    commands.length > 0 &&
+      section(
+        job.state === "missed" ? "Catch up" : "Repeat the run",
+        "",
+        activeRun(job) && remark(`A run is in progress. The job stays ${job.state} until a run succeeds.`),
+        commands.map(command),
+        remark("Add the job's command and its other options. This does not use up the next due time."),
+        isLimited && [
+          remark("If the attempts for this due time are used up, first allow new ones:"),
+          forgetCommand(job, failure.label),
+        ],
+      ),
+    job.futureRun &&
+      section(
+        "Correct the clock",
+        "",
+        sentence(
+          "The run for ",
+          named(job.futureRun),
+          " proves nothing about today, and that due time would be skipped.",
+        ),
+        sentence("Correct the clock that was ahead, and then let the due time run again:"),
+        forgetCommand(job, job.futureRun),
+      ),
+    job.offSchedule &&
+      section(
+        "Correct the schedule",
+        "",
+        sentence(
+          ["Starts that are far from a due time are skipped or late. Make ", option("--schedule"), " and "],
+          [option("--time-zone"), " say what the scheduler does. If the extra starts are intended, give them "],
+          [option("--started-at now"), "."],
+        ),
+      ),
+    job.overrun &&
+      section(
+        "Shorten the runs",
+        "",
+        sentence("Speed the job up, or run it less often. If it hangs, give it a ", option("--max-runtime"), "."),
+      ),
+  ];
 }
 
 /** @type {(resource: string, schedule: string) => void} An empty `schedule` retires the whole job. */
@@ -111,10 +186,11 @@ const retireButton = (resource, schedule) =>
 /** @param {ScheduleBody} schedule */
 function scheduleState(schedule) {
   if (schedule.replacedBy) return ["Replaced by ", element("code", "", schedule.replacedBy)];
-  const state = shownState(schedule);
+  const { state } = schedule;
   const words = { missed: "Missed since ", ok: "Done for " };
   const text = state === "missed" || state === "ok" ? words[state] : `${capitalised(STATE_NAMES[state])}, due `;
-  return [text, clock(schedule.dueAtMs)];
+  const flags = problemsOf(schedule).filter((problem) => problem !== state);
+  return [text, clock(schedule.dueAtMs), flags.map((flag) => `; ${STATE_NAMES[flag]}`)];
 }
 
 /** @type {(job: JobBody, cluster: ClusterBody) => Part} */
@@ -133,6 +209,7 @@ function schedulesPart(job, cluster) {
         ["Next due", !schedule.replacedBy && nextDue([schedule])],
         ["Expression", element("code", "", schedule.schedule)],
         ["Grace", duration(schedule.grace)],
+        ["Attempts", schedule.attempts !== undefined && `${schedule.attempts} for each due time`],
       ]),
       mayRetire && schedules.length > 1 && retireButton(resource, schedule.schedule),
     );
@@ -181,15 +258,8 @@ function runList(runs) {
 /** @type {(job: JobBody | Failure, cluster: ClusterBody) => Part} */
 function runsPart(job, cluster) {
   if (job instanceof Failure) return section("Job", "", whyNot(job, "The job"));
-  const commands = isUpToDate(cluster) ? repeatCommands(job) : [];
   return [
-    commands.length > 0 &&
-      section(
-        job.state === "missed" ? "Catch up" : "Repeat the run",
-        "",
-        commands.map(command),
-        remark("Add the job's command and its other options. This does not use up the next due time."),
-      ),
+    isUpToDate(cluster) && remediesPart(job),
     job.runs.length > 0 && section("Runs", job.schedules.length ? "by due time" : "", runList(job.runs)),
   ];
 }

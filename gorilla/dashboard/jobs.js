@@ -5,12 +5,15 @@ const JOBS_PER_PAGE = 100;
 const STRIP_RUNS = 10;
 const JOBS_UNKNOWN = "This node can't tell whether jobs are on time";
 
-/** @typedef {JobBody["state"] | "overrun"} ShownState */
+/** @typedef {"future" | "astray" | "overrun"} ProblemFlag */
+/** @typedef {JobBody["state"] | ProblemFlag} ShownState */
 
 /** The name of each state, the worst first. @type {Record<ShownState, string>} */
 const STATE_NAMES = {
   missed: "missed",
   failed: "failed",
+  future: "with a future run",
+  astray: "off schedule",
   overrun: "overrun",
   running: "running",
   pending: "no run yet",
@@ -21,30 +24,41 @@ const STATE_NAMES = {
 /** @param {{prefix?: string, state?: string, after?: string}} query `after` is a cursor. */
 const jobsAddress = (query) => withQuery("#/jobs", query);
 
+/** All problems of a job or a schedule, the worst first.
+ * @type {(job: JobBody | ScheduleBody) => ShownState[]} */
+function problemsOf({ state, failing, futureRun, offSchedule, overrun }) {
+  /** @type {[ShownState, unknown][]} */
+  const all = [
+    ["missed", state === "missed"],
+    ["failed", state === "failed" || failing],
+    ["future", futureRun],
+    ["astray", offSchedule],
+    ["overrun", overrun],
+  ];
+  return all.filter(([, isSet]) => isSet).map(([problem]) => problem);
+}
+
 /** @type {(job: JobBody | ScheduleBody) => ShownState} */
-const shownState = ({ state, overrun }) => (overrun && state === "running" ? "overrun" : state);
+const shownState = (job) => problemsOf(job)[0] ?? job.state;
 
 /** Each state has its own shape, and words always accompany the icon.
  * @param {ShownState} state */
 const stateIcon = (state) => element("i", `icon ${state}`);
 
 /** @param {JobCountsBody} counts */
-const problemCount = ({ missed, failed, overrun }) => missed + failed + overrun;
+const problemCount = ({ problems, missed, failed, overrun }) => problems ?? missed + failed + overrun;
 
 /** @param {JobCountsBody} counts */
 const jobCount = ({ missed, failed, running, pending, ok, unscheduled }) =>
   missed + failed + running + pending + ok + unscheduled;
 
 /** @param {JobBody} job */
-const hasProblem = (job) => ["missed", "failed", "overrun"].includes(shownState(job));
-
-/** @param {JobBody} job */
 const activeRun = (job) => job.runs.find((run) => run.outcome === "running");
 
 /** The run that makes a job failed; undefined if later runs have pushed it off the list.
  * @param {JobBody} job */
-function failedRun({ runs, schedules: [worst] }) {
-  const schedule = worst?.state === "failed" ? worst.schedule : undefined;
+function failedRun({ runs, schedules }) {
+  const schedule = schedules.find((one) => !one.replacedBy && problemsOf(one).includes("failed"))?.schedule;
   return runs.find((run) => ["failed", "lost"].includes(run.outcome) && run.schedule === schedule);
 }
 
@@ -59,21 +73,24 @@ const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 const lastSuccessText = ({ lastSuccess }) =>
   lastSuccess ? ["Last success ", age(lastSuccess.atMs), " ago"] : "No known success";
 
-/** The state of a job in a few words.
- * @type {(job: JobBody) => Part} */
-function stateText(job) {
+/** The state of a job, or one of its problems, in a few words.
+ * @type {(job: JobBody, state?: ShownState) => Part} */
+function stateText(job, state = shownState(job)) {
   const active = activeRun(job);
   const failure = failedRun(job);
-  const running = active ? ["Running for ", age(active.atMs)] : "Running";
-  switch (shownState(job)) {
+  switch (state) {
     case "missed":
-      return ["Missed since ", clock(job.schedules[0].dueAtMs), job.overrun && "; an earlier run is still going"];
+      return ["Missed since ", clock(job.schedules[0].dueAtMs)];
     case "failed":
       return failure ? `The last run ${runOutcome(failure)}` : "The last run failed";
+    case "future":
+      return "A run was made before its due time: a clock was wrong";
+    case "astray":
+      return `Off schedule: ${job.offSchedule}`;
     case "overrun":
-      return [running, ", past the next due time"];
+      return "Too slow: a run has lasted past the next due time";
     case "running":
-      return running;
+      return active ? ["Running for ", age(active.atMs)] : "Running";
     case "pending":
       return ["No run yet for ", clock(job.schedules[0].dueAtMs)];
     case "ok":
@@ -81,6 +98,13 @@ function stateText(job) {
     default:
       return lastSuccessText(job);
   }
+}
+
+/** What else is true of a job with a problem: its other problems, and a run in progress.
+ * @type {(job: JobBody) => ShownState[]} */
+function otherStates(job) {
+  const [worst, ...others] = problemsOf(job);
+  return worst && activeRun(job) ? [...others, "running"] : others;
 }
 
 /** The zone is named unless the page shows its times in that zone.
@@ -135,7 +159,11 @@ function jobTable(jobs) {
   const rows = jobs.map((job) => ({
     key: job.resource,
     cells: [
-      [stateIcon(shownState(job)), lockLink(job.resource), element("small", shownState(job), stateText(job))],
+      [
+        stateIcon(shownState(job)),
+        lockLink(job.resource),
+        [shownState(job), ...otherStates(job)].map((state) => element("small", state, stateText(job, state))),
+      ],
       job.schedules.length
         ? job.schedules.map((schedule) =>
             element("div", "", schedule.replacedBy && "Replaced: ", scheduleText(schedule)),
@@ -176,6 +204,8 @@ function jobSummary({ jobs }, cluster) {
   const others = [
     ["missed", counts.missed],
     ["failed", counts.failed],
+    ["future", counts.futureRun ?? 0],
+    ["astray", counts.offSchedule ?? 0],
     ["overrun", counts.overrun],
     ["pending", counts.pending],
     ["unscheduled", counts.scheduled && counts.unscheduled],
@@ -196,13 +226,17 @@ function jobSummary({ jobs }, cluster) {
 function jobCard(job) {
   const state = shownState(job);
   const [schedule] = job.schedules;
-  const run = state === "failed" ? failedRun(job) : activeRun(job);
-  const beside = job.waiting ? `${figure(job.waiting)} waiting` : state === "failed" && run && clock(run.atMs);
+  const run = state === "failed" ? failedRun(job) : undefined;
+  const active = activeRun(job);
+  const beside = job.waiting ? `${figure(job.waiting)} waiting` : run && clock(run.atMs);
   const title = element("span", "lock", stateIcon(state), lockName(job.resource));
   const card = link(
     lockAddress(job.resource),
     element("span", "top", title, element("span", "", beside)),
     element("p", "", element("em", "", stateText(job)), run?.owner && [" · ", named(run.owner)]),
+    otherStates(job).map((other) =>
+      element("p", "", stateText(job, other), other === "running" && active?.owner && [" · ", named(active.owner)]),
+    ),
     element(
       "p",
       "",
@@ -253,8 +287,8 @@ function stateTabs(counts, prefix, current) {
 
 const noJobsYet = () => [
   element("p", "lead", "No jobs are known yet."),
-  sentence("A command that declares its schedule runs once for each due time, and is reported here if it does not."),
-  command("gorilla run cron/backup --schedule '0 22 * * *' --wait 6h -- /srv/backup.sh"),
+  sentence("A crontab line like this runs on one machine for each due time, and is reported here if it does not."),
+  command(CRONTAB_EXAMPLE),
 ];
 
 /** @type {(at: Place) => Promise<Painter>} */

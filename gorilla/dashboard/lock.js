@@ -90,7 +90,7 @@ function headline({ holders, concern, lastRun }, why) {
 function signOfLife({ holders, concern }) {
   if (concern?.kind === "silent")
     return "It may have stopped, or be working without extending the lock: find out before you force a release. ";
-  if (concern?.run) return "Nobody has taken over. The next job that requests this label will run. ";
+  if (concern?.run && !holders.length) return "Nobody has taken over. The next job that requests this label will run. ";
   if (holders.length !== 1) return null;
   const [{ session, createdAt, createdAtMs, updatedAt, updatedAtMs }] = holders;
   if (session) return "It holds the lock through a session, which ends when its heartbeats stop. ";
@@ -134,12 +134,13 @@ function verdict(state, why, job) {
   const work = hold && workLink(hold);
   const words = [
     element("p", "lead", jobProblem || (isIdle && job && idleHeadline(job)) || headline(state, why)),
-    jobProblem &&
+    jobProblem && otherProblems(job),
+    (jobProblem || concern?.run) &&
       (state.held || why.cooling) &&
       sentence(headline({ ...state, concern: concern?.run ? undefined : concern }, why)),
     sentence(
       jobProblem && [lastSuccessText(job), ". "],
-      !(jobProblem && concern?.run) && signOfLife(state),
+      !(jobProblem && concern?.run && !state.held) && signOfLife(state),
       queueSentence(state),
     ),
     chains(why),
@@ -431,7 +432,7 @@ async function lockView({ name }) {
     followAct(state, isServed);
     const main = [
       holders.length > 1 && holdersPart(state, isServed),
-      queuePart(state, isServed && !state.concern ? why.estimate : null),
+      queuePart(state, isServed && (!state.concern || state.concern.run) ? why.estimate : null),
       job && runsPart(job, cluster),
       // The runs of a job already say who had the lock.
       (cluster.history.configured || !knownJob) && historyPart(state, cluster),

@@ -1,3 +1,5 @@
+const CRONTAB_EXAMPLE = "0 3 * * * gorilla cron db/backup -c 'pg_dump shop | gzip > /backups/shop.gz'";
+
 // The first steps, with this node's address.
 function startParts() {
   const node = nodeAddress(), isGuarded = caller.known.mode === "enforce";
@@ -12,6 +14,10 @@ function startParts() {
     command("pip install '.[cli]'"),
     element("h2", "", "Run a command under a lock"),
     command("gorilla run my-job --endpoint " + quoted(node) + " -- echo done"),
+    element("h2", "", "Run a cron job on one of several machines"),
+    element("p", "", "Connect each machine, and put the same line in its crontab:"),
+    command("gorilla context add main --use --endpoint " + quoted(node)),
+    command(CRONTAB_EXAMPLE),
     element("h2", "", "Use it in Python"),
     command("from gorilla.client import Client\nwith Client(\"" + node + "\").lock(\"my-job\", timeout=30, wait=60):\n    print(\"done\")"),
     element("p", "", "All endpoints, with examples: ", link("docs", "the API"), "."),

@@ -43,7 +43,8 @@ async def test_jobs_view_summarizes_lists_searches_and_retires_jobs(tmp_path):
         await run(url, "cron/hangs", None, schedule="* * * * * *", grace=3600)
         await run(url, "cron/backup", 0, schedule=schedule)
         await run(url, "cron/load", 2, schedule=schedule)
-        await run(url, missed, 0, days_ago=3, schedule=schedule)
+        await run(url, "cron/load", None, schedule=schedule)
+        await run(url, missed, 0, days_ago=3, schedule=schedule, grace=6 * 3600)
         await run(url, "legacy", 0, onceFor="2026-12-26")
 
         await page.open(f"{url}/")
@@ -60,6 +61,7 @@ async def test_jobs_view_summarizes_lists_searches_and_retires_jobs(tmp_path):
         await person.click("Failed")
         await page.until_gone("cron/backup", "#view")
         await page.until("The last run failed (exit code 2)", "#view td")
+        await page.until("Running for", "#view td")
         await person.tab_to("prefix")
         await person.type("legacy")
         await person.press("Enter")
@@ -69,10 +71,10 @@ async def test_jobs_view_summarizes_lists_searches_and_retires_jobs(tmp_path):
         await page.until(missed, "table[aria-label=Jobs]")
         await person.press("Enter")
         await page.until("Missed since", "#view .concern")
-        _, _, name, _, expression, _, zone, _, due, *rest = shlex.split(
+        _, _, name, _, expression, _, zone, _, grace, _, due, *rest = shlex.split(
             await page.text("#view .command code")
         )
-        assert (name, expression, rest) == (missed, schedule, ["--", "COMMAND"])
+        assert (name, expression, grace, rest) == (missed, schedule, "6h", ["--", "COMMAND"])
         await run(url, name, 0, schedule=expression, timeZone=zone, startedAt=due)
         await page.until("On time", "#view .lead")
 
