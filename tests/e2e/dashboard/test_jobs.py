@@ -8,6 +8,10 @@ from urllib.parse import quote
 
 import pytest
 
+from gorilla.cli.run.commands import run as run_command
+from tests.support.api.jobs import JobApi
+from tests.support.api.server import running_api
+from tests.support.dashboard.browser import browser_page
 from tests.support.dashboard.cases import (
     HOSTILE_NAME,
     ask,
@@ -79,7 +83,8 @@ async def test_jobs_view_summarizes_lists_searches_and_retires_jobs(tmp_path):
         await page.until("On time", "#view .lead")
 
         await page.go("#/lock/cron/load")
-        await page.until("Repeat the run", "#view")
+        await page.until("The job stays failed until a run succeeds.", "#view")
+        await ask(url, "DELETE", "locks/cron%2Fload?reason=hangs")
         await person.tab_to("Retire this job…")
         await person.press("Enter")
         await person.type("moved")
@@ -89,6 +94,40 @@ async def test_jobs_view_summarizes_lists_searches_and_retires_jobs(tmp_path):
         await page.until("Retired cron/load.", "#done")
         assert not (await ask(url, "GET", "jobs?prefix=cron/load"))["jobs"]
         assert console_errors(page) == []
+
+
+async def make_mistakes(jobs):
+    """Leave jobs whose problems are flags, by setting the node's clock."""
+    now = datetime.now(UTC)
+    then = now - timedelta(days=4, minutes=5)
+    weekly = f"{then.minute} {then.hour} * * {then.isoweekday() % 7}"
+    for day in range(5):
+        await jobs.run((then + timedelta(days=day)).isoformat(), "edited", schedule=weekly)
+    await jobs.run((now + timedelta(days=365)).isoformat(), "-ahead", schedule=daily())
+    await jobs.run(now.isoformat(), "-mail", 1, schedule=daily(), attempts=1)
+
+
+async def test_each_problem_of_a_job_is_counted_and_shown_with_its_remedy(tmp_path):
+    async with running_api() as api, browser_page() as page:
+        await make_mistakes(JobApi(api.node))
+
+        await page.open(f"{api.base_url}/")
+        await page.until("3 jobs need attention", "#view h1")
+        await page.until("0 of 3 jobs are on time", "#view .summary")
+        await page.go("#/jobs?state=problem")
+        await page.until("starts every day, but is due every week", "#view td")
+        await check_layout(page, tmp_path, "page-job-problems")
+        await page.go("#/lock/edited")
+        await page.until("Correct the schedule", "#view")
+        await page.go("#/lock/-ahead")
+        await page.until("gorilla label forget -- -ahead '", "#view .command")
+        await page.go("#/lock/-mail")
+        await page.until("gorilla label forget -- -mail '", "#view")
+        repeat = shlex.split(await page.text("#view .command code"))
+        assert console_errors(page) == []
+
+    parsed = run_command.make_context("run", repeat[2:]).params
+    assert (parsed["resource"], parsed["command"], parsed["attempts"]) == ("-mail", ("COMMAND",), 1)
 
 
 async def test_summary_says_unknown_when_the_node_reports_no_job_status(tmp_path):

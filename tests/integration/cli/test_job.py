@@ -242,6 +242,18 @@ def test_running_the_suggested_command_returns_a_missed_or_failed_job_to_state_o
     assert given["--grace"] == "2h"
 
 
+def test_job_show_says_how_to_run_a_due_time_whose_attempts_are_used_up(shell, jobs):
+    jobs.run("2027-03-01 21:00", "mail", 3, attempts=1, **NIGHTLY)
+
+    shown = shell.done("job", "show", "mail")
+    [forget] = re.findall(r"gorilla (label forget .*)", shown)
+    shell.done(*shlex.split(forget))
+
+    assert re.search("attempts +1 for each due time", shown)
+    assert " --attempts 1 " in shown
+    jobs.run("2027-03-01 21:30", "mail", attempts=1, **NIGHTLY)
+
+
 def test_suggested_commands_do_not_take_a_jobs_name_for_an_option(shell, jobs):
     name = "--prefix=cron/"
     jobs.run("2027-03-01 21:00", name, **NIGHTLY)
