@@ -85,12 +85,12 @@ function remediesPart(job) {
         job.state === "missed" ? "Catch up" : "Repeat the run",
         "",
         activeRun(job) && remark(`A run is in progress. The job stays ${job.state} until a run succeeds.`),
-        commands.map(command),
-        remark("Add the job's command and its other options. This does not use up the next due time."),
         isLimited && [
           remark("If the attempts for this due time are used up, first allow new ones:"),
           forgetCommand(job, failure.label),
         ],
+        commands.map(command),
+        remark("Add the job's command and its other options. This does not use up the next due time."),
       ),
     job.futureRun &&
       section(

@@ -70,8 +70,11 @@ const runOutcome = (run) =>
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** @param {JobBody} job */
-const lastSuccessText = ({ lastSuccess }) =>
-  lastSuccess ? ["Last success ", age(lastSuccess.atMs), " ago"] : "No known success";
+function lastSuccessText({ lastSuccess, futureRun }) {
+  if (!lastSuccess) return "No known success";
+  if (futureRun && lastSuccess.atMs > now()) return "The last success is dated in the future";
+  return ["Last success ", age(lastSuccess.atMs), " ago"];
+}
 
 /** The state of a job, or one of its problems, in a few words.
  * @type {(job: JobBody, state?: ShownState) => Part} */

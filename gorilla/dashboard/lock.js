@@ -134,12 +134,11 @@ function verdict(state, why, job) {
   const work = hold && workLink(hold);
   const words = [
     element("p", "lead", jobProblem || (isIdle && job && idleHeadline(job)) || headline(state, why)),
-    jobProblem && otherProblems(job),
+    jobProblem && [otherProblems(job), sentence(lastSuccessText(job), ".")],
     (jobProblem || concern?.run) &&
       (state.held || why.cooling) &&
       sentence(headline({ ...state, concern: concern?.run ? undefined : concern }, why)),
     sentence(
-      jobProblem && [lastSuccessText(job), ". "],
       !(jobProblem && concern?.run && !state.held) && signOfLife(state),
       queueSentence(state),
     ),

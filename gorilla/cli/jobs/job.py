@@ -279,12 +279,11 @@ def retire(
 
 
 def _format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
-    success = unset_to_none(body.last_success)
     return (
         format_job_state(body),
         body.resource,
         "; ".join(map(_format_listed_schedule, body.schedules)) or StyledText("none", "dim"),
-        "none" if success is None else f"{format_duration(seconds_between(success.at, as_of))} ago",
+        _format_last_success(body, as_of),
         format_timestamp(
             min(
                 (schedule.next_due_at for schedule in body.schedules if not schedule.replaced_by),
@@ -292,6 +291,14 @@ def _format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
             )
         ),
     )
+
+
+def _format_last_success(body: JobBody, as_of: str) -> str:
+    if not (success := body.last_success):
+        return "none"
+    if body.future_run and success.at > as_of:
+        return "in the future"
+    return f"{format_duration(seconds_between(success.at, as_of))} ago"
 
 
 def _format_listed_schedule(schedule: ScheduleBody) -> str:
@@ -345,9 +352,9 @@ def _suggest_remedies(body: JobBody) -> Iterator[str]:
             yield f"See its holder: {format_command('gorilla lock show', [name])}"
     if body.off_schedule:
         yield (
-            "Starts that are far from a due time are skipped or late. Make --schedule and "
-            "--time-zone say what the scheduler does. If the extra starts are intended, give them "
-            "--started-at now."
+            "Starts that are far from a due time are skipped or late. Make the job's schedule and "
+            "time zone say what its scheduler does. If the extra starts are intended, give them: "
+            "--started-at now"
         )
     if body.future_run:
         forget = format_command("gorilla label forget", [name, body.future_run])

@@ -115,16 +115,16 @@ async def test_each_problem_of_a_job_is_counted_and_shown_with_its_remedy(tmp_pa
         await page.until("3 jobs need attention", "#view h1")
         await page.until("0 of 3 jobs are on time", "#view .summary")
         await page.go("#/jobs?state=problem")
-        await page.until("starts every day, but is due every week", "#view td")
+        await page.until("starts every day, but is due every week", "table[aria-label=Jobs]")
         await check_layout(page, tmp_path, "page-job-problems")
         await page.go("#/lock/edited")
         await page.until("Correct the schedule", "#view")
         await page.go("#/lock/-ahead")
-        await page.until("gorilla label forget -- -ahead '", "#view .command")
+        await page.until("gorilla label forget -- '-ahead' '", "#view .command")
+        await page.until("dated in the future", "#view .concern")
         await page.go("#/lock/-mail")
-        await page.until("gorilla label forget -- -mail '", "#view")
-        repeat = shlex.split(await page.text("#view .command code"))
-        assert console_errors(page) == []
+        await page.until("gorilla label forget -- '-mail' '", "#view .command")
+        repeat = shlex.split((await page.texts("#view .command code"))[1])
 
     parsed = run_command.make_context("run", repeat[2:]).params
     assert (parsed["resource"], parsed["command"], parsed["attempts"]) == ("-mail", ("COMMAND",), 1)

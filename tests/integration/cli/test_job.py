@@ -169,6 +169,7 @@ def test_every_view_reports_a_problem_beside_a_run_in_progress_or_a_success(shel
 @pytest.mark.usefixtures("mistakes")
 def test_the_suggested_command_removes_a_future_run(shell):
     [line] = re.findall(r"gorilla (label forget .*)", shell.done("job", "show", "ahead"))
+    assert "in the future" in shell.done("job", "list", "--prefix", "ahead")
 
     shell.done(*shlex.split(line))
 
