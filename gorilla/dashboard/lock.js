@@ -138,10 +138,7 @@ function verdict(state, why, job) {
     (jobProblem || concern?.run) &&
       (state.held || why.cooling) &&
       sentence(headline({ ...state, concern: concern?.run ? undefined : concern }, why)),
-    sentence(
-      !(jobProblem && concern?.run && !state.held) && signOfLife(state),
-      queueSentence(state),
-    ),
+    sentence(!(jobProblem && concern?.run && !state.held) && signOfLife(state), queueSentence(state)),
     chains(why),
   ];
   return element(
