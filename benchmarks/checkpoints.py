@@ -26,8 +26,8 @@ from gorilla.domain.commands import (
     SaveCheckpoint,
     WorkOutcome,
 )
+from gorilla.domain.labels import scheduled_label
 from gorilla.domain.limits import Bounds
-from gorilla.domain.state.results import scheduled_label
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import JOBS_LEVEL
 

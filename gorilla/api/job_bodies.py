@@ -7,7 +7,8 @@ from msgspec import UNSET
 
 from gorilla.api.presentation import run_body
 from gorilla.domain.holders import owner_of
-from gorilla.domain.state.results import JobRun, parse_label_expression
+from gorilla.domain.labels import parse_label_expression
+from gorilla.domain.state.results import JobRun
 from gorilla.service.jobs.monitor import JobCounts, JobView
 from gorilla.service.jobs.states import ActiveRun, JobState, JobStatus, RunListEntry, ScheduleStatus
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody

@@ -10,10 +10,7 @@ from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
-from gorilla.domain.labels import (
-    parse_label_expression as parse_label_expression,  # noqa: PLC0414  exported
-    scheduled_label as scheduled_label,  # noqa: PLC0414  exported
-)
+from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.limits import UNSUCCESSFUL_RUNS_MAX, Bounds
 from gorilla.domain.outcomes import FinishedRun, RunEndStatus
 from gorilla.domain.state.leases import SortedNames

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSimError
 
-from gorilla.domain.state.results import scheduled_label
+from gorilla.domain.labels import scheduled_label
 from gorilla.service.jobs.wall_times import WallTimes, parse_expression
 from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
 from gorilla.wire.times import LAST_WALL_MS

@@ -14,14 +14,9 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.outcomes import Lease, RunEndStatus
-from gorilla.domain.state.results import (
-    JobRun,
-    RunHistory,
-    RunInProgress,
-    Schedule,
-    parse_label_expression,
-)
+from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule
 from gorilla.domain.table import TableReader
 from gorilla.service.jobs.calendar import CronSchedule, ScheduleError, get_calendar
 from gorilla.service.jobs.off_schedule import find_disagreement
