@@ -8,6 +8,7 @@ A request that must not reuse its owner's hold adds a third part, its *instance*
 then competes with all other requests of the same owner (docs/adr/0027-instances-of-an-owner.md).
 """
 
+import re
 from typing import Final
 
 HOLDER_PART_SEPARATOR: Final = "\x1f"
@@ -15,6 +16,9 @@ HOLDER_PART_SEPARATOR: Final = "\x1f"
 
 INSTANCE_CHARS: Final = 24
 """Length of a holder's instance id, the optional third part."""
+
+_DEFAULT_OWNER: Final = re.compile(r"(?:js/|[^:]*@)?([^:@/]+):\d+(?:[-/][\w-]+)?")
+_OWNER_OF_NAMED_CLIENT: Final = re.compile(r"(.+)/[0-9a-f]{12,}")
 
 
 def make_holder(owner: str, identity: str, instance: str = "") -> str:
@@ -26,6 +30,18 @@ def make_holder(owner: str, identity: str, instance: str = "") -> str:
 
 def owner_of(holder: str) -> str:
     return holder.partition(HOLDER_PART_SEPARATOR)[0] if HOLDER_PART_SEPARATOR in holder else holder
+
+
+def machine_of(holder: str) -> str:
+    """Return the machine of a holder, as far as its owner name shows it.
+
+    That is the host in the default owners of the command line (``user@host:pid-id``), Python
+    (``host:pid/id``) and JavaScript (``js/host:pid/id``), the name of a named client (``name/id``),
+    and otherwise the whole owner.
+    """
+    owner = owner_of(holder)
+    found = _DEFAULT_OWNER.fullmatch(owner) or _OWNER_OF_NAMED_CLIENT.fullmatch(owner)
+    return found[1] if found else owner
 
 
 def identity_of(holder: str) -> str:

@@ -165,6 +165,20 @@ SCHEDULES_PER_LOCK_MAX: Final = 16
 OFF_SCHEDULE_STARTS_MAX: Final = 8
 """Maximum number of starts far from their due times that a schedule remembers."""
 
+REGULAR_STARTER_STREAK: Final = 3
+"""Number of consecutive due times that a machine must start to count as a regular starter."""
+
+REGULAR_STARTERS_MAX: Final = 8
+NEW_STARTERS_MAX: Final = 4
+"""Maximum machines of a schedule that are not regular yet. They never displace regular ones."""
+
+FAILURE_TEXTS_PER_LOCK_MAX: Final = 3
+
+PAUSES_PER_LOCK_MAX: Final = 8
+"""Maximum number of pauses that a job remembers."""
+
+PAUSE_MS_MAX: Final = 30 * 24 * 3600 * 1000
+
 ORDERED_WAITERS_MAX: Final = 256
 """Number of waiters, from the front of a queue, among which a job's earliest due time goes
 first."""

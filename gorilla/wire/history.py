@@ -88,6 +88,8 @@ class HoldEntryBody(WireBody, frozen=True, kw_only=True, tag_field="kind", tag="
     outcome: WorkOutcome | UnsetType = UNSET
     exit_code: ExitCode | UnsetType = UNSET
     signal: Signal | UnsetType = UNSET
+    failure: str | UnsetType = UNSET
+    """Why the work failed, as the holder reported it: up to 1,024 bytes of plain text."""
     once_for: Label | UnsetType = UNSET
     checkpoint_saved_at: Timestamp | UnsetType = UNSET
     """When the holder last saved a checkpoint; absent if it saved none."""

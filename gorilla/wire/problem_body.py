@@ -18,6 +18,7 @@ from gorilla.wire.bodies import (
 )
 from gorilla.wire.cluster import CheckBody
 from gorilla.wire.hold_off import HoldOffBody
+from gorilla.wire.job_pauses import PauseBody
 from gorilla.wire.lock_views import ExplanationBody, LinkBody, LockDelayBody
 from gorilla.wire.problems import FieldError, ProblemCode
 
@@ -96,6 +97,8 @@ class ProblemBody(WireBody, frozen=True, kw_only=True):
     """The remaining period after a restore in which no lock is granted (for recovering)."""
     done: RunBody | UnsetType = UNSET
     """The successful run: who completed it, and when (for already_done)."""
+    paused: PauseBody | UnsetType = UNSET
+    """Until when the job is paused, by whom and why (for job_paused)."""
     schedule_warning: str | UnsetType = UNSET
     """Why this start of a scheduled job looks like a mistake; show it to a person."""
     conflict: ConflictBody | UnsetType = UNSET

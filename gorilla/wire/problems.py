@@ -36,6 +36,7 @@ class ProblemCode(StrEnum):
     ALREADY_DONE = "already_done"
     OVERDUE = "overdue"
     ATTEMPTS_EXHAUSTED = "attempts_exhausted"
+    JOB_PAUSED = "job_paused"
     CHECKPOINT_OUTDATED = "checkpoint_outdated"
     POLICY_REFUSED = "policy_refused"
     CHANGE_REFUSED = "change_refused"
@@ -148,6 +149,9 @@ PROBLEMS: Final[dict[ProblemCode, ProblemKind]] = {
     ),
     ProblemCode.ATTEMPTS_EXHAUSTED: ProblemKind(
         409, "Attempts exhausted", "This due time has used all of its attempts, without a success."
+    ),
+    ProblemCode.JOB_PAUSED: ProblemKind(
+        409, "Job paused", "The job is paused, so this start is skipped."
     ),
     ProblemCode.CHECKPOINT_OUTDATED: ProblemKind(
         409,

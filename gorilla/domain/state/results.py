@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 from msgspec.structs import replace
 
 from gorilla.domain.labels import parse_label_expression
-from gorilla.domain.limits import UNSUCCESSFUL_RUNS_MAX, Bounds
+from gorilla.domain.limits import REGULAR_STARTER_STREAK, UNSUCCESSFUL_RUNS_MAX, Bounds
 from gorilla.domain.outcomes import FinishedRun, RunEndStatus
 from gorilla.domain.state.leases import SortedNames
 from gorilla.domain.state.timers import Timers
@@ -39,6 +39,9 @@ class JobRun(FinishedRun, frozen=True, gc=False):
     attempts: int | None = None
     """For an unsuccessful scheduled run from cluster version 5 on: how many runs of its due time,
     up to this one, may have started."""
+    failure: str = ""
+    """Why the run failed, as its holder reported it, from cluster version 5 on. Only a job's latest
+    ``FAILURE_TEXTS_PER_LOCK_MAX`` texts are retained."""
 
     def as_finished_run(self) -> FinishedRun:
         """Return the fields that an outcome has."""
@@ -48,6 +51,44 @@ class JobRun(FinishedRun, frozen=True, gc=False):
     def schedule_or_period(self) -> str | int:
         """The cron expression or period from which the label is derived, or 0 if neither."""
         return parse_label_expression(self.label) if self.due_wall_ms else self.period_s
+
+
+class Starter(ReplicatedStruct, frozen=True):
+    """A machine that starts a schedule, whether or not its starts get the lock.
+
+    A machine becomes *regular* by starting ``REGULAR_STARTER_STREAK`` consecutive due times. Until
+    then it is forgotten as soon as it has skipped one, so a pod with a new name, or a person's
+    laptop, leaves no trace. A regular machine stays however long it is absent, until the schedule
+    is retired, or more than ``REGULAR_STARTERS_MAX`` machines are regular and it is the one that
+    has been absent longest. So a machine that was replaced by another remains listed.
+    """
+
+    machine: str
+    """See :func:`~gorilla.domain.holders.machine_of`."""
+    last_due_wall_ms: int
+    """The latest due time that the machine started. A start for a due time before the schedule's
+    ``last_due_wall_ms`` is a repeat, and is not recorded."""
+    streak: int = 1
+    """How many consecutive due times it started; this stops changing once it is regular."""
+    absent_after_wall_ms: int = 0
+    """The last due time that it started before its latest finished absence, or 0 if it had none. An
+    absence is one or more due times that it did not start, whether or not another machine did."""
+    returned_wall_ms: int = 0
+    """The leader's wall time at the start that ended that absence, or 0."""
+
+    @property
+    def is_regular(self) -> bool:
+        return self.streak >= REGULAR_STARTER_STREAK
+
+
+class JobPause(ReplicatedStruct, frozen=True):
+    """A period of the leader's wall time in which a job's starts are refused."""
+
+    from_wall_ms: int
+    until_wall_ms: int
+    """The first moment after the pause; a resume or a new pause sets it to that moment."""
+    by: str
+    reason: str
 
 
 class Schedule(ReplicatedStruct, frozen=True):
@@ -70,6 +111,8 @@ class Schedule(ReplicatedStruct, frozen=True):
     """How many runs of one due time may start, or 0 for no limit."""
     dropped_due_wall_ms: int = 0
     """The latest due time whose run was dropped to make room for others, or 0 if none was."""
+    starters: tuple[Starter, ...] = ()
+    """The machines that start this schedule, in the order of their latest due times."""
 
 
 class RunHistory(ReplicatedStruct, frozen=True):
@@ -88,12 +131,19 @@ class RunHistory(ReplicatedStruct, frozen=True):
     shortest_periods_s: tuple[int, ...] = ()
     """For each form of run label (date, local time, UTC time), the shortest period that a request
     has declared."""
+    pauses: tuple[JobPause, ...] = ()
+    """The latest ``PAUSES_PER_LOCK_MAX`` pauses, oldest first, from cluster version 5 on. They
+    don't overlap, so only the last can be in effect."""
 
     @property
     def holder(self) -> str:
         """The holder of the latest scheduled start, or else of the latest run; empty if none."""
         latest = self.schedules or ((self.last,) if self.last else self.done or self.undone)
         return latest[-1].holder if latest else ""
+
+    def find_pause(self, wall_ms: int) -> JobPause | None:
+        """Return the pause in effect at the present time ``wall_ms``, or None."""
+        return self.pauses[-1] if self.pauses and wall_ms < self.pauses[-1].until_wall_ms else None
 
     def find_successful_run(self, label: str, period_s: int = 0) -> JobRun | None:
         """Return the successful run for ``label``; a day and a week may have the same label.

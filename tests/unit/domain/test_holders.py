@@ -3,10 +3,17 @@
 import random
 from collections import Counter
 
+import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.commands import IdempotentCommand, Renew, RenewAll
-from gorilla.domain.holders import HOLDER_PART_SEPARATOR, instance_of, make_holder, owner_of
+from gorilla.domain.holders import (
+    HOLDER_PART_SEPARATOR,
+    instance_of,
+    machine_of,
+    make_holder,
+    owner_of,
+)
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.domain.table import LockTable
 from tests.support.domain.queue_commands import Draw
@@ -68,3 +75,20 @@ def test_adding_identities_to_holders_changes_no_outcome():
             if restarts.random() < 1 / 10:
                 other = LockTable(other.freeze(), BOUNDS)
                 plain = LockTable(plain.freeze(), BOUNDS)
+
+
+@pytest.mark.parametrize(
+    ("owner", "machine"),
+    [
+        ("root@web-1.example.org:4711-0a1b2c", "web-1.example.org"),
+        ("ann@corp@web-1:4711-0a1b2c", "web-1"),
+        ("web-1:4711/0a1b2c3d4e.17", "web-1"),
+        ("js/web-1:4711/0a1b2c3d4e5f0a1b2c3d4e5f", "web-1"),
+        ("web-1:4711", "web-1"),
+        ("billing/eu/0a1b2c3d4e.1", "billing/eu"),
+        ("backup@web-1", "backup@web-1"),
+        ("team/web-1", "team/web-1"),
+    ],
+)
+def test_the_machine_of_a_holder_is_the_same_for_all_its_processes(owner, machine):
+    assert machine_of(owner) == machine_of(make_holder(owner, "team", "a1")) == machine

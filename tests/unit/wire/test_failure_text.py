@@ -1,0 +1,70 @@
+"""A failure text is short, printable and free of the secrets that Gorilla can recognise."""
+
+import pytest
+from hypothesis import given, strategies as st
+
+from gorilla.wire.failure_text import (
+    FAILURE_BYTES_MAX,
+    clean_failure_text,
+    decode_failure_header,
+    encode_failure_header,
+)
+
+TOKEN = "Zk3-Zk3_Zk3-Zk3_Zk3-Zk3_"
+
+
+@pytest.mark.parametrize(
+    ("output", "expected"),
+    [
+        (b"\n  no such table\n\tat line 3\r\n\n", "  no such table\n\tat line 3"),
+        (b"10%\r20%\rfull", "10%\n20%\nfull"),
+        (b"\x1b[1;31mred\x1b(B\x1b[m \x1b]8;;http://x\x1b\\link\x1b]0;title\x07", "red link"),
+        (b"a\x00b\xffc\x08\x1b", "a\ufffdb\ufffdc\ufffd\ufffd"),
+        ("a\udcffb\u202ec größer", "a\ufffdb\ufffdc größer"),
+        ("at postgres://app:hunter2@db:5432/x.", "at postgres://app:***@db:5432/x."),
+        ("redis://:a/b@c:d@cache and ftp://u:p@h", "redis://:***@cache and ftp://u:***@h"),
+        ("amqp://u:hun\x1b[0mter\x002@h", "amqp://u:***@h"),
+        (r'{"url":"mysql:\/\/u:hunter2@h"}', r'{"url":"mysql:\/\/u:***@h"}'),
+        ("jdbc:x://h/d?user=u&sslPassword=hunter2&a=1", "jdbc:x://h/d?user=u&sslPassword=***&a=1"),
+        ("ssh://git@host:22/x, http://h:80/ a@b", "ssh://git@host:22/x, http://h:80/ a@b"),
+        (f"Bearer gorilla_{TOKEN}, gorilla_jobs", "Bearer gorilla_***, gorilla_jobs"),
+        (f"+ GORILLA_LOCK_TOKEN={TOKEN} x", "+ GORILLA_LOCK_TOKEN=*** x"),
+        (f"PUT http://h/api/v1/sessions/{TOKEN}: 503", "PUT http://h/api/v1/sessions/***: 503"),
+    ],
+)
+def test_output_is_cleaned(output, expected):
+    assert clean_failure_text(output) == expected
+    assert clean_failure_text(expected) == expected
+
+
+@pytest.mark.parametrize("secret", ["x://u:" + "Z" * 40 + "@h", "gorilla_" + "Z" * 24])
+def test_no_part_of_a_secret_survives_the_cut(secret):
+    for after in range(FAILURE_BYTES_MAX - len(secret) - 2, FAILURE_BYTES_MAX):
+        assert "Z" not in clean_failure_text(f"{secret} {'.' * after}")
+
+
+def test_the_end_is_retained_in_whole_characters():
+    assert clean_failure_text("€" * 1_000 + "end") == "€" * 340 + "end"
+
+
+@pytest.mark.parametrize(
+    "unit", ["://a:", "\x1b]", "\x1b ", "\x1b[0", "?a", "a", "gorilla_ ", "/api/v1/", "\r", " "]
+)
+def test_a_megabyte_of_near_matches_is_cleaned(unit):
+    """With a quadratic pattern, this would run into the timeout of the test."""
+    text = "?" + unit * (1_000_000 // len(unit)) + "\n\nend"
+    assert clean_failure_text(text).endswith("end")
+
+
+@given(st.binary(max_size=2_000) | st.text(max_size=1_500))
+def test_any_output_becomes_a_valid_header(output):
+    text = clean_failure_text(output)
+    header = encode_failure_header(text)
+    assert len(text.encode()) <= FAILURE_BYTES_MAX
+    assert header.isascii()
+    assert header.isprintable()
+    assert decode_failure_header(header) == text
+
+
+def test_a_malformed_header_is_repaired():
+    assert decode_failure_header(b"100% %zz %ff\xc3\xa9%0Aa+b") == "100% %zz \ufffdé\na+b"
