@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
-from gorilla.client.errors import Conflict
+from gorilla.client.errors import AlreadyDone, AttemptsExhausted, Conflict, Overdue
 from gorilla.client.log import log
 from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import LockBody
@@ -90,6 +90,8 @@ def warn_if_start_is_doubtful(
 ) -> None:
     """Show the node's warning about a scheduled start, and the likely cause on this machine."""
     if isinstance(outcome, Conflict):
+        if not isinstance(outcome, AlreadyDone | Overdue | AttemptsExhausted):
+            return  # the caller may try again, and would repeat the warning
         warning, late_s = outcome.problem and outcome.problem.schedule_warning, 0.0
     else:
         lock = outcome.locks[0] if isinstance(outcome, GroupBody) else outcome

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.cli import invoking
 from tests.support.cli.runs import Gorilla, ended
-from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
@@ -96,10 +96,18 @@ def test_start_that_this_machine_has_done_already_warns_even_with_quiet(gorilla,
 
 
 @pytest.mark.parametrize(
-    "words", [("run", "late-run", "-c", "true"), ("lock", "acquire", "late-lock", "--timeout", "5")]
+    "words", [("run", "-c", "true"), ("lock", "acquire", "--timeout", "5")], ids=" ".join
 )
-def test_start_far_from_its_due_time_warns_once_even_with_quiet(words, gorilla):
-    ran = gorilla(*words, "--schedule", "0 0 29 2 *", "--grace", "1s", "--quiet")
+def test_start_far_from_its_due_time_warns_once_even_with_quiet(words, gorilla, url):
+    name = f"late-{words[0]}"
+    token = acquire(url, name)["token"]
+    job = (name, "--schedule", "0 0 29 2 *", "--grace", "1s", "--wait", "1h", "--quiet")
+    start = gorilla.start(*words, *job)
+    gorilla.until_queued(name)
+
+    call(url, "DELETE", f"/api/v1/locks/{name}/{token}")
+
+    ran = ended(start)
 
     assert (ran.returncode, ran.stderr.count("gorilla: warning: ")) == (0, 1)
 
