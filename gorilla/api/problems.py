@@ -80,7 +80,12 @@ restore."""
 _LIMITS_REPORTED_AS_OVERLOAD: Final = {"locks_max", "fencing_token_max"}
 """The cluster-wide limits on leases that are reported with status 503, as the API promises."""
 
-_PER_ITEM_LIMIT_NAMES: Final = {"waiters_per_lock_max", "session_leases_max", "deadlock_steps_max"}
+_PER_ITEM_LIMIT_NAMES: Final = {
+    "waiters_per_lock_max",
+    "session_leases_max",
+    "deadlock_steps_max",
+    "schedules_per_lock_max",
+}
 """The limits that apply per lock, session or request; all other limits are cluster-wide."""
 
 _DELETE_CHECKPOINTS_HINT: Final = (

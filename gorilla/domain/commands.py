@@ -494,6 +494,16 @@ class RetireJob(ForgetRuns, frozen=True, tag=61, gc=False):
     feature_level: ClassVar[int] = 4
 
 
+class RegisterJob(ReplicatedStruct, frozen=True, tag=65):
+    """Record a schedule of ``lock`` before its first start; ``due`` is its next due time."""
+
+    feature_level: ClassVar[int] = 5
+
+    lock: LockName
+    holder: Holder
+    due: DueTime
+
+
 UnkeyedCommand = (
     Acquire
     | Release
@@ -526,6 +536,7 @@ UnkeyedCommand = (
     | DeleteCheckpoint
     | ForgetRuns
     | RetireJob
+    | RegisterJob
     | CreateAccessToken
     | RotateAccessToken
     | RevokeAccessToken

@@ -38,6 +38,7 @@ from gorilla.domain.commands import (
     OpenSession,
     Policy,
     RecordMembers,
+    RegisterJob,
     Release,
     ReleaseAfterFailure,
     ReleaseAll,
@@ -61,6 +62,7 @@ from gorilla.domain.rules import (
     held_locks,
     hold_off,
     idempotency,
+    registration,
     results,
     sessions,
 )
@@ -601,6 +603,8 @@ class LockTable(TableReader):
                 return results.delete_checkpoint(state, command)
             case ForgetRuns():
                 return results.forget_runs(state, command)
+            case RegisterJob():
+                return registration.register_job(state, command)
             case CreateAccessToken():
                 return administration.create_token(state, command)
             case RotateAccessToken():

@@ -226,6 +226,24 @@ class Jobs(_Namespace):
         """
         return self._send_call(jobs.show(resource))
 
+    def register(
+        self,
+        resource: str,
+        schedule: str,
+        *,
+        owner: str,
+        time_zone: str | None = None,
+        grace: float | str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Make a job known before its first start, so that it is missed if it never starts.
+
+        The options are those of the job's ``lock``. If the job has this schedule already, nothing
+        changes. Needs cluster version 5.
+        """
+        options = {"schedule": schedule, "time_zone": time_zone, "grace": grace}
+        self._send_call(jobs.register(resource, owner, options, idempotency_key))
+
     def retire(
         self,
         resource: str,

@@ -1,6 +1,6 @@
 """Builds the API calls for jobs: locks requested with a schedule or a run-once label."""
 
-from typing import Final
+from typing import Any, Final
 
 from gorilla.client.calls.call import (
     Call,
@@ -13,6 +13,7 @@ from gorilla.client.calls.call import (
 )
 from gorilla.client.calls.locks import consistency_parameter
 from gorilla.client.calls.options import normalise_reason
+from gorilla.wire.job_requests import RegisterJobBody
 from gorilla.wire.jobs import JobBody, JobListBody
 
 _JOBS_PATH: Final = "/api/v1/jobs"
@@ -39,6 +40,14 @@ def list_page(
 
 def show(resource: str) -> Call[JobBody]:
     return mark_required_feature(_FEATURE_NAME, build_read_call(_job_path(resource), JobBody))
+
+
+def register(resource: str, owner: str, options: dict[str, Any], key: str | None) -> Call[None]:
+    from gorilla.client.recurrence import pop_and_parse_recurrence  # noqa: PLC0415  slow to load
+
+    body = RegisterJobBody(owner=owner, **pop_and_parse_recurrence(options).schedule_fields)
+    call = build_write_call("PUT", _job_path(resource), decode_empty, body, key=key)
+    return mark_required_feature("the registration of jobs", call)
 
 
 def retire(

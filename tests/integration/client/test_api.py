@@ -71,6 +71,7 @@ def calls() -> dict[str, Call]:
         "forgetRuns": results.forget_runs("a", "night", "who", "why", None),
         "listJobs": jobs.list_page("a", "problem", 7, "c", stale=True),
         "showJob": jobs.show("a"),
+        "registerJob": jobs.register("a", "who", {"schedule": "@daily"}, None),
         "retireJob": jobs.retire("a", "@daily", "who", "why"),
         "extendLock": locks.extend("a", "t", 3, "o"),
         "releaseLock": locks.release("a", "t", outcome=ended),

@@ -144,6 +144,8 @@ class _Draw(Draw):
         fields["once_for"] = scheduled_label(str(day), expression)
         if self.state.version < 5 or self.chance.random() < 1 / 4:
             return c.AcquireV4(locks, **fields, due=due)
+        if self.chance.random() < 1 / 8:
+            return c.RegisterJob(locks[0], fields["holder"], due)
         overdue_ms = self.state.wall_ms + STEP_MS * self.chance.randint(0, 4)
         choices = ([False, True], [0, 0, overdue_ms], [0, 1, 1, 2])
         terms = c.StartTerms(*map(self.chance.choice, choices))

@@ -119,6 +119,17 @@ async def test_max_jobs_refuses_only_new_jobs_of_that_identity_until_one_is_reti
 
 
 @on_virtual_time
+async def test_max_jobs_counts_registered_jobs():
+    teams, body = Teams(jobs=1), {"owner": "cron", **DAILY}
+
+    assert await teams.send("a", "PUT", "jobs/a-1", body) == {}
+
+    assert (await teams.send("a", "PUT", "jobs/a-2", body))["bound"] == "access.max_jobs"
+    assert (await teams.start("a-2", **DAILY))["bound"] == "access.max_jobs"
+    assert await teams.send("a", "PUT", "jobs/a-1", body | {"schedule": "@weekly"}) == {}
+
+
+@on_virtual_time
 async def test_max_jobs_counts_concurrent_and_waiting_starts_once_for_each_job():
     teams = Teams(jobs=3)
     await teams.start("a-1")
