@@ -19,7 +19,7 @@ DEFAULT_SHELL: Final = "/bin/sh"
 _VARIABLE_PATTERN: Final = r"""[ \t]*["']?([^\s="']+)["']?\s*=\s*(.*\S|)\s*"""
 _SCHEDULE_PATTERN: Final = r"[ \t]*-?(@\S+|[\d*?~]\S*(?:[ \t]+\S+){4})[ \t]+"
 _USER_PATTERN: Final = r"(\S+)[ \t]+"
-_TIME_FIELD_PATTERN: Final = r"(?i)(?:[\d*?,/#-]|sun|mon|tue|wed|thu|fri|sat)+[ \t]"
+_TIME_FIELD_PATTERN: Final = r"(?i)(?!#)(?:[\d*?,/#-]|sun|mon|tue|wed|thu|fri|sat)+[ \t]"
 _BEFORE_INPUT_PATTERN: Final = r"(?:\\.?|[^\\%])*"
 
 

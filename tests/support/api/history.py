@@ -6,6 +6,7 @@ from typing import Any
 
 from gorilla.daemon.node.replica_sources import ReplicaHistorySource
 from gorilla.domain.events import Event
+from gorilla.service.access.authentication import AccessMode
 from gorilla.service.history.queries import HistoryService
 from gorilla.service.history.records import HistoryStart, WriterTerm, fold_events
 from gorilla.service.history.writer import HistoryWriter
@@ -54,9 +55,10 @@ def build_history(node: Node, history: MemoryHistory) -> tuple[HistoryWriter, Hi
 
 
 @contextlib.asynccontextmanager
-async def running_history_api() -> AsyncIterator[HistoryApi]:
+async def running_history_api(*, has_access_routes: bool = False) -> AsyncIterator[HistoryApi]:
     """Serve the API of a new leader node with an in-memory history."""
     node, history = Node(), MemoryHistory()
     writer, service = build_history(node, history)
-    async with running_api(node, history=service) as api:
+    access = {"access": node.access(AccessMode.OPEN), "tokens": node.tokens}
+    async with running_api(node, history=service, **access if has_access_routes else {}) as api:
         yield HistoryApi(api, history, writer)

@@ -31,13 +31,13 @@ class ThreadedApi:
 
 
 @contextlib.contextmanager
-def served_api() -> Iterator[ThreadedApi]:
+def served_api(*, has_access_routes: bool = False) -> Iterator[ThreadedApi]:
     """Serve the API of a new leader node in a thread, until the end of the block."""
     ready: list[ThreadedApi] = []
     is_ready, is_over = threading.Event(), threading.Event()
 
     async def serve() -> None:
-        async with running_history_api() as past:
+        async with running_history_api(has_access_routes=has_access_routes) as past:
             ready.append(ThreadedApi(past, asyncio.get_running_loop()))
             is_ready.set()
             await asyncio.to_thread(is_over.wait)

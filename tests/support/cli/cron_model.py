@@ -49,7 +49,7 @@ def assert_same_meaning(original: str, converted: str, cron: str, directory: Pat
     (text, given), (outer, still_given) = (read_command(x, cron) for x in (original, converted))
     subcommand, _name, *options, dash_c, inner = record_arguments(outer, directory)
 
-    assert (subcommand, dash_c) == ("cron", "-c")
+    assert (subcommand, dash_c) == ("cron", "-c"), converted
     assert options in ([], ["--wait-all"])
     assert still_given == given
     assert text.startswith(inner)

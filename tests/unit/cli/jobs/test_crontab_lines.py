@@ -87,7 +87,7 @@ def test_what_follows_outside_the_quotes_is_named_and_moved_inside(command, outs
     assert (found.outside, found.corrected.removeprefix("@daily ")) == (outside, corrected)
 
 
-@pytest.mark.parametrize("subcommand", ["run"])
+@pytest.mark.parametrize("subcommand", ["run", "cron"])
 def test_the_name_is_found_after_every_option(subcommand):
     context = click.Context(root)
     parameters = root.get_command(context, subcommand).get_params(context)

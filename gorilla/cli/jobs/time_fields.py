@@ -1,0 +1,87 @@
+"""Validates and compares the time fields of crontab lines. Only a node computes due times."""
+
+import re
+from collections.abc import Hashable
+from typing import Final
+
+from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
+
+_NAMED_SCHEDULES: Final = {
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+    "@monthly": "0 0 1 * *",
+    "@weekly": "0 0 * * 0",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@hourly": "0 * * * *",
+}
+_FIELDS: Final = (
+    ("minute", 0, 59, ""),
+    ("hour", 0, 23, ""),
+    ("day", 1, 31, ""),
+    ("month", 1, 12, "jan feb mar apr may jun jul aug sep oct nov dec"),
+    ("weekday", 0, 7, "sun mon tue wed thu fri sat"),
+)
+"""The name of each field, its lowest and highest value, and the names of its values."""
+
+_DAYS_IN_MONTHS: Final = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
+_ALL_DAYS: Final = frozenset(range(1, 32))
+_ALL_WEEKDAYS: Final = frozenset(range(7))
+
+
+def expand_schedule(schedule: str) -> Hashable:
+    """Return a value that is equal for all spellings of a schedule.
+
+    Raises:
+        ValueError: The schedule is invalid, or has an extension such as ``L`` or a sixth field.
+
+    """
+    texts = _NAMED_SCHEDULES.get(schedule.lower(), schedule.lower()).replace("?", "*").split()
+    if len(texts) != len(_FIELDS) or len(schedule) > EXPRESSION_CHARS_MAX:
+        raise ValueError(
+            f"the schedule is neither five fields of at most {EXPRESSION_CHARS_MAX} characters nor "
+            "a name like @daily"
+        )
+    minutes, hours, days, months, weekdays = (
+        _expand_field(text, *field) for text, field in zip(texts, _FIELDS, strict=True)
+    )
+    weekdays = frozenset(day % 7 for day in weekdays)
+    is_either = not (texts[2].startswith("*") or texts[4].startswith("*"))
+    if is_either and (days == _ALL_DAYS or weekdays == _ALL_WEEKDAYS):
+        is_either, days, weekdays = False, _ALL_DAYS, _ALL_WEEKDAYS
+    if not is_either and min(days) > max(_DAYS_IN_MONTHS[month - 1] for month in months):
+        raise ValueError("the schedule is never due")
+    return minutes, hours, days, months, weekdays, is_either
+
+
+def validate_schedule(schedule: str) -> None:
+    """Raise ValueError if a schedule is invalid. Only a node judges ``L`` and ``#``."""
+    if not re.search(r"(?i)#|(?<![a-z])lw?\b", schedule):
+        expand_schedule(schedule)
+
+
+def are_equal_schedules(one: str, other: str) -> bool:
+    """Compare two schedules; those with extensions are compared as text."""
+    try:
+        return expand_schedule(one) == expand_schedule(other)
+    except ValueError:
+        return one.lower().replace("?", "*").split() == other.lower().replace("?", "*").split()
+
+
+def _expand_field(text: str, name: str, lowest: int, highest: int, names: str) -> frozenset[int]:
+    numbers = re.sub(r"(?<!sun)-sun\b", "-7", text) if name == "weekday" else text
+    for number, word in enumerate(names.split(), lowest):
+        numbers = re.sub(rf"\b{word}\b", str(number), numbers)
+    values: set[int] = set()
+    for item in numbers.replace("*", f"{lowest}-{highest}").split(","):
+        found = re.fullmatch(r"(?a)(\d+)(?:-(\d+))?(?:/(0*[1-9]\d*))?", item)
+        first, last = (
+            (found[1], found[2] or (highest if found[3] else found[1])) if found else (1, 0)
+        )
+        if not (found and lowest <= int(first) <= int(last) <= highest):
+            raise ValueError(
+                f"the {name} {text!r} is not a list of numbers or rising ranges from {lowest} to "
+                f"{highest}"
+            )
+        values.update(range(int(first), int(last) + 1, int(found[3] or 1)))
+    return frozenset(values)
