@@ -246,7 +246,7 @@ async def test_lock_view_shows_runs_checkpoint_lock_delay_and_any_lock_waiters(u
         await page.go("#/lock/backup")
         await page.until("The run for <b>26</b> failed (SIGKILL)", "#view .concern")
         await page.until(f'"<i>": {LARGE_INTEGER}', "#view pre")
-        await page.until("gorilla run backup --once-for '<b>26</b>' -- COMMAND", "#view .command")
+        await page.until("gorilla run backup --once-for='<b>26</b>' -- COMMAND", "#view .command")
         await page.go("#/lock/gpu0")
         await page.until("train lost it and may still be working, so a policy keeps it", "#view")
         await page.until("takes this lock or gpu1, whichever is free first", "#view")
