@@ -17,8 +17,8 @@ HOLDER_PART_SEPARATOR: Final = "\x1f"
 INSTANCE_CHARS: Final = 24
 """Length of a holder's instance id, the optional third part."""
 
-_DEFAULT_OWNER: Final = re.compile(r"(?:js/|[^:]*@)?([^:@/]+):\d+(?:[-/][\w-]+)?")
-_OWNER_OF_NAMED_CLIENT: Final = re.compile(r"(.+)/[0-9a-f]{12,}")
+_DEFAULT_OWNER: Final = re.compile(r"(?:js/|[^:]*@)?([^:@/]+):\d+(?:[-/][\w.]+)?")
+_OWNER_OF_NAMED_CLIENT: Final = re.compile(r"(.+)/[0-9a-f]{10,}(?:\.\d+)?")
 
 
 def make_holder(owner: str, identity: str, instance: str = "") -> str:

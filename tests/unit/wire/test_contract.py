@@ -36,7 +36,8 @@ CODES_BY_STATUS = {
     405: "method_not_allowed",
     409: "lock_held not_owner timeout_too_short wait_timeout deadlock idempotency_conflict "
     "request_superseded mode_conflict wait_replaced cooling_down policy_refused change_refused "
-    "holder_changed upgrade_unfinished token_exists already_done checkpoint_outdated",
+    "holder_changed upgrade_unfinished token_exists already_done checkpoint_outdated "
+    "overdue attempts_exhausted job_paused",
     413: "body_too_large",
     415: "unsupported_media_type",
     429: "rate_limited quota_exceeded",
