@@ -56,6 +56,14 @@ _FutureRun = Annotated[
         "its due time. That run is no evidence for the present, and its due time won't run again."
     ),
 ]
+_LostStandby = Annotated[
+    str,
+    Meta(
+        description="Present if a machine that usually starts the job has stopped doing so. This "
+        "is a warning, and does not set the field problem.",
+        examples=["started by 1 machine; usually 2 (web-2 is missing)"],
+    ),
+]
 _JobCount = Annotated[int, Meta(ge=0)]
 
 
@@ -108,6 +116,18 @@ class JobRunBody(WireBody, frozen=True, kw_only=True):
     """How long the lock was held, or has been so far."""
     exit_code: ExitCode | UnsetType = UNSET
     signal: Signal | UnsetType = UNSET
+    failure: str | UnsetType = UNSET
+    """Why the run failed, as its holder reported. Kept only for a job's latest failures."""
+
+
+class JobPausedBody(WireBody, frozen=True, kw_only=True):
+    """A pause that is in effect: starts are skipped, and their due times are not missed."""
+
+    until: Timestamp
+    until_ms: Milliseconds
+    by: str
+    """Who paused the job."""
+    reason: str
 
 
 class JobBody(WireBody, frozen=True, kw_only=True):
@@ -122,6 +142,9 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     future_run: _FutureRun | UnsetType = UNSET
     problem: bool | UnsetType = UNSET
     """true: the job needs attention, because of its state or of a flag other than running."""
+    paused: JobPausedBody | UnsetType = UNSET
+    """Present while the job is paused. Its state is then pending, unless it had a problem."""
+    lost_standby: _LostStandby | UnsetType = UNSET
     schedules: tuple[ScheduleBody, ...]
     """The job's schedules, worst state first. Replaced schedules come last, and job lists include
     them for 30 days."""
@@ -153,6 +176,13 @@ class JobCountsBody(WireBody, frozen=True, kw_only=True):
     """The number of jobs with the field futureRun, in any state."""
     problems: _JobCount | UnsetType = UNSET
     """The number of jobs that need attention."""
+    paused: _JobCount | UnsetType = UNSET
+    """The number of jobs that are paused, in any state."""
+    lost_standby: _JobCount | UnsetType = UNSET
+    """The number of jobs with the field lostStandby, in any state."""
+    unwatched: _JobCount | UnsetType = UNSET
+    """The number of scheduled jobs that no notifier has checked in the last hour; 0 if the cluster
+    is configured to leave alerts to Prometheus."""
 
 
 class JobListBody(WireBody, frozen=True, kw_only=True):

@@ -1,0 +1,44 @@
+"""Response bodies for what has changed in the jobs since a point in time."""
+
+from typing import Annotated
+
+from msgspec import UNSET, Meta, UnsetType
+
+from gorilla.wire.bodies import Milliseconds, Timestamp, WireBody
+from gorilla.wire.jobs import JobBody, JobRunBody
+
+# A string, not a Literal, so that released clients accept further kinds.
+JobChangeKind = Annotated[
+    str,
+    Meta(
+        description="missed, failed, overrun, offSchedule, futureRun, lostStandby: the job has got "
+        "this problem or warning. skipped: a due time had no run, but the job is well again. "
+        "repaired: a run failed, and a later one has succeeded. recovered: the job's problem or "
+        "warning has ended. Later releases may add kinds.",
+        examples=["failed"],
+    ),
+]
+_Count = Annotated[int, Meta(ge=0)]
+
+
+class JobChangeBody(WireBody, frozen=True, kw_only=True):
+    """What has changed in one job."""
+
+    kind: JobChangeKind
+    job: JobBody
+    run: JobRunBody | UnsetType = UNSET
+    """The run, or the due time without a run, that the change is about."""
+
+
+class JobChangesBody(WireBody, frozen=True, kw_only=True):
+    """What has changed in the jobs between two points in time."""
+
+    changes: tuple[JobChangeBody, ...]
+    """At most one for each job, most severe first. The list may be truncated."""
+    counts: dict[str, _Count]
+    """The number of changes of each kind that occurs, regardless of the limit."""
+    problems: _Count
+    """The number of jobs that need attention, whether they have changed or not."""
+    until: Timestamp
+    until_ms: Milliseconds
+    """The end of the period. Pass it as `since` in the next request."""
