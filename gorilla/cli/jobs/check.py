@@ -196,7 +196,12 @@ class CrontabCheck:
     def _parse_job(self, line: CronLine, invocation: Invocation, surroundings: Surroundings) -> Job:
         """Parse the invocation as ``gorilla`` would."""
         is_cron, cli = invocation.subcommand == "cron", CliState()
-        words = [word.text for word in invocation.arguments]
+        label = invocation.options.get("--once-for")
+        # Otherwise gorilla would warn of a label that the shell has yet to expand.
+        words = [
+            "label" if word == label and not word.is_known else word.text
+            for word in invocation.arguments
+        ]
         words.remove(invocation.subcommand)
         if invocation.options.keys() & {"-h", "--help"}:
             raise CommandError("gorilla would only print its help")

@@ -88,6 +88,8 @@ class ClusterCheck:
             if _list_schedules(one) and one.resource not in self._check.names
         )
         self._check.findings += islice(absent, ABSENT_JOBS_MAX)
+        if next(absent, None):
+            self._check.findings.append(Finding(0, "note", "there are more; see gorilla job list"))
         return self._clusters[key]
 
     def _compare_schedules(self, client: "Client", job: Job) -> bool:

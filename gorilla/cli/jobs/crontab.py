@@ -214,6 +214,8 @@ def _choose_daemon(name: str | None) -> Daemon:
 
 def _read_crontab(file: str | None, *, system: bool | None) -> Crontab:
     file = os.environ.get(CRONTAB_VARIABLE) or None if file is None else file
+    if file == "":
+        raise CommandError("FILE is empty. Is its variable set?")
     path = Path(file or "").absolute()
     is_system = bool(file) and (
         path.parts[-2:] == ("etc", "crontab") or "cron.d" in path.parts[-2:-1]

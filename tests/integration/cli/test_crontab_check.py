@@ -54,7 +54,7 @@ def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
         "0 3 * * * gorilla cron cron/a -c 'cd bin && A=1 nice -n 5 ./job | job > out' >> log 2>&1\n"
         "0 4 * * * gorilla cron cron/a -c 'export PATH=/bin:$PATH; [ -x /no ] && /no; sh'\n"
         "0 0 * * 7 cd ~/bin && gorilla run cron/b --schedule @weekly -- ./job\n"
-        "@reboot gorilla run cron/c job\n"
+        "@reboot gorilla run cron/c --once-for $(job) job\n"
         "@daily job # gorilla: local"
     )
 

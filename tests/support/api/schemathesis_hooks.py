@@ -40,6 +40,7 @@ WAIT_S_MAX = 0.02
 KEY = "Idempotency-Key"
 MEMBERSHIP_PATHS = ("/api/v1/cluster/members", "/api/v1/cluster/leader")
 POLICIES = "/api/v1/policies"
+JOB = "/api/v1/jobs/{resource}"
 HISTORY = "/api/v1/history"
 NULLABLE = {"checkpoint", "metadata", "owner", "replaces", "to"}
 PROSE_FORMAT_EXAMPLES = {
@@ -56,7 +57,8 @@ def before_call(context, case, **kwargs):
     if isinstance(case.body, dict):
         case.body = replace_nulls(adjust_times_and_names(make_patterns_valid(case.body)))
     resource = unquote(str((case.path_parameters or {}).get("resource", "")))
-    if case.method == "POST" and strip_invisible(resource) != to_nfc(resource):
+    may_be_new = case.method == "POST" or (case.method, case.path) == ("PUT", JOB)
+    if may_be_new and strip_invisible(resource) != to_nfc(resource):
         case.path_parameters["resource"] = quote(str(strip_invisible(resource)), safe="")
     if KEY in (case.headers or {}) and is_valid_key(case.headers[KEY]):
         case.headers[KEY] = uuid.uuid4().hex

@@ -234,8 +234,9 @@ def test_a_file_that_cron_would_misread_is_repaired_with_a_message(content, flaw
         (b"\n" * 10_001, (), "more than 10000 lines"),
         (b"", ("/nonexistent/crontab",), "/nonexistent/crontab"),
         (b"@daily a\n", ("--prefix", "my jobs/"), "--prefix"),
+        (b"@daily a\n", ("--gorilla", "gorilla-1%"), "--gorilla"),
     ],
-    ids=["UTF-16", "too long", "missing", "prefix"],
+    ids=["UTF-16", "too long", "missing", "prefix", "program"],
 )
 def test_bad_input_prints_no_crontab(content, options, message):
     ran = convert(content, *options)
