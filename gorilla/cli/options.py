@@ -331,19 +331,18 @@ def flag(spec: str, text: str, **settings: Any) -> CommandDecorator:
 def selector_option(spec: str, text: str, kind: object = None, **settings: Any) -> CommandDecorator:
     """Declare an option that selects what a command checks, lists or deletes.
 
-    Other options can be overridden by repeating them. Here, that would drop a part of the selection
-    in silence, so a second value is refused.
+    As with any option, the last value counts, and scripts rely on that. But a user may have meant
+    all values, so there is a warning.
     """
-    return option(spec, text, kind, multiple=True, callback=_require_single_value, **settings)
+    return option(spec, text, kind, multiple=True, callback=_take_last_value, **settings)
 
 
-def _require_single_value(
+def _take_last_value(
     ctx: click.Context, parameter: click.Parameter, values: Sequence[object]
 ) -> object:
     if len(set(values)) > 1 and not ctx.resilient_parsing:
-        message = f"{parameter.opts[0]} is given more than once. Run the command once for each"
-        raise click.UsageError(message, ctx)
-    return values[0] if values else None
+        Output().warn(f"{parameter.opts[0]} is given more than once, and only the last one counts.")
+    return values[-1] if values else None
 
 
 def limit_option(default: int, maximum: int | None = None) -> CommandDecorator:

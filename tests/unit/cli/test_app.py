@@ -36,13 +36,13 @@ def test_global_options_work_before_or_after_the_command_and_the_last_wins(tmp_p
         "lock list --owner anna --owner ben",
         "lock force-release a --reason r --yes --fencing-token 1 --fencing-token 2",
         "history --ended forced --ended expired",
-        "snapshot verify --cluster a --cluster b",
+        "token audit --identity a --identity b",
     ],
 )
-def test_a_second_value_of_an_option_that_selects_is_refused_and_not_dropped(line):
+def test_a_second_value_of_an_option_that_selects_overrides_the_first_with_a_warning(line):
     ran = gorilla(*line.split(), GORILLA_ENDPOINTS=DEAD, GORILLA_DEADLINE="0.1")
 
-    assert ran.code == ExitCode.USAGE
+    assert ran.code == ExitCode.UNAVAILABLE
     assert f"{line.split()[-2]} is given more than once" in ran.err
 
 
