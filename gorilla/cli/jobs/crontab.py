@@ -38,7 +38,8 @@ PREFIX_DEFAULT: Final = "cron/"
 _ANY_CRON: Final = "any"
 _PREFIX_PATTERN: Final = r"(?:\w[\w@+:./-]{0,150})?"
 _USER_AND_PROGRAM_PATTERN: Final = (
-    r"(?!(?:cd|command|exec|source|test|time)\s)[a-z_][\w-]*\s+"
+    r"(?!(?:cd|command|exec|source|test|time|(?:ba)?sh|node|perl|php|python|ruby)\d*\s)"
+    r"[a-z_][\w-]*\s+"
     r"(?:\S*/s?bin/|(?:cd|(?:ba)?sh|php|python3?)\s)"
 )
 _COMMON_USERS: Final = frozenset({"root", "www-data", "apache", "nginx", "postgres", "nobody"})

@@ -196,6 +196,7 @@ def test_the_user_column_stays_and_is_never_guessed(tmp_path):
     assert (unsure.code, unsure.out) == (2, "")
     assert "--system" in unsure.err
     assert convert("@daily deploy cd /srv && make\n").code == 2
+    assert convert("@daily php /srv/bin/console a\n").code == 0
 
 
 def test_gorilla_gets_its_full_path_where_crons_path_lacks_it(tmp_path, monkeypatch):
