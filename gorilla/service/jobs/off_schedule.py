@@ -5,7 +5,7 @@ any time, but a scheduler does so regularly, so only a pattern in those starts i
 """
 
 from collections.abc import Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -46,7 +46,9 @@ def find_disagreement(
     starts_ms = sorted(one for one in starts_ms if one <= now_ms + _HOUR_MS)
     found, until_ms = None, now_ms
     for pattern in _find_patterns(calendar, starts_ms):
-        silence_ms = _cycle_ms(calendar) + 2 * max(_gaps_ms(pattern))
+        # With a random delay, starts that are days apart may have the same time by chance.
+        spanned = [one for one in starts_ms if pattern[0] <= one <= pattern[-1]]
+        silence_ms = _cycle_ms(calendar) + 2 * max(_gaps_ms(spanned))
         end_ms = pattern[-1] + silence_ms
         for start_ms in starts_ms:
             if start_ms < end_ms:
@@ -58,17 +60,22 @@ def find_disagreement(
 
 def _find_patterns(calendar: CronSchedule, starts_ms: Sequence[int]) -> Iterator[Sequence[int]]:
     for place, last_ms in enumerate(starts_ms, 1):
-        latest = starts_ms[max(0, place - EVEN_STARTS_MIN) : place]
-        if len(latest) == EVEN_STARTS_MIN and _are_alike(_gaps_ms(latest)):
-            yield latest
-            continue
-        same = [x for x in starts_ms[:place] if _is_near_multiple(last_ms - x, _DAY_MS)]
-        same = same[-SAME_TIME_STARTS_MIN:]
-        # Machines that reboot at a fixed hour now and then are no scheduler.
-        if len(same) == SAME_TIME_STARTS_MIN and max(_gaps_ms(same)) <= _DAY_MS + max(
+        pattern = starts_ms[max(0, place - EVEN_STARTS_MIN) : place]
+        if len(pattern) < EVEN_STARTS_MIN or not _are_alike(_gaps_ms(pattern)):
+            same = [x for x in starts_ms[:place] if _is_same_time_of_day(calendar, x, last_ms)]
+            pattern = same[-SAME_TIME_STARTS_MIN:]
+        # Machines that reboot now and then are no scheduler, even if it looks regular.
+        if len(pattern) >= SAME_TIME_STARTS_MIN and max(_gaps_ms(pattern)) <= _DAY_MS + max(
             _WEEK_MS, calendar.after(last_ms) - calendar.at_or_before(last_ms)
         ):
-            yield same
+            yield pattern
+
+
+def _is_same_time_of_day(calendar: CronSchedule, one_ms: int, other_ms: int) -> bool:
+    """Compare by UTC, and by the schedule's zone, whose summer time the scheduler may follow."""
+    one, other = (datetime.fromtimestamp(x // 1_000, calendar.zone) for x in (one_ms, other_ms))
+    lengths_ms = (other_ms - one_ms, (other - one) // timedelta(milliseconds=1))
+    return any(_is_near_multiple(length_ms, _DAY_MS) for length_ms in lengths_ms)
 
 
 def _gaps_ms(times_ms: Sequence[int]) -> list[int]:
@@ -103,9 +110,8 @@ def _describe(calendar: CronSchedule, starts_ms: Sequence[int]) -> str:
             return _describe_offset(offsets[-1], "late" if is_late else "early")
     gap_ms = min(_gaps_ms(starts_ms))
     intervals = _gaps_ms([due_times[-1], next_times[-1], calendar.after(next_times[-1])])
-    if gap_ms < min(intervals) and max(intervals) < (1 + 2 * EVEN_TOLERANCE_FRACTION) * min(
-        intervals
-    ):
+    factor = 1 + 2 * EVEN_TOLERANCE_FRACTION
+    if max(intervals) / factor < min(intervals) and factor * gap_ms < min(intervals):
         # The table records at most one start an hour.
         least = "at least " if gap_ms < 2 * _HOUR_MS else ""
         return f"starts {least}every {_period(gap_ms)}, but is due every {_period(intervals[0])}"

@@ -8,10 +8,10 @@ import msgspec
 
 from gorilla.domain.commands import DueTime, StartTerms
 from gorilla.domain.outcomes import RunEndStatus
-from gorilla.domain.state.results import RunHistory
+from gorilla.domain.state.results import JobRun, RunHistory, Schedule
 from gorilla.service.jobs.calendar import CronSchedule, ScheduleError, get_calendar
 from gorilla.text.quantities import format_duration
-from gorilla.wire.times import format_timestamp
+from gorilla.wire.times import datetime_to_ms, format_timestamp
 
 EARLY_START_MS_MAX: Final = 30_000
 EARLY_START_FRACTION_MAX: Final = 0.1
@@ -135,27 +135,41 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
                     f"'{due.expression}', or another time zone? If the start is deliberate, give "
                     "its time (--started-at, started_at, startedAt)."
                 )
-        if known is None or known.first_due_wall_ms == due.wall_ms:
-            yield from _warnings_for_new_schedule(calendar, due, runs)
-
-
-def _warnings_for_new_schedule(
-    calendar: CronSchedule, due: DueTime, runs: RunHistory
-) -> Iterator[str]:
-    scheduled = [run for run in runs.done if run.due_wall_ms]
-    if any(run.schedule_or_period == due.expression for run in scheduled):
-        return
-    if calendar.ambiguity:
-        yield calendar.ambiguity
-    # The same day's run, if a daily job was moved.
-    since_ms = (due.previous_wall_ms + due.wall_ms) // 2
-    for run in reversed(scheduled):
-        if run.due_wall_ms > since_ms:
+        if not runs.find_successful_run(calendar.label(due.wall_ms)):
+            if calendar.ambiguity and (known is None or known.first_due_wall_ms == due.wall_ms):
+                yield calendar.ambiguity
+            if (run := _find_run_before_move(calendar, due, runs, known)) is not None:
+                yield (
+                    f"The schedule '{due.expression}' is new, and the job has already succeeded "
+                    f"for {run.label}. If the schedule was moved, this run repeats that work."
+                )
+        elif (
+            -ahead_ms > CLOCK_TOLERANCE_MS
+            and calendar.after(due.wall_ms) <= now_wall_ms + CLOCK_TOLERANCE_MS
+            and not self.is_explicit
+        ):
             yield (
-                f"The schedule '{due.expression}' is new, and the job has already succeeded for "
-                f"{run.label}. If the schedule was moved, this run repeats that work."
+                f"This start is {format_duration(-ahead_ms // 1_000)} behind the cluster's clock "
+                f"({format_timestamp(now_wall_ms)} UTC), so it counts for an old due time. Unless "
+                "it has waited that long, correct the clock of the machine that is wrong."
             )
-            return
+
+
+def _find_run_before_move(
+    calendar: CronSchedule, due: DueTime, runs: RunHistory, known: Schedule | None
+) -> JobRun | None:
+    """Return the same day's success of a schedule that the one of ``due`` has taken over from."""
+    in_use = {due.expression}
+    # A schedule that returns after being replaced counts as new.
+    if known and not (known.last_due_wall_ms < due.previous_wall_ms and runs.successors_of(known)):
+        first_ms = known.first_start_wall_ms
+        in_use |= {one.expression for one in runs.schedules if one.last_start_wall_ms >= first_ms}
+    midnight_ms = datetime_to_ms(_local_time(calendar, due.wall_ms).replace(hour=0, minute=0))
+    since_ms = max(
+        due.previous_wall_ms, min(midnight_ms, (due.previous_wall_ms + due.wall_ms) // 2)
+    )
+    recent = (run for run in reversed(runs.done) if run.due_wall_ms > since_ms)
+    return next((run for run in recent if run.schedule_or_period not in in_use), None)
 
 
 def _is_far_from_due_time(calendar: CronSchedule, due: DueTime) -> bool:

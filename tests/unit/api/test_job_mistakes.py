@@ -141,6 +141,7 @@ async def test_a_new_schedule_ends_a_miss_only_with_its_first_success():
         ("0 5 * * *", [0, 24, 48], "always starts 5h 00m early: is the time zone wrong?"),
         ("0 5 * * *", [10.5, 34.5, 58.5], "always starts 5h 30m late: is the time zone wrong?"),
         ("3 5 * * *", [5, 29, 53], "always starts 2m 59s early: does the scheduler have another"),
+        ("0 0 * * *", [5, 28.999, 77], "starts at times that are not due, like Thursday 05:00"),
         ("0 0 * * *", range(5), "starts at least every hour, but is due every day"),
         ("0 0 * * 1", [0, 24.6, 48.1, 72.7, 96.3], "starts every day, but is due every week"),
         (
@@ -174,6 +175,34 @@ async def test_a_job_stays_off_schedule_through_successes_until_the_scheduler_is
             assert ("offSchedule" in await flags(api, at(days=day, hours=hours))) == (day >= 3)
     for day in (28, 35, 42):
         await api.run(at(days=day), **weekly)
+
+    assert await flags(api) == "ok"
+
+
+@on_virtual_time
+async def test_weekly_starts_off_schedule_are_a_pattern_across_a_change_of_summer_time():
+    api = JobApi()
+    for tuesday in ("03-16 03:00+01:00", "03-23 03:00+01:00", "03-30 03:00+02:00"):
+        await api.run(f"2027-{tuesday}", schedule="0 3 * * 1", timeZone="Europe/Berlin")
+
+    assert await flags(api) == "ok offSchedule problem"
+
+
+@on_virtual_time
+async def test_daily_starts_whose_random_delays_coincide_do_not_prolong_the_problem():
+    api, weekly = JobApi(), {"schedule": "0 0 * * 1"}
+    for day, minutes in ((1, 5), (2, 5), (3, 20), (4, 12), (5, 28), (6, 17), (8, 5), (14, 0)):
+        await api.run(at(days=day, minutes=minutes), **weekly)
+
+    assert await flags(api, at(days=18)) == "ok offSchedule problem"
+    assert await flags(api, at(days=19, hours=2)) == "ok"
+
+
+@on_virtual_time
+async def test_catch_ups_that_are_evenly_spaced_but_far_apart_are_no_problem():
+    api = JobApi()
+    for boot in range(4):
+        await api.run(at(days=11 * boot, hours=15 - boot), **NIGHTLY)
 
     assert await flags(api) == "ok"
 
@@ -289,6 +318,23 @@ async def test_a_moved_schedule_warns_once_that_it_repeats_the_days_work():
         assert await warning_of(api, at(hours=34), locks=lock, **later) == ""
 
 
+@pytest.mark.parametrize(
+    "earlier",
+    [
+        pytest.param([(22, -2), (9, 9), (9, 33)], id="moved back"),
+        pytest.param([(9, 9), (9, 33), (22, 36)], id="after a catch-up for the day before"),
+    ],
+)
+@on_virtual_time
+async def test_each_run_that_repeats_the_days_work_after_a_move_gets_a_warning(earlier):
+    api, moved = JobApi(), {"schedule": "0 22 * * *"}
+    for due_h, started_h in earlier:
+        await api.run(at(hours=started_h), schedule=f"0 {due_h} * * *")
+
+    assert "already succeeded for 2027-03-02T09:00" in await warning_of(api, at(hours=46), **moved)
+    assert await warning_of(api, at(hours=70), **moved) == ""
+
+
 @on_virtual_time
 async def test_an_expression_that_schedulers_read_differently_warns_at_its_first_due_time():
     api, odd_mondays = JobApi(), {"schedule": "0 0 */2 * 1"}
@@ -322,6 +368,15 @@ async def test_a_machine_whose_clock_is_minutes_ahead_is_warned_and_is_one_lasti
     assert await flags(api, at(hours=30)) == "ok futureRun problem"
     await api.run(at(hours=46), **NIGHTLY)
     assert await flags(api) == "ok"
+
+
+@on_virtual_time
+async def test_a_start_that_is_dropped_because_its_clock_is_days_behind_gets_a_warning():
+    api, behind = JobApi(), {"startedAt": at(hours=22), **NIGHTLY}
+    await api.run(at(hours=22), **NIGHTLY)
+
+    assert await warning_of(api, at(hours=28), **behind) == "", "a standby that has waited"
+    assert "behind the cluster's clock" in await warning_of(api, at(days=3, hours=22), **behind)
 
 
 class Follower:
