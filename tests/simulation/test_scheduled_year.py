@@ -8,11 +8,13 @@ from msgspec.structs import replace
 from gorilla.domain.rules import results
 from gorilla.domain.state.results import RunHistory
 from gorilla.domain.state.snapshot_format import FrozenTable
-from gorilla.service.jobs import calendar, monitor, states
-from gorilla.service.jobs.calendar import CronSchedule, ScheduledJobStart
+from gorilla.service.jobs import calendar, monitor, starts, states
+from gorilla.service.jobs.calendar import CronSchedule
+from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.replication import replica
 from gorilla.wire.times import LAST_WALL_MS, format_timestamp
-from tests.support.scheduled_year import ViolationError, Year
+from tests.support.scheduled_year.oracle import ViolationError
+from tests.support.scheduled_year.shared_locks import Year
 from tests.support.selection import long, sized
 from tests.support.service.node import on_virtual_time
 
@@ -41,27 +43,28 @@ async def test_every_scheduled_run_in_a_year_succeeds_once_or_is_reported_as_a_p
         *(f"runs: {fate}" for fate in ("fails", "dies", "hangs")),
         *(f"states: {state}" for state in ("ok", "failed", "missed", "running", "overrun")),
         "outages",
+        "warnings",
     }
 
 
 def label_from_the_day_of_the_start(patch):
     resolve = ScheduledJobStart.resolve
 
-    def by_day(start, now_ms):
-        _, due = resolve(start, now_ms)
+    def by_day(start, *given):
+        _, due = resolve(start, *given)
         return f"{format_timestamp(due.started_wall_ms)[:10]} [{due.expression}]", due
 
     patch.setattr(ScheduledJobStart, "resolve", by_day)
 
 
 def no_allowance_for_early_starts(patch):
-    patch.setattr(calendar, "EARLY_START_MS_MAX", 0)
+    patch.setattr(starts, "EARLY_START_MS_MAX", 0)
 
 
 def zone_is_ignored(patch):
     resolve = ScheduledJobStart.resolve
     patch.setattr(
-        ScheduledJobStart, "resolve", lambda start, now: resolve(replace(start, zone="UTC"), now)
+        ScheduledJobStart, "resolve", lambda start, *x: resolve(replace(start, zone="UTC"), *x)
     )
 
 

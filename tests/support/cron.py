@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
-from functools import cache
+from functools import lru_cache
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -12,6 +12,8 @@ class Line(NamedTuple):
 
     expression: str
     matches: Callable[[datetime], bool]
+    step_minutes: int = 30
+    """The line matches only multiples of this."""
 
     @property
     def is_wildcard(self) -> bool:
@@ -24,16 +26,18 @@ def starts(
 ) -> Iterator[tuple[datetime, datetime]]:
     """Yield when cron starts a job, and the time on the wall clock that the start is for."""
     is_wildcard = line.is_wildcard
-    for moment, wall, passed in _ticks(zone, since, until):
+    for moment, wall, passed in _ticks(zone, since, until, line.step_minutes):
         # A job with a fixed time runs at once if its time was skipped, and not again if it repeats.
         if due := list(filter(line.matches, [wall] if is_wildcard else passed)):
             yield moment, due[-1]
 
 
-@cache
-def _ticks(zone: str, since: datetime, until: datetime) -> list[tuple[datetime, datetime, list]]:
-    """Return each half hour with its wall time, and the wall times first reached by then."""
-    step, where, ticks = timedelta(minutes=30), ZoneInfo(zone), []
+@lru_cache(maxsize=8)
+def _ticks(
+    zone: str, since: datetime, until: datetime, minutes: int
+) -> list[tuple[datetime, datetime, list]]:
+    """Return each step with its wall time, and the wall times first reached by then."""
+    step, where, ticks = timedelta(minutes=minutes), ZoneInfo(zone), []
     moment = since.astimezone(UTC)
     latest = (moment - step).astimezone(where).replace(tzinfo=None)
     while moment < until:

@@ -299,17 +299,18 @@ class Node:
         settings: LockSettings | None = None,
         table: LockTable | None = None,
         expects_identities: bool = False,
+        origin: str = ORIGIN,
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self.clock = LoopClock(self.loop)
         self.consensus = MemoryConsensus(self.loop)
-        self.proposals = Proposals(self.consensus, self.loop, ORIGIN, bounds)
+        self.proposals = Proposals(self.consensus, self.loop, origin, bounds)
         table = raised() if table is None else table
         self.replica = LockReplica(
             self.clock,
             self._resolve,
             self.proposals.on_batch_refused,
-            ORIGIN,
+            origin,
             table,
             expects_identities=expects_identities,
         )

@@ -1,4 +1,4 @@
-"""A year of scheduled jobs on three machines in two zones, at a node's API, on virtual time.
+"""A year of correct jobs that share locks, on three machines in two zones, at one node's API.
 
 The model knows which due time each start is meant for, from a cron daemon of its own. It judges
 the node's grants, refusals and reports by that, and never by the node's labels.
@@ -8,8 +8,9 @@ import asyncio
 import random
 from bisect import bisect_right
 from collections import Counter
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import cache
+from math import inf
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -19,12 +20,12 @@ from gorilla.wire.times import datetime_to_ms, format_timestamp
 from tests.support.api.jobs import JobApi
 from tests.support.cron import Line, starts
 from tests.support.domain.builders import reloaded
+from tests.support.scheduled_year.oracle import ViolationError
+from tests.support.scheduled_year.timeline import BEGIN
+from tests.support.scheduled_year.users import BERLIN, DAY_S, HOUR_S, NEW_YORK, at
 from tests.support.service.node import Node
 
-BERLIN, NEW_YORK = "Europe/Berlin", "America/New_York"
 MACHINES = {"anna": BERLIN, "bert": BERLIN, "cleo": NEW_YORK}
-BEGIN = datetime(2027, 1, 1, 12, tzinfo=UTC)
-HOUR_S, DAY_S = 3_600, 86_400
 GRACE_S, WAIT_S, TIMEOUT_S = HOUR_S, 2 * HOUR_S, 2 * HOUR_S
 
 
@@ -38,17 +39,13 @@ class Job(NamedTuple):
         return f"{self.locks[0]} '{self.line.expression}'"
 
 
-def _at(hour: int, minute: int, days: Any = lambda _: True) -> Any:
-    return lambda time: (time.hour, time.minute) == (hour, minute) and days(time)
-
-
 JOBS = [
-    Job(("backup",), Line("0 22 * * *", _at(22, 0)), BERLIN),
-    Job(("backup",), Line("0 22 * * 0", _at(22, 0, lambda t: t.weekday() == 6)), BERLIN),
-    Job(("report", "db"), Line("30 2 * * 1-5", _at(2, 30, lambda t: t.weekday() < 5))),
-    Job(("export", "db"), Line("30 2 * * 1-5", _at(2, 30, lambda t: t.weekday() < 5)), BERLIN),
-    Job(("vacuum", "db"), Line("30 2 * * *", _at(2, 30))),
-    Job(("billing",), Line("0 0 1 * *", _at(0, 0, lambda t: t.day == 1)), NEW_YORK),
+    Job(("backup",), Line("0 22 * * *", at(22, 0)), BERLIN),
+    Job(("backup",), Line("0 22 * * 0", at(22, 0, lambda t: t.weekday() == 6)), BERLIN),
+    Job(("report", "db"), Line("30 2 * * 1-5", at(2, 30, lambda t: t.weekday() < 5))),
+    Job(("export", "db"), Line("30 2 * * 1-5", at(2, 30, lambda t: t.weekday() < 5)), BERLIN),
+    Job(("vacuum", "db"), Line("30 2 * * *", at(2, 30))),
+    Job(("billing",), Line("0 0 1 * *", at(0, 0, lambda t: t.day == 1)), NEW_YORK),
 ]
 
 
@@ -79,10 +76,6 @@ def deadlines(job: Job) -> list[tuple[float, datetime]]:
     return [(each[-1] + GRACE_S, due) for due, each in moments(job).items()]
 
 
-class ViolationError(AssertionError):
-    pass
-
-
 class Year:
     """One seeded year of jobs. ``seen`` counts what happened, so that tests can check coverage."""
 
@@ -99,7 +92,8 @@ class Year:
                 own.append(downtime)
         self._succeeded: set[tuple[Job, datetime]] = set()
         self._failed: set[tuple[Job, datetime]] = set()
-        self._running: Counter[tuple[Job, datetime]] = Counter()
+        self._running: dict[tuple[Job, datetime], float] = {}
+        """When each run in progress began."""
         self._reported: set[tuple[Job, datetime]] = set()
         self._first: dict[Job, datetime] = {}
         """The due time of the first start that reached the node."""
@@ -178,7 +172,7 @@ class Year:
             )[0]
             planned.append((at_s + chance.random() * delay_s, kind, due))
             if chance.random() < 0.03:
-                planned.append((at_s + 11 * HOUR_S, "repeated", due))
+                planned.append((at_s + chance.uniform(8, 14) * HOUR_S, "repeated", due))
         planned += [(end_s + 1, "catch-up", None) for _, end_s in self._off[machine]]
         for at_s, kind, meant in sorted(planned, key=lambda one: one[0]):
             place = bisect_right(times, at_s + 30, key=lambda one: one[0]) - 1
@@ -203,6 +197,7 @@ class Year:
             if self._api is not None:
                 self._first.setdefault(job, due)
                 response = await self._send("POST", "locks", request)
+                self._judge_warning(job, machine, due, started_s, response)
                 if "group" in response:
                     await self._run(job, due, response["group"])
                     return
@@ -216,9 +211,19 @@ class Year:
             await asyncio.sleep(600)
         self.seen["gave up"] += 1
 
+    def _judge_warning(
+        self, job: Job, machine: str, due: datetime, started_s: float, response: Any
+    ) -> None:
+        due_s = next(at_s for at_s, one in firings(job, MACHINES[machine]) if one == due)
+        # A second schedule on a lock looks like an edit at first.
+        is_expected = started_s >= due_s + GRACE_S or due == self._first[job]
+        has_warning = "scheduleWarning" in response.get("locks", [response])[0]
+        self.seen["warnings"] += has_warning
+        self._require(is_expected or not has_warning, "false warning", job, due)
+
     async def _run(self, job: Job, due: datetime, group: str) -> None:
         self._require((job, due) not in self._succeeded, "ran twice", job, due)
-        self._running[job, due] += 1
+        self._running[job, due] = began_s = self._now_s
         fate = self._chance.choices(["succeeds", "fails", "dies", "hangs"], [850, 130, 16, 4])[0]
         self.seen[f"runs: {fate}"] += 1
         for _ in range(27 if fate == "hangs" else 0):
@@ -236,7 +241,8 @@ class Year:
             assert await self._send("DELETE", f"groups/{group}?exitCode={code}") is None
             if not code:
                 self._succeeded.add((job, due))
-        self._running[job, due] -= 1
+        if self._running[job, due] == began_s:  # a standby may have taken over
+            del self._running[job, due]
 
     async def _locks_of(self, group: str) -> list[str]:
         while self._api is None:
@@ -264,6 +270,7 @@ class Year:
         state, due = shown["state"], self._due_at(job, shown["dueAtMs"])
         self.seen[f"states: {state}"] += 1
         self.seen["states: overrun"] += shown["overrun"]
+        self._require(not {"offSchedule", "futureRun"} & shown.keys(), "false alarm", job, due)
         if state in {"missed", "failed"}:
             self._require(listed["state"] in {"missed", "failed"}, "hidden", job, due)
             self._report(job, due, state)
@@ -280,10 +287,12 @@ class Year:
         passed = bisect_right(deadlines(job), self._now_s, key=lambda one: one[0])
         latest = deadlines(job)[passed - 1][1] if passed else due
         if state != "missed" and latest > max(due, self._first[job]):
-            self._require((job, latest) in self._succeeded, "false all-clear", job, latest)
+            is_covered = self._running.get((job, latest), inf) < moments(job)[latest][-1] + GRACE_S
+            is_done = (job, latest) in self._succeeded
+            self._require(is_done or is_covered, "false all-clear", job, latest)
 
     def _report(self, job: Job, due: datetime, state: str) -> None:
-        is_late = moments(job)[due][0] + GRACE_S <= self._now_s and not self._running[job, due]
+        is_late = moments(job)[due][0] + GRACE_S <= self._running.get((job, due), self._now_s)
         is_true = (job, due) in self._failed if state == "failed" else is_late
         self._require(is_true and (job, due) not in self._succeeded, "false alarm", job, due)
         self._reported.add((job, due))
