@@ -26,6 +26,7 @@ _SYSTEM_CRONTAB: Final = "/etc/crontab"
 _SYSTEM_DIRECTORY: Final = "/etc/cron.d"
 _DEBIAN_IGNORED_PATTERN: Final = r"[^A-Za-z0-9_-]"
 _CRONIE_IGNORED_PATTERN: Final = r"^[.#]|(?:~|\.rpm(?:save|orig|new))$"
+_NO_QUOTING: Final = str.maketrans("", "", "'\"\\")
 _ERROR_BYTES_SHOWN: Final = 200
 
 
@@ -77,9 +78,14 @@ def find_own_line(name: str, command: Sequence[str], cron: Cron | None) -> OwnLi
 
 def _choose_line(found: Sequence[OwnLine], command: list[str]) -> OwnLine:
     """Return the one of several lines that has this command."""
+    from gorilla.cli.jobs.time_fields import are_equal_schedules  # noqa: PLC0415 - rarely needed
+
     matching = [one for one in found if _list_command(one.invocation) == command]
     simultaneous = [
-        one for own in matching[:1] for one in found if one.line.schedule == own.line.schedule
+        one
+        for own in matching[:1]
+        for one in found
+        if are_equal_schedules(one.line.schedule, own.line.schedule)
     ]
     zones = {one.line.variables.get("CRON_TZ") for one in matching}
     if not matching:
@@ -121,8 +127,13 @@ def _find_named_lines(
         # Supercronic gives every job the values that the variables have at the end of the file.
         last = parse_crontab(content + b"\n@daily true\n").jobs[-1]
         jobs = tuple(job._replace(variables=last.variables) for job in jobs)
-    for job in (job for job in jobs if "cron " in job.command.expandtabs()):
-        for one in find_invocations(job, cron, {**os.environ, **job.variables}):
+    bare_name, environment = name.translate(_NO_QUOTING), dict(os.environ)
+    for job in jobs:
+        # Parsing every line of a long crontab would slow down each start.
+        text = job.command.translate(_NO_QUOTING)
+        if bare_name not in text and "$" not in text:
+            continue
+        for one in find_invocations(job, cron, {**environment, **job.variables}):
             if one.subcommand == "cron" and one.name and one.name.text == name:
                 yield OwnLine(f"line {job.number} of {source}", job, one)
 

@@ -159,7 +159,7 @@ def test_lines_with_one_name_are_told_apart_by_their_commands(machine):
     [
         (["@hourly gorilla cron job -c work"], "the same command"),
         (["CRON_TZ=Asia/Tokyo", "@daily gorilla cron job -c work"], "the same command"),
-        (["@daily gorilla cron job -c other"], "the same schedule"),
+        (["0 0 * * * gorilla cron job -c other"], "the same schedule"),
     ],
 )
 def test_lines_with_one_name_are_refused_if_they_cannot_both_work(lines, cause, machine):
