@@ -47,8 +47,11 @@ class Program(NamedTuple):
 PROGRAMS: Final = {
     "bash": Program("bash", "bash"),
     "bwrap": Program("bubblewrap", "bubblewrap"),
+    "busybox": Program("busybox-static"),
     "cc": Program("gcc libc6-dev", "gcc", aliases=("gcc",)),
     "chromium": Program("chromium", aliases=("chromium-browser", "google-chrome")),
+    "cron": Program("cron", unpacks=True),
+    "crontab": Program("cron", unpacks=True),
     "curl": Program("curl", "curl"),
     "etcd": Program("etcd-server", "etcd", is_long=True),
     # The peer of the benchmarks; conda-forge and Debian 12 have only 3.4.

@@ -4,6 +4,7 @@ import re
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -15,8 +16,8 @@ SOURCE: Final = (
 )
 
 
-def unpack(package: str, program: str, target: Path, suite: str | None = None) -> None:
-    """Unpack a package and the libraries that the machine lacks; ``target/bin/program`` runs it.
+def unpack(package: str, programs: Iterable[str], target: Path, suite: str | None = None) -> None:
+    """Unpack a package and the libraries that the machine lacks; ``target/bin`` has ``programs``.
 
     With ``suite``, the package comes from that release of Debian, and without its libraries: that
     release's C library would not work with this machine's loader.
@@ -44,8 +45,9 @@ def unpack(package: str, program: str, target: Path, suite: str | None = None) -
         for archive in Path(scratch).glob("*.deb"):
             _run(["dpkg", "--extract", str(archive), str(target)], scratch)
     libraries = ":".join(sorted({str(path.parent) for path in target.rglob("lib*.so*")}))
-    for real in target.glob(f"usr/*bin/{program}"):
-        write_wrapper_script(target / "bin" / program, real, libraries)
+    for program in programs:
+        for real in target.glob(f"usr/*bin/{program}"):
+            write_wrapper_script(target / "bin" / program, real, libraries)
 
 
 def _run(command: list[str], directory: str) -> str:

@@ -77,7 +77,7 @@ def _install(package: str, names: Sequence[str], conda: CondaForge) -> None:
     else:
         source = f"Debian {program.suite}'s" if program.suite else "this system's"
         say(f"unpacking {source} package {package} for {PROGRAMS_DIRECTORY}")
-        debian.unpack(package, (program.aliases or names)[0], target, program.suite)
+        debian.unpack(package, program.aliases or names, target, program.suite)
     absent = []
     for name in names:
         paths = (target / "bin" / one for one in (name, *PROGRAMS[name].aliases))

@@ -80,3 +80,12 @@ def placed(places: Mapping[Path, Path], aside: Path) -> Sequence[str]:
             f"mount --rbind '{shown}' '{path.parent}'",
         ]
     return with_mounts("\n".join(lines))
+
+
+@functools.cache
+def as_own_machine() -> Sequence[str]:
+    """Return the prefix for a command with its own mounts, host name and processes."""
+    prefix = [*_unshare(), "--uts", "--pid", "--kill-child", "--mount-proc"]
+    if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
+        needs.lacks("UTS and PID namespaces", "run as root, outside a container")
+    return prefix
