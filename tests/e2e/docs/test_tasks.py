@@ -10,12 +10,14 @@ import contextlib
 import os
 import re
 import shlex
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 import yaml
@@ -184,41 +186,64 @@ def server(cluster: Cluster, rival: Client, tmp_path: Path) -> Machine:
     return machine
 
 
-def crontab(machine: Machine) -> tuple[str, dict[str, str]]:
-    """Return the command of the crontab, and the variables that it sets."""
+def crontab(machine: Machine, job: dict[str, str]) -> tuple[str, dict[str, str]]:
+    """Install the page's crontab line for this minute; return its command and environment."""
     [block] = blocks_of(CRON, "crontab")
-    *settings, line = machine.adapted(block.code).strip().splitlines()
-    *when, command = line.split(maxsplit=5)
-    assert f"--schedule '{' '.join(when)}'" in command
-    return command, dict(setting.split("=", 1) for setting in settings)
+    command = machine.adapted(block.code).strip().split(maxsplit=5)[-1]
+    (machine.directory / "table").write_text(f"{due_now()} {command}\n")
+    return command, job | {"GORILLA_CRONTAB": str(machine.directory / "table")}
 
 
-def test_cron_runs_the_job_once_and_mails_nothing_when_all_is_well(server):
-    command, variables = crontab(server)
+def due_now() -> str:
+    now = datetime.now(UTC).astimezone()
+    return f"{now.minute} {now.hour} * * *"
 
-    both = [server.run(command, variables | FAR_FROM_MIDNIGHT) for _ in range(2)]
 
-    assert [(one.returncode, one.stdout, one.stderr) for one in both] == [(0, "", "")] * 2
+def test_the_first_steps_of_the_cron_page_lead_to_a_run_without_gorilla_variables(server):
+    [block] = blocks_of(CRON, "console")
+    install, _, steps = server.adapted(block.code).replace("$ ", "").partition("\n")
+    server.install("crontab", 'if [ "$1" = -l ]; then cat ~/table; else cp "$1" ~/table; fi')
+    bare = {"PATH": f"{server.directory}:/usr/bin:/bin"}
+    (server.directory / "table").write_text(f"{due_now()} ./backup.sh full && ./deploy.sh\n")
+
+    prepared = server.run(f"set -e\n{steps}", bare | {"TERM": "dumb"})
+    assert prepared.returncode == 0, prepared.stderr
+    started = server.run((server.directory / "table").read_text().split(maxsplit=5)[-1], bare)
+
+    assert "venv ~/gorilla" in install
+    assert re.search(r"(?m)^pending +cron/backup-", prepared.stdout)
+    assert (started.returncode, started.stdout, started.stderr) == (0, "", "")
+    assert server.ran == ["backup.sh full", "deploy.sh "]
+
+
+def test_cron_mails_nothing_when_all_is_well(cluster, server):
+    done = server.run(*crontab(server, cluster.job_environment_for_page(CRON)))
+
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
     assert server.ran == ["backup.sh "]
 
 
-def test_cron_mails_stderr_when_the_job_fails_or_cannot_run(server):
-    command, variables = crontab(server)
+def test_cron_mails_stderr_when_the_job_fails_or_cannot_run(cluster, server):
+    command, variables = crontab(server, cluster.job_environment_for_page(CRON))
     server.install("backup.sh", "echo 'the disk is full' >&2\nexit 5")
-    nobody = {"GORILLA_ENDPOINTS": "https://127.0.0.1:1", "GORILLA_DEADLINE": "0.5"}
 
-    assert server.run(command, variables).stderr == "the disk is full\n"
-    impatient = server.run(command.replace("--wait 6h", "--wait 3"), variables | nobody)
+    failed = server.run(command, variables)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"https://127.0.0.1:{closed.getsockname()[1]}"
+        nobody = {"GORILLA_ENDPOINTS": url, "GORILLA_DEADLINE": "0.5"}
+        impatient = server.run(f"{command} --wait 3", variables | nobody)
+
+    assert (failed.returncode, failed.stderr) == (5, "the disk is full\n")
     assert impatient.returncode == 69
     assert "still trying" in impatient.stderr
     assert "Nothing was done" in impatient.stderr.splitlines()[-1]
 
 
-def test_cron_mails_a_warning_even_when_the_job_succeeds(server):
-    command, variables = crontab(server)
+def test_cron_mails_a_warning_even_when_the_job_succeeds(cluster, server):
     server.install("backup.sh", "sleep 5 > /dev/null 2>&1 &")
 
-    done = server.run(command, variables | FAR_FROM_MIDNIGHT)
+    done = server.run(*crontab(server, cluster.job_environment_for_page(CRON)))
 
     assert done.returncode == 0
     assert "still run without the lock" in done.stderr
@@ -246,15 +271,17 @@ def test_kubernetes_job_reruns_after_a_failure_but_not_after_a_success(server):
     words, variables = container["command"], {one["name"]: one["value"] for one in container["env"]}
     stated = [words[words.index(option) + 1] for option in ("--schedule", "--time-zone")]
     server.install("backup.sh", 'echo "$GORILLA_DUE_AT" >> ran\n[ "$(wc -l < ran)" -gt 1 ]')
+    night = datetime.now(ZoneInfo(spec["timeZone"])) - timedelta(hours=3)
+    due = night.replace(hour=3, minute=0, second=0, microsecond=0)
 
     pods = [
         server.run(shlex.join([*words[:2], f"--started-at={at}", *words[2:]]), variables)
-        for at in ("2025-05-04T01:00:02Z", "2025-05-04T01:00:40Z", "2025-05-04T01:05:00Z")
+        for at in (due.astimezone(UTC) + timedelta(seconds=late) for late in (2, 20, 40))
     ]
 
     assert stated == [spec["schedule"], spec["timeZone"]]
     assert [one.returncode for one in pods] == [1, 0, 0]
-    assert server.ran == ["2025-05-04T03:00:00+02:00"] * 2
+    assert server.ran == [due.isoformat()] * 2
 
 
 def read_deploy_step(system: str, job: dict[str, str]) -> tuple[str, dict[str, str]]:
