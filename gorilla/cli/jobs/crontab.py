@@ -38,7 +38,8 @@ PREFIX_DEFAULT: Final = "cron/"
 _ANY_CRON: Final = "any"
 _PREFIX_PATTERN: Final = r"(?:\w[\w@+:./-]{0,150})?"
 _USER_AND_PROGRAM_PATTERN: Final = (
-    r"(?!(?:cd|command|exec|source|test|time)\s)[a-z_][\w-]*\s+"
+    r"(?!(?:cd|command|exec|source|test|time|(?:ba)?sh|node|perl|php|python|ruby)\d*\s)"
+    r"[a-z_][\w-]*\s+"
     r"(?:\S*/s?bin/|(?:cd|(?:ba)?sh|php|python3?)\s)"
 )
 _COMMON_USERS: Final = frozenset({"root", "www-data", "apache", "nginx", "postgres", "nobody"})
@@ -214,6 +215,8 @@ def _choose_daemon(name: str | None) -> Daemon:
 
 def _read_crontab(file: str | None, *, system: bool | None) -> Crontab:
     file = os.environ.get(CRONTAB_VARIABLE) or None if file is None else file
+    if file == "":
+        raise CommandError("FILE is empty. Is its variable set?")
     path = Path(file or "").absolute()
     is_system = bool(file) and (
         path.parts[-2:] == ("etc", "crontab") or "cron.d" in path.parts[-2:-1]

@@ -196,6 +196,7 @@ def test_the_user_column_stays_and_is_never_guessed(tmp_path):
     assert (unsure.code, unsure.out) == (2, "")
     assert "--system" in unsure.err
     assert convert("@daily deploy cd /srv && make\n").code == 2
+    assert convert("@daily php /srv/bin/console a\n").code == 0
 
 
 def test_gorilla_gets_its_full_path_where_crons_path_lacks_it(tmp_path, monkeypatch):
@@ -234,8 +235,9 @@ def test_a_file_that_cron_would_misread_is_repaired_with_a_message(content, flaw
         (b"\n" * 10_001, (), "more than 10000 lines"),
         (b"", ("/nonexistent/crontab",), "/nonexistent/crontab"),
         (b"@daily a\n", ("--prefix", "my jobs/"), "--prefix"),
+        (b"@daily a\n", ("--gorilla", "gorilla-1%"), "--gorilla"),
     ],
-    ids=["UTF-16", "too long", "missing", "prefix"],
+    ids=["UTF-16", "too long", "missing", "prefix", "program"],
 )
 def test_bad_input_prints_no_crontab(content, options, message):
     ran = convert(content, *options)
