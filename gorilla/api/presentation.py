@@ -19,8 +19,8 @@ from gorilla.domain.events import WaitLink
 from gorilla.domain.explanations import Explanation
 from gorilla.domain.holders import HOLDER_PART_SEPARATOR, identity_of, owner_of
 from gorilla.domain.limits import NEVER_MS
-from gorilla.domain.outcomes import FinishedRun, Lease, Session
-from gorilla.domain.state.results import Checkpoint
+from gorilla.domain.outcomes import FinishedRun, Lease, Paused, Session
+from gorilla.domain.state.results import Checkpoint, JobPause
 from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.domain.table import TableReader
 from gorilla.service.locks.concerns import LockConcern, QueueSummary
@@ -39,6 +39,7 @@ from gorilla.wire.bodies import (
 )
 from gorilla.wire.fields import NAME_CHARS_MAX, exceeds_depth
 from gorilla.wire.hold_off import HoldOffBody
+from gorilla.wire.job_pauses import PauseBody
 from gorilla.wire.lock_requests import GroupBody
 from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody, LockDelayBody
 from gorilla.wire.policies import PolicyBody
@@ -252,6 +253,13 @@ def _release_request_body(lease: Lease) -> ReleaseRequestBody | UnsetType:
         reason=request.reason or UNSET,
         at=format_timestamp(request.wall_ms),
         at_ms=request.wall_ms,
+    )
+
+
+def pause_body(pause: JobPause | Paused) -> PauseBody:
+    until_ms = pause.until_wall_ms
+    return PauseBody(
+        until=format_timestamp(until_ms), until_ms=until_ms, by=pause.by, reason=pause.reason
     )
 
 

@@ -4,7 +4,7 @@ import logging
 from functools import singledispatch
 from typing import Final
 
-from gorilla.api.presentation import lock_delay_body, run_body, wait_chain_link_body
+from gorilla.api.presentation import lock_delay_body, pause_body, run_body, wait_chain_link_body
 from gorilla.api.router import ESCAPE_SLASH_HINT
 from gorilla.domain.commands import SHARED
 from gorilla.domain.events import WaitEndReason, WaitLink
@@ -24,6 +24,7 @@ from gorilla.domain.outcomes import (
     NotFound,
     NotHolder,
     Overdue,
+    Paused,
     PolicyRefused,
     PolicyRule,
     ReservedForWaiter,
@@ -390,6 +391,17 @@ def _overdue_problem(outcome: Overdue) -> ProblemError:
     )
     running = " Another start for the same due time is still running." if outcome.is_running else ""
     return ProblemError(ProblemCode.OVERDUE, detail + running, extra={"resource": outcome.lock})
+
+
+@refusal_problem.register
+def _job_paused_problem(outcome: Paused) -> ProblemError:
+    pause = pause_body(outcome)
+    by, why = pause.by and f" by {pause.by!r}", pause.reason and f" ({pause.reason})"
+    return ProblemError(
+        ProblemCode.JOB_PAUSED,
+        f"{outcome.lock!r} is paused until {pause.until} UTC{by}{why}, so this start is skipped.",
+        extra={"resource": outcome.lock, "paused": pause},
+    )
 
 
 @refusal_problem.register

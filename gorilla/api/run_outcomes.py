@@ -9,8 +9,9 @@ import msgspec
 from gorilla.api.calls import ApiCall
 from gorilla.api.parameters import RequestParameter, choice_parameter, flag_parameter
 from gorilla.api.router import parse_query
-from gorilla.domain.commands import WorkOutcome
+from gorilla.domain.commands import ExplainedFailure, WorkOutcome
 from gorilla.service.locks.service import UnstartedWork
+from gorilla.wire.failure_text import FAILURE_HEADER, decode_failure_header
 from gorilla.wire.fields import QueryParser, ValidationErrors
 from gorilla.wire.problems import ProblemError
 from gorilla.wire.results import (
@@ -62,6 +63,17 @@ _STARTED_PARAMETER: Final = RequestParameter(
 
 RELEASE_PARAMETERS: Final = (*OUTCOME_PARAMETERS, _STARTED_PARAMETER)
 
+FAILURE_HEADER_PARAMETER: Final = RequestParameter(
+    FAILURE_HEADER,
+    "With the outcome failed: why the work failed, as percent-encoded UTF-8. The last 1,024 bytes "
+    "are recorded, without control characters, passwords in URLs and Gorilla's tokens. No value "
+    "makes the release fail. It is ignored below cluster version 5.",
+    decode_failure_header,
+    {"type": "string", "examples": ["no%20space%20left%20on%20device"]},
+    default="",
+    place="header",
+)
+
 WorkReport = WorkOutcome | UnstartedWork | None
 """What a release says about the work under the lock."""
 
@@ -71,11 +83,10 @@ _CANONICAL_NAMES: Final = frozenset(_NAMES_BY_LOWERCASE.values())
 
 async def parse_outcome(call: ApiCall) -> WorkOutcome | None:
     """Parse the work's outcome from a strictly validated query; return None if there is none."""
-    return (
-        _combine_outcome(*(call.parse_query_parameter(one.name) for one in OUTCOME_PARAMETERS))
-        if call.query_text
-        else None
-    )
+    if not call.query_text:
+        return None
+    ending = _combine_outcome(*(call.parse_query_parameter(one.name) for one in OUTCOME_PARAMETERS))
+    return _with_failure_text(call, ending)
 
 
 async def parse_outcome_leniently(call: ApiCall) -> WorkReport:
@@ -96,7 +107,16 @@ async def parse_outcome_leniently(call: ApiCall) -> WorkReport:
     ending = _combine_outcome(
         *[query.optional(one.name, one.rule, one.default) for one in OUTCOME_PARAMETERS]
     )
+    ending = _with_failure_text(call, ending)
     return ending if has_started else UnstartedWork(ending)
+
+
+def _with_failure_text(call: ApiCall, ending: WorkOutcome | None) -> WorkOutcome | None:
+    if ending is None or ending.succeeded:
+        return ending
+    header = call.headers.get(FAILURE_HEADER, "").encode(errors="surrogateescape")
+    text = decode_failure_header(header)
+    return ExplainedFailure(*msgspec.structs.astuple(ending), text) if text else ending
 
 
 def _find_outcome_aliases(

@@ -427,6 +427,15 @@ class WorkOutcome(ReplicatedStruct, frozen=True):
     signal: Annotated[str, InclusiveBounds(0, limits.SIGNAL_CHARS_MAX)] = ""
 
 
+class ExplainedFailure(WorkOutcome, frozen=True, gc=False):
+    """A failure with its text; a subclass, so ``WorkOutcome`` is encoded as before."""
+
+    text: Annotated[str, InclusiveBounds(0, limits.FAILURE_TEXT_CHARS_MAX)] = ""
+
+    def without_text(self) -> WorkOutcome:
+        return WorkOutcome(self.succeeded, self.exit_code, self.signal)
+
+
 class ReleaseWithOutcome(ReplicatedStruct, frozen=True, tag=41):
     """Release a lease and record the outcome of its work; a success marks its label as done."""
 
@@ -436,6 +445,15 @@ class ReleaseWithOutcome(ReplicatedStruct, frozen=True, tag=41):
     """The lock to release, or empty for all locks that were granted together under ``secret``."""
     secret: Secret
     ending: WorkOutcome
+
+
+class ReleaseWithFailure(ReleaseWithOutcome, frozen=True, tag=66, gc=False):
+    """Like :class:`ReleaseWithOutcome` or :class:`ReleaseUnstarted`, with a failure's text."""
+
+    feature_level: ClassVar[int] = 5
+
+    ending: ExplainedFailure
+    has_started: bool = True
 
 
 class ReleaseUnstarted(ReplicatedStruct, frozen=True, tag=63):
@@ -464,6 +482,14 @@ class SaveCheckpoint(ReplicatedStruct, frozen=True, tag=42):
     releases: bool = False
     ending: WorkOutcome | None = None
     """The outcome to record with the release."""
+
+
+class SaveCheckpointWithFailure(SaveCheckpoint, frozen=True, tag=67, gc=False):
+    """Like :class:`SaveCheckpoint`, but the release has a failure's text."""
+
+    feature_level: ClassVar[int] = 5
+
+    ending: ExplainedFailure | None = None
 
 
 class DeleteCheckpoint(ReplicatedStruct, frozen=True, tag=43):
@@ -504,6 +530,17 @@ class RegisterJob(ReplicatedStruct, frozen=True, tag=65):
     due: DueTime
 
 
+class PauseJob(ReplicatedStruct, frozen=True, tag=68):
+    """End the pause of the job of ``lock``, and begin a new one unless ``duration_ms`` is 0."""
+
+    feature_level: ClassVar[int] = 5
+
+    lock: LockName
+    duration_ms: Annotated[int, InclusiveBounds(0, limits.PAUSE_MS_MAX)]
+    by: Operator = ""
+    reason: Reason = ""
+
+
 UnkeyedCommand = (
     Acquire
     | Release
@@ -532,11 +569,14 @@ UnkeyedCommand = (
     | EndHoldOff
     | ReleaseWithOutcome
     | ReleaseUnstarted
+    | ReleaseWithFailure
     | SaveCheckpoint
+    | SaveCheckpointWithFailure
     | DeleteCheckpoint
     | ForgetRuns
     | RetireJob
     | RegisterJob
+    | PauseJob
     | CreateAccessToken
     | RotateAccessToken
     | RevokeAccessToken

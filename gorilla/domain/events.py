@@ -206,6 +206,15 @@ class ReleasedWithOutcome(ReleasedEvent, frozen=True, tag=41, gc=False):
     label: str = ""
 
 
+class ReleasedWithFailure(ReleasedWithOutcome, frozen=True, tag=61, gc=False):
+    """A release that said why its work failed. The text is for the history, not for watchers."""
+
+    failure: str = ""
+
+    def without_text(self) -> ReleasedWithOutcome:
+        return ReleasedWithOutcome(*msgspec.structs.astuple(self)[:-1])
+
+
 class CheckpointSaved(_LockEventBase, frozen=True, tag=42, gc=False):
     """A holder saved the checkpoint of its lock."""
 
@@ -243,6 +252,7 @@ LockEvent = (
     | AcquiredWithLabel
     | AcquiredJob
     | ReleasedWithOutcome
+    | ReleasedWithFailure
     | CheckpointSaved
     | CheckpointDeleted
     | LabelForgotten

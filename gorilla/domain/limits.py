@@ -172,7 +172,12 @@ REGULAR_STARTERS_MAX: Final = 8
 NEW_STARTERS_MAX: Final = 4
 """Maximum machines of a schedule that are not regular yet. They never displace regular ones."""
 
+FAILURE_TEXT_CHARS_MAX: Final = 1_024
 FAILURE_TEXTS_PER_LOCK_MAX: Final = 3
+
+LOCKS_WITH_FAILURE_TEXTS_MAX: Final = 5_000
+"""Maximum number of locks whose runs have failure texts; beyond that, the lock with the oldest
+latest text loses its texts."""
 
 PAUSES_PER_LOCK_MAX: Final = 8
 """Maximum number of pauses that a job remembers."""
@@ -274,6 +279,7 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True):
     checkpoints_bytes: int = CHECKPOINTS_BYTES_MAX
     labels_per_lock: int = LABELS_PER_LOCK_MAX
     labelled_locks: int = LABELLED_LOCKS_MAX
+    locks_with_failure_texts: int = LOCKS_WITH_FAILURE_TEXTS_MAX
     runs_kept_ms: int = RUNS_RETENTION_MS
 
 

@@ -355,6 +355,18 @@ class AttemptsExhausted(ReplicatedStruct, frozen=True, tag=82):
     """The last attempt, or None if the lock no longer retains all runs of that time."""
 
 
+class Paused(ReplicatedStruct, frozen=True, tag=83):
+    """The job is paused: the outcome of the pause itself, and the refusal of a start."""
+
+    lock: str
+    until_wall_ms: int
+    by: str
+    reason: str
+
+
+StartRefusal = Overdue | AttemptsExhausted | Paused
+"""Why a job's start is refused, even if it is already waiting."""
+
 UnreplayedOutcome = (
     Granted
     | Renewed
@@ -391,6 +403,7 @@ UnreplayedOutcome = (
     | AlreadyDone
     | Overdue
     | AttemptsExhausted
+    | Paused
 )
 
 
@@ -421,4 +434,4 @@ class WaiterNotification(msgspec.Struct, frozen=True, array_like=True, gc=False)
 class WaitRefused(WaiterNotification, frozen=True, gc=False):
     """The notification of a wait that ended with a refusal of the job's start."""
 
-    refusal: Overdue | AttemptsExhausted
+    refusal: StartRefusal

@@ -36,6 +36,7 @@ from gorilla.domain.commands import (
     LeaveQueue,
     LiftGap,
     OpenSession,
+    PauseJob,
     Policy,
     RecordMembers,
     RegisterJob,
@@ -62,6 +63,7 @@ from gorilla.domain.rules import (
     held_locks,
     hold_off,
     idempotency,
+    pauses,
     registration,
     results,
     sessions,
@@ -605,6 +607,8 @@ class LockTable(TableReader):
                 return results.forget_runs(state, command)
             case RegisterJob():
                 return registration.register_job(state, command)
+            case PauseJob():
+                return pauses.pause_job(state, command)
             case CreateAccessToken():
                 return administration.create_token(state, command)
             case RotateAccessToken():

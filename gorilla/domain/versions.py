@@ -84,8 +84,15 @@ KEPT_GROUP_SECRETS_LEVEL: Final = 5
 """From this level on, the extension of a group can leave all of its secrets unchanged."""
 
 START_TERMS_LEVEL: Final = 5
-"""From this level on, a schedule records starts that are far from its due times, a start can be
-overdue or out of attempts, and waiting due times run oldest first."""
+"""From this level on, a schedule records starts that are far from its due times and the
+machines that start it, a start can be overdue or out of attempts, and waiting due times run oldest
+first."""
+
+FAILURE_TEXTS_LEVEL: Final = 5
+"""From this level on, a release can say why its work failed."""
+
+JOB_PAUSES_LEVEL: Final = 5
+"""From this level on, a job can be paused."""
 
 FEATURE_LEVEL: Final = 5
 """The highest level that this software supports."""

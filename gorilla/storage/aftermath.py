@@ -12,7 +12,10 @@ from gorilla.service.history.records import HistoryState, Hold
 from gorilla.service.snapshots.archive import (
     CLOCK_SKEW_ALLOWANCE_MS,
     FORGET_RUNS_OPERATION,
+    PAUSE_JOB_OPERATION,
+    RESUME_JOB_OPERATION,
     RETIRE_JOB_OPERATION,
+    PauseChange,
     PostSnapshotHistory,
     RunRemoval,
     StoredSnapshot,
@@ -96,6 +99,13 @@ async def read_post_snapshot_history(
         (FORGET_RUNS_OPERATION, RETIRE_JOB_OPERATION),
         REPLAYED_JOB_RUNS_MAX,
     )
+    pauses = await _read_audited_actions(
+        connection,
+        cluster_ids,
+        snapshot.taken_ms,
+        (PAUSE_JOB_OPERATION, RESUME_JOB_OPERATION),
+        REPLAYED_JOB_RUNS_MAX,
+    )
     states = (
         await connection.execute(select(cursors).where(cursors.c.cluster_id.in_(cluster_ids)))
     ).all()
@@ -108,7 +118,7 @@ async def read_post_snapshot_history(
     records = (row_to_record(Hold, row, encoding) for row in reversed(runs))
     return PostSnapshotHistory(
         until_ms=max(datetime_to_ms(one.at) for one in states),
-        is_complete=not has_gap and max(len(runs), len(acts)) < REPLAYED_JOB_RUNS_MAX,
+        is_complete=not has_gap and max(len(runs), len(acts), len(pauses)) < REPLAYED_JOB_RUNS_MAX,
         runs=list({hold.fencing_token: hold for hold in records}.values()),
         run_removals=[
             RunRemoval(
@@ -119,12 +129,26 @@ async def read_post_snapshot_history(
             )
             for act in acts
         ],
+        pause_changes=[
+            PauseChange(
+                lock=unescape_for_encoding(act.target, encoding),
+                pauses=act.operation == PAUSE_JOB_OPERATION,
+                by=unescape_for_encoding(_name_actor(act.said_by, act.identity), encoding),
+                reason=unescape_for_encoding(act.reason, encoding),
+                at_ms=datetime_to_ms(act.first_at),
+            )
+            for act in pauses
+        ],
         hold_count=hold_count,
         longest_timeout_ms=longest_ms,
         now_ms=datetime_to_ms(
             (await connection.execute(select(func.clock_timestamp()))).scalar_one()
         ),
     )
+
+
+def _name_actor(by: str, identity: str) -> str:
+    return f"{by} ({identity})" if by and identity and by != identity else by or identity
 
 
 async def _may_have_pruned_history_since(

@@ -51,6 +51,7 @@ def _record_action(trail: AuditTrail, call: ApiCall, outcome: str) -> None:
         return
     target = next((given[name] for name in _TARGET_FIELDS if name in given), None)
     parts = "".join(f"[{name} {query[name]}] " for name in _SUBTARGET_PARAMETERS if name in query)
+    parts += f"[for {body['for']}] " if "for" in body else ""  # a restore repeats the pause
     trail.add(
         call.route.operation_id,
         target=decode_segment_if_valid(call.segments[0]) if call.segments else target,
@@ -69,7 +70,7 @@ def _extract_string_fields(call: ApiCall) -> tuple[dict[str, str], dict[str, str
     query: dict[str, str] = {}
     try:
         fields = msgspec.json.decode(call.content or b"{}")
-        body = {name: text for name, text in fields.items() if isinstance(text, str)}
+        body = {name: str(x) for name, x in fields.items() if isinstance(x, str) or name == "for"}
         query = {name: texts[0] for name, texts in parse_query(call.query_text).items()}
     except (ValueError, AttributeError, RecursionError, ProblemError):
         pass  # the request was already rejected as malformed

@@ -28,6 +28,7 @@ from gorilla.domain.events import (
     QueuedEvent,
     ReleaseAsked,
     ReleasedEvent,
+    ReleasedWithFailure,
     ReleasedWithOutcome,
     WaitEndReason,
 )
@@ -71,6 +72,7 @@ EVENT_TYPE_NAMES: Final[dict[type[msgspec.Struct], str]] = {
     AcquiredWithLabel: "acquired",
     AcquiredJob: "acquired",
     ReleasedWithOutcome: "released",
+    ReleasedWithFailure: "released",
     CheckpointSaved: "checkpoint_saved",
     CheckpointDeleted: "checkpoint_deleted",
     LabelForgotten: "label_forgotten",

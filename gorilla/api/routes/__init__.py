@@ -11,6 +11,7 @@ from gorilla.api.routes.events import EventRoutes
 from gorilla.api.routes.groups import GroupRoutes
 from gorilla.api.routes.history import HistoryRoutes
 from gorilla.api.routes.hold_off import HoldOffRoutes
+from gorilla.api.routes.job_pauses import JobPauseRoutes
 from gorilla.api.routes.job_registration import JobRegistrationRoutes
 from gorilla.api.routes.jobs import JobRoutes
 from gorilla.api.routes.locks import LockRoutes
@@ -38,6 +39,7 @@ def all_routes(
         ResultRoutes(deps),
         JobRoutes(deps),
         JobRegistrationRoutes(deps),
+        JobPauseRoutes(deps),
         SessionRoutes(deps),
         PolicyRoutes(deps),
         None if feed is None else EventRoutes(feed),

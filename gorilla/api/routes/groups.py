@@ -13,7 +13,12 @@ from gorilla.api.declaration import (
 )
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.presentation import group_body
-from gorilla.api.run_outcomes import RELEASE_PARAMETERS, WorkReport, parse_outcome_leniently
+from gorilla.api.run_outcomes import (
+    FAILURE_HEADER_PARAMETER,
+    RELEASE_PARAMETERS,
+    WorkReport,
+    parse_outcome_leniently,
+)
 from gorilla.domain.access import Right
 from gorilla.domain.outcomes import NotFound, ReleasedAll, RenewedAll
 from gorilla.service.access.rights import UNRESTRICTED_CALLER, Caller
@@ -88,6 +93,7 @@ class GroupRoutes(RouteGroup):
         "releaseGroup",
         _HOLDER_PERMISSION,
         query=RELEASE_PARAMETERS,
+        headers=(FAILURE_HEADER_PARAMETER,),
         strict_query=False,
         problems=(Code.LOCK_NOT_FOUND, *WRITE_PROBLEMS),
     )

@@ -51,7 +51,12 @@ from gorilla.api.presentation import (
 )
 from gorilla.api.problems import refusal_problem, token_refusal_problem
 from gorilla.api.routes.groups import GROUP_LINKS
-from gorilla.api.run_outcomes import RELEASE_PARAMETERS, WorkReport, parse_outcome_leniently
+from gorilla.api.run_outcomes import (
+    FAILURE_HEADER_PARAMETER,
+    RELEASE_PARAMETERS,
+    WorkReport,
+    parse_outcome_leniently,
+)
 from gorilla.domain import holders
 from gorilla.domain.access import Right
 from gorilla.domain.commands import SHARED
@@ -114,6 +119,7 @@ _ACQUIRE_PROBLEMS: Final = (
     Code.WAIT_REPLACED,
     Code.ALREADY_DONE,
     Code.OVERDUE,
+    Code.JOB_PAUSED,
     Code.ATTEMPTS_EXHAUSTED,
     Code.COOLING_DOWN,
     Code.POLICY_REFUSED,
@@ -341,6 +347,7 @@ class LockRoutes(RouteGroup):
         "releaseLock",
         _HOLDER_PERMISSION,
         query=RELEASE_PARAMETERS,
+        headers=(FAILURE_HEADER_PARAMETER,),
         strict_query=False,
         in_batch=True,
         problems=(Code.LOCK_NOT_FOUND, *WRITE_PROBLEMS),

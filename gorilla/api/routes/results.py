@@ -30,7 +30,7 @@ from gorilla.api.parameters import (
 )
 from gorilla.api.presentation import checkpoint_body, run_body
 from gorilla.api.problems import token_refusal_problem
-from gorilla.api.run_outcomes import OUTCOME_PARAMETERS, parse_outcome
+from gorilla.api.run_outcomes import FAILURE_HEADER_PARAMETER, OUTCOME_PARAMETERS, parse_outcome
 from gorilla.domain.access import Right
 from gorilla.domain.commands import DeleteCheckpoint, ForgetRuns, SaveCheckpoint, WorkOutcome
 from gorilla.domain.outcomes import CheckpointStored, Done, HoldMismatch, NotFound
@@ -81,6 +81,7 @@ class ResultRoutes(RouteGroup):
         # Unlike an extension, a save is not needed to keep a hold alive, so it is rate-limited.
         RequiredPermission(Right.LOCK, PermissionScope.LOCK, in_grace=True),
         query=OUTCOME_PARAMETERS,
+        headers=(FAILURE_HEADER_PARAMETER,),
         body=SaveCheckpointBody,
         example={"checkpoint": {"lastId": 4711}, "sequence": 1},
         in_batch=True,

@@ -53,7 +53,7 @@ from gorilla.domain.outcomes import (
     WaitAlreadyEnded,
     WaiterNotification,
 )
-from gorilla.domain.rules import results, schedules
+from gorilla.domain.rules import pauses, results, schedules
 from gorilla.domain.rules.held_locks import (
     extend_lease,
     extend_to_session,
@@ -151,6 +151,7 @@ def _apply_acquire_command(
                 schedules.record_start(state, command, request)
     outcome = (
         policy_refusal(state, request)
+        or (request.once_for and pauses.pause_refusal(state, request))
         or (request.once_for and results.already_done_refusal(state, request))
         or _regrant_own_leases(state, request)
         or (request.once_for and schedules.start_refusal(state, request))

@@ -3,12 +3,14 @@
 from itertools import filterfalse
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from gorilla.domain.commands import (
     DeleteCheckpoint,
+    ExplainedFailure,
     ForgetRuns,
     ReleaseUnstarted,
+    ReleaseWithFailure,
     ReleaseWithOutcome,
     RetireJob,
     SaveCheckpoint,
@@ -18,6 +20,7 @@ from gorilla.domain.events import (
     CheckpointDeleted,
     CheckpointSaved,
     LabelForgotten,
+    ReleasedWithFailure,
     ReleasedWithOutcome,
     WaitEndReason,
 )
@@ -134,9 +137,13 @@ def finish_run(
         leases = state.group_leases(command.secret)
     if not leases:
         return NotFound()
-    has_started = isinstance(command, ReleaseWithOutcome)
+    has_started, ending = isinstance(command, ReleaseWithOutcome), command.ending
+    if isinstance(command, ReleaseWithFailure):
+        has_started = command.has_started
     for lease in leases:
-        _release_with_outcome(state, lease, command.ending, has_started=has_started)
+        _release_with_outcome(state, lease, ending, has_started=has_started)
+        # A group's other locks may be shared with other jobs, and so be read by other teams.
+        ending = ending.without_text() if isinstance(ending, ExplainedFailure) else ending
     tokens = tuple(lease.fencing_token for lease in leases)
     return Released(*tokens) if command.lock else ReleasedAll(tokens)
 
@@ -150,16 +157,16 @@ def _release_with_outcome(
         state.record_lease_end(lease, expired=False)
         return
     end = RunEndStatus.SUCCEEDED if ending.succeeded else RunEndStatus.FAILED
+    text = ending.text if isinstance(ending, ExplainedFailure) and not ending.succeeded else ""
     label = state.record_run_end(
-        lease, end, ending.exit_code, ending.signal, has_started=has_started
+        lease, end, ending.exit_code, ending.signal, has_started=has_started, failure=text
     )
     fields = (*state.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
     held_ms = state.now_ms - lease.granted_ms
-    state.record(
-        ReleasedWithOutcome(
-            *fields, held_ms, 0, ending.succeeded, ending.exit_code, ending.signal, label
-        )
+    event = ReleasedWithOutcome(
+        *fields, held_ms, 0, ending.succeeded, ending.exit_code, ending.signal, label
     )
+    state.record(ReleasedWithFailure(*astuple(event), text) if text else event)
     if not ending.succeeded:
         gaps.waive_gap_after_failure(state, lease)
     elif label:
@@ -241,7 +248,7 @@ def schedule_settings(state: WorkingState, lock: str, request: Waiter) -> tuple[
 
 def forget_runs(state: WorkingState, command: ForgetRuns) -> UnreplayedOutcome:
     """Delete recorded runs, or retire a job or one schedule; a current hold retains its label."""
-    gone = remove_runs(state.results, command)
+    gone = remove_runs(state.results, command, state.wall_ms)
     if not gone:
         return NotFound()
     fields = state.next_event_fields(command.lock, gone[-1].holder)
@@ -249,7 +256,9 @@ def forget_runs(state: WorkingState, command: ForgetRuns) -> UnreplayedOutcome:
     return Done()
 
 
-def remove_runs(results: WorkResultStore, command: ForgetRuns) -> list[FinishedRun | Schedule]:
+def remove_runs(
+    results: WorkResultStore, command: ForgetRuns, wall_ms: int
+) -> list[FinishedRun | Schedule]:
     """Remove the runs and schedules that ``command`` names, and return them."""
     lock = command.lock
     runs = results.runs.items.get(lock)
@@ -279,9 +288,9 @@ def remove_runs(results: WorkResultStore, command: ForgetRuns) -> list[FinishedR
             replace(one, first_due_wall_ms=one.last_due_wall_ms, dropped_due_wall_ms=0)
             for one in rest.schedules
         )
-        rest = replace(rest, schedules=tuple(restarted))
+        rest = replace(rest, schedules=tuple(restarted), pauses=() if retires else rest.pauses)
     is_needed = rest.done or rest.last or rest.undone or rest.schedules or results.label_of(lock)
-    results.set_runs(lock, rest if is_needed else None)
+    results.set_runs(lock, rest if is_needed or rest.find_pause(wall_ms) else None)
     return gone
 
 

@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from gorilla.domain import limits
 from gorilla.domain.commands import AcquireV4, AcquireV5, DueTime, StartTerms
-from gorilla.domain.outcomes import AttemptsExhausted, Overdue
-from gorilla.domain.rules import results
-from gorilla.domain.state.results import RunHistory, Schedule
+from gorilla.domain.holders import machine_of
+from gorilla.domain.outcomes import AttemptsExhausted, Overdue, StartRefusal
+from gorilla.domain.rules import pauses, results
+from gorilla.domain.state.results import RunHistory, Schedule, Starter
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import START_TERMS_LEVEL
@@ -56,6 +57,9 @@ def record_start(state: WorkingState, command: AcquireV4, request: Waiter) -> No
     if due is not None:
         schedules = schedules_after_start(runs, due, request.holder)
         terms = _terms_of(command)
+        if state.cluster_version >= START_TERMS_LEVEL:
+            machine = machine_of(request.holder)
+            schedules = tuple(_with_starter(x, due, machine, state.wall_ms) for x in schedules)
         runs = replace(runs, schedules=tuple(_with_terms(one, due, terms) for one in schedules))
     state.results.set_runs(runs.lock, results.with_recorded_period(runs, request.period_s))
 
@@ -81,6 +85,7 @@ def schedules_after_start(runs: RunHistory, due: DueTime, holder: str) -> tuple[
             off_starts_wall_ms=known.off_starts_wall_ms,
             attempts=known.attempts,
             dropped_due_wall_ms=known.dropped_due_wall_ms,
+            starters=known.starters,
         )
     others.sort(key=lambda one: one.last_start_wall_ms)
     return (*others, started)[-limits.SCHEDULES_PER_LOCK_MAX :]
@@ -97,7 +102,33 @@ def _without_future_times(schedule: Schedule, due: DueTime, wall_ms: int) -> Sch
     if schedule.dropped_due_wall_ms > latest_ms:
         schedule = replace(schedule, dropped_due_wall_ms=due.previous_wall_ms)
     off_starts = tuple(one for one in schedule.off_starts_wall_ms if one <= latest_ms)
-    return replace(schedule, off_starts_wall_ms=off_starts)
+    starters = tuple(one for one in schedule.starters if one.last_due_wall_ms <= latest_ms)
+    return replace(schedule, off_starts_wall_ms=off_starts, starters=starters)
+
+
+def _with_starter(schedule: Schedule, due: DueTime, machine: str, wall_ms: int) -> Schedule:
+    """Record that ``machine`` has started the latest due time; see :class:`Starter`."""
+    if schedule.expression != due.expression or due.wall_ms < schedule.last_due_wall_ms:
+        return schedule
+    known = {
+        one.machine: one
+        for one in schedule.starters
+        if one.is_regular or one.last_due_wall_ms >= due.previous_wall_ms
+    }
+    own = known.pop(machine, None)
+    if own is None:
+        own = Starter(machine, due.wall_ms)
+    elif own.last_due_wall_ms >= due.wall_ms:
+        return schedule
+    elif own.last_due_wall_ms < due.previous_wall_ms:
+        own = Starter(machine, due.wall_ms, own.streak, own.last_due_wall_ms, wall_ms)
+    else:
+        own = replace(own, last_due_wall_ms=due.wall_ms, streak=own.streak + (not own.is_regular))
+    starters = sorted((*known.values(), own), key=lambda one: one.last_due_wall_ms)
+    # A new machine keeps its place until it has skipped a due time, or none could become regular.
+    new = [one for one in starters if not one.is_regular][: limits.NEW_STARTERS_MAX]
+    regular = [one for one in starters if one.is_regular][-limits.REGULAR_STARTERS_MAX :]
+    return replace(schedule, starters=tuple(one for one in starters if one in (*new, *regular)))
 
 
 def _with_terms(schedule: Schedule, due: DueTime, terms: StartTerms) -> Schedule:
@@ -119,8 +150,10 @@ def _with_terms(schedule: Schedule, due: DueTime, terms: StartTerms) -> Schedule
 # Refusing starts
 
 
-def start_refusal(state: WorkingState, request: Waiter) -> AttemptsExhausted | Overdue | None:
-    """Refuse a request whose due time has no attempt left, or is followed by the next."""
+def start_refusal(state: WorkingState, request: Waiter) -> StartRefusal | None:
+    """Refuse a request whose job is paused, or whose due time has no attempt left or is over."""
+    if (paused := pauses.pause_refusal(state, request)) is not None:
+        return paused
     lock, label = request.locks[0], request.once_for
     # While the last attempt runs, standbys wait: the attempt may still succeed.
     is_running = state.results.label_of(lock) == label

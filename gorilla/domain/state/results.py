@@ -11,7 +11,13 @@ from typing import Generic, TypeVar
 from msgspec.structs import replace
 
 from gorilla.domain.labels import parse_label_expression
-from gorilla.domain.limits import REGULAR_STARTER_STREAK, UNSUCCESSFUL_RUNS_MAX, Bounds
+from gorilla.domain.limits import (
+    FAILURE_TEXTS_PER_LOCK_MAX,
+    NEVER_MS,
+    REGULAR_STARTER_STREAK,
+    UNSUCCESSFUL_RUNS_MAX,
+    Bounds,
+)
 from gorilla.domain.outcomes import FinishedRun, RunEndStatus
 from gorilla.domain.state.leases import SortedNames
 from gorilla.domain.state.timers import Timers
@@ -276,6 +282,10 @@ class WorkResultStore:
         self.work = {one.lock: one for one in work}
         self.failed = SortedNames([one.lock for one in runs if _last_failure(one)])
         self.unused = Timers((one.lock, one.until_ms) for one in runs)
+        self._latest_texts = Timers(
+            (one.lock, tokens[-1]) for one in runs if (tokens := _tokens_of_failure_texts(one))
+        )
+        """The locks with failure texts, in the order of their latest text's fencing token."""
 
     def set_checkpoint(self, lock: str, checkpoint: Checkpoint | None) -> Checkpoint | None:
         """Set the checkpoint of ``lock``, or remove it (None); return the previous one."""
@@ -331,6 +341,21 @@ class WorkResultStore:
             runs = _with_dropped_run_noted(runs, dropped, run.wall_ms)
         hides_failure = run.end is RunEndStatus.UNKNOWN and _last_failure(runs) is not None
         self.set_runs(lock, runs if hides_failure else replace(runs, last=run))
+        if run.failure:
+            self._drop_failure_texts(lock, FAILURE_TEXTS_PER_LOCK_MAX)
+            if len(self._latest_texts.due_ms) > self._bounds.locks_with_failure_texts:
+                self._drop_failure_texts(self._latest_texts.pop_due(NEVER_MS) or lock, 0)
+
+    def _drop_failure_texts(self, lock: str, count_max: int) -> None:
+        """Drop all but the latest ``count_max`` failure texts of ``lock``."""
+        runs = self.runs.items[lock]
+        dropped = _tokens_of_failure_texts(runs)[::-1][count_max:]
+
+        def strip(run: JobRun) -> JobRun:
+            return replace(run, failure="") if run.fencing_token in dropped else run
+
+        last = runs.last and strip(runs.last)
+        self.set_runs(lock, replace(runs, undone=tuple(map(strip, runs.undone)), last=last))
 
     def set_runs(self, lock: str, runs: RunHistory | None) -> None:
         """Set the runs of ``lock``, or remove them (None)."""
@@ -339,6 +364,10 @@ class WorkResultStore:
                 self._count_job(record.holder, delta)
         if self.failed_run(lock) is not None:
             self.failed.remove(lock)
+        if runs is not None and (tokens := _tokens_of_failure_texts(runs)):
+            self._latest_texts.set(lock, tokens[-1])
+        else:
+            self._latest_texts.discard(lock)
         if runs is None:
             self.runs.drop(lock)
             self.unused.discard(lock)
@@ -382,6 +411,11 @@ def _with_dropped_run_noted(runs: RunHistory, dropped: JobRun, wall_ms: int) -> 
         return runs
     noted = replace(schedule, dropped_due_wall_ms=dropped.due_wall_ms)
     return replace(runs, schedules=tuple(noted if x is schedule else x for x in runs.schedules))
+
+
+def _tokens_of_failure_texts(runs: RunHistory) -> list[int]:
+    """Return the fencing tokens of the runs that have a failure text, oldest first."""
+    return sorted({run.fencing_token for run in (*runs.undone, runs.last) if run and run.failure})
 
 
 def _last_failure(runs: RunHistory | None) -> JobRun | None:

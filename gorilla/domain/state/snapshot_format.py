@@ -20,7 +20,8 @@ Access tokens have no such shape: a state that has any is written in format vers
 releases without tokens reject immediately, naming the remedy. Likewise, every state of cluster
 version 3 is written in format version 3, the first with the sections and fields of level 3. Format
 version 4, for cluster version 4, adds fields to waiters, checkpoints, runs and work. Format version
-5 adds a slot and a number to idempotency keys, and fields to waiters, runs and schedules.
+5 adds a slot and a number to idempotency keys, and fields to waiters, runs and schedules, and the
+pauses of jobs.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator

@@ -28,13 +28,12 @@ from gorilla.domain.holders import HOLDER_PART_SEPARATOR, identity_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import (
-    AttemptsExhausted,
     InRestoreHoldOff,
     Lease,
     LimitReached,
-    Overdue,
     RunEndStatus,
     Session,
+    StartRefusal,
     TimedOut,
     WaiterNotification,
     WaitRefused,
@@ -285,6 +284,7 @@ class WorkingState:
         signal: str = "",
         *,
         has_started: bool = True,
+        failure: str = "",
     ) -> str:
         """Record the outcome of a lease's run if it has a run-once label, and return that label."""
         work = self.results.work.pop(lease.lock, None)
@@ -293,7 +293,9 @@ class WorkingState:
         has_jobs = self.cluster_version >= JOBS_LEVEL
         fields = (work.label, lease.holder, lease.fencing_token, self.wall_ms, end)
         held_ms = self.now_ms - lease.granted_ms if has_jobs else None
-        run = JobRun(*fields, exit_code, signal, held_ms, work.period_s, work.due_wall_ms)
+        run = JobRun(
+            *fields, exit_code, signal, held_ms, work.period_s, work.due_wall_ms, failure=failure
+        )
         version = self.cluster_version
         self.results.add_run(
             lease.lock, run, self.now_ms, cluster_version=version, has_started=has_started
@@ -378,7 +380,7 @@ class WorkingState:
                     self._adjust_contended_count(lease, -1)
 
     def end_wait(
-        self, waiter: Waiter, why: WaitEndReason, refusal: Overdue | AttemptsExhausted | None = None
+        self, waiter: Waiter, why: WaitEndReason, refusal: StartRefusal | None = None
     ) -> None:
         """End a wait without a grant, and notify the waiter's node; ``refusal`` is its outcome."""
         self.dequeue(waiter)
@@ -412,10 +414,12 @@ class WorkingState:
         self._leaves_left -= len(waiter.locks)
         return self._leaves_left >= 0
 
-    def end_or_defer_wait(self, waiter: Waiter, why: WaitEndReason) -> None:
+    def end_or_defer_wait(
+        self, waiter: Waiter, why: WaitEndReason, refusal: StartRefusal | None = None
+    ) -> None:
         """End a wait now if the entry's removal limit allows, or else defer it to a later entry."""
         if self.reserve_wait_removal(waiter):
-            self.end_wait(waiter, why)
+            self.end_wait(waiter, why, refusal)
         else:
             self.replace_waiter(replace(waiter, until_ms=self.now_ms, claim_by_ms=0, turn_at=""))
 

@@ -28,6 +28,7 @@ from gorilla.domain.events import (
     QueuedEvent,
     ReleaseAsked,
     ReleasedEvent,
+    ReleasedWithFailure,
     ReleasedWithOutcome,
     WaitEndReason,
 )
@@ -93,6 +94,7 @@ class Hold(msgspec.Struct, kw_only=True, omit_defaults=True):
     missed, this is the latest possible time."""
     ended_by: EndedBy | None = None
     end_reason: str | None = None
+    """Why the release was forced, how the session ended, or for a released hold its ``failure``."""
     forced_by: str | None = None
     held_ms: int | None = None
     """The duration of the hold, in cluster time."""
@@ -115,6 +117,11 @@ class Hold(msgspec.Struct, kw_only=True, omit_defaults=True):
     ``grace_ms`` describe the same schedule."""
     time_zone: str | None = None
     grace_ms: int | None = None
+
+    @property
+    def failure(self) -> str:
+        """Why the work failed, as the holder reported it; empty if it did not."""
+        return (self.end_reason or "") if self.ended_by is EndedBy.RELEASED else ""
 
     def sort_key(self) -> tuple[int, int]:
         """Return the hold's sort key in the history; newer holds have larger keys."""
@@ -462,10 +469,12 @@ def _apply_end(hold: Hold, event: _HoldEndEvent) -> None:
     # Two leaders' wall clocks may differ, but a hold must not end before it began.
     hold.ended_ms = max(event.wall_ms, hold.granted_ms)
     hold.held_ms = event.held_ms
-    if type(event) is ReleasedWithOutcome:
+    if isinstance(event, ReleasedWithOutcome):
         hold.outcome = "succeeded" if event.succeeded else "failed"
         hold.exit_code, hold.signal = event.exit_code, _replace_nulls(event.signal) or None
         hold.once_for = _replace_nulls(event.label) or None
+        if isinstance(event, ReleasedWithFailure):
+            hold.end_reason = _replace_nulls(event.failure)
     match event:
         case ReleasedEvent() if not event.session:
             hold.ended_by = EndedBy.RELEASED

@@ -8,7 +8,12 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
 
-from gorilla.domain.events import Expired, ForceReleasedEvent, ReleasedWithOutcome
+from gorilla.domain.events import (
+    Expired,
+    ForceReleasedEvent,
+    ReleasedWithFailure,
+    ReleasedWithOutcome,
+)
 from gorilla.service.locks.prefixes import top_level_prefix
 from gorilla.service.ports import EventSource
 
@@ -22,6 +27,7 @@ EVENT_LISTS_MAX: Final = 64
 """Maximum number of (kind, prefix) lists; the least recently updated list is dropped."""
 
 _ABNORMAL_END_TYPES: Final = (ForceReleasedEvent, Expired, ReleasedWithOutcome)
+_COLLECTED_TYPES: Final = (*_ABNORMAL_END_TYPES, ReleasedWithFailure)
 
 
 class RecentAbnormalEnds:
@@ -42,7 +48,8 @@ class RecentAbnormalEnds:
             self._since_wall_ms = events[0].wall_ms
         self._number = events[-1].number
         kept = self._events_by_key
-        for event in [event for event in events if type(event) in _ABNORMAL_END_TYPES]:
+        for found in [event for event in events if type(event) in _COLLECTED_TYPES]:
+            event = found.without_text() if type(found) is ReleasedWithFailure else found
             assert isinstance(event, AbnormalEnd)
             if isinstance(event, ReleasedWithOutcome) and event.succeeded:
                 continue

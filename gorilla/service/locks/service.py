@@ -20,14 +20,17 @@ from gorilla.domain.commands import (
     AcquireV4,
     AcquireV5,
     DueTime,
+    ExplainedFailure,
     Release,
     ReleaseAfterFailure,
     ReleaseAll,
     ReleaseUnstarted,
+    ReleaseWithFailure,
     ReleaseWithOutcome,
     Renew,
     RenewAll,
     SaveCheckpoint,
+    SaveCheckpointWithFailure,
     StartTerms,
     WorkOutcome,
     is_for_group,
@@ -43,6 +46,7 @@ from gorilla.domain.outcomes import (
 from gorilla.domain.restore import reuse_delay_ms
 from gorilla.domain.versions import (
     ANY_LOCK_LEVEL,
+    FAILURE_TEXTS_LEVEL,
     GAP_LIFT_AND_FORCE_ONE_LEVEL,
     JOBS_LEVEL,
     KEPT_GROUP_SECRETS_LEVEL,
@@ -386,6 +390,13 @@ class LockService(LockReader):
         """
         if not has_secret_length(secret):
             return NotFound()
+        reported = ending.ending if isinstance(ending, UnstartedWork) else ending
+        if isinstance(reported, ExplainedFailure):
+            if self.replica.table.cluster_version < FAILURE_TEXTS_LEVEL:
+                return await self.finish(lock, secret, reported.without_text(), key=key)
+            lock = lock and stored_name_for_secret(self.replica.table, lock, secret)
+            command = ReleaseWithFailure(lock, secret, reported, has_started=reported is ending)
+            return await self._commands.submit(command, key)
         if isinstance(ending, UnstartedWork):
             return await self._release_unstarted(lock, secret, ending.ending, key)
         # A node that lags behind must not drop a success: the work would be done again.
@@ -418,6 +429,11 @@ class LockService(LockReader):
         if not has_secret_length(command.secret):
             return NotFound()
         lock = stored_name_for_secret(self.replica.table, command.lock, command.secret)
+        if isinstance(command.ending, ExplainedFailure):
+            if self.replica.table.cluster_version >= FAILURE_TEXTS_LEVEL:
+                command = SaveCheckpointWithFailure(*msgspec.structs.astuple(command))
+            else:
+                command = replace(command, ending=command.ending.without_text())
         return await self._commands.submit(replace(command, lock=lock), key)
 
     async def renew(

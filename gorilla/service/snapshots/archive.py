@@ -29,6 +29,9 @@ FORGET_RUNS_OPERATION: Final = "forgetRuns"
 RETIRE_JOB_OPERATION: Final = "retireJob"
 """The audit trail's operation id for retiring a job."""
 
+PAUSE_JOB_OPERATION: Final = "pauseJob"
+RESUME_JOB_OPERATION: Final = "resumeJob"
+
 CLOCK_SKEW_ALLOWANCE_MS: Final = 10 * 60 * 1000
 """Clock skew between nodes that is tolerated when searching for records made after a snapshot."""
 
@@ -134,6 +137,17 @@ class RunRemoval(msgspec.Struct, frozen=True, kw_only=True):
     at_ms: int
 
 
+class PauseChange(msgspec.Struct, frozen=True, kw_only=True):
+    """An audited pause or resume of a job, which took effect or may have."""
+
+    lock: str
+    pauses: bool
+    by: str
+    reason: str
+    """The audit record's reason; that of a pause begins with its duration."""
+    at_ms: int
+
+
 class PostSnapshotHistory(msgspec.Struct, frozen=True, kw_only=True):
     """What the history recorded after a snapshot was taken. Times are wall times."""
 
@@ -147,6 +161,8 @@ class PostSnapshotHistory(msgspec.Struct, frozen=True, kw_only=True):
     grant order."""
     run_removals: Sequence[RunRemoval]
     """Removals of runs since ``CLOCK_SKEW_ALLOWANCE_MS`` before the snapshot, oldest first."""
+    pause_changes: Sequence[PauseChange] = ()
+    """Pauses and resumes since the snapshot, oldest first."""
     hold_count: int
     longest_timeout_ms: int
     """The longest timeout among the latest ``hold_count`` holds, even those before the snapshot."""

@@ -7,22 +7,35 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.domain.commands import DueTime, ForgetRuns, RetireJob
+from gorilla.domain.commands import DueTime, ForgetRuns, PauseJob, RetireJob
 from gorilla.domain.holders import make_holder
 from gorilla.domain.labels import parse_label_expression
+from gorilla.domain.limits import OWNER_CHARS_MAX
 from gorilla.domain.outcomes import RunEndStatus
+from gorilla.domain.rules.pauses import with_pause
 from gorilla.domain.rules.results import remove_runs, with_recorded_period
 from gorilla.domain.rules.schedules import schedules_after_start
-from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress
+from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule
 from gorilla.domain.table import LockTable
-from gorilla.domain.versions import JOBS_LEVEL, WORK_RESULTS_LEVEL
+from gorilla.domain.versions import (
+    FAILURE_TEXTS_LEVEL,
+    JOB_PAUSES_LEVEL,
+    JOBS_LEVEL,
+    WORK_RESULTS_LEVEL,
+)
 from gorilla.service.history.records import SESSION_EXPIRED_REASON, EndedBy, Hold
 from gorilla.service.jobs.calendar import canonical_expression
-from gorilla.service.snapshots.archive import LISTED_ITEMS_MAX, PostSnapshotHistory, RunRemoval
+from gorilla.service.snapshots.archive import (
+    LISTED_ITEMS_MAX,
+    PauseChange,
+    PostSnapshotHistory,
+    RunRemoval,
+)
 from gorilla.text.quantities import format_count
 from gorilla.wire.names import to_nfc, unicode_spellings
 
 _SCHEDULE_IN_REASON_PATTERN: Final = re.compile(r"\[schedule (.*?)\]")
+_DURATION_IN_REASON_PATTERN: Final = re.compile(r"\[for (\d[\d.eE+-]*)\] ?(.*)")
 
 LockLabel = tuple[str, str]
 """A lock's name and one of its run labels."""
@@ -63,6 +76,7 @@ class _RunReplay:
         self._unknown: list[LockLabel] = []
         self._left_out: list[LockLabel] = []
         self._forgotten: set[LockLabel] = set()
+        self._paused: set[LockLabel] = set()
 
     def steps(self, later_history: PostSnapshotHistory) -> Iterator[tuple[int, Callable[[], None]]]:
         """Yield the replay steps for run starts, run ends and removals, each with its wall time."""
@@ -74,6 +88,8 @@ class _RunReplay:
                 yield hold.ended_ms or hold.granted_ms, partial(self._replay_end, hold)
         for removal in later_history.run_removals:
             yield removal.at_ms, partial(self._replay_removal, removal)
+        for change in later_history.pause_changes:
+            yield change.at_ms, partial(self._replay_pause, change)
 
     def _can_record_runs(self, lock: str) -> bool:
         known = self._results.runs.items
@@ -89,6 +105,8 @@ class _RunReplay:
             due = DueTime(
                 expression, hold.time_zone, hold.grace_ms or 0, hold.granted_ms, hold.due_ms, 0
             )
+            known = tuple(_with_starters_assumed(one, due) for one in runs.schedules)
+            runs = replace(runs, schedules=known)
             runs = replace(runs, schedules=schedules_after_start(runs, due, _holder_name(hold)))
         self._results.set_runs(runs.lock, with_recorded_period(runs, hold.period_s or 0))
 
@@ -114,24 +132,36 @@ class _RunReplay:
             )
         # The history does not say whether the work began, so every run counts as an attempt.
         table = self._table
+        run = replace(
+            run, failure=hold.failure if table.cluster_version >= FAILURE_TEXTS_LEVEL else ""
+        )
         self._results.add_run(lock, run, table.now_ms, cluster_version=table.cluster_version)
 
-    def _replay_removal(self, removal: RunRemoval) -> None:
+    def _find_runs(self, lock: str) -> RunHistory | None:
         known = self._results.runs.items
-        runs = next(
-            (
-                known[one]
-                for one in (removal.lock, *unicode_spellings(removal.lock))
-                if one in known
-            ),
-            None,
-        )
+        return next((known[one] for one in (lock, *unicode_spellings(lock)) if one in known), None)
+
+    def _replay_pause(self, change: PauseChange) -> None:
+        self._paused.add((change.lock, ""))
+        runs = self._find_runs(change.lock)
+        if runs is None or self._table.cluster_version < JOB_PAUSES_LEVEL:
+            return
+        command = PauseJob(runs.lock, 0)
+        if change.pauses and (found := _DURATION_IN_REASON_PATTERN.match(change.reason)):
+            by = change.by[:OWNER_CHARS_MAX]
+            command = PauseJob(runs.lock, round(float(found[1]) * 1_000), by, found[2])
+        self._results.set_runs(runs.lock, with_pause(runs, command, change.at_ms))
+
+    def _replay_removal(self, removal: RunRemoval) -> None:
+        runs = self._find_runs(removal.lock)
         # Clocks differ, so the snapshot may or may not already reflect an earlier operation.
         is_later = removal.at_ms >= self._taken_ms
         is_repeated = False
         if runs is not None and (is_later or _last_use_ms(runs) <= removal.at_ms):
             command = _make_removal_command(removal, runs)
-            is_repeated = command is not None and bool(remove_runs(self._results, command))
+            is_repeated = command is not None and bool(
+                remove_runs(self._results, command, removal.at_ms)
+            )
         if is_later or is_repeated:
             self._forgotten.add((removal.lock, ""))
 
@@ -161,6 +191,10 @@ class _RunReplay:
                 "Labels were forgotten or jobs retired since, and the restore repeats that. Check "
                 "these locks with gorilla job show: {}.",
             ),
+            (
+                self._paused,
+                "Jobs were paused or resumed since. Check them with gorilla job show: {}.",
+            ),
         )
         paragraphs = [text.format(_format_labels(labels)) for labels, text in groups if labels]
         if has_history and not self._succeeded and not self._left_out:
@@ -170,6 +204,21 @@ class _RunReplay:
 
 def _holder_name(hold: Hold) -> str:
     return make_holder(hold.owner, hold.identity or "")
+
+
+def _with_starters_assumed(schedule: Schedule, due: DueTime) -> Schedule:
+    """Assume that the machines of the latest due time started ``due`` too.
+
+    The history has only the start that got the lock, so all other machines would look lost.
+    """
+    latest_ms = schedule.last_due_wall_ms
+    if schedule.expression != due.expression or due.wall_ms <= latest_ms:
+        return schedule
+    starters = (
+        replace(one, last_due_wall_ms=due.wall_ms) if one.last_due_wall_ms >= latest_ms else one
+        for one in schedule.starters
+    )
+    return replace(schedule, starters=tuple(starters))
 
 
 def _classify_run_end(hold: Hold) -> RunEndStatus:

@@ -1,4 +1,4 @@
-"""A job's limit of attempts, with a client or a node of release 0.4.0."""
+"""A job's limit of attempts and its pause, with a client or a node of release 0.4.0."""
 
 import asyncio
 import shlex
@@ -49,6 +49,16 @@ def check_released_standby(old: Path, url: str, sent: Path) -> None:
     assert sent.exists()
 
 
+def check_released_start_of_paused_job(old: Path, url: str, sent: Path) -> None:
+    sent.unlink()
+    call(url, "PUT", "/api/v1/jobs/mail/pause", {"for": 600, "reason": "migration"})
+    line = ("run", "mail", *STARTED, "--conflict-exit-code", "0", "--", "touch", str(sent))
+    with start_gorilla(old, url, *line) as start:
+        message = start.stderr.read()
+    assert (start.returncode, sent.exists()) == (ExitCode.REFUSED, False), message
+    assert "migration" in message
+
+
 @pytest.fixture
 def nodes(tmp_path):
     made = Nodes(tmp_path, 1)
@@ -56,7 +66,7 @@ def nodes(tmp_path):
     made.close()
 
 
-async def test_a_released_standby_fails_after_the_last_attempt_until_the_label_is_forgotten(
+async def test_a_released_standby_fails_after_the_last_attempt_and_while_its_job_is_paused(
     nodes, tmp_path, tmp_path_factory
 ):
     old = released_build("0.4.0", tmp_path_factory)
@@ -64,6 +74,9 @@ async def test_a_released_standby_fails_after_the_last_attempt_until_the_label_i
     await nodes.until_ready()
 
     await asyncio.to_thread(check_released_standby, old, nodes.url("n1"), tmp_path / "sent")
+    await asyncio.to_thread(
+        check_released_start_of_paused_job, old, nodes.url("n1"), tmp_path / "sent"
+    )
 
 
 @pytest.mark.long

@@ -28,6 +28,7 @@ PATHS = {
     "/api/v1/runs/{resource}": {"get", "delete"},
     "/api/v1/jobs": {"get"},
     "/api/v1/jobs/{resource}": {"put", "get", "delete"},
+    "/api/v1/jobs/{resource}/pause": {"put", "delete"},
     "/api/v1/any-lock": {"post"},
     "/api/v1/overview": {"get"},
     "/api/v1/prefixes": {"get"},

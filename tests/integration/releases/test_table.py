@@ -94,3 +94,4 @@ def test_table_reloaded_from_a_snapshot_stays_identical_to_the_original():
                 assert all(anew.cooling_until_ms(x) == table.cooling_until_ms(x) for x in SLOTS)
 
     assert {"aside", "former", "overdue", "SetPolicyV3", "AcquireV4", "Overdue"} <= set(+seen)
+    assert {"Paused", "ReleasedWithFailure", "SaveCheckpointWithFailure"} <= set(+seen)

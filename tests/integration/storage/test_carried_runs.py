@@ -1,14 +1,17 @@
 """A restore carries over the runs that the history in PostgreSQL has beyond the snapshot."""
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 
+from gorilla.api.routes.history import _hold_body
+from gorilla.api.routes.job_pauses import JobPauseRoutes
 from gorilla.api.routes.jobs import JobRoutes
 from gorilla.api.routes.results import ResultRoutes
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
 from gorilla.service.audit.records import AuditKind, AuditRecord, new_record_id
-from gorilla.service.history.records import WriterTerm, fold_events
+from gorilla.service.history.records import HistoryQuery, WriterTerm, fold_events
 from gorilla.service.snapshots.archive import FORGET_RUNS_OPERATION, RETIRE_JOB_OPERATION
 from gorilla.service.snapshots.restore import load_and_verify
 from gorilla.service.snapshots.runs import carry_over_runs
@@ -119,6 +122,54 @@ async def test_attempts_before_and_after_the_snapshot_count_after_a_restore(lost
 
     assert await api.run("2027-03-01 22:00", **NIGHTLY) == "attempts_exhausted"
     assert await api.run("2027-03-02 21:00", **NIGHTLY) == "ran"
+
+
+async def test_failure_texts_survive_a_restore_and_are_in_the_history(lost):
+    for text in ("before", "after"):
+        grant = await lost.start(**MONDAY)
+        await lost.send("DELETE", f"locks/job/{grant['token']}?exitCode=1", Gorilla_Failure=text)
+        if text == "before":
+            await lost.snapshot()
+
+    api, _ = await lost.restore()
+
+    runs = api.node.replica.table.results.runs.items["job"]
+    assert [run.failure for run in runs.undone] == ["before", "after"]
+    holds = (await lost.history.find("c1", HistoryQuery())).entries
+    bodies = [_hold_body(hold, None) for hold in holds]
+    assert [(x.failure, x.end_reason) for x in bodies] == [("after", UNSET), ("before", UNSET)]
+
+
+async def test_pauses_and_resumes_survive_a_restore(lost):
+    for lock in ("before", "after", "resumed"):
+        await lost.run("2027-03-01 00:01", lock, **MONDAY)
+    for lock in ("before", "resumed"):
+        await lost.send("PUT", f"jobs/{lock}/pause", {"for": 7_200})
+    await lost.snapshot()
+    lost.act("2027-03-01 00:02", JobPauseRoutes.pause_job.operation_id, "after", "[for 3600] [x] y")
+    lost.act("2027-03-01 00:03", JobPauseRoutes.resume_job.operation_id, "resumed", "[for 60] no")
+
+    api, done = await lost.restore()
+
+    assert "gorilla job show: after; resumed." in done.said
+    assert await api.run("2027-03-01 00:03:30", "resumed", **MONDAY) == DONE
+    assert await api.run("2027-03-01 01:00", "before", **MONDAY) == "job_paused"
+    paused = (await api.start("after", **MONDAY))["paused"]
+    assert (paused["until"], paused["reason"]) == ("2027-03-01T01:02:00", "[x] y")
+
+
+async def test_a_restore_does_not_make_a_standby_look_lost(lost):
+    for hour in range(1, 8):
+        for owner in ("first", "standby", *["gone"] * (hour < 4)):
+            await lost.run(f"2027-03-01 {hour:02}:00", owner=owner, schedule="@hourly")
+        if hour == 5:
+            await lost.snapshot()
+
+    api, _ = await lost.restore()
+
+    tables = (one.node.replica.table for one in (lost, api))
+    before, after = (one.results.runs.items["job"].schedules[0].starters for one in tables)
+    assert (len(after), after) == (3, before)
 
 
 async def test_forgotten_labels_and_retired_jobs_stay_removed_after_a_restore(lost):

@@ -3,7 +3,8 @@
 That is: entries that can't end all that is due, deadlines that tie, identities, access tokens,
 batches that come twice, a wall clock that jumps, and what cluster version 3 added: checkpoints,
 labels, outcomes, lock delays, any free lock and outer holds; the periods, schedules and bounded
-dequeues of cluster version 4; and the terms of starts of version 5.
+dequeues of cluster version 4; and the terms of starts, starters, failure texts and pauses of
+version 5.
 """
 
 import random
@@ -54,6 +55,7 @@ def bounds_of(seed: int) -> Bounds:
         labelled_locks=chance.choice([2, 100]),
         runs_kept_ms=chance.choice([8_000, BOUNDS.runs_kept_ms]),
         entry_leaves=chance.choice([1, 3, BOUNDS.entry_leaves]),
+        locks_with_failure_texts=chance.choice([1, 100]),
     )
 
 
@@ -161,6 +163,8 @@ class _Draw(Draw):
 
     def result(self) -> c.UnkeyedCommand:
         chance, lock = self.chance, self.chance.choice(list(SLOTS))
+        if self.state.version >= 5 and chance.random() < 1 / 12:
+            return c.PauseJob(lock, STEP_MS * chance.choice([0, 0, 1, 8]), "eve", "why")
         if not self.state.holds or chance.random() < 1 / 5:
             forget = c.ForgetRuns(lock, chance.choice(["", *LABELS]), "eve", "why")
             if self.state.version >= 4 and chance.random() < 1 / 3:
@@ -170,6 +174,12 @@ class _Draw(Draw):
         if self.state.version >= 5 and chance.random() < 1 / 6:
             lock, secret = ("", hold.group) if hold.group else (hold.lock, hold.secret)
             return c.ReleaseUnstarted(lock, secret, chance.choice([None, ending]))
+        if self.state.version >= 5 and chance.random() < 1 / 4:
+            failure = c.ExplainedFailure(False, 3, "", chance.choice(["disk full", "größer"]))
+            if chance.random() < 1 / 4:
+                return c.SaveCheckpointWithFailure(hold.lock, hold.secret, b"1", 0, True, failure)
+            lock, secret = ("", hold.group) if hold.group else (hold.lock, hold.secret)
+            return c.ReleaseWithFailure(lock, secret, failure, chance.random() < 3 / 4)
         if chance.random() < 1 / 3:
             if hold.group and chance.random() < 1 / 2:
                 return c.ReleaseWithOutcome("", hold.group, ending)
