@@ -18,9 +18,14 @@ from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.outcomes import Lease, RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule
 from gorilla.domain.table import TableReader
-from gorilla.service.jobs.calendar import CronSchedule, ScheduleError, get_calendar
+from gorilla.service.jobs.calendar import (
+    DEFAULT_GRACE_MS,
+    CronSchedule,
+    ScheduleError,
+    get_calendar,
+)
 from gorilla.service.jobs.off_schedule import find_disagreement
-from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS, FAILED_RUN_ENDS
+from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS, FAILED_RUN_ENDS, START_AHEAD_MS_MAX
 from gorilla.wire.times import LAST_WALL_MS
 
 
@@ -188,7 +193,12 @@ def _schedule_status(
     )
     slow = success if success and _was_too_slow(calendar, success) else None
     covering = active if active and active.work.due_wall_ms <= present_ms else None
-    open_ms, missed_ms = _find_open_due_time(schedule, calendar, done, latest, slow, covering)
+    begun = schedule
+    if schedule.first_start_wall_ms > now_ms + START_AHEAD_MS_MAX:
+        # A wrong clock dated the first start, so nothing shows that the job is not due yet.
+        first_ms = calendar.at_or_before(now_ms - (schedule.grace_ms or DEFAULT_GRACE_MS))
+        begun = replace(schedule, first_start_wall_ms=first_ms, first_due_wall_ms=first_ms)
+    open_ms, missed_ms = _find_open_due_time(begun, calendar, done, latest, slow, covering)
     overrun_ms = LAST_WALL_MS
     if active is not None:
         began_ms = max(active.work.due_wall_ms, active.lease.created_wall_ms)

@@ -360,6 +360,18 @@ async def test_a_run_that_is_due_in_the_future_is_a_problem_and_hides_no_other()
 
 
 @on_virtual_time
+async def test_a_job_whose_only_start_was_dated_in_the_future_is_missed_until_it_succeeds():
+    api = JobApi()
+    await api.run(at(days=365, hours=22), **NIGHTLY)
+    api.set_time(at(hours=12))
+    assert await api.send("DELETE", "runs/job") is None
+
+    assert await flags(api) == "missed problem"
+    await api.run(at(hours=22), **NIGHTLY)
+    assert await flags(api) == "ok"
+
+
+@on_virtual_time
 async def test_a_machine_whose_clock_is_minutes_ahead_is_warned_and_is_one_lasting_problem():
     api = JobApi()
     ahead = {"startedAt": at(hours=22), **NIGHTLY}
