@@ -114,6 +114,7 @@ NON_RETRYABLE_QUOTAS: Final = frozenset({
     "checkpoints_max",
     "checkpoints_bytes_max",
     "access.max_checkpoints",
+    "access.max_jobs",
     "labelled_locks_max",
 })  # fmt: skip
 """Cluster quotas where only an operator can free capacity, so a refused call is not retried."""

@@ -48,7 +48,7 @@ from gorilla.domain.state.results import (
 )
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.state.working_state import UsageKind, WorkingState
-from gorilla.domain.versions import JOBS_LEVEL
+from gorilla.domain.versions import JOBS_LEVEL, START_TERMS_LEVEL
 
 UNUSED_LABELS_REASON: Final = "no label was asked for in the time for which labels are kept"
 
@@ -228,9 +228,14 @@ def begin_run(state: WorkingState, lock: str, request: Waiter) -> None:
     results.work[lock] = RunInProgress(
         lock, request.once_for, 0, request.period_s, request.due_wall_ms
     )
-    results.set_runs(
-        lock, with_recorded_period(results.renew_retention(lock, state.now_ms), request.period_s)
-    )
+    results.set_runs(lock, with_recorded_period(runs_for(state, lock, request), request.period_s))
+
+
+def runs_for(state: WorkingState, lock: str, request: Waiter) -> RunHistory:
+    """Return the lock's record of runs, retained anew; a new one counts for the request's quota."""
+    runs = state.results.renew_retention(lock, state.now_ms)
+    is_new = not runs.holder and state.cluster_version >= START_TERMS_LEVEL
+    return replace(runs, creator=request.holder) if is_new else runs
 
 
 def schedule_settings(state: WorkingState, lock: str, request: Waiter) -> tuple[str, int]:

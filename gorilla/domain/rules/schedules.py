@@ -48,7 +48,7 @@ def record_start(state: WorkingState, command: AcquireV4, request: Waiter) -> No
     due = command.due
     if not (request.period_s or due) or results.label_capacity_refusal(state, request):
         return
-    runs = state.results.renew_retention(request.locks[0], state.now_ms)
+    runs = results.runs_for(state, request.locks[0], request)
     if due is not None and state.cluster_version >= START_TERMS_LEVEL:
         known = (_without_future_times(one, due, state.wall_ms) for one in runs.schedules)
         runs = replace(runs, schedules=tuple(known))

@@ -88,12 +88,14 @@ class RunHistory(ReplicatedStruct, frozen=True):
     shortest_periods_s: tuple[int, ...] = ()
     """For each form of run label (date, local time, UTC time), the shortest period that a request
     has declared."""
+    creator: str = ""
+    """The holder whose request made this record, from cluster version 5 on."""
 
     @property
     def holder(self) -> str:
-        """The holder of the latest scheduled start, or else of the latest run; empty if none."""
+        """The holder of the latest scheduled start, or of the latest run, or else the creator."""
         latest = self.schedules or ((self.last,) if self.last else self.done or self.undone)
-        return latest[-1].holder if latest else ""
+        return latest[-1].holder if latest else self.creator
 
     def find_successful_run(self, label: str, period_s: int = 0) -> JobRun | None:
         """Return the successful run for ``label``; a day and a week may have the same label.

@@ -287,7 +287,7 @@ async def test_a_repeat_from_another_zone_says_that_it_is_for_another_due_time()
     ("old", "new"),
     [
         ("0 0 * * *", "0 0 ? * 0-6"),
-        ("*/15 * * * *", "0,15,30,45 0-23 * * *"),
+        ("*/15 * * * *", "0,15,30,45 * * * *"),
         ("@daily", "0 0 0 * * *"),
     ],
 )

@@ -119,6 +119,15 @@ async def test_max_jobs_refuses_only_new_jobs_of_that_identity_until_one_is_reti
 
 
 @on_virtual_time
+async def test_max_jobs_counts_jobs_whose_first_run_has_not_ended():
+    teams = Teams(jobs=2)
+
+    starts = [await teams.start(f"a-{n}", onceFor="v1") for n in range(3)]
+
+    assert [one.get("bound") for one in starts] == [None, None, "access.max_jobs"]
+
+
+@on_virtual_time
 async def test_max_jobs_counts_registered_jobs():
     teams, body = Teams(jobs=1), {"owner": "cron", **DAILY}
 
