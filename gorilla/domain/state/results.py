@@ -140,12 +140,14 @@ class RunHistory(ReplicatedStruct, frozen=True):
     pauses: tuple[JobPause, ...] = ()
     """The latest ``PAUSES_PER_LOCK_MAX`` pauses, oldest first, from cluster version 5 on. They
     don't overlap, so only the last can be in effect."""
+    creator: str = ""
+    """The holder whose request made this record, from cluster version 5 on."""
 
     @property
     def holder(self) -> str:
-        """The holder of the latest scheduled start, or else of the latest run; empty if none."""
+        """The holder of the latest scheduled start, or of the latest run, or else the creator."""
         latest = self.schedules or ((self.last,) if self.last else self.done or self.undone)
-        return latest[-1].holder if latest else ""
+        return latest[-1].holder if latest else self.creator
 
     def find_pause(self, wall_ms: int) -> JobPause | None:
         """Return the pause in effect at the present time ``wall_ms``, or None."""

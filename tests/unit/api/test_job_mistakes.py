@@ -287,7 +287,7 @@ async def test_a_repeat_from_another_zone_says_that_it_is_for_another_due_time()
     ("old", "new"),
     [
         ("0 0 * * *", "0 0 ? * 0-6"),
-        ("*/15 * * * *", "0,15,30,45 0-23 * * *"),
+        ("*/15 * * * *", "0,15,30,45 * * * *"),
         ("@daily", "0 0 0 * * *"),
     ],
 )
@@ -357,6 +357,18 @@ async def test_a_run_that_is_due_in_the_future_is_a_problem_and_hides_no_other()
     await api.run(at(hours=70), code=1, **NIGHTLY)
     job = await api.show()
     assert (job["state"], job["futureRun"]) == ("failed", "2028-02-29T22:00 [0 22 * * *]")
+
+
+@on_virtual_time
+async def test_a_job_whose_only_start_was_dated_in_the_future_is_missed_until_it_succeeds():
+    api = JobApi()
+    await api.run(at(days=365, hours=22), **NIGHTLY)
+    api.set_time(at(hours=12))
+    assert await api.send("DELETE", "runs/job") is None
+
+    assert await flags(api) == "missed problem"
+    await api.run(at(hours=22), **NIGHTLY)
+    assert await flags(api) == "ok"
 
 
 @on_virtual_time
