@@ -8,10 +8,10 @@ from msgspec import UNSET
 from gorilla.api.presentation import run_body
 from gorilla.domain.holders import owner_of
 from gorilla.domain.labels import parse_label_expression
-from gorilla.domain.state.results import JobRun
+from gorilla.domain.state.results import JobPause, JobRun
 from gorilla.service.jobs.monitor import JobCounts, JobView
 from gorilla.service.jobs.states import ActiveRun, JobState, JobStatus, RunListEntry, ScheduleStatus
-from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobPausedBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 REPLACED_SCHEDULE_VISIBILITY_MS: Final = 30 * 24 * 3600 * 1000
@@ -27,8 +27,10 @@ def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
         resource=status.runs.lock,
         **_state_and_flags(status),
         problem=status.is_problem,
-        schedules=tuple(_schedule_body(one, now_ms) for one in schedules),
-        runs=tuple(_job_run_body(entry, now_ms) for entry in view.runs),
+        paused=UNSET if status.pause is None else _paused_body(status.pause),
+        lost_standby=status.lost_standby or UNSET,
+        schedules=tuple(_schedule_body(one, now_ms, status.pause) for one in schedules),
+        runs=tuple(job_run_body(entry, now_ms) for entry in view.runs),
         last_success=UNSET if status.last_success is None else run_body(status.last_success),
         waiting=view.waiting,
     )
@@ -43,6 +45,16 @@ def job_counts_body(counts: JobCounts) -> JobCountsBody:
         off_schedule=counts.off_schedule,
         future_run=counts.future_run,
         problems=counts.problems,
+        paused=counts.paused,
+        lost_standby=counts.lost_standby,
+        unwatched=counts.unwatched,
+    )
+
+
+def _paused_body(pause: JobPause) -> JobPausedBody:
+    until_ms = pause.until_wall_ms
+    return JobPausedBody(
+        until=format_timestamp(until_ms), until_ms=until_ms, by=pause.by, reason=pause.reason
     )
 
 
@@ -57,9 +69,9 @@ def _state_and_flags(status: JobStatus | ScheduleStatus) -> dict[str, Any]:
     }
 
 
-def _schedule_body(status: ScheduleStatus, now_ms: int) -> ScheduleBody:
+def _schedule_body(status: ScheduleStatus, now_ms: int, pause: JobPause | None) -> ScheduleBody:
     schedule, calendar = status.schedule, status.calendar
-    next_ms = calendar.after(now_ms)
+    next_ms = calendar.after(now_ms if pause is None else pause.until_wall_ms - 1)
     return ScheduleBody(
         schedule=schedule.expression,
         description=calendar.description,
@@ -76,7 +88,7 @@ def _schedule_body(status: ScheduleStatus, now_ms: int) -> ScheduleBody:
     )
 
 
-def _job_run_body(entry: RunListEntry, now_ms: int) -> JobRunBody:
+def job_run_body(entry: RunListEntry, now_ms: int) -> JobRunBody:
     run = entry.work if isinstance(entry, ActiveRun) else entry
     due_ms = run.due_wall_ms
     body = partial(
@@ -106,5 +118,6 @@ def _job_run_body(entry: RunListEntry, now_ms: int) -> JobRunBody:
             duration=UNSET if entry.held_ms is None else ms_to_seconds(entry.held_ms),
             exit_code=UNSET if entry.exit_code is None else entry.exit_code,
             signal=entry.signal or UNSET,
+            failure=entry.failure or UNSET,
         )
     return body(outcome="missed", at=format_timestamp(due_ms), at_ms=due_ms)

@@ -159,6 +159,14 @@ class LocksSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     while others wait. Their holds are never reported as overdue."""
 
 
+class JobsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """Scheduled jobs."""
+
+    alerts_from_prometheus: bool = False
+    """Whether Prometheus alerts on failed and missed jobs. If not, the doctor and the web page warn
+    about scheduled jobs that `gorilla job notify` has not checked lately."""
+
+
 class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Limits of the HTTP server, and options of its web page."""
 
@@ -352,6 +360,7 @@ class ClusterConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     consensus: ConsensusSection = ConsensusSection()
     journal: JournalSection = JournalSection()
     locks: LocksSection = LocksSection()
+    jobs: JobsSection = JobsSection()
     http: HttpSection = HttpSection()
     access: AccessSection = AccessSection()
     rules: AccessRules = AccessRules()

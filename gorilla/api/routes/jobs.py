@@ -4,6 +4,7 @@ import re
 from contextlib import suppress
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from gorilla.api.calls import ApiCall
@@ -18,7 +19,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.job_bodies import job_body, job_counts_body
+from gorilla.api.job_bodies import job_body, job_counts_body, job_run_body
 from gorilla.api.parameters import (
     CONSISTENCY_PARAMETER,
     PREFIX_PARAMETER,
@@ -38,11 +39,12 @@ from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.jobs.states import JobState, JobStatus
 from gorilla.service.locks.names import stored_name
 from gorilla.service.replication.submission import IdempotencyKey
-from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, validate_name_text
+from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, bounded_int, validate_name_text
+from gorilla.wire.job_changes import JobChangeBody, JobChangesBody
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 from gorilla.wire.schedules import split_zone_prefix
-from gorilla.wire.times import format_timestamp
+from gorilla.wire.times import LAST_WALL_MS, format_timestamp
 
 _JOBS_PATH: Final = "/api/v1/jobs"
 _JOB_PATH: Final = f"{_JOBS_PATH}/{{resource}}"
@@ -72,6 +74,13 @@ _CURSOR_PARAMETER: Final = RequestParameter(
     _parse_job_cursor,
     {"type": "string", "pattern": _CURSOR_PATTERN},
     default=(0, ""),
+)
+_SINCE_PARAMETER: Final = RequestParameter(
+    "since",
+    "The field untilMs of the previous response. Without it, or if it is in the future, all "
+    "present problems are new.",
+    bounded_int(0, LAST_WALL_MS),
+    {"type": "integer", "minimum": 0, "maximum": LAST_WALL_MS},
 )
 _SCHEDULE_PARAMETER: Final = replace(
     text_parameter("schedule", "Retire only this schedule, and keep the runs."),
@@ -149,6 +158,51 @@ class JobRoutes(RouteGroup):
             as_of=format_timestamp(now_ms),
             as_of_ms=now_ms,
             cursor=None if last is None else f"{last.rank}:{last.runs.lock}",
+        )
+
+    @route(
+        "GET",
+        "/api/v1/job-changes",
+        "listJobChanges",
+        READ_SOME_LOCKS_PERMISSION,
+        query=(_SINCE_PARAMETER, PREFIX_PARAMETER, page_size_parameter("changes")),
+        problems=READ_PROBLEMS,
+    )
+    async def list_job_changes(
+        self, call: ApiCall, since: int | None, prefix: str, limit: int
+    ) -> JobChangesBody:
+        """List what has changed in the jobs.
+
+        A job is listed once when it gets a problem or another kind of problem, and once when it
+        recovers. Failed and missed are one problem. Pass untilMs as since in the next request, to
+        any node. Each request writes one empty entry to the cluster's log.
+
+        Returns:
+            The changes, worst first, and their counts.
+        """
+        found = await self._jobs.list_changes(
+            since,
+            prefix=prefix,
+            limit=limit,
+            visible_prefixes=call.caller.visible_prefixes,
+            identity=call.caller.holder_identity,
+        )
+        page = found.page
+        jobs = await self._jobs.build_response_bodies(page, job_body)
+        changes = (
+            JobChangeBody(
+                kind=change.kind.value,
+                job=job,
+                run=UNSET if change.run is None else job_run_body(change.run, page.now_wall_ms),
+            )
+            for change, job in zip(found.changes, jobs, strict=True)
+        )
+        return JobChangesBody(
+            changes=tuple(changes),
+            counts={kind.value: count for kind, count in found.counts.items()},
+            problems=page.counts.problems,
+            until=format_timestamp(found.until_wall_ms),
+            until_ms=found.until_wall_ms,
         )
 
     @route(

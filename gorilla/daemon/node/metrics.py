@@ -470,6 +470,19 @@ METRICS: Final = (
     ),
     MetricDeclaration(
         "gauge",
+        "jobs_paused",
+        "Jobs that are paused; NaN while this node can't tell.",
+        partial(_count_jobs, is_counted=lambda job: job.pause is not None),
+    ),
+    MetricDeclaration(
+        "gauge",
+        "jobs_lost_standby",
+        "Jobs that one of their usual machines has stopped starting; NaN while this node can't "
+        "tell.",
+        partial(_count_jobs, is_counted=lambda job: bool(job.lost_standby)),
+    ),
+    MetricDeclaration(
+        "gauge",
         "job_state",
         "Always 1; the labels are a job and its state. Only for http.metrics_named_jobs jobs, by "
         "default none: the worst of each identity.",

@@ -257,6 +257,7 @@ def _lock_concern_settings(config: ClusterConfig) -> ConcernSettings:
     return ConcernSettings(
         after_ms=round(config.locks.concern_after_s * 1000),
         leader_prefixes=(ELECTION_LOCK_PREFIX, *leaders),
+        alerts_from_prometheus=config.jobs.alerts_from_prometheus,
     )
 
 

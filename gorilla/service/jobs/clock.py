@@ -43,13 +43,27 @@ class LeaderClock:
         if self._disagreeing_stamp_ms() is None:
             self._confirmed_s = None
         elif self._confirmed_s is None or now_s - self._confirmed_s > STAMP_AGE_S_MAX:
-            try:
-                # No waiter has this ticket, so the command only causes an entry.
-                await self._commands.submit(LeaveQueue(0, self._commands.make_secret()), None)
-            except OutcomeUnknownError as error:
-                raise NoLeaderError("the leader did not respond in time") from error
+            await self._cause_entry()
             self._confirmed_s = now_s
         return self.estimate_ms()
+
+    async def settled_ms(self) -> int:
+        """Return a recent time up to which this node has applied every entry, present or future.
+
+        Raises:
+            NotServedError: No leader responds.
+
+        """
+        await self._cause_entry()
+        table = self._commands.replica.table
+        return table.now_ms + table.wall_offset_ms - 1  # the next entry may have the same stamp
+
+    async def _cause_entry(self) -> None:
+        try:
+            # No waiter has this ticket, so the command only causes an entry.
+            await self._commands.submit(LeaveQueue(0, self._commands.make_secret()), None)
+        except OutcomeUnknownError as error:
+            raise NoLeaderError("the leader did not respond in time") from error
 
     def _disagreeing_stamp_ms(self) -> int | None:
         replica = self._commands.replica

@@ -7,14 +7,22 @@ over the jobs runs in short steps, so it delays no request, and identities take 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, TypeVar
 
 import msgspec
 
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.errors import NotServedError
+from gorilla.service.jobs.changes import (
+    ChangeKind,
+    JobChange,
+    Period,
+    find_change,
+    may_have_changed,
+)
 from gorilla.service.jobs.clock import LeaderClock
+from gorilla.service.jobs.notifiers import WatchedPrefixes
 from gorilla.service.jobs.shares import JobShares
 from gorilla.service.jobs.states import (
     JobState,
@@ -68,8 +76,14 @@ class JobCounts(msgspec.Struct):
     off_schedule: int = 0
     future_run: int = 0
     problems: int = 0
+    paused: int = 0
+    lost_standby: int = 0
+    unwatched: int = 0
 
-    def add(self, status: JobStatus) -> None:
+    def add(self, status: JobStatus, watched: WatchedPrefixes) -> None:
+        self.paused += status.pause is not None
+        self.lost_standby += bool(status.lost_standby)
+        self.unwatched += bool(status.schedules) and not watched.covers(status.runs.lock)
         self.states[status.state] += 1
         self.scheduled += bool(status.schedules)
         if status.is_problem:
@@ -91,6 +105,14 @@ class JobPage(msgspec.Struct, frozen=True):
     """The identity that reads the page."""
 
 
+class ChangePage(msgspec.Struct, frozen=True):
+    changes: list[JobChange]
+    page: JobPage
+    """The job of each of ``changes``, and the counts of all jobs."""
+    counts: dict[ChangeKind, int]
+    until_wall_ms: int
+
+
 class JobMonitor:
     """Computes and caches the states of jobs, from this node's replica and the leader's clock."""
 
@@ -101,12 +123,15 @@ class JobMonitor:
         clock: LeaderClock,
         loop: EventLoop,
         is_up_to_date: Callable[[], bool],
+        *,
+        needs_notifiers: bool = True,
     ) -> None:
         """Create the monitor; ``is_up_to_date`` returns whether the replica has caught up."""
         self._replica = replica
         self._reads = reads
         self._clock = clock
         self._is_up_to_date = is_up_to_date
+        self._needs_notifiers = needs_notifiers
         self._steps = ScanScheduler(loop)
         self._known: dict[str, JobStatus] = {}
         self._swept: dict[str, JobStatus] | None = None
@@ -217,26 +242,74 @@ class JobMonitor:
         identity: str = "",
     ) -> JobPage:
         """Return a page of the matching jobs under ``visible_prefixes``, worst first."""
-        counts = JobCounts()
+        counts, watched = JobCounts(), WatchedPrefixes()
         ranked: dict[int, list[JobStatus]] = {}
 
         def on_status(status: JobStatus) -> None:
-            counts.add(status)
+            counts.add(status, watched)
             if is_wanted(status) and (status.rank, status.runs.lock) > after:
                 ranked.setdefault(status.rank, []).append(status)
 
-        scope = tuple(intersect_prefixes(sorted(unicode_spellings(prefix)), visible_prefixes))
+        if not self._needs_notifiers:
+            watched.cover_all()
+        elif self._replica.table.results.runs.items:
+            await self._steps.run_iterator(watched.find(self._replica.table, now_ms), identity)
+        scope = _find_scope(prefix, visible_prefixes)
         await self._steps.run_iterator(self._compute_statuses(scope, now_ms, on_status), identity)
         found = list(islice(_worst_first(ranked), limit + 1))
+        views = await self._build_job_views(found[:limit], now_ms, identity)
+        return JobPage(views, len(found) > limit, counts, now_ms, identity)
+
+    async def list_changes(
+        self,
+        since_ms: int | None,
+        *,
+        prefix: str,
+        limit: int,
+        visible_prefixes: tuple[str, ...] | None,
+        identity: str = "",
+    ) -> ChangePage:
+        """Return the changes of the jobs under ``visible_prefixes``, worst first."""
+        until_ms = await self._clock.settled_ms()
+        now_ms, counts = until_ms + 1, JobCounts()
+        # After a clock was set back, nothing shows what has been reported.
+        period = Period(None if since_ms is None or since_ms > until_ms else since_ms, until_ms)
+        by_kind: dict[ChangeKind, list[tuple[JobChange, JobStatus]]] = {x: [] for x in ChangeKind}
+
+        def examine() -> Iterator[int]:
+            statuses: list[JobStatus] = []
+            scope = _find_scope(prefix, visible_prefixes)
+            yield from self._compute_statuses(scope, now_ms, statuses.append)
+            table = self._replica.table
+            latest_ms = max(now_ms, table.now_ms + table.wall_offset_ms)
+            for status in statuses:
+                counts.problems += status.is_problem
+                if may_have_changed(status, period):
+                    change = find_change(status, period, latest_ms, table.bounds.labels_per_lock)
+                    if change is not None:
+                        by_kind[change.kind].append((change, status))
+                    yield _weigh_view(status, RUNS_PER_JOB_IN_LIST)
+                yield 1
+
+        await self._steps.run_iterator(examine(), identity)
+        found = list(islice(chain.from_iterable(by_kind.values()), limit))
+        views = await self._build_job_views([status for _, status in found], now_ms, identity)
+        totals = {kind: len(changes) for kind, changes in by_kind.items() if changes}
+        page = JobPage(views, sum(totals.values()) > limit, counts, now_ms, identity)
+        return ChangePage([change for change, _ in found], page, totals, until_ms)
+
+    async def _build_job_views(
+        self, statuses: list[JobStatus], now_ms: int, identity: str
+    ) -> list[JobView]:
         views: list[JobView] = []
 
         def describe() -> Iterator[int]:
-            for status in found[:limit]:
+            for status in statuses:
                 views.append(self._build_job_view(status, now_ms, RUNS_PER_JOB_IN_LIST))
                 yield _weigh_view(status, RUNS_PER_JOB_IN_LIST)
 
         await self._steps.run_iterator(describe(), identity)
-        return JobPage(views, len(found) > limit, counts, now_ms, identity)
+        return views
 
     async def build_response_bodies(
         self, page: JobPage, build_body: Callable[[JobView], T]
@@ -275,6 +348,10 @@ class JobMonitor:
         table = self._replica.table
         runs = recent_runs(status, now_ms, runs_max, table.bounds.labels_per_lock)
         return JobView(status, runs, len(table.waiters.queue(status.runs.lock)), now_ms)
+
+
+def _find_scope(prefix: str, visible_prefixes: tuple[str, ...] | None) -> tuple[str, ...]:
+    return tuple(intersect_prefixes(sorted(unicode_spellings(prefix)), visible_prefixes))
 
 
 def _weigh_searches(status: JobStatus) -> int:

@@ -4,7 +4,7 @@ The lock table records only starts and runs. Missed due times are derived from t
 calendar and the current time, so a job that does not run causes no writes.
 """
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from contextlib import suppress
 from enum import StrEnum
 from heapq import merge
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.outcomes import Lease, RunEndStatus
-from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule
+from gorilla.domain.state.results import JobPause, JobRun, RunHistory, RunInProgress, Schedule
 from gorilla.domain.table import TableReader
 from gorilla.service.jobs.calendar import (
     DEFAULT_GRACE_MS,
@@ -25,6 +25,7 @@ from gorilla.service.jobs.calendar import (
     get_calendar,
 )
 from gorilla.service.jobs.off_schedule import find_disagreement
+from gorilla.service.jobs.standbys import find_lost_standby
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS, FAILED_RUN_ENDS, START_AHEAD_MS_MAX
 from gorilla.wire.times import LAST_WALL_MS
 
@@ -71,6 +72,7 @@ class _Condition(msgspec.Struct, frozen=True, kw_only=True):
     is_failing: bool
     off_schedule: str
     future_run: str
+    lost_standby: str
     until_wall_ms: int
     """The time until which all this stays valid, provided that no run starts or ends."""
 
@@ -93,6 +95,8 @@ class ScheduleStatus(_Condition, frozen=True, kw_only=True):
     """The due time that ``state`` refers to."""
     missed_wall_ms: int
     """The time from which the schedule counts as missed."""
+    is_missed_by_hang: bool
+    """Whether the schedule is missed only because a run is far longer than the one before."""
     replaced_by: Schedule | None = None
 
 
@@ -101,6 +105,7 @@ class JobStatus(_Condition, frozen=True, kw_only=True):
 
     runs: RunHistory
     active: ActiveRun | None
+    pause: JobPause | None
     schedules: tuple[ScheduleStatus, ...]
     """Sorted worst first, with replaced schedules last."""
     since_wall_ms: int
@@ -115,7 +120,11 @@ def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> Job
     """Compute the state of the job with these ``runs`` at wall time ``now_ms``."""
     work, lease = table.results.work.get(runs.lock), table.lease(runs.lock)
     active = ActiveRun(work, lease) if work is not None and work.label and lease else None
-    schedules = []
+    return compute_status_of_runs(runs, active, now_ms)
+
+
+def compute_status_of_runs(runs: RunHistory, active: ActiveRun | None, now_ms: int) -> JobStatus:
+    schedules, pause = [], runs.find_pause(now_ms)
     for schedule in reversed(runs.schedules):
         # A node that lacks the time zone shows the job as if it had no schedule.
         with suppress(ScheduleError):
@@ -128,20 +137,25 @@ def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> Job
     last = runs.last
     if last and last.end in FAILED_RUN_ENDS and not (live and last.due_wall_ms):
         states.append(JobState.FAILED)
-    if active is not None:
+    if pause is not None:
+        states.append(JobState.PENDING)
+    elif active is not None:
         states.append(JobState.RUNNING)
+    pause_end_ms = pause.until_wall_ms if pause else LAST_WALL_MS
     return JobStatus(
         runs=runs,
         active=active,
+        pause=pause,
         state=min(states, key=_SEVERITY_RANKS.__getitem__, default=JobState.UNSCHEDULED),
         is_overrun=any(one.is_overrun for one in schedules if one in live or one.is_running),
         is_running=active is not None,
         is_failing=JobState.FAILED in states or any(one.is_failing for one in live),
         off_schedule=next(filter(None, (one.off_schedule for one in live)), ""),
         future_run=next(filter(None, (one.future_run for one in live)), ""),
+        lost_standby=next(filter(None, (one.lost_standby for one in live)), ""),
         schedules=tuple(schedules),
-        since_wall_ms=now_ms if schedules else 0,
-        until_wall_ms=min((one.until_wall_ms for one in schedules), default=LAST_WALL_MS),
+        since_wall_ms=now_ms if schedules or runs.pauses else 0,
+        until_wall_ms=min([pause_end_ms, *(one.until_wall_ms for one in schedules)]),
     )
 
 
@@ -198,7 +212,9 @@ def _schedule_status(
         # A wrong clock dated the first start, so nothing shows that the job is not due yet.
         first_ms = calendar.at_or_before(now_ms - (schedule.grace_ms or DEFAULT_GRACE_MS))
         begun = replace(schedule, first_start_wall_ms=first_ms, first_due_wall_ms=first_ms)
-    open_ms, missed_ms = _find_open_due_time(begun, calendar, done, latest, slow, covering)
+    open_ms, missed_ms = _find_open_due_time(
+        begun, calendar, done, latest, slow, covering, runs.pauses
+    )
     overrun_ms = LAST_WALL_MS
     if active is not None:
         began_ms = max(active.work.due_wall_ms, active.lease.created_wall_ms)
@@ -208,13 +224,16 @@ def _schedule_status(
         state, due_ms = JobState.MISSED, open_ms
     elif latest is not None and is_failing:
         state, due_ms = JobState.FAILED, latest.due_wall_ms
+    elif runs.find_pause(now_ms):
+        state, due_ms = JobState.PENDING, open_ms
     elif active is not None:
         state, due_ms = JobState.RUNNING, active.work.due_wall_ms
     elif latest is not None:
         state, due_ms = JobState.OK, latest.due_wall_ms
     else:
         state, due_ms = JobState.PENDING, open_ms
-    changes_ms = [missed_ms, overrun_ms, LAST_WALL_MS]
+    standby = find_lost_standby(schedule, calendar, map(_due_time, own), runs.pauses, now_ms)
+    changes_ms = [missed_ms, overrun_ms, standby.until_wall_ms]
     if future is not None:
         changes_ms.append(future.due_wall_ms - CLOCK_TOLERANCE_MS)
     elif success is not None and success.due_wall_ms > success.wall_ms + CLOCK_TOLERANCE_MS:
@@ -232,8 +251,15 @@ def _schedule_status(
         is_failing=is_failing,
         off_schedule=disagreement.cause if disagreement else "",
         future_run=future.label if future else "",
+        lost_standby=standby.warning,
         due_wall_ms=due_ms,
         missed_wall_ms=missed_ms,
+        is_missed_by_hang=bool(
+            active
+            and not slow
+            and active.lease.created_wall_ms < missed_ms
+            and overrun_ms <= now_ms
+        ),
         until_wall_ms=min(at for at in changes_ms if at > now_ms),
     )
 
@@ -245,6 +271,7 @@ def _find_open_due_time(
     latest: JobRun | None,
     slow: JobRun | None,
     active: ActiveRun | None,
+    pauses: tuple[JobPause, ...],
 ) -> tuple[int, int]:
     """Return the first due time without a run, and the time from which it counts as missed.
 
@@ -259,7 +286,9 @@ def _find_open_due_time(
         open_ms = _next_due_without_run(calendar, after_ms, labels)
         # A schedule's first start may be long after its due time.
         from_ms = max(open_ms, schedule.first_start_wall_ms)
-        return open_ms, from_ms + calendar.grace_ms(open_ms, schedule.grace_ms)
+        missed_ms = from_ms + calendar.grace_ms(open_ms, schedule.grace_ms)
+        pause = find_excusing_pause(pauses, open_ms, missed_ms)
+        return find_after(pause.until_wall_ms - 1, labels) if pause else (open_ms, missed_ms)
 
     labels = done if latest is None else done | {latest.label}
     after_ms = max(
@@ -278,6 +307,13 @@ def _find_open_due_time(
         usual_ms = SLOW_RUN_FACTOR_MAX * (slow.held_ms or 0)
         missed_ms = max(missed_ms, active.lease.created_wall_ms + usual_ms)
     return open_ms, missed_ms
+
+
+def find_excusing_pause(pauses: Iterable[JobPause], due_ms: int, missed_ms: int) -> JobPause | None:
+    """Return a pause that may have refused the start for a due time before the end of its grace."""
+    return next(
+        (x for x in pauses if x.from_wall_ms < missed_ms and due_ms < x.until_wall_ms), None
+    )
 
 
 def _was_too_slow(calendar: CronSchedule, run: JobRun) -> bool:
@@ -315,7 +351,7 @@ def recent_runs(status: JobStatus, now_ms: int, limit: int, labels_kept: int) ->
         sorted(ended.values(), key=_run_sort_key, reverse=True),
         *(
             _iter_overdue_runs(
-                one, _successes_retained_since_ms(one, runs, is_full=is_full), now_ms
+                one, _successes_retained_since_ms(one, runs, is_full=is_full), now_ms, runs.pauses
             )
             for one in live
         ),
@@ -340,11 +376,16 @@ def _successes_retained_since_ms(status: ScheduleStatus, runs: RunHistory, *, is
     return max(schedule.first_due_wall_ms, oldest_ms)
 
 
-def _iter_overdue_runs(status: ScheduleStatus, from_ms: int, now_ms: int) -> Iterator[MissedRun]:
+def _iter_overdue_runs(
+    status: ScheduleStatus, from_ms: int, now_ms: int, pauses: tuple[JobPause, ...]
+) -> Iterator[MissedRun]:
     """Yield the due times since ``from_ms`` whose grace period has passed, latest first."""
     calendar, stated_ms = status.calendar, status.schedule.grace_ms
     due_ms = calendar.at_or_before(now_ms - stated_ms)
     while due_ms >= from_ms:
-        if due_ms + calendar.grace_ms(due_ms, stated_ms) <= now_ms:
+        missed_ms = due_ms + calendar.grace_ms(due_ms, stated_ms)
+        if pause := find_excusing_pause(pauses, due_ms, missed_ms):
+            due_ms = min(due_ms, pause.from_wall_ms - stated_ms + 1)
+        elif missed_ms <= now_ms:
             yield MissedRun(calendar.label(due_ms), due_ms)
         due_ms = calendar.at_or_before(due_ms - 1)

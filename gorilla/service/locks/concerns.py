@@ -76,6 +76,8 @@ class ConcernSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Minimum duration before a hold can count as overdue or silent."""
     leader_prefixes: tuple[str, ...] = ()
     """Prefixes of leader-election locks, which are meant to be held indefinitely."""
+    alerts_from_prometheus: bool = False
+    """Whether jobs need no notifier."""
 
 
 class QueueSummary(msgspec.Struct, frozen=True):

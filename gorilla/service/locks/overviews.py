@@ -509,7 +509,12 @@ class OverviewService:
     ) -> None:
         self.concerns = concerns
         self.jobs = JobMonitor(
-            locks.replica, reads, locks.job_clock, loop, lambda: concerns.is_up_to_date
+            locks.replica,
+            reads,
+            locks.job_clock,
+            loop,
+            lambda: concerns.is_up_to_date,
+            needs_notifiers=not concerns.settings.alerts_from_prometheus,
         )
         self.spellings = SpellingMonitor(locks.replica, loop)
         self._abnormal_ends = RecentAbnormalEnds(events)

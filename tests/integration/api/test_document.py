@@ -26,6 +26,7 @@ PATHS = {
     "/api/v1/checkpoints/{resource}": {"get", "delete"},
     "/api/v1/runs": {"get"},
     "/api/v1/runs/{resource}": {"get", "delete"},
+    "/api/v1/job-changes": {"get"},
     "/api/v1/jobs": {"get"},
     "/api/v1/jobs/{resource}": {"put", "get", "delete"},
     "/api/v1/jobs/{resource}/pause": {"put", "delete"},

@@ -1,0 +1,96 @@
+"""Reconstructs the state that a job had at an earlier time, from its present record."""
+
+from collections import Counter
+from typing import Final
+
+from msgspec.structs import replace
+
+from gorilla.domain.outcomes import Lease, RunEndStatus
+from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule, Starter
+from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS
+from gorilla.service.jobs.states import ActiveRun, JobStatus, compute_status_of_runs
+
+START_LAG_MS_MAX: Final = CLOCK_TOLERANCE_MS
+"""A start has its client's time, and reaches the table at most this much later."""
+
+
+def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatus:
+    """Return the status at ``at_ms``, which must not depend on what has been recorded since."""
+    runs, active = present.runs, present.active
+    wrong_ms = now_ms + CLOCK_TOLERANCE_MS  # later stamps are old ones, from a wrong clock
+
+    def has_ended(run: JobRun) -> bool:
+        return not at_ms < run.wall_ms <= wrong_ms
+
+    if active is not None and at_ms < active.lease.created_wall_ms <= wrong_ms:
+        active = None
+    ended, later = [], []
+    for run in list_ended_runs(runs):
+        (ended if has_ended(run) else later).append(run)
+    if first := min(later, key=_fencing_token, default=None):
+        active = _as_active_run(runs.lock, first) if began_ms(first) <= at_ms else None
+    with_outcome = (run for run in ended if run.end is not RunEndStatus.UNKNOWN)
+    last = max(with_outcome, key=_fencing_token, default=None) if later else runs.last
+    latest_run_ms = active.lease.created_wall_ms if active else began_ms(last) if last else 0
+    past = replace(
+        runs,
+        done=tuple(filter(has_ended, runs.done)),
+        undone=tuple(filter(has_ended, runs.undone)),
+        last=last,
+        schedules=tuple(
+            _cut_schedule(one, at_ms, latest_run_ms)
+            for one in runs.schedules
+            if not at_ms < one.first_start_wall_ms <= wrong_ms
+        ),
+        pauses=tuple(one for one in runs.pauses if not at_ms < one.from_wall_ms <= wrong_ms),
+    )
+    return compute_status_of_runs(past, active, at_ms)
+
+
+def is_older_than_retained(runs: RunHistory, at_ms: int, successes_max: int) -> bool:
+    """Return whether the success that was the latest at ``at_ms`` may have been dropped."""
+    if len(runs.done) < successes_max:
+        return False
+    if runs.done[0].wall_ms > at_ms:
+        return True
+    if len(runs.schedules) < 2:  # noqa: PLR2004
+        return False
+    largest = Counter(run.schedule_or_period for run in runs.done).most_common(1)[0][0]
+    return next(run for run in runs.done if run.schedule_or_period == largest).wall_ms > at_ms
+
+
+def list_ended_runs(runs: RunHistory) -> tuple[JobRun, ...]:
+    """Return the ended runs; the last may be there twice."""
+    return (*runs.done, *runs.undone, *([runs.last] if runs.last else []))
+
+
+def began_ms(run: JobRun) -> int:
+    """Return when a run began; too late if the cluster had no leader during the run."""
+    return run.wall_ms - (run.held_ms or 0)
+
+
+def _fencing_token(run: JobRun) -> int:
+    return run.fencing_token
+
+
+def _as_active_run(lock: str, run: JobRun) -> ActiveRun:
+    work = RunInProgress(lock, run.label, 0, run.period_s, run.due_wall_ms)
+    lease = Lease(lock, run.holder, "", run.fencing_token, 0, 0, b"", began_ms(run), 0, 0)
+    return ActiveRun(work, lease)
+
+
+def _cut_schedule(schedule: Schedule, at_ms: int, latest_run_ms: int) -> Schedule:
+    # A start was certainly known once a run had begun after it.
+    known_ms = min(at_ms, max(at_ms - START_LAG_MS_MAX, latest_run_ms))
+    return replace(
+        schedule,
+        last_start_wall_ms=min(schedule.last_start_wall_ms, at_ms),
+        off_starts_wall_ms=tuple(one for one in schedule.off_starts_wall_ms if one <= known_ms),
+        starters=tuple(_cut_starter(one, at_ms) for one in schedule.starters),
+    )
+
+
+def _cut_starter(starter: Starter, at_ms: int) -> Starter:
+    if starter.returned_wall_ms <= at_ms:
+        return starter
+    return replace(starter, last_due_wall_ms=starter.absent_after_wall_ms)

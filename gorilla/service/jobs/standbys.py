@@ -1,0 +1,69 @@
+"""Finds the machines that used to start a job, and have stopped while others go on."""
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from gorilla.domain.state.results import JobPause, Schedule
+from gorilla.service.jobs.calendar import CronSchedule
+from gorilla.wire.times import LAST_WALL_MS
+
+ABSENCE_MS_MIN: Final = 3_600_000
+"""A machine is lost when the grace of the second due time without its start has passed, or when the
+first was this long ago. So one skipped start of a frequent job, as in a reboot, is no warning."""
+
+WARNING_MS_MAX: Final = 7 * 24 * 3_600_000
+"""A machine counts as removed for good this long after the first due time that it did not start."""
+
+
+class LostStandby(NamedTuple):
+    """The warning for a schedule, or an empty text, and until when that stays valid."""
+
+    warning: str
+    until_wall_ms: int
+
+
+def find_lost_standby(
+    schedule: Schedule,
+    calendar: CronSchedule,
+    run_due_times_ms: Iterable[int],
+    pauses: Iterable[JobPause],
+    now_ms: int,
+) -> LostStandby:
+    """Compare each regular machine's last due time with the due times that have had a run.
+
+    A due time without a run counts against no machine: the job was paused, or is missed.
+    """
+    behind = [
+        one
+        for one in schedule.starters
+        if one.is_regular and one.last_due_wall_ms < schedule.last_due_wall_ms
+    ]
+    due_times_ms = sorted(set(run_due_times_ms)) if behind else []
+    missing, changes_ms = [], [LAST_WALL_MS]
+    for starter in behind:
+        later_ms = [one for one in due_times_ms if one > starter.last_due_wall_ms][:2]
+        if not later_ms:
+            continue
+        first_ms, *second_ms = (one + calendar.grace_ms(one, schedule.grace_ms) for one in later_ms)
+        lost_ms = min([max(first_ms, later_ms[0] + ABSENCE_MS_MIN), *second_ms])
+        # Not from the runs, because the oldest are dropped.
+        absent_ms = calendar.after(starter.last_due_wall_ms)
+        for pause in pauses:
+            if pause.from_wall_ms <= absent_ms < pause.until_wall_ms:
+                absent_ms = calendar.after(pause.until_wall_ms - 1)
+        changes_ms += (lost_ms, absent_ms + WARNING_MS_MAX)
+        if lost_ms <= now_ms < absent_ms + WARNING_MS_MAX:
+            missing.append(starter)
+    until_ms = min(one for one in changes_ms if one > now_ms)
+    if not missing:
+        return LostStandby("", until_ms)
+    left_ms = max(one.last_due_wall_ms for one in missing)
+    present = sum(one.last_due_wall_ms > left_ms for one in schedule.starters)
+    names = sorted(one.machine for one in missing)
+    return LostStandby(_describe(max(1, present), names), until_ms)
+
+
+def _describe(present: int, missing: list[str]) -> str:
+    machines = "1 machine" if present == 1 else f"{present} machines"
+    names = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} missing"
+    return f"started by {machines}; usually {present + len(missing)} ({names})"
