@@ -66,8 +66,8 @@ RELEASE_PARAMETERS: Final = (*OUTCOME_PARAMETERS, _STARTED_PARAMETER)
 FAILURE_HEADER_PARAMETER: Final = RequestParameter(
     FAILURE_HEADER,
     "With the outcome failed: why the work failed, as percent-encoded UTF-8. The last 1,024 bytes "
-    "are recorded, without control characters, passwords in URLs and Gorilla's tokens. No value "
-    "makes the release fail. It is ignored below cluster version 5.",
+    "are recorded, without control characters, passwords in URLs and Gorilla's tokens. A malformed "
+    "value is repaired. It is ignored below cluster version 5.",
     decode_failure_header,
     {"type": "string", "examples": ["no%20space%20left%20on%20device"]},
     default="",
@@ -116,7 +116,11 @@ def _with_failure_text(call: ApiCall, ending: WorkOutcome | None) -> WorkOutcome
         return ending
     header = call.headers.get(FAILURE_HEADER, "").encode(errors="surrogateescape")
     text = decode_failure_header(header)
-    return ExplainedFailure(*msgspec.structs.astuple(ending), text) if text else ending
+    return (
+        ExplainedFailure(ending.succeeded, ending.exit_code, ending.signal, text)
+        if text
+        else ending
+    )
 
 
 def _find_outcome_aliases(

@@ -3,7 +3,7 @@
 from itertools import filterfalse
 from typing import Final
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from gorilla.domain.commands import (
     DeleteCheckpoint,
@@ -163,10 +163,8 @@ def _release_with_outcome(
     )
     fields = (*state.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
     held_ms = state.now_ms - lease.granted_ms
-    event = ReleasedWithOutcome(
-        *fields, held_ms, 0, ending.succeeded, ending.exit_code, ending.signal, label
-    )
-    state.record(ReleasedWithFailure(*astuple(event), text) if text else event)
+    values = (*fields, held_ms, 0, ending.succeeded, ending.exit_code, ending.signal, label)
+    state.record(ReleasedWithFailure(*values, text) if text else ReleasedWithOutcome(*values))
     if not ending.succeeded:
         gaps.waive_gap_after_failure(state, lease)
     elif label:

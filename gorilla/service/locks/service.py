@@ -429,11 +429,11 @@ class LockService(LockReader):
         if not has_secret_length(command.secret):
             return NotFound()
         lock = stored_name_for_secret(self.replica.table, command.lock, command.secret)
-        if isinstance(command.ending, ExplainedFailure):
+        if isinstance(ending := command.ending, ExplainedFailure):
             if self.replica.table.cluster_version >= FAILURE_TEXTS_LEVEL:
                 command = SaveCheckpointWithFailure(*msgspec.structs.astuple(command))
             else:
-                command = replace(command, ending=command.ending.without_text())
+                command = replace(command, ending=ending.without_text())
         return await self._commands.submit(replace(command, lock=lock), key)
 
     async def renew(

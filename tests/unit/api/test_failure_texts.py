@@ -10,6 +10,7 @@ from gorilla.domain.table import LockTable
 from gorilla.service.history.records import fold_events
 from tests.support.api.access import guarded_api
 from tests.support.api.jobs import JobApi
+from tests.support.api.server import running_api, send_raw
 from tests.support.domain.builders import raised
 from tests.support.service.node import Node, on_virtual_time
 
@@ -95,6 +96,20 @@ async def test_a_full_table_drops_the_texts_of_the_job_that_failed_longest_ago()
     assert table.results.runs.items["b"].last.failure == ""
 
 
+async def test_a_header_with_raw_bytes_and_excess_length_does_not_fail_the_release():
+    async with running_api() as api:
+        body = {"owner": "a", "timeout": 60, "onceFor": "a"}
+        token = (await api.ask("POST", "/api/v1/locks/job", json=body)).json["token"]
+        response = await send_raw(
+            api.port,
+            b"DELETE /api/v1/locks/job/%b?failed=true HTTP/1.1\r\nHost: h\r\n" % token.encode()
+            + b"Gorilla-Failure: %b\xc3\xa9\xff\r\n\r\n" % (b"x" * 7_000),
+        )
+
+        assert response.status == 204
+        assert texts(api.node.replica.table) == ["x" * 1_019 + "é\ufffd"]
+
+
 async def test_the_text_is_in_no_event_audit_record_metric_or_log(caplog):
     caplog.set_level("DEBUG", "gorilla")
     async with guarded_api() as api:
@@ -115,6 +130,6 @@ async def test_the_text_is_in_no_event_audit_record_metric_or_log(caplog):
     released = table.recent_events[-1]
     assert EVENT_TYPE_NAMES[type(released)] == "released"
     assert [one.status for one in shown] == [200] * len(paths)
-    ends = overview.json["recent"]
+    ends = overview.json["mishaps"]
     assert "'exitCode': 3" in repr(ends)
     assert "private" not in repr((shown, ends, encode_json(event_body(released)), caplog.text))

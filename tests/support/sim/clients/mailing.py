@@ -5,7 +5,7 @@ One machine skips overdue starts, and one is a released client, which states no 
 
 from typing import TYPE_CHECKING
 
-from gorilla.domain.commands import DueTime, StartTerms, WorkOutcome
+from gorilla.domain.commands import DueTime, ExplainedFailure, StartTerms, WorkOutcome
 from gorilla.domain.labels import scheduled_label
 from gorilla.domain.outcomes import AlreadyDone, AttemptsExhausted, Granted, Overdue
 from gorilla.service.locks.service import LockService, UnstartedWork
@@ -81,6 +81,8 @@ class _Job:
     def _work(self, secret: str, fate: str) -> Script:
         self._start.has_begun = fate != "can't start"
         ending = WorkOutcome(fate == "works")
+        if not ending.succeeded and not self._is_released:
+            ending = ExplainedFailure(False, text=f"{self._name} {fate}")
         report = ending if self._start.has_begun else UnstartedWork(ending)
         yield self._rng.uniform(0, TTL_S / 2)
         if fate != "dies":

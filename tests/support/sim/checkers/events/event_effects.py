@@ -20,6 +20,7 @@ from gorilla.domain.events import (
     ForceReleasedEvent,
     ReleaseAsked,
     ReleasedEvent,
+    ReleasedWithFailure,
     ReleasedWithOutcome,
 )
 from gorilla.domain.holders import owner_of
@@ -46,6 +47,7 @@ _KINDS: dict[type[Event], type[Event]] = {
     AcquiredWithLabel: Acquired,
     AcquiredJob: Acquired,
     ReleasedWithOutcome: ReleasedEvent,
+    ReleasedWithFailure: ReleasedEvent,
 }
 """Maps event types that only add fields to their base type."""
 

@@ -174,7 +174,7 @@ def _expected_end(end: Ended, row: Hold) -> tuple[int, EndedBy, str | None, str 
         why = "its session was ended" if is_release else "its session ran out"
         return at_ms, EndedBy.SESSION, why, None, end.held_ms
     by = EndedBy.RELEASED if is_release else EndedBy.EXPIRED
-    return at_ms, by, None, None, end.held_ms
+    return at_ms, by, getattr(end, "failure", None), None, end.held_ms
 
 
 def _check_wait_rows(

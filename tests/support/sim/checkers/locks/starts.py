@@ -9,7 +9,7 @@ over is not granted while an earlier due time is queued, and gives up its place 
 from collections import Counter
 from collections.abc import Iterator
 
-from gorilla.domain.commands import ReleaseUnstarted
+from gorilla.domain.commands import ReleaseUnstarted, ReleaseWithFailure
 from gorilla.domain.events import AcquiredJob, LeftEvent, ReleasedWithOutcome, WaitEndReason
 from gorilla.domain.outcomes import AttemptsExhausted
 from tests.support.sim.record.history import History
@@ -26,7 +26,10 @@ def check(history: History) -> Iterator[str]:
             counted[event.label] += 1
             yield from _check_grant(scene, event, starts)
         elif isinstance(event, ReleasedWithOutcome) and scene.step is not None:
-            counted[event.label] -= isinstance(scene.step.command, ReleaseUnstarted)
+            command = scene.step.command
+            counted[event.label] -= isinstance(command, ReleaseUnstarted) or (
+                isinstance(command, ReleaseWithFailure) and not command.has_started
+            )
         elif isinstance(event, LeftEvent) and event.why is WaitEndReason.REPLACED:
             earlier = _earlier_waits(scene, event, starts)
             yield from () if earlier else (f"lost its place for no earlier due time: {event}",)
