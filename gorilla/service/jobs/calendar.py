@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSimError
 
 from gorilla.domain.labels import scheduled_label
+from gorilla.service.jobs.descriptions import describe_schedule
 from gorilla.service.jobs.wall_times import WallTimes, parse_expression
 from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
 from gorilla.wire.times import LAST_WALL_MS
@@ -129,7 +130,7 @@ class CronSchedule:
     @cached_property
     def description(self) -> str:
         """An English description of the schedule."""
-        return self._parsed.explain()
+        return describe_schedule(self._parsed)
 
     @property
     def ambiguity(self) -> str:
