@@ -150,6 +150,7 @@ class JobMonitor:
         if not self._is_up_to_date():
             self._swept = None
             return 0.0
+        self._clock.note_setback()
         if self._replica.table.results.runs.items:
             with suppress(NotServedError):  # the estimate must do
                 await self._clock.now_ms()
@@ -272,8 +273,9 @@ class JobMonitor:
         """Return the changes of the jobs under ``visible_prefixes``, worst first."""
         until_ms = await self._clock.settled_ms()
         now_ms, counts = until_ms + 1, JobCounts()
-        # After a clock was set back, nothing shows what has been reported.
-        period = Period(None if since_ms is None or since_ms > until_ms else since_ms, until_ms)
+        if since_ms is not None and (since_ms := self._clock.rewind_ms(since_ms)) > until_ms:
+            since_ms = None  # a clock was set back, so nothing shows what has been reported
+        period = Period(since_ms, until_ms)
         by_kind: dict[ChangeKind, list[tuple[JobChange, JobStatus]]] = {x: [] for x in ChangeKind}
 
         def examine() -> Iterator[int]:

@@ -1,6 +1,8 @@
 """Scheduled jobs at the API of one node whose wall clock the test sets."""
 
+import asyncio
 from datetime import datetime
+from itertools import cycle
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -71,3 +73,24 @@ class JobApi:
 
     async def list(self, **query: Any) -> Any:
         return await self.send("GET", f"jobs?{urlencode(query)}")
+
+
+class ChangeReader:
+    """Reads the changes of jobs as a notifier does, from one API after the other."""
+
+    def __init__(self, *apis: JobApi) -> None:
+        self._apis = cycle(apis)
+        self.since_ms: int | None = None
+
+    async def read(self, at: str = "", **query: Any) -> Any:
+        api = next(self._apis)
+        if at:
+            api.set_time(at)
+        await asyncio.sleep(0.002)  # the period ends just before the request
+        since = {} if self.since_ms is None else {"since": self.since_ms}
+        body = await api.send("GET", f"job-changes?{urlencode(since | query)}")
+        self.since_ms = body["untilMs"]
+        return body
+
+    async def kinds(self, at: str = "") -> list[str]:
+        return [change["kind"] for change in (await self.read(at))["changes"]]

@@ -1,0 +1,138 @@
+"""Whatever jobs do and whenever a notifier looks, the changes add up to the job list."""
+
+import asyncio
+import random
+from collections import Counter
+
+import pytest
+
+from gorilla.service.locks.overviews import OverviewService
+from tests.support.api.jobs import ChangeReader, JobApi
+from tests.support.selection import sized
+from tests.support.service.node import Node, on_virtual_time
+
+PERIOD_S = 600
+PERIODS = 36
+MOODS = ["well"] * 6 + ["fails", "fails once", "dead", "late", "slow", "killed", "alone", "paused"]
+JOBS = {
+    "plain": {"schedule": "*/10 * * * *"},
+    "patient": {"schedule": "*/10 * * * *", "grace": 1_500},
+    "strict": {"schedule": "*/10 * * * *", "grace": 30},
+    "labelled": {},
+}
+PROBLEMS = {"missed": "broken", "failed": "broken", "overrun": "overrun", "offSchedule": "off"}
+
+
+async def start_job(
+    api: JobApi, rng: random.Random, job: str, period: int, machine: int, mood: str
+):
+    await asyncio.sleep(machine + rng.uniform(0, 0.9) + (mood == "late") * rng.uniform(30, 500))
+    if mood == "dead" or (mood == "alone" and machine):
+        return
+    if mood == "paused" and not machine:
+        await api.send("PUT", f"jobs/{job}/pause", {"for": rng.randint(10, 2_000)})
+    elif rng.random() < 0.1:
+        await api.send("DELETE", f"jobs/{job}/pause")
+    is_killed = mood == "killed"
+    grant = await api.start(
+        job,
+        owner=f"root@web-{machine}:{period}-0a1b2c",
+        timeout=60 if is_killed else 3_600,
+        wait=45,
+        **(JOBS[job] or {"onceFor": f"v{period}"}),
+    )
+    if "code" not in grant and not is_killed:
+        await asyncio.sleep(rng.uniform(650, 1_500) if mood == "slow" else rng.uniform(1, 30))
+        has_failed = mood == "fails" or (mood == "fails once" and not machine)
+        await api.finish(grant, f"exitCode={int(has_failed)}")
+
+
+async def run_cron(api: JobApi, rng: random.Random, moods: list[str]) -> None:
+    current = dict.fromkeys(JOBS, "well")
+    async with asyncio.TaskGroup() as starts:
+        for period in range(PERIODS):
+            for job in JOBS:
+                current[job] = rng.choice(moods) if rng.random() < 0.5 else current[job]
+                for machine in range(2):
+                    starts.create_task(start_job(api, rng, job, period, machine, current[job]))
+            await asyncio.sleep(PERIOD_S)
+
+
+class Replay:
+    """What a notifier has been told."""
+
+    def __init__(self) -> None:
+        self.problems: dict[str, str] = {}
+        self.warned: set[str] = set()
+        self.told: Counter[tuple[str, str, str]] = Counter()
+
+    def add_look(self, body, since_ms: int, jobs) -> None:
+        changes = {change["job"]["resource"]: change for change in body["changes"]}
+        assert len(changes) == len(body["changes"]) == sum(body["counts"].values())
+        for job in jobs:
+            name = job["resource"]
+            self._add_change(job, changes.get(name, {}), since_ms)
+            assert (name in self.problems) == job["problem"], (job, changes.get(name))
+            if job["state"] == "failed":
+                assert self.problems[name] == "broken"
+            if "lostStandby" in job and name not in self.warned:
+                assert name in changes, job
+        self.warned = {job["resource"] for job in jobs if "lostStandby" in job}
+        assert body["problems"] == len(self.problems)
+
+    def _add_change(self, job, change, since_ms: int) -> None:
+        name, kind, run = job["resource"], change.get("kind"), change.get("run", {})
+        if kind in PROBLEMS:
+            assert self.problems.get(name) != PROBLEMS[kind], change
+            self.problems[name] = PROBLEMS[kind]
+        elif kind == "recovered":
+            old = self.problems.pop(name, None)
+            assert old or name in self.warned, change
+            assert old in {None, "off"} or job["lastSuccess"]["atMs"] > since_ms, change
+        elif kind == "lostStandby":
+            assert "lostStandby" in job
+            assert name not in self.warned, change
+        elif kind:
+            assert name not in self.problems, change
+        if kind:
+            fact = str(run.get("fencingToken") or run.get("label") or since_ms)
+            self.told[name, kind, fact] += 1
+
+
+async def replay_history(seed: int, moods: list[str]) -> Replay:
+    rng, node = random.Random(seed), Node()
+    api = JobApi(node)
+    node.overviews = OverviewService(
+        node.locks, node.reads, node.event_log, node.loop, node.concerns
+    )
+    reader, replay = ChangeReader(api, JobApi(node)), Replay()
+    api.set_time("2027-03-01 00:00")
+    cron = asyncio.ensure_future(run_cron(api, rng, moods))
+    while not cron.done():
+        since_ms = reader.since_ms or 0
+        body = await reader.read()
+        replay.add_look(body, since_ms, (await api.list())["jobs"])
+        await asyncio.sleep(rng.expovariate(1 / rng.choice([20, 200, 1_200])))
+    await cron
+    return replay
+
+
+@on_virtual_time
+async def test_replayed_changes_are_the_listed_problems_and_nothing_is_told_twice():
+    kinds = set()
+    for seed in range(sized(4, 150)):
+        try:
+            told = (await replay_history(seed, MOODS)).told
+        except AssertionError as error:
+            pytest.fail(f"seed {seed}: {error}")
+        # A slow run is an overrun while it runs, and again if it then ends another problem.
+        assert [x for x, count in told.items() if count > 1 and x[1] != "overrun"] == [], seed
+        kinds |= {kind for _, kind, _ in told}
+
+    assert kinds >= {"failed", "missed", "overrun", "lostStandby", "recovered", "skipped"}
+
+
+@pytest.mark.parametrize("moods", [["well"], ["well", "paused"]])
+@on_virtual_time
+async def test_healthy_hours_and_pauses_are_no_changes(moods):
+    assert (await replay_history(1, moods)).told == {}
