@@ -137,6 +137,7 @@ groups:
 
       # The alerts on jobs use the last known count. A node that can't tell reports NaN, which max
       # ignores and ">= 0" drops, so an election or a restart resolves none of them.
+      # Nor does a pause: a paused job keeps its problems, and its skipped due times are not missed.
       - alert: GorillaJobFailed
         # Nodes of 0.4.0 report only the state.
         expr: |
@@ -186,6 +187,14 @@ groups:
         annotations:
           summary: "Jobs of {{ $labels.job }} with a run that was made before its due time: {{ $value }}."
           runbook_url: docs/operations/alerts.md#gorillajobclockwrong
+
+      - alert: GorillaJobLostStandby
+        expr: last_over_time((max by (job) (gorilla_jobs_lost_standby) >= 0)[1d:1m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.job }} that one of their machines no longer starts: {{ $value }}."
+          runbook_url: docs/operations/alerts.md#gorillajobloststandby
 
       - alert: GorillaWaitsGrow
         expr: |

@@ -15,6 +15,7 @@ from gorilla.cli.lock.views import (
     WAIT_END_REASON_TEXTS,
     format_outcome,
     format_owner_with_identity,
+    split_failure_lines,
     unset_to_none,
 )
 from gorilla.cli.options import (
@@ -96,7 +97,7 @@ def history(
     """Show who held a lock, when, and how it ended.
 
     The newest entries come first. The history is about a second behind; a warning appears if
-    anything is missing from it.
+    anything is missing from it. The table has the end of a failure text, and -o json all of it.
 
     A TIME is 2025-05-04T03:12:00, 2025-05-04, yesterday 3:12, 03:12 (the most recent one) or 2h
     (two hours ago). It is in UTC unless it has an offset (03:12+01:00). All times shown are in UTC.
@@ -179,6 +180,7 @@ start time and the duration."""
 
 _WIDE_TERMINAL_COLUMNS_MIN: Final = 100
 _GAPS_SHOWN_MAX: Final = 5
+_FAILURE_CHARS_MAX: Final = 160
 _HISTORY_LAG_EVENTS_MAX: Final = 1_000
 """The history is reported as behind if more than this many recent events are missing from it."""
 
@@ -292,7 +294,7 @@ def _format_hold_end(entry: HoldEntryBody) -> Cell:
     label, saved = unset_to_none(entry.once_for), unset_to_none(entry.checkpoint_saved_at)
     parts = [
         entry.ended_by or "",
-        format_outcome(entry),
+        join_nonempty([format_outcome(entry), _shorten_failure(entry.failure or "")], ": "),
         f"label {label}" if label else "",
         f"checkpoint saved at {format_timestamp(saved)}" if saved else "",
         f"by {by}" if by else "",
@@ -306,6 +308,12 @@ def _format_hold_end(entry: HoldEntryBody) -> Cell:
         f"for: {reason}" if reason else "",
     ]
     return StyledText(join_nonempty(parts), "bad" if entry.outcome == FAILED else style)
+
+
+def _shorten_failure(text: str) -> str:
+    """Return the end of a failure text on one line, since the cause usually comes last."""
+    line = " | ".join(map(str.strip, split_failure_lines(text)))
+    return line if len(line) <= _FAILURE_CHARS_MAX else f"…{line[-_FAILURE_CHARS_MAX:]}"
 
 
 def _format_history_gap_warnings(pages: Sequence[HistoryBody]) -> list[str]:

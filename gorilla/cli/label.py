@@ -9,7 +9,7 @@ import click
 
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import CliState, current_user
-from gorilla.cli.jobs.job import complete_job_names
+from gorilla.cli.jobs.selection import complete_job_names
 from gorilla.cli.lock.views import format_job_counts, format_run, format_run_outcome, unset_to_none
 from gorilla.cli.options import PREFIX_OPTION, YES_OPTION, CommandGroup, flag, limit_option, option
 from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Table, View

@@ -139,10 +139,12 @@ from gorilla.wire.history import (
 )
 from gorilla.wire.hold_off import HoldOffBody, HoldOffReportBody
 from gorilla.wire.incidents import IncidentBody, IncidentsBody
+from gorilla.wire.job_pauses import PauseBody
 from gorilla.wire.jobs import (
     JobBody,
     JobCountsBody,
     JobListBody,
+    JobPausedBody,
     JobRunBody,
     JobSummaryBody,
     ScheduleBody,
@@ -270,6 +272,7 @@ __all__ = [
     "JobBody",
     "JobCountsBody",
     "JobListBody",
+    "JobPausedBody",
     "JobRunBody",
     "JobSummaryBody",
     "Jobs",
@@ -296,6 +299,7 @@ __all__ = [
     "OutcomeUnknown",
     "Overdue",
     "OverviewBody",
+    "PauseBody",
     "PlaceBody",
     "Policies",
     "PolicyBody",

@@ -18,7 +18,7 @@ from gorilla.cli.cluster.evidence import (
     RoundTripTimings,
 )
 from gorilla.cli.failures import DEFAULT_ENDPOINT_HINT, error_code
-from gorilla.cli.lock.views import describe_job_problem, format_job_counts
+from gorilla.cli.lock.views import describe_job_condition, format_job_counts
 from gorilla.client.errors import GorillaError
 from gorilla.diagnosis.checks import (
     NODE_STARTING_REMEDY,
@@ -43,10 +43,11 @@ from gorilla.diagnosis.findings import (
     warning_finding,
 )
 from gorilla.diagnosis.problems import describe_node_starting, find_access_health, is_up
-from gorilla.text.quantities import format_duration
+from gorilla.text.quantities import format_count, format_duration
 from gorilla.text.shell import format_command, shell_join, shell_quote
 from gorilla.wire.access import EXPIRY_WARNING_S, is_expiring
 from gorilla.wire.cluster import ClusterBody
+from gorilla.wire.jobs import JobListBody
 from gorilla.wire.problems import ProblemCode
 
 
@@ -58,6 +59,7 @@ def run_all_checks(evidence: DoctorEvidence) -> Diagnosis:
         check_access,
         check_tokens,
         check_jobs,
+        _check_job_precautions,
         check_migrations,
     )
     is_reached = any(
@@ -641,10 +643,33 @@ def check_jobs(evidence: DoctorEvidence) -> Iterator[Finding]:
             CheckCategory.JOBS, "jobs", f"{format_job_counts(page.counts)}.", "gorilla job list"
         )
         for job in page.jobs:
-            problem = describe_job_problem(job)
+            problem = describe_job_condition(job)
             remedy = format_command("gorilla job show", [job.resource])
             yield warning_finding(
                 CheckCategory.JOBS, job.resource, f"{problem[0].upper()}{problem[1:]}.", remedy
             )
-    elif page is not None and page.counts.scheduled:
+    elif page is not None and page.counts.scheduled and not page.counts.paused:
         yield ok_finding(CheckCategory.JOBS, "jobs", f"{format_job_counts(page.counts)}.")
+
+
+def _check_job_precautions(evidence: DoctorEvidence) -> Iterator[Finding]:
+    """Yield notes, not warnings: these may be intended, and must not make ``--strict`` fail."""
+    if not isinstance(evidence.jobs, JobListBody):
+        return
+    counts = evidence.jobs.counts
+    if counts.paused:
+        text = f"Starts are skipped for {format_count(counts.paused, 'paused job')}."
+        yield note_finding(CheckCategory.JOBS, "pauses", text, "gorilla job list --state paused")
+    if counts.lost_standby:
+        text = f"A usual machine no longer starts {format_count(counts.lost_standby, 'job')}."
+        remedy = "gorilla job list --state lost-standby"
+        yield note_finding(CheckCategory.JOBS, "standbys", text, remedy)
+    if counts.unwatched:
+        yield note_finding(
+            CheckCategory.JOBS,
+            "notifier",
+            f"No notifier has checked {format_count(counts.unwatched, 'scheduled job')} in the "
+            "last hour, so a failure may go unnoticed.",
+            "If Prometheus sends the alerts, set jobs.alerts_from_prometheus on the nodes. "
+            "Otherwise add this to a crontab: `* * * * * gorilla job notify`",
+        )

@@ -13,26 +13,34 @@ from msgspec import UNSET
 from gorilla.cli.bulk import remove_each_with_progress, require_name_or_prefix
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import CliState, current_user
+from gorilla.cli.jobs.pause import pause, resume
+from gorilla.cli.jobs.selection import (
+    BY_OPTION,
+    PREFIXES_OPTION,
+    complete_job_names,
+    fetch_job_names,
+)
 from gorilla.cli.lock.views import (
+    describe_job_pause,
     describe_job_problem,
     format_job_counts,
     format_job_state,
     format_outcome,
     format_run,
+    split_failure_lines,
     unset_to_none,
 )
 from gorilla.cli.options import (
-    SEARCH_PREFIX_TYPE,
     YES_OPTION,
     CommandGroup,
     flag,
     limit_option,
-    make_lock_completer,
     option,
     selector_option,
 )
 from gorilla.cli.terminal.tables import Cell, Column, NameValueList, StyledText, Table, View
 from gorilla.cli.terminal.times import format_exact_duration, format_timestamp, seconds_between
+from gorilla.client import Client
 from gorilla.client.errors import GorillaError
 from gorilla.text.quantities import format_count, format_duration
 from gorilla.text.shell import format_command
@@ -54,20 +62,10 @@ _JOB_STATE_CHOICES: Final = (
     "ok",
     "unscheduled",
 )
+_FLAG_FILTERS: Final = {"paused": "paused", "lost-standby": "lost_standby"}
+"""The choices of ``--state`` that nodes don't filter by, and the field that each requires."""
+
 _OUTCOME_STYLES: Final = {"succeeded": "good", "running": "", "unknown": "warn"}
-
-complete_job_names: Final = make_lock_completer(
-    lambda client, start: client.runs.list(start or None)
-)
-
-_PREFIXES_OPTION: Final = option(
-    "--prefix TEXT",
-    "Only jobs whose names begin with this text; repeat for several.",
-    SEARCH_PREFIX_TYPE,
-    to="prefixes",
-    multiple=True,
-    shell_complete=complete_job_names,
-)
 
 _JOB_COLUMNS: Final = (
     Column("STATE"),
@@ -94,15 +92,18 @@ def job() -> None:
     """
 
 
-@job.command("list", examples=["gorilla job list", "gorilla job list --prefix cron/ --check"])
-@_PREFIXES_OPTION
+@job.command(
+    "list", examples=["gorilla job list", "gorilla job list --prefix cron/ --check --quiet"]
+)
+@PREFIXES_OPTION
 @selector_option(
     "--state STATE",
-    f"Only jobs in this state: {', '.join(_JOB_STATE_CHOICES[1:])}; or problem for all jobs that "
-    "have one.",
-    click.Choice(_JOB_STATE_CHOICES),
+    f"Only jobs in this state: {', '.join(_JOB_STATE_CHOICES[1:])}; or problem, paused or "
+    "lost-standby for such jobs in any state.",
+    click.Choice([*_JOB_STATE_CHOICES, *_FLAG_FILTERS]),
 )
 @flag("--check", "Exit with code 1 if a job has a problem.")
+@flag("-q, --quiet", "List only jobs with a problem; if there is none, print nothing at all.")
 @limit_option(LIST_LIMIT_DEFAULT)
 @flag("--all", "List all jobs, however many there are.", to="everything")
 @click.pass_obj
@@ -114,19 +115,27 @@ def list_(
     limit: int,
     *,
     check: bool,
+    quiet: bool,
     everything: bool,
 ) -> int:
     """List jobs, the worst first.
 
     A job has a problem if it is missed, failed, too slow (overrun) or off schedule, or if a wrong
-    clock has left a future run. The summary and --check cover every job below the prefixes that you
-    may see, listed or not.
+    clock has left a future run. A pause or a lost standby is no problem, but a paused job is not on
+    time. The summary and --check cover every job below the prefixes that you may see, listed or
+    not.
 
     Exit codes with --check: 0 no job has a problem; 1 at least one has; 4 a prefix has no job with
     a schedule, so nothing was checked there; 3, 69 or 77 the cluster could not report the state.
     """
-    size = PAGE_SIZE_MAX if everything else min(limit + 1, PAGE_SIZE_MAX)
-    request = partial(cli.client().jobs.page, state=state, limit=size)
+    field = _FLAG_FILTERS.get(state or "")
+    state = (None if field else state) or ("problem" if quiet else None)
+    size = PAGE_SIZE_MAX if everything or field else min(limit + 1, PAGE_SIZE_MAX)
+    client = cli.client()
+    if quiet:  # without the notice of a slow response, which cron would mail
+        client = Client(settings=client.settings)
+        cli.call_on_close(client.close)
+    request = partial(client.jobs.page, state=state, limit=size)
     first_pages = {prefix: request(prefix or None) for prefix in prefixes or ("",)}
     scope = drop_covered_prefixes(first_pages)
 
@@ -137,19 +146,24 @@ def list_(
             page = request(prefix or None, cursor=page.cursor)
             yield from page.jobs
 
-    found = heapq.merge(*map(iter_jobs, scope), key=_job_sort_key)
-    listed = islice(found, None if everything else limit)
-    as_of = max(page.as_of for page in first_pages.values())
-    count = cli.out.show_all(listed, _JOB_COLUMNS, partial(_format_job_row, as_of))
-    if next(found, None) is not None:
-        cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
+    found = (
+        body
+        for body in heapq.merge(*map(iter_jobs, scope), key=_job_sort_key)
+        if (not field or getattr(body, field)) and (not quiet or describe_job_problem(body))
+    )
     counts = _sum_counts([first_pages[prefix].counts for prefix in scope])
-    cli.out.say(f"{format_job_counts(counts)}.")
+    if not quiet or _counts_any_problem(counts):
+        listed = islice(found, None if everything else limit)
+        as_of = max(page.as_of for page in first_pages.values())
+        count = cli.out.show_all(listed, _JOB_COLUMNS, partial(_format_job_row, as_of))
+        if next(found, None) is not None:
+            cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
+        cli.out.say(f"{format_job_counts(counts)}.")
     if counts.missed:
         _warn_of_hold_off(cli)
     if not check:
         return ExitCode.OK
-    if any(_has_problem(cli, prefix, first_pages[prefix]) for prefix in scope):
+    if any(_has_problem(cli, client, prefix, first_pages[prefix]) for prefix in scope):
         return ExitCode.CONFLICT
     for prefix, page in first_pages.items():
         if not page.counts.scheduled:
@@ -171,15 +185,18 @@ def _sum_counts(counts: Collection[JobCountsBody]) -> JobCountsBody:
     return JobCountsBody(**{x: sum(getattr(one, x) or 0 for one in counts) for x in fields})
 
 
-def _has_problem(cli: CliState, prefix: str, page: JobListBody) -> bool:
+def _counts_any_problem(counts: JobCountsBody) -> bool:
+    return bool(counts.problems or counts.missed or counts.failed or counts.overrun)
+
+
+def _has_problem(cli: CliState, client: Client, prefix: str, page: JobListBody) -> bool:
     """Return whether any job below ``prefix`` has a problem; ``page`` is a page of those jobs."""
-    counts = page.counts
-    if counts.problems or counts.missed or counts.failed or counts.overrun:
+    if _counts_any_problem(page.counts):
         return True
-    if counts.problems is not UNSET:
+    if page.counts.problems is not UNSET:
         return False
     # A node of 0.4.0 takes a run in progress, or a run in the future, for a success.
-    for body in cli.client().jobs.list(prefix or None, page=PAGE_SIZE_MAX):
+    for body in client.jobs.list(prefix or None, page=PAGE_SIZE_MAX):
         if cause := _find_unreported_problem(body, page.as_of_ms):
             cli.out.warn(f"{body.resource} is listed as {body.state}, but {cause}.")
             return True
@@ -198,12 +215,14 @@ def _find_unreported_problem(body: JobBody, now_ms: int) -> str:
 @click.argument("resource", shell_complete=complete_job_names)
 @click.pass_obj
 def show(cli: CliState, /, resource: str) -> None:
-    """Show a job's schedules and recent runs, and how to repeat a run."""
+    """Show a job's schedules and recent runs, why they failed, and how to repeat a run."""
     body = cli.client().jobs.show(resource)
     facts: list[tuple[str, Cell]] = [
         ("job", body.resource),
         ("state", format_job_state(body)),
         ("problem", describe_job_problem(body) or None),
+        ("paused", describe_job_pause(body) or None),
+        ("warning", StyledText(body.lost_standby, "warn") if body.lost_standby else None),
         ("last success", format_run(unset_to_none(body.last_success)) or "none is remembered"),
         ("waiting", body.waiting or None),
         ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
@@ -211,7 +230,7 @@ def show(cli: CliState, /, resource: str) -> None:
     views: list[View] = [NameValueList(facts), *map(_format_schedule, body.schedules)]
     if body.runs:
         views.append(Table(_RUN_COLUMNS, [*map(_format_run_row, body.runs)]))
-    cli.out.show(body, *views, *_suggest_remedies(body))
+    cli.out.show(body, *views, *_format_failures(body.runs), *_suggest_remedies(body))
     if body.state == "missed":
         _warn_of_hold_off(cli)
 
@@ -223,6 +242,10 @@ def _warn_of_hold_off(cli: CliState) -> None:
             cli.out.warn(f"no job can start. {hold_off.sentence}")
 
 
+job.add_command(pause)
+job.add_command(resume)
+
+
 @job.command(
     "retire",
     examples=[
@@ -232,10 +255,10 @@ def _warn_of_hold_off(cli: CliState) -> None:
     ],
 )
 @click.argument("resource", required=False, shell_complete=complete_job_names)
-@_PREFIXES_OPTION
+@PREFIXES_OPTION
 @selector_option("--schedule CRON", "Retire only this schedule of the job, and keep its runs.")
 @option("--reason TEXT", "The reason; recorded in the events and the audit trail.", required=True)
-@option("--by NAME", "Who performs this action. [you]")
+@BY_OPTION
 @YES_OPTION
 @click.pass_obj
 def retire(
@@ -267,10 +290,7 @@ def retire(
         return
     scope = drop_covered_prefixes(prefixes)
     scheduled = sum(client.jobs.page(one, limit=1).counts.scheduled for one in scope)
-    names = [runs.resource for one in scope for runs in client.runs.list(one, page=PAGE_SIZE_MAX)]
-    if not names:
-        wanted = " or ".join(map(repr, scope))
-        raise CommandError(f"No job's name begins with {wanted}.", ExitCode.NOT_FOUND)
+    names = fetch_job_names(cli, scope)
     what = f"{format_count(len(names), 'job')} below {' and '.join(scope)}"
     cli.confirm(f"Retire {what} ({scheduled} with a schedule)?", yes=yes)
     remove_each_with_progress(
@@ -284,7 +304,9 @@ def _format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
         body.resource,
         "; ".join(map(_format_listed_schedule, body.schedules)) or StyledText("none", "dim"),
         _format_last_success(body, as_of),
-        format_timestamp(
+        f"paused until {format_timestamp(body.paused.until)}"
+        if body.paused
+        else format_timestamp(
             min(
                 (schedule.next_due_at for schedule in body.schedules if not schedule.replaced_by),
                 default="",
@@ -341,9 +363,22 @@ def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
     )
 
 
+def _format_failures(runs: Sequence[JobRunBody]) -> Iterator[NameValueList]:
+    """Yield each distinct failure text, with the runs that reported it."""
+    for text in dict.fromkeys(run.failure for run in runs if run.failure):
+        titles = [("failure", f"{x.label}, on {x.owner}") for x in runs if x.failure == text]
+        # The margin keeps a job's output apart from the commands that are suggested below.
+        yield NameValueList([*titles, *(("", f"| {line}") for line in split_failure_lines(text))])
+
+
 def _suggest_remedies(body: JobBody) -> Iterator[str]:
     """Yield what to do about each of the job's problems."""
     name, live = body.resource, [one for one in body.schedules if not one.replaced_by]
+    if body.paused:
+        resuming = format_command("gorilla job resume", [name])
+        yield f"Every start is skipped, also by hand. To end the pause early: {resuming}"
+    if body.lost_standby:
+        yield "Check the scheduler, the job's line and the token on the machine that is missing."
     if body.running and body.state in {"missed", "failed"}:
         yield f"A run is in progress. The job stays {body.state} until a run succeeds."
     if body.overrun:

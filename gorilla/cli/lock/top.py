@@ -14,7 +14,7 @@ from msgspec import UNSET, UnsetType
 from gorilla.cli.failures import ExitCode, explain_error
 from gorilla.cli.invocation import CliState
 from gorilla.cli.lock.views import (
-    describe_job_problem,
+    describe_job_condition,
     describe_lock_concern,
     format_job_counts,
     format_time_left,
@@ -331,7 +331,7 @@ def render_page(content: TopPageData, width: int | None, *, rows: int, color: bo
         ),
     ]
     rows -= _SECTION_HEADER_LINES if concerns.rows else 0
-    if content.jobs and content.jobs.counts.scheduled:
+    if content.jobs and (content.jobs.counts.scheduled or content.jobs.counts.paused):
         summary = render_view(format_job_counts(content.jobs.counts), width)
         lines += summary
         rows -= len(summary)
@@ -368,7 +368,7 @@ def _build_problem_locks_table(content: TopPageData) -> Table:
         concern for concern in content.concerns if (concern.resource, concern.kind) not in shown
     )
     whys = [(concern.resource, describe_lock_concern(concern)) for concern in concerns]
-    whys += ((job.resource, describe_job_problem(job)) for job in jobs)
+    whys += ((job.resource, describe_job_condition(job)) for job in jobs)
     rows: list[list[Cell]] = [[resource, StyledText(why, "warn")] for resource, why in whys]
     return Table((Column("RESOURCE", flexible=True), Column("WHY", flexible=True)), rows, cuts=True)
 

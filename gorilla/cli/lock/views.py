@@ -167,18 +167,22 @@ def format_run(run: RunBody | None) -> Cell:
 
 def format_job_state(job: JobBody | ScheduleBody) -> StyledText:
     """Return the state and the flags beside it, such as ``failed, running``."""
+    is_paused, lost_standby = getattr(job, "paused", None), getattr(job, "lost_standby", None)
     flags = {
-        job.state: True,
+        job.state: not (is_paused and job.state == "pending"),
+        "paused": is_paused,
         "failed": job.failing or job.state == "failed",
         "running": job.running or job.state == "running",
         "overrun": job.overrun,
         "off schedule": job.off_schedule,
         "future run": job.future_run,
+        "lost standby": lost_standby,
     }
+    names = [name for name, is_set in flags.items() if is_set]
     style = _JOB_STYLES.get(job.state, "")
-    if style != "bad" and (job.failing or job.overrun or job.off_schedule or job.future_run):
+    if style != "bad" and set(names) - {job.state, "running"}:
         style = "warn"
-    return StyledText(", ".join(name for name, is_set in flags.items() if is_set), style)
+    return StyledText(", ".join(names), style)
 
 
 def describe_job_problem(job: JobBody) -> str:
@@ -200,6 +204,25 @@ def describe_job_problem(job: JobBody) -> str:
         parts.append(f"the run for {job.future_run} was made before its due time")
     # A later release may know more kinds of problems.
     return "; ".join(parts) or ("needs attention" if job.problem else "")
+
+
+def describe_job_pause(job: JobBody) -> str:
+    """Return until when a job is paused, by whom and why; or "" if it is not paused."""
+    if not (pause := job.paused):
+        return ""
+    until = f"until {format_timestamp(pause.until)} UTC"
+    return join_nonempty([until + (f", by {pause.by}" if pause.by else ""), pause.reason], ": ")
+
+
+def describe_job_condition(job: JobBody) -> str:
+    """Return a job's problem, lost standby and pause; or "" if it has none of them."""
+    pause = f"paused {describe_job_pause(job)}" if job.paused else ""
+    return join_nonempty([describe_job_problem(job), job.lost_standby or "", pause])
+
+
+def split_failure_lines(text: str) -> list[str]:
+    """Return the lines of a failure text that are not blank; tables escape what is invisible."""
+    return [line.expandtabs(4).rstrip() for line in text.split("\n") if line.strip()]
 
 
 def _describe_failed_run(job: JobBody) -> str:
@@ -226,9 +249,12 @@ def format_job_counts(counts: JobCountsBody) -> str:
         "with a future run": counts.future_run,
         "pending": counts.pending,
     }
+    # A paused job is counted under its state too.
+    paused = f" ({counts.paused} of these paused)" if counts.paused else ""
     parts = [
         on_time if counts.scheduled else "",
-        ", ".join(f"{count} {state}" for state, count in others.items() if count),
+        ", ".join(f"{count} {state}" for state, count in others.items() if count) + paused,
+        f"{counts.lost_standby} with a lost standby" if counts.lost_standby else "",
         f"{format_count(unscheduled, 'job')} without a schedule" if unscheduled else "",
     ]
     return "; ".join(filter(None, parts)) or "No job is known"
@@ -278,7 +304,7 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
 
 def _format_job(job: JobBody) -> StyledText:
     text, style = format_job_state(job)
-    return StyledText(describe_job_problem(job) or text, style)
+    return StyledText(describe_job_condition(job) or text, style)
 
 
 def describe_lock_concern(concern: ConcernBody) -> str:

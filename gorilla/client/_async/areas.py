@@ -1,6 +1,7 @@
 """The API namespaces of a client: ``client.sessions``, ``client.policies`` and others."""
 
 from collections.abc import AsyncIterator, Sequence
+from datetime import timedelta
 from functools import partial
 from typing import Any, TypeVar
 
@@ -24,6 +25,7 @@ from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
 from gorilla.wire.hold_off import HoldOffReportBody
+from gorilla.wire.job_pauses import PauseBody
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.membership import ChangeReportBody
 from gorilla.wire.policies import PolicyBody, PolicyListBody
@@ -192,7 +194,7 @@ class AsyncJobs(_Namespace):
         Args:
             prefix: Only jobs whose names begin with this prefix.
             state: ``missed``, ``failed``, ``running``, ``pending``, ``ok`` or ``unscheduled``; or
-                ``problem`` for jobs that are missed, failed or overrun.
+                ``problem`` for every job that needs attention.
             page: The number of jobs to fetch per request.
             stale: Allow any node to respond from its local state, which may be stale.
 
@@ -243,6 +245,42 @@ class AsyncJobs(_Namespace):
         """
         options = {"schedule": schedule, "time_zone": time_zone, "grace": grace}
         await self._send_call(jobs.register(resource, owner, options, idempotency_key))
+
+    async def pause(
+        self,
+        resource: str,
+        duration: float | str | timedelta,
+        *,
+        by: str | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> PauseBody:
+        """Refuse a job's starts with ``JobPaused`` for ``duration``, such as 7200 or ``"2h"``.
+
+        Those due times are not missed, and a run in progress goes on. A pause lasts at most 30
+        days, and replaces the previous one. Needs the right ``break`` and cluster version 5.
+
+        Raises:
+            NotFound: The lock is not a job.
+
+        """
+        return await self._send_call(jobs.pause(resource, duration, by, reason, idempotency_key))
+
+    async def resume(
+        self,
+        resource: str,
+        *,
+        by: str | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """End a job's pause, if it has one. Skipped due times are not caught up.
+
+        Raises:
+            NotFound: The lock is not a job.
+
+        """
+        await self._send_call(jobs.resume(resource, by, reason, idempotency_key))
 
     async def retire(
         self,

@@ -1,23 +1,29 @@
 """Builds the API calls for jobs: locks requested with a schedule or a run-once label."""
 
+from datetime import timedelta
 from typing import Any, Final
+
+from msgspec import UNSET
 
 from gorilla.client.calls.call import (
     Call,
     build_read_call,
     build_write_call,
     decode_empty,
+    decoder,
     mark_required_feature,
     mark_unsafe_without_key,
     quote_segment,
 )
 from gorilla.client.calls.locks import consistency_parameter
 from gorilla.client.calls.options import normalise_reason
+from gorilla.wire.job_pauses import PAUSE_S_MAX, PauseBody, PauseJobBody
 from gorilla.wire.job_requests import RegisterJobBody
 from gorilla.wire.jobs import JobBody, JobListBody
 
 _JOBS_PATH: Final = "/api/v1/jobs"
 _FEATURE_NAME: Final = "the states of jobs"
+_PAUSE_FEATURE_NAME: Final = "the pausing of jobs"
 
 
 def list_page(
@@ -57,6 +63,35 @@ def retire(
     call = build_write_call("DELETE", _job_path(resource), decode_empty, key=key, query=query)
     # A retry without the idempotency key might erase a run that has succeeded in the meantime.
     return mark_required_feature(_FEATURE_NAME, mark_unsafe_without_key(call))
+
+
+def pause(
+    resource: str,
+    duration: float | str | timedelta,
+    by: str | None,
+    reason: str | None,
+    key: str | None = None,
+) -> Call[PauseBody]:
+    from gorilla.client.periods import to_seconds  # noqa: PLC0415  slow to load
+
+    seconds = to_seconds(duration)
+    if not 0 < seconds <= PAUSE_S_MAX:
+        raise ValueError("duration: must be more than 0 seconds, and at most 30 days")
+    body = PauseJobBody(
+        duration=int(seconds) if seconds == int(seconds) else seconds,
+        by=by or UNSET,
+        reason=normalise_reason(reason) or UNSET,
+    )
+    path = f"{_job_path(resource)}/pause"
+    call = build_write_call("PUT", path, decoder(PauseBody), body, key=key)
+    # A retry without the idempotency key might undo a pause or resume that was made meanwhile.
+    return mark_required_feature(_PAUSE_FEATURE_NAME, mark_unsafe_without_key(call))
+
+
+def resume(resource: str, by: str | None, reason: str | None, key: str | None = None) -> Call[None]:
+    path, query = f"{_job_path(resource)}/pause", {"by": by, "reason": normalise_reason(reason)}
+    call = build_write_call("DELETE", path, decode_empty, key=key, query=query)
+    return mark_required_feature(_PAUSE_FEATURE_NAME, mark_unsafe_without_key(call))
 
 
 def _job_path(resource: str) -> str:

@@ -203,6 +203,7 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
         set(),
     ),
     ("GorillaJobOffSchedule", metric_change("gorilla_jobs_off_schedule", "1"), set()),
+    ("GorillaJobLostStandby", metric_change("gorilla_jobs_lost_standby", "1"), set()),
     ("GorillaJobClockWrong", metric_change("gorilla_jobs_future_run", "1"), set()),
     (
         "GorillaJobsMissed",  # another node can't tell
@@ -400,6 +401,7 @@ JOB_ALERTS = {
     "GorillaJobsOverrun": "gorilla_jobs_overrun",
     "GorillaJobOffSchedule": "gorilla_jobs_off_schedule",
     "GorillaJobClockWrong": "gorilla_jobs_future_run",
+    "GorillaJobLostStandby": "gorilla_jobs_lost_standby",
 }
 FIRING = 'ALERTS{alertstate="firing"}'
 FAILED_STATE = 'gorilla_jobs{job="gorilla",state="failed"}'
@@ -530,7 +532,9 @@ def test_a_database_that_is_down_fires_the_alerts_of_snapshots_and_history(tmp_p
 
 
 @pytest.mark.long
-def test_a_job_that_stopped_running_fires_an_alert_until_it_is_retired(tmp_path, nodes):
+def test_a_job_that_stopped_running_fires_an_alert_also_while_paused_until_it_is_retired(
+    tmp_path, nodes
+):
     with Client(*map(nodes.url, nodes.names)) as client:
         long_ago = datetime(2020, 1, 1, tzinfo=UTC)
         with client.lock("backup", timeout=30, schedule="@daily", started_at=long_ago):
@@ -538,6 +542,11 @@ def test_a_job_that_stopped_running_fires_an_alert_until_it_is_retired(tmp_path,
         until(
             lambda: is_alarm_raised(scrape_nodes(nodes), "gorilla_jobs_missed"),
             "a node reports the job",
+        )
+        client.jobs.pause("backup", "2h")
+        until(
+            lambda: is_alarm_raised(scrape_nodes(nodes), "gorilla_jobs_paused"),
+            "a node reports the pause",
         )
         assert_alerts_fired(
             tmp_path, extend_for_an_hour(scrape_when_in_sync(nodes)), 60, {"GorillaJobsMissed"}

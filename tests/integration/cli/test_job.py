@@ -15,6 +15,7 @@ from gorilla.cli import bulk
 from gorilla.cli.failures import ExitCode
 from gorilla.cli.jobs import job
 from gorilla.cli.run.commands import run
+from gorilla.cli.terminal import notices
 from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
@@ -49,6 +50,12 @@ class Jobs:
     def start(self, at, lock, **fields):
         self.set_time(at)
         self._served.run(lambda: self._api.start(lock, **fields))
+
+    def fail(self, at, lock, text, **fields):
+        self.set_time(at)
+        grant = self._served.run(lambda: self._api.start(lock, **fields))
+        path = f"locks/{lock}/{grant['token']}?exitCode=1"
+        self._served.run(lambda: self._api.send("DELETE", path, Gorilla_Failure=quote(text)))
 
     def set_time(self, at):
         self._api.set_time(at)
@@ -152,9 +159,9 @@ def test_every_view_reports_a_problem_beside_a_run_in_progress_or_a_success(shel
     assert states == {
         "fails": "failed, running",
         "edited": "ok, off schedule",
-        "ahead": "pending, future run",
+        "ahead": "missed, future run",
     }
-    assert findings["jobs"].startswith("0 of 3 jobs are on time; 1 failed, 1 off schedule, 1 with")
+    assert findings["jobs"].startswith("0 of 3 jobs are on time; 1 missed, 1 failed, 1 off")
     for name, cause in {
         "fails": "a run is in progress",
         "edited": "starts every day, but is due every week",
@@ -163,7 +170,7 @@ def test_every_view_reports_a_problem_beside_a_run_in_progress_or_a_success(shel
         assert shell("job", "list", "--check", "--prefix", name).code == ExitCode.CONFLICT
         assert cause in shell.done("job", "show", name)
         assert cause in findings[name]
-        assert len(re.findall(rf"(?m)^{name} +(the run|off schedule)", top)) == 1
+        assert len(re.findall(rf"(?m)^{name} +(missed|the run|off schedule)", top)) == 1
 
 
 @pytest.mark.usefixtures("mistakes")
@@ -375,7 +382,8 @@ def test_top_doctor_and_lock_show_report_each_problem_job_once(shell):
     assert [row[0] for row in needing] == ["cron/stopped", "cron/report", "cron/slow"]
     assert needing[0][1] == missed
     assert [one[:2] for one in found] == [
-        ("warning", about) for about in ("jobs", "cron/stopped", "cron/report", "cron/slow")
+        *(("warning", about) for about in ("jobs", "cron/stopped", "cron/report", "cron/slow")),
+        ("note", "notifier"),
     ]
     assert found[2][2].endswith("failed with exit code 3 at 2027-03-03 21:00:00 UTC, on cron.")
     assert missed in shell.done("lock", "show", "cron/stopped")
@@ -385,7 +393,7 @@ def test_top_doctor_and_lock_show_report_each_problem_job_once(shell):
 
 def test_the_doctor_says_when_it_can_not_tell_whether_jobs_ran(shell, served, jobs):
     jobs.run("2027-03-01 21:00", "backup", **NIGHTLY)
-    assert doctor_on_jobs(shell) == [("ok", "jobs", "1 of 1 job is on time.")]
+    assert doctor_on_jobs(shell)[0] == ("ok", "jobs", "1 of 1 job is on time.")
 
     async def lose_leader():
         served.past.api.node.consensus.lose_leader()
@@ -405,3 +413,138 @@ async def test_doctor_names_the_lock_prefix_that_uses_most_of_a_limit():
         ran = await asyncio.to_thread(Shell(api.api.base_url), "doctor", *options)
 
     assert re.search(r"warning +limits +locks with labels +4 of at most 5 .* is orders/", ran.out)
+
+
+PAUSE = ("job", "pause", "--for", "2d", "--reason", "new disks", "--by", "eve")
+
+
+@pytest.mark.usefixtures("night")
+def test_a_pause_is_shown_with_the_job_and_neither_is_nor_hides_a_problem(shell):
+    paused = [shell(*PAUSE, name) for name in ("cron/backup", "cron/report")]
+    listed = shell("job", "list", "--state", "paused")
+    checked = shell("job", "list", "--check", "--prefix", "cron/backup")
+
+    assert paused[0].err.startswith("Paused cron/backup for 2d")
+    assert [row[:2] for row in rows(listed.out)[1:]] == [
+        ["failed, paused", "cron/report"],
+        ["paused", "cron/backup"],
+    ]
+    assert "paused until 2027-03-06 08:1" in listed.out
+    assert (checked.code, checked.err) == (
+        0,
+        "0 of 1 job is on time; 1 pending (1 of these paused).\n",
+    )
+    assert shell("job", "list", "--check", "--prefix", "cron/report").code == ExitCode.CONFLICT
+    for line in ("job show cron/backup", "lock show cron/backup", "lock top --once"):
+        shown = shell.done(*line.split())
+        assert re.search(r"paused +until 2027-03-06 08:1\S+ UTC, by eve: new disks", shown)
+
+    [line] = re.findall(r"gorilla (job resume .*)", shell.done("job", "show", "cron/backup"))
+    assert shell(*line.split()).err == "Resumed cron/backup.\n"
+    assert shell(*line.split()).err == "cron/backup was not paused.\n"
+    assert shell.json("job", "show", "cron/backup")["state"] == "ok"
+    assert shell(*PAUSE, "typo").code == shell("job", "resume", "typo").code == ExitCode.NOT_FOUND
+
+
+@pytest.mark.usefixtures("night")
+def test_jobs_are_paused_and_resumed_by_prefix_only_after_a_confirmation(shell):
+    prefixes = ("--prefix", "cron/s", "--prefix", "cron/slow", "--prefix", "mig")
+    resume = ("job", "resume", "--prefix", "cron/")
+
+    def paused():
+        return {one["resource"] for one in shell.json("job", "list") if "paused" in one}
+
+    assert (shell(*PAUSE, *prefixes).code, paused()) == (ExitCode.USAGE, set())
+    assert shell(*PAUSE, *prefixes, "--yes").err == "Paused 3 of 3 jobs.\n"
+    assert shell(*resume).code == ExitCode.USAGE
+    assert paused() == {"cron/slow", "cron/stopped", "migration"}
+    assert shell(*resume, "--yes").err == "Resumed 2 of 2 jobs.\n"
+    assert paused() == {"migration"}
+    assert (shell(*resume).code, "nothing was done" in shell(*resume).err) == (0, True)
+    for line in (PAUSE, ("job", "resume")):
+        assert shell(*line, "--prefix", "crno/", "--yes").code == ExitCode.NOT_FOUND
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        *("pause a --reason r", "pause a --reason r --for 0", "pause a --reason r --for 31d"),
+        *("pause --reason r --for 1h --prefix ''", "resume --prefix ''", "resume a --prefix a"),
+    ],
+)
+def test_a_pause_needs_an_end_and_an_unambiguous_selection(words):
+    line = shlex.split(f"job {words} --yes")
+
+    assert gorilla(*line, GORILLA_ENDPOINTS=DEAD).code == ExitCode.USAGE
+
+
+async def test_a_pause_that_is_refused_halfway_reports_its_progress_and_is_audited():
+    async with guarded_api() as api:
+        token = await api.allow("team", grant(Right.LOOK), grant(Right.BREAK, prefixes=("own",)))
+        for lock in ("own", "other"):
+            await api.acquire("root", lock, schedule="@daily")
+        shell = Shell(api.api.base_url)
+        paused = await asyncio.to_thread(shell, *PAUSE, "--prefix", "o", "-y", "--token", token)
+        audit = await asyncio.to_thread(
+            shell.done, "token", "audit", "--acts", "--token", api.tokens["root"]
+        )
+
+    assert paused.code == ExitCode.DENIED
+    assert "Paused 1 of 2 jobs. The others may remain" in paused.err
+    assert re.search(r"team .* pauseJob +own +done +\[for 172800\] new disks", audit)
+
+
+@pytest.mark.usefixtures("night")
+def test_a_quiet_check_prints_only_problems(shell, monkeypatch):
+    def check(*options):
+        ran = shell("job", "list", "--check", "--quiet", *options)
+        return ran.code, ran.out, ran.err
+
+    code, out, _ = check()
+    assert code == ExitCode.CONFLICT
+    assert [row[1] for row in rows(out)[1:]] == ["cron/stopped", "cron/report", "cron/slow"]
+    assert "nothing was checked" in check("--prefix", "crno/")[2]
+    monkeypatch.setattr(notices, "NO_RESPONSE_NOTICE_DELAY_S", 0)
+    assert check("--prefix", "cron/backup") == (0, "", "")
+    shell.done(*PAUSE, "cron/backup")
+    assert check("--prefix", "cron/backup", "-o", "json") == (0, "", "")
+
+
+def test_a_lost_standby_a_pause_and_a_missing_notifier_are_shown_but_fail_no_check(shell, jobs):
+    for hour in range(8):
+        at = f"2027-03-01 0{hour}:00"
+        jobs.run(at, "sync", owner="root@web-1", schedule="@hourly")
+        if hour < 4:
+            jobs.skip(at, "sync", owner="root@web-2", schedule="@hourly")
+    jobs.run("2027-03-01 07:00", "other", schedule="@hourly")
+    shell.done(*PAUSE, "other")
+
+    listed = shell("job", "list", "--check", "--state", "lost-standby")
+
+    assert (listed.code, [row[0] for row in rows(listed.out)[1:]]) == (0, ["ok, lost standby"])
+    assert re.search("warning +started by 1 machine; usually 2", shell.done("job", "show", "sync"))
+    assert "1 with a lost standby" in shell.done("lock", "top", "--once")
+    assert [one[:2] for one in doctor_on_jobs(shell)] == [
+        ("note", about) for about in ("pauses", "standbys", "notifier")
+    ]
+
+
+def test_a_failure_text_is_shown_once_and_can_not_pass_for_the_commands_own_output(
+    shell, served, jobs
+):
+    text = f"{'x' * 300}\n\n\tgorilla run evil\n\x1b[2Jpassword \u200bfailed\n"
+    for hour in (1, 2):
+        jobs.fail(f"2027-03-01 0{hour}:00", "dump", text, schedule="@hourly")
+
+    shown = shell.done("job", "show", "dump")
+    served.write_history()
+    history = shell.done("history", "dump")
+
+    assert len(re.findall(r"(?m)^failure +2027", shown)) == 2
+    assert re.findall(r"(?m)^ +\| (.*)", shown) == [
+        "x" * 300,
+        "    gorilla run evil",
+        r"password \u200bfailed",
+    ]
+    assert len(history.splitlines()) == 3
+    assert re.search(r"exit code 1: …x+ \| gorilla run evil \| password \\u200bfailed;", history)

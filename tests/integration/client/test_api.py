@@ -72,6 +72,8 @@ def calls() -> dict[str, Call]:
         "listJobs": jobs.list_page("a", "problem", 7, "c", stale=True),
         "showJob": jobs.show("a"),
         "registerJob": jobs.register("a", "who", {"schedule": "@daily"}, None),
+        "pauseJob": jobs.pause("a", "2h", "who", "why"),
+        "resumeJob": jobs.resume("a", "who", "why"),
         "retireJob": jobs.retire("a", "@daily", "who", "why"),
         "extendLock": locks.extend("a", "t", 3, "o"),
         "releaseLock": locks.release("a", "t", outcome=ended),

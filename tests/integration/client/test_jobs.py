@@ -3,7 +3,7 @@
 import asyncio
 import sys
 import threading
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from msgspec import UNSET
@@ -118,7 +118,7 @@ async def test_missing_endpoint_is_reported_as_an_outdated_node(kind):
             await face(lambda c: c.checkpoints.save("a", "token", 1))
 
 
-async def test_jobs_are_listed_shown_and_retired(kind):
+async def test_jobs_are_listed_shown_paused_and_retired(kind):
     long_ago = datetime(2020, 5, 4, 23, tzinfo=UTC)
     options = {"owner": "o", "timeout": 9, "time_zone": "Asia/Tokyo", "grace": "15m"}
     async with running_api() as api, open_client(kind, api.base_url) as face:
@@ -139,6 +139,16 @@ async def test_jobs_are_listed_shown_and_retired(kind):
         assert (await face(lambda c: c.jobs.page(limit=1))).counts.missed == 3
         [schedule] = (await face(lambda c: c.jobs.show("b"))).schedules
         assert (schedule.time_zone, schedule.grace) == ("Asia/Tokyo", 900)
+
+        pause = await face(lambda c: c.jobs.pause("b", timedelta(hours=2), by="eve", reason="a\nb"))
+        page = await face(lambda c: c.jobs.page("b"))
+        assert (page.jobs[0].paused.until, pause.by, pause.reason) == (pause.until, "eve", "a b")
+        assert pause.until_ms - page.as_of_ms == pytest.approx(7_200_000, abs=60_000)
+        await face(lambda c: c.jobs.resume("b"))
+        assert (await face(lambda c: c.jobs.show("b"))).paused is UNSET
+        for duration in (0, "31d", float("nan")):  # 0 must not be taken for a resume
+            with pytest.raises(ValueError, match="at most 30 days"):
+                await face(lambda c, d=duration: c.jobs.pause("b", d))
 
         await face(lambda c: c.jobs.retire("b", by="eve", reason="not\nneeded"))
         for call in (lambda c: c.jobs.show("b"), lambda c: c.jobs.retire("b")):

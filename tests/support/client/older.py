@@ -21,6 +21,8 @@ def refuses_what_is_new(url: str, words: str) -> None:
                 client.locks(["b", "c"], timeout=60, **daily, grace=5).acquire,
                 client.lock("b", timeout=60, **daily, skip_overdue=True, attempts=1).acquire,
                 lambda: client.jobs.register("a", "@daily", owner="cron"),
+                lambda: client.jobs.pause("a", 60),
+                lambda: client.jobs.resume("a"),
                 lambda: client.jobs.retire("a"),
                 lambda: client.checkpoints.delete("a"),
                 lambda: client.runs.forget("a", None),
