@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.rules import results
+from gorilla.domain.state import snapshot_format
 from gorilla.domain.state.results import RunHistory
 from gorilla.domain.state.snapshot_format import FrozenTable
+from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.jobs import calendar, monitor, starts, states
 from gorilla.service.jobs.calendar import CronSchedule
 from gorilla.service.jobs.starts import ScheduledJobStart
@@ -102,6 +104,7 @@ def remembered_states_never_expire(patch):
 
 def snapshots_lose_the_new_fields(patch):
     patch.setattr(FrozenTable, "format_version", 3)
+    patch.setattr(snapshot_format, "START_TERMS_LEVEL", FEATURE_LEVEL + 1)
 
 
 @pytest.mark.parametrize(
@@ -113,7 +116,7 @@ def snapshots_lose_the_new_fields(patch):
         (label_is_the_moment_in_every_zone, "ran twice"),
         (schedules_share_their_labels, "skipped"),
         (shared_lock_has_the_label, "skipped|refused"),
-        pytest.param(no_grace, "false alarm", marks=pytest.mark.long),
+        pytest.param(no_grace, "false alarm|false warning", marks=pytest.mark.long),
         (nothing_is_ever_missed, "false all-clear"),
         pytest.param(remembered_states_never_expire, "false all-clear", marks=pytest.mark.long),
         pytest.param(snapshots_lose_the_new_fields, "unlisted", marks=pytest.mark.long),

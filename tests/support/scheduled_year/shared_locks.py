@@ -241,7 +241,7 @@ class Year:
             assert await self._send("DELETE", f"groups/{group}?exitCode={code}") is None
             if not code:
                 self._succeeded.add((job, due))
-        if self._running[job, due] == began_s:  # a standby may have taken over
+        if self._running.get((job, due)) == began_s:  # a standby may have taken over
             del self._running[job, due]
 
     async def _locks_of(self, group: str) -> list[str]:
