@@ -26,8 +26,8 @@ YEARS = int(os.environ.get("GORILLA_TEST_YEARS", "4"))
 DUE_TIMES_MAX = 400
 """The length of a long run for jobs that are due too often to play a whole year."""
 
-REPETITIONS = {"nightly runs", "every 5 minutes"}
-"""Users whose mistakes others make too, with another schedule."""
+REPETITIONS = {"more nightly timers", "nightly runs", "every 5 minutes"}
+"""Users whose mistakes others make too, with other times."""
 
 
 @pytest.fixture(autouse=True)

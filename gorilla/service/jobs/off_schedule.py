@@ -61,7 +61,7 @@ def find_disagreement(
 def _find_patterns(calendar: CronSchedule, starts_ms: Sequence[int]) -> Iterator[Sequence[int]]:
     for place, last_ms in enumerate(starts_ms, 1):
         pattern = starts_ms[max(0, place - EVEN_STARTS_MIN) : place]
-        if len(pattern) < EVEN_STARTS_MIN or not _are_alike(_gaps_ms(pattern)):
+        if len(pattern) < EVEN_STARTS_MIN or not _are_evenly_spaced(calendar, pattern):
             same = [x for x in starts_ms[:place] if _is_same_time_of_day(calendar, x, last_ms)]
             pattern = same[-SAME_TIME_STARTS_MIN:]
         # Machines that reboot now and then are no scheduler, even if it looks regular.
@@ -69,6 +69,16 @@ def _find_patterns(calendar: CronSchedule, starts_ms: Sequence[int]) -> Iterator
             _WEEK_MS, calendar.after(last_ms) - calendar.at_or_before(last_ms)
         ):
             yield pattern
+
+
+def _are_evenly_spaced(calendar: CronSchedule, starts_ms: Sequence[int]) -> bool:
+    # A start that was on time is not recorded, so a gap with a due time in it may be two.
+    steps_ms = [
+        (later - earlier) // (2 if calendar.after(earlier) < later else 1)
+        for earlier, later in pairwise(starts_ms)
+    ]
+    gaps_ms = _gaps_ms(starts_ms)
+    return _are_alike(gaps_ms) or (min(gaps_ms) in steps_ms and _are_alike(steps_ms))
 
 
 def _is_same_time_of_day(calendar: CronSchedule, one_ms: int, other_ms: int) -> bool:

@@ -123,7 +123,11 @@ _NIGHTLY_TIMERS = (
         timer=Line("30 2,14 * * *", lambda t: t.minute == 30 and t.hour in {2, 14}),
     ),
     _wrong_timer(
-        "every hour", 8 * HOUR_S, 1.5 * DAY_S, timer=Line("30 * * * *", lambda t: t.minute == 30)
+        "every 6 hours, with a random delay",
+        1.4 * DAY_S,
+        2.1 * DAY_S,
+        timer=Line("30 2-23/6 * * *", lambda t: t.minute == 30 and t.hour % 6 == 2),
+        delay_s=10 * MINUTE_S,
     ),
     Mistake(
         "only on Mondays",
@@ -133,6 +137,12 @@ _NIGHTLY_TIMERS = (
     ),
     _wrong_timer("a zone to the west", 5 * DAY_S, 3.2 * DAY_S, timer_zone=NEW_YORK),
     _wrong_timer("a zone to the east", 5 * DAY_S, 3.2 * DAY_S, timer_zone="Asia/Kolkata"),
+)
+
+_MORE_NIGHTLY_TIMERS = (
+    _wrong_timer(
+        "every hour", 8 * HOUR_S, 1.5 * DAY_S, timer=Line("30 * * * *", lambda t: t.minute == 30)
+    ),
     _wrong_timer("the next zone", 5 * DAY_S, 3.2 * DAY_S, timer_zone="Europe/London"),
     _wrong_timer("a standby in UTC", 5 * DAY_S, 3.2 * DAY_S, timer_zone="UTC")._replace(
         machine="bert"
@@ -184,6 +194,7 @@ USERS = {
         User("two zones", _NIGHTLY, DAY_S, machines={"anna": BERLIN, "cleo": NEW_YORK}),
         User("random delays", _NIGHTLY._replace(grace_s=6 * HOUR_S, delay_s=5.9 * HOUR_S), DAY_S),
         User("nightly timers", _NIGHTLY, DAY_S, _NIGHTLY_TIMERS),
+        User("more nightly timers", _NIGHTLY, DAY_S, _MORE_NIGHTLY_TIMERS),
         User("nightly clocks", _NIGHTLY, DAY_S, _CLOCKS),
         User("nightly runs", Setup(_DAILY_AT_3), DAY_S, _bad_runs(DAY_S, _NEXT_NIGHT_S)),
         User(
@@ -194,7 +205,7 @@ USERS = {
                 _wrong_timer("every day", 4.1 * DAY_S, 11.1 * DAY_S, timer=_DAILY_AT_3),
                 _wrong_timer(
                     "every day, with a random delay",
-                    8.1 * DAY_S,
+                    5.1 * DAY_S,
                     11.2 * DAY_S,
                     timer=_DAILY_AT_3,
                     delay_s=30 * MINUTE_S,

@@ -142,6 +142,11 @@ async def test_a_new_schedule_ends_a_miss_only_with_its_first_success():
         ("0 5 * * *", [10.5, 34.5, 58.5], "always starts 5h 30m late: is the time zone wrong?"),
         ("3 5 * * *", [5, 29, 53], "always starts 2m 59s early: does the scheduler have another"),
         ("0 0 * * *", [5, 28.999, 77], "starts at times that are not due, like Thursday 05:00"),
+        (
+            "0 0 * * *",
+            [0, 6.1, 12, 18.15, 24.1, 30.05],
+            "starts every 5h 54m, but is due every day",
+        ),
         ("0 0 * * *", range(5), "starts at least every hour, but is due every day"),
         ("0 0 * * 1", [0, 24.6, 48.1, 72.7, 96.3], "starts every day, but is due every week"),
         (
