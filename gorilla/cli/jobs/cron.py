@@ -9,7 +9,7 @@ import click
 from msgspec.structs import replace
 
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
-from gorilla.cli.invocation import CliState
+from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.jobs.crontab_lines import DEFAULT_SHELL, Cron
 from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, Daemon, find_daemon, find_zone, name_zone
 from gorilla.cli.jobs.own_line import OwnLine, find_own_line
@@ -159,8 +159,10 @@ def _choose_shell(daemon: Daemon, variables: Mapping[str, str]) -> str:
 
 def _describe_outside_part(own: OwnLine) -> str:
     outside, corrected = own.invocation.outside, own.invocation.corrected
-    remedy = f"Write:\n{corrected}" if corrected else "Move it inside the quotes of -c."
-    return (
+    cause = (
         f"The job did not run: in {own.place}, `{outside}` is outside the quotes, so it also acts "
-        f"on machines that skip the job, and may have emptied a file already. {remedy}"
+        f"on machines that skip the job, and may have emptied a file already."
     )
+    if not corrected:
+        return f"{cause} Move it inside the quotes of -c."
+    return f"{PROGRAM}: {cause} Write:\n{corrected}"  # only one-line messages get the prefix

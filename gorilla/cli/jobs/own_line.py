@@ -60,7 +60,7 @@ def find_own_line(name: str, command: Sequence[str], cron: Cron | None) -> OwnLi
             continue
         for one in named:
             if reason := _explain_exclusion(source, one, cron):
-                notes.append(f"{one.place} doesn't count: {reason}.")
+                notes.append(f"The one in {one.place} doesn't count: {reason}.")
             else:
                 found.append(one)
     if not found:
@@ -112,10 +112,13 @@ def _list_crontabs() -> Iterator[tuple[str, Callable[[], bytes]]]:
         yield path, partial(read_small_file, path)
         return
     yield _LISTING, read_user_crontab
-    paths = [_SYSTEM_CRONTAB]
-    with suppress(OSError):
-        paths += sorted(map(str, Path(_SYSTEM_DIRECTORY).iterdir()))
-    yield from ((path, partial(read_small_file, path)) for path in filter(os.path.isfile, paths))
+    try:
+        files = sorted(map(str, Path(_SYSTEM_DIRECTORY).iterdir()))
+        paths = [*filter(os.path.isfile, [_SYSTEM_CRONTAB, *files])]
+    except OSError:
+        # Hardened systems let only root read the directory. The attempt puts that in the message.
+        paths = [*filter(os.path.exists, [_SYSTEM_CRONTAB, _SYSTEM_DIRECTORY])]
+    yield from ((path, partial(read_small_file, path)) for path in paths)
 
 
 def _find_named_lines(

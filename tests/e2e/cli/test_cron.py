@@ -128,7 +128,7 @@ def test_a_pipe_outside_the_quotes_fails_the_job_and_the_printed_line_mends_it(m
     state, damaged = machine.get("jobs/piped")["state"], (machine.home / "out").read_text()
     machine.schedule(err.splitlines()[-1].removeprefix(fields))
 
-    assert "in line 1 of crontab -l, `|` is outside the quotes" in err
+    assert err.startswith("gorilla: The job did not run: in line 1 of crontab -l, `|` is outside")
     assert (state, damaged) == ("failed", "")
     assert machine.run() == (0, "", "")
     assert (machine.home / "out").read_text() == "DUMP\n"

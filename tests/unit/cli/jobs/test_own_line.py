@@ -105,6 +105,16 @@ def test_files_that_the_daemon_ignores_do_not_count(file, readers, cron, machine
         assert "cron ignores a file with such a name" in refusal(cron=cron)
 
 
+def test_a_directory_that_cannot_be_listed_is_named_in_the_message(machine):
+    def refuse(_path):
+        raise PermissionError
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Path, "iterdir", refuse)  # file modes don't bind root
+
+        assert f"{machine.directory}/cron.d can't be read" in refusal()
+
+
 def test_a_named_file_replaces_the_search(machine, monkeypatch):
     machine.set_user_crontab("@hourly gorilla cron job -c work")
     monkeypatch.setenv("GORILLA_CRONTAB", str(machine.directory / "named"))
