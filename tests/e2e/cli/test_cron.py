@@ -1,5 +1,6 @@
 """``gorilla cron`` as a process, started with cron's environment or by a person."""
 
+import asyncio
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
@@ -8,10 +9,13 @@ from pathlib import Path
 import pytest
 
 from gorilla.cli.failures import ExitCode
+from tests.support.api.access import guarded_api
 from tests.support.cli.runs import ended
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.domain.builders import raised
 from tests.support.releases.builds import released_build
+from tests.support.service.node import Node
 from tests.support.tree import ROOT
 from tests.support.waiting import until
 
@@ -158,20 +162,35 @@ def test_a_past_due_time_is_skipped_only_on_request_if_the_start_is_given(machin
     assert machine.run(earlier) == (0, "ran\n", "")
 
 
-def test_a_cluster_of_the_previous_release_needs_no_skip_overdue(tmp_path, tmp_path_factory):
+def check_advice_for_an_older_cluster(machine: Machine, **variables: str) -> None:
+    # A simulated node's clock is in the past.
+    machine.schedule(
+        "gorilla cron old --started-at '2020-01-01 00:00' --skip-overdue -c 'echo ran'"
+    )
+
+    code, out, err = machine.run(**variables)
+
+    assert (code, out) == (ExitCode.REFUSED, ""), err
+    assert "Until the cluster has version 5, gorilla cron needs --no-skip-overdue" in err
+    assert machine.run(f"{machine.command} --no-skip-overdue", **variables) == (0, "ran\n", "")
+
+
+async def test_a_cluster_of_version_4_needs_no_skip_overdue(tmp_path):
+    async with guarded_api(node=Node(table=raised(4))) as api:
+        machine = Machine(tmp_path, api.api.base_url)
+        await asyncio.to_thread(
+            check_advice_for_an_older_cluster, machine, GORILLA_TOKEN=api.tokens["root"]
+        )
+
+
+@pytest.mark.long
+def test_a_node_of_the_previous_release_needs_no_skip_overdue(tmp_path, tmp_path_factory):
     nodes = Nodes(tmp_path, 1)
     nodes.builds["n1"] = released_build("0.4.0", tmp_path_factory)
     try:
         nodes.start()
-        until(lambda: nodes.ask("n1", "/_ready") is not None, "the node is ready", 120)
-        machine = Machine(tmp_path, nodes.url("n1"))
-        machine.schedule("gorilla cron old -c 'echo ran'")
-
-        code, out, err = machine.run()
-
-        assert (code, out) == (ExitCode.REFUSED, "")
-        assert "Until the cluster has version 5, gorilla cron needs --no-skip-overdue" in err
-        assert machine.run(f"{machine.command} --no-skip-overdue") == (0, "ran\n", "")
+        asyncio.run(nodes.until_ready())
+        check_advice_for_an_older_cluster(Machine(tmp_path, nodes.url("n1")))
     finally:
         nodes.close()
 
