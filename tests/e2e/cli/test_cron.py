@@ -196,13 +196,17 @@ def test_a_node_of_the_previous_release_needs_no_skip_overdue(tmp_path, tmp_path
 
 
 def test_it_loads_only_its_own_modules_beyond_those_of_a_scheduled_run(machine):
-    fields = machine.schedule("gorilla cron light -- true")
+    # This timeout is refused just before the request; what is loaded later depends on timing.
+    fields = machine.schedule("gorilla cron light --timeout 1 true")
 
     def list_modules(command: str) -> set[str]:
         _, _, err = machine.run(command, PYTHONPROFILEIMPORTTIME="1")
+        assert "--timeout: 1 s is too short" in err
         return {line.split()[-1] for line in err.splitlines() if line.startswith("import time:")}
 
-    added = list_modules("") - list_modules(f"gorilla run heavy --schedule '{fields}' -- true")
+    added = list_modules("") - list_modules(
+        f"gorilla run heavy --schedule '{fields}' --timeout 1 true"
+    )
     added -= {"gorilla.cli.run", "gorilla.cli.run.commands"}  # import_module is not profiled
 
     assert "gorilla.cli.jobs.own_line" in added
