@@ -61,6 +61,7 @@ PROGRAMS: Final = {
     "fish": Program("fish", "fish"),
     "git": Program("git", "git"),
     "haproxy": Program("haproxy", unpacks=True),
+    "jq": Program("jq", "jq"),
     "kube-apiserver": Program("", "kubernetes-server", is_long=True),
     "kube-controller-manager": Program("", "kubernetes-server", is_long=True),
     "kubectl": Program("", "kubernetes-client", is_long=True),

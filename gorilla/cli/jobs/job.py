@@ -13,6 +13,7 @@ from msgspec import UNSET
 from gorilla.cli.bulk import remove_each_with_progress, require_name_or_prefix
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import CliState, current_user
+from gorilla.cli.jobs.notify import notify
 from gorilla.cli.jobs.pause import pause, resume
 from gorilla.cli.jobs.selection import (
     BY_OPTION,
@@ -242,6 +243,7 @@ def _warn_of_hold_off(cli: CliState) -> None:
             cli.out.warn(f"no job can start. {hold_off.sentence}")
 
 
+job.add_command(notify)
 job.add_command(pause)
 job.add_command(resume)
 

@@ -1,0 +1,161 @@
+"""Where a notifier's messages go. ``deliver`` returns only if the message has arrived."""
+
+import base64
+import os
+import re
+import signal
+import ssl
+import subprocess
+import threading
+import time
+import urllib.error
+import urllib.request
+from concurrent.futures import Future
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Final, Protocol
+from urllib.parse import SplitResult, unquote, urlsplit
+
+import msgspec
+
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import current_user
+from gorilla.cli.jobs.notify_messages import Message
+from gorilla.cli.terminal.output import Output
+
+WEBHOOK_TIMEOUT_S: Final = 10.0
+WEBHOOK_ATTEMPTS_MAX: Final = 3
+RETRY_AFTER_S_MAX: Final = 10
+COMMAND_TIMEOUT_S: Final = 30.0
+
+
+class Destination(Protocol):
+    identity: str
+    """What machines with the same destination agree on. It may contain secrets."""
+
+    def deliver(self, message: Message) -> None:
+        """Deliver a message, or raise an error that contains no secret."""
+
+
+def _undelivered(cause: str, *, is_certain: bool = True) -> CommandError:
+    verdict = "was not delivered" if is_certain else "may not have been delivered"
+    return CommandError(f"The message {verdict}: {cause}.", ExitCode.IO)
+
+
+class StandardOutput:
+    def __init__(self, out: Output) -> None:
+        self._out = out
+        # Neither a person at a terminal nor another crontab may use up the messages of a mailbox.
+        reader = current_user() if out.is_stdout_terminal else os.environ.get("MAILTO", "")
+        self.identity = f"output {reader}"
+
+    def deliver(self, message: Message) -> None:
+        self._out.show_stream_item(msgspec.json.decode(message.as_json()), message.as_text())
+
+
+class ShellLine:
+    def __init__(self, line: str, *, wants_json: bool) -> None:
+        self._line, self._wants_json = line, wants_json
+        self.identity = f"command {line}"
+
+    def deliver(self, message: Message) -> None:
+        data = message.as_json() if self._wants_json else message.as_text().encode()
+        with subprocess.Popen(  # noqa: S603 - the user's own line; the message is only its input
+            ["/bin/sh", "-c", self._line],
+            stdin=subprocess.PIPE,
+            env={**os.environb, b"GORILLA_SUBJECT": message.subject.encode()},
+            process_group=0,
+        ) as shell:
+            try:
+                shell.communicate(data + b"\n", COMMAND_TIMEOUT_S)
+            except subprocess.TimeoutExpired:
+                cause = f"the command was killed after {COMMAND_TIMEOUT_S:g} s"
+                raise _undelivered(cause, is_certain=False) from None
+            finally:
+                if shell.returncode is None:
+                    with suppress(ProcessLookupError):
+                        os.killpg(shell.pid, signal.SIGKILL)
+        if code := shell.returncode:
+            end = f"exited with {code}" if code > 0 else f"was killed by signal {-code}"
+            raise _undelivered(f"the command {end}")
+
+
+class Webhook:
+    """Posts JSON. Any part of the URL may be secret, so errors quote no library and no response."""
+
+    def __init__(self, url: str) -> None:
+        self.identity = f"webhook {url}"
+        parts = _parse_url(url)
+        login, _, address = parts.netloc.rpartition("@")
+        self._url = parts._replace(netloc=address).geturl()
+        self._headers = {"Content-Type": "application/json", "User-Agent": "gorilla-notify"}
+        if login:
+            pair = f"{unquote(parts.username or '')}:{unquote(parts.password or '')}"
+            self._headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
+
+    def deliver(self, message: Message) -> None:
+        body = message.as_json()
+        status, retry_after = self._post_within_timeout(body)
+        for _ in range(WEBHOOK_ATTEMPTS_MAX - 1):
+            is_busy = status in {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}
+            is_seconds = re.fullmatch(r"[0-9]{1,9}", retry_after)
+            if not (is_busy and is_seconds) or int(retry_after) > RETRY_AFTER_S_MAX:
+                break
+            time.sleep(int(retry_after))
+            status, retry_after = self._post_within_timeout(body)
+        if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
+            is_redirect = HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST
+            advice = ", and redirects are not followed" if is_redirect else ""
+            raise _undelivered(f"the webhook responded with status {status}{advice}")
+
+    def _post_within_timeout(self, body: bytes) -> tuple[int, str]:
+        """A socket's timeout covers neither a name lookup nor a response that trickles in."""
+        response: Future[tuple[int, str]] = Future()
+
+        def post() -> None:
+            try:
+                response.set_result(self._post(body))
+            except Exception as error:  # reported below
+                response.set_exception(error)
+
+        threading.Thread(target=post, name="gorilla-webhook", daemon=True).start()
+        try:
+            return response.result(WEBHOOK_TIMEOUT_S)
+        except Exception as error:  # any library's message may contain the URL
+            raise _explain_request_error(error) from None
+
+    def _post(self, body: bytes) -> tuple[int, str]:
+        # Without further handlers, every status is returned, and no redirect is followed.
+        opener = urllib.request.OpenerDirector()
+        opener.add_handler(urllib.request.ProxyHandler())
+        opener.add_handler(urllib.request.UnknownHandler())
+        opener.add_handler(urllib.request.HTTPHandler())
+        opener.add_handler(urllib.request.HTTPSHandler(context=ssl.create_default_context()))
+        request = urllib.request.Request(self._url, body, self._headers)  # noqa: S310 - validated
+        with opener.open(request, timeout=WEBHOOK_TIMEOUT_S) as response:
+            return response.status, response.headers.get("Retry-After", "").strip()
+
+
+def _parse_url(url: str) -> SplitResult:
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        if re.fullmatch(r"https?://[!-~]+", url) and parts.hostname and parts.port != 0:
+            return parts
+    raise CommandError(
+        "The webhook must be one http:// or https:// URL, in ASCII and without spaces or quotes. "
+        "The value is not shown, because it is a secret."
+    )
+
+
+def _explain_request_error(error: Exception) -> CommandError:
+    is_unsent = isinstance(error, urllib.error.URLError)
+    cause = error.reason if isinstance(error, urllib.error.URLError) else error
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        text = "has a certificate that can't be verified; for a private CA, set SSL_CERT_FILE"
+    elif isinstance(cause, TimeoutError):
+        text = f"did not respond within {WEBHOOK_TIMEOUT_S:g} s"
+    else:
+        why = getattr(cause, "strerror", None) or type(cause).__name__
+        text = f"{'could not be reached' if is_unsent else 'gave no valid response'} ({why})"
+    proxy = " or its proxy" if urllib.request.getproxies().keys() & {"http", "https"} else ""
+    return _undelivered(f"the webhook{proxy} {text}", is_certain=is_unsent)

@@ -1,0 +1,474 @@
+"""``gorilla job notify`` on the real API, with a webhook receiver on loopback."""
+
+import asyncio
+import json
+import re
+import shlex
+import signal
+import ssl
+import subprocess
+from datetime import timedelta
+
+import pytest
+
+from gorilla.cli.failures import ExitCode
+from gorilla.cli.jobs import notify_destinations, notify_outages
+from gorilla.cli.terminal.times import wall_clock_now
+from gorilla.domain.access import Right
+from gorilla.wire.failure_text import encode_failure_header
+from tests.support.api.access import grant, guarded_api
+from tests.support.api.jobs import JobApi
+from tests.support.api.server import running_api
+from tests.support.cli.invoking import DEAD, PROGRAM, RUN_S_MAX, clean, gorilla, started
+from tests.support.cli.shell import Shell
+from tests.support.cli.webhooks import SECRET, receiving
+from tests.support.docs.pages import blocks_of
+from tests.support.domain.builders import raised
+from tests.support.security.certificates import Certificates
+from tests.support.selection import long
+from tests.support.service.node import Node
+from tests.support.waiting import until
+
+NOTIFY = ("job", "notify", "--prefix", "db/")
+NIGHTLY = {"schedule": "0 22 * * *", "timeZone": "Europe/Berlin", "owner": "root@web-1:71-0a1b2c"}
+PAGE = "howto/notifications"
+
+
+class Site:
+    """Runs jobs and the notifier at chosen times, in UTC in March 2027; the 1st is a Monday."""
+
+    def __init__(self, served, shell, receiver):
+        self.served, self.shell, self.receiver = served, shell, receiver
+        self.arguments = (*NOTIFY, "--webhook", receiver.url)
+        self.table = served.past.api.node.replica.table
+
+        async def connect():
+            return JobApi(served.past.api.node)
+
+        self._api = served.run(connect)
+
+    def set_time(self, at):
+        self._api.set_time(f"2027-03-{at}")
+
+    def run(self, at, *names, failure=None, **fields):
+        async def run_all():
+            for name in names or ["db/backup"]:
+                held = await self._api.start(name, **(NIGHTLY | fields))
+                path = f"locks/{encode_failure_header(name)}/{held['token']}"
+                header = {"Gorilla_Failure": encode_failure_header(failure)} if failure else {}
+                await self._api.send("DELETE", f"{path}?exitCode={int(bool(failure))}", **header)
+
+        self.set_time(at)
+        self.served.run(run_all)
+
+    def notify(self, *options, **environment):
+        return self.shell(*self.arguments, *options, **environment)
+
+    def look(self, at, *options):
+        """Return the messages of a look that succeeds in silence."""
+        self.set_time(at)
+        ran = self.notify(*options)
+        assert (ran.code, ran.out, ran.err) == (ExitCode.OK, "", "")
+        return self.receiver.take()
+
+    def titles(self, at, *options):
+        return [one["title"].removeprefix("[Gorilla] ") for one in self.look(at, *options)]
+
+    def start(self, *options):
+        return started(*self.arguments, *options, **self.shell.environment)
+
+    def checkpoint(self):
+        [saved] = self.shell.json("checkpoint", "list")
+        return saved
+
+
+@pytest.fixture(autouse=True)
+def own_machine(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    for name in ("XDG_STATE_HOME", "MAILTO", "http_proxy", "https_proxy", "no_proxy"):
+        monkeypatch.delenv(name, raising=False)
+        monkeypatch.delenv(name.upper(), raising=False)
+
+
+@pytest.fixture
+def receiver():
+    with receiving() as made:
+        yield made
+
+
+@pytest.fixture
+def site(served, shell, receiver):
+    return Site(served, shell, receiver)
+
+
+@pytest.fixture
+def failed(site):
+    """A site whose job has failed since the notifier's last look."""
+    site.run("01 21:00")
+    assert site.look("02 20:59") == []
+    site.run("02 21:00", failure="pg_dump: password authentication failed")
+    site.set_time("02 21:01")
+    return site
+
+
+def test_a_problem_and_its_recovery_are_reported_once_each(failed):
+    [message] = failed.look("02 21:01")
+    assert failed.look("02 21:02") == failed.look("03 20:59") == []
+    failed.run("03 21:00")
+    [recovery] = failed.look("03 21:01")
+
+    assert message["changes"] == [
+        {
+            "job": "db/backup",
+            "kind": "failed",
+            "dueAt": "2027-03-02T22:00:00+01:00",
+            "machine": "web-1",
+            "why": "the run failed with exit code 1",
+            "failure": "pg_dump: password authentication failed",
+            "lastSuccessAt": "2027-03-01T22:00:00+01:00",
+            "url": f"{failed.served.url}/#/lock/db/backup",
+        }
+    ]
+    assert recovery["title"] == "[Gorilla] db/backup has recovered"
+    assert (message["ok"], recovery["ok"], message["topic"]) == (False, True, recovery["topic"])
+    assert failed.look("03 21:02") == []
+
+
+def test_each_destination_first_gets_the_present_problems(failed, tmp_path):
+    printed = failed.shell.done(*NOTIFY, "--page-url", "https://locks.example/")
+    line = f'{{ echo "$GORILLA_SUBJECT"; cat; }} > {tmp_path}/mail'
+    failed.shell.done(*NOTIFY, "--page-url", "https://locks.example", "-c", line)
+
+    assert printed.splitlines() == [
+        "[Gorilla] db/backup failed",
+        "Due: Tue 2 Mar 22:00 CET",
+        "Machine: web-1",
+        "Why: the run failed with exit code 1",
+        "> pg_dump: password authentication failed",
+        "Last success: Mon 1 Mar 22:00 CET",
+        "https://locks.example/#/lock/db/backup",
+    ]
+    assert (tmp_path / "mail").read_text() == f"[Gorilla] db/backup failed\n{printed}"
+    assert failed.shell.done(*NOTIFY) == ""
+    assert json.loads(failed.shell.done(*NOTIFY, "-o", "json", MAILTO="ben"))["counts"]["failed"]
+    assert failed.titles("02 21:02") == ["db/backup failed"]
+    assert SECRET not in failed.shell.done("checkpoint", "list", "-o", "json")
+
+
+def test_missed_runs_and_problems_between_two_looks_are_reported(failed):
+    failed.run("02 21:00:30")
+    assert failed.titles("02 21:01") == ["db/backup failed, and is well again"]
+    failed.run("04 21:00")
+    assert failed.titles("04 21:01") == ["db/backup skipped a run, and is well again"]
+    [missed] = failed.look("05 22:01")
+    assert missed["text"].startswith("[Gorilla] db/backup missed a run\nDue: Fri 5 Mar 22:00 CET")
+
+
+def test_a_healthy_hour_gives_no_message_and_a_hold_only_every_ten_minutes(site):
+    holds = set()
+    for minute in range(60):
+        if minute % 5 == 0:
+            site.run(f"01 10:{minute:02}", schedule="*/5 * * * *")
+        assert site.look(f"01 10:{minute:02}:01") == []
+        holds |= {one.fencing_token for one in site.table.results.checkpoints.items.values()}
+
+    assert 6 <= len(holds) <= 7
+
+
+def test_remind_repeats_what_is_still_wrong(failed):
+    def look(at):
+        return failed.titles(at, "--remind", "6h")
+
+    assert look("02 21:01") == ["db/backup failed"]
+    assert look("03 03:00") == []
+    assert look("03 03:02") == ["Reminder: db/backup failed"]
+    assert look("03 03:03") == []
+    failed.run("03 04:00", startedAt="2027-03-02T21:00:00Z")
+    assert look("03 04:01") == ["db/backup has recovered"]
+    assert look("03 20:00") == []
+
+
+@pytest.mark.parametrize("count", [50, long(20_000)])
+def test_many_failures_make_one_short_message(site, count):
+    for first in range(0, count, 50):
+        names = (f"db/shard-{number}" for number in range(first, first + 50))
+        site.run("01 21:00", *names, failure="no space left on device\n" * 40)
+    site.shell.environment["GORILLA_DEADLINE"] = "120"
+
+    [message] = site.look("01 21:01")
+
+    assert message["title"] == f"[Gorilla] Jobs below db/: {count:,} failed"
+    assert (message["text"].count("• db/shard-"), len(message["changes"])) == (50, 50)
+    assert ("and 19,950 more" in message["text"]) == (count > 50)
+    assert len(message["text"].encode()) < 4_000
+    assert site.look("01 21:02") == []
+
+
+def test_the_longest_names_and_outputs_still_fit(site):
+    names = [f"db/{number}{'🦍' * 250}" for number in range(3)]
+    site.run("01 21:00", *names, failure="@" * 1_000)
+
+    [message] = site.look("01 21:01")
+
+    assert len(message["text"].encode()) < 4_000
+    assert message["text"].startswith("[Gorilla] Jobs below db/: 3 failed\n\n• db/0🦍")
+    assert [change["job"] for change in message["changes"]] == names
+
+
+def test_names_and_output_stay_text(site, tmp_path):
+    name = "db/<!here> @channel [a](b) $(touch ran)."
+    output = "Bcc: x@example.com\n.\n~! touch ran\n```\n<!channel> &#64;all"
+    site.run("01 21:00", name, failure=output, owner="@all")
+
+    [message] = site.look("01 21:01")
+    site.shell.done(*NOTIFY, "-c", f"cd {tmp_path}; echo $GORILLA_SUBJECT > subject; cat > mail")
+
+    assert re.findall(r"[<>]|@\w|&[#\w]|]\(|`+", message["text"]) == ["```", "```"]
+    assert re.fullmatch(r"[\w:/.#%]+%2E", message["text"].splitlines()[-1])
+    assert (message["changes"][0]["job"], message["changes"][0]["failure"]) == (name, output)
+    assert "\n> Bcc: x@example.com\n> .\n> ~! touch ran\n" in (tmp_path / "mail").read_text()
+    assert not (tmp_path / "ran").exists()
+
+
+@pytest.mark.parametrize(
+    ("script", "cause"),
+    [
+        ([(500, {})], "was not delivered: the webhook responded with status 500"),
+        ([(307, {"Location": "/elsewhere"})], "status 307, and redirects are not followed"),
+        ([(429, {"Retry-After": "3600"})], "status 429"),
+        ([(429, {"Retry-After": "0"})] * 3, "status 429"),
+        ([(0, {})], "may not have been delivered: the webhook did not respond within 1 s"),
+    ],
+)
+def test_a_message_that_the_webhook_does_not_take_is_sent_at_the_next_look(
+    failed, receiver, monkeypatch, script, cause
+):
+    receiver.script.extend(script)
+    with monkeypatch.context() as patch:
+        if "respond within" in cause:
+            patch.setattr(notify_destinations, "WEBHOOK_TIMEOUT_S", 1)
+        ran = failed.notify(GORILLA_DEBUG="1")
+
+    assert (ran.code, len(receiver.requests)) == (ExitCode.IO, len(script))
+    assert cause in ran.err
+    assert SECRET not in ran.err
+    assert failed.titles("02 21:02") == ["db/backup failed"]
+
+
+def test_a_short_retry_after_is_honoured(failed, receiver):
+    receiver.script.append((429, {"Retry-After": "1"}))
+
+    assert failed.notify().took_s >= 1
+    assert len(receiver.take()) == 1
+
+
+def test_a_failing_or_hanging_command_and_a_full_output_lose_nothing(failed, tmp_path, monkeypatch):
+    line = f"cd {tmp_path}; . ./script"
+    codes = []
+    with monkeypatch.context() as patch:
+        patch.setattr(notify_destinations, "COMMAND_TIMEOUT_S", 0.3)
+        for script in ("exit 3", "sleep 600"):
+            (tmp_path / "script").write_text(script)
+            codes.append(failed.shell(*NOTIFY, "-c", line).code)
+    with open("/dev/full", "w") as full:  # noqa: PTH123
+        environment = clean(failed.shell.environment)
+        ran = subprocess.run([*PROGRAM, *NOTIFY], stdout=full, env=environment, check=False)
+    (tmp_path / "script").write_text("cat > mail")
+    failed.shell.done(*NOTIFY, "-c", line)
+
+    assert [*codes, ran.returncode] == [ExitCode.IO] * 3
+    assert "db/backup failed" in (tmp_path / "mail").read_text()
+    assert "db/backup failed" in failed.shell.done(*NOTIFY)
+
+
+def test_others_are_silent_while_one_sends_and_repeat_its_message_if_it_is_killed(failed, receiver):
+    receiver.script.append((0, {}))
+    with failed.start() as first:
+        try:
+            assert receiver.is_hanging.wait(RUN_S_MAX)
+            assert failed.look("02 21:01:05") == []
+        finally:
+            first.kill()
+    # Instead of waiting for the lease.
+    failed.shell.done("lock", "force-release", failed.checkpoint()["resource"], "--reason=r", "-y")
+
+    assert failed.titles("02 21:02") == ["db/backup failed"]
+    assert failed.look("02 21:03") == []
+
+
+def test_every_goes_on_after_errors_sends_once_from_two_machines_and_ends_on_sigterm(
+    failed, receiver
+):
+    receiver.script.append((500, {}))
+    with failed.start("--every", "1s") as first, failed.start("--every", "1s") as second:
+        try:
+            until(lambda: receiver.accepted, "the failure is reported", RUN_S_MAX)
+            failed.run("02 21:02")
+            until(lambda: len(receiver.accepted) > 1, "the recovery is reported", RUN_S_MAX)
+        finally:
+            first.terminate()
+            second.terminate()
+        logs = [one.communicate(timeout=RUN_S_MAX)[1] for one in (first, second)]
+
+    assert [one["changes"][0]["kind"] for one in receiver.accepted] == ["failed", "recovered"]
+    assert 0 in {first.returncode, second.returncode} <= {0, -signal.SIGTERM, 143}  # if starting
+    assert "status 500" in "".join(logs)
+    assert failed.shell.json("lock", "list") == []
+
+
+@pytest.mark.parametrize("value", ['{"since": 4000000000000}', '"text"'])
+def test_after_an_unusable_checkpoint_the_notifier_starts_over_and_says_so(failed, value):
+    lock = failed.checkpoint()["resource"]
+    token = f"--lock-token={failed.shell.token(lock)}"
+    failed.shell.done("checkpoint", "save", value, "--lock", lock, token, "--release")
+
+    [message] = failed.look("02 21:01")
+
+    assert "db/backup failed\nThe notifier's checkpoint was unreadable, or ahead" in message["text"]
+    assert failed.look("02 21:02") == []
+
+
+def test_an_outage_is_reported_once_by_each_machine_after_a_while_and_so_is_its_end(
+    site, receiver, monkeypatch, tmp_path
+):
+    site.run("01 21:00")
+    node, began = site.served.past.api.node, wall_clock_now()
+
+    def look(minute, machine="web-1"):
+        monkeypatch.setattr(notify_outages.socket, "gethostname", lambda: machine)
+        now = began + timedelta(minutes=minute)
+        monkeypatch.setattr(notify_outages, "wall_clock_now", lambda: now)
+        ran = site.notify("--deadline", "5" if is_up else "0.1")
+        assert (ran.code, ran.out + ran.err) == (0 if is_up else ExitCode.UNAVAILABLE, "")
+        return [one["title"] for one in receiver.take()]
+
+    async def switch():
+        (node.consensus.elect if is_up else node.consensus.lose_leader)()
+
+    is_up = False
+    site.served.run(switch)
+    assert look(0) == look(2) == look(0, "web-2") == []
+    assert look(3) == ["[Gorilla] The notifier on web-1 can't use the cluster"]
+    assert look(4) == []
+    assert look(4, "web-2") == ["[Gorilla] The notifier on web-2 can't use the cluster"]
+    is_up = True
+    site.served.run(switch)
+    assert look(5) == ["[Gorilla] The notifier on web-1 can use the cluster again"]
+    assert look(6) == []
+    is_up = False
+    site.served.run(switch)
+    assert look(20) == []
+    assert len(list(tmp_path.glob(".local/state/gorilla/*"))) == 2
+
+
+def test_an_outage_that_cannot_be_remembered_is_not_silent():
+    ran = gorilla(*NOTIFY, "--deadline=0.1", GORILLA_ENDPOINTS=DEAD, XDG_STATE_HOME="/dev/null")
+
+    assert (ran.code, "Set XDG_STATE_HOME" in ran.err) == (ExitCode.UNAVAILABLE, True)
+
+
+async def test_a_teams_token_is_enough_and_a_refusal_is_printed_and_sent_once(receiver):
+    async with guarded_api() as api:
+        team = await api.allow("team", grant(Right.LOCK, prefixes=("db/",)))
+        reader = await api.allow("reader", grant(Right.LOOK))
+
+        async def look(token, *more):
+            options = ("--webhook", receiver.url, "--outage-after=0", f"--token={token}", *more)
+            return await asyncio.to_thread(Shell(api.api.base_url), *NOTIFY, *options)
+
+        refused = [await look(reader, "--test"), await look(reader), await look("gorilla_expired")]
+        first, second = await look(team), await look(team)
+
+    assert [(one.code, bool(one.err)) for one in refused] == [(ExitCode.DENIED, True)] * 3
+    assert [one["event"] for one in receiver.accepted] == ["refused", "available"]
+    assert "no job with a schedule is known yet below 'db/'" in first.err
+    assert (first.code, second.code, second.err) == (0, 0, "")
+
+
+async def test_a_cluster_that_is_too_old_is_not_taken_for_absent():
+    async with running_api(node=Node(table=raised(2))) as api:
+        ran = await asyncio.to_thread(Shell(api.base_url), *NOTIFY)
+
+    assert (ran.code, "finalise" in ran.err) == (ExitCode.REFUSED, True)
+
+
+async def test_failures_are_reported_before_an_upgrade_is_finalised():
+    async with running_api(node=Node(table=raised(4))) as api:
+        jobs, shell = JobApi(api.node), Shell(api.base_url)
+        printed = []
+        for day, code in enumerate([0, 1, 0], start=1):
+            await jobs.run(f"2027-03-0{day} 21:00", "db/backup", code, **NIGHTLY)
+            jobs.set_time(f"2027-03-0{day} 21:01")
+            printed += (await asyncio.to_thread(shell.done, *NOTIFY)).splitlines()[:1]
+
+    assert printed == ["[Gorilla] db/backup failed", "[Gorilla] db/backup has recovered"]
+
+
+def test_a_sample_uses_up_no_message_and_goes_through_the_proxy_with_its_login(failed, receiver):
+    url = DEAD.replace("//", "//anna:p%40ss@") + "/hook"
+    proxy = receiver.url.partition("/hooks")[0]
+
+    ran = failed.shell(*NOTIFY, "--test", "--webhook", url, http_proxy=proxy)
+    failed.notify("--test")
+
+    assert ran.err == "Sent a sample. The notifier sees 1 scheduled job.\n"
+    request = receiver.requests[0]
+    assert (request.path, request.headers["Authorization"]) == (
+        f"{DEAD}/hook",
+        "Basic YW5uYTpwQHNz",
+    )
+    assert failed.titles("02 21:02") == ["Test: db/example failed"] * 2 + ["db/backup failed"]
+
+
+def test_the_webhooks_certificate_is_verified(failed, tmp_path):
+    certificates = Certificates(tmp_path)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*certificates.issue("chat"))
+    with receiving(tls) as secure:
+        (tmp_path / "url").write_text(f"{secure.url}\n")
+        arguments = (*NOTIFY, "--webhook-file", str(tmp_path / "url"))
+        untrusted = failed.shell(*arguments)
+        failed.shell.done(*arguments, SSL_CERT_FILE=str(certificates.ca))
+
+    assert (untrusted.code, "can't be verified" in untrusted.err) == (ExitCode.IO, True)
+    assert len(secure.accepted) == 1
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        (["--webhook", f"{DEAD}/{SECRET}"], ExitCode.IO),
+        (["--webhook", f"{DEAD}/{SECRET} x"], ExitCode.USAGE),
+        (["--webhook", f"http://127.0.0.1:{SECRET}/"], ExitCode.USAGE),
+        (["--webhook", f"127.0.0.1:1/{SECRET}"], ExitCode.USAGE),
+        (["--webhook-file", f"{DEAD}/{SECRET}.json"], ExitCode.USAGE),
+        (["--webhook-file", "/dev/null"], ExitCode.USAGE),
+        (["--webhook", f"{DEAD}/{SECRET}", "-c", "cat"], ExitCode.USAGE),
+        ([f"{DEAD}/{SECRET}"], ExitCode.USAGE),
+        (["-c", " "], ExitCode.USAGE),
+    ],
+)
+def test_a_wrong_destination_is_an_error_without_the_url(shell, options, code):
+    ran = shell(*NOTIFY, "--test", *options)
+
+    assert (ran.code, SECRET in ran.out + ran.err) == (code, False)
+
+
+@pytest.mark.needs("curl")
+@pytest.mark.needs("jq")
+def test_the_manuals_line_for_pagerduty_triggers_and_resolves_one_incident(failed, tmp_path):
+    (tmp_path / "pagerduty-key").write_text("R0UTING\n")
+    (tmp_path / "event.jq").write_text(blocks_of(PAGE, "jq")[0].code)
+    line = blocks_of(PAGE, "crontab")[1].code.strip().splitlines()[-1]
+    line = line.replace("/etc/locks", str(tmp_path))
+    line, replaced = re.subn(r"https://[\w./]+", failed.receiver.url, line)
+    assert replaced == 1
+
+    failed.shell.done(*shlex.split(line)[6:])
+    failed.run("02 21:05")
+    failed.shell.done(*shlex.split(line)[6:])
+
+    assert [
+        (one["routing_key"], one["dedup_key"], one["event_action"])
+        for one in failed.receiver.accepted
+    ] == [("R0UTING", "Jobs below db/", action) for action in ("trigger", "resolve")]
