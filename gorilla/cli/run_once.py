@@ -73,7 +73,7 @@ RUN_ONCE_OPTIONS: Final[dict[str, CommandDecorator]] = {
     "started_at": option(
         "--started-at WHEN",
         "Count as a start at this time, like '2025-05-04 22:00', to repeat an earlier run of "
-        "--schedule. [now]",
+        "--schedule. 'now' marks a start as deliberate, so that it is not off schedule.",
     ),
     "skip_overdue": flag(
         "--skip-overdue",
@@ -150,11 +150,11 @@ def pop_run_once_options(
     start = pop_and_parse_recurrence(dict(once))
     if "once_per" in once:
         return once if has_idempotency_key else once | {"started_at": now}
-    if typed is not None:
-        start = replace(start, started_at=_parse_started_at(typed, start.zone), is_explicit=True)
+    if typed not in {None, "now"}:
+        start = replace(start, started_at=_parse_started_at(typed, start.zone))
     elif not has_idempotency_key:
         start = replace(start, started_at=now)
-    return {"schedule": start}
+    return {"schedule": replace(start, is_explicit=typed is not None)}
 
 
 def _option_flag(name: str) -> str:

@@ -83,10 +83,9 @@ def test_missing_command_fails_also_if_its_due_time_is_done_or_the_cluster_is_aw
 def test_start_that_this_machine_has_done_already_warns_even_with_quiet(gorilla, url):
     gorilla("run", "twice", *YEARLY, "true")
     gorilla("run", "elsewhere", *YEARLY, "--owner", "anna@other:1-abcdef", "true")
-    due_at = call(url, "GET", "/api/v1/jobs/twice").body["schedules"][0]["dueAt"]
 
     again = gorilla.start("run", "twice", *YEARLY, "true")
-    explicit = gorilla.start("run", "twice", *YEARLY, "--started-at", due_at, "true")
+    explicit = gorilla.start("run", "twice", *YEARLY, "--started-at", "now", "true")
     standby = gorilla.start("run", "elsewhere", *YEARLY, "true")
     typed = invoking.at_terminal("run", "twice", *YEARLY, "true", GORILLA_ENDPOINTS=url)
 
