@@ -34,7 +34,7 @@ _NAMES_BY_MODULE = {
     "client.core.lock": "AsyncLockOptions LockOptions",
     "client.errors": (
         "AlreadyDone AlreadyHeld AttemptsExhausted ChangeRefused ClosedError Conflict CoolingDown "
-        "Deadlock Overdue "
+        "Deadlock JobPaused Overdue "
         "Forbidden ForkedError GorillaError IdempotencyConflict InvalidRequest LockHeld LockLost "
         "LockNotFound LossReason MemberNotFound ModeConflict NotFound NotOwner OutcomeUnknown "
         "PolicyRefused QuotaExceeded RateLimited Refusal RequestRefused ServerError SessionLost "

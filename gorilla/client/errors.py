@@ -280,6 +280,10 @@ class AttemptsExhausted(Conflict):
     """The due time has had as many runs as ``attempts`` allows, and none has succeeded."""
 
 
+class JobPaused(Conflict):
+    """An operator has paused the job, so this start is skipped, and its work is not done."""
+
+
 class ChangeRefused(Conflict):
     """The cluster would not be safe or usable after the change; nothing was changed."""
 

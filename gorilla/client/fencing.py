@@ -8,12 +8,14 @@ import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable
+from datetime import timedelta
 from types import TracebackType
 from typing import Final, Never, Self
 
 from typing_extensions import override
 
 from gorilla.client.errors import GorillaError
+from gorilla.text.quantities import convert_timedelta
 
 RESOURCES_MAX: Final = 100_000
 """Default number of resources for which a guard tracks the largest token individually."""
@@ -135,7 +137,9 @@ class FencingGuard:
             return False
         return True
 
-    def admitting(self, resource: str, token: int, *, wait: float = WAIT_S) -> "Admission":
+    def admitting(
+        self, resource: str, token: int, *, wait: float | timedelta = WAIT_S
+    ) -> "Admission":
         """Return a context manager (``with`` or ``async with``) that keeps newer holders waiting.
 
         As soon as a newer holder arrives, older holders are refused; its block starts when their
@@ -153,7 +157,7 @@ class FencingGuard:
 
         """
         _validate_token(resource, token)
-        return Admission(self._memory, resource, token, wait)
+        return Admission(self._memory, resource, token, convert_timedelta(wait))
 
 
 class Admission:

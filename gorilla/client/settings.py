@@ -15,6 +15,7 @@ from typing_extensions import override
 
 from gorilla import keep_old_names
 from gorilla.client.errors import make_type_error
+from gorilla.text.quantities import convert_timedelta
 from gorilla.text.unicode import trim_whitespace
 from gorilla.values.lists import split_items
 from gorilla.wire.fields import NAME_CHARS_MAX
@@ -36,11 +37,12 @@ _TOKEN_FIELDS: Final = frozenset({"token", "token_file"})
 
 _STRING_FIELD_TYPE: Final = ((str, NoneType), "a string")
 _PATH_FIELD_TYPE: Final = ((str, os.PathLike, NoneType), "the name of a file")
-_SECONDS_FIELD_TYPE: Final = ((int, float), "a number of seconds")
+_DURATION_FIELDS: Final = ("deadline_s", "attempt_s", "wait_slice_s")
+_SECONDS_FIELD_TYPE: Final = ((int, float), "a number of seconds or a timedelta")
 _FIELD_TYPES: Final[dict[str, tuple[tuple[type, ...], str]]] = {
     **dict.fromkeys(("token", "token_audience", "name"), _STRING_FIELD_TYPE),
     **dict.fromkeys(("token_file", "ca_file", "cert_file", "key_file"), _PATH_FIELD_TYPE),
-    **dict.fromkeys(("deadline_s", "attempt_s", "wait_slice_s"), _SECONDS_FIELD_TYPE),
+    **dict.fromkeys(_DURATION_FIELDS, _SECONDS_FIELD_TYPE),
 }
 
 
@@ -94,6 +96,8 @@ class ClientSettings:
             ValueError: A value is invalid; the message begins with the field's name.
 
         """
+        for field in _DURATION_FIELDS:
+            object.__setattr__(self, field, convert_timedelta(getattr(self, field)))
         for field, (kinds, words) in _FIELD_TYPES.items():
             if not isinstance(getattr(self, field), kinds):
                 raise make_type_error(field, words, getattr(self, field))
@@ -114,7 +118,7 @@ class ClientSettings:
             raise ValueError("token_file: can't be combined with token")
         if self.key_file is not None and self.cert_file is None:
             raise ValueError("key_file: requires cert_file")
-        for field in ("deadline_s", "attempt_s", "wait_slice_s"):
+        for field in _DURATION_FIELDS:
             seconds = getattr(self, field)
             if not (isfinite(seconds) and seconds > 0):
                 raise ValueError(f"{field}: must be more than 0 seconds")

@@ -1,6 +1,9 @@
-"""Formats durations and counts, the same way in nodes, clients and the command line."""
+"""Converts and formats durations and counts, alike in nodes, clients and the command line."""
 
-from typing import Final
+from datetime import timedelta
+from typing import Final, TypeVar
+
+_T = TypeVar("_T")
 
 MINUTE_S: Final = 60
 HOUR_S: Final = 3_600
@@ -8,6 +11,11 @@ DAY_S: Final = 86_400
 
 _SHOW_TENTHS_BELOW_S: Final = 9.95
 """Durations below this many seconds are shown with tenths of a second."""
+
+
+def convert_timedelta(value: _T | timedelta) -> _T | float:
+    """Return a ``timedelta`` in seconds, and any other value as it is, for its own validation."""
+    return value.total_seconds() if isinstance(value, timedelta) else value
 
 
 def format_duration(seconds: float) -> str:

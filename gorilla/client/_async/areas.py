@@ -20,6 +20,7 @@ from gorilla.client.calls.options import (
 from gorilla.client.core.pages import CursorPaginator, iterate_items
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
@@ -50,7 +51,7 @@ class AsyncSessions(_Namespace):
 
     async def open(
         self,
-        ttl: float,
+        ttl: float | timedelta,
         owner: str,
         *,
         metadata: object = None,
@@ -58,7 +59,9 @@ class AsyncSessions(_Namespace):
     ) -> SessionBody:
         """Open a session that expires ``ttl`` seconds after its last heartbeat."""
         attached = UNSET if metadata is None else metadata
-        return await self._send_call(sessions.open(owner, ttl, attached, idempotency_key))
+        return await self._send_call(
+            sessions.open(owner, convert_timedelta(ttl), attached, idempotency_key)
+        )
 
     async def keep(self, session: str, *, idempotency_key: str | None = None) -> SessionBody:
         """Send a heartbeat for a session."""
@@ -235,7 +238,7 @@ class AsyncJobs(_Namespace):
         *,
         owner: str,
         time_zone: str | None = None,
-        grace: float | str | None = None,
+        grace: float | str | timedelta | None = None,
         idempotency_key: str | None = None,
     ) -> None:
         """Make a job known before its first start, so that it is missed if it never starts.
@@ -390,7 +393,7 @@ class AsyncCluster(_Namespace):
         self,
         *,
         dry_run: bool = False,
-        timeout: float | None = None,  # noqa: ASYNC109  the leader's, not the call's
+        timeout: float | timedelta | None = None,  # noqa: ASYNC109  the leader's, not the call's
     ) -> ChangeReportBody:
         """Finalise an upgrade by raising the cluster version. This is irreversible.
 
@@ -449,7 +452,7 @@ class AsyncTokens(_Namespace):
         return await self._send_call(access.show_token(name))
 
     async def create(
-        self, name: str, grants: Sequence[Grant], *, ttl: float | None = None
+        self, name: str, grants: Sequence[Grant], *, ttl: float | timedelta | None = None
     ) -> TokenBody:
         """Create an access token; the response's ``token`` is the secret, which is shown only once.
 
@@ -461,7 +464,7 @@ class AsyncTokens(_Namespace):
         """
         return await self._send_call(access.create_token(name, grants, ttl))
 
-    async def rotate(self, name: str, *, overlap: float | None = None) -> TokenBody:
+    async def rotate(self, name: str, *, overlap: float | timedelta | None = None) -> TokenBody:
         """Replace a token; the old secret stays valid for ``overlap`` seconds (default 3600)."""
         return await self._send_call(access.rotate_token(name, overlap))
 

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+from datetime import timedelta  # noqa: TC003  programs may resolve the annotations
 from functools import partial
 from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 
@@ -23,6 +24,7 @@ from gorilla.client.calls.options import (
 from gorilla.client.core.grant_warnings import warn_if_already_held
 from gorilla.client.core.pages import CursorPaginator, iterate_items
 from gorilla.client.core.wait import acquire_by_long_polls
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.lock_requests import (
     AcquireAllBody,
     AcquireAnyBody,
@@ -151,13 +153,14 @@ class AsyncPlainCalls:
         self,
         resource: str,
         token: str,
-        timeout: float,  # noqa: ASYNC109  the lease's, not the call's
+        timeout: float | timedelta,  # noqa: ASYNC109  the lease's, not the call's
         owner: str | None = None,
         *,
         idempotency_key: str | None = None,
     ) -> LockBody:
         """Extend a lock to ``timeout`` seconds from now; the response has the new token."""
-        return await self._send_call(locks.extend(resource, token, timeout, owner, idempotency_key))
+        call = locks.extend(resource, token, convert_timedelta(timeout), owner, idempotency_key)
+        return await self._send_call(call)
 
     async def status(self, resource: str, token: str) -> LockBody:
         """Return the state and remaining time of the lock that is held with ``token``."""
@@ -203,13 +206,14 @@ class AsyncPlainCalls:
     async def extend_group(
         self,
         group: str,
-        timeout: float,  # noqa: ASYNC109  the lease's, not the call's
+        timeout: float | timedelta,  # noqa: ASYNC109  the lease's, not the call's
         owner: str | None = None,
         *,
         idempotency_key: str | None = None,
     ) -> GroupBody:
         """Extend a group's remaining locks to ``timeout`` seconds from now, with new tokens."""
-        return await self._send_call(groups.extend(group, timeout, owner, idempotency_key))
+        call = groups.extend(group, convert_timedelta(timeout), owner, idempotency_key)
+        return await self._send_call(call)
 
     async def release_group(
         self, group: str, *, idempotency_key: str | None = None, **options: Unpack[ReleaseOptions]

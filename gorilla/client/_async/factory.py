@@ -2,6 +2,7 @@
 
 from abc import abstractmethod
 from collections.abc import Sequence
+from datetime import timedelta
 from typing import Any
 
 from typing_extensions import Unpack, override
@@ -25,6 +26,7 @@ from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.core.session import SessionBase, SessionContextManagerBase, SessionSpec
 from gorilla.client.errors import make_type_error
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.bodies import HeldLockBody
 from gorilla.wire.names import ELECTION_LOCK_PREFIX
 
@@ -154,7 +156,7 @@ class AsyncHoldFactory(AsyncLockFactory):
 
     def session(
         self,
-        ttl: float,
+        ttl: float | timedelta,
         *,
         owner: str | None = None,
         metadata: object = None,
@@ -172,7 +174,8 @@ class AsyncHoldFactory(AsyncLockFactory):
             ValueError: A value is invalid; the message names it.
 
         """
-        spec, registry = SessionSpec(ttl_s=ttl, owner=owner, metadata=metadata), self._registry
+        spec = SessionSpec(ttl_s=convert_timedelta(ttl), owner=owner, metadata=metadata)
+        registry = self._registry
         return AsyncSession(
             self._requester, registry.owners, registry, spec, on_lost, self._runtimes
         )

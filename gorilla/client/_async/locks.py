@@ -3,6 +3,7 @@
 import functools
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
+from datetime import timedelta
 from functools import partial
 from typing import Any, ParamSpec, TypeVar, cast
 
@@ -57,7 +58,7 @@ class AsyncHoldContextManager(AsyncExitBase[H]):
 class AsyncHeldLock(CancellingHold, HeldLockView):
     """A lock that this program holds, until :meth:`release` or the end of its block."""
 
-    async def extend(self, timeout: float | None = None) -> None:  # noqa: ASYNC109 - of the lock
+    async def extend(self, timeout: float | timedelta | None = None) -> None:  # noqa: ASYNC109 - of the lock
         """Extend the lock now, in addition to the background extensions.
 
         Args:
@@ -153,6 +154,7 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
             AlreadyDone: The work for the lock's label has already succeeded.
             Overdue: With ``skip_overdue``, the next due time came first.
             AttemptsExhausted: The due time has had all its ``attempts``.
+            JobPaused: An operator has paused the job.
             AlreadyHeld: This task already holds the lock, and does not wait.
             Unavailable: No node could serve the request; nothing was done.
             OutcomeUnknown: The lock may have been acquired; retrying is safe.
@@ -189,7 +191,7 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
             if held._extension.has_failed_release:
                 binding.table.add(actor, AcquiredVia.ACQUIRE, held)  # so that the caller can retry
 
-    def extend(self, timeout: float | None = None) -> Coroutine[Any, Any, None]:
+    def extend(self, timeout: float | timedelta | None = None) -> Coroutine[Any, Any, None]:
         """Extend this task's hold of this lock now; see :meth:`AsyncHeldLock.extend`.
 
         Raises:
@@ -199,7 +201,7 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
         """
         return self._extend(self._calling_owner(), timeout)
 
-    async def _extend(self, caller: str | None, timeout_s: float | None) -> None:
+    async def _extend(self, caller: str | None, timeout_s: float | timedelta | None) -> None:
         binding = self._current_binding()
         held = binding.table.find_own(
             caller or binding.owners.current()
@@ -232,8 +234,8 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
         """Decorate ``function`` to run under the lock, and to be skipped if its work is done.
 
         This is for a lock with a schedule or a label: a skipped call returns None instead of
-        raising :class:`AlreadyDone`. :class:`Overdue` and :class:`AttemptsExhausted` are raised,
-        because nobody has done that work.
+        raising :class:`AlreadyDone`. :class:`Overdue`, :class:`AttemptsExhausted` and
+        :class:`JobPaused` are raised, because nobody has done that work.
         """
         check_decorated(function)
 

@@ -22,6 +22,7 @@ from gorilla.client.core.pages import CursorPaginator, iterate_items_blocking
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
@@ -52,7 +53,7 @@ class Sessions(_Namespace):
 
     def open(
         self,
-        ttl: float,
+        ttl: float | timedelta,
         owner: str,
         *,
         metadata: object = None,
@@ -60,7 +61,9 @@ class Sessions(_Namespace):
     ) -> SessionBody:
         """Open a session that expires ``ttl`` seconds after its last heartbeat."""
         attached = UNSET if metadata is None else metadata
-        return self._send_call(sessions.open(owner, ttl, attached, idempotency_key))
+        return self._send_call(
+            sessions.open(owner, convert_timedelta(ttl), attached, idempotency_key)
+        )
 
     def keep(self, session: str, *, idempotency_key: str | None = None) -> SessionBody:
         """Send a heartbeat for a session."""
@@ -235,7 +238,7 @@ class Jobs(_Namespace):
         *,
         owner: str,
         time_zone: str | None = None,
-        grace: float | str | None = None,
+        grace: float | str | timedelta | None = None,
         idempotency_key: str | None = None,
     ) -> None:
         """Make a job known before its first start, so that it is missed if it never starts.
@@ -388,7 +391,7 @@ class Cluster(_Namespace):
         self,
         *,
         dry_run: bool = False,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> ChangeReportBody:
         """Finalise an upgrade by raising the cluster version. This is irreversible.
 
@@ -444,7 +447,9 @@ class Tokens(_Namespace):
         """Return the permissions of a token, and when it was last used."""
         return self._send_call(access.show_token(name))
 
-    def create(self, name: str, grants: Sequence[Grant], *, ttl: float | None = None) -> TokenBody:
+    def create(
+        self, name: str, grants: Sequence[Grant], *, ttl: float | timedelta | None = None
+    ) -> TokenBody:
         """Create an access token; the response's ``token`` is the secret, which is shown only once.
 
         Args:
@@ -455,7 +460,7 @@ class Tokens(_Namespace):
         """
         return self._send_call(access.create_token(name, grants, ttl))
 
-    def rotate(self, name: str, *, overlap: float | None = None) -> TokenBody:
+    def rotate(self, name: str, *, overlap: float | timedelta | None = None) -> TokenBody:
         """Replace a token; the old secret stays valid for ``overlap`` seconds (default 3600)."""
         return self._send_call(access.rotate_token(name, overlap))
 

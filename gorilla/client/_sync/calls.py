@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from datetime import timedelta  # noqa: TC003  programs may resolve the annotations
 from functools import partial
 from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 
@@ -25,6 +26,7 @@ from gorilla.client.core.grant_warnings import warn_if_already_held
 from gorilla.client.core.pages import CursorPaginator, iterate_items_blocking
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.wait import acquire_by_long_polls
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.lock_requests import (
     AcquireAllBody,
     AcquireAnyBody,
@@ -153,13 +155,14 @@ class PlainCalls:
         self,
         resource: str,
         token: str,
-        timeout: float,
+        timeout: float | timedelta,
         owner: str | None = None,
         *,
         idempotency_key: str | None = None,
     ) -> LockBody:
         """Extend a lock to ``timeout`` seconds from now; the response has the new token."""
-        return self._send_call(locks.extend(resource, token, timeout, owner, idempotency_key))
+        call = locks.extend(resource, token, convert_timedelta(timeout), owner, idempotency_key)
+        return self._send_call(call)
 
     def status(self, resource: str, token: str) -> LockBody:
         """Return the state and remaining time of the lock that is held with ``token``."""
@@ -207,13 +210,14 @@ class PlainCalls:
     def extend_group(
         self,
         group: str,
-        timeout: float,
+        timeout: float | timedelta,
         owner: str | None = None,
         *,
         idempotency_key: str | None = None,
     ) -> GroupBody:
         """Extend a group's remaining locks to ``timeout`` seconds from now, with new tokens."""
-        return self._send_call(groups.extend(group, timeout, owner, idempotency_key))
+        call = groups.extend(group, convert_timedelta(timeout), owner, idempotency_key)
+        return self._send_call(call)
 
     def release_group(
         self, group: str, *, idempotency_key: str | None = None, **options: Unpack[ReleaseOptions]

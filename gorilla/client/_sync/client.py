@@ -4,6 +4,7 @@
 # ruff: noqa: PLC0415  what a lock does not need is loaded when it is used
 
 from collections.abc import Sequence
+from datetime import timedelta
 from functools import cached_property
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
@@ -42,9 +43,9 @@ class Client(HoldFactory, PlainCalls, ClientBase[BlockingIo]):
         cert_file: str | None = None,
         key_file: str | None = None,
         name: str | None = None,
-        deadline_s: float | None = None,
-        attempt_s: float | None = None,
-        wait_slice_s: float | None = None,
+        deadline_s: float | timedelta | None = None,
+        attempt_s: float | timedelta | None = None,
+        wait_slice_s: float | timedelta | None = None,
         settings: ClientSettings | None = None,
     ) -> None:
         """Configure the client; it does not connect yet.

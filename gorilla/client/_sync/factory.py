@@ -3,6 +3,7 @@
 
 from abc import abstractmethod
 from collections.abc import Sequence
+from datetime import timedelta
 from typing import Any
 
 from typing_extensions import Unpack, override
@@ -22,6 +23,7 @@ from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.core.session import SessionBase, SessionContextManagerBase, SessionSpec
 from gorilla.client.errors import make_type_error
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.bodies import HeldLockBody
 from gorilla.wire.names import ELECTION_LOCK_PREFIX
 
@@ -143,7 +145,7 @@ class HoldFactory(LockFactory):
 
     def session(
         self,
-        ttl: float,
+        ttl: float | timedelta,
         *,
         owner: str | None = None,
         metadata: object = None,
@@ -161,7 +163,8 @@ class HoldFactory(LockFactory):
             ValueError: A value is invalid; the message names it.
 
         """
-        spec, registry = SessionSpec(ttl_s=ttl, owner=owner, metadata=metadata), self._registry
+        spec = SessionSpec(ttl_s=convert_timedelta(ttl), owner=owner, metadata=metadata)
+        registry = self._registry
         return Session(self._requester, registry.owners, registry, spec, on_lost, self._runtimes)
 
     def election(self, name: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:

@@ -4,6 +4,7 @@
 import functools
 import inspect
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from typing import ParamSpec, TypeVar, cast
 
@@ -59,7 +60,7 @@ class HoldContextManager(ExitBase[H]):
 class HeldLock(HoldBase, HeldLockView):
     """A lock that this program holds, until :meth:`release` or the end of its block."""
 
-    def extend(self, timeout: float | None = None) -> None:
+    def extend(self, timeout: float | timedelta | None = None) -> None:
         """Extend the lock now, in addition to the background extensions.
 
         Args:
@@ -153,6 +154,7 @@ class Lock(LockBase[L], HoldContextManager[L]):
             AlreadyDone: The work for the lock's label has already succeeded.
             Overdue: With ``skip_overdue``, the next due time came first.
             AttemptsExhausted: The due time has had all its ``attempts``.
+            JobPaused: An operator has paused the job.
             AlreadyHeld: This thread already holds the lock, and does not wait.
             Unavailable: No node could serve the request; nothing was done.
             OutcomeUnknown: The lock may have been acquired; retrying is safe.
@@ -187,7 +189,7 @@ class Lock(LockBase[L], HoldContextManager[L]):
             if held._extension.has_failed_release:
                 binding.table.add(actor, AcquiredVia.ACQUIRE, held)  # so that the caller can retry
 
-    def extend(self, timeout: float | None = None) -> None:
+    def extend(self, timeout: float | timedelta | None = None) -> None:
         """Extend this thread's hold of this lock now; see :meth:`HeldLock.extend`.
 
         Raises:
@@ -197,7 +199,7 @@ class Lock(LockBase[L], HoldContextManager[L]):
         """
         return self._extend(self._calling_owner(), timeout)
 
-    def _extend(self, caller: str | None, timeout_s: float | None) -> None:
+    def _extend(self, caller: str | None, timeout_s: float | timedelta | None) -> None:
         binding = self._current_binding()
         held = binding.table.find_own(
             caller or binding.owners.current()
@@ -229,8 +231,8 @@ class Lock(LockBase[L], HoldContextManager[L]):
         """Decorate ``function`` to run under the lock, and to be skipped if its work is done.
 
         This is for a lock with a schedule or a label: a skipped call returns None instead of
-        raising :class:`AlreadyDone`. :class:`Overdue` and :class:`AttemptsExhausted` are raised,
-        because nobody has done that work.
+        raising :class:`AlreadyDone`. :class:`Overdue`, :class:`AttemptsExhausted` and
+        :class:`JobPaused` are raised, because nobody has done that work.
         """
         check_decorated(function)
 

@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Callable, Sequence
+from datetime import timedelta
 from hashlib import sha256
 from typing import Final, TypedDict
 
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 from gorilla import keep_old_names
 from gorilla.client.calls.call import Call, build_read_call, decode_empty, decoder, quote_segment
 from gorilla.client.calls.options import Grant, TimeArgument, format_time_argument
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.access import (
     CallerBody,
     CreateTokenBody,
@@ -48,7 +50,9 @@ def show_token(name: str) -> Call[TokenBody]:
     return build_read_call(_token_path(name), TokenBody)
 
 
-def create_token(name: str, grants: Sequence[Grant], ttl: float | None) -> Call[TokenBody]:
+def create_token(
+    name: str, grants: Sequence[Grant], ttl: float | timedelta | None
+) -> Call[TokenBody]:
     """Create an access token.
 
     The token is generated locally and only its digest is sent, so the request does not disclose the
@@ -58,16 +62,18 @@ def create_token(name: str, grants: Sequence[Grant], ttl: float | None) -> Call[
     body = CreateTokenBody(
         name=name,
         grants=tuple(map(_grant_body, grants)),
-        ttl=UNSET if ttl is None else ttl,
+        ttl=UNSET if ttl is None else convert_timedelta(ttl),
         digest=_digest(token),
     )
     return _build_token_write_call("POST", _TOKENS_PATH, _decoder_with_token(token), body)
 
 
-def rotate_token(name: str, overlap: float | None) -> Call[TokenBody]:
+def rotate_token(name: str, overlap: float | timedelta | None) -> Call[TokenBody]:
     """Replace a token; the new token is generated locally, as in :func:`create_token`."""
     token = _new_token()
-    body = RotateTokenBody(overlap=UNSET if overlap is None else overlap, digest=_digest(token))
+    body = RotateTokenBody(
+        overlap=UNSET if overlap is None else convert_timedelta(overlap), digest=_digest(token)
+    )
     return _build_token_write_call(
         "POST", f"{_token_path(name)}/rotate", _decoder_with_token(token), body
     )

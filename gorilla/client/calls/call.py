@@ -40,6 +40,10 @@ _FREE_SLOTS_MAX: Final = 16_384
 
 JSON_MEDIA_TYPE: Final = "application/json"
 
+FAILURE_PARAMETER: Final = "failure"
+"""The key of the failure text in a release's query. The text is sent in a header instead, because
+proxies log URLs."""
+
 Query = Mapping[str, str | int | float | bool | None]
 
 _PERCENT_ESCAPES: Final = [
@@ -278,7 +282,12 @@ def build_write_call(
     The write must be harmless to retry without the key; otherwise wrap it in
     :func:`mark_unsafe_without_key`.
     """
-    numbered = _NumberedKey() if key is None else None
+    numbered, headers = _NumberedKey() if key is None else None, None
+    if query and FAILURE_PARAMETER in query:
+        from gorilla.wire import failure_text  # noqa: PLC0415  not for a success
+
+        text = failure_text.encode_failure_header(str(query[FAILURE_PARAMETER]))
+        query, headers = {**query, FAILURE_PARAMETER: None}, {failure_text.FAILURE_HEADER: text}
     return Call(
         method=method,
         path=build_request_target(path, query),
@@ -287,6 +296,7 @@ def build_write_call(
         key=key if numbered is None else numbered.text,
         numbered=numbered,
         retryable_without_key=True if key is None else None,
+        headers=headers,
         writes=True,
     )
 

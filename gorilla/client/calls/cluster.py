@@ -22,6 +22,7 @@ from gorilla.client.calls.call import (
     quote_segment,
 )
 from gorilla.client.calls.options import ChangeOptions, normalise_reason
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.cluster import ClusterBody, HealthBody, ReadyBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
 from gorilla.wire.hold_off import EndHoldOffBody, HoldOffReportBody
@@ -121,7 +122,7 @@ def _build_cluster_change_call(
     unknown = options.keys() - ChangeOptions.__annotations__.keys()
     if unknown:
         raise TypeError(f"unknown options of a change: {', '.join(unknown)}")
-    dry_run, timeout_s = options.get("dry_run") or None, options.get("timeout")
+    dry_run, timeout_s = options.get("dry_run") or None, convert_timedelta(options.get("timeout"))
     query = {"dry_run": dry_run, "force": options.get("force") or None, "timeout": timeout_s}
     call = build_keyless_write_call(method, path, ChangeReportBody, body, query)
     wait_s = CHANGE_S_DEFAULT if timeout_s is None else float(timeout_s)

@@ -6,8 +6,10 @@ from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, Literal, Required, TypedDict, cast
 
 from gorilla import keep_old_names
+from gorilla.client.calls.call import FAILURE_PARAMETER
 from gorilla.client.errors import make_type_error
 from gorilla.client.name_warnings import warn_if_suspicious_label, warn_if_suspicious_lock_name
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.fields import NAME_CHARS_MAX
 from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
 
@@ -30,12 +32,12 @@ class AcquireOptions(TypedDict, total=False):
     owner: Required[str]
     """The requesting owner. A second request of the same owner gets the same lock (see
     ``reuse``)."""
-    timeout: float | None
+    timeout: float | timedelta | None
     """Duration of the lease (seconds); optional with ``session``."""
-    wait: float | None
+    wait: float | timedelta | None
     """How many seconds to wait for the lock. A long wait is split into several requests, unless the
     caller chose the idempotency key."""
-    keep_place: float | None
+    keep_place: float | timedelta | None
     """How long the owner's place in the queue is reserved after a ``WaitTimeout``, for its next
     request (seconds, at most 5). With this option, the wait is not split."""
     mode: str | None
@@ -108,6 +110,8 @@ def validate_acquire_options(options: AcquireOptions) -> dict[str, Any]:
         del fields["reuse"]  # the default; nodes of earlier releases reject the field
     for name in ("timeout", "wait", "keep_place"):
         value = fields.get(name, 0.0)
+        if not isinstance(value, int | float):
+            value = fields[name] = convert_timedelta(value)
         if not (isinstance(value, int | float) and isfinite(value) and value >= 0):
             raise ValueError(f"{name}: must be 0 or more seconds")
     return fields
@@ -184,6 +188,10 @@ class ReleaseOptions(TypedDict, total=False):
     signal: str | int | None
     """The signal that ended the work, such as ``"SIGTERM"``; without an ``outcome``, it means
     ``failed``."""
+    failure: str | bytes | None
+    """Why the work failed, for a hold with a schedule or a label. The last 1,024 bytes are sent,
+    with passwords in URLs and Gorilla's tokens masked. Alone, it means ``failed``; with a success,
+    it is ignored."""
     started: bool
     """False if the work never began, so that this run does not count as one of the ``attempts``."""
 
@@ -207,8 +215,12 @@ def build_release_query(options: ReleaseOptions) -> dict[str, str | int | bool |
         if outcome == SUCCEEDED:
             raise ValueError(f"outcome: can't be {SUCCEEDED!r} with failed=True")
         outcome = FAILED
+    failure = options["failure"] if "failure" in options else None  # noqa: SIM401  no call on the hot path
+    if failure is not None and not isinstance(failure, str | bytes):
+        raise make_type_error("failure", "a string or bytes", failure)
     query: dict[str, str | int | bool | None]
     if code is None and signal is None:
+        outcome = outcome or (None if failure is None else FAILED)
         query = {"failed": True} if outcome == FAILED else {"outcome": outcome}
     else:
         code, signal = _validate_exit_status(code, signal)
@@ -219,6 +231,10 @@ def build_release_query(options: ReleaseOptions) -> dict[str, str | int | bool |
         if outcome == SUCCEEDED:
             raise ValueError("started: can't be False if the work has succeeded")
         query["started"] = False
+    if failure and outcome == FAILED:
+        from gorilla.wire.failure_text import clean_failure_text  # noqa: PLC0415  not for a success
+
+        query[FAILURE_PARAMETER] = clean_failure_text(failure)
     return query
 
 
@@ -295,15 +311,15 @@ def format_time_argument(name: str, moment: TimeArgument | None) -> str | None:
 class Rules(TypedDict, total=False):
     """The rules of a policy; an omitted or None rule does not apply. Durations are in seconds."""
 
-    max_timeout: float | None
+    max_timeout: float | timedelta | None
     """Maximum timeout; a longer timeout is reduced to this value."""
-    max_lifetime: float | None
+    max_lifetime: float | timedelta | None
     """Maximum total duration of a hold, counted from its grant, including all extensions."""
-    max_wait: float | None
+    max_wait: float | timedelta | None
     """Maximum wait; a longer wait is reduced to this value."""
     max_holders: int | None
     """How many owners may hold a lock at once."""
-    min_gap: float | None
+    min_gap: float | timedelta | None
     """Minimum time between two consecutive grants of a lock."""
     failed_runs_count: bool | None
     """Whether a hold that was released as failed also starts a ``min_gap``."""
@@ -311,7 +327,7 @@ class Rules(TypedDict, total=False):
     """The owners that may acquire the locks: names, or prefixes of names followed by ``*``."""
     reuse: bool | None
     """If False, every request is treated as if it had ``reuse=False``."""
-    lock_delay: float | None
+    lock_delay: float | timedelta | None
     """Delay before the next grant after a hold expired or was force-released; at most an hour."""
 
 
@@ -323,7 +339,7 @@ class ChangeOptions(TypedDict, total=False):
     force: bool
     """Skip the checks that members are up and have caught up. It can leave the cluster without a
     quorum."""
-    timeout: float | None
+    timeout: float | timedelta | None
     """How long to wait for the change to complete (seconds); 30 by default."""
 
 

@@ -6,6 +6,7 @@ from gorilla import keep_old_names
 from gorilla.client.calls.call import Call, build_read_call, build_write_call, decode_empty, decoder
 from gorilla.client.calls.locks import consistency_parameter
 from gorilla.client.calls.options import Rules
+from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.policies import PolicyBody, PolicyListBody, SetPolicyBody
 
 _POLICIES_PATH: Final = "/api/v1/policies"
@@ -19,7 +20,7 @@ def list_policies(resource: str | None = None, *, stale: bool = False) -> Call[P
 
 def set_policy(prefix: str, rules: Rules, key: str | None = None) -> Call[PolicyBody]:
     """Set the policy of a prefix."""
-    fields = {name: value for name, value in rules.items() if value is not None}
+    fields = {name: convert_timedelta(value) for name, value in rules.items() if value is not None}
     if rules.get("owners") is not None:
         fields["owners"] = tuple(rules["owners"] or ())
     body = SetPolicyBody(**fields)  # type: ignore[arg-type]  # the cluster names what is wrong

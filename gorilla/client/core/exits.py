@@ -1,5 +1,6 @@
-"""Finds the exit code of a program that exits from inside a lock's ``with`` block."""
+"""Describes the exception that ends a lock's ``with`` block: its exit code, and its text."""
 
+from contextlib import suppress
 from types import FrameType
 from typing import Final
 
@@ -29,6 +30,20 @@ def find_exit_code(error: BaseException) -> int | None:
             return None
         trace = trace.tb_next
     return 0
+
+
+def describe_exception(error: BaseException, *, with_message: bool) -> str:
+    """Return the failure text for ``error``: its type as in a traceback, and maybe its message."""
+    from gorilla.wire.failure_text import FAILURE_BYTES_MAX, clean_failure_text  # noqa: PLC0415  not for a success
+
+    kind = type(error)
+    is_plain = kind.__module__ in {"builtins", "__main__"}
+    name = kind.__name__ if is_plain else f"{kind.__module__}.{kind.__name__}"
+    with suppress(Exception):  # a faulty ``__str__`` must not prevent the release
+        if with_message and (message := clean_failure_text(str(error))):
+            room = max(1, FAILURE_BYTES_MAX - len(f"{name}: ".encode()))
+            return f"{name}: {message.encode()[-room:].decode(errors='ignore')}"
+    return name
 
 
 def _is_signal_handler(caller: FrameType, frame: FrameType) -> bool:

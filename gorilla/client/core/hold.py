@@ -7,7 +7,7 @@ import time
 import warnings
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime, tzinfo
+from datetime import UTC, datetime, timedelta, tzinfo
 from functools import partial
 from math import inf
 from operator import attrgetter
@@ -18,9 +18,10 @@ from msgspec import UNSET, Raw, Struct, UnsetType, json
 from typing_extensions import override
 
 from gorilla import keep_old_names
+from gorilla.client.calls.call import FAILURE_PARAMETER
 from gorilla.client.calls.options import SUCCEEDED, ReleaseOptions, build_release_query
 from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, JobCoroutine, LockKeys
-from gorilla.client.core.exits import find_exit_code
+from gorilla.client.core.exits import describe_exception, find_exit_code
 from gorilla.client.core.extension import (
     RELEASE_TIMEOUT_S,
     GroupCallBuilder,
@@ -33,7 +34,7 @@ from gorilla.client.core.owners import ActiveHoldRegistry
 from gorilla.client.core.ports import WrongEventLoop
 from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, Unavailable
 from gorilla.client.log import log
-from gorilla.text.quantities import format_duration
+from gorilla.text.quantities import convert_timedelta, format_duration
 from gorilla.wire.bodies import LockBody, ReleaseRequestBody
 from gorilla.wire.names import to_nfc
 
@@ -63,6 +64,7 @@ class HoldCallbacks(Struct, frozen=True):
     on_lost: OnLost | None = None
     on_extended: OnExtended | None = None
     cancel_on_lost: bool = False
+    sends_failure_message: bool = False
 
 
 class HoldSpec(Protocol):
@@ -412,8 +414,9 @@ class HoldBase(HoldView):
 
     # Operations that the program calls
 
-    async def _extend_now(self, timeout_s: float | None) -> None:
-        """Extend the hold now; ``timeout_s`` also applies to all later extensions."""
+    async def _extend_now(self, duration: float | timedelta | None) -> None:
+        """Extend the hold now; ``duration`` also applies to all later extensions."""
+        timeout_s = convert_timedelta(duration)
         self._check()
         if self._is_kept_alive_by_session:
             return
@@ -585,6 +588,8 @@ class HoldBase(HoldView):
         """
         try:
             outcome, raw = build_release_query(options), None
+            if self._label is None and FAILURE_PARAMETER in outcome:
+                del outcome[FAILURE_PARAMETER]  # only a job's runs keep the text
             if checkpoint is not UNSET:
                 from gorilla.client.calls import results  # noqa: PLC0415  few use checkpoints
 
@@ -699,7 +704,9 @@ class HoldBase(HoldView):
         if code == 0:
             return None
         if not self._is_lost_or_released:
-            self._set_outcome({"failed": True, "exit_code": code})
+            with_message = self._callbacks.sends_failure_message
+            failure = self._label and describe_exception(error, with_message=with_message)
+            self._set_outcome({"failed": True, "exit_code": code, "failure": failure})
         return error
 
     def _retry_interrupted_release(self, error: BaseException) -> None:

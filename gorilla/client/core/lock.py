@@ -37,10 +37,10 @@ RESERVATION_RETRY_INTERVAL_S: Final = 0.05
 class LockOptions(TypedDict, total=False):
     """Options of a lock; all are optional, except for ``timeout`` outside of a session."""
 
-    timeout: float | None
+    timeout: float | timedelta | None
     """Time from the last extension until the lock expires (seconds). Optional in a session: the
     lock then lasts as long as the session."""
-    wait: float | None
+    wait: float | timedelta | None
     """How many seconds to wait for the lock, first come, first served. 0 means not to wait, and
     None to wait indefinitely. By default 0, but None with ``schedule``, ``once_for`` or
     ``once_per``."""
@@ -89,11 +89,14 @@ class LockOptions(TypedDict, total=False):
     time_zone: str | tzinfo | None
     """The time zone of ``schedule`` or ``once_per``, such as ``"Europe/Berlin"``; by default this
     machine's."""
+    failure_message: bool
+    """With a schedule or a label, a block that raises an exception reports the exception's type as
+    the cause of the failed run. True adds its message, which may contain secrets."""
     session: SessionBase | None
     """The session in which the lock is held."""
     extend: bool
     """Whether to extend the lock in the background; True by default."""
-    max_lifetime: float | None
+    max_lifetime: float | timedelta | None
     """Maximum total time for which the lock is extended (seconds); after that, the lock is lost."""
     on_lost: OnLost | None
     """Called once with the :class:`LockLost` when the lock is lost, by a thread or task of the
@@ -131,7 +134,7 @@ def election_lock_name(name: str) -> str:
     return ELECTION_LOCK_PREFIX + name
 
 
-_SECONDS_OPTION_TYPE: Final = ((int, float), "a number of seconds")
+_SECONDS_OPTION_TYPE: Final = ((int, float), "a number of seconds or a timedelta")
 _CALLBACK_OPTION_TYPE: Final = (Callable, "a function")
 _OPTION_TYPES: Final[dict[str, tuple[Any, str]]] = {
     "timeout": _SECONDS_OPTION_TYPE,
@@ -141,6 +144,7 @@ _OPTION_TYPES: Final[dict[str, tuple[Any, str]]] = {
     "limit": ((int, float), "a number"),
     "owner": (str, "a string"),
     "reuse": (bool, "True, False or None"),
+    "failure_message": (bool, "True or False"),
     "once_for": (str, "a string"),
     "session": (SessionBase, "an open session"),
     "on_lost": _CALLBACK_OPTION_TYPE,
@@ -158,6 +162,9 @@ def _validate_options(options: LockOptions | AsyncLockOptions) -> dict[str, Any]
     for name, value in options.items():
         kinds, words = _OPTION_TYPES.get(name, (object, ""))
         if value is not None and not isinstance(value, kinds):
+            if isinstance(value, timedelta) and _OPTION_TYPES[name] is _SECONDS_OPTION_TYPE:
+                given[name] = value.total_seconds()
+                continue
             # JSON encodes a UUID or a date as a string, and programs often use those as names.
             given[name] = to_builtins(value, enc_hook=bool) if kinds is str else None
             if not isinstance(given[name], str) or isinstance(value, bytes):
@@ -191,6 +198,7 @@ def parse_options(
         given.pop("on_lost", None),
         given.pop("on_extended", None),
         bool(given.pop("cancel_on_lost", False)),
+        given.pop("failure_message", None) is True,
     )
     session: SessionBase | None = given.pop("session", None) or within
     # With a label, wait by default, so that a waiter takes over if the first holder fails.

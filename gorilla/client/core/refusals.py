@@ -64,6 +64,7 @@ ERROR_CLASSES: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.ALREADY_DONE: errors.AlreadyDone,
     ProblemCode.OVERDUE: errors.Overdue,
     ProblemCode.ATTEMPTS_EXHAUSTED: errors.AttemptsExhausted,
+    ProblemCode.JOB_PAUSED: errors.JobPaused,
     ProblemCode.CHECKPOINT_OUTDATED: errors.Conflict,
     ProblemCode.CHANGE_REFUSED: errors.ChangeRefused,
     ProblemCode.HOLDER_CHANGED: errors.LockHeld,

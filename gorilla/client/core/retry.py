@@ -103,6 +103,7 @@ REFUSALS_STORED_UNDER_IDEMPOTENCY_KEY: Final = frozenset({
     ProblemCode.ALREADY_DONE,
     ProblemCode.OVERDUE,
     ProblemCode.ATTEMPTS_EXHAUSTED,
+    ProblemCode.JOB_PAUSED,
 })  # fmt: skip
 """Refusals that the lock table stores under the idempotency key; they apply to all attempts."""
 

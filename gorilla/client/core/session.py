@@ -45,7 +45,7 @@ class SessionSpec(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if not isinstance(self.ttl_s, int | float):
-            raise make_type_error("ttl", "a number of seconds", self.ttl_s)
+            raise make_type_error("ttl", "a number of seconds or a timedelta", self.ttl_s)
         if not (isfinite(self.ttl_s) and self.ttl_s > 0):
             raise ValueError("ttl: must be more than 0 seconds")
 
