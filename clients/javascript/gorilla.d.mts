@@ -60,6 +60,11 @@ export interface LockOptions {
   timeout?: number;
   /** How long to queue (seconds, up to `Infinity`). */
   wait?: number;
+  /**
+   * The longest time of the hold (seconds; no limit). Then `lock.signal` is aborted, and the hold ends as failed:
+   * when the work has stopped, or else with its lease.
+   */
+  maxLifetime?: number;
   /** Ends the wait. */
   signal?: AbortSignal;
   owner?: string;
@@ -76,7 +81,12 @@ export interface LockOptions {
   reason?: string;
 }
 
-export interface ScheduleOptions extends LockOptions {
+export interface RunOptions extends LockOptions {
+  /** A failed run reports the type of the work's error. true adds its message, which may contain secrets. */
+  failureMessage?: boolean;
+}
+
+export interface ScheduleOptions extends RunOptions {
   /**
    * A cron expression; a prefix like `CRON_TZ=Europe/Berlin` overrides `timeZone`.
    * Refused with `already_done` if work for the latest due time has succeeded.
@@ -149,13 +159,13 @@ export class Gorilla {
   runOnce<T, Checkpoint = unknown>(
     resource: Resource,
     label: string,
-    options: LockOptions | undefined,
+    options: RunOptions | undefined,
     work: Work<T, Checkpoint>,
   ): Promise<OnceResult<T>>;
 
   /**
    * As `withLock`, unless work for the due time has succeeded. It waits for whoever is at work now.
-   * `overdue` and `attempts_exhausted` reject, because the work is not done.
+   * `overdue`, `attempts_exhausted` and `job_paused` reject, because the work is not done.
    */
   runOnce<T, Checkpoint = unknown>(
     resource: Resource,
@@ -212,6 +222,9 @@ export class Lock<Checkpoint = unknown> {
   /** Release it after work that succeeded, which makes its label done. Rejects unless that is sure. */
   finish(options?: { checkpoint?: Checkpoint | null }): Promise<void>;
 
-  /** Release it. True if this call surely did; after false, call it again or let the lock expire. */
-  release(options?: { failed?: boolean }): Promise<boolean>;
+  /**
+   * Release it. True if this call surely did; after false, call it again or let the lock expire.
+   * `failure` says why the work for a schedule or label failed, and implies `failed`.
+   */
+  release(options?: { failed?: boolean; failure?: string }): Promise<boolean>;
 }

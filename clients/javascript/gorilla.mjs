@@ -33,6 +33,7 @@ const FREE_SLOTS_MAX = 4_096; // idle slots for numbered requests, in one proces
 const NAME_CHARS_MAX = 255;
 const RESOURCES_MAX = 64;
 const LABEL_WARNINGS_MAX = 100; // in one process
+const FAILURE_BYTES_MAX = 1_024;
 const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
 
 const UNREACHABLE = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|ConnectionRefused)$/;
@@ -44,7 +45,7 @@ const NO_HANDSHAKE =
 const TABLE_REFUSALS = new Set([
   ...["lock_not_found", "session_not_found", "not_found", "lock_held", "not_owner", "timeout_too_short"],
   ...["wait_timeout", "deadlock", "idempotency_conflict", "mode_conflict", "cooling_down"],
-  ...["policy_refused", "already_done", "overdue", "attempts_exhausted"],
+  ...["policy_refused", "already_done", "overdue", "attempts_exhausted", "job_paused"],
 ]);
 
 /** Refusals that a grant to an abandoned acquire can cause. */
@@ -257,6 +258,7 @@ const CLIENT_OPTIONS = { name: STRING, slice: LENGTH, token: STRING_OR_FUNCTION,
 const ANY_LOCK_OPTIONS = {
   timeout: FINITE_LENGTH,
   wait: SECONDS,
+  maxLifetime: LENGTH,
   signal: SIGNAL,
   owner: NAME,
   reuse: BOOLEAN,
@@ -280,7 +282,7 @@ const SCHEDULE_OPTIONS = {
     Number,
   ],
 };
-const LOCK_OPTIONS = { ...ANY_LOCK_OPTIONS, onceFor: NAME, ...SCHEDULE_OPTIONS };
+const LOCK_OPTIONS = { ...ANY_LOCK_OPTIONS, onceFor: NAME, failureMessage: BOOLEAN, ...SCHEDULE_OPTIONS };
 const ASK_OPTIONS = {
   body: [isFunction, "a function that returns the body"],
   key: STRING_OR_FUNCTION,
@@ -334,6 +336,55 @@ function resourcesOf(values) {
     throw new TypeError("resources: must name each lock once");
   }
   return names;
+}
+
+const warnedDurations = new Set();
+
+/** Other lock libraries take milliseconds. Whole half hours, up to a day, are probably meant as seconds. */
+function warnOfMilliseconds(options) {
+  for (const name of ["timeout", "wait", "maxLifetime"]) {
+    const seconds = Number(options[name]);
+    const isDeliberate = seconds % 1_800 === 0 && seconds <= 86_400;
+    if (seconds % 1_000 !== 0 || isDeliberate || warnedDurations.has(name)) continue;
+    warnedDurations.add(name);
+    const hours = (seconds / 3_600).toFixed(1);
+    warn(`${name}: ${seconds} is ${hours} hours, because times are seconds; did you mean ${seconds / 1_000}?`);
+  }
+}
+
+// Failure texts
+
+/** Return the end of a text, printable and without the secrets that Gorilla can recognise. Nodes do the same. */
+function cleanFailureText(text, bytesMax = FAILURE_BYTES_MAX) {
+  const maskPassword = (url) => {
+    const [colon, at] = [url.indexOf(":", 1), url.lastIndexOf("@")];
+    return colon > 0 && colon < at ? `${url.slice(0, colon)}:***${url.slice(at)}` : url;
+  };
+  const clean = text
+    // biome-ignore lint/suspicious/noControlCharactersInRegex: these are a terminal's escape sequences
+    .replace(/(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]?|\x1b[\]PX^_][^\x07\x1b\n]*\x07?|\x1b[ -/]*[0-~]/g, "")
+    .replace(/\r+\n?|[\u2028\u2029]/g, "\n")
+    .replace(/(?![\t\n])[\p{Cc}\p{Cs}\u202a-\u202e\u2066-\u2069]/gu, "\ufffd")
+    .replace(/:\\?\/\\?\/\S+/g, maskPassword)
+    .replace(/\/api\/v1\/\S+/g, (path) => path.replace(/\/[\w-]{24}(?![\w-])/g, "/***"))
+    .replace(/([?&;]\w*(?:password|passwd|pwd|secret|token)=)[^\s&]+/gi, "$1***")
+    .replace(/(GORILLA_(?:TOKEN|LOCK_TOKEN|SESSION)=)\S+|(gorilla_)[\w-]{20,}/g, "$1$2***");
+  const bytes = new TextEncoder().encode(clean.trimEnd()).slice(-bytesMax);
+  const start = bytes.findIndex((byte) => byte >> 6 !== 0b10); // not in the middle of a character
+  return new TextDecoder().decode(bytes.slice(start < 0 ? bytes.length : start)).replace(/^\n+/, "");
+}
+
+/** The failure text for what the work has thrown: its type, and maybe its message. */
+function describeError(error, withMessage) {
+  try {
+    // A subclass that sets no name inherits "Error".
+    const name = [error?.name, error?.constructor?.name].find((one) => isName(one) && one !== "Error") ?? "Error";
+    const room = FAILURE_BYTES_MAX - new TextEncoder().encode(`${name}: `).length;
+    const message = withMessage && cleanFailureText(String(error?.message ?? error), room);
+    return message ? `${name}: ${message}` : name;
+  } catch {
+    return "Error"; // anything can be thrown, and must not prevent the release
+  }
 }
 
 // Schedules and labels
@@ -707,9 +758,10 @@ class Acquisition {
 
   /** @param {"one" | "group" | "any"} kind */
   constructor(kind, names, options, clientName) {
-    const { timeout = 30, wait = 0, owner, signal, reuse, headers, ...fields } = options;
+    const { timeout = 30, wait = 0, owner, signal, reuse, headers, maxLifetime, failureMessage, ...fields } = options;
     const hasLabel = fields.onceFor !== undefined || fields.schedule !== undefined;
     Object.assign(this, { kind, names, signal, headers, hasLabel, timeout: Number(timeout), wait: Number(wait) });
+    Object.assign(this, { failureMessage, maxLifetime: Number(maxLifetime ?? Infinity) });
     this.waitEndMs = performance.now() + 1000 * this.wait;
     /** Calls with the same text are starts of one job by one schedule. */
     this.job = fields.skipOverdue && JSON.stringify([names[0].normalize(), fields.schedule, fields.timeZone]);
@@ -836,6 +888,7 @@ export class Gorilla {
     if ("session" in options && !("owner" in options)) throw new TypeError("session: needs the session's owner");
     Object.assign(options, await scheduleRequest(options));
     if ("onceFor" in options) warnOfLabelMistake(options.onceFor);
+    warnOfMilliseconds(options);
     this.#name ??= await processName();
     const acquisition = new Acquisition(kind, names, options, this.#name);
     this.#adoptInstance(acquisition);
@@ -1321,6 +1374,8 @@ export class Lock {
   #group; // the secret of a group
   #leaseMs; // what was given, counted from #sent
   #sent;
+  #granted = new Moment();
+  #failure; // the text of a failed release
   #aborting = new AbortController();
   #stopping = new AbortController();
   #cancelling = new AbortController(); // ends the background extension that is in flight
@@ -1378,6 +1433,11 @@ export class Lock {
   /** Seconds in which nobody else can have the lock, counted from when the request was sent. */
   remaining() {
     // A blocked thread has run no timers.
+    if (!this.#isOver && this.#lifetimeLeftMs <= 0) {
+      const why = `its maxLifetime of ${this.#acquisition.maxLifetime} s has passed`;
+      this.#failure = `gorilla: ${why}.`;
+      this.#lose(why, { keepsGroup: true }); // the work may use the rest of the lease to stop
+    }
     if (!this.#isOver && this.#leftMs <= 0) this.#lose("it ran out");
     return this.#isOver ? 0 : Math.max(0, this.#leftMs) / 1000;
   }
@@ -1389,7 +1449,8 @@ export class Lock {
 
   /** Release the lock. Whether this call surely did; after false, call it again or let the lock expire. */
   async release(options) {
-    const { failed } = optionsOf(options, { failed: ANYTHING });
+    const { failure, failed = failure !== undefined } = optionsOf(options, { failed: ANYTHING, failure: STRING });
+    if (!this.signal.aborted) this.#failure = failure ?? this.#failure;
     try {
       await this.#end({ query: failed ? FAILED : "", needsAll: !failed });
       return true;
@@ -1442,7 +1503,8 @@ export class Lock {
     try {
       value = await Promise.race([working, this.lost]);
     } catch (error) {
-      const release = () => this.release({ failed: true });
+      const failure = this.#failure ?? describeError(error, this.#acquisition.failureMessage);
+      const release = () => this.release({ failure });
       // Work that outlives its lock keeps whatever is left of the lease, and a policy's lockDelay.
       if (this.signal.aborted) working.then(release, release);
       else await release();
@@ -1504,12 +1566,14 @@ export class Lock {
       this.#release = { query, checkpoint, body, request: newRepeatableRequest() };
     }
     const { body, request } = this.#release;
+    const text = query === FAILED && this.label !== undefined && cleanFailureText(this.#failure ?? "");
+    const headers = text ? { "Gorilla-Failure": encodeURIComponent(text) } : {};
     const mayBeReleased = () => this.#mayBeReleased || this.#acquisition.isUndone;
     try {
       // The cluster releases whatever is left of a group, so only an extension shows that all of it is held.
       if (needsAll && this.#group && !request.attempts.isUncertain) await this.#extend({ deadline: left() });
       if (body) await this.#save(body, query, { deadline: left() }, request);
-      else await this.#ask("DELETE", query, { deadline: left() }, { ...request, isExpected: null });
+      else await this.#ask("DELETE", query, { deadline: left() }, { ...request, headers, isExpected: null });
       this.#isGone = true;
     } catch (error) {
       const refusal = refusalIn(error);
@@ -1586,7 +1650,11 @@ export class Lock {
   }
 
   get #leftMs() {
-    return this.#leaseMs - this.#sent.ago;
+    return Math.min(this.#leaseMs - this.#sent.ago, this.#lifetimeLeftMs);
+  }
+
+  get #lifetimeLeftMs() {
+    return 1000 * this.#acquisition.maxLifetime - this.#granted.ago;
   }
 
   #stop() {
@@ -1601,7 +1669,7 @@ export class Lock {
   }
 
   /** Report the loss, once; return its error. */
-  #lose(why) {
+  #lose(why, { keepsGroup = false } = {}) {
     if (!this.signal.aborted) {
       const error = new LockLost(this, why);
       this.#stop();
@@ -1610,7 +1678,7 @@ export class Lock {
       this.#reject(error);
       if (!this.#isGone) this.#noteEnd();
       // The other locks of a group may last much longer.
-      if (this.#group) this.release();
+      if (this.#group && !keepsGroup) this.release();
     }
     return this.signal.reason;
   }

@@ -1,5 +1,6 @@
 // Scheduled jobs: zones, warnings, overdue starts, attempts, and the guide's example.
 // NODES: the URLs of real nodes; GUIDE: the path of the guide; ZONES: a directory of zone files.
+// TEXTS: pairs of a failure text and its clean form, as JSON.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
@@ -236,4 +237,86 @@ test("the guide's example catches up quietly, but not after its schedule was cha
 
   await (await startProgram(new Date()))();
   assert.equal(sent.length, 2, "the scheduler's own start runs");
+});
+
+/** Return the failure texts of the releases that a proxy has seen. */
+const sentTexts = ({ requests }) =>
+  requests
+    .filter(({ method }) => method === "DELETE")
+    .map(({ headers }) => headers["gorilla-failure"] && decodeURIComponent(headers["gorilla-failure"]));
+const runsOf = async (resource) => (await gorilla.ask("GET", `/api/v1/jobs/${encodeURIComponent(resource)}`)).body.runs;
+
+test("a failure text is cleaned as in Python, before it is cut", async (t) => {
+  const [proxy, client] = await proxied(t);
+  const cases = [
+    ...JSON.parse(process.env.TEXTS),
+    [`${"€".repeat(1_000)}end`, `${"€".repeat(340)}end`],
+    [`x://u:${"Z".repeat(2_000)}@h`, "x://u:***@h"],
+  ];
+  for (const [failure] of cases) await (await client.acquire(fresh("text"), { onceFor: "v1" })).release({ failure });
+  const expected = cases.map(([, clean]) => clean);
+  assert.deepEqual(sentTexts(proxy), expected);
+});
+
+test("a failed run reports the error's type, its message on request, and nothing without a label", async (t) => {
+  const [proxy, client] = await proxied(t);
+  class QueryError extends Error {}
+  const [job, onceFor, failureMessage] = [fresh("why"), "v1", true];
+  for (const [options, error] of [
+    [{}, new RangeError("secret")],
+    [{ onceFor }, new QueryError("secret")],
+    [{ onceFor, failureMessage }, Object.create(null)],
+    [{ onceFor, failureMessage }, new Error("x".repeat(5_000))],
+    [{ onceFor, failureMessage }, new RangeError("no pg://u:secret@db")],
+  ]) {
+    const failing = client.withLock(job, options, () => Promise.reject(error));
+    await assert.rejects(failing, (thrown) => thrown === error);
+  }
+  const last = "RangeError: no pg://u:***@db";
+  assert.deepEqual(sentTexts(proxy), [undefined, "QueryError", "Error", `Error: ${"x".repeat(1_017)}`, last]);
+  assert.equal((await runsOf(job))[0].failure, last);
+});
+
+test("maxLifetime aborts the work, which keeps its locks until it has stopped, and the run fails", async () => {
+  for (const others of [[], [fresh("other")]]) {
+    const job = fresh("lifetime");
+    let stop;
+    const work = (lock) =>
+      new Promise((resolve) => {
+        stop = () => resolve(assert.equal(lock.signal.aborted, true));
+      });
+    const running = gorilla.runOnce(others.length ? [job, ...others] : job, "v1", { maxLifetime: 0.3 }, work);
+    await assert.rejects(running, { name: "LockLost", message: /maxLifetime of 0.3 s/ });
+    await assert.rejects(gorilla.acquire(job, { wait: 0.1 }), { code: "wait_timeout" });
+    stop();
+    await gorilla.withLock(job, { wait: 20 }, () => 0);
+    const [{ outcome, failure }] = await runsOf(job);
+    assert.deepEqual([outcome, failure], ["failed", "gorilla: its maxLifetime of 0.3 s has passed."]);
+  }
+});
+
+test("work that ignores its maxLifetime loses the lock with its lease", async () => {
+  const job = fresh("hung");
+  const hung = gorilla.runOnce(job, "v1", { timeout: 1, maxLifetime: 0.5 }, () => new Promise(() => undefined));
+  assert.equal(await outcomeOf(hung), "LockLost");
+  assert.equal(await outcomeOf(gorilla.runOnce(job, "v1", { wait: 20 }, () => 0)), "ran");
+});
+
+test("a time that looks like milliseconds warns once, and whole hours never do", async (t) => {
+  const warnings = captureWarnings(t);
+  for (const timeout of [30, 900, 3_600, 18_000, 86_400, 30_000, 5_000]) {
+    await gorilla.withLock(fresh("unit"), { timeout, wait: Infinity }, () => 0);
+  }
+  assert.deepEqual(warnings, ["gorilla: timeout: 30000 is 8.3 hours, because times are seconds; did you mean 30?"]);
+});
+
+test("a pause ends a wait, and runOnce doesn't report it as done", async () => {
+  const job = fresh("paused");
+  const holder = await gorilla.acquire(job, { onceFor: "v1" });
+  const waiting = outcomeOf(gorilla.runOnce(job, "v1", never));
+  while (!(await show(job)).waiters.length) await sleep(10);
+  await gorilla.ask("PUT", `/api/v1/jobs/${encodeURIComponent(job)}/pause`, { body: () => ({ for: 60 }) });
+  assert.equal(await waiting, "job_paused");
+  await holder.finish();
+  assert.equal(await outcomeOf(gorilla.runOnce(job, "v1", never)), "job_paused");
 });

@@ -3,6 +3,7 @@
 The cases are beside this file. Those of ``gorilla.test.mjs`` run one by one; the last kills a node.
 """
 
+import json
 import os
 import re
 import shutil
@@ -16,6 +17,7 @@ import pytest
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.cluster.real_cluster import running_nodes
+from tests.support.failure_texts import FAILURE_TEXTS
 from tests.support.security.certificates import Certificates
 from tests.support.selection import sized
 from tests.support.tree import ROOT
@@ -102,7 +104,16 @@ def test_javascript_client_tests_of_arguments_values_and_environment_pass(
 
 def test_javascript_tests_of_scheduled_jobs_pass(project, environment, tmp_path):
     guide, zones = ROOT / "docs" / "guides" / "javascript.md", files("tzdata") / "zoneinfo"
-    variables = {**environment, "GUIDE": str(guide), "ZONES": str(zones)}
+    texts = [
+        [output if isinstance(output, str) else output.decode(errors="replace"), expected]
+        for output, expected in FAILURE_TEXTS
+    ]
+    variables = {
+        **environment,
+        "GUIDE": str(guide),
+        "ZONES": str(zones),
+        "TEXTS": json.dumps(texts),
+    }
     cases = project / "schedules.test.mjs"
 
     printed = run(needs.program("node"), "--test-force-exit", cases, env=variables, cwd=tmp_path)

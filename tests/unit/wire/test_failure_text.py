@@ -9,29 +9,10 @@ from gorilla.wire.failure_text import (
     decode_failure_header,
     encode_failure_header,
 )
+from tests.support.failure_texts import FAILURE_TEXTS
 
-TOKEN = "Zk3-Zk3_Zk3-Zk3_Zk3-Zk3_"
 
-
-@pytest.mark.parametrize(
-    ("output", "expected"),
-    [
-        (b"\n  no such table\n\tat line 3\r\n\n", "  no such table\n\tat line 3"),
-        (b"10%\r20%\rfull", "10%\n20%\nfull"),
-        (b"\x1b[1;31mred\x1b(B\x1b[m \x1b]8;;http://x\x1b\\link\x1b]0;title\x07", "red link"),
-        (b"a\x00b\xffc\x08\x1b", "a\ufffdb\ufffdc\ufffd\ufffd"),
-        ("a\udcffb\u202ec größer", "a\ufffdb\ufffdc größer"),
-        ("at postgres://app:hunter2@db:5432/x.", "at postgres://app:***@db:5432/x."),
-        ("redis://:a/b@c:d@cache and ftp://u:p@h", "redis://:***@cache and ftp://u:***@h"),
-        ("amqp://u:hun\x1b[0mter\x002@h", "amqp://u:***@h"),
-        (r'{"url":"mysql:\/\/u:hunter2@h"}', r'{"url":"mysql:\/\/u:***@h"}'),
-        ("jdbc:x://h/d?user=u&sslPassword=hunter2&a=1", "jdbc:x://h/d?user=u&sslPassword=***&a=1"),
-        ("ssh://git@host:22/x, http://h:80/ a@b", "ssh://git@host:22/x, http://h:80/ a@b"),
-        (f"Bearer gorilla_{TOKEN}, gorilla_jobs", "Bearer gorilla_***, gorilla_jobs"),
-        (f"+ GORILLA_LOCK_TOKEN={TOKEN} x", "+ GORILLA_LOCK_TOKEN=*** x"),
-        (f"PUT http://h/api/v1/sessions/{TOKEN}: 503", "PUT http://h/api/v1/sessions/***: 503"),
-    ],
-)
+@pytest.mark.parametrize(("output", "expected"), FAILURE_TEXTS)
 def test_output_is_cleaned(output, expected):
     assert clean_failure_text(output) == expected
     assert clean_failure_text(expected) == expected
