@@ -193,6 +193,7 @@ def _explain_client_error(error: BaseException) -> ExplainedError | None:
         (errors.LockHeld, ExitCode.CONFLICT, _describe_lock_held),
         (errors.WaitTimeout, ExitCode.CONFLICT, _describe_lock_held),
         (errors.Deadlock, ExitCode.CONFLICT, _describe_deadlock),
+        (errors.JobPaused, ExitCode.CONFLICT, _describe_refusal),
         (errors.CoolingDown, ExitCode.CONFLICT, _describe_refusal),
         (errors.WaitReplaced, ExitCode.CONFLICT, _describe_refusal),
         (errors.ServerError, ExitCode.REFUSED, _describe_server_error),

@@ -8,7 +8,7 @@ from typing import Any, Final
 import click
 from msgspec.structs import replace
 
-from gorilla.cli.failures import CommandError, ExitCode, explain_error
+from gorilla.cli.failures import CommandError, explain_error
 from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.jobs.crontab_lines import DEFAULT_SHELL, Cron
 from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, Daemon, find_daemon, find_zone, name_zone
@@ -55,6 +55,14 @@ job for at most five."""
         to="skip_overdue",
         default=None,
     ),
+    failure_text=flag(
+        "--failure-text/--no-failure-text",
+        "If the command fails, send the last 1 KiB of its standard error to the cluster, with its "
+        "standard output if both go to one place, such as cron's mail. Whoever may see the job can "
+        "read it. [on]",
+        to="failure_text",
+        default=True,
+    ),
     wait=option(
         "--wait SECONDS",
         "Longest time to wait for the lock, also through an outage. [until the next due time]",
@@ -80,7 +88,7 @@ def cron(cli: CliState, /, **given: Any) -> int:
     in the file that GORILLA_CRONTAB names; --schedule overrides the search. One machine runs the
     command. The others wait, take over if it fails or dies, and otherwise exit with 0. So put
     pipes, && and redirections inside the quotes of -c: outside, they would act on every machine,
-    and the line is refused.
+    and the line is refused. While the job is paused, every start exits with 0.
 
     Typed by hand, the same command runs the job for its latest due time, with the crontab's shell
     and variables, or says that it is done. In everything else, this is gorilla run --schedule.
@@ -105,14 +113,16 @@ def cron(cli: CliState, /, **given: Any) -> int:
     if given["skip_overdue"] is None:
         given["skip_overdue"] = given["started_at"] is None
     given["quiet"] |= not is_by_hand
-    words, options = parse_run_options(cli, **given)
+    words, options = parse_run_options(cli, skips_when_paused=True, **given)
     if given["line"]:
         words = (_choose_shell(daemon, variables), *words[1:])
     if is_by_hand:
         start = replace(options.once["schedule"], is_explicit=True)
         options = replace(options, once={"schedule": start})
     if own and own.invocation.outside:
-        record_unstarted_run(cli, options, ExitCode.USAGE)
+        # The full message quotes the line, which may contain secrets.
+        cause = f"The job did not run: a part of {own.place} is outside the quotes of -c."
+        record_unstarted_run(cli, options, CommandError(cause))
         raise CommandError(_describe_outside_part(own))
     try:
         return run_job(cli, words, options)

@@ -38,6 +38,7 @@ from gorilla.client.errors import (
     AlreadyDone,
     AttemptsExhausted,
     GorillaError,
+    JobPaused,
     LockHeld,
     LockLost,
     OutcomeUnknown,
@@ -91,7 +92,14 @@ _RUN_OPTIONS_BY_SECTION: Final[dict[str, dict[str, CommandDecorator]]] = {
             "--wait-all", "Hold the lock until all the command's descendants have exited too."
         ),
     },
-    "Running once": RUN_ONCE_OPTIONS,
+    "Running once": {
+        **RUN_ONCE_OPTIONS,
+        "failure_text": flag(
+            "--failure-text",
+            "If the command fails, send the last 1 KiB of its standard error to the cluster, with "
+            "its standard output if both go to one place. Whoever may see the job can read it.",
+        ),
+    },
     "Waiting": {
         "wait": option(
             "--wait SECONDS",
@@ -221,7 +229,7 @@ def run(cli: CliState, /, **given: Any) -> int:
     command, and exit code 0 marks the due time or the label as done. The others wait, take over if
     it fails or dies, and otherwise exit with 0. With --schedule, the command gets GORILLA_DUE_AT,
     and gorilla job list shows a due time without a run as missed. A start that is overdue or finds
-    the attempts used up exits with 3.
+    the attempts used up exits with 3. A paused job counts as a conflict.
 
     The command can save its progress with gorilla checkpoint save. The next run finds it in
     GORILLA_CHECKPOINT.
@@ -261,6 +269,8 @@ def parse_run_options(
     mode, is_any = resolve_lock_mode(shared=shared, limit=limit), bool(alternatives)
     is_exclusive = not shared and limit in {None, 1}
     once = pop_run_once_options(given, is_exclusive=is_exclusive, is_any=is_any)
+    if given["failure_text"] and not once:
+        raise CommandError("--failure-text goes with --schedule or --once-for or --once-per.")
     given["outlives_outages"] = bool(once) if given["wait"] is None else given["wait"] > 0
     return words, _build_job_options(
         cli, others=others, is_any=is_any, once=once, mode=mode, limit=limit, **given
@@ -288,7 +298,7 @@ def run_job(cli: CliState, words: tuple[str, ...], options: JobOptions) -> int:
         job = LockedJob(cli, words, options)
     except CommandError as error:
         if error.code in {ExitCode.NOT_COMMAND, ExitCode.NOT_EXECUTABLE}:
-            record_unstarted_run(cli, options, error.code)
+            record_unstarted_run(cli, options, error)
         raise
     with job:
         try:
@@ -300,6 +310,10 @@ def run_job(cli: CliState, words: tuple[str, ...], options: JobOptions) -> int:
             return ExitCode.OK
         except GorillaError as error:
             failure = explain_error(error)
+            if isinstance(error, JobPaused) and options.skips_when_paused:
+                if not options.quiet:
+                    cli.out.say(f"{PROGRAM}: {failure.sentence}")
+                return ExitCode.OK
             if failure.code is not ExitCode.CONFLICT:
                 raise
             cli.out.say(f"{PROGRAM}: {failure.sentence}", "bad")
@@ -307,7 +321,7 @@ def run_job(cli: CliState, words: tuple[str, ...], options: JobOptions) -> int:
         return job.run(lock).code
 
 
-def record_unstarted_run(cli: CliState, options: JobOptions, exit_code: int) -> None:
+def record_unstarted_run(cli: CliState, options: JobOptions, cause: CommandError) -> None:
     """Record a failed run that uses up no attempt, for a scheduled job that can't be started.
 
     This is quick and raises nothing, so that the caller can report the real cause.
@@ -324,9 +338,12 @@ def record_unstarted_run(cli: CliState, options: JobOptions, exit_code: int) -> 
             reason=options.reason,
             **options.once,
         )
-        client.release(lock.resource, lock.token, exit_code=int(exit_code), started=False)
-    except (AlreadyDone, AttemptsExhausted, LockHeld, Overdue):
-        return  # another run decides the state of this due time
+        text = f"{PROGRAM}: {cause}" if options.failure_text else None
+        client.release(
+            lock.resource, lock.token, exit_code=int(cause.code), started=False, failure=text
+        )
+    except (AlreadyDone, AttemptsExhausted, JobPaused, LockHeld, Overdue):
+        return  # another run, or a pause, decides the state of this due time
     except (GorillaError, CommandError, ValueError) as error:
         cli.out.warn(f"the cluster may not know of this failure: {explain_error(error).sentence}")
 

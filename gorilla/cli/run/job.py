@@ -3,7 +3,7 @@
 import errno
 import os
 import signal
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import msgspec
 
@@ -37,12 +37,20 @@ from gorilla.cli.run.watchers import (
     RevocationWatcher,
     TokenWatcher,
 )
-from gorilla.cli.run.wrapper import WaitAborted, WrapperLoop, has_controlling_terminal
+from gorilla.cli.run.wrapper import (
+    TERMINATION_MESSAGES,
+    WaitAborted,
+    WrapperLoop,
+    has_controlling_terminal,
+)
 from gorilla.cli.terminal.signals import INTERRUPT_HANDLER
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
 from gorilla.client.log import log
 from gorilla.text.quantities import format_duration
+
+if TYPE_CHECKING:
+    from gorilla.cli.run.stderr_relay import StderrRelay
 
 ABORT_TIMEOUT_S: Final = 3.0
 """Timeout in seconds for releasing a lock that may have been granted to an abandoned wait."""
@@ -105,7 +113,14 @@ class LockedJob:
         }
         has_terminal = has_controlling_terminal()
         self._has_terminal = has_terminal
-        guard = start_guard(CommandSpec(words, os.getpgrp() if has_terminal else 0))
+        self._relay: StderrRelay | None = None
+        if options.failure_text:
+            from gorilla.cli.run.stderr_relay import start_stderr_relay  # noqa: PLC0415 - most runs have none
+
+            self._relay = start_stderr_relay()
+        group = os.getpgrp() if has_terminal else 0
+        redirections = self._relay.redirections if self._relay else ()
+        guard = start_guard(CommandSpec(words, group, redirections=redirections))
         os.environ.update(inherited)  # only the guard passes variables on to the command
         self.wrapper = WrapperLoop(guard, has_terminal=has_terminal, say=self.say)
 
@@ -117,6 +132,8 @@ class LockedJob:
         if self._token_watcher is not None:
             self._token_watcher.stop(FIRST_TOKEN_CHECK_TIMEOUT_S if self._was_granted else 0.0)
         self.wrapper.close()
+        if self._relay is not None:
+            self._relay.close()
 
     def say(self, sentence: str) -> None:
         self._cli.out.say(f"{PROGRAM}: {sentence}.", "bad")
@@ -176,7 +193,12 @@ class LockedJob:
         if watcher.message is not None:
             self.say(watcher.message)
         extension_error = lock.extension_error
-        lost_later = self._release(lock, self._build_command_result(ended))
+        result = self._build_command_result(ended)
+        if self._options.failure_text and (text := self._read_failure_text(ended)) and result:
+            result["failure"] = text  # the client omits it after a success
+        lost_later = self._release(lock, result)
+        if self._relay is not None:
+            self._relay.wait_until_flushed()
         if isinstance(ended, NotStarted):
             raise _build_exec_error(self._words[0], ended.number)
         return self._report_outcome(ended, lock.held.resource, lost_later, extension_error)
@@ -201,6 +223,14 @@ class LockedJob:
             if name.isalnum():
                 return CommandResult(signal=name)
         return CommandResult(exit_code=code)
+
+    def _read_failure_text(self, exit_report: Ended | NotStarted) -> str:
+        """Return the end of the command's standard error, followed by Gorilla's own cause."""
+        output = self._relay.read_failure_text() if self._relay else ""
+        if isinstance(exit_report, NotStarted):
+            return f"{PROGRAM}: {_build_exec_error(self._words[0], exit_report.number)}"
+        cause = exit_report.why and TERMINATION_MESSAGES.get(exit_report.why)
+        return f"{output}\n{PROGRAM}: {cause}, so the command was ended." if cause else output
 
     def _release(self, lock: AcquiredLock, result: CommandResult) -> LockLost | None:
         """Release the lock, and return the LockLost error if the lock had already been lost."""

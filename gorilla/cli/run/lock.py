@@ -101,6 +101,10 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     kill_after: float | None = None
     max_runtime: float | None = None
     wait_all: bool = False
+    failure_text: bool = False
+    """Whether a failed run's release says why it failed."""
+    skips_when_paused: bool = False
+    """Whether a paused job is a skipped start with exit code 0, instead of a conflict."""
     pass_token: bool = False
     quiet: bool = False
     conflict_exit_code: int = ExitCode.CONFLICT
@@ -128,6 +132,7 @@ class CommandResult(TypedDict, total=False):
 
     exit_code: int
     signal: str
+    failure: str
     started: bool
 
 

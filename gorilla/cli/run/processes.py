@@ -96,12 +96,14 @@ class CommandSpec(msgspec.Struct, frozen=True):
     Attributes:
         words: The program and its arguments.
         group: The process group that the command joins, or 0 for a new group.
+        redirections: Pairs of a descriptor, and the command's descriptor that it replaces.
 
     """
 
     words: tuple[str, ...]
     group: int = 0
     inherited: InheritedProcessState = msgspec.field(default_factory=InheritedProcessState.now)
+    redirections: tuple[tuple[int, int], ...] = ()
 
 
 def start_command(
@@ -155,6 +157,8 @@ def _exec_in_child(
         if os.getppid() != parent:
             os._exit(128 + signal.SIGKILL)
         os.setpgid(0, command.group)
+        for file, stream in command.redirections:
+            os.dup2(file, stream)
         command.inherited.restore()
         found = command.inherited.environment(environment)
         _execvp(command.words, found)

@@ -335,7 +335,7 @@ class WrapperLoop:
                 self._overdue_s = inf  # the guard enforces the termination from here on
                 kill_after_s = self._timing.kill_after_s
                 self._say(
-                    f"{_TERMINATION_MESSAGES[why]}; the command is asked to stop, "
+                    f"{TERMINATION_MESSAGES[why]}; the command is asked to stop, "
                     f"and is killed after {kill_after_s:.3g} s at the latest"
                 )
             case Stuck(who):
@@ -448,7 +448,7 @@ def has_job_control_shell() -> bool:
     return False
 
 
-_TERMINATION_MESSAGES: Final = {
+TERMINATION_MESSAGES: Final = {
     TerminationReason.DEADLINE: "the lock could not be extended in time",
     TerminationReason.LOST: "the lock is lost",
     TerminationReason.WRAPPER_GONE: "the lock is no longer held",

@@ -134,6 +134,7 @@ def test_a_pipe_outside_the_quotes_fails_the_job_and_the_printed_line_mends_it(m
 
     assert err.startswith("gorilla: The job did not run: in line 1 of crontab -l, `|` is outside")
     assert (state, damaged) == ("failed", "")
+    assert "outside the quotes" in machine.get("jobs/piped")["runs"][0]["failure"]
     assert machine.run() == (0, "", "")
     assert (machine.home / "out").read_text() == "DUMP\n"
 

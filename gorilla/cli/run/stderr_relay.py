@@ -1,0 +1,187 @@
+"""The relay: a process that passes the command's standard error on, and remembers its end.
+
+It is a process of its own, so that a reader that blocks delays neither the wrapper nor the guard,
+and so that processes which outlive the run can still write. It exits when the last of them has.
+"""
+
+import gc
+import os
+import re
+import select
+import signal
+import socket
+import stat
+import sys
+import threading
+from collections import deque
+from contextlib import suppress
+from itertools import pairwise
+from typing import Final, NoReturn
+
+from gorilla.cli.run.kernel import set_process_name
+from gorilla.cli.run.processes import SIGNALS_IGNORED_BY_GUARD
+from gorilla.wire.failure_text import FAILURE_BYTES_MAX, clean_failure_text
+
+PROCESS_NAME: Final = "gorilla-stderr"
+
+_TAIL_BYTES_MAX: Final = 8 * FAILURE_BYTES_MAX
+"""More than is sent, because cleaning removes colours, and masks only whole secrets."""
+_READ_BYTES_MAX: Final = 1024 * 1024
+"""The capacity of the largest pipe, so that one read empties it."""
+_RESPONSE_TIMEOUT_S: Final = 1.0
+_FLUSH_TIMEOUT_S: Final = 5.0
+"""How long the wrapper waits for a slow reader, after the release. The relay goes on by itself."""
+_MESSAGE_END: Final = b"\0"
+_STDOUT: Final = 1
+_STDERR: Final = 2
+
+
+class StderrRelay:
+    """The wrapper's handle on the relay of one run.
+
+    The wrapper closes its half of a socket when the command has ended. The relay then sends the
+    text, and an empty message once it has passed all output on.
+
+    Attributes:
+        redirections: Pairs of the relay's pipe and a descriptor of the command that it replaces.
+
+    """
+
+    def __init__(self) -> None:
+        """Fork the relay; this process must have only one thread."""
+        source, self._sink = os.pipe()
+        self._control, far_end = socket.socketpair()
+        blocked = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS_IGNORED_BY_GUARD)
+        self._pid = os.fork()
+        if self._pid == 0:
+            _run_relay(source, far_end)  # the signals stay blocked there
+        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
+        os.close(source)
+        far_end.close()
+        self._received = b""
+        streams = (_STDOUT, _STDERR) if _are_streams_merged() else (_STDERR,)
+        self.redirections = tuple((self._sink, stream) for stream in streams)
+
+    def read_failure_text(self) -> str:
+        """Return the clean end of what was written so far; empty if the relay doesn't respond."""
+        with suppress(OSError):
+            self._control.shutdown(socket.SHUT_WR)
+        self._receive(1, _RESPONSE_TIMEOUT_S)
+        return self._received.partition(_MESSAGE_END)[0].decode(errors="replace")
+
+    def wait_until_flushed(self) -> None:
+        """Wait for the output up to :meth:`read_failure_text`, so that later messages follow it."""
+        self._receive(2, _FLUSH_TIMEOUT_S)
+
+    def close(self) -> None:
+        """Reap the relay, unless it is still needed. The guard must have exited."""
+        os.close(self._sink)
+        self.read_failure_text()
+        if self._receive(3, _RESPONSE_TIMEOUT_S):
+            with suppress(ChildProcessError):  # it was killed with the guard, or SIGCHLD is ignored
+                os.waitpid(self._pid, 0)
+        self._control.close()
+
+    def _receive(self, messages: int, timeout_s: float) -> bool:
+        """Wait until so many messages have arrived in all; return whether the relay has exited."""
+        self._control.settimeout(timeout_s)
+        with suppress(OSError):
+            while self._received.count(_MESSAGE_END) < messages:
+                if not (data := self._control.recv(_TAIL_BYTES_MAX)):
+                    return True
+                self._received += data
+        return False
+
+
+def start_stderr_relay() -> StderrRelay | None:
+    """Start a relay, unless standard error is closed, or a terminal, which the command may need."""
+    return None if sys.__stderr__ is None or os.isatty(_STDERR) else StderrRelay()
+
+
+def _are_streams_merged() -> bool:
+    """Return whether both streams go to one reader; only a single pipe preserves their order."""
+    if sys.__stdout__ is None:
+        return False
+    is_discarded = stat.S_ISCHR(os.fstat(_STDERR).st_mode)
+    return not is_discarded and os.path.sameopenfile(_STDOUT, _STDERR)
+
+
+def _run_relay(source: int, control: socket.socket) -> NoReturn:
+    try:
+        os.setpgid(0, 0)  # the command may still write after the wrapper's group was killed
+        gc.disable()
+        set_process_name(PROCESS_NAME)
+        # Nobody may wait for another inherited descriptor, such as that of a file lock.
+        kept = sorted((-1, _STDERR, source, control.fileno(), os.sysconf("SC_OPEN_MAX")))
+        for low, high in pairwise(kept):
+            if low + 1 < high:
+                os.closerange(low + 1, high)
+        _RelayLoop(source).run(control)
+    finally:
+        os._exit(0)
+
+
+class _RelayLoop:
+    """Copies the pipe to standard error. A second thread responds even while a write blocks."""
+
+    def __init__(self, source: int) -> None:
+        os.set_blocking(source, False)
+        self._source = source
+        self._is_open = True
+        self._tail = b""
+        self._pending: deque[bytes] = deque()
+        """At most one read of each thread."""
+        self._reading, self._writing = threading.Lock(), threading.Lock()
+
+    def run(self, control: socket.socket) -> None:
+        responder = threading.Thread(target=self._respond, args=(control,))
+        responder.start()
+        while self._is_open:
+            _wait_for(self._source, select.POLLIN)
+            self._read()
+            self._write_pending()
+        with self._reading:
+            os.close(self._source)
+        responder.join()
+
+    def _respond(self, control: socket.socket) -> None:
+        with suppress(OSError):  # the wrapper has died
+            control.recv(1)
+        self._read()
+        tail = self._tail
+        if len(tail) == _TAIL_BYTES_MAX:
+            tail = re.sub(rb"\A\S+", b"", tail)  # it may be the second half of a secret
+        with suppress(OSError):
+            control.sendall(clean_failure_text(tail).encode() + _MESSAGE_END)
+        self._write_pending()
+        with suppress(OSError):
+            control.sendall(_MESSAGE_END)
+
+    def _read(self) -> None:
+        with self._reading, suppress(BlockingIOError):
+            if self._is_open and (data := os.read(self._source, _READ_BYTES_MAX)):
+                self._tail = (self._tail + data)[-_TAIL_BYTES_MAX:]
+                self._pending.append(data)
+            else:
+                self._is_open = False
+
+    def _write_pending(self) -> None:
+        with self._writing:
+            while self._pending:
+                data = self._pending.popleft()
+                try:
+                    if rest := data[os.write(_STDERR, data) :]:
+                        self._pending.appendleft(rest)
+                except BlockingIOError:  # another process has made the stream non-blocking
+                    self._pending.appendleft(data)
+                    _wait_for(_STDERR, select.POLLOUT)
+                except BrokenPipeError:
+                    self._is_open = False  # the command gets SIGPIPE, as without the relay
+                except OSError:
+                    continue  # a full disk loses this output; later writes may succeed
+
+
+def _wait_for(file: int, event: int) -> None:
+    poll = select.poll()
+    poll.register(file, event)
+    poll.poll()

@@ -1,0 +1,179 @@
+"""``gorilla run --failure-text``: the cluster learns the cause, and the output stays as it was."""
+
+import os
+import random
+import shlex
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.cli import invoking
+from tests.support.cli.guarded import is_alive
+from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.tree import ROOT
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.e2e
+
+YEARLY = ("--schedule", "@yearly", "--time-zone", "UTC", "--grace", "366d")
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory):
+    with running_nodes(tmp_path_factory.mktemp("nodes"), count=1) as nodes:
+        yield nodes.url("n1")
+
+
+class Job:
+    """A job with a name and a directory of its own."""
+
+    def __init__(self, url, directory):
+        self.url, self.directory, self.name = url, directory, directory.name
+
+    def start(self, *words, command=("run", "--failure-text"), stderr=subprocess.PIPE):
+        return subprocess.Popen(
+            [sys.executable, "-m", "gorilla.cli", *command, self.name, *YEARLY, *words],
+            cwd=self.directory,
+            env={"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "GORILLA_ENDPOINT": self.url},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            start_new_session=True,
+        )
+
+    def run(self, *words, **options):
+        with self.start(*words, **options) as process:
+            output = process.communicate(timeout=30)
+        return process.returncode, *output
+
+    def last_run(self):
+        return call(self.url, "GET", f"/api/v1/jobs/{self.name}").body.get("runs", [{}])[0]
+
+    def failure(self):
+        until(lambda: self.last_run().get("outcome") == "failed", "the run has failed")
+        return self.last_run().get("failure")
+
+
+@pytest.fixture
+def job(url, tmp_path):
+    return Job(url, tmp_path)
+
+
+def test_huge_binary_output_is_unchanged_and_its_end_is_sent_without_a_cut_secret(job):
+    data = random.Random(1).randbytes(5_000_000) + b" pg://u:" + b"Z" * 9_000 + b"@db \xff failed\n"
+    (job.directory / "data").write_bytes(data)
+
+    assert job.run("-c", "cat data > /dev/stderr; echo private; exit 3") == (3, b"private\n", data)
+    assert job.failure() == " \ufffd failed"
+
+
+def test_streams_with_one_reader_keep_their_order(job):
+    line = "for n in $(seq 2000); do echo out $n; echo err $n >&2; done; exit 1"
+
+    _, output, _ = job.run("-c", line, stderr=subprocess.STDOUT)
+
+    assert output.decode() == "".join(f"out {n}\nerr {n}\n" for n in range(1, 2_001))
+    assert job.failure().endswith("out 2000\nerr 2000")
+
+
+def test_a_reader_that_is_stuck_delays_neither_the_release_nor_the_text_and_loses_nothing(job):
+    line = "head -c 90000 /dev/zero >&2; echo ' the end' >&2; exit 1"
+
+    with job.start("-c", line) as process:
+        assert job.failure() == " the end"
+        assert process.communicate(timeout=30)[1] == bytes(90_000) + b" the end\n"
+
+
+def test_a_command_that_is_blocked_by_its_reader_is_stopped_in_time(job):
+    with job.start("--max-runtime", "1", "-c", "echo $$; exec yes waiting >&2") as process:
+        pid = int(process.stdout.readline())
+        until(lambda: not is_alive(pid), "the command is stopped")
+        process.communicate(timeout=30)
+
+    cause = "gorilla: the --max-runtime has passed, so the command was ended."
+    assert (process.returncode, job.failure().splitlines()[-1]) == (124, cause)
+    assert "waiting\n" in job.failure()
+
+
+def test_a_closed_reader_ends_the_command_as_it_would_without_the_option(job):
+    with job.start("-c", "exec yes >&2") as process:
+        process.stderr.close()
+
+        assert process.wait(30) == 141
+
+
+def test_a_child_that_keeps_the_stream_open_delays_nothing_and_can_still_write(job):
+    child = "for n in $(seq 1500); do [ -e go ] && break; sleep 0.02; done; echo late >&2"
+
+    with job.start("-c", f"({child}) > /dev/null & echo early >&2; exit 1") as process:
+        assert (process.stdout.read(), process.wait(30), job.failure()) == (b"", 1, "early")
+        (job.directory / "go").touch()
+        lines = process.stderr.read().splitlines()
+
+    assert (lines[0], lines[-1]) == (b"early", b"late")
+
+
+def test_a_command_can_still_write_when_gorilla_is_killed(job):
+    line = "trap 'echo cleaned up >&2; exit' TERM; echo; while true; do sleep 0.02; done"
+
+    with job.start("-c", line) as process:
+        process.stdout.readline()
+        os.killpg(process.pid, signal.SIGKILL)
+
+        assert b"cleaned up\n" in process.communicate(timeout=30)[1]
+
+
+def test_a_killed_guard_is_the_cause_and_its_command_is_killed_too(job):
+    assert job.run("-c", "kill -9 $PPID; sleep 60")[0] == 137
+    assert "the guard of the command was killed" in job.failure()
+
+
+def test_a_command_that_cannot_start_is_its_own_cause(job):
+    (job.directory / "script").write_text("#!/no/such/shell\n")
+    (job.directory / "script").chmod(0o755)
+
+    for program in ("./missing", "./script"):
+        assert job.run(program)[2].decode() == f"{job.failure()}\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "line", "text"),
+    [
+        ("run", "echo why >&2", None),
+        ("cron", "echo private; echo why >&2", "why"),
+        ("cron", "ls missing 2> /dev/null", None),
+        ("cron --no-failure-text", "echo why >&2", None),
+    ],
+)
+def test_only_cron_sends_the_text_by_default(command, line, text, job):
+    job.run("-c", f"{line}; exit 3", command=shlex.split(command))
+
+    assert (job.failure(), job.last_run()["exitCode"]) == (text, 3)
+
+
+def test_a_terminal_stays_a_terminal(url):
+    words = ("run", "typed", *YEARLY, "--failure-text", "-c", "[ -t 2 ] && echo terminal >&2")
+
+    assert invoking.at_terminal(*words, GORILLA_ENDPOINTS=url).strip() == "terminal"
+
+
+def test_the_option_needs_a_job():
+    ran = invoking.gorilla("run", "plain", "--failure-text", "true")
+
+    assert (ran.code, "--failure-text goes with --schedule" in ran.err) == (2, True)
+
+
+def test_a_paused_job_is_a_conflict_for_run_and_a_silent_skip_for_cron(job, url):
+    job.run("false")
+    call(url, "PUT", f"/api/v1/jobs/{job.name}/pause", {"for": 600, "reason": "a move"})
+
+    code, output, message = job.run("echo", "ran")
+
+    assert (code, output, b"a move" in message) == (1, b"", True)
+    assert job.run("echo", "ran", command=["cron"]) == (0, b"", b"")
+    typed = invoking.at_terminal(
+        "cron", job.name, *YEARLY, "true", GORILLA_ENDPOINTS=url, TERM="xterm"
+    )
+    assert "move" in typed
