@@ -2,6 +2,7 @@
 
 import threading
 import time
+import urllib.request
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -545,8 +546,8 @@ def test_a_job_that_stopped_running_fires_an_alert_also_while_paused_until_it_is
         )
         client.jobs.pause("backup", "2h")
         until(
-            lambda: is_alarm_raised(scrape_nodes(nodes), "gorilla_jobs_paused"),
-            "a node reports the pause",
+            lambda: is_pause_reported(nodes),
+            "every node reports the pause",
         )
         assert_alerts_fired(
             tmp_path, extend_for_an_hour(scrape_when_in_sync(nodes)), 60, {"GorillaJobsMissed"}
@@ -558,6 +559,15 @@ def test_a_job_that_stopped_running_fires_an_alert_also_while_paused_until_it_is
             "no node reports it",
         )
         assert_alerts_fired(tmp_path, extend_for_an_hour(scrape_when_in_sync(nodes)), 60, set())
+
+
+def is_pause_reported(nodes) -> bool:
+    """Read the metric directly: ``scrape_nodes`` returns only those that a rule or panel uses."""
+    for name in nodes.names:
+        with urllib.request.urlopen(f"{nodes.url(name)}/metrics", timeout=30) as response:
+            if b"\ngorilla_jobs_paused 1" not in response.read():
+                return False
+    return True
 
 
 def is_alarm_raised(seen: Scrape, name: str) -> bool:
