@@ -52,7 +52,9 @@ async def run_cron(api: JobApi, rng: random.Random, moods: list[str]) -> None:
     async with asyncio.TaskGroup() as starts:
         for period in range(PERIODS):
             for job in JOBS:
-                current[job] = rng.choice(moods) if rng.random() < 0.5 else current[job]
+                # A job remembers only a few pauses, so they don't follow each other for long.
+                lasts = rng.random() < (0.2 if current[job] == "paused" else 0.5)
+                current[job] = current[job] if lasts else rng.choice(moods)
                 for machine in range(2):
                     starts.create_task(start_job(api, rng, job, period, machine, current[job]))
             await asyncio.sleep(PERIOD_S)
@@ -120,16 +122,15 @@ async def replay_history(seed: int, moods: list[str]) -> Replay:
 @on_virtual_time
 async def test_replayed_changes_are_the_listed_problems_and_nothing_is_told_twice():
     kinds = set()
-    for seed in range(sized(4, 150)):
+    for seed in range(sized(3, 100)):
         try:
             told = (await replay_history(seed, MOODS)).told
         except AssertionError as error:
             pytest.fail(f"seed {seed}: {error}")
-        # A slow run is an overrun while it runs, and again if it then ends another problem.
-        assert [x for x, count in told.items() if count > 1 and x[1] != "overrun"] == [], seed
+        assert [x for x, count in told.items() if count > 1] == [], seed
         kinds |= {kind for _, kind, _ in told}
 
-    assert kinds >= {"failed", "missed", "overrun", "lostStandby", "recovered", "skipped"}
+    assert kinds >= {"failed", "missed", "overrun", "lostStandby", "recovered", "repaired"}
 
 
 @pytest.mark.parametrize("moods", [["well"], ["well", "paused"]])

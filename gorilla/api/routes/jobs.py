@@ -201,8 +201,8 @@ class JobRoutes(RouteGroup):
             changes=tuple(changes),
             counts={kind.value: count for kind, count in found.counts.items()},
             problems=page.counts.problems,
-            until=format_timestamp(found.until_wall_ms),
-            until_ms=found.until_wall_ms,
+            until=format_timestamp(page.now_wall_ms),
+            until_ms=page.now_wall_ms,
         )
 
     @route(

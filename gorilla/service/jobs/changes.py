@@ -81,7 +81,7 @@ def find_change(
     if since_ms is not None and not is_older_than_retained(present.runs, since_ms, successes_max):
         before = compute_past_status(present, since_ms, now_ms)
     old, new = _find_problem(before) if before else None, _find_problem(after)
-    if before and old and new and _is_miss_in_doubt(before, present):
+    if before and old and new and _is_miss_in_doubt(before, present, since_ms or 0):
         old = None
     if new and not (old and (old.kind is new.kind or {old.kind, new.kind} == _FAILED_OR_MISSED)):
         return new
@@ -119,7 +119,7 @@ def _find_problem(status: JobStatus) -> JobChange | None:
     return JobChange(ChangeKind.FUTURE_RUN) if status.future_run else None
 
 
-def _is_miss_in_doubt(before: JobStatus, present: JobStatus) -> bool:
+def _is_miss_in_doubt(before: JobStatus, present: JobStatus, since_ms: int) -> bool:
     """Return whether a job may only seem to have been missed at the earlier time.
 
     A first start may state an earlier time, and a run seems to have begun late after an outage.
@@ -135,7 +135,7 @@ def _is_miss_in_doubt(before: JobStatus, present: JobStatus) -> bool:
     was_on_time = due_ms == schedule.first_due_wall_ms or (
         due_ms == schedule.last_due_wall_ms and schedule.last_start_wall_ms < missed.missed_wall_ms
     )
-    return was_on_time and min(starts_ms, default=0) > before.since_wall_ms
+    return was_on_time and min(starts_ms, default=0) > since_ms
 
 
 def _has_standby_returned(before: JobStatus, after: JobStatus, period: Period) -> bool:

@@ -108,9 +108,8 @@ class JobPage(msgspec.Struct, frozen=True):
 class ChangePage(msgspec.Struct, frozen=True):
     changes: list[JobChange]
     page: JobPage
-    """The job of each of ``changes``, and the counts of all jobs."""
+    """The job of each of ``changes``, and the number of problems; its time ends the period."""
     counts: dict[ChangeKind, int]
-    until_wall_ms: int
 
 
 class JobMonitor:
@@ -272,7 +271,7 @@ class JobMonitor:
     ) -> ChangePage:
         """Return the changes of the jobs under ``visible_prefixes``, worst first."""
         until_ms = await self._clock.settled_ms()
-        now_ms, counts = until_ms + 1, JobCounts()
+        counts = JobCounts()
         if since_ms is not None and (since_ms := self._clock.rewind_ms(since_ms)) > until_ms:
             since_ms = None  # a clock was set back, so nothing shows what has been reported
         period = Period(since_ms, until_ms)
@@ -281,9 +280,9 @@ class JobMonitor:
         def examine() -> Iterator[int]:
             statuses: list[JobStatus] = []
             scope = _find_scope(prefix, visible_prefixes)
-            yield from self._compute_statuses(scope, now_ms, statuses.append)
+            yield from self._compute_statuses(scope, until_ms, statuses.append)
             table = self._replica.table
-            latest_ms = max(now_ms, table.now_ms + table.wall_offset_ms)
+            latest_ms = max(until_ms, table.now_ms + table.wall_offset_ms)
             for status in statuses:
                 counts.problems += status.is_problem
                 if may_have_changed(status, period):
@@ -295,10 +294,10 @@ class JobMonitor:
 
         await self._steps.run_iterator(examine(), identity)
         found = list(islice(chain.from_iterable(by_kind.values()), limit))
-        views = await self._build_job_views([status for _, status in found], now_ms, identity)
+        views = await self._build_job_views([status for _, status in found], until_ms, identity)
         totals = {kind: len(changes) for kind, changes in by_kind.items() if changes}
-        page = JobPage(views, sum(totals.values()) > limit, counts, now_ms, identity)
-        return ChangePage([change for change, _ in found], page, totals, until_ms)
+        page = JobPage(views, sum(totals.values()) > limit, counts, until_ms, identity)
+        return ChangePage([change for change, _ in found], page, totals)
 
     async def _build_job_views(
         self, statuses: list[JobStatus], now_ms: int, identity: str

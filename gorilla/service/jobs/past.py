@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from gorilla.domain.outcomes import Lease, RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule, Starter
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS
-from gorilla.service.jobs.states import ActiveRun, JobStatus, compute_status_of_runs
+from gorilla.service.jobs.states import ActiveRun, JobStatus, compute_status_of_runs, list_pauses
 
 START_LAG_MS_MAX: Final = CLOCK_TOLERANCE_MS
 """A start has its client's time, and reaches the table at most this much later."""
@@ -24,17 +24,16 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
 
     if active is not None and at_ms < active.lease.created_wall_ms <= wrong_ms:
         active = None
-    ended, later = [], []
-    for run in list_ended_runs(runs):
-        (ended if has_ended(run) else later).append(run)
+    ended, last = list_ended_runs(runs), runs.last
+    later = [run for run in ended if at_ms < run.wall_ms <= wrong_ms]
     if first := min(later, key=_fencing_token, default=None):
         active = _as_active_run(runs.lock, first) if began_ms(first) <= at_ms else None
-    with_outcome = (run for run in ended if run.end is not RunEndStatus.UNKNOWN)
-    last = max(with_outcome, key=_fencing_token, default=None) if later else runs.last
+        with_outcome = (x for x in ended if x.end is not RunEndStatus.UNKNOWN and has_ended(x))
+        last = max(with_outcome, key=_fencing_token, default=None)
     latest_run_ms = active.lease.created_wall_ms if active else began_ms(last) if last else 0
     past = replace(
         runs,
-        done=tuple(filter(has_ended, runs.done)),
+        done=tuple(filter(has_ended, runs.done)) if later else runs.done,
         undone=tuple(filter(has_ended, runs.undone)),
         last=last,
         schedules=tuple(
@@ -42,8 +41,11 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
             for one in runs.schedules
             if not at_ms < one.first_start_wall_ms <= wrong_ms
         ),
-        pauses=tuple(one for one in runs.pauses if not at_ms < one.from_wall_ms <= wrong_ms),
+        pauses=tuple(one for one in list_pauses(runs) if not at_ms < one.from_wall_ms <= wrong_ms),
     )
+    is_valid = present.since_wall_ms <= at_ms < present.until_wall_ms
+    if is_valid and active is present.active and past == runs:
+        return present
     return compute_status_of_runs(past, active, at_ms)
 
 

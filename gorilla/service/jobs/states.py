@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.domain.labels import parse_label_expression
+from gorilla.domain.limits import PAUSES_PER_LOCK_MAX
 from gorilla.domain.outcomes import Lease, RunEndStatus
 from gorilla.domain.state.results import JobPause, JobRun, RunHistory, RunInProgress, Schedule
 from gorilla.domain.table import TableReader
@@ -213,7 +214,7 @@ def _schedule_status(
         first_ms = calendar.at_or_before(now_ms - (schedule.grace_ms or DEFAULT_GRACE_MS))
         begun = replace(schedule, first_start_wall_ms=first_ms, first_due_wall_ms=first_ms)
     open_ms, missed_ms = _find_open_due_time(
-        begun, calendar, done, latest, slow, covering, runs.pauses
+        begun, calendar, done, latest, slow, covering, list_pauses(runs)
     )
     overrun_ms = LAST_WALL_MS
     if active is not None:
@@ -309,6 +310,13 @@ def _find_open_due_time(
     return open_ms, missed_ms
 
 
+def list_pauses(runs: RunHistory) -> tuple[JobPause, ...]:
+    """Return a job's pauses; the oldest also stands for any that were dropped."""
+    if len(runs.pauses) < PAUSES_PER_LOCK_MAX:
+        return runs.pauses
+    return (replace(runs.pauses[0], from_wall_ms=0), *runs.pauses[1:])
+
+
 def find_excusing_pause(pauses: Iterable[JobPause], due_ms: int, missed_ms: int) -> JobPause | None:
     """Return a pause that may have refused the start for a due time before the end of its grace."""
     return next(
@@ -351,7 +359,10 @@ def recent_runs(status: JobStatus, now_ms: int, limit: int, labels_kept: int) ->
         sorted(ended.values(), key=_run_sort_key, reverse=True),
         *(
             _iter_overdue_runs(
-                one, _successes_retained_since_ms(one, runs, is_full=is_full), now_ms, runs.pauses
+                one,
+                _successes_retained_since_ms(one, runs, is_full=is_full),
+                now_ms,
+                list_pauses(runs),
             )
             for one in live
         ),

@@ -246,6 +246,16 @@ async def test_a_paused_job_is_pending_and_is_missed_only_at_its_first_due_time_
     assert await reader.kinds() == ["missed"]
 
 
+@on_virtual_time
+async def test_a_pause_that_is_extended_more_often_than_is_remembered_misses_no_due_time():
+    api, reader = await watch_job()
+
+    for hour in range(limits.PAUSES_PER_LOCK_MAX + 3):
+        await pause(api, at(hour, 50), 2)
+
+        assert (await api.state(), await reader.kinds()) == ("pending", [])
+
+
 @pytest.mark.parametrize("state", ["failed", "missed"])
 @on_virtual_time
 async def test_a_pause_does_not_end_a_problem(state):
