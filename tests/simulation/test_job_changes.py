@@ -13,7 +13,8 @@ from tests.support.service.node import Node, on_virtual_time
 
 PERIOD_S = 600
 PERIODS = 36
-MOODS = ["well"] * 6 + ["fails", "fails once", "dead", "late", "slow", "killed", "alone", "paused"]
+MOODS = ["well"] * 6 + ["fails", "fails once", "dead", "late", "slow", "killed", "paused"]
+MOODS += ["alone"] * 3
 JOBS = {
     "plain": {"schedule": "*/10 * * * *"},
     "patient": {"schedule": "*/10 * * * *", "grace": 1_500},

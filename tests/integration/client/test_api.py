@@ -121,6 +121,7 @@ def calls() -> dict[str, Call]:
 
 
 FOR_PEOPLE = {"getApiDocument", "getDocsPage", "getDashboard"}
+FOR_THE_NOTIFIER = {"listJobChanges"}
 
 
 async def test_every_api_operation_has_a_client_call_that_matches_the_openapi_document():
@@ -134,7 +135,7 @@ async def test_every_api_operation_has_a_client_call_that_matches_the_openapi_do
     }
     made = calls()
 
-    assert set(made) == set(operations) - FOR_PEOPLE
+    assert set(made) == set(operations) - FOR_PEOPLE - FOR_THE_NOTIFIER
     for name, call in made.items():
         method, template, operation = operations[name]
         parts = urlsplit(call.path)

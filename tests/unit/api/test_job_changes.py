@@ -199,7 +199,7 @@ async def test_without_a_leader_the_changes_are_refused():
 
 @on_virtual_time
 async def test_a_job_in_which_nothing_happens_costs_no_calendar_work():
-    api, reader = await watch_job()
+    _, reader = await watch_job()
     await reader.read(at(0, 5))
     before = calendar._find_due_ms.cache_info()
 
