@@ -41,6 +41,7 @@ CODES = {
         ProblemCode.WAIT_TIMEOUT,
         ProblemCode.DEADLOCK,
         ProblemCode.COOLING_DOWN,
+        ProblemCode.JOB_PAUSED,
         ProblemCode.ALREADY_DONE,
         ProblemCode.HOLDER_CHANGED,
         ProblemCode.WAIT_REPLACED,
