@@ -1,5 +1,5 @@
 // @ts-check
-// The job in the view of its lock: schedules, runs, how to repeat a run, and retiring.
+// The job in the view of its lock: schedules, runs, and how to repeat a run.
 
 /** Returns null if the lock has no job, or the node is of an earlier release.
  * @type {(name: string) => Promise<JobBody | Failure | null>} */
@@ -10,7 +10,7 @@ async function askJob(name) {
   if (list instanceof Failure) return list.status === 404 ? null : list;
   if (!list.jobs.length || (!list.cursor && list.jobs[0].resource.normalize() !== name)) return null;
   /** @type {JobBody | Failure} */
-  const job = await orFailure(ask(`api/v1/jobs/${encodeURIComponent(name)}?consistency=stale`));
+  const job = await orFailure(ask(`${jobPath(name)}?consistency=stale`));
   return job instanceof Failure && job.status === 404 ? null : job;
 }
 
@@ -19,7 +19,11 @@ async function askJob(name) {
 function jobHeadline(job) {
   if (!job.schedules.length || !problemsOf(job).length) return null;
   const run = shownState(job) === "failed" && failedRun(job);
-  const where = run && [" at ", clock(run.atMs), run.owner && [", on ", named(run.owner)]];
+  const where = run && [
+    " at ",
+    clock(run.atMs),
+    run.owner && [", on ", machineList(foldedRuns(job.runs).find((row) => row.includes(run)) ?? [run])],
+  ];
   return [element("em", "", stateText(job)), where, fullStop(job, shownState(job))];
 }
 
@@ -33,6 +37,26 @@ const otherProblems = (job) =>
   problemsOf(job)
     .slice(1)
     .map((state) => sentence(stateText(job, state), fullStop(job, state)));
+
+/** The latest failure's text, while the job has not succeeded since.
+ * @type {(job: JobBody) => Part} */
+function causePart(job) {
+  const failure = currentFailure(job);
+  return failure && failureText(failure);
+}
+
+/** @type {(job: JobBody) => Part} */
+const pauseSentence = (job) => job.paused && [bold(stateText(job, "paused")), pauseCause(job.paused, worded), "."];
+
+/** @type {(job: JobBody) => Part} */
+const standbyNote = (job) =>
+  job.lostStandby &&
+  element(
+    "p",
+    "note",
+    bold(stateText(job, "standby"), "."),
+    " Check the scheduler and its line for this job on each missing machine.",
+  );
 
 /** The headline of a scheduled job that is between two runs.
  * @type {(job: JobBody) => Part} */
@@ -80,18 +104,6 @@ function remediesPart(job) {
   /** @param {string} text */
   const option = (text) => element("code", "", text);
   return [
-    commands.length > 0 &&
-      section(
-        job.state === "missed" ? "Catch up" : "Repeat the run",
-        "",
-        activeRun(job) && remark(`A run is in progress. The job stays ${job.state} until a run succeeds.`),
-        isLimited && [
-          remark("If the attempts for this due time are used up, first allow new ones:"),
-          forgetCommand(job, failure.label),
-        ],
-        commands.map(command),
-        remark("Add the job's command and its other options. This does not use up the next due time."),
-      ),
     job.futureRun &&
       section(
         "Correct the clock",
@@ -103,6 +115,19 @@ function remediesPart(job) {
         ),
         sentence("Correct the clock that was ahead, and then let the due time run again:"),
         forgetCommand(job, job.futureRun),
+      ),
+    commands.length > 0 &&
+      section(
+        job.state === "missed" ? "Catch up" : "Repeat the run",
+        "",
+        job.paused && remark("Resume the job first: a paused job's starts are refused."),
+        activeRun(job) && remark(`A run is in progress. The job stays ${job.state} until a run succeeds.`),
+        isLimited && [
+          remark("If the attempts for this due time are used up, first allow new ones:"),
+          forgetCommand(job, failure.label),
+        ],
+        commands.map(command),
+        remark("Add the job's command and its other options. This does not use up the next due time."),
       ),
     job.offSchedule &&
       section(
@@ -123,69 +148,10 @@ function remediesPart(job) {
   ];
 }
 
-/** @type {(resource: string, schedule: string) => void} An empty `schedule` retires the whole job. */
-function openRetire(resource, schedule) {
-  const { identity } = caller.known;
-  const reason = recordField("reason", "");
-  const by = recordField("by", identity ? "" : stored(NAME_KEPT_AS));
-  const what = () => [schedule && ["the schedule ", named(schedule), " of "], named(resource)];
-  const title = element("h2", "", "Retire ", what(), ` in ${byId("home").textContent}`);
-  const effect = schedule
-    ? "Its due times are no longer expected. The job's runs and other schedules are kept."
-    : "The cluster forgets this job's schedules and runs, and no longer reports it as missed. Its checkpoint is kept.";
-  const caution = schedule
-    ? "The next start with this schedule registers it again."
-    : "The next start registers the job again, and runs even if its due time was already done.";
-  const error = Object.assign(element("p", "bad"), { role: "alert" });
-  const submit = element("button", "danger", "Retire");
-  const cancel = button("", "Cancel", () => dialog().close());
-  const form = element(
-    "form",
-    "",
-    title,
-    sentence(effect),
-    element("p", "note", "This does not stop the scheduler. ", caution),
-    element("label", "", "Reason, for the record", reason),
-    !identity && element("label", "", "Your name, for the record", by),
-    error,
-    element("div", "acts", submit, cancel),
-  );
-  const isOpen = () => form.isConnected && dialog().open;
-  form.addEventListener("submit", async (event) => {
-    event.preventDefault();
-    submit.disabled = true;
-    update(error, null);
-    if (!identity) stored(NAME_KEPT_AS, by.value);
-    const query = { schedule, reason: reason.value, by: by.value };
-    try {
-      const path = withQuery(`api/v1/jobs/${encodeURIComponent(resource)}`, query);
-      await ask(path, { method: "DELETE", patienceMs: acting.patienceMs });
-      if (isOpen()) dialog().close();
-      update(byId("done"), ["Retired ", what(), "."]);
-    } catch (failure) {
-      if (isOpen()) update(error, faultOf(failure));
-      else update(byId("done"), [title.textContent, ": ", faultOf(failure)]);
-      submit.disabled = false;
-    }
-    turn();
-  });
-  act = null;
-  dialog().ariaLabel = title.textContent;
-  dialog().replaceChildren(form);
-  dialog().showModal();
-  reason.focus();
-}
-
-/** @type {(resource: string, schedule: string) => HTMLElement} */
-const retireButton = (resource, schedule) =>
-  keyed(
-    `retire ${schedule}`,
-    button("plain", schedule ? "Retire this schedule…" : "Retire this job…", () => openRetire(resource, schedule)),
-  );
-
-/** @param {ScheduleBody} schedule */
-function scheduleState(schedule) {
+/** @type {(schedule: ScheduleBody, job: JobBody) => Part} */
+function scheduleState(schedule, job) {
   if (schedule.replacedBy) return ["Replaced by ", element("code", "", schedule.replacedBy)];
+  if (job.paused && !problemsOf(schedule).length) return stateText(job, "paused");
   const { state } = schedule;
   const words = { missed: "Missed since ", ok: "Done for " };
   const text = state === "missed" || state === "ok" ? words[state] : `${capitalised(STATE_NAMES[state])}, due `;
@@ -199,13 +165,13 @@ function schedulesPart(job, cluster) {
   const isCurrent = isUpToDate(cluster);
   const mayRetire = isCurrent && mayBreak(resource);
   const plans = schedules.map((schedule) => {
-    const icon = stateIcon(schedule.replacedBy ? "unscheduled" : shownState(schedule));
+    const icon = stateIcon(schedule.replacedBy ? "unscheduled" : shownState({ ...schedule, paused: job.paused }));
     const plan = element(
       "div",
       isCurrent ? "plan" : "plan outdated",
       element("p", "", icon, element("span", "", scheduleText(schedule))),
       facts([
-        ["State", scheduleState(schedule)],
+        ["State", scheduleState(schedule, job)],
         ["Next due", !schedule.replacedBy && nextDue([schedule])],
         ["Expression", element("code", "", schedule.schedule)],
         ["Grace", duration(schedule.grace)],
@@ -225,24 +191,50 @@ function schedulesPart(job, cluster) {
   );
 }
 
-/** @param {JobRunBody[]} runs */
-function runList(runs) {
+/** Groups the consecutive runs of one due time that failed alike.
+ * @param {JobRunBody[]} runs */
+function foldedRuns(runs) {
+  /** @type {JobRunBody[][]} */
+  const groups = [];
+  for (const run of runs) {
+    const [first] = groups.at(-1) ?? [];
+    const isAlike = run.outcome === "failed" && first?.label === run.label && runOutcome(first) === runOutcome(run);
+    if (isAlike && (!run.failure || run.failure === first.failure)) groups.at(-1)?.push(run);
+    else groups.push([run]);
+  }
+  return groups;
+}
+
+/** The history adds who forced a run's release, and the texts of older failures.
+ * @type {(job: JobBody, holds: HoldEntryBody[]) => Part} */
+function runList(job, holds) {
+  const { runs } = job;
+  // A text that repeats is shown once; the latest is at the top of the view.
+  let lastFailure = currentFailure(job);
   const longest = Math.max(...runs.map((run) => run.duration ?? 0), 1);
   const hasSeveralSchedules = new Set(runs.map((run) => run.schedule)).size > 1;
-  const rows = runs.map((run) => {
+  const rows = foldedRuns(runs).map((group) => {
+    const [run] = group;
+    const isRepeated = new Set(group.map((one) => machineOf(one.owner ?? ""))).size < group.length;
     const bar = run.duration !== undefined && element("i");
     if (bar) bar.style.width = `${Math.round((100 * (run.duration ?? 0)) / longest)}%`;
     const tone = run.outcome === "missed" ? "bad" : ["failed", "lost"].includes(run.outcome) ? "warn" : "";
+    const hold = holds.find((one) => one.fencingToken === run.fencingToken);
+    const failure = run.failure ?? hold?.failure;
+    const cause = failure !== lastFailure && foldedFailure(failure);
+    if (run.outcome === "succeeded" || failure) lastFailure = failure;
     const details = [
       run.schedule ? hasSeveralSchedules && [" · ", element("code", "", run.schedule)] : [" · for ", named(run.label)],
-      run.owner && [" · ", named(run.owner)],
+      run.owner && [" · ", machineList(group)],
+      isRepeated && `, ${figure(group.length)} times`,
+      hold?.endedBy === "forced" && [" · ", endOf({ ...hold, onceFor: undefined })],
     ];
     const length = run.outcome === "running" ? age(run.atMs) : run.duration !== undefined && runLength(run.duration);
     return element(
       "li",
       "",
       clock(run.dueAtMs ?? run.atMs),
-      element("div", "what", element("b", tone, capitalised(runOutcome(run))), element("span", "", details)),
+      element("div", "what", element("b", tone, capitalised(runOutcome(run))), element("span", "", details), cause),
       element("span", "num", length),
       bar,
     );
@@ -255,11 +247,15 @@ function runList(runs) {
   ];
 }
 
-/** @type {(job: JobBody | Failure, cluster: ClusterBody) => Part} */
-function runsPart(job, cluster) {
-  if (job instanceof Failure) return section("Job", "", whyNot(job, "The job"));
+/** @type {(job: JobBody, state: LockStateBody, cluster: ClusterBody) => Part} */
+function runsPart(job, state, cluster) {
+  const holds = cluster.history.configured ? holdsOf(recentHistory(state).answer) : [];
+  const others = holds.filter(
+    (hold) => !hold.onceFor && !job.runs.some((run) => run.fencingToken === hold.fencingToken),
+  );
   return [
     isUpToDate(cluster) && remediesPart(job),
-    job.runs.length > 0 && section("Runs", job.schedules.length ? "by due time" : "", runList(job.runs)),
+    job.runs.length > 0 && section("Runs", job.schedules.length ? "by due time" : "", runList(job, holds)),
+    others.length > 0 && section("Other holders", "not runs of this job", pastHolds(others, state)),
   ];
 }

@@ -6,7 +6,7 @@ const STRIP_RUNS = 10;
 const JOBS_UNKNOWN = "This node can't tell whether jobs are on time";
 
 /** @typedef {"future" | "astray" | "overrun"} ProblemFlag */
-/** @typedef {JobBody["state"] | ProblemFlag} ShownState */
+/** @typedef {JobBody["state"] | ProblemFlag | "standby" | "paused"} ShownState */
 
 /** The name of each state, the worst first. @type {Record<ShownState, string>} */
 const STATE_NAMES = {
@@ -15,6 +15,8 @@ const STATE_NAMES = {
   future: "with a future run",
   astray: "off schedule",
   overrun: "overrun",
+  standby: "without a standby",
+  paused: "paused",
   running: "running",
   pending: "no run yet",
   ok: "OK",
@@ -38,8 +40,8 @@ function problemsOf({ state, failing, futureRun, offSchedule, overrun }) {
   return all.filter(([, isSet]) => isSet).map(([problem]) => problem);
 }
 
-/** @type {(job: JobBody | ScheduleBody) => ShownState} */
-const shownState = (job) => problemsOf(job)[0] ?? job.state;
+/** @type {(job: (JobBody | ScheduleBody) & Pick<JobBody, "paused">) => ShownState} */
+const shownState = (job) => problemsOf(job)[0] ?? (job.paused ? "paused" : job.state);
 
 /** Each state has its own shape, and words always accompany the icon.
  * @param {ShownState} state */
@@ -61,6 +63,18 @@ function failedRun({ runs, schedules }) {
   const schedule = schedules.find((one) => !one.replacedBy && problemsOf(one).includes("failed"))?.schedule;
   return runs.find((run) => ["failed", "lost"].includes(run.outcome) && run.schedule === schedule);
 }
+
+/** @param {JobBody} job */
+const currentFailure = (job) => (problemsOf(job).includes("failed") && failedRun(job)?.failure) || undefined;
+
+/** @param {JobBody} job */
+function causeLine(job) {
+  const failure = currentFailure(job);
+  return failure && element("div", "cause", failureLine(failure));
+}
+
+/** @type {(pause: JobPausedBody, show: (text: string) => Part) => Part} */
+const pauseCause = ({ by, reason }, show) => [by && [" by ", named(by)], reason && [": “", show(reason), "”"]];
 
 /** @param {JobRunBody} run */
 const runOutcome = (run) =>
@@ -92,6 +106,10 @@ function stateText(job, state = shownState(job)) {
       return `Off schedule: ${job.offSchedule}`;
     case "overrun":
       return "Too slow: a run has lasted past the next due time";
+    case "standby":
+      return `Lost standby: ${job.lostStandby}`;
+    case "paused":
+      return ["Paused until ", job.paused && dueClock(job.paused.untilMs)];
     case "running":
       return active ? ["Running for ", age(active.atMs)] : "Running";
     case "pending":
@@ -103,11 +121,21 @@ function stateText(job, state = shownState(job)) {
   }
 }
 
-/** What else is true of a job with a problem: its other problems, and a run in progress.
+/** As `stateText`, with who paused the job and why.
+ * @type {(job: JobBody, state: ShownState) => Part} */
+const stateLine = (job, state) => [
+  stateText(job, state),
+  state === "paused" && job.paused && pauseCause(job.paused, named),
+];
+
+/** What is true of a job besides its shown state.
  * @type {(job: JobBody) => ShownState[]} */
 function otherStates(job) {
-  const [worst, ...others] = problemsOf(job);
-  return worst && activeRun(job) ? [...others, "running"] : others;
+  const states = problemsOf(job);
+  if (job.paused) states.push("paused");
+  if (states.length && activeRun(job)) states.push("running");
+  if (job.lostStandby) states.push("standby");
+  return states.filter((state) => state !== shownState(job));
 }
 
 /** The zone is named unless the page shows its times in that zone.
@@ -165,7 +193,10 @@ function jobTable(jobs) {
       [
         stateIcon(shownState(job)),
         lockLink(job.resource),
-        [shownState(job), ...otherStates(job)].map((state) => element("small", state, stateText(job, state))),
+        [shownState(job), ...otherStates(job)].map((state) => [
+          element("small", state, stateLine(job, state)),
+          state === "failed" && causeLine(job),
+        ]),
       ],
       job.schedules.length
         ? job.schedules.map((schedule) =>
@@ -210,7 +241,10 @@ function jobSummary({ jobs }, cluster) {
     ["future", counts.futureRun ?? 0],
     ["astray", counts.offSchedule ?? 0],
     ["overrun", counts.overrun],
-    ["pending", counts.pending],
+    ["standby", counts.lostStandby ?? 0],
+    ["paused", counts.paused ?? 0],
+    // This count includes some of the paused jobs.
+    ["pending", counts.paused ? 0 : counts.pending],
     ["unscheduled", counts.scheduled && counts.unscheduled],
   ];
   const isWell = counts.scheduled > 0 && counts.onTime === counts.scheduled && !problemCount(counts);
@@ -236,9 +270,10 @@ function jobCard(job) {
   const card = link(
     lockAddress(job.resource),
     element("span", "top", title, element("span", "", beside)),
-    element("p", "", element("em", "", stateText(job)), run?.owner && [" · ", named(run.owner)]),
+    element("p", "", element("em", "", stateText(job)), run?.owner && [" · ", machineList([run])]),
+    causeLine(job),
     otherStates(job).map((other) =>
-      element("p", "", stateText(job, other), other === "running" && active?.owner && [" · ", named(active.owner)]),
+      element("p", "", stateLine(job, other), other === "running" && active?.owner && [" · ", machineList([active])]),
     ),
     element(
       "p",
@@ -273,10 +308,11 @@ function jobFilter(prefix, state) {
 function stateTabs(counts, prefix, current) {
   /** @type {JobBody["state"][]} */
   const states = ["missed", "failed", "running", "pending", "ok", "unscheduled"];
+  const names = { ...STATE_NAMES, ...(counts.paused && { pending: "paused or no run yet" }) };
   const tabs = [
     { state: "", label: "All", number: jobCount(counts) },
     { state: "problem", label: "Need attention", number: problemCount(counts) },
-    ...states.map((state) => ({ state, label: capitalised(STATE_NAMES[state]), number: counts[state] })),
+    ...states.map((state) => ({ state, label: capitalised(names[state]), number: counts[state] })),
   ];
   const links = tabs
     .filter(({ state, number }) => number || !state || state === current)
@@ -286,6 +322,29 @@ function stateTabs(counts, prefix, current) {
       }),
     );
   return element("p", "tabs", links);
+}
+
+/** A token that is limited to prefixes needs a notifier for each.
+ * @param {JobCountsBody} counts */
+function unwatchedNote({ unwatched, scheduled }) {
+  if (!unwatched) return null;
+  const options = (seenPrefixes() ?? [""]).map((prefix) => prefix && ` --prefix=${quoted(prefix)}`);
+  // Cron ends a command at a percent sign.
+  const lines = options.map((option) => `* * * * * gorilla job notify${option.replace(/%/g, "\\%")}`);
+  const jobs = unwatched < scheduled ? `${figure(unwatched)} of these jobs` : scheduled > 1 ? "these jobs" : "this job";
+  return element(
+    "div",
+    "note",
+    sentence(
+      bold(`No notifier has checked ${jobs} lately.`),
+      " To get mail about each problem, add this to a crontab:",
+    ),
+    lines.map(command),
+    sentence(
+      ["For a chat, add ", element("code", "", "--webhook-file FILE"), ". If Prometheus sends the alerts, set "],
+      [element("code", "", "jobs.alerts_from_prometheus"), "."],
+    ),
+  );
 }
 
 const noJobsYet = () => [
@@ -311,6 +370,7 @@ async function jobsView({ query }) {
       : [JOBS_UNKNOWN, " now. These are the last known states, as of ", clock(page.asOfMs), "."];
     return [
       element("p", isCurrent ? "lead" : "note", lead),
+      element("div", "", isCurrent && unwatchedNote(counts)),
       element("div", "filters", stateTabs(counts, prefix, state), jobFilter(prefix, state)),
       element("div", isCurrent ? "" : "outdated", jobs.length ? jobTable(jobs) : remark("No job matches.")),
       cursor && fold(jobsAddress({ prefix, state, after: cursor }), "Next page"),

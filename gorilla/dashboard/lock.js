@@ -40,13 +40,13 @@ function headline({ holders, concern, lastRun }, why) {
     const { label, owner, at } = concern.run;
     return [
       "The run for ",
-      bold(named(label)),
+      bold(dueTimeOf(label, instant(at))),
       " ",
       element("em", "", runEnd(concern.run)),
       " at ",
       clock(at),
       ", on ",
-      named(owner),
+      machineList([{ owner }]),
       ".",
     ];
   }
@@ -124,16 +124,25 @@ function chains({ holders, firstWaitsFor = [], resource }) {
   );
 }
 
-/** @type {(state: LockStateBody, why: ExplanationBody, job: JobBody | null) => HTMLElement} */
-function verdict(state, why, job) {
+/** @type {(state: LockStateBody, why: ExplanationBody, job: JobBody | null, cluster: ClusterBody) => HTMLElement} */
+function verdict(state, why, job, cluster) {
   const jobProblem = job && jobHeadline(job);
   const isIdle = !state.held && !state.concern && !why.cooling;
   const { holders, concern } = state;
   const hold =
     holders.find((one) => one.fencingToken === concern?.fencingToken) ?? (holders.length === 1 ? holders[0] : null);
   const work = hold && workLink(hold);
+  const pause = job && pauseSentence(job);
+  const isPauseFirst = isIdle && !jobProblem;
   const words = [
-    element("p", "lead", jobProblem || (isIdle && job && idleHeadline(job)) || headline(state, why)),
+    element("p", "lead", jobProblem || (isIdle && job && (pause || idleHeadline(job))) || headline(state, why)),
+    job && causePart(job),
+    pause &&
+      sentence(
+        !isPauseFirst && [pause, " "],
+        "Starts are skipped until then.",
+        isPauseFirst && [" ", lastSuccessText(job), "."],
+      ),
     jobProblem && [otherProblems(job), sentence(lastSuccessText(job), ".")],
     (jobProblem || concern?.run) &&
       (state.held || why.cooling) &&
@@ -146,6 +155,7 @@ function verdict(state, why, job) {
     concern || jobProblem ? "verdict concern" : "verdict",
     element("div", "", words),
     work && Object.assign(work, { className: "button main" }),
+    job && pauseButtons(job, cluster),
   );
 }
 
@@ -314,7 +324,7 @@ function endOf(hold) {
     return endedBy === "unknown" ? "not known how it ended" : !endedBy && "still held";
   }
   const end = how();
-  return onceFor ? ["for ", named(onceFor), end && ": ", end] : end;
+  return onceFor ? ["for ", dueTimeOf(onceFor, instant(hold.grantedAt)), end && ": ", end] : end;
 }
 
 /** @param {HoldEntryBody} hold */
@@ -344,6 +354,7 @@ function pastHolds(holds, { holders, concern }) {
         "what",
         named(hold.owner),
         element("span", "", hold.reason && [" · ", worded(hold.reason)], end && [" · ", end]),
+        foldedFailure(hold.failure),
       ),
       element("span", "num", lengthOf(hold)),
       bar,
@@ -352,18 +363,20 @@ function pastHolds(holds, { holders, concern }) {
   return rows.length ? element("ul", "runs", rows) : remark("The history has no record of a holder.");
 }
 
+/** @type {(state: LockStateBody) => Recalled<HistoryBody>} */
+function recentHistory({ resource, fencingToken, holders }) {
+  const version = `${fencingToken} ${holders.length}`;
+  return recalled(withQuery("api/v1/history", { resource, limit: HOLDS_MAX }), { version });
+}
+
+/** @type {(page?: HistoryBody) => HoldEntryBody[]} */
+const holdsOf = (page) => page?.entries.filter((entry) => entry.kind === "hold") ?? [];
+
 /** @type {(state: LockStateBody, cluster: ClusterBody) => Part} */
 function historyPart(state, cluster) {
   if (!cluster.history.configured) return section("Recent holders", "", remark(NO_HISTORY));
-  const version = `${state.fencingToken} ${state.holders.length}`;
-  /** @type {Recalled<HistoryBody>} */
-  const known = recalled(withQuery("api/v1/history", { resource: state.resource, limit: HOLDS_MAX }), { version });
-  const holds = whenKnown(known, "The history", ({ entries }) =>
-    pastHolds(
-      entries.filter((entry) => entry.kind === "hold"),
-      state,
-    ),
-  );
+  const known = recentHistory(state);
+  const holds = whenKnown(known, "The history", (page) => pastHolds(holdsOf(page), state));
   const since = !known.answer?.cursor && known.answer?.since;
   const horizon = since && remark("Holds that ended before ", clock(since, true), " are not known.");
   return Object.assign(section("Recent holders", "bars show the hold time", holds, horizon), { id: "holds" });
@@ -425,13 +438,14 @@ async function lockView({ name }) {
     const isServed = isServing(cluster);
     const { holders } = state;
     const knownJob = job instanceof Failure ? null : job;
+    const currentJob = isUpToDate(cluster) ? knownJob : null;
+    shown.isJob = Boolean(knownJob);
     followAct(state, isServed);
     const main = [
       holders.length > 1 && holdersPart(state, isServed),
       queuePart(state, isServed && (!state.concern || state.concern.run) ? why.estimate : null),
-      job && runsPart(job, cluster),
-      // The runs of a job already say who had the lock.
-      (cluster.history.configured || !knownJob) && historyPart(state, cluster),
+      job instanceof Failure && section("Job", "", whyNot(job, "The job")),
+      knownJob ? runsPart(knownJob, state, cluster) : historyPart(state, cluster),
     ];
     const side = [
       holders.length === 1 && section("This hold", "", holdFacts(holders[0], isServed)),
@@ -442,7 +456,8 @@ async function lockView({ name }) {
     return [
       lockTop(name, isServed && actsOn(state)),
       spellingsNote(why),
-      isServed ? verdict(state, why, isUpToDate(cluster) ? knownJob : null) : pausedVerdict(state),
+      isServed ? verdict(state, why, currentJob, cluster) : pausedVerdict(state),
+      currentJob && standbyNote(currentJob),
       columns(main, side),
     ];
   };

@@ -227,12 +227,11 @@ function allLocksPart(found, uses) {
 
 /** The history is not asked: that would take five queries for everybody who has the page open.
  * @type {(found: Overview, cluster: ClusterBody) => Part} */
-function latelyPart({ mishaps, mishapsSince }, cluster) {
+function latelyPart({ mishaps, mishapsSince, jobs }, cluster) {
   /** @type {Recalled<IncidentsBody>} */
   const { answer, failure } = recalled(withQuery("api/v1/incidents", { limit: LISTED }), { everyMs: MINUTE_MS });
-  const recent = [...ofMishaps(mishaps ?? [], LISTED), ...(answer ? ofIncidents(answer) : [])].filter(
-    (one) => one.ms > now() - DAY_MS,
-  );
+  const events = [...ofMishaps(mishaps ?? [], LISTED), ...(answer ? ofIncidents(answer) : [])];
+  const recent = withRuns(events, jobs?.problems ?? []).filter((one) => one.ms > now() - DAY_MS);
   const since = mishapsSince && instant(mishapsSince) > now() - DAY_MS && mishapsSince;
   return section(
     "The last 24 hours",

@@ -25,6 +25,7 @@ const shown = {
   /** @type {Examined} */ examined: { findings: [] },
   /** @type {Painter | null} */ painter: null,
   /** What the view adds to the title of the tab. */ note: "",
+  /** Whether a lock's view belongs to the tab Jobs; while it loads, that follows the previous view. */ isJob: false,
   seenAt: 0,
   isStale: false,
 };
@@ -58,7 +59,8 @@ const searchField = () => /** @type {HTMLInputElement} */ (byId("sought"));
 function show(parts) {
   const { view, name } = place();
   const title = VIEWS.get(view)?.title;
-  const tab = view === "find" || view === "lock" ? "" : view;
+  if (view !== "lock") shown.isJob = view === "jobs";
+  const tab = shown.isJob ? "jobs" : view === "find" || view === "lock" ? "" : view;
   for (const each of byId("views").querySelectorAll("a")) each.ariaCurrent = each.hash === `#/${tab}` ? "page" : null;
   update(byId("view"), [title && element("h1", "", title), parts]);
   document.title = [readable(name) || title || shown.note, byId("home").textContent].filter(Boolean).join(" · ");

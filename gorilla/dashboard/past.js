@@ -93,6 +93,21 @@ function troublesOf(cluster, query, to) {
   };
 }
 
+/** The jobs whose runs belong on the timeline; only a node that is up to date can tell which were missed.
+ * @type {(cluster: ClusterBody, prefix: string) => Partial<Recalled<JobListBody>>} */
+const recentJobs = (cluster, prefix) =>
+  hasResults(cluster) && isUpToDate(cluster)
+    ? recalled(withQuery("api/v1/jobs", { prefix, limit: JOBS_PER_PAGE, consistency: "stale" }))
+    : {};
+
+/** @type {(jobs: Partial<Recalled<JobListBody>>) => Part} */
+function missedRunsRemark({ answer, failure }) {
+  if (failure) return failure.status !== 404 && remark("Missed runs can't be read now.");
+  const which = answer?.cursor ? `the first ${JOBS_PER_PAGE} jobs, worst first` : "each job";
+  const isCut = answer?.cursor || answer?.jobs.some((job) => job.runs.length >= STRIP_RUNS);
+  return isCut && remark(`Missed runs are shown from the last ${STRIP_RUNS} runs of ${which}. A job's page has more.`);
+}
+
 /** @param {number} since */
 const horizonNote = (since) =>
   element("p", "note", "The history begins at ", clock(since, true), ". Earlier holds and incidents are not known.");
@@ -102,8 +117,11 @@ function troublesPart(cluster, at, prefix) {
   const to = at === null ? Number.POSITIVE_INFINITY : at + AROUND_MS;
   const within = at === null ? {} : { from: utcStamp(at - AROUND_MS), to: to < now() ? utcStamp(to) : undefined };
   const { history, ...found } = troublesOf(cluster, { limit: ENTRIES_MAX, prefix, ...within }, to);
-  const happenings = found.happenings.filter((one) => one.ms <= to);
   const from = at === null ? 0 : at - AROUND_MS;
+  const jobs = recentJobs(cluster, prefix);
+  const happenings = withRuns(found.happenings, jobs.answer?.jobs ?? []).filter(
+    (one) => one.ms <= to && (!one.label || one.ms >= from),
+  );
   const begins = from < found.since && found.since;
   const complete = history?.completeUpTo;
   const isWritten = history && isWrittenUpTo(cluster, history, to);
@@ -138,6 +156,7 @@ function troublesPart(cluster, at, prefix) {
       ),
     found.isCut &&
       remark(`Only the latest ${ENTRIES_MAX} of each kind were read. Enter a time or a prefix to see others.`),
+    missedRunsRemark(jobs),
     found.isLoading && loading(),
     found.failure && whyNot(found.failure, "The history"),
     !cluster.history.configured && remark(NO_HISTORY),
@@ -176,7 +195,12 @@ function leaderAt(cluster, at) {
 /** @param {HoldEntryBody} hold */
 const heldRow = (hold) => [
   lockLink(hold.resource),
-  [named(hold.owner), hold.reason && [" · ", worded(hold.reason)], endOf(hold) && [" · ", endOf(hold)]],
+  [
+    hold.onceFor ? machineList([hold]) : named(hold.owner),
+    hold.reason && [" · ", worded(hold.reason)],
+    endOf(hold) && [" · ", endOf(hold)],
+    foldedFailure(hold.failure),
+  ],
   clock(hold.grantedAt, true),
   lengthOf(hold),
 ];
@@ -195,7 +219,7 @@ function heldPart(cluster, at, prefix) {
   });
   const { answer } = known;
   if (!answer) return null;
-  const holds = answer.entries.filter((entry) => entry.kind === "hold");
+  const holds = holdsOf(answer);
   const isPruned = at !== null && at < horizonOf(answer);
   // The timeline says why.
   if (isPruned && !holds.length) return null;

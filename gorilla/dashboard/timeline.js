@@ -1,5 +1,5 @@
 // @ts-check
-// One timeline of what went wrong with locks and nodes, the latest first. What is alike is folded.
+// One timeline of what went wrong with locks, jobs and nodes, the latest first. What is alike is folded.
 
 const AROUND_MS = 10 * MINUTE_MS;
 /** Up to so many locks of one prefix that fared alike get a line each. */
@@ -19,10 +19,16 @@ const WAIT_ENDS = new Map([
  * @property {number} ms
  * @property {string} kind Those of one kind may be folded.
  * @property {string} tone
- * @property {(who: Part, what: Part) => Parts} words The first part is the headline.
+ * @property {(who: Part, what: Part, due: Part) => Parts} words The first part is the headline.
  * @property {string} [owner]
  * @property {string} [resource]
+ * @property {string} [label] Of a job's run. Those of one job are folded however far apart they are.
+ * @property {number} [dueMs]
+ * @property {number} [startedMs]
+ * @property {number} [fencingToken]
+ * @property {string} [failure]
  * @property {number} [times]
+ * @property {boolean} [isPartial] There were more than are known.
  * @property {boolean} [isCut] Earlier ones were not asked for. */
 
 /** @param {{exitCode?: number, signal?: string}} run */
@@ -61,17 +67,9 @@ function endOfHold(hold) {
   }
   if (hold.outcome !== "failed") return null;
   return {
-    kind: `failed ${onceFor} ${howItEnded(hold)}`,
+    kind: `failed ${howItEnded(hold)}`,
     tone: "warn",
-    words: (who, what) => [
-      "Failed:",
-      " ",
-      what,
-      onceFor && [" for ", named(onceFor)],
-      ", run by ",
-      who,
-      howItEnded(hold),
-    ],
+    words: (who, what, due) => ["Failed:", " ", what, due, onceFor ? ", on " : ", run by ", who, howItEnded(hold)],
   };
 }
 
@@ -80,7 +78,8 @@ function ofEntry(entry) {
   const common = { ms: instant(entry.endedAtMs ?? entry.endedAt ?? 0), owner: entry.owner, resource: entry.resource };
   if (entry.kind === "hold") {
     const end = endOfHold(entry);
-    return end ? [{ ...common, ...end }] : [];
+    const { onceFor: label, fencingToken, failure, grantedAt } = entry;
+    return end ? [{ ...common, ...end, label, fencingToken, failure, startedMs: instant(grantedAt) }] : [];
   }
   const why = WAIT_ENDS.get(entry.why) ?? entry.why;
   return [
@@ -107,8 +106,43 @@ function ofMishaps(events, limit) {
   return events.flatMap((event) => {
     const end = endOfHold(endOfEvent(event));
     const isCut = events.filter((one) => one.type === event.type)[limit - 1] === event;
-    return end ? [{ ...end, ms: event.atMs, owner: event.owner, resource: event.resource, isCut }] : [];
+    const { atMs: ms, owner, resource, fencingToken } = event;
+    const label = "onceFor" in event ? event.onceFor : undefined;
+    return end ? [{ ...end, ms, owner, resource, fencingToken, label, isCut }] : [];
   });
+}
+
+/** @type {Pick<Happening, "kind" | "tone" | "words">} */
+const MISSED = { kind: "missed", tone: "bad", words: (_who, what, due) => ["Missed:", " ", what, due] };
+
+/** The failed and missed runs that are listed with a job. No history has the missed ones.
+ * @type {(job: JobBody) => Happening[]} */
+function ofJob({ resource, runs, schedules }) {
+  const listed = runs.flatMap(({ outcome, label, atMs: ms, dueAtMs: dueMs, ...run }, at) => {
+    const end = outcome === "failed" ? endOfHold({ ...run, outcome, endedBy: "released", onceFor: label }) : MISSED;
+    const { owner, fencingToken, failure } = run;
+    const isShown = end && (outcome === "failed" || outcome === "missed");
+    const isPartial = at === STRIP_RUNS - 1;
+    return isShown ? [{ ...end, ms, dueMs, label, resource, owner, fencingToken, failure, isPartial }] : [];
+  });
+  // Of a longer series, the schedule has the first.
+  const firsts = schedules
+    .filter((one) => one.state === "missed" && !one.replacedBy && one.dueAtMs < (runs.at(-1)?.dueAtMs ?? 0))
+    .map(({ dueAtMs: ms, schedule }) => ({ ...MISSED, ms, dueMs: ms, label: schedule, resource, isPartial: true }));
+  return [...listed, ...firsts];
+}
+
+/** Adds the runs of jobs; a failure that both have is merged.
+ * @type {(happenings: Happening[], jobs: JobBody[]) => Happening[]} */
+function withRuns(happenings, jobs) {
+  /** @param {Happening} one */
+  const keyFor = (one) => (one.fencingToken ? `${one.fencingToken} ${one.kind} ${one.resource}` : one);
+  const merged = new Map(happenings.map((one) => [keyFor(one), one]));
+  for (const run of jobs.flatMap(ofJob)) {
+    const known = merged.get(keyFor(run));
+    merged.set(keyFor(run), known ? { ...known, dueMs: run.dueMs, failure: run.failure ?? known.failure } : run);
+  }
+  return [...merged.values()];
 }
 
 /** @param {IncidentsBody} page */
@@ -160,49 +194,62 @@ function ofPage({ entries, cursor }) {
 const beginningOf = (resource) => /^[^/:]*[/:]/.exec(resource)?.[0] ?? "";
 
 /** Groups what has the same key and follows closely; `happenings` and each group have the latest first.
- * @type {(happenings: Happening[], keyFor: (one: Happening) => string | undefined) => Happening[][]} */
-function grouped(happenings, keyFor) {
+ * @type {(happenings: Happening[], keyFor: (one: Happening) => string, foldsRuns: boolean) => Happening[][]} */
+function grouped(happenings, keyFor, foldsRuns) {
   const groups = [];
   const latest = new Map();
   for (const one of happenings) {
     const group = latest.get(keyFor(one));
-    if (group && group.at(-1).ms - one.ms <= AROUND_MS) group.push(one);
+    if (group && ((foldsRuns && one.label) || group.at(-1).ms - one.ms <= AROUND_MS)) group.push(one);
     else groups.push(latest.set(keyFor(one), [one]).get(keyFor(one)));
   }
   return groups;
 }
 
-/** @type {(group: Happening[], field: "owner" | "resource") => number} */
+/** @type {(group: Happening[], field: "label" | "resource") => number} */
 const distinct = (group, field) => new Set(group.map((one) => one[field])).size;
 
-/** @type {(group: Happening[], withSeconds: boolean) => HTMLElement} */
-function timelineRow(group, withSeconds) {
-  const [{ ms, tone, words, owner = "", resource = "" }] = group;
+/** @type {(group: Happening[], isDetailed: boolean) => HTMLElement} */
+function timelineRow(group, isDetailed) {
+  const [{ ms, tone, words, resource = "", label, dueMs, startedMs, failure }] = group;
   const firstMs = group[group.length - 1].ms;
   const isCut = group.some((one) => one.isCut);
   const times = group.reduce((sum, one) => sum + (one.times ?? 1), 0);
-  const [others, locks, prefix] = [distinct(group, "owner") - 1, distinct(group, "resource"), beginningOf(resource)];
-  const who = [named(owner), others > 0 && ` and ${count(others, "other", "others")}`];
-  const several = [isCut && "at least ", `${figure(locks)} locks`, prefix && [" in ", bold(named(prefix))]];
-  const [headline, ...rest] = words(who, locks > 1 ? several : lockLink(resource));
+  const [locks, prefix] = [distinct(group, "resource"), beginningOf(resource)];
+  const atLeast = (isCut || group.some((one) => one.isPartial)) && "at least ";
+  const noun = group.every((one) => one.label) ? "jobs" : "locks";
+  const several = [isCut && "at least ", `${figure(locks)} ${noun}`, prefix && [" in ", bold(named(prefix))]];
+  const owners = group.map((one) => (one.label ? "" : userOf(one.owner ?? "")) + machineOf(one.owner ?? ""));
+  const isOneRun = label && distinct(group, "label") === 1;
+  // The machines of one due time already say how often it was tried.
+  const isRepeated = times > (isOneRun ? Math.max(locks, new Set(owners).size) : locks);
   const often = [
-    times > locks && `, ${isCut ? "at least " : ""}${figure(times)} times`,
-    ms - firstMs >= MINUTE_MS && [times > locks ? " since " : ", since ", clock(firstMs, withSeconds)],
+    isRepeated && [", ", atLeast, `${figure(times)} times`],
+    !isOneRun &&
+      ms - firstMs >= MINUTE_MS && [isRepeated ? " since " : ", since ", clock(firstMs, isDetailed && !label)],
   ];
+  const due = isOneRun && [" for ", dueMs ? clock(dueMs, dueMs % MINUTE_MS > 0) : dueTimeOf(label, startedMs ?? ms)];
+  const [headline, ...rest] = words(nameList(owners), locks > 1 ? several : lockLink(resource), due);
   const earlier = isCut && [" ", link(pastAddress(firstMs - AROUND_MS, place().query.get("prefix")), "Earlier events")];
   const sentence = element("span", "", element("span", tone, bold(headline)), rest, often, ".", earlier);
-  return element("li", "", clock(ms, withSeconds), sentence);
+  const hasOtherCauses = group.some((one) => one.failure && one.failure !== failure);
+  const cause = isDetailed && locks === 1 && foldedFailure(failure, hasOtherCauses && "Latest: ");
+  return element("li", "", clock(ms, isDetailed), element("div", "", sentence, cause));
 }
 
-/** @type {(happenings: Happening[], rowsMax: number, withSeconds: boolean) => Part} */
-function timeline(happenings, rowsMax, withSeconds) {
+/** @type {(happenings: Happening[], rowsMax: number, isDetailed: boolean) => Part} `isDetailed` adds seconds and causes. */
+function timeline(happenings, rowsMax, isDetailed) {
   const ordered = [...happenings].sort((one, other) => other.ms - one.ms);
-  const groups = grouped(ordered, (one) => `${one.kind} ${beginningOf(one.resource ?? "")}`)
-    .flatMap((group) => (distinct(group, "resource") > NAMED_MAX ? [group] : grouped(group, (one) => one.resource)))
-    .sort(([one], [other]) => other.ms - one.ms);
+  const bursts = grouped(ordered, (one) => `${one.kind} ${beginningOf(one.resource ?? "")}`, false).filter(
+    (group) => distinct(group, "resource") > NAMED_MAX,
+  );
+  const inBursts = new Set(bursts.flat());
+  const others = ordered.filter((one) => !inBursts.has(one));
+  const groups = [...bursts, ...grouped(others, (one) => `${one.kind} ${Boolean(one.label)} ${one.resource}`, true)];
+  groups.sort(([one], [other]) => other.ms - one.ms);
   return element(
     "ol",
     "timeline",
-    groups.slice(0, rowsMax).map((group) => timelineRow(group, withSeconds)),
+    groups.slice(0, rowsMax).map((group) => timelineRow(group, isDetailed)),
   );
 }

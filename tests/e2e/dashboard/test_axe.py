@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import urllib.request
 from pathlib import Path
 
 import pytest
@@ -79,14 +80,25 @@ async def test_no_view_has_accessibility_violations(tmp_path, database):
         run = await ask(url, "POST", "locks/cron%2Fbackup", owner="c", timeout=60, onceFor="night")
         held = f"locks/cron%2Fbackup/{run['token']}"
         await ask(url, "PUT", f"{held}/checkpoint", checkpoint={"lastId": 7})
-        await ask(url, "DELETE", f"{held}?exitCode=2")
+        failure = urllib.request.Request(
+            f"{url}/api/v1/{held}?exitCode=2",
+            headers={"Gorilla-Failure": "line%0A" * 30 + "disk%20full"},
+            method="DELETE",
+        )
+        (await asyncio.to_thread(urllib.request.urlopen, failure)).close()
         long_ago = {"schedule": "@daily", "startedAt": "2025-01-01T00:00:00Z"}
         run = await ask(url, "POST", "locks/cron%2Fvacuum", owner="c", timeout=60, **long_ago)
         await ask(url, "DELETE", f"locks/cron%2Fvacuum/{run['token']}?exitCode=0")
+        await ask(url, "PUT", "jobs/cron%2Fvacuum/pause", **{"for": 3600, "reason": "moving"})
         for name, (address, text) in VIEWS.items():
             await page.evaluate(f"location.hash = '{address}'")
             await page.until(text, "#view")
             found += await find_view_violations(page, source, tmp_path, name)
+
+        await page.go("#/lock/cron/vacuum")
+        await page.until("Paused until", "#view")
+        await Person(page).click("Change the pause…")
+        found += await find_view_violations(page, source, tmp_path, "pause")
 
         follower = next(name for name in nodes.names if name != nodes.leader())
         others = [name for name in nodes.names if name != follower]

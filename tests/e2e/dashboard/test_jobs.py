@@ -40,7 +40,7 @@ async def run(url, name, exit_code, days_ago=0, **fields):
         await ask(url, "DELETE", f"{path}/{held['token']}?exitCode={exit_code}")
 
 
-async def test_jobs_view_summarizes_lists_searches_and_retires_jobs(tmp_path):
+async def test_jobs_view_summarizes_lists_searches_pauses_and_retires_jobs(tmp_path):
     schedule, missed = daily(), f"cron/{HOSTILE_NAME}"
     async with running_page(tmp_path, 1) as (nodes, page):
         url, person = nodes.url("n1"), Person(page)
@@ -82,14 +82,37 @@ async def test_jobs_view_summarizes_lists_searches_and_retires_jobs(tmp_path):
         await run(url, name, 0, schedule=expression, timeZone=zone, startedAt=due)
         await page.until("On time", "#view .lead")
 
+        await page.go("#/lock/cron/backup")
+        await page.until("On time, done", "#view .lead")
+        await person.click("Pause…")
+        await person.type("31d")
+        await page.until("Enter a duration of at most 30 days", "#act")
+        await page.evaluate("document.activeElement.select()")
+        await person.type("1d 30m")
+        await person.tab_to("reason")
+        await person.type("<i>moving</i>")
+        await person.tab_to("by")
+        await person.type("anna")
+        await person.press("Enter")
+        await page.until("by anna: “<i>moving</i>”", "#view .lead")
+        job = await ask(url, "GET", "jobs/cron%2Fbackup")
+        left = datetime.fromtimestamp(job["paused"]["untilMs"] / 1000, UTC) - datetime.now(UTC)
+        assert timedelta(days=1) < left <= timedelta(days=1, minutes=31)
+        await page.go("#/jobs?prefix=cron/backup")
+        await page.until("Paused until", "#view td.job")
+        await page.go("#/lock/cron/backup")
+        await page.until("Resume…", "#view")
+        await person.click("Resume…")
+        await person.type("moved")
+        await person.press("Enter")
+        await page.until("On time", "#view .lead")
+
         await page.go("#/lock/cron/load")
         await page.until("The job stays failed until a run succeeds.", "#view")
         await ask(url, "DELETE", "locks/cron%2Fload?reason=hangs")
         await person.tab_to("Retire this job…")
         await person.press("Enter")
         await person.type("moved")
-        await person.tab_to("by")
-        await person.type("anna")
         await person.press("Enter")
         await page.until("Retired cron/load.", "#done")
         assert not (await ask(url, "GET", "jobs?prefix=cron/load"))["jobs"]
@@ -128,6 +151,55 @@ async def test_each_problem_of_a_job_is_counted_and_shown_with_its_remedy(tmp_pa
 
     parsed = run_command.make_context("run", repeat[2:]).params
     assert (parsed["resource"], parsed["command"], parsed["attempts"]) == ("-mail", ("COMMAND",), 1)
+
+
+FAILURE = f"Traceback:\n\tconnect({'x' * 400})\n<b>password</b> authentication failed"
+
+
+async def run_on_machines(jobs, at, name, schedule, *owners, failure=""):
+    jobs.set_time(at.isoformat())
+    for owner in owners:
+        if token := (await jobs.start(name, schedule=schedule, owner=owner)).get("token"):
+            path = f"locks/{name}/{token}?exitCode={int(bool(failure))}"
+            await jobs.send("DELETE", path, Gorilla_Failure=quote(failure))
+
+
+async def test_failed_and_missed_runs_are_folded_and_named_by_due_time_and_machine(tmp_path):
+    last = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=1)
+    hourly = f"{last.minute} * * * *"
+    owners = ("root@web-1:41-9f3a2c1b", "js/web-2:7/0a1b2c3d4e")
+    async with running_api() as api, browser_page() as page:
+        jobs = JobApi(api.node)
+        for hours in range(8, -1, -1):
+            at = last - timedelta(hours=hours)
+            await run_on_machines(jobs, at, "mail", hourly, *owners[: 1 + (hours > 3)])
+            if hours < 3:
+                await run_on_machines(jobs, at, "sync", hourly, *owners, failure=FAILURE)
+            if hours not in {1, 2}:
+                await run_on_machines(jobs, at, "warm", hourly, owners[0])
+        await run_on_machines(jobs, last, "once", hourly, *owners, failure="disk full")
+        jobs.set_time(datetime.now(UTC).isoformat())
+
+        await page.open(f"{api.base_url}/#/past")
+        await page.send("Emulation.setTimezoneOverride", timezoneId="UTC")
+        await page.until("Missed: warm, 2 times since", ".timeline")
+        await page.until("Failed: sync, on web-1 and web-2 (exit code 1), 6 times", ".timeline")
+        await page.until(f"{last:%H:%M}, on web-1 and web-2 (exit code 1).\ndisk full", ".timeline")
+        assert len(await page.texts(".timeline > li")) == 3
+
+        await page.go("#/lock/sync")
+        await page.until("on web-1 and web-2.", "#view .lead")
+        assert await page.texts("#view pre") == [FAILURE]
+        assert (
+            await page.texts("#view .runs .what") == ["Failed (exit code 1) · web-1 and web-2"] * 3
+        )
+        assert await page.text("#views [aria-current]") == "Jobs"
+        await check_layout(page, tmp_path, "page-job-failure")
+
+        await page.go("#/jobs")
+        await page.until("<b>password</b> authentication failed", "table[aria-label=Jobs]")
+        await page.until("usually 2 (web-2 is missing)", "table[aria-label=Jobs]")
+        await page.until("* * * * * gorilla job notify", "#view .note")
 
 
 async def test_summary_says_unknown_when_the_node_reports_no_job_status(tmp_path):

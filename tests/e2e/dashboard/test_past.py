@@ -46,7 +46,7 @@ async def test_force_release_stays_visible_among_many_timed_out_waits(tmp_path, 
         await time_out_waiters(url, "crowd", 3)
         await page.open(f"{url}/#/past")
         await page.until(
-            "and 2 others waited for crowd; the wait timed out, 3 times.", "#view", within_s=30
+            "w-1 and w-2 waited for crowd; the wait timed out, 3 times.", "#view", within_s=30
         )
         await time_out_waiters(url, "crowd", MANY_WAITERS)
         await page.until("the wait timed out, at least 100 times", "#view", within_s=30)

@@ -242,7 +242,7 @@ async def test_lock_view_shows_runs_checkpoint_lock_delay_and_any_lock_waiters(u
         await page.open(f"{url}/")
         await page.until("The last run failed (SIGKILL) · cron-1", "#view .look")
         await page.until("Not done for <b>26</b>", "#view .look")
-        await page.until("Failed: backup for <b>26</b>, run by cron-1 (SIGKILL).", ".timeline")
+        await page.until("Failed: backup for <b>26</b>, on cron-1 (SIGKILL).", ".timeline")
         await page.go("#/lock/backup")
         await page.until("The run for <b>26</b> failed (SIGKILL)", "#view .concern")
         await page.until(f'"<i>": {LARGE_INTEGER}', "#view pre")

@@ -1,0 +1,70 @@
+// @ts-check
+// How all views name a run: its machine, its due time, and why it failed.
+
+// These follow gorilla.domain.holders.machine_of.
+const DEFAULT_OWNER = /^(?:js\/|[^:]*@)?([^:@/]+):\d+(?:[-/][\w.]+)?$/;
+const OWNER_OF_NAMED_CLIENT = /^(.+)\/[0-9a-f]{10,}(?:\.\d+)?$/;
+const SCHEDULED_LABEL = /^(\d{4}-\d\d-\d\dT\d\d:\d\d)(:\d\d)?(Z|[+-]\d{4})? \[.*\]$/;
+
+/** The host in a default owner, or the name of a named client; otherwise the whole owner.
+ * @param {string} owner */
+const machineOf = (owner) => (DEFAULT_OWNER.exec(owner) ?? OWNER_OF_NAMED_CLIENT.exec(owner))?.[1] ?? owner;
+
+/** As "anna@", if a default owner names its user.
+ * @param {string} owner */
+const userOf = (owner) => (DEFAULT_OWNER.test(owner) ? owner.slice(0, owner.lastIndexOf("@") + 1) : "");
+
+/** As "web-1 and web-2".
+ * @param {string[]} names Possibly with repetitions. */
+function nameList(names) {
+  const sorted = [...new Set(names)].sort((one, other) => one.localeCompare(other, "en", { numeric: true }));
+  if (sorted.length <= NAMED_MAX) return listed(sorted.map(named), " and ");
+  return [named(sorted[0]), ` and ${figure(sorted.length - 1)} others`];
+}
+
+/** The machines of some runs. The tooltip has their whole owners.
+ * @param {{owner?: string}[]} runs */
+function machineList(runs) {
+  const owners = runs.flatMap((run) => run.owner ?? []);
+  const title = owners.map(readable).join(", ");
+  return Object.assign(element("span", "", nameList(owners.map(machineOf))), { title });
+}
+
+/** The due time in a label, or else the label. `startedMs` is when its run began, or shortly after.
+ * @type {(label: string, startedMs: number) => Part} */
+function dueTimeOf(label, startedMs) {
+  const [, minute, second = "", zone] = SCHEDULED_LABEL.exec(label) ?? [];
+  const ms = Date.parse(`${minute}${second}${zone?.replace(/\d\d$/, ":$&") ?? "Z"}`);
+  if (Number.isNaN(ms)) return named(label);
+  if (zone) return clock(ms, Boolean(second));
+  // The label has the job's local time. That is in the shown zone if the run began then.
+  const shownMs = ms - offsetMs(startedMs);
+  if (Math.abs(startedMs - shownMs) < 15 * MINUTE_MS) return clock(shownMs, Boolean(second));
+  return [withWholeDates(`${minute.replace("T", " ")}${second}`), " local time"];
+}
+
+/** The last line, which usually has the cause. A long line loses its middle, because the cause is at its end.
+ * @param {string} failure */
+function lastLineOf(failure) {
+  const line = [...(failure.trim().split("\n").at(-1) ?? "").replace(/[ \t]+/g, " ").trim()];
+  return (line.length > 100 ? [...line.slice(0, 25), " … ", ...line.slice(-70)] : line).join("");
+}
+
+/** @param {string} failure */
+const failureLine = (failure) => element("samp", "", named(lastLineOf(failure)));
+
+/** @param {string} failure */
+function failureText(failure) {
+  const pieces = failure.trimEnd().split(/([\n\t]+)/);
+  const text = pieces.map((piece, at) => (at % 2 ? document.createTextNode(piece) : piece));
+  return Object.assign(element("pre", "failure", element("samp", "", text)), { tabIndex: 0, dir: "ltr" });
+}
+
+/** The last line, which opens to the whole text.
+ * @type {(failure?: string, lead?: Part) => Part} */
+function foldedFailure(failure, lead) {
+  if (!failure?.trim()) return null;
+  const line = [lead, failureLine(failure)];
+  if (lastLineOf(failure) === failure.trim()) return element("div", "cause", line);
+  return element("details", "cause", element("summary", "", line), failureText(failure));
+}
