@@ -166,7 +166,7 @@ def _look(cli: CliState, notifier: "Notifier", outages: "OutageReporter") -> int
         # A log has room for every failure, but cron would mail each.
         say = cli.out.say if is_refusal or notifier.every_s else cli.out.say_on_terminal
         say(f"gorilla: {sentence}")
-        outages.report_failure(sentence, is_refusal=is_refusal)
+        outages.report_failure(sentence if is_refusal else str(error), is_refusal=is_refusal)
         return code
     outages.report_success()
     return ExitCode.OK

@@ -155,7 +155,7 @@ def _describe_change(change: JobChangeBody, page_url: str) -> Change:
         why += f"; last started by {_name_machine(schedule.started_by)}" if schedule else ""
     elif run and change.kind in {"failed", "repaired"}:
         why = f"the run {format_outcome(run)}"
-        why += "; it or its machine died, or lost the cluster" if run.outcome == "lost" else ""
+        why += ", as after a crash or a network outage" if run.outcome == "lost" else ""
     elif run and run.duration and change.kind == "overrun":
         verb = "has been going for" if run.outcome == "running" else "took"
         why = f"the run {verb} {format_duration(run.duration)}, past the next due time"
@@ -217,10 +217,11 @@ def _render(
     def detail(change: Change) -> list[str]:
         output = clean(*(change.failure or "").splitlines())[-_OUTPUT_LINES_MAX:]
         success = change.last_success_at
+        due = None if change.kind in {"recovered", "lostStandby"} else change.due_at
         return [
             *(["", *summarize(change)] if total > 1 else []),
             *clean(
-                f"Due: {_format_time(change.due_at)}" if change.due_at else None,
+                f"Due: {_format_time(due)}" if due else None,
                 change.machine and f"Machine: {change.machine}",
                 change.why and f"Why: {change.why}",
             ),
