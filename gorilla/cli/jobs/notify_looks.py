@@ -22,6 +22,9 @@ HOLD_S_MAX: Final = 180.0
 SAVE_INTERVAL_S: Final = 600
 """How often the checkpoint shows the cluster that somebody looks, even if nothing changes."""
 
+_SCAN_S_MAX: Final = 45.0
+"""Added to the timeouts, because a busy node needs seconds for thousands of changes."""
+
 _CRON_INTERVAL_S: Final = 60
 _CLOCK_SKEW_MS_MAX: Final = 2_000
 _DIGEST_ROUNDS: Final = 20_000
@@ -104,7 +107,7 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
 
     def _fetch_changes(self, since_ms: int | None) -> JobChangesBody:
         query = {"since": since_ms, "prefix": self.prefix or None, "limit": CHANGES_MAX}
-        call = build_read_call("/api/v1/job-changes", JobChangesBody, query)
+        call = build_read_call("/api/v1/job-changes", JobChangesBody, query, wait_s=_SCAN_S_MAX)
         return self.client.jobs._send_call(mark_required_feature("the changes of jobs", call))  # noqa: SLF001  not for programs
 
     def _plan(self, saved: object) -> tuple[Sequence[Message], _Progress | None]:
