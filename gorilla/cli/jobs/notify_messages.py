@@ -159,6 +159,9 @@ def _describe_change(change: JobChangeBody, page_url: str) -> Change:
     elif run and run.duration and change.kind == "overrun":
         verb = "has been going for" if run.outcome == "running" else "took"
         why = f"the run {verb} {format_duration(run.duration)}, past the next due time"
+    elif change.kind in {"recovered", "lostStandby"}:
+        # The job's body can be newer than the change; a new problem gets its own message.
+        why = job.lost_standby or ""
     else:
         why = "; ".join(filter(None, [describe_job_problem(job), job.lost_standby or ""]))
 

@@ -46,8 +46,8 @@ class Site:
         """Give each machine its jobs, by name and command, well before the next minute."""
         until(lambda: 15 < time.time() % 60 < 45, "the middle of a minute", 70)
         for machine, jobs in zip(self.machines, crontabs, strict=True):
-            # The machine with the single typo must come first, or the typo has no effect.
-            delays = {"typo": "sleep 10; "} if machine is self.machines[1] else {}
+            # The machine with the single typo comes first, and both come between two looks.
+            delays = {"typo": "sleep 15; " if machine is self.machines[0] else "sleep 25; "}
             commands = [
                 f"{delays.get(name, '')}gorilla cron db/{name} {JOB_OPTIONS} -c '{line}' {DISCARD}"
                 for name, line in jobs.items()
@@ -122,10 +122,9 @@ def test_each_broken_job_is_reported_once_and_recovers_once(site):
     assert first["db/fails"]["failure"] == "password authentication failed"
     assert "wrok: not found" in first["db/typos"]["failure"]
     assert site.kinds("healthy") == []
-    # The standby repairs these two; a look may fall between the failure and the repair.
-    for name in ("dies", "typo"):
-        assert site.kinds(name) in (["repaired"], ["failed", "recovered"])
-    assert first["db/typo"]["machine"] == "web-1"
+    # The standby repairs these two; a look may fall between the lease's end and the repair.
+    assert site.kinds("dies") in (["repaired"], ["failed", "recovered"])
+    assert (site.kinds("typo"), first["db/typo"]["machine"]) == (["repaired"], "web-1")
 
 
 def test_a_dead_cron_is_reported_once_and_recovers_once(site):
