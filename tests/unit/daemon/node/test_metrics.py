@@ -203,6 +203,7 @@ async def test_each_problem_of_a_job_has_a_count_and_a_series_that_a_new_run_doe
                 ("failed", "stopped"),
                 ("failed", "failing"),
                 ("off_schedule", "early"),
+                ("missed", "future"),  # its first start is dated in the future too
                 ("future_run", "future"),
             }
             counts = [node.metric(f"jobs_{x}") for x in ("failed", "off_schedule", "future_run")]
