@@ -414,8 +414,9 @@ def _attempts_exhausted_problem(outcome: AttemptsExhausted) -> ProblemError:
         used = format_count(outcome.attempts, "attempt")
         cause = f"has used its {used}; the last one {_describe_attempt(outcome.last)}"
     # Forgetting a label does not bring back the runs that were dropped.
-    is_raised = outcome.last is None and allowed <= ATTEMPTS_MAX
-    remedy = f"with --attempts {allowed}" if is_raised else f"after `{forget}`"
+    remedy = f"after you run `{forget}` as an operator"
+    if allowed <= ATTEMPTS_MAX:
+        remedy = f"with --attempts {allowed}" + (f", or {remedy}" if outcome.last else "")
     detail = f"The run of {lock!r} for {label!r} {cause}. To run it once more, start it {remedy}."
     return ProblemError(ProblemCode.ATTEMPTS_EXHAUSTED, detail, extra={"resource": lock})
 

@@ -29,6 +29,7 @@ def main() -> "NoReturn":
     try:
         gc.set_threshold(GC_THRESHOLD_OBJECTS)
         put_own_modules_first()
+        _undo_locale_coercion()
         _run_app()
     except (SystemExit, KeyboardInterrupt):
         raise
@@ -39,6 +40,19 @@ def main() -> "NoReturn":
             os.write(2, b"gorilla: Internal error.\n")
         finally:
             os._exit(INTERNAL_ERROR_EXIT_CODE)  # even if nobody reads stderr, or no memory is left
+
+
+def _undo_locale_coercion() -> None:
+    """Restore ``LC_CTYPE``, which Python sets in the C locale, for the commands that we start."""
+    if os.environ.get("LC_CTYPE") not in {"C.UTF-8", "C.utf8", "UTF-8"}:
+        return
+    try:
+        with open("/proc/self/environ", "rb") as file:  # noqa: PTH123 - pathlib is slow to import
+            entries = [entry.partition(b"=") for entry in file.read().split(b"\0")]
+    except OSError:
+        return  # the original value is unknown
+    del os.environ["LC_CTYPE"]
+    os.environb.update({name: value for name, _, value in entries if name == b"LC_CTYPE"})
 
 
 def _run_app() -> "NoReturn":

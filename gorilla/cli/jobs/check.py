@@ -12,7 +12,7 @@ import msgspec
 
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import CliState
-from gorilla.cli.jobs.convert import MALFORMED_REASON, is_marked_local
+from gorilla.cli.jobs.convert import MALFORMED_REASON, PYTHON_REMEDY, is_marked_local
 from gorilla.cli.jobs.cron import cron as cron_command
 from gorilla.cli.jobs.crontab_lines import (
     COMMAND_BYTES_MAX,
@@ -24,8 +24,9 @@ from gorilla.cli.jobs.crontab_lines import (
 )
 from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, Daemon, find_zone, name_zone
 from gorilla.cli.jobs.invocations import Invocation, find_invocations, may_use_gorilla
+from gorilla.cli.jobs.own_line import find_own_line, list_variables
 from gorilla.cli.jobs.programs import SETUP_PROGRAMS, ProgramSearch, unwrap_programs
-from gorilla.cli.jobs.shell_words import ShellSyntaxError, parse_shell_line
+from gorilla.cli.jobs.shell_words import ShellSyntaxError, has_substitution, parse_shell_line
 from gorilla.cli.jobs.time_fields import are_equal_schedules, validate_schedule
 from gorilla.cli.run.commands import parse_run_options, run as run_command
 from gorilla.cli.run.lock import JobOptions
@@ -99,7 +100,8 @@ class CrontabCheck:
 
     """
 
-    def __init__(self, crontab: Crontab, daemon: Daemon) -> None:
+    def __init__(self, crontab: Crontab, daemon: Daemon, *, is_installed: bool) -> None:
+        self._is_installed = is_installed
         self._crontab = crontab
         self._daemon = daemon
         self._cron = daemon.cron or Cron.DEBIAN
@@ -130,7 +132,7 @@ class CrontabCheck:
         invocations = find_invocations(line, self._cron, start.environment)
         for invocation in invocations:
             self.names.update([invocation.name.text] if invocation.name else [])
-            yield from _check_operators(invocation)
+            yield from _check_operators(invocation, line.shell_text(self._cron))
             if line.user and start.user is None:
                 yield "problem", f"this machine has no user {line.user}"
             elif start.user and os.geteuid() not in {0, start.user.pw_uid}:
@@ -177,6 +179,10 @@ class CrontabCheck:
             except ShellSyntaxError as error:
                 search.missing.append(f"the line after -c has {error}")
         yield from (("problem", text) for text in search.missing if not invocation.is_nested)
+        if self._is_set_by_crontab("PYTHONHOME", surroundings):
+            yield "problem", f"PYTHONHOME can keep gorilla from starting; {PYTHON_REMEDY}"
+        if self._is_set_by_crontab("PYTHONPATH", surroundings):
+            yield "note", f"PYTHONPATH also applies to gorilla; {PYTHON_REMEDY}"
         if obstacle:
             yield "unchecked", f"{obstacle} is only known when the line runs"
             return
@@ -190,8 +196,28 @@ class CrontabCheck:
                 error.format_message() if isinstance(error, click.ClickException) else str(error),
             )
             return
-        yield from (("problem", text) for text in self._find_clashes(job))
+        problems = [*self._find_clashes(job)] or self._search_for_line(job)
+        yield from (("problem", text) for text in problems)
         self.jobs.append(job)
+
+    def _is_set_by_crontab(self, name: str, surroundings: Surroundings) -> bool:
+        inherited = os.environ.get(name) if self._cron is Cron.SUPERCRONIC else None
+        return surroundings.environment.get(name) not in {None, "", inherited}
+
+    def _search_for_line(self, job: Job) -> Iterator[str]:
+        """Search as ``gorilla cron`` will, if the line must be in its place already."""
+        if job.invocation.subcommand != "cron" or "--schedule" in job.invocation.options:
+            return
+        if not (self._is_installed or self._is_set_by_crontab(CRONTAB_VARIABLE, job.surroundings)):
+            return
+        try:
+            with job.surroundings.entered():
+                own = find_own_line(job.options.resource, job.invocation.work, self._daemon.cron)
+        except CommandError as error:
+            yield f"gorilla cron would run nothing: {error}"
+            return
+        if not are_equal_schedules(own.line.schedule, job.line.schedule):
+            yield f"gorilla cron would take its schedule from {own.place}, which differs"
 
     def _parse_job(self, line: CronLine, invocation: Invocation, surroundings: Surroundings) -> Job:
         """Parse the invocation as ``gorilla`` would."""
@@ -257,15 +283,24 @@ class CrontabCheck:
             ):
                 continue
             is_same_time = are_equal_schedules(job.schedule["schedule"], other.schedule["schedule"])
-            is_same_work = _list_work(job) == _list_work(other)
+            is_same_work = job.invocation.work == other.invocation.work
+            own, others = (
+                (one.line.user, list_variables(one.line, one.invocation)) for one in (job, other)
+            )
+            is_same_job = is_same_work and own == others
             is_searched = all("--schedule" not in one.invocation.options for one in (job, other))
-            if (is_same_time and not is_same_work) or (is_searched and is_same_work > is_same_time):
+            if (is_same_time and not is_same_job) or (is_searched and is_same_work > is_same_time):
                 same = "schedule" if is_same_time else "command"
                 yield f"line {other.line.number} has the same name and {same}; rename one of them"
                 return
 
 
-def _check_operators(invocation: Invocation) -> Iterator[tuple[Grade, str]]:
+def _check_operators(invocation: Invocation, shell_text: str) -> Iterator[tuple[Grade, str]]:
+    work = [invocation.line] if invocation.line else invocation.command
+    written = () if invocation.is_nested else (shell_text[word.start : word.end] for word in work)
+    if any(map(has_substitution, written)):
+        text = "a command substitution outside single quotes runs on every machine"
+        yield "note", f"{text}, without the lock; write -c 'LINE'"
     if invocation.outside:
         remedy = f"Write: {invocation.corrected}" if invocation.corrected else "Move it into -c."
         text = f"`{invocation.outside}` is outside the quotes, so it acts without the lock"
@@ -288,11 +323,6 @@ def _find_unknown_part(invocation: Invocation) -> str:
     return next(
         (word.text for word in (invocation.name, *values) if word and not word.is_known), ""
     )
-
-
-def _list_work(job: Job) -> list[str]:
-    line = job.invocation.line
-    return [word.text for word in ([line] if line else job.invocation.command)]
 
 
 def _sample_offsets(zone: str) -> list[timedelta | None]:

@@ -26,6 +26,7 @@ from gorilla.cli.jobs.time_fields import expand_schedule
 
 LOCAL_MARK: Final = "# gorilla: local"
 MALFORMED_REASON: Final = "it is neither a job, a variable nor a comment"
+PYTHON_REMEDY: Final = "set it at the beginning of the job's own command instead"
 
 _MARK_PATTERN: Final = r"(?i)#\s*gorilla:\s*local\b"
 _SHELL_PATTERN: Final = r"(?:.*/)?(?:a|ba|da|k|mk|z)?sh"
@@ -135,6 +136,9 @@ def _split_job(line: CronLine, crons: Collection[Cron]) -> tuple[str, str]:
             line.command.endswith("\\")
         ),
         f"SHELL={shell} may have other rules for quotes": not re.fullmatch(_SHELL_PATTERN, shell),
+        f"PYTHONHOME can keep gorilla from starting; {PYTHON_REMEDY}": (
+            line.variables.get("PYTHONHOME")
+        ),
     }
     if reason := next((reason for reason, applies in reasons.items() if applies), None):
         raise _UnconvertibleError(reason)
@@ -235,5 +239,16 @@ def _point_out(line: CronLine, rest: str, commands: Sequence[SimpleCommand]) -> 
         yield "it leaves work in the background (&), whose failure Gorilla can't see"
     elif _runs_in_background(line, commands):
         yield "dash reads &> as &, so a failure may go unnoticed; write > FILE 2>&1"
-    if commands[0].program in {"[", "[[", "test"} and commands[0].operator == "&&":
+    if any(_is_deciding_test(commands[at:]) for at in range(len(commands))):
         yield "when its test is false, the run counts as failed; write if TEST; then COMMAND; fi"
+
+
+def _is_deciding_test(commands: Sequence[SimpleCommand]) -> bool:
+    """Return whether the first command is a test whose failure is the exit code of them all."""
+    test = commands[0]
+    if test.program not in {"[", "[[", "test"} or test.operator != "&&":
+        return False
+    last = max(at for at, command in enumerate(commands) if command.words)
+    return all(
+        one.depth > test.depth or one.operator in {"&&", "|", "(", ")"} for one in commands[:last]
+    )

@@ -12,7 +12,7 @@ from gorilla.cli.failures import CommandError, explain_error
 from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.jobs.crontab_lines import DEFAULT_SHELL, Cron
 from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, Daemon, find_daemon, find_zone, name_zone
-from gorilla.cli.jobs.own_line import OwnLine, find_own_line
+from gorilla.cli.jobs.own_line import OwnLine, find_own_line, find_split_line
 from gorilla.cli.options import TIMEOUT_TYPE, WAIT_TYPE, flag, option
 from gorilla.cli.run.commands import (
     RunCommand,
@@ -85,7 +85,7 @@ def cron(cli: CliState, /, **given: Any) -> int:
     """Run a crontab line once for each due time, on one of the machines that have it.
 
     The schedule is that of the line with this NAME in crontab -l, /etc/crontab or /etc/cron.d, or
-    in the file that GORILLA_CRONTAB names; --schedule overrides the search. One machine runs the
+    in the file that GORILLA_CRONTAB names; with --schedule, none is needed. One machine runs the
     command. The others wait, take over if it fails or dies, and otherwise exit with 0. So put
     pipes, && and redirections inside the quotes of -c: outside, they would act on every machine,
     and the line is refused. While the job is paused, every start exits with 0.
@@ -95,11 +95,13 @@ def cron(cli: CliState, /, **given: Any) -> int:
     """
     daemon, own = find_daemon(), None
     is_by_hand = daemon.is_bypassed
+    command = given["command"] or [given["line"]]
     if given["schedule"] is None:
-        command = given["command"] or [given["line"]]
         own = find_own_line(given["resource"], command, daemon.cron)
         given["schedule"], variables = _read_schedule(own), own.line.variables
+        split = own if own.invocation.outside else None
     else:
+        split = find_split_line(given["resource"], command, given["schedule"], daemon.cron)
         inherited = {"CRON_TZ"} if is_by_hand else {"CRON_TZ", "SHELL"}
         variables = {name: os.environ[name] for name in inherited & os.environ.keys()}
     has_zone = given["time_zone"] is not None or split_zone_prefix(given["schedule"])[0]
@@ -119,11 +121,11 @@ def cron(cli: CliState, /, **given: Any) -> int:
     if is_by_hand:
         start = replace(options.once["schedule"], is_explicit=True)
         options = replace(options, once={"schedule": start})
-    if own and own.invocation.outside:
+    if split:
         # The full message quotes the line, which may contain secrets.
-        cause = f"The job did not run: a part of {own.place} is outside the quotes of -c."
+        cause = f"The job did not run: a part of {split.place} is outside the quotes of -c."
         record_unstarted_run(cli, options, CommandError(cause))
-        raise CommandError(_describe_outside_part(own))
+        raise CommandError(_describe_outside_part(split))
     try:
         return run_job(cli, words, options)
     except RequestRefused as error:

@@ -25,7 +25,7 @@ from gorilla.cli.jobs.crontab_lines import (
     parse_crontab,
 )
 from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, Daemon, find_daemon
-from gorilla.cli.jobs.own_line import read_user_crontab
+from gorilla.cli.jobs.own_line import is_system_crontab, read_user_crontab
 from gorilla.cli.options import SEARCH_PREFIX_TYPE, CommandGroup, flag, option, selector_option
 from gorilla.cli.terminal.output import translate_write_error
 from gorilla.text.quantities import format_count
@@ -51,6 +51,7 @@ _SYSTEM_OPTION: Final = flag(
     default=None,
 )
 _CRON_HELP: Final = f"The daemon that reads the crontab: {', '.join(Cron)}"
+_PREFIX_HELP: Final = f"[{PREFIX_DEFAULT}, or {PREFIX_DEFAULT}FILE/ for a file in cron.d]"
 
 
 @click.group(cls=CommandGroup)
@@ -69,7 +70,7 @@ def crontab() -> None:
     ]
 )
 @_FILE_ARGUMENT
-@option("--prefix TEXT", "The beginning of each job's name.", default=PREFIX_DEFAULT)
+@option("--prefix TEXT", f"The beginning of each job's name. {_PREFIX_HELP}")
 @option(
     "--local TEXT",
     "Mark the lines that contain this text as belonging to each machine; repeat for more.",
@@ -92,7 +93,7 @@ def convert(
     /,
     *,
     file: str | None,
-    prefix: str,
+    prefix: str | None,
     local: tuple[str, ...],
     program: str | None,
     cron: str | None,
@@ -105,6 +106,7 @@ def convert(
     the same names. A line that must run on every machine has "# gorilla: local" above it or at its
     end.
     """
+    prefix = _choose_prefix(prefix, file)
     if not re.fullmatch(_PREFIX_PATTERN, prefix):
         raise CommandError("--prefix: use at most 150 letters, digits and - _ . / : @ +.")
     parsed = _read_crontab(file, system=system)
@@ -148,7 +150,7 @@ def convert(
 )
 @selector_option(
     "--prefix TEXT",
-    f"List the cluster's jobs below this prefix that the crontab lacks. [{PREFIX_DEFAULT}]",
+    f"List the cluster's jobs below this prefix that the crontab lacks. {_PREFIX_HELP}",
     SEARCH_PREFIX_TYPE,
 )
 @option("--cron NAME", f"{_CRON_HELP}. [this machine's]", click.Choice([*map(str, Cron)]))
@@ -178,8 +180,10 @@ def check(
             "The check uses cron's settings, so leave out --endpoint, --context and --token. "
             "Choose the cluster with gorilla context, or in the crontab."
         )
-    lines = CrontabCheck(_read_crontab(file, system=system), _choose_daemon(cron))
-    cluster = ClusterCheck(lines, PREFIX_DEFAULT if prefix is None else prefix, cli.given.deadline)
+    is_installed = file is None or is_system_crontab(os.path.abspath(file))  # noqa: PTH100 - keeps links
+    parsed = _read_crontab(file, system=system)
+    lines = CrontabCheck(parsed, _choose_daemon(cron), is_installed=is_installed)
+    cluster = ClusterCheck(lines, _choose_prefix(prefix, file), cli.given.deadline)
     for job in lines.jobs:
         cluster.check_job(job, registers=register)
     findings = sorted(set(lines.findings))
@@ -208,6 +212,16 @@ def check(
     return ExitCode.OK
 
 
+def _choose_prefix(given: str | None, file: str | None) -> str:
+    """Keep the files of cron.d apart: with other variables, the same command is another job."""
+    if given is not None:
+        return given
+    path = Path(file or "-").absolute()
+    if path.name == "-" or path.parent.name != "cron.d":
+        return PREFIX_DEFAULT
+    return PREFIX_DEFAULT + re.sub(r"[^\w-]", "-", path.name, flags=re.ASCII)[:100] + "/"
+
+
 def _choose_daemon(name: str | None) -> Daemon:
     found = find_daemon()
     return found if name in {None, found.cron} else Daemon(Cron(str(name)))
@@ -228,7 +242,7 @@ def _read_crontab(file: str | None, *, system: bool | None) -> Crontab:
             content = read_user_crontab() if file is None else read_small_file(file)
         parsed = parse_crontab(content, has_user_column=is_system if system is None else system)
     except FileError as error:
-        raise CommandError(f"{error}.", ExitCode.IO) from error
+        raise CommandError(f"{error}.".replace("?.", "?"), ExitCode.IO) from error
     except ValueError as error:
         raise CommandError(f"The crontab {error}.") from error
     if system is None and file and not is_system:

@@ -16,7 +16,7 @@ from gorilla.cli.jobs.shell_words import (
 )
 
 FLAG_PATTERN: Final = (
-    r"-[qh]|--(?:no-.*|help|quiet|shared|session|pass-token|wait-all|skip-overdue)"
+    r"-[qh]|--(?:no-.*|help|quiet|shared|session|pass-token|wait-all|skip-overdue|failure-text)"
 )
 """Matches the options of ``gorilla cron`` and ``gorilla run`` that take no value."""
 
@@ -63,6 +63,11 @@ class Invocation(NamedTuple):
     def line(self) -> Word | None:
         """The value of ``-c``."""
         return next((self.options[name] for name in _LINE_OPTIONS if name in self.options), None)
+
+    @property
+    def work(self) -> list[str]:
+        """The value of ``-c``, or the words of the wrapped command."""
+        return [word.text for word in ([self.line] if self.line else self.command)]
 
 
 def find_invocations(

@@ -412,7 +412,10 @@ def _suggest_reruns(body: JobBody, live: Sequence[ScheduleBody]) -> Iterator[str
     for schedule in (one for one in behind if one.attempts and one.state == "failed"):
         for run in islice((one for one in failures if one.schedule == schedule.schedule), 1):
             forget = format_command("gorilla label forget", [body.resource, run.label])
-            yield f"If the attempts for this due time are used up, first allow new ones: {forget}"
+            yield (
+                "If the attempts for this due time are used up, give a higher --attempts, or first "
+                f"allow new ones as an operator: {forget}"
+            )
     if repeats:
         yield (
             "To make up for the run, add these options to the job's own line. The cluster knows "

@@ -51,18 +51,27 @@ def find_own_line(name: str, command: Sequence[str], cron: Cron | None) -> OwnLi
 
     """
     found: list[OwnLine] = []
+    foreign: list[OwnLine] = []
     notes: list[str] = []
     for source, read in _list_crontabs():
         try:
             named = list(_find_named_lines(source, read(), name, cron))
         except ValueError as error:
-            notes.append(f"{error}." if isinstance(error, FileError) else f"{source} {error}.")
+            note = str(error) if isinstance(error, FileError) else f"{source} {error}"
+            notes.append(note if note.endswith("?") else f"{note}.")
             continue
         for one in named:
-            if reason := _explain_exclusion(source, one, cron):
-                notes.append(f"The one in {one.place} doesn't count: {reason}.")
+            if _is_ignored(source, cron):
+                reason = "cron ignores a file with such a name"
+            elif "--schedule" in one.invocation.options:
+                reason = "it has --schedule"
+            elif _is_foreign(one.line):
+                reason = f"it runs as {one.line.user}"
+                foreign.append(one)
             else:
                 found.append(one)
+                continue
+            notes.append(f"The one in {one.place} doesn't count: {reason}.")
     if not found:
         where = (
             f"{path} ({CRONTAB_VARIABLE})"
@@ -73,37 +82,65 @@ def find_own_line(name: str, command: Sequence[str], cron: Cron | None) -> OwnLi
         raise CommandError(
             " ".join([f"No line with `gorilla cron {name}` was found in {where}.", *notes, remedy])
         )
-    return _choose_line(found, list(command)) if found[1:] else found[0]
+    return _choose_line(found, foreign, list(command)) if found[1:] or foreign else found[0]
 
 
-def _choose_line(found: Sequence[OwnLine], command: list[str]) -> OwnLine:
-    """Return the one of several lines that has this command."""
+def find_split_line(
+    name: str, command: Sequence[str], schedule: str, cron: Cron | None
+) -> OwnLine | None:
+    """Return a line with this ``--schedule`` and command that has a part outside the quotes."""
+    for source, read in _list_crontabs():
+        with suppress(ValueError):  # the job needs no crontab
+            for one in _find_named_lines(source, read(), name, cron):
+                stated = one.invocation.options.get("--schedule")
+                is_own = stated and stated.text == schedule and one.invocation.work == list(command)
+                is_started = not (_is_ignored(source, cron) or _is_foreign(one.line))
+                if is_own and is_started and one.invocation.outside:
+                    return one
+    return None
+
+
+def is_system_crontab(path: str) -> bool:
+    """Return whether the absolute path is in a place where cron looks for system crontabs."""
+    return path == _SYSTEM_CRONTAB or path.rpartition("/")[0] == _SYSTEM_DIRECTORY
+
+
+def list_variables(line: CronLine, invocation: Invocation) -> dict[str, str]:
+    """Return the variables that the crontab and the line itself set for an invocation."""
+    assigned = (word.text.partition("=") for word in invocation.own.assignments)
+    return {**line.variables, **{name: value for name, _, value in assigned}}
+
+
+def _choose_line(
+    found: Sequence[OwnLine], foreign: Sequence[OwnLine], command: list[str]
+) -> OwnLine:
+    """Return the one of several lines that has this command; ``foreign`` are other users'."""
     from gorilla.cli.jobs.time_fields import are_equal_schedules  # noqa: PLC0415 - rarely needed
 
-    matching = [one for one in found if _list_command(one.invocation) == command]
+    matching = [one for one in found if one.invocation.work == command or not found[1:]]
     simultaneous = [
         one
         for own in matching[:1]
-        for one in found
+        for one in (*found, *foreign)
         if are_equal_schedules(one.line.schedule, own.line.schedule)
     ]
     zones = {one.line.variables.get("CRON_TZ") for one in matching}
+    variables = [list_variables(one.line, one.invocation) for one in matching]
     if not matching:
         cause = "none has exactly this command, so its schedule is unknown"
     elif len(zones) > 1 or any(one not in simultaneous for one in matching):
         cause = "the same command, so it is unknown which schedule has started it"
     elif simultaneous != matching:
         cause = "the same schedule, so only one of their commands would run"
+    elif any(one != variables[0] for one in variables):
+        cause = "the same schedule but different variables, so only one of them would run"
     else:
         return max(matching, key=lambda one: one.invocation.outside)
+    places = [one.place for one in (*found, *foreign) if one in found or one in simultaneous]
     raise CommandError(
-        f"{' and '.join(one.place for one in found)} have the same job name, and {cause}. Give "
-        "each line a name of its own; to keep them from overlapping, add the same --and LOCK."
+        f"{' and '.join(places)} have the same job name, and {cause}. Give each line a name of "
+        "its own; to keep them from overlapping, add the same --and LOCK."
     )
-
-
-def _list_command(invocation: Invocation) -> list[str]:
-    return [word.text for word in ([invocation.line] if invocation.line else invocation.command)]
 
 
 def _list_crontabs() -> Iterator[tuple[str, Callable[[], bytes]]]:
@@ -124,8 +161,7 @@ def _list_crontabs() -> Iterator[tuple[str, Callable[[], bytes]]]:
 def _find_named_lines(
     source: str, content: bytes, name: str, cron: Cron | None
 ) -> Iterator[OwnLine]:
-    is_system = source == _SYSTEM_CRONTAB or source.startswith(f"{_SYSTEM_DIRECTORY}/")
-    jobs = parse_crontab(content, has_user_column=is_system).jobs
+    jobs = parse_crontab(content, has_user_column=is_system_crontab(source)).jobs
     if cron is Cron.SUPERCRONIC:
         # Supercronic gives every job the values that the variables have at the end of the file.
         last = parse_crontab(content + b"\n@daily true\n").jobs[-1]
@@ -141,25 +177,22 @@ def _find_named_lines(
                 yield OwnLine(f"line {job.number} of {source}", job, one)
 
 
-def _explain_exclusion(source: str, found: OwnLine, cron: Cron | None) -> str:
-    """Return why a line with the right name can't have started this process, or ""."""
+def _is_ignored(source: str, cron: Cron | None) -> bool:
     folder, _, file = source.rpartition("/")
     ignored = _DEBIAN_IGNORED_PATTERN if cron is Cron.DEBIAN else _CRONIE_IGNORED_PATTERN
-    if folder == _SYSTEM_DIRECTORY and re.search(ignored, file):
-        return "cron ignores a file with such a name"
-    if "--schedule" in found.invocation.options:
-        return "it has --schedule"
+    return folder == _SYSTEM_DIRECTORY and re.search(ignored, file) is not None
+
+
+def _is_foreign(line: CronLine) -> bool:
+    """Return whether the line starts gorilla as another user."""
     # sudo, runuser and su name the user that they change to.
-    before = found.line.command.partition("gorilla")[0] if found.line.user else ""
-    users = [found.line.user, *before.split()] if found.line.user else []
-    if users and _read_user_name() not in users:
-        return f"it runs as {found.line.user}"
-    return ""
+    users = [line.user, *line.command.partition("gorilla")[0].split()]
+    return bool(line.user) and _read_user_name() not in users
 
 
 def _read_user_name() -> str:
     try:
-        return pwd.getpwuid(os.getuid()).pw_name
+        return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:
         return ""
 
@@ -174,6 +207,8 @@ def read_user_crontab() -> bytes:
     program = find_program("crontab")
     if program is None:
         raise FileError(_LISTING, "can't be run: there is no such program")
+    # The program goes by the real user, but `crontab check` takes only the effective one.
+    words = ["crontab", *(["-u", _read_user_name()] if os.getuid() != os.geteuid() else []), "-l"]
     # Not subprocess: importing it would slow down every start. Our stdin belongs to the job.
     (out, out_end), (err, err_end) = os.pipe(), os.pipe()
     actions = [
@@ -183,7 +218,7 @@ def read_user_crontab() -> bytes:
     ]
     try:
         try:
-            pid = os.posix_spawn(program, ["crontab", "-l"], os.environ, file_actions=actions)
+            pid = os.posix_spawn(program, words, os.environ, file_actions=actions)
         finally:
             os.close(out_end)
             os.close(err_end)

@@ -111,6 +111,12 @@ def parse_shell_line(text: str, variables: Mapping[str, str]) -> ShellLine:
     return ShellLine((*commands, SimpleCommand(tuple(words), tuple(redirections), "", depth)), end)
 
 
+def has_substitution(word: str) -> bool:
+    """Return whether the shell runs a command to expand this word, as it is written."""
+    parts = (found[2] or found[4] or "" for found in re.finditer(_QUOTING_PATTERN, word))
+    return any(re.search(r"\$\((?!\()|`", re.sub(r"\\.", "_", part)) for part in parts)
+
+
 def quote_line(text: str) -> str:
     """Put ``text`` between single quotes.
 

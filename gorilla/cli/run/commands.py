@@ -271,6 +271,7 @@ def parse_run_options(
     once = pop_run_once_options(given, is_exclusive=is_exclusive, is_any=is_any)
     if given["failure_text"] and not once:
         raise CommandError("--failure-text goes with --schedule or --once-for or --once-per.")
+    given["is_line"] = line is not None
     given["outlives_outages"] = bool(once) if given["wait"] is None else given["wait"] > 0
     return words, _build_job_options(
         cli, others=others, is_any=is_any, once=once, mode=mode, limit=limit, **given

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import re
 import signal
 from typing import TYPE_CHECKING, Final, Self
 
@@ -55,6 +56,13 @@ if TYPE_CHECKING:
 ABORT_TIMEOUT_S: Final = 3.0
 """Timeout in seconds for releasing a lock that may have been granted to an abandoned wait."""
 
+_QUOTED_PATTERN: Final = r"""'[^'\n]*'|"[^"$`\\\n]*\""""
+_SIMPLE_COMMAND_PATTERN: Final = (
+    rf"[ \t]*(?:[A-Za-z_]\w*=(?:[\w@%+=:,./-]|{_QUOTED_PATTERN})*[ \t]+)*([\w@+,./-]+)"
+    rf"(?:[ \t](?:>&|[\w@%+=:,./<> \t-]|{_QUOTED_PATTERN})*)?"
+)
+"""Assignments, a program, arguments and redirections, without any operator or expansion."""
+
 _EXIT_CODES_BY_REASON: Final[dict[TerminationReason | None, ExitCode]] = {
     TerminationReason.DEADLINE: ExitCode.LOST,
     TerminationReason.LOST: ExitCode.LOST,
@@ -96,7 +104,9 @@ class LockedJob:
             compute_timing(options.timeout, options.kill_after)
         except ValueError as error:
             raise CommandError(f"--timeout: {error}.") from error
-        _require_executable_command(words)
+        _require_executable_command(words[0])
+        if options.is_line and (program := _find_sole_program(words[0], words[-1])):
+            _require_executable_command(program)
         # Mute the client's log: our own messages report what happened, even while the clients are
         # closed after the job.
         log.mute()
@@ -321,9 +331,17 @@ def _wrapper_exit_code(exit_report: Ended | NotStarted) -> int:
     )
 
 
-def _require_executable_command(words: tuple[str, ...]) -> None:
+def _find_sole_program(shell: str, line: str) -> str | None:
+    """Return the path of the program if the shell would certainly start nothing else."""
+    # Other shells have another syntax, or first read a file that may change the directory.
+    if not re.fullmatch(r"(?:.*/)?(?:a|ba|da|k)?sh", shell) or "BASH_ENV" in os.environ:
+        return None
+    found = re.fullmatch(_SIMPLE_COMMAND_PATTERN, line)
+    return found[1] if found and os.sep in found[1] else None
+
+
+def _require_executable_command(program: str) -> None:
     """Fail before waiting for the lock if the command is missing or not executable."""
-    program = words[0]
     if find_executable(program) is not None:
         return
     if os.sep in program and os.path.exists(program):  # noqa: PTH110 - a name as it was typed

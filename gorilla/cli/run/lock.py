@@ -98,6 +98,8 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Whether to keep retrying until the wait times out if the cluster is unavailable at the
     start."""
     is_election: bool = False
+    is_line: bool = False
+    """Whether the command is a shell with the line of ``-c``."""
     kill_after: float | None = None
     max_runtime: float | None = None
     wait_all: bool = False

@@ -139,6 +139,40 @@ def test_a_pipe_outside_the_quotes_fails_the_job_and_the_printed_line_mends_it(m
     assert (machine.home / "out").read_text() == "DUMP\n"
 
 
+def test_a_pipe_outside_the_quotes_is_also_refused_with_a_given_schedule(machine):
+    command = "gorilla cron stated --schedule '* * * * *' -c 'echo dump' | cat"
+    machine.schedule(command)
+
+    _, out, err = machine.run()
+
+    assert out == ""
+    assert "`|` is outside the quotes" in err
+
+
+@pytest.mark.parametrize("given", [{}, {"LC_CTYPE": "C"}, {"LC_CTYPE": "C.UTF-8"}], ids=str)
+def test_the_command_gets_the_locale_that_gorilla_was_started_with(given, machine):
+    if not Path("/proc/self/environ").exists():
+        pytest.skip("this machine has no /proc")
+    value = given.get("LC_CTYPE", "unset")
+    machine.schedule(f"gorilla cron locale-{value} -c 'echo ${{LC_CTYPE-unset}}'")
+
+    assert machine.run(**given) == (0, f"{value}\n", "")
+
+
+def test_a_line_uses_no_attempt_only_if_it_can_have_started_nothing(machine):
+    machine.schedule("gorilla cron once --attempts 1 -c true")
+    lines = [
+        'A="b c" ./nosuch --all "a;b" >> log 2>&1',
+        "./table",
+        "/bin/echo sent && ./no",
+        "true",
+    ]
+
+    results = [machine.run(f"gorilla cron once --attempts 1 -c '{line}'")[:2] for line in lines]
+
+    assert results == [(127, ""), (126, ""), (127, "sent\n"), (ExitCode.REFUSED, "")]
+
+
 @pytest.mark.parametrize(
     ("line", "cause"),
     [

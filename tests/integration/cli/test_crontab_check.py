@@ -8,6 +8,7 @@ import pwd
 import pytest
 
 from gorilla.cli.failures import ExitCode
+from gorilla.cli.jobs import own_line
 from gorilla.domain.access import Right
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.served import served_api
@@ -55,10 +56,11 @@ def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
         "0 4 * * * gorilla cron cron/a -c 'export PATH=/bin:$PATH; [ -x /no ] && /no; sh'\n"
         "0 0 * * 7 cd ~/bin && gorilla run cron/b --schedule @weekly -- ./job\n"
         "@reboot gorilla run cron/c --once-for $(job) job\n"
+        "@daily gorilla cron cron/d -c 'job $(job)'\" \\$(job)\"\n"
         "@daily job # gorilla: local"
     )
 
-    assert (ran.code, ran.out, ran.sentence) == (0, "", "Found no problem in 4 jobs.")
+    assert (ran.code, ran.out, ran.sentence) == (0, "", "Found no problem in 5 jobs.")
     assert shell.json("job", "list") == []
 
 
@@ -84,6 +86,9 @@ def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
         ("@daily gorilla --context b cron a -c job", "no context b"),
         ("@daily gorilla cron a -c job\n0 0 * * * gorilla cron a -c 'job 2'", "name and schedule"),
         ("@daily gorilla cron a -c job\n@hourly gorilla cron a -c job", "name and command"),
+        ("@daily gorilla cron a -c job\nB=1\n@daily gorilla cron a -c job", "name and schedule"),
+        ("GORILLA_CRONTAB=/nonexistent\n@daily gorilla cron a -c true", "/nonexistent can't be"),
+        ("PYTHONHOME=/srv/py27\n@daily gorilla cron a -c true", "PYTHONHOME"),
         (f"@daily gorilla cron a -c 'job {'x' * 990}'", "cron accepts 998"),
         ("0 3 * * gorilla", "neither a job"),
     ],
@@ -99,6 +104,22 @@ def test_a_problem_is_reported_with_its_line_and_its_job_is_not_registered(
     assert (found["line"], found["grade"]) == (2 + lines.count("\n"), "problem")
     assert problem in found["text"]
     assert len(shell.json("job", "list")) == lines.count("gorilla cron a -c job\n")
+
+
+def test_an_installed_line_must_be_found_as_gorilla_cron_searches_for_it(machine, monkeypatch):
+    folder, user = machine.home / "cron.d", pwd.getpwuid(os.geteuid()).pw_name
+    folder.mkdir()
+    monkeypatch.setattr(own_line, "_SYSTEM_DIRECTORY", str(folder))
+
+    def install_and_check(name, schedule):
+        variables = f"HOME={machine.home}\nPATH={machine.home}/bin"
+        (folder / name).write_text(f"{variables}\n{schedule} {user} gorilla cron a -c job\n")
+        return gorilla("crontab", "check", str(folder / name), "--cron", "debian")
+
+    assert "cron ignores a file with such a name" in install_and_check("a.cron", "@daily").out
+    assert install_and_check("a", "@daily").code == ExitCode.OK
+    assert f"schedule from line 3 of {folder}/a," in install_and_check("a.cron", "@hourly").out
+    assert "have the same job name" in install_and_check("b", "@hourly").out
 
 
 def test_a_file_that_cron_would_misread_is_a_problem(machine):
@@ -117,6 +138,9 @@ def test_a_file_that_cron_would_misread_is_a_problem(machine):
         ("job -lc 'gorilla cron a -c other'", ExitCode.UNKNOWN, "unchecked: the environment"),
         ("$(job gorilla) cron a -c job", ExitCode.UNKNOWN, "unchecked: it seems"),
         ("gorilla cron a -c '$(job) x'", ExitCode.OK, "note: the command $(job) was not looked up"),
+        ("gorilla cron a -c \"job '$(job)'\"", ExitCode.OK, "note: a command substitution"),
+        ("gorilla run a -- job `job`", ExitCode.OK, "note: a command substitution"),
+        ("PYTHONPATH=/srv gorilla cron a -c job", ExitCode.OK, "note: PYTHONPATH"),
         ("job", ExitCode.NOT_FOUND, "note: it runs on every machine"),
     ],
 )

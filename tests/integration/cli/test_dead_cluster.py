@@ -23,8 +23,8 @@ CONCURRENCY = 6
 SAMPLING_STRIDE = sized(3, 1)
 """Each kind of server is tried with every n-th command, starting at a different offset."""
 
-LOCAL_COMMANDS = {"completion", "context"}
-"""Command groups that send no requests."""
+LOCAL_COMMANDS = ("gorilla completion", "gorilla context", "gorilla crontab convert")
+"""Commands and groups that send no requests."""
 
 GORILLAD_COMMANDS = {
     "gorilla snapshot verify",
@@ -40,6 +40,13 @@ NETWORK_COMMANDS = [one for one in VERBS if one.id not in GORILLAD_COMMANDS | RE
 
 REPORTING_COMMANDS = {"doctor"}
 """Commands whose report of the problem is their output, on stdout."""
+
+OWN_ARGUMENTS = {
+    "gorilla cron": ["--schedule", "@yearly", "--started-at", "now", "--no-wait", "a", "true"],
+    "gorilla crontab convert": ["-", "--gorilla", "gorilla"],
+    "gorilla job notify": ["--test"],
+}
+"""By default, cron waits until the next due time, and notify is silent early in an outage."""
 
 EXPECTED_EXIT_CODES = {ExitCode.UNAVAILABLE, ExitCode.UNKNOWN, ExitCode.REFUSED}
 
@@ -98,21 +105,26 @@ def check_clean_failure(
     run: Callable[..., CommandResult] = gorilla,
 ) -> None:
     """Run a command, and check that it fails as the reference page says."""
-    arguments = arguments_for(command, context, home)
-    path = context.command_path.split()[1:]
+    arguments = OWN_ARGUMENTS.get(context.command_path) or arguments_for(command, context, home)
+    path, endpoint, text = context.command_path.split()[1:], ["--endpoint", url], ""
+    is_check = path == ["crontab", "check"]
+    if is_check:  # it has only the crontab's settings
+        (home / "bin").mkdir()
+        (home / "bin" / "gorilla").touch(0o755)
+        text = f"HOME={home}\nGORILLA_ENDPOINTS={url}\n@daily ~/bin/gorilla cron a -c true\n"
+        arguments, endpoint = ["-", "--cron", "debian"], []
 
-    ran = run(
-        *path, "--endpoint", url, "--deadline", str(DEADLINE_S), *arguments, home=home, text=""
-    )
+    ran = run(*path, *endpoint, "--deadline", str(DEADLINE_S), *arguments, home=home, text=text)
 
     said = f"gorilla {' '.join([*path, *arguments])}: {ran}"
     assert "Traceback" not in ran.out + ran.err, said
     assert "bug" not in ran.err, said
     assert ran.took_s < DEADLINE_S + SLACK_S, said
-    if path[0] in LOCAL_COMMANDS:
+    if context.command_path.startswith(LOCAL_COMMANDS):
         assert ran.code in {ExitCode.OK, ExitCode.USAGE, ExitCode.NOT_FOUND}, said
         return
-    assert ran.code in EXPECTED_EXIT_CODES, said
+    assert ran.code in ({ExitCode.CONFLICT} if is_check else EXPECTED_EXIT_CODES), said
+    assert not is_check or ran.out.startswith("line 3: problem: in cron's environment"), said
     lines = ran.err.strip().splitlines()
     assert lines, said
     assert lines[-1].startswith("gorilla: ") or path[0] in REPORTING_COMMANDS, said
@@ -136,3 +148,11 @@ def test_command_fails_cleanly_if_the_endpoint_is_not_gorilla(other, tmp_path):
         ]
     for one in checks:
         one.result()
+
+
+def test_a_notifier_fails_silently_at_the_beginning_of_an_outage(tmp_path):
+    words = ("job", "notify", "--endpoint", DEAD, "--deadline", "0.2")
+
+    ran = gorilla(*words, home=tmp_path, XDG_STATE_HOME=str(tmp_path))
+
+    assert (ran.code, ran.out, ran.err) == (ExitCode.UNAVAILABLE, "", "")

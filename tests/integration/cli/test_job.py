@@ -259,6 +259,7 @@ def test_job_show_says_how_to_run_a_due_time_whose_attempts_are_used_up(shell, j
 
     assert re.search("attempts +1 for each due time", shown)
     assert " --attempts 1 " in shown
+    assert "as an operator" in " ".join(shown.split())
     jobs.run("2027-03-01 21:30", "mail", attempts=1, **NIGHTLY)
 
 

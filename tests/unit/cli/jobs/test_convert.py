@@ -137,6 +137,7 @@ def test_names_are_distinct_and_survive_other_edits():
         ("@daily # a", (), "no command"),
         ("@daily echo 'a", (), "unclosed '"),
         ("SHELL=/bin/tcsh\n@daily a", (), "SHELL=/bin/tcsh"),
+        ("PYTHONHOME=/srv/py27\n@daily a", (), "PYTHONHOME"),
         ("@daily mail joe%Hello", (), "--cron"),
         ("@daily curl a#b", (), "--cron"),
         ("@daily tar cf $(date +%F) .", ("--cron", "debian"), "unclosed $(; write \\%"),
@@ -168,6 +169,9 @@ def test_a_selected_line_is_marked_so_that_the_next_conversion_leaves_it_too():
         ("find /tmp -mtime +7 -delete", "`find /tmp` probably"),
         ("date +%F", "input"),
         ("[ -f /a ] && b", "counts as failed"),
+        ("cd /x && [ -f a ] && { b; c; }", "counts as failed"),
+        ("if [ -f a ] && [ -f b ]; then c; fi", ""),
+        ("[ -f a ] && b || true", ""),
         ("a &", "background"),
         ("a &>/dev/null", "dash reads &>"),
         ("/srv/service/report > /tmp/log 2>&1", ""),
@@ -189,10 +193,10 @@ def test_the_user_column_stays_and_is_never_guessed(tmp_path):
     ran, unsure = convert("", str(tmp_path / "cron.d" / "shop")), convert(text)
 
     assert without_digests(ran.out) == (
-        "17 * * * *\troot  gorilla cron cron/mail -c 'mail joe'%Hi\n"
-        "@daily www-data gorilla cron cron/mail -c 'mail joe'%Hi\n"
+        "17 * * * *\troot  gorilla cron cron/shop/mail -c 'mail joe'%Hi\n"
+        "@daily www-data gorilla cron cron/shop/mail -c 'mail joe'%Hi\n"
     )
-    assert convert(text, "--system").out == ran.out
+    assert convert(text, "--system", "--prefix", "cron/shop/").out == ran.out
     assert (unsure.code, unsure.out) == (2, "")
     assert "--system" in unsure.err
     assert convert("@daily deploy cd /srv && make\n").code == 2

@@ -170,6 +170,8 @@ def test_lines_with_one_name_are_told_apart_by_their_commands(machine):
         (["@hourly gorilla cron job -c work"], "the same command"),
         (["CRON_TZ=Asia/Tokyo", "@daily gorilla cron job -c work"], "the same command"),
         (["0 0 * * * gorilla cron job -c other"], "the same schedule"),
+        (["DB=b", "@daily gorilla cron job -c work"], "different variables"),
+        (["@daily DB=b gorilla cron job -c work"], "different variables"),
     ],
 )
 def test_lines_with_one_name_are_refused_if_they_cannot_both_work(lines, cause, machine):
@@ -177,3 +179,10 @@ def test_lines_with_one_name_are_refused_if_they_cannot_both_work(lines, cause, 
 
     assert f"line 1 of crontab -l and line {len(lines) + 1} of crontab -l" in refusal()
     assert cause in refusal()
+
+
+def test_another_users_line_with_the_same_name_and_schedule_is_refused(machine):
+    machine.set_user_crontab("@daily gorilla cron job -c work")
+    machine.write("cron.d/other", "0 0 * * * www-other gorilla cron job -c work")
+
+    assert f"line 1 of {machine.directory}/cron.d/other have the same job name" in refusal()
