@@ -19,11 +19,7 @@ async function askJob(name) {
 function jobHeadline(job) {
   if (!job.schedules.length || !problemsOf(job).length) return null;
   const run = shownState(job) === "failed" && failedRun(job);
-  const where = run && [
-    " at ",
-    clock(run.atMs),
-    run.owner && [", on ", machineList(foldedRuns(job.runs).find((row) => row.includes(run)) ?? [run])],
-  ];
+  const where = run && [" at ", clock(run.atMs), run.owner && [", on ", failedMachines(job, run)]];
   return [element("em", "", stateText(job)), where, fullStop(job, shownState(job))];
 }
 
@@ -189,20 +185,6 @@ function schedulesPart(job, cluster) {
       ? plans
       : remark("This job has no schedule, so it is not known whether it is on time. ", lastSuccessText(job), "."),
   );
-}
-
-/** Groups the consecutive runs of one due time that failed alike.
- * @param {JobRunBody[]} runs */
-function foldedRuns(runs) {
-  /** @type {JobRunBody[][]} */
-  const groups = [];
-  for (const run of runs) {
-    const [first] = groups.at(-1) ?? [];
-    const isAlike = run.outcome === "failed" && first?.label === run.label && runOutcome(first) === runOutcome(run);
-    if (isAlike && (!run.failure || run.failure === first.failure)) groups.at(-1)?.push(run);
-    else groups.push([run]);
-  }
-  return groups;
 }
 
 /** The history adds who forced a run's release, and the texts of older failures.

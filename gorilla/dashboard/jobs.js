@@ -270,7 +270,7 @@ function jobCard(job) {
   const card = link(
     lockAddress(job.resource),
     element("span", "top", title, element("span", "", beside)),
-    element("p", "", element("em", "", stateText(job)), run?.owner && [" · ", machineList([run])]),
+    element("p", "", element("em", "", stateText(job)), run?.owner && [" · ", failedMachines(job, run)]),
     causeLine(job),
     otherStates(job).map((other) =>
       element("p", "", stateLine(job, other), other === "running" && active?.owner && [" · ", machineList([active])]),

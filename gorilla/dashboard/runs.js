@@ -18,8 +18,8 @@ const userOf = (owner) => (DEFAULT_OWNER.test(owner) ? owner.slice(0, owner.last
  * @param {string[]} names Possibly with repetitions. */
 function nameList(names) {
   const sorted = [...new Set(names)].sort((one, other) => one.localeCompare(other, "en", { numeric: true }));
-  if (sorted.length <= NAMED_MAX) return listed(sorted.map(named), " and ");
-  return [named(sorted[0]), ` and ${figure(sorted.length - 1)} others`];
+  const first = sorted.slice(0, NAMED_MAX).map((name) => Object.assign(named(name), { className: "owner" }));
+  return sorted.length > NAMED_MAX ? [first[0], ` and ${figure(sorted.length - 1)} others`] : listed(first, " and ");
 }
 
 /** The machines of some runs. The tooltip has their whole owners.
@@ -29,6 +29,24 @@ function machineList(runs) {
   const title = owners.map(readable).join(", ");
   return Object.assign(element("span", "", nameList(owners.map(machineOf))), { title });
 }
+
+/** Groups the consecutive runs of one due time that failed alike.
+ * @param {JobRunBody[]} runs */
+function foldedRuns(runs) {
+  /** @type {JobRunBody[][]} */
+  const groups = [];
+  for (const run of runs) {
+    const [first] = groups.at(-1) ?? [];
+    const isAlike = run.outcome === "failed" && first?.label === run.label && runOutcome(first) === runOutcome(run);
+    if (isAlike && (!run.failure || run.failure === first.failure)) groups.at(-1)?.push(run);
+    else groups.push([run]);
+  }
+  return groups;
+}
+
+/** The machines on which a run's due time failed as that run did.
+ * @type {(job: JobBody, run: JobRunBody) => HTMLElement} */
+const failedMachines = (job, run) => machineList(foldedRuns(job.runs).find((group) => group.includes(run)) ?? [run]);
 
 /** The due time in a label, or else the label. `startedMs` is when its run began, or shortly after.
  * @type {(label: string, startedMs: number) => Part} */
@@ -47,7 +65,9 @@ function dueTimeOf(label, startedMs) {
  * @param {string} failure */
 function lastLineOf(failure) {
   const line = [...(failure.trim().split("\n").at(-1) ?? "").replace(/[ \t]+/g, " ").trim()];
-  return (line.length > 100 ? [...line.slice(0, 25), " … ", ...line.slice(-70)] : line).join("");
+  if (line.length <= 110) return line.join("");
+  const [start, end] = [line.slice(0, 30).join(""), line.slice(-75).join("")];
+  return `${start.replace(/ \S{0,15}$/, "")} … ${end.replace(/^\S{0,15} /, "")}`;
 }
 
 /** @param {string} failure */

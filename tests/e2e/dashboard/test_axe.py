@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-import urllib.request
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ from tests.support.dashboard.cases import (
     check_layout,
     entered_in_thread,
     queueing,
+    release_as_failed,
     running_page,
 )
 from tests.support.dashboard.person import Person
@@ -80,12 +80,7 @@ async def test_no_view_has_accessibility_violations(tmp_path, database):
         run = await ask(url, "POST", "locks/cron%2Fbackup", owner="c", timeout=60, onceFor="night")
         held = f"locks/cron%2Fbackup/{run['token']}"
         await ask(url, "PUT", f"{held}/checkpoint", checkpoint={"lastId": 7})
-        failure = urllib.request.Request(
-            f"{url}/api/v1/{held}?exitCode=2",
-            headers={"Gorilla-Failure": "line%0A" * 30 + "disk%20full"},
-            method="DELETE",
-        )
-        (await asyncio.to_thread(urllib.request.urlopen, failure)).close()
+        await release_as_failed(url, run, "line\n" * 30 + "disk full")
         long_ago = {"schedule": "@daily", "startedAt": "2025-01-01T00:00:00Z"}
         run = await ask(url, "POST", "locks/cron%2Fvacuum", owner="c", timeout=60, **long_ago)
         await ask(url, "DELETE", f"locks/cron%2Fvacuum/{run['token']}?exitCode=0")

@@ -14,6 +14,7 @@ from tests.support.dashboard.cases import (
     check_layout,
     console_errors,
     override_response,
+    release_as_failed,
     running_page,
 )
 from tests.support.storage.postgres import FAST, execute, reachable_directory
@@ -72,6 +73,20 @@ async def test_new_event_appears_in_the_history_view_within_seconds(tmp_path, da
         await page.until("No lock was lost", "#view")
         await ask(url, "DELETE", "locks/db?reason=it+hangs&by=zoe")
         await page.until("zoe took db from anna", "#view", within_s=8)
+
+        # The history and the job both have a failed run, and each view shows it once.
+        run = await ask(
+            url, "POST", "locks/db", owner="root@web-1:7", timeout=60, schedule="@daily"
+        )
+        await release_as_failed(url, run, "disk full")
+        await page.until("disk full", "table[aria-label=Held]")
+        await page.until("on web-1 (exit code 2).\ndisk full", ".timeline")
+        await page.go("#/lock/db")
+        await page.until("Other holders", "#view")
+        assert await page.texts("#view .runs .what") == [
+            "Failed (exit code 2) · web-1",
+            "anna · force-released by zoe: it hangs",
+        ]
 
 
 @pytest.mark.long

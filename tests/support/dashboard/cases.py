@@ -6,8 +6,10 @@ import json
 import os
 import re
 import threading
+import urllib.request
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from urllib.parse import quote
 
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call
@@ -42,6 +44,16 @@ async def ask(url: str, method: str, path: str, **body: object) -> dict:
     reply = await asyncio.to_thread(call, url, method, f"/api/v1/{path}", body or None)
     assert reply.status < 300, reply
     return reply.body
+
+
+async def release_as_failed(url: str, hold: dict, failure: str) -> None:
+    """Release a hold with exit code 2 and a failure text."""
+    request = urllib.request.Request(
+        f"{url}/api/v1/locks/{quote(hold['resource'], safe='')}/{hold['token']}?exitCode=2",
+        headers={"Gorilla-Failure": quote(failure)},
+        method="DELETE",
+    )
+    (await asyncio.to_thread(urllib.request.urlopen, request)).close()
 
 
 @contextlib.contextmanager
