@@ -1,7 +1,7 @@
 """Replays the metrics of a user's history through ``promtool``, with the shipped alerts.
 
 A year has too many minutes. So a stretch in which nothing changes lasts at most ``STRETCH_MAX``
-minutes, the history is cut where all is well, and equal parts are evaluated once.
+minutes, the history is cut where all is well, and similar parts are evaluated once.
 """
 
 import json
@@ -26,6 +26,9 @@ DELAY_MINUTES = 7
 """An alert must fire once its problem has lasted this long, and end as soon after it."""
 STRETCH_MAX = DELAY_MINUTES + 2
 
+_BATCH_MINUTES_MAX = 700
+"""A query of ``promtool`` may load only 10,000 samples."""
+
 _FIRING, _SILENT, _EITHER = 1, 0, -1
 
 
@@ -39,7 +42,25 @@ def job_metrics() -> set[str]:
 
 def check_alerts(directory: Path, name: str, looks: Sequence[Look], alerts: list[dict]) -> int:
     """Fail unless each alert fires just while its problem lasts; return the minutes evaluated."""
-    parts = {repr([x[1:] for x in part]): part for part in _cut(_minutes(looks))}.values()
+    shapes = {_shape(part): part for part in _cut(_minutes(looks))}
+    parts = sorted(shapes.values(), key=len, reverse=True)
+    path = directory / "rules.yaml"
+    path.write_text(json.dumps({"groups": [{"name": "jobs", "rules": alerts}]}), encoding="utf-8")
+    done = 0
+    while done < len(parts):
+        count = max(1, _BATCH_MINUTES_MAX // len(parts[done]))
+        _check_parts(path, name, parts[done : done + count])
+        done += count
+    return sum(map(len, parts))
+
+
+def _shape(part: Sequence[Look]) -> str:
+    """Return what happens in a part, and whether each stretch is long enough for an alert."""
+    stretches = groupby(part, key=lambda look: repr(look[1:]))
+    return repr([(state, len(list(same)) > DELAY_MINUTES) for state, same in stretches])
+
+
+def _check_parts(rule_file: Path, name: str, parts: Sequence[Sequence[Look]]) -> None:
     series: dict[str, str] = {}
     for part in parts:
         job = f'job="{name} from {part[0].at_s / 86_400:.3f}"'
@@ -48,13 +69,10 @@ def check_alerts(directory: Path, name: str, looks: Sequence[Look], alerts: list
             series[f"{metric}{{{job},{labels}}}"] = _notation(values)
         for alert in (*ALERTS, CONCERNS_ALERT):
             series[f'expected{{{job},alertname="{alert}"}}'] = _notation(_expect(alert, part))
-    path = directory / "rules.yaml"
-    path.write_text(json.dumps({"groups": [{"name": "jobs", "rules": alerts}]}), encoding="utf-8")
     minutes, firing = max(map(len, parts)), 'on (job, alertname) ALERTS{alertstate="firing"}'
     wrong = (f"expected == {_FIRING} unless {firing}", f"expected == {_SILENT} and {firing}")
     none = {f"count_over_time(({one})[{minutes + 1}m:1m])": {} for one in wrong}
-    evaluate(directory, series, minutes, none, [path])
-    return sum(map(len, parts))
+    evaluate(rule_file.parent, series, minutes, none, [rule_file])
 
 
 def _minutes(looks: Sequence[Look]) -> Iterator[Look]:

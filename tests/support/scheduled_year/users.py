@@ -124,7 +124,7 @@ _NIGHTLY_TIMERS = (
     ),
     _wrong_timer(
         "every 6 hours, with a random delay",
-        1.4 * DAY_S,
+        1.55 * DAY_S,
         2.1 * DAY_S,
         timer=Line("30 2-23/6 * * *", lambda t: t.minute == 30 and t.hour % 6 == 2),
         delay_s=10 * MINUTE_S,
@@ -135,16 +135,16 @@ _NIGHTLY_TIMERS = (
         within_s=WEEK_S,
         ends_within_s=_NEXT_NIGHT_S,
     ),
-    _wrong_timer("a zone to the west", 5 * DAY_S, 3.2 * DAY_S, timer_zone=NEW_YORK),
-    _wrong_timer("a zone to the east", 5 * DAY_S, 3.2 * DAY_S, timer_zone="Asia/Kolkata"),
+    _wrong_timer("a zone to the west", 5 * DAY_S, 5.1 * DAY_S, timer_zone=NEW_YORK),
+    _wrong_timer("a zone to the east", 5 * DAY_S, 5.1 * DAY_S, timer_zone="Asia/Kolkata"),
 )
 
 _MORE_NIGHTLY_TIMERS = (
     _wrong_timer(
         "every hour", 8 * HOUR_S, 1.5 * DAY_S, timer=Line("30 * * * *", lambda t: t.minute == 30)
     ),
-    _wrong_timer("the next zone", 5 * DAY_S, 3.2 * DAY_S, timer_zone="Europe/London"),
-    _wrong_timer("a standby in UTC", 5 * DAY_S, 3.2 * DAY_S, timer_zone="UTC")._replace(
+    _wrong_timer("the next zone", 5 * DAY_S, 5.1 * DAY_S, timer_zone="Europe/London"),
+    _wrong_timer("a standby in UTC", 5 * DAY_S, 5.1 * DAY_S, timer_zone="UTC")._replace(
         machine="bert"
     ),
 )
