@@ -80,6 +80,7 @@ class AcquireRequestParser:
             return
         start = replace(
             parsed.start,
+            owner=parsed.holder,
             is_explicit=bool(call.parse_header(START_HEADER, parse_start_header, "")),
             utc_offset_minutes=call.parse_header(UTC_OFFSET_HEADER, parse_utc_offset_minutes, None),
         )

@@ -82,7 +82,8 @@ RUN_ONCE_OPTIONS: Final[dict[str, CommandDecorator]] = {
     ),
     "attempts": option(
         "--attempts N",
-        "How many runs of one due time may start, on all machines together. [no limit]",
+        "How many runs of one due time may start, on all machines together. The job keeps this "
+        "limit until its schedule is retired.",
         IntegerRange(1, ATTEMPTS_MAX),
     ),
     "once_for": option("--once-for LABEL", "Only if no holder has succeeded for this label yet."),

@@ -44,6 +44,12 @@ def machine_of(holder: str) -> str:
     return found[1] if found else owner
 
 
+def is_same_host(holder: str, other: str) -> bool:
+    """Return whether two holders have default owners of one host; chosen owners may be shared."""
+    one, two = (_DEFAULT_OWNER.fullmatch(owner_of(each)) for each in (holder, other))
+    return one is not None and two is not None and one[1] == two[1]
+
+
 def identity_of(holder: str) -> str:
     """Return the identity of a holder; empty if it has none."""
     return holder.partition(HOLDER_PART_SEPARATOR)[2].partition(HOLDER_PART_SEPARATOR)[0]

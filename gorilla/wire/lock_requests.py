@@ -193,7 +193,8 @@ _Attempts = Annotated[
         ge=1,
         le=ATTEMPTS_MAX,
         description="How many runs of one due time may start; further requests are refused with "
-        "attempts_exhausted. Default: no limit. Needs cluster version 5.",
+        "attempts_exhausted. It is stored with the schedule. Default: the stored limit, or none. "
+        "Needs cluster version 5.",
         examples=[1],
     ),
     ParsedBy(json_int_rule(1, ATTEMPTS_MAX)),

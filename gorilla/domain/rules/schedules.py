@@ -54,6 +54,7 @@ def record_start(state: WorkingState, command: AcquireV4, request: Waiter) -> No
         known = (_without_future_times(one, due, state.wall_ms) for one in runs.schedules)
         runs = replace(runs, schedules=tuple(known))
         _pause_grants_after_hold_off(state, request, runs, due)
+        due = _without_stray_settings(runs, request.once_for, due)
     if due is not None:
         schedules = schedules_after_start(runs, due, request.holder)
         terms = _terms_of(command)
@@ -80,7 +81,9 @@ def schedules_after_start(runs: RunHistory, due: DueTime, holder: str) -> tuple[
         first = started if is_new else known
         started = replace(
             started,
-            first_start_wall_ms=first.first_start_wall_ms,
+            # A registered schedule has no first start yet.
+            first_start_wall_ms=first.first_start_wall_ms
+            or min(due.started_wall_ms, first.first_due_wall_ms),
             first_due_wall_ms=first.first_due_wall_ms,
             off_starts_wall_ms=known.off_starts_wall_ms,
             attempts=known.attempts,
@@ -104,6 +107,22 @@ def _without_future_times(schedule: Schedule, due: DueTime, wall_ms: int) -> Sch
     off_starts = tuple(one for one in schedule.off_starts_wall_ms if one <= latest_ms)
     starters = tuple(one for one in schedule.starters if one.last_due_wall_ms <= latest_ms)
     return replace(schedule, off_starts_wall_ms=off_starts, starters=starters)
+
+
+def _without_stray_settings(runs: RunHistory, label: str, due: DueTime) -> DueTime:
+    """Keep the stored zone and grace for a late start that runs nothing, such as one from abroad.
+
+    Otherwise that start could move the job's deadline, and end a miss without a success.
+    """
+    known = runs.find_schedule(label)
+    is_late = due.started_wall_ms - due.wall_ms >= _late_after_ms(due)
+    if known is None or not (is_late and runs.find_successful_run(label)):
+        return due
+    return replace(due, zone=known.zone, grace_ms=known.grace_ms)
+
+
+def _late_after_ms(due: DueTime) -> int:
+    return min(_HOUR_MS, (due.wall_ms - due.previous_wall_ms) // 2)
 
 
 def _with_starter(schedule: Schedule, due: DueTime, machine: str, wall_ms: int) -> Schedule:
@@ -139,7 +158,7 @@ def _with_terms(schedule: Schedule, due: DueTime, terms: StartTerms) -> Schedule
         schedule = replace(schedule, attempts=terms.attempts)
     # With a little less than the window, a timer whose period divides it is recorded evenly,
     # whatever its jitter.
-    apart_ms = min(_HOUR_MS, (due.wall_ms - due.previous_wall_ms) // 2) * 19 // 20
+    apart_ms = _late_after_ms(due) * 19 // 20
     start_ms, known = due.started_wall_ms, schedule.off_starts_wall_ms
     if terms.is_off_schedule and all(abs(start_ms - one) > apart_ms for one in known):
         latest = sorted((*known, start_ms))[-limits.OFF_SCHEDULE_STARTS_MAX :]

@@ -112,6 +112,8 @@ def _describe(calendar: CronSchedule, starts_ms: Sequence[int]) -> str:
     last_ms = starts_ms[-1]
     due_times = [calendar.at_or_before(one) for one in starts_ms]
     next_times = [calendar.after(one) for one in starts_ms]
+    if last_ms - due_times[-1] < min(_START_DELAY_MS_MAX, (next_times[-1] - due_times[-1]) // 4):
+        return f"a machine starts it on time, but gives another time zone than {calendar.zone.key}"
     if due_times[1:] == next_times[:-1]:  # one start between each two due times
         is_late = last_ms - due_times[-1] <= next_times[-1] - last_ms
         meant = due_times if is_late else next_times

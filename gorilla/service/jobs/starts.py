@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.commands import DueTime, StartTerms
+from gorilla.domain.holders import is_same_host
 from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory, Schedule
 from gorilla.service.jobs.calendar import CronSchedule, ScheduleError, get_calendar
@@ -43,6 +44,7 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
     """Whether a user chose the start time, which then says nothing about the scheduler."""
     utc_offset_minutes: int | None = None
     """The offset of the machine whose zone the client has named, or None."""
+    owner: str = ""
 
     def stored_spellings(self, runs: RunHistory | None) -> list[str]:
         """Return the job's expressions that have this calendar, the latest started first."""
@@ -104,13 +106,26 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
         # Released clients don't say that a start time is explicit, but an old one probably is.
         is_recent = now_wall_ms - due.started_wall_ms <= START_AHEAD_MS_MAX
         terms = StartTerms(
-            is_off_schedule=_is_far_from_due_time(calendar, due)
+            is_off_schedule=self._is_far_from_due_time(calendar, due, runs)
             and is_recent
             and not (self.is_explicit or is_retry),
             overdue_wall_ms=calendar.after(due.wall_ms) if self.skips_overdue else 0,
             attempts=self.attempts,
         )
         return None if terms == StartTerms() else terms
+
+    def _is_far_from_due_time(
+        self, calendar: CronSchedule, due: DueTime, runs: RunHistory | None
+    ) -> bool:
+        # A long grace allows for a late machine, not for one that has done the work starting again.
+        run = runs.find_successful_run(calendar.label(due.wall_ms)) if runs else None
+        is_repeat = (
+            run and run.wall_ms < due.started_wall_ms and is_same_host(run.holder, self.owner)
+        )
+        late_ms = due.started_wall_ms - due.wall_ms
+        return late_ms >= calendar.grace_ms(due.wall_ms, due.grace_ms) or bool(
+            is_repeat and late_ms >= calendar.grace_ms(due.wall_ms, 0)
+        )
 
     def warning(self, due: DueTime, runs: RunHistory | None, now_wall_ms: int) -> str:
         """Return why this start looks like a mistake, or an empty text."""
@@ -121,7 +136,7 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
         known = next((one for one in runs.schedules if one.expression == due.expression), None)
         if (ahead_ms := started_ms - now_wall_ms) > CLOCK_TOLERANCE_MS:
             yield f"This start {_describe_start_ahead(ahead_ms, now_wall_ms)}."
-        if _is_far_from_due_time(calendar, due):
+        if self._is_far_from_due_time(calendar, due, runs):
             due_at = f"{_local_time(calendar, due.wall_ms):%Y-%m-%d %H:%M} ({due.zone})"
             if known is not None and known.zone != due.zone:
                 yield (
@@ -161,8 +176,8 @@ def _find_run_before_move(
     """Return the same day's success of a schedule that the one of ``due`` has taken over from."""
     in_use = {due.expression}
     # A schedule that returns after being replaced counts as new.
-    if known and not (known.last_due_wall_ms < due.previous_wall_ms and runs.successors_of(known)):
-        first_ms = known.first_start_wall_ms
+    is_back = known and known.last_due_wall_ms < due.previous_wall_ms and runs.successors_of(known)
+    if known and not is_back and (first_ms := known.first_start_wall_ms):
         in_use |= {one.expression for one in runs.schedules if one.last_start_wall_ms >= first_ms}
     midnight_ms = datetime_to_ms(_local_time(calendar, due.wall_ms).replace(hour=0, minute=0))
     since_ms = max(
@@ -170,10 +185,6 @@ def _find_run_before_move(
     )
     recent = (run for run in reversed(runs.done) if run.due_wall_ms > since_ms)
     return next((run for run in recent if run.schedule_or_period not in in_use), None)
-
-
-def _is_far_from_due_time(calendar: CronSchedule, due: DueTime) -> bool:
-    return due.started_wall_ms - due.wall_ms >= calendar.grace_ms(due.wall_ms, due.grace_ms)
 
 
 def _describe_start_ahead(ahead_ms: int, now_wall_ms: int) -> str:

@@ -183,10 +183,14 @@ def _mark_replaced_schedules(runs: RunHistory, schedules: list[ScheduleStatus]) 
 
 def _may_replace(runs: RunHistory, successor: Schedule, status: ScheduleStatus) -> bool:
     """Return false while the old schedule has a problem that no success has ended."""
-    was_healthy = successor.first_start_wall_ms < status.missed_wall_ms and not status.is_failing
-    later = (run for run in runs.done if run.wall_ms > status.schedule.last_start_wall_ms)
-    new = {one.expression for one in runs.successors_of(status.schedule)}
-    return was_healthy or any(run.schedule_or_period in new for run in later)
+    old, was_missed = status.schedule, status.missed_wall_ms <= successor.first_start_wall_ms
+    if not (was_missed or status.is_failing):
+        return True
+    later = (run for run in runs.done if run.due_wall_ms and run.wall_ms > old.last_start_wall_ms)
+    succeeded = {run.schedule_or_period for run in later} - {old.expression}
+    new = {one.expression for one in runs.successors_of(old)}
+    # If another line was running meanwhile, that may be the one that was edited.
+    return bool(succeeded & new) and not (was_missed and succeeded - new)
 
 
 def _schedule_status(

@@ -131,7 +131,57 @@ async def test_a_new_schedule_ends_a_miss_only_with_its_first_success():
     assert await flags(api) == "ok"
 
 
+@on_virtual_time
+async def test_editing_one_line_does_not_end_the_miss_of_another_on_the_same_lock():
+    api = JobApi()
+    await api.run(at(hours=-15), schedule="0 9 * * *")
+    await api.run(at(hours=1), schedule="0 1 * * 1")
+    for day in range(9):
+        await api.run(at(days=day, hours=9), schedule="0 9 * * *")
+    for day in (8, 9):
+        await api.run(at(days=day, hours=10), schedule="0 10 * * *")
+        missed = [x for x in (await api.show())["schedules"] if "replacedBy" not in x]
+        assert [x["schedule"] for x in missed if x["state"] == "missed"] == ["0 1 * * 1"]
+    await api.send("DELETE", "jobs/job?schedule=0+9+*+*+*")
+
+    assert await flags(api) == "missed problem"
+
+
+@pytest.mark.parametrize("fields", [{"timeZone": "America/Los_Angeles"}, {"grace": 86_400}])
+@on_virtual_time
+async def test_a_late_start_that_runs_nothing_does_not_move_the_deadline(fields):
+    api, morning = JobApi(), {"schedule": "0 9 * * *"}
+    await api.run(at(hours=9), **morning)
+
+    assert await api.run(at(hours=34 if "timeZone" in fields else 12), **morning, **fields) == DONE
+    assert await flags(api, at(hours=34.5)) == "missed problem"
+
+
 # Scheduler and schedule disagree.
+
+
+@pytest.mark.parametrize(("hosts", "is_off"), [("aa", True), ("ab", False)])
+@on_virtual_time
+async def test_a_long_grace_excuses_a_late_standby_but_not_a_second_start_of_one_host(
+    hosts, is_off
+):
+    api, daily = JobApi(), {"schedule": "@daily", "grace": 20 * 3_600}
+    for number in range(8):
+        owner = f"cron@{hosts[number % 2]}:{number}-abcdef"
+        warning = await warning_of(api, at(hours=12 * number), owner=owner, **daily)
+        assert bool(warning) == (is_off and number % 2 == 1)
+
+    assert ("offSchedule" in await flags(api)) == is_off
+
+
+@on_virtual_time
+async def test_a_standby_that_gives_the_wrong_zone_is_named_as_the_cause():
+    api = JobApi()
+    for day in range(4):
+        for second, zone in enumerate(("UTC", "Asia/Tokyo")):
+            await api.run(at(days=day, hours=22, seconds=second), timeZone=zone, **NIGHTLY)
+
+    assert "gives another time zone than UTC" in (await api.show())["offSchedule"]
 
 
 @pytest.mark.parametrize(
@@ -338,6 +388,17 @@ async def test_each_run_that_repeats_the_days_work_after_a_move_gets_a_warning(e
 
     assert "already succeeded for 2027-03-02T09:00" in await warning_of(api, at(hours=46), **moved)
     assert await warning_of(api, at(hours=70), **moved) == ""
+
+
+@on_virtual_time
+async def test_a_moved_schedule_that_was_registered_warns_too_and_replaces_the_old_one():
+    api, later = JobApi(), {"schedule": "0 10 * * *"}
+    await api.run(at(hours=9), schedule="0 9 * * *")
+    await api.send("PUT", "jobs/job", {"owner": "cron", **later})
+
+    assert "already succeeded" in await warning_of(api, at(hours=10), **later)
+    await api.run(at(hours=34), **later)
+    assert await flags(api, at(hours=36)) == "ok"
 
 
 @on_virtual_time
