@@ -136,11 +136,12 @@ def _with_starter(schedule: Schedule, due: DueTime, machine: str, wall_ms: int) 
     }
     own = known.pop(machine, None)
     if own is None:
-        own = Starter(machine, due.wall_ms)
+        own = Starter(machine, due.wall_ms, first_due_wall_ms=due.wall_ms)
     elif own.last_due_wall_ms >= due.wall_ms:
         return schedule
     elif own.last_due_wall_ms < due.previous_wall_ms:
-        own = Starter(machine, due.wall_ms, own.streak, own.last_due_wall_ms, wall_ms)
+        own = replace(own, absent_after_wall_ms=own.last_due_wall_ms, returned_wall_ms=wall_ms)
+        own = replace(own, last_due_wall_ms=due.wall_ms)
     else:
         own = replace(own, last_due_wall_ms=due.wall_ms, streak=own.streak + (not own.is_regular))
     starters = sorted((*known.values(), own), key=lambda one: one.last_due_wall_ms)

@@ -81,6 +81,8 @@ class Starter(ReplicatedStruct, frozen=True):
     absence is one or more due times that it did not start, whether or not another machine did."""
     returned_wall_ms: int = 0
     """The leader's wall time at the start that ended that absence, or 0."""
+    first_due_wall_ms: int = 0
+    """The first due time that it started, which shows whether it took another machine's place."""
 
     @property
     def is_regular(self) -> bool:

@@ -40,9 +40,16 @@ def find_lost_standby(
     ]
     due_times_ms = sorted(set(run_due_times_ms)) if behind else []
     missing, changes_ms = [], [LAST_WALL_MS]
-    for starter in behind:
+    newest_last = sorted(schedule.starters, key=lambda one: one.first_due_wall_ms)
+    for starter in sorted(behind, key=lambda one: one.last_due_wall_ms):
         later_ms = [one for one in due_times_ms if one > starter.last_due_wall_ms][:2]
         if not later_ms:
+            continue
+        # Each machine that has come since takes the place of one that has left.
+        came = (x for x in newest_last if x.first_due_wall_ms >= starter.last_due_wall_ms)
+        stayed = (x for x in came if x.is_regular or x.first_due_wall_ms <= later_ms[0])
+        if successor := next(stayed, None):
+            newest_last.remove(successor)
             continue
         first_ms, *second_ms = (one + calendar.grace_ms(one, schedule.grace_ms) for one in later_ms)
         lost_ms = min([max(first_ms, later_ms[0] + ABSENCE_MS_MIN), *second_ms])

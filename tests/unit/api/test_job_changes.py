@@ -318,6 +318,19 @@ async def test_pods_with_new_names_and_a_job_that_stops_everywhere_lose_no_stand
         assert "lostStandby" not in await api.show(at(hour, 59), "pods")
 
 
+@on_virtual_time
+async def test_machines_that_are_replaced_by_as_many_new_ones_are_no_lost_standbys():
+    api, reader = await watch_two_machines()
+    told = []
+    for machines in (["b-1", "b-2"], ["c-1", "c-2"], ["d-1"]):
+        for minute in range(4 + 4 * len(told), 8 + 4 * len(told)):
+            await start_on(api, at(0, minute), *machines, **MINUTELY)
+        told.append(await reader.kinds(at(0, minute + 0.9)))
+
+    assert told == [[], [], ["lostStandby"]]
+    assert (await api.show())["lostStandby"].startswith("started by 1 machine; usually 2")
+
+
 # Jobs without a notifier
 
 
