@@ -32,7 +32,9 @@ class OutageReporter:
         self._machine = socket.gethostname()
         # Machines may share a home directory.
         digest = hashlib.sha256(ascii([self._machine, *key]).encode()).hexdigest()[:16]
-        root = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
+        root = os.environ.get("XDG_STATE_HOME", "")
+        if not root.startswith("/"):  # the XDG specification ignores relative paths
+            root = os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
         self._path = Path(root, "gorilla", f"outage-{digest}.json")
         self._outage: _Outage | None = None
         with suppress(OSError, msgspec.DecodeError):

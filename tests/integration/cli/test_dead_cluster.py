@@ -114,7 +114,11 @@ def check_clean_failure(
         text = f"HOME={home}\nGORILLA_ENDPOINTS={url}\n@daily ~/bin/gorilla cron a -c true\n"
         arguments, endpoint = ["-", "--cron", "debian"], []
 
-    ran = run(*path, *endpoint, "--deadline", str(DEADLINE_S), *arguments, home=home, text=text)
+    if path == ["job", "notify"]:  # without this option, it is silent at first
+        arguments = [*arguments, "--test"]
+    options = (*endpoint, "--deadline", str(DEADLINE_S))
+
+    ran = run(*path, *options, *arguments, home=home, text=text, XDG_STATE_HOME=str(home))
 
     said = f"gorilla {' '.join([*path, *arguments])}: {ran}"
     assert "Traceback" not in ran.out + ran.err, said
