@@ -204,11 +204,12 @@ def test_the_first_steps_of_the_cron_page_lead_to_a_run_without_gorilla_variable
     install, _, steps = server.adapted(block.code).replace("$ ", "").partition("\n")
     server.install("crontab", 'if [ "$1" = -l ]; then cat ~/table; else cp "$1" ~/table; fi')
     bare = {"PATH": f"{server.directory}:/usr/bin:/bin"}
-    (server.directory / "table").write_text(f"{due_now()} ./backup.sh full && ./deploy.sh\n")
+    table = server.directory / "table"
+    table.write_text(f"PATH={bare['PATH']}\n{due_now()} ./backup.sh full && ./deploy.sh\n")
 
     prepared = server.run(f"set -e\n{steps}", bare | {"TERM": "dumb"})
     assert prepared.returncode == 0, prepared.stderr
-    started = server.run((server.directory / "table").read_text().split(maxsplit=5)[-1], bare)
+    started = server.run(table.read_text().splitlines()[1].split(maxsplit=5)[-1], bare)
 
     assert "venv ~/gorilla" in install
     assert re.search(r"(?m)^pending +cron/backup-", prepared.stdout)
