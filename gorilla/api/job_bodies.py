@@ -5,13 +5,13 @@ from typing import Any, Final
 
 from msgspec import UNSET
 
-from gorilla.api.presentation import run_body
+from gorilla.api.presentation import pause_body, run_body
 from gorilla.domain.holders import owner_of
 from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.state.results import JobPause, JobRun
 from gorilla.service.jobs.monitor import JobCounts, JobView
 from gorilla.service.jobs.states import ActiveRun, JobState, JobStatus, RunListEntry, ScheduleStatus
-from gorilla.wire.jobs import JobBody, JobCountsBody, JobPausedBody, JobRunBody, ScheduleBody
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 REPLACED_SCHEDULE_VISIBILITY_MS: Final = 30 * 24 * 3600 * 1000
@@ -27,7 +27,7 @@ def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
         resource=status.runs.lock,
         **_state_and_flags(status),
         problem=status.is_problem,
-        paused=UNSET if status.pause is None else _paused_body(status.pause),
+        paused=UNSET if status.pause is None else pause_body(status.pause),
         lost_standby=status.lost_standby or UNSET,
         schedules=tuple(_schedule_body(one, now_ms, status.pause) for one in schedules),
         runs=tuple(job_run_body(entry, now_ms) for entry in view.runs),
@@ -48,13 +48,6 @@ def job_counts_body(counts: JobCounts) -> JobCountsBody:
         paused=counts.paused,
         lost_standby=counts.lost_standby,
         unwatched=counts.unwatched,
-    )
-
-
-def _paused_body(pause: JobPause) -> JobPausedBody:
-    until_ms = pause.until_wall_ms
-    return JobPausedBody(
-        until=format_timestamp(until_ms), until_ms=until_ms, by=pause.by, reason=pause.reason
     )
 
 

@@ -73,7 +73,7 @@ function causeLine(job) {
   return failure && element("div", "cause", failureLine(failure));
 }
 
-/** @type {(pause: JobPausedBody, show: (text: string) => Part) => Part} */
+/** @type {(pause: PauseBody, show: (text: string) => Part) => Part} */
 const pauseCause = ({ by, reason }, show) => [by && [" by ", named(by)], reason && [": “", show(reason), "”"]];
 
 /** @param {JobRunBody} run */

@@ -17,6 +17,7 @@ from gorilla.wire.bodies import (
     Timestamp,
     WireBody,
 )
+from gorilla.wire.job_pauses import PauseBody
 
 JobStateName = Annotated[
     Literal["missed", "failed", "running", "pending", "ok", "unscheduled"],
@@ -120,16 +121,6 @@ class JobRunBody(WireBody, frozen=True, kw_only=True):
     """Why the run failed, as its holder reported. Kept only for a job's latest failures."""
 
 
-class JobPausedBody(WireBody, frozen=True, kw_only=True):
-    """A pause that is in effect: starts are skipped, and their due times are not missed."""
-
-    until: Timestamp
-    until_ms: Milliseconds
-    by: str
-    """Who paused the job."""
-    reason: str
-
-
 class JobBody(WireBody, frozen=True, kw_only=True):
     """A job: a lock with a schedule or a run-once label. It has its schedules' worst state."""
 
@@ -142,7 +133,7 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     future_run: _FutureRun | UnsetType = UNSET
     problem: bool | UnsetType = UNSET
     """true: the job needs attention, because of its state or of a flag other than running."""
-    paused: JobPausedBody | UnsetType = UNSET
+    paused: PauseBody | UnsetType = UNSET
     """Present while the job is paused. Its state is then pending, unless it had a problem."""
     lost_standby: _LostStandby | UnsetType = UNSET
     schedules: tuple[ScheduleBody, ...]
