@@ -119,7 +119,7 @@ function remediesPart(job) {
         job.paused && remark("Resume the job first: a paused job's starts are refused."),
         activeRun(job) && remark(`A run is in progress. The job stays ${job.state} until a run succeeds.`),
         isLimited && [
-          remark("If the attempts for this due time are used up, first allow new ones:"),
+          remark("If the attempts for this due time are used up, raise --attempts, or let an operator run:"),
           forgetCommand(job, failure.label),
         ],
         commands.map(command),

@@ -12,7 +12,7 @@ import msgspec
 
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import CliState
-from gorilla.cli.jobs.convert import MALFORMED_REASON, PYTHON_REMEDY, is_marked_local
+from gorilla.cli.jobs.convert import MALFORMED_REASON, PYTHON_REMEDY, is_marked_local, is_notifier
 from gorilla.cli.jobs.cron import cron as cron_command
 from gorilla.cli.jobs.crontab_lines import (
     COMMAND_BYTES_MAX,
@@ -139,7 +139,7 @@ class CrontabCheck:
                 yield "unchecked", f"it runs as {line.user}; check it as that user, or as root"
             else:
                 yield from self._check_invocation(line, invocation, start)
-        if invocations:
+        if invocations or is_notifier(line):
             return
         if may_use_gorilla(line):
             yield "unchecked", "it seems to use gorilla in a way that only running it would show"

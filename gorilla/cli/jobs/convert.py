@@ -87,7 +87,9 @@ def convert_crontab(
     taken = {one.name.text for found in invocations.values() for one in found if one.name}
     for line in crontab.jobs:
         reason = ""
-        if invocations[line.number] or may_use_gorilla(line):
+        if is_notifier(line):
+            reason = "a notifier has its own lock, and must also run while the cluster is away"
+        elif invocations[line.number] or may_use_gorilla(line):
             reason = "it already uses gorilla"
         elif is_marked_local(crontab, line):
             reason = "it is marked as belonging to each machine"
@@ -112,6 +114,10 @@ def convert_crontab(
         lines[line.number - 1], converted = line.head + command, converted + 1
         notes += (Note(line.number, text) for text in _point_out(line, rest, commands))
     return Conversion("".join(f"{line}\n" for line in lines), converted, sorted(notes))
+
+
+def is_notifier(line: CronLine) -> bool:
+    return bool(re.search(r"\bgorilla\s.*\bjob\s+notify\b", line.command))
 
 
 def is_marked_local(crontab: Crontab, line: CronLine) -> bool:

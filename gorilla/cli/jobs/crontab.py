@@ -26,7 +26,15 @@ from gorilla.cli.jobs.crontab_lines import (
 )
 from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, Daemon, find_daemon
 from gorilla.cli.jobs.own_line import is_system_crontab, read_user_crontab
-from gorilla.cli.options import SEARCH_PREFIX_TYPE, CommandGroup, flag, option, selector_option
+from gorilla.cli.options import (
+    DIRECTORY_TYPE,
+    FILE_TYPE,
+    SEARCH_PREFIX_TYPE,
+    CommandGroup,
+    flag,
+    option,
+    selector_option,
+)
 from gorilla.cli.terminal.output import translate_write_error
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import shell_quote
@@ -44,7 +52,7 @@ _USER_AND_PROGRAM_PATTERN: Final = (
 )
 _COMMON_USERS: Final = frozenset({"root", "www-data", "apache", "nginx", "postgres", "nobody"})
 
-_FILE_ARGUMENT: Final = click.argument("file", required=False, type=click.Path(readable=False))
+_FILE_ARGUMENT: Final = click.argument("file", required=False, type=FILE_TYPE)
 _SYSTEM_OPTION: Final = flag(
     "--system/--no-system",
     "Whether the lines have a user column. [only in /etc/crontab and cron.d]",
@@ -70,7 +78,7 @@ def crontab() -> None:
     ]
 )
 @_FILE_ARGUMENT
-@option("--prefix TEXT", f"The beginning of each job's name. {_PREFIX_HELP}")
+@option("--prefix TEXT", f"The beginning of each job's name. {_PREFIX_HELP}", SEARCH_PREFIX_TYPE)
 @option(
     "--local TEXT",
     "Mark the lines that contain this text as belonging to each machine; repeat for more.",
@@ -79,6 +87,7 @@ def crontab() -> None:
 @option(
     "--gorilla PATH",
     "How the lines start gorilla. [by its name if cron's PATH finds it, or else by its path]",
+    DIRECTORY_TYPE,
     to="program",
 )
 @option(

@@ -430,7 +430,7 @@ def gorilla_options() -> Iterator[Place]:
     for command, context in COMMANDS:
         for one in command.get_params(context):
             name = f"{one.opts[-1]} {one.metavar or ''}".strip()
-            # An option that selects is `multiple` only so that its callback can refuse a repeat.
+            # An option that selects is `multiple` only so that its callback can warn of a repeat.
             is_list = one.multiple and one.callback is None
             kind = kind_of(f"{name}..." if is_list and "--owner" in name else name)
             if isinstance(one.type, click.types.IntParamType):
@@ -710,6 +710,8 @@ def test_all_settings_and_options_of_the_same_value_type_parse_their_input_ident
 
 def test_every_setting_that_names_a_file_has_a_test_for_parsing_that_file():
     files = [place.name for place in COLLECTED if place.kind == "file"]
+    # A crontab's bytes pass through; tests/unit/cli/jobs has its forms.
+    files = [name for name in files if not name.startswith("gorilla crontab ")]
     files.remove("gorillad init --wheel FILE")  # an archive, which no editor has saved
 
     assert [name for name in files if not any(re.fullmatch(one, name) for one in CONTENTS)] == []
@@ -738,8 +740,9 @@ def test_only_the_shared_parsers_expand_home_or_pass_files_to_openssl():
         if own.search(path.read_text())
     }
 
-    # The default places of the config file and of the notifier's state are not written by anybody.
-    assert found - {"cli/jobs/notify_outages.py"} == {
+    # The default places of the config file and of the notifier's state, and cron's HOME, are not
+    # written by anybody.
+    assert found - {"cli/jobs/notify_outages.py", "cli/jobs/check.py"} == {
         "values/files.py",
         "values/pem.py",
         "cli/settings.py",

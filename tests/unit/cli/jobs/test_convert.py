@@ -121,6 +121,7 @@ def test_names_are_distinct_and_survive_other_edits():
     ("text", "options", "reason"),
     [
         ("@reboot a", (), "@reboot belongs to each machine"),
+        ("* * * * * /srv/gorilla job notify --prefix db/", (), "a notifier"),
         ("# gorilla: local\n@daily a", (), "marked"),
         ("@daily a # Gorilla: local", (), "marked"),
         ("@daily cd /x && /srv/gorilla run a -- b", (), "already uses gorilla"),
