@@ -368,6 +368,8 @@ function cleanFailureText(text, bytesMax = FAILURE_BYTES_MAX) {
     .replace(/:\\?\/\\?\/\S+/g, maskPassword)
     .replace(/\/api\/v1\/\S+/g, (path) => path.replace(/\/[\w-]{24}(?![\w-])/g, "/***"))
     .replace(/([?&;]\w*(?:password|passwd|pwd|secret|token)=)[^\s&]+/gi, "$1***")
+    .replace(/(authorization[\\"']* *[:=] *[\\"']*bearer +)[^\s\\"']+/gi, "$1***")
+    .replace(/(GORILLA_(?:TOKEN|LOCK_TOKEN|SESSION)[\\"']* *[:=] *[\\"']*)[^\s\\"']{16,}/g, "$1***")
     .replace(/(GORILLA_(?:TOKEN|LOCK_TOKEN|SESSION)=)\S+|(gorilla_)[\w-]{20,}/g, "$1$2***");
   const bytes = new TextEncoder().encode(clean.trimEnd()).slice(-bytesMax);
   const start = bytes.findIndex((byte) => byte >> 6 !== 0b10); // not in the middle of a character

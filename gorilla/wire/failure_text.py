@@ -31,6 +31,9 @@ _LOCK_TOKEN_IN_PATH: Final = re.compile(r"(?<=/)[\w-]{24}(?![\w-])", re.ASCII)
 _SECRET_AFTER_NAME: Final = re.compile(
     r"((?i:[?&;]\w*(?:password|passwd|pwd|secret|token)=))[^\s&]+"
     r"|(GORILLA_(?:TOKEN|LOCK_TOKEN|SESSION)=)\S+"
+    # As in a printed dictionary. A short word is no token: "GORILLA_TOKEN: unbound variable".
+    r"""|(GORILLA_(?:TOKEN|LOCK_TOKEN|SESSION)[\\"']* *[:=] *[\\"']*)[^\s\\"']{16,}"""
+    r"""|((?i:authorization[\\"']* *[:=] *[\\"']*bearer +))[^\s\\"']+"""
     r"|(gorilla_)[\w-]{20,}",
     re.ASCII,
 )
@@ -48,7 +51,7 @@ def clean_failure_text(data: bytes | str) -> str:
     text = _UNPRINTABLE.sub("\N{REPLACEMENT CHARACTER}", text)
     text = _URL_AFTER_SCHEME.sub(_mask_url_password, text)
     text = _API_PATH.sub(lambda path: _LOCK_TOKEN_IN_PATH.sub(_MASK, path[0]), text)
-    text = _SECRET_AFTER_NAME.sub(rf"\1\2\3{_MASK}", text)
+    text = _SECRET_AFTER_NAME.sub(rf"\1\2\3\4\5{_MASK}", text)
     return text.rstrip().encode()[-FAILURE_BYTES_MAX:].decode(errors="ignore").lstrip("\n")
 
 

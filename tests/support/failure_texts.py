@@ -16,5 +16,11 @@ FAILURE_TEXTS: list[tuple[bytes | str, str]] = [
     ("ssh://git@host:22/x, http://h:80/ a@b", "ssh://git@host:22/x, http://h:80/ a@b"),
     (f"Bearer gorilla_{TOKEN}, gorilla_jobs", "Bearer gorilla_***, gorilla_jobs"),
     (f"+ GORILLA_LOCK_TOKEN={TOKEN} x", "+ GORILLA_LOCK_TOKEN=*** x"),
+    (f"{{'GORILLA_SESSION': '{TOKEN}', 'A': 'b'}}", "{'GORILLA_SESSION': '***', 'A': 'b'}"),
+    (rf"{{\"GORILLA_LOCK_TOKEN\":\"{TOKEN}\"}}", r"{\"GORILLA_LOCK_TOKEN\":\"***\"}"),
+    (f"GORILLA_TOKEN: {TOKEN}\nGORILLA_TOKEN='{TOKEN}'", "GORILLA_TOKEN: ***\nGORILLA_TOKEN=***"),
+    ("sh: GORILLA_TOKEN: unbound variable", "sh: GORILLA_TOKEN: unbound variable"),
+    ("> Authorization: Bearer a.b-c= sent", "> Authorization: Bearer *** sent"),
+    ("{'authorization': 'bearer abc'}", "{'authorization': 'bearer ***'}"),
     (f"PUT http://h/api/v1/sessions/{TOKEN}: 503", "PUT http://h/api/v1/sessions/***: 503"),
 ]

@@ -57,9 +57,8 @@ job for at most five."""
     ),
     failure_text=flag(
         "--failure-text/--no-failure-text",
-        "If the command fails, send the last 1 KiB of its standard error to the cluster, with its "
-        "standard output if both go to one place, such as cron's mail. Whoever may see the job can "
-        "read it. [on]",
+        "If the command fails, send the last 1 KiB of its standard error to the cluster. Whoever "
+        "may see the job can read it. [on]",
         to="failure_text",
         default=True,
     ),

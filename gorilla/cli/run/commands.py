@@ -96,8 +96,8 @@ _RUN_OPTIONS_BY_SECTION: Final[dict[str, dict[str, CommandDecorator]]] = {
         **RUN_ONCE_OPTIONS,
         "failure_text": flag(
             "--failure-text",
-            "If the command fails, send the last 1 KiB of its standard error to the cluster, with "
-            "its standard output if both go to one place. Whoever may see the job can read it.",
+            "If the command fails, send the last 1 KiB of its standard error to the cluster. "
+            "Whoever may see the job can read it.",
         ),
     },
     "Waiting": {

@@ -208,7 +208,7 @@ class LockedJob:
             result["failure"] = text  # the client omits it after a success
         lost_later = self._release(lock, result)
         if self._relay is not None:
-            self._relay.wait_until_flushed()
+            self._relay.wait_until_flushed(self.wrapper.wait_after_command)
         if isinstance(ended, NotStarted):
             raise _build_exec_error(self._words[0], ended.number)
         return self._report_outcome(ended, lock.held.resource, lost_later, extension_error)

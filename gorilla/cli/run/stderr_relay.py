@@ -10,10 +10,10 @@ import re
 import select
 import signal
 import socket
-import stat
 import sys
 import threading
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import pairwise
 from typing import Final, NoReturn
@@ -29,10 +29,7 @@ _TAIL_BYTES_MAX: Final = 8 * FAILURE_BYTES_MAX
 _READ_BYTES_MAX: Final = 1024 * 1024
 """The capacity of the largest pipe, so that one read empties it."""
 _RESPONSE_TIMEOUT_S: Final = 1.0
-_FLUSH_TIMEOUT_S: Final = 5.0
-"""How long the wrapper waits for a slow reader, after the release. The relay goes on by itself."""
 _MESSAGE_END: Final = b"\0"
-_STDOUT: Final = 1
 _STDERR: Final = 2
 
 
@@ -43,7 +40,7 @@ class StderrRelay:
     text, and an empty message once it has passed all output on.
 
     Attributes:
-        redirections: Pairs of the relay's pipe and a descriptor of the command that it replaces.
+        redirections: The relay's pipe, paired with the command's descriptor that it replaces.
 
     """
 
@@ -59,8 +56,7 @@ class StderrRelay:
         os.close(source)
         far_end.close()
         self._received = b""
-        streams = (_STDOUT, _STDERR) if _are_streams_merged() else (_STDERR,)
-        self.redirections = tuple((self._sink, stream) for stream in streams)
+        self.redirections = ((self._sink, _STDERR),)
 
     def read_failure_text(self) -> str:
         """Return the clean end of what was written so far; empty if the relay doesn't respond."""
@@ -69,9 +65,16 @@ class StderrRelay:
         self._receive(1, _RESPONSE_TIMEOUT_S)
         return self._received.partition(_MESSAGE_END)[0].decode(errors="replace")
 
-    def wait_until_flushed(self) -> None:
-        """Wait for the output up to :meth:`read_failure_text`, so that later messages follow it."""
-        self._receive(2, _FLUSH_TIMEOUT_S)
+    def wait_until_flushed(self, wait_for_file: Callable[[int], bool]) -> None:
+        """Wait until the reader has the output up to :meth:`read_failure_text`.
+
+        Our exit may end a container, and the relay with it. ``wait_for_file`` waits until a
+        descriptor is readable, or returns False to give up.
+        """
+        messages = 2
+        while self._received.count(_MESSAGE_END) < messages:
+            if not wait_for_file(self._control.fileno()) or self._receive(messages, 0):
+                return
 
     def close(self) -> None:
         """Reap the relay, unless it is still needed. The guard must have exited."""
@@ -85,25 +88,19 @@ class StderrRelay:
     def _receive(self, messages: int, timeout_s: float) -> bool:
         """Wait until so many messages have arrived in all; return whether the relay has exited."""
         self._control.settimeout(timeout_s)
-        with suppress(OSError):
+        try:
             while self._received.count(_MESSAGE_END) < messages:
                 if not (data := self._control.recv(_TAIL_BYTES_MAX)):
                     return True
                 self._received += data
+        except OSError as error:
+            return isinstance(error, ConnectionError)
         return False
 
 
 def start_stderr_relay() -> StderrRelay | None:
     """Start a relay, unless standard error is closed, or a terminal, which the command may need."""
     return None if sys.__stderr__ is None or os.isatty(_STDERR) else StderrRelay()
-
-
-def _are_streams_merged() -> bool:
-    """Return whether both streams go to one reader; only a single pipe preserves their order."""
-    if sys.__stdout__ is None:
-        return False
-    is_discarded = stat.S_ISCHR(os.fstat(_STDERR).st_mode)
-    return not is_discarded and os.path.sameopenfile(_STDOUT, _STDERR)
 
 
 def _run_relay(source: int, control: socket.socket) -> NoReturn:
@@ -175,10 +172,8 @@ class _RelayLoop:
                 except BlockingIOError:  # another process has made the stream non-blocking
                     self._pending.appendleft(data)
                     _wait_for(_STDERR, select.POLLOUT)
-                except BrokenPipeError:
-                    self._is_open = False  # the command gets SIGPIPE, as without the relay
-                except OSError:
-                    continue  # a full disk loses this output; later writes may succeed
+                except OSError:  # a closed reader, or a full disk
+                    self._is_open = False  # the command gets SIGPIPE: a pipe has no other error
 
 
 def _wait_for(file: int, event: int) -> None:

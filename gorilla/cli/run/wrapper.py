@@ -63,6 +63,8 @@ command's processes at once."""
 GUARD_GRACE_S: Final = 5.0
 """Seconds after the maximum runtime by which the guard process must have begun to terminate the
 command; otherwise the wrapper kills the command itself."""
+STOPPING_WAIT_S: Final = 5.0
+"""Longest wait in seconds after the command, if a signal has already asked this process to stop."""
 
 PROCESS_GROUP_SIGNALS: Final = TERMINATION_SIGNALS | {
     signal.SIGTSTP,
@@ -254,6 +256,21 @@ class WrapperLoop:
                 TerminationReason.OVERDUE if is_late else TerminationReason.DEADLINE
             )
         return self._end
+
+    def wait_after_command(self, file: int) -> bool:
+        """Wait until ``file`` is readable; return False if a termination signal ends the wait."""
+        until_s = inf if self.termination_signal is None else now_s() + STOPPING_WAIT_S
+        with contextlib.closing(DeadlineSelector()) as selector:  # without the guard, which may die
+            selector.add(self._signals.fileno())
+            selector.add(file)
+            while file not in (ready := selector.wait_until(until_s)):
+                for received in self._read_signals(ready):
+                    if received.number in TERMINATION_SIGNALS:
+                        return False
+                    self._suspend_on_ctrl_z(received)
+                if now_s() >= until_s:
+                    return False
+        return True
 
     def close(self) -> None:
         """Stop the guard, and restore the signal handling."""

@@ -6,6 +6,7 @@ import shlex
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -69,21 +70,33 @@ def test_huge_binary_output_is_unchanged_and_its_end_is_sent_without_a_cut_secre
     assert job.failure() == " \ufffd failed"
 
 
-def test_streams_with_one_reader_keep_their_order(job):
-    line = "for n in $(seq 2000); do echo out $n; echo err $n >&2; done; exit 1"
+def test_standard_output_is_not_sent_even_if_both_streams_have_one_reader(job):
+    _, output, _ = job.run("-c", "echo why >&2; echo private; exit 1", stderr=subprocess.STDOUT)
 
-    _, output, _ = job.run("-c", line, stderr=subprocess.STDOUT)
-
-    assert output.decode() == "".join(f"out {n}\nerr {n}\n" for n in range(1, 2_001))
-    assert job.failure().endswith("out 2000\nerr 2000")
+    assert (sorted(output.split()), job.failure()) == ([b"private", b"why"], "why")
 
 
-def test_a_reader_that_is_stuck_delays_neither_the_release_nor_the_text_and_loses_nothing(job):
+def test_a_reader_that_is_stuck_delays_only_the_exit_and_loses_nothing(job):
     line = "head -c 90000 /dev/zero >&2; echo ' the end' >&2; exit 1"
 
     with job.start("-c", line) as process:
         assert job.failure() == " the end"
+        with pytest.raises(subprocess.TimeoutExpired):
+            process.wait(8)  # longer than all bounded waits together
         assert process.communicate(timeout=30)[1] == bytes(90_000) + b" the end\n"
+
+
+def test_a_signal_ends_the_wait_for_a_reader_that_is_stuck(job):
+    with job.start("-c", "head -c 90000 /dev/zero >&2; exit 3") as process:
+        job.failure()
+        process.terminate()
+
+        assert process.wait(30) == 3
+
+
+def test_a_write_error_ends_a_command_that_goes_on_writing(job):
+    with Path(os.devnull).open("rb") as unwritable:  # like /dev/full, which only Linux has
+        assert job.run("-c", "exec head -c 5000000 /dev/zero >&2", stderr=unwritable)[0] == 141
 
 
 def test_a_command_that_is_blocked_by_its_reader_is_stopped_in_time(job):

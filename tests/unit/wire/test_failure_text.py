@@ -37,6 +37,12 @@ def test_a_megabyte_of_near_matches_is_cleaned(unit):
     assert clean_failure_text(text).endswith("end")
 
 
+@pytest.mark.parametrize("name", ["GORILLA_SESSION", "Authorization"])
+def test_long_runs_of_quotes_and_spaces_after_a_name_are_cleaned(name):
+    quotes, spaces = "'" * 200_000, " " * 200_000
+    assert clean_failure_text(f"{name}{quotes}{spaces}:{spaces}{quotes}\nend").endswith("end")
+
+
 @given(st.binary(max_size=2_000) | st.text(max_size=1_500))
 def test_any_output_becomes_a_valid_header(output):
     text = clean_failure_text(output)
