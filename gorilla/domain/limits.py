@@ -182,6 +182,9 @@ latest text loses its texts."""
 PAUSES_PER_LOCK_MAX: Final = 8
 """Maximum number of pauses that a job remembers."""
 
+STARTS_PER_PAUSE_MAX: Final = 3 * SCHEDULES_PER_LOCK_MAX
+"""A pause remembers each schedule's start before it, a late one in it, and an early one."""
+
 PAUSE_MS_MAX: Final = 30 * 24 * 3600 * 1000
 
 ORDERED_WAITERS_MAX: Final = 256

@@ -140,10 +140,12 @@ def finish_run(
     has_started, ending = isinstance(command, ReleaseWithOutcome), command.ending
     if isinstance(command, ReleaseWithFailure):
         has_started = command.has_started
+    # A group's other locks may be shared with other jobs, and so be read by other teams.
+    text_lock = command.lock or next((x.lock for x in leases if state.results.label_of(x.lock)), "")
+    plain = ending.without_text() if isinstance(ending, ExplainedFailure) else ending
     for lease in leases:
-        _release_with_outcome(state, lease, ending, has_started=has_started)
-        # A group's other locks may be shared with other jobs, and so be read by other teams.
-        ending = ending.without_text() if isinstance(ending, ExplainedFailure) else ending
+        own = ending if lease.lock == text_lock else plain
+        _release_with_outcome(state, lease, own, has_started=has_started)
     tokens = tuple(lease.fencing_token for lease in leases)
     return Released(*tokens) if command.lock else ReleasedAll(tokens)
 

@@ -55,6 +55,7 @@ def record_start(state: WorkingState, command: AcquireV4, request: Waiter) -> No
         runs = replace(runs, schedules=tuple(known))
         _pause_grants_after_hold_off(state, request, runs, due)
         due = _without_stray_settings(runs, request.once_for, due)
+        runs = pauses.with_late_start(runs, due, state.wall_ms)
     if due is not None:
         schedules = schedules_after_start(runs, due, request.holder)
         terms = _terms_of(command)

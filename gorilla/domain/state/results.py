@@ -89,14 +89,24 @@ class Starter(ReplicatedStruct, frozen=True):
         return self.streak >= REGULAR_STARTER_STREAK
 
 
+class PausedStart(ReplicatedStruct, frozen=True):
+    """A start that a pause may have refused, although its due time is outside the pause."""
+
+    expression: str
+    due_wall_ms: int
+    wall_ms: int
+    """The leader's wall time at which the start met the pause."""
+
+
 class JobPause(ReplicatedStruct, frozen=True):
     """A period of the leader's wall time in which a job's starts are refused."""
 
     from_wall_ms: int
     until_wall_ms: int
-    """The first moment after the pause; a resume or a new pause sets it to that moment."""
+    """The first moment after the pause; a resume sets it to that moment."""
     by: str
     reason: str
+    starts: tuple[PausedStart, ...] = ()
 
 
 class Schedule(ReplicatedStruct, frozen=True):

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.holders import machine_of
+from gorilla.domain.limits import PAUSES_PER_LOCK_MAX
 from gorilla.domain.state.results import JobRun
 from gorilla.service.jobs.past import (
     START_LAG_MS_MAX,
@@ -23,7 +24,7 @@ from gorilla.service.jobs.states import (
     JobStatus,
     MissedRun,
     RunListEntry,
-    find_excusing_pause,
+    find_excused_times,
 )
 
 
@@ -123,11 +124,16 @@ def _is_miss_in_doubt(before: JobStatus, present: JobStatus, since_ms: int) -> b
     """Return whether a job may only seem to have been missed at the earlier time.
 
     A first start may state an earlier time, and a run seems to have begun late after an outage.
+    A pause that excused the due time may have been dropped since.
     """
     if before.state is not JobState.MISSED or before.is_failing:
         return False
     missed, active = before.schedules[0], present.active
     label, due_ms = missed.calendar.label(missed.due_wall_ms), missed.due_wall_ms
+    pauses = present.runs.pauses
+    may_have_dropped = len(pauses) == PAUSES_PER_LOCK_MAX and pauses[-1].from_wall_ms > since_ms
+    if may_have_dropped and due_ms < pauses[0].from_wall_ms:
+        return True
     starts_ms = [began_ms(run) for run in list_ended_runs(present.runs) if run.label == label]
     if active is not None and active.work.label == label:
         starts_ms.append(active.lease.created_wall_ms)
@@ -186,6 +192,6 @@ def _find_skip(after: JobStatus, successes: list[JobRun]) -> JobChange | None:
         is_known = due_ms >= max(schedule.first_due_wall_ms, schedule.dropped_due_wall_ms + 1)
         if is_known and (label := calendar.label(due_ms)) not in labels:
             missed_ms = due_ms + calendar.grace_ms(due_ms, schedule.grace_ms)
-            if not find_excusing_pause(runs.pauses, due_ms, missed_ms):
+            if not find_excused_times(runs.pauses, schedule, due_ms, missed_ms):
                 return JobChange(ChangeKind.SKIPPED, MissedRun(label, due_ms))
     return None

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from gorilla.domain.outcomes import Lease, RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule, Starter
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS
-from gorilla.service.jobs.states import ActiveRun, JobStatus, compute_status_of_runs, list_pauses
+from gorilla.service.jobs.states import ActiveRun, JobStatus, compute_status_of_runs
 
 START_LAG_MS_MAX: Final = CLOCK_TOLERANCE_MS
 """A start has its client's time, and reaches the table at most this much later."""
@@ -41,7 +41,7 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
             for one in runs.schedules
             if not at_ms < one.first_start_wall_ms <= wrong_ms
         ),
-        pauses=tuple(one for one in list_pauses(runs) if not at_ms < one.from_wall_ms <= wrong_ms),
+        pauses=tuple(one for one in runs.pauses if not at_ms < one.from_wall_ms <= wrong_ms),
     )
     is_valid = present.since_wall_ms <= at_ms < present.until_wall_ms
     if is_valid and active is present.active and past == runs:

@@ -15,7 +15,6 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.domain.labels import parse_label_expression
-from gorilla.domain.limits import PAUSES_PER_LOCK_MAX
 from gorilla.domain.outcomes import Lease, RunEndStatus
 from gorilla.domain.state.results import JobPause, JobRun, RunHistory, RunInProgress, Schedule
 from gorilla.domain.table import TableReader
@@ -218,7 +217,7 @@ def _schedule_status(
         first_ms = calendar.at_or_before(now_ms - (schedule.grace_ms or DEFAULT_GRACE_MS))
         begun = replace(schedule, first_start_wall_ms=first_ms, first_due_wall_ms=first_ms)
     open_ms, missed_ms = _find_open_due_time(
-        begun, calendar, done, latest, slow, covering, list_pauses(runs)
+        begun, calendar, done, latest, slow, covering, runs.pauses
     )
     overrun_ms = LAST_WALL_MS
     if active is not None:
@@ -292,8 +291,8 @@ def _find_open_due_time(
         # A schedule's first start may be long after its due time.
         from_ms = max(open_ms, schedule.first_start_wall_ms)
         missed_ms = from_ms + calendar.grace_ms(open_ms, schedule.grace_ms)
-        pause = find_excusing_pause(pauses, open_ms, missed_ms)
-        return find_after(pause.until_wall_ms - 1, labels) if pause else (open_ms, missed_ms)
+        excused = find_excused_times(pauses, schedule, open_ms, missed_ms)
+        return find_after(excused[-1], labels) if excused else (open_ms, missed_ms)
 
     labels = done if latest is None else done | {latest.label}
     after_ms = max(
@@ -314,18 +313,23 @@ def _find_open_due_time(
     return open_ms, missed_ms
 
 
-def list_pauses(runs: RunHistory) -> tuple[JobPause, ...]:
-    """Return a job's pauses; the oldest also stands for any that were dropped."""
-    if len(runs.pauses) < PAUSES_PER_LOCK_MAX:
-        return runs.pauses
-    return (replace(runs.pauses[0], from_wall_ms=0), *runs.pauses[1:])
+def find_excused_times(
+    pauses: Iterable[JobPause], schedule: Schedule, due_ms: int, missed_ms: int
+) -> range | None:
+    """Return a period around ``due_ms`` whose due times a pause excuses, or None.
 
-
-def find_excusing_pause(pauses: Iterable[JobPause], due_ms: int, missed_ms: int) -> JobPause | None:
-    """Return a pause that may have refused the start for a due time before the end of its grace."""
-    return next(
-        (x for x in pauses if x.from_wall_ms < missed_ms and due_ms < x.until_wall_ms), None
-    )
+    Outside a pause that takes a start, for this due time or a later one, which met the pause before
+    ``missed_ms``. So a pause neither hides a dead scheduler nor ends a miss.
+    """
+    for pause in pauses:
+        if pause.from_wall_ms <= due_ms < pause.until_wall_ms:
+            return range(pause.from_wall_ms, pause.until_wall_ms)
+        for start in pause.starts:
+            is_own = start.expression == schedule.expression
+            if is_own and due_ms <= start.due_wall_ms and start.wall_ms < missed_ms:
+                first_ms = min(due_ms, start.wall_ms - schedule.grace_ms + 1)
+                return range(first_ms, start.due_wall_ms + 1)
+    return None
 
 
 def _was_too_slow(calendar: CronSchedule, run: JobRun) -> bool:
@@ -366,7 +370,7 @@ def recent_runs(status: JobStatus, now_ms: int, limit: int, labels_kept: int) ->
                 one,
                 _successes_retained_since_ms(one, runs, is_full=is_full),
                 now_ms,
-                list_pauses(runs),
+                runs.pauses,
             )
             for one in live
         ),
@@ -399,8 +403,8 @@ def _iter_overdue_runs(
     due_ms = calendar.at_or_before(now_ms - stated_ms)
     while due_ms >= from_ms:
         missed_ms = due_ms + calendar.grace_ms(due_ms, stated_ms)
-        if pause := find_excusing_pause(pauses, due_ms, missed_ms):
-            due_ms = min(due_ms, pause.from_wall_ms - stated_ms + 1)
+        if excused := find_excused_times(pauses, status.schedule, due_ms, missed_ms):
+            due_ms = excused[0]
         elif missed_ms <= now_ms:
             yield MissedRun(calendar.label(due_ms), due_ms)
         due_ms = calendar.at_or_before(due_ms - 1)

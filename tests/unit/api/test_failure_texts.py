@@ -50,6 +50,19 @@ async def test_the_cleaned_text_reaches_the_run_and_the_history_of_the_first_loc
     assert {hold.outcome for hold in holds} == {"failed"}
 
 
+@on_virtual_time
+async def test_a_group_that_has_lost_its_labelled_lock_records_no_text():
+    api = JobApi()
+    grant = await api.start(["job", "db"], onceFor="a")
+    await api.send("DELETE", "locks/job?reason=stuck")
+
+    await api.send("DELETE", f"groups/{grant['group']}?exitCode=1", Gorilla_Failure="private")
+
+    holds = fold_events(api.node.replica.table.recent_events).holds
+    assert [hold.failure for hold in holds] == ["", ""]
+    assert holds[-1].outcome == "failed"
+
+
 @pytest.mark.parametrize("query", ["exitCode=0", ""])
 @on_virtual_time
 async def test_only_a_failure_has_a_text(query):

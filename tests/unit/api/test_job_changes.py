@@ -233,6 +233,7 @@ async def pause(api: JobApi, time: str, hours: float) -> None:
 async def test_a_paused_job_is_pending_and_is_missed_only_at_its_first_due_time_afterwards():
     api, reader = await watch_job()
     await pause(api, at(1, 10), 3)  # within the grace of one o'clock
+    assert await api.run(at(1, 11), **HOURLY) == "job_paused"
 
     job, counts = await api.show(at(4, 9)), (await api.list())["counts"]
 
@@ -267,6 +268,65 @@ async def test_a_pause_does_not_end_a_problem(state):
     await pause(api, at(1, 41), 5)
 
     assert (await api.state(at(4)), await reader.kinds()) == (state, [])
+
+
+@pytest.mark.parametrize("late_start", [False, True])
+@on_virtual_time
+async def test_a_pause_does_not_excuse_an_earlier_due_time_that_nobody_started_in_time(late_start):
+    api, reader = await watch_job()
+    await pause(api, at(1, 25), 3 if late_start else 0.01)
+    assert await reader.kinds(at(1, 31)) == ["missed"]
+
+    if late_start:
+        assert await api.run(at(1, 35), **HOURLY) == "job_paused"
+        assert await api.run(at(2), **HOURLY) == "job_paused"
+
+    job = await api.show(at(2, 10))
+    assert (job["state"], await reader.kinds()) == ("missed", [])
+    assert [run["dueAtMs"] for run in job["runs"]] == [wall_ms(at(1)), wall_ms(at(0))]
+
+
+@on_virtual_time
+async def test_a_start_whose_wait_a_pause_has_ended_stays_excused_after_later_starts():
+    api, reader = await watch_job()
+    api.set_time(at(1))
+    person = await api.start(owner="person")
+    waiting = asyncio.create_task(api.start(wait=60, **HOURLY))
+    await asyncio.sleep(0.01)
+
+    await pause(api, at(1, 10), 0.1)
+
+    assert (await waiting)["code"] == "job_paused"
+    await api.finish(person)
+    assert (await api.state(at(1, 45)), await reader.kinds()) == ("ok", [])
+    await api.run(at(2), **HOURLY)
+    assert await reader.kinds(at(2, 10)) == []
+    assert [run["dueAtMs"] for run in (await api.show())["runs"]] == [
+        wall_ms(at(x)) for x in (2, 0)
+    ]
+
+
+@on_virtual_time
+async def test_more_pauses_than_are_remembered_do_not_end_a_miss():
+    api, _ = await watch_job()
+
+    for minute in range(limits.PAUSES_PER_LOCK_MAX + 2):
+        await pause(api, at(1, 35 + minute), 0.01)
+
+        assert await api.state() == "missed"
+
+
+@on_virtual_time
+async def test_a_miss_that_appears_when_its_pause_is_forgotten_is_reported():
+    api, reader = await watch_job()
+    await pause(api, at(0, 55), 0.2)
+    told = []
+
+    for minute in range(limits.PAUSES_PER_LOCK_MAX):
+        await pause(api, at(1, 35 + minute), 0.01)
+        told.append(await reader.kinds())
+
+    assert told == [[]] * (limits.PAUSES_PER_LOCK_MAX - 1) + [["missed"]]
 
 
 # Lost standbys

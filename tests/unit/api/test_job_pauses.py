@@ -72,26 +72,42 @@ async def test_the_holder_of_the_run_in_progress_can_repeat_its_request():
 
 
 @on_virtual_time
-async def test_a_resume_or_a_new_pause_ends_the_pause_and_only_the_latest_are_retained():
+async def test_adjoining_pauses_are_merged_and_only_the_latest_are_retained():
     api = JobApi()
     await api.run("2027-03-01 09:00", **HOURLY)
     for minute in range(limits.PAUSES_PER_LOCK_MAX + 2):
-        await pause(api, f"2027-03-01 10:{minute:02}")
+        await pause(api, f"2027-03-01 10:{minute:02}", 30)
+    await pause(api, "2027-03-01 10:09:10")
 
     for at in ("2027-03-01 10:30", "2027-03-01 10:40"):
         api.set_time(at)
         assert await api.send("DELETE", "jobs/job/pause?by=anna&reason=done") is None
 
     pauses = api.node.replica.table.results.runs.items["job"].pauses
-    minutes = [
+    seconds = [
         [
-            round((ms - wall_ms("2027-03-01 10:00")) / 60_000)
+            round((ms - wall_ms("2027-03-01 10:00")) / 1_000)
             for ms in (x.from_wall_ms, x.until_wall_ms)
         ]
         for x in pauses
     ]
-    assert minutes == [*([one, one + 1] for one in range(2, 9)), [9, 30]]
+    assert seconds == [*([60 * one, 60 * one + 30] for one in range(2, 9)), [540, 1_800]]
     assert await api.run("2027-03-01 10:41", **HOURLY) == "ran"
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+@on_virtual_time
+async def test_an_early_start_for_a_due_time_after_the_pause_is_not_missed(is_resumed):
+    api = JobApi()
+    await api.run("2027-03-01 03:00", **HOURLY)
+    await pause(api, "2027-03-01 03:29:50", 7_200 if is_resumed else 1_800)
+
+    assert await api.run("2027-03-01 03:59:45", **HOURLY) == (PAUSED if is_resumed else "ran")
+    api.set_time("2027-03-01 03:59:50")
+    await api.send("DELETE", "jobs/job/pause")
+
+    assert await api.state("2027-03-01 04:59") == "ok"
+    assert await api.state("2027-03-01 05:59") == "missed"
 
 
 @on_virtual_time
