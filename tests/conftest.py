@@ -3,6 +3,7 @@
 import gc
 import os
 import signal
+import tempfile
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -30,6 +31,10 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    # The tests that run every command would leave a notifier's files in the user's home.
+    state = tempfile.TemporaryDirectory(prefix="gorilla-state-")
+    config.add_cleanup(state.cleanup)
+    os.environ["XDG_STATE_HOME"] = state.name
     is_long = config.getoption("--long")
     os.environ[selection.SHORT] = "" if is_long else "1"
     settings.register_profile(

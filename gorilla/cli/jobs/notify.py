@@ -2,6 +2,8 @@
 
 # ruff: noqa: PLC0415  the other commands of the group don't need HTTP for webhooks
 
+import functools
+import os
 import re
 import signal
 import time
@@ -23,6 +25,7 @@ from gorilla.cli.options import (
     option,
     selector_option,
 )
+from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.client.errors import Forbidden, GorillaError, RequestRefused
 from gorilla.text.quantities import format_count
@@ -36,6 +39,12 @@ if TYPE_CHECKING:
 
 OUTAGE_DELAY_S_DEFAULT: Final = 180
 _SLEEP_S_MAX: Final = 86_400
+_CLUSTER_VARIABLES: Final = (
+    "GORILLA_ENDPOINTS",
+    "GORILLA_ENDPOINT",
+    "GORILLA_CONTEXT",
+    "GORILLA_CONFIG_FILE",
+)
 
 
 @click.command(
@@ -104,29 +113,40 @@ def notify(
         raise CommandError("This command takes no arguments: use --prefix, and quote -c's line.")
     if page_url is not None and not re.fullmatch(r"https?://[\w.:/%~\[\]-]+", page_url):
         raise CommandError("--page-url must be like https://locks.example.com, without # or ?.")
-    destination, prefix = _choose_destination(cli, webhook_file, webhook, line), prefix or ""
-    # The usual client says that no node responds, which cron would mail every minute.
-    client = Client(settings=cli.client().settings)
-    cli.call_on_close(client.close)
-    endpoints = client.settings.endpoints
-    notifier = Notifier(
-        client=client,
-        destination=destination,
-        lock=name_lock(prefix, destination),
-        prefix=prefix,
-        page_url=(page_url or endpoints[0]).rstrip("/"),
-        every_s=every,
-        remind_s=remind,
-    )
-    outages = OutageReporter(destination, prefix, [notifier.lock, *sorted(endpoints)], outage_after)
+    try:
+        out = cli.out
+    except CommandError:  # a look reports what is wrong with the settings
+        out = Output()
+    destination, prefix = _choose_destination(cli, out, webhook_file, webhook, line), prefix or ""
+    lock = name_lock(prefix, destination)
+
+    @functools.cache
+    def connect() -> Notifier:
+        # The usual client says that no node responds, which cron would mail every minute.
+        client = Client(settings=cli.client().settings)
+        cli.call_on_close(client.close)
+        return Notifier(
+            client=client,
+            destination=destination,
+            lock=lock,
+            prefix=prefix,
+            page_url=(page_url or client.settings.endpoints[0]).rstrip("/"),
+            every_s=every,
+            remind_s=remind,
+        )
+
+    # The cluster as it was named, because the settings may be unreadable during an outage.
+    cluster = [*cli.given.endpoints, cli.given.context or ""]
+    cluster += [os.environ.get(name, "") for name in _CLUSTER_VARIABLES]
+    outages = OutageReporter(destination, prefix, [lock, *cluster], outage_after)
     if test:
         outages.check_file()
-        _send_sample(cli, notifier)
+        _send_sample(cli, connect())
         return ExitCode.OK
     if every is None:
-        return _look(cli, notifier, outages)
+        return _look(out, connect, outages)
     try:
-        _repeat(cli, lambda: _look(cli, notifier, outages), every)
+        _repeat(out, lambda: _look(out, connect, outages), every)
     except SystemExit as ended:
         if ended.code != 128 + signal.SIGTERM:
             raise
@@ -134,7 +154,7 @@ def notify(
 
 
 def _choose_destination(
-    cli: CliState, file: str | None, url: str | None, line: str | None
+    cli: CliState, out: Output, file: str | None, url: str | None, line: str | None
 ) -> "Destination":
     from gorilla.cli.jobs.notify_destinations import ShellLine, StandardOutput, Webhook
 
@@ -151,20 +171,26 @@ def _choose_destination(
             url = read_secret_file(file)
         except FileError as error:
             raise CommandError(f"{error}.") from None
-    return StandardOutput(cli.out) if url is None else Webhook(url)
+    return StandardOutput(out) if url is None else Webhook(url)
 
 
-def _look(cli: CliState, notifier: "Notifier", outages: "OutageReporter") -> int:
+def _look(out: Output, connect: Callable[[], "Notifier"], outages: "OutageReporter") -> int:
     try:
-        if notifier.look() and not _count_jobs(notifier):
-            cli.out.warn(f"no job with a schedule is known yet below {notifier.prefix!r}.")
+        notifier = connect()
+    except CommandError as error:
+        out.say(f"gorilla: {error}", "bad")
+        outages.report_failure(str(error), is_refusal=False)
+        return error.code
+    try:
+        if notifier.look() and not notifier.count_jobs():
+            out.warn(f"no job with a schedule is known yet below {notifier.prefix!r}.")
     except GorillaError as error:
         sentence, code = explain_error(error)
         is_refusal = isinstance(error, RequestRefused)
         if isinstance(error, Forbidden):
             sentence += " A notifier needs the right to lock below its --prefix."
         # A log has room for every failure, but cron would mail each.
-        say = cli.out.say if is_refusal or notifier.every_s else cli.out.say_on_terminal
+        say = out.say if is_refusal or notifier.every_s else out.say_on_terminal
         say(f"gorilla: {sentence}")
         outages.report_failure(sentence if is_refusal else str(error), is_refusal=is_refusal)
         return code
@@ -172,24 +198,20 @@ def _look(cli: CliState, notifier: "Notifier", outages: "OutageReporter") -> int
     return ExitCode.OK
 
 
-def _repeat(cli: CliState, look: Callable[[], object], interval_s: float) -> NoReturn:
+def _repeat(out: Output, look: Callable[[], object], interval_s: float) -> NoReturn:
     while True:
         try:
             look()
         except CommandError as error:  # a closed output is final, and ends the command
-            cli.out.say(f"gorilla: {error}", "bad")
+            out.say(f"gorilla: {error}", "bad")
         time.sleep(min(interval_s, _SLEEP_S_MAX))
-
-
-def _count_jobs(notifier: "Notifier") -> int:
-    return notifier.client.jobs.page(notifier.prefix or None, limit=1).counts.scheduled
 
 
 def _send_sample(cli: CliState, notifier: "Notifier") -> None:
     from gorilla.cli.jobs.notify_messages import make_sample
 
     notifier.check_access()
-    jobs = format_count(_count_jobs(notifier), "scheduled job")
+    jobs = format_count(notifier.count_jobs(), "scheduled job")
     note = f"This is only a sample. The notifier sees {jobs}."
     notifier.destination.deliver(
         make_sample(notifier.prefix, notifier.page_url, note, wall_clock_now())

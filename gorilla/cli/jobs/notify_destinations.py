@@ -46,7 +46,8 @@ class StandardOutput:
     def __init__(self, out: Output) -> None:
         self._out = out
         # Neither a person at a terminal nor another crontab may use up the messages of a mailbox.
-        reader = current_user() if out.is_stdout_terminal else os.environ.get("MAILTO", "")
+        mailbox = os.environ.get("MAILTO") or current_user().rpartition("@")[0]
+        reader = f"terminal {current_user()}" if out.is_stdout_terminal else mailbox
         self.identity = f"output {reader}"
 
     def deliver(self, message: Message) -> None:

@@ -8,7 +8,7 @@ from typing import Annotated, Final
 import msgspec
 
 from gorilla.cli.jobs.notify_destinations import Destination
-from gorilla.cli.jobs.notify_messages import Message, describe_changes
+from gorilla.cli.jobs.notify_messages import Message, describe_changes, describe_empty_scope
 from gorilla.client import Client, HeldLock
 from gorilla.client.calls.call import build_read_call, mark_required_feature
 from gorilla.client.errors import CoolingDown, GorillaError, LockHeld, NotFound
@@ -68,7 +68,7 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
     def look(self) -> bool:
         """Deliver what is new; return whether this was the destination's first look ever.
 
-        Most looks find nothing, and only read: a hold each minute would flood the history.
+        While all is well, most looks only read: a hold each minute would flood the history.
         """
         saved = None
         with suppress(NotFound):
@@ -95,6 +95,9 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
         self._fetch_changes(None)
         if held := self._try_lock():
             held.release()
+
+    def count_jobs(self) -> int:
+        return self.client.jobs.page(self.prefix or None, limit=1).counts.scheduled
 
     def _try_lock(self) -> HeldLock | None:
         lock = self.client.lock(
@@ -123,8 +126,12 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
         elif ahead_ms > 0:
             return [], None  # a new leader's clock is slightly behind; the next look will do
         messages, now_ms = [], body.until_ms
-        if note or any(body.counts.values()):
+        # A problem can end without a change, as when its job is retired.
+        have_problems_ended = old.reminded_at is not None and not body.problems
+        if note or any(body.counts.values()) or have_problems_ended:
             messages.append(describe_changes(body, self.prefix, self.page_url, note=note))
+        elif old.since is None and not self.count_jobs():
+            messages.append(describe_empty_scope(self.prefix))
         reminded_ms = (old.reminded_at or now_ms) if body.problems else None
         if self.remind_s and reminded_ms and now_ms - reminded_ms >= self.remind_s * 1_000:
             reminded_ms, present = now_ms, self._fetch_changes(None)
@@ -134,5 +141,6 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
                 )
         next_look_ms = now_ms + (self.every_s or _CRON_INTERVAL_S) * 1_000
         is_stale = next_look_ms - (old.since or 0) >= SAVE_INTERVAL_S * 1_000
-        is_due = messages or is_stale or reminded_ms != old.reminded_at
+        # The node retains few failures: from an older time, a frequent job's would seem new.
+        is_due = messages or is_stale or body.problems
         return messages, _Progress(now_ms, reminded_ms) if is_due else None

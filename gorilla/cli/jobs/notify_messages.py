@@ -36,7 +36,8 @@ _KIND_WORDS: Final = {
 """What follows a job's name, and what follows a number of jobs."""
 
 # Slack wants &lt; where Mattermost would show just that, so similar characters replace the markup
-# of both. A zero-width space breaks up mentions, character references and links.
+# of both. A zero-width space breaks up mentions, character references and
+# labelled links.
 _CHAT_REPLACEMENTS: Final = str.maketrans(
     {"<": "\u2039", ">": "\u203a", "`": "'", "@": "@\u200b", "&": "&\u200b"}
 )
@@ -100,7 +101,7 @@ def describe_changes(
         title = f"{changes[0].job} {_words(changes[0].kind)[0]}"
     else:
         counts = (f"{count:,} {_words(kind)[1]}" for kind, count in body.counts.items() if count)
-        title = f"{name_scope(prefix)}: {', '.join(counts) or 'no problems'}"
+        title = f"{name_scope(prefix)}: {', '.join(counts) or 'no problems any more'}"
     return Message(
         event=event,
         title=f"Reminder: {title}" if event == "reminder" else title,
@@ -110,6 +111,16 @@ def describe_changes(
         counts=dict(body.counts),
         changes=changes,
         url=f"{page_url}/#/jobs?{urlencode({'prefix': prefix})}".removesuffix("?prefix="),
+    )
+
+
+def describe_empty_scope(prefix: str) -> Message:
+    return Message(
+        event="noJobs",
+        title=f"{name_scope(prefix)}: none with a schedule is known yet",
+        topic=name_scope(prefix),
+        ok=True,
+        note="A job is known from its first run on. If one has run, check the notifier's --prefix.",
     )
 
 

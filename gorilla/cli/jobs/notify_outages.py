@@ -19,6 +19,7 @@ from gorilla.text.quantities import format_duration
 class _Outage(msgspec.Struct, frozen=True):
     began_at_s: float
     reported_event: str = ""
+    was_report_due: bool = False
 
 
 class OutageReporter:
@@ -53,13 +54,15 @@ class OutageReporter:
                 f"{name_scope(self._prefix)} have not been checked from there for "
                 f"{format_duration(lasted_s)}.\nWhy: {cause}"
             )
+            # If the destination is away too, it must at least hear of the outage's end.
+            self._store(msgspec.structs.replace(outage, was_report_due=True))
             self._deliver(event, f"{title} the cluster", note)
-            self._store(_Outage(outage.began_at_s, event))
+            self._store(_Outage(outage.began_at_s, event, was_report_due=True))
 
     def report_success(self) -> None:
         if self._outage is None:
             return
-        if self._outage.reported_event:
+        if self._outage.was_report_due:
             lasted = format_duration(wall_clock_now().timestamp() - self._outage.began_at_s)
             note = f"{name_scope(self._prefix)} are checked again, after {lasted}."
             self._deliver("available", "can use the cluster again", note)

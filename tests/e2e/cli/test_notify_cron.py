@@ -64,7 +64,8 @@ class Site:
         self.start_cron(0)
         self.start_cron(1)
         self.until_successes(jobs, healthy_runs)
-        assert self.receiver.accepted == []
+        # The first look may come before the first run.
+        assert [one["event"] for one in self.receiver.accepted] in ([], ["noJobs"])
 
     def count_successes(self, name):
         job = call(self.nodes.url("n1"), "GET", f"/api/v1/jobs/db%2F{name}").body

@@ -175,6 +175,76 @@ def test_a_healthy_hour_gives_no_message_and_a_hold_only_every_ten_minutes(site)
     assert 6 <= len(holds) <= 7
 
 
+def test_retiring_the_last_broken_job_ends_the_problems_once(failed):
+    [problem] = failed.look("02 21:01")
+    failed.shell.done("job", "retire", "db/backup", "--yes", "--reason", "gone")
+
+    [end] = failed.look("02 21:02")
+
+    assert end["text"] == "[Gorilla] Jobs below db/: no problems any more"
+    assert (end["ok"], end["topic"]) == (True, problem["topic"])
+    assert failed.look("02 21:03") == []
+
+
+def test_a_job_that_fails_more_often_than_the_node_retains_is_reported_once(site):
+    titles = []
+    for minute in range(12):
+        for second in range(3):
+            site.run(f"01 10:{minute:02}:0{second}", failure="no space", schedule="* * * * *")
+        titles += site.titles(f"01 10:{minute:02}:10")
+
+    assert titles == ["db/backup failed"]
+
+
+def test_without_mailto_each_user_gets_the_message_once_from_all_machines(failed, monkeypatch):
+    def is_mailed(user, machine):
+        monkeypatch.setattr(notify_outages.socket, "gethostname", lambda: machine)
+        return bool(failed.shell.done(*NOTIFY, LOGNAME=user))
+
+    assert is_mailed("anna", "web-1")
+    assert is_mailed("ben", "web-1")
+    assert not is_mailed("anna", "web-2")
+
+
+def test_a_prefix_without_jobs_is_reported_once_even_if_the_first_delivery_fails(site, receiver):
+    site.run("01 21:00", "bd/backup")
+    receiver.script.append((500, {}))
+
+    assert site.notify().code == ExitCode.IO
+    assert site.titles("01 21:01") == ["Jobs below db/: none with a schedule is known yet"]
+    assert site.look("01 21:02") == []
+
+
+def test_a_missing_token_file_is_printed_and_sent_once_and_so_is_its_return(site, tmp_path):
+    site.run("01 21:00")
+    token = {"GORILLA_TOKEN_FILE": str(tmp_path / "token")}
+
+    broken = [site.notify("--outage-after=0", **token) for _ in range(2)]
+    mailed = site.shell(*NOTIFY, "--outage-after=0", **token)
+    [message] = site.receiver.take()
+
+    assert [(one.code, f"{tmp_path}/token" in one.err) for one in broken] == [(2, True)] * 2
+    assert f"{tmp_path}/token" in message["text"]
+    assert "can't use the cluster" in mailed.out
+    assert [one["event"] for one in site.look("01 21:01")] == ["available"]
+
+
+def test_the_end_of_an_outage_is_reported_even_if_its_beginning_could_not_be(site, receiver):
+    site.run("01 21:00")
+    consensus = site.served.past.api.node.consensus
+
+    async def call(switch):
+        switch()
+
+    site.served.run(lambda: call(consensus.lose_leader))
+    receiver.script.append((500, {}))
+    assert site.notify("--outage-after=0", "--deadline=0.1").code == ExitCode.IO
+    site.served.run(lambda: call(consensus.elect))
+
+    assert [one["event"] for one in site.look("01 21:01")] == ["available"]
+    assert site.look("01 21:02") == []
+
+
 def test_remind_repeats_what_is_still_wrong(failed):
     def look(at):
         return failed.titles(at, "--remind", "6h")
@@ -380,7 +450,7 @@ async def test_a_teams_token_is_enough_and_a_refusal_is_printed_and_sent_once(re
         first, second = await look(team), await look(team)
 
     assert [(one.code, bool(one.err)) for one in refused] == [(ExitCode.DENIED, True)] * 3
-    assert [one["event"] for one in receiver.accepted] == ["refused", "available"]
+    assert [one["event"] for one in receiver.accepted] == ["refused", "noJobs", "available"]
     assert "no job with a schedule is known yet below 'db/'" in first.err
     assert (first.code, second.code, second.err) == (0, 0, "")
 
@@ -452,6 +522,17 @@ def test_a_wrong_destination_is_an_error_without_the_url(shell, options, code):
     ran = shell(*NOTIFY, "--test", *options)
 
     assert (ran.code, SECRET in ran.out + ran.err) == (code, False)
+
+
+@pytest.mark.needs("curl")
+def test_the_manuals_line_for_ntfy_reads_the_url_from_a_file(failed, tmp_path):
+    (tmp_path / "ntfy.curl").write_text(f'url = "{failed.receiver.url}"\n')
+    [line] = [one for one in blocks_of(PAGE, "crontab")[1].code.splitlines() if " -K " in one]
+
+    # The receiver takes only JSON.
+    failed.shell.done(*shlex.split(line.replace("/etc/locks", str(tmp_path)))[6:], "-o", "json")
+
+    assert [one["title"] for one in failed.receiver.accepted] == ["[Gorilla] db/backup failed"]
 
 
 @pytest.mark.needs("curl")
