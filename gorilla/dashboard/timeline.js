@@ -223,10 +223,13 @@ function timelineRow(group, isDetailed) {
   const isOneRun = label && distinct(group, "label") === 1;
   // The machines of one due time already say how often it was tried.
   const isRepeated = times > (isOneRun ? Math.max(locks, new Set(owners).size) : locks);
+  // A job may have succeeded between and after these runs, which "since" would deny.
+  const span = label
+    ? ["between ", clock(firstMs, false), " and ", clock(ms, false)]
+    : ["since ", clock(firstMs, isDetailed)];
   const often = [
     isRepeated && [", ", atLeast, `${figure(times)} times`],
-    !isOneRun &&
-      ms - firstMs >= MINUTE_MS && [isRepeated ? " since " : ", since ", clock(firstMs, isDetailed && !label)],
+    !isOneRun && ms - firstMs >= MINUTE_MS && [isRepeated ? " " : ", ", span],
   ];
   const due = isOneRun && [" for ", dueMs ? clock(dueMs, dueMs % MINUTE_MS > 0) : dueTimeOf(label, startedMs ?? ms)];
   const [headline, ...rest] = words(nameList(owners), locks > 1 ? several : lockLink(resource), due);

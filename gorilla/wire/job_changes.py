@@ -38,7 +38,8 @@ class JobChangesBody(WireBody, frozen=True, kw_only=True):
     counts: dict[str, _Count]
     """The number of changes of each kind that occurs, regardless of the limit."""
     problems: _Count
-    """The number of jobs that need attention, whether they have changed or not."""
+    """The number of jobs with a problem or a lost standby, whether they have changed or not. A
+    failure does not count while a standby is taking over."""
     until: Timestamp
     until_ms: Milliseconds
     """The end of the period. Pass it as `since` in the next request."""

@@ -61,6 +61,18 @@ async def run_cron(api: JobApi, rng: random.Random, moods: list[str]) -> None:
             await asyncio.sleep(PERIOD_S)
 
 
+def may_be_taken_over(job, now_ms: int) -> bool:
+    """Return whether a due time has failed once, just now or with another machine running it."""
+    if job["state"] != "failed" or job["overrun"] or not job["schedules"]:
+        return False
+    due_ms = job["schedules"][0]["dueAtMs"]
+    *running, failure = (run for run in job["runs"] if run.get("dueAtMs") == due_ms)
+    if not running:
+        return now_ms - failure["atMs"] < 5_000
+    machines = {run["owner"].partition(":")[0] for run in (*running, failure)}
+    return [run["outcome"] for run in running] == ["running"] and len(machines) == 2
+
+
 class Replay:
     """What a notifier has been told."""
 
@@ -75,13 +87,14 @@ class Replay:
         for job in jobs:
             name = job["resource"]
             self._add_change(job, changes.get(name, {}), since_ms)
-            assert (name in self.problems) == job["problem"], (job, changes.get(name))
-            if job["state"] == "failed":
+            is_excused = name not in self.problems and may_be_taken_over(job, body["untilMs"])
+            assert (name in self.problems) == job["problem"] or is_excused, (job, changes.get(name))
+            if job["state"] == "failed" and not is_excused:
                 assert self.problems[name] == "broken"
             if "lostStandby" in job and name not in self.warned:
                 assert name in changes, job
         self.warned = {job["resource"] for job in jobs if "lostStandby" in job}
-        assert body["problems"] == len(self.problems)
+        assert body["problems"] == len(self.problems.keys() | self.warned)
 
     def _add_change(self, job, change, since_ms: int) -> None:
         name, kind, run = job["resource"], change.get("kind"), change.get("run", {})

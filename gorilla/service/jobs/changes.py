@@ -24,8 +24,10 @@ from gorilla.service.jobs.states import (
     JobStatus,
     MissedRun,
     RunListEntry,
+    ScheduleStatus,
     find_excused_times,
 )
+from gorilla.service.jobs.takeovers import hide_open_failure, may_have_been_open
 
 
 class ChangeKind(StrEnum):
@@ -73,19 +75,30 @@ def may_have_changed(present: JobStatus, period: Period) -> bool:
     return present.since_wall_ms > settled_ms or any(x and x.wall_ms > settled_ms for x in latest)
 
 
+def needs_attention(present: JobStatus, at_ms: int, now_ms: int) -> bool:
+    """Return whether a notifier has a problem or a warning to remind of."""
+    return bool(present.lost_standby) or hide_open_failure(present, at_ms, now_ms).is_problem
+
+
 def find_change(
     present: JobStatus, period: Period, now_ms: int, successes_max: int
 ) -> JobChange | None:
     """Return the most important change of a job in ``period``, or None."""
     since_ms, after = period.since_ms, compute_past_status(present, period.until_ms, now_ms)
-    before = None
+    after = hide_open_failure(after, period.until_ms, now_ms)
+    before, reported_ms = None, since_ms or 0
     if since_ms is not None and not is_older_than_retained(present.runs, since_ms, successes_max):
-        before = compute_past_status(present, since_ms, now_ms)
+        past = compute_past_status(present, since_ms, now_ms)
+        before = hide_open_failure(past, since_ms, now_ms)
+        if before is not past and past.runs.last:
+            reported_ms = past.runs.last.wall_ms - 1
     old, new = _find_problem(before) if before else None, _find_problem(after)
     if before and old and new and _is_miss_in_doubt(before, present, since_ms or 0):
         old = None
     if new and not (old and (old.kind is new.kind or {old.kind, new.kind} == _FAILED_OR_MISSED)):
         return new
+    if before and new and (further := _find_further_problem(before, after, now_ms)):
+        return further
     successes = [] if since_ms is None else [x for x in after.runs.done if x.wall_ms > since_ms]
     if old and not new and successes:
         return JobChange(ChangeKind.RECOVERED, successes[-1])
@@ -97,27 +110,64 @@ def find_change(
         return None
     if before and _has_standby_returned(before, after, period):
         return JobChange(ChangeKind.RECOVERED)
-    return _find_repair(after, successes, since_ms, successes_max) or _find_skip(after, successes)
+    repair = _find_repair(after, successes, reported_ms, successes_max)
+    return repair or _find_skip(after, successes)
 
 
 def _find_problem(status: JobStatus) -> JobChange | None:
     """Return a job's worst problem; due times that a flag explains are part of that flag."""
-    runs, live = status.runs, [one for one in status.schedules if one.replaced_by is None]
-    missed = [one for one in live if one.state is JobState.MISSED]
+    broken = _list_broken_schedules(status)
     if status.is_failing:
-        failures = (run for run in (*runs.undone, runs.last) if run and run.end in FAILED_RUN_ENDS)
-        dues_ms = {one.due_wall_ms for one in live if one.state is JobState.FAILED}
-        latest = max(failures, key=lambda x: (x.due_wall_ms in dues_ms, x.fencing_token))
-        return JobChange(ChangeKind.FAILED, latest)
-    for one in missed:
-        if not (one.off_schedule or one.is_missed_by_hang):
-            due_ms = one.due_wall_ms
-            return JobChange(ChangeKind.MISSED, MissedRun(one.calendar.label(due_ms), due_ms))
+        return _describe_failure(status, [one for one in broken if one.is_failing])
+    if broken:
+        return _describe_miss(broken[0])
     if status.off_schedule:
         return JobChange(ChangeKind.OFF_SCHEDULE)
     if status.is_overrun:
         return JobChange(ChangeKind.OVERRUN, status.active or status.last_success)
     return JobChange(ChangeKind.FUTURE_RUN) if status.future_run else None
+
+
+def _find_further_problem(before: JobStatus, after: JobStatus, now_ms: int) -> JobChange | None:
+    """Return the problem of a schedule that has become failed or missed beside another problem."""
+    known: set[str | int] = {one.schedule.expression for one in _list_broken_schedules(before)}
+    if before.runs.last and may_have_been_open(before, after, now_ms):
+        known.discard(before.runs.last.schedule_or_period)
+    broken = [x for x in _list_broken_schedules(after) if x.schedule.expression not in known]
+    if failing := [one for one in broken if one.is_failing]:
+        return _describe_failure(after, failing)
+    return _describe_miss(broken[0]) if broken else None
+
+
+def _list_broken_schedules(status: JobStatus) -> list[ScheduleStatus]:
+    """Return the live schedules that are failing, or missed without a flag that explains it."""
+    return [
+        one
+        for one in status.schedules
+        if one.replaced_by is None
+        and (
+            one.is_failing
+            or (one.state is JobState.MISSED and not (one.off_schedule or one.is_missed_by_hang))
+        )
+    ]
+
+
+def _describe_failure(status: JobStatus, failing: list[ScheduleStatus]) -> JobChange:
+    runs = status.runs
+    failures = (run for run in (*runs.undone, runs.last) if run and run.end in FAILED_RUN_ENDS)
+    dues = {(one.schedule.expression, one.due_wall_ms) for one in failing}
+    expressions = {one.schedule.expression for one in failing}
+
+    def rank(run: JobRun) -> tuple[bool, bool, int]:
+        series = run.schedule_or_period
+        return (series, run.due_wall_ms) in dues, series in expressions, run.fencing_token
+
+    return JobChange(ChangeKind.FAILED, max(failures, key=rank))
+
+
+def _describe_miss(status: ScheduleStatus) -> JobChange:
+    due_ms = status.due_wall_ms
+    return JobChange(ChangeKind.MISSED, MissedRun(status.calendar.label(due_ms), due_ms))
 
 
 def _is_miss_in_doubt(before: JobStatus, present: JobStatus, since_ms: int) -> bool:
@@ -137,6 +187,8 @@ def _is_miss_in_doubt(before: JobStatus, present: JobStatus, since_ms: int) -> b
     starts_ms = [began_ms(run) for run in list_ended_runs(present.runs) if run.label == label]
     if active is not None and active.work.label == label:
         starts_ms.append(active.lease.created_wall_ms)
+    if not starts_ms and present.runs.may_have_dropped(label, due_ms):
+        return since_ms < missed.calendar.after(due_ms)  # the dropped run may have been going on
     schedule = present.runs.find_schedule(label) or missed.schedule
     was_on_time = due_ms == schedule.first_due_wall_ms or (
         due_ms == schedule.last_due_wall_ms and schedule.last_start_wall_ms < missed.missed_wall_ms

@@ -20,6 +20,7 @@ from gorilla.service.jobs.changes import (
     Period,
     find_change,
     may_have_changed,
+    needs_attention,
 )
 from gorilla.service.jobs.clock import LeaderClock
 from gorilla.service.jobs.notifiers import WatchedPrefixes
@@ -284,7 +285,7 @@ class JobMonitor:
             table = self._replica.table
             latest_ms = max(until_ms, table.now_ms + table.wall_offset_ms)
             for status in statuses:
-                counts.problems += status.is_problem
+                counts.problems += needs_attention(status, until_ms, latest_ms)
                 if may_have_changed(status, period):
                     change = find_change(status, period, latest_ms, table.bounds.labels_per_lock)
                     if change is not None:

@@ -182,7 +182,7 @@ async def test_failed_and_missed_runs_are_folded_and_named_by_due_time_and_machi
 
         await page.open(f"{api.base_url}/#/past")
         await page.send("Emulation.setTimezoneOverride", timezoneId="UTC")
-        await page.until("Missed: warm, 2 times since", ".timeline")
+        await page.until("Missed: warm, 2 times between", ".timeline")
         await page.until("Failed: sync, on web-1 and web-2 (exit code 1), 6 times", ".timeline")
         await page.until(f"{last:%H:%M}, on web-1 and web-2 (exit code 1).\ndisk full", ".timeline")
         assert len(await page.texts(".timeline > li")) == 3

@@ -94,6 +94,95 @@ async def test_a_machine_whose_failures_a_standby_repairs_is_reported_once_until
     assert told == [["repaired"], [], [], ["repaired"]]
 
 
+@pytest.mark.parametrize("kind", ["failed", "missed"])
+@on_virtual_time
+async def test_the_problem_of_one_schedule_does_not_hide_that_of_another(kind):
+    api, reader = await watch_job()
+    await api.run(at(0, 5), code=1, schedule="5 0 1 * *")
+    await api.run(at(1), **HOURLY)
+    assert await reader.kinds(at(1, 1)) == ["failed"]
+    if kind == "failed":
+        await api.run(at(2), code=1, **HOURLY)
+
+    (change,) = (await reader.read(at(2, 40)))["changes"]
+
+    assert (change["kind"], change["run"]["dueAtMs"]) == (kind, wall_ms(at(2)))
+    assert await reader.kinds(at(3, 40)) == []
+
+
+async def take_over(
+    api: JobApi, reader: ChangeReader, hour: int, code: int = 0, minutes: int = 10
+) -> list[tuple[list[str], int]]:
+    """Let web-1 fail; return what is told before, during and after the takeover by web-2."""
+    await start_on(api, at(hour), "web-1", failing="web-1")
+    looks = [await reader.read(at(hour, 0.02))]
+    held = await api.start(owner="root@web-2:7-0a1b2c", timeout=7_200, **HOURLY)
+    await asyncio.sleep(60 * minutes)
+    looks.append(await reader.read())
+    await api.finish(held, f"exitCode={code}")
+    looks.append(await reader.read(at(hour, minutes + 1)))
+    return [(list(body["counts"]), body["problems"]) for body in looks]
+
+
+async def watch_hourly_standby() -> tuple[JobApi, ChangeReader]:
+    api, reader = await watch_job()
+    for hour in range(1, 4):
+        await start_on(api, at(hour), "web-1", "web-2")
+    assert await reader.kinds(at(3, 1)) == []
+    return api, reader
+
+
+@on_virtual_time
+async def test_a_failure_is_not_reported_while_a_standby_takes_over():
+    api, reader = await watch_hourly_standby()
+    well, broken = ([], 0), ([], 1)
+
+    assert await take_over(api, reader, 4) == [well, well, (["repaired"], 0)]
+    assert await take_over(api, reader, 5) == [well, well, well]
+    assert await take_over(api, reader, 6, code=1) == [well, well, (["failed"], 1)]
+    assert await take_over(api, reader, 7) == [broken, broken, (["recovered"], 0)]
+    assert await take_over(api, reader, 8, 1, minutes=61) == [well, (["failed"], 1), broken]
+
+
+@on_virtual_time
+async def test_a_failure_that_no_standby_takes_over_is_reported_after_a_few_seconds():
+    api, reader = await watch_hourly_standby()
+    await start_on(api, at(4), "web-1", failing="web-1")
+
+    assert [await reader.kinds(at(4, x)) for x in (0.05, 0.1, 1)] == [[], ["failed"], []]
+
+
+@on_virtual_time
+async def test_a_failed_takeover_is_reported_although_it_seems_to_have_begun_late():
+    api, reader = await watch_hourly_standby()
+
+    # Setting the clock does not age the lease, and neither does an outage.
+    await start_on(api, at(4), "web-1", failing="web-1")
+    held = await api.start(owner="root@web-2:7-0a1b2c", **HOURLY)
+    assert await reader.kinds(at(4, 1)) == []
+    api.set_time(at(4, 5))
+    await api.finish(held, "exitCode=1")
+
+    assert await reader.kinds(at(4, 6)) == ["failed"]
+
+
+@pytest.mark.parametrize(("minute", "kinds"), [(1.7, ["failed"]), (2.1, [])])
+@on_virtual_time
+async def test_dropped_failures_are_reported_unless_the_job_had_a_problem_for_sure(minute, kinds):
+    api, reader = await watch_job(**MINUTELY)
+    api.set_time(at(0, 1))
+    held = await api.start(**MINUTELY)
+    await asyncio.sleep(42)
+    assert await reader.kinds() == []
+    await api.finish(held, "exitCode=1")
+    if minute > 2:
+        assert await reader.kinds(at(0, minute)) == ["failed"]
+    for later in range(3, limits.UNSUCCESSFUL_RUNS_MAX + 5):
+        await api.run(at(0, later), code=1, **MINUTELY)
+
+    assert await reader.kinds() == kinds
+
+
 @on_virtual_time
 async def test_a_skipped_due_time_is_reported_although_the_job_is_well_again():
     api, reader = await watch_job()
@@ -350,6 +439,7 @@ async def test_a_standby_is_lost_after_the_grace_of_its_second_due_time_and_is_r
         told[minute + 0.6] = await reader.kinds(at(0, minute + 0.6))
         if minute == 8:
             job, counts = await api.show(), (await api.list())["counts"]
+            assert (await reader.read())["problems"] == 1
 
     assert {x: y for x, y in told.items() if y} == {7.6: ["lostStandby"], 9.6: ["recovered"]}
     assert job["lostStandby"] == "started by 1 machine; usually 2 (web-2 is missing)"
