@@ -8,7 +8,7 @@ from gorilla.api.http.responses import encode_json
 from gorilla.domain import limits
 from gorilla.domain.table import LockTable
 from gorilla.service.history.records import fold_events
-from tests.support.api.access import guarded_api
+from tests.support.api.access import ALL, grant, guarded_api
 from tests.support.api.jobs import JobApi
 from tests.support.api.server import running_api, send_raw
 from tests.support.domain.builders import raised
@@ -123,19 +123,20 @@ async def test_a_header_with_raw_bytes_and_excess_length_does_not_fail_the_relea
         assert texts(api.node.replica.table) == ["x" * 1_019 + "é\ufffd"]
 
 
-async def test_the_text_is_in_no_event_audit_record_metric_or_log(caplog):
+async def test_only_readers_of_the_job_see_the_text_and_no_event_audit_record_metric_or_log_has_it(
+    caplog,
+):
     caplog.set_level("DEBUG", "gorilla")
     async with guarded_api() as api:
         token = (await api.acquire("root", "job", onceFor="a")).json["token"]
         header = {"Gorilla-Failure": "private" + "%E2%82%AC" * 339}
         await api.ask("root", "DELETE", f"/api/v1/locks/job/{token}?exitCode=3", headers=header)
-        paths = (
-            "/api/v1/access/audit",
-            "/api/v1/search?q=job",
-            "/api/v1/locks/job/explain",
-            "/metrics",
-        )
+        paths = ("/api/v1/access/audit", "/api/v1/locks/job/explain", "/metrics")
         shown = [await api.ask("root", "GET", path) for path in paths]
+        await api.allow("other", grant(ALL, prefixes=("other/",)))
+        for path in ("search?q=job", "overview", "jobs", "jobs/job", "job-changes"):
+            seen = [repr(await api.ask(who, "GET", f"/api/v1/{path}")) for who in ("root", "other")]
+            assert ["private" in one for one in seen] == [True, False], path
         overview = await api.ask("root", "GET", "/api/v1/overview")
         table = api.node.replica.table
 
