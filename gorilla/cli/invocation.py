@@ -15,7 +15,7 @@ from gorilla.cli.terminal.output import Output
 from gorilla.text.unicode import escape_invisible
 
 if TYPE_CHECKING:
-    from gorilla.client import Client
+    from gorilla.cli.terminal.notices import SlowResponseNoticeClient
 
 PROGRAM: Final = "gorilla"
 COMPLETION_ENV_VARIABLE: Final = "_GORILLA_COMPLETE"
@@ -28,7 +28,7 @@ class CliState:
         """Defer loading the settings, so that a command that sends no request reads no file."""
         self.given = GlobalOptions()
         self._settings: Settings | None = None
-        self._client: Client | None = None
+        self._client: SlowResponseNoticeClient | None = None
         self._out: Output | None = None
 
     @property
@@ -47,7 +47,7 @@ class CliState:
             self._out = Output(form, color=self._color_override)
         return self._out
 
-    def client(self, **changes: object) -> "Client":
+    def client(self, **changes: object) -> "SlowResponseNoticeClient":
         """Return this invocation's API client, which is closed when the command ends.
 
         Args:
@@ -73,7 +73,7 @@ class CliState:
         if context is not None:
             context.find_root().call_on_close(close)
 
-    def _new_client(self, changes: dict[str, object]) -> "Client":
+    def _new_client(self, changes: dict[str, object]) -> "SlowResponseNoticeClient":
         from gorilla.cli.terminal.notices import SlowResponseNoticeClient  # noqa: PLC0415 - loads the client, help must be fast
 
         settings = self.settings

@@ -133,9 +133,8 @@ def list_(
     state = (None if field else state) or ("problem" if quiet else None)
     size = PAGE_SIZE_MAX if everything or field else min(limit + 1, PAGE_SIZE_MAX)
     client = cli.client()
-    if quiet:  # without the notice of a slow response, which cron would mail
-        client = Client(settings=client.settings)
-        cli.call_on_close(client.close)
+    if quiet:
+        client.omit_notice()
     request = partial(client.jobs.page, state=state, limit=size)
     first_pages = {prefix: request(prefix or None) for prefix in prefixes or ("",)}
     scope = drop_covered_prefixes(first_pages)

@@ -44,6 +44,10 @@ class SlowResponseNoticeClient(Client):
         self._requester.endpoints.warn = lambda message: say(f"gorilla: warning: {message}")
         self._is_first_call_over = self.settings.deadline_s <= 2 * NO_RESPONSE_NOTICE_DELAY_S
 
+    def omit_notice(self) -> None:
+        """Print no notice, because cron would mail it although nothing is wrong."""
+        self._is_first_call_over = True
+
     @override
     def _watch(self, wait_s: float) -> AbstractContextManager[object]:
         """Print a notice if the first call is slow, unless that call waits for a lock."""

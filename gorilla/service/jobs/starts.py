@@ -119,12 +119,12 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
     ) -> bool:
         # A long grace allows for a late machine, not for one that has done the work starting again.
         run = runs.find_successful_run(calendar.label(due.wall_ms)) if runs else None
-        is_repeat = (
-            run and run.wall_ms < due.started_wall_ms and is_same_host(run.holder, self.owner)
-        )
-        late_ms = due.started_wall_ms - due.wall_ms
-        return late_ms >= calendar.grace_ms(due.wall_ms, due.grace_ms) or bool(
-            is_repeat and late_ms >= calendar.grace_ms(due.wall_ms, 0)
+        return due.started_wall_ms - due.wall_ms >= calendar.grace_ms(
+            due.wall_ms, due.grace_ms
+        ) or (
+            run is not None
+            and is_same_host(run.holder, self.owner)
+            and due.started_wall_ms - run.wall_ms >= calendar.grace_ms(due.wall_ms, 0)
         )
 
     def warning(self, due: DueTime, runs: RunHistory | None, now_wall_ms: int) -> str:

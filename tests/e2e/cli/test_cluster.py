@@ -66,7 +66,8 @@ def a_follower(nodes):
 def heard_s(nodes, name):
     """Return the time since a node last heard from any other member."""
     members = nodes.ask(name, "/api/v1/cluster")["members"]
-    return min(one["heard"] for one in members if one["name"] != name)
+    heard = (one["heard"] for one in members if one["name"] != name)
+    return min((seconds for seconds in heard if seconds is not None), default=float("inf"))
 
 
 def start_new_node(nodes, name):

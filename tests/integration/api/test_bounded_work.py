@@ -61,6 +61,13 @@ LINEAR_PATTERNS = (
     r"[A-Za-z][A-Za-z0-9+.-]*://",
     r"[1-9][0-9]{0,7}",
     r"[0-9]{1,3}(\.[0-9]{1,20})?",
+    # Those for a failure text; tests/unit/wire/test_failure_text.py gives them their worst inputs.
+    r"(?:\x1b\[|\x9b)",
+    r"\r+\n?|",
+    r"[\x00-\x08\x0b-",
+    r":\\?/\\?/\S+",
+    r"/api/v1/\S+",
+    r"((?i:[?&;]\w*(?:password|",
 )
 """The beginnings of the regular expressions that may get a text whose length was not checked: they
 take linear time. So do those that are anchored and repeat nothing without a bound."""

@@ -152,6 +152,14 @@ def test_command_reports_that_no_node_has_responded_yet_while_it_retries(argumen
     terminal.end()
 
 
+def test_a_quiet_scheduled_run_gives_cron_no_notice_of_a_slow_response_to_mail():
+    job = ("run", "x", "--schedule", "@daily", "--no-wait", "--quiet", "--deadline", "2.5")
+
+    ran = gorilla(*job, "--endpoint", DEAD, "--", "true")
+
+    assert (ran.code, "no response yet" in ran.err) == (ExitCode.UNAVAILABLE, False), ran
+
+
 def test_timeout_capped_by_a_limit_or_policy_gives_a_warning_even_with_quiet(shell):
     by_cluster = (
         "'a' is held for 1d 00h, not 3d 00h: the cluster allows no more (locks.max_timeout_s)."
