@@ -44,7 +44,7 @@ def extract_shared_schemas(schemas: Mapping[str, Schema]) -> dict[str, Schema]:
 def _simplify_keyword_value(name: str, value: object) -> object:
     if name == "properties" and isinstance(value, dict):
         return {each: simplify_schema(schema) for each, schema in value.items()}
-    if name in {"items", "not", "if", "then"} and isinstance(value, dict):
+    if name in {"items", "additionalProperties", "not", "if", "then"} and isinstance(value, dict):
         return simplify_schema(value)
     if name in {"anyOf", "oneOf", "allOf"} and isinstance(value, list):
         return [simplify_schema(schema) for schema in value]

@@ -80,7 +80,7 @@ _SINCE_PARAMETER: Final = RequestParameter(
     "The field untilMs of the previous response. Without it, or if it is in the future, all "
     "present problems are new.",
     bounded_int(0, LAST_WALL_MS),
-    {"type": "integer", "format": "int64", "minimum": 0, "maximum": LAST_WALL_MS},
+    {"type": "integer", "minimum": 0, "maximum": LAST_WALL_MS},
 )
 _SCHEDULE_PARAMETER: Final = replace(
     text_parameter("schedule", "Retire only this schedule, and keep the runs."),
