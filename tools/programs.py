@@ -73,7 +73,7 @@ PROGRAMS: Final = {
     "openssl": Program("openssl", "openssl"),
     "promtool": Program("prometheus", unpacks=True),  # conda-forge's has only the server
     "ps": Program("procps", "procps-ng"),
-    "shellcheck": Program("shellcheck", "shellcheck", is_long=True),
+    "shellcheck": Program("shellcheck", "shellcheck"),
     "setsid": Program("util-linux", "util-linux"),
     "unshare": Program("util-linux", "util-linux"),
     "zsh": Program("zsh", "zsh"),
