@@ -313,6 +313,9 @@ lock: deps ## Resolve the dependencies again and write deploy/lock/; ONLY="a b" 
 		--output-file deploy/lock/dev.txt
 	$(LOCK) --extra embedded --constraint deploy/lock/dev.txt \
 		--output-file deploy/lock/embedded.txt
+	$(HASH) pyproject.toml --extra cli --constraint deploy/lock/runtime.txt \
+		--output-file deploy/lock/client.txt
+	$(HASH) deploy/lock/sdist.in --output-file deploy/lock/build.txt
 	$(HASH) deploy/lock/conda.in --output-file deploy/lock/conda.txt
 
 .PHONY: clean

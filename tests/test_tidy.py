@@ -192,7 +192,7 @@ def test_every_noqa_and_type_ignore_names_its_rule():
 def test_lock_files_pin_versions_and_hashes_and_contain_no_urls():
     locks = sorted((ROOT / "deploy" / "lock").glob("*.txt"))
 
-    names = ["conda", "dev", "embedded", "runtime", "tracing"]
+    names = ["build", "client", "conda", "dev", "embedded", "runtime", "tracing"]
     assert [path.stem for path in locks] == names
     for path in locks:
         text = text_of(path)
