@@ -1,7 +1,8 @@
 """Proxies for consensus and membership, so that the API can respond while the node starts."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
+from gorilla.consensus.formation.actions import AwaitedMember, format_public_waiting_reason
 from gorilla.service.errors import StartingError
 from gorilla.service.ports import (
     Change,
@@ -12,6 +13,7 @@ from gorilla.service.ports import (
     MembershipPort,
     ReadPoint,
     Role,
+    UnformedReason,
 )
 
 _STARTING_MESSAGE = "the node is starting: it does not take part in the cluster yet"
@@ -26,10 +28,12 @@ class ConsensusGate:
         self._cluster_id = ""
         self._percent: Callable[[], int] = lambda: 0
         self._unformed: str | None = None
+        self._unformed_reason: UnformedReason | None = None
 
-    def set_waiting_reason(self, reason: str | None) -> None:
+    def set_awaited_members(self, waiting: Sequence[AwaitedMember]) -> None:
         """Set the reason, shown in the status, why this node belongs to no cluster yet."""
-        self._unformed = reason
+        self._unformed = format_public_waiting_reason(waiting)
+        self._unformed_reason = waiting[0].code if waiting else None
 
     def set_startup_progress(self, cluster_id: str, percent: Callable[[], int]) -> None:
         """Set the cluster id (empty if none yet) and a function that reports start-up progress."""
@@ -57,6 +61,7 @@ class ConsensusGate:
             progress=(),
             read_percent=self._percent() if self._cluster_id else None,
             unformed=self._unformed,
+            unformed_reason=self._unformed_reason,
         )
 
     def submit_batch(self, batch_number: int, batch: bytes) -> bool:

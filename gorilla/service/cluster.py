@@ -9,7 +9,14 @@ import msgspec
 from gorilla.service.errors import StartingError
 from gorilla.service.history.writer import HistoryHealth
 from gorilla.service.hold_off import describe_hold_off
-from gorilla.service.ports import Clock, Consensus, ConsensusView, MemberProgress, Role
+from gorilla.service.ports import (
+    Clock,
+    Consensus,
+    ConsensusView,
+    MemberProgress,
+    Role,
+    UnformedReason,
+)
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.snapshots.writer import SnapshotHealth
 from gorilla.wire.cluster import (
@@ -44,6 +51,7 @@ class Readiness(msgspec.Struct, frozen=True):
     ready: bool
     is_leader: bool
     checks: tuple[CheckBody, ...]
+    reason: UnformedReason | None = None
 
 
 class ClusterService:
@@ -121,7 +129,9 @@ class ClusterService:
             alone = CheckBody(
                 name="in_cluster", ok=False, detail=f"this node belongs to no cluster yet; {why}"
             )
-            return Readiness(ready=False, is_leader=False, checks=(alone,))
+            return Readiness(
+                ready=False, is_leader=False, checks=(alone,), reason=view.unformed_reason
+            )
         starting = self.describe_startup_progress()
         if starting is not None:
             # The leader check is pointless on a node that can't follow a leader yet.

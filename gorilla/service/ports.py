@@ -230,6 +230,13 @@ class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the member is recovering data that its disk lost; it does not vote meanwhile."""
 
 
+class UnformedReason(StrEnum):
+    """Why a node without a cluster needs the operator; the values are part of the API."""
+
+    WAITING_TO_BE_ADDED = "waiting_to_be_added"
+    RESTORE_NEEDED = "restore_needed"
+
+
 class ConsensusView(msgspec.Struct, frozen=True, kw_only=True):
     """This node's view of the Raft state; cheap enough to read for every request."""
 
@@ -257,6 +264,8 @@ class ConsensusView(msgspec.Struct, frozen=True, kw_only=True):
     unformed: str | None = None
     """If this node has no cluster yet, a description of what it is waiting for; safe to show to
     unauthenticated callers."""
+    unformed_reason: UnformedReason | None = None
+    """The machine-readable form of ``unformed``, if it has one."""
 
 
 class ReadPoint(msgspec.Struct, frozen=True):

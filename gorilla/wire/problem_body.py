@@ -75,7 +75,8 @@ class ProblemBody(WireBody, frozen=True, kw_only=True):
     remaining: Seconds | UnsetType = UNSET
     """Seconds for which the lock is still held (for timeout_too_short)."""
     reason: str | UnsetType = UNSET
-    """The machine-readable reason for the refusal (for change_refused)."""
+    """The machine-readable reason for the refusal (for change_refused, and for starting from
+    /_ready)."""
     checks: tuple[CheckBody, ...] | UnsetType = UNSET
     resource: Resource | UnsetType = UNSET
     """The lock that the problem is about, if several are possible."""

@@ -61,13 +61,17 @@ class MonitoringRoutes(RouteGroup):
     ) -> ReadyBody:
         """Check whether the node is ready for requests.
 
-        200 if the node knows a leader, has caught up and is not stopping.
+        200 if the node knows a leader, has caught up and is not stopping. If a node without a
+        cluster needs the operator, the 503 has the `reason` `waiting_to_be_added` or
+        `restore_needed`.
 
         Returns:
             The node is ready.
         """
         readiness = self._cluster.readiness()
         extra: dict[str, object] = {} if verbose is None else {"checks": readiness.checks}
+        if readiness.reason is not None:
+            extra["reason"] = readiness.reason.value
         if not readiness.ready:
             raise _not_ready_problem([check for check in readiness.checks if not check.ok], extra)
         if role is not None and not readiness.is_leader:

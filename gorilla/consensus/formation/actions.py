@@ -7,6 +7,7 @@ from gorilla.consensus.formation.messages import ClusterAnnouncement
 from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.ports import Message
 from gorilla.consensus.remedies import REPLACE_MEMBER_ADVICE
+from gorilla.service.ports import UnformedReason
 
 
 @dataclass(frozen=True)
@@ -92,6 +93,7 @@ class AwaitedMember:
     public: str | None = None
     """Explanation that is safe to show to unauthenticated callers, if the name is not enough.
     ``reason`` is only logged."""
+    code: UnformedReason | None = None
 
 
 def format_public_waiting_reason(waiting: Sequence[AwaitedMember]) -> str | None:

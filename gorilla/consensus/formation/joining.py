@@ -14,7 +14,7 @@ from gorilla.consensus.formation.messages import ClusterAnnouncement, Invite
 from gorilla.consensus.identity import DirectoryIdentity, GenesisRef
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.raft.guards import is_majority
-from gorilla.service.ports import Member
+from gorilla.service.ports import Member, UnformedReason
 
 
 def find_objection_to_invitation(
@@ -111,6 +111,7 @@ def explain_waiting_to_be_added(
             if lost is None
             else f"bring its data directory back, or run `gorilla cluster replace {me.name}`"
         ),
+        UnformedReason.WAITING_TO_BE_ADDED,
     )
 
 

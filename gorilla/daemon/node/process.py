@@ -21,7 +21,6 @@ from gorilla.api.http.server import HttpServer, ListenError
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
 from gorilla.consensus.driver import EngineDriver
-from gorilla.consensus.formation.actions import format_public_waiting_reason
 from gorilla.consensus.formation.node import (
     FormationError,
     FormationOptions,
@@ -262,7 +261,7 @@ class NodeProcess:
         gate: ConsensusGate,
     ) -> DirectoryIdentity:
         options = FormationOptions(
-            progress=lambda waiting: gate.set_waiting_reason(format_public_waiting_reason(waiting)),
+            progress=gate.set_awaited_members,
             objection=partial(
                 find_reason_not_to_form_cluster, self._config, services.archive, disk, self._clock
             ),

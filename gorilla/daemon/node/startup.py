@@ -21,7 +21,7 @@ from gorilla.consensus.restored_state import create_snapshot_from_genesis, write
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.background import RecurringTimer
 from gorilla.service.errors import ArchiveError
-from gorilla.service.ports import Clock, Replica
+from gorilla.service.ports import Clock, Replica, UnformedReason
 from gorilla.service.snapshots.archive import (
     SnapshotArchive,
     describe_cluster,
@@ -193,4 +193,5 @@ async def find_reason_not_to_form_cluster(
         f"without them. {other}",
         "all data directories are empty, but the database knows an earlier cluster: run "
         f"`gorillad restore` or `gorillad begin-anew` on {node}",
+        UnformedReason.RESTORE_NEEDED,
     )

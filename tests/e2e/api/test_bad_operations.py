@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.cluster.nodes import STOP_S_MAX, Nodes
-from tests.support.cluster.real_cluster import acquire, running_nodes
+from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
@@ -134,7 +134,8 @@ def test_member_restarted_with_an_empty_directory_does_not_join_and_logs_the_rem
 
     line = nodes.log_since_start(wiped).splitlines()[-1]
     assert "bring that one back, or, if it is lost, add this one with" in line
-    assert not nodes.is_ready(wiped)
+    unready = call(nodes.url(wiped), "GET", "/_ready")
+    assert (unready.status, unready.body["reason"]) == (503, "waiting_to_be_added")
     assert_other_nodes_serve(nodes, without=wiped)
     assert nodes.stop(wiped) == [0]
     # The advice works: with its old data directory, the member rejoins.

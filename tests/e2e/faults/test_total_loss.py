@@ -200,7 +200,8 @@ def test_empty_nodes_grant_nothing_until_the_lost_cluster_is_restored(nodes, dat
 
     start_and_wait(nodes, "gorillad restore --node n1")
     rival = call(nodes.url("n1"), "POST", f"{PATH}/deploy", {"owner": "new", "timeout": 5})
-    unready = call(nodes.url("n1"), "GET", "/_ready")
+    unready = call(nodes.url("n1"), "GET", "/_ready?verbose=1")
+    follower = call(nodes.url("n2"), "GET", "/_ready")
     endpoints = ",".join(map(nodes.url, reversed(nodes.names)))
     status, doctor = (
         process(*words, "-o", "json", GORILLA_ENDPOINTS=endpoints).out
@@ -213,6 +214,8 @@ def test_empty_nodes_grant_nothing_until_the_lost_cluster_is_restored(nodes, dat
     assert (rival.status, rival.body["code"]) == (503, "starting")
     for told in (rival.body["detail"], unready.body["detail"], status, doctor):
         assert "`gorillad restore` or `gorillad begin-anew` on n1" in told
+    assert (unready.body["code"], unready.body["reason"]) == ("starting", "restore_needed")
+    assert "reason" not in follower.body, "only the first member asks the database"
     assert beside_another.returncode == 2
     assert "n2 is running: stop it" in beside_another.stderr
     assert "cluster replace" not in doctor
