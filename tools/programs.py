@@ -31,6 +31,7 @@ class Program(NamedTuple):
         unpacks: Whether Debian's package is small, and works when it is only unpacked.
         suite: The release of Debian to unpack it from, if the machine's may be too old.
         since: The minimum version.
+        version_argument: The argument with which it prints its version.
         is_long: Whether only the tests of ``make ci-long`` need it.
 
     """
@@ -41,6 +42,7 @@ class Program(NamedTuple):
     unpacks: bool = False
     suite: str | None = None
     since: tuple[int, ...] = ()
+    version_argument: str = "--version"
     is_long: bool = False
 
 
@@ -60,6 +62,8 @@ PROGRAMS: Final = {
     ),
     "fish": Program("fish", "fish"),
     "git": Program("git", "git"),
+    # Debian 12's is too old. conda-forge's "go" would bring its own C compiler.
+    "go": Program("", "go-nocgo", since=(1, 25), version_argument="version"),
     "haproxy": Program("haproxy", unpacks=True),
     "jq": Program("jq", "jq"),
     "kube-apiserver": Program("", "kubernetes-server", is_long=True),
@@ -92,15 +96,16 @@ def find(name: str) -> str | None:
     program = PROGRAMS[name]
     places = search_path().split(os.pathsep)
     found = (shutil.which(one, path=place) for one in (name, *program.aliases) for place in places)
-    return next((path for path in found if path and not _is_older(path, program.since)), None)
+    return next((path for path in found if path and not _is_older(path, program)), None)
 
 
-def _is_older(path: str, since: tuple[int, ...]) -> bool:
-    if not since:
+def _is_older(path: str, program: Program) -> bool:
+    if not program.since:
         return False
-    result = subprocess.run([path, "--version"], capture_output=True, text=True, check=False)  # noqa: S603
+    command = [path, program.version_argument]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
     version = re.search(r"(\d+)\.(\d+)", result.stdout)
-    return version is not None and tuple(map(int, version.groups())) < since
+    return version is not None and tuple(map(int, version.groups())) < program.since
 
 
 def missing(*, is_long: bool = False) -> list[str]:
@@ -110,5 +115,5 @@ def missing(*, is_long: bool = False) -> list[str]:
 
 
 if __name__ == "__main__":
-    _packages = " ".join(dict.fromkeys(PROGRAMS[name].debian for name in missing()))
+    _packages = " ".join(dict.fromkeys(filter(None, (PROGRAMS[one].debian for one in missing()))))
     sys.stdout.write(f"{search_path() if sys.argv[1:] == ['--path'] else _packages}\n")

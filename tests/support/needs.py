@@ -24,7 +24,8 @@ def lacks(what: str, remedy: str) -> NoReturn:
 def program(name: str) -> str:
     """Return the path of a program of ``tools/programs.py``."""
     wanted = PROGRAMS[name]
-    how = "make programs LONG=1" if wanted.is_long else f"Debian: apt-get install {wanted.debian}"
+    how = f"Debian: apt-get install {wanted.debian}" if wanted.debian else "make programs"
+    how = "make programs LONG=1" if wanted.is_long else how
     return find(name) or lacks(name, f"install it ({how})")
 
 
