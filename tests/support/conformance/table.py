@@ -426,10 +426,10 @@ DIRECTED = (
 
     # Only Gorilla's response counts.
     _row("a redirect leads to the real holder", "single",
-         do("occupy"), arm("redirect"), HOLD, STRUCK, STARTED, END,
+         do("occupy"), arm("redirect", "acquire"), HOLD, STRUCK, STARTED, END,
          expects="is refused, names Location"),
     *(_row(f"{what} to an acquire", "single",
-           do("occupy"), arm("foreign 200", body=body), HOLD, STRUCK, STARTED, END,
+           do("occupy"), arm("foreign 200", "acquire", body=body), HOLD, STRUCK, STARTED, END,
            expects="is refused")
       for what, body in (("an empty 200", ""), ("the grant of another lock", ANOTHER_GRANT))),
     _long("the grant of another lock to an extension", "single",
