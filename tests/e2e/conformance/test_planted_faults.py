@@ -5,7 +5,7 @@ import pytest
 from tests.support.conformance.planted import FAULTS
 from tests.support.conformance.runner import run
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.needs("node")]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.needs("node", "go")]
 
 
 @pytest.fixture(scope="module")

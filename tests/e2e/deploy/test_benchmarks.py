@@ -55,6 +55,15 @@ def test_short_benchmark_prints_a_row_per_load_and_leaves_no_files():
     assert sum(value.endswith("*") for value in cells[0]) == 1
 
 
+@pytest.mark.long
+@pytest.mark.needs("go", "cc")
+def test_go_benchmark_prints_the_rates_of_the_client_and_the_generator():
+    *_, in_c, in_go = run_benchmark("benchmarks.go_client", "--rounds", "1", "--seconds", "0.5")
+
+    assert re.match(r"C generator +[1-9][\d,]* \(.*\) +1\.00 ", in_c)
+    assert re.match(r"Go client +[1-9][\d,]* \(.*\) +\d+\.\d\d ", in_go)
+
+
 def markdown_tables(lines):
     """Return each table as a list of rows, and each row as a mapping from headings to cells."""
     blocks = [block for block in "\n".join(lines).split("\n\n") if block.startswith("|")]

@@ -16,6 +16,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 GUIDES = pages_in("guides")
 TASKS = [page for page in pages_in("howto") if examples_of(page)]
 """These pages also run on a production cluster, in test_tasks.py."""
+RUN_APART = {"guides/fencing", "guides/go"}
+"""The first runs below, and the second in tests/e2e/go."""
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +36,7 @@ def test_guide_pages_are_discovered():
 
 @pytest.mark.parametrize(
     "page",
-    ["quickstart", "reference/python", *sorted({*GUIDES} - {"guides/fencing"}), *map(long, TASKS)],
+    ["quickstart", "reference/python", *sorted({*GUIDES} - RUN_APART), *map(long, TASKS)],
 )
 def test_examples_print_the_documented_output(page: str, settings, tmp_path: Path):
     follow(examples_of(page), settings, tmp_path)

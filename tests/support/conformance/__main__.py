@@ -68,11 +68,13 @@ def main() -> int:
     parser.add_argument("--once", action="store_true", help="play no cell a second time")
     parser.add_argument("--histories", action="store_true", help="print failed cells' histories")
     given = parser.parse_args()
+    # A whole name selects only its client: "go" also begins "gorilla run".
+    named = [one for one in CLIENTS if one.name.lower() == given.client.lower()]
     cells = [
         (scenario, client)
         for scenario in TABLE
         if re.search(given.only, scenario.name)
-        for client in CLIENTS
+        for client in named or CLIENTS
         if re.match(given.client, client.name, re.IGNORECASE)
         if is_in_subset(scenario, client) or not given.subset
     ]

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.support import go
 from tests.support.conformance.table import Scenario
 from tests.support.tree import ROOT
 
@@ -19,11 +20,13 @@ DRIVERS = Path(__file__).parent / "drivers"
 class Client:
     name: str
     command: tuple[str, ...]
-    """Starts its driver; ``{python}``, ``{tree}`` and ``{drivers}`` are filled in."""
+    """Starts its driver; ``{python}``, ``{tree}``, ``{drivers}`` and ``{built}`` are filled in."""
     lacks: Mapping[str, str] = field(default_factory=dict)
     """For each of ``Scenario.features`` that the client does not have, the reason."""
     programs: tuple[str, ...] = ()
     """The programs of ``tools/programs.py`` that the driver needs."""
+    build: Callable[[Path, Path], object] | None = None
+    """Compiles the driver with a tree's client, into the program that is given second."""
     isolates: bool = False
     """Whether the driver gives each hold a process anyway."""
     turn: int | None = None
@@ -33,6 +36,9 @@ class Client:
 
     def reason_to_skip(self, scenario: Scenario) -> str | None:
         return next((why for what, why in self.lacks.items() if what in scenario.features), None)
+
+    def built_driver(self, directory: Path) -> Path:
+        return directory / f"driver of {self.name}"
 
 
 _PYTHON = {"date": "Python has no invalid date"}
@@ -47,6 +53,17 @@ _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | 
 _JAVASCRIPT = dict.fromkeys(("lifetime", "period"), "there is no such option") | {
     "bytes": "JavaScript has no literal for bytes"
 }
+_GO = {
+    "period": "there is no such option",
+    "set": "Go has no sets",
+    "bytes": "encoding/json restores bytes from their base64",
+    "shared session": "reuse is always off, so programs in one session share no grant",
+}
+
+
+def _build_go_driver(tree: Path, program: Path) -> None:
+    go.build(DRIVERS / "go_client.go", program, tree)
+
 
 CLIENTS = (
     Client("Client", ("{python}", "{drivers}/python_client.py"), _PYTHON, turn=0),
@@ -58,6 +75,7 @@ CLIENTS = (
         _JAVASCRIPT,
         programs=("node",),
     ),
+    Client("Go", ("{built}",), _GO, programs=("go",), build=_build_go_driver),
 )
 
 
@@ -77,12 +95,13 @@ class Driver:
     @classmethod
     async def start(cls, client: Client, tree: Path, directory: Path) -> "Driver":
         places = {"python": find_python(tree), "tree": client.source or tree, "drivers": DRIVERS}
+        places["built"] = client.built_driver(directory)
         environment = {k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")}
         environment |= {"PYTHONPATH": str(client.source)} if client.source else {}
         process = await asyncio.create_subprocess_exec(
             *(word.format(**places) for word in client.command),
             cwd=directory,
-            env=environment | {"XDG_CONFIG_HOME": str(directory)},
+            env=environment | go.RACE_SETTINGS | {"XDG_CONFIG_HOME": str(directory)},
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,

@@ -113,4 +113,22 @@ FAULTS = (
         "const SHORT_SLICE_S = 4;",
         "const SHORT_SLICE_S = 30;",
     ),
+    PlantedFault(
+        "a request that net/http repeats was sent once",
+        "Go",
+        "a lost grant on a used connection, then an outage",
+        "6 error",
+        "clients/go/request.go",
+        "connections.Load() > 1 || ",
+        "",
+    ),
+    PlantedFault(
+        "work that returns nil after its context has succeeded",
+        "Go",
+        "stopped work leaves its label open",
+        "4 label",
+        "clients/go/hold.go",
+        "case ctx.Err() != nil && ",
+        "case false && ",
+    ),
 )

@@ -75,6 +75,9 @@ def run(
 def _play(results: list[Result], tree: Path, scale: float) -> None:
     if results:
         with reachable_directory() as directory:
+            for client in {one.client.name: one.client for one in results}.values():
+                if client.build:
+                    client.build(client.source or tree, client.built_driver(directory))
             asyncio.run(Round(directory, tree, scale).play(results))
 
 

@@ -10,7 +10,7 @@ _PIECE = re.compile(
     r"|```(?P<language>\w+)\n(?P<code>.*?)```(?:\n\n```text\n(?P<output>.*?)```)?)$",
     re.DOTALL | re.MULTILINE,
 )
-_FILE = re.compile(r"(?:#|//) ([\w-]+\.(?:py|mjs))\n")
+_FILE = re.compile(r"(?:#|//) ([\w-]+\.(?:py|mjs|go))\n")
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,3 @@
+module gorilla.invalid/gorilla
+
+go 1.25

@@ -1,0 +1,175 @@
+"""The Go client in ``clients/go``: its format, its own tests, and the programs of its pages."""
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import os
+import secrets
+import ssl
+import subprocess
+import sys
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from tests.support import go
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.docs.page_runs import follow
+from tests.support.docs.pages import blocks_of
+from tests.support.failure_texts import FAILURE_TEXTS
+from tests.support.releases.builds import released_build
+from tests.support.security.certificates import Certificates
+from tests.support.tree import ROOT
+
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("go"), pytest.mark.timeout(go.DEADLINE_S)]
+
+PROGRAMS = (ROOT / "tests/support/conformance/drivers/go_client.go", ROOT / "benchmarks/go_load.go")
+SHIPPED = "shipping with fencing token"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    go.compile_standard_library()
+    with running_nodes(tmp_path_factory.mktemp("cluster"), count=1) as nodes:
+        yield nodes.url("n1")
+
+
+@pytest.fixture(scope="module")
+def program(tmp_path_factory) -> Path:
+    """The first program of the guide."""
+    directory = tmp_path_factory.mktemp("program")
+    (directory / "main.go").write_text(blocks_of("guides/go", "go")[0].code)
+    return go.build(directory / "main.go", directory / "program")
+
+
+def run(*command: str | Path, **variables: str | Path) -> str:
+    environment = {"PATH": os.environ["PATH"], **go.RACE_SETTINGS, **variables}
+    ran = subprocess.run(
+        command, env=environment, capture_output=True, text=True, timeout=120, check=False
+    )
+    return ran.stdout + ran.stderr
+
+
+@contextlib.contextmanager
+def started(nodes: Nodes) -> Iterator[None]:
+    with contextlib.closing(nodes):
+        nodes.start()
+        asyncio.run(nodes.until_ready())
+        yield
+
+
+def test_go_sources_are_formatted():
+    gofmt = Path(go.run("env", "GOROOT").strip(), "bin", "gofmt")
+
+    assert run(gofmt, "-d", go.CLIENT, *PROGRAMS) == ""
+
+
+def test_go_vet_accepts_the_client_and_the_programs():
+    go.compile_standard_library()
+
+    go.run("vet", ".")
+    for source in PROGRAMS:
+        go.run("vet", source)
+
+
+def test_go_client_depends_only_on_the_standard_library():
+    assert go.run("list", "-m", "all").split() == [go.MODULE]
+
+
+@pytest.mark.needs("cc")  # for the race detector
+def test_go_tests_and_examples_pass_under_the_race_detector(node):
+    texts = [
+        [output.encode(errors="surrogateescape") if isinstance(output, str) else output, expected]
+        for output, expected in FAILURE_TEXTS
+    ]
+    cases = [[output.decode(errors="replace"), expected] for output, expected in texts]
+    variables = {"GORILLA_TEST_NODE": node, "GORILLA_TEST_FAILURE_TEXTS": json.dumps(cases)}
+
+    printed = go.run("test", "-race", "-vet=off", "-count=1", "-parallel=32", "-v", env=variables)
+
+    assert "--- PASS: Example_scheduledJob" in printed
+    assert "--- SKIP" not in printed
+
+
+def test_a_module_outside_the_checkout_takes_a_lock_as_the_guide_says(node, tmp_path):
+    go.run("mod", "init", "shop", cwd=tmp_path)
+    blocks = [one for one in blocks_of("guides/go", "sh", "go") if one.file or one.language == "sh"]
+
+    follow(blocks, {**go.settings(), "CHECKOUT": str(ROOT), "GORILLA_ENDPOINTS": node}, tmp_path)
+
+
+def test_the_guide_shows_the_leader_election_that_the_examples_run():
+    first, _, *rest = blocks_of("guides/go", "go")[1].code.splitlines()
+    examples = (go.CLIENT / "example_test.go").read_text()
+
+    assert f"\t{first}\n" in examples
+    assert "".join(f"\t{line}\n" for line in rest) in examples
+
+
+def test_the_recipe_runs_a_task_once_in_the_zone_of_the_process(node, tmp_path):
+    """The schedulers themselves are not dependencies, so three plain calls stand for them."""
+    hour = (datetime.now(UTC) - timedelta(hours=6)).astimezone(ZoneInfo("Asia/Kolkata")).hour
+    main = f"""
+        func main() {{
+            client, _ := gorilla.New(gorilla.Config{{}})
+            work := func(context.Context, *gorilla.Lock) error {{ println("WORK"); return nil }}
+            for range 3 {{ once(context.Background(), client, "once", "0 {hour} * * *", work)() }}
+        }}"""
+    (tmp_path / "once.go").write_text(blocks_of("recipes/gocron", "go")[0].code + main)
+    recipe = go.build(tmp_path / "once.go", tmp_path / "recipe")
+
+    printed = run(recipe, GORILLA_ENDPOINTS=node, TZ="Asia/Kolkata")
+
+    assert (printed.count("WORK"), printed.count("ERROR")) == (1, 0), printed
+    [schedule] = call(node, "GET", "/api/v1/jobs/once").body["schedules"]
+    assert schedule["timeZone"] == "Asia/Kolkata"
+
+
+def test_a_wait_for_the_lock_of_an_enclosing_run_is_a_deadlock(program, node):
+    gorilla = Path(sys.executable).with_name("gorilla")
+
+    printed = run(gorilla, "run", "orders/42", "--", program, GORILLA_ENDPOINTS=node)
+
+    assert "gorilla: deadlock" in printed
+
+
+def test_ca_token_and_client_certificate_come_from_the_environment(program, tmp_path):
+    certificates, token = Certificates(tmp_path / "tls"), f"gorilla_{secrets.token_urlsafe(32)}"
+    cert, key = certificates.issue("node")
+    own_cert, own_key = certificates.issue("shop", "shop.example")
+    digest = hashlib.sha256(token.encode()).hexdigest()
+    rights = 'may = ["lock"]\nprefixes = ["orders/"]\n'
+    (tmp_path / "token").write_text(token)
+    (tmp_path / "cluster.toml").write_text(
+        f'[tls]\ncert_file = "{cert}"\nkey_file = "{key}"\nclient_ca_file = "{certificates.ca}"\n'
+        f'[access]\nmode = "enforce"\n[[access.certificate]]\nname = "shop.example"\n{rights}'
+        f'[[access.token]]\nname = "shop"\nsha256 = "{digest}"\n{rights}'
+    )
+    nodes = Nodes(tmp_path, 1, GORILLA_CONFIG=str(tmp_path / "cluster.toml"))
+    nodes.tls["n1"] = ssl.create_default_context(cafile=certificates.ca)
+
+    with started(nodes):
+        url = {"GORILLA_ENDPOINTS": f"https://127.0.0.1:{nodes.http['n1']}"}
+        trusting = {**url, "GORILLA_CA_FILE": certificates.ca}
+        own = {"GORILLA_CERT_FILE": own_cert, "GORILLA_KEY_FILE": own_key}
+
+        assert "set GORILLA_CA_FILE" in run(program, **url)
+        assert "gorilla: unauthenticated" in run(program, **trusting)
+        assert SHIPPED in run(program, **trusting, GORILLA_TOKEN_FILE=tmp_path / "token")
+        assert SHIPPED in run(program, **trusting, **own)
+
+
+def test_an_older_cluster_is_refused_with_the_remedy(program, tmp_path, tmp_path_factory):
+    nodes = Nodes(tmp_path, 1)
+    nodes.builds["n1"] = released_build("0.4.0", tmp_path_factory)
+
+    with started(nodes):
+        printed = run(program, GORILLA_ENDPOINTS=nodes.url("n1"))
+
+    assert "needs cluster version 5, but the cluster has 4" in printed
+    assert "gorilla cluster finalise" in printed
