@@ -13,9 +13,10 @@ ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=igno
 WORKDIR /build
 
 # Every package of the lock files, checked against its hash. Only pysyncobj has no wheel; it is plain
-# Python, so no compiler is needed.
-COPY deploy/lock/runtime.txt deploy/lock/tracing.txt ./
-RUN pip wheel --require-hashes --only-binary=:all: --no-binary=pysyncobj \
+# Python, so no compiler is needed. An isolated build would fetch a setuptools that is not locked.
+COPY deploy/lock/build.txt deploy/lock/runtime.txt deploy/lock/tracing.txt ./
+RUN pip install --require-hashes --only-binary=:all: --requirement=build.txt \
+ && pip wheel --require-hashes --no-build-isolation --only-binary=:all: --no-binary=pysyncobj \
         --wheel-dir=wheels --requirement=runtime.txt --requirement=tracing.txt
 
 # The project itself is built with the packages of the lock files, too. The environment that is kept

@@ -8,6 +8,7 @@ installs only uv, which then gets pip's settings. Both check the hashes (docs/ad
 
 import ast
 import compileall
+import contextlib
 import functools
 import os
 import re
@@ -16,7 +17,7 @@ import sys
 import sysconfig
 import tempfile
 import zipfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -62,6 +63,7 @@ def main(lock: Path) -> None:
         say("installing uv, which installs the rest")
         _install_uv()
     say(f"installing the packages of {lock}")
+    _build_pysyncobj(lock)
     install_locked(lock)
     say("installing Gorilla")
     # A proper installation of the unpacked pip also creates the ``pip`` command.
@@ -146,13 +148,30 @@ def _pip_install(*arguments: str) -> None:
         )
 
 
+@contextlib.contextmanager
+def _single_package_lock(package: str, lock: Path) -> Iterator[Path]:
+    """Provide a lock file with only the entry that ``lock`` has for ``package``."""
+    [entry] = re.findall(rf"(?m)^{package}==.*\n(?: .*\n)*", lock.read_text())
+    with tempfile.NamedTemporaryFile("w", suffix=".txt") as file:
+        file.write(entry)
+        file.flush()
+        yield Path(file.name)
+
+
+def _build_pysyncobj(lock: Path) -> None:
+    """Install the package that has no wheel; an isolated build would fetch unlocked tools.
+
+    The other packages keep their isolation: where one has no wheel, it needs other tools.
+    """
+    install_locked(LOCK_FILES_DIRECTORY / "build.txt", "--quiet", "--only-binary=:all:")
+    with _single_package_lock("pysyncobj", lock) as entry:
+        install_locked(entry, "--quiet", "--no-build-isolation")
+
+
 def _install_uv() -> None:
-    [entry] = re.findall(r"(?m)^uv==.*\n(?: .*\n)*", (LOCK_FILES_DIRECTORY / "dev.txt").read_text())
-    with tempfile.NamedTemporaryFile("w", suffix=".txt") as lock:
-        lock.write(entry)
-        lock.flush()
+    with _single_package_lock("uv", LOCK_FILES_DIRECTORY / "dev.txt") as lock:
         try:
-            _pip_install("--quiet", "--only-binary=uv", "--require-hashes", "-r", lock.name)
+            _pip_install("--quiet", "--only-binary=uv", "--require-hashes", "-r", str(lock))
         except InstallError:
             say("uv can't be installed, so pip installs the rest")
 
