@@ -1,5 +1,8 @@
 """The output of gorillad init, copied to its machines and started, is a working, secure cluster."""
 
+import re
+import subprocess
+import tomllib
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -12,7 +15,7 @@ from tests.support.selection import long
 
 pytestmark = pytest.mark.e2e
 
-ACQUIRE = ("lock", "acquire", "deploy/shop", "--timeout", "60", "--quiet")
+ACQUIRE = ("lock", "acquire", "cron/shop", "--timeout", "60", "--quiet")
 AUTHORITIES = [
     "new",
     long("company's"),
@@ -54,17 +57,29 @@ def checked_output(ran: CommandResult) -> str:
     return ran.out.strip()
 
 
+def shell_exit_code(line: str) -> int:
+    return subprocess.run(["sh", "-c", line], timeout=60, check=False).returncode
+
+
 async def test_cluster_runs_from_the_unmodified_files_of_init(cluster):
     operator = cluster.operator
     status = checked_output(process("cluster", "status", **operator))
     assert all(f"{host}:4000" in status for host in HOSTS.values())
 
-    token = checked_output(
-        process("token", "create", "ci-shop", "--may", "lock:deploy/", **operator)
-    )
-    job = operator | {"GORILLA_TOKEN": token}
+    # The printed command saves a token. When it is repeated, it fails and keeps that token.
+    made = cluster.machines.made
+    [save] = re.findall(r"(?m)^ +(.* token create cron .*)", (made / "README.md").read_text())
+    assert shell_exit_code(save) == 0
+    assert shell_exit_code(save) != 0
+    assert (made / "_client/token").stat().st_mode & 0o777 == 0o600
+    endpoints = tomllib.loads((made / "_client/client.toml").read_text())["endpoints"]
+    job = {
+        "GORILLA_ENDPOINTS": ",".join(endpoints),
+        "GORILLA_CA_FILE": str(made / "_client/ca.pem"),
+        "GORILLA_TOKEN_FILE": str(made / "_client/token"),
+    }
     lock = checked_output(process(*ACQUIRE, **job))
-    checked_output(process("lock", "release", "deploy/shop", lock, **job))
+    checked_output(process("lock", "release", "cron/shop", lock, **job))
     refused = process(*ACQUIRE, **cluster.stranger)
     assert (refused.code, refused.out) == (77, ""), refused.err
 

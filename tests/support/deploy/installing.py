@@ -23,11 +23,12 @@ def built_wheel(directory: Path) -> Path:
     return wheel
 
 
-def placeholder_wheel(directory: Path, version: str = "0.4.0") -> Path:
-    """Write a wheel with only a lock file, for tests of ``init`` that install nothing."""
+def placeholder_wheel(directory: Path, version: str = "0.4.0", **lock_files: str) -> Path:
+    """Write a wheel with only lock files, for tests of ``init`` that install nothing."""
     wheel = directory / f"gorilla_lock-{version}-py3-none-any.whl"
     with zipfile.ZipFile(wheel, "w") as archive:
-        archive.writestr(zipfile.ZipInfo("gorilla/daemon/examples/runtime.txt"), f"# {version}\n")
+        for name, text in ({"runtime": f"# {version}\n"} | lock_files).items():
+            archive.writestr(zipfile.ZipInfo(f"gorilla/daemon/examples/{name}.txt"), text)
     return wheel
 
 

@@ -1,12 +1,14 @@
 """``gorillad init``: creates or updates the directory of a cluster, and prints the next steps.
 
 Everything is prepared and checked in memory, then the database is migrated, and only then are files
-written. This command connects to nothing but the database.
+written. This command connects to nothing but the database and, for ``--wheelhouse``, pip's index.
 """
 
 import argparse
+import json
 import os
 import sys
+import tempfile
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -26,7 +28,12 @@ from gorilla.daemon.commands.init.certificates import (
     common_certificate_hosts,
     unfinished_rotation_error,
 )
-from gorilla.daemon.commands.init.directory import ClusterDirectory
+from gorilla.daemon.commands.init.directory import (
+    CLIENT_FOLDER,
+    WHEELHOUSE_FOLDER,
+    ClusterDirectory,
+)
+from gorilla.daemon.commands.init.download import PackageDownloader
 from gorilla.daemon.commands.init.instructions import InstallInstructions
 from gorilla.daemon.commands.init.members import (
     edit_members,
@@ -34,7 +41,13 @@ from gorilla.daemon.commands.init.members import (
     parse_name_argument,
 )
 from gorilla.daemon.commands.init.proxy_and_monitoring import render_proxy_and_monitoring_files
-from gorilla.daemon.commands.init.release import collect_release_files, refuse_downgrade
+from gorilla.daemon.commands.init.release import (
+    ReleaseFiles,
+    collect_release_files,
+    refuse_downgrade,
+)
+from gorilla.daemon.commands.init.wheelhouse import PYTHONS, Wheelhouse, parse_machine_types
+from gorilla.daemon.commands.local_client import member_url
 from gorilla.daemon.commands.settings import DATABASE_URL_VARIABLE
 from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.service.time import SystemClock, wall_time
@@ -97,6 +110,22 @@ def declare_command(command: argparse.ArgumentParser) -> None:
         metavar="FILE",
         help="the release for the machines (default: the one that runs this command)",
     )
+    command.add_argument(
+        "--wheelhouse",
+        nargs="?",
+        const=True,
+        type=directory_path_type,
+        metavar="DIR",
+        help="for machines without a package index: download their packages, or copy them from DIR",
+    )
+    command.add_argument(
+        "--wheelhouse-for",
+        action="append",
+        default=[],
+        metavar="LIST",
+        help="their versions of Python and processors, like 3.11,aarch64 (default: as before, or "
+        f"those in DIR, or {PYTHONS[0]} to {PYTHONS[-1]} on x86_64)",
+    )
     text = (
         "certificates of your own CA, up to the root, to use instead of a new one; without "
         "--ca-key, requests are written for it to sign"
@@ -152,17 +181,24 @@ def init(arguments: argparse.Namespace) -> int:
             "and use --add or --remove"
         )
     chain = _issue_certificates(directory, config, hosts, arguments)
-    instructions = InstallInstructions(directory, config)
     wheel = arguments.wheel or _default_wheel(directory, is_upgrade=is_upgrade)
-    generated = _generate_files(directory, config, wheel)
-    steps = instructions.steps(added, removed)
-    readme = instructions.readme(steps)
-    generated["README.md"] = os.fsencode(readme)
+    release = collect_release_files(wheel)
+    generated = _generate_files(directory, config, release)
     directory.require_no_manual_edits(generated)
-    if config.database.url and (is_upgrade or url) and not arguments.no_migrate:
-        upgrade_tables(config.database.url.reveal())
-        sys.stdout.write("The tables of the database are up to date.\n\n")
-    directory.save(generated)
+    wheelhouse = Wheelhouse(directory.path)
+    with tempfile.TemporaryDirectory() as scratch:
+        packages = _collect_packages(wheelhouse, release, names, arguments, Path(scratch))
+        instructions = InstallInstructions(directory, config, wheelhouse.machines)
+        steps = instructions.steps(added, removed)
+        readme = instructions.readme(steps)
+        generated["README.md"] = os.fsencode(readme)
+        if config.database.url and (is_upgrade or url) and not arguments.no_migrate:
+            upgrade_tables(config.database.url.reveal())
+            sys.stdout.write("The tables of the database are up to date.\n\n")
+        directory.save(generated, packages)
+    wheelhouse.remove_obsolete_files()
+    if is_upgrade or added or removed or NEW_CA_FILE in directory.files:
+        steps += instructions.client_steps()
     sys.stdout.write(readme if arguments.member else steps)
     print_ca_warnings(chain or directory.files["ca.pem"])
     if warning := _database_warning(config):
@@ -172,6 +208,9 @@ def init(arguments: argparse.Namespace) -> int:
 
 def _open_directory(arguments: argparse.Namespace) -> ClusterDirectory:
     name = parse_name_argument(arguments.name, "--name")
+    source = arguments.wheelhouse
+    if isinstance(source, Path) and "=" in source.name and not source.exists():
+        raise CommandError("write --wheelhouse after the members", ExitCode.USAGE)
     path: Path = arguments.directory or Path(f"gorilla-{name}")
     updates = (
         arguments.refresh,
@@ -283,17 +322,44 @@ def _default_wheel(directory: ClusterDirectory, *, is_upgrade: bool) -> Path | N
 
 
 def _generate_files(
-    directory: ClusterDirectory, config: ClusterConfig, wheel: Path | None
+    directory: ClusterDirectory, config: ClusterConfig, release: ReleaseFiles
 ) -> dict[str, bytes]:
-    common = (
-        directory.shared_files()
-        | collect_release_files(wheel)
-        | {"ca.pem": directory.files["ca.pem"]}
-    )
+    trusted = {"ca.pem": directory.files["ca.pem"]}
+    node = directory.shared_files() | release.node | trusted
     if NEW_CA_FILE in directory.files:
-        common |= {"ca-both.pem": common["ca.pem"], "ca.pem": directory.files[NEW_CA_FILE]}
-    copies = {f"{to}/{name}": data for to in directory.folders for name, data in common.items()}
+        node |= {"ca-both.pem": node["ca.pem"], "ca.pem": directory.files[NEW_CA_FILE]}
+    client = release.client | trusted | {"client.toml": _render_client_config(config)}
+    folders = dict.fromkeys(directory.folders, node) | {CLIENT_FOLDER: client}
+    copies = {f"{to}/{name}": data for to, files in folders.items() for name, data in files.items()}
     return copies | render_proxy_and_monitoring_files(config.members)
+
+
+def _render_client_config(config: ClusterConfig) -> bytes:
+    endpoints = [member_url(config, member) for member in config.members]
+    return f'name = "{config.cluster.name}"\nendpoints = {json.dumps(endpoints)}\n'.encode()
+
+
+def _collect_packages(
+    wheelhouse: Wheelhouse,
+    release: ReleaseFiles,
+    members: list[str],
+    arguments: argparse.Namespace,
+    scratch: Path,
+) -> dict[str, bytes | Path]:
+    """Return the files to write into the wheelhouse, if there is one or the options ask for one."""
+    source = arguments.wheelhouse or bool(arguments.wheelhouse_for)
+    if not (source or wheelhouse.machines):
+        return {}
+    if WHEELHOUSE_FOLDER in map(str.lower, members):
+        raise CommandError(
+            f"the wheelhouse and a member can't both have the folder {WHEELHOUSE_FOLDER}: give the "
+            "member another name",
+            ExitCode.USAGE,
+        )
+    machines = parse_machine_types(arguments.wheelhouse_for) if arguments.wheelhouse_for else []
+    return wheelhouse.collect_files(
+        release.node, machines, PackageDownloader(scratch) if source is True else source or None
+    )
 
 
 def _database_warning(config: ClusterConfig) -> str | None:

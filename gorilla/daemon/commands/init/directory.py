@@ -1,8 +1,8 @@
 """The directory of ``gorillad init``, which is read, changed in memory, and then saved.
 
 The operator may edit ``cluster.toml``, ``cluster.secret*`` and ``ca.pem`` at the top level, and
-each machine folder's ``env``, certificate and added files. The other files are generated, and their
-digests are recorded, so that a manual edit is detected instead of overwritten.
+each machine folder's ``env``, certificate, token and added files. The other files are generated,
+and their digests are recorded, so that a manual edit is detected instead of overwritten.
 """
 
 import json
@@ -25,7 +25,15 @@ from gorilla.service.access.tokens import new_token
 INSTALL_DIRECTORY: Final = "/etc/gorilla"
 """Where the files are installed on each machine."""
 
+CLIENT_FOLDER: Final = "_client"
+"""The folder for machines that only run jobs. No member's name can begin with an underscore."""
+
+WHEELHOUSE_FOLDER: Final = "wheelhouse"
+WHEELHOUSE_RECORD: Final = f"{WHEELHOUSE_FOLDER}/wheelhouse.json"
+
 SECRET_BYTES: Final = 32
+STORED_BYTES_MAX: Final = 32 << 20
+"""Maximum size of a file that is held in memory; Gorilla's wheel is the largest."""
 
 _DIGESTS_FILE: Final = "generated.json"
 _SHARED_FILE_PATTERN: Final = re.compile(r"cluster\.toml|cluster\.secret(\.previous)?")
@@ -105,7 +113,15 @@ class ClusterDirectory:
         if not (path / "ca.pem").is_file() or not any(path.glob("*/env")):
             raise CommandError(f"{path} is not from gorillad init: name the right --directory")
         found = sorted(file for pattern in ("[!.]*", "[!.]*/[!.]*") for file in path.glob(pattern))
-        stored = {str(one.relative_to(path)): one.read_bytes() for one in found if one.is_file()}
+        stored = {}
+        for file in filter(Path.is_file, found):
+            is_of_member = (file.parent / "env").exists() and file.parent != path
+            if file.parent == path / WHEELHOUSE_FOLDER and not is_of_member:
+                continue
+            if file.stat().st_size <= STORED_BYTES_MAX:
+                stored[str(file.relative_to(path))] = file.read_bytes()
+            elif is_of_member or file.parent == path / CLIENT_FOLDER:
+                raise CommandError(f"{file} is too large for a machine's folder: move it away")
         directory = cls(path, stored)
         if _DIGESTS_FILE not in stored:
             directory._move_shared_files_to_top()
@@ -174,13 +190,17 @@ class ClusterDirectory:
             if name == "README.md" or not (name in generated_files or name in self._digests):
                 continue
             is_recorded = sha256(content).hexdigest() == self._digests.get(name)
+            # The last step of a CA rotation copies the new ca.pem into the client's folder.
+            is_recorded |= name == f"{CLIENT_FOLDER}/ca.pem" and content == self._stored["ca.pem"]
             if not is_recorded and content != generated_files.get(name):
                 raise CommandError(
                     f"{self.path / name} was edited, but is generated. Move it out of the "
                     f"directory; settings belong in {self.path / 'cluster.toml'}"
                 )
 
-    def save(self, generated_files: Mapping[str, bytes]) -> None:
+    def save(
+        self, generated_files: Mapping[str, bytes], wheelhouse_files: Mapping[str, bytes | Path]
+    ) -> None:
         """Write the changed files, and delete the obsolete ones."""
         digests = {
             name: sha256(content).hexdigest() for name, content in sorted(generated_files.items())
@@ -192,7 +212,7 @@ class ClusterDirectory:
         }
         changed = {name: data for name, data in wanted.items() if data != self._stored.get(name)}
         try:
-            write_private_files(self.path, changed)
+            write_private_files(self.path, {**wheelhouse_files, **changed})
         except BaseException:
             if not self._stored:
                 shutil.rmtree(self.path, ignore_errors=True)

@@ -2,12 +2,18 @@
 
 import shutil
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.daemon.commands.init.certificates import NEW_CA_FILE
-from gorilla.daemon.commands.init.directory import ClusterDirectory
+from gorilla.daemon.commands.init.directory import (
+    CLIENT_FOLDER,
+    WHEELHOUSE_FOLDER,
+    ClusterDirectory,
+)
+from gorilla.daemon.commands.init.locked_packages import MachineType, describe_machine_types
 from gorilla.daemon.commands.init.members import CA_FOLDER
 from gorilla.daemon.commands.local_client import member_url
 from gorilla.text.shell import shell_join, shell_quote
@@ -30,14 +36,36 @@ Run these commands in order, and stop if one fails. The install.sh commands are 
 {lines}
 """
 
+_CLIENT_STEPS: Final = """
+{token}This line installs or updates the client on a machine that runs jobs; replace HOST.
+It connects root, or each user that you append with --user NAME.
+
+{line}"""
+
+_CLIENT_ACCESS_STEP: Final = """\
+Save a token for the machines that run jobs, once:
+
+{line}
+"""
+
 _RETIRE_HOST_STEPS: Final = """\
 If {host} still runs, disable gorillad there, and delete /etc/gorilla and /var/lib/gorilla.
+"""
+
+_NEW_MEMBERS_STEPS: Final = """\
+Give HAProxy and Prometheus the new haproxy.cfg and prometheus.yml. Rerun the client's line (below)
+for each machine that it installed.
+"""
+
+_WHEELHOUSE_NOTE: Final = """\
+The machines need no package index: the wheelhouse serves {machines}.
 """
 
 _CA_ROTATION_STEPS: Final = """\
 Switch to the new CA in three steps; no node restarts for it. Finish each step before the next.
 
-1. Trust both CAs. Give every client, HAProxy and Prometheus this file, which now has both:
+1. Trust both CAs. Rerun the client's line (below) for each machine that it installed. Give every
+   other client, HAProxy and Prometheus this file, which now has both:
    {here}/ca.pem
    Gorilla's clients reread it; reload the other programs. Then:
 
@@ -46,9 +74,10 @@ Switch to the new CA in three steps; no node restarts for it. Finish each step b
    certificates of the old CA. Then:
 
 {second}
-3. Trust only the new CA, and afterwards give ca.pem to every client, HAProxy and Prometheus again:
+3. Trust only the new CA. Afterwards, rerun the client's line and hand out ca.pem, as in step 1:
 
-{third}    mv {here}/{new} {here}/ca.pem
+{third}    cp {here}/{new} {here}/{client}/ca.pem
+    mv {here}/{new} {here}/ca.pem
 
 """
 
@@ -87,8 +116,11 @@ _CA_KEY_ADVICE: Final = """
 
 
 class InstallInstructions:
-    def __init__(self, directory: ClusterDirectory, config: ClusterConfig) -> None:
-        self._directory, self._config = directory, config
+    def __init__(
+        self, directory: ClusterDirectory, config: ClusterConfig, wheelhouse: Sequence[MachineType]
+    ) -> None:
+        """``wheelhouse`` has the machines that the wheelhouse serves, if there is one."""
+        self._directory, self._config, self._wheelhouse = directory, config, wheelhouse
         self._path = directory.path.resolve()
         self._here = shell_quote(self._path)
         self._endpoints = shell_quote(
@@ -98,7 +130,7 @@ class InstallInstructions:
     def readme(self, steps: str) -> str:
         return _README.format(
             name=self._config.cluster.name,
-            steps=steps,
+            steps=steps + self.client_steps(),
             endpoints=self._endpoints,
             here=self._here,
             init=f"gorillad init --directory {self._here}",
@@ -114,6 +146,8 @@ class InstallInstructions:
             if name.endswith(".csr") and name.removesuffix("csr") + "pem" not in files
         )
         text = _SIGNING_STEPS.format(requests=requests) if requests else ""
+        if self._wheelhouse:
+            text += _WHEELHOUSE_NOTE.format(machines=describe_machine_types(self._wheelhouse))
         if NEW_CA_FILE in files:
             text += _CA_ROTATION_STEPS.format(
                 first=self._install_lines(" --ca-step 1"),
@@ -121,16 +155,28 @@ class InstallInstructions:
                 third=self._install_lines(),
                 here=self._here,
                 new=NEW_CA_FILE,
+                client=CLIENT_FOLDER,
             )
         elif added or removed:
             text += _INSTALL_STEPS.format(lines=self._membership_lines(added, removed))
             hosts = {member.http_address.host for member in self._config.members}
             if removed and removed.http_address.host not in hosts:
                 text += _RETIRE_HOST_STEPS.format(host=removed.http_address.host)
-            text += "Give HAProxy and Prometheus the new haproxy.cfg and prometheus.yml.\n"
+            text += _NEW_MEMBERS_STEPS
         else:
             text += _INSTALL_STEPS.format(lines=self._install_lines())
         return f"{text}Then check the cluster:\n\n{self._cli_command_line('doctor')}"
+
+    def client_steps(self) -> str:
+        """Return the instructions for the machines that only run jobs."""
+        token = ""
+        if not self._directory.files.get(f"{CLIENT_FOLDER}/token"):
+            # A redirection into the token's own file would empty it when the command is repeated.
+            saved, new = f"{self._here}/{CLIENT_FOLDER}/token", f"{self._here}/.token"
+            create = self._cli_command_line("token", "create", "cron", "--may", "lock:cron/")
+            line = f"{create.rstrip()} > {new} && chmod 600 {new} && mv {new} {saved}\n"
+            token = _CLIENT_ACCESS_STEP.format(line=line)
+        return _CLIENT_STEPS.format(token=token, line=self._folder_line(CLIENT_FOLDER, "HOST"))
 
     def _membership_lines(self, added: MemberConfig | None, removed: MemberConfig | None) -> str:
         lines, change = [], ["remove", removed.name] if removed else []
@@ -146,9 +192,13 @@ class InstallInstructions:
         return "".join(self._install_line(member, options) for member in self._config.members)
 
     def _install_line(self, member: MemberConfig, options: str = "") -> str:
-        pack = shell_join("tar", "-cf", "-", "-C", self._path / member.name, ".")
-        login = f"root@{member.http_address.host}"
-        return f"    {pack} | {shell_join('ssh', login, _REMOTE_INSTALL_COMMAND)}{options}\n"
+        return self._folder_line(member.name, member.http_address.host, options)
+
+    def _folder_line(self, folder: str, host: str, options: str = "") -> str:
+        packages = ("-C", self._path, WHEELHOUSE_FOLDER) if self._wheelhouse else ()
+        pack = shell_join("tar", "-cf", "-", "-C", self._path / folder, ".", *packages)
+        install = shell_join("ssh", f"root@{host}", _REMOTE_INSTALL_COMMAND)
+        return f"    {pack} | {install}{options}\n"
 
     def _cli_command_line(self, *arguments: str) -> str:
         beside = Path(sys.executable).with_name("gorilla")

@@ -1,4 +1,4 @@
-"""The release files for each machine: the wheel, its dependency lock file, and the installer."""
+"""The release files for each machine: the wheel, its lock files, and the installer."""
 
 import base64
 import csv
@@ -11,18 +11,24 @@ import subprocess
 import sys
 import tempfile
 import zipfile
+import zlib
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from gorilla import __version__
 from gorilla.daemon.commands.examples import EXAMPLES, find_example_file
+from gorilla.daemon.commands.init.directory import STORED_BYTES_MAX
 from gorilla.daemon.failures import CommandError
 from gorilla.text.extras import DISTRIBUTION_NAME
+from gorilla.values.files import FILE_BYTES_MAX, read_small_file
 
 BUILD_TIMEOUT_S: Final = 300
+LOCK_FILE: Final = "runtime.txt"
+BUILD_LOCK_FILE: Final = "build.txt"
 
 _INSTALLER_FILES: Final = ("deploy/install/install.sh", "deploy/install/install_checks.py")
-_LOCK_FILE: Final = "runtime.txt"
+_BUILD_LOCK_PATH: Final = f"deploy/lock/{BUILD_LOCK_FILE}"
+_CLIENT_LOCK_FILE: Final = "client.txt"
 _WHEEL_NAME: Final = re.compile(r"gorilla_lock-\d[\w.+]*-py3-none-any\.whl")
 _INSTALLER_ADDED_PATHS: Final = re.compile(
     r"\.\./.*bin/[^/]+|.*\.pyc|.*\.dist-info/(RECORD|INSTALLER|REQUESTED|[^/]+\.json)"
@@ -30,16 +36,30 @@ _INSTALLER_ADDED_PATHS: Final = re.compile(
 _WHEEL_REMEDY: Final = "specify a wheel with --wheel FILE"
 
 
-def collect_release_files(wheel: Path | None) -> dict[str, bytes]:
-    """Return the release files for each folder: from ``wheel``, or else the running release."""
+class ReleaseFiles(NamedTuple):
+    """The content of each file, by its name in a machine's folder."""
+
+    node: dict[str, bytes]
+    client: dict[str, bytes]
+
+
+def collect_release_files(wheel: Path | None) -> ReleaseFiles:
+    """Return the release files for the folders: from ``wheel``, or else the running release.
+
+    The installer, its build tools and the unit always come from the running release.
+    """
     root = Path(__file__).resolve().parents[4]
     if wheel is None and not (root / "gorilla/daemon/examples").is_dir():
         with tempfile.TemporaryDirectory() as place:
             return collect_release_files(_build_wheel(root, Path(place)))
-    name, content = (wheel.name, wheel.read_bytes()) if wheel else _repack_installation(root)
-    scripts = (find_example_file(path) for path in (*_INSTALLER_FILES, EXAMPLES["service"]))
-    files = {script.name: script.read_bytes() for script in scripts}
-    return files | {name: content, _LOCK_FILE: _read_lock_file(wheel or root / name, content)}
+    name, content = (wheel.name, _read_wheel(wheel)) if wheel else _repack_installation(root)
+    wheel = wheel or root / name
+    common = _read_example_files(*_INSTALLER_FILES, _BUILD_LOCK_PATH) | {name: content}
+    lock = _read_packed_file(wheel, content, LOCK_FILE) or _read_lock_file_beside(wheel)
+    return ReleaseFiles(
+        node=common | _read_example_files(EXAMPLES["service"]) | {LOCK_FILE: lock},
+        client=common | {LOCK_FILE: _read_packed_file(wheel, content, _CLIENT_LOCK_FILE) or lock},
+    )
 
 
 def refuse_downgrade(installed_wheel: Path) -> None:
@@ -53,22 +73,47 @@ def refuse_downgrade(installed_wheel: Path) -> None:
         )
 
 
-def _read_lock_file(wheel: Path, content: bytes) -> bytes:
-    """Return the dependency lock file of the wheel's release; any other may be incompatible."""
+def _read_example_files(*paths: str) -> dict[str, bytes]:
+    return {file.name: file.read_bytes() for file in map(find_example_file, paths)}
+
+
+def _read_wheel(wheel: Path) -> bytes:
     if not _WHEEL_NAME.fullmatch(wheel.name):
         raise CommandError(f"{wheel}: name a file like gorilla_lock-VERSION-py3-none-any.whl")
-    try:
-        with zipfile.ZipFile(io.BytesIO(content)) as archive:
-            return archive.read(f"gorilla/daemon/examples/{_LOCK_FILE}")
-    except zipfile.BadZipFile as error:
-        raise CommandError(f"{wheel} is damaged: copy it again") from error
-    except KeyError:
-        if wheel.with_name(_LOCK_FILE).is_file():
-            return wheel.with_name(_LOCK_FILE).read_bytes()
+    with wheel.open("rb") as file:
+        content = file.read(STORED_BYTES_MAX + 1)
+    if len(content) > STORED_BYTES_MAX:
         raise CommandError(
-            f"{wheel} is older than 0.4.0, and contains no lock file: put deploy/lock/{_LOCK_FILE} "
+            f"{wheel} has more than {STORED_BYTES_MAX >> 20} MiB, so it is not a wheel of Gorilla: "
+            "copy it again"
+        )
+    return content
+
+
+def _read_packed_file(wheel: Path, content: bytes, name: str) -> bytes | None:
+    """Return a lock file of the wheel's own release; any other may be incompatible."""
+    try:
+        with (
+            zipfile.ZipFile(io.BytesIO(content)) as archive,
+            archive.open(f"gorilla/daemon/examples/{name}") as file,
+        ):
+            packed = file.read(FILE_BYTES_MAX + 1)
+    except KeyError:
+        return None
+    except (zipfile.BadZipFile, zlib.error, EOFError, ValueError, RuntimeError) as error:
+        raise CommandError(f"{wheel} is damaged: copy it again") from error
+    if len(packed) > FILE_BYTES_MAX:
+        raise CommandError(f"{wheel} is damaged: its {name} is too large")
+    return packed
+
+
+def _read_lock_file_beside(wheel: Path) -> bytes:
+    if not wheel.with_name(LOCK_FILE).is_file():
+        raise CommandError(
+            f"{wheel} is older than 0.4.0, and contains no lock file: put deploy/lock/{LOCK_FILE} "
             "of its release beside it"
-        ) from None
+        )
+    return read_small_file(wheel.with_name(LOCK_FILE))
 
 
 def _build_wheel(checkout: Path, output: Path) -> Path:

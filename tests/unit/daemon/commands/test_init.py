@@ -2,8 +2,10 @@
 
 import os
 import re
+import shutil
 import stat
 import subprocess
+import tomllib
 from hashlib import sha256
 from ipaddress import ip_address
 
@@ -15,6 +17,7 @@ from gorilla.daemon import command_line
 from gorilla.tls.files import CertificateFiles, read_certificates
 from tests.support import needs
 from tests.support.deploy.installing import placeholder_wheel
+from tests.support.tree import ROOT
 
 MEMBERS = ("n1=10.0.0.1", "n2=host-2.example", "n3=fd00::3")
 
@@ -60,6 +63,10 @@ def configuration(folder):
     return load_config(path, {})
 
 
+def client_settings(made):
+    return tomllib.loads((made / "_client/client.toml").read_text())
+
+
 def test_each_machine_gets_a_configuration_that_its_node_can_use(made):
     secrets = set()
     for name, host in (member.split("=") for member in MEMBERS):
@@ -73,6 +80,37 @@ def test_each_machine_gets_a_configuration_that_its_node_can_use(made):
         assert f"GORILLA_NODE={name}\n" in (made / name / "env").read_text()
         secrets.add(config.cluster.secret.reveal())
     assert len(secrets) == 1
+
+
+def test_client_folder_has_the_release_and_the_addresses_but_no_secret(made):
+    client, node = (
+        {p.name: p.read_bytes() for p in made.glob(f"{n}/*")} for n in ("_client", "n1")
+    )
+
+    only_for_nodes = {"env", "cluster.toml", "cluster.secret", "node.key", "node.pem"}
+    assert node.keys() - client.keys() == only_for_nodes | {"gorillad.service"}
+    assert {name for name in client if client[name] != node.get(name)} == {"client.toml"}
+    assert client["build.txt"] == (ROOT / "deploy/lock/build.txt").read_bytes()
+    assert client_settings(made) == {
+        "name": "shop",
+        "endpoints": [
+            f"https://{host}:4000" for host in ("10.0.0.1", "host-2.example", "[fd00::3]")
+        ],
+    }
+
+
+def test_upgrade_gives_the_client_its_own_lock_file_and_keeps_its_token(made, tmp_path, capsys):
+    (made / "_client/token").write_text("saved\n")
+    wheel = placeholder_wheel(tmp_path, "0.5.0", client="# only the client\n")
+    capsys.readouterr()
+
+    assert update("--refresh", f"--wheel={wheel}") == 0
+
+    assert (made / "_client/runtime.txt").read_text() == "# only the client\n"
+    assert (made / "_client/token").read_text() == "saved\n"
+    out = capsys.readouterr().out
+    assert f"tar -cf - -C {made}/_client . | ssh root@HOST '" in out
+    assert "token create" not in out
 
 
 def test_operator_token_matches_the_digest_in_the_configuration(made):
@@ -248,11 +286,13 @@ def test_membership_change_updates_the_member_list_in_every_file(
 ):
     assert update(*arguments.split()) == 0
 
-    assert f" cluster {change} " in capsys.readouterr().out
+    assert re.search(f"(?s) cluster {change} .*client's line.*root@HOST", capsys.readouterr().out)
     assert {path.name for path in made.iterdir() if path.is_dir()} == {
         "authority",
+        "_client",
         *members.split(),
     }
+    assert len(client_settings(made)["endpoints"]) == len(members.split())
     assert "# The first operator token." in (made / "cluster.toml").read_text()
     for name in members.split():
         config = configuration(made / name)
@@ -284,6 +324,7 @@ def test_both_cas_are_trusted_until_the_last_step_of_a_rotation(made, capsys):
     new = (made / "authority/ca.pem").read_text()
     assert (made / "ca.pem").read_text() == (made / "n1/ca-both.pem").read_text() == old + new
     assert (made / "n1/ca.pem").read_text() == new
+    assert (made / "_client/ca.pem").read_text() == old + new
     assert [key.read_text() for key in made.glob("authority/until-*.key")] == [old_key]
     for certificate in ("n1/node.pem", "haproxy.pem"):
         [issued_now] = read_certificates(str(made / certificate))
@@ -291,9 +332,14 @@ def test_both_cas_are_trusted_until_the_last_step_of_a_rotation(made, capsys):
     assert update("--new-ca") == update("--add", "n4=10.0.0.4") == 1
     assert capsys.readouterr().err.count("is not finished") == 2
     assert update("--refresh") == 0
-    assert "--ca-step 1" in capsys.readouterr().out
+    out = capsys.readouterr().out
+    assert "--ca-step 1" in out
 
-    (made / "ca-new.pem").replace(made / "ca.pem")
+    subprocess.run(["sh", "-ec", "\n".join(re.findall(r"(?m)^    (?:cp|mv) .*", out))], check=True)
+    assert (made / "_client/ca.pem").read_text() == new
+    shutil.copytree(made, "rotated-again")
+    assert update("--new-ca", "--directory=rotated-again") == 0
+    capsys.readouterr()
     assert update("--refresh") == 0
     assert "--ca-step" not in capsys.readouterr().out
     assert not (made / "n1/ca-both.pem").exists()
