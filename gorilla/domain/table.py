@@ -238,6 +238,10 @@ class TableReader:
     def session_of(self, lease: Lease) -> Session | None:
         return self._state.sessions.by_number(lease.session) if lease.session else None
 
+    def session_ttl_ms(self, number: int) -> int | None:
+        """Return the ttl of a session that is open, or whose end this node applied recently."""
+        return self._state.sessions.find_ttl_ms(number)
+
     def oldest_sessions(self, count: int) -> list[tuple[Session, int]]:
         """Return the first ``count`` sessions, each with the number of its leases."""
         sessions = self._state.sessions

@@ -3,7 +3,20 @@
 from collections.abc import Collection, Sequence
 from typing import Any, Final
 
-from sqlalchemy import ARRAY, BigInteger, Row, any_, case, desc, func, literal, or_, select
+from sqlalchemy import (
+    ARRAY,
+    BigInteger,
+    Row,
+    and_,
+    any_,
+    case,
+    desc,
+    func,
+    literal,
+    null,
+    or_,
+    select,
+)
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.audit.records import AuditKind
@@ -113,7 +126,9 @@ async def read_post_snapshot_history(
     state = next(one for one in states if one.cluster_id == snapshot.cluster_id)
     has_gap = state.began_number > last_event + 1 or await connection.scalar(select(gap.exists()))
     has_gap = has_gap or await _may_have_pruned_history_since(connection, states, snapshot.taken_ms)
-    hold_count, longest_ms = await _read_longest_lease_timeout(connection, cluster_ids, revision)
+    hold_count, unknown_count, longest_ms = await _read_longest_lease_timeout(
+        connection, cluster_ids, revision
+    )
     # A hold that was restored has a row in each cluster; the one with an outcome comes last.
     records = (row_to_record(Hold, row, encoding) for row in reversed(runs))
     return PostSnapshotHistory(
@@ -141,6 +156,7 @@ async def read_post_snapshot_history(
         ],
         hold_count=hold_count,
         longest_timeout_ms=longest_ms,
+        unknown_timeout_count=unknown_count,
         now_ms=datetime_to_ms(
             (await connection.execute(select(func.clock_timestamp()))).scalar_one()
         ),
@@ -223,13 +239,23 @@ async def _read_job_runs(
 
 async def _read_longest_lease_timeout(
     connection: AsyncConnection, cluster_ids: Sequence[str], revision: int
-) -> tuple[int, int]:
-    """Return how many holds were searched, and their longest timeout (milliseconds)."""
-    # Earlier releases and tables have only the last deadline, which gives a lower bound.
-    promised_at = case((holds.c.extensions == 0, holds.c.granted_at), else_=holds.c.ended_at)
-    timeout_ms: Any = func.extract("epoch", holds.c.until_at - promised_at) * 1_000
-    if revision >= COLUMN_REVISIONS["timeout_ms"]:
-        timeout_ms = func.coalesce(holds.c.timeout_ms, timeout_ms)
+) -> tuple[int, int, int]:
+    """Return how many holds were searched, how many have an unknown timeout, and the longest."""
+    is_unextended = holds.c.extensions == 0
+    recorded_ms = holds.c.timeout_ms if revision >= COLUMN_REVISIONS["timeout_ms"] else null()
+    granted_ms = func.extract("epoch", holds.c.until_at - holds.c.granted_at) * 1_000
+    timeout_ms = case(
+        # Before 0.4.0, a row had only the last deadline, which says nothing about an extension.
+        (
+            holds.c.until_at.is_not(None),
+            func.coalesce(recorded_ms, case((is_unextended, granted_ms))),
+        ),
+        # The row of a lifted gap is no hold.
+        (and_(is_unextended, holds.c.session == 0), 0),
+        # The hold lasts as long as its session. If it was extended, the recorded timeout may be
+        # that of an earlier, shorter lease.
+        (is_unextended, recorded_ms),
+    )
     latest = (
         select(timeout_ms.label("ms"))
         .where(holds.c.cluster_id.in_(cluster_ids))
@@ -237,5 +263,6 @@ async def _read_longest_lease_timeout(
         .limit(HOLDS_SEARCHED_MAX)
         .subquery()
     )
-    count, longest = (await connection.execute(select(func.count(), func.max(latest.c.ms)))).one()
-    return count, max(0, round(longest or 0))
+    wanted = select(func.count(), func.count(latest.c.ms), func.max(latest.c.ms))
+    count, known, longest = (await connection.execute(wanted)).one()
+    return count, count - known, max(0, round(longest or 0))

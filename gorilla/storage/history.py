@@ -118,9 +118,10 @@ class _HoldStatements:
         sent = JsonRowSource(history_search.hold_columns(revision))
         # Not every event or lease provides these columns, so stored values are preserved.
         added = [name for name in sent.names if name in history_search.COLUMN_REVISIONS]
+        merges = {name: "GREATEST" if name == "timeout_ms" else "COALESCE" for name in added}
         counted, uncounted = sent.select(), sent.select(extensions="NULL")
         replace = "ON CONFLICT (cluster_id, fencing_token) DO UPDATE SET " + ", ".join(
-            f"{name} = COALESCE(EXCLUDED.{name}, history_holds.{name})"
+            f"{name} = {merges[name]}(EXCLUDED.{name}, history_holds.{name})"
             if name in added
             else f"{name} = EXCLUDED.{name}"
             for name in sent.names
@@ -136,7 +137,6 @@ class _HoldStatements:
             f"WITH added AS (INSERT INTO history_holds {uncounted} FROM {sent.source}"
             f" {replace} WHERE history_holds.ended_at IS NULL {count_new}"
         )
-        merges = {name: "GREATEST" if name == "timeout_ms" else "COALESCE" for name in added}
         kept = "".join(
             f" {name} = {merges[name]}({sent.values[name]}, h.{name})," for name in added
         )

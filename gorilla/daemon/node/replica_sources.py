@@ -33,6 +33,9 @@ class ReplicaHistorySource:
         holders = self._replica.table.holders(resource)
         return next((one for one in holders if one.fencing_token == fencing_token), None)
 
+    def session_ttl_ms(self, number: int) -> int | None:
+        return self._replica.table.session_ttl_ms(number)
+
     def last_entry_wall_ms(self) -> int:
         table = self._replica.table
         return max(0, table.now_ms + table.wall_offset_ms)

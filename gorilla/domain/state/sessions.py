@@ -1,9 +1,14 @@
 """Sessions: one keepalive extends many leases, which all end together."""
 
+from collections import OrderedDict
 from collections.abc import Iterable
 from itertools import islice
+from typing import Final
 
 from gorilla.domain.outcomes import Lease, Session
+
+ENDED_TTLS_MAX: Final = 32_768
+"""How many ended sessions' ttls are retained: enough for the holds in a node's event log."""
 
 
 class SessionStore:
@@ -14,6 +19,8 @@ class SessionStore:
         self._sessions: dict[str, Session] = {}
         self._ids: dict[int, str] = {}
         self._leases: dict[int, dict[int, str]] = {}
+        self._ended_ttls_ms: OrderedDict[int, int] = OrderedDict()
+        """Only for the history, which is written later. Not replicated, so no rule may read it."""
         for session in sessions:
             self.add(session)
 
@@ -31,6 +38,12 @@ class SessionStore:
     def has(self, session_number: int) -> bool:
         return session_number in self._ids
 
+    def find_ttl_ms(self, session_number: int) -> int | None:
+        """Return the ttl of a session that is open or ended recently; None if it is unknown."""
+        if session_number in self._ids:
+            return self.by_number(session_number).ttl_ms
+        return self._ended_ttls_ms.get(session_number)
+
     def add(self, session: Session) -> None:
         self._sessions[session.id] = session
         self._ids[session.number] = session.id
@@ -43,6 +56,9 @@ class SessionStore:
         """Remove a session, which has no leases any more."""
         del self._sessions[session.id]
         del self._ids[session.number]
+        self._ended_ttls_ms[session.number] = session.ttl_ms
+        if len(self._ended_ttls_ms) > ENDED_TTLS_MAX:
+            self._ended_ttls_ms.popitem(last=False)
 
     def attach(self, lease: Lease) -> None:
         self._leases.setdefault(lease.session, {})[lease.fencing_token] = lease.lock

@@ -5,7 +5,7 @@ without a grant. Rows are derived from the lock table's events, which are number
 to resume writing, the history needs only its *cursor*: the number of the last event written.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import Final, Literal, Protocol
 
@@ -109,7 +109,8 @@ class Hold(msgspec.Struct, kw_only=True, omit_defaults=True):
     checkpoint_ms: int | None = None
     """When the holder last saved a checkpoint."""
     timeout_ms: int | None = None
-    """The longest timeout among the grant and its extensions."""
+    """The longest timeout among the grant and its extensions. For a grant without a timeout of its
+    own, the ttl of its session."""
     period_s: int | None = None
     """The period in seconds from which the run label ``once_for`` was derived."""
     due_ms: int | None = None
@@ -347,14 +348,19 @@ class HistoryStore(Protocol):
 # From events to records
 
 
-def fold_events(events: Sequence[Event]) -> HistoryChanges:
-    """Fold one or more consecutive events into changes to the history."""
+def fold_events(
+    events: Sequence[Event], session_ttl_ms: Callable[[int], int | None] = lambda _number: None
+) -> HistoryChanges:
+    """Fold one or more consecutive events into changes to the history.
+
+    Events have only the number of a session; ``session_ttl_ms`` returns its ttl, if that is known.
+    """
     holds: dict[int, Hold] = {}
     waits: list[EndedWait] = []
     for event in events:
         match event:
             case Acquired():
-                holds[event.fencing_token] = _hold_from_grant(event)
+                holds[event.fencing_token] = _hold_from_grant(event, session_ttl_ms)
             case Extended():
                 _apply_extension(_find_or_add_hold(holds, event, event.wall_ms), event)
             case ReleasedEvent() | Expired() | ForceReleasedEvent():
@@ -399,6 +405,7 @@ def hold_from_lease(lease: Lease) -> Hold:
         waited_ms=lease.waited_ms,
         reason=_replace_nulls(lease.reason),
         until_ms=None if lease.expires_at_ms == NEVER_MS else lease.expires_wall_ms,
+        timeout_ms=lease.ttl_ms or None,
         identity=identity or None,
     )
 
@@ -408,7 +415,7 @@ def _replace_nulls(text: str) -> str:
     return text.replace("\0", "\N{REPLACEMENT CHARACTER}") if "\0" in text else text
 
 
-def _hold_from_grant(event: Acquired) -> Hold:
+def _hold_from_grant(event: Acquired, session_ttl_ms: Callable[[int], int | None]) -> Hold:
     lock, holder, reason = event.lock, event.holder, event.reason
     if "\0" in lock + holder + reason:
         lock, holder, reason = map(_replace_nulls, (lock, holder, reason))
@@ -427,7 +434,7 @@ def _hold_from_grant(event: Acquired) -> Hold:
         until_ms=_lease_expiry_ms(event),
         extensions=0,
         once_for=_replace_nulls(event.label) if type(event) is AcquiredWithLabel else None,
-        timeout_ms=event.ttl_ms or None,
+        timeout_ms=event.ttl_ms or session_ttl_ms(event.session),
     )
     if type(event) is AcquiredJob:
         hold.once_for = _replace_nulls(event.label)

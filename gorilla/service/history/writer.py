@@ -97,6 +97,10 @@ class HistorySource(Protocol):
         """Return the lease with this fencing token; None if it is no longer held."""
         ...
 
+    def session_ttl_ms(self, number: int) -> int | None:
+        """Return the ttl of a session, which may have ended; None if it is unknown."""
+        ...
+
     def last_entry_wall_ms(self) -> int:
         """Return the wall time of the last applied entry, as its leader stamped it."""
         ...
@@ -342,7 +346,8 @@ class HistoryWriter:
         state: HistoryState,
         events: Sequence[Event],
     ) -> HistoryState:
-        after = await history.append(writer, state.number, fold_events(events))
+        changes = fold_events(events, self._source.session_ttl_ms)
+        after = await history.append(writer, state.number, changes)
         if after.number == events[-1].number and after.term == writer.term:
             self._written_total += len(events)
             is_enough = self._events.last_number - after.number < self._events_per_write

@@ -166,6 +166,8 @@ class PostSnapshotHistory(msgspec.Struct, frozen=True, kw_only=True):
     hold_count: int
     longest_timeout_ms: int
     """The longest timeout among the latest ``hold_count`` holds, even those before the snapshot."""
+    unknown_timeout_count: int = 0
+    """How many of those holds have a timeout that the history does not know."""
     now_ms: int
     """The present time by the database's clock."""
 

@@ -99,8 +99,8 @@ class RestorePlan(msgspec.Struct, frozen=True, kw_only=True):
     longest_ms: int
     """The longest timeout that the lost cluster can have granted."""
     proposal_s: int | None
-    """The proposed hold-off in seconds, which covers the longest known lock timeout, or None if no
-    timeout is known."""
+    """The proposed hold-off in seconds, which covers the longest lock timeout, or None if no
+    timeout was found or one is unknown."""
     proposal_reason: str
     """A paragraph that explains the proposed hold-off."""
 
@@ -280,7 +280,8 @@ async def plan_restore(
         *carry_over_runs(table, later_history, meta.taken_ms),
     ]
     found_ms = max(source.longest_ttl_ms, later_history.longest_timeout_ms if later_history else 0)
-    proposal_s = math.ceil(deadline_ms(0, found_ms) / 1_000) if found_ms else None
+    is_known = found_ms and not (later_history and later_history.unknown_timeout_count)
+    proposal_s = math.ceil(deadline_ms(0, found_ms) / 1_000) if is_known else None
     return RestorePlan(
         source=source,
         findings=findings,
@@ -348,6 +349,13 @@ def _describe_history_coverage(
 def _explain_proposed_hold_off(
     proposal_s: int | None, source: VerifiedSnapshot, later_history: PostSnapshotHistory | None
 ) -> str:
+    if later_history is not None and later_history.unknown_timeout_count:
+        return (
+            "No hold-off can be proposed: the history does not know the timeout of "
+            f"{later_history.unknown_timeout_count} of its last "
+            f"{format_count(later_history.hold_count, 'hold')}. A shorter hold-off than the "
+            "default must outlast every --timeout and session ttl that was in use."
+        )
     if proposal_s is None:
         return "No hold-off can be proposed: no timeout was found in the state or in a history."
 
@@ -361,7 +369,7 @@ def _explain_proposed_hold_off(
     return (
         f"Proposed hold-off: {format_duration(proposal_s)} (--hold {proposal_s}). The longest "
         f"timeout in the restored locks and sessions: {longest(source.longest_ttl_ms)}; {history}. "
-        "The proposal is too short if a job or a session that is in neither used a longer one."
+        "The proposal is too short if a job that is in neither used a longer one."
     )
 
 

@@ -120,6 +120,8 @@ class MemoryHistory:
             if known is None or known.ended_ms is None:
                 self.holds[key] = _held(claim.cluster_id, change, None)
                 self._replace(self.holds[key], **_results(known))
+                longest_ms = max(change.timeout_ms or 0, self.holds[key].timeout_ms or 0)
+                self._replace(self.holds[key], timeout_ms=longest_ms or None)
         for token in lost:
             hold = self.holds[claim.cluster_id, token]
             if hold.ended_ms is None:

@@ -166,6 +166,9 @@ class HistoryNode:
         event = self._held().get(fencing_token)
         return None if event is None or event.lock != resource else self._lease(event)
 
+    def session_ttl_ms(self, number: int) -> int | None:
+        return None
+
     def last_entry_wall_ms(self) -> int:
         return self.applied[-1].wall_ms if self.applied else WALL_MS
 
