@@ -1,6 +1,7 @@
 """The log lines of a node, as text or JSON."""
 
 import logging
+import os
 import sys
 from contextvars import ContextVar
 from datetime import UTC, datetime
@@ -23,6 +24,12 @@ LOG_LEVELS: Final = {
     "warning": logging.WARNING,
     "error": logging.ERROR,
 }
+_SYSLOG_PRIORITIES: Final = (
+    (logging.CRITICAL, 2),
+    (logging.ERROR, 3),
+    (logging.WARNING, 4),
+    (logging.INFO, 6),
+)
 _QUIET_LIBRARIES: Final = ("aiohttp", "asyncio", "alembic", "sqlalchemy")
 """Libraries that log only warnings and errors, regardless of the node's log level."""
 
@@ -76,7 +83,11 @@ def set_up_logging(
         stream: The destination; standard error by default.
 
     """
-    handler = logging.StreamHandler(stream or sys.stderr)
+    handler = (
+        _JournalHandler(sys.stderr)
+        if stream is None and _is_stderr_journal()
+        else logging.StreamHandler(stream or sys.stderr)
+    )
     log = NodeLogContext(node, level)
     handler.setFormatter(_JsonFormatter(log) if style == "json" else _TextFormatter(log))
     logging.getLogger().handlers[:] = [handler]
@@ -87,6 +98,33 @@ def set_up_logging(
 def is_json_logging() -> bool:
     """Return whether the log lines of this process are JSON."""
     return any(isinstance(one.formatter, _JsonFormatter) for one in logging.getLogger().handlers)
+
+
+def journal_prefix(level: int) -> str:
+    """Return the prefix with the priority of a line on stderr; empty unless journald reads it."""
+    return _format_priority(level) if _is_stderr_journal() else ""
+
+
+def _is_stderr_journal() -> bool:
+    # A child whose stderr is redirected inherits the variable, so it must name this very stream.
+    try:
+        status = os.fstat(sys.stderr.fileno())
+    except (AttributeError, OSError, ValueError):
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
+
+
+def _format_priority(level: int) -> str:
+    return f"<{next((number for least, number in _SYSLOG_PRIORITIES if level >= least), 7)}>"
+
+
+class _JournalHandler(logging.StreamHandler[TextIO]):
+    """Begins each line, also of a traceback, with a priority, which journald removes."""
+
+    @override
+    def format(self, record: logging.LogRecord) -> str:
+        prefix = _format_priority(record.levelno)
+        return prefix + super().format(record).replace("\n", f"\n{prefix}")
 
 
 class _BaseFormatter(logging.Formatter):

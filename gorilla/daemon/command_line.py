@@ -17,7 +17,7 @@ from typing_extensions import override
 from gorilla.config import ConfigError
 from gorilla.daemon.commands.version import print_version
 from gorilla.daemon.failures import CommandError, ExitCode
-from gorilla.logs import is_json_logging
+from gorilla.logs import is_json_logging, journal_prefix
 from gorilla.service.errors import GorillaError
 from gorilla.text.extras import install_command
 from gorilla.text.unicode import escape_invisible
@@ -29,7 +29,7 @@ DESCRIPTION: Final = "gorillad runs the nodes of Gorilla, a distributed lock ser
 EPILOG: Final = """\
 Environment variables (GORILLA_...) override the --env-file, which overrides the --config file,
 which overrides the defaults. gorillad example-config prints a configuration that explains all
-settings.
+settings. On an installed node, the defaults are /etc/gorilla/cluster.toml and /etc/gorilla/env.
 
 exit codes: 0 success, 1 the command failed, 2 the command line or the configuration is wrong,
 70 (run) the node stopped itself to avoid breaking a guarantee, 71 (run) the node was removed from
@@ -191,6 +191,7 @@ def _report_failure(error: Exception | str, code: ExitCode) -> int:
             _log.critical("%s", line)
         return int(code)
     with contextlib.suppress(BrokenPipeError):
+        prefix = journal_prefix(logging.ERROR)
         for line in lines:
-            sys.stderr.write(f"gorillad: {escape_invisible(line)}\n")
+            sys.stderr.write(f"{prefix}gorillad: {escape_invisible(line)}\n")
     return int(code)

@@ -1,11 +1,14 @@
 """Log lines."""
 
+import contextlib
 import io
 import json
 import logging
+import re
 
 import pytest
 
+from gorilla.daemon.command_line import main
 from gorilla.logs import log_request_id, set_up_logging
 
 log = logging.getLogger("gorilla.test")
@@ -135,3 +138,20 @@ def test_log_line_contains_no_terminal_control_characters(style):
     assert stream.getvalue().replace("\n", "").isprintable()
     assert stream.getvalue().count("é") == 2
     assert style == "text" or json.loads(stream.getvalue())["message"] == name
+
+
+@pytest.mark.parametrize("is_journal", [True, False])
+def test_every_line_has_a_priority_only_if_stderr_is_the_journal(tmp_path, monkeypatch, is_journal):
+    path = tmp_path / "stderr"
+    with path.open("w") as stream, contextlib.redirect_stderr(stream):
+        named = (path if is_journal else tmp_path).stat()
+        monkeypatch.setenv("JOURNAL_STREAM", f"{named.st_dev}:{named.st_ino}")
+        set_up_logging("info", "text", "n1")
+
+        log.info("started")
+        log.warning("slow")
+        log.error("failed", exc_info=ValueError("why"))
+        main(["check-config", "--config", str(tmp_path / "missing.toml")])
+
+    starts = [re.match(r"(<\d>)?", line)[0] for line in path.read_text().splitlines()]
+    assert starts[:5] == (["<6>", "<4>", "<3>", "<3>", "<3>"] if is_journal else [""] * 5)
