@@ -128,7 +128,7 @@ def _format_size(count: int) -> str:
 # -- through gorillad
 
 _CONFIG_OPTION = option(
-    "--config FILE", "The nodes' TOML file (default $GORILLA_CONFIG).", FILE_TYPE
+    "--config FILE", "The nodes' TOML file (default: as for gorillad).", FILE_TYPE
 )
 _ENV_FILE_OPTION = option("--env-file FILE", "File with NAME=value lines for gorillad.", FILE_TYPE)
 _CLUSTER_OPTION = selector_option(

@@ -111,11 +111,41 @@ def _add_error_context(error: OSError, path: Path, operation: str) -> OSError:
     return OSError(error.errno, f"{why} ({operation})", str(path))
 
 
+def _open_or_create(path: Path, flags: int) -> int:
+    flags |= os.O_CREAT | os.O_CLOEXEC
+    try:
+        # Exclusive, so that root never gives away a file to which a link points.
+        fd = os.open(path, flags | os.O_EXCL, 0o600)
+    except FileExistsError:
+        return os.open(path, flags, 0o600)
+    _inherit_owner(fd, path.parent)
+    return fd
+
+
+def _create_directory(directory: Path) -> None:
+    missing = [path for path in (directory, *directory.parents) if not os.path.lexists(path)]
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for path in reversed(missing):
+        fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+        _inherit_owner(fd, path.parent)
+        os.close(fd)
+
+
+def _inherit_owner(fd: int, directory: Path) -> None:
+    """Give what root has created to the owner of its directory, who normally runs the node."""
+    if os.geteuid() == 0:
+        # A container may lack the capability. The file is then still usable by its creator.
+        with contextlib.suppress(OSError):
+            status = directory.stat()
+            if status.st_uid != 0:
+                os.fchown(fd, status.st_uid, status.st_gid)
+
+
 class _DirectoryFile:
     def __init__(self, path: Path) -> None:
         self._path = path
         # Not O_APPEND, which would write after the padding.
-        self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._fd = _open_or_create(path, os.O_WRONLY)
         self._size = os.lseek(self._fd, 0, os.SEEK_END)
 
     def write(self, data: bytes) -> None:
@@ -172,8 +202,9 @@ def _bad_descriptor_error() -> OSError:
 class DirectoryDisk:
     """A ``Disk`` backed by a directory that this process locks for exclusive use.
 
-    Files are created with mode 0600, the directory with 0700. The file ``lock`` stays locked until
-    :meth:`close` is called or the process exits for any reason.
+    Files are created with mode 0600, the directory with 0700; what root creates belongs to the
+    owner of the directory above. The file ``lock`` stays locked until :meth:`close` is called or
+    the process exits for any reason.
     """
 
     def __init__(self, directory: Path, *, beside_node: bool = False) -> None:
@@ -191,7 +222,7 @@ class DirectoryDisk:
         self.directory: Final = directory
         self.on_read: Callable[[int], None] = lambda _size: None
         """Called in the reading thread with the size of each chunk read (bytes)."""
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        _create_directory(directory)
         if beside_node:
             self._lock_fd = _lock_against_other_commands(directory)
             return
@@ -323,7 +354,7 @@ def is_in_use(directory: Path) -> bool:
 
 def _lock_directory(directory: Path) -> int:
     path = directory / LOCK_FILE_NAME
-    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    fd = _open_or_create(path, os.O_RDWR)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:

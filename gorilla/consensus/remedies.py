@@ -37,8 +37,8 @@ _READ_ONLY_ADVICE: Final = (
     "mount the file system for writing, and start the node"
 )
 _PERMISSION_ADVICE: Final = (
-    "Run the node as the user that owns its data directory, and give this user write access to "
-    "everything in it; gorillad doctor shows what is wrong"
+    "Make the user that runs the node the owner of its data directory and of everything in it "
+    "(chown -R), with write access; gorillad doctor shows what is wrong"
 )
 _DISK_FAILURE_ADVICE: Final = (
     "Check the machine's log for errors of this disk, repair it, and start the node. If the disk "

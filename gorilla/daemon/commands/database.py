@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.config import ClusterConfig
+from gorilla.daemon.commands.ports import is_on_this_machine
 from gorilla.daemon.commands.settings import (
     CommandSettings,
     LocalClusterFallback,
@@ -92,11 +93,22 @@ def migrate(arguments: argparse.Namespace) -> int:
         settings = CommandSettings(
             arguments, needs_members=False, local=LocalClusterFallback.IF_CREATED
         )
+        if settings.has_members:
+            _require_embedded_database_is_meant(settings)
     settings.warn_about_altered_secrets()
     with database_url(settings.config, may_create=settings.has_members) as url:
         upgrade_tables(url)
     sys.stdout.write("the tables are up to date\n")
     return ExitCode.DONE
+
+
+def _require_embedded_database_is_meant(settings: CommandSettings) -> None:
+    """Refuse a cluster that ``gorillad up`` does not run: its nodes never use that database."""
+    if settings.is_installed or not all(map(is_on_this_machine, settings.config.members)):
+        raise CommandError(
+            "no database is configured, so there is nothing to migrate: set "
+            "GORILLA_DATABASE_URL (or database.url), or name the file that has it with --env-file"
+        )
 
 
 def upgrade_tables(url: str) -> None:

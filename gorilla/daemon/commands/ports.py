@@ -20,6 +20,11 @@ def check_addresses_free(members: list[MemberConfig]) -> None:
         raise CommandError("\n".join(problems), ExitCode.USAGE)
 
 
+def is_on_this_machine(member: MemberConfig) -> bool:
+    """Return whether the host at which others reach ``member`` is an address of this machine."""
+    return _find_bind_error(Address(member.http_address.host, 0)) is None
+
+
 def _find_bind_problems(member: MemberConfig) -> Iterator[str]:
     for key, address in (("http", member.http_bind), ("peer", member.peer_bind)):
         reason = _find_bind_error(address)

@@ -22,6 +22,7 @@ from gorilla.consensus.identity import GENESIS_FILE, IDENTITY_FILE, IdentityErro
 from gorilla.consensus.restored_state import write_genesis
 from gorilla.daemon.commands.arguments import count_type, directory_path_type, seconds_type
 from gorilla.daemon.commands.database import embedded_directory
+from gorilla.daemon.commands.installation import create_directory_for_service
 from gorilla.daemon.commands.ports import check_addresses_free
 from gorilla.daemon.commands.settings import (
     LOCAL_NODES,
@@ -361,6 +362,8 @@ def _confirm(arguments: argparse.Namespace, data_dir: Path) -> None:
 
 
 def _write_initial_state(settings: CommandSettings, node: str, state: InitialState) -> None:
+    if settings.is_installed:
+        create_directory_for_service(settings.config.data_dir(node))
     try:
         write_genesis(settings.config.data_dir(node), node, state.genesis)
     except (IdentityError, DiskInUseError) as error:

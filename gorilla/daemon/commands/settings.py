@@ -7,12 +7,21 @@ from collections.abc import Callable
 from enum import Enum, auto
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from gorilla.config import ClusterConfig, ConfigError, ConfigProblem, MemberConfig, Secret
 from gorilla.config.dotenv import EnvFile, read_env_file
 from gorilla.config.loader import load_with_sources
 from gorilla.config.sections import NodeSection
 from gorilla.daemon.commands.arguments import file_path_type, to_path
 from gorilla.daemon.commands.examples import EXAMPLES, find_example_file
+from gorilla.daemon.commands.installation import (
+    SERVICE_DIRECTORY,
+    find_env_file,
+    find_installed_config,
+    is_installed_config,
+    read_found_env_file,
+)
 from gorilla.daemon.commands.rule_warnings import find_rule_warnings
 from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.daemon.node.tracing import find_tracing_warnings
@@ -36,13 +45,15 @@ def add_config_options(command: argparse.ArgumentParser) -> None:
         "--config",
         type=file_path_type,
         metavar="FILE",
-        help="TOML configuration file (default $GORILLA_CONFIG, otherwise cluster.toml)",
+        help="TOML configuration file (default $GORILLA_CONFIG, otherwise cluster.toml here or "
+        "in /etc/gorilla)",
     )
     command.add_argument(
         "--env-file",
         type=file_path_type,
         metavar="FILE",
-        help="file with NAME=value lines, which are read like environment variables",
+        help="file with NAME=value lines, which are read like environment variables (default: "
+        "the file env beside cluster.toml)",
     )
 
 
@@ -65,6 +76,10 @@ class LocalClusterFallback(Enum):
     ALWAYS = auto()
 
 
+def _merge_with_process_environment(given: EnvFile) -> dict[str, str]:
+    return {**given, **{k: v for k, v in os.environ.items() if v or k not in given}}
+
+
 class CommandSettings:
     """The configuration for one invocation, loaded from the file, env file and environment.
 
@@ -78,6 +93,7 @@ class CommandSettings:
             expansion; only this process can report them.
         has_members: Whether the cluster's members are known.
         is_local: Whether the built-in local cluster is used, because no members are configured.
+        is_installed: Whether the configuration is that of the node installed on this machine.
 
     """
 
@@ -101,22 +117,32 @@ class CommandSettings:
 
         Raises:
             ConfigError: The configuration is invalid.
+            CommandError: The installed settings can't be used.
 
         """
         env_file: Path | None = arguments.env_file
         given = EnvFile({}) if env_file is None else read_env_file(env_file, os.environ)
-        self.environment = {**given, **{k: v for k, v in os.environ.items() if v or k not in given}}
+        self.environment = _merge_with_process_environment(given)
         is_configured = self._is_configured(arguments)
         self.is_local = not is_configured and self._should_use_local_cluster(local)
+        installed = None if is_configured or self.is_local else self._find_installed(needs_members)
         self.path = (
             find_example_file(EXAMPLES["cluster"])
             if self.is_local
-            else self._config_path(arguments)
+            else installed or self._config_path(arguments)
         )
-        self.has_members = needs_members or is_configured or self.is_local
+        self.has_members = needs_members or is_configured or self.is_local or bool(installed)
         if not self.has_members:
             self.path = None
             self.environment["GORILLA_MEMBERS"] = PLACEHOLDER_MEMBERS
+        self.is_installed = is_installed_config(self.path)
+        # A supervised node gets all of its variables from the supervisor.
+        is_supervised = getattr(arguments, "stop_with_stdin", False)
+        if env_file is None and not is_supervised and (env_file := find_env_file(self.path)):
+            given = read_found_env_file(env_file, os.environ, may_be_loaded=installed is None)
+            self.environment = _merge_with_process_environment(given)
+            # As under systemd, the database's library must see PGPASSWORD and the like.
+            os.environ.update({k: self.environment[k] for k in given if k.startswith("PG")})
         if only_database:
             url = self.environment.get(DATABASE_URL_VARIABLE, "")
             self.path = None if trim_whitespace(url) else self.path
@@ -125,6 +151,10 @@ class CommandSettings:
         altered = {f"{places[name]}: {name}" for name in given.altered & places.keys()}
         found = load_with_sources(self.path, self.environment, places, only_database=only_database)
         self.config: ClusterConfig = found.config
+        if installed and not os.environ.get("GORILLA_NODE_DATA_DIR"):
+            # A relative directory is relative to that of the unit, not to the caller's.
+            data_dir = str(SERVICE_DIRECTORY / self.config.node.data_dir)
+            self.config = replace(self.config, node=replace(self.config.node, data_dir=data_dir))
         self.overrides = found.overrides
         self.altered = [
             f"{override.key} has a $NAME or a \\ in {override.source} that is replaced; to keep "
@@ -148,13 +178,23 @@ class CommandSettings:
         # A dangling symlink counts as a configuration that can't be read.
         return arguments.config is not None or is_named or os.path.lexists(DEFAULT_CONFIG)
 
+    def _find_installed(self, needs_members: bool) -> Path | None:  # noqa: FBT001
+        """Return the installed configuration, unless the caller evidently means another cluster."""
+        has_url = trim_whitespace(self.environment.get(DATABASE_URL_VARIABLE, ""))
+        if (has_url and not needs_members) or self._has_local_cluster():
+            return None
+        return find_installed_config()
+
     def _should_use_local_cluster(self, local: LocalClusterFallback) -> bool:
         if local is not LocalClusterFallback.IF_CREATED:
             return local is LocalClusterFallback.ALWAYS
+        return self._has_local_cluster()
+
+    def _has_local_cluster(self) -> bool:
         data = self._path_from_variable("GORILLA_NODE_DATA_DIR", files.parse_path) or Path(
             NodeSection().data_dir
         )
-        return all((data / name).is_dir() for name in LOCAL_NODES)
+        return all(os.path.isdir(data / name) for name in LOCAL_NODES)  # noqa: PTH112 - never raises
 
     def _config_path(self, arguments: argparse.Namespace) -> Path | None:
         chosen: Path | None = arguments.config or self._path_from_variable(
