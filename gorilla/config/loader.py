@@ -444,7 +444,7 @@ def _classify_unknown_variables(
 
     Args:
         variables: All variables that begin with the prefix.
-        known: The variables that settings read.
+        known_variables: The variables that settings read.
 
     Returns:
         A problem for each variable that looks like a setting, and the names of

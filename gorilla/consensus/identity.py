@@ -95,7 +95,7 @@ def load_or_create(disk: Disk, name: str, ignored_files: Collection[str] = ()) -
     Args:
         disk: The data directory.
         name: The configured name of this node.
-        harmless: Names of files that an empty directory may hold (a lock file, say).
+        ignored_files: Names of files that an empty directory may hold (a lock file, say).
 
     Raises:
         IdentityError: The identity is unreadable, belongs to a node with another name, or is

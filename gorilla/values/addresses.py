@@ -144,7 +144,7 @@ def parse_host(raw_host: str, *, may_be_pattern: bool = False) -> str:
     """Parse a host without a port; return the form that a client compares with a certificate.
 
     Args:
-        written: A name or an IP address.
+        raw_host: A name or an IP address.
         may_be_pattern: Whether the host may begin with the wildcard ``*.``.
 
     Raises:

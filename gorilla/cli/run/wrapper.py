@@ -212,8 +212,8 @@ class WrapperLoop:
         """Run the command while the lock is held.
 
         Args:
-            remaining: Returns for how many more seconds the lock is certainly held, or raises
-                LockLost.
+            lease_remaining: Returns for how many more seconds the lock is certainly held, or
+                raises LockLost.
             timeout_s: The length of the lease.
             timing: How long before the end of the lease the command gets SIGTERM and SIGKILL.
             added: Variables that are added to the command's environment.

@@ -344,7 +344,7 @@ def build_waiting_call(
     """Return a call that waits at the node, and whose wait can be shortened for a retry.
 
     Args:
-        make: Returns the call for a given wait (seconds), each time under a new key.
+        build_call: Returns the call for a given wait (seconds), each time under a new key.
         wait_s: The whole wait (seconds).
         fixed: Whether the caller chose the key, in which case the wait can't be shortened.
         waiter: See :class:`Call`.

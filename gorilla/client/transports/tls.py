@@ -63,7 +63,7 @@ class TlsFiles:
 
         Args:
             response: The response to the request.
-            used: The TLS context of the request's connection; None without TLS.
+            used_context: The TLS context of the request's connection; None without TLS.
 
         Raises:
             NotSent: The certificate was renewed meanwhile. Nothing was done, and a retry will
