@@ -51,8 +51,10 @@ def _moved_attribute(module: str, name: str) -> object:
         except ModuleNotFoundError as error:
             if error.name != f"{module}.{name}":
                 raise
-    from gorilla.moved import resolve_moved_attribute  # noqa: PLC0415 - only for an old name
-
+    try:
+        from gorilla.moved import resolve_moved_attribute  # noqa: PLC0415 - only for an old name
+    except ModuleNotFoundError as error:
+        raise AttributeError(f"module {module!r} has no attribute {name!r}") from error
     return resolve_moved_attribute(module, name)
 
 
@@ -60,10 +62,13 @@ class _MovedModuleFinder:
     """Finds moved modules. It is last in ``sys.meta_path``, so it sees only missing modules."""
 
     def find_spec(self, name: str, path: object, target: object = None) -> "ModuleSpec | None":  # noqa: ARG002
-        if not name.startswith("gorilla."):
+        # If the table itself is gone, as after an uninstall, importing it would recurse.
+        if not name.startswith("gorilla.") or name == "gorilla.moved":
             return None
-        from gorilla.moved import find_moved_spec  # noqa: PLC0415 - only for an old name
-
+        try:
+            from gorilla.moved import find_moved_spec  # noqa: PLC0415 - only for an old name
+        except ModuleNotFoundError:
+            return None  # the error then names the module that was wanted
         return find_moved_spec(name)
 
 

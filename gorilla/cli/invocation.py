@@ -89,8 +89,13 @@ class CliState:
             **changes,
         }
         endpoints = fields.pop("endpoints", settings.endpoints)
+        modules = ["yaml"] if self.out.form == "yaml" else []
+        if "gorilla.cli.terminal.tables" in sys.modules:
+            modules.append("wcwidth")
         try:
-            return SlowResponseNoticeClient(*endpoints, say=self.out.say, **fields)
+            return SlowResponseNoticeClient(
+                *endpoints, say=self.out.say, output_modules=modules, **fields
+            )
         except (ValueError, OSError) as error:
             raise CommandError(f"{str(error).rstrip('.')}.") from error
 

@@ -164,6 +164,7 @@ def _read_session_id(given_id: str | None) -> str:
 def _send_heartbeats(cli: CliState, secret_id: str, body: SessionBody) -> int:
     """Send heartbeats until Ctrl-C, or until the session has ended."""
     client, pause = cli.client(), threading.Event()
+    client.preload_soon()
     cli.out.say_on_terminal("Press Ctrl-C to stop. The session then lives on for its ttl.")
     try:
         while True:

@@ -125,6 +125,8 @@ def notify(
         # The usual client says that no node responds, which cron would mail every minute.
         client = Client(settings=cli.client().settings)
         cli.call_on_close(client.close)
+        if every is not None:
+            cli.client().preload_soon()
         return Notifier(
             client=client,
             destination=destination,

@@ -163,7 +163,9 @@ def _keep_session_alive(
 
     """
     every_s = session.ttl_s / HEARTBEATS_PER_TTL
-    sessions = cli.client(deadline_s=every_s, attempt_s=every_s / HEARTBEATS_PER_TTL).sessions
+    client = cli.client(deadline_s=every_s, attempt_s=every_s / HEARTBEATS_PER_TTL)
+    client.preload_soon()
+    sessions = client.sessions
     until_s, next_s = inf, now_s() + every_s
     while True:
         pause_s = max(0.0, min(next_s, until_s) - now_s())

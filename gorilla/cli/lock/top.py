@@ -587,7 +587,9 @@ def top(cli: CliState, /, prefix: str | None, *, once: bool, interval: float) ->
     events while the command runs.
     """
     deadline_s = cli.settings.deadline_s if once else min(cli.settings.deadline_s, PAGE_TIMEOUT_S)
-    collector = TopPageCollector(cli.client(deadline_s=deadline_s), prefix)
+    client = cli.client(deadline_s=deadline_s)
+    client.preload_soon()
+    collector = TopPageCollector(client, prefix)
     # Fail at once if no node responds to the first request.
     collector.collect()
     collector.load_history()

@@ -118,6 +118,7 @@ def watch(
     If the connection breaks, the stream continues where it stopped, on any node. Missing events are
     shown as a gap. With -o json, each event is one line.
     """
+    cli.client().preload_soon()
     with cli.client().events(prefix, owner, types or None, since) as stream:
         try:
             for event in itertools.islice(_follow_events(cli, stream), count):

@@ -157,6 +157,7 @@ class LockedJob:
 
         """
         client = self._cli.client()
+        client.preload_soon()
         if self._options.quiet and self._options.scheduled_start is not None:
             client.omit_notice()
         self._token_watcher = self._token_watcher or TokenWatcher(

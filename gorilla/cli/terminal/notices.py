@@ -13,6 +13,7 @@ from gorilla.cli.failures import explain_error
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import format_timestamp, seconds_between
 from gorilla.client import Client
+from gorilla.client._sync.keeper import ThreadLeaseKeeper
 from gorilla.client.core import wait
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.ports import run_now
@@ -29,6 +30,15 @@ NO_RESPONSE_NOTICE_DELAY_S: Final = 1.0
 """Seconds without a response after which the notice appears."""
 
 
+_LAZY_MODULES: Final = (
+    "gorilla.client._sync.areas",
+    "gorilla.client.core.events",
+    "gorilla.wire.access",
+    "gorilla.wire.events",
+)
+"""What commands need during a wait or a hold, beyond the modules of every client."""
+
+
 class SlowResponseNoticeClient(Client):
     """A client that prints a notice if its first request gets no response for a while."""
 
@@ -36,13 +46,25 @@ class SlowResponseNoticeClient(Client):
         self,
         *endpoints: str,
         say: Callable[[str], object],
+        output_modules: Sequence[str] = (),
         **options: Any,
     ) -> None:
-        """Create the client; ``say`` receives the message."""
+        """Create the client; ``say`` receives the message, and the output needs the modules."""
         super().__init__(*endpoints, **options)
         self._say = say
         self._requester.endpoints.warn = lambda message: say(f"gorilla: warning: {message}")
         self._is_first_call_over = self.settings.deadline_s <= 2 * NO_RESPONSE_NOTICE_DELAY_S
+        self._keeper.more_lazy_modules = (*_LAZY_MODULES, *output_modules)
+
+    @property
+    def _keeper(self) -> ThreadLeaseKeeper:
+        keeper = self._registry.keeper
+        assert isinstance(keeper, ThreadLeaseKeeper)
+        return keeper
+
+    def preload_soon(self) -> None:
+        """Prepare a command that may run for long: an upgrade may remove its files meanwhile."""
+        self._keeper.preload_soon()
 
     def omit_notice(self) -> None:
         """Print no notice, because cron would mail it although nothing is wrong."""

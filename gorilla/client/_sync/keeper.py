@@ -9,9 +9,11 @@ import os
 import threading
 from collections.abc import Callable, Sequence
 from contextvars import Context
+from functools import partial
 from math import inf
 from queue import Empty, SimpleQueue
 from typing import Final
+from weakref import ref
 
 from typing_extensions import override
 
@@ -54,6 +56,18 @@ class ThreadLeaseKeeper(LeaseKeeper):
         """When to import the lazily loaded modules, or None if the timer has never run."""
         self._requests = _ThreadPool("gorilla-keeper-request")
         self._callbacks = _ThreadPool("gorilla-keeper-callback")
+        self.more_lazy_modules: Sequence[str] = ()
+        """Modules of the program to import together with the client's."""
+        self._must_preload = False
+        """Whether the timer stays until it has imported the modules, even without a hold."""
+        requester.before_first_wait = partial(_preload_if_alive, ref(self))
+
+    def preload_soon(self) -> None:
+        """Import the lazily loaded modules after a moment, unless the client is closed by then."""
+        if self._load_at_s != inf:
+            self._must_preload = True
+            with contextlib.suppress(RuntimeError):  # no thread can be started; a wait needs none
+                self._wake_timer()
 
     @override
     def _wake_timer(self) -> None:
@@ -79,7 +93,9 @@ class ThreadLeaseKeeper(LeaseKeeper):
             if self._requests.grow() | self._callbacks.grow():
                 pause_s = min(pause_s or POOL_STALL_CHECK_INTERVAL_S, POOL_STALL_CHECK_INTERVAL_S)
             elif pause_s is None:
-                return
+                if self._is_closed or not self._must_preload or self._load_at_s == inf:
+                    return
+                pause_s = MODULE_PRELOAD_DELAY_S
             elif self._is_closed and not self._timers:
                 continue
             with contextlib.suppress(Empty):
@@ -92,7 +108,7 @@ class ThreadLeaseKeeper(LeaseKeeper):
         if (left_s := self._load_at_s - now_s()) > 0:
             return left_s
         self._load_at_s = inf
-        preload_lazy_modules()
+        preload_lazy_modules(self.more_lazy_modules, lambda: self._is_closed)
         return 0.0
 
     @override
@@ -127,6 +143,11 @@ class ThreadLeaseKeeper(LeaseKeeper):
         _join_threads([*self._requests.stop(), *self._callbacks.stop()], until_s)
         if self._is_running.locked():  # the last requests may have restarted the timer
             _join_threads([] if self._thread is None else [self._thread], until_s)
+
+
+def _preload_if_alive(keeper: ref[ThreadLeaseKeeper]) -> None:
+    if (alive := keeper()) is not None:
+        alive.preload_soon()
 
 
 class _ThreadJob(KeeperJob):

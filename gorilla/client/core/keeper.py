@@ -70,6 +70,13 @@ _LAZY_MODULES: Final = (
     "gorilla.client.calls.cluster",
     "gorilla.client.calls.results",
     "gorilla.client.core.batch",
+    "gorilla.values.files",
+    "gorilla.values.secrets",
+    "gorilla.wire.failure_text",
+    "gorilla.wire.lock_views",
+    "gorilla.wire.outer_holds",
+    "gorilla.wire.results",
+    "gorilla.wire.sessions",
     "gorilla.wire.problem_body",
 )
 
@@ -83,13 +90,17 @@ os.register_at_fork(
 )
 
 
-def preload_lazy_modules() -> None:
+def preload_lazy_modules(
+    more: Sequence[str] = (), is_cancelled: Callable[[], bool] = lambda: False
+) -> None:
     """Import the modules that a holder needs later, while importing is still possible.
 
     Later, the program may have run out of file descriptors, or a deployment may have replaced its
     packages.
     """
-    for name in _LAZY_MODULES:
+    for name in (*_LAZY_MODULES, *more):
+        if is_cancelled():
+            return
         with _import_lock, contextlib.suppress(Exception):  # the import is retried on first use
             importlib.import_module(name)
 

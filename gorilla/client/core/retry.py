@@ -284,6 +284,7 @@ class Requester:
         self._watch = watch
         self._limits = ConcurrencyLimits(io)
         self.waiting_starts = WaitingStarts()
+        self.before_first_wait: Callable[[], None] | None = None
 
     async def pause(self, seconds: float) -> None:
         """Sleep for ``seconds``.
@@ -327,6 +328,9 @@ class Requester:
         attempt_s = self.settings.attempt_s if attempt_s is None else attempt_s
         once = endpoint is not None
         send = None if on_send is None else partial(self._send, on_send)
+        if call.wait_s and (before_wait := self.before_first_wait) is not None:
+            self.before_first_wait = None
+            before_wait()
         with self._watch(call.wait_s):
             if call.wait_s and call.key is not None and not once:
                 return await self._wait_for_lock(call, deadline_s, attempt_s, send)

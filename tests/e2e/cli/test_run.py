@@ -70,7 +70,9 @@ COUNTING_SCRIPT = """
 import sys
 from gorilla.cli.app import root
 from gorilla.cli.run import watchers
-watchers.REVOCATION_WATCH_DELAY_S = 600  # on a busy machine, no command is short
+from gorilla.client._sync import keeper
+# On a busy machine, no command is short.
+watchers.REVOCATION_WATCH_DELAY_S = keeper.MODULE_PRELOAD_DELAY_S = 600
 seen = []
 sys.addaudithook(lambda event, _: event in {"socket.connect", "os.fork"} and seen.append(event))
 try:

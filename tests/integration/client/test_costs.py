@@ -52,7 +52,7 @@ from gorilla.client import Client, LockLost
 client = Client(sys.argv[1])
 held = [client.lock(name, timeout=6).acquire() for name in "abc"]
 client.force_release("c", "a test")
-while "gorilla.wire.problem_body" not in sys.modules:
+while not hasattr(sys.modules.get("gorilla.wire.problem_body"), "ProblemBody"):
     time.sleep(0.01)
 sys.meta_path.clear()  # as if a deployment had removed the packages
 token = held[0].token

@@ -169,6 +169,17 @@ def test_current_import_paths_do_not_load_the_table_of_moved_names():
     )
 
 
+def test_import_fails_plainly_after_the_files_of_the_package_were_removed():
+    run(
+        "import gorilla, gorilla.client\n"
+        "gorilla.__path__[:] = gorilla.client.__path__[:] = []\n"
+        "try: import gorilla.client.errors\n"
+        "except ModuleNotFoundError as error: assert error.name == 'gorilla.client.errors'\n"
+        "else: raise AssertionError\n"
+        "assert not hasattr(gorilla.client, 'locks_blocking')\n"
+    )
+
+
 def test_a_pickle_of_the_first_release_loads():
     written = (
         b"\x80\x02cmsgspec._utils\nrebuild\nq\x00cgorilla.wire.bodies\nHealthBody\nq\x01"
