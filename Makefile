@@ -62,6 +62,14 @@ ci: programs ## Everything that CI runs: lint and the tests, with the programs t
 	@$(MAKE) check lint-scripts
 	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
 
+.PHONY: coverage
+coverage: programs ## Branch coverage of the tests of ci, and its largest holes; TESTS=tests/unit/cli: of these only
+	@$(BIN)/python -m tools.coverage $(if $(TESTS),$(PYTEST) $(TESTS),$(MAKE) -k test-fast test-slow)
+
+.PHONY: test-slow
+test-slow: programs ## The tests of test-e2e and test-integration
+	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
+
 .PHONY: ci-long
 ci-long: LONG := 1
 ci-long: programs ## All tests and stress tests; for more: SEEDS=100 INPUTS=1000000 MINUTES=10 ROUNDS=50 SECONDS=60 CYCLES=10000

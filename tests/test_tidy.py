@@ -15,7 +15,9 @@ from gorilla.wire.problems import PROBLEMS, ProblemCode
 ROOT = Path(__file__).parents[1]
 CODE = ("gorilla", "tests", "migrations", "benchmarks", "tools")
 
-SKIPPED_DIRECTORIES = {".git", ".venv", ".gorilla", ".hypothesis", "dist", "build"}
+SKIPPED_DIRECTORIES = {
+    ".git", ".venv", ".gorilla", ".hypothesis", "dist", "build", "coverage-report",
+}  # fmt: skip
 TEXT_SUFFIXES = {
     ".cfg", ".css", ".example", ".html", ".in", ".js", ".md", ".mako", ".py", ".pyi", ".service",
     ".sh", ".sql", ".toml", ".txt", ".yaml", ".yml", "",

@@ -1,0 +1,1 @@
+"""``make coverage``: which branches the tests of ``make ci`` execute, in all of their processes."""
