@@ -23,6 +23,13 @@ WORKERS ?= $(if $(filter 1 2,$(PROCESSORS)),6,8)
 ON_ALL_PROCESSORS := -n $(shell expr $(PROCESSORS) + 1) --dist worksteal
 FAST_TESTS := $(ON_ALL_PROCESSORS) tests/test_tidy.py tests/unit tests/simulation
 SIDE_BY_SIDE := -n $(WORKERS) --dist loadfile --no-loadscope-reorder
+SIMULATION_LOG := $(VENV)/simulation.log
+# By default, xdist starts the files with the fewest tests last, and the slowest are among those.
+SLOW_LONG := $(PYTEST) --long -n $(shell expr $(PROCESSORS) + 2) --dist loadfile \
+	--no-loadscope-reorder
+SLOW_PARTS := test-integration-long test-clients-long test-operations-long test-other-e2e-long
+CLIENT_TESTS := $(addprefix tests/e2e/,conformance cli client javascript)
+OPERATION_TESTS := $(addprefix tests/e2e/,deploy faults operations releases)
 AFFECTED := .testmon_cache
 FILE_READERS := grep -rlwE --include='test_*.py' \
 	'ROOT|__file__|from (tools|gorilla\.dashboard|tests\.support\.(docs|deploy))' tests/unit
@@ -57,38 +64,58 @@ $(STAMP): $(INSTALLED_FROM)
 
 ##@ Testing and benchmarks
 
+# The simulations run on virtual time, so they can take the CPU that the slow tests leave idle.
 .PHONY: ci
 ci: programs ## Everything that CI runs: lint and the tests, with the programs that they need
-	@$(MAKE) check lint-scripts
-	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
+	@$(MAKE) -j2 lint ci-unit lint-scripts
+	@rm -f $(SIMULATION_LOG); $(MAKE) -j2 --keep-going test-slow ci-simulation; status=$$?; \
+		echo "tests/simulation, which ran meanwhile:"; cat $(SIMULATION_LOG); exit $$status
+
+# Collecting once compiles the tests for all workers. The runs that follow report its errors.
+.PHONY: ci-unit ci-simulation
+ci-unit: deps
+	@$(PYTEST) --collect-only >/dev/null 2>&1 || :
+	$(PYTEST) $(ON_ALL_PROCESSORS) tests/test_tidy.py tests/unit
+
+ci-simulation: deps
+	@nice -n 19 $(PYTEST) -n $(PROCESSORS) --dist worksteal --timeout 1200 tests/simulation \
+		>$(SIMULATION_LOG) 2>&1
 
 .PHONY: coverage
 coverage: programs ## Branch coverage of the tests of ci, and its largest holes; TESTS=tests/unit/cli: of these only
-	@$(BIN)/python -m tools.coverage $(if $(TESTS),$(PYTEST) $(TESTS),$(MAKE) -k test-fast test-slow)
-
-.PHONY: test-slow
-test-slow: programs ## The tests of test-e2e and test-integration
-	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
+	@$(BIN)/python -m tools.coverage \
+		$(if $(TESTS),$(PYTEST) $(TESTS),$(MAKE_COMMAND) --keep-going test-fast test-slow)
 
 .PHONY: ci-long
 ci-long: LONG := 1
-ci-long: programs ## All tests and stress tests; for more: SEEDS=100 INPUTS=1000000 MINUTES=10 ROUNDS=50 SECONDS=60 CYCLES=10000
-	@$(MAKE) -j1 --keep-going SEEDS=$(or $(SEEDS),4) INPUTS=$(or $(INPUTS),100000) \
+ci-long: programs ## All tests and stress tests; RESUME=1 skips what has passed; for more: SEEDS=100 INPUTS=1000000 MINUTES=10 ROUNDS=50 SECONDS=60 CYCLES=10000
+	@$(BIN)/python -m tools.ci_long $(if $(filter-out 0,$(RESUME)),--resume) \
+		SEEDS=$(or $(SEEDS),4) INPUTS=$(or $(INPUTS),100000) \
 		MINUTES=$(or $(MINUTES),2) ROUNDS=$(or $(ROUNDS),10) SECONDS=$(or $(SECONDS),30) \
 		CYCLES=$(or $(CYCLES),2000) \
 		lint lint-scripts test-fast-long sim-long sim-mutants test-chaos test-chaos-five \
-		test-chaos-mixed test-slow-long test-lowest fuzz test-kill-all test-run-safety \
+		test-chaos-mixed $(SLOW_PARTS) test-lowest fuzz test-kill-all test-run-safety \
 		test-client-stress test-client-interrupts test-client-soak
 
-# Parts of ci-long, as targets so that the others still run after one has failed.
-.PHONY: test-fast-long test-slow-long test-chaos-five test-chaos-mixed
+# Parts of ci-long. test-slow-long is the same as the four after it.
+.PHONY: test-fast-long test-slow-long $(SLOW_PARTS) test-chaos-five test-chaos-mixed
 test-fast-long: deps
 	GORILLA_TEST_YEARS=$(or $(SEEDS),4) $(PYTEST) --long $(FAST_TESTS)
 
-# By default, xdist starts the files with the fewest tests last, and the slowest are among those.
 test-slow-long: programs
-	$(PYTEST) --long -n $(shell expr $(PROCESSORS) + 2) --dist loadfile --no-loadscope-reorder \
-		tests/e2e tests/integration
+	$(SLOW_LONG) tests/e2e tests/integration
+
+test-integration-long: programs
+	$(SLOW_LONG) tests/integration
+
+test-clients-long: programs
+	$(SLOW_LONG) $(CLIENT_TESTS)
+
+test-operations-long: programs
+	$(SLOW_LONG) $(OPERATION_TESTS)
+
+test-other-e2e-long: programs
+	$(SLOW_LONG) tests/e2e $(addprefix --ignore=,$(CLIENT_TESTS) $(OPERATION_TESTS))
 
 test-chaos-five:
 	@$(MAKE) test-chaos NODES=5 REPORT=chaos-report/five
@@ -119,6 +146,11 @@ test-affected: deps ## The tests of quick; the first run takes all unit tests
 test-fast: deps ## The tests of test-unit and test-simulation, on all processors
 	$(PYTEST) $(FAST_TESTS)
 
+# Tests that run make themselves must not inherit the options of this one.
+.PHONY: test-slow
+test-slow: programs ## The tests of test-e2e and test-integration
+	MAKEFLAGS= $(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
+
 .PHONY: lint
 lint: deps ## Format, lint, types (also as on macOS) and the import rules
 	$(BIN)/ruff format --check --quiet .
@@ -128,7 +160,8 @@ lint: deps ## Format, lint, types (also as on macOS) and the import rules
 	$(BIN)/lint-imports
 
 .PHONY: lint-scripts
-lint-scripts: programs ## Format, lint and types of the JavaScript; WRITE=1 applies fixes
+lint-scripts: programs ## ShellCheck, and format, lint and types of the JavaScript; WRITE=1 formats that
+	$(BIN)/python -m tools.shell_scripts
 	$(BIN)/python -m tools.javascript$(if $(WRITE), --write)
 
 .PHONY: programs
@@ -333,7 +366,7 @@ clean: ## Remove the environment, caches and the data of `make run` (including i
 		[ "$$(cat "$$place/linked-from" 2>/dev/null)" = "$$(pwd -P)/postgresql" ]; \
 		then echo "rm -rf $$place"; rm -rf "$$place"; fi
 	rm -rf $(VENV) .gorilla .mypy_cache .pytest_cache .ruff_cache .hypothesis \
-		.import_linter_cache $(AFFECTED) dist build
+		.import_linter_cache $(AFFECTED) .ci_long_cache coverage-report dist build
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 .PHONY: help
