@@ -88,7 +88,7 @@ def test_planted_bug_that_skips_authentication_on_an_empty_node_is_detected():
         run(formation, 1)
 
 
-@pytest.mark.long
+@pytest.mark.long  # repeats a run with a planted bug, to test the checker
 def test_planted_bug_that_leaves_a_new_cluster_at_an_old_version_is_detected():
     with (
         replaced(LockReplica, awaits_first_entry=False),

@@ -39,7 +39,7 @@ def test_a_saved_scenario_causes_no_violation_in_the_current_code(path: Path):
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
-@pytest.mark.long
+@pytest.mark.long  # repeats each scenario with its planted bug, to test the checker
 def test_saved_scenario_still_detects_its_planted_bug(path: Path):
     scenario = scenarios.load(path)
 
@@ -66,7 +66,7 @@ def test_shrinking_stops_at_its_run_limit_and_the_result_still_reproduces_the_fa
     assert {1, 10} <= numbers(left)
 
 
-@pytest.mark.long
+@pytest.mark.long  # shrinking repeats a run many times
 def test_failing_run_shrinks_to_a_replayable_file_with_a_minimal_set_of_faults(tmp_path: Path):
     caught = search_for_mutant("commit-index-beyond-proof").caught
     assert caught is not None

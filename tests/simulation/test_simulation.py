@@ -86,6 +86,7 @@ RUNS += ONCE_BROKEN
 
 def is_short(profile: str, seed: int) -> bool:
     """Return whether ``make ci`` runs this seed: seed 1 of most profiles, one with five nodes."""
+    # These repeat another profile with more nodes or other numbers.
     is_long = profile.endswith("5") or profile in {
         "short_queueing",
         "hang_ups",
@@ -122,7 +123,7 @@ def test_a_simulated_run_violates_no_invariant(profile: str, seed: int):
     assert outcome.counts["leaderships"] > 0
 
 
-@pytest.mark.long
+@pytest.mark.long  # the profile "nightly" again, for 200 nights
 def test_a_nightly_job_succeeds_once_per_night_despite_holder_and_leader_crashes():
     world = World(replace(PROFILES["nightly"], duration_s=200 * NIGHT_S), 1)
 

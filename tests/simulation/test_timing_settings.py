@@ -160,7 +160,7 @@ def works(settings: dict[str, float]) -> None:
         fails_over(trial, leader, others)
 
 
-@pytest.mark.long
+@pytest.mark.long  # repeats one trial for each bound of each setting
 @pytest.mark.parametrize(("name", "end"), [one for one in setting_bounds() if one != TOO_SHORT])
 def test_locks_waits_and_a_failover_work_at_each_bound_of_a_setting(name, end):
     works({name: end, **COMPANION_SETTINGS.get((name, end), {})})

@@ -7,8 +7,6 @@ import secrets
 import urllib.error
 import urllib.request
 
-import pytest
-
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import acquire, call
 from tests.support.waiting import until
@@ -40,7 +38,6 @@ def is_access_ready(nodes: Nodes) -> bool:
     return True
 
 
-@pytest.mark.long
 def test_any_node_returns_the_audit_records_of_all_nodes_also_after_a_restart(tmp_path, database):
     nodes = Nodes(
         tmp_path,

@@ -182,7 +182,6 @@ async def kill_and_start_again(nodes: Nodes, name: str, follower: ResumingWatche
     await nodes.until_ready()
 
 
-@pytest.mark.long
 def test_watchers_of_a_stopping_node_resume_elsewhere_and_miss_nothing(tmp_path):
     async def stop_and_watch(nodes: Nodes, follower: ResumingWatcher) -> None:
         async with writing_while_watched(nodes, follower):
@@ -201,7 +200,6 @@ def test_watchers_of_a_stopping_node_resume_elsewhere_and_miss_nothing(tmp_path)
     assert len(follower.check()) > 60
 
 
-@pytest.mark.long
 def test_a_node_that_caught_up_by_snapshot_serves_the_events_that_it_missed(tmp_path):
     small = {"GORILLA_JOURNAL_COMPACT_ENTRIES": "100", "GORILLA_JOURNAL_RETAIN_ENTRIES": "20"}
     with running_nodes(tmp_path, **small) as nodes:

@@ -22,7 +22,6 @@ console.log = (...words) => { window.seen.push(words.join(" ")); };
 """
 
 
-@pytest.mark.long
 async def test_the_browser_example_resumes_without_a_gap_after_its_node_restarts(tmp_path):
     (script,) = SCRIPT.findall((ROOT / "docs" / "guides" / "events.md").read_text())
     nodes = Nodes(tmp_path, 1)

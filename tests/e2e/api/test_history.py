@@ -151,7 +151,6 @@ def test_graceful_stop_writes_all_pending_events_to_the_history(tmp_path, server
     assert execute(server.url(), "SELECT count(*) FROM history_holds") == [(20,)]
 
 
-@pytest.mark.long
 def test_restored_cluster_shows_the_old_history_and_marks_lost_holds_as_unknown(tmp_path, server):
     with running_nodes(tmp_path, count=1, GORILLA_DATABASE_URL=server.url()) as nodes:
         url = nodes.url("n1")

@@ -13,6 +13,7 @@ import pytest
 from tests.support.cluster.real_cluster import running_nodes
 from tests.support.tree import ROOT
 
+# Long: repeats the test against one node with a cluster.
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 EXAMPLES_MAX = int(os.environ.get("GORILLA_SCHEMATHESIS_CLUSTER_EXAMPLES", "8"))

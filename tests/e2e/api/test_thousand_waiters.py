@@ -82,7 +82,7 @@ async def kill_a_leader(line: Waiters, after: int) -> None:
     await line.nodes.until_ready()
 
 
-@pytest.mark.long
+@pytest.mark.long  # a large size
 async def test_a_thousand_waiters_are_each_served_once_in_order(tmp_path):
     nodes = Nodes(tmp_path)
     try:

@@ -42,7 +42,6 @@ def in_use(url):
     return view["held"], view["waiting"], view["sessions"]
 
 
-@pytest.mark.long
 def test_bench_measures_every_workload_and_cleans_up_afterwards(url):
     wanted = [part for name in WORKLOADS for part in ("--workload", name)]
     ran = gorilla(
@@ -140,7 +139,6 @@ def test_bench_without_a_cluster_exits_as_unavailable():
     assert (ran.code, ran.out) == (69, "")
 
 
-@pytest.mark.long
 def test_bench_counts_failures_and_finishes_if_the_cluster_dies(node):
     before = node.ask("n1", "/api/v1/cluster")["fencingCounter"]
     bench = started(

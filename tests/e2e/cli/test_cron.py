@@ -218,7 +218,7 @@ async def test_a_cluster_of_version_4_needs_no_skip_overdue(tmp_path):
         )
 
 
-@pytest.mark.long
+@pytest.mark.long  # repeats the test above with the real release
 def test_a_node_of_the_previous_release_needs_no_skip_overdue(tmp_path, tmp_path_factory):
     nodes = Nodes(tmp_path, 1)
     nodes.builds["n1"] = released_build("0.4.0", tmp_path_factory)

@@ -70,7 +70,8 @@ def list_writers(path: Path) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("kind", "is_shifted"), [("debian", True), long("debian", False), long("busybox", False)]
+    ("kind", "is_shifted"),
+    [("debian", True), long("debian", False), long("busybox", False)],  # again, in real minutes
 )
 def test_each_job_of_a_converted_crontab_runs_once_and_whole(kind, is_shifted, url, tmp_path):
     shared = tmp_path / "shared"

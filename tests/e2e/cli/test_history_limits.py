@@ -8,7 +8,7 @@ from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.storage.postgres import execute
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = pytest.mark.e2e
 
 
 def test_commands_warn_about_pruned_history_and_missing_migrations(tmp_path, database):

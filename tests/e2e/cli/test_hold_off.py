@@ -13,7 +13,7 @@ from tests.support.domain.builders import raised
 from tests.support.service.node import Node
 from tests.support.service.restores import prepare_hold_off
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = pytest.mark.e2e
 
 END = ("cluster", "end-hold-off", "--reason", "all jobs were restarted")
 

@@ -10,6 +10,7 @@ from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.machine.cron_daemon import CronMachine
 from tests.support.waiting import until
 
+# Long: repeats cases of test_job_notify.py and test_cron_daemons.py in real minutes.
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1_200)]
 
 STEP_S_MAX = 420.0

@@ -173,7 +173,7 @@ def test_elect_stops_leading_when_its_terminal_is_closed(gorilla):
 
 
 @pytest.mark.parametrize("program", ["gorilla.cli", "tests.support.stress.early_run"])
-@pytest.mark.long
+@pytest.mark.long  # repeats a round of test_run_safety.py, to test the checker
 def test_safety_test_detects_a_release_before_the_descendants_have_exited(program, tmp_path):
     with running_safety(tmp_path, random.Random(1), 3.0, program) as safety:
         measured = safety.round("command killed")

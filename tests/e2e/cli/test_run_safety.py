@@ -42,7 +42,7 @@ def test_command_dies_before_a_rival_gets_its_lock_under_any_fault(tmp_path):
     assert too_late(measured) == [], f"a command outlived its lock; seed {SEED}"
 
 
-@pytest.mark.long
+@pytest.mark.long  # repeats rounds of the test above, to test the checker
 def test_safety_test_detects_a_guard_that_kills_too_late(tmp_path):
     program = "tests.support.stress.late_run"
     with running_safety(tmp_path, random.Random(SEED), LEASE_S, program) as safety:

@@ -23,7 +23,6 @@ def node(tmp_path, database):
         nodes.close()
 
 
-@pytest.mark.long
 def test_snapshot_is_stored_listed_verified_and_not_restored_over_a_running_node(node):
     at = {"GORILLA_ENDPOINTS": node.url("n1")}
     settings = {name: node.environment[name] for name in node.environment if "GORILLA" in name}

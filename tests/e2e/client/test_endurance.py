@@ -32,7 +32,7 @@ pytestmark = pytest.mark.e2e
 
 STRESS_S = sized(8.0, 12.0)
 INTERRUPTS_S = sized(3.0, 6.0)
-CYCLES = 300
+CYCLES = sized(150, 300)
 MANY = 10_000
 MANY_LEASE_S = 30
 
@@ -73,9 +73,8 @@ def test_checkers_detect_overlapping_holds_and_falling_fencing_tokens():
     assert list(find_falling_tokens("db", [one, two])) == []
 
 
-@pytest.mark.long
 @pytest.mark.in_turn("face")
-async def test_hundreds_of_holds_leak_no_resources(face: str, place: Place):
+async def test_many_holds_leak_no_resources(face: str, place: Place):
     urls = [place.nodes.url(name) for name in place.names]
 
     _, warm, end = await asyncio.to_thread(FACES[face], urls, CYCLES)
@@ -84,7 +83,7 @@ async def test_hundreds_of_holds_leak_no_resources(face: str, place: Place):
     assert leaks(warm, end) == []
 
 
-@pytest.mark.long
+@pytest.mark.long  # a large size
 @pytest.mark.timeout(600)
 async def test_ten_thousand_locks_are_kept_alive_by_few_threads_and_released_on_close(
     face: str, tmp_path: Path

@@ -20,7 +20,6 @@ def closed():
             shutil.rmtree(link.resolve())
 
 
-@pytest.mark.long
 @pytest.mark.e2e
 def test_embedded_database_works_when_the_data_directory_is_private(closed):
     link = closed / "data" / "postgresql"

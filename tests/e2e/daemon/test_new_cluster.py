@@ -18,8 +18,8 @@ pytestmark = pytest.mark.e2e
 ACQUIRE = ("lock", "acquire", "cron/shop", "--timeout", "60", "--quiet")
 AUTHORITIES = [
     "new",
-    long("company's"),
-    long("company's, which signs requests"),
+    long("company's"),  # the next case again, but init has the CA's key
+    "company's, which signs requests",
 ]
 
 

@@ -42,7 +42,6 @@ def acquire_when_allowed(address, name):
         time.sleep(0.1)
 
 
-@pytest.mark.long  # test_total_loss.py restores, too
 def test_restore_after_total_loss_recovers_locks_and_issues_higher_fencing_tokens():
     with reachable_directory() as directory, running_cluster(directory) as cluster:
         at = cluster.http

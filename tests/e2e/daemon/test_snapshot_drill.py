@@ -137,7 +137,6 @@ def test_drill_of_a_live_cluster_reports_restore_time_and_missing_locks(nodes, s
     assert all(nodes.is_ready(name) for name in nodes.names)
 
 
-@pytest.mark.long
 def test_drill_accepts_an_old_snapshot_only_if_nothing_has_changed_since(nodes, scratch, database):
     settings = {k: v for k, v in nodes.environment.items() if k.startswith("GORILLA_")}
     acquire(nodes.url("n1"), "kept")
@@ -153,7 +152,7 @@ def test_drill_accepts_an_old_snapshot_only_if_nothing_has_changed_since(nodes, 
     assert busy.returncode == 14
 
 
-@pytest.mark.long
+@pytest.mark.long  # the drill through `gorilla` has only the URL, too
 def test_drill_needs_only_the_database_url(stored, scratch):
     ran = drill(scratch, "--nodes", "1", "-o", "json", GORILLA_DATABASE_URL=stored)
 
@@ -171,7 +170,6 @@ def test_drill_verifies_that_sessions_policies_and_access_tokens_are_restored(da
     assert "1 lock, 1 session, 1 policy and 1 access token came back unchanged." in sentences
 
 
-@pytest.mark.long
 def test_drill_also_runs_through_the_gorilla_command(stored, scratch):
     at = {"GORILLA_DATABASE_URL": stored}
 
@@ -213,7 +211,6 @@ def test_each_backup_problem_has_its_own_exit_code(stored, scratch):
     assert list(scratch.iterdir()) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 @pytest.mark.in_turn("number")
 def test_signal_to_the_drill_removes_its_nodes_and_data(stored, scratch, number):
@@ -227,7 +224,6 @@ def test_signal_to_the_drill_removes_its_nodes_and_data(stored, scratch, number)
     wait_until(lambda: not find_processes(scratch), "a process still runs")
 
 
-@pytest.mark.long
 def test_drill_exits_with_15_if_a_scratch_node_dies(stored, scratch):
     with started_drill(scratch, stored) as running:
         (node,) = find_processes(scratch, "--node", "n3")

@@ -9,10 +9,11 @@ import pytest
 from tests.support.cluster.filled import fill
 from tests.support.cluster.nodes import START_S_MAX, Nodes
 from tests.support.cluster.real_cluster import Reply, call
+from tests.support.selection import sized
 
 pytestmark = pytest.mark.e2e
 
-LOCKS = 200_000
+LOCKS = sized(60_000, 200_000)
 
 
 @pytest.fixture
@@ -37,7 +38,6 @@ def first_ready_response(nodes: Nodes) -> Reply:
     raise AssertionError("it takes no connection")
 
 
-@pytest.mark.long
 def test_node_responds_and_reports_progress_while_loading_many_locks(nodes):
     fill(nodes, LOCKS, "usual")
     nodes.start()
@@ -60,7 +60,6 @@ def test_node_responds_and_reports_progress_while_loading_many_locks(nodes):
     assert call(url, "GET", "/api/v1/cluster").body["held"] == LOCKS
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kept", ["snapshot", "journal"])
 @pytest.mark.in_turn("kept")
 def test_node_stopped_during_startup_exits_cleanly_and_restarts(nodes, kept):

@@ -66,7 +66,6 @@ def test_sampled_request_has_commit_and_apply_spans(tmp_path):
     assert "secret-lock" not in str(collector.spans)
 
 
-@pytest.mark.long
 def test_unresponsive_collector_delays_neither_requests_nor_shutdown(tmp_path):
     with running_collector() as collector:
         collector.answers.clear()

@@ -73,7 +73,6 @@ def console_errors(page: Page) -> list[str]:
     return [one for one in cases.console_errors(page) if "status of 401" not in one]
 
 
-@pytest.mark.long
 async def test_every_view_shows_the_post_restore_hold_off_to_a_user_limited_to_a_prefix(tmp_path):
     nodes = Nodes(tmp_path, GORILLA_HISTORY_ENABLED="false", GORILLA_ACCESS_MODE="enforce")
     prepare_hold_off(nodes, raised())

@@ -83,7 +83,6 @@ async def test_force_release_from_the_page_affects_only_the_displayed_holder(tmp
         assert refused == []
 
 
-@pytest.mark.long
 async def test_force_release_dialog_updates_when_the_queue_or_holder_changes(tmp_path, database):
     async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):
         url = nodes.url("n1")

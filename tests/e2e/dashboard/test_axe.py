@@ -63,7 +63,6 @@ async def find_view_violations(page: Page, source: str, directory: Path, name: s
     return found
 
 
-@pytest.mark.long
 async def test_no_view_has_accessibility_violations(tmp_path, database):
     source = await asyncio.to_thread(install_axe, tmp_path)
     async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
@@ -111,7 +110,6 @@ async def test_no_view_has_accessibility_violations(tmp_path, database):
     assert found == []
 
 
-@pytest.mark.long
 async def test_lock_view_and_its_dialogs_have_no_accessibility_violations(tmp_path):
     source = await asyncio.to_thread(install_axe, tmp_path)
     async with running_page(tmp_path, 1) as (nodes, page):
@@ -159,7 +157,6 @@ async def test_sign_in_form_has_no_accessibility_violations(tmp_path):
     assert found == []
 
 
-@pytest.mark.long
 async def test_api_docs_page_has_no_accessibility_violations(tmp_path):
     source = await asyncio.to_thread(install_axe, tmp_path)
     async with running_page(tmp_path, 1) as (nodes, page):

@@ -47,7 +47,6 @@ def start_node_with_access_control(directory: Path, mode: str) -> tuple[Nodes, d
     return nodes, tokens
 
 
-@pytest.mark.long
 async def test_cluster_view_shows_the_doctors_findings(tmp_path):
     async with running_page(tmp_path) as (nodes, page):
         leader = nodes.leader()

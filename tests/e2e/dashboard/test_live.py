@@ -42,7 +42,6 @@ async def until_live(page: Page) -> None:
         await asyncio.sleep(0.05)
 
 
-@pytest.mark.long
 async def test_tabs_share_one_event_stream_and_hidden_tabs_send_no_requests(tmp_path):
     async with running_page(tmp_path, 1) as (nodes, page):
         url = nodes.url("n1")
@@ -86,7 +85,6 @@ async def test_tabs_share_one_event_stream_and_hidden_tabs_send_no_requests(tmp_
             assert console_errors(page) + console_errors(other) == []
 
 
-@pytest.mark.long
 async def test_page_polls_a_busy_cluster_at_most_every_two_seconds(tmp_path):
     async with running_page(tmp_path, 1) as (nodes, page):
         url = nodes.url("n1")

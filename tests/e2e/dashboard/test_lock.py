@@ -117,7 +117,6 @@ async def test_owner_text_gets_only_safe_links_and_retains_its_direction(tmp_pat
         assert console_errors(page) == []
 
 
-@pytest.mark.long
 async def test_lock_view_shows_whether_the_holder_is_alive(tmp_path):
     async with running_page(tmp_path, 1) as (nodes, page):
         url = nodes.url("n1")

@@ -122,7 +122,6 @@ async def test_force_release_on_a_frozen_node_is_shown_as_unknown_not_failed(nod
         await page.until("3 of 3 nodes", "#health.well", within_s=60)
 
 
-@pytest.mark.long
 async def test_page_stays_responsive_and_reports_a_frozen_database_once(nodes, server):
     url = nodes.url("n1")
     await ask(url, "POST", "locks/kept", owner="anna", timeout=600)

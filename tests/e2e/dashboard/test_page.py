@@ -129,7 +129,6 @@ def server() -> Iterator[EmbeddedPostgres]:
         made.stop()
 
 
-@pytest.mark.long
 async def test_leader_and_follower_pages_report_a_failing_history_database(tmp_path, server):
     with contextlib.closing(Nodes(tmp_path, GORILLA_DATABASE_URL=server.url())) as nodes:
         nodes.start()
@@ -160,7 +159,6 @@ async def test_leader_and_follower_pages_report_a_failing_history_database(tmp_p
             await page.until("3 of 3 nodes", "#health.well", within_s=60)
 
 
-@pytest.mark.long
 async def test_page_warns_of_an_expiring_or_unusable_certificate(tmp_path):
     made = Certificates(tmp_path / "tls")
     cert, key = made.issue("n1", days=10)
@@ -184,7 +182,6 @@ turn();
 """
 
 
-@pytest.mark.long
 async def test_page_still_renders_when_the_findings_request_fails(tmp_path):
     """Behind a load balancer, another node may serve the findings, even one of 0.1.0."""
     async with running_page(tmp_path, 1) as (nodes, page):

@@ -37,7 +37,6 @@ async def time_out_waiters(url: str, path: str, count: int) -> None:
         await asyncio.gather(*map(wait, range(count)))
 
 
-@pytest.mark.long
 async def test_force_release_stays_visible_among_many_timed_out_waits(tmp_path, database):
     async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):
         url = nodes.url("n1")
@@ -89,7 +88,6 @@ async def test_new_event_appears_in_the_history_view_within_seconds(tmp_path, da
         ]
 
 
-@pytest.mark.long
 async def test_history_view_falls_back_to_local_events_when_the_database_is_down(tmp_path):
     with contextlib.ExitStack() as stack:
         directory = stack.enter_context(reachable_directory())
@@ -140,7 +138,6 @@ async def test_history_view_does_not_claim_that_no_lock_was_lost_if_data_is_inco
         assert "No lock was lost" not in await page.text("#view")
 
 
-@pytest.mark.long
 async def test_history_view_marks_a_pruned_period_as_unknown_and_caches_the_response(
     tmp_path, database
 ):

@@ -183,7 +183,6 @@ async def test_force_release_outcome_is_shown_even_after_the_dialog_is_closed(ur
         await page.until("so this may have taken effect", "#done")
 
 
-@pytest.mark.long
 async def test_page_waits_for_a_slow_search_response(url):
     async with browser_page() as page:
         await page.open(f"{url}/")

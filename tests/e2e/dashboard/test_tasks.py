@@ -84,7 +84,6 @@ async def see_what_is_wrong(page: Page, nodes: Nodes) -> None:
     await page.until("n1 has no connection to it.", "table[aria-label=Findings]")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("size", SIZES)
 @pytest.mark.in_turn("size")
 async def test_common_dashboard_tasks_take_only_a_few_clicks(tmp_path, database, size):

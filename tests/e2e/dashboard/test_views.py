@@ -128,7 +128,6 @@ async def test_history_view_shows_holders_and_incidents_at_a_given_time(tmp_path
         assert console_errors(page) == []
 
 
-@pytest.mark.long
 async def test_history_view_shows_leader_changes_and_refused_waits(tmp_path, database):
     async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
         killed = nodes.leader()

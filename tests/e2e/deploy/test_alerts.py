@@ -313,7 +313,6 @@ def test_a_fault_fires_its_alert_and_no_other(tmp_path, recording, name, changes
     )
 
 
-@pytest.mark.long
 def test_nodes_on_different_releases_for_a_day_fire_an_alert(tmp_path, recording):
     end = FAULT_MINUTE + DAY_S // 60 + 10
     later = Change('gorilla_node_info{node="n9",version="0.1.0"}', "1", "follower")
@@ -486,7 +485,6 @@ def scrape_when_in_sync(nodes: Nodes) -> Scrape:
     return looks[-1]
 
 
-@pytest.mark.long
 def test_killing_members_one_by_one_fires_escalating_alerts(tmp_path, nodes):
     leader = nodes.leader()
     first, second = (name for name in nodes.names if name != leader)
@@ -532,7 +530,6 @@ def test_a_database_that_is_down_fires_the_alerts_of_snapshots_and_history(tmp_p
     )
 
 
-@pytest.mark.long
 def test_a_job_that_stopped_running_fires_an_alert_also_while_paused_until_it_is_retired(
     tmp_path, nodes
 ):

@@ -132,7 +132,7 @@ def with_tls(shipped: Shipped, made: Certificates) -> str:
     return text.replace("proxy_http_version 1.1;", f"proxy_http_version 1.1;\n{more}")
 
 
-@pytest.mark.long
+@pytest.mark.long  # a large size
 @pytest.mark.parametrize("shipped", [HAPROXY, NGINX], ids=lambda shipped: shipped.program)
 async def test_balancer_serves_a_burst_of_new_connections_without_errors(
     nodes, made, tmp_path, shipped

@@ -17,7 +17,7 @@ from benchmarks.peers.results import Load, Run
 from benchmarks.programs import compiled
 from tests.support import needs
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = pytest.mark.e2e
 
 SERVICE = Service("etcd", "3", [1, 2, 3], [], {1: "leader", 2: "follower", 3: "follower"}.get)
 
@@ -55,6 +55,7 @@ def test_relay_delays_and_counts_traffic_in_both_directions(relay):
     assert traffic.held_ms >= 20
 
 
+@pytest.mark.long  # repeats the test above for a figure, which needs an idle machine
 def test_latency_probe_measures_the_delay_that_the_relay_adds(program):
     assert 1.5 < added_delay_ms(program, 2) < 10
 

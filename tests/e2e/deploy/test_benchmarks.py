@@ -1,4 +1,7 @@
-"""Smoke tests of ``python -m benchmarks``: the output is checked, not the figures."""
+"""Smoke tests of ``python -m benchmarks``: the output is checked, not the figures.
+
+``make ci`` runs ``make bench``. The others are long: each repeats such a run with another load.
+"""
 
 import re
 import signal
@@ -38,7 +41,6 @@ def run_benchmark(*arguments):
     return output.splitlines()
 
 
-@pytest.mark.long
 def test_short_benchmark_prints_a_row_per_load_and_leaves_no_files():
     machine, blank, headings, *rows, _, history = run_benchmark(*COMMAND[2:])
 

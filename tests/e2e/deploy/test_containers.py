@@ -14,9 +14,10 @@ import pytest
 
 from tests.support import needs
 from tests.support.machine.namespaces import need_network
+from tests.support.selection import long
 from tests.support.tree import ROOT
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.needs("bwrap")]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("bwrap")]
 
 RUN_S_MAX = 240.0
 
@@ -24,9 +25,10 @@ RUN_S_MAX = 240.0
 RUNS = [
     "compose ipv4",
     "kubernetes dual-stack",
-    "kubernetes ipv4",
-    "kubernetes ipv6",
-    "kubernetes kernel-without-ipv6",
+    # The same manifests again, in other networks.
+    long("kubernetes ipv4"),
+    long("kubernetes ipv6"),
+    long("kubernetes kernel-without-ipv6"),
 ]
 
 

@@ -46,7 +46,6 @@ def is_listening(address):
         return probe.connect_ex((host, int(port))) == 0
 
 
-@pytest.mark.long  # test_docs_readme.py kills a node, too
 def test_cluster_survives_a_killed_node_and_the_printed_command_restarts_it(cluster):
     cluster.start()
     endpoints = cluster.wait_for("export GORILLA_ENDPOINTS=").rpartition("=")[2]
@@ -77,7 +76,6 @@ def test_cluster_survives_a_killed_node_and_the_printed_command_restarts_it(clus
     assert not any(is_listening(address) for address in cluster.http)
 
 
-@pytest.mark.long
 def test_locks_survive_a_restart_a_killed_supervisor_and_a_switch_to_tls(cluster):
     """One test with three starts, because each start takes seconds."""
     cluster.start()

@@ -77,7 +77,6 @@ def zone_at(hour: int) -> ZoneInfo:
     return ZoneInfo(f"Etc/GMT{-offset:+d}")
 
 
-@pytest.mark.long
 def test_two_celery_beat_schedulers_that_start_late_run_the_missed_report_once(
     project, gorilla_client
 ):

@@ -34,6 +34,7 @@ FOLLOWED = [
     "reference/python",
     *(page for page in pages_in("guides") + pages_in("howto") if examples_of(page)),
 ]
+# The other pages repeat the commands of these three.
 PAGES = [*ALWAYS, *(long(page) for page in FOLLOWED if page not in ALWAYS)]
 
 STUCK_S = 4.0

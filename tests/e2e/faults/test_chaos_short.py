@@ -68,7 +68,7 @@ def test_short_chaos_run_finds_no_violations(tmp_path):
     assert sum(one["operations"] for one in report["rounds"]) > 100
 
 
-@pytest.mark.long
+@pytest.mark.long  # a whole run again, to test the checker
 def test_chaos_run_detects_a_planted_bug(tmp_path):
     run = start_chaos_run(
         tmp_path, "--minutes", "0.1", "--nemeses", "rolling restart", "--plant", BUG
@@ -82,7 +82,7 @@ def test_chaos_run_detects_a_planted_bug(tmp_path):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
-@pytest.mark.long
+@pytest.mark.long  # a whole run again, for each signal
 def test_interrupted_chaos_run_leaves_no_processes_behind(number, tmp_path):
     run = start_chaos_run(tmp_path, "--minutes", "5", "--nemeses", SHORTEST)
     assert run.stdout is not None

@@ -95,7 +95,6 @@ def assert_snapshot_refused(nodes: Nodes) -> dict[str, Any]:
     return reply.body
 
 
-@pytest.mark.long
 def test_locks_work_while_the_database_disk_is_full_and_storage_catches_up(tmp_path, programs):
     with (
         server_with_small_disk("data", programs) as (server, disk),
@@ -116,7 +115,7 @@ def test_locks_work_while_the_database_disk_is_full_and_storage_catches_up(tmp_p
     assert set(known) < set(locks)
 
 
-@pytest.mark.long
+@pytest.mark.long  # repeats the test above with the other disk
 def test_locks_work_while_postgresql_is_down_with_a_full_wal_disk(tmp_path, programs):
     with (
         server_with_small_disk("wal", programs) as (server, disk),

@@ -129,7 +129,7 @@ async def test_killing_the_leader_loses_no_lock_and_causes_a_short_outage(cluste
     assert gap.is_within(GAP_S_MAX["leader killed"])
 
 
-@pytest.mark.long
+@pytest.mark.long  # repeats the test above with a follower
 async def test_killing_a_follower_loses_no_lock_and_causes_no_leader_change(cluster):
     nodes, balancer = cluster
 

@@ -18,6 +18,7 @@ from gorilla.client import AsyncClient
 from gorilla.client.fencing import FencingGuard
 from tests.support.cluster.nodes import Nodes
 
+# Long: repeats pauses until it has figures; the conformance suite pauses holders, too.
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 PAUSES = int(os.environ.get("GORILLA_TEST_ROUNDS", "2"))

@@ -64,7 +64,7 @@ def test_lock_is_not_granted_again_while_its_holder_still_considers_the_lease_va
     assert passed_s < granted_s
 
 
-@pytest.mark.long
+@pytest.mark.long  # repeats a round of test_run_safety.py with slewed clocks
 def test_partitioned_command_exits_before_its_lock_is_granted_again(safety):
     safety.stage.rng = AlwaysFast()
 

@@ -160,7 +160,6 @@ def test_restored_locks_retain_their_tokens_and_new_fencing_tokens_are_higher(no
     asyncio.run(until_states_equal(nodes))
 
 
-@pytest.mark.long
 def test_restoring_a_snapshot_twice_never_repeats_a_fencing_token(nodes):
     nodes.start()
     asyncio.run(nodes.until_ready())
@@ -264,7 +263,6 @@ def test_node_without_a_cluster_reports_why_it_waits_even_if_access_is_enforced(
         assert "No node responds" not in ran.out + ran.err
 
 
-@pytest.mark.long
 def test_first_start_of_a_cluster_waits_until_the_database_is_reachable(
     single, postgres_server, database
 ):
@@ -279,7 +277,6 @@ def test_first_start_of_a_cluster_waits_until_the_database_is_reachable(
     asyncio.run(single.until_ready())
 
 
-@pytest.mark.long
 def test_wiped_first_member_waits_to_be_added_to_the_running_cluster(nodes, database):
     nodes.environment["GORILLA_CLUSTER_DISPOSABLE"] = "true"
     held = start_recorded_cluster(nodes, database)

@@ -69,7 +69,6 @@ async def restart_with(nodes: Nodes, mode: str) -> None:
         await nodes.until_ready()
 
 
-@pytest.mark.long
 async def test_cluster_under_load_switches_to_enforced_access_and_back_without_errors(nodes):
     nodes.start()
     await nodes.until_ready()

@@ -20,10 +20,11 @@ from tests.support.cluster.nodes import Nodes
 from tests.support.docs.pages import text_of
 from tests.support.needs import lacks
 from tests.support.security.certificates import Certificates
+from tests.support.selection import long
 from tests.support.storage.postgres import execute
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
 BIN = str(Path(sys.executable).parent)
 PAYROLL = "gorilla run cron/payroll --once-for 2026-12 -- sh -c 'echo paid >> paid'"
@@ -217,7 +218,10 @@ def test_documented_recovery_from_one_lost_disk_works(site):
 
 
 @pytest.mark.parametrize(
-    ("site", "is_restarted"), [(True, False), (False, True)], indirect=["site"], ids=["db", "no db"]
+    ("site", "is_restarted"),
+    [(True, False), long(False, True)],  # the same commands again
+    indirect=["site"],
+    ids=["db", "no db"],
 )
 def test_documented_recovery_from_two_lost_disks_works(site, is_restarted):
     if site.database:

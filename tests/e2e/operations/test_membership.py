@@ -83,7 +83,7 @@ async def grow_and_shrink(nodes, urls):
     return members
 
 
-@pytest.mark.long  # test_cli_cluster.py adds and removes a member
+@pytest.mark.long  # repeats the changes of the other tests many times
 async def test_a_cluster_grows_and_shrinks_from_three_to_five_to_one_to_three_under_load(nodes):
     kept = [await asyncio.to_thread(acquire, nodes.url("n1"), f"kept-{n}") for n in range(8)]
     urls = [nodes.url(name) for name in nodes.forming]

@@ -35,7 +35,6 @@ def serial_of(port: int, context: ssl.SSLContext) -> str:
         return secured.getpeercert()["serialNumber"]
 
 
-@pytest.mark.long  # test_peer_tls_moving.py has such a move, too
 async def test_a_cluster_moves_to_tls_node_by_node_and_no_request_fails(tmp_path):
     made = Certificates(tmp_path / "tls")
     trusting = ssl.create_default_context(cafile=str(made.ca))

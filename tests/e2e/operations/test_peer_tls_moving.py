@@ -16,11 +16,12 @@ from tests.support.cluster.nodes import Balancer, Nodes
 from tests.support.cluster.real_cluster import POLL_S, until_states_equal
 from tests.support.releases.builds import RELEASES, released_build
 from tests.support.security.certificates import Certificates
+from tests.support.selection import long, sized
 from tests.support.tree import ROOT
 
 pytestmark = pytest.mark.e2e
 
-LOCKS, SNAPSHOT_BYTES_MIN = 200_000, 3_000_000
+LOCKS, SNAPSHOT_BYTES_MIN = sized((20_000, 300_000), (200_000, 3_000_000))
 OLD, NEW = "the old secret of the cluster", "the new secret of the cluster"
 
 
@@ -105,7 +106,6 @@ def with_tls(made, **more):
     return settings
 
 
-@pytest.mark.long
 async def test_large_snapshots_reach_new_members_over_tls(tmp_path):
     nodes = GrowingNodes(tmp_path, 3, forming=1)
     settings = with_tls(Certificates(tmp_path / "certificates"))
@@ -145,8 +145,7 @@ async def change_and_await_reload(nodes, change):
         await asyncio.sleep(POLL_S)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("release", ["this", *RELEASES])
+@pytest.mark.parametrize("release", ["this", *map(long, RELEASES)])
 async def test_a_cluster_moves_to_tls_and_another_secret_under_load(
     release, nodes, tmp_path, tmp_path_factory
 ):

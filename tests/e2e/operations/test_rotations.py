@@ -156,7 +156,6 @@ async def replace_secret(operator: Operator) -> None:
     await operator.restart()
 
 
-@pytest.mark.long
 async def test_certificates_token_ca_and_secret_are_rotated_under_load(operator):
     operator.token.write_text(operator.gorilla("token", "create", "jobs", "--may", "lock"))
     urls = operator.settings["GORILLA_ENDPOINTS"].split(",")

@@ -10,7 +10,7 @@ from tests.support.releases.builds import released_build
 from tests.support.tree import ROOT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = pytest.mark.e2e
 
 REMEDY = f"cluster.finalise_level to {ACCESS_LEVEL}"
 

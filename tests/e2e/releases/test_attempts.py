@@ -79,7 +79,6 @@ async def test_a_released_standby_fails_after_the_last_attempt_and_while_its_job
     )
 
 
-@pytest.mark.long
 async def test_a_released_node_ignores_that_the_work_never_began(nodes, tmp_path_factory):
     nodes.builds["n1"] = released_build("0.4.0", tmp_path_factory)
     nodes.start()

@@ -9,10 +9,11 @@ from tests.support.client.older import refuses_what_is_new
 from tests.support.cluster.nodes import Nodes
 from tests.support.releases.builds import RELEASES, released_build
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = pytest.mark.e2e
 
 
 @pytest.mark.parametrize("version", [one for one in RELEASES if RELEASES[one].level < 3])
+@pytest.mark.in_turn("version")
 async def test_features_that_an_old_node_lacks_are_refused_without_leaking_a_lock(
     version, tmp_path, tmp_path_factory
 ):

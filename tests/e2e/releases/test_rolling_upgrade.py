@@ -11,6 +11,7 @@ from tests.support.cluster.real_cluster import POLL_S, acquire, call, until_stat
 from tests.support.releases.builds import NEXT_LEVEL, NOOP, next_build
 from tests.support.tree import ROOT
 
+# Long: repeats the upgrade of test_upgrade.py with a future release.
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 OLD_LEVEL = NEXT_LEVEL - 1

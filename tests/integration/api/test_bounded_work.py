@@ -191,7 +191,7 @@ async def test_every_route_serves_its_costliest_valid_request_with_bounded_work(
             await probe.send_costliest(sample)
 
 
-@pytest.mark.long
+@pytest.mark.long  # repeats the requests of the tests above in batches of the largest size
 async def test_a_batch_of_the_costliest_operations_takes_bounded_work():
     async with probing() as probe:
         for name, sample in probe.samples.items():
@@ -222,7 +222,7 @@ async def test_maximum_number_of_maximum_length_names_takes_bounded_work(name_of
         assert await probe.send_batch(operations, "names") == {status}
 
 
-@pytest.mark.long
+@pytest.mark.long  # a large size
 @pytest.mark.parametrize("name", ["acquireAnyLock", "acquireLocks"])
 async def test_burst_of_waits_on_64_held_locks_takes_bounded_work_and_so_do_later_reads(name):
     jobs, pool = 300, [f"gpu/{number}" for number in range(RESOURCES_MAX)]
@@ -246,7 +246,6 @@ async def test_burst_of_waits_on_64_held_locks_takes_bounded_work_and_so_do_late
                 await probe.send(view.having(("path", "resource"), pool[0]), "a crowd")
 
 
-@pytest.mark.long
 async def test_search_in_heavily_accented_owners_and_reasons_runs_in_bounded_steps():
     async with probing() as probe:
         locks = probe.guarded.node.locks
@@ -271,7 +270,6 @@ async def test_batch_with_rarely_matching_cron_schedules_is_spread_over_loop_ite
         assert probe.meter.work.calls_at_once < probe.meter.work.calls / 2
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("days", ["1 29 2 */7", "1 29 2 *", "* 29 2 *"])
 async def test_showing_a_job_with_rarely_matching_cron_schedules_takes_bounded_work(days):
     async with probing() as probe:
@@ -289,7 +287,6 @@ async def test_showing_a_job_with_rarely_matching_cron_schedules_takes_bounded_w
             assert (await probe.send(sample, "rare schedules")).status == 200
 
 
-@pytest.mark.long
 async def test_creating_a_token_with_the_maximum_number_of_grants_takes_bounded_work():
     owners = tuple(f"o{number}*" for number in range(PATTERNS_MAX))
     prefixes = [tuple(f"é{n}/{m}/" for m in range(PATTERNS_MAX)) for n in range(GRANTS_MAX)]

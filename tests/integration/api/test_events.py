@@ -362,7 +362,7 @@ async def slow_connection(port):
         connection.close()
 
 
-@pytest.mark.long
+@pytest.mark.long  # a large size
 async def test_a_thousand_watchers_at_once_get_every_event_in_order():
     events = 300
     async with api_with() as api, contextlib.AsyncExitStack() as opened:

@@ -256,7 +256,7 @@ async def test_acquires_still_queued_in_the_client_are_not_sent_after_cancel_or_
         assert [lock async for lock in other.list_locks()] == []
 
 
-@pytest.mark.long
+@pytest.mark.long  # a large size
 @pytest.mark.parametrize("wait", [0, 60])
 async def test_five_thousand_concurrent_async_acquires_of_free_locks_all_succeed(wait):
     async with running_api() as api, AsyncClient(api.base_url, deadline_s=120) as client:
@@ -269,7 +269,7 @@ async def test_five_thousand_concurrent_async_acquires_of_free_locks_all_succeed
         assert recorder.most <= 2 * limits.REQUESTS_IN_FLIGHT_MAX
 
 
-@pytest.mark.long
+@pytest.mark.long  # a large size
 @pytest.mark.parametrize("wait", [0, 60])
 async def test_a_thousand_threads_get_their_free_locks_at_once(wait):
     def all_at_once(url: str) -> tuple[int, int]:

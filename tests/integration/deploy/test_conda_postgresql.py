@@ -90,7 +90,7 @@ def test_root_in_a_private_directory_installs_postgresql_from_a_wheel_not_conda_
     assert requested == ["postgresql=99", "embedded.txt"][is_root:]
 
 
-@pytest.mark.long
+@pytest.mark.long  # a large download
 def test_postgresql_from_conda_forge_has_the_requested_version_and_runs(environment, monkeypatch):
     try:
         conda._check_reachable()

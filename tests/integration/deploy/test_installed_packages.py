@@ -208,7 +208,6 @@ def test_an_installed_node_is_configured_without_the_source_tree(
     assert "3 members: n1, n2, n3" in out
 
 
-@pytest.mark.long
 def test_installed_nodes_run_a_job_without_a_config_file_or_the_source_tree(
     server: VirtualEnvironment,
 ):
@@ -247,7 +246,6 @@ def test_man_pages_are_installed_under_share_man(server: VirtualEnvironment, pag
     assert installed.read_bytes() == (ROOT / "docs" / "man" / Path(page).name).read_bytes()
 
 
-@pytest.mark.long
 def test_init_rebuilds_the_installed_wheel_and_fails_if_an_installed_file_was_modified(
     wheel, tmp_path
 ):

@@ -13,6 +13,7 @@ from tests.support.deploy.containers import STATEFULSET
 from tests.support.deploy.kubernetes import ControlPlane, FakeKubelets, control_plane
 from tests.support.waiting import until
 
+# Long: a control plane of 650 MB; test_update_script.py runs the script without one.
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 STEP_S_MAX = 120

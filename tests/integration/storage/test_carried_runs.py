@@ -263,7 +263,6 @@ async def test_restore_keeps_job_runs_of_a_successor_cluster_but_not_of_a_rename
     assert await api.run("2027-03-01 02:00", **MONDAY) == expected
 
 
-@pytest.mark.long
 async def test_completed_job_runs_survive_a_restore_of_a_0_3_0_cluster_and_schema(
     empty_database,
 ):

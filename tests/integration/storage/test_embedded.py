@@ -79,7 +79,6 @@ def test_stop_leaves_no_process_even_with_a_client_connected(directory):
     assert not (directory / "socket").exists()
 
 
-@pytest.mark.long
 def test_a_directory_name_too_long_for_a_socket_works_too(directory):
     deep = directory / ("d" * 120)
 
@@ -110,7 +109,6 @@ def test_a_second_server_in_one_directory_is_refused_in_one_line(directory):
     assert still_there == [(1,)]
 
 
-@pytest.mark.long
 def test_a_server_left_by_a_killed_process_is_taken_over_and_stopped(directory):
     code = (
         "import os, sys; from pathlib import Path; from gorilla.storage.embedded import *;"
@@ -130,7 +128,6 @@ def test_a_server_left_by_a_killed_process_is_taken_over_and_stopped(directory):
     assert find_server_url(directory) is None
 
 
-@pytest.mark.long
 def test_interrupted_initialisation_is_restarted(directory):
     half = directory / "data.new"
     half.mkdir(parents=True)

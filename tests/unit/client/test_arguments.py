@@ -122,7 +122,6 @@ async def test_refusal_names_the_lock_its_holder_and_the_grant_time():
     assert refused.value.resource == "db"
 
 
-@pytest.mark.long
 def test_a_decorated_coroutine_passes_mypy(tmp_path):
     program = (
         "import asyncio\n"

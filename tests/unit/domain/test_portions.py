@@ -96,7 +96,6 @@ def test_outcomes_with_incremental_expiry_match_those_with_immediate_expiry():
     assert seen["left over"] > RUNS
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("many_simultaneous_deadlines")
 def test_replicas_agree_while_multi_lock_waits_are_dequeued_over_several_entries():
     left_over = 0

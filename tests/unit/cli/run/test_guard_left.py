@@ -168,7 +168,7 @@ def test_wrapper_kills_a_stopped_guard_after_the_max_runtime(tmp_path):
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.long
+@pytest.mark.long  # a large size
 def test_thousands_of_leftover_processes_are_awaited_and_can_be_terminated(tmp_path):
     count = 2000
     many = f"""

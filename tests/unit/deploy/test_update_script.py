@@ -1,0 +1,73 @@
+"""The decisions of ``deploy/kubernetes/update.sh``, with a ``kubectl`` that replays pod states.
+
+``test_kubernetes_update.py`` runs the script and its templates against the real controllers.
+"""
+
+import os
+import subprocess
+
+import pytest
+
+from tests.support.tree import ROOT
+
+KUBECTL = """#!/bin/sh
+case $* in
+*"get pods"*) cat pods ;;
+*"get statefulset"*) cat set ;;
+*eviction*)
+    [ ! -e refusal ] || { cat refusal; exit 1; }
+    pod=$(sed -n 's/.*"name": "\\([^"]*\\)".*/\\1/p')
+    echo "$pod" >>evicted
+    sed "s/^$pod .*/$pod uid new $(cat replacement)/" pods >changed && mv changed pods ;;
+esac
+"""
+OLD = ("old ready",) * 3
+STATEFULSET = "locks 3 3 2 2 new"
+"""Namespace, replicas, available replicas, generation, observed generation, wanted revision."""
+
+
+def update(directory, pods=OLD, **files):
+    """Return the script's exit code, the numbers of the evicted pods, and its output."""
+    listed = "".join(f"gorilla-{number} uid {state}\n" for number, state in enumerate(pods))
+    usual = {"set": STATEFULSET, "replacement": "ready", "evicted": "", "kubectl": KUBECTL}
+    for name, text in (usual | files | {"pods": listed}).items():
+        (directory / name).write_text(text)
+    (directory / "kubectl").chmod(0o755)
+    (directory / "sleep").symlink_to("/usr/bin/true")
+    done = subprocess.run(
+        [ROOT / "deploy/kubernetes/update.sh", "-n", "locks"],
+        cwd=directory,
+        env={"PATH": f"{directory}:{os.defpath}", "WAIT_S": "0"},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+    evicted = [int(pod[-1]) for pod in (directory / "evicted").read_text().split()]
+    return done.returncode, evicted, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    ("pods", "order"), [(OLD, [2, 1, 0]), (("old", "old ready", "old ready"), [0, 2, 1])]
+)
+def test_every_pod_is_replaced_and_a_failing_one_first(tmp_path, pods, order):
+    assert update(tmp_path, pods)[:2] == (0, order)
+
+
+@pytest.mark.parametrize(
+    ("state", "evicted", "reason"),
+    [
+        ({"replacement": ""}, [2], "not ready: gorilla-2"),
+        ({"pods": ("old", "old", "old ready")}, [], "not ready: gorilla-0 gorilla-1"),
+        ({"pods": ("old leaving", *OLD[1:])}, [], "not ready: gorilla-0"),
+        ({"pods": OLD[1:]}, [], "2 pods instead of 3"),
+        ({"set": "locks 3 2 2 2 new"}, [], "less than minReadySeconds"),
+        ({"set": "locks 3 3 2 1 old"}, [], "has not taken up the change"),
+        ({"refusal": "TooManyRequests"}, [], "gorilla-2 can't be evicted"),
+    ],
+)
+def test_the_update_stops_before_it_would_take_a_second_pod_down(tmp_path, state, evicted, reason):
+    code, found, output = update(tmp_path, **state)
+
+    assert (code, found) == (1, evicted)
+    assert reason in output
