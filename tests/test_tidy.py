@@ -191,6 +191,41 @@ def test_every_noqa_and_type_ignore_names_its_rule():
     assert lines_with(blanket, python_files(*CODE)) == []
 
 
+def test_constants_that_a_page_cites_exist_in_their_files():
+    stale = [
+        f"{named(page)}: {name} in {file}"
+        for page in files()
+        if page.suffix == ".md"
+        for name, file in re.findall(r"`([A-Z_]+)`\s+in\s+`(\w+/[\w/]+\.py)`", text_of(page))
+        if file.startswith(CODE)
+        and not ((ROOT / file).exists() and re.search(rf"\b{name}\b", text_of(ROOT / file)))
+    ]
+
+    assert stale == []
+
+
+def test_test_files_that_comments_and_pages_cite_exist():
+    names = {path.name for path in files()}
+    stale = [
+        f"{named(path)}: {name}"
+        for path in files()
+        if path.suffix in {".md", ".py"} and path != Path(__file__)
+        if "recipes" not in path.parts  # they name the reader's files
+        for name in re.findall(r"(?:#.*|`[\w/]*)\b(test_\w+\.py)", text_of(path))
+        if name not in names
+    ]
+
+    assert stale == []
+
+
+def test_every_long_test_says_why_it_is_long():
+    unexplained = re.compile(r"^@pytest\.mark\.long$")
+    # The docstring of that file has the reason for all of its tests.
+    paths = (path for path in python_files("tests") if path.name != "test_benchmarks.py")
+
+    assert lines_with(unexplained, paths) == [], "only repetitions and large sizes are long"
+
+
 def test_lock_files_pin_versions_and_hashes_and_contain_no_urls():
     locks = sorted((ROOT / "deploy" / "lock").glob("*.txt"))
 
@@ -234,10 +269,11 @@ def test_markdown_links_point_to_existing_files():
 
 
 def anchors_of(page: Path) -> set[str]:
-    """Return the anchors that GitHub gives to the headings of a page."""
+    """Return the anchors that GitHub gives to the headings of a page, and the explicit ones."""
     text = re.sub(r"(?ms)^ *```.*?^ *```$", "", text_of(page))
     headings = re.findall(r"(?m)^#+ (.+)$", re.sub(r"\]\([^)]*\)", "]", text))
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    anchors = {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return anchors | set(re.findall(r'<a id="([^"]+)">', text))
 
 
 def test_markdown_anchors_point_to_existing_headings():

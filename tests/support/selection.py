@@ -1,4 +1,4 @@
-"""What ``make ci`` leaves to ``make ci-long`` (``pytest --long``): repetitions and cross products.
+"""What ``make ci`` leaves to ``make ci-long`` (``pytest --long``): repetitions and large sizes.
 
 ``@pytest.mark.long`` leaves out a test. ``@pytest.mark.in_turn("shell")`` runs each case with one
 value of that parameter, and the next case with the next value. :func:`sized` makes a test smaller.
