@@ -22,12 +22,13 @@ _kill: Final = os.kill
 
 def coverage_init(_registry: object, _options: object) -> None:
     """Install the hooks; coverage.py calls this in every measured process."""
+    os.register_at_fork(before=_save)  # or every child would save its parent's data again
     if sys.platform == "linux":
         save_and_die = signal.SIGRTMAX - 1
 
         def kill(pid: int, number: int, /) -> None:
-            if pid == os.getpid():
-                save()
+            if pid == os.getpid() and number and signal.getsignal(number) in {signal.SIG_DFL, None}:
+                _save()
             elif number == signal.SIGKILL and _is_running_with_handler(pid, save_and_die):
                 _kill(pid, save_and_die)
                 deadline_s = time.monotonic() + _SAVE_S_MAX
@@ -42,7 +43,7 @@ def coverage_init(_registry: object, _options: object) -> None:
         os.kill = kill
 
 
-def save() -> None:
+def _save() -> None:
     """Write the data that this process has collected, if it is measured."""
     # The signal may have interrupted another save, and the process must die nevertheless.
     with contextlib.suppress(Exception):

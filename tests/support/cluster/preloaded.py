@@ -4,7 +4,6 @@ import gc
 import importlib
 import os
 import secrets
-import sys
 from itertools import count
 
 from gorilla.daemon.command_line import parser
@@ -30,6 +29,4 @@ def _reseed_record_numbers() -> None:
 
 
 os.register_at_fork(after_in_child=_reseed_record_numbers)
-if "coverage" in sys.modules:  # or every fork would save the lines of these imports again
-    importlib.import_module("tools.coverage.signals").save()
 gc.freeze()  # a collection in a fork would copy every page
