@@ -5,13 +5,17 @@ import time
 from collections.abc import Awaitable, Callable
 
 
-def until(condition: Callable[[], object], what: str, within_s: float = 30.0) -> None:
+def until(
+    condition: Callable[[], object], what: str, within_s: float = 30.0, *, every_s: float = 0.0
+) -> None:
+    """Wait for a condition; ``every_s`` is the shortest pause, for one that starts programs."""
     deadline_s = time.monotonic() + within_s
     while True:
         began_s = time.monotonic()
         if condition():
             return
-        time.sleep(_pause_s(began_s, deadline_s, f"not within {within_s:g} s: {what}"))
+        pause_s = _pause_s(began_s, deadline_s, f"not within {within_s:g} s: {what}")
+        time.sleep(max(pause_s, every_s))
 
 
 async def eventually(

@@ -20,6 +20,7 @@ def closed():
             shutil.rmtree(link.resolve())
 
 
+@pytest.mark.long  # repeats a case of test_embedded.py under `gorillad up`
 @pytest.mark.e2e
 def test_embedded_database_works_when_the_data_directory_is_private(closed):
     link = closed / "data" / "postgresql"

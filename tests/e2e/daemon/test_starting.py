@@ -47,14 +47,14 @@ def test_node_responds_and_reports_progress_while_loading_many_locks(nodes):
     while said[-1].status != 200:
         assert call(url, "GET", "/_health").status == 200
         # A partially loaded table is never shown.
-        seen = call(url, "GET", "/api/v1/locks?prefix=jobs/00200000&consistency=stale")
+        seen = call(url, "GET", f"/api/v1/locks?prefix=jobs/{LOCKS:08}&consistency=stale")
         assert seen.body.get("code") == "starting" or len(seen.body["locks"]) == 1, seen
         said.append(call(url, "GET", "/_ready"))
 
     told = " ".join(reply.body.get("detail", "") for reply in said)
     read = [int(percent) for percent in re.findall(r"read (\d+) %", told)]
     applied = [int(index) for index in re.findall(r"applied (\d+) of", told)]
-    assert len(set(read)) > 2, told
+    assert len(set(read)) > sized(0, 2), told
     assert read == sorted(read)
     assert applied == sorted(applied)
     assert call(url, "GET", "/api/v1/cluster").body["held"] == LOCKS

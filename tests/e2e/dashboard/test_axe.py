@@ -164,5 +164,7 @@ async def test_api_docs_page_has_no_accessibility_violations(tmp_path):
         await page.until("Everyday calls")
         # All calls are described alike, and axe takes long for all of them.
         calls = "[...document.querySelectorAll('details')]"
-        await page.evaluate(f"{calls}.slice(0, 8).forEach((one) => {{ one.open = true; }})")
+        await page.evaluate(
+            f"{calls}.slice(0, {sized(2, 8)}).forEach((one) => {{ one.open = true; }})"
+        )
         assert await find_view_violations(page, source, tmp_path, "docs") == []

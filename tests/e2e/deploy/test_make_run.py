@@ -46,6 +46,7 @@ def is_listening(address):
         return probe.connect_ex((host, int(port))) == 0
 
 
+@pytest.mark.long  # test_readme.py kills and restarts a node, too
 def test_cluster_survives_a_killed_node_and_the_printed_command_restarts_it(cluster):
     cluster.start()
     endpoints = cluster.wait_for("export GORILLA_ENDPOINTS=").rpartition("=")[2]

@@ -154,7 +154,7 @@ class Site(Nodes):
     def found(self) -> None:
         self.start()
         bootstrap = f"gorillad token bootstrap {self.options('n1')} > token"
-        until(lambda: self.shell(bootstrap).returncode == 0, "the first token", 120)
+        until(lambda: self.shell(bootstrap).returncode == 0, "the first token", 120, every_s=1)
         self.operator["GORILLA_TOKEN"] = secret_in((self.directory / "token").read_text())
         self.wait_until_up()
 
@@ -163,7 +163,7 @@ class Site(Nodes):
             status = json.loads(self.shell("gorilla cluster status -o json 2> /dev/null").stdout)
             return status.get("up") == len(self.names) and status["cluster"]["caughtUp"]
 
-        until(is_up, "all members are up", 60)
+        until(is_up, "all members are up", 60, every_s=1)
 
     def lose(self, *names: str) -> None:
         """Crash these machines, and give them empty disks."""
@@ -209,7 +209,9 @@ def test_documented_recovery_from_one_lost_disk_works(site):
     start, replace = commands_under("When one disk is lost")
     site.follow(start)
     status = "gorilla cluster status"
-    until(lambda: "waiting to be added" in site.shell(status).stdout, "n3 has started", 120)
+    until(
+        lambda: "waiting to be added" in site.shell(status).stdout, "n3 has started", 120, every_s=1
+    )
     site.follow(replace)
 
     site.wait_until_up()
@@ -249,7 +251,7 @@ def test_documented_recovery_from_two_lost_disks_works(site, is_restarted):
                 assert "cluster replace" not in said
                 return "gorillad restore --from" in said
 
-            until(advises_rescue, f"the advice of {command} at {name}", 60)
+            until(advises_rescue, f"the advice of {command} at {name}", 60, every_s=1)
     if site.database:
         site.do(f"gorillad snapshots take {site.options('n3')}")
 

@@ -19,6 +19,7 @@ from tests.support.cluster.machines import (
     exported_settings,
     gorillad,
 )
+from tests.support.selection import sized
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
@@ -114,9 +115,11 @@ async def replace_token(operator: Operator) -> None:
     rotate = ("token", "rotate", "jobs", "--overlap", "8")
     operator.token.write_text(await asyncio.to_thread(operator.gorilla, *rotate))
     settings = operator.settings | {"GORILLA_TOKEN": old}
-    await asyncio.to_thread(
-        until, lambda: process("token", "whoami", **settings).code != 0, "the old token is refused"
-    )
+
+    def is_refused() -> bool:
+        return process("token", "whoami", **settings).code != 0
+
+    await asyncio.to_thread(until, is_refused, "the old token is refused", every_s=2)
 
 
 async def replace_authority(operator: Operator) -> None:
@@ -169,10 +172,13 @@ async def test_certificates_token_ca_and_secret_are_rotated_under_load(operator)
     told: dict[str, LockLoad] = {}
     async with lock_load("all", *urls, **files) as throughout:
         for part, replace in parts.items():
-            async with lock_load(part, *urls, **files) as told[part]:
+            async with contextlib.AsyncExitStack() as stack:
+                if sized(False, True):  # new clients too, with figures for this part
+                    told[part] = await stack.enter_async_context(lock_load(part, *urls, **files))
                 await replace(operator)
+                await throughout.wait_for_progress()
     for part, load in {**told, "all of them": throughout}.items():
         print(f"\n{part}: {load}", end="")
     assert throughout.failed == []
-    assert [load.failed for load in told.values()] == [[]] * len(parts)
+    assert [load.failed for load in told.values()] == [[]] * len(told)
     assert "3 nodes are all in term" in operator.gorilla("doctor", "--seconds", "1")
