@@ -62,7 +62,7 @@ def certificate(arguments: argparse.Namespace) -> int:
     existing = [file for file in files if (directory / file).exists()]
     if existing:
         raise CommandError(f"{directory / existing[0]} exists already: move it away first")
-    write_private_files(directory, files)
+    write_private_files(directory, files, public=[f"{name}.pem"])
     sys.stdout.write(f"{directory / name}.pem and .key are written\n")
     print_ca_warnings(authority.certificates)
     return ExitCode.DONE

@@ -55,6 +55,9 @@ from gorilla.text.unicode import trim_whitespace
 from gorilla.values.lists import split_items
 from gorilla.values.secrets import read_secret_file
 
+_PUBLIC_FILES: Final = ("ca.pem", NEW_CA_FILE, "haproxy.cfg", "prometheus.yml", "alerts.yaml")
+"""Other users' programs read copies of these files, and ``cp`` keeps a file's mode."""
+
 _NO_DATABASE_WARNING: Final = (
     "there is no database, so there are no backups and no history: add one with --refresh "
     "--database-url URL"
@@ -195,7 +198,7 @@ def init(arguments: argparse.Namespace) -> int:
         if config.database.url and (is_upgrade or url) and not arguments.no_migrate:
             upgrade_tables(config.database.url.reveal())
             sys.stdout.write("The tables of the database are up to date.\n\n")
-        directory.save(generated, packages)
+        directory.save(generated, packages, _PUBLIC_FILES)
     wheelhouse.remove_obsolete_files()
     if is_upgrade or added or removed or NEW_CA_FILE in directory.files:
         steps += instructions.client_steps()

@@ -11,14 +11,14 @@ import re
 import secrets
 import shutil
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
 from gorilla.config import ClusterConfig, ConfigError, MemberConfig, load_config, read_env_file
 from gorilla.daemon.commands.init.members import format_member_table
-from gorilla.daemon.commands.private_files import write_private_files
+from gorilla.daemon.commands.private_files import PUBLIC_FILE_MODE, write_private_files
 from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.service.access.tokens import new_token
 
@@ -199,9 +199,12 @@ class ClusterDirectory:
                 )
 
     def save(
-        self, generated_files: Mapping[str, bytes], wheelhouse_files: Mapping[str, bytes | Path]
+        self,
+        generated_files: Mapping[str, bytes],
+        wheelhouse_files: Mapping[str, bytes | Path],
+        public: Collection[str],
     ) -> None:
-        """Write the changed files, and delete the obsolete ones."""
+        """Write the changed files, and delete the obsolete ones; ``public`` have no secrets."""
         digests = {
             name: sha256(content).hexdigest() for name, content in sorted(generated_files.items())
         }
@@ -211,8 +214,12 @@ class ClusterDirectory:
             _DIGESTS_FILE: json.dumps(digests, indent=1).encode(),
         }
         changed = {name: data for name, data in wanted.items() if data != self._stored.get(name)}
+        for name in (wanted.keys() - changed.keys()).intersection(public):
+            # Up to 0.4.0, every file was private.
+            if (self.path / name).stat().st_mode & PUBLIC_FILE_MODE != PUBLIC_FILE_MODE:
+                changed[name] = wanted[name]
         try:
-            write_private_files(self.path, {**wheelhouse_files, **changed})
+            write_private_files(self.path, {**wheelhouse_files, **changed}, public=public)
         except BaseException:
             if not self._stored:
                 shutil.rmtree(self.path, ignore_errors=True)

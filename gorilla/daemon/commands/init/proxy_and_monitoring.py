@@ -15,6 +15,14 @@ _HAPROXY_HEADING: Final = """\
 # docs/operations/load-balancer.md explains the settings.
 """
 
+_HAPROXY_GLOBAL: Final = """\
+global
+    default-path config
+    # HAProxy's packages create this account. Remove both lines if another user than root starts it.
+    user haproxy
+    group haproxy
+"""
+
 _PROMETHEUS_HEADING: Final = """\
 # Written by gorillad init. Keep ca.pem and alerts.yaml beside this file. Scraping needs no token.
 # The alerts expect one job for each cluster, with a name that begins with "gorilla".
@@ -30,14 +38,19 @@ def render_proxy_and_monitoring_files(members: Sequence[MemberConfig]) -> dict[s
 
 
 def _render_haproxy_config(members: Sequence[MemberConfig]) -> bytes:
-    # The HAProxy rule for the Gorilla-Denials header refers to servers by number, not by member
-    # name.
+    names = [member.name for member in members]
+    # Server names must be unique, and no member's name has a dot.
+    is_taken = any(f"{name}-unchecked" in names for name in names)
     checked, unchecked = (
         "".join(
-            f"    server n{number}{suffix} {member.http} verifyhost {member.name}{option}\n"
-            for number, member in enumerate(members, start=1)
+            f"    server {member.name}{suffix} {member.http} verifyhost {member.name}{option}\n"
+            for member in members
         )
-        for suffix, option in (("", ""), ("-unchecked", " backup"))
+        for suffix, option in (("", ""), (".unchecked" if is_taken else "-unchecked", " backup"))
+    )
+    by_denials = "".join(
+        f"    use-server {name} if {{ req.hdr(Gorilla-Denials) -m str {number} }}\n"
+        for number, name in enumerate(names, start=1)
     )
     # A member whose name does not resolve must not keep HAProxy from starting.
     tls = "    default-server ssl verify required ca-file ca.pem init-addr libc,none\n"
@@ -46,12 +59,14 @@ def _render_haproxy_config(members: Sequence[MemberConfig]) -> bytes:
         EXAMPLES["haproxy"],
         {
             _HEADING_PATTERN: _HAPROXY_HEADING,
-            r"^global\n": "global\n    default-path config\n",
+            r"^global\n": _HAPROXY_GLOBAL,
             r"timeout connect \S+": "timeout connect 10s",
             r"^    bind .*": f"    bind {everywhere} ssl crt haproxy.pem",
             r"^backend nodes\n": "backend nodes\n    http-reuse always\n",
-            r"(^    server n\d .*\n)+": tls + checked,
-            r"(^    server n\d-unchecked .*\n)+": unchecked,
+            r"^    use-server .*\n": by_denials,
+            # These patterns must not match the new lines, whatever the members' names are.
+            r"(^    server n\d \S+\n)+": tls + checked,
+            r"(^    server n\d-unchecked \S+ backup\n)+": unchecked,
         },
     )
 

@@ -8,6 +8,7 @@ import subprocess
 import tomllib
 from hashlib import sha256
 from ipaddress import ip_address
+from pathlib import Path
 
 import pytest
 from cryptography.x509 import SubjectAlternativeName
@@ -121,11 +122,23 @@ def test_operator_token_matches_the_digest_in_the_configuration(made):
     assert token not in (made / "n1" / "cluster.toml").read_text()
 
 
-def test_generated_files_are_readable_only_by_their_owner(made):
-    paths = [made, *made.rglob("*")]
+def files_with_mode(directory, mode):
+    found = (path for path in contents(directory) if stat.S_IMODE(path.stat().st_mode) == mode)
+    return {str(path.relative_to(directory)) for path in found}
 
-    assert {stat.S_IMODE(path.stat().st_mode) for path in paths if path.is_dir()} == {0o700}
-    assert {stat.S_IMODE(path.stat().st_mode) for path in paths if path.is_file()} == {0o600}
+
+def test_only_the_files_for_other_programs_are_readable_by_others(made):
+    public = {"ca.pem", "haproxy.cfg", "prometheus.yml", "alerts.yaml"}
+    folders = [made, *(path for path in made.rglob("*") if path.is_dir())]
+
+    assert {stat.S_IMODE(path.stat().st_mode) for path in folders} == {0o700}
+    assert files_with_mode(made, 0o644) == public
+    assert len(files_with_mode(made, 0o600)) == len(contents(made)) - len(public)
+
+    for name in public:
+        (made / name).chmod(0o600)  # as 0.4.0 left them
+    assert update("--refresh") == 0
+    assert files_with_mode(made, 0o644) == public
 
 
 @pytest.mark.parametrize(
@@ -169,6 +182,7 @@ def test_certificate_command_signs_with_the_ca_that_init_created_and_never_overw
 
     assert main(asked) == 0
     assert CertificateFiles(str(made / "n4.pem"), str(made / "n4.key"), str(made / "ca.pem"))
+    assert files_with_mode(made, 0o644) & {"n4.pem", "n4.key"} == {"n4.pem"}
     assert main(asked) == 1
     assert "exists already" in capsys.readouterr().err
 
@@ -214,12 +228,28 @@ def test_init_without_a_database_warns_that_there_are_no_backups(capsys):
     assert "there are no backups" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("member", ["n1=10.0.0.1", "n1=10.0.0.1,b=10.0.0.2,c=10.0.0.3"])
-def test_haproxy_accepts_the_generated_configuration(member):
-    assert main(["init", member]) == 0
-    subprocess.run(
-        [needs.program("haproxy"), "-c", "-f", "gorilla-gorilla/haproxy.cfg"], check=True
+@pytest.mark.parametrize(
+    "names", ["n1", "n2 n3 n4", "n1-unchecked n1 n2-unchecked", f"if 1 backup A_b {'x' * 63}"]
+)
+def test_haproxy_accepts_servers_with_the_names_of_the_members(names):
+    hosts = {name: f"127.0.0.{number}" for number, name in enumerate(names.split(), start=1)}
+    assert main(["init", ",".join(map("=".join, hosts.items())), "--directory=c"]) == 0
+    text = Path("c/haproxy.cfg").read_text()
+
+    servers = re.findall(r"(?m)^    server (\S+) (\S+):4000", text)
+    assert servers[: len(hosts)] == list(hosts.items())
+    assert [(name[: -len("-unchecked")], host) for name, host in servers[len(hosts) :]] == list(
+        hosts.items()
     )
+    assert len(dict(servers)) == len(servers)
+    assert re.findall(r"use-server (\S+) if .*Denials\) -m str (\d)", text) == [
+        (name, host[-1]) for name, host in hosts.items()
+    ]
+    # Only HAProxy's system package creates its account.
+    account = "    user haproxy\n    group haproxy\n"
+    assert account in text
+    Path("c/haproxy.cfg").write_text(text.replace(account, f"    uid {os.getuid() or 1}\n"))
+    subprocess.run([needs.program("haproxy"), "-c", "-f", "c/haproxy.cfg"], check=True)
 
 
 def test_refresh_of_an_unchanged_directory_changes_nothing(made):
@@ -337,6 +367,7 @@ def test_both_cas_are_trusted_until_the_last_step_of_a_rotation(made, capsys):
 
     subprocess.run(["sh", "-ec", "\n".join(re.findall(r"(?m)^    (?:cp|mv) .*", out))], check=True)
     assert (made / "_client/ca.pem").read_text() == new
+    assert "ca.pem" in files_with_mode(made, 0o644)
     shutil.copytree(made, "rotated-again")
     assert update("--new-ca", "--directory=rotated-again") == 0
     capsys.readouterr()
