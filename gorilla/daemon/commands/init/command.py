@@ -7,6 +7,7 @@ written. This command connects to nothing but the database and, for ``--wheelhou
 import argparse
 import json
 import os
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -51,12 +52,16 @@ from gorilla.daemon.commands.local_client import member_url
 from gorilla.daemon.commands.settings import DATABASE_URL_VARIABLE
 from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.service.time import SystemClock, wall_time
-from gorilla.text.unicode import trim_whitespace
+from gorilla.text.unicode import decode_text, trim_whitespace
 from gorilla.values.lists import split_items
 from gorilla.values.secrets import read_secret_file
 
 _PUBLIC_FILES: Final = ("ca.pem", NEW_CA_FILE, "haproxy.cfg", "prometheus.yml", "alerts.yaml")
 """Other users' programs read copies of these files, and ``cp`` keeps a file's mode."""
+
+# A path has lost the second slash of the scheme, and may well contain a colon and an at sign.
+_URL_AS_PATH_PATTERN: Final = r"(?is)postgres(ql)?(\+\w+)?:/|:/[^/]*:.*@|[\s?&](ssl)?password="
+_URL_PATTERN: Final = rf"{_URL_AS_PATH_PATTERN}|:.*@"
 
 _NO_DATABASE_WARNING: Final = (
     "there is no database, so there are no backups and no history: add one with --refresh "
@@ -159,6 +164,7 @@ def declare_command(command: argparse.ArgumentParser) -> None:
 
 def init(arguments: argparse.Namespace) -> int:
     """Create or update the cluster directory; either all files are written or none."""
+    _refuse_misplaced_url(arguments)
     directory = _open_directory(arguments)
     config = directory.read_config(directory.folders[0])
     hosts = list(
@@ -209,6 +215,20 @@ def init(arguments: argparse.Namespace) -> int:
     return ExitCode.DONE
 
 
+def _refuse_misplaced_url(arguments: argparse.Namespace) -> None:
+    """Refuse a password in any other argument than ``--database-url``: errors would quote it."""
+    for option, given in vars(arguments).items():
+        for value in given if isinstance(given, list) else [given]:
+            pattern = _URL_AS_PATH_PATTERN if isinstance(value, Path) else _URL_PATTERN
+            if option != "database_url" and re.search(pattern, str(value)):
+                place = "a member" if option == "member" else f"--{option.replace('_', '-')}"
+                raise CommandError(
+                    f"a URL was given as {place}, and is not shown because it may have a password: "
+                    "write the database's URL after --database-url",
+                    ExitCode.USAGE,
+                )
+
+
 def _open_directory(arguments: argparse.Namespace) -> ClusterDirectory:
     name = parse_name_argument(arguments.name, "--name")
     source = arguments.wheelhouse
@@ -255,7 +275,7 @@ def _change_members(
     if added and added.name in members:
         raise CommandError(f"{added.name} is a member already: to replace it, also give --remove")
     files, model = directory.files, directory.folder(config.members[0].name)
-    text = edit_members(files["cluster.toml"].decode("utf-8-sig"), added, removed)
+    text = edit_members(decode_text(files["cluster.toml"]), added, removed)
     files["cluster.toml"] = text.encode()
     if removed:
         for name in directory.folder(removed.name):

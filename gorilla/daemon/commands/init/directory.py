@@ -166,7 +166,8 @@ class ClusterDirectory:
 
     def set_variable(self, member: str, name: str, value: str) -> None:
         """Set a variable in a member's ``env``; the value must need no quotes."""
-        line, text = f"{name}={value}".encode(), self.files[f"{member}/env"].rstrip(b"\n")
+        line = f"{name}={value}".encode()
+        text = b"\n".join(self.files[f"{member}/env"].splitlines()).rstrip(b"\n")
         text, count = re.subn(rf"(?m)^[ \t]*{name}[ \t]*=.*".encode(), lambda _: line, text)
         self.files[f"{member}/env"] = text + (b"\n" if count else b"\n" + line + b"\n")
 

@@ -10,6 +10,7 @@ from gorilla.config.values import NAME_FORMAT_HINT
 from gorilla.daemon.commands.certificate import parse_host_argument
 from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.text.unicode import trim_whitespace
+from gorilla.values.addresses import parse_configured_address
 
 HTTP_PORT: Final = 4_000
 PEER_PORT: Final = 4_100
@@ -38,12 +39,15 @@ def parse_member_argument(text: str) -> MemberConfig:
             f"{text!r}: write each member as name=host, like n1=10.0.0.1", ExitCode.USAGE
         )
     try:
+        address = parse_configured_address(written)
+    except ValueError:
         host = parse_host_argument(written, may_be_pattern=False)
-    except CommandError as error:
-        if "the port" not in str(error):
-            raise
-        ports = f"nodes get {HTTP_PORT} and {PEER_PORT}, which you can change in cluster.toml"
-        raise CommandError(f"{error} ({ports})", ExitCode.USAGE) from error
+    else:
+        raise CommandError(
+            f"{text!r}: leave out the port; write {address.host} (nodes get {HTTP_PORT} and "
+            f"{PEER_PORT}, which you can change in cluster.toml)",
+            ExitCode.USAGE,
+        )
     http, peer = Address(host, HTTP_PORT), Address(host, PEER_PORT)
     if http.is_wildcard:
         raise CommandError(f"{text!r}: write the address that the others reach", ExitCode.USAGE)
@@ -64,7 +68,7 @@ def edit_members(text: str, add: MemberConfig | None, remove: MemberConfig | Non
     """Add and/or remove a member's table in TOML text, preserving comments and other settings."""
     text = text.removesuffix("\n") + "\n"
     tables = list(_MEMBER_TABLE_PATTERN.finditer(text))
-    if len(tables) != len(tomllib.loads(text)["member"]):
+    if len(tables) != len(tomllib.loads(text).get("member", ())) or not tables:
         raise CommandError("cluster.toml can't be edited: give each member a [[member]] table")
     if add:
         text = text[: tables[-1].end()] + format_member_table(add) + text[tables[-1].end() :]

@@ -168,6 +168,48 @@ def test_invalid_arguments_are_reported_and_no_file_is_written(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "postgresql://me:hidden@db/x",
+        "n1=10.0.0.1 postgresql://me:hidden,too@db/x?sslmode=require",
+        "n1=10.0.0.1 postgres://db/x?password=hidden",
+        "n1=10.0.0.1 me:hidden@db/x",
+        "n1=10.0.0.1 --name postgresql://me:hidden@db/x",
+        "n1=10.0.0.1 --host postgresql://me:hidden;too@db/x",
+        "n1=10.0.0.1 --database-url-file postgresql://me:hidden@db/x.y",
+        "n1=10.0.0.1 --wheelhouse https://me:hidden@index/simple",
+        "--refresh --directory postgresql://me:hidden@db/x",
+    ],
+)
+def test_a_misplaced_url_is_refused_without_its_password(tmp_path, capsys, arguments):
+    assert main(["init", *arguments.split()]) == 2
+
+    said = "".join(capsys.readouterr())
+    assert "after --database-url" in said
+    assert "hidden" not in said
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_only_a_member_with_a_port_gets_the_advice_on_ports(made, capsys):
+    assert update("--add", "n4=the port") == 2
+    assert "nodes get 4000" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("line_end", [b"\r", b"\r\n"])
+def test_a_member_is_replaced_in_files_with_other_line_ends(made, line_end):
+    for file in (made / "cluster.toml", made / "n1/env"):
+        file.write_bytes(file.read_bytes().replace(b"\n", line_end))
+
+    assert update("--add", "n4=10.0.0.4", "--remove", "n2") == 0
+
+    assert [member.name for member in configuration(made / "n4").members] == ["n1", "n3", "n4"]
+    assert dict(read_env_file(made / "n4/env")) == {
+        "GORILLA_NODE": "n4",
+        "GORILLA_NODE_DATA_DIR": "/var/lib/gorilla",
+    }
+
+
 def test_init_refuses_to_overwrite_an_existing_directory(made, capsys):
     before = (made / "operator.token").read_text()
 
