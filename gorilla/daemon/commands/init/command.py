@@ -12,22 +12,24 @@ import sys
 import tempfile
 from pathlib import Path
 from typing import Final
-from urllib.parse import quote
 
-from gorilla.config import Address, ClusterConfig, MemberConfig
-from gorilla.config.database_url import read_database_url
+from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.daemon.commands.arguments import directory_path_type, file_path_type
 from gorilla.daemon.commands.certificate import (
     add_ca_options,
     parse_host_arguments,
     print_ca_warnings,
 )
-from gorilla.daemon.commands.database import upgrade_tables
 from gorilla.daemon.commands.init.certificates import (
     NEW_CA_FILE,
     CertificateIssuer,
     common_certificate_hosts,
     unfinished_rotation_error,
+)
+from gorilla.daemon.commands.init.database import (
+    find_database_warnings,
+    migrate_as_member,
+    set_database_url,
 )
 from gorilla.daemon.commands.init.directory import (
     CLIENT_FOLDER,
@@ -63,15 +65,6 @@ _PUBLIC_FILES: Final = ("ca.pem", NEW_CA_FILE, "haproxy.cfg", "prometheus.yml", 
 _URL_AS_PATH_PATTERN: Final = r"(?is)postgres(ql)?(\+\w+)?:/|:/[^/]*:.*@|[\s?&](ssl)?password="
 _URL_PATTERN: Final = rf"{_URL_AS_PATH_PATTERN}|:.*@"
 
-_NO_DATABASE_WARNING: Final = (
-    "there is no database, so there are no backups and no history: add one with --refresh "
-    "--database-url URL"
-)
-_LOCAL_DATABASE_WARNING: Final = (
-    "the database URL names this machine (loopback or a socket), so each node will look for the "
-    "database on its own machine: correct it with --refresh --database-url URL"
-)
-
 
 def declare_command(command: argparse.ArgumentParser) -> None:
     command.add_argument(
@@ -98,8 +91,8 @@ def declare_command(command: argparse.ArgumentParser) -> None:
     database.add_argument(
         "--database-url",
         metavar="URL",
-        help="PostgreSQL for backups and history; it is migrated "
-        f"(default ${DATABASE_URL_VARIABLE})",
+        help="PostgreSQL for backups and history; it is migrated, and the files that the URL names "
+        f"are copied (default ${DATABASE_URL_VARIABLE})",
     )
     database.add_argument(
         "--database-url-file",
@@ -180,9 +173,10 @@ def init(arguments: argparse.Namespace) -> int:
     # certificates must not start an upgrade.
     is_upgrade = arguments.member or arguments.refresh or arguments.wheel
     url = _database_url(arguments, may_use_variable=is_upgrade and not config.database.url)
-    for name in directory.folders if url else ():
-        directory.set_variable(name, DATABASE_URL_VARIABLE, url)
-    config = directory.read_config(directory.folders[0], is_new=bool(arguments.member or added))
+    if url is not None:
+        set_database_url(directory, url, may_lack_files=arguments.no_migrate)
+    first = directory.folders[0]
+    config = directory.read_config(first, is_new=bool(arguments.member or added))
     names = [member.name for member in config.members]
     if unmatched := sorted(set(names) ^ set(directory.folders)):
         raise CommandError(
@@ -194,6 +188,7 @@ def init(arguments: argparse.Namespace) -> int:
     release = collect_release_files(wheel)
     generated = _generate_files(directory, config, release)
     directory.require_no_manual_edits(generated)
+    database, folder = config.database.url.reveal(), directory.folder(first, generated)
     wheelhouse = Wheelhouse(directory.path)
     with tempfile.TemporaryDirectory() as scratch:
         packages = _collect_packages(wheelhouse, release, names, arguments, Path(scratch))
@@ -201,8 +196,8 @@ def init(arguments: argparse.Namespace) -> int:
         steps = instructions.steps(added, removed)
         readme = instructions.readme(steps)
         generated["README.md"] = os.fsencode(readme)
-        if config.database.url and (is_upgrade or url) and not arguments.no_migrate:
-            upgrade_tables(config.database.url.reveal())
+        if database and (is_upgrade or url) and not arguments.no_migrate:
+            migrate_as_member(database, folder)
             sys.stdout.write("The tables of the database are up to date.\n\n")
         directory.save(generated, packages, _PUBLIC_FILES)
     wheelhouse.remove_obsolete_files()
@@ -210,7 +205,8 @@ def init(arguments: argparse.Namespace) -> int:
         steps += instructions.client_steps()
     sys.stdout.write(readme if arguments.member else steps)
     print_ca_warnings(chain or directory.files["ca.pem"])
-    if warning := _database_warning(config):
+    is_untested = bool(url and arguments.no_migrate)
+    for warning in find_database_warnings(database, folder, is_untested=is_untested):
         sys.stderr.write(f"warning: {warning}\n")
     return ExitCode.DONE
 
@@ -288,8 +284,8 @@ def _change_members(
     return added, removed
 
 
-def _database_url(arguments: argparse.Namespace, *, may_use_variable: bool) -> str:
-    """Return the database URL to write into each member's ``env``, or "" if there is none.
+def _database_url(arguments: argparse.Namespace, *, may_use_variable: bool) -> str | None:
+    """Return the new database URL for the members, if there is one.
 
     ``GORILLA_DATABASE_URL`` never replaces a stored URL, because it may have been exported for
     another cluster.
@@ -298,14 +294,7 @@ def _database_url(arguments: argparse.Namespace, *, may_use_variable: bool) -> s
     url = read_secret_file(file) if file else arguments.database_url
     if url is None and may_use_variable:
         url = trim_whitespace(os.environ.get(DATABASE_URL_VARIABLE, "")) or None
-    if url is None:
-        return ""
-    try:
-        read_database_url(trim_whitespace(url))
-    except ValueError as error:
-        raise CommandError(str(error), ExitCode.USAGE) from None
-    # Percent-encode quotes, spaces, $, # and \, so that systemd and --env-file read them alike.
-    return quote(trim_whitespace(url), safe="%/:@?&=,+[]", errors="surrogateescape")
+    return None if url is None else trim_whitespace(url)
 
 
 def _issue_certificates(
@@ -383,11 +372,3 @@ def _collect_packages(
     return wheelhouse.collect_files(
         release.node, machines, PackageDownloader(scratch) if source is True else source or None
     )
-
-
-def _database_warning(config: ClusterConfig) -> str | None:
-    if not config.database.url:
-        return _NO_DATABASE_WARNING
-    hosts = read_database_url(config.database.url.reveal()).get("host", "").split(",")
-    is_local = any(host[:1] in "/@" or Address(host, 0).is_loopback for host in hosts)
-    return _LOCAL_DATABASE_WARNING if is_local else None

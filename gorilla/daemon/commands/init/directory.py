@@ -16,7 +16,16 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from gorilla.config import ClusterConfig, ConfigError, MemberConfig, load_config, read_env_file
+from msgspec.structs import replace
+
+from gorilla.config import (
+    ClusterConfig,
+    ConfigError,
+    MemberConfig,
+    Secret,
+    load_config,
+    read_env_file,
+)
 from gorilla.daemon.commands.init.members import format_member_table
 from gorilla.daemon.commands.private_files import PUBLIC_FILE_MODE, write_private_files
 from gorilla.daemon.failures import CommandError, ExitCode
@@ -147,10 +156,11 @@ class ClusterDirectory:
         """The names of the machines' folders."""
         return [name.removesuffix("/env") for name in self.files if name.endswith("/env")]
 
-    def folder(self, name: str) -> dict[str, bytes]:
-        """Return the files of a folder that are not generated."""
-        inside = (path for path in self.files if path.startswith(f"{name}/"))
-        return {path.removeprefix(f"{name}/"): self.files[path] for path in inside}
+    def folder(self, name: str, generated: Mapping[str, bytes] | None = None) -> dict[str, bytes]:
+        """Return the files of a folder that are not generated, and its part of ``generated``."""
+        files = {**self.files, **(generated or {})}
+        inside = (path for path in files if path.startswith(f"{name}/"))
+        return {path.removeprefix(f"{name}/"): files[path] for path in inside}
 
     def shared_files(self) -> dict[str, bytes]:
         """Return the operator-edited files that are copied into every folder."""
@@ -180,10 +190,12 @@ class ClusterDirectory:
             write_private_files(Path(place), files)
             try:
                 variables = read_env_file(Path(place, "env"))
-                return load_config(Path(place, "cluster.toml"), variables, is_new=is_new)
+                config = load_config(Path(place, "cluster.toml"), variables, is_new=is_new)
             except ConfigError as error:
                 problems = "; ".join(map(str, error.problems)).replace(place, str(self.path))
                 raise CommandError(problems, ExitCode.USAGE) from error
+        url = Secret(config.database.url.reveal().replace(place, INSTALL_DIRECTORY))
+        return replace(config, database=replace(config.database, url=url))
 
     def require_no_manual_edits(self, generated_files: Mapping[str, bytes]) -> None:
         """Raise ``CommandError`` if :meth:`save` would overwrite or delete a manual edit."""

@@ -14,6 +14,7 @@ import pytest
 from cryptography.x509 import SubjectAlternativeName
 
 from gorilla.config import load_config, read_env_file
+from gorilla.config.database_url import read_database_url
 from gorilla.daemon import command_line
 from gorilla.tls.files import CertificateFiles, read_certificates
 from tests.support import needs
@@ -158,6 +159,8 @@ def test_only_the_files_for_other_programs_are_readable_by_others(made):
         (["authority=10.0.0.1"], "choose another"),
         (["n1=10.0.0.1", "--database-url", "mysql://me:hidden@db/x"], "not a PostgreSQL URL"),
         (["n1=10.0.0.1", "--database-url", ""], "not a PostgreSQL URL"),
+        (["n1=10.0.0.1", "--database-url=postgres://127.0.0.1:1/x?sslkey=a.key"], "sslkey in the"),
+        (["n1=10.0.0.1", "--database-url=postgres://127.0.0.1:1/x?passfile=/dev/null"], "no passw"),
     ],
 )
 def test_invalid_arguments_are_reported_and_no_file_is_written(
@@ -268,6 +271,55 @@ def test_a_certificate_may_be_named_after_a_person_or_an_address(made):
 def test_init_without_a_database_warns_that_there_are_no_backups(capsys):
     assert main(["init", *MEMBERS]) == 0
     assert "there are no backups" in capsys.readouterr().err
+
+
+def database_of(folder):
+    return read_database_url(read_env_file(folder / "env")["GORILLA_DATABASE_URL"])
+
+
+def test_files_of_the_database_url_are_in_every_folder_while_the_url_names_them(made, capsys):
+    options = ("sslrootcert", "sslcert", "sslkey", "sslcrl")
+    for option in options:
+        Path(f"my {option}.pem").write_text(option)
+    url = "postgresql://me:a%40$b@db:5/x?" + "&".join(f"{one}=my {one}.pem" for one in options)
+
+    assert update("--refresh", "--no-migrate", "--database-url", url) == 0
+    assert update("--add", "n4=10.0.0.4") == 0
+
+    assert "members' folders" not in capsys.readouterr().err
+    for folder in (made / "n1", made / "n3", made / "n4"):
+        parts = database_of(folder)
+        for option in options:
+            assert (folder / parts.pop(option).removeprefix("/etc/gorilla/")).read_text() == option
+        assert parts == read_database_url(url.partition("?")[0])
+    url = "postgresql://db/x?sslrootcert=/etc/gorilla/database-ca.pem"
+    assert update("--refresh", "--no-migrate", "--database-url", url) == 0
+    assert {path.name for path in made.glob("*/database-*")} == {"database-ca.pem"}
+
+
+@pytest.mark.parametrize("hosts", ["db", "[fd00::1]:5432,db"])
+def test_entries_of_service_and_password_files_are_written_into_the_url(made, monkeypatch, hosts):
+    Path("services").write_text(
+        "[other]\nuser=admin\n[locks]\nuser=me\n passfile=passwords\ndbname=y\noptions=-c a=+%\n"
+    )
+    Path("passwords").write_text("#\n*:*:*:admin:no\ndb:1:*:me:no\n*:5432:x:me:a\\:b\n*:*:*:*:no")
+    monkeypatch.setenv("PGSERVICEFILE", "services")
+    url = f"postgresql://{hosts}/x"
+
+    assert update("--refresh", "--no-migrate", f"--database-url={url}?service=locks") == 0
+
+    entries = {"user": "me", "password": "a:b", "options": "-c a=+%"}
+    assert database_of(made / "n2") == read_database_url(url) | entries
+
+
+def test_init_without_a_migration_warns_of_what_the_nodes_lack(made, capsys, monkeypatch):
+    monkeypatch.setenv("PGPASSWORD", "hidden")
+    url = "postgresql://me@db/x?sslrootcert=/only/on/the/nodes.pem"
+
+    assert update("--refresh", "--no-migrate", f"--database-url={url}") == 0
+
+    assert re.search("sslrootcert .* not in the members.*\n.*PGPASSWORD", capsys.readouterr().err)
+    assert database_of(made / "n1") == read_database_url(url)
 
 
 @pytest.mark.parametrize(
