@@ -32,17 +32,17 @@ const (
 // the grant arrived too late. After any error, the client releases a possible grant in the
 // background.
 func (c *Client) Acquire(ctx context.Context, resource string, options Options) (*Lock, error) {
-	return c.acquire(ctx, context.WithoutCancel(ctx), oneLock, []string{resource}, options)
+	return c.acquire(ctx, oneLock, []string{resource}, options)
 }
 
 // AcquireAll is like [Client.Acquire] for up to 64 locks, which are granted together or not at all.
 func (c *Client) AcquireAll(ctx context.Context, resources []string, options Options) (*Lock, error) {
-	return c.acquire(ctx, context.WithoutCancel(ctx), allLocks, resources, options)
+	return c.acquire(ctx, allLocks, resources, options)
 }
 
 // AcquireAny is like [Client.Acquire] for the first free one of up to 64 locks.
 func (c *Client) AcquireAny(ctx context.Context, resources []string, options Options) (*Lock, error) {
-	return c.acquire(ctx, context.WithoutCancel(ctx), anyLock, resources, options)
+	return c.acquire(ctx, anyLock, resources, options)
 }
 
 type kind int
@@ -120,8 +120,7 @@ func (c *Client) newAcquisition(ctx context.Context, kind kind, resources []stri
 	return a, err
 }
 
-// acquire returns a lock whose context is a child of parent.
-func (c *Client) acquire(ctx, parent context.Context, kind kind, resources []string, options Options) (*Lock, error) {
+func (c *Client) acquire(ctx context.Context, kind kind, resources []string, options Options) (*Lock, error) {
 	a, err := c.newAcquisition(ctx, kind, resources, options)
 	if err != nil {
 		return nil, fmt.Errorf("gorilla: %w", err)
@@ -139,7 +138,7 @@ func (c *Client) acquire(ctx, parent context.Context, kind kind, resources []str
 
 	lock, err := a.obtain(waiting)
 	if err == nil && waiting.Err() == nil {
-		if err = lock.start(parent); err == nil {
+		if err = lock.start(ctx); err == nil {
 			a.key.free()
 			return lock, nil
 		}

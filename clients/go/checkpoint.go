@@ -26,7 +26,7 @@ func (l *Lock) CheckpointIsCurrent() bool {
 // SaveCheckpoint stores a value of up to 4 KiB for later holders, encoded with encoding/json. nil
 // removes the checkpoint. Only an exclusive holder can save, and a lost lock saves nothing.
 //
-// To save after the work's context was cancelled, pass [context.WithoutCancel] of it.
+// To save after the work's context was cancelled, pass [Lock.Context].
 func (l *Lock) SaveCheckpoint(ctx context.Context, value any) error {
 	content, err := json.Marshal(value)
 	if err != nil {

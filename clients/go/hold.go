@@ -9,7 +9,8 @@ import (
 // Hold acquires a lock, runs work while it extends the lock, and releases it, also after a panic.
 //
 // The work's context is cancelled when ctx is, and when the lock is lost or released. The lock is
-// extended until the work returns, so the work can clean up after ctx has ended.
+// extended until the work returns, so after ctx has ended, the work can clean up under
+// [Lock.Context].
 //
 // If the lock was lost, the error matches [ErrLockLost], whatever the work returned. Otherwise it
 // is the work's own error, or that of [Client.Acquire] if the work never started.
@@ -36,7 +37,7 @@ func (c *Client) hold(ctx context.Context, kind kind, resources []string, option
 	if work == nil {
 		return errors.New("gorilla: work is nil")
 	}
-	lock, err := c.acquire(ctx, ctx, kind, resources, options)
+	lock, err := c.acquire(ctx, kind, resources, options)
 	if err != nil {
 		return err
 	}
@@ -46,7 +47,7 @@ func (c *Client) hold(ctx context.Context, kind kind, resources []string, option
 			lock.releaseOrWarn(ctx, ending{failed, "the work panicked, or its goroutine exited"})
 		}
 	}()
-	err = work(lock.Context(), lock)
+	err = work(lock.work, lock)
 	hasReturned = true
 	return lock.endWork(ctx, err)
 }

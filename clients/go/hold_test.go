@@ -390,3 +390,19 @@ func TestOthersSeeTheReasonAndMetadata(t *testing.T) {
 	wantText(t, callNode("GET", lockPath(f.name)), `"reason":"deploy"`)
 	wantText(t, callNode("GET", lockPath(f.name)), `{"build":7}`)
 }
+
+func TestWorkThatCleansUpAfterItsContextStillLearnsOfALoss(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	outer, cancel := context.WithCancel(t.Context())
+	err := f.Hold(outer, f.name, Options{}, func(ctx context.Context, lock *Lock) error {
+		cancel()
+		wantError(t, ctx.Err(), context.Canceled)
+		wantError(t, lock.SaveCheckpoint(lock.Context(), "stopped here"), nil)
+		callNode("DELETE", lockPath(f.name)+"/"+lock.grant.Token)
+		lock.extend(t.Context(), time.Minute)
+		wantError(t, context.Cause(lock.Context()), ErrLockLost)
+		return nil
+	})
+	wantError(t, err, ErrLockLost)
+}

@@ -29,19 +29,20 @@ type Lock struct {
 	grant     grant
 	granted   moment
 
-	ctx    context.Context
-	cancel context.CancelCauseFunc
+	// Both contexts end with the hold, and work also with the caller's context.
+	ctx, work          context.Context
+	cancel, cancelWork context.CancelCauseFunc
 
 	mu     sync.Mutex
 	sent   moment        // when the request that the cluster last confirmed was sent
 	length time.Duration // of the lease, from sent
 	margin time.Duration // the last part of the lease, in which the work can stop
 	timer  *time.Timer
-	// stopExtension is set while an extension is in flight.
-	stopExtension context.CancelFunc
-	ended         error   // why the hold is over: ErrReleased, or an error that matches ErrLockLost
-	ending        *ending // as the first release reported it
-	isGone        bool    // the cluster has said that the secret holds nothing
+
+	isExtending bool
+	ended       error   // why the hold is over: ErrReleased, or an error that matches ErrLockLost
+	ending      *ending // as the first release reported it
+	isGone      bool    // the cluster has said that the secret holds nothing
 
 	checkpoint          json.RawMessage
 	checkpointIsCurrent bool
@@ -67,7 +68,7 @@ func newLock(a *acquisition, g grant, sent moment) *Lock {
 
 // Context is cancelled when the lock is lost or released. [context.Cause] then matches
 // [ErrLockLost] or [ErrReleased]. Without an extension, that happens when a tenth of the lease is
-// left. In [Client.Hold], it is the work's context.
+// left. It outlasts the context of the call that took the lock.
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // Remaining returns the time for which the lock is certainly held. Once it is 0, it stays 0, and
@@ -134,10 +135,11 @@ func (l *Lock) confirm(ctx context.Context) error {
 }
 
 // start hands the lock over to the program, unless it has run out.
-func (l *Lock) start(parent context.Context) error {
+func (l *Lock) start(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ctx, l.cancel = context.WithCancelCause(parent)
+	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	l.work, l.cancelWork = context.WithCancelCause(ctx)
 	l.timer = time.AfterFunc(min(watchInterval, l.untilExtensionLocked()), l.watch)
 	l.client.mu.Lock()
 	l.client.held[l] = struct{}{}
@@ -154,14 +156,12 @@ func (l *Lock) watch() {
 	if l.ended != nil {
 		return
 	}
-	if l.stopExtension == nil {
+	if !l.isExtending {
 		if due := l.untilExtensionLocked(); due > 0 {
 			next = min(next, due)
 		} else {
-			// The lock outlasts the caller's context, so that cancelled work can clean up.
-			ctx, cancel := context.WithCancel(context.WithoutCancel(l.ctx))
-			l.stopExtension = cancel
-			go l.extendInBackground(ctx)
+			l.isExtending = true
+			go l.extendInBackground(l.ctx)
 		}
 	}
 	l.timer.Reset(next)
@@ -188,8 +188,7 @@ func (l *Lock) extendInBackground(ctx context.Context) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stopExtension()
-	l.stopExtension = nil
+	l.isExtending = false
 	if l.ended == nil {
 		l.timer.Reset(0)
 	}
@@ -267,10 +266,8 @@ func (l *Lock) endLocked(cause error) {
 	}
 	l.ended = cause
 	l.cancel(cause)
+	l.cancelWork(cause)
 	l.timer.Stop()
-	if l.stopExtension != nil {
-		l.stopExtension()
-	}
 	l.client.mu.Lock()
 	defer l.client.mu.Unlock()
 	delete(l.client.held, l)
