@@ -28,7 +28,7 @@ func (l *Lock) CheckpointIsCurrent() bool {
 //
 // To save after the work's context was cancelled, pass [Lock.Context].
 func (l *Lock) SaveCheckpoint(ctx context.Context, value any) error {
-	content, err := json.Marshal(value)
+	content, err := encode(value)
 	if err != nil {
 		return fmt.Errorf("gorilla: checkpoint: %w", err)
 	}

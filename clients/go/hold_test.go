@@ -406,3 +406,18 @@ func TestWorkThatCleansUpAfterItsContextStillLearnsOfALoss(t *testing.T) {
 	})
 	wantError(t, err, ErrLockLost)
 }
+
+func TestCheckpointIsNotEnlargedByEscapes(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	value := strings.Repeat("<&>", 1300)
+	wantError(t, f.Hold(t.Context(), f.name, Options{}, func(ctx context.Context, lock *Lock) error {
+		return lock.SaveCheckpoint(ctx, value)
+	}), nil)
+	wantError(t, f.Hold(t.Context(), f.name, Options{}, func(_ context.Context, lock *Lock) error {
+		if string(lock.Checkpoint()) != `"`+value+`"` {
+			t.Errorf("got %.40s", lock.Checkpoint())
+		}
+		return nil
+	}), nil)
+}

@@ -1,6 +1,7 @@
 package gorilla
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -116,16 +117,25 @@ func (o *Options) newBody() (body acquireBody, err error) {
 		body.Mode = "shared"
 	}
 	if o.Metadata != nil {
-		if body.Metadata, err = json.Marshal(o.Metadata); err != nil {
+		if body.Metadata, err = encode(o.Metadata); err != nil {
 			return body, fmt.Errorf("Metadata: %w", err)
 		}
 	}
 	return body, nil
 }
 
+// encode is json.Marshal without the escapes for HTML, which would count against limits on sizes.
+func encode(value any) ([]byte, error) {
+	var content bytes.Buffer
+	encoder := json.NewEncoder(&content)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(value)
+	return bytes.TrimSpace(content.Bytes()), err
+}
+
 // mustEncode encodes a request body, whose fields are all valid JSON.
 func mustEncode(body any) []byte {
-	content, err := json.Marshal(body)
+	content, err := encode(body)
 	if err != nil {
 		panic(err)
 	}
