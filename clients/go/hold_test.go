@@ -421,3 +421,41 @@ func TestCheckpointIsNotEnlargedByEscapes(t *testing.T) {
 		return nil
 	}), nil)
 }
+
+func TestUndoRemovesAWaiterThatALongQueueDoesNotList(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	holder := must(f.Acquire(t.Context(), f.name, Options{}))
+	defer holder.Release(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
+	response := make(chan string, 1)
+	f.inject(func(w http.ResponseWriter, r *http.Request) bool {
+		switch {
+		case r.Method == "GET":
+			fmt.Fprintf(w, `{"resource": %q, "waiters": [{"owner": "other"}], "moreWaiters": 1}`, f.name)
+		case r.Method == "POST" && ctx.Err() == nil: // a proxy that hides the disconnect from the node
+			request := forwarded(r)
+			go func() { response <- exchange(request) }()
+			<-r.Context().Done()
+		default:
+			return false
+		}
+		return true
+	})
+	waited := make(chan error)
+	go func() { waited <- f.Hold(ctx, f.name, Options{}, succeed) }()
+	eventually(t, "the call waits", func() bool { _, waiters := f.state(); return waiters == 1 })
+
+	cancel()
+
+	wantError(t, <-waited, context.Canceled)
+	eventually(t, "the undo has ended", func() bool {
+		f.Client.mu.Lock()
+		defer f.Client.mu.Unlock()
+		return len(f.cleanups) == 0
+	})
+	if _, waiters := f.state(); waiters != 0 {
+		t.Error("the waiter is still there")
+	}
+	<-response
+}

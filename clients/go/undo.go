@@ -30,7 +30,7 @@ func (a *acquisition) releaseUnused(ctx context.Context) error {
 		return err
 	}
 	// Look first, because a needless grant would start a policy's gap.
-	if isPresent, err := a.isHolderOrWaiter(ctx); !isPresent {
+	if isPresent, err := a.mayHoldOrWait(ctx); !isPresent {
 		return err
 	}
 	// The same holder's request returns its grant. The shortest wait takes it out of the queue.
@@ -53,11 +53,12 @@ func (a *acquisition) unusedQuery() string {
 	return ""
 }
 
-func (a *acquisition) isHolderOrWaiter(ctx context.Context) (bool, error) {
+func (a *acquisition) mayHoldOrWait(ctx context.Context) (bool, error) {
 	type party struct{ Owner string }
 	type lockState struct {
 		Resource         string
 		Holders, Waiters []party
+		MoreWaiters      int // those that a long queue does not list
 	}
 	isOwn := func(p party) bool { return isSameName(a.body.Owner, p.Owner) }
 	names := a.resources
@@ -70,7 +71,7 @@ func (a *acquisition) isHolderOrWaiter(ctx context.Context) (bool, error) {
 		if err := a.client.send(ctx, &request{method: http.MethodGet, path: lockPath(name), accept: accept}, releaseTimeout); err != nil {
 			return false, err
 		}
-		if slices.ContainsFunc(state.Holders, isOwn) || slices.ContainsFunc(state.Waiters, isOwn) {
+		if state.MoreWaiters > 0 || slices.ContainsFunc(state.Holders, isOwn) || slices.ContainsFunc(state.Waiters, isOwn) {
 			return true, nil
 		}
 	}
