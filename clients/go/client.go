@@ -17,6 +17,8 @@ import (
 const (
 	cleanupsMax     = 1024
 	warningInterval = time.Minute
+
+	unreleasedWarning = "the lock could not be released, and may stay held until its lease ends"
 )
 
 // A Client takes locks in one cluster. It is safe for concurrent use, and its calls exclude each
@@ -112,18 +114,31 @@ type cleanup struct {
 // cleanUp repeats release in the background until it gets a response, or the locks have expired.
 func (c *Client) cleanUp(ctx context.Context, resources []string, lease time.Duration, release func(context.Context) error) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.cleanups == nil || len(c.cleanups) >= cleanupsMax {
+	if c.cleanups == nil { // the failed release has returned its error
+		c.mu.Unlock()
+		return
+	}
+	if len(c.cleanups) >= cleanupsMax {
+		c.mu.Unlock()
+		c.warnRarely(ctx, "too many releases are pending, so further locks may stay held until their leases end",
+			"resources", resources)
 		return
 	}
 	// A request in flight may still begin or extend the lease.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lease+c.config.CallTimeout)
 	job := &cleanup{resources, cancel, make(chan struct{})}
 	c.cleanups[job] = struct{}{}
+	c.mu.Unlock()
 	go func() {
 		defer close(job.done)
 		defer cancel()
-		for isOutage(release(ctx)) && sleep(ctx, backoffMax) {
+		err := release(ctx)
+		for isOutage(err) && sleep(ctx, backoffMax) {
+			err = release(ctx)
+		}
+		// A refusal by the lock table shows that nothing is held.
+		if err != nil && !isOutage(err) && !problemIn(err).isFromTable() {
+			c.warn(ctx, unreleasedWarning, "resources", resources, "error", err)
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -81,7 +81,6 @@ func (l *Lock) releaseOrWarn(ctx context.Context, how ending) error {
 	if err == nil || errors.Is(err, ErrLockLost) {
 		return err
 	}
-	l.client.warn(ctx, "the lock could not be released, and may stay held until its lease ends",
-		"resources", l.resources, "error", err)
+	l.client.warn(ctx, unreleasedWarning, "resources", l.resources, "error", err)
 	return nil
 }

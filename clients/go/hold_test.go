@@ -459,3 +459,33 @@ func TestUndoRemovesAWaiterThatALongQueueDoesNotList(t *testing.T) {
 	}
 	<-response
 }
+
+func TestBackgroundReleaseThatIsRefusedOrDroppedIsLogged(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	f.inject(func(w http.ResponseWriter, r *http.Request) bool {
+		switch r.Method {
+		case "GET":
+			return false
+		case "POST":
+			wantText(t, exchange(forwarded(r)), "fencingToken")
+			cancel()
+		default: // the access token was revoked meanwhile
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(http.StatusUnauthorized)
+			fmt.Fprint(w, `{"status": 401, "code": "unauthenticated", "detail": "Revoked."}`)
+		}
+		return true
+	})
+	wantError(t, f.Hold(ctx, f.name, Options{}, succeed), context.Canceled)
+	f.awaitCleanups(t.Context(), time.Minute, nil)
+	wantText(t, f.logged(), "Revoked.")
+
+	stuck := make(chan error)
+	defer close(stuck)
+	for range cleanupsMax + 1 {
+		f.cleanUp(t.Context(), []string{f.name}, time.Hour, func(context.Context) error { return <-stuck })
+	}
+	wantText(t, f.logged(), "too many releases")
+}
