@@ -90,8 +90,7 @@ func (c *Client) newAcquisition(ctx context.Context, kind kind, resources []stri
 		return nil, err
 	}
 	if options.Owner == "" {
-		suffix := "/" + strings.ToLower(rand.Text()[:16])
-		options.Owner = fmt.Sprintf("%.*s%s", nameLengthMax-len(suffix), c.config.Name, suffix)
+		options.Owner, options.isOwnerGenerated = c.takeOwner(), true
 	}
 	body, err := options.newBody()
 	if err != nil {
@@ -147,6 +146,7 @@ func (c *Client) acquire(ctx context.Context, kind kind, resources []string, opt
 		c.cleanUp(ctx, a.resources, a.options.Lease, a.undo)
 	} else {
 		a.key.free()
+		c.freeOwner(&a.options)
 	}
 	switch {
 	case ctx.Err() != nil:

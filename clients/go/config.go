@@ -37,7 +37,7 @@ type Config struct {
 	// KeyFile has the certificate's private key, unless CertFile does. (GORILLA_KEY_FILE)
 	KeyFile string
 
-	// Name begins each generated owner name; by default go/HOST:PID. (GORILLA_CLIENT_NAME)
+	// Name begins each generated owner name; by default HOST:PID. (GORILLA_CLIENT_NAME)
 	Name string
 
 	// CallTimeout limits all attempts of a call, apart from its wait: 15 s. (GORILLA_DEADLINE)
@@ -80,8 +80,8 @@ func (c *Config) complete() error {
 	c.CertFile = cmp.Or(c.CertFile, variable("GORILLA_CERT_FILE"))
 	c.KeyFile = cmp.Or(c.KeyFile, variable("GORILLA_KEY_FILE"))
 
-	host, _ := os.Hostname() // the name is only for people
-	c.Name = cmp.Or(c.Name, variable("GORILLA_CLIENT_NAME"), fmt.Sprintf("go/%s:%d", host, os.Getpid()))
+	host, _ := os.Hostname()
+	c.Name = cmp.Or(c.Name, variable("GORILLA_CLIENT_NAME"), fmt.Sprintf("%s:%d", host, os.Getpid()))
 	return errors.Join(
 		validateName("Name", c.Name),
 		c.completeEndpoints(),

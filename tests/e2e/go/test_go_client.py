@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import secrets
+import socket
 import ssl
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from gorilla.domain.holders import machine_of
 from tests.support import go
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_nodes
@@ -128,6 +130,18 @@ def test_the_recipe_runs_a_task_once_in_the_zone_of_the_process(node, tmp_path):
     assert (printed.count("WORK"), printed.count("ERROR")) == (1, 0), printed
     [schedule] = call(node, "GET", "/api/v1/jobs/once").body["schedules"]
     assert schedule["timeZone"] == "Asia/Kolkata"
+
+
+def test_nodes_find_the_machine_in_a_generated_owner(node, tmp_path):
+    """Otherwise each start of a job is from a new machine, and no lost standby is noticed."""
+    source = blocks_of("guides/go", "go")[0].code.replace("lock.FencingToken()", "lock.Owner()")
+    (tmp_path / "main.go").write_text(source)
+    program = go.build(tmp_path / "main.go", tmp_path / "program")
+
+    for name, machine in {"": socket.gethostname(), "web-1": "web-1"}.items():
+        owner = run(program, GORILLA_ENDPOINTS=node, GORILLA_CLIENT_NAME=name).split()[-1]
+
+        assert machine_of(owner) == machine
 
 
 def test_a_wait_for_the_lock_of_an_enclosing_run_is_a_deadlock(program, node):
