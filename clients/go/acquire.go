@@ -90,7 +90,11 @@ func (c *Client) newAcquisition(ctx context.Context, kind kind, resources []stri
 		return nil, err
 	}
 	if options.Owner == "" {
-		options.Owner, options.isOwnerGenerated = c.takeOwner(), true
+		// Only in this form do nodes find the machine of a job's run.
+		id := make([]byte, 8)
+		rand.Read(id)
+		suffix := fmt.Sprintf("/%x", id)
+		options.Owner = fmt.Sprintf("%.*s%s", nameLengthMax-len(suffix), c.config.Name, suffix)
 	}
 	body, err := options.newBody()
 	if err != nil {
@@ -146,7 +150,6 @@ func (c *Client) acquire(ctx context.Context, kind kind, resources []string, opt
 		c.cleanUp(ctx, a.resources, a.options.Lease, a.undo)
 	} else {
 		a.key.free()
-		c.freeOwner(&a.options)
 	}
 	switch {
 	case ctx.Err() != nil:

@@ -40,7 +40,6 @@ type Client struct {
 	held     map[*Lock]struct{}
 	cleanups map[*cleanup]struct{} // nil when Close has ended
 	starts   []*acquisition        // pending calls with SkipOverdue, oldest first
-	owners   []string              // generated, and no longer in use
 	warned   map[string]time.Time
 }
 

@@ -489,26 +489,3 @@ func TestBackgroundReleaseThatIsRefusedOrDroppedIsLogged(t *testing.T) {
 	}
 	wantText(t, f.logged(), "too many releases")
 }
-
-// Nodes cache the bodies that they have parsed.
-func TestSuccessiveCallsRepeatAnOwnerAndConcurrentOnesDoNot(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t)
-	const rounds = 20
-	owners := map[string]bool{}
-	for range rounds {
-		first := must(f.Acquire(t.Context(), f.name, Options{Shared: true}))
-		wantError(t, first.Release(t.Context()), nil)
-		wantError(t, first.Release(t.Context()), nil)
-		second := must(f.Acquire(t.Context(), f.name, Options{Shared: true}))
-		third := must(f.Acquire(t.Context(), f.name, Options{Shared: true}))
-		if second.Owner() == third.Owner() {
-			t.Errorf("two holds have the owner %s", third.Owner())
-		}
-		wantError(t, errors.Join(second.Release(t.Context()), third.Release(t.Context())), nil)
-		owners[first.Owner()], owners[second.Owner()], owners[third.Owner()] = true, true, true
-	}
-	if len(owners) != 2 {
-		t.Errorf("got %d owners, want 2", len(owners))
-	}
-}

@@ -2,40 +2,13 @@ package gorilla
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"net/url"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 )
 
-const (
-	nameLengthMax = 255
-	freeOwnersMax = 1024
-)
-
-// takeOwner returns an owner that no other call is using. Nodes find the machine of a job's run in
-// this form of name. They also cache parsed bodies, so a repeated owner is cheaper than a new one.
-func (c *Client) takeOwner() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if last := len(c.owners) - 1; last >= 0 {
-		owner := c.owners[last]
-		c.owners = c.owners[:last]
-		return owner
-	}
-	suffix := fmt.Sprintf("/%016x", rand.Uint64())
-	return fmt.Sprintf("%.*s%s", nameLengthMax-len(suffix), c.config.Name, suffix)
-}
-
-// freeOwner lets later calls use a generated owner that holds nothing.
-func (c *Client) freeOwner(o *Options) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if o.isOwnerGenerated && len(c.owners) < freeOwnersMax {
-		c.owners = append(c.owners, o.Owner)
-	}
-}
+const nameLengthMax = 255
 
 // validateName refuses what a path or JSON would silently change. The node checks the rest.
 func validateName(field, name string) error {

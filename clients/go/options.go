@@ -30,8 +30,8 @@ type Options struct {
 	// Limit admits that many holders, as a semaphore does. All must give the same limit.
 	Limit int
 
-	// Owner is the holder's name for people and policies; by default one that no concurrent call
-	// has. Calls with the same owner still exclude each other.
+	// Owner is the holder's name for people and policies; by default a unique one. Calls with the
+	// same owner still exclude each other.
 	Owner string
 	// Reason is shown to others who look at the lock.
 	Reason string
@@ -59,8 +59,6 @@ type Options struct {
 	// FailureMessage shows the message of a failed run's error to all who may look at the lock.
 	// By default they see only its type, because a message may contain secrets.
 	FailureMessage bool
-
-	isOwnerGenerated bool
 }
 
 // acquireBody is the body of an acquire request.

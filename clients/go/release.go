@@ -116,7 +116,6 @@ func (l *Lock) sendRelease(ctx context.Context) error {
 	}
 	state.isDone, state.result = true, err
 	state.request.key.free()
-	l.client.freeOwner(&l.options)
 	if _, isDefinite := err.(*RefusedError); isDefinite { // otherwise an earlier attempt may have released it
 		l.markLostAtRelease(l.newLoss(errors.New(p.Detail)))
 	}
