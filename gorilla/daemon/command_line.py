@@ -8,9 +8,10 @@ import contextlib
 import importlib.util
 import logging
 import pkgutil
+import re
 import sys
 from collections.abc import Container, Sequence
-from typing import Final
+from typing import Final, NoReturn
 
 from typing_extensions import override
 
@@ -136,7 +137,7 @@ def _build_parser(loaded_commands: Container[str]) -> argparse.ArgumentParser:
 
     Among the parsed arguments, ``incomplete`` is the parser that still expects a command, or None.
     """
-    top = argparse.ArgumentParser(
+    top = _Parser(
         prog="gorillad", description=DESCRIPTION, epilog=EPILOG, formatter_class=_HelpFormatter
     )
     top.add_argument("--version", nargs=0, action=_VersionAction, help="print the version")
@@ -152,6 +153,14 @@ def _build_parser(loaded_commands: Container[str]) -> argparse.ArgumentParser:
         elif path in loaded_commands:
             pkgutil.resolve_name(f"gorilla.daemon.commands.{declare}")(command)
     return top
+
+
+class _Parser(argparse.ArgumentParser):
+    """A parser whose errors don't quote the password of a misplaced URL."""
+
+    @override
+    def error(self, message: str) -> NoReturn:
+        super().error(re.sub(r"(?s)(?<=://).*(?=@)|(?<=password=)\S*", "...", message))
 
 
 class _HelpFormatter(argparse.RawDescriptionHelpFormatter):

@@ -218,9 +218,13 @@ def _refuse_misplaced_url(arguments: argparse.Namespace) -> None:
             pattern = _URL_AS_PATH_PATTERN if isinstance(value, Path) else _URL_PATTERN
             if option != "database_url" and re.search(pattern, str(value)):
                 place = "a member" if option == "member" else f"--{option.replace('_', '-')}"
+                remedy = "write the database's URL after --database-url"
+                scheme = re.search("https?://", str(value))
+                if scheme and option in {"member", "add", "host"}:
+                    remedy = f"leave out {scheme[0]} and write only the host"
                 raise CommandError(
                     f"a URL was given as {place}, and is not shown because it may have a password: "
-                    "write the database's URL after --database-url",
+                    f"{remedy}",
                     ExitCode.USAGE,
                 )
 

@@ -194,6 +194,19 @@ def test_a_misplaced_url_is_refused_without_its_password(tmp_path, capsys, argum
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.parametrize(
+    "arguments",
+    ["--name x postgresql://me:hidden@db/x", "--database=postgresql://db/x?password=hidden"],
+)
+def test_a_usage_error_does_not_quote_a_password(capsys, arguments):
+    with pytest.raises(SystemExit):
+        main(["init", "n1=10.0.0.1", *arguments.split()])
+
+    said = capsys.readouterr().err
+    assert "db/x" in said
+    assert "hidden" not in said
+
+
 def test_only_a_member_with_a_port_gets_the_advice_on_ports(made, capsys):
     assert update("--add", "n4=the port") == 2
     assert "nodes get 4000" not in capsys.readouterr().err
