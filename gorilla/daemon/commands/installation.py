@@ -39,10 +39,9 @@ def find_installed_config() -> Path | None:
     """
     try:
         INSTALLED_CONFIG.lstat()
-    except PermissionError:
-        pass
-    except OSError:
-        return None
+    except OSError as error:
+        if not isinstance(error, PermissionError):
+            return None
     # Unreleased code and its tests must not migrate or restore the real cluster by accident.
     if (Path(gorilla.__file__).parents[1] / "pyproject.toml").is_file():
         raise CommandError(

@@ -169,7 +169,8 @@ def dump_structure(thing: Any) -> Any:
     if isinstance(thing, msgspec.Struct) or not type(thing).__module__.startswith("gorilla."):
         return thing
     # The wall time of an entry is gone with it; what is shared with a frozen copy is no state.
-    left_out = ("wall_ms", "_is_own", "record", "_count_job")
+    # Only the history reads the ttls of ended sessions.
+    left_out = ("wall_ms", "_is_own", "record", "_count_job", "_ended_ttls_ms")
     return {
         name: dump_structure(value) for name, value in vars(thing).items() if name not in left_out
     }

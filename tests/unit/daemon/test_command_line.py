@@ -425,7 +425,8 @@ def test_a_wrong_command_line_ends_with_exit_code_2_and_the_usage(capsys, argume
         (["--help"], {"version"}),
         (
             ["run", "-h"],
-            {"version", "run", "ports", "settings", "examples", "arguments", "rule_warnings"},
+            {"version", "run", "ports", "settings", "examples", "arguments", "rule_warnings"}
+            | {"installation"},
         ),
     ],
 )

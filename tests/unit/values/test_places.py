@@ -740,10 +740,8 @@ def test_only_the_shared_parsers_expand_home_or_pass_files_to_openssl():
         if own.search(path.read_text())
     }
 
-    # The default places of the config file and of the notifier's state, and cron's HOME, are not
-    # written by anybody.
-    assert found - {"cli/jobs/notify_outages.py", "cli/jobs/check.py"} == {
-        "values/files.py",
-        "values/pem.py",
-        "cli/settings.py",
-    }
+    # The default places of the config file, of the notifier's state and of libpq's files, and
+    # cron's HOME, are not written by anybody.
+    defaults = {"cli/jobs/notify_outages.py", "cli/jobs/check.py"}
+    defaults |= {"daemon/commands/init/database.py", "daemon/commands/init/database_url.py"}
+    assert found - defaults == {"values/files.py", "values/pem.py", "cli/settings.py"}
