@@ -1,5 +1,5 @@
 # Envoy in front of the nodes of `make run` (docs/operations/load-balancer.md).
-# It fits Envoy's schema, but was never run. It changes these defaults:
+# It has run under Envoy 1.40. It changes these defaults:
 #
 # - A route's timeout is 15 s for the whole response, which fails longer waits with an unknown
 #   outcome and cuts event streams.
