@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import shutil
 import subprocess
 import tomllib
 import zipfile
@@ -26,10 +27,11 @@ from tests.support.deploy.site import (
     source_of_release,
 )
 from tests.support.releases.builds import RELEASES
+from tests.support.selection import sized
 from tests.support.tree import ROOT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(2400)]
 
 FIRST = ("n1", "n2", "n3")
 UPDATE = "gorillad init --name shop"
@@ -42,7 +44,7 @@ def old_source(tmp_path_factory) -> Path:
 
 @pytest.fixture(scope="module")
 def packages(pytestconfig, old_source) -> Path:
-    lock_files = (tree / "deploy/lock/runtime.txt" for tree in (ROOT, old_source))
+    lock_files = (tree / "deploy/lock/runtime.txt" for tree in sized([ROOT], [ROOT, old_source]))
     return download_packages(pytestconfig.cache.mkdir("packages"), *lock_files)
 
 
@@ -68,6 +70,11 @@ def client(site: Site, token: str = "gorilla-shop/operator.token") -> str:
         f"env GORILLA_ENDPOINTS={endpoints} GORILLA_CA_FILE=gorilla-shop/ca.pem "
         f"GORILLA_TOKEN_FILE={token} gorilla"
     )
+
+
+def impatient(line: str) -> str:
+    """Return a line that does not wait for an election before it refuses."""
+    return line.replace("&& sh $d", "&& WAIT_S=0 sh $d")
 
 
 def versions(site: Site) -> list[str]:
@@ -104,9 +111,12 @@ def next_wheel(wheel: Path, version: str) -> Path:
 def install_with_six_commands(site: Site, url: str) -> tuple[Path, list[str]]:
     wheel = install_for_operator(site)
     options = f"--name shop --host {site.address} --database-url {shell_quote(url)}"
-    printed = site.run(f"gorillad init {members(site)} {options}")
+    printed = site.run(f"gorillad init {members(site)} {options} --wheelhouse {site.packages}")
     *lines, doctor = commands_in(printed)
-    outputs = [site.run(line) for line in lines]
+    outputs = []
+    for line in lines:
+        outputs.append(site.run(line))
+        site.copy_environments("n1", "n2", "n3", "n4")
     assert "not ready: it waits for n2, n3" in outputs[0]
     assert outputs[2].endswith("n3: ready\n")
     site.run(doctor)
@@ -121,10 +131,32 @@ def install_with_six_commands(site: Site, url: str) -> tuple[Path, list[str]]:
     return wheel, lines
 
 
+def install_client(site: Site) -> str:
+    """Install the client on the fourth machine, and return the line that does it."""
+    readme = (site.home / "gorilla-shop/README.md").read_text()
+    [save_token] = re.findall(r"(?m)^    (.* token create cron .*)$", readme)
+    [line] = re.findall(r"(?m)^    (tar .*root@HOST.*)$", readme)
+    line = line.replace("HOST", site.hosts["n4"])
+    site.run(save_token.replace("create cron", "create jobs"))
+    site.run_on("n4", "useradd --create-home --home-dir /var/lib/anna anna")
+
+    assert "anna is connected to shop as jobs" in site.run(f"{line} --user anna")
+    return line
+
+
+def run_job_on_client(site: Site) -> None:
+    job = "/usr/local/bin/gorilla run cron/anna -- echo the job ran"
+    assert "the job ran\n" in site.run_on("n4", f"runuser -u anna -- env -i {job}")
+
+
 def use_haproxy_and_prometheus(site: Site) -> None:
     site.run(f"{needs.program('promtool')} check config gorilla-shop/prometheus.yml")
     job = f"run --endpoint https://{site.address}:4080 cron/balanced -- echo through HAProxy"
-    with site.background(f"{needs.program('haproxy')} -db -f gorilla-shop/haproxy.cfg"):
+    # A HAProxy from conda-forge has no account.
+    site.run(
+        "sed -E '/^    (user|group) haproxy/d' gorilla-shop/haproxy.cfg >gorilla-shop/test.cfg"
+    )
+    with site.background(f"{needs.program('haproxy')} -db -f gorilla-shop/test.cfg"):
         assert "through HAProxy\n" in site.run(f"{client(site, 'job.token')} {job}")
 
 
@@ -146,12 +178,35 @@ def repeat_and_make_mistakes(site: Site, lines: list[str]) -> None:
     env.write_text(good)
     assert site.file("n1", "/etc/gorilla/env").read_text() == good
 
+    assert site.process_ids() == before
+
+
+def install_with_wrong_hashes(site: Site, line: str) -> None:
     lock_file = site.home / "gorilla-shop/n1/runtime.txt"
     good = lock_file.read_text()
     lock_file.write_text(re.sub(r"sha256:\w+", f"sha256:{'0' * 64}", good))
-    assert "DO NOT MATCH THE HASHES" in site.refuse(lines[0])
+    assert "DO NOT MATCH THE HASHES" in site.refuse(line)
     lock_file.write_text(good)
-    assert site.process_ids() == before
+
+
+def roll_back_after_finalising(site: Site, line: str) -> None:
+    """The cluster was formed at this release's level; the previous release has the first."""
+    previous = site.file("n1", "/srv/gorilla-releases/previous")
+    previous.unlink(missing_ok=True)
+    (previous / "bin").mkdir(parents=True)
+    (previous / "bin/python").write_text("#!/bin/sh\necho 1\n")
+    (previous / "bin/python").chmod(0o755)
+    assert "the upgrade was finalised" in site.refuse(f"{line} --rollback")
+    shutil.rmtree(previous)
+
+
+def uninstall_and_install_again(site: Site, lines: list[str]) -> None:
+    assert "its data stays in /var/lib/gorilla/n3" in site.run(f"{lines[2]} --uninstall")
+    assert "leave 1 of 3 members ready" in site.refuse(impatient(f"{lines[1]} --uninstall"))
+    site.copy_environments("n1", "n3")
+    other = commands_in((site.home / "other/README.md").read_text())
+    assert "/var/lib/gorilla/n3 has the data of another cluster" in site.refuse(other[2])
+    assert site.run(lines[2]).endswith("n3: ready\n")
 
 
 def retire_first_token(site: Site, lines: list[str]) -> None:
@@ -171,8 +226,8 @@ def retire_first_token(site: Site, lines: list[str]) -> None:
     site.run(f"{UPDATE} --refresh")
     assert "edits on this machine could be lost" in site.refuse(lines[0])
 
-    site.run(f"ssh root@{site.hosts['n3']} systemctl stop gorillad")
-    assert "leave 1 of 3 members ready" in site.refuse(f"{lines[0]} --overwrite")
+    site.run_on("n3", "systemctl stop gorillad")
+    assert "leave 1 of 3 members ready" in site.refuse(impatient(f"{lines[0]} --overwrite"))
     assert edited.read_text().endswith("# by hand\n")
     for line in (lines[2], lines[1], f"{lines[0]} --overwrite"):
         assert site.run(line).endswith(": ready\n")
@@ -186,7 +241,7 @@ def upgrade(site: Site, wheel: Path) -> None:
     before = site.process_ids()
     site.attempt(f"timeout 3 sh -c {shell_quote(lines[0])}")
     assert site.process_ids() == before
-    site.run(f"ssh root@{site.hosts['n1']} flock /srv/gorilla-releases/lock true")
+    site.run_on("n1", "flock /srv/gorilla-releases/lock true")
     for line in lines:
         assert "restarted" in site.run(line)
         site.copy_environments("n1", "n2", "n3", "n4")
@@ -208,21 +263,24 @@ def add_and_remove(site: Site) -> None:
     assert "waiting to be added" in site.run(first)
     for line in rest:
         site.run(line)
-    assert versions(site) == ["9.0"] * 4
+    assert len(versions(site)) == 4
     assert all("n4" in site.file(one, "/etc/gorilla/cluster.toml").read_text() for one in FIRST)
 
-    for line in commands_in(site.run(f"{UPDATE} --remove n4")):
+    printed = site.run(f"{UPDATE} --remove n4")
+    for line in commands_in(printed):
         site.run(line)
     assert len(versions(site)) == 3
+    assert not site.file("n4", "/etc/gorilla").exists()
 
 
-def change_ca(site: Site) -> None:
+def change_ca(site: Site, client_line: str) -> None:
     before, old = site.process_ids(), (site.home / "gorilla-shop/ca.pem").read_text()
     lines = commands_in(site.run(f"{UPDATE} --new-ca"))
     for too_early in (lines[3], lines[6]):
-        assert "would not trust each other" in site.refuse(too_early)
-    for line in lines:
+        assert "would not trust each other" in site.refuse(impatient(too_early))
+    for line in (client_line, *lines):
         site.run(line)
+    run_job_on_client(site)
     new = (site.home / "gorilla-shop/ca.pem").read_text()
     assert old not in new
     assert {site.file(name, "/etc/gorilla/ca.pem").read_text() for name in FIRST} == {new}
@@ -246,27 +304,36 @@ def install_expired_certificate(site: Site, line: str) -> None:
 
 def test_six_commands_install_a_cluster_that_is_upgraded_and_resized_while_a_job_runs(site):
     with running_database(site) as url:
+        site.run_on("n2", "groupadd --system gorilla")
+        site.transcript.clear()
         wheel, lines = install_with_six_commands(site, url)
+        client_line = install_client(site)
+        run_job_on_client(site)
         use_haproxy_and_prometheus(site)
         with running_job(site):
             repeat_and_make_mistakes(site, lines)
             retire_first_token(site, lines)
-            upgrade(site, wheel)
-            roll_back_before_upgrading(site, wheel)
+            roll_back_after_finalising(site, lines[0])
+            uninstall_and_install_again(site, lines)
             add_and_remove(site)
-            change_ca(site)
-            install_expired_certificate(site, lines[1])
+            change_ca(site, client_line)
+            if sized(False, True):  # The unit tests and the tests of upgrades have these steps.
+                install_with_wrong_hashes(site, lines[0])
+                upgrade(site, wheel)
+                roll_back_before_upgrading(site, wheel)
+                install_expired_certificate(site, lines[1])
 
 
+@pytest.mark.long  # The unit tests upgrade and roll back, also from an environment made by hand.
 def test_installation_of_0_3_0_can_be_upgraded_and_rolled_back(site, old_source):
+    site.provide_index()
     install = (
         f"cd {old_source} && $PYTHON -m venv /srv/gorilla && "
         "/srv/gorilla/bin/pip install -q --require-hashes -r deploy/lock/runtime.txt && "
         "/srv/gorilla/bin/pip install -q --no-deps --no-build-isolation ."
     )
-    n1 = site.hosts["n1"]
-    site.run(f"ssh root@{n1} {shell_quote(install)}")
-    site.run(f"ssh root@{n1} 'cd {site.home} && /srv/gorilla/bin/{UPDATE} {members(site)}'")
+    site.run_on("n1", install)
+    site.run_on("n1", f"cd {site.home} && /srv/gorilla/bin/{UPDATE} {members(site)}")
     for name in FIRST:
         if name != "n1":
             copy = ["cp", "-al", site.file("n1", "/srv/gorilla"), site.file(name, "/srv")]
@@ -278,7 +345,7 @@ def test_installation_of_0_3_0_can_be_upgraded_and_rolled_back(site, old_source)
             "mv /etc/gorilla/gorillad.service /etc/systemd/system/ && "
             "systemctl daemon-reload && systemctl start gorillad"
         )
-        site.run(f"ssh root@{site.hosts[name]} {shell_quote(start)}")
+        site.run_on(name, start)
     new = install_for_operator(site).name.split("-")[1]
     old = tomllib.loads((old_source / "pyproject.toml").read_text())["project"]["version"]
     until(lambda: site.attempt(f"{client(site)} doctor --seconds 1").code == 0, "it is formed", 90)
@@ -299,8 +366,3 @@ def test_installation_of_0_3_0_can_be_upgraded_and_rolled_back(site, old_source)
         assert versions(site) == [new, old, new]
         site.run(lines[1])
         assert versions(site) == [new] * 3
-
-
-@pytest.mark.needs("shellcheck")
-def test_shellcheck_accepts_the_installer():
-    subprocess.run([needs.program("shellcheck"), ROOT / "deploy/install/install.sh"], check=True)

@@ -1,11 +1,12 @@
 """Empty machines, an operator's machine and a PostgreSQL, on a network of their own.
 
-A machine is a set of mount, process and network namespaces, with a private /etc, /srv, /run,
-/var/lib and /var/log. ``ssh`` is a script that enters them, and ``systemctl`` is ``systemctl.py``.
-pip is real, and gets its packages from a directory.
+A machine is a set of mount, process and network namespaces, with private directories such as /etc
+and /srv. ``ssh`` is a script that enters them, and ``systemctl`` is ``systemctl.py``. pip is real,
+and a directory stands in for its index.
 """
 
 import contextlib
+import functools
 import os
 import re
 import shutil
@@ -16,6 +17,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from gorilla.storage.embedded_programs import server_account
+from gorilla.text.shell import shell_quote
 from tests.support import needs
 from tests.support.chaos.network import CLIENTS, Network
 from tests.support.cli.invoking import CommandResult
@@ -27,9 +29,8 @@ from tests.support.tree import ROOT
 from tests.support.waiting import until
 
 COMMAND_S_MAX = 600
-PYTHON = Path(sys.executable).resolve()
 PASSWORD = "p$HOME 'a\"b\\c#ü"
-PRIVATE = ("etc", "srv", "run", "var/lib", "var/log")
+PRIVATE = ("etc", "srv", "run", "usr/local/bin", "var/lib", "var/log")
 SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 _SSH = """\
@@ -38,18 +39,34 @@ holder=$(cat "{directory}/${{1#root@}}.pid") || exit 255
 shift
 exec nsenter --target "$holder" --mount --net --pid="/proc/$holder/ns/pid_for_children" env -i \\
     PATH="{directory}/machine-bin:{path}" HOME="{directory}/home" PYTHON="{python}" \\
-    PIP_CONFIG_FILE=/dev/null PIP_NO_INDEX=1 PIP_FIND_LINKS="{packages}" sh -c "$*"
+    PIP_CONFIG_FILE=/dev/null PIP_NO_INDEX=1 PIP_FIND_LINKS="{directory}/index" sh -c "$*"
 """
+
+
+@functools.cache
+def machine_python() -> Path:
+    """Return a Python that the machines' users can run; one in root's home directory won't do."""
+    if os.geteuid() != 0:
+        needs.lacks("root, which the machines need for their users", "run as root")
+    for python in (Path(sys.executable).resolve(), Path("/usr/bin/python3")):
+        with contextlib.suppress(OSError, subprocess.CalledProcessError):
+            check = [python, "-I", "-c", "import ensurepip, tomllib"]
+            subprocess.run(check, user="nobody", cwd="/", capture_output=True, check=True)
+            return python
+    return needs.lacks("a Python 3.11 that every user can run", "apt-get install python3-venv")
 
 
 def download_packages(directory: Path, *lock_files: Path) -> Path:
     """Download, once, the packages of lock files and what builds those that have no wheel."""
-    directory /= sha256(b"".join(file.read_bytes() for file in lock_files)).hexdigest()[:12]
+    python, lock_files = machine_python(), (ROOT / "deploy/lock/build.txt", *lock_files)
+    contents = (file.read_bytes() for file in lock_files)
+    directory /= sha256(b"".join([bytes(python), *contents])).hexdigest()[:12]
     if (directory / "complete").exists():
         return directory / "packages"
-    subprocess.run([PYTHON, "-m", "venv", directory / "venv"], check=True)
+    subprocess.run([python, "-m", "venv", directory / "venv"], check=True)
     download = [directory / "venv/bin/pip", "download", "--quiet", "--dest", directory / "packages"]
-    for wanted in (*(["--requirement", file] for file in lock_files), ["setuptools", "wheel"]):
+    # Releases before 0.5.0 build PySyncObj in isolation, for which an old pip wants `wheel`.
+    for wanted in (*(["--no-deps", "--requirement", file] for file in lock_files), ["wheel"]):
         subprocess.run([*download, *wanted], check=True, timeout=COMMAND_S_MAX)
     (directory / "complete").touch()
     return directory / "packages"
@@ -76,13 +93,14 @@ class Site:
         self.hosts = {name: network.address(name) for name in names}
         self.address = network.address(CLIENTS)
         self.enter = ["nsenter", f"--net={network.spaces[CLIENTS]}"]
+        self.packages = packages
         self.transcript: list[str] = []
         self.environment = {
             "PATH": f"{directory}/operator-bin:{SYSTEM_PATH}",
             "HOME": str(self.home),
             "LANG": "C.UTF-8",
             "UV_TOOL_BIN_DIR": f"{directory}/operator-bin",
-            "UV_PYTHON": str(PYTHON),
+            "UV_PYTHON": str(machine_python()),
             "UV_OFFLINE": "1",
             "UV_NO_CONFIG": "1",
             "UV_FIND_LINKS": str(packages),
@@ -93,9 +111,9 @@ class Site:
         stand_in = Path(__file__).with_name("systemctl.py")
         for path, text in {
             "operator-bin/ssh": _SSH.format(
-                directory=directory, path=SYSTEM_PATH, python=PYTHON, packages=packages
+                directory=directory, path=SYSTEM_PATH, python=machine_python()
             ),
-            "machine-bin/systemctl": f'#!/bin/sh\nexec "{PYTHON}" -I "{stand_in}" "$@"\n',
+            "machine-bin/systemctl": f'#!/bin/sh\nexec "{machine_python()}" -I "{stand_in}" "$@"\n',
         }.items():
             (directory / path).write_text(text)
             (directory / path).chmod(0o755)
@@ -136,6 +154,12 @@ class Site:
             finally:
                 process.terminate()
 
+    def provide_index(self) -> None:
+        (self.directory / "index").symlink_to(self.packages)
+
+    def run_on(self, machine: str, line: str) -> str:
+        return self.run(f"ssh root@{self.hosts[machine]} {shell_quote(line)}")
+
     def file(self, machine: str, path: str) -> Path:
         """Return where a machine's file is, seen from outside."""
         return self.directory / machine / path.lstrip("/")
@@ -146,7 +170,7 @@ class Site:
 
     def copy_environments(self, source: str, *targets: str) -> None:
         """Give machines the environments that another has built, which saves pip's time."""
-        for complete in self.file(source, "/srv/gorilla-releases").glob("*/complete"):
+        for complete in self.file(source, "/srv/gorilla-releases").glob("[0-9]*/complete"):
             for target in targets:
                 copy = self.file(target, "/srv/gorilla-releases") / complete.parent.name
                 if not copy.exists():
@@ -155,8 +179,6 @@ class Site:
 
 @contextlib.contextmanager
 def running_site(directory: Path, packages: Path, names: list[str]) -> Iterator[Site]:
-    if os.geteuid() != 0:
-        needs.lacks("root, which the machines need for their users", "run as root")
     need_network()
     with contextlib.ExitStack() as stack:
         network = Network(directory, names)
@@ -173,6 +195,8 @@ def _machine(site: Site, name: str, network: str) -> Iterator[None]:
     shutil.copytree("/etc", root / "etc", symlinks=True, ignore=shutil.ignore_patterns("gorilla*"))
     for path in (*PRIVATE, "run/systemd/system", "etc/systemd/system"):
         (root / path).mkdir(parents=True, exist_ok=True)
+    if machine_python().parent == Path("/usr/local/bin"):
+        shutil.copy(machine_python(), root / "usr/local/bin")
     mounts = "".join(f"mount --bind '{root / path}' /{path}; " for path in PRIVATE)
     # As the first process, this shell also reaps the service.
     script = f"set -e; {mounts}: >/run/booted; while :; do sleep 3600 & wait; done"

@@ -64,16 +64,18 @@ def main(verb: str) -> int:
     match verb:
         case "is-active":
             return 0 if is_active() else 3
-        case "daemon-reload":
+        case "daemon-reload" if UNIT.exists():
             shutil.copy(UNIT, LOADED)
+        case "daemon-reload":
+            LOADED.unlink(missing_ok=True)
         case "enable":
             assert "WantedBy" in settings(UNIT)
         case "start" if not is_active():
             start()
-        case "stop" if is_active():
+        case "stop" | "disable" if is_active():
             stop()
         case _:
-            assert verb in {"start", "stop"}, verb
+            assert verb in {"start", "stop", "disable"}, verb
     return 0
 
 

@@ -49,7 +49,9 @@ Save a token for the machines that run jobs, once:
 """
 
 _RETIRE_HOST_STEPS: Final = """\
-If {host} still runs, disable gorillad there, and delete /etc/gorilla and /var/lib/gorilla.
+If {host} still runs, remove the node and its data from it:
+
+{line}
 """
 
 _NEW_MEMBERS_STEPS: Final = """\
@@ -160,8 +162,11 @@ class InstallInstructions:
         elif added or removed:
             text += _INSTALL_STEPS.format(lines=self._membership_lines(added, removed))
             hosts = {member.http_address.host for member in self._config.members}
-            if removed and removed.http_address.host not in hosts:
-                text += _RETIRE_HOST_STEPS.format(host=removed.http_address.host)
+            if removed and (host := removed.http_address.host) not in hosts:
+                # The removed member has no folder any more; the installer accepts any other.
+                folder, options = self._config.members[0].name, " --uninstall --delete-data"
+                line = self._folder_line(folder, host, options)
+                text += _RETIRE_HOST_STEPS.format(host=host, line=line)
             text += _NEW_MEMBERS_STEPS
         else:
             text += _INSTALL_STEPS.format(lines=self._install_lines())

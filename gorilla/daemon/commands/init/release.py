@@ -26,7 +26,7 @@ BUILD_TIMEOUT_S: Final = 300
 LOCK_FILE: Final = "runtime.txt"
 BUILD_LOCK_FILE: Final = "build.txt"
 
-_INSTALLER_FILES: Final = ("deploy/install/install.sh", "deploy/install/install_checks.py")
+_INSTALL_SCRIPT_PATH: Final = "deploy/install/install.sh"
 _BUILD_LOCK_PATH: Final = f"deploy/lock/{BUILD_LOCK_FILE}"
 _CLIENT_LOCK_FILE: Final = "client.txt"
 _WHEEL_NAME: Final = re.compile(r"gorilla_lock-\d[\w.+]*-py3-none-any\.whl")
@@ -54,7 +54,8 @@ def collect_release_files(wheel: Path | None) -> ReleaseFiles:
             return collect_release_files(_build_wheel(root, Path(place)))
     name, content = (wheel.name, _read_wheel(wheel)) if wheel else _repack_installation(root)
     wheel = wheel or root / name
-    common = _read_example_files(*_INSTALLER_FILES, _BUILD_LOCK_PATH) | {name: content}
+    common = _read_example_files(_INSTALL_SCRIPT_PATH, _BUILD_LOCK_PATH)
+    common |= {"installer.zip": _pack_installer(), name: content}
     lock = _read_packed_file(wheel, content, LOCK_FILE) or _read_lock_file_beside(wheel)
     return ReleaseFiles(
         node=common | _read_example_files(EXAMPLES["service"]) | {LOCK_FILE: lock},
@@ -75,6 +76,17 @@ def refuse_downgrade(installed_wheel: Path) -> None:
 
 def _read_example_files(*paths: str) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in map(find_example_file, paths)}
+
+
+def _pack_installer() -> bytes:
+    """Return the package beside ``install.sh`` as a reproducible archive that Python can run."""
+    package = find_example_file(_INSTALL_SCRIPT_PATH).with_name("installer")
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w") as archive:
+        archive.writestr(zipfile.ZipInfo("__main__.py"), (package / "__main__.py").read_bytes())
+        for module in sorted(package.glob("*.py")):
+            archive.writestr(zipfile.ZipInfo(f"installer/{module.name}"), module.read_bytes())
+    return packed.getvalue()
 
 
 def _read_wheel(wheel: Path) -> bytes:

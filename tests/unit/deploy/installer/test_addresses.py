@@ -1,12 +1,12 @@
-"""The checks of install.sh find the node on their own machine."""
+"""The installer finds the node on its own machine."""
 
-import runpy
+import contextlib
 
 import pytest
 
-from tests.support.tree import ROOT
-
-CHECKS = runpy.run_path(str(ROOT / "deploy/install/install_checks.py"))
+from installer.checks import check_address
+from installer.console import InstallError
+from installer.settings import Cluster
 
 
 @pytest.mark.parametrize(
@@ -24,17 +24,19 @@ def test_wildcard_bind_address_is_reached_through_loopback(tmp_path, bind, expec
     member = f'[[member]]\nname = "n1"\nhttp = "n1.example:4000"\nbind_http = "{bind}"\n'
     (tmp_path / "cluster.toml").write_text(member)
 
-    assert CHECKS["Cluster"]("n1", tmp_path).local_address == expected
+    assert Cluster("n1", tmp_path).local_address == expected
 
 
 @pytest.mark.parametrize(
-    ("bind", "other", "code"), [("", "192.0.2.2", 1), ("*:4000", "192.0.2.2", 0), ("", "[::1]", 0)]
+    ("bind", "other", "is_refused"),
+    [("", "192.0.2.2", True), ("*:4000", "192.0.2.2", False), ("", "[::1]", False)],
 )
-def test_a_node_that_other_machines_could_not_reach_is_refused(tmp_path, capsys, bind, other, code):
+def test_a_node_that_other_machines_could_not_reach_is_refused(tmp_path, bind, other, is_refused):
     (tmp_path / "cluster.toml").write_text(
         f'[[member]]\nname = "n1"\nhttp = "localhost:4000"\nbind_http = "{bind}"\n'
         f'[[member]]\nname = "n2"\nhttp = "{other}:4001"\n'
     )
+    refused = pytest.raises(InstallError, match="localhost is a loopback address")
 
-    assert CHECKS["main"]("n1", "address", str(tmp_path)) == code
-    assert ("localhost is a loopback address" in capsys.readouterr().err) == bool(code)
+    with refused if is_refused else contextlib.nullcontext():
+        check_address(Cluster("n1", tmp_path))
