@@ -313,6 +313,10 @@ bench-held: deps ## Memory of locks that the Python client keeps alive: LOCKS=10
 bench-caller: deps ## Client-side cost of a lock, in a program and in gorilla run: BEFORE=another-tree
 	@$(BIN)/python -m benchmarks.caller $(if $(BEFORE),--before $(BEFORE))
 
+.PHONY: bench-go
+bench-go: programs ## Rate of the Go client beside the C generator
+	@$(BIN)/python -m benchmarks.go_client
+
 .PHONY: bench-tls
 bench-tls: deps ## Overhead of TLS between the nodes, compared with a cluster without TLS: ROUNDS=5
 	@$(BIN)/python -m benchmarks.encrypted --rounds $(or $(ROUNDS),5)
