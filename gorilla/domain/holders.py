@@ -36,8 +36,8 @@ def machine_of(holder: str) -> str:
     """Return the machine of a holder, as far as its owner name shows it.
 
     That is the host in the default owners of the command line (``user@host:pid-id``), Python
-    (``host:pid/id``) and JavaScript (``js/host:pid/id``), the name of a named client (``name/id``),
-    and otherwise the whole owner.
+    and Go (``host:pid/id``) and JavaScript (``js/host:pid/id``), the name of a named client
+    (``name/id``), and otherwise the whole owner.
     """
     owner = owner_of(holder)
     found = _DEFAULT_OWNER.fullmatch(owner) or _OWNER_OF_NAMED_CLIENT.fullmatch(owner)
