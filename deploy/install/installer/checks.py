@@ -42,6 +42,14 @@ def check_address(cluster: Cluster) -> None:
         ) from error
 
 
+def is_for_this_machine(cluster: Cluster) -> bool:
+    try:
+        check_address(cluster)
+    except InstallError:
+        return False
+    return True
+
+
 def _extract_host(address: str) -> str:
     return address.strip().rpartition(":")[0].strip("[]")
 
@@ -121,8 +129,11 @@ def check_certificate(cluster: Cluster, wait_s: float) -> None:
         raise CheckError("the node refuses its certificate files, and still uses the earlier ones")
 
 
-def wait_until_ready(cluster: Cluster, wait_s: float) -> str:
+def wait_until_ready(cluster: Cluster, wait_s: float, *, gives_reason: bool) -> str:
     """Return the node's state once it is ready, or needs the operator's next command.
+
+    Args:
+        gives_reason: Whether the node's release says that it waits to be added.
 
     Raises:
         CheckError: The time is up.
@@ -148,7 +159,7 @@ def wait_until_ready(cluster: Cluster, wait_s: float) -> str:
                     f"(docs/operations/backup-and-restore.md). {one.detail}"
                 )
         is_outside = not own.is_member and is_serving and time.monotonic() >= joined_by
-        if own.reason == "waiting_to_be_added" or is_outside:
+        if own.reason == "waiting_to_be_added" or (is_outside and not gives_reason):
             return f"running. {own.detail}"
         down = [name for name, other in others.items() if not other.is_up]
         # Forming a cluster takes all members; after that, a majority will do.

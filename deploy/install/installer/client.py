@@ -136,6 +136,7 @@ class ClientInstaller:
         before = self._releases.current
         release = self._releases.prepare(self._options)
         accounts = self._accounts(release)
+        self._require_same_cluster(accounts)
         tokens = self._choose_tokens(accounts)
         with uninterrupted():
             if is_foreign:
@@ -153,6 +154,18 @@ class ClientInstaller:
         for account in accounts:
             self._report_connection(account)
         self._releases.remove_unused(before)
+
+    def _require_same_cluster(self, accounts: list[_Account]) -> None:
+        """Two clusters can have one name, and jobs that lock in both would run twice."""
+        for account in () if self._options.overwrite else accounts:
+            context = account.context() or {}
+            present = context.get("endpoints", [])
+            if self._is_ours(context) and set(present).isdisjoint(self._endpoints):
+                raise InstallError(
+                    f"{account.name} uses a cluster {self._cluster} at {', '.join(present)}, and "
+                    "the folder has none of these members; nothing was changed. If this machine "
+                    "is to use the folder's cluster from now on, add --overwrite to this line"
+                )
 
     def _choose_tokens(self, accounts: list[_Account]) -> list[bytes | None]:
         """Try the folder's endpoints and CA with each user's future token, before jobs use them."""
@@ -222,11 +235,12 @@ class ClientInstaller:
             or self._options.overwrite
             or context.get("endpoints") != self._endpoints
         ):
+            kept_file = None if token or context is None else context.get("token_file")
             account.gorilla(
                 *("context", "add", self._cluster, "--replace"),
                 f"--endpoint={','.join(self._endpoints)}",
                 f"--ca-file={self._ca_file}",
-                f"--token-file={account.token_file}",
+                f"--token-file={kept_file or account.token_file}",
             )
 
     def _report_connection(self, account: _Account) -> None:

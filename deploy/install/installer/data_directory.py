@@ -1,5 +1,6 @@
 """A node's data directory: whose data it has, and whether the unit can write it."""
 
+import contextlib
 import os
 import shutil
 from hashlib import sha256
@@ -9,6 +10,7 @@ from typing import Final
 from installer.console import InstallError
 from installer.machine import Machine, ProgramError, put_file, read_if_present
 
+_IDENTITY_FILE: Final = "identity.json"
 _HIDDEN_FROM_UNIT: Final = ("home", "root", "run/user", "tmp", "var/tmp", "dev")
 """See ProtectHome, PrivateTmp and PrivateDevices in gorillad.service."""
 
@@ -30,7 +32,15 @@ class DataDirectory:
 
     @property
     def has_data(self) -> bool:
-        return (self.path / "identity.json").exists()
+        return (self.path / _IDENTITY_FILE).exists()
+
+    @property
+    def has_record(self) -> bool:
+        return self._record.exists()
+
+    def find_neighbours(self) -> list[Path]:
+        """Return the directories with nodes' data in the same parent."""
+        return sorted(file.parent for file in self.path.parent.glob(f"*/{_IDENTITY_FILE}"))
 
     def require_cluster(self, secrets: set[bytes]) -> None:
         """Refuse data that was not recorded for a cluster with one of these secrets."""
@@ -74,13 +84,21 @@ class DataDirectory:
         if self.path.is_relative_to(self._machine.state.resolve()):
             return None
         # The parent outlasts a restore, which moves the node's directory away.
-        path = str(self.path.parent if self.path.parent.parent.name else self.path)
+        path = str(self.path.parent if self.path.parent != self._machine.root else self.path)
         escaped = path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
         return os.fsencode(_DROP_IN.format(path=escaped))
 
     def delete(self) -> None:
-        if self.path.exists():
-            shutil.rmtree(self.path)
+        """Delete a node's data, but never the files of a directory that is not a node's."""
+        if self.has_data:
+            # The identity goes last, so that a deletion that failed can be repeated.
+            for path in sorted(self.path.iterdir(), key=lambda one: one.name == _IDENTITY_FILE):
+                if path.is_dir() and not path.is_symlink():
+                    shutil.rmtree(path)
+                else:
+                    path.unlink()
+        with contextlib.suppress(OSError):  # it is missing, a mount point, or has other files
+            self.path.rmdir()
         self._record.unlink(missing_ok=True)
 
 

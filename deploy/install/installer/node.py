@@ -30,6 +30,7 @@ from installer.settings import (
 )
 
 _SERVICE: Final = "gorillad"
+_LEVEL_WITH_REASONS: Final = 5
 _PRINT_FEATURE_LEVEL: Final = "from gorilla.domain.versions import FEATURE_LEVEL as n; print(n)"
 
 
@@ -81,7 +82,7 @@ class NodeInstaller:
                 f"{self._releases.home} instead"
             )
         installed = read_node_name(machine.config) or self._node
-        if options.uninstall and installed not in read_members(folder):
+        if options.uninstall and self._is_configured and self._was_removed(installed):
             # A removed member has no folder any more, so any folder of its cluster will do.
             self._node = self._console.name = installed
         if installed != self._node:
@@ -95,8 +96,13 @@ class NodeInstaller:
                 "Remove that node with --uninstall on a line of its own cluster. If you replaced "
                 "the secret here, copy it to the directory of gorillad init, and refresh that"
             )
-        if not (options.uninstall and self._is_configured):
+        if not options.uninstall:
             checks.check_address(Cluster(self._node, folder))
+
+    def _was_removed(self, node: str) -> bool:
+        """Return whether the folder lacks this machine's member, or has that name elsewhere."""
+        listed = read_members(self._folder).get(node)
+        return listed is None or listed["http"] != Cluster(node, self._machine.config).own["http"]
 
     def _data_directory(self, settings: Path) -> DataDirectory:
         path = read_data_directory(settings, self._node, self._machine.state)
@@ -182,7 +188,8 @@ class NodeInstaller:
                     "nothing was changed. To move the data, stop the node, move the directory "
                     "with mv, and run this line again"
                 )
-        elif not self._options.adopt_data:
+        # Data that was moved on an installed machine may have left its record behind.
+        if not self._options.adopt_data and (data.has_record or not self._is_configured):
             data.require_cluster(read_secrets(self._folder))
         data.prepare()
         return data
@@ -263,7 +270,8 @@ class NodeInstaller:
             if not has_started:
                 # Also without a change: an earlier run may have installed files that it refuses.
                 checks.check_certificate(cluster, wait_s)
-            self._console.say(checks.wait_until_ready(cluster, wait_s))
+            gives_reason = _has_feature_level(self._releases.link, _LEVEL_WITH_REASONS)
+            self._console.say(checks.wait_until_ready(cluster, wait_s, gives_reason=gives_reason))
         except CheckError as error:
             raise InstallError(f"{error}\n{self._failure_advice()}") from error
 
@@ -280,6 +288,9 @@ class NodeInstaller:
         settings = machine.config if self._is_configured else self._folder
         data, secrets = self._data_directory(settings), read_secrets(settings)
         advice = "To remove the whole cluster"
+        if not (self._is_configured or checks.is_for_this_machine(Cluster(self._node, settings))):
+            self._finish_removed_member(data)
+            return
         if not self._is_configured and options.delete_data and not options.adopt_data:
             data.require_cluster(secrets)
         if _is_running():
@@ -288,6 +299,7 @@ class NodeInstaller:
         elif options.delete_data and data.has_data:
             cluster = Cluster(self._node, settings)
             self._guard(lambda: checks.check_cluster_serves(cluster), advice)
+        had_data = data.has_data
         with uninterrupted():
             if self._is_configured:
                 data.record_cluster(secrets)
@@ -302,13 +314,24 @@ class NodeInstaller:
             run("systemctl", "daemon-reload")
             self._restart_pending.unlink(missing_ok=True)
             self._releases.remove_all()
-        self._console.say(
-            f"uninstalled; its data stays in {data.path}, unless you add --delete-data"
-            if data.has_data
-            else f"uninstalled; there is no data in {data.path}"
-        )
+        if data.has_data:
+            outcome = f"its data stays in {data.path}, unless you add --delete-data"
+        else:
+            outcome = f"{'deleted the' if had_data else 'there is no'} data in {data.path}"
+        self._console.say(f"uninstalled; {outcome}")
         if self._releases.current is None:
             self._console.say(f"any job that starts {self._releases.link}/bin/gorilla now fails")
+
+    def _finish_removed_member(self, data: DataDirectory) -> None:
+        """Repeat an uninstallation with another machine's folder, which doesn't name the data."""
+        self._releases.remove_all()
+        left = ", ".join(map(str, data.find_neighbours()))
+        if left and self._options.delete_data:
+            raise InstallError(
+                "no node is installed here, and this folder is for another machine, so no data "
+                f"was deleted. If it is a removed member's, delete it yourself: {left}"
+            )
+        self._console.say("no node is installed here" + (left and f"; data stays in {left}"))
 
 
 def _is_running() -> bool:
@@ -317,6 +340,13 @@ def _is_running() -> bool:
     except ProgramError:
         return False
     return True
+
+
+def _has_feature_level(release: Path, level: int) -> bool:
+    try:
+        return _read_feature_level(release) >= level
+    except ProgramError:  # a release from before feature levels
+        return False
 
 
 def _read_feature_level(release: Path) -> int:

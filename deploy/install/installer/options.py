@@ -67,4 +67,8 @@ def parse_options(arguments: Sequence[str], *, is_client: bool) -> Options:
     options = Options(os.environ.get("PYTHON") or sys.executable, int(wait_s), **given)
     if options.delete_data and not options.uninstall:
         raise InstallError("--delete-data is only for --uninstall")
+    if options.users and options.uninstall:
+        raise InstallError(
+            "--uninstall is for all users; one user can run gorilla context remove"
+        )
     return options

@@ -49,7 +49,8 @@ Save a token for the machines that run jobs, once:
 """
 
 _RETIRE_HOST_STEPS: Final = """\
-If {host} still runs, remove the node and its data from it:
+If {host} still runs, remove the node and its data from it. Jobs there that start
+/srv/gorilla/bin/gorilla need the client's line first.
 
 {line}
 """

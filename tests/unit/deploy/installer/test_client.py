@@ -21,8 +21,10 @@ def folder(here, members, tmp_path):
     here.write("ca.pem", make_certificate(tmp_path, "ca", 1).read_text())
 
 
-def connect_to(here, member) -> None:
-    here.write("client.toml", f'name = "shop"\nendpoints = ["http://{member.address}"]\n')
+def connect_to(here, *members) -> list[str]:
+    endpoints = [f"http://{member.address}" for member in members]
+    here.write("client.toml", f'name = "shop"\nendpoints = {endpoints}\n')
+    return endpoints
 
 
 def settings(here) -> Path:
@@ -49,11 +51,11 @@ def test_client_is_installed_upgraded_and_removed_without_harming_a_job(
     with subprocess.Popen([f"{first}/bin/gorilla"], executable="cat", stdin=subprocess.PIPE) as job:
         here.offer("0.5.0")
         here.write("token", "other\n")
-        connect_to(here, members["n2"])
+        endpoints = connect_to(here, members["n1"], members["n2"])
         output = install()
         assert f"{program} is Gorilla 0.5.0" in output
         assert "keeps the token cron; to use backup instead, add --overwrite" in output
-        assert context(here)["endpoints"] == [f"http://{members['n2'].address}"]
+        assert context(here)["endpoints"] == endpoints
         assert (stored_token(here), first.exists()) == ("first", True)
         assert f"process {job.pid} uses the client" in refuse("--uninstall")
 
@@ -75,6 +77,31 @@ def test_token_that_no_longer_works_is_replaced_but_never_by_one_that_does_not_w
     assert "connected to shop as backup" in install()
 
 
+def test_another_cluster_of_the_same_name_is_used_only_on_request(here, members, install, refuse):
+    install()
+    before = context(here)
+    members["n2"].tokens = {"staging": "cron"}
+    here.write("token", "staging\n")
+    endpoints = connect_to(here, members["n2"])
+
+    assert "the folder has none of these members" in refuse("--force")
+    assert (context(here), stored_token(here)) == (before, "first")
+
+    install("--overwrite")
+    assert (context(here)["endpoints"], stored_token(here)) == (endpoints, "staging")
+
+
+def test_token_file_that_the_user_chose_stays_when_the_members_change(here, members, install):
+    install()
+    config, own = settings(here) / "config.toml", settings(here) / "own"
+    own.touch(0o600)
+    own.write_text("other")
+    config.write_text(config.read_text().replace("shop.token", "own"))
+    connect_to(here, members["n1"], members["n2"])
+
+    assert "connected to shop as backup" in install()
+
+
 def test_context_that_was_made_by_hand_stays(here, members, install):
     text = f'[contexts.shop]\nendpoints = ["http://{members["n3"].address}"]\ntoken = "rotated"\n'
     settings(here).mkdir(parents=True)
@@ -91,6 +118,7 @@ def test_context_that_was_made_by_hand_stays(here, members, install):
 def test_mistakes_are_refused_before_anything_is_on_the_path(here, refuse):
     program = here.root / "usr/local/bin/gorilla"
     assert "has no user nobody-here" in refuse("--user", "nobody-here")
+    assert "--uninstall is for all users" in refuse("--uninstall", "--user", USER)
 
     (here.folder / "token").unlink()
     assert "the folder has no token" in refuse()

@@ -243,6 +243,13 @@ def test_new_member_is_installed_although_it_is_not_ready(members, install, monk
     assert install().endswith("n1: running. Not ready.\n")
 
 
+def test_node_that_cannot_reach_its_cluster_is_no_success(here, members, attempt):
+    here.offer("0.5.0", level=5)
+    members["n1"].failed_checks = ("in_cluster",)
+
+    assert "Don't go on with the other machines" in attempt(code=1)
+
+
 def test_after_all_machines_were_lost_the_advice_is_to_restore(members, attempt):
     for member in members.values():
         member.failed_checks = ("in_cluster",)
@@ -432,14 +439,24 @@ def test_data_is_recognised_after_the_machine_was_set_up_again(here, running, in
     assert "started" in install()
 
 
+def test_installed_node_does_not_switch_to_the_data_of_another_cluster(here, install, refuse):
+    install()
+    (here.root / "data/n1").mkdir(parents=True)
+    (here.root / "data/n1/identity.json").touch()
+    (here.root / "data/.n1.cluster").write_text("other")
+    set_data_directory(here, here.root / "data")
+
+    assert "has the data of another cluster" in refuse()
+
+
 def test_data_directory_elsewhere_is_made_writable_for_the_unit(here, install):
-    set_data_directory(here, here.root / "disk/100% locks")
+    set_data_directory(here, here.root / "100% locks")
 
     install()
 
     drop_in = Path(f"{here.machine.unit}.d/data-directory.conf").read_text()
-    assert f'ReadWritePaths="{here.root}/disk/100%% locks"\n' in drop_in
-    assert (here.root / "disk/100% locks/n1").is_dir()
+    assert f'ReadWritePaths="{here.root}/100%% locks"\n' in drop_in
+    assert (here.root / "100% locks/n1").is_dir()
 
 
 def test_data_directory_that_the_unit_hides_is_refused(here, refuse):
@@ -489,7 +506,7 @@ def test_data_of_a_stopped_node_is_deleted_only_while_the_cluster_serves(
     assert "may need this node's data" in refuse("--uninstall", "--delete-data")
 
     members["n3"].failed_checks = ()
-    assert "there is no data" in install("--uninstall", "--delete-data")
+    assert "deleted the data" in install("--uninstall", "--delete-data")
     assert list(here.machine.state.iterdir()) == []
 
 
@@ -501,3 +518,28 @@ def test_removed_member_is_uninstalled_with_the_folder_of_another(here, running,
     here.write("cluster.toml", text.replace('"n1"', '"n4"'))
     (here.root / "running").unlink()
     assert "n1: uninstalled" in install("--uninstall")
+
+
+def test_member_that_was_replaced_under_its_name_is_uninstalled_repeatably(
+    here, running, members, install, refuse
+):
+    set_data_directory(here, here.machine.state, node="n2")
+    text = (here.folder / "cluster.toml").read_text()
+    for name, elsewhere in {"n1": "203.0.113.1:4000", "n2": "203.0.113.2:4000"}.items():
+        text = text.replace(members[name].address, elsewhere)
+    here.write("cluster.toml", text)
+    data = here.machine.state / "n1"
+
+    assert "n1: uninstalled; its data stays" in install("--uninstall")
+    assert f"delete it yourself: {data}" in refuse("--uninstall", "--delete-data")
+
+    shutil.rmtree(data)
+    assert "no node is installed here" in install("--uninstall", "--delete-data")
+
+
+def test_directory_that_is_not_a_nodes_is_never_emptied(here, install):
+    install()
+    (here.machine.state / "n1/photo").touch()
+
+    assert "there is no data" in install("--uninstall", "--delete-data")
+    assert (here.machine.state / "n1/photo").exists()
