@@ -37,6 +37,8 @@ class Observer:
         """The run's counters, by name."""
         self.newest_applied = 0
         """The highest index that any node has applied."""
+        self._vouched_by: dict[tuple[int, int], tuple[str, ...]] = {}
+        """By index and term, the leader's voters when it vouched for the entry."""
         self._sizes: dict[int, int] = {}
         self._counted: dict[tuple[str, str], MatchPoint] = {}
 
@@ -55,6 +57,8 @@ class Observer:
             self.happens("shortcut: an entry is vouched for")
             journal = self.nodes[node].journal
             assert journal is not None
+            self.nodes[node].look_at_membership()
+            self._vouched_by[message["prevLogIdx"], message["term"]] = self.nodes[node].voters
             self.history.vouched.append(
                 Vouched(self.scheduler.now, node, message["prevLogIdx"], journal.durable_index)
             )
@@ -95,6 +99,9 @@ class Observer:
         if node.process is not None and len(node.process.membership_at(index).members) == 1:
             # A sole voter can commit an entry, add a second voter and apply in one iteration.
             memberships[(node.id,)] = None
+        if (voters := self._vouched_by.get((index, term))) is not None:
+            # The leader may have added a voter since, in an entry that follows this one.
+            memberships[voters] = None
         self.history.commits.append(
             Committed(
                 at=self.scheduler.now,

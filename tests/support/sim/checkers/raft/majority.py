@@ -2,7 +2,8 @@
 
 This holds for every entry, whichever leader committed it, because nodes can't lose what they
 acknowledged. The majority is that of the membership that the leader counted by: the newest in its
-log, committed or not. A dead process's log counts with what was synced at its death.
+log, committed or not, when it committed the entry or vouched for it. A dead process's log counts
+with what was synced at its death.
 """
 
 from collections.abc import Iterator
