@@ -68,7 +68,5 @@ def parse_options(arguments: Sequence[str], *, is_client: bool) -> Options:
     if options.delete_data and not options.uninstall:
         raise InstallError("--delete-data is only for --uninstall")
     if options.users and options.uninstall:
-        raise InstallError(
-            "--uninstall is for all users; one user can run gorilla context remove"
-        )
+        raise InstallError("--uninstall is for all users; one user can run gorilla context remove")
     return options
