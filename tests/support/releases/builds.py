@@ -61,8 +61,8 @@ _CHANGES: tuple[tuple[str, str, str], ...] = (
     ("domain/table.py", r"^(from gorilla.domain.commands import) \(", r"\1 (Noop, "),
     (
         "domain/table.py",
-        r"^( +)case Release\(\):$",
-        r"\1case Noop():\n\1    return held_locks._NOT_FOUND\n\1case Release():",
+        r"^( +)case Renew\(\):$",
+        r"\1case Noop():\n\1    return held_locks._NOT_FOUND\n\1case Renew():",
     ),
     ("service/locks/service.py", r"^(from gorilla.domain.commands import) \(", r"\1 (Noop, "),
     # It does not look at the cluster version, which is a bug: the leader has to hold it back.
