@@ -63,7 +63,7 @@ func TestContextIsCancelledWhileTheClusterStillHoldsTheLease(t *testing.T) {
 		defer f.inject(nil)
 		// The machine sleeps for most of the lease: only the wall clock moves, and no timer fires.
 		lock.mu.Lock()
-		lock.sent.wall = lock.sent.wall.Add(-55 * time.Minute)
+		lock.best.sent.wall = lock.best.sent.wall.Add(-55 * time.Minute)
 		lock.mu.Unlock()
 		eventually(t, "the context is cancelled", func() bool { return ctx.Err() != nil })
 		wantError(t, context.Cause(ctx), ErrLockLost)

@@ -21,6 +21,14 @@ const (
 
 var errRanOut = errors.New("its lease could not be extended in time")
 
+// A confirmation counts a lease from when its request was sent, so that it ends before the cluster's.
+type confirmation struct {
+	sent   moment
+	length time.Duration
+}
+
+func (c confirmation) left() time.Duration { return c.length - c.sent.elapsed() }
+
 // A Lock is a hold of one lock, or of a group of locks. It is safe for concurrent use.
 type Lock struct {
 	client    *Client
@@ -34,8 +42,8 @@ type Lock struct {
 	cancel, cancelWork context.CancelCauseFunc
 
 	mu     sync.Mutex
-	sent   moment        // when the request that the cluster last confirmed was sent
-	length time.Duration // of the lease, from sent
+	latest confirmation  // sets the time of the next extension
+	best   confirmation  // the one that ends last
 	margin time.Duration // the last part of the lease, in which the work can stop
 	timer  *time.Timer
 
@@ -62,7 +70,8 @@ func newLock(a *acquisition, g grant, sent moment) *Lock {
 		name, _ := matchName(a.resources, first.Resource)
 		l.resources = []string{name}
 	}
-	l.setLease(sent, g.length())
+	l.best = confirmation{sent, g.length()}
+	l.setLease(l.best)
 	return l
 }
 
@@ -121,10 +130,10 @@ func (l *Lock) String() string {
 // confirm makes sure that a new lock has time left. After a wait or a slow response, its lease began
 // at an unknown time after the request was sent.
 func (l *Lock) confirm(ctx context.Context) error {
-	if l.sent.elapsed() <= l.length/10 && l.length > 0 {
+	if l.latest.sent.elapsed() <= l.latest.length/10 && l.latest.length > 0 {
 		return nil
 	}
-	err := l.extend(ctx, min(l.client.config.CallTimeout, max(time.Second, l.length/3)))
+	err := l.extend(ctx, min(l.client.config.CallTimeout, max(time.Second, l.latest.length/3)))
 	switch {
 	case err == nil || errors.Is(err, ErrLockLost):
 		return err
@@ -168,7 +177,7 @@ func (l *Lock) watch() {
 }
 
 func (l *Lock) untilExtensionLocked() time.Duration {
-	return max(extensionGapMin, (l.length-l.margin)/3) - l.sent.elapsed()
+	return max(extensionGapMin, (l.latest.length-l.margin)/3) - l.latest.sent.elapsed()
 }
 
 // extendInBackground tries until the lease is over. Only the cluster's word ends a lock earlier.
@@ -223,17 +232,20 @@ func (l *Lock) extend(ctx context.Context, timeout time.Duration) error {
 		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.setLease(r.sent, renewed.length())
+		l.setLease(confirmation{r.sent, renewed.length()})
 		return nil
 	}
 }
 
-// setLease counts a lease from when its request was sent, so that it ends before the cluster's.
-func (l *Lock) setLease(sent moment, length time.Duration) {
-	l.sent, l.length, l.margin = sent, length, max(l.margin, length/10)
+// setLease never shortens the lease, although a slow extension that a policy caps confirms less.
+func (l *Lock) setLease(c confirmation) {
+	l.latest, l.margin = c, max(l.margin, c.length/10)
+	if c.left() > l.best.left() {
+		l.best = c
+	}
 }
 
-func (l *Lock) leaseLeftLocked() time.Duration { return l.length - l.margin - l.sent.elapsed() }
+func (l *Lock) leaseLeftLocked() time.Duration { return l.best.left() - l.margin }
 
 func (l *Lock) remainingLocked() time.Duration {
 	lease, lifetime := l.leaseLeftLocked(), l.options.MaxLifetime-l.granted.elapsed()

@@ -1376,6 +1376,7 @@ export class Lock {
   #group; // the secret of a group
   #leaseMs; // what was given, counted from #sent
   #sent;
+  #earlierLeftMs = () => Number.NEGATIVE_INFINITY; // by the best of the confirmations before that one
   #granted = new Moment();
   #failure; // the text of a failed release
   #aborting = new AbortController();
@@ -1652,7 +1653,7 @@ export class Lock {
   }
 
   get #leftMs() {
-    return Math.min(this.#leaseMs - this.#sent.ago, this.#lifetimeLeftMs);
+    return Math.min(Math.max(this.#leaseMs - this.#sent.ago, this.#earlierLeftMs()), this.#lifetimeLeftMs);
   }
 
   get #lifetimeLeftMs() {
@@ -1744,6 +1745,9 @@ export class Lock {
     const leases = this.#group ? body.locks : [body];
     // remaining() must not rise again after the program could have seen 0.
     this.remaining();
+    // No extension shortens a lease, but a slow one that a policy caps confirms less than is known.
+    const [earlierMs, earlier] = [this.#leaseMs, this.#sent];
+    if (earlierMs - earlier.ago > this.#earlierLeftMs()) this.#earlierLeftMs = () => earlierMs - earlier.ago;
     [this.#leases, this.#group, this.#leaseMs, this.#sent] = [leases, body.group, shortestMs(leases), sent];
     this.#extension = undefined;
     const missing = this.resources.filter((name) => !leases.some((lease) => isSameName(lease.resource, name)));

@@ -11,6 +11,9 @@ from tests.support.conformance.history import Block, Call, Grant, History
 RECOVERY_S_MAX = 20
 """Twice what a client needs to notice a silent node, and far less than the lease of such a row."""
 
+SAMPLE_DELAY_S_MAX = 0.5
+"""How long a driver may take between reading the clock and reading ``remaining()``."""
+
 
 class Violation(NamedTuple):
     rule: str
@@ -324,6 +327,14 @@ def _keeps_its_slots(history: History) -> Iterator[str]:
             yield f"the {one.phase} was not in a slot that the node knew: {one.key}, {one.status}"
 
 
+def _keeps_its_promise(history: History) -> Iterator[str]:
+    """The work may rely on every sample, so a later one must not end the lease earlier."""
+    yield from _runs(history)
+    ends = [at + left for at, left in history.blocks[-1].samples if left is not None]
+    if ends and (lost_s := max(ends) - ends[-1]) > SAMPLE_DELAY_S_MAX:
+        yield f"remaining() took back {lost_s:.2f} s"
+
+
 def _twin_succeeds(history: History) -> Iterator[str]:
     if not (history.twin and history.twin.started and history.twin.is_success):
         yield f"the twin did not work and succeed: {history.twin}"
@@ -375,6 +386,7 @@ EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
     "recovers soon": _recovers_soon,
     "goes without keys": _goes_without_keys,
     "keeps its slots": _keeps_its_slots,
+    "keeps its promise": _keeps_its_promise,
     "the twin succeeds": _twin_succeeds,
     "the twin is skipped": _twin_is_skipped,
     "resumes": _resumes,

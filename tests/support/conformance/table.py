@@ -391,6 +391,10 @@ DIRECTED = (
             HEAL, arm("no quorum"), do("received"), STARTED, OVERTAKEN, END, expects=expects,
             lease_s=2 * SHORT_S)
       for phase, delay_s, expects in (("acquire", 3.3, ""), ("extension", 1.3, "loses"))),
+    _row("a slow extension confirms less than the grant", "single",  # the lifetime caps both
+         _lifetime(1), arm("delay request", "extension", count=1), HOLD, STRUCK,
+         do("wait", seconds=1.3), HEAL, do("received"), STARTED, do("wait", seconds=0.1), END,
+         expects="keeps its promise", lease_s=2 * SHORT_S),
     _long("an extension is slower than an attempt", "single",
           arm("delay response", "extension", count=1), HOLD, STRUCK, do("wait", leases=0.3),
           HEAL, arm("no quorum"), STARTED, OVERTAKEN, END, expects="loses", lease_s=2 * SHORT_S),
