@@ -7,7 +7,8 @@ a valid idempotency key is made unique (a replayed response may be for a lock th
 since), and policies apply only to locks that are never requested.
 
 Two valid history times in the wrong order are swapped, as no schema can require their order. Nor
-can a schema require that a save with an outcome also releases.
+can a schema require that a save with an outcome also releases, or that the header with the UTC
+offset agrees with the time zone; that header is removed.
 
 The schema of a name covers what all names have in common. Invisible characters, which new locks
 reject, are removed from valid names here. So is whatever makes a new prefix or owner look like a
@@ -30,10 +31,11 @@ from gorilla.api.parameters import OUTER_HOLDS_HEADER_PARAMETER
 from gorilla.service.locks.names import find_name_error, find_new_prefix_error
 from gorilla.values.prefixes import find_owner_error
 from gorilla.wire import outer_holds
-from gorilla.wire.fields import FieldRuleError, validate_name_text
+from gorilla.wire.fields import NUMBER_STRING_CHARS_MAX, FieldRuleError, validate_name_text
 from gorilla.wire.history import parse_timestamp_ms
 from gorilla.wire.names import to_nfc
 from gorilla.wire.policies import validate_owner_pattern
+from gorilla.wire.schedules import UTC_OFFSET_HEADER
 
 TIMEOUT_S_MIN = 60.0
 WAIT_S_MAX = 0.02
@@ -67,6 +69,8 @@ def before_call(context, case, **kwargs):
         case.headers[outer_holds.OUTER_HOLDS_HEADER] = OUTER_HOLDS_HEADER_PARAMETER.schema[
             "examples"
         ][0]
+    if UTC_OFFSET_HEADER in (case.headers or {}):
+        del case.headers[UTC_OFFSET_HEADER]
     query = case.query or {}
     if case.path.startswith(MEMBERSHIP_PATHS) and query.get("dry_run", False) in (False, "false"):
         case.query = {**query, "dry_run": "true"}
@@ -158,6 +162,8 @@ def is_valid_key(key: object) -> bool:
 def is_between(seconds: object, low: float, high: float = TIMEOUT_S_MIN) -> bool:
     """Return whether ``seconds`` is a number or numeric string between ``low`` and ``high``."""
     if isinstance(seconds, bool) or not isinstance(seconds, int | float | str):
+        return False
+    if isinstance(seconds, str) and len(seconds) > NUMBER_STRING_CHARS_MAX:
         return False
     try:
         return low < float(seconds) < high
