@@ -14,8 +14,8 @@ from tests.support.selection import long
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
 GUIDES = pages_in("guides")
-TASKS = [page for page in pages_in("howto") if examples_of(page)]
-"""These pages also run on a production cluster, in test_tasks.py."""
+TASKS = [page for page in pages_in("howto") if examples_of(page) and page != "howto/crontab"]
+"""All tasks run on a production cluster, in test_tasks.py; that of crontabs needs its token."""
 RUN_APART = {"guides/fencing", "guides/go"}
 """The first runs below, and the second in tests/e2e/go."""
 

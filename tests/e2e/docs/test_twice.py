@@ -34,8 +34,10 @@ FOLLOWED = [
     "reference/python",
     *(page for page in pages_in("guides") + pages_in("howto") if examples_of(page)),
 ]
+LEFT_OUT = ["howto/crontab", "guides/go"]
+"""The first takes no lock. The conformance suite runs two copies of the second's client."""
 # The other pages repeat the commands of these three.
-PAGES = [*ALWAYS, *(long(page) for page in FOLLOWED if page not in ALWAYS)]
+PAGES = [*ALWAYS, *(long(page) for page in FOLLOWED if page not in ALWAYS + LEFT_OUT)]
 
 STUCK_S = 4.0
 """Timeout for a code block, once either terminal has been granted a lock.
