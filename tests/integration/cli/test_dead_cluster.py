@@ -48,6 +48,9 @@ OWN_ARGUMENTS = {
 }
 """By default, cron waits until the next due time, and notify is silent early in an outage."""
 
+OWN_WAITS_S = {"gorilla job notify": 12}
+"""A look allows a node time for its scan, and leaves a silent node as a waiter does."""
+
 EXPECTED_EXIT_CODES = {ExitCode.UNAVAILABLE, ExitCode.UNKNOWN, ExitCode.REFUSED}
 
 
@@ -114,8 +117,6 @@ def check_clean_failure(
         text = f"HOME={home}\nGORILLA_ENDPOINTS={url}\n@daily ~/bin/gorilla cron a -c true\n"
         arguments, endpoint = ["-", "--cron", "debian"], []
 
-    if path == ["job", "notify"]:  # without this option, it is silent at first
-        arguments = [*arguments, "--test"]
     options = (*endpoint, "--deadline", str(DEADLINE_S))
 
     ran = run(*path, *options, *arguments, home=home, text=text, XDG_STATE_HOME=str(home))
@@ -123,7 +124,7 @@ def check_clean_failure(
     said = f"gorilla {' '.join([*path, *arguments])}: {ran}"
     assert "Traceback" not in ran.out + ran.err, said
     assert "bug" not in ran.err, said
-    assert ran.took_s < DEADLINE_S + SLACK_S, said
+    assert ran.took_s < DEADLINE_S + SLACK_S + OWN_WAITS_S.get(context.command_path, 0), said
     if context.command_path.startswith(LOCAL_COMMANDS):
         assert ran.code in {ExitCode.OK, ExitCode.USAGE, ExitCode.NOT_FOUND}, said
         return
