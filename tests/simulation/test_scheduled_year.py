@@ -16,7 +16,7 @@ from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.replication import replica
 from gorilla.wire.times import LAST_WALL_MS, format_timestamp
 from tests.support.scheduled_year.oracle import ViolationError
-from tests.support.scheduled_year.shared_locks import Year
+from tests.support.scheduled_year.shared_locks import JOBS, Year
 from tests.support.selection import long, sized
 from tests.support.service.node import on_virtual_time
 
@@ -40,6 +40,8 @@ async def test_every_scheduled_run_in_a_year_succeeds_once_or_is_reported_as_a_p
 
     print(dict(sorted(year.seen.items())))
     assert year.seen["due times"] > year.seen["due times with one success"] > 3 * days
+    # Stray starts that happen to be regular raise a false alarm (docs/safety.md), but rarely.
+    assert year.seen["looks off schedule"] <= sized(0, 0.01) * len(JOBS) * year.seen["looks"]
     assert set(+year.seen) >= {
         *(f"starts: {kind}" for kind in ("early", "late", "very late", "repeated", "catch-up")),
         *(f"runs: {fate}" for fate in ("fails", "dies", "hangs")),

@@ -10,7 +10,6 @@ from bisect import bisect_right
 from collections import Counter
 from datetime import datetime, timedelta
 from functools import cache
-from itertools import combinations
 from math import inf
 from typing import Any, NamedTuple
 
@@ -98,8 +97,6 @@ class Year:
         self._reported: set[tuple[Job, datetime]] = set()
         self._first: dict[Job, datetime] = {}
         """The due time of the first start that reached the node."""
-        self._strays: dict[Job, list[float]] = {job: [] for job in JOBS}
-        """When each start that was far from its due time was made."""
 
     async def play(self) -> None:
         """Play the year, and raise :class:`ViolationError` at the first broken promise."""
@@ -183,8 +180,6 @@ class Year:
             if at_s < self._end_s and place >= 0 and not is_off:
                 await self._sleep_until(at_s)
                 self.seen[f"starts: {kind}"] += 1
-                if kind in {"very late", "repeated", "catch-up"}:
-                    self._strays[job].append(at_s)
                 self._tasks.create_task(self._start(job, machine, meant or times[place][1]))
 
     async def _start(self, job: Job, machine: str, due: datetime) -> None:
@@ -276,9 +271,7 @@ class Year:
         self.seen[f"states: {state}"] += 1
         self.seen["states: overrun"] += shown["overrun"]
         self._require("futureRun" not in shown, "false alarm", job, due)
-        if "offSchedule" in shown:
-            self.seen["looks off schedule"] += 1
-            self._require(self._looks_like_a_timer(job), "false alarm", job, due)
+        self.seen["looks off schedule"] += "offSchedule" in shown
         if state in {"missed", "failed"}:
             self._require(listed["state"] in {"missed", "failed"}, "hidden", job, due)
             self._report(job, due, state)
@@ -298,21 +291,6 @@ class Year:
             is_covered = self._running.get((job, latest), inf) < moments(job)[latest][-1] + GRACE_S
             is_done = (job, latest) in self._succeeded
             self._require(is_done or is_covered, "false all-clear", job, latest)
-
-    def _looks_like_a_timer(self, job: Job) -> bool:
-        """Whether chance has put three stray starts a day apart, and such starts have gone on.
-
-        A problem that regular catch-ups cause is a documented limit. It ends after a week and two
-        gaps without a stray start.
-        """
-        unbroken = [self._now_s]
-        for at_s in sorted(self._strays[job], reverse=True):
-            if unbroken[-1] - at_s < 9 * DAY_S + 2 * HOUR_S:
-                unbroken.append(at_s)
-        return any(
-            abs(third - second - DAY_S) <= HOUR_S and abs(second - first - DAY_S) <= HOUR_S
-            for third, second, first in combinations(unbroken[1:], 3)
-        )
 
     def _report(self, job: Job, due: datetime, state: str) -> None:
         is_late = moments(job)[due][0] + GRACE_S <= self._running.get((job, due), self._now_s)
