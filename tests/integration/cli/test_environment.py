@@ -109,8 +109,8 @@ def test_internal_failure_exits_with_70_and_never_with_the_conflict_code(url, ho
     spoiled = {
         "import": "import sys; sys.modules['gorilla.cli.settings'] = None",
         "raise": "import gorilla.cli.app as app; app._report_failure = lambda *_, **__: 1 / 0",
-        "memory": "import resource as r; pages = int(open('/proc/self/statm').read().split()[0]);"
-        "r.setrlimit(r.RLIMIT_AS, (pages * r.getpagesize() + (3 << 20),) * 2)",
+        # One huge allocation: with no memory left at all, CPython 3.11 can spin while it unwinds.
+        "memory": "import gorilla.cli.app as app; app.main = lambda: bytearray(1 << 60)",
         "stderr": "import os, sys; sys.modules['gorilla.cli.settings'] = None; os.close(2)",
         "reader": "import os, sys; sys.modules['gorilla.cli.settings'] = None; r, w = os.pipe();"
         "os.dup2(w, 2); os.close(w); os.close(r)",
