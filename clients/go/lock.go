@@ -240,9 +240,8 @@ func (l *Lock) extend(ctx context.Context, timeout time.Duration) error {
 // setLease never shortens the lease, although a slow extension that a policy caps confirms less.
 func (l *Lock) setLease(c confirmation) {
 	l.latest, l.margin = c, max(l.margin, c.length/10)
-	if c.left() > l.best.left() {
-		l.best = c
-	}
+	at := now() // an older moment would miss a sleep after the clock was set back
+	l.best = confirmation{at, max(l.best.left(), c.left())}
 }
 
 func (l *Lock) leaseLeftLocked() time.Duration { return l.best.left() - l.margin }

@@ -1746,8 +1746,9 @@ export class Lock {
     // remaining() must not rise again after the program could have seen 0.
     this.remaining();
     // No extension shortens a lease, but a slow one that a policy caps confirms less than is known.
-    const [earlierMs, earlier] = [this.#leaseMs, this.#sent];
-    if (earlierMs - earlier.ago > this.#earlierLeftMs()) this.#earlierLeftMs = () => earlierMs - earlier.ago;
+    const now = new Moment(); // an older one would miss a sleep after the clock was set back
+    const earlierMs = Math.max(this.#leaseMs - this.#sent.ago, this.#earlierLeftMs());
+    this.#earlierLeftMs = () => earlierMs - now.ago;
     [this.#leases, this.#group, this.#leaseMs, this.#sent] = [leases, body.group, shortestMs(leases), sent];
     this.#extension = undefined;
     const missing = this.resources.filter((name) => !leases.some((lease) => isSameName(lease.resource, name)));
