@@ -1653,7 +1653,11 @@ export class Lock {
   }
 
   get #leftMs() {
-    return Math.min(Math.max(this.#leaseMs - this.#sent.ago, this.#earlierLeftMs()), this.#lifetimeLeftMs);
+    return Math.min(this.#leaseLeftMs, this.#lifetimeLeftMs);
+  }
+
+  get #leaseLeftMs() {
+    return Math.max(this.#leaseMs - this.#sent.ago, this.#earlierLeftMs());
   }
 
   get #lifetimeLeftMs() {
@@ -1747,7 +1751,7 @@ export class Lock {
     this.remaining();
     // No extension shortens a lease, but a slow one that a policy caps confirms less than is known.
     const now = new Moment(); // an older one would miss a sleep after the clock was set back
-    const earlierMs = Math.max(this.#leaseMs - this.#sent.ago, this.#earlierLeftMs());
+    const earlierMs = this.#leaseLeftMs;
     this.#earlierLeftMs = () => earlierMs - now.ago;
     [this.#leases, this.#group, this.#leaseMs, this.#sent] = [leases, body.group, shortestMs(leases), sent];
     this.#extension = undefined;
