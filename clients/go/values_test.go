@@ -103,6 +103,22 @@ func TestNameOfAnotherLockIsNotTakenForANormalisedName(t *testing.T) {
 	}
 }
 
+func TestSleepCountsAfterTheClockWasSetBackAndAnExtensionConfirmedLess(t *testing.T) {
+	lock := &Lock{best: confirmation{now(), time.Hour}}
+	advanceClock := func(by time.Duration) {
+		lock.best.sent.wall, lock.latest.sent.wall = lock.best.sent.wall.Add(-by), lock.latest.sent.wall.Add(-by)
+	}
+
+	advanceClock(-24 * time.Hour)
+	lock.setLease(confirmation{now(), time.Minute})
+	before := lock.leaseLeftLocked()
+	advanceClock(time.Hour)
+
+	if after := lock.leaseLeftLocked(); before < 30*time.Minute || after > 0 {
+		t.Errorf("%v were left before an hour of sleep, and %v after it", before, after)
+	}
+}
+
 func TestZoneIsNamedByItsOffsets(t *testing.T) {
 	for want, zone := range map[string]*time.Location{
 		"Europe/Berlin": must(time.LoadLocation("Europe/Berlin")),

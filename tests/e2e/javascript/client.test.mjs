@@ -467,6 +467,26 @@ test("work that outlives its lock never releases the next hold of the same owner
   assert.equal(await second.release(), true);
 });
 
+test("a sleep counts after the clock was set back and an extension confirmed less", async (t) => {
+  const lock = await gorilla.acquire(fresh("slept"), { timeout: 12 });
+  const [{ now }, { fetch }] = [Date, globalThis];
+  let [offsetMs, extensions] = [-86_400_000, 0];
+  t.mock.method(Date, "now", () => now() + offsetMs);
+  t.mock.method(globalThis, "fetch", async (url, options) => {
+    const response = await fetch(url, options);
+    if (options.method !== "PUT") return response;
+    extensions++;
+    return Response.json({ ...(await response.json()), timeout: 1 }, response);
+  });
+
+  while (extensions < 2 && !lock.signal.aborted) await sleep(20);
+  assert(lock.remaining() > 1);
+  offsetMs += 3_600_000;
+
+  assert.equal(lock.remaining(), 0);
+  await lock.release();
+});
+
 /** Leave a grant that the caller never heard of, and whose undo stalls before it asks for the secret. */
 async function abandonGrant(t, resource, options) {
   const [proxy, stalled, stop] = [await proxied(t), stallingFetch(t), new AbortController()];
