@@ -185,7 +185,7 @@ func (a *acquisition) obtain(ctx context.Context) (*Lock, error) {
 	r := a.newRequest(granted)
 	for lapsed := 1; ; lapsed++ {
 		err := a.queue(ctx, r)
-		a.needsUndo = r.uncertain || err == nil
+		a.needsUndo = r.uncertain || err == nil || (r.hasPlace && ctx.Err() != nil)
 		if err != nil {
 			a.warnOfSchedule(ctx, problemIn(err).ScheduleWarning)
 			return nil, err

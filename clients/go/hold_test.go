@@ -153,6 +153,31 @@ func TestCancelledWaitSaysWhyItWaitedAndLeavesTheQueue(t *testing.T) {
 	}
 }
 
+func TestWaitCancelledBetweenTwoPollsLeavesTheQueue(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	transport := roundTripper(func(r *http.Request) (*http.Response, error) {
+		response, err := direct.RoundTrip(r.WithContext(context.Background()))
+		if err == nil && response.StatusCode == http.StatusConflict {
+			cancel()
+		}
+		return response, err
+	})
+	f := newFixture(t, func(c *Config) {
+		c.HTTPClient, c.MaxPoll = &http.Client{Transport: transport}, 200*time.Millisecond
+	})
+	holder := must(f.Acquire(t.Context(), f.name, Options{}))
+
+	_, err := f.Acquire(ctx, f.name, Options{})
+
+	wantError(t, err, context.Canceled)
+	wantError(t, holder.Release(t.Context()), nil)
+	wantError(t, f.Close(), nil)
+	if !f.isFree() {
+		t.Error("the waiter is still there")
+	}
+}
+
 func TestUndoCancelsARequestThatArrivesAfterIt(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

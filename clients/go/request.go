@@ -59,6 +59,8 @@ type request struct {
 	uncertain bool
 	// unkeyed is set if such an attempt was outside the key's slot, so no refusal covers it.
 	unkeyed bool
+	// hasPlace is set once a response has said that the cluster keeps a place in a queue.
+	hasPlace bool
 }
 
 func (r *request) markUncertain() {
@@ -299,6 +301,7 @@ func (r *request) judgeResponse(response *http.Response, body []byte) *failure {
 		json.Unmarshal(body, &p) == nil && status >= 400 && p.Status == status && p.Code != ""
 	if isProblem {
 		f.problem, f.reason = p, p.Detail
+		r.hasPlace = r.hasPlace || (p.Place != nil && p.Place.KeptFor > 0)
 	} else {
 		f.reason = fmt.Sprintf("the response (status %d) is not Gorilla's response to this request", status)
 		f.permanent = status/100 == 4 && status != http.StatusRequestTimeout && status != http.StatusTooManyRequests
