@@ -1,12 +1,14 @@
 """Simulates a user with real mouse and key events, and counts them."""
 
+import asyncio
 import json
 import time
 
-from tests.support.dashboard.browser import Page
+from tests.support.dashboard.browser import POLL_S, Page
 
 KEYS = {"Tab": 9, "Enter": 13, "Escape": 27, "/": 191}
 TABS_MAX = 40
+CLICKABLE_S_MAX = 20
 
 _CLICK_POINT_SCRIPT = """
 (() => {
@@ -43,12 +45,16 @@ class Person:
         await self.click_on("a, button, label", text)
 
     async def click_on(self, selector: str, text: str = "") -> None:
-        """Click the element that matches ``selector``; it must be visible and not covered."""
+        """Click the element that matches ``selector``, once it is visible and not covered."""
         place = _CLICK_POINT_SCRIPT.replace("SELECTOR", json.dumps(selector)).replace(
             "TEXT", json.dumps(text)
         )
-        at = await self.page.evaluate(place)
-        assert at is not None, f"{text or selector!r} can't be clicked"
+        deadline_s = time.monotonic() + CLICKABLE_S_MAX
+        while (at := await self.page.evaluate(place)) is None:
+            assert time.monotonic() < deadline_s, (
+                f"{text or selector!r} can't be clicked in:\n{await self.page.text()}"
+            )
+            await asyncio.sleep(POLL_S)
         where = {"x": at[0], "y": at[1], "button": "left", "clickCount": 1}
         for event in ("mousePressed", "mouseReleased"):
             await self.page.send("Input.dispatchMouseEvent", type=event, **where)
