@@ -79,7 +79,7 @@ def test_peers_benchmark_compares_gorilla_with_warmed_up_etcd_and_zookeeper(tmp_
     needs.program("etcd-3.5")
     if not ZOOKEEPER.exists():
         needs.lacks("ZooKeeper", "install it (Debian: apt-get install zookeeper)")
-    short = ["--rounds=1", "--seconds=1", "--warm-up-max=2", "--clients=2", "--contenders=2"]
+    short = ["--rounds=1", "--seconds=2", "--warm-up-max=2", "--clients=2", "--contenders=2"]
 
     lines = run_benchmark("benchmarks.peers", *short, f"--raw={tmp_path / 'raw'}")
 
