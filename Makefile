@@ -121,7 +121,7 @@ test-chaos-five:
 	@$(MAKE) test-chaos NODES=5 REPORT=chaos-report/five
 
 test-chaos-mixed:
-	@$(MAKE) test-chaos MIXED=0.4.0 REPORT=chaos-report/mixed
+	@$(MAKE) test-chaos MIXED=0.5.0 REPORT=chaos-report/mixed
 
 .PHONY: check
 check: deps ## Lint and the fast tests, which need no other program
