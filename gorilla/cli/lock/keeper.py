@@ -9,8 +9,8 @@ import contextlib
 import os
 import select
 import signal
+import time
 from collections.abc import Callable, Iterator
-from math import inf
 from typing import TYPE_CHECKING, BinaryIO, Final, NoReturn
 
 import msgspec
@@ -130,9 +130,11 @@ def _run_keeper(
             line: bytes | None = command.readline()
             while line:
                 session = msgspec.json.decode(line, type=_SessionHandover)
-                line = _keep_session_alive(
-                    cli, session, command, keep_alive_s, is_watched_pid_alive
-                )
+                keeper = _SessionKeeper(cli, session, is_watched_pid_alive)
+                line = keeper.keep_alive_until_message(command)
+                if line == _LOCK_ACQUIRED_MESSAGE:
+                    keeper.keep_alive_while_locked(keep_alive_s)
+                    break
     finally:
         os._exit(0)
 
@@ -149,47 +151,68 @@ def _close_inherited_files(read_end: int) -> None:
                 os.close(int(name))
 
 
-def _keep_session_alive(
-    cli: CliState,
-    session: _SessionHandover,
-    command: BinaryIO,
-    keep_alive_s: float,
-    is_watched_pid_alive: Callable[[], bool],
-) -> bytes | None:
-    """Send heartbeats until the lock is released or lost, or the keep-alive period is over.
+class _SessionKeeper:
+    """Sends the heartbeats of one session, first for the command and then for its lock."""
 
-    Returns:
-        The message with the next session, if the command has opened another one.
+    def __init__(
+        self, cli: CliState, session: _SessionHandover, is_watched_pid_alive: Callable[[], bool]
+    ) -> None:
+        self._cli = cli
+        self._secret = session.secret
+        self._is_watched_pid_alive = is_watched_pid_alive
+        self._every_s = session.ttl_s / HEARTBEATS_PER_TTL
+        client = cli.client(deadline_s=self._every_s, attempt_s=self._every_s / HEARTBEATS_PER_TTL)
+        client.preload_soon()
+        self._sessions = client.sessions
+        self._next_s = now_s() + self._every_s
 
-    """
-    every_s = session.ttl_s / HEARTBEATS_PER_TTL
-    client = cli.client(deadline_s=every_s, attempt_s=every_s / HEARTBEATS_PER_TTL)
-    client.preload_soon()
-    sessions = client.sessions
-    until_s, next_s = inf, now_s() + every_s
-    while True:
-        pause_s = max(0.0, min(next_s, until_s) - now_s())
-        if select.select([command] if until_s == inf else [], [], [], pause_s)[0]:
-            line = command.readline()
-            if not line:
-                break
-            if line != _LOCK_ACQUIRED_MESSAGE:
-                return line
-            until_s = now_s() + keep_alive_s
-            continue
-        if now_s() >= until_s or not is_watched_pid_alive():
-            return None
-        next_s = now_s() + every_s
-        try:
-            sessions.keep(session.secret)
-            if until_s < inf and not sessions.show(session.secret).locks:
-                break
-        except SessionNotFound:
-            # If the command is still waiting, it opens another session. If it already has the lock,
-            # it sends ``_LOCK_ACQUIRED_MESSAGE``.
-            line = command.readline() if until_s == inf else b""
-            return None if line == _LOCK_ACQUIRED_MESSAGE else line
-        except GorillaError:
-            next_s = min(next_s, now_s() + HEARTBEAT_RETRY_S)
-    cli.client().sessions.end(session.secret)
-    return None
+    def keep_alive_until_message(self, command: BinaryIO) -> bytes | None:
+        """Send heartbeats while the command waits for the lock.
+
+        Returns:
+            The command's next message, or None if there is nothing left to keep alive.
+
+        """
+        while not select.select([command], [], [], max(0.0, self._next_s - now_s()))[0]:
+            if not self._is_watched_pid_alive():
+                return None
+            try:
+                self._send_heartbeat()
+            except SessionNotFound:
+                # If the command is still waiting, it opens another session. If it already has the
+                # lock, it sends ``_LOCK_ACQUIRED_MESSAGE``.
+                line = command.readline()
+                return line if line and line != _LOCK_ACQUIRED_MESSAGE else None
+            except GorillaError:
+                self._schedule_retry()
+        if line := command.readline():
+            return line
+        self._end_session()  # the command has failed or died
+        return None
+
+    def keep_alive_while_locked(self, keep_alive_s: float) -> None:
+        """Send heartbeats until the lock is released or lost, or the keep-alive period is over."""
+        until_s = now_s() + keep_alive_s
+        while True:
+            time.sleep(max(0.0, min(self._next_s, until_s) - now_s()))
+            if now_s() >= until_s or not self._is_watched_pid_alive():
+                return
+            try:
+                self._send_heartbeat()
+                if not self._sessions.show(self._secret).locks:
+                    break
+            except SessionNotFound:
+                return
+            except GorillaError:
+                self._schedule_retry()
+        self._end_session()
+
+    def _send_heartbeat(self) -> None:
+        self._next_s = now_s() + self._every_s
+        self._sessions.keep(self._secret)
+
+    def _schedule_retry(self) -> None:
+        self._next_s = min(self._next_s, now_s() + HEARTBEAT_RETRY_S)
+
+    def _end_session(self) -> None:
+        self._cli.client().sessions.end(self._secret)
