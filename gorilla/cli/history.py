@@ -205,11 +205,7 @@ def _show_holds_or_waits(
     def entries() -> Iterator[HoldEntryBody | WaitEntryBody]:
         for page in _fetch_pages(request, query, limit, lambda page: len(page.entries)):
             pages.append(page)
-            wanted = filters["outcome"]
-            if wanted and any(getattr(entry, "outcome", None) != wanted for entry in page.entries):
-                raise CommandError(
-                    "This node does not know --outcome: upgrade it.", ExitCode.REFUSED
-                )
+            _check_outcome_filter_applied(page, filters["outcome"])
             yield from page.entries
 
     is_narrow = (cli.out.table_width or _WIDE_TERMINAL_COLUMNS_MIN) < _WIDE_TERMINAL_COLUMNS_MIN
@@ -229,6 +225,19 @@ def _show_holds_or_waits(
         count = cli.out.show_all(
             entries(), fitted(_HOLD_COLUMNS), lambda one: fitted(_format_hold_row(one))
         )
+    _show_history_remarks(cli, pages, count, time_range)
+
+
+def _check_outcome_filter_applied(page: HistoryBody, outcome: str | None) -> None:
+    """Fail if the node has ignored ``--outcome``, as one of an earlier release does."""
+    if outcome and any(getattr(entry, "outcome", None) != outcome for entry in page.entries):
+        raise CommandError("This node does not know --outcome: upgrade it.", ExitCode.REFUSED)
+
+
+def _show_history_remarks(
+    cli: CliState, pages: Sequence[HistoryBody], count: int, time_range: Mapping[str, datetime]
+) -> None:
+    """Say which period was searched, and what may be missing from the ``count`` entries shown."""
     last = pages[-1]
     # Nodes of release 0.3.0 send no ``missingMigration``, and their ``since`` ignores pruning.
     since = UNSET if last.missing_migration is UNSET else last.since

@@ -197,8 +197,47 @@ def acquire(
     A due time or a label is done when you release the lock with --outcome succeeded. If it is done
     already, the exit code is 1; if it is overdue or has no attempts left, 3.
     """
-    timeout_s, is_any = options["timeout"], bool(alternatives)
-    if timeout_s is None and options["session"] is None:
+    options = _resolve_acquire_options(cli, resources, alternatives, options, shared=shared)
+    names, is_any = resources + alternatives, bool(alternatives)
+    until_s = now_s() + options["wait"]
+    acquire_with = partial(_acquire_and_show_locks, cli, names, until_s, is_any=is_any, quiet=quiet)
+    if keep_alive is None:
+        if while_pid is not None:
+            raise CommandError("--while-pid goes with --keep-alive.")
+        acquire_with(options)
+        return
+    if options["session"] is not None or options["idempotency_key"] is not None:
+        raise CommandError("--keep-alive can't be combined with --session or --idempotency-key.")
+    owner, timeout_s = options["owner"] or cli.new_owner_name(), options["timeout"]
+    options |= {"owner": owner, "timeout": None}
+    with start_keeper(
+        cli, owner, timeout_s, keep_alive_s=keep_alive, while_pid=while_pid
+    ) as opener:
+        while True:
+            session = _retry_during_outage(
+                cli, opener, until_s, _queue_start(cli, resources[0], options)
+            )
+            try:
+                granted = acquire_with(options | {"session": session.id}, is_kept_alive=True)
+            except SessionNotFound:  # an outage has lasted longer than the session
+                if now_s() >= until_s:
+                    raise
+            else:
+                _warn_of_max_lifetime(cli, granted, keep_alive)
+                return
+
+
+def _resolve_acquire_options(
+    cli: CliState,
+    resources: tuple[str, ...],
+    alternatives: tuple[str, ...],
+    given: dict[str, Any],
+    *,
+    shared: bool,
+) -> dict[str, Any]:
+    """Validate the lock names and options of ``acquire``, and return the options to send."""
+    options, is_any = dict(given), bool(alternatives)
+    if options["timeout"] is None and options["session"] is None:
         raise CommandError(
             "Use --timeout SECONDS or --session ID to say how long to hold the lock."
         )
@@ -217,39 +256,10 @@ def acquire(
     once = pop_run_once_options(
         options, is_exclusive=is_exclusive, is_any=is_any, has_idempotency_key=has_idempotency_key
     )
-    options |= once
     if once and options["reuse"] is None:
-        options["reuse"] = (
-            False  # the cluster's default: two runs of one owner must not both do the work
-        )
-    until_s = now_s() + options["wait"]
-    acquire_with = partial(
-        _acquire_and_show_locks, cli, resources + alternatives, until_s, is_any=is_any, quiet=quiet
-    )
-    if keep_alive is None:
-        if while_pid is not None:
-            raise CommandError("--while-pid goes with --keep-alive.")
-        acquire_with(options)
-        return
-    if options["session"] is not None or options["idempotency_key"] is not None:
-        raise CommandError("--keep-alive can't be combined with --session or --idempotency-key.")
-    owner = options["owner"] or cli.new_owner_name()
-    options |= {"owner": owner, "timeout": None}
-    with start_keeper(
-        cli, owner, timeout_s, keep_alive_s=keep_alive, while_pid=while_pid
-    ) as opener:
-        while True:
-            session = _retry_during_outage(
-                cli, opener, until_s, _queue_start(cli, resources[0], options)
-            )
-            try:
-                granted = acquire_with(options | {"session": session.id}, is_kept_alive=True)
-            except SessionNotFound:  # an outage has lasted longer than the session
-                if now_s() >= until_s:
-                    raise
-            else:
-                _warn_of_max_lifetime(cli, granted, keep_alive)
-                return
+        # The cluster's default: two runs of one owner must not both do the work.
+        options["reuse"] = False
+    return options | once
 
 
 def _queue_start(cli: CliState, resource: str, options: dict[str, Any]) -> "QueuedStart | None":
