@@ -12,6 +12,8 @@ from gorilla.values.addresses import PORT_MAX
 
 EXAMPLE_URL: Final = "postgresql://user:password@host:5432/gorilla"
 
+_HOST_WITH_PORT: Final = re.compile(r"([\w.-]+):(\d+)")
+
 _LIBPQ_OPTION_NAMES: Final = """
 application_name channel_binding client_encoding connect_timeout dbname
 fallback_application_name gssdelegation gssencmode gsslib host hostaddr keepalives
@@ -133,20 +135,13 @@ def _parse_options(text: str) -> dict[str, list[str]] | None:
 
 def _parse_hosts(text: str, options: Mapping[str, list[str]]) -> dict[str, str]:
     """Return ``host`` and ``port``; the options override the authority of the URL."""
-    places = [place.rpartition("]") for place in text.split(",")]
-    hosts = [unquote(inner[1:] if end else rest.partition(":")[0]) for inner, end, rest in places]
-    ports = [rest.partition(":")[2] for _, _, rest in places]
+    hosts, ports = _split_authority(text)
     if "host" in options:
-        hosts = [host for value in options["host"] for host in value.split(",")]
-        ports = ports[-1:]
-        if "port" not in options:
-            # SQLAlchemy's form: ?host=a:5432&host=b:5433
-            split = [re.fullmatch(r"([\w.-]+):(\d+)", host) for host in hosts]
-            if any(split):
-                ports = [one[2] if one else "" for one in split]
-                hosts = [one[1] if one else host for one, host in zip(split, hosts, strict=True)]
+        hosts, ports = ",".join(options["host"]).split(","), ports[-1:]
+        if "port" not in options and any(map(_HOST_WITH_PORT.fullmatch, hosts)):
+            hosts, ports = _split_ports_from_hosts(hosts)
     if "port" in options:
-        ports = [port for value in options["port"] for port in value.split(",")]
+        ports = ",".join(options["port"]).split(",")
     if len(ports) == 1:
         ports *= len(hosts)
     if len(ports) != len(hosts):
@@ -154,6 +149,24 @@ def _parse_hosts(text: str, options: Mapping[str, list[str]]) -> dict[str, str]:
     if not all(port == "" or (port.isdecimal() and 0 < int(port) <= PORT_MAX) for port in ports):
         raise ValueError("the database URL has an invalid port: the default of PostgreSQL is 5432")
     return {"host": ",".join(hosts), "port": ",".join(ports) if any(ports) else ""}
+
+
+def _split_authority(text: str) -> tuple[list[str], list[str]]:
+    """Return the hosts and the ports of ``a:5432,[::1]:5433,b``; a missing port is empty."""
+    places = [place.rpartition("]") for place in text.split(",")]
+    hosts = [unquote(inner[1:] if end else rest.partition(":")[0]) for inner, end, rest in places]
+    ports = [rest.partition(":")[2] for _, _, rest in places]
+    return hosts, ports
+
+
+def _split_ports_from_hosts(values: list[str]) -> tuple[list[str], list[str]]:
+    """Return the hosts and the ports of SQLAlchemy's form, ``?host=a:5432&host=b:5433``."""
+    hosts, ports = [], []
+    for value in values:
+        match = _HOST_WITH_PORT.fullmatch(value)
+        hosts.append(match[1] if match else value)
+        ports.append(match[2] if match else "")
+    return hosts, ports
 
 
 def _validate_parts(parts: dict[str, str]) -> dict[str, str]:

@@ -194,22 +194,34 @@ def _normalise_value(setting: Setting, raw: object) -> object:
     if setting.name.endswith("_dir"):
         return parse_path(raw)
     if setting.name.endswith("_prefixes"):
-        if error := next(filter(None, map(find_prefix_error, split_items(raw))), None):
-            raise ValueError(error)
-        return ",".join(split_items(raw))
+        return _normalise_prefixes(raw)
     if setting.name == "sha256":
         return raw.lower().removesuffix("-").rstrip(" *")  # sha256sum appends its input's name
     if get_origin(setting.type) is Literal:
         return raw.lower() if raw.lower() in get_args(setting.type) else raw
     if setting.unit_s is not None:
-        # A number without a unit is in the unit that the setting's name ends with.
-        has_unit = re.search(r"[a-df-z:]", raw, re.IGNORECASE)
-        length = round(parse_duration_s(raw) / (setting.unit_s if has_unit else 1), 9)
-        return int(length) if length.is_integer() else length
+        return _parse_duration_in_unit(raw, setting.unit_s)
     if setting.type is int:
         with contextlib.suppress(ValueError):
             return parse_integer(raw)
     return raw
+
+
+def _normalise_prefixes(text: str) -> str:
+    """Validate a list of prefixes, and return it separated by commas."""
+    prefixes = split_items(text)
+    for prefix in prefixes:
+        if error := find_prefix_error(prefix):
+            raise ValueError(error)
+    return ",".join(prefixes)
+
+
+def _parse_duration_in_unit(text: str, unit_s: float) -> float:
+    """Return a duration as a multiple of ``unit_s``, and as an ``int`` if it is whole."""
+    # A number without a unit is in the unit that the setting's name ends with.
+    has_unit = re.search(r"[a-df-z:]", text, re.IGNORECASE)
+    length = round(parse_duration_s(text) / (unit_s if has_unit else 1), 9)
+    return int(length) if length.is_integer() else length
 
 
 def _normalise_list(setting: Setting, raw: object) -> object:

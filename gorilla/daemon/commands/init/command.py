@@ -217,16 +217,17 @@ def _refuse_misplaced_url(arguments: argparse.Namespace) -> None:
         for value in given if isinstance(given, list) else [given]:
             pattern = _URL_AS_PATH_PATTERN if isinstance(value, Path) else _URL_PATTERN
             if option != "database_url" and re.search(pattern, str(value)):
-                place = "a member" if option == "member" else f"--{option.replace('_', '-')}"
-                remedy = "write the database's URL after --database-url"
-                scheme = re.search("https?://", str(value))
-                if scheme and option in {"member", "add", "host"}:
-                    remedy = f"leave out {scheme[0]} and write only the host"
-                raise CommandError(
-                    f"a URL was given as {place}, and is not shown because it may have a password: "
-                    f"{remedy}",
-                    ExitCode.USAGE,
-                )
+                raise CommandError(_explain_misplaced_url(option, str(value)), ExitCode.USAGE)
+
+
+def _explain_misplaced_url(option: str, url: str) -> str:
+    """Return the error message for a URL in ``option``, which quotes at most its scheme."""
+    place = "a member" if option == "member" else f"--{option.replace('_', '-')}"
+    remedy = "write the database's URL after --database-url"
+    scheme = re.search("https?://", url)
+    if scheme and option in {"member", "add", "host"}:
+        remedy = f"leave out {scheme[0]} and write only the host"
+    return f"a URL was given as {place}, and is not shown because it may have a password: {remedy}"
 
 
 def _open_directory(arguments: argparse.Namespace) -> ClusterDirectory:
