@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from installer.console import InstallError
-from installer.probes import CheckError, fetch_own_metrics, fetch_readiness, retry
+from installer.probes import CheckError, Readiness, fetch_own_metrics, fetch_readiness, retry
 from installer.settings import Cluster
 
 ELECTION_WAIT_S: Final = 10
@@ -152,20 +152,31 @@ def wait_until_ready(cluster: Cluster, wait_s: float, *, gives_reason: bool) -> 
             raise CheckError(own.detail)
         others = {name: fetch_readiness(where, context) for name, where in cluster.others.items()}
         is_serving = any(other.is_ready for other in others.values())
-        for one in () if is_serving else (own, *others.values()):
-            if one.reason == "restore_needed":
-                raise InstallError(
-                    "the node is installed and running, but the cluster must be restored "
-                    f"(docs/operations/backup-and-restore.md). {one.detail}"
-                )
+        if not is_serving:
+            _check_no_restore_needed([own, *others.values()])
         is_outside = not own.is_member and is_serving and time.monotonic() >= joined_by
         if own.reason == "waiting_to_be_added" or (is_outside and not gives_reason):
             return f"running. {own.detail}"
-        down = [name for name, other in others.items() if not other.is_up]
-        # Forming a cluster takes all members; after that, a majority will do.
-        if len(down) > (len(others) // 2 if own.is_member or is_serving else 0):
-            return f"running, but not ready: it waits for {', '.join(down)}"
+        if missing := _find_missing_members(others, is_formed=own.is_member or is_serving):
+            return f"running, but not ready: it waits for {', '.join(missing)}"
         states = (f" {name}: {one.detail}" for name, one in others.items() if not one.is_ready)
         raise CheckError(own.detail + "".join(states))
 
     return retry(check, wait_s)
+
+
+def _check_no_restore_needed(nodes: list[Readiness]) -> None:
+    for node in nodes:
+        if node.reason == "restore_needed":
+            raise InstallError(
+                "the node is installed and running, but the cluster must be restored "
+                f"(docs/operations/backup-and-restore.md). {node.detail}"
+            )
+
+
+def _find_missing_members(others: dict[str, Readiness], *, is_formed: bool) -> list[str]:
+    """Return the members that are down, if the cluster can't become ready without them."""
+    down = [name for name, other in others.items() if not other.is_up]
+    # Forming a cluster takes all members; after that, a majority will do.
+    down_max = len(others) // 2 if is_formed else 0
+    return down if len(down) > down_max else []

@@ -150,24 +150,36 @@ async def _report_progress_until_joined(
     shown: tuple[AwaitedMember, ...] = ()
     while not runner.joined.done():
         await runner.wait_for_progress(PROGRESS_CHECK_INTERVAL_S)
-        why = None
-        if runner.awaits_approval and options.objection is not None:
-            why = None if GENESIS_FILE in disk.names() else await options.objection()
-            if why is None:
-                runner.approve(await asyncio.to_thread(describe_genesis, disk))
-        waiting = runner.awaited_members() if why is None else (why,)
+        objection = await _approve_unless_objected(runner, disk, options)
+        waiting = runner.awaited_members() if objection is None else (objection,)
         if waiting and waiting != shown and not runner.joined.done():
             shown = waiting
-            if why is None:
-                whom = ", ".join(f"{awaited.name} ({awaited.reason})" for awaited in waiting)
-                logger.info("waiting for %s", whom)
-            else:
-                logger.warning("no cluster is formed, and no lock is granted: %s", why.reason)
+            _log_wait(waiting, objection)
             if options.progress is not None:
                 options.progress(waiting)
     if options.progress is not None:
         options.progress(())
     return runner.joined.result()
+
+
+async def _approve_unless_objected(
+    runner: "_FormationRunner", disk: Disk, options: FormationOptions
+) -> AwaitedMember | None:
+    """Approve a formation that awaits approval, or return the objection to forming a cluster."""
+    if not runner.awaits_approval or options.objection is None:
+        return None
+    objection = None if GENESIS_FILE in disk.names() else await options.objection()
+    if objection is None:
+        runner.approve(await asyncio.to_thread(describe_genesis, disk))
+    return objection
+
+
+def _log_wait(waiting: Sequence[AwaitedMember], objection: AwaitedMember | None) -> None:
+    if objection is None:
+        whom = ", ".join(f"{awaited.name} ({awaited.reason})" for awaited in waiting)
+        logger.info("waiting for %s", whom)
+    else:
+        logger.warning("no cluster is formed, and no lock is granted: %s", objection.reason)
 
 
 def _validate_member_list(identity: DirectoryIdentity, members: Sequence[Member]) -> None:
