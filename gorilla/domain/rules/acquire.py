@@ -47,6 +47,7 @@ from gorilla.domain.outcomes import (
     PolicyRule,
     Queued,
     ReservedForWaiter,
+    Session,
     SessionNotFound,
     TimedOut,
     UnreplayedOutcome,
@@ -112,15 +113,13 @@ def _apply_acquire_command(
 ) -> UnreplayedOutcome:
     session = 0
     if command.session:
-        known = state.sessions.get(command.session)
-        if known is None:
-            return SessionNotFound()
-        if known.holder != command.holder and known.holder != with_instance(command.holder, ""):
-            return NotHolder(known.holder)
+        known = _find_own_session(state, command)
+        if not isinstance(known, Session):
+            return known
         session = known.number
     wait_ms = max(0, min(command.wait_ms, limits.WAIT_MS_MAX))
-    for lock in locks if state.policies.by_prefix else ():
-        wait_ms = apply_cap(wait_ms, state.policies.for_lock(lock).wait_ms_max)
+    if state.policies.by_prefix:
+        wait_ms = _cap_wait_by_policies(state, locks, wait_ms)
     request = Waiter(
         0,
         origin,
@@ -140,15 +139,7 @@ def _apply_acquire_command(
         *request_key,
     )
     if isinstance(command, AcquireV3):
-        request = replace(
-            request, outer=_verified_outer_holds(state, command), once_for=command.once_for
-        )
-        if request.is_any:
-            request = replace(request, locks=_eligible_any_of_locks(state, request))
-        if isinstance(command, AcquireV4):
-            request = schedules.with_job_fields(state, command, request)
-            if request.once_for and not policy_refusal(state, request):
-                schedules.record_start(state, command, request)
+        request = _prepare_versioned_request(state, command, request)
     outcome = (
         policy_refusal(state, request)
         or (request.once_for and pauses.pause_refusal(state, request))
@@ -159,8 +150,41 @@ def _apply_acquire_command(
         or _grant_or_queue(state, request, may_wait=wait_ms > 0)
     )
     if len(request.locks) < len(locks) and isinstance(outcome, Held):
+        # An any-of request that was narrowed to one lock must still name that lock.
         return replace(outcome, lock=outcome.lock or request.locks[0])
     return outcome
+
+
+def _find_own_session(
+    state: WorkingState, command: AcquireCommand
+) -> Session | SessionNotFound | NotHolder:
+    """Return the command's session, or the refusal if it is unknown or another holder's."""
+    known = state.sessions.get(command.session)
+    if known is None:
+        return SessionNotFound()
+    if known.holder != command.holder and known.holder != with_instance(command.holder, ""):
+        return NotHolder(known.holder)
+    return known
+
+
+def _cap_wait_by_policies(state: WorkingState, locks: tuple[str, ...], wait_ms: int) -> int:
+    for lock in locks:
+        wait_ms = apply_cap(wait_ms, state.policies.for_lock(lock).wait_ms_max)
+    return wait_ms
+
+
+def _prepare_versioned_request(state: WorkingState, command: AcquireV3, request: Waiter) -> Waiter:
+    """Return the request with the fields of version 3 and later, and record a job's start."""
+    request = replace(
+        request, outer=_verified_outer_holds(state, command), once_for=command.once_for
+    )
+    if request.is_any:
+        request = replace(request, locks=_eligible_any_of_locks(state, request))
+    if isinstance(command, AcquireV4):
+        request = schedules.with_job_fields(state, command, request)
+        if request.once_for and not policy_refusal(state, request):
+            schedules.record_start(state, command, request)
+    return request
 
 
 def _verified_outer_holds(state: WorkingState, command: AcquireV3) -> tuple[tuple[str, int], ...]:
@@ -523,34 +547,53 @@ def claim_turn(state: WorkingState, command: ClaimTurn) -> UnreplayedOutcome:
     if not state.is_grantable(waiter) or (waiter.is_any and not waiter.turn_at):
         # Once a waiter's turn has come, only a policy or an earlier waiter that lost its turn can
         # block it.
-        state.replace_waiter(replace(waiter, claim_by_ms=0, turn_at=""))
-        for lock in waiter.locks if waiter.turn_at else ():
-            state.mark_for_wake(lock)
-        return Queued(waiter.ticket, queue_position(state, waiter))
+        return _revoke_turn(state, waiter)
     if waiter.once_for and (refused := schedules.start_refusal(state, waiter)) is not None:
         state.end_wait(waiter, WaitEndReason.REFUSED, refused)
         return refused
     chosen = replace(waiter, locks=(waiter.turn_at,)) if waiter.turn_at else waiter
     refusal = policy_refusal(state, chosen) or capacity_refusal(state, chosen)
     if refusal is not None:
-        state.end_wait(waiter, WaitEndReason.REFUSED)
-        # The policy refuses only this lock: a new request will choose among the others.
-        return (
-            WaitAlreadyEnded() if waiter.turn_at and isinstance(refusal, PolicyRefused) else refusal
-        )
+        return _refuse_turn(state, waiter, refusal)
     state.dequeue(waiter)
     if waiter.due_wall_ms and _should_give_way(state, waiter):
         return _queue_again(state, waiter)
+    if waiter.turn_at:
+        _record_leaving_other_queues(state, waiter)
+    outcome = grant(state, chosen)
+    if waiter.key:
+        state.keys.finish_wait(waiter.key, waiter.fingerprint, waiter.ticket, outcome, state.now_ms)
+    return outcome
+
+
+def _revoke_turn(state: WorkingState, waiter: Waiter) -> Queued:
+    """Let a waiter that can't be granted its locks keep waiting at its queue position."""
+    state.replace_waiter(replace(waiter, claim_by_ms=0, turn_at=""))
+    if waiter.turn_at:
+        for lock in waiter.locks:
+            state.mark_for_wake(lock)
+    return Queued(waiter.ticket, queue_position(state, waiter))
+
+
+def _refuse_turn(
+    state: WorkingState, waiter: Waiter, refusal: PolicyRefused | InRestoreHoldOff | LimitReached
+) -> UnreplayedOutcome:
+    """End the wait of a waiter whose grant is refused, and return the outcome of its claim."""
+    state.end_wait(waiter, WaitEndReason.REFUSED)
+    if waiter.turn_at and isinstance(refusal, PolicyRefused):
+        # The policy refuses only this lock: a new request will choose among the others.
+        return WaitAlreadyEnded()
+    return refusal
+
+
+def _record_leaving_other_queues(state: WorkingState, waiter: Waiter) -> None:
+    """Record that a wait for any one of several locks ends at the locks that were not chosen."""
     for lock in waiter.locks:
         if not waiter.competes_for(lock):
             fields = (*state.next_event_fields(lock, waiter.holder), waiter.ticket)
             state.record(
                 LeftEvent(*fields, state.now_ms - waiter.since_ms, WaitEndReason.GOT_ANOTHER)
             )
-    outcome = grant(state, chosen)
-    if waiter.key:
-        state.keys.finish_wait(waiter.key, waiter.fingerprint, waiter.ticket, outcome, state.now_ms)
-    return outcome
 
 
 def _should_give_way(state: WorkingState, waiter: Waiter) -> bool:

@@ -80,6 +80,9 @@ from gorilla.service.replication.submission import (
 from gorilla.wire.idempotency import extract_key_instance
 from gorilla.wire.names import unicode_spellings
 
+_AcquireTerms = tuple[str, int, str, bytes, int, int, str, str]
+"""The fields that all acquire commands share, from ``holder`` to ``reason``."""
+
 
 class FencingCheck(msgspec.Struct, frozen=True):
     """The result of checking whether a fencing token is still current."""
@@ -248,22 +251,19 @@ class LockService(LockReader):
         )
         if session and not has_secret_length(session):
             return SessionNotFound()
-        if is_any:
-            await self._require_cluster_version(ANY_LOCK_LEVEL)
-        if once_for:
-            await self._require_cluster_version(WORK_RESULTS_LEVEL if due is None else JOBS_LEVEL)
         command: AcquireCommand
         if is_any or once_for or (outer and self.replica.table.cluster_version >= ANY_LOCK_LEVEL):
-            locks = (lock,) if isinstance(lock, str) else lock
-            fields = (locks, *terms, not (is_any or isinstance(lock, str)), outer, once_for)
-            is_job = due is not None or (period_s and await self._has_cluster_version(JOBS_LEVEL))
-            command = AcquireV4(*fields, period_s, due) if is_job else AcquireV3(*fields)
-            if start_terms is not None:
-                if start_terms.overdue_wall_ms or start_terms.attempts:
-                    await self._require_cluster_version(START_TERMS_LEVEL)
-                if self.replica.table.cluster_version >= START_TERMS_LEVEL:
-                    command = AcquireV5(*fields, period_s, due, start_terms)
-            names = "".join(locks)
+            command = await self._build_versioned_acquire(
+                lock,
+                terms,
+                is_any=is_any,
+                once_for=once_for,
+                period_s=period_s,
+                due=due,
+                start_terms=start_terms,
+                outer=outer,
+            )
+            names = "".join(command.locks)
         elif isinstance(lock, str):
             command, names = Acquire(lock, *terms), lock
         else:
@@ -274,6 +274,39 @@ class LockService(LockReader):
             return InRestoreHoldOff(delay_ms)
         acquire = self._acquire if names.isascii() else self._acquire_under_unicode_forms
         return await acquire(command, keep_ms, key, hung_up, is_gone)
+
+    async def _build_versioned_acquire(
+        self,
+        lock: str | tuple[str, ...],
+        terms: _AcquireTerms,
+        *,
+        is_any: bool,
+        once_for: str,
+        period_s: int,
+        due: DueTime | None,
+        start_terms: StartTerms | None,
+        outer: tuple[tuple[str, int, int], ...],
+    ) -> AcquireV3:
+        """Return the command for an acquire that needs cluster version 3 or later.
+
+        Raises:
+            UpgradeUnfinishedError: The cluster version lacks a feature that can't be left out.
+
+        """
+        if is_any:
+            await self._require_cluster_version(ANY_LOCK_LEVEL)
+        if once_for:
+            await self._require_cluster_version(WORK_RESULTS_LEVEL if due is None else JOBS_LEVEL)
+        locks = (lock,) if isinstance(lock, str) else lock
+        is_group = not (is_any or isinstance(lock, str))
+        fields = (locks, *terms, is_group, outer, once_for)
+        is_job = due is not None or (period_s and await self._has_cluster_version(JOBS_LEVEL))
+        if start_terms is not None:
+            if start_terms.overdue_wall_ms or start_terms.attempts:
+                await self._require_cluster_version(START_TERMS_LEVEL)
+            if self.replica.table.cluster_version >= START_TERMS_LEVEL:
+                return AcquireV5(*fields, period_s, due, start_terms)
+        return AcquireV4(*fields, period_s, due) if is_job else AcquireV3(*fields)
 
     async def _restored_lease_reuse_delay_ms(self, command: AcquireCommand) -> int:
         """Return how long to refuse an acquire that would reuse a lease from a restore, or 0."""
