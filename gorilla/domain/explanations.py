@@ -88,17 +88,7 @@ def explain(
     mine = None if owner is None else table.waiters.first_for_holder(lock, owner)
     position = None if mine is None else table.waiters.position(lock, mine.ticket)
     ahead = len(queue) if position is None else position - 1
-    own: list[Lease] = []
-    others: list[Lease] = []
-    for lease in table.holders(lock):
-        is_own = owner in {lease.holder, owner_of(lease.holder)} and session in (
-            None,
-            lease.session,
-        )
-        if is_own and owner is not None and (mine is not None or session is not None):
-            # This is a specific waiting or refused request, so its instance must match too.
-            is_own = instance_of(lease.holder) == instance_of(owner)
-        (own if is_own else others).append(lease)
+    own, others = _split_own_leases(table.holders(lock), owner, session, is_queued=mine is not None)
     first = next(iter(queue.values())) if ahead else None
     holders = tuple(_explain_holder(table, lease, now_ms) for lease in others[:HOLDERS_SHOWN_MAX])
     _, delay_until_ms, lost_by = table.lock_delay(lock) or (lock, 0, "")
@@ -131,6 +121,26 @@ def explain(
         choices=len(choosing.locks) if choosing is not None and choosing.is_any else 1,
     )
     return msgspec.structs.replace(explanation, sentence=_format_explanation(explanation))
+
+
+def _split_own_leases(
+    leases: Iterable[Lease], owner: str | None, session: int | None, *, is_queued: bool
+) -> tuple[list[Lease], list[Lease]]:
+    """Return the leases of ``owner`` in ``session`` (see :func:`explain`), and all others."""
+    if owner is None:
+        return [], list(leases)
+    # For a specific waiting or refused request, the instance must match too.
+    ignores_instance = not is_queued and session is None
+    own: list[Lease] = []
+    others: list[Lease] = []
+    for lease in leases:
+        is_own = (
+            owner in {lease.holder, owner_of(lease.holder)}
+            and session in (None, lease.session)
+            and (ignores_instance or instance_of(lease.holder) == instance_of(owner))
+        )
+        (own if is_own else others).append(lease)
+    return own, others
 
 
 def hide_forbidden_locks(explanation: Explanation, may_see: Callable[[str], bool]) -> Explanation:

@@ -119,18 +119,20 @@ class _DeadlockSearch:
         while unseen:
             for waiter in self._waits[unseen.popleft()]:
                 for lock in waiter.locks:
-                    if lock in locks:
-                        continue
-                    locks[lock] = None
-                    for party in self._iter_lock_parties(lock):
-                        self._touching.setdefault(party, {})[lock] = None
-                        if party in self._waits:
-                            continue
-                        waits = self._graph.waiters.party_waits(party)
-                        if waits:
-                            self._waits[party] = waits
-                            unseen.append(party)
+                    if lock not in locks:
+                        locks[lock] = None
+                        unseen.extend(self._register_lock_parties(lock))
         return locks
+
+    def _register_lock_parties(self, lock: str) -> list[Party]:
+        """Register the holders and waiters of ``lock``; return the new ones that have waits."""
+        discovered = []
+        for party in self._iter_lock_parties(lock):
+            self._touching.setdefault(party, {})[lock] = None
+            if party not in self._waits and (waits := self._graph.waiters.party_waits(party)):
+                self._waits[party] = waits
+                discovered.append(party)
+        return discovered
 
     def _iter_lock_parties(self, lock: str) -> Iterator[Party]:
         for party in self._graph.parties_delaying_release(lock):

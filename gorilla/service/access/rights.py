@@ -22,6 +22,7 @@ from gorilla.domain.holders import (
     with_instance,
 )
 from gorilla.domain.limits import OWNER_CHARS_MAX
+from gorilla.domain.outcomes import Lease
 from gorilla.domain.state.policies import matches_owner_patterns
 from gorilla.domain.state.working_state import UsageKind
 from gorilla.domain.table import LockTable
@@ -519,19 +520,26 @@ def resolve_holder_name(
     holder = make_holder(owner, identity, instance)
     for lock in locks:
         leases = table.holders(lock)
-        if leases and any(lease.holder == holder for lease in leases):
-            return holder
-        for lease in leases:
-            if (
-                matches_holder(lease.holder, owner, identity)
-                and instance_of(lease.holder) == instance
-            ):
-                return lease.holder
+        if leases and (existing := _find_own_holder(leases, owner, identity, instance)) is not None:
+            return existing
         if identity and lock in table.waiters.queues:
             anonymous = make_holder(owner, "", instance)
             if table.waiters.first_for_holder(lock, anonymous) is not None:
                 return anonymous
     return holder
+
+
+def _find_own_holder(
+    leases: Sequence[Lease], owner: str, identity: str, instance: str
+) -> str | None:
+    """Return the caller's holder name among ``leases``, preferring an exact match, or None."""
+    exact = make_holder(owner, identity, instance)
+    if any(lease.holder == exact for lease in leases):
+        return exact
+    for lease in leases:
+        if matches_holder(lease.holder, owner, identity) and instance_of(lease.holder) == instance:
+            return lease.holder
+    return None
 
 
 def intersect_prefixes(
