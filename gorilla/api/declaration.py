@@ -40,7 +40,7 @@ from types import MethodType
 from typing import Any, ClassVar, Final, get_args
 
 import msgspec
-from msgspec.structs import fields, replace
+from msgspec.structs import FieldInfo, fields, replace
 
 from gorilla.api.parameters import PATH_PARAMETERS, RequestParameter
 from gorilla.domain.access import Right
@@ -379,24 +379,31 @@ def _resolve_argument(
         return HandlerArgument(ArgumentSource.PATH, name)
     for parameter in query:
         if name == (parameter.argument or parameter.name):
-            if handler_parameter.default is not handler_parameter.empty:
-                raise RouteDeclarationError(
-                    f"the default of {handler_parameter.name} belongs in its RequestParameter"
-                )
-            return HandlerArgument(ArgumentSource.QUERY, parameter.name)
+            return _bind_query_parameter(handler_parameter, parameter)
     for field in () if body is None else fields(body):
         if name == field.name:
-            if not field.required and field.default is not msgspec.UNSET:
-                raise RouteDeclarationError(
-                    f"the default of {name} belongs at the handler's argument"
-                )
-            default = (
-                None
-                if handler_parameter.default is handler_parameter.empty
-                else handler_parameter.default
-            )
-            return HandlerArgument(ArgumentSource.BODY, field.encode_name, field.required, default)
+            return _bind_body_field(handler_parameter, field)
     raise RouteDeclarationError(f"the argument {handler_parameter.name} is not declared")
+
+
+def _bind_query_parameter(
+    handler_parameter: inspect.Parameter, parameter: RequestParameter
+) -> HandlerArgument:
+    if handler_parameter.default is not handler_parameter.empty:
+        raise RouteDeclarationError(
+            f"the default of {handler_parameter.name} belongs in its RequestParameter"
+        )
+    return HandlerArgument(ArgumentSource.QUERY, parameter.name)
+
+
+def _bind_body_field(handler_parameter: inspect.Parameter, field: FieldInfo) -> HandlerArgument:
+    if not field.required and field.default is not msgspec.UNSET:
+        raise RouteDeclarationError(
+            f"the default of {field.name} belongs at the handler's argument"
+        )
+    has_default = handler_parameter.default is not handler_parameter.empty
+    default = handler_parameter.default if has_default else None
+    return HandlerArgument(ArgumentSource.BODY, field.encode_name, field.required, default)
 
 
 def _collect_field_rules(

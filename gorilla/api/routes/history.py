@@ -1,8 +1,8 @@
 """The route that queries the history."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import (
@@ -159,7 +159,6 @@ def _history_body(result: HistoryResult, query: HistoryQuery) -> HistoryBody:
 
 
 def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
-    slots, seen_ms = hold.slots, hold.last_seen_ms
     return HoldEntryBody(
         resource=hold.resource,
         owner=truncate_requester_name(hold.owner),  # for a lifted gap, the caller who lifted it
@@ -169,31 +168,46 @@ def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
         granted_at=format_timestamp(hold.granted_ms),
         granted_at_ms=hold.granted_ms,
         grant_missed=UNSET if hold.is_grant_known else True,
-        mode=UNSET if slots is None else "exclusive" if slots else "shared",
-        limit=slots if slots is not None and slots > 1 else UNSET,
+        mode=_format_mode(hold.slots),
+        limit=_format_holder_limit(hold.slots),
         session=hold.session or UNSET,
-        waited=ms_to_seconds(hold.waited_ms) if hold.waited_ms else UNSET,
+        waited=_seconds_or_unset(hold.waited_ms or None),
         reason=hold.reason or UNSET,
         extensions=hold.extensions,
-        expire_at=UNSET if hold.until_ms is None else format_timestamp(hold.until_ms),
-        expire_at_ms=UNSET if hold.until_ms is None else hold.until_ms,
+        expire_at=_timestamp_or_unset(hold.until_ms),
+        expire_at_ms=_number_or_unset(hold.until_ms),
         ended_at=_optional_timestamp(hold.ended_ms),
         ended_at_ms=hold.ended_ms,
         ended_by=None if hold.ended_by is None else hold.ended_by.value,
         end_reason=UNSET if hold.failure else hold.end_reason or UNSET,
         forced_by=hold.forced_by or UNSET,
         outcome=hold.outcome or UNSET,
-        exit_code=UNSET if hold.exit_code is None else hold.exit_code,
+        exit_code=_number_or_unset(hold.exit_code),
         signal=hold.signal or UNSET,
         failure=hold.failure or UNSET,
         once_for=hold.once_for or UNSET,
-        checkpoint_saved_at=_optional_timestamp(hold.checkpoint_ms) or UNSET,
+        checkpoint_saved_at=_timestamp_or_unset(hold.checkpoint_ms),
         checkpoint_saved_at_ms=hold.checkpoint_ms or UNSET,
-        held=UNSET if hold.held_ms is None else ms_to_seconds(hold.held_ms),
-        last_seen_at=UNSET if seen_ms is None else format_timestamp(seen_ms),
-        last_seen_at_ms=UNSET if seen_ms is None else seen_ms,
-        uncertain=True if at_ms is not None and seen_ms is not None and at_ms > seen_ms else UNSET,
+        held=_seconds_or_unset(hold.held_ms),
+        last_seen_at=_timestamp_or_unset(hold.last_seen_ms),
+        last_seen_at_ms=_number_or_unset(hold.last_seen_ms),
+        uncertain=_is_uncertain_at(hold, at_ms) or UNSET,
     )
+
+
+def _format_mode(slots: int | None) -> Literal["exclusive", "shared"] | UnsetType:
+    if slots is None:
+        return UNSET
+    return "exclusive" if slots else "shared"
+
+
+def _format_holder_limit(slots: int | None) -> int | UnsetType:
+    return slots if slots is not None and slots > 1 else UNSET
+
+
+def _is_uncertain_at(hold: Hold, at_ms: int | None) -> bool:
+    """Return whether it is unknown if the hold still existed at the requested time."""
+    return at_ms is not None and hold.last_seen_ms is not None and at_ms > hold.last_seen_ms
 
 
 def _wait_body(wait: EndedWait) -> WaitEntryBody:
@@ -225,3 +239,15 @@ def _history_gap_body(gap: HistoryGap) -> HistoryGapBody:
 
 def _optional_timestamp(wall_ms: int | None) -> str | None:
     return None if wall_ms is None else format_timestamp(wall_ms)
+
+
+def _timestamp_or_unset(wall_ms: int | None) -> str | UnsetType:
+    return UNSET if wall_ms is None else format_timestamp(wall_ms)
+
+
+def _seconds_or_unset(length_ms: int | None) -> float | UnsetType:
+    return UNSET if length_ms is None else ms_to_seconds(length_ms)
+
+
+def _number_or_unset(number: int | None) -> int | UnsetType:
+    return UNSET if number is None else number

@@ -599,13 +599,8 @@ class LockRoutes(RouteGroup):
         self, call: ApiCall, parsed: ParsedAcquire, outcome: object
     ) -> ProblemError:
         """Return the problem for a refused acquire, with an explanation if the lock is busy."""
-        caller, replayed = call.caller, call.replayed
         if isinstance(outcome, Deadlock):
-            if self._incidents is not None and not replayed:
-                wait = outcome.cycle[0]
-                self._incidents.record_deadlock(wait.lock, wait.waiter, wait.holder)
-            if caller.may_see is not None:
-                outcome = Deadlock(filter_visible_links(outcome.cycle, caller.may_see))
+            outcome = self._report_deadlock(call, outcome)
         if isinstance(outcome, NotHolder):
             return ProblemError(Code.NOT_OWNER, "The session belongs to another owner.")
         problem = refusal_problem(outcome)
@@ -617,17 +612,40 @@ class LockRoutes(RouteGroup):
             problem.args, problem.extra["holdOff"] = (hold_off.sentence,), hold_off
         if isinstance(outcome, Held | ReservedForWaiter):
             problem = _clarify_same_owner_conflict(problem, outcome, parsed.holder)
-        if isinstance(outcome, Held) and parsed.slots == SHARED and not replayed:
-            problem = self._add_holder_limit_to_problem(problem, outcome.lock or parsed.locks[0])
-        is_gone = isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP
-        if isinstance(outcome, Held | ReservedForWaiter | WaitEnded) and not (replayed or is_gone):
-            named = "" if isinstance(outcome, WaitEnded) else outcome.lock
-            found = self._explain_first_blocked_lock(
-                (named,) if named else parsed.locks, parsed, caller
-            )
-            _attach_explanation(problem, self._explanation_body(found))
+        # A replayed refusal is older than the lock's current state, which can't explain it.
+        if isinstance(outcome, Held | ReservedForWaiter | WaitEnded) and not call.replayed:
+            problem = self._add_blockers_to_problem(problem, outcome, parsed, call.caller)
         if len(parsed.locks) > 1 and parsed.is_any and problem.code in _NO_FREE_LOCK_PROBLEMS:
             problem.args = (f"None of the {len(parsed.locks)} locks is free. {problem}",)
+        return problem
+
+    def _report_deadlock(self, call: ApiCall, deadlock: Deadlock) -> Deadlock:
+        """Record a new deadlock as an incident; return the part that the caller may see."""
+        if self._incidents is not None and not call.replayed:
+            wait = deadlock.cycle[0]
+            self._incidents.record_deadlock(wait.lock, wait.waiter, wait.holder)
+        may_see = call.caller.may_see
+        if may_see is None:
+            return deadlock
+        return Deadlock(filter_visible_links(deadlock.cycle, may_see))
+
+    def _add_blockers_to_problem(
+        self,
+        problem: ProblemError,
+        outcome: Held | ReservedForWaiter | WaitEnded,
+        parsed: ParsedAcquire,
+        caller: Caller,
+    ) -> ProblemError:
+        """Add what blocks the request now, unless the caller has disconnected."""
+        if isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP:
+            return problem
+        if isinstance(outcome, Held) and parsed.slots == SHARED:
+            problem = self._add_holder_limit_to_problem(problem, outcome.lock or parsed.locks[0])
+        named = "" if isinstance(outcome, WaitEnded) else outcome.lock
+        found = self._explain_first_blocked_lock(
+            (named,) if named else parsed.locks, parsed, caller
+        )
+        _attach_explanation(problem, self._explanation_body(found))
         return problem
 
     def _explanation_body(self, explanation: Explanation) -> ExplanationBody:
