@@ -297,6 +297,8 @@ class Engine:
             Exception: Any exception means that the node must stop (fail-stop).
 
         """
+        # This stays one function: every further method that an iteration always calls adds six
+        # calls to an acquire and its release (`make costs`, one client).
         core, leading, outbox = self._core, self._leading, self._outbox
         now = core.freeze_clock(self._now)
         self.journal.sync()  # the commit rule may count only what is on disk (H7)
