@@ -5,14 +5,19 @@ import pytest
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import acquire, call
 from tests.support.consensus.journals import FIRST, without_padding
-from tests.support.releases.builds import NEWEST, OLDER, released_build
+from tests.support.releases.builds import NEWEST, RELEASES, released_build
 from tests.support.selection import long
 from tests.support.tree import ROOT
 
 pytestmark = pytest.mark.e2e
 
+LAST_WITHOUT_PADDING = "0.4.0"
+"""This release takes the zeros after a newer build's journal for a torn frame."""
 
-@pytest.mark.parametrize("version", [NEWEST, *map(long, OLDER)])
+
+@pytest.mark.parametrize(
+    "version", [one if one in {LAST_WITHOUT_PADDING, NEWEST} else long(one) for one in RELEASES]
+)
 async def test_killed_node_keeps_its_locks_through_an_upgrade_and_a_rollback(
     version, tmp_path, tmp_path_factory
 ):

@@ -238,7 +238,7 @@ def use_level_4_features(nodes: Nodes) -> None:
 def assert_retains_level_4_state(url: str) -> None:
     assert acquire_scheduled(url)["code"] == "already_done"
     jobs = call(url, "GET", "/api/v1/jobs").body["jobs"]
-    states = {job["resource"]: job["state"] for job in jobs}
+    states = {job["resource"]: job["state"] for job in jobs if job["resource"] != "paused"}
     assert states == {"scheduled": "missed", "nightly": "unscheduled"}
 
 
@@ -255,12 +255,32 @@ def assert_replays(url: str, first: Reply, number: int) -> None:
     assert again.body["token"] == first.body["token"]
 
 
-def use_level_5_features(nodes: Nodes) -> Reply:
-    """Leave a slot whose latest call is number 3, and return that call's response."""
+def acquire_paused(url: str, label: str) -> dict:
+    request = {"owner": "a", "timeout": 600, "onceFor": label}
+    return call(url, "POST", f"{LOCKS}/paused", request).body
+
+
+def use_level_5_features(nodes: Nodes) -> None:
+    """Leave a slot whose latest call is number 3, and a paused job; extend a group in place."""
     first, _, third = map(nodes.url, nodes.names)
-    latest = acquire_numbered(first, "numbered", 3)
+    assert acquire_numbered(first, "numbered", 3).status == 200
     assert acquire_numbered(third, "late", 2).body["code"] == "request_superseded"
-    return latest
+    request = {"resources": ["left", "right"], "owner": "a", "timeout": 600}
+    group = call(first, "POST", LOCKS, request).body["group"]
+    for url in (first, third):
+        extended = call(url, "PUT", f"/api/v1/groups/{group}", {"timeout": 600, "keepToken": True})
+        assert extended.body["group"] == group
+    lease = f"{LOCKS}/paused/{acquire_paused(first, 'v1')['token']}"
+    assert call(first, "DELETE", f"{lease}?exitCode=0").status == 204
+    assert call(third, "PUT", "/api/v1/jobs/paused/pause", {"for": 3600}).status == 200
+
+
+def assert_retains_level_5_state(url: str) -> None:
+    assert acquire_numbered(url, "late", 2).body["code"] == "request_superseded"
+    again = acquire_numbered(url, "numbered", 3)
+    assert (again.status, again.headers[REPLAYED_HEADER]) == (200, "true"), again
+    assert call(url, "GET", f"{LOCKS}/numbered/{again.body['token']}").status == 200
+    assert acquire_paused(url, "v2")["code"] == "job_paused"
 
 
 def run_released_client(url: str, old: Path) -> None:
@@ -285,6 +305,8 @@ def check_mixed_cluster(nodes: Nodes, level: int, kept: dict) -> None:
         assert "schedule" in {fault["field"] for fault in acquire_scheduled(third)["errors"]}
     else:
         use_level_4_features(nodes)
+    if level >= 5:
+        use_level_5_features(nodes)
     complete_failed_run(first, "by-new")
     complete_failed_run(third, "by-old")
     assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
@@ -343,7 +365,7 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
     await asyncio.to_thread(assert_refuses_to_finalise, nodes, jobs, level)
     assert versions(nodes) == {level}
     # The old node stores this key as a plain one. The call's next attempt follows the finalising.
-    pending = acquire_numbered(nodes.url("n3"), "pending", 1) if level >= 3 else None
+    pending = acquire_numbered(nodes.url("n3"), "pending", 1) if 3 <= level < 5 else None
     await load.roll(ROOT, THIS, "n3")
     leader = nodes.leader()
     follower = next(nodes.url(name) for name in nodes.names if name != leader)
@@ -360,7 +382,8 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
         use_level_2_features(nodes)
     if level < 4:
         use_level_4_features(nodes)
-    latest = use_level_5_features(nodes)
+    if level < 5:
+        use_level_5_features(nodes)
     for number in range(120):  # so that every node has a snapshot of the new version
         acquire(nodes.url("n1"), f"more-{number}")
     await until_states_equal(nodes)
@@ -369,7 +392,17 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
     nodes.start("n2")
     await nodes.until_ready("n2")
     await until_states_equal(nodes)
-    assert_replays(nodes.url("n2"), latest, 3)
+    assert_retains_level_5_state(nodes.url("n2"))
+
+
+async def start_release(nodes: Nodes, old: Path, version: str) -> None:
+    level = RELEASES[version].level
+    migrate_with_build(nodes, old)
+    nodes.builds = dict.fromkeys(nodes.names, old)
+    nodes.start()
+    await nodes.until_ready()
+    until(lambda: versions(nodes) == {level}, "the cluster has the version of its release")
+    assert {version_of(nodes, name) for name in nodes.names} == {version}
 
 
 @pytest.mark.parametrize("version", [*map(long, OLDER), NEWEST])
@@ -377,12 +410,7 @@ async def test_cluster_of_an_earlier_release_is_upgraded_and_rolled_back_under_l
     version, nodes, jobs, tmp_path_factory
 ):
     old, level = released_build(version, tmp_path_factory), RELEASES[version].level
-    migrate_with_build(nodes, old)
-    nodes.builds = dict.fromkeys(nodes.names, old)
-    nodes.start()
-    await nodes.until_ready()
-    until(lambda: versions(nodes) == {level}, "the cluster has the version of its release")
-    assert {version_of(nodes, name) for name in nodes.names} == {version}
+    await start_release(nodes, old, version)
     kept = acquire(nodes.url("n1"), "kept")
     complete_failed_run(nodes.url("n1"), "dropped")
     of_old = take_snapshot(nodes)
@@ -411,9 +439,30 @@ async def test_cluster_of_an_earlier_release_is_upgraded_and_rolled_back_under_l
         assert_still_held(nodes, kept)
         assert_retains_level_3_state(nodes.url("n2"))
         assert_retains_level_4_state(nodes.url("n2"))
+        assert_retains_level_5_state(nodes.url("n2"))
         assert acquire(nodes.url("n2"), "nightly")["checkpoint"] == 7
         if level >= 3:
             await asyncio.to_thread(run_released_client, nodes.url("n2"), old)
 
     assert load.check() == []
     end_jobs(jobs)
+
+
+async def test_cluster_without_numbered_requests_is_finalised_under_load(
+    nodes, jobs, tmp_path_factory
+):
+    """The upgrade from the newest release finalises only if this build has a higher level."""
+    version = "0.4.0"
+    old, level = released_build(version, tmp_path_factory), RELEASES[version].level
+    await start_release(nodes, old, version)
+    kept = acquire(nodes.url("n1"), "kept")
+    use_level_3_features(nodes)
+    await asyncio.to_thread(released_client.use_locks, nodes.url("n1"))
+
+    async with Load(nodes) as load:
+        await finalise(load, jobs, old, level)
+        assert_still_held(nodes, kept)
+        assert_retains_level_3_state(nodes.url("n2"))
+        await asyncio.to_thread(run_released_client, nodes.url("n2"), old)
+
+    assert load.check() == []

@@ -25,7 +25,7 @@ from tests.support.releases.builds import NEWEST, OLDER, RELEASES, released_buil
 from tests.support.releases.released_table import Log, effects
 from tests.support.selection import long, sized
 
-EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(10, 200)))
+EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(15, 200)))
 ENTRIES = 80
 
 
@@ -74,6 +74,8 @@ def test_every_log_entry_has_the_same_effects_as_in_each_published_version(
         wanted |= {"AcquiredWithLabel", "InLockDelay", "CheckpointSaved", "ReleasedWithOutcome"}
     if level > 3:
         wanted |= {"AcquireV4", "RetireJob", "EndHoldOff"}
+    if level > 4:
+        wanted |= {"AcquireV5", "Superseded", "RenewedAll", "Paused", "ReleasedWithFailure"}
     assert wanted <= set(+seen)
 
 

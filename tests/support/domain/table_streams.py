@@ -3,8 +3,8 @@
 That is: entries that can't end all that is due, deadlines that tie, identities, access tokens,
 batches that come twice, a wall clock that jumps, and what cluster version 3 added: checkpoints,
 labels, outcomes, lock delays, any free lock and outer holds; the periods, schedules and bounded
-dequeues of cluster version 4; and the terms of starts, starters, failure texts and pauses of
-version 5.
+dequeues of cluster version 4; and the numbered keys, shares of the key table, kept group secrets,
+terms of starts, starters, failure texts and pauses of version 5.
 """
 
 import random
@@ -21,6 +21,7 @@ from gorilla.domain.labels import scheduled_label
 from gorilla.domain.limits import Bounds
 from gorilla.domain.rules import expiry
 from gorilla.domain.table import LockTable
+from gorilla.wire.idempotency import number_key
 from tests.support.domain.queue_commands import ORIGINS, PREFIXES, SLOTS, Draw
 from tests.support.domain.queue_state import BOUNDS
 
@@ -33,6 +34,9 @@ ENDINGS = [
     c.WorkOutcome(False, 3),
     c.WorkOutcome(False, None, "SIGKILL"),
 ]
+IDENTITIES = [b"", b"r" * 16, b"b" * 16]
+KEY_SLOTS = [f"slot-of-client-{number}" for number in range(3)]
+PERIOD_MS = 20_000
 STEP_MS = 500
 """In some logs all times are multiples of this, so that deadlines of all kinds tie."""
 
@@ -56,6 +60,7 @@ def bounds_of(seed: int) -> Bounds:
         runs_kept_ms=chance.choice([8_000, BOUNDS.runs_kept_ms]),
         entry_leaves=chance.choice([1, 3, BOUNDS.entry_leaves]),
         locks_with_failure_texts=chance.choice([1, 100]),
+        keys=chance.choice([BOUNDS.keys, 6]),  # with 6, an identity's share is less than the table
     )
 
 
@@ -108,6 +113,8 @@ class _Draw(Draw):
     def __init__(self, seed: int) -> None:
         super().__init__(seed, _state_of(LockTable()))
         self.is_uneven = self.chance.random() < 1 / 3
+        self.calls: dict[str, list[c.IdempotentCommand]] = {slot: [] for slot in KEY_SLOTS}
+        """The numbered calls of each slot, oldest first."""
 
     def command(self, origin: str) -> c.Command:
         chance, has_access = self.chance, self.state.version > 1
@@ -117,19 +124,58 @@ class _Draw(Draw):
             return self.gap()
         if self.state.version >= 4 and chance.random() < 1 / 100:
             return c.EndHoldOff()
+        if self.state.version >= 4 and chance.random() < 1 / 5:
+            return self.numbered()
         command = super().command(origin)
         if has_access and isinstance(command, c.IdempotentCommand):
-            identity = chance.choice([b"", b"r" * 16, b"b" * 16])
+            identity = chance.choice(IDENTITIES)
             return c.IdempotentCommand(
                 command.key[:2], command.fingerprint + identity, command.command
             )
         return command
 
+    def numbered(self) -> c.IdempotentCommand:
+        """Return a slot's next call, or a retry. Version 4 stores its key as a plain key."""
+        chance, slot = self.chance, self.chance.choice(KEY_SLOTS)
+        calls = self.calls[slot]
+        if calls and chance.random() < 1 / 2:
+            return chance.choice([calls[-1], *calls[-2:]])
+        keyed = self.under_a_key()
+        identity = chance.choice([*IDENTITIES, IDENTITIES[1], IDENTITIES[1]])
+        key = number_key(keyed.key[:2], slot, len(calls) + chance.choice([0, 1, 1, 1]))
+        calls.append(c.IdempotentCommand(key, keyed.fingerprint + identity, keyed.command))
+        return calls[-1]
+
     def plain(self) -> c.UnkeyedCommand:
         if self.state.version < 3 or self.chance.random() < 1 / 2:
             return super().plain()
         kinds = [self.labelled] * 4 + [self.choice] * 2 + [self.result] * 5 + [self.delay]
+        if self.state.version >= 5:
+            kinds += [self.current_job] * 4 + [self.extension_with_same_secret]
         return self.chance.choice(kinds)()
+
+    def extension_with_same_secret(self) -> c.UnkeyedCommand:
+        holds = [hold for hold in self.state.holds if hold.group] or self.state.holds
+        if not holds:
+            return self.acquire_all()
+        hold = self.chance.choice(holds)
+        if hold.group:
+            return c.RenewAll(hold.group, hold.group, 30_000, None)
+        return c.Renew(hold.lock, hold.secret, hold.secret, 30_000, None)
+
+    def current_job(self) -> c.UnkeyedCommand:
+        """Return a start or a pause of a job whose due times follow the wall clock."""
+        chance, wall_ms = self.chance, self.state.wall_ms
+        if chance.random() < 1 / 6:
+            return c.PauseJob("b", chance.choice([0, PERIOD_MS // 2, PERIOD_MS]), "eve", "why")
+        latest_ms = wall_ms - wall_ms % PERIOD_MS
+        due_ms = latest_ms + PERIOD_MS * chance.choice([0, 0, 0, 0, -1, 1])
+        zone = chance.choice(["UTC", "UTC", "Asia/Tokyo"])
+        due = c.DueTime(SCHEDULES[0], zone, 0, wall_ms, due_ms, due_ms - PERIOD_MS)
+        label = scheduled_label(str(due_ms), due.expression)
+        terms = c.StartTerms(chance.random() < 1 / 3, 0, chance.choice([0, 1, 2]))
+        fields = self.asked("b") | {"slots": 1, "once_for": label}
+        return c.AcquireV5(("b",), **fields, due=due, terms=terms)
 
     def labelled(self) -> c.UnkeyedCommand:
         locks = tuple(self.chance.sample(["a", "a/b", "b"], self.chance.choice([1, 1, 2])))

@@ -98,6 +98,12 @@ def test_the_newest_release_fixture_covers_every_section_of_its_snapshot_format(
 
     for part in ("checkpoints", "runs", "work", "delays", "gap_changes", "keys", "access"):
         assert any(getattr(table, part) for table in tables), part
+    assert any(key.slot for table in tables for key in table.keys)
+    jobs = [job for table in tables for job in table.runs]
+    assert any(job.pauses for job in jobs)
+    assert any(run.failure for job in jobs for run in job.undone)
+    for field in ("starters", "attempts", "off_starts_wall_ms"):
+        assert any(getattr(one, field) for job in jobs for one in job.schedules), field
 
 
 def test_release_0_1_0_refuses_a_newer_snapshot_with_a_cluster_version_error(monkeypatch):
