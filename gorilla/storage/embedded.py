@@ -45,6 +45,12 @@ DATABASE_NAME: Final = "gorilla"
 SOCKET_PATH_BYTES_MAX: Final = 100
 """Maximum length of a Unix socket's path; macOS allows 104 bytes, and Linux 108."""
 
+_START_TIMEOUT_S: Final = 600.0
+"""Only ends a start that hangs. On a busy machine, initdb can need minutes to sync its files."""
+
+_STOP_TIMEOUT_S: Final = 60.0
+_CONNECT_TIMEOUT_S: Final = 60
+
 _PORT: Final = 5432  # only part of the socket file's name: nothing listens on TCP
 
 FALLBACK_PARENT_DIRS: Final = (Path("/var/lib"), Path("/var/tmp"))  # noqa: S108 - mkdtemp makes what is inside
@@ -66,7 +72,8 @@ class EmbeddedPostgres:
     Args:
         directory: Contains the data, the socket and the server's log, or is a link to where
             they are. It is created if necessary.
-        timeout_s: The longest time for a start, and for a stop (seconds each).
+        timeout_s: The longest time for each step of a start. A stop gets at most a minute of it
+            before the shutdown is forced.
         settings: Additional server settings, such as ``{"fsync": "off"}``.
         parents: Directories for the data if the server's account can't enter ``directory``.
 
@@ -76,7 +83,7 @@ class EmbeddedPostgres:
         self,
         directory: Path,
         *,
-        timeout_s: float = 60.0,
+        timeout_s: float = _START_TIMEOUT_S,
         settings: Mapping[str, str] | None = None,
         parents: Sequence[Path] = FALLBACK_PARENT_DIRS,
     ) -> None:
@@ -135,7 +142,7 @@ class EmbeddedPostgres:
             return
         try:
             if self._process is not None:
-                _stop_process(self._process, self._timeout_s)
+                _stop_process(self._process, min(self._timeout_s, _STOP_TIMEOUT_S))
             elif self._programs is not None and (self.data / "postmaster.pid").exists():
                 self._run("pg_ctl", "stop", "-D", str(self.data), "-m", "fast", "-w")
         finally:
@@ -165,7 +172,9 @@ class EmbeddedPostgres:
         shutil.rmtree(fresh, ignore_errors=True)
         fresh.mkdir(mode=0o700)
         set_owner(fresh, self._account)
-        options = ("--no-locale", "--encoding=UTF8", "--auth=trust")
+        options = ["--no-locale", "--encoding=UTF8", "--auth=trust"]
+        if self._settings.get("fsync") == "off":
+            options.append("--no-sync")
         self._run("initdb", *options, f"--username={DATABASE_NAME}", f"--pgdata={fresh}")
         fresh.rename(self.data)
 
@@ -280,7 +289,7 @@ def _connect(host: str, database: str) -> "psycopg.Connection[tuple[Any, ...]]":
         user=DATABASE_NAME,
         dbname=database,
         autocommit=True,
-        connect_timeout=10,
+        connect_timeout=_CONNECT_TIMEOUT_S,
     )
 
 

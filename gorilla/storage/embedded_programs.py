@@ -183,7 +183,7 @@ def _read_output(program: str | Path, option: str) -> str:
     """Return the output of a program, or an empty string if it can't run here."""
     try:
         ran = subprocess.run(  # noqa: S603 - a program of PostgreSQL
-            [program, option], check=True, capture_output=True, text=True, timeout=30
+            [program, option], check=True, capture_output=True, text=True, timeout=120
         )
     except (OSError, subprocess.SubprocessError):
         return ""

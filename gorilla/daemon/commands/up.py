@@ -47,6 +47,7 @@ STATUS_TIMEOUT_S: Final = 2.0
 LEADERLESS_WARNING_S: Final = 15.0
 """How long the cluster may lack a leader before a warning is printed."""
 
+_SLOW_DATABASE_NOTICE_S: Final = 10.0
 
 BUILT_IN_CONFIG_NOTE: Final = (
     "built in, three nodes on this machine (to change it: gorillad example-config > cluster.toml)"
@@ -137,6 +138,11 @@ class Supervisor:
     async def _open_database(self, stack: contextlib.AsyncExitStack) -> None:
         """Open and migrate the configured or embedded database, if either is available."""
         database = database_url(self._config, may_create=True)
+        notice = asyncio.get_running_loop().call_later(
+            _SLOW_DATABASE_NOTICE_S,
+            self.print_status,
+            "database: PostgreSQL is still starting; on a busy machine, that can take minutes",
+        )
         try:
             url = await asyncio.to_thread(database.__enter__)
         except PostgresNotInstalledError as error:
@@ -145,6 +151,8 @@ class Supervisor:
             )
             self.print_status(f"  {error}, then start again")
             return
+        finally:
+            notice.cancel()
 
         async def close(*_: object) -> None:
             await asyncio.to_thread(database.__exit__, None, None, None)

@@ -40,7 +40,7 @@ def directory():
 
 
 def server(directory: Path) -> EmbeddedPostgres:
-    return EmbeddedPostgres(directory, settings=FAST, timeout_s=30)
+    return EmbeddedPostgres(directory, settings=FAST)
 
 
 def server_processes(directory: Path) -> list[int]:

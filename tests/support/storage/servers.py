@@ -51,7 +51,8 @@ class Server:
         self._data = directory / "data"
         self._entering = entering
         (self.port,) = free_ports(1)
-        self._run("initdb", "--auth=trust", "--username=gorilla", "-D", str(self._data), *options)
+        basics = ("--auth=trust", "--username=gorilla", "--no-sync")
+        self._run("initdb", *basics, "-D", str(self._data), *options)
         self._addresses = f"127.0.0.1,{address}" if address else "127.0.0.1"
         if address:
             with (self._data / "pg_hba.conf").open("a") as rules:
@@ -88,7 +89,7 @@ class Server:
             check=True,
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=60,
+            timeout=300,
             **popen_arguments(None if self._entering else self._account, self._directory),
         )
 

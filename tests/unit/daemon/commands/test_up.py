@@ -1,11 +1,13 @@
 """``gorillad up``: starting, reporting and stopping. Its nodes are tiny fake programs."""
 
 import asyncio
+import contextlib
 import io
 import os
 import signal
 import socket
 import sys
+import threading
 
 import pytest
 from aiohttp import web
@@ -223,6 +225,26 @@ async def test_nodes_run_with_a_warning_when_postgresql_is_not_installed(without
     assert migrated == []
     assert "database: none, so there are no snapshots and no history" in lines.getvalue()
     assert "apt-get install postgresql" in lines.getvalue()
+
+
+async def test_slow_start_of_the_database_is_announced_and_awaited(monkeypatch):
+    may_finish = threading.Event()
+
+    @contextlib.contextmanager
+    def start_slowly(config, may_create):
+        may_finish.wait(DEADLINE_S)
+        yield "postgresql://not-asked/here"
+
+    monkeypatch.setattr("gorilla.daemon.commands.up.database_url", start_slowly)
+    monkeypatch.setattr("gorilla.daemon.commands.up._SLOW_DATABASE_NOTICE_S", 0.01)
+    task, lines = supervise(two_members(), {})
+
+    await lines.until("PostgreSQL is still starting")
+    may_finish.set()
+    await lines.until("n1 is up", "n2 is up")
+    send()
+
+    assert await finished(task) == ExitCode.DONE
 
 
 async def test_startup_fails_if_no_installed_postgresql_can_open_the_existing_data(
