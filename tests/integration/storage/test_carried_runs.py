@@ -41,6 +41,7 @@ class LostCluster(JobApi, NodeState):
 
     def __init__(self, url: str, node: Node | None = None) -> None:
         JobApi.__init__(self, node)
+        self.node.clock.stop()
         NodeState.__init__(self)
         self.archive, self.history = PostgresSnapshots(url), PostgresHistory(url)
         self.events, self.acts = [], []

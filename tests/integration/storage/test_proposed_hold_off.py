@@ -19,6 +19,7 @@ class Cluster(JobApi):
 
     def __init__(self, url: str) -> None:
         super().__init__()
+        self.node.clock.stop()
         self.archive, self.history = PostgresSnapshots(url), PostgresHistory(url)
         self.writer, _ = build_history(self.node, self.history)
 

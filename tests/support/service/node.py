@@ -104,16 +104,21 @@ class LoopClock:
     """A ``Clock`` that follows the event loop; tests may set ``skew_s`` and ``wall_step_ms``."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+        self._time_s = loop.time
         self._started_s = loop.time()
         self.skew_s = 0.0
         self.wall_step_ms = 0
 
+    def stop(self) -> None:
+        """Stand still, so that no lease expires while a test waits for a real database."""
+        stopped_s = self._time_s()
+        self._time_s = lambda: stopped_s
+
     def monotonic(self) -> float:
-        return self._loop.time() + self.skew_s
+        return self._time_s() + self.skew_s
 
     def wall_ms(self) -> int:
-        passed_s = self._loop.time() - self._started_s
+        passed_s = self._time_s() - self._started_s
         return WALL_START_MS + int(passed_s * 1_000) + self.wall_step_ms
 
 
