@@ -37,6 +37,7 @@ class Machine:
         self.home, self.url, self.command = home, url, ""
         self.install("gorilla", f'PYTHONPATH={ROOT} exec {sys.executable} -m gorilla.cli "$@"')
         self.install("crontab", f"cat - {home}/table")
+        self.install("cron", "")  # Gorilla takes it for Debian's, whichever cron the machine has
 
     def install(self, name: str, script: str) -> None:
         (self.home / name).write_text(f"#!/bin/sh\n{script}\n")

@@ -1,5 +1,8 @@
 /* Preloaded into a cron daemon, so that a test needs neither a minute nor root. */
+#define _GNU_SOURCE
+#include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -8,7 +11,8 @@ static int has_slept;
 
 __attribute__((constructor)) static void start(void) {
     now_s = atoll(getenv("CRON_DUE_S")) - 30;
-    unsetenv("LD_PRELOAD"); /* jobs have the real clock */
+    /* Jobs have the real clock. An unpacked daemon is started by a script, which passes this on. */
+    if (strcmp(program_invocation_short_name, "cron") == 0) unsetenv("LD_PRELOAD");
 }
 
 /* The clock starts half a minute before the due time, and advances only in sleep(). */
