@@ -1,7 +1,7 @@
 """The programs that the tests need besides Python, and where each comes from.
 
-``python -m tools.programs`` prints the Debian packages of the missing ones, or with ``--path`` the
-PATH of the tests.
+``python -m tools.programs`` prints the Debian packages of the missing programs that ``make ci``
+can't install by itself, or with ``--path`` the PATH of the tests.
 
 This module imports only the standard library: ``.ci/run`` uses it before there is an environment.
 """
@@ -45,11 +45,16 @@ class Program(NamedTuple):
     version_argument: str = "--version"
     is_long: bool = False
 
+    @property
+    def needs_system_package(self) -> bool:
+        """Whether ``make programs`` can't install it."""
+        return not (self.conda or self.unpacks)
+
 
 PROGRAMS: Final = {
     "bash": Program("bash", "bash"),
     "bwrap": Program("bubblewrap", "bubblewrap"),
-    "busybox": Program("busybox-static"),
+    "busybox": Program("busybox-static", unpacks=True, version_argument="--help", is_long=True),
     "cc": Program("gcc libc6-dev", "gcc", aliases=("gcc",)),
     "chromium": Program("chromium", aliases=("chromium-browser", "google-chrome")),
     "cron": Program("cron", unpacks=True),
@@ -115,5 +120,6 @@ def missing(*, is_long: bool = False) -> list[str]:
 
 
 if __name__ == "__main__":
-    _packages = " ".join(dict.fromkeys(filter(None, (PROGRAMS[one].debian for one in missing()))))
+    _missing = (PROGRAMS[name] for name in missing())
+    _packages = " ".join(program.debian for program in _missing if program.needs_system_package)
     sys.stdout.write(f"{search_path() if sys.argv[1:] == ['--path'] else _packages}\n")

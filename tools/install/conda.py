@@ -15,8 +15,8 @@ from tools.install import InstallError
 from tools.install.packages import LOCK_FILES_DIRECTORY, install_locked
 
 INDEX_URL: Final = "https://conda.anaconda.org/conda-forge/noarch/repodata.json.zst"
-REACHABILITY_TIMEOUT_S: Final = 5.0
-INSTALL_TIMEOUT_S: Final = 600.0
+REACHABILITY_TIMEOUT_S: Final = 20.0
+INSTALL_TIMEOUT_S: Final = 1_800.0
 
 
 class CondaForge(contextlib.ExitStack):

@@ -10,7 +10,7 @@ from typing import Final
 
 from tools.install import InstallError, write_wrapper_script
 
-COMMAND_TIMEOUT_S: Final = 120.0
+COMMAND_TIMEOUT_S: Final = 600.0
 SOURCE: Final = (
     "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian"
 )

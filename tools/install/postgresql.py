@@ -28,7 +28,7 @@ from tools.install.conda import CondaForge
 from tools.install.packages import LOCK_FILES_DIRECTORY, install_locked
 
 _NEEDED_DIRECTORIES: Final = {"bin", "conda-meta", "lib", "share"}
-_NEEDED_PROGRAMS: Final = {"initdb", "pg_ctl", "postgres"}
+_NEEDED_PROGRAMS: Final = {"initdb", "pg_ctl", "pg_dump", "pg_restore", "postgres"}
 
 
 def main(arguments: Sequence[str]) -> None:

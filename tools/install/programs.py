@@ -25,6 +25,7 @@ FAILURES_DIRECTORY: Final = PROGRAMS_DIRECTORY.with_name("failed")
 reason."""
 
 _CANNOT_RUN_EXIT_CODES: Final = (126, 127)
+_TRIAL_TIMEOUT_S: Final = 300.0
 
 
 def main(*only: str, is_long: bool = False) -> None:
@@ -35,10 +36,10 @@ def main(*only: str, is_long: bool = False) -> None:
         sys.exit(f"unknown program {', '.join(sorted(unknown))}; choose from {', '.join(PROGRAMS)}")
     for name in [one for one in only if not find(one)] if only else missing(is_long=is_long):
         program = PROGRAMS[name]
-        if program.conda or program.unpacks:
-            wanted.setdefault(program.conda or program.debian, []).append(name)
-        else:
+        if program.needs_system_package:
             say(f"tests that need {name} are skipped (Debian: apt-get install {program.debian})")
+        else:
+            wanted.setdefault(program.conda or program.debian, []).append(name)
     with CondaForge(Path(sys.prefix)) as conda:
         no_data = PROGRAMS_DIRECTORY.with_name("no-data")
         with contextlib.suppress(EmbeddedPostgresError):  # the tests report it
@@ -82,7 +83,8 @@ def _install(package: str, names: Sequence[str], conda: CondaForge) -> None:
     for name in names:
         paths = (target / "bin" / one for one in (name, *PROGRAMS[name].aliases))
         (PROGRAMS_DIRECTORY / name).unlink(missing_ok=True)
-        if path := next(filter(_is_runnable, paths), None):
+        argument = PROGRAMS[name].version_argument
+        if path := next((one for one in paths if _is_runnable(one, argument)), None):
             write_wrapper_script(PROGRAMS_DIRECTORY / name, path)
         else:
             absent.append(name)
@@ -90,15 +92,15 @@ def _install(package: str, names: Sequence[str], conda: CondaForge) -> None:
         raise InstallError(f"it has no {' or '.join(absent)} that runs here")
 
 
-def _is_runnable(path: Path) -> bool:
-    """Return whether a program can be executed, even if it rejects ``--version``."""
+def _is_runnable(path: Path, argument: str) -> bool:
+    """Return whether a program can be executed, even if it rejects the argument."""
     try:
         ran = subprocess.run(  # noqa: S603 - what was just installed
-            [path, "--version"],
+            [path, argument],
             env={"PATH": f"{path.parent}:{search_path()}"},
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=30,
+            timeout=_TRIAL_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired):

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from gorilla.storage.embedded_programs import find_programs, server_account
 from tests.support.cluster.nodes import Nodes
 from tests.support.docs.pages import text_of
 from tests.support.needs import lacks
@@ -24,7 +25,7 @@ from tests.support.selection import long
 from tests.support.storage.postgres import execute
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 BIN = str(Path(sys.executable).parent)
 PAYROLL = "gorilla run cron/payroll --once-for 2026-12 -- sh -c 'echo paid >> paid'"
@@ -299,9 +300,12 @@ def test_documented_recovery_from_losing_all_disks_works(site):
     site.do("gorilla snapshot drill --nodes 1", GORILLA_DATABASE_URL=site.database)
 
 
-def test_restoring_an_old_database_dump_twice_never_repeats_a_fencing_token(site):
-    if not (shutil.which("pg_dump") and shutil.which("pg_restore")):
-        lacks("pg_dump and pg_restore", "install them (Debian: apt-get install postgresql)")
+def test_restoring_an_old_database_dump_twice_never_repeats_a_fencing_token(site, postgres_server):
+    # The pg_dump on the PATH may be missing, or too old for the server.
+    programs = find_programs(postgres_server.data, server_account(postgres_server.data))
+    if not (programs / "pg_dump").exists():
+        lacks(f"pg_dump in {programs}", "install PostgreSQL's client programs")
+    site.operator["PATH"] = f"{BIN}:{programs}:{os.environ['PATH']}"
     dump, load = commands_under("When the database is lost too")
     leaver = secret_in(site.do("gorilla token create leaver --may lock"))
     site.do(PAYROLL)

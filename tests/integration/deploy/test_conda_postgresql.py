@@ -101,7 +101,7 @@ def test_postgresql_from_conda_forge_has_the_requested_version_and_runs(environm
         postgresql._install_from_conda_forge(make_data_directory(17, "old"), "17", installer)
 
     programs = (environment / "postgresql" / "bin").resolve()
-    assert {path.name for path in programs.iterdir()} == {"initdb", "pg_ctl", "postgres"}
+    assert {path.name for path in programs.iterdir()} == postgresql._NEEDED_PROGRAMS
     assert programs in find_installed_versions(None).values()
     monkeypatch.setattr("gorilla.storage.embedded.find_programs", lambda *_: programs)
     with EmbeddedPostgres(environment / "new", settings=FAST) as server:
