@@ -2,6 +2,7 @@
 
 import ast
 import functools
+import json
 import os
 import re
 from collections.abc import Iterable, Iterator
@@ -152,7 +153,9 @@ MAY_SCHEDULE = {
         "daemon/commands/children.py": "__init__",
         "daemon/commands/drill/command.py": "_fetch_cluster_status",
         "daemon/commands/drill/scratch.py": "wait_until_ready",
-        "daemon/commands/up.py": "_run_nodes _start _supervise_until_stop _stop_nodes _find_leader",
+        "daemon/commands/up.py": (
+            "_open_database _run_nodes _start _supervise_until_stop _stop_nodes _find_leader"
+        ),
     },
 }
 """The functions that schedule work on the event loop directly, by the reason why that is safe."""
@@ -302,3 +305,10 @@ def test_membership_page_documents_every_refusal_reason():
     assert re.findall(r"^\| `([a-z_]+)` \|", page, re.MULTILINE) == [
         one.value for one in ChangeRefusalReason
     ]
+
+
+def test_the_list_of_complexity_exceptions_only_shrinks():
+    """``make lint`` removes entries by itself; lower this figure with it, and never raise it."""
+    listed = json.loads(text_of(ROOT / "complexipy-snapshot.json"))
+
+    assert sum(len(file["functions"]) for file in listed) == 104

@@ -180,7 +180,6 @@ def test_locks_waits_and_a_failover_work_with_all_settings_at_their_maximum():
     "wait_s",
     [IDEMPOTENCY_KEY_RETENTION_MS / 1_000 + 10, pytest.param(86_400, marks=pytest.mark.long)],
 )
-@pytest.mark.timeout(1_200)  # a day of a node's ticks takes minutes
 def test_a_wait_may_last_longer_than_idempotency_keys_are_retained(wait_s):
     with running_trial({"locks.max_wait_s": 86_400, "locks.max_timeout_s": 10**6}, ALONE) as trial:
         waits(trial, "n1", wait_s)

@@ -32,7 +32,6 @@ expected-statuses = ["2xx", "3xx", "4xx", "503"]
 """
 
 
-@pytest.mark.timeout(60 + TIME_S_MAX)
 def test_no_generated_request_gets_an_undocumented_response_from_a_cluster(tmp_path, database):
     (tmp_path / "schemathesis.toml").write_text(SETTINGS)
     with running_nodes(tmp_path, GORILLA_DATABASE_URL=database) as nodes:

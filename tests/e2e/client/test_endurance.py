@@ -84,7 +84,6 @@ async def test_many_holds_leak_no_resources(face: str, place: Place):
 
 
 @pytest.mark.long  # a large size
-@pytest.mark.timeout(600)
 async def test_ten_thousand_locks_are_kept_alive_by_few_threads_and_released_on_close(
     face: str, tmp_path: Path
 ):

@@ -18,7 +18,6 @@ def results(request, tmp_path_factory):
     return dict(zip(faults, run(cells), strict=True))
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
 def test_suite_catches_each_planted_fault_by_the_intended_rule(fault, results):
     result = results[fault]

@@ -28,7 +28,7 @@ from tests.support.releases.builds import released_build
 from tests.support.security.certificates import Certificates
 from tests.support.tree import ROOT
 
-pytestmark = [pytest.mark.e2e, pytest.mark.needs("go"), pytest.mark.timeout(go.DEADLINE_S)]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("go")]
 
 PROGRAMS = (ROOT / "tests/support/conformance/drivers/go_client.go", ROOT / "benchmarks/go_load.go")
 SHIPPED = "shipping with fencing token"

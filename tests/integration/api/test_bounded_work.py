@@ -167,7 +167,6 @@ async def probing() -> AsyncIterator[Probe]:
     assert not probe.faults, "\n".join(probe.faults)
 
 
-@pytest.mark.timeout(sized(300, 1_200))
 async def test_every_route_refuses_oversized_values_with_bounded_work():
     kinds = sized(("accents",), tuple(oversized_values(0)))
     async with probing() as probe:

@@ -10,8 +10,6 @@ import os
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.support.api.history import build_history
 from tests.support.api.server import MemorySnapshots, membership_api
 from tests.support.selection import sized
@@ -27,7 +25,6 @@ SEED = os.environ.get("GORILLA_SCHEMATHESIS_SEED", "1")
 TIME_S_MAX = 840.0
 
 
-@pytest.mark.timeout(60 + TIME_S_MAX)
 async def test_no_generated_request_gets_an_undocumented_response(tmp_path: Path) -> None:
     node = Node()
     # Cluster time stands still, as it does without a leader: a lock that was asked for a

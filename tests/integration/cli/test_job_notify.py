@@ -258,7 +258,6 @@ def test_remind_repeats_what_is_still_wrong(failed):
     assert look("03 20:00") == []
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("count", [50, long(20_000)])
 def test_many_failures_make_one_short_message(site, count):
     for first in range(0, count, 50):

@@ -51,7 +51,6 @@ def place(tmp_path):
         ("trap 'exit 0' TERM; setsid {step} & wait; wait", 0),
     ],
 )
-@pytest.mark.timeout(120)
 @pytest.mark.in_turn("shares_group")
 def test_run_after_sigterm_ends_when_the_last_descendant_exits(
     script, code, shares_group, place, tmp_path
@@ -167,7 +166,6 @@ def test_wrapper_kills_a_stopped_guard_after_the_max_runtime(tmp_path):
     assert "did not act in time, so both were killed" in run.read_stderr()
 
 
-@pytest.mark.timeout(180)
 @pytest.mark.long  # a large size
 def test_thousands_of_leftover_processes_are_awaited_and_can_be_terminated(tmp_path):
     count = 2000
