@@ -13,7 +13,7 @@ INSTALLED_FROM := deploy/lock/dev.txt deploy/lock/runtime.txt pyproject.toml dep
 	tools/install/packages.py
 CONFIG ?= cluster.example.toml
 SETTINGS := --config $(CONFIG) $(if $(wildcard .env),--env-file .env)
-PYTEST := $(BIN)/pytest -q
+PYTEST := $(BIN)/pytest -q --progress -o console_output_style=classic
 # pytest finds the programs of `make programs` by itself.
 WITH_PROGRAMS := PATH="$$($(BIN)/python -m tools.programs --path)"
 # The fast tests are CPU-bound, though a few wait for subprocesses. The other tests mostly wait, so
@@ -22,9 +22,16 @@ PROCESSORS := $(shell getconf _NPROCESSORS_ONLN)
 WORKERS ?= $(if $(filter 1 2,$(PROCESSORS)),6,8)
 ON_ALL_PROCESSORS := -n $(shell expr $(PROCESSORS) + 1) --dist worksteal
 FAST_TESTS := $(ON_ALL_PROCESSORS) tests/test_tidy.py tests/unit tests/simulation
-SIDE_BY_SIDE := -n $(WORKERS) --dist loadfile --no-loadscope-reorder
-SIMULATION_LOG := $(VENV)/simulation.log
 # By default, xdist starts the files with the fewest tests last, and the slowest are among those.
+# Tests that run make themselves must not inherit the options of this one.
+SLOW_TESTS := MAKEFLAGS= $(PYTEST) -n $(WORKERS) --dist loadfile --no-loadscope-reorder
+# The parts of ci. The last one takes the remaining tests, so that a new folder is never left out.
+CI_PARTS := ci-lint ci-unit ci-cluster ci-clients ci-operations
+CI_CLUSTER := tests/simulation $(addprefix tests/e2e/,api daemon faults) \
+	$(addprefix tests/integration/,api consensus identity storage)
+CI_CLIENTS := $(addprefix tests/e2e/,conformance cli client go javascript) \
+	$(addprefix tests/integration/,cli client)
+CI_UNIT := tests/test_tidy.py tests/unit
 SLOW_LONG := $(PYTEST) --long -n $(shell expr $(PROCESSORS) + 2) --dist loadfile \
 	--no-loadscope-reorder
 SLOW_PARTS := test-integration-long test-clients-long test-operations-long test-other-e2e-long
@@ -38,53 +45,153 @@ HASH := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --genera
 	$(if $(ONLY),$(addprefix --upgrade-package ,$(ONLY)),--upgrade)
 LOCK := $(HASH) pyproject.toml deploy/lock/build.in
 
-##@ Running
+##@ Start here
 
 .PHONY: run
 run: $(RUNTIME_STAMP) ## Start three nodes (and a PostgreSQL, if none is configured); Ctrl-C stops them
 	@$(BIN)/python -m tools.install.postgresql $(SETTINGS)
 	@$(BIN)/gorillad up $(SETTINGS)
 
-.PHONY: migrate
-migrate: $(RUNTIME_STAMP) ## Bring the tables of the configured database up to date
-	@$(BIN)/python -m tools.install.postgresql $(SETTINGS)
-	@$(BIN)/gorillad migrate $(SETTINGS)
+.PHONY: check
+check: deps ## Lint and the fast tests, which need no other program
+	@$(MAKE) -j2 lint test-fast
+
+.PHONY: ci
+ci: programs ## Everything that CI runs: lint and the tests, with the programs that they need
+	@$(BIN)/python -m tools.parts $(CI_PARTS)
+
+.PHONY: quick
+quick: deps ## Lint, and the unit tests that your edits affect; no substitute for check or ci
+	@$(MAKE) -j2 lint test-affected
+
+.PHONY: format
+format: deps ## Format the code
+	$(BIN)/ruff check --quiet --fix . ; $(BIN)/ruff format .
+
+.PHONY: docs
+docs: deps ## Generate the reference pages and example files from the code
+	$(BIN)/python -m tools.docs
 
 .PHONY: deps
 deps: $(STAMP) ## Install everything for development in .venv (a no-op if it is up to date)
 	@:
 
-$(RUNTIME_STAMP): $(INSTALLED_FROM)
-	@deploy/deps.sh $(VENV) deploy/lock/runtime.txt
-	@touch $@
+.PHONY: migrate
+migrate: $(RUNTIME_STAMP) ## Bring the tables of the configured database up to date
+	@$(BIN)/python -m tools.install.postgresql $(SETTINGS)
+	@$(BIN)/gorillad migrate $(SETTINGS)
 
-$(STAMP): $(INSTALLED_FROM)
-	@deploy/deps.sh $(VENV) deploy/lock/dev.txt
-	@touch $@ $(RUNTIME_STAMP)
+.PHONY: clean
+clean: ## Remove the environment, caches and the data of `make run` (including its locks)
+	@# Also remove a database that `gorillad up` had to store elsewhere, if it belongs to this checkout.
+	@if cd .gorilla 2>/dev/null && place=$$(readlink postgresql) && \
+		[ "$$(cat "$$place/linked-from" 2>/dev/null)" = "$$(pwd -P)/postgresql" ]; \
+		then echo "rm -rf $$place"; rm -rf "$$place"; fi
+	rm -rf $(VENV) .gorilla .mypy_cache .pytest_cache .ruff_cache .hypothesis \
+		.import_linter_cache .complexipy_cache $(AFFECTED) .ci_long_cache coverage-report dist build
+	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-##@ Testing and benchmarks
+.PHONY: help
+help: ## List all commands
+	@awk 'BEGIN { FS = ":.*## " } \
+		/^##@/ { printf "\n%s\n", substr($$0, 5) } \
+		/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@echo
 
-# The simulations run on virtual time, so they can take the CPU that the slow tests leave idle.
-.PHONY: ci
-ci: programs ## Everything that CI runs: lint and the tests, with the programs that they need
-	@$(MAKE) -j2 lint ci-unit lint-scripts
-	@rm -f $(SIMULATION_LOG); $(MAKE) -j2 --keep-going test-slow ci-simulation; status=$$?; \
-		echo "tests/simulation, which ran meanwhile:"; cat $(SIMULATION_LOG); exit $$status
+##@ The parts of make ci
 
-# Collecting once compiles the tests for all workers. The runs that follow report its errors.
-.PHONY: ci-unit ci-simulation
-ci-unit: deps
-	@$(PYTEST) --collect-only >/dev/null 2>&1 || :
-	$(PYTEST) $(ON_ALL_PROCESSORS) tests/test_tidy.py tests/unit
+.PHONY: ci-lint
+ci-lint: programs ## Part of ci: lint and lint-scripts
+	@$(MAKE) -j2 --keep-going lint lint-scripts
 
-ci-simulation: deps
-	@nice -n 19 $(PYTEST) -n $(PROCESSORS) --dist worksteal --timeout 1200 tests/simulation \
-		>$(SIMULATION_LOG) 2>&1
+# Collecting once compiles the tests for all workers. The run that follows reports its errors.
+.PHONY: ci-unit
+ci-unit: deps ## Part of ci: the unit tests
+	@$(BIN)/pytest --collect-only >/dev/null 2>&1 || :
+	$(PYTEST) $(ON_ALL_PROCESSORS) $(CI_UNIT)
+
+.PHONY: ci-cluster
+ci-cluster: programs ## Part of ci: consensus, storage, the API and faults, simulated and real
+	$(SLOW_TESTS) $(CI_CLUSTER)
+
+.PHONY: ci-clients
+ci-clients: programs ## Part of ci: the clients, the command line and cron
+	$(SLOW_TESTS) $(CI_CLIENTS)
+
+.PHONY: ci-operations
+ci-operations: programs ## Part of ci: installation, upgrades, recovery, the web page and the manual
+	$(SLOW_TESTS) tests $(addprefix --ignore=,$(CI_UNIT) $(CI_CLUSTER) $(CI_CLIENTS))
+
+##@ Other selections of checks and tests
+
+.PHONY: lint
+lint: deps ## Format, lint, complexity, types (also as on macOS) and the import rules
+	$(BIN)/ruff format --check --quiet .
+	$(BIN)/ruff check --quiet .
+	$(BIN)/complexipy
+	$(BIN)/mypy
+	$(BIN)/mypy --config-file tools/mypy-darwin.ini
+	$(BIN)/lint-imports
+
+.PHONY: lint-scripts
+lint-scripts: programs ## ShellCheck, and format, lint and types of the JavaScript; WRITE=1 formats that
+	$(BIN)/python -m tools.shell_scripts
+	$(BIN)/python -m tools.javascript$(if $(WRITE), --write)
+
+.PHONY: test-fast
+test-fast: deps ## The tests of test-unit and test-simulation, on all processors
+	$(PYTEST) $(FAST_TESTS)
+
+.PHONY: test-slow
+test-slow: programs ## The tests of test-e2e and test-integration
+	$(SLOW_TESTS) tests/e2e tests/integration
+
+.PHONY: test-unit
+test-unit: deps ## Pure logic: no socket, no database
+	$(PYTEST) tests/test_tidy.py tests/unit
+
+.PHONY: test-simulation
+test-simulation: deps ## Whole clusters over simulated network, disk and clock
+	$(PYTEST) -n auto tests/simulation
+
+.PHONY: ci-simulation
+ci-simulation: test-simulation ## The same as test-simulation
+
+.PHONY: test-integration
+test-integration: programs ## Real sockets, files and PostgreSQL
+	$(SLOW_TESTS) tests/integration
+
+.PHONY: test-e2e
+test-e2e: programs ## Real nodes behind a real load balancer
+	$(SLOW_TESTS) tests/e2e
+
+# testmon follows only the Python code that a test executes. So if any other file has changed, the
+# tests that read files of this tree run too. Workers take too long to start for a few tests.
+.PHONY: test-affected
+test-affected: deps ## The tests of quick; the first run takes all unit tests
+	@mkdir -p $(AFFECTED)
+	@git ls-files -zco --exclude-standard ':!*.py' | xargs -0 cksum >$(AFFECTED)/files 2>&1 || :
+	TESTMON_DATAFILE=$(AFFECTED)/data $(PYTEST) -p testmon.pytest_testmon --testmon \
+		$(if $(wildcard $(AFFECTED)/data),,$(ON_ALL_PROCESSORS)) tests/unit
+	$(PYTEST) tests/test_tidy.py $$(cmp -s $(AFFECTED)/files $(AFFECTED)/tested || $(FILE_READERS))
+	@mv $(AFFECTED)/files $(AFFECTED)/tested
+
+.PHONY: test-conformance
+test-conformance: programs ## Every client in every scenario: SUBSET=1 ONLY=pause CLIENT=java TREE=another-tree
+	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.conformance $(if $(SUBSET),--subset) \
+		--only "$(ONLY)" --client "$(CLIENT)" $(if $(TREE),--tree $(TREE)) $(if $(HISTORIES),--histories)
 
 .PHONY: coverage
 coverage: programs ## Branch coverage of the tests of ci, and its largest holes; TESTS=tests/unit/cli: of these only
 	@$(BIN)/python -m tools.coverage \
 		$(if $(TESTS),$(PYTEST) $(TESTS),$(MAKE_COMMAND) --keep-going test-fast test-slow)
+
+.PHONY: costs
+costs: deps ## Count the messages, syncs and calls of an acquire and release: BEFORE=another-tree KEEP=1 KEYS=none
+	@$(BIN)/python -m tests.support.costs $(if $(BEFORE),--before $(BEFORE)) $(if $(KEEP),--keep) \
+		$(if $(KEYS),--keys $(KEYS))
+
+##@ Long tests
 
 .PHONY: ci-long
 ci-long: LONG := 1
@@ -122,72 +229,6 @@ test-chaos-five:
 
 test-chaos-mixed:
 	@$(MAKE) test-chaos MIXED=0.5.0 REPORT=chaos-report/mixed
-
-.PHONY: check
-check: deps ## Lint and the fast tests, which need no other program
-	@$(MAKE) -j2 lint test-fast
-
-.PHONY: quick
-quick: deps ## Lint, and the unit tests that your edits affect; no substitute for check or ci
-	@$(MAKE) -j2 lint test-affected
-
-# testmon follows only the Python code that a test executes. So if any other file has changed, the
-# tests that read files of this tree run too. Workers take too long to start for a few tests.
-.PHONY: test-affected
-test-affected: deps ## The tests of quick; the first run takes all unit tests
-	@mkdir -p $(AFFECTED)
-	@git ls-files -zco --exclude-standard ':!*.py' | xargs -0 cksum >$(AFFECTED)/files 2>&1 || :
-	TESTMON_DATAFILE=$(AFFECTED)/data $(PYTEST) -p testmon.pytest_testmon --testmon \
-		$(if $(wildcard $(AFFECTED)/data),,$(ON_ALL_PROCESSORS)) tests/unit
-	$(PYTEST) tests/test_tidy.py $$(cmp -s $(AFFECTED)/files $(AFFECTED)/tested || $(FILE_READERS))
-	@mv $(AFFECTED)/files $(AFFECTED)/tested
-
-.PHONY: test-fast
-test-fast: deps ## The tests of test-unit and test-simulation, on all processors
-	$(PYTEST) $(FAST_TESTS)
-
-# Tests that run make themselves must not inherit the options of this one.
-.PHONY: test-slow
-test-slow: programs ## The tests of test-e2e and test-integration
-	MAKEFLAGS= $(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
-
-.PHONY: lint
-lint: deps ## Format, lint, types (also as on macOS) and the import rules
-	$(BIN)/ruff format --check --quiet .
-	$(BIN)/ruff check --quiet .
-	$(BIN)/mypy
-	$(BIN)/mypy --config-file tools/mypy-darwin.ini
-	$(BIN)/lint-imports
-
-.PHONY: lint-scripts
-lint-scripts: programs ## ShellCheck, and format, lint and types of the JavaScript; WRITE=1 formats that
-	$(BIN)/python -m tools.shell_scripts
-	$(BIN)/python -m tools.javascript$(if $(WRITE), --write)
-
-.PHONY: programs
-programs: deps ## Install the programs for tests that this machine lacks, in .venv; LONG=1: for ci-long too
-	@$(BIN)/python -m tools.install.programs$(if $(LONG), --long)
-
-.PHONY: test-unit
-test-unit: deps ## Pure logic: no socket, no database
-	$(PYTEST) tests/test_tidy.py tests/unit
-
-.PHONY: test-simulation
-test-simulation: deps ## Whole clusters over simulated network, disk and clock
-	$(PYTEST) -n auto tests/simulation
-
-.PHONY: test-integration
-test-integration: programs ## Real sockets, files and PostgreSQL
-	$(PYTEST) $(SIDE_BY_SIDE) tests/integration
-
-.PHONY: test-e2e
-test-e2e: programs ## Real nodes behind a real load balancer
-	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e
-
-.PHONY: test-conformance
-test-conformance: programs ## Every client in every scenario: SUBSET=1 ONLY=pause CLIENT=java TREE=another-tree
-	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.conformance $(if $(SUBSET),--subset) \
-		--only "$(ONLY)" --client "$(CLIENT)" $(if $(TREE),--tree $(TREE)) $(if $(HISTORIES),--histories)
 
 .PHONY: test-kill-all
 test-kill-all: deps ## Kill all nodes while they are written to, many times: make test-kill-all ROUNDS=50
@@ -246,11 +287,6 @@ sim-long: deps ## Many simulated runs of every profile: make sim-long SEEDS=500
 	@PYTHONHASHSEED=0 $(BIN)/python -m tests.support.sim --profile $(or $(PROFILE),all) \
 		--seed $(or $(SEED),1) --count $(or $(SEEDS),100) --jobs $$(nproc) --shrink
 
-.PHONY: costs
-costs: deps ## Count the messages, syncs and calls of an acquire and release: BEFORE=another-tree KEEP=1 KEYS=none
-	@$(BIN)/python -m tests.support.costs $(if $(BEFORE),--before $(BEFORE)) $(if $(KEEP),--keep) \
-		$(if $(KEYS),--keys $(KEYS))
-
 .PHONY: sim-mutants
 sim-mutants: deps ## Plant bugs one at a time, and check that the simulation finds each
 	@PYTHONHASHSEED=0 $(BIN)/python -m tests.support.sim.mutants --jobs $$(nproc)
@@ -258,6 +294,8 @@ sim-mutants: deps ## Plant bugs one at a time, and check that the simulation fin
 .PHONY: check-openapi
 check-openapi: deps ## Test clients generated from the OpenAPI document against a real node (takes minutes)
 	@$(BIN)/python -m tests.support.generated
+
+##@ Benchmarks
 
 .PHONY: bench
 bench: deps ## Acquires per second and latency of three durable nodes on this machine
@@ -334,20 +372,16 @@ bench-regions: deps ## Latency and failover over three regions, simulated: ROUND
 bench-restart: deps ## Startup of a node with many locks, and its responses meanwhile: LOCKS=1000000
 	@$(BIN)/python -m benchmarks.restart --locks $(or $(LOCKS),1000000)
 
-##@ Development
+##@ Maintenance
 
-.PHONY: format
-format: deps ## Format the code
-	$(BIN)/ruff check --quiet --fix . ; $(BIN)/ruff format .
+.PHONY: programs
+programs: deps ## Install the programs for tests that this machine lacks, in .venv; LONG=1: for ci-long too
+	@$(BIN)/python -m tools.install.programs$(if $(LONG), --long)
 
 .PHONY: generate
 generate: deps ## Generate the blocking client from the asynchronous one, and the stub of its exports
 	$(BIN)/python -m tools.faces
 	$(BIN)/python -m tools.exports
-
-.PHONY: docs
-docs: deps ## Generate the reference pages and example files from the code
-	$(BIN)/python -m tools.docs
 
 .PHONY: lock
 lock: deps ## Resolve the dependencies again and write deploy/lock/; ONLY="a b" upgrades only these
@@ -363,23 +397,14 @@ lock: deps ## Resolve the dependencies again and write deploy/lock/; ONLY="a b" 
 	$(HASH) deploy/lock/sdist.in --output-file deploy/lock/build.txt
 	$(HASH) deploy/lock/conda.in --output-file deploy/lock/conda.txt
 
-.PHONY: clean
-clean: ## Remove the environment, caches and the data of `make run` (including its locks)
-	@# Also remove a database that `gorillad up` had to store elsewhere, if it belongs to this checkout.
-	@if cd .gorilla 2>/dev/null && place=$$(readlink postgresql) && \
-		[ "$$(cat "$$place/linked-from" 2>/dev/null)" = "$$(pwd -P)/postgresql" ]; \
-		then echo "rm -rf $$place"; rm -rf "$$place"; fi
-	rm -rf $(VENV) .gorilla .mypy_cache .pytest_cache .ruff_cache .hypothesis \
-		.import_linter_cache $(AFFECTED) .ci_long_cache coverage-report dist build
-	find . -name __pycache__ -type d -prune -exec rm -rf {} +
-
-.PHONY: help
-help: ## List all commands
-	@awk 'BEGIN { FS = ":.*## " } \
-		/^##@/ { printf "\n%s\n", substr($$0, 5) } \
-		/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
-	@echo
-
 .PHONY: overview
 overview: ## List the commands that you need first
 	@for first in run ci check clean help; do $(MAKE) help | grep "^  make $$first "; done
+
+$(RUNTIME_STAMP): $(INSTALLED_FROM)
+	@deploy/deps.sh $(VENV) deploy/lock/runtime.txt
+	@touch $@
+
+$(STAMP): $(INSTALLED_FROM)
+	@deploy/deps.sh $(VENV) deploy/lock/dev.txt
+	@touch $@ $(RUNTIME_STAMP)

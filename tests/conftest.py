@@ -1,36 +1,27 @@
-"""Pytest setup: default signal handlers, the ``--long`` option and required programs."""
+"""Pytest setup: the environment, the options ``--long`` and ``--progress``, required programs."""
 
 import gc
 import os
-import signal
 import tempfile
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support import accepting, needs, selection
+from tests.support import accepting, environment, needs, progress, selection
 from tests.support.conformance import attempts
-from tools.programs import search_path
 
 accepting.mend()
-os.environ["PATH"] = search_path()
-
-# A shell without job control starts what it puts in the background with SIGINT and SIGQUIT ignored,
-# nohup ignores SIGHUP, and every process that a test starts would inherit that.
-for _number, _usual in (
-    (signal.SIGHUP, signal.SIG_DFL),
-    (signal.SIGINT, signal.default_int_handler),
-    (signal.SIGQUIT, signal.SIG_DFL),
-):
-    if signal.getsignal(_number) is signal.SIG_IGN:
-        signal.signal(_number, _usual)
+environment.standardise()
 
 
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the tests of `make ci-long`, too")
+    parser.addoption("--progress", action="store_true", help="print progress and failures at once")
 
 
 def pytest_configure(config):
+    if config.getoption("--progress"):
+        progress.register(config)
     # The tests that run every command would leave a notifier's files in the user's home.
     state = tempfile.TemporaryDirectory(prefix="gorilla-state-")
     config.add_cleanup(state.cleanup)

@@ -10,7 +10,6 @@ import sys
 import pytest
 
 from tests.support.tree import ROOT
-from tools.programs import PROGRAMS
 
 DEADLINE_S = 30
 
@@ -75,6 +74,29 @@ def test_make_help_describes_every_target(tree):
     assert {"run", "ci", "deps", "migrate", "check", "clean"} <= set(targets)
     for target in targets:
         assert re.search(rf"(?m)^  make {re.escape(target)} +\S", listed), target
+
+
+def test_make_help_begins_with_the_ten_targets_that_people_need(tree):
+    first_group = make(tree, "help").stdout.strip().partition("\n\n")[0]
+
+    listed = re.findall(r"(?m)^  make (\S+)", first_group)
+
+    assert (len(listed), listed[:3]) == (10, ["run", "check", "ci"])
+
+
+def test_every_test_file_is_in_exactly_one_part_of_make_ci(tree):
+    parts = make(tree, "--dry-run", "ci").stdout.partition("tools.parts")[2].split()
+    commands = make(tree, "--dry-run", *parts).stdout.splitlines()
+    files = {path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py")}
+
+    def list_files(command, prefix):
+        paths = re.findall(rf"(?<= {prefix})tests\S*", command)
+        assert all((ROOT / path).exists() for path in paths)
+        return {file for file in files if any(map(file.is_relative_to, paths))}
+
+    selections = [list_files(one, "") - list_files(one, "--ignore=") for one in commands]
+
+    assert sorted(file for selection in selections for file in selection) == sorted(files)
 
 
 def test_every_module_that_the_makefile_runs_exists():
@@ -165,16 +187,28 @@ def test_sigterm_to_make_run_stops_the_cluster_gracefully(tree):
     assert told == "stopped in order\n"
 
 
-def fake_python(directory, *, is_new, has_venv):
+def write_python(directory, *, is_new=True, has_venv=True, is_optimised=False):
     """Write a fake ``python3`` that handles only the preliminary checks of ``deploy/deps.sh``."""
-    for name in ("python3", "python3.14", "python3.13", "python3.12", "python3.11"):
-        path = directory / name
-        path.write_text(
-            "#!/bin/sh\n"
-            f'case "$2" in *version_info*) exit {0 if is_new else 1};; '
-            f"*ensurepip*) exit {0 if has_venv else 1};; esac\nexit 9\n"
-        )
-        path.chmod(0o755)
+    directory.mkdir()
+    (directory / "python3").write_text(
+        f'#!/bin/sh\ncase "$2" in *version_info*) exit {int(not is_new)};; '
+        f"*ensurepip*) exit {int(not has_venv)};; "
+        f"*optimizations*) exit {int(not is_optimised)};; esac\nexit 9\n"
+    )
+    (directory / "python3").chmod(0o755)
+    return directory
+
+
+def run_deps(directory, *path, **variables):
+    return subprocess.run(
+        [ROOT / "deploy" / "deps.sh", directory / ".venv", ROOT / "deploy" / "lock" / "dev.txt"],
+        env={"PATH": ":".join(map(str, path)), **variables},
+        cwd=directory,
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_S,
+        check=False,
+    )
 
 
 @pytest.mark.parametrize(
@@ -185,21 +219,22 @@ def fake_python(directory, *, is_new, has_venv):
     ],
 )
 def test_unsuitable_python_is_reported_with_what_to_install(tmp_path, is_new, has_venv, expected):
-    fake_python(tmp_path, is_new=is_new, has_venv=has_venv)
-
-    tried = subprocess.run(
-        [ROOT / "deploy" / "deps.sh", tmp_path / ".venv", ROOT / "deploy" / "lock" / "dev.txt"],
-        env={"PATH": f"{tmp_path}:/usr/bin:/bin"},
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
+    tried = run_deps(tmp_path, write_python(tmp_path / "bin", is_new=is_new, has_venv=has_venv))
 
     assert tried.returncode == 1
     assert expected in tried.stderr
     assert not (tmp_path / ".venv").exists()
+
+
+def test_an_optimised_python_is_preferred_unless_it_is_unusable_or_another_is_given(tmp_path):
+    bare = write_python(tmp_path / "bare", has_venv=False, is_optimised=True)
+    old = write_python(tmp_path / "old", is_new=False, is_optimised=True)
+    plain = write_python(tmp_path / "plain build")
+    fast = write_python(tmp_path / "fast", is_optimised=True)
+
+    assert f"({fast}/python3)" in run_deps(tmp_path, bare, old, plain, fast).stdout
+    assert f"({plain}/python3)" in run_deps(tmp_path, bare, old, plain).stdout
+    assert f"({plain}/python3)" in run_deps(tmp_path, fast, PYTHON=f"{plain}/python3").stdout
 
 
 def ci_with(directory, *programs):
@@ -224,13 +259,13 @@ def ci_with(directory, *programs):
 
 
 def test_ci_lists_the_missing_packages_when_there_is_no_apt_get(tmp_path):
-    tried = ci_with(tmp_path, "postgres", *PROGRAMS.keys() - {"cc", "promtool"})
+    tried = ci_with(tmp_path)
 
     assert tried.returncode == 1
-    assert tried.stderr.endswith("no apt-get here to install them: gcc libc6-dev prometheus\n")
+    assert tried.stderr.endswith("no apt-get here to install them: chromium\n")
 
 
-def test_ci_runs_make_in_strict_mode(tmp_path):
-    tried = ci_with(tmp_path, "postgres", *(n for n in PROGRAMS if not PROGRAMS[n].is_long))
+def test_ci_leaves_all_programs_but_the_browser_to_make_and_runs_it_in_strict_mode(tmp_path):
+    tried = ci_with(tmp_path, "chromium")
 
     assert tried.stdout == "make ci strict=1\n"
