@@ -340,6 +340,19 @@ def assert_still_held(nodes: Nodes, kept: dict) -> None:
     assert seen.body["id"] == kept["id"]
 
 
+def finalise_when_connected(jobs: Gorilla, url: str) -> subprocess.CompletedProcess[str]:
+    """Run ``cluster finalise``, and repeat it while the leader has no link to a member."""
+    attempts = []
+
+    def is_decided() -> bool:
+        attempts.append(ended(jobs.start("cluster", "finalise", "--yes", urls=[url])))
+        jobs.started.pop()
+        return "is not connected" not in attempts[-1].stderr
+
+    until(is_decided, "the leader is connected to every member", START_S_MAX)
+    return attempts[-1]
+
+
 def assert_refuses_to_finalise(nodes: Nodes, jobs: Gorilla, level: int) -> None:
     """Check that an old third node blocks finalising: as follower, as leader, and as endpoint."""
     first, _, third = map(nodes.url, nodes.names)
@@ -353,8 +366,7 @@ def assert_refuses_to_finalise(nodes: Nodes, jobs: Gorilla, level: int) -> None:
     for leader, url, obstacle in cases:
         if nodes.leader() != leader:
             assert call(first, "POST", "/api/v1/cluster/leader", {"to": leader}).status == 200
-        refused = ended(jobs.start("cluster", "finalise", "--yes", urls=[url]))
-        jobs.started.pop()
+        refused = finalise_when_connected(jobs, url)
         assert (refused.returncode, obstacle in refused.stderr) == (3, True), refused
 
 
@@ -369,8 +381,7 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
     await load.roll(ROOT, THIS, "n3")
     leader = nodes.leader()
     follower = next(nodes.url(name) for name in nodes.names if name != leader)
-    done = await asyncio.to_thread(ended, jobs.start("cluster", "finalise", "-y", urls=[follower]))
-    jobs.started.pop()
+    done = await asyncio.to_thread(finalise_when_connected, jobs, follower)
     assert done.returncode == 0, done
     assert FEATURE_LEVEL in versions(nodes)
     until(lambda: versions(nodes) == {FEATURE_LEVEL}, "every node has applied the new version")
