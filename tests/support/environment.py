@@ -3,14 +3,15 @@
 import os
 import signal
 import time
+from datetime import UTC, datetime
+from pathlib import Path
+from zoneinfo import ZoneInfo
 
 from tools.programs import search_path
 
 PERSONAL_VARIABLES = {
     "CLICOLOR_FORCE", "COLUMNS", "CRON_TZ", "FORCE_COLOR", "JOURNAL_STREAM", "LANGUAGE", "LINES",
     "MAILTO", "NO_COLOR", "SSH_CONNECTION",
-    # A program that a test starts with an empty environment has the machine's zone.
-    "TZ",
 }  # fmt: skip
 PERSONAL_PREFIXES = ("GORILLA_", "LC_", "OTEL_", "PG")
 TEST_OPTION_PREFIX = "GORILLA_TEST_"
@@ -21,12 +22,22 @@ def standardise() -> None:
     """Change this process, from which the workers and all started programs inherit."""
     for name in filter(_is_personal, list(os.environ)):
         del os.environ[name]
+    os.environ["TZ"] = "UTC"
     time.tzset()
     os.environ["LANG"] = "C.UTF-8"
     os.environ["PATH"] = search_path()
     _bypass_proxy_on_loopback()
     os.umask(0o022)
     _restore_ignored_signals()
+
+
+def read_machine_clock() -> datetime:
+    """Return the time in the machine's zone, which cron and programs without ``TZ`` follow."""
+    try:
+        with Path("/etc/localtime").open("rb") as file:
+            return datetime.now(ZoneInfo.from_file(file))
+    except FileNotFoundError:
+        return datetime.now(UTC)
 
 
 def _is_personal(name: str) -> bool:

@@ -3,7 +3,7 @@
 import asyncio
 import subprocess
 import sys
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -14,6 +14,7 @@ from tests.support.cli.runs import ended
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.domain.builders import raised
+from tests.support.environment import read_machine_clock
 from tests.support.releases.builds import released_build
 from tests.support.service.node import Node
 from tests.support.tree import ROOT
@@ -44,7 +45,7 @@ class Machine:
         (self.home / name).chmod(0o755)
 
     def schedule(self, command: str, *variables: str, ago: timedelta = timedelta()) -> str:
-        due = datetime.now(UTC).astimezone() - ago
+        due = read_machine_clock() - ago
         fields, self.command = f"{due.minute} {due.hour} * * *", command
         (self.home / "table").write_text("\n".join([*variables, f"{fields} {command}", ""]))
         return fields

@@ -29,6 +29,7 @@ from tests.support.cli.invoking import process
 from tests.support.cluster.machines import HOSTS, Machines, exported_settings, gorillad
 from tests.support.docs.page_runs import PROGRAMS, follow
 from tests.support.docs.pages import blocks_of, examples_of, pages_in, text_of
+from tests.support.environment import read_machine_clock
 from tests.support.selection import long
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
@@ -195,7 +196,7 @@ def crontab(machine: Machine, job: dict[str, str]) -> tuple[str, dict[str, str]]
 
 
 def due_now() -> str:
-    now = datetime.now(UTC).astimezone()
+    now = read_machine_clock()
     return f"{now.minute} {now.hour} * * *"
 
 

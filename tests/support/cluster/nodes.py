@@ -24,6 +24,14 @@ if TYPE_CHECKING:
 START_S_MAX = 120.0
 STOP_S_MAX = 30.0
 
+STEADY_LEADER = {
+    "GORILLA_CONSENSUS_ELECTION_TIMEOUT_MS_MIN": "5000",
+    "GORILLA_CONSENSUS_ELECTION_TIMEOUT_MS_MAX": "6000",
+    "GORILLA_CONSENSUS_LEADER_FALLBACK_MS": "10000",
+}
+"""Settings for a test that needs a cluster without elections: a busy machine can stall a node for
+longer than the default timeout."""
+
 
 class Nodes:
     """``gorillad run`` processes named ``n1``, ``n2``, …; they are signalled only by process id."""

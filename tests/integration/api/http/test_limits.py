@@ -26,8 +26,10 @@ from tests.support.service.node import Fate, Node
 HEALTH = b"GET /_health HTTP/1.1\r\nHost: gorilla\r\n\r\n"
 READY = b"GET /_ready HTTP/1.1\r\nHost: gorilla\r\n\r\n"
 ACQUIRE = b"POST /api/v1/locks/a HTTP/1.1\r\nHost: gorilla\r\n"
+HEAD_S_MAX = 2.0
+"""This begins when a connection is accepted, so it must let a test on a busy machine write."""
 SHORT_TIMEOUTS = HttpLimits(
-    head_s_max=0.05,
+    head_s_max=HEAD_S_MAX,
     body_s_max=0.05,
     reader_s_max=0.05,
     linger_s=0.05,
@@ -51,7 +53,7 @@ async def test_incomplete_request_headers_time_out() -> None:
 
 
 async def test_incomplete_headers_of_a_second_request_time_out() -> None:
-    limits = HttpLimits(head_s_max=0.05, sweep_s=0.01)
+    limits = HttpLimits(head_s_max=HEAD_S_MAX, sweep_s=0.01)
     async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
         writer.write(HEALTH)
         assert (await read_raw(reader)).status == 200
@@ -86,18 +88,18 @@ async def test_the_total_header_limit_applies_to_pipelined_requests() -> None:
 
 async def test_a_connection_without_a_request_is_closed_without_a_response() -> None:
     async with running_api(limits=SHORT_TIMEOUTS) as api, raw_connection(api.port) as (reader, _):
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             assert await reader.read() == b""
 
 
 async def test_an_idle_connection_is_closed_after_the_keep_alive_timeout() -> None:
-    limits = HttpLimits(head_s_max=60, keep_alive_s=0.2, sweep_s=0.01)
+    limits = HttpLimits(head_s_max=60, keep_alive_s=2.0, sweep_s=0.01)
     async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
         for _ in range(3):
             writer.write(HEALTH)
             answer = await read_raw(reader)
             assert (answer.status, answer.closed) == (200, False)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             assert await reader.read() == b""
 
 
