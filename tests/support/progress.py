@@ -57,7 +57,7 @@ class Progress:
         elif report.skipped or report.when == "call":
             is_expected_failure = hasattr(report, "wasxfail")
             self._outcomes[report.nodeid] = "passed" if is_expected_failure else report.outcome
-        if time.monotonic() - self._printed_s >= INTERVAL_S:
+        if self._outcomes and time.monotonic() - self._printed_s >= INTERVAL_S:
             self._print_progress(report.fspath)
 
     def pytest_sessionfinish(self) -> None:
