@@ -7,6 +7,7 @@ from gorilla.service.settings import LockSettings
 from tests.support.api.cases.batches import BATCH, codes, operation
 from tests.support.api.server import RunningApi, running_api
 from tests.support.service.node import Fate, Node
+from tests.support.service.stalls import ignore_stalls
 
 BODY = {"owner": "anna", "timeout": 30}
 
@@ -22,6 +23,7 @@ def acquire(name: object) -> dict[str, object]:
 
 
 def node_with_short_deadlines(**limits: float) -> Node:
+    ignore_stalls()
     bounds = ProposalLimits(leader_grace_s=0.02, **limits)
     return Node(bounds=bounds, settings=LockSettings(request_deadline_s=0.1))
 

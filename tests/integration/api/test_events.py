@@ -15,6 +15,7 @@ from gorilla.wire.events import StreamBody
 from tests.support.api.server import running_api, until
 from tests.support.api.streams import EventStreamParser, watching
 from tests.support.service.node import Node
+from tests.support.service.stalls import ignore_stalls
 
 EVENTS = "/api/v1/events"
 WATCHERS = 1_000
@@ -23,6 +24,7 @@ WATCHERS = 1_000
 @contextlib.asynccontextmanager
 async def api_with(*, events_max=None, **limits):
     """Serve an API that retains ``events_max`` events, with the given HTTP limits."""
+    ignore_stalls()
     node = Node()
     if events_max is not None:
         node.event_log = EventLog(node.replica, events_max=events_max)

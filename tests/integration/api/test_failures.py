@@ -20,6 +20,7 @@ from gorilla.wire.problems import ProblemCode
 from tests.support.api.cases.caller import expect_bad_fields, expect_lock, expect_problem
 from tests.support.api.server import MemorySnapshots, running_api
 from tests.support.service.node import Fate, Node, member, waiting
+from tests.support.service.stalls import ignore_stalls
 
 BODY = {"owner": "anna", "timeout": 30}
 LOCK = "/api/v1/locks/a"
@@ -50,6 +51,7 @@ SINCE = {"failingSince": "2025-05-04T10:11:12", "failingSinceMs": 1_746_353_472_
 
 
 def _node_with_short_deadlines(**limits: float) -> Node:
+    ignore_stalls()
     return Node(
         bounds=ProposalLimits(leader_grace_s=0.02, **limits),  # type: ignore[arg-type]
         settings=LockSettings(request_deadline_s=0.1),

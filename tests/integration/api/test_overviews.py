@@ -244,6 +244,7 @@ async def test_holder_that_stops_extending_is_not_flagged_if_its_waiters_accept_
     async with running_api() as api:
         watch = api.node.concerns
         watch.settings = ConcernSettings(after_ms=1)
+        api.node.clock.stop()
         for lock in ("gpu0", "gpu1"):
             await api.ask("POST", f"/api/v1/locks/{lock}", json={"owner": lock, "timeout": 2})
         asked = {"owner": "anna", "timeout": 60, "wait": 30}

@@ -12,6 +12,7 @@ pytestmark = pytest.mark.integration
 @pytest.mark.parametrize("kind", FACES)
 async def test_the_oldest_sessions_are_listed_without_their_secrets(kind):
     async with running_api() as api, open_client(kind, api.base_url) as face:
+        api.node.clock.stop()
         session = await face(lambda c: c.sessions.open(10, "anna"))
         await face(lambda c: c.acquire("job", owner="anna", session=session.id))
         await face(lambda c: c.sessions.open(20, "bert"))

@@ -232,7 +232,8 @@ def test_top_prints_successive_pages_in_a_pipe(shell):
 # -- sessions, elections, history
 
 
-def test_a_session_holds_locks_until_it_is_ended(shell):
+def test_a_session_holds_locks_until_it_is_ended(shell, served):
+    served.past.api.node.clock.stop()
     session = shell.done("session", "open", "--ttl", "30", "--owner", "me", "--quiet").strip()
     shell.done("lock", "acquire", "a", "--session", session, "--reason", "why")
 

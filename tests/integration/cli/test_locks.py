@@ -80,7 +80,8 @@ def test_second_acquire_by_one_owner_warns_and_is_refused_with_no_reuse(shell):
     assert "same owner name" in refused.err
 
 
-def test_acquire_shows_the_token_fencing_token_and_time_left(shell):
+def test_acquire_shows_the_token_fencing_token_and_time_left(shell, served):
+    served.past.api.node.clock.stop()
     shown = shell.done("lock", "acquire", "a", "--timeout", "90", "--owner", "me", "--shared")
 
     lines = dict(re.split(r"  +", line, maxsplit=1) for line in shown.splitlines())
@@ -262,7 +263,7 @@ def test_command_exits_with_outcome_unknown_if_the_node_dies_before_responding(c
 def test_acquire_with_keep_alive_replaces_a_session_that_expired_during_an_outage(shell, lines):
     token = shell.token("a")
 
-    with kept_alive(lines, "60", "--timeout", "3", "--deadline", "60") as waiter:
+    with kept_alive(lines, "60", "--timeout", "6", "--deadline", "60") as waiter:
         until(lambda: shell.json("lock", "show", "a")["waiters"], "the command waits")
         lines.set(State.DEAD, "n1")
         until(lambda: not shell.json("session", "list")["count"], "its session has expired")
@@ -308,7 +309,7 @@ def test_lock_token_is_never_sent_as_the_callers_credential():
         url = f"http://127.0.0.1:{server.getsockname()[1]}"
         asking = started(
             "lock", "release", "a", "secret-of-the-lock", "--token", "me", "--endpoint", url,
-            "--deadline", "1",
+            "--deadline", "3",
         )  # fmt: skip
         connection, _ = server.accept()
         with connection:

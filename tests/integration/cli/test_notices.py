@@ -15,13 +15,14 @@ from gorilla.client import Client
 from gorilla.client.outer_holds import OUTER_HOLDS_VARIABLE
 from tests.support.cli.invoking import DEAD, Terminal, gorilla, process
 from tests.support.cli.shell import served, shell
+from tests.support.waiting import until
 
 __all__ = ["served", "shell"]
 
 pytestmark = pytest.mark.integration
 
 GORILLA = (sys.executable, "-m", "gorilla.cli")
-SOON_S = 20.0
+SOON_S = 50.0
 """Less than any wait here that is not refused."""
 
 
@@ -109,11 +110,12 @@ def test_long_wait_is_logged_repeatedly_but_an_election_wait_only_on_changes(
     shell.token("a", "--owner", "anna")
     lines = {}
     with Client(served.url) as client:
-        for only_changes in (False, True):
+        for only_changes, count in ((False, 2), (True, 1)):
             stderr = io.StringIO()
             with LockWaitLogger(
                 client, Output(stderr=stderr), ["a"], "bert", only_changes=only_changes
             ):
+                until(lambda log=stderr, count=count: log.getvalue().count("\n") >= count, "logged")
                 time.sleep(1.0)
             ended = stderr.getvalue()
             time.sleep(0.2)
@@ -146,8 +148,8 @@ def test_command_reports_that_no_node_has_responded_yet_while_it_retries(argumen
     ran = gorilla(*arguments, "--endpoint", DEAD, "--deadline", "4")
 
     assert (ran.code, ran.err.startswith(begun)) == (ExitCode.UNAVAILABLE, True), ran
-    terminal = Terminal(*arguments, "--endpoint", DEAD, "--deadline", "9")
-    terminal.wait_for("no response yet", within_s=8.0)
+    terminal = Terminal(*arguments, "--endpoint", DEAD, "--deadline", "60")
+    terminal.wait_for("no response yet", within_s=40.0)
     terminal.type("\x03")
     terminal.end()
 

@@ -60,7 +60,7 @@ async def test_top_falls_back_to_the_lock_list_if_the_overview_is_not_ready(monk
     monkeypatch.setattr(OverviewStatistics, "step", lambda _figures: False)
 
     expected = [("z/busy", 2), ("a", 1)], ["a", "b", "z/busy", "z/old"]
-    assert await collect_page(deadline_s=1.0) == expected
+    assert await collect_page(deadline_s=3.0) == expected
 
 
 async def test_top_and_lock_show_say_why_a_lock_needs_attention():

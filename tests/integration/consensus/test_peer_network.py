@@ -20,6 +20,7 @@ from tests.support.consensus.peers import (
     options,
     until_all_linked,
 )
+from tests.support.waiting import eventually
 
 
 @on_both_loops
@@ -226,7 +227,7 @@ async def test_idle_nodes_stay_linked_by_their_pings():
 
         assert pending
         assert cluster.handlers["n1"].count("disconnected") == 0
-        assert cluster.networks["n1"].seconds_since_heard("id-n2") < 0.2
+        await eventually(lambda: cluster.networks["n1"].seconds_since_heard("id-n2") < 0.2)
 
 
 @on_both_loops

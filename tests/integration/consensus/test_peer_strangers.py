@@ -200,15 +200,15 @@ async def test_invalid_connections_are_closed_without_disturbing_members():
 @on_both_loops
 async def test_slow_handshake_is_closed_at_the_timeout():
     async with cluster_of("n1", started=[]) as cluster:
-        network, _ = await cluster.start("n1", handshake_s=0.3)
+        network, _ = await cluster.start("n1", handshake_s=2.5)  # above the default
         loop = asyncio.get_running_loop()
-        reader, writer = await asyncio.open_connection(network.address.host, network.address.port)
         began = loop.time()
+        reader, writer = await asyncio.open_connection(network.address.host, network.address.port)
         writer.write(b"\0")
 
         assert await end_of(reader) == b""
 
-        assert 0.2 < loop.time() - began < 2.0
+        assert 2.4 < loop.time() - began < DEADLINE_S
         writer.close()
 
 

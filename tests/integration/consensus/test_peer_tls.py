@@ -95,7 +95,7 @@ async def test_members_with_and_without_tls_are_linked_while_it_is_not_required(
 @on_both_loops
 async def test_dialer_falls_back_to_plaintext_without_a_retry_delay(issued):
     never = 10 * DEADLINE_S
-    slow = DialTiming(attempt_s=1.0, pause_s_min=never, pause_s_max=never, probing_s=never)
+    slow = DialTiming(attempt_s=never, pause_s_min=never, pause_s_max=never, probing_s=never)
     async with cluster_of("n1", "n2", started=[]) as cluster:
         await cluster.start("n1", dial_timing=slow)
         await cluster.start("n2", tls=issued.tls("n2"), dial_timing=slow)

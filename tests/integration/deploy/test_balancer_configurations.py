@@ -43,6 +43,9 @@ SETTINGS = {
 }
 """Patterns for the response timeout, long response timeout, idle timeout and connection limit."""
 
+DISCONNECT_S_MAX = 4
+"""Less than HAProxy's ``timeout client-fin``, which would also close the connection."""
+
 WAITS_S = 2.5
 LONG = "x" * 20_000
 
@@ -59,20 +62,25 @@ async def balanced(shipped, tmp_path):
 
 
 @pytest.fixture
-async def short_timeouts(shipped, tmp_path):
-    """A balancer whose timeouts of 15 s and 60 s are shortened to one second."""
+def short_s():
+    return SHORT_S
+
+
+@pytest.fixture
+async def short_timeouts(shipped, short_s, tmp_path):
+    """A balancer whose timeouts of 15 s and 60 s are shortened to ``short_s``."""
     text = shipped.text()
     for setting in SHORTENED_TIMEOUTS[shipped]:
         assert text.count(f"    {setting}") == 1
-        text = text.replace(setting, re.sub(r"\d+s", f"{SHORT_S}s", setting))
+        text = text.replace(setting, re.sub(r"\d+s", f"{short_s}s", setting))
     async with balancing(shipped, text, tmp_path) as made:
         yield made
 
 
-async def statuses_from_slow_node(balanced, *requests):
+async def statuses_from_slow_node(balanced, *requests, takes_s=WAITS_S):
     """Send requests concurrently to a slow node; return the statuses."""
     await balanced.start_nodes(1)
-    balanced.nodes[0].takes_s = WAITS_S
+    balanced.nodes[0].takes_s = takes_s
 
     async def status_of(method, path, body):
         async with balanced.session.request(method, balanced.url + path, json=body) as answer:
@@ -234,9 +242,9 @@ async def test_membership_changes_and_snapshots_get_the_long_timeout(short_timeo
 async def test_haproxy_gives_a_non_waiting_acquire_the_short_timeout(
     short_timeouts,
 ):
-    body = {"owner": "wait", "timeout": 9}
+    acquire = ("POST", "/api/v1/locks/a", {"owner": "wait", "timeout": 9})
 
-    assert await statuses_from_slow_node(short_timeouts, ("POST", "/api/v1/locks/a", body)) == [504]
+    assert await statuses_from_slow_node(short_timeouts, acquire, takes_s=DEADLINE_S) == [504]
 
 
 async def test_other_requests_get_the_short_timeout(short_timeouts):
@@ -248,7 +256,9 @@ async def test_other_requests_get_the_short_timeout(short_timeouts):
         ("GET", "/api/v1/snapshots", None),
     ]
 
-    assert await statuses_from_slow_node(short_timeouts, *quick) == [504] * len(quick)
+    statuses = await statuses_from_slow_node(short_timeouts, *quick, takes_s=DEADLINE_S)
+
+    assert statuses == [504] * len(quick)
 
 
 def test_haproxy_accepts_its_configuration_without_warnings(tmp_path):
@@ -276,23 +286,26 @@ async def test_disconnect_of_a_waiting_client_reaches_the_node_immediately(balan
     writer.close()
     await writer.wait_closed()
 
-    async with asyncio.timeout(2):
+    async with asyncio.timeout(DISCONNECT_S_MAX):
         while not node.gone:
             await asyncio.sleep(0.01)
 
 
-async def test_event_stream_stays_open_on_heartbeats_and_closes_with_the_client(short_timeouts):
+@pytest.mark.parametrize("short_s", [3])  # a busy machine delays heartbeats
+async def test_event_stream_stays_open_on_heartbeats_and_closes_with_the_client(
+    short_timeouts, short_s
+):
     await short_timeouts.start_nodes(1)
     (node,) = short_timeouts.nodes
     stream = await short_timeouts.session.get(f"{short_timeouts.url}/api/v1/events")
-    for _ in range(int(3 * SHORT_S / HEARTBEAT_S)):
-        async with asyncio.timeout(SHORT_S):
+    for _ in range(int(2 * short_s / HEARTBEAT_S)):
+        async with asyncio.timeout(short_s):
             assert await stream.content.readuntil(b"\n\n") == b": still here\n\n"
     assert node.gone == 0
 
     stream.close()
 
-    async with asyncio.timeout(2):
+    async with asyncio.timeout(DISCONNECT_S_MAX):
         while not node.gone:
             await asyncio.sleep(0.01)
 

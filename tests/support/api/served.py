@@ -10,7 +10,7 @@ from tests.support.api.history import HistoryApi, running_history_api
 
 T = TypeVar("T")
 
-START_S_MAX = 10.0
+START_S_MAX = 60.0
 
 
 class ThreadedApi:

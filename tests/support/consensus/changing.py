@@ -3,7 +3,6 @@
 import asyncio
 import functools
 import random
-import time
 
 import msgspec
 
@@ -21,8 +20,9 @@ from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.upgrade import UpgradeFinaliser
 from tests.support.consensus.engines import batch
 from tests.support.consensus.simdisk import SimDisk
+from tests.support.service.stalls import ignore_stalls
 
-# Short timeouts that are still long compared with the delays on a busy machine.
+# Short timeouts are safe on a busy machine, because the cluster's clock ignores stalls.
 FAST = EngineSettings(heartbeat_s=0.05, election_s_min=0.35, election_s_max=0.7, fallback_s=0.6)
 DEADLINE_S = 10.0
 
@@ -31,8 +31,9 @@ def member(name):
     return Member(id=f"id-{name}", name=name, peer=f"{name}:1", http=f"{name}:2")
 
 
-class RealClock:
-    monotonic = staticmethod(time.monotonic)
+class EventLoopClock:
+    def __init__(self, loop):
+        self.monotonic = loop.time
 
     @staticmethod
     def wall_ms():
@@ -49,7 +50,7 @@ class ChangingNode:
         self.drains = []
         self.outcomes = {}
         self.joining = joining
-        clock, disk = RealClock(), SimDisk()
+        clock, disk = EventLoopClock(cluster.loop), SimDisk()
         self.replica = LockReplica(
             clock, self.outcomes.__setitem__, lambda _: None, f"origin-{name}"
         )
@@ -120,6 +121,7 @@ class InProcessCluster:
     """In-process nodes and the simulated links between them."""
 
     def __init__(self, names="abc"):
+        ignore_stalls()
         self.loop = asyncio.get_running_loop()
         self.nodes = {}
         self.waiting = {}

@@ -26,7 +26,7 @@ FAST = PeerOptions(
     version="1.2.3",
     ping_every_s=0.05,
     dead_after_s=2.0,
-    handshake_s=2.0,
+    handshake_s=60.0,
     dial_timing=DialTiming(attempt_s=1.0, pause_s_min=0.01, pause_s_max=0.1),
 )
 

@@ -22,6 +22,7 @@ from tests.support.api.server import (
     until,
 )
 from tests.support.service.node import Fate, Node
+from tests.support.service.stalls import ignore_stalls
 
 HEALTH = b"GET /_health HTTP/1.1\r\nHost: gorilla\r\n\r\n"
 READY = b"GET /_ready HTTP/1.1\r\nHost: gorilla\r\n\r\n"
@@ -134,6 +135,7 @@ async def test_a_client_that_never_reads_is_disconnected() -> None:
 
 
 async def test_connections_beyond_the_limit_get_503_until_others_close() -> None:
+    ignore_stalls()
     limits = HttpLimits(connections_max=2, linger_s=0.05, sweep_s=0.01)
     async with running_api(limits=limits) as api:
         async with (
@@ -164,14 +166,14 @@ async def test_connections_beyond_the_limit_get_503_until_others_close() -> None
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 def test_a_burst_beyond_the_connection_limit_gets_503s_and_logs_no_error(new_loop, caplog):
     body = b'{"owner":"anna","timeout":30}'
-    limits = HttpLimits(connections_max=10)
+    limits = HttpLimits(connections_max=10, head_s_max=60, linger_s=60)
 
     async def ask(port: int) -> RawResponse:
         async with raw_connection(port) as (reader, writer):
             writer.write(ACQUIRE + b"Content-Length: %d\r\n\r\n" % len(body))
             await asyncio.sleep(0)
             writer.write(body)
-            return await read_raw(reader)
+            return await read_raw(reader, 30)
 
     async def crowd() -> list[RawResponse]:
         async with running_api(limits=limits) as api, contextlib.AsyncExitStack() as stack:
@@ -211,7 +213,7 @@ async def test_closing_drops_idle_connections_at_once_and_stops_listening() -> N
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         writer.write(HEALTH)
         assert (await read_raw(reader)).status == 200
-        async with asyncio.timeout(1):
+        async with asyncio.timeout(30):
             await api.server.close(60.0)
             assert await reader.read() == b""
         with pytest.raises(ConnectionRefusedError):

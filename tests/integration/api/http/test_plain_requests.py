@@ -22,6 +22,7 @@ from tests.support.api.server import (
     until,
 )
 from tests.support.service.node import Fate
+from tests.support.service.stalls import ignore_stalls
 
 BODY = b'{"owner":"anna","timeout":30}'
 
@@ -100,6 +101,7 @@ def test_requests_that_differ_only_in_their_keys_share_the_parsed_headers(name) 
 
 
 async def test_a_body_sent_separately_is_awaited_until_the_body_timeout() -> None:
+    ignore_stalls()
     limits = HttpLimits(body_s_max=1.0, sweep_s=0.1)
     async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
         for pause_s in (0.0, 0.02, 2 * BODY_WAIT_S_MAX):
@@ -255,6 +257,7 @@ async def test_a_client_that_disconnects_while_waiting_leaves_the_queue() -> Non
 
 
 async def test_the_idle_timeout_does_not_close_a_connection_that_waits_for_a_lock() -> None:
+    ignore_stalls()
     async with (
         running_api(limits=HttpLimits(keep_alive_s=0.2)) as api,
         raw_connection(api.port) as (reader, writer),
@@ -285,6 +288,7 @@ async def test_a_trickling_body_does_not_extend_the_body_timeout() -> None:
 
 
 async def test_oversized_content_length_is_refused_without_waiting_for_the_body() -> None:
+    ignore_stalls()
     limits = HttpLimits(linger_s=0.0)
     async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
         writer.write(acquire("a", body=b"").replace(b"Length: 0", b"Length: 99999999"))
@@ -292,6 +296,7 @@ async def test_oversized_content_length_is_refused_without_waiting_for_the_body(
 
 
 async def test_a_connection_is_not_idle_while_the_body_of_a_request_is_on_its_way() -> None:
+    ignore_stalls()
     limits = HttpLimits(keep_alive_s=0.3)
     async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
         await asyncio.sleep(0.2)
@@ -346,6 +351,7 @@ async def test_a_disconnect_during_a_response_with_a_pipelined_request_logs_no_e
 
 
 async def test_fast_path_and_aiohttp_requests_get_the_same_grace_period() -> None:
+    ignore_stalls()
     for line in ("X-A: b", "Connection: keep-alive, x"):
         async with running_api() as api, raw_connection(api.port) as (reader, writer):
             api.node.consensus.fate = Fate.DELAY

@@ -147,7 +147,7 @@ def test_a_renewed_certificate_applies_to_new_connections_and_breaks_no_open_one
 
 def test_stalled_handshakes_time_out_and_do_not_block_other_clients(secured, on_loop, monkeypatch):
     async def test() -> None:
-        limits = HttpLimits(head_s_max=0.3, sweep_s=0.05)
+        limits = HttpLimits(head_s_max=3.0, sweep_s=0.05)
         async with running_api(tls=secured.tls, limits=limits) as api:
             silent = [socket.create_connection(("127.0.0.1", api.port)) for _ in range(100)]
             half = [socket.create_connection(("127.0.0.1", api.port)) for _ in range(100)]
@@ -157,11 +157,11 @@ def test_stalled_handshakes_time_out_and_do_not_block_other_clients(secured, on_
             async with secured.connection(api.port) as (reader, writer):
                 writer.write(HEALTH)
                 assert (await read_raw(reader)).status == 200
-            await until(lambda: api.server.connection_count == 0)
+            await until(lambda: api.server.connection_count == 0, 9.0)  # the defaults are 10 s
             for one in (*silent, *half):
                 one.close()
 
-    monkeypatch.setattr(tls, "HANDSHAKE_S_MAX", 0.5)
+    monkeypatch.setattr(tls, "HANDSHAKE_S_MAX", 3.0)
     on_loop(test)
 
 

@@ -13,9 +13,11 @@ from gorilla.service.access.authentication import AccessMode
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import membership_api
 from tests.support.service.node import Node
+from tests.support.service.stalls import ignore_stalls
 
 
 async def test_revoking_a_token_cancels_its_waits_and_closes_its_streams_at_once():
+    ignore_stalls()
     async with guarded_api() as api:
         await api.allow("ci", grant(Right.LOCK))
         await api.acquire("root", "db", "x")

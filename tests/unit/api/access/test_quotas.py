@@ -4,6 +4,7 @@ import asyncio
 
 from gorilla.domain.access import Right
 from tests.support.api.access import grant, guarded_api
+from tests.support.service.stalls import ignore_stalls
 
 
 async def test_quotas_limit_the_locks_waits_and_sessions_of_an_identity():
@@ -61,6 +62,7 @@ async def test_concurrent_requests_cannot_exceed_a_quota():
 
 
 async def test_a_rate_limited_identity_can_still_extend_its_lock():
+    ignore_stalls()
     async with guarded_api(limits={"requests_per_s": 20}) as api:
         await api.allow("one", grant(Right.LOCK))
         lock = (await api.acquire("one", "a")).json
@@ -85,6 +87,7 @@ async def test_reading_a_session_is_not_rate_limited():
 
 
 async def test_invalid_tokens_are_delayed_but_valid_ones_from_the_same_address_are_not():
+    ignore_stalls()
     async with guarded_api() as api:
         wrong = [
             asyncio.ensure_future(api.ask(f"gorilla_{n}", "GET", "/api/v1/locks"))
