@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from tests.support.cluster.local_cluster import free_ports
-from tests.support.cluster.nodes import STOP_S_MAX, Nodes
+from tests.support.cluster.nodes import STEADY_LEADER, STOP_S_MAX, Nodes
 from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.waiting import until
 
@@ -19,7 +19,7 @@ SECRET = "a secret of the whole cluster"
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with running_nodes(
-        tmp_path_factory.mktemp("cluster"), GORILLA_CLUSTER_SECRET=SECRET
+        tmp_path_factory.mktemp("cluster"), GORILLA_CLUSTER_SECRET=SECRET, **STEADY_LEADER
     ) as running:
         yield running
 
@@ -183,7 +183,7 @@ def test_a_stopping_leader_transfers_leadership(nodes):
     def after():
         return nodes.ask(other, "/api/v1/cluster")
 
-    until(lambda: after()["leader"], "the vote is told to the last one, too", within_s=1.0)
+    until(lambda: after()["leader"], "the vote is told to the last one, too", within_s=3.0)
     assert after()["leader"]["name"] != leader
     assert after()["term"] > term
     assert "could not be handed over" not in nodes.log(leader)

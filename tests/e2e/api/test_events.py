@@ -188,12 +188,15 @@ def test_watchers_of_a_stopping_node_resume_elsewhere_and_miss_nothing(tmp_path)
             for name in nodes.names:
                 stopping_s = time.monotonic()
                 assert await asyncio.to_thread(nodes.stop, name) == [0]
-                assert time.monotonic() - stopping_s < 9, "streams kept the node from ending"
+                assert time.monotonic() - stopping_s < 25, "streams kept the node from ending"
                 await wait_for_increase(lambda: follower.last, 20)
                 await asyncio.to_thread(nodes.start, name)
                 await nodes.until_ready()
 
-    with running_nodes(tmp_path) as nodes, running_balancer(nodes) as balancer:
+    with (
+        running_nodes(tmp_path, GORILLA_NODE_STOP_DEADLINE_S="60") as nodes,
+        running_balancer(nodes) as balancer,
+    ):
         follower = ResumingWatcher(balancer.url)
         asyncio.run(stop_and_watch(nodes, follower))
 
@@ -234,7 +237,8 @@ def test_a_client_that_hangs_up_behind_the_balancer_leaves_the_queue_at_once(tmp
                 b"Content-Length: %d\r\n\r\n%b" % (lock.encode(), len(body), body)
             )
             until(lambda: call(balancer.url, "GET", lock).body["waiters"], "bert waits")
-        until(lambda: not call(balancer.url, "GET", lock).body["waiters"], "bert left", 2)
+        # The balancer ends a half-closed connection by itself after 5 s.
+        until(lambda: not call(balancer.url, "GET", lock).body["waiters"], "bert left", 4)
 
         events = asyncio.run(take(nodes.url("n1"), "0", 3))
 

@@ -8,6 +8,7 @@ import aiohttp
 import pytest
 
 from tests.support.api.cases.catalogue import CASES, Case
+from tests.support.cluster.nodes import STEADY_LEADER
 from tests.support.cluster.real_cluster import (
     CALL_S_MAX,
     acquire,
@@ -39,7 +40,7 @@ ENTRY_POINTS = [
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
-    with running_nodes(tmp_path_factory.mktemp("cluster")) as running:
+    with running_nodes(tmp_path_factory.mktemp("cluster"), **STEADY_LEADER) as running:
         yield running
 
 

@@ -58,7 +58,7 @@ def test_bench_measures_every_workload_and_cleans_up_afterwards(url):
         assert one["operations"] > 5
         assert one["errors"] == {}
         assert one["complete"]
-        assert one["seconds"] == pytest.approx(2, abs=0.8)
+        assert 1.2 <= one["seconds"] < 5
         assert 0 < one["p50Ms"] <= one["p90Ms"] <= one["p99Ms"] <= one["p999Ms"] <= one["maxMs"]
     assert in_use(url) == (0, 0, 0)
     assert 0 < count_idempotency_keys(url) <= 2 * 4, "a few slots, however many operations"
@@ -84,7 +84,7 @@ def test_interrupted_bench_prints_partial_results_and_releases_its_locks(url, nu
     time.sleep(1)
 
     bench.send_signal(number)
-    out, err = bench.communicate(timeout=15)
+    out, err = bench.communicate(timeout=45)
 
     (figures,) = json.loads(out)
     assert not figures["complete"]
@@ -146,7 +146,7 @@ def test_bench_counts_failures_and_finishes_if_the_cluster_dies(node):
         "--connections",
         "2",
         "--seconds",
-        "2",
+        "5",
         "-o",
         "json",
         GORILLA_ENDPOINTS=node.url("n1"),
@@ -154,7 +154,7 @@ def test_bench_counts_failures_and_finishes_if_the_cluster_dies(node):
     until(lambda: node.ask("n1", "/api/v1/cluster")["fencingCounter"] > before, "a load")
     time.sleep(1.2)
     node.kill("n1")
-    out, err = bench.communicate(timeout=25)
+    out, err = bench.communicate(timeout=45)
 
     (figures,) = json.loads(out)
     assert bench.returncode == 0

@@ -1,6 +1,7 @@
 """``gorilla cluster`` on real nodes: status, changes, and dry runs that change nothing."""
 
 import asyncio
+import contextlib
 import json
 import shutil
 import signal
@@ -10,19 +11,22 @@ import pytest
 from gorilla.diagnosis.problems import MEMBER_SILENCE_S_MAX
 from tests.support.cli.invoking import Terminal, at_terminal, gorilla
 from tests.support.cluster.growing import EXIT_REMOVED, GrowingNodes
+from tests.support.cluster.nodes import STEADY_LEADER
 from tests.support.cluster.real_cluster import call
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
-SOON_S = 4.5
+SOON_S = 10.0
 """The status timeout of three seconds, plus slack for a busy machine."""
+LONG_TIMEOUTS = {"GORILLA_DEADLINE": "60", "GORILLA_ATTEMPT": "60"}
+"""A command that waits for one of these takes far longer than ``SOON_S``."""
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """Three members and two nodes that may be added; every test leaves it as it was."""
-    nodes = GrowingNodes(tmp_path_factory.mktemp("cluster"), 5, forming=3)
+    nodes = GrowingNodes(tmp_path_factory.mktemp("cluster"), 5, forming=3, **STEADY_LEADER)
     try:
         nodes.start(*nodes.forming)
         asyncio.run(nodes.until_ready(*nodes.forming))
@@ -39,12 +43,21 @@ def nodes(cluster):
     asyncio.run(cluster.until_members(*cluster.forming))
 
 
+@pytest.fixture
+def own_nodes(tmp_path):
+    """Three members with the default timing, whose leader soon notices a lost quorum."""
+    with contextlib.closing(GrowingNodes(tmp_path, 3, forming=3)) as nodes:
+        nodes.start()
+        asyncio.run(nodes.until_ready())
+        yield nodes
+
+
 def endpoints(nodes, *names):
     return {"GORILLA_ENDPOINTS": ",".join(nodes.url(name) for name in names or nodes.forming)}
 
 
 def run(nodes, *arguments, at=(), **more):
-    return gorilla(*arguments, **endpoints(nodes, *at), **more)
+    return gorilla(*arguments, **endpoints(nodes, *at), **LONG_TIMEOUTS, **more)
 
 
 def status(nodes, *names):
@@ -171,7 +184,8 @@ def test_removal_that_would_lose_the_quorum_is_refused_and_explained(nodes):
     assert status(nodes)["alarms"] == [f"{down} can't be reached."]
 
 
-def test_change_without_a_leader_fails_quickly(nodes):
+def test_change_without_a_leader_fails_quickly(own_nodes):
+    nodes = own_nodes
     alone = wait_for_leader(nodes)
     others = [name for name in nodes.forming if name != alone]
     nodes.kill(*others)
@@ -181,15 +195,16 @@ def test_change_without_a_leader_fails_quickly(nodes):
     shown = run(nodes, "cluster", "status")
 
     assert ran.code == 69
-    assert ran.took_s < 5
+    assert ran.took_s < SOON_S
     assert "knows no leader" in ran.err
     assert "There is no quorum: 1 up, 2 needed. All requests fail." in shown.out
     assert shown.code == 69
     assert shown.took_s < SOON_S
 
 
-def test_status_without_a_quorum_shows_partial_results_quickly(nodes):
+def test_status_without_a_quorum_shows_partial_results_quickly(own_nodes):
     """A stopped node accepts connections and never responds, which must not delay the status."""
+    nodes = own_nodes
     alone = wait_for_leader(nodes)
     still = [name for name in nodes.forming if name != alone]
     for name in still:

@@ -24,7 +24,7 @@ def shell(tmp_path_factory):
     with running_nodes(tmp_path_factory.mktemp("node"), count=1) as nodes:
         made = Shell(nodes.url("n1"))
         for name in ("orders/1", "orders/2", "reports/weekly", "a b", "db:main", "x*"):
-            made.token(name)
+            made.token(name, timeout="1h")
         yield made
 
 
@@ -112,7 +112,7 @@ def offered(words: str, home: Path, **environment: str) -> subprocess.CompletedP
             },
             home,
         ),
-        timeout=20,
+        timeout=60,
         check=False,
     )
 

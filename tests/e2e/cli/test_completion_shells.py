@@ -199,20 +199,21 @@ def fish(home: Path, words: str, **environment: str) -> list[str]:
         capture_output=True,
         text=True,
         env=clean({**settings(home), **environment}, home),
-        timeout=20,
+        timeout=60,
         check=True,
     )
     return [line.partition("\t")[0] for line in done.stdout.splitlines()]
 
 
-def test_fish_offers_all_matching_locks_contexts_commands_and_files(home, shell):
+def test_fish_offers_all_matching_locks_contexts_commands_and_files(home, shell, tmp_path):
     assert fish(home, "gorilla lock release orders/", **shell.environment) == [
         "orders/1",
         "orders/2",
     ]
     assert fish(home, "gorilla context use p") == ["preview", "prod"]
     assert fish(home, "gorilla completion ") == ["bash", "zsh", "fish"]
-    assert fish(home, "gorilla --ca-file /etc/hostn") == ["/etc/hostname"]
+    (tmp_path / "ca.pem").touch()
+    assert fish(home, f"gorilla --ca-file {tmp_path}/ca") == [f"{tmp_path}/ca.pem"]
 
 
 def test_zsh_lists_all_matching_completions_and_describes_commands(home, shell):

@@ -8,11 +8,12 @@ import urllib.request
 
 import pytest
 
+from gorilla.cli.cluster import checks
 from gorilla.client import Client
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cli.invoking import DEAD, at_terminal, gorilla
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import STEADY_LEADER, Nodes
 from tests.support.cluster.real_cluster import call, running_balancer, running_nodes
 from tests.support.network.tls import TlsBalancer, make_certificate
 from tests.support.storage.postgres import FAST, reachable_directory
@@ -38,6 +39,7 @@ def cluster(tmp_path_factory, server):
         "GORILLA_DATABASE_URL": server.url(),
         "GORILLA_SNAPSHOTS_INTERVAL_S": "1",
         "GORILLA_CLUSTER_NAME": "shop",
+        **STEADY_LEADER,
     }
     with running_nodes(tmp_path_factory.mktemp("doctor"), **settings) as nodes:
         call(nodes.url("n1"), "POST", "/api/v1/snapshots")
@@ -52,6 +54,12 @@ def nodes(cluster: Nodes):
             cluster.signal(name, signal.SIGCONT)
     cluster.start()
     asyncio.run(cluster.until_ready())
+
+
+@pytest.fixture(autouse=True)
+def slow_round_trips_are_healthy(monkeypatch):
+    """On a busy machine, the doctor would rightly warn of them."""
+    monkeypatch.setattr(checks, "ROUND_TRIP_S_MAX", 60.0)
 
 
 def all_endpoints(nodes):

@@ -67,7 +67,7 @@ def knows(nodes: Nodes, node: str, lock: str) -> bool:
 
 
 def test_command_without_a_quorum_has_no_effect_and_its_exit_code_says_so(nodes, shell):
-    token = shell.token("a", "--owner", "me")
+    token = shell.token("a", "--owner", "me", timeout="600")
     first, *others = nodes.names
     until(lambda: knows(nodes, first, "a"), "the node that is left has the lock")
     nodes.kill(*others)

@@ -13,9 +13,9 @@ pytestmark = pytest.mark.e2e
 
 LONG_POLL_S = 0.5
 LOCK_WAIT_COMMANDS = (
-    ("run", "job", "--timeout", "20", "--wait", "60", "--", "true"),
-    ("lock", "acquire", "job", "--timeout", "2", "--wait", "60"),
-    ("lock", "acquire", "job", "other", "--timeout", "2", "--wait", "60"),
+    ("run", "job", "--timeout", "20", "--wait", "300", "--", "true"),
+    ("lock", "acquire", "job", "--timeout", "2", "--wait", "300"),
+    ("lock", "acquire", "job", "other", "--timeout", "2", "--wait", "300"),
     ("run", "job", "--timeout", "20", "--", "true"),
 )
 ELECTION_COMMANDS = (("elect", "billing", "--timeout", "20", "--", "true"),) * 2
@@ -40,7 +40,7 @@ def waiters(shell: Shell, lock: str) -> list[tuple[str, str]]:
 def test_every_waiting_command_retains_its_queue_position_across_long_polls(
     shell: Shell, lock: str, commands: tuple[tuple[str, ...], ...]
 ):
-    token = shell.token(lock, timeout="60")
+    token = shell.token(lock, timeout="600")
     waiting = []
     for number, command in enumerate(commands, 1):
         waiting.append(started(*command, **shell.environment))

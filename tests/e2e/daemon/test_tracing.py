@@ -74,6 +74,8 @@ def test_unresponsive_collector_delays_neither_requests_nor_shutdown(tmp_path):
             "OTEL_BSP_SCHEDULE_DELAY": "10",
             "OTEL_BSP_MAX_QUEUE_SIZE": "8",
             "OTEL_BSP_MAX_EXPORT_BATCH_SIZE": "4",
+            "OTEL_EXPORTER_OTLP_TIMEOUT": "60",
+            "GORILLA_NODE_STOP_DEADLINE_S": "60",
         }
         with running_nodes(tmp_path, count=1, **settings) as nodes:
             acquire(nodes.url("n1"), "first")
@@ -87,8 +89,8 @@ def test_unresponsive_collector_delays_neither_requests_nor_shutdown(tmp_path):
             stopped_s = time.monotonic() - began_s
         collector.answers.set()
 
-    assert took_s < 5  # a single attempt of the exporter takes ten
-    assert stopped_s < 8
+    assert took_s < 20  # a single attempt of the exporter takes 60
+    assert stopped_s < 20
 
 
 def test_sync_and_async_clients_propagate_the_callers_trace(tmp_path):

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.cluster.nodes import STEADY_LEADER
 from tests.support.cluster.real_cluster import call
 from tests.support.dashboard.cases import (
     ask,
@@ -112,10 +113,11 @@ async def test_history_view_shows_holders_and_incidents_at_a_given_time(tmp_path
         await page.until("Lost: ben did not extend lost in time.", "#view", within_s=30)
         await check_layout(page, tmp_path, "page-past")
 
-        minute = (datetime.now(UTC) + timedelta(minutes=1)).strftime("%H:%M")
+        later = datetime.now(UTC) + timedelta(minutes=5)
+        minute = later.strftime("%H:%M")
         await page.type("#view [name=at]", minute)
         await page.evaluate("document.querySelector('#view form').requestSubmit()")
-        yesterday = (datetime.now(UTC) - timedelta(days=1) + timedelta(minutes=1)).date()
+        yesterday = (later - timedelta(days=1)).date()
         await page.until(f"{yesterday} {minute}:00", "#view .lead")
         await page.until("No lock was lost", "#view")
 
@@ -129,7 +131,8 @@ async def test_history_view_shows_holders_and_incidents_at_a_given_time(tmp_path
 
 
 async def test_history_view_shows_leader_changes_and_refused_waits(tmp_path, database):
-    async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
+    settings = {"GORILLA_DATABASE_URL": database, **STEADY_LEADER}
+    async with running_page(tmp_path, **settings) as (nodes, page):
         killed = nodes.leader()
         url = nodes.url(next(name for name in nodes.names if name != killed))
         await ask(url, "POST", "locks/a", owner="anna", timeout=600)

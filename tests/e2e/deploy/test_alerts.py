@@ -88,7 +88,7 @@ def server():
 
 @pytest.fixture
 def nodes(tmp_path, server):
-    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS}
+    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS, **STEADY_LEADER}
     with running_nodes(tmp_path, **settings) as running:
         yield running
 

@@ -48,7 +48,7 @@ def follow(commands: list[tuple[str, str]], cluster: LocalCluster, home: Path) -
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=120,
+        timeout=300,
         check=False,
     )
     parts = ENDED.split(ran.stdout)

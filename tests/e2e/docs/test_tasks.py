@@ -101,13 +101,13 @@ def test_examples_on_each_task_page_work_with_the_access_token_that_it_documents
 
 
 def test_a_job_fails_with_the_wrong_token_or_without_the_ca_file(cluster):
-    run = ("run", "cron/backup", "--deadline", "1", "--", "true")
+    run = ("run", "cron/backup", "--", "true")
     job = cluster.job_environment_for_page(CRON)
     distrustful = {name: value for name, value in job.items() if name != "GORILLA_CA_FILE"}
 
     assert process(*run, **job).code == 0
     assert process(*run, **cluster.job_environment_for_page(PIPELINES)).code == 77
-    assert "certificate" in process(*run, **distrustful).err
+    assert "certificate" in process(*run, **distrustful, GORILLA_DEADLINE="3").err
 
 
 def test_the_client_setup_commands_create_a_working_token(cluster, tmp_path):
@@ -243,7 +243,7 @@ def test_cron_mails_stderr_when_the_job_fails_or_cannot_run(cluster, server):
 
 
 def test_cron_mails_a_warning_even_when_the_job_succeeds(cluster, server):
-    server.install("backup.sh", "sleep 5 > /dev/null 2>&1 &")
+    server.install("backup.sh", "sleep 20 > /dev/null 2>&1 &")
 
     done = server.run(*crontab(server, cluster.job_environment_for_page(CRON)))
 

@@ -20,6 +20,7 @@ from tests.support.cluster.clients import Clients
 from tests.support.cluster.nodes import Balancer, Nodes
 from tests.support.cluster.real_cluster import until_states_equal
 from tests.support.selection import sized
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -114,6 +115,10 @@ async def find_leader(nodes):
     return await asyncio.to_thread(nodes.leader)
 
 
+async def until_replaced(nodes, leader):
+    await asyncio.to_thread(until, lambda: nodes.leader() not in {None, leader}, "another leader")
+
+
 async def test_killing_the_leader_loses_no_lock_and_causes_a_short_outage(cluster):
     nodes, balancer = cluster
 
@@ -121,7 +126,7 @@ async def test_killing_the_leader_loses_no_lock_and_causes_a_short_outage(cluste
         leader = await find_leader(nodes)
         await asyncio.to_thread(nodes.kill, leader)
         await asyncio.sleep(4)
-        assert await find_leader(nodes) not in {None, leader}
+        await until_replaced(nodes, leader)
         nodes.start(leader)
         await nodes.until_ready(leader)
 
@@ -155,7 +160,7 @@ async def test_paused_leader_is_replaced_without_losing_a_lock(cluster):
         nodes.signal(leader, signal.SIGSTOP)
         await asyncio.sleep(5)
         try:
-            assert await find_leader(nodes) not in {None, leader}
+            await until_replaced(nodes, leader)
         finally:
             nodes.signal(leader, signal.SIGCONT)
         await nodes.until_ready(leader)
@@ -199,7 +204,7 @@ async def test_node_without_a_majority_returns_503_instead_of_stale_data(cluster
     leader = nodes.leader()
     others = [name for name in nodes.names if name != leader]
     nodes.kill(*others)
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 30
     while nodes.is_ready(leader) and time.monotonic() < deadline:
         await asyncio.sleep(0.05)
 

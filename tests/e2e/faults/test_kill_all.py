@@ -30,6 +30,8 @@ pytestmark = pytest.mark.e2e
 ROUNDS = int(os.environ.get("GORILLA_TEST_ROUNDS", sized(2, 4)))
 SEED = os.environ.get("GORILLA_TEST_SEED") or secrets.token_hex(4)
 CLIENTS = 16
+GRANTS_MIN = 20
+"""Each round waits for more grants than this."""
 WRITING_S = (0.2, 1.0)
 STARTING_S = (0.3, 1.5)
 """The range of delays after which a starting cluster is killed again."""
@@ -62,17 +64,17 @@ async def test_nothing_acknowledged_is_lost_when_all_nodes_are_killed_while_writ
             assert await find_undone_releases(session, account.released[-1000:]) == [], SEED
     finally:
         nodes.close()
-    assert len(account.holds) > 20 * ROUNDS
+    assert len(account.holds) > GRANTS_MIN * ROUNDS
 
 
 async def write_until_killed(
     nodes: Nodes, account: WriteLedger, rng: random.Random, seed: str
 ) -> None:
     urls = [nodes.url(name) for name in nodes.names]
-    largest = account.largest
+    largest, wanted = account.largest, len(account.holds) + GRANTS_MIN
     async with Session(urls) as session, Writers(session, account, count=CLIENTS, seed=seed):
-        deadline_s = time.monotonic() + 10
-        while account.largest == largest and time.monotonic() < deadline_s:
+        deadline_s = time.monotonic() + 60
+        while len(account.holds) <= wanted and time.monotonic() < deadline_s:
             await asyncio.sleep(0.01)
         await asyncio.sleep(rng.uniform(*WRITING_S))
         names = list(nodes.names)

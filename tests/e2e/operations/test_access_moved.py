@@ -11,6 +11,7 @@ from gorilla.client import Client, GorillaError, Unauthenticated
 from gorilla.domain.versions import ACCESS_LEVEL
 from tests.support.cluster.nodes import Nodes
 from tests.support.selection import pause_s
+from tests.support.waiting import eventually
 
 WORKERS = 4
 
@@ -94,7 +95,10 @@ async def test_cluster_under_load_switches_to_enforced_access_and_back_without_e
         stranger.acquire("x", owner="stranger", timeout=10)
     done = [worker.done for worker in workers]
     await asyncio.sleep(2)
-    assert all(worker.done > before for worker, before in zip(workers, done, strict=True))
+    await eventually(
+        lambda: all(worker.done > before for worker, before in zip(workers, done, strict=True)),
+        "every worker makes progress",
+    )
     await restart_with(nodes, "open")
 
     for worker in workers:

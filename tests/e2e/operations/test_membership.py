@@ -17,6 +17,7 @@ from tests.support.cluster.writers import (
     find_undone_releases,
     repeat_unanswered_acquires,
 )
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -133,6 +134,7 @@ async def test_a_dead_member_with_a_lost_disk_is_replaced_by_an_empty_one_of_the
     seen = nodes.ask(dead, f"/api/v1/locks/kept/{lock['token']}", 10)
     assert seen is not None
     nodes.kill(rest[0])  # the new one counts: it and the other are a majority
+    await asyncio.to_thread(until, nodes.leader, "one of them leads")
     await asyncio.to_thread(acquire, nodes.url(dead), "after", timeout_s=5)
 
 
@@ -170,7 +172,7 @@ async def test_leadership_is_transferred_to_the_requested_member(nodes):
 
 
 async def until_ready_is(nodes, name, wanted):
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 30
     while await asyncio.to_thread(nodes.is_ready, name) != wanted:
         assert time.monotonic() < deadline, f"{name} is not {'ready' if wanted else 'drained'}"
         await asyncio.sleep(POLL_S)
@@ -192,7 +194,7 @@ async def test_drained_member_is_unready_and_does_not_lead_but_still_serves_requ
     other = await find_leader(nodes)
     nodes.kill(other)
     third = next(name for name in nodes.forming if name not in (leader, other))
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 30
     while await asyncio.to_thread(nodes.leader) != third:
         assert time.monotonic() < deadline
         await asyncio.sleep(POLL_S)

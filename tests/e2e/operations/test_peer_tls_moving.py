@@ -12,7 +12,7 @@ from tests.support.cluster.clients import Clients
 from tests.support.cluster.filled import fill
 from tests.support.cluster.growing import GrowingNodes
 from tests.support.cluster.lock_load import lock_load
-from tests.support.cluster.nodes import Balancer, Nodes
+from tests.support.cluster.nodes import STEADY_LEADER, Balancer, Nodes
 from tests.support.cluster.real_cluster import POLL_S, until_states_equal
 from tests.support.releases.builds import RELEASES, released_build
 from tests.support.security.certificates import Certificates
@@ -27,7 +27,7 @@ OLD, NEW = "the old secret of the cluster", "the new secret of the cluster"
 
 @pytest.fixture
 def nodes(tmp_path):
-    made = Nodes(tmp_path, GORILLA_CLUSTER_SECRET=OLD)
+    made = Nodes(tmp_path, GORILLA_CLUSTER_SECRET=OLD, **sized(STEADY_LEADER, {}))
     yield made
     made.close()
 
@@ -82,7 +82,7 @@ class RollingRestarter:
 
     async def linked(self, name):
         """Wait until a node is linked with all others."""
-        deadline_s = time.monotonic() + 10
+        deadline_s = time.monotonic() + 30
         while len(set(self.links(name))) < len(self.nodes.names) - 1:
             assert time.monotonic() < deadline_s, self.nodes.log(name)[-2_000:]
             await asyncio.sleep(POLL_S)

@@ -119,13 +119,13 @@ class Terminal:
         """Press keys."""
         os.write(self._fd, keys.encode())
 
-    def wait_for(self, pattern: str, within_s: float = 20.0) -> None:
+    def wait_for(self, pattern: str, within_s: float = 45.0) -> None:
         """Wait until the output matches ``pattern``."""
         deadline_s = time.monotonic() + within_s
         while not re.search(pattern, self.text):
             assert self._read(deadline_s), f"no {pattern!r} in:\n{self.text}"
 
-    def end(self, within_s: float = 20.0) -> int:
+    def end(self, within_s: float = 45.0) -> int:
         """Wait for the end of the command; return its exit code."""
         if self._code is None:
             deadline_s = time.monotonic() + within_s

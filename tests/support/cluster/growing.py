@@ -63,7 +63,7 @@ class GrowingNodes(Nodes):
         view = self.ask(name, "/api/v1/cluster")
         return [] if view is None else [member["name"] for member in view["members"]]
 
-    async def until_members(self, *names: str, within_s: float = 10.0) -> None:
+    async def until_members(self, *names: str, within_s: float = 30.0) -> None:
         """Wait until each named node reports exactly these nodes as members."""
         deadline = time.monotonic() + within_s
         while any(self.members_at(name) != sorted(names) for name in names):

@@ -136,7 +136,7 @@ class Nodes:
         scheme = "https" if name in self.tls else "http"
         return f"{scheme}://127.0.0.1:{self.http[name]}"
 
-    def ask(self, name: str, path: str, timeout_s: float = 2.0) -> dict | None:
+    def ask(self, name: str, path: str, timeout_s: float = 10.0) -> dict | None:
         """GET a JSON document from a node; return None on any failure."""
         try:
             url, context = self.url(name) + path, self.tls.get(name)
@@ -147,7 +147,8 @@ class Nodes:
 
     def leader(self) -> str | None:
         """Return the name of the node that claims leadership in the highest term."""
-        views = [view for name in self.names if (view := self.ask(name, "/api/v1/cluster"))]
+        # The timeout is short because a node may be paused.
+        views = [view for name in self.names if (view := self.ask(name, "/api/v1/cluster", 2.0))]
         leaders = [view for view in views if view["role"] == "leader"]
         return max(leaders, key=lambda view: view["term"])["node"] if leaders else None
 

@@ -20,7 +20,7 @@ from tests.support.waiting import until
 HOSTILE_NAME = '<b id="x">&"\'grüße/锁'
 HOSTILE_PATH = "%3Cb%20id=%22x%22%3E&%22'gr%C3%BC%C3%9Fe%2F%E9%94%81"
 
-WAITS_S = 60
+WAITS_S = 240
 """How long waiters queue: longer than the test observes them."""
 
 SIZES = ((1200, 900), (390, 1400))

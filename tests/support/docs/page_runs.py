@@ -25,7 +25,7 @@ from pathlib import Path
 from tests.support.docs.pages import Block
 from tests.support.tree import ROOT
 
-DEADLINE_S = 60.0
+DEADLINE_S = 180.0
 COLUMNS = 400
 """So wide that no line is folded, wherever a page folds it."""
 PROGRAMS = Path(sys.executable).parent
