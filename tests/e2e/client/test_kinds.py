@@ -43,6 +43,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]
 LEASE_S = 3.0
 FAILOVER_S_MAX = 5.0
 """Maximum time until a cluster serves again after a node was killed, even on a busy machine."""
+FAILOVER_LEASE_S = 12.0
+"""A lease that outlasts a failover and an attempt without a response."""
 
 
 async def test_waiters_are_served_in_arrival_order(program: Program, place: Place):
@@ -165,7 +167,9 @@ async def test_many_locks_outlive_the_node_that_their_client_talks_to(
 ):
     client, name = program.client, new_name()
     held = [
-        await program.do(client.lock(f"{name}-{number}", timeout=LEASE_S, owner="me").acquire)
+        await program.do(
+            client.lock(f"{name}-{number}", timeout=FAILOVER_LEASE_S, owner="me").acquire
+        )
         for number in range(100)
     ]
     numbers = [lock.fencing_token for lock in held]
@@ -181,15 +185,15 @@ async def test_many_locks_outlive_the_node_that_their_client_talks_to(
 
 async def test_session_and_its_locks_survive_the_loss_of_a_node(program: Program, place: Place):
     a, b = new_name("a"), new_name("b")
-    async with program.block(program.client.session(ttl=LEASE_S)) as session:
+    async with program.block(program.client.session(ttl=FAILOVER_LEASE_S)) as session:
         async with program.block(session.lock(a)) as inside:
-            both = await program.start(session.locks([b], timeout=LEASE_S).acquire)
+            both = await program.start(session.locks([b], timeout=FAILOVER_LEASE_S).acquire)
             await place.kill(program.node)
             await extended(session, 2)
             inside.check()
             both.check()
             assert await place.owners(a) == [inside.owner]
-            assert 0 < inside.remaining() <= LEASE_S
+            assert 0 < inside.remaining() <= FAILOVER_LEASE_S
         assert await place.owners(a) == []
     assert await place.owners(b) == []
 

@@ -552,11 +552,13 @@ longTest("a save ends although an extension's new token never arrives", { timeou
 
 describe("long polls", { concurrency: true }, () => {
   it("a waiter collects the grant of a silent node from another", async (t) => {
-    setVariables(t, { GORILLA_ATTEMPT: "3s" });
     const [proxy, resource] = [await proxied(t), fresh("silent")];
     proxy.loses = () => "hold";
     const first = await gorilla.acquire(resource);
-    const waiting = new Gorilla([proxy.url, node]).acquire(resource, { wait: 100 });
+    process.env.GORILLA_ATTEMPT = "3s"; // only for this client: the other tests run meanwhile
+    const impatient = new Gorilla([proxy.url, node]);
+    delete process.env.GORILLA_ATTEMPT;
+    const waiting = impatient.acquire(resource, { wait: 100 });
     while (!(await show(resource)).waiters.length) await sleep(20);
     await first.release();
     while (!(await isHeld(resource))) await sleep(20);

@@ -13,6 +13,10 @@ from gorilla.domain.access import Right
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.served import served_api
 from tests.support.cli.invoking import DEAD, gorilla
+from tests.support.environment import read_machine_clock
+
+OTHER_ZONE = "Pacific/Marquesas" if read_machine_clock().utcoffset().days >= 0 else "Asia/Kathmandu"
+"""A zone on the other side of UTC than this machine's."""
 
 
 class Machine:
@@ -71,8 +75,8 @@ def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
         ("@daily gorilla run a -- job > out", "`> out` is outside the quotes"),
         ("@daily job && gorilla cron a -c job", "`job` runs before gorilla"),
         ("0 3 * * * gorilla run a --schedule '0 3 * * 0' job", "differs from the line's"),
-        ("0 3 * * * gorilla run a --schedule '0 3 * * *' --time-zone Pacific/Chatham job", "zone"),
-        ("TZ=Pacific/Chatham\n@daily gorilla run a --schedule @daily job", "in Pacific/Chatham"),
+        (f"0 3 * * * gorilla run a --schedule '0 3 * * *' --time-zone {OTHER_ZONE} job", "zone"),
+        (f"TZ={OTHER_ZONE}\n@daily gorilla run a --schedule @daily job", f"in {OTHER_ZONE}"),
         ("0 25 * * * gorilla cron a -c job", "the hour '25'"),
         ("@reboot gorilla cron a -c job", "time fields"),
         ("PATH=$HOME/bin\n@daily gorilla cron a -c true", "gorilla is not in cron's PATH"),

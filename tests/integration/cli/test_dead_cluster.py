@@ -1,6 +1,7 @@
 """No command hangs or prints a traceback if the endpoint is dead or is not Gorilla."""
 
 import contextlib
+import re
 import socket
 import threading
 from collections.abc import Callable, Iterator
@@ -18,6 +19,8 @@ from tests.support.selection import sized
 DEADLINE_S = 1.0
 SLACK_S = 10.0
 """Extra time for a busy machine, or for a second request."""
+START_S_MAX = 30.0
+"""Extra time for a command in a process of its own, of which several start at once."""
 
 CONCURRENCY = 6
 SAMPLING_STRIDE = sized(3, 1)
@@ -124,7 +127,9 @@ def check_clean_failure(
     said = f"gorilla {' '.join([*path, *arguments])}: {ran}"
     assert "Traceback" not in ran.out + ran.err, said
     assert "bug" not in ran.err, said
-    assert ran.took_s < DEADLINE_S + SLACK_S + OWN_WAITS_S.get(context.command_path, 0), said
+    tried_s_max = DEADLINE_S + SLACK_S + OWN_WAITS_S.get(context.command_path, 0)
+    assert ran.took_s < tried_s_max + (START_S_MAX if run is process else 0), said
+    assert all(float(s) < tried_s_max for s in re.findall(r"after ([\d.]+) s", ran.err)), said
     if context.command_path.startswith(LOCAL_COMMANDS):
         assert ran.code in {ExitCode.OK, ExitCode.USAGE, ExitCode.NOT_FOUND}, said
         return

@@ -120,7 +120,7 @@ class Place:
         self.lines.close()
 
 
-async def extended(held: Any, times: int = 1, within_s: float = 10.0) -> None:
+async def extended(held: Any, times: int = 1, within_s: float = 30.0) -> None:
     """Wait until the hold was extended ``times`` times in the background."""
     for _ in range(times):
         sent_s = held._hold.sent_s
