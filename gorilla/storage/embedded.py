@@ -21,7 +21,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Self
 from urllib.parse import quote
@@ -50,6 +50,7 @@ _START_TIMEOUT_S: Final = 600.0
 
 _STOP_TIMEOUT_S: Final = 60.0
 _CONNECT_TIMEOUT_S: Final = 60
+_POLL_INTERVAL_S: Final = 0.02
 
 _PORT: Final = 5432  # only part of the socket file's name: nothing listens on TCP
 
@@ -76,6 +77,7 @@ class EmbeddedPostgres:
             before the shutdown is forced.
         settings: Additional server settings, such as ``{"fsync": "off"}``.
         parents: Directories for the data if the server's account can't enter ``directory``.
+        is_cancelled: Polled during a start, which ends with an error once this returns True.
 
     """
 
@@ -86,7 +88,9 @@ class EmbeddedPostgres:
         timeout_s: float = _START_TIMEOUT_S,
         settings: Mapping[str, str] | None = None,
         parents: Sequence[Path] = FALLBACK_PARENT_DIRS,
+        is_cancelled: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_cancelled = is_cancelled
         self._wanted = directory
         self._parents = parents
         self._set_directory(directory.resolve())
@@ -175,7 +179,8 @@ class EmbeddedPostgres:
         options = ["--no-locale", "--encoding=UTF8", "--auth=trust"]
         if self._settings.get("fsync") == "off":
             options.append("--no-sync")
-        self._run("initdb", *options, f"--username={DATABASE_NAME}", f"--pgdata={fresh}")
+        options += [f"--username={DATABASE_NAME}", f"--pgdata={fresh}"]
+        self._run("initdb", *options, is_cancellable=True)
         fresh.rename(self.data)
 
     def _spawn(self, sockets: Path) -> None:
@@ -222,11 +227,13 @@ class EmbeddedPostgres:
         deadline_s = time.monotonic() + self._timeout_s
         while not _is_ready(self.data, process.pid):
             with contextlib.suppress(subprocess.TimeoutExpired):
-                code = process.wait(0.02)
+                code = process.wait(_POLL_INTERVAL_S)
                 raise EmbeddedPostgresError(
                     f"the embedded PostgreSQL ended with code {code}: {_read_last_line(self.log)}"
                     f" (see {self.log})"
                 )
+            if self._is_cancelled():
+                raise EmbeddedPostgresError("the start of the embedded PostgreSQL was cancelled")
             if time.monotonic() > deadline_s:
                 raise EmbeddedPostgresError(
                     f"the embedded PostgreSQL was not ready after {self._timeout_s:.0f} s"
@@ -241,26 +248,35 @@ class EmbeddedPostgres:
             if connection.execute(known, (DATABASE_NAME,)).fetchone() is None:
                 connection.execute(f"CREATE DATABASE {DATABASE_NAME}")
 
-    def _run(self, program: str, *arguments: str) -> None:
+    def _run(self, program: str, *arguments: str, is_cancellable: bool = False) -> None:
         """Run one of the server's programs and wait for it to exit."""
         assert self._programs is not None
-        try:
-            subprocess.run(  # noqa: S603 - a program of PostgreSQL
+        deadline_s = time.monotonic() + self._timeout_s
+        with tempfile.TemporaryFile() as errors:
+            process = subprocess.Popen(  # noqa: S603 - a program of PostgreSQL
                 [self._programs / program, *arguments],
-                check=True,
                 stdin=subprocess.DEVNULL,
-                capture_output=True,
-                timeout=self._timeout_s,
+                stdout=subprocess.DEVNULL,
+                stderr=errors,
                 **popen_arguments(self._account, self.directory),
             )
-        except subprocess.CalledProcessError as error:
-            output = (error.stderr or error.stdout).decode(errors="replace").strip()
-            first = output.splitlines()[0] if output else f"code {error.returncode}"
-            raise EmbeddedPostgresError(f"{program} failed: {first}") from error
-        except subprocess.TimeoutExpired as error:
-            raise EmbeddedPostgresError(
-                f"{program} took longer than {self._timeout_s:.0f} s in {self.directory}"
-            ) from error
+            try:
+                while process.poll() is None:
+                    if is_cancellable and self._is_cancelled():
+                        raise EmbeddedPostgresError(f"{program} was cancelled")
+                    if time.monotonic() > deadline_s:
+                        took = f"took longer than {self._timeout_s:.0f} s"
+                        raise EmbeddedPostgresError(f"{program} {took} in {self.directory}")
+                    time.sleep(_POLL_INTERVAL_S)
+            finally:
+                process.kill()
+                process.wait()
+            if process.returncode != 0:
+                errors.seek(0)
+                reason = errors.readline().decode(errors="replace").strip()
+                raise EmbeddedPostgresError(
+                    f"{program} failed: {reason or f'code {process.returncode}'}"
+                )
 
 
 def find_server_url(directory: Path) -> str | None:

@@ -3,7 +3,7 @@
 import argparse
 import contextlib
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -41,7 +41,12 @@ def embedded_location_note(config: ClusterConfig) -> str | None:
 
 
 @contextlib.contextmanager
-def database_url(config: ClusterConfig, *, may_create: bool = False) -> Iterator[str]:
+def database_url(
+    config: ClusterConfig,
+    *,
+    may_create: bool = False,
+    is_cancelled: Callable[[], bool] = lambda: False,
+) -> Iterator[str]:
     """Provide the URL of the database for the duration of the block.
 
     If none is configured, this is the embedded database. It may be running under ``gorillad up``;
@@ -50,6 +55,7 @@ def database_url(config: ClusterConfig, *, may_create: bool = False) -> Iterator
     Args:
         config: The configuration, which may contain the database's URL.
         may_create: Whether to create an embedded database if there is none yet.
+        is_cancelled: Returns whether to give up a start of the embedded database.
 
     Raises:
         CommandError: There is no database.
@@ -65,7 +71,7 @@ def database_url(config: ClusterConfig, *, may_create: bool = False) -> Iterator
     directory = embedded_directory(config)
     if not may_create and not (directory / "data").exists():
         raise CommandError(NO_DATABASE_MESSAGE)
-    server = EmbeddedPostgres(directory)
+    server = EmbeddedPostgres(directory, is_cancelled=is_cancelled)
     try:
         # Try to start the server before looking for one: an orphaned server, whose supervisor
         # was killed, still responds but must be stopped.

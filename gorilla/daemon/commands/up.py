@@ -35,7 +35,7 @@ from gorilla.daemon.commands.settings import (
 )
 from gorilla.daemon.failures import ExitCode
 from gorilla.service.background import wait_for_event
-from gorilla.storage.embedded_programs import PostgresNotInstalledError
+from gorilla.storage.embedded_programs import EmbeddedPostgresError, PostgresNotInstalledError
 from gorilla.text.shell import shell_quote
 
 SUPERVISOR_NAME: Final = "gorilla"
@@ -137,7 +137,7 @@ class Supervisor:
 
     async def _open_database(self, stack: contextlib.AsyncExitStack) -> None:
         """Open and migrate the configured or embedded database, if either is available."""
-        database = database_url(self._config, may_create=True)
+        database = database_url(self._config, may_create=True, is_cancelled=self._stop.is_set)
         notice = asyncio.get_running_loop().call_later(
             _SLOW_DATABASE_NOTICE_S,
             self.print_status,
@@ -151,6 +151,10 @@ class Supervisor:
             )
             self.print_status(f"  {error}, then start again")
             return
+        except EmbeddedPostgresError:
+            if self._stop.is_set():
+                return
+            raise
         finally:
             notice.cancel()
 

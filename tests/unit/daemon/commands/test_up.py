@@ -20,6 +20,7 @@ from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.storage.embedded_programs import EmbeddedPostgresError
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
+from tests.support.waiting import eventually
 
 DEADLINE_S = 20
 
@@ -231,7 +232,7 @@ async def test_slow_start_of_the_database_is_announced_and_awaited(monkeypatch):
     may_finish = threading.Event()
 
     @contextlib.contextmanager
-    def start_slowly(config, may_create):
+    def start_slowly(config, **options):
         may_finish.wait(DEADLINE_S)
         yield "postgresql://not-asked/here"
 
@@ -245,6 +246,25 @@ async def test_slow_start_of_the_database_is_announced_and_awaited(monkeypatch):
     send()
 
     assert await finished(task) == ExitCode.DONE
+
+
+@pytest.mark.parametrize("hanging", ["initdb", "postgres"])
+async def test_a_signal_ends_a_start_of_the_database_that_hangs(
+    without_postgresql, monkeypatch, tmp_path, hanging
+):
+    for name in ("initdb", "postgres"):
+        script = "touch hangs; exec sleep 600" if name == hanging else ""
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setattr("gorilla.storage.embedded.find_programs", lambda *_: tmp_path)
+    monkeypatch.setattr("gorilla.storage.embedded.server_account", lambda _: None)
+    task, lines = supervise(without_postgresql, {})
+    await eventually((tmp_path / "postgresql" / "hangs").exists, "the program has started")
+
+    send()
+
+    assert await finished(task) == ExitCode.DONE
+    assert lines.getvalue() == "gorilla | stopped\n"
 
 
 async def test_startup_fails_if_no_installed_postgresql_can_open_the_existing_data(
