@@ -308,7 +308,8 @@ def test_membership_page_documents_every_refusal_reason():
 
 
 def test_the_list_of_complexity_exceptions_only_shrinks():
-    """``make lint`` removes entries by itself; lower this figure with it, and never raise it."""
     listed = json.loads(text_of(ROOT / "complexipy-snapshot.json"))
 
-    assert sum(len(file["functions"]) for file in listed) == 104
+    assert sum(len(file["functions"]) for file in listed) == 104, (
+        "if make lint has removed an exception, lower this figure; never raise it"
+    )

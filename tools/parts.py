@@ -25,6 +25,8 @@ OUTCOMES_VARIABLE: Final = "TEST_OUTCOMES_FILE"
 
 _INTERRUPTED: Final = "interrupted"
 _FAILED: Final = "FAILED"
+NOT_RUN: Final = "not run"
+_STRICT_VARIABLE: Final = "GORILLA_TEST_STRICT"
 
 _INTERRUPTED_EXIT_CODE: Final = 130
 _NAMED_TESTS_MAX: Final = 20
@@ -52,13 +54,14 @@ def run_parts(parts: Sequence[str], run: Callable[[str], Result]) -> dict[str, R
     """Run every part, also after a failure, until Ctrl-C."""
     # A flag such as -i would make a failure look like a pass. Variables are in the environment too.
     os.environ.pop("MAKEFLAGS", None)
-    results = dict.fromkeys(parts, Result("not run"))
+    results = dict.fromkeys(parts, Result(NOT_RUN))
     for number, part in enumerate(parts, 1):
         say(f"part {number} of {len(parts)}: make {part}")
         try:
             results[part] = run(part)
         except KeyboardInterrupt:
             results[part] = Result(_INTERRUPTED)
+        if results[part].verdict == _INTERRUPTED:
             break
     return results
 
@@ -72,11 +75,16 @@ def run_make(*arguments: str) -> Result:
     began_s = time.monotonic()
     with tempfile.NamedTemporaryFile(prefix="gorilla-outcomes-") as file:
         environment = os.environ | {OUTCOMES_VARIABLE: file.name}
-        ran = subprocess.run(make_command(*arguments), env=environment, check=False)  # noqa: S603
+        with subprocess.Popen(make_command(*arguments), env=environment) as make:  # noqa: S603
+            try:
+                verdict = "passed" if make.wait() == 0 else _FAILED
+            except KeyboardInterrupt:
+                verdict = _INTERRUPTED
+                make.wait()  # the tests have the signal too, and stop their nodes
         tests: dict[str, str] = {}
         for line in Path(file.name).read_bytes().splitlines():
             tests |= json.loads(line)
-    return Result("passed" if ran.returncode == 0 else _FAILED, time.monotonic() - began_s, tests)
+    return Result(verdict, time.monotonic() - began_s, tests)
 
 
 def find_exit_code(results: Mapping[str, Result]) -> int:
@@ -111,7 +119,7 @@ def format_duration(seconds: float | None) -> str:
 def format_counts(tests: Mapping[str, str]) -> str:
     """Return a text such as ``1,200 passed, 2 failed``."""
     counts = Counter(tests.values())
-    outcomes = ("passed", "failed", "skipped")
+    outcomes = ("passed", "failed", "skipped", NOT_RUN)
     return ", ".join(f"{counts[outcome]:,} {outcome}" for outcome in outcomes if counts[outcome])
 
 
@@ -119,7 +127,8 @@ def _format_repeat_command(results: Mapping[str, Result]) -> str:
     """Return a shell command that runs the failed tests, and the parts that failed otherwise."""
     tests, parts = [], []
     for part, result in results.items():
-        if result.verdict == _FAILED and 0 < len(result.failed_tests) <= _NAMED_TESTS_MAX:
+        is_complete = result.verdict == _FAILED and NOT_RUN not in result.tests.values()
+        if is_complete and 0 < len(result.failed_tests) <= _NAMED_TESTS_MAX:
             tests += result.failed_tests
         elif not result.has_passed:
             parts.append(part)
@@ -128,7 +137,8 @@ def _format_repeat_command(results: Mapping[str, Result]) -> str:
         commands.append(shlex.join(["make", "--keep-going", *parts]))
     if tests:
         commands.append(" \\\n    ".join([".venv/bin/pytest", *map(shlex.quote, tests)]))
-    return "; ".join(commands)
+    strict = f"{_STRICT_VARIABLE}=1 " if os.environ.get(_STRICT_VARIABLE) else ""
+    return "; ".join(strict + command for command in commands)
 
 
 def main(parts: Sequence[str]) -> int:

@@ -12,7 +12,7 @@ import pytest
 from tools.programs import PROGRAMS, find
 
 STRICT = "GORILLA_TEST_STRICT"
-"""Set by ``.ci/run``, which installs everything: a test that lacks something then fails."""
+"""Set by ``.ci/run``, where everything is available: a test that lacks something then fails."""
 
 
 def lacks(what: str, remedy: str) -> NoReturn:

@@ -16,10 +16,10 @@ from tests.support.tree import ROOT
 # Long: repeats the test against one node with a cluster.
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-EXAMPLES_MAX = int(os.environ.get("GORILLA_SCHEMATHESIS_CLUSTER_EXAMPLES", "8"))
+EXAMPLES_MAX = int(os.environ.get("GORILLA_TEST_SCHEMATHESIS_CLUSTER_EXAMPLES", "8"))
 """Number of examples per operation; long runs use more."""
 
-SEED = os.environ.get("GORILLA_SCHEMATHESIS_SEED", "1")
+SEED = os.environ.get("GORILLA_TEST_SCHEMATHESIS_SEED", "1")
 TIME_S_MAX = 840.0
 
 # A follower responds to /_ready?role=leader with 503, which is documented and not a failure.

@@ -303,9 +303,9 @@ def test_documented_recovery_from_losing_all_disks_works(site):
 def test_restoring_an_old_database_dump_twice_never_repeats_a_fencing_token(site, postgres_server):
     # The pg_dump on the PATH may be missing, or too old for the server.
     programs = find_programs(postgres_server.data, server_account(postgres_server.data))
-    if not (programs / "pg_dump").exists():
-        lacks(f"pg_dump in {programs}", "install PostgreSQL's client programs")
     site.operator["PATH"] = f"{BIN}:{programs}:{os.environ['PATH']}"
+    if not shutil.which("pg_dump", path=site.operator["PATH"]):
+        lacks("pg_dump", "install PostgreSQL's client programs")
     dump, load = commands_under("When the database is lost too")
     leaver = secret_in(site.do("gorilla token create leaver --may lock"))
     site.do(PAYROLL)

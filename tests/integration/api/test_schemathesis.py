@@ -18,10 +18,10 @@ from tests.support.service.membership import MemoryMembership
 from tests.support.service.node import Node
 from tests.support.tree import ROOT
 
-EXAMPLES_MAX = int(os.environ.get("GORILLA_SCHEMATHESIS_EXAMPLES", sized(3, 30)))
+EXAMPLES_MAX = int(os.environ.get("GORILLA_TEST_SCHEMATHESIS_EXAMPLES", sized(3, 30)))
 """Number of examples per operation; long runs use more."""
 
-SEED = os.environ.get("GORILLA_SCHEMATHESIS_SEED", "1")
+SEED = os.environ.get("GORILLA_TEST_SCHEMATHESIS_SEED", "1")
 TIME_S_MAX = 840.0
 
 
