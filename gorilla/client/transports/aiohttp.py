@@ -8,8 +8,8 @@ import ssl
 from collections.abc import AsyncGenerator, Callable
 from http import HTTPStatus
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar
-from weakref import WeakSet, finalize
+from typing import Any, Final, TypeVar, cast
+from weakref import WeakKeyDictionary, WeakSet, finalize
 
 from aiohttp import (
     ClientError,
@@ -21,6 +21,7 @@ from aiohttp import (
     TraceConfig,
     TraceRequestHeadersSentParams,
 )
+from aiohttp.connector import Connection
 from typing_extensions import override
 from yarl import URL
 
@@ -58,7 +59,8 @@ from gorilla.client.transports.tls import TlsFiles
 
 T = TypeVar("T")
 
-_TRANSPORT_ERRORS: Final = (ClientError, OSError, TimeoutError, ValueError)
+_TRANSPORT_ERRORS: Final = (ClientError, OSError, TimeoutError, ValueError, ResponseLost)
+"""``ResponseLost`` comes from :func:`_on_sending`."""
 
 
 class InFlightRequest:
@@ -200,6 +202,10 @@ class AsyncIo(Io):
         if self._closing.is_set() or attempt.aborted == CLIENT_CLOSED_MESSAGE:
             return ClosedError()
         self._tls.reload()
+        if attempt.is_sent and attempt.aborted is None:
+            # A firewall that has forgotten this connection has forgotten those to other nodes too.
+            for session in self._sessions.values():
+                cast("_Connector", session.connector).retire_connections()
         why = attempt.aborted or describe_failure(error, is_sent=attempt.is_sent)
         return ResponseLost(why) if attempt.is_sent else NotSent(why)
 
@@ -354,16 +360,38 @@ def _close_later(loop: asyncio.AbstractEventLoop, response: ClientResponse) -> N
         loop.call_soon_threadsafe(response.close)
 
 
+class _Connector(TCPConnector):
+    """A pool whose connections can be retired; closing it would also end the requests in flight."""
+
+    def __init__(self, tls: ssl.SSLContext | None) -> None:
+        # Set no connection limit, because extensions would then queue behind waits for locks.
+        # gorilla.client.core.limits limits the requests instead.
+        super().__init__(
+            limit=0, keepalive_timeout=IDLE_TIMEOUT_S, ssl=tls or True, socket_factory=_make_socket
+        )
+        self._is_retired: WeakKeyDictionary[object, bool] = WeakKeyDictionary()
+        """For each connection's protocol, whether it must carry no further request."""
+
+    def retire_connections(self) -> None:
+        """Send no further request on any connection that is open now."""
+        self._is_retired = WeakKeyDictionary(dict.fromkeys(self._is_retired, True))
+
+    @override
+    async def connect(self, *args: Any, **kwargs: Any) -> Connection:
+        while True:
+            connection = await super().connect(*args, **kwargs)
+            if not self._is_retired.setdefault(connection.protocol, False):
+                return connection
+            if connection.transport is not None:
+                connection.transport.abort()  # closing TLS would wait for the peer
+            connection.close()
+
+
 def _make_session(tls: ssl.SSLContext | None) -> ClientSession:
     tracing = TraceConfig()
     tracing.on_request_headers_sent.append(_on_sending)
-    # Set no connection limit, because extensions would then queue behind waits for locks.
-    # gorilla.client.core.limits limits the requests instead.
-    connector = TCPConnector(
-        limit=0, keepalive_timeout=IDLE_TIMEOUT_S, ssl=tls or True, socket_factory=_make_socket
-    )
     return ClientSession(
-        connector=connector,
+        connector=_Connector(tls),
         cookie_jar=DummyCookieJar(),
         auto_decompress=False,
         timeout=ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S),

@@ -179,6 +179,10 @@ class BlockingIo(Io):
         if attempt.aborted == CLIENT_CLOSED_MESSAGE:
             return ClosedError()
         self._tls.reload()
+        if attempt.is_sent and attempt.aborted is None:
+            # A firewall that has forgotten this connection has forgotten those to other nodes too.
+            for pool in self._pools.copy().values():
+                pool.close_idle()
         why = attempt.aborted or describe_failure(error, is_sent=attempt.is_sent)
         return ResponseLost(why) if attempt.is_sent else NotSent(why)
 

@@ -162,7 +162,10 @@ class ConnectionPool:
     def demote_address(self, address: object) -> None:
         """Prefer the host's other addresses from now on, because ``address`` does not serve."""
         self._resolver.demote(address)
-        _close_all(self._idle)  # they usually lead to the same address
+        self.close_idle()  # they usually lead to the same address
+
+    def close_idle(self) -> None:
+        _close_all(self._idle)
 
     def close(self) -> None:
         """Close the idle connections, and the others when they are put back."""
