@@ -61,19 +61,25 @@ def _parse_words(
         if not word.startswith("-") or word == "-":
             yield _ParsedArgument(begins)
             continue
-        name, equals, value = word.partition("=")
-        if name not in options and not name.startswith("--"):
-            while word[2:] and (first := options.get(word[:2])) and first.is_flag:
-                word = f"-{word[2:]}"  # of -qc, only the last option can have a value
-            name, equals, value = word[:2], word[2:], word[2:]
+        name, value = _split_option(word, options)
         option = options.get(name)
         if option is None or option.is_flag:
             yield _ParsedArgument(begins, name, option)
-        elif equals:
+        elif value is not None:
             yield _ParsedArgument(begins, name, option, value)
         else:
             yield _ParsedArgument(begins, name, option, args[at] if at < len(args) else None)
             at += 1
+
+
+def _split_option(word: str, options: Mapping[str, click.Option]) -> tuple[str, str | None]:
+    """Return an option's name, and its value if that is attached: ``--wait=5`` or ``-cLINE``."""
+    name, equals, value = word.partition("=")
+    if name in options or name.startswith("--"):
+        return name, value if equals else None
+    while word[2:] and (first := options.get(word[:2])) and first.is_flag:
+        word = f"-{word[2:]}"  # of -qc, only the last option can have a value
+    return word[:2], word[2:] or None
 
 
 class CommandWithProgram(LeafCommand):

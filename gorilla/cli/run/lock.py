@@ -273,7 +273,6 @@ class JobLockAcquirer:
             self._queued.leave()
 
     def _acquire_through_outages(self) -> AcquiredLock:
-        options = self._options
         unknown: OutcomeUnknown | None = None
         has_warned = False
         while True:
@@ -281,30 +280,39 @@ class JobLockAcquirer:
                 run_now(self._queued.wait_for_older_starts(self._until_s))
             try:
                 return self._try_to_acquire()
-            except (Unavailable, OutcomeUnknown, LockLost) as error:
+            except OutcomeUnknown as error:
+                failure: GorillaError = error
+                unknown = error
+            except (Unavailable, LockLost) as error:
                 # LockLost too: during an outage, the session or a delayed grant may expire.
-                unknown = error if isinstance(error, OutcomeUnknown) else unknown
-                if not options.outlives_outages or now_s() + ACQUIRE_RETRY_S >= self._until_s:
-                    if unknown is None:
-                        raise
-                    if not options.session:
-                        self._out.say(
-                            f"If {options.name!r} was granted to this run after all, nobody else "
-                            f"can get it for up to {format_duration(options.timeout)}."
-                        )
-                    raise unknown from None
-                if self._queued is not None:
-                    self._queued.enter_or_yield(unknown or error)
-                if not has_warned:
-                    left = (
-                        ""
-                        if options.wait is None
-                        else f", up to {format_duration(self._remaining_wait_s())}"
-                    )
-                    self._out.warn(f"still trying to acquire {options.name!r}{left}: {error}")
-                has_warned = True
-                if self._aborted.wait(ACQUIRE_RETRY_S):
-                    raise
+                failure = error
+            # Prefer OutcomeUnknown: another error would claim that no attempt had an effect.
+            self._give_up_unless_wait_continues(unknown or failure)
+            if not has_warned:
+                self._warn_of_outage(failure)
+            has_warned = True
+            if self._aborted.wait(ACQUIRE_RETRY_S):
+                raise failure
+
+    def _give_up_unless_wait_continues(self, error: GorillaError) -> None:
+        """Raise ``error`` if no time is left for a retry, or yield to a newer start of the job."""
+        options = self._options
+        if not options.outlives_outages or now_s() + ACQUIRE_RETRY_S >= self._until_s:
+            if isinstance(error, OutcomeUnknown) and not options.session:
+                self._out.say(
+                    f"If {options.name!r} was granted to this run after all, nobody else "
+                    f"can get it for up to {format_duration(options.timeout)}."
+                )
+            raise error
+        if self._queued is not None:
+            self._queued.enter_or_yield(error)
+
+    def _warn_of_outage(self, error: GorillaError) -> None:
+        options = self._options
+        left = (
+            "" if options.wait is None else f", up to {format_duration(self._remaining_wait_s())}"
+        )
+        self._out.warn(f"still trying to acquire {options.name!r}{left}: {error}")
 
     def _try_to_acquire(self) -> AcquiredLock:
         options = self._options

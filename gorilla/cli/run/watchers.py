@@ -7,7 +7,7 @@ stream, or no node reports the token's expiry, the hold continues.
 import contextlib
 import os
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
@@ -88,18 +88,20 @@ class RevocationWatcher:
             stream = self._stream = client.events(
                 prefix or None, self._owner, _HOLD_END_EVENT_TYPES, positions=True
             )
-        is_first = True
+        for number, event in enumerate(self._follow_through_outages(stream)):
+            if self._is_hold_end_event(event):
+                self._report_lock_lost(_describe_revocation(event), on_lost)
+                return
+            # A stream does not report what happened before its start, or in a gap.
+            if (number == 0 or _event_type(event) == "gap") and self._has_hold_ended(client):
+                # An event with the reason may still follow.
+                self._report_lock_lost(None, on_lost)
+
+    def _follow_through_outages(self, stream: "Events") -> Iterator["StreamBody"]:
+        """Yield the stream's events, until the watch is stopped or the cluster refuses it."""
         while not self._stopped.is_set():
             try:
-                for event in stream:
-                    if self._is_hold_end_event(event):
-                        self._report_lock_lost(_describe_revocation(event), on_lost)
-                        return
-                    # A stream does not report what happened before its start, or in a gap.
-                    if (is_first or _event_type(event) == "gap") and self._has_hold_ended(client):
-                        # An event with the reason may still follow.
-                        self._report_lock_lost(None, on_lost)
-                    is_first = False
+                yield from stream
             except Unavailable as error:
                 if error.code == ProblemCode.OVERLOADED:
                     return  # the nodes have as many watchers as they allow

@@ -208,25 +208,12 @@ def build_release_query(options: ReleaseOptions) -> dict[str, str | int | bool |
         return {}
     if unknown := options.keys() - ReleaseOptions.__optional_keys__:
         raise TypeError(f"unknown options of a release: {', '.join(sorted(unknown))}")
-    outcome, code, signal = options.get("outcome"), options.get("exit_code"), options.get("signal")
-    if outcome not in (None, SUCCEEDED, FAILED):
-        raise ValueError(f"outcome: must be {SUCCEEDED!r} or {FAILED!r}")
-    if options.get("failed"):
-        if outcome == SUCCEEDED:
-            raise ValueError(f"outcome: can't be {SUCCEEDED!r} with failed=True")
-        outcome = FAILED
+    outcome = _validate_outcome(options)
     failure = options["failure"] if "failure" in options else None  # noqa: SIM401  no call on the hot path
     if failure is not None and not isinstance(failure, str | bytes):
         raise make_type_error("failure", "a string or bytes", failure)
-    query: dict[str, str | int | bool | None]
-    if code is None and signal is None:
-        outcome = outcome or (None if failure is None else FAILED)
-        query = {"failed": True} if outcome == FAILED else {"outcome": outcome}
-    else:
-        code, signal = _validate_exit_status(code, signal)
-        outcome = outcome or (FAILED if code or signal else SUCCEEDED)
-        failed = outcome == FAILED or None
-        query = {"failed": failed, "outcome": outcome, "exitCode": code, "signal": signal}
+    code, signal = options.get("exit_code"), options.get("signal")
+    outcome, query = _resolve_outcome(outcome, code, signal, has_failure=failure is not None)
     if "started" in options and options["started"] is False:
         if outcome == SUCCEEDED:
             raise ValueError("started: can't be False if the work has succeeded")
@@ -236,6 +223,31 @@ def build_release_query(options: ReleaseOptions) -> dict[str, str | int | bool |
 
         query[FAILURE_PARAMETER] = clean_failure_text(failure)
     return query
+
+
+def _validate_outcome(options: ReleaseOptions) -> str | None:
+    """Return the outcome that ``outcome`` or ``failed`` states, if any."""
+    outcome = options.get("outcome")
+    if outcome not in (None, SUCCEEDED, FAILED):
+        raise ValueError(f"outcome: must be {SUCCEEDED!r} or {FAILED!r}")
+    if not options.get("failed"):
+        return outcome
+    if outcome == SUCCEEDED:
+        raise ValueError(f"outcome: can't be {SUCCEEDED!r} with failed=True")
+    return FAILED
+
+
+def _resolve_outcome(
+    stated: str | None, code: int | None, signal: str | int | None, *, has_failure: bool
+) -> tuple[str | None, dict[str, str | int | bool | None]]:
+    """Return the outcome and its query parameters; an exit status or a failure text implies one."""
+    if code is None and signal is None:
+        outcome = stated or (FAILED if has_failure else None)
+        return outcome, {"failed": True} if outcome == FAILED else {"outcome": outcome}
+    code, signal = _validate_exit_status(code, signal)
+    outcome = stated or (FAILED if code or signal else SUCCEEDED)
+    failed = outcome == FAILED or None
+    return outcome, {"failed": failed, "outcome": outcome, "exitCode": code, "signal": signal}
 
 
 def _validate_exit_status(
