@@ -18,6 +18,7 @@ from gorilla.cli.run.lock import (
     CommandResult,
     JobLockAcquirer,
     JobOptions,
+    UnconfirmedRelease,
 )
 from gorilla.cli.run.plan import (
     TerminationReason,
@@ -46,7 +47,7 @@ from gorilla.cli.run.wrapper import (
 )
 from gorilla.cli.terminal.signals import INTERRUPT_HANDLER
 from gorilla.client.core.clock import now_s
-from gorilla.client.errors import GorillaError, LockLost, RequestRefused
+from gorilla.client.errors import LockLost, RequestRefused
 from gorilla.client.log import log
 from gorilla.text.quantities import format_duration
 
@@ -249,26 +250,25 @@ class LockedJob:
         """Release the lock, and return the LockLost error if the lock had already been lost."""
         label = lock.held.label
         try:
-            lock.release(result)
+            unconfirmed = lock.release(result)
         except LockLost as lost:
             return lost
-        except GorillaError as error:
-            left_s = self.wrapper.deadline_s - now_s()
-            if left_s > 0:
-                self.say(
-                    f"the release of {lock.held.resource} is not confirmed, so it may stay "
-                    f"held for {format_duration(left_s)}: "
-                    f"{explain_error(error).sentence.rstrip('.')}"
-                )
-            if label is not None and result.get("exit_code") == ExitCode.OK:
-                self.say(
-                    f"{describe_label(label)} may not be recorded as done, so it may run again"
-                )
+        if unconfirmed is not None:
+            self._report_unconfirmed_release(unconfirmed)
         if label is not None and not result:
             self.say(
                 f"the command was asked to stop, so {describe_label(label)} does not count as done"
             )
         return None
+
+    def _report_unconfirmed_release(self, release: UnconfirmedRelease) -> None:
+        """Warn like the Python client, even if the lease is over: a forced release is unknown."""
+        left = format_duration(self.wrapper.deadline_s - now_s())
+        again = f", and {describe_label(release.label)} may run again" if release.label else ""
+        self.say(
+            f"{release.name} could not be released ({release.error}); "
+            f"it expires in about {left}{again}"
+        )
 
     def _report_outcome(
         self,

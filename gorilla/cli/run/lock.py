@@ -25,11 +25,13 @@ from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import extract_instance_id
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN
+from gorilla.client.core.wait import NO_WAIT, LongPoll
 from gorilla.client.errors import (
     CoolingDown,
     GorillaError,
     LockHeld,
     LockLost,
+    NotFound,
     OutcomeUnknown,
     RequestRefused,
     Unavailable,
@@ -138,6 +140,14 @@ class CommandResult(TypedDict, total=False):
     started: bool
 
 
+class UnconfirmedRelease(msgspec.Struct, frozen=True):
+    """A release that failed or got no response, with the label that it should have recorded."""
+
+    name: str
+    error: GorillaError
+    label: str | None = None
+
+
 class AcquiredLock(msgspec.Struct, frozen=True):
     """A lock that is held, with its session if it has one."""
 
@@ -162,21 +172,30 @@ class AcquiredLock(msgspec.Struct, frozen=True):
         else:
             self.held.save_checkpoint(value)
 
-    def release(self, result: CommandResult) -> None:
-        """Release the lock and end its session.
+    def release(self, result: CommandResult) -> UnconfirmedRelease | None:
+        """Release the lock and end its session; return the first step that is not confirmed.
 
         Raises:
             LockLost: The lock was lost before.
-            GorillaError: The release has failed, or its outcome is unknown.
 
         """
+        held, session = self.held, self.session
         try:
-            self.held.release(**result)
-        except GorillaError:
-            _end_session(self.session)  # the first error is the one that is reported
-            raise
-        if self.session is not None:
-            self.session.end()
+            held.release(**result)
+        except GorillaError as error:
+            _end_session(session)
+            if isinstance(error, LockLost):
+                raise
+            label = held.label if result.get("exit_code") == ExitCode.OK else None
+            return UnconfirmedRelease(held.resource, error, label)
+        if session is not None:
+            try:
+                session.end()
+            except LockLost:
+                raise
+            except GorillaError as error:
+                return UnconfirmedRelease(session.resource, error)
+        return None
 
     def environment(self, options: JobOptions) -> dict[str, str]:
         """Return the command's environment variables that describe the lock. Raises LockLost."""
@@ -241,6 +260,7 @@ class JobLockAcquirer:
         self._out = out
         self._session: HeldSession | None = None
         self._session_s = 0.0
+        self._has_unended_session = False
         self._aborted = threading.Event()
         self._until_s = inf if options.wait is None else now_s() + options.wait
         self._instance = ""
@@ -298,7 +318,8 @@ class JobLockAcquirer:
         """Raise ``error`` if no time is left for a retry, or yield to a newer start of the job."""
         options = self._options
         if not options.outlives_outages or now_s() + ACQUIRE_RETRY_S >= self._until_s:
-            if isinstance(error, OutcomeUnknown) and not options.session:
+            may_stay_held = not options.session or self._has_unended_session
+            if isinstance(error, OutcomeUnknown) and may_stay_held:
                 self._out.say(
                     f"If {options.name!r} was granted to this run after all, nobody else "
                     f"can get it for up to {format_duration(options.timeout)}."
@@ -326,7 +347,7 @@ class JobLockAcquirer:
                 self._session_s = self._session.remaining()
             return self._refresh_lease_and_plan_timing(self._wait_for_lock())
         except BaseException:
-            _end_session(self._session)
+            self._has_unended_session |= not _end_session(self._session)
             raise
 
     def _remaining_wait_s(self) -> float:
@@ -334,7 +355,7 @@ class JobLockAcquirer:
         return max(LOCK_WAIT_S_MIN, self._until_s - now_s())
 
     def abort_wait(self, new_client: Callable[[], Client]) -> bool:
-        """Abort the wait, and release the lock if it was granted meanwhile.
+        """Abort the wait, leave the queue, and release the lock if it was granted meanwhile.
 
         Args:
             new_client: Creates another client, because the waiting client is disconnected.
@@ -357,18 +378,29 @@ class JobLockAcquirer:
         )
         try:
             client = new_client()
-            granted = client._send_call(spec.call(options.owner, self._instance))  # noqa: SLF001  only this names an instance
+            # Between two polls, the cluster reserves the place. Only another wait gives it up.
+            poll = LongPoll(LOCK_WAIT_S_MIN) if self._is_in_queue(client) else NO_WAIT
+            granted = client._send_call(spec.call(options.owner, self._instance, poll))  # noqa: SLF001  only this names an instance
+        except GorillaError as error:
+            return isinstance(error, RequestRefused)
+        try:
             if options.is_group:
                 client.release_group(granted.group, failed=True, started=not options.once)
             else:
                 client.release(
                     granted.resource, granted.token, failed=True, started=not options.once
                 )
-        except RequestRefused:
-            return True
-        except GorillaError:
-            return False
+        except GorillaError as error:
+            return isinstance(error, NotFound)
         return True
+
+    def _is_in_queue(self, client: Client) -> bool:
+        """Return whether the run is listed as a waiter; a needless wait would enter the history."""
+        options = self._options
+        with contextlib.suppress(RequestRefused):
+            waiters = () if options.wait == 0 else client.show(options.resource).waiters
+            return any(waiter.owner == options.owner for waiter in waiters)
+        return False
 
     def _refresh_lease_and_plan_timing(self, held_lock: HeldLock) -> AcquiredLock:
         """Compute the signal timing for the granted lease; release the lock if that fails."""

@@ -248,21 +248,35 @@ def test_lock_lost_just_before_the_command_exits_is_reported(gorilla):
     assert "by then, or shortly after, the command had exited by itself with code 0" in done.stderr
 
 
-def test_unconfirmed_release_is_reported_with_the_remaining_lease(nodes, gorilla):
-    tunnels = Lines(nodes.http)
-    script = "touch begun; while ! [ -e go ]; do sleep 0.02; done; exit 3"
-    words = ["run", "unsure", "--timeout", "30", "--", "sh", "-c", script]
-    run = gorilla.start(*words, urls=tunnels.urls)
-    until((gorilla.directory / "begun").exists, "the command runs")
-    tunnels.set(State.SHUT)
+def test_unconfirmed_release_gets_the_clients_warning_and_keeps_the_exit_code(nodes, gorilla):
+    short = ["--timeout", "5", "--kill-after", "0.1"]  # the lease ends before the release gives up
+    starts = {
+        "long": (["run", "long", "--timeout", "60"], 3),
+        "short": (["run", "short", *short], 0),
+        "group": (["run", "group", "--and", "more", "--once-for", "v1", "--quiet", *short], 0),
+        "cron": (["cron", "--schedule", "0 3 * * *", "cron", *short], 0),
+    }
+    tunnels, runs = Lines(nodes.http), {}
+    for name, (words, code) in starts.items():
+        script = f"touch {name}; while ! [ -e go ]; do sleep 0.02; done; exit {code}"
+        runs[name] = gorilla.start(*words, "--", "sh", "-c", script, urls=tunnels.urls)
+        until((gorilla.directory / name).exists, "the command runs")
+    tunnels.set(State.SILENT)
     (gorilla.directory / "go").touch()
-    done = ended(run)
+    done = {name: ended(run) for name, run in runs.items()}
     tunnels.close()
 
-    assert done.returncode == 3
-    told = re.search(r"the release of unsure is not confirmed.* held for (\d+)s", done.stderr)
-    assert told is not None, done.stderr
-    assert 15 <= int(told[1]) <= 30
+    told = {}
+    for name, (_, code) in starts.items():
+        assert done[name].returncode == code, done[name].stderr
+        # The conformance oracle counts these words, so they must appear once.
+        [told[name]] = re.findall(
+            r"could not be released \(.+\); it expires in about (.+)\.", done[name].stderr
+        )
+    assert 10 <= int(told["long"].removesuffix("s")) <= 55
+    assert told["short"] == "0s"
+    assert told["group"] == "0s, and 'v1' may run again"
+    assert re.fullmatch(r"0s, and the run due .+ may run again", told["cron"])
 
 
 def test_command_is_not_run_if_the_cluster_is_unreachable(gorilla):

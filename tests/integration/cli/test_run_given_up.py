@@ -1,4 +1,4 @@
-"""A `gorilla run` that is terminated just as its lock is granted."""
+"""A `gorilla run` that is terminated while it waits, or just as its lock is granted."""
 
 import io
 from concurrent.futures import ThreadPoolExecutor
@@ -8,6 +8,7 @@ import pytest
 from gorilla.cli.run.lock import JobLockAcquirer, JobOptions
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client
+from gorilla.client.errors import Refusal, Unauthenticated, WaitTimeout
 
 
 @pytest.mark.parametrize(
@@ -30,3 +31,28 @@ def test_aborted_acquisition_releases_the_lock_under_any_policy(served, mode, ru
 
         assert not other.show("report").held
     del taken  # its client has ended it by now
+
+
+def test_acquisition_aborted_between_two_polls_leaves_the_queue(served):
+    options = JobOptions(resource="report", timeout=60.0, owner="ann")
+    with Client(served.url) as own, Client(served.url) as other:
+        other.acquire("report", owner="bob", timeout=60)
+        acquirer = JobLockAcquirer(own, options, lambda _: None, Output(stderr=io.StringIO()))
+        with pytest.raises(WaitTimeout):  # a poll ends, and the node reserves its place
+            own.acquire("report", owner="ann", timeout=60, wait=0.01, keep_place=5)
+
+        assert acquirer.abort_wait(lambda: other)
+
+        assert not other.show("report").waiters
+
+
+def test_aborted_acquisition_reports_a_release_that_was_refused(served, monkeypatch):
+    def refuse(*_args, **_options):
+        raise Unauthenticated(Refusal(code="unauthenticated", status=401, detail="It expired."))
+
+    options = JobOptions(resource="report", timeout=60.0, owner="ann")
+    with Client(served.url) as own, Client(served.url) as other:
+        acquirer = JobLockAcquirer(own, options, lambda _: None, Output(stderr=io.StringIO()))
+        monkeypatch.setattr(other, "release", refuse)
+
+        assert not acquirer.abort_wait(lambda: other)
