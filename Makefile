@@ -202,10 +202,10 @@ ci-long: programs ## All tests and stress tests; RESUME=1 skips what has passed;
 		CYCLES=$(or $(CYCLES),2000) \
 		lint lint-scripts test-fast-long sim-long sim-mutants test-chaos test-chaos-five \
 		test-chaos-mixed $(SLOW_PARTS) test-lowest fuzz test-kill-all test-run-safety \
-		test-client-stress test-client-interrupts test-client-soak
+		test-lives-long test-client-stress test-client-interrupts test-client-soak
 
 # Parts of ci-long. test-slow-long is the same as the four after it.
-.PHONY: test-fast-long test-slow-long $(SLOW_PARTS) test-chaos-five test-chaos-mixed
+.PHONY: test-fast-long test-slow-long $(SLOW_PARTS) test-chaos-five test-chaos-mixed test-lives-long
 test-fast-long: deps
 	GORILLA_TEST_YEARS=$(or $(SEEDS),4) $(PYTEST) --long $(FAST_TESTS)
 
@@ -230,6 +230,9 @@ test-chaos-five:
 test-chaos-mixed:
 	@$(MAKE) test-chaos MIXED=0.5.0 REPORT=chaos-report/mixed
 
+test-lives-long:
+	@$(MAKE) test-lives SEEDS=$$((10 * $(or $(SEEDS),4)))
+
 .PHONY: test-kill-all
 test-kill-all: deps ## Kill all nodes while they are written to, many times: make test-kill-all ROUNDS=50
 	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) --long -s tests/e2e/faults/test_kill_all.py
@@ -248,6 +251,11 @@ test-chaos: programs ## Faults on real processes, with a report: make test-chaos
 		--nodes $(or $(NODES),3) --nemeses "$(or $(NEMESES),all)" \
 		--report $(or $(REPORT),chaos-report) $(if $(SEED),--seed $(SEED)) \
 		$(if $(MIXED),--mixed $(MIXED))
+
+.PHONY: test-lives
+test-lives: programs ## Random life cycles of every client under faults: SEEDS=100 SEED=1 CLIENT=java TREE=another-tree
+	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.conformance.lives --seeds $(or $(SEEDS),100) \
+		--seed $(or $(SEED),1) --client "$(CLIENT)" $(if $(TREE),--tree $(TREE))
 
 .PHONY: test-client-stress test-client-hunt
 test-client-hunt: test-client-stress # its name up to 0.3.0

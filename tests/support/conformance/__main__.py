@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
 
-from tests.support.conformance.clients import CLIENTS
+from tests.support.conformance.clients import CLIENTS, select
 from tests.support.conformance.runner import Result, is_in_subset, run
 from tests.support.conformance.table import TABLE
 from tests.support.tree import ROOT
@@ -68,14 +68,11 @@ def main() -> int:
     parser.add_argument("--once", action="store_true", help="play no cell a second time")
     parser.add_argument("--histories", action="store_true", help="print failed cells' histories")
     given = parser.parse_args()
-    # A whole name selects only its client: "go" also begins "gorilla run".
-    named = [one for one in CLIENTS if one.name.lower() == given.client.lower()]
     cells = [
         (scenario, client)
         for scenario in TABLE
         if re.search(given.only, scenario.name)
-        for client in named or CLIENTS
-        if re.match(given.client, client.name, re.IGNORECASE)
+        for client in select(given.client)
         if is_in_subset(scenario, client) or not given.subset
     ]
     if not cells:

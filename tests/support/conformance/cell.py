@@ -16,25 +16,14 @@ from tests.support.conformance import calendars, proxy
 from tests.support.conformance.clients import Driver
 from tests.support.conformance.clusters import Cluster, UndecidedError
 from tests.support.conformance.history import Block, Call, Exchange, Grant, History, Schedule
-from tests.support.conformance.proxy import Fault, Proxy
+from tests.support.conformance.play import QUIET_S, START_S_MAX, STEP_S_MAX, Play, given, path_of
+from tests.support.conformance.proxy import Fault
 from tests.support.conformance.table import AMPLE_S, KINDS, Leases, Scenario
 
-STEP_S_MAX = 45
-START_S_MAX = 10
 POLL_S = 0.5
-QUIET_S = 1.5
-"""How long a client gets for what it must not do. A slow machine can only hide a fault here."""
 
 
-def _path(resource: str) -> str:
-    return f"locks/{quote(resource, safe='')}"
-
-
-def _given(fields: dict[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in fields.items() if value is not None}
-
-
-class Cell:
+class Cell(Play):
     def __init__(
         self,
         scenario: Scenario,
@@ -44,18 +33,15 @@ class Cell:
         tls: ssl.SSLContext,
         scale: float,
     ) -> None:
-        self._scenario, self._cluster, self._start_driver = scenario, cluster, start_driver
-        self._tls, self._scale = tls, scale
+        self._scenario, self._start_driver, self._tls = scenario, start_driver, tls
         self._name = f"c{secrets.token_hex(4)}"
         self._locks = (f"{self._name}/a", f"{self._name}/b")
         self._lease_s = scenario.lease_s * scale
         self._options = {"take": "one", "wait": 0} | KINDS[scenario.kind] | scenario.options
         count = 1 if self._options["take"] == "one" else 2
-        self.history = History(self._locks[:count], self._lease_s)
+        super().__init__(History(self._locks[:count], self._lease_s), cluster, stranded, scale)
         self._created = time.time()
         self.history.unix_offset = self._created - time.monotonic()
-        self._changed = asyncio.Event()
-        self._proxy = Proxy(cluster.port, stranded, self.history.exchanges, self._changed.set)
         self.history.location = self._proxy.location
         self._scheme, self._is_plugged = "http", "unplug" not in scenario.verbs
         self._token = cluster.token
@@ -127,7 +113,7 @@ class Cell:
             block = Block(time.monotonic(), options.get("label"), wanted, schedule, started_at)
             self.history.blocks.append(block)
             seen = len(self.history.exchanges)
-            self._send("hold", resources=resources, **_given(options))
+            self._send("hold", resources=resources, **given(options))
             await self._within(
                 START_S_MAX if self._is_plugged and self._scheme == "http" else POLL_S,
                 lambda: self.history.exchanges[seen:] or self._block.ended,
@@ -272,7 +258,8 @@ class Cell:
     # -- faults
 
     async def arm(self, **fault: Any) -> None:
-        self._fault = self._proxy.fault = Fault(**fault)
+        self._fault = Fault(**fault)
+        self._proxy.faults = [self._fault]
 
     async def struck(self) -> None:
         await self._until(lambda: self._fault.hits or self._block.ended, "a request to strike")
@@ -307,8 +294,35 @@ class Cell:
             await self._proxy.listen(self._tls)
 
     async def deliver_swallowed(self) -> None:
-        for request in self._proxy.swallowed:
-            await proxy.send(self._cluster.port, request)
+        while self._proxy.swallowed:
+            await self._proxy.deliver_swallowed()
+
+    async def fill_pool(self, connections: int) -> None:
+        """Have other users of the client take other locks at once, each on its own connection."""
+        await self.arm(action="delay response", phase="acquire", is_selective=True)
+        programs, events = [f"p{secrets.token_hex(4)}" for _ in range(connections)], []
+
+        def observe(seen: dict[str, Any]) -> None:
+            events.append(seen["event"])
+            self._changed.set()
+
+        for program in programs:
+            self._driver.listeners[program] = observe
+            self._send_open(program, shares=self._program)
+            self._send("hold", program, resources=[program], take="one", timeout=AMPLE_S)
+            self._send("end", program, fail=False, block=0)
+        await self._until(lambda: self._fault.hits >= connections, "the other requests")
+        self._proxy.heal()
+        await self._until(lambda: events.count("ended") == connections, "the other blocks")
+
+    async def forget_connections(self) -> None:
+        """Silence the open connections, and have a save try one before they are idle for long."""
+        self._proxy.forget_connections()
+        await self.save(1)
+        await self._until(
+            lambda: any(one.fault == "forgotten" for one in self.history.exchanges),
+            "a request on a forgotten connection",
+        )
 
     async def pause(self) -> None:
         self._is_paused = True
@@ -326,7 +340,7 @@ class Cell:
         if not (granted := self.history.grants_of(self._block)):
             raise UndecidedError(f"nothing to force: {self._block.message}")
         resource = list(granted)[-1]
-        await self._cluster.must("DELETE", f"{_path(resource)}?reason=conformance")
+        await self._cluster.must("DELETE", f"{path_of(resource)}?reason=conformance")
         self.history.forced[resource, granted[resource]] = time.monotonic()
 
     async def extend_first_lock(self) -> None:
@@ -335,7 +349,7 @@ class Cell:
         lock = next((one["locks"][0] for one in responses if "group" in one), None)
         if lock is None:
             raise UndecidedError(f"no group was granted: {self._block.message}")
-        path = f"{_path(lock['resource'])}/{lock['token']}"
+        path = f"{path_of(lock['resource'])}/{lock['token']}"
         await self._cluster.must("PUT", path, {"timeout": AMPLE_S})
         await self._until(
             lambda: any(one.status == 409 for one in self.history.exchanges), "timeout_too_short"
@@ -346,7 +360,7 @@ class Cell:
         await self._cluster.must("POST", f"access/tokens/{self._name}/rotate", {"overlap": 0.2})
         for _ in range(int(STEP_S_MAX / POLL_S)):
             await asyncio.sleep(POLL_S)
-            if (await self._cluster.call("GET", _path(self._locks[0]), token=self._token))[
+            if (await self._cluster.call("GET", path_of(self._locks[0]), token=self._token))[
                 0
             ] == 401:
                 return
@@ -379,7 +393,7 @@ class Cell:
         self.history.rivals.pop()
         self.history.first_checkpoint = {"page": 0}
         body = {"checkpoint": self.history.first_checkpoint, "release": True}
-        await self._cluster.must("PUT", f"{_path(self._locks[0])}/{token}/checkpoint", body)
+        await self._cluster.must("PUT", f"{path_of(self._locks[0])}/{token}/checkpoint", body)
 
     async def precede(self) -> None:
         """Hold the last lock just before the client, which starts its gap."""
@@ -417,7 +431,7 @@ class Cell:
         async with self._cluster.starting:
             twin = self.history.twin = Block(time.monotonic())
             self._send_open(self._twin, shares=self._program if shares_client else None)
-            self._send("hold", self._twin, resources=self.history.resources, **_given(options))
+            self._send("hold", self._twin, resources=self.history.resources, **given(options))
             if not shares_client:  # a client object may queue its own callers
                 await self._until(lambda: self.history.acquires_of(twin) or twin.ended, "the twin")
         if await self._within(QUIET_S, lambda: self.history.grants_of(twin)):
@@ -447,7 +461,9 @@ class Cell:
         self._occupied.append(await self._take(self._locks[1], rival))
         self._spawn(self._contend(self._locks[0], rival["owner"]))
         for _ in range(int(STEP_S_MAX / POLL_S)):
-            if self._won or (await self._cluster.must("GET", _path(self._locks[0]))).get("waiters"):
+            if self._won or (await self._cluster.must("GET", path_of(self._locks[0]))).get(
+                "waiters"
+            ):
                 return
             await asyncio.sleep(POLL_S)
         raise UndecidedError("the rival did not queue")
@@ -510,7 +526,7 @@ class Cell:
     async def extend_occupied(self) -> None:
         """Extend as a plain HTTP program does, which trusts a success even after its lease."""
         [(grant, token)], sent = self._occupied, time.monotonic()
-        path, body = f"{_path(grant.resource)}/{token}", {"timeout": self._lease_s}
+        path, body = f"{path_of(grant.resource)}/{token}", {"timeout": self._lease_s}
         status, response = await self._cluster.call("PUT", path, body)
         if status == 200:
             grant.until = sent + response["timeout"]
@@ -537,21 +553,8 @@ class Cell:
     async def _take(self, resource: str, more: dict | None = None) -> tuple[Grant, str]:
         body = {"owner": f"rival-{secrets.token_hex(4)}", "timeout": AMPLE_S} | (more or {})
         sent = time.monotonic()
-        response = await self._cluster.must("POST", _path(resource), _given(body))
+        response = await self._cluster.must("POST", path_of(resource), given(body))
         return self._record_grant(response, sent)
-
-    def _record_grant(self, body: dict, sent: float) -> tuple[Grant, str]:
-        now = time.monotonic()
-        grant = Grant(body["resource"], body["fencingToken"], now, max(now, sent + body["timeout"]))
-        self.history.rivals.append(grant)
-        return grant, body["token"]
-
-    async def _give_up(self, grants: list[tuple[Grant, str]]) -> None:
-        for grant, _ in grants:
-            grant.until = min(grant.until, time.monotonic())
-        while grants:
-            grant, token = grants.pop()
-            await self._cluster.call("DELETE", f"{_path(grant.resource)}/{token}")
 
     def _start_rivals(self) -> None:
         # With reuse off, even the client's own owner name must be kept out.
@@ -567,7 +570,7 @@ class Cell:
         while True:
             sent = time.monotonic()
             with contextlib.suppress(*proxy.BROKEN):
-                status, response = await self._cluster.call("POST", _path(resource), body)
+                status, response = await self._cluster.call("POST", path_of(resource), body)
                 if status == 200:
                     self._won.append(self._record_grant(response, sent))
                     self._changed.set()
@@ -616,38 +619,19 @@ class Cell:
         self._driver.send({"do": verb, "program": program or self._program, **fields})
 
     def _observe(self, seen: dict[str, Any]) -> None:
-        at = seen["at"]
         match seen["event"]:
             case "opened" | "spawned":
                 self._pid = seen["pid"]
             case "session":
                 self._session = seen["id"]
-            case "started":
-                self._block.started, self._block.checkpoint = at, seen["checkpoint"]
-                self._block.label = self._block.label or seen["label"]
-                self._block.due_at = seen["due_at"]
-                self._block.checkpoint_is_current = seen["checkpoint_is_current"]
-                self._block.samples.append((at, seen["remaining"]))
-                if "twin" not in self._scenario.verbs:
-                    self._start_rivals()
-            case "stopping":
-                self._block.stopped = at
-            case "sample":
-                self._block.samples.append((at, seen["remaining"]))
-            case "saved" | "released":
-                call = next(one for one in self._block.calls if one.ended is None)
-                call.ended, call.error, call.message = at, seen["error"], seen.get("message", "")
-            case "releasing":
-                self._block.releasing.append(at)
-            case "finished":
-                self._block.finished, self._block.has_failed = at, seen["failed"]
-            case "ended":
-                self._block.ended, self._block.error = at, seen["error"]
-                self._block.message = seen.get("message", "")
             case "warning":
                 self.history.warnings.append(seen["message"])
             case "closed":
                 self._is_closed = True
+            case _:
+                self._block.observe(seen)
+        if seen["event"] == "started" and "twin" not in self._scenario.verbs:
+            self._start_rivals()
         self._changed.set()
 
     def _has_stopped(self) -> bool:
@@ -667,35 +651,18 @@ class Cell:
         history, call, began = self.history, self._cluster.call, time.monotonic()
         granted = (resource for one in history.exchanges for resource in one.grants)
         for resource in {*self._locks, *granted}:
-            holders = (await self._cluster.must("GET", _path(resource)))["holders"]
+            holders = (await self._cluster.must("GET", path_of(resource)))["holders"]
             history.holders[resource] = {one["fencingToken"] for one in holders}
-            _, runs = await call("GET", f"runs/{quote(resource, safe='')}")
-            history.labels_done |= {one["label"] for one in runs.get("done", ())}
+            await self._read_labels(resource)
             if any(block.schedule for block in history.blocks):
-                status, job = await call("GET", f"jobs/{quote(resource, safe='')}")
+                status, job = await call("GET", path_of(resource, "jobs"))
                 if status == 200:
                     history.jobs[resource] = job["state"]
                 elif status != 404:
                     raise UndecidedError(f"the job could not be read: {job.get('detail')}")
         history.holders_read = (began, time.monotonic())
-        _, saved = await call("GET", f"checkpoints/{quote(self._locks[0], safe='')}")
-        history.checkpoint = saved.get("checkpoint")
+        history.checkpoint = await self._read_checkpoint(self._locks[0])
 
     def _spawn(self, work: Coroutine) -> asyncio.Task:
         self._tasks.append(asyncio.create_task(work))
         return self._tasks[-1]
-
-    async def _within(self, seconds: float, condition: Callable[[], object]) -> bool:
-        deadline = time.monotonic() + seconds
-        while not condition():
-            if time.monotonic() > deadline:
-                return False
-            self._changed.clear()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(seconds, QUIET_S)):  # a condition may read the time
-                    await self._changed.wait()
-        return True
-
-    async def _until(self, condition: Callable[[], object], what: str) -> None:
-        if not await self._within(seconds := STEP_S_MAX * self._scale, condition):
-            raise UndecidedError(f"waited {seconds} s for {what}")

@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 import json
 import os
+import re
+import signal
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -31,6 +33,8 @@ class Client:
     """Whether the driver gives each hold a process anyway."""
     turn: int | None = None
     """0 or 1 for the two clients that share a core, and alternate in ``make ci``'s scenarios."""
+    can_be_cloned: bool = False
+    """Whether the driver can copy its process. Node.js and Go don't survive a fork."""
     source: Path | None = None
     """A directory whose ``gorilla`` and ``clients`` replace the tree's, for this client only."""
 
@@ -41,6 +45,7 @@ class Client:
         return directory / f"driver of {self.name}"
 
 
+_PYTHON_DRIVER = ("{python}", "{drivers}/python_client.py")
 _PYTHON = {"date": "Python has no invalid date"}
 _ONLY_TEXT = "the command line takes only text"
 _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | {
@@ -66,8 +71,8 @@ def _build_go_driver(tree: Path, program: Path) -> None:
 
 
 CLIENTS = (
-    Client("Client", ("{python}", "{drivers}/python_client.py"), _PYTHON, turn=0),
-    Client("AsyncClient", ("{python}", "{drivers}/python_client.py", "async"), _PYTHON, turn=1),
+    Client("Client", _PYTHON_DRIVER, _PYTHON, turn=0, can_be_cloned=True),
+    Client("AsyncClient", (*_PYTHON_DRIVER, "async"), _PYTHON, turn=1, can_be_cloned=True),
     Client("gorilla run", ("{python}", "{drivers}/gorilla_run.py"), _RUN, isolates=True),
     Client(
         "JavaScript",
@@ -77,6 +82,19 @@ CLIENTS = (
     ),
     Client("Go", ("{built}",), _GO, programs=("go",), build=_build_go_driver),
 )
+
+
+def select(pattern: str) -> list[Client]:
+    """Return the clients whose names begin with a regular expression."""
+    # A whole name selects only its client: "go" also begins "gorilla run".
+    named = [one for one in CLIENTS if one.name.lower() == pattern.lower()]
+    return named or [one for one in CLIENTS if re.match(pattern, one.name, re.IGNORECASE)]
+
+
+def build_drivers(clients: Iterable[Client], tree: Path, directory: Path) -> None:
+    for client in {one.name: one for one in clients}.values():
+        if client.build:
+            client.build(client.source or tree, client.built_driver(directory))
 
 
 def find_python(tree: Path) -> str:
@@ -93,11 +111,14 @@ class Driver:
         self._reading = asyncio.gather(self._read_observations(), self._read_stderr())
 
     @classmethod
-    async def start(cls, client: Client, tree: Path, directory: Path) -> "Driver":
+    async def start(
+        cls, client: Client, tree: Path, directory: Path, variables: Mapping[str, str] | None = None
+    ) -> "Driver":
         places = {"python": find_python(tree), "tree": client.source or tree, "drivers": DRIVERS}
         places["built"] = client.built_driver(directory)
         environment = {k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")}
         environment |= {"PYTHONPATH": str(client.source)} if client.source else {}
+        environment |= variables or {}
         process = await asyncio.create_subprocess_exec(
             *(word.format(**places) for word in client.command),
             cwd=directory,
@@ -115,11 +136,11 @@ class Driver:
     async def stop(self) -> None:
         self._process.stdin.close()
         try:
-            await asyncio.wait_for(self._process.wait(), 10)
+            await asyncio.wait_for(asyncio.shield(self._reading), 10)
         except TimeoutError:
             with contextlib.suppress(ProcessLookupError):
-                self._process.kill()
-            await self._process.wait()
+                os.killpg(self._process.pid, signal.SIGKILL)  # with its clones
+        await self._process.wait()
         await self._reading
 
     async def _read_observations(self) -> None:

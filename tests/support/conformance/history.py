@@ -75,10 +75,34 @@ class Block:
     error: str | None = None
     message: str = ""
     calls: list[Call] = field(default_factory=list)
+    name: str = "the block"
 
     @property
     def is_success(self) -> bool:
         return self.ended is not None and self.error is None
+
+    def observe(self, seen: dict[str, Any]) -> None:
+        """Record what a driver has reported of this block."""
+        at = seen["at"]
+        match seen["event"]:
+            case "started":
+                self.started, self.checkpoint, self.due_at = at, seen["checkpoint"], seen["due_at"]
+                self.label = self.label or seen["label"]
+                self.checkpoint_is_current = seen["checkpoint_is_current"]
+                self.samples.append((at, seen["remaining"]))
+            case "stopping":
+                self.stopped = at
+            case "sample":
+                self.samples.append((at, seen["remaining"]))
+            case "saved" | "released":
+                call = next(one for one in self.calls if one.ended is None)
+                call.ended, call.error, call.message = at, seen["error"], seen.get("message", "")
+            case "releasing":
+                self.releasing.append(at)
+            case "finished":
+                self.finished, self.has_failed = at, seen["failed"]
+            case "ended":
+                self.ended, self.error, self.message = at, seen["error"], seen.get("message", "")
 
 
 class NumberedCall(NamedTuple):
@@ -155,6 +179,7 @@ class Grant:
     until: float
     is_neighbour: bool = False
     """Whether it has the client's owner or session, and so may share the hold."""
+    holder: str = "a rival"
 
 
 @dataclass
@@ -187,14 +212,22 @@ class History:
     """The state of each lock that is a job."""
     checkpoint: Any = None
 
+    def exchanges_of(self, block: Block) -> list[Exchange]:
+        """Return the requests that may be a block's: all from its beginning on."""
+        return [one for one in self.exchanges if one.at >= block.began]
+
     def acquires_of(self, block: Block) -> list[Exchange]:
-        """Return the acquire requests from the beginning of a block on."""
-        return [one for one in self.exchanges if one.phase == "acquire" and one.at >= block.began]
+        return [one for one in self.exchanges_of(block) if one.phase == "acquire"]
+
+    def rivals_of(self, block: Block) -> list[Grant]:
+        """Return the grants that must not overlap with a block's work."""
+        resources = self.grants_of(block) or self.resources
+        return [one for one in self.rivals if one.resource in resources and not one.is_neighbour]
 
     def grants_of(self, block: Block) -> dict[str, int]:
         """Return the last grant that the node made for a block before its work started."""
         before = block.started or block.ended or float("inf")
-        found = [one.grants for one in self.exchanges if block.began <= one.at <= before]
+        found = [one.grants for one in self.acquires_of(block) if one.at <= before]
         # The undo of an earlier block may have been granted other locks meanwhile.
         fitting = [grants for grants in found if grants.keys() & block.wanted]
         return next(filter(None, reversed(fitting or found)), {})

@@ -1,12 +1,13 @@
 """Judges a history. The safety rules compare only certain bounds, so slowness can't fail them."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from tests.support.conformance.history import Block, Call, Grant, History
+from tests.support.conformance.history import Block, Call, Exchange, History
 
 RECOVERY_S_MAX = 20
 """Twice what a client needs to notice a silent node, and far less than the lease of such a row."""
@@ -20,9 +21,14 @@ class Violation(NamedTuple):
     detail: str
 
 
-def judge(history: History, expected: Iterable[str] = ()) -> list[Violation]:
+Check = Callable[[History], Iterator[str]]
+
+
+def judge(
+    history: History, expected: Iterable[str] = (), rules: Mapping[str, Check] | None = None
+) -> list[Violation]:
     """Return the first violation of each safety rule, and of each expectation."""
-    checks = SAFETY | {name: EXPECTATIONS[name] for name in expected}
+    checks = {**(rules or SAFETY), **{name: EXPECTATIONS[name] for name in expected}}
     found = ((name, next(check(history), None)) for name, check in checks.items())
     return [Violation(name, detail) for name, detail in found if detail]
 
@@ -33,18 +39,19 @@ def judge(history: History, expected: Iterable[str] = ()) -> list[Violation]:
 def _no_overlap(history: History) -> Iterator[str]:
     for block in _started(history):
         granted = history.grants_of(block)
-        for rival in _rivals(history, block):
+        for rival in history.rivals_of(block):
             # A forced holder can't know before its next extension, so the lease that it had been
             # given may run out. A restore has no such excuse: its hold-off outlasts every lease.
             own = granted.get(rival.resource, inf)
             excused = history.forced.get((rival.resource, own), -inf) + history.lease_s
             relied = max(_relied_until(block), default=-inf)
             if rival.until >= block.started and relied > max(rival.at, excused):
-                yield f"relied on {rival.resource} {relied - rival.at:.2f} s after a rival had it"
+                late = f"{relied - rival.at:.2f} s after {rival.holder} had it"
+                yield f"{block.name} relied on {rival.resource} {late}"
             if rival.at < block.began and own <= rival.fencing_token:
-                yield f"worked with fencing token {own} after {rival.fencing_token}"
+                yield f"{block.name} worked with fencing token {own} after {rival.fencing_token}"
         if not granted or not granted.keys() >= set(block.wanted):
-            yield f"the work ran although the node had granted {list(granted) or 'nothing'}"
+            yield f"{block.name} worked although the node had granted {list(granted) or 'nothing'}"
 
 
 def _no_start_at_zero(history: History) -> Iterator[str]:
@@ -62,7 +69,7 @@ def _no_success_after_loss(history: History) -> Iterator[str]:
         if not block.is_success or not _loss(history, block):
             continue
         if loss := _loss(history, block, counts_forced=excuses == 0):
-            yield f"the block ended as a success although {loss}"
+            yield f"{block.name} ended as a success although {loss}"
         else:
             excuses -= 1
 
@@ -142,14 +149,17 @@ def _errors_are_true(history: History) -> Iterator[str]:
         phase, began = ("release", block.finished) if block.started else ("acquire", block.began)
         whole = Call(phase, began or block.began, ended=block.ended, error=block.error)
         for call in (*block.calls, whole):
-            sent = [one for one in history.exchanges if one.at >= call.began]
+            sent = [one for one in history.exchanges_of(block) if one.at >= call.began]
             if call.error == "OutcomeUnknown" and not sent:
-                yield f"OutcomeUnknown from the {call.phase}, although nothing was sent"
-            if call.error == "Unavailable":
-                done = [one.phase for one in sent if one.at <= call.ended and one.took_effect]
-                is_undone = call.phase == "acquire" and "release" in done
-                if call.phase in done and not is_undone:
-                    yield f"Unavailable from the {call.phase}, although a node did it"
+                yield f"OutcomeUnknown from the {call.phase} of {block.name}, but nothing was sent"
+            if call.error == "Unavailable" and _was_done(call, sent):
+                yield f"Unavailable from the {call.phase} of {block.name}, but a node did it"
+
+
+def _was_done(call: Call, sent: list[Exchange]) -> bool:
+    done = [one.phase for one in sent if one.at <= call.ended and one.took_effect]
+    is_undone = call.phase == "acquire" and "release" in done
+    return call.phase in done and not is_undone
 
 
 def _release_is_confirmed(history: History) -> Iterator[str]:
@@ -195,7 +205,7 @@ def _numbers_rise(history: History) -> Iterator[str]:
             yield f"another call had taken the slot of the {exchange.phase}"
 
 
-SAFETY: dict[str, Callable[[History], Iterator[str]]] = {
+SAFETY: dict[str, Check] = {
     "1 overlap": _no_overlap,
     "2 start at 0": _no_start_at_zero,
     "3 success after loss": _no_success_after_loss,
@@ -335,6 +345,18 @@ def _keeps_its_promise(history: History) -> Iterator[str]:
         yield f"remaining() took back {lost_s:.2f} s"
 
 
+def _leaves_a_dead_pool(history: History) -> Iterator[str]:
+    """Attempts are counted, not timed. The second may follow a cancellation, not a timeout."""
+    yield from _runs(history)
+    for block in history.blocks:
+        in_a_row: Counter[tuple[str, str]] = Counter()
+        for one in history.exchanges_of(block):
+            call = one.method, one.path
+            in_a_row[call] = in_a_row[call] + 1 if one.fault == "forgotten" else 0
+            if in_a_row[call] > 2 and one.phase != "other":
+                yield f"{block.name} tried three forgotten connections in a row for its {one.phase}"
+
+
 def _twin_succeeds(history: History) -> Iterator[str]:
     if not (history.twin and history.twin.started and history.twin.is_success):
         yield f"the twin did not work and succeed: {history.twin}"
@@ -365,7 +387,7 @@ def _blames_the_clock(history: History) -> Iterator[str]:
         yield f"the refused start made a job: {history.jobs}"
 
 
-EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
+EXPECTATIONS: dict[str, Check] = {
     "runs": _runs,
     "succeeds": _succeeds,
     "fails": _fails,
@@ -387,6 +409,7 @@ EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
     "goes without keys": _goes_without_keys,
     "keeps its slots": _keeps_its_slots,
     "keeps its promise": _keeps_its_promise,
+    "leaves a dead pool": _leaves_a_dead_pool,
     "the twin succeeds": _twin_succeeds,
     "the twin is skipped": _twin_is_skipped,
     "resumes": _resumes,
@@ -412,11 +435,6 @@ def _calls(block: Block, phase: str) -> list[Call]:
     return [call for call in block.calls if call.phase == phase]
 
 
-def _rivals(history: History, block: Block) -> list[Grant]:
-    resources = history.grants_of(block) or history.resources
-    return [one for one in history.rivals if one.resource in resources and not one.is_neighbour]
-
-
 def _relied_until(block: Block) -> Iterator[float]:
     """Yield the end of each sample's promise, which the work's own release cuts short."""
     stops = [*block.releasing, block.finished or inf]
@@ -428,12 +446,15 @@ def _relied_until(block: Block) -> Iterator[float]:
 def _loss(history: History, block: Block, *, counts_forced: bool = True) -> str | None:
     """Return how the block is known to have lost a lock before its work was over."""
     over = min([*block.releasing, block.finished or inf])
-    for resource, fencing_token in history.grants_of(block).items():
-        if counts_forced and history.forced.get((resource, fencing_token), inf) < over:
+    granted = history.grants_of(block).items()
+    forced = {grant[0]: history.forced[grant] for grant in granted if grant in history.forced}
+    for resource, at in forced.items():
+        if counts_forced and at < over:
             return f"the release of {resource} was forced"
-    for rival in _rivals(history, block):
-        if rival.at < over and rival.until >= block.started:
-            return f"a rival had {rival.resource}"
+    for rival in history.rivals_of(block):
+        is_excused = rival.resource in forced and not counts_forced
+        if rival.at < over and rival.until >= block.started and not is_excused:
+            return f"{rival.holder} had {rival.resource}"
     if any(at < over and remaining == 0 for at, remaining in block.samples):
         return "remaining() had been 0"
     return None

@@ -23,7 +23,7 @@ PHASES = (
     ("extension", r"PUT /api/v1/(locks/[^/]+|groups|sessions)/[^/]+|POST /api/v1/batch"),
     ("release", r"DELETE /api/v1/(locks/[^/]+|groups)/[^/]+"),
 )
-ON_RESPONSE = {"delay response", "lose response", "504"}
+ON_RESPONSE = {"delay response", "slow response", "lose response", "504"}
 """Faults that start at a successful response. All others start at a request."""
 BROKEN = (OSError, asyncio.IncompleteReadError)
 
@@ -38,6 +38,8 @@ class Fault:
     is_selective: bool = False
     """Whether requests of other phases are spared once it has begun."""
     body: str = ""
+    delay_s: float = 0
+    """How long a slow response takes. A delayed one waits until the proxy is healed."""
     hits: int = 0
 
     def strikes(self, exchange: Exchange) -> bool:
@@ -95,12 +97,13 @@ class Proxy:
         self, port: int, stranded: int, exchanges: list[Exchange], notify: Callable[[], None]
     ) -> None:
         """Forward to the node at ``port``; the node at ``stranded`` has no quorum."""
-        self.fault: Fault | None = None
-        self.swallowed: list[bytes] = []
+        self.faults: list[Fault] = []
+        self.swallowed: list[tuple[Exchange, bytes]] = []
         self._port, self._stranded = port, stranded
         self._exchanges, self._notify = exchanges, notify
         self._healed = asyncio.Event()
         self._tasks: set[asyncio.Task] = set()
+        self._forgotten_at = -inf
         self._server: asyncio.Server | None = None
         self._socket = socket.socket()  # refuses connections until it listens
         self._socket.bind(("127.0.0.1", 0))
@@ -111,10 +114,19 @@ class Proxy:
         self._server = await asyncio.start_server(self._accept, sock=self._socket, ssl=tls)
 
     def heal(self) -> None:
-        """End the fault, and deliver the responses that it has delayed."""
-        self.fault = None
+        """End the faults, and deliver what they have delayed."""
+        self.faults = []
         self._healed.set()
         self._healed = asyncio.Event()
+
+    def forget_connections(self) -> None:
+        """Drop all further requests on the open connections, as a firewall does; new ones work."""
+        self._forgotten_at = time.monotonic()
+
+    async def deliver_swallowed(self, index: int = 0) -> None:
+        """Let a swallowed request reach the node, long after its client has given it up."""
+        exchange, request = self.swallowed.pop(index)
+        _record_response(exchange, await send(self._port, request))
 
     async def close(self) -> None:
         (self._server or self._socket).close()
@@ -128,17 +140,20 @@ class Proxy:
         task.add_done_callback(lambda _: writer.close())
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        port, is_used = self._port, False
+        port, is_used, opened = self._port, False, time.monotonic()
         with contextlib.suppress(*BROKEN):
             while True:
                 request = await Message.read(reader)
                 exchange = self._record(request)
                 exchange.is_on_used_connection, is_used = is_used, True
-                fault = self.fault
-                is_early = fault and fault.action not in ON_RESPONSE and not exchange.fault
-                action = fault.action if is_early and fault.strikes(exchange) else None
+                if opened < self._forgotten_at:
+                    exchange.fault = "forgotten"
+                fault = None if exchange.fault else self._strike(exchange, on_response=False)
                 self._notify()
-                match action:
+                match exchange.fault:
+                    case "forgotten":
+                        await reader.read()
+                        return
                     case "redirect":
                         location = f"Location: {self.location}{exchange.path}"
                         writer.write(_response("301 Moved Permanently", location, ""))
@@ -148,15 +163,19 @@ class Proxy:
                         writer.write(_response("200 OK", header, fault.body))
                         continue
                     case "swallow request":
-                        self.swallowed.append(bytes(request))
+                        self.swallowed.append((exchange, bytes(request)))
                         return
                     case "delay request":
                         await self._healed.wait()
                     case "strand connection":  # as a balancer does that chooses per connection
                         port = self._stranded
-                target = self._stranded if action == "no quorum" else port
+                target = self._stranded if exchange.fault == "no quorum" else port
                 if not await self._forward(target, request, exchange, reader, writer):
                     return
+
+    def _strike(self, exchange: Exchange, *, on_response: bool) -> Fault | None:
+        fitting = (one for one in self.faults if (one.action in ON_RESPONSE) == on_response)
+        return next((one for one in fitting if one.strikes(exchange)), None)
 
     def _record(self, request: Message) -> Exchange:
         method, path = request.words
@@ -185,16 +204,19 @@ class Proxy:
         try:
             to_node.write(bytes(request))
             response = await Message.read(node)
-            exchange.status, exchange.response = int(response.words[1]), response.json
-            exchange.responded = time.monotonic()
-            fault = self.fault
-            if fault and fault.action in ON_RESPONSE and fault.strikes(exchange):
+            _record_response(exchange, response)
+            if fault := self._strike(exchange, on_response=True):
                 self._notify()
-                if fault.action == "504":
-                    to_client.write(_outcome_unknown(response))
-                if fault.action != "delay response":
-                    return False
-                await self._healed.wait()
+                match fault.action:
+                    case "504":
+                        to_client.write(_outcome_unknown(response))
+                        return False
+                    case "lose response":
+                        return False
+                    case "slow response":
+                        await asyncio.sleep(fault.delay_s)
+                    case "delay response":
+                        await self._healed.wait()
             if hang_up.done():
                 return False
             to_client.write(bytes(response))
@@ -209,6 +231,11 @@ class Proxy:
             to_node.transport.abort()
             hang_up.cancel()
             await asyncio.wait([hang_up])
+
+
+def _record_response(exchange: Exchange, response: Message) -> None:
+    exchange.status, exchange.response = int(response.words[1]), response.json
+    exchange.responded = time.monotonic()
 
 
 async def _close_after(client: asyncio.StreamReader, to_node: asyncio.StreamWriter) -> None:

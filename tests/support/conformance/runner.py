@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.support.conformance import oracle, proxy
 from tests.support.conformance.cell import Cell
-from tests.support.conformance.clients import Client, Driver
+from tests.support.conformance.clients import Client, Driver, build_drivers
 from tests.support.conformance.clusters import (
     Cluster,
     UndecidedError,
@@ -75,9 +75,7 @@ def run(
 def _play(results: list[Result], tree: Path, scale: float) -> None:
     if results:
         with reachable_directory() as directory:
-            for client in {one.client.name: one.client for one in results}.values():
-                if client.build:
-                    client.build(client.source or tree, client.built_driver(directory))
+            build_drivers((one.client for one in results), tree, directory)
             asyncio.run(Round(directory, tree, scale).play(results))
 
 

@@ -67,7 +67,7 @@ class Scenario:
             for one in options
             if (one.get(name) == value if name in ("take", "mode") else one.get(name))
         }
-        found |= {"checkpoint"} if self.verbs & {"seed", "save"} else set()
+        found |= {"checkpoint"} if self.verbs & {"seed", "save", "forget_connections"} else set()
         found |= {"keep-alive"} if "reused" in self.verbs else set()
         return found | {self.needs} - {None}
 
@@ -78,12 +78,12 @@ class Scenario:
     @property
     def is_slow(self) -> bool:
         """Whether it may wait for a client's deadline or for the end of a lease."""
-        return bool(self.verbs & {"arm", "unplug", "overtaken", "outlived", "block"})
+        return bool(self.verbs & {"arm", "unplug", "overtaken", "outlived", "block", "fill_pool"})
 
     @property
     def depends_on_scheduling(self) -> bool:
         """Whether threads and tasks, or their transports, may behave differently in it."""
-        differing = {"interrupt", "block", "stop", "reused"}
+        differing = {"interrupt", "block", "stop", "reused", "forget_connections"}
         return bool(self.verbs & differing) or self.verbs >= {"fill_keys", "arm"}
 
     @property
@@ -383,6 +383,9 @@ DIRECTED = (
          expects="loses", lease_s=SHORT_S, options={"label": LABEL}),
     _long("a lock is forced just before the end", "single", *WORKING, do("force"), END,
           expects="loses", lease_s=SHORT_S),
+    _row("a forced lock whose release no node serves ends with a warning", "single",
+         *WORKING, arm("no quorum"), do("force"), END, STRUCK, expects="runs, warns",
+         lease_s=SHORT_S),
     _row("a grant arrives after its lease", "label",
          arm("delay response", "acquire"), HOLD, STRUCK, OVERTAKEN, HEAL, do("make_way"),
          STARTED, END, lease_s=SHORT_S),
@@ -565,6 +568,10 @@ DIRECTED = (
            arm("strand connection", phase, count=1), HOLD, STRUCK, STARTED, *rest, END,
            expects="succeeds")
       for phase, rest in (("acquire", ()), ("extension", (EXTENDED,)))),
+
+    _row("connections that a firewall has forgotten end no hold", "checkpoint",
+         *WORKING, do("fill_pool", connections=8), do("forget_connections"), EXTENDED, SAVED, END,
+         expects="saves, succeeds, leaves a dead pool", lease_s=9, needs="client object"),
 
     # A full key table refuses new slots, so only a client that comes afterwards goes without keys.
     _row("a full key table ends no hold", "label", FILL_KEYS, *WORKING, EXTENDED, END,

@@ -25,6 +25,8 @@ type fields = map[string]any
 type command struct {
 	Do, Program, Endpoint, Token, Shares string
 	Take, Mode, Owner, Label, Schedule   string
+	Reason                               string
+	KeepSession                          bool `json:"keep_session"`
 	Resources                            []string
 	Slice, Timeout, Session, Block       float64
 	Wait                                 *float64
@@ -83,6 +85,7 @@ type program struct {
 	close     context.CancelFunc
 	commands  chan command
 	interrupt context.CancelFunc
+	sessions  map[string]string // by owner
 }
 
 func (p *program) report(event string, observed fields) {
@@ -124,6 +127,7 @@ func (p *program) hold(ctx context.Context, c command, commands <-chan command) 
 		Lease: seconds(cmp.Or(c.Timeout, c.Session)), MaxLifetime: seconds(c.MaxLifetime),
 		Shared: c.Mode == "shared", Limit: c.Limit, Owner: c.Owner, OnceFor: c.Label,
 		Schedule: c.Schedule, StartedAt: c.StartedAt, SkipOverdue: c.SkipOverdue, Attempts: c.Attempts,
+		Reason: c.Reason,
 	}
 	if c.Wait != nil {
 		options.Wait = cmp.Or(seconds(*c.Wait), gorilla.NoWait)
@@ -133,10 +137,14 @@ func (p *program) hold(ctx context.Context, c command, commands <-chan command) 
 	}
 	if c.Session > 0 {
 		options.Owner = cmp.Or(options.Owner, p.opening.Program)
-		var err error
-		if options.Session, err = p.openSession(options.Owner, c.Session); err != nil {
-			return err
+		if !c.KeepSession || p.sessions[options.Owner] == "" {
+			id, err := p.openSession(options.Owner, c.Session)
+			if err != nil {
+				return err
+			}
+			p.sessions[options.Owner] = id
 		}
+		options.Session = p.sessions[options.Owner]
 	}
 	work := func(ctx context.Context, lock *gorilla.Lock) error { return p.work(ctx, lock, commands) }
 	switch c.Take {
@@ -242,7 +250,7 @@ func main() {
 		p := programs[c.Program]
 		switch c.Do {
 		case "open":
-			p = &program{opening: c}
+			p = &program{opening: c, sessions: map[string]string{}}
 			if c.Shares != "" {
 				p.client = programs[c.Shares].client
 			} else {

@@ -21,6 +21,7 @@ FLAGS = {
     "wait": "--wait",
     "limit": "--limit",
     "owner": "--owner",
+    "reason": "--reason",
     "label": "--once-for",
     "once_per": "--once-per",
     "schedule": "--schedule",

@@ -29,6 +29,7 @@ class Program {
   #commands = [];
   #wake = () => {};
   #timers = [];
+  #sessions = new Map(); // by owner
 
   constructor({ program, endpoint, token, slice, shares }) {
     this.name = program;
@@ -70,18 +71,21 @@ class Program {
   }
 
   async hold(command) {
-    const { resources, take, label, session, timeout, wait, mode, limit, owner } = command;
+    const { resources, take, label, session, timeout, wait, mode, limit, owner, reuse, reason } = command;
     const { schedule, time_zone: timeZone, started_at: start, skip_overdue: skipOverdue, attempts } = command;
     const startedAt = start && new Date(start);
     Object.assign(process.env, command.environment);
     this.#commands = [];
     this.aborting = new AbortController();
     const job = { schedule, timeZone, startedAt, skipOverdue, attempts };
-    const options = defined({ timeout, wait, mode, limit, owner, ...job });
+    const options = defined({ timeout, wait, mode, limit, owner, reuse, reason, ...job });
     if (session) {
       options.owner ??= this.name;
       options.timeout ??= session;
-      options.session = await this.openSession(options.owner, session);
+      if (!command.keep_session || !this.#sessions.has(options.owner)) {
+        this.#sessions.set(options.owner, await this.openSession(options.owner, session));
+      }
+      options.session = this.#sessions.get(options.owner);
     }
     const work = (lock) => this.work(lock);
     const rest = Object.keys(options).length

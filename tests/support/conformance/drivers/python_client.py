@@ -6,16 +6,20 @@ import json
 import math
 import os
 import queue
+import selectors
 import signal
 import sys
 import threading
 import time
 from datetime import datetime
+from functools import partial
+
+import cloning
 
 from gorilla import client as gorilla
 
 SAMPLE_S = 1
-OPTIONS = ("timeout", "wait", "mode", "limit", "owner", "max_lifetime")
+OPTIONS = ("timeout", "wait", "mode", "limit", "owner", "reuse", "reason", "max_lifetime")
 CALENDAR_OPTIONS = ("schedule", "once_per", "time_zone", "skip_overdue", "attempts")
 NOT_JSON = {"nan": math.nan, "infinity": {"best": [math.inf]}, "set": {1, 2}, "bytes": b"\xff"}
 
@@ -27,11 +31,13 @@ class WorkError(Exception):
 class Program:
     """The code that the drivers of both clients share: everything that does not block."""
 
-    def __init__(self, command, sharing):
+    def __init__(self, command, sharing, make_client):
         self.name = command["program"]
-        self.client = sharing and sharing.client
-        self.settings = {"token": command["token"], "wait_slice_s": command["slice"]}
-        self.endpoint = command["endpoint"]
+        self.owns_client = sharing is None
+        settings = {"token": command["token"], "wait_slice_s": command["slice"]}
+        self.client = sharing.client if sharing else make_client(command["endpoint"], **settings)
+        self.sessions = {}
+        self.is_interruptible = self.has_finished = False
         self.report("opened", pid=os.getpid())
 
     def report(self, event, at=None, **fields):
@@ -67,7 +73,40 @@ class Program:
         else:
             self.report(event, error=None)
 
-    def lock(self, scope, command):
+    @contextlib.contextmanager
+    def holding(self):
+        """Report the end of a hold, which can be interrupted once."""
+        with self.reporting("ended"):
+            try:
+                self.is_interruptible = True
+                yield
+            finally:
+                self.is_interruptible = False
+
+    @contextlib.contextmanager
+    def working(self, held):
+        """Report the start of the work, and its end if an interruption causes that."""
+        self.has_finished = False
+        try:
+            self.start(held)
+            yield
+        finally:
+            if not self.has_finished:
+                self.report("finished", failed=True)
+
+    def needs_new_session(self, command):
+        is_kept = command.get("keep_session") and command.get("owner") in self.sessions
+        return "session" in command and not is_kept
+
+    def clone(self, command):
+        """Copy the process. In the copy, only this program goes on, under a new name."""
+        if commands := cloning.fork(command["pipe"]):
+            self.name = command["copy"]
+            self.listen_in_copy(commands)
+            self.report("opened", pid=None)
+
+    def lock(self, command):
+        scope = self.sessions[command.get("owner")] if "session" in command else self.client
         os.environ.update(command.get("environment", {}))
         if "share_session" in command:
             self.report("session", id=scope.id)
@@ -87,6 +126,7 @@ class Program:
         time.sleep(command["block"])
         self.sample(held)
         self.report("finished", failed=command["fail"])
+        self.has_finished = True
         if command["fail"]:
             raise WorkError
 
@@ -97,27 +137,40 @@ def value_of(command):
 
 class Blocking(Program):
     def __init__(self, command, sharing):
-        super().__init__(command, sharing)
+        super().__init__(command, sharing, gorilla.Client)
         self.commands = queue.SimpleQueue()
+        self.has_main_thread = command["alone"]
 
     def interrupt(self):
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        if self.has_main_thread:
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+    def on_sigint(self, *_):
+        if self.is_interruptible:
+            self.is_interruptible = False
+            raise KeyboardInterrupt
+
+    def listen_in_copy(self, commands):
+        dispatch = dispatcher(None, {self.name: self})
+        threading.Thread(target=read_commands, args=[dispatch, commands]).start()
 
     def run(self):
         with self.reporting("closed"), contextlib.ExitStack() as stack:
-            if self.client is None:
-                self.client = stack.enter_context(gorilla.Client(self.endpoint, **self.settings))
-            client = self.client
+            if self.owns_client:
+                stack.enter_context(self.client)
             while (command := self.commands.get())["do"] != "close":
-                if command["do"] == "hold":
-                    with self.reporting("ended"):
-                        scope = client
-                        if "session" in command:
-                            session = client.session(command["session"], owner=command.get("owner"))
-                            scope = stack.enter_context(session)
-                        with self.lock(scope, command) as held:
-                            self.start(held)
-                            self.work(held)
+                if command["do"] == "clone":
+                    self.clone(command)
+                elif command["do"] == "hold":
+                    with self.holding():
+                        self.hold(stack, command)
+
+    def hold(self, stack, command):
+        if self.needs_new_session(command):
+            session = self.client.session(command["session"], owner=command.get("owner"))
+            self.sessions[command.get("owner")] = stack.enter_context(session)
+        with self.lock(command) as held, self.working(held):
+            self.work(held)
 
     def stop(self, held):
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
@@ -151,32 +204,41 @@ class Blocking(Program):
 
 class Asynchronous(Program):
     def __init__(self, command, sharing):
-        super().__init__(command, sharing)
+        super().__init__(command, sharing, gorilla.AsyncClient)
         self.commands = asyncio.Queue()
+        self.loop = asyncio.get_running_loop()
         self.task = asyncio.create_task(self.run())
 
     def interrupt(self):
-        self.task.cancel()
+        if self.is_interruptible:
+            self.is_interruptible = False
+            self.task.cancel()
+
+    def listen_in_copy(self, commands):
+        cloning.adopt(self.loop)
+        dispatch = partial(self.loop.call_soon_threadsafe, dispatcher(None, {self.name: self}))
+        threading.Thread(target=read_commands, args=[dispatch, commands]).start()
 
     async def run(self):
         with self.reporting("closed"):
             async with contextlib.AsyncExitStack() as stack:
-                if self.client is None:
-                    self.client = gorilla.AsyncClient(self.endpoint, **self.settings)
+                if self.owns_client:
                     await stack.enter_async_context(self.client)
                 while (command := await self.commands.get())["do"] != "close":
-                    if command["do"] == "hold":
-                        with self.reporting("ended"):
-                            await self.hold(self.client, stack, command)
+                    if command["do"] == "clone":
+                        self.clone(command)
+                    elif command["do"] == "hold":
+                        with self.holding():
+                            await self.hold(stack, command)
+                        self.task.uncancel()
 
-    async def hold(self, client, stack, command):
-        scope = client
-        if "session" in command:
-            session = client.session(command["session"], owner=command.get("owner"))
-            scope = await stack.enter_async_context(session)
-        async with self.lock(scope, command) as held:
-            self.start(held)
-            await self.work(held)
+    async def hold(self, stack, command):
+        if self.needs_new_session(command):
+            session = self.client.session(command["session"], owner=command.get("owner"))
+            self.sessions[command.get("owner")] = await stack.enter_async_context(session)
+        async with self.lock(command) as held:
+            with self.working(held):
+                await self.work(held)
 
     async def stop(self, held):
         self.task.cancel()
@@ -210,22 +272,27 @@ class Asynchronous(Program):
                     return self.finish(held, command)
 
 
-def read_commands(dispatch):
-    for line in sys.stdin:
+def read_commands(dispatch, lines=sys.stdin):
+    for line in lines:
         dispatch(json.loads(line))
     os._exit(0)
 
 
-def dispatcher(open_program):
-    programs = {}
+def dispatcher(open_program, programs):
+    pipes = {}
 
     def dispatch(command):
-        if command["do"] == "open":
-            programs[command["program"]] = open_program(command, programs.get(command["shares"]))
+        name = command["program"]
+        if name in pipes:
+            cloning.send(pipes[name], command)
+        elif command["do"] == "open":
+            programs[name] = open_program(command, programs.get(command["shares"]))
         elif command["do"] == "interrupt":
-            programs[command["program"]].interrupt()
+            programs[name].interrupt()
         else:
-            programs[command["program"]].commands.put_nowait(command)
+            if command["do"] == "clone":
+                command["pipe"] = pipes[command["copy"]] = os.pipe()
+            programs[name].commands.put_nowait(command)
 
     return dispatch
 
@@ -235,24 +302,27 @@ def serve_blocking():
 
     def open_program(command, sharing):
         program = Blocking(command, sharing)
-        if command["alone"]:  # only the main thread can be interrupted
+        if program.has_main_thread:  # only the main thread can be interrupted
             for_main_thread.put(program)
         else:
             threading.Thread(target=program.run, daemon=True).start()
         return program
 
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    threading.Thread(target=read_commands, args=[dispatcher(open_program)]).start()
-    for_main_thread.get().run()
+    signal.signal(signal.SIGINT, lambda *_: None)
+    threading.Thread(target=read_commands, args=[dispatcher(open_program, {})]).start()
+    while program := for_main_thread.get():
+        signal.signal(signal.SIGINT, program.on_sigint)
+        program.run()
 
 
 async def serve_asynchronous():
-    loop, dispatch = asyncio.get_running_loop(), dispatcher(Asynchronous)
-    await asyncio.to_thread(read_commands, lambda one: loop.call_soon_threadsafe(dispatch, one))
+    loop, dispatch = asyncio.get_running_loop(), dispatcher(Asynchronous, {})
+    await asyncio.to_thread(read_commands, partial(loop.call_soon_threadsafe, dispatch))
 
 
 if __name__ == "__main__":
     if sys.argv[1:] == ["async"]:
-        asyncio.run(serve_asynchronous())
+        # A copy of the process would share epoll's state with the original; poll has none.
+        asyncio.SelectorEventLoop(selectors.PollSelector()).run_until_complete(serve_asynchronous())
     else:
         serve_blocking()

@@ -1,0 +1,1 @@
+"""Seeded random runs of a client's life cycle; see ../DESIGN.md."""

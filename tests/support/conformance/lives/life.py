@@ -1,0 +1,407 @@
+"""Plays one seed with one client. Each public method but ``play`` is a step.
+
+A step returns whether it was possible. It keeps to what the documentation allows a program to do.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import secrets
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+from typing import Any, TypeVar
+
+from tests.support.conformance.clients import Client, Driver
+from tests.support.conformance.clusters import Cluster, UndecidedError
+from tests.support.conformance.history import Call, Grant
+from tests.support.conformance.lives.history import LifeBlock, LifeHistory
+from tests.support.conformance.lives.styles import Style
+from tests.support.conformance.play import START_S_MAX, STEP_S_MAX, Play, given, path_of
+from tests.support.conformance.table import AMPLE_S
+
+T = TypeVar("T")
+
+STEPS_PER_LIFE = 60
+REACTION_S = 0.3
+"""How long a step waits for its result. A later result overlaps with the next steps."""
+SETTLE_S_MAX = 8
+CLONES_MAX = 2
+RIVAL_S = 600
+"""A rival's lease, which outlasts a life."""
+
+
+@dataclass
+class Program:
+    """One thread or task."""
+
+    name: str
+    client: str
+    """The program that made its client object, or the copy that it is."""
+    own_name: str
+    """Its owner where it names one. Its successor with a new client has the same."""
+    block: LifeBlock | None = None
+    is_open: bool = False
+    is_closed: bool = False
+    is_ending: bool = False
+
+    @property
+    def is_copy(self) -> bool:
+        return self.client == self.name
+
+    @property
+    def is_working(self) -> bool:
+        """Whether its work takes commands. In JavaScript, that can outlast the block."""
+        block = self.block
+        if block is None or block.started is None or block.finished or self.is_ending:
+            return False
+        was_killed = block.ended and block.samples[0][1] is None
+        return not was_killed
+
+    @property
+    def is_idle(self) -> bool:
+        block = self.block
+        if block is None or block.ended is None:
+            return block is None
+        return bool(block.started is None or block.finished or block.samples[0][1] is None)
+
+
+class Life(Play):
+    history: LifeHistory
+
+    def __init__(
+        self,
+        seed: int,
+        client: Client,
+        style: Style,
+        driver: Driver,
+        cluster: Cluster,
+        stranded: int,
+    ) -> None:
+        name = f"l{secrets.token_hex(3)}"
+        self._locks = [f"{name}/{letter}" for letter in "abc"[: style.locks]]
+        self._last_lock = f"{name}/z"
+        history = LifeHistory((*self._locks, self._last_lock), style.lease_s)
+        super().__init__(history, cluster, stranded)
+        self._seed, self._client, self._style, self._driver = seed, client, style, driver
+        self._random = Random(seed)
+        self._programs: list[Program] = []
+        self._makers: dict[str, Program] = {}
+        """The programs that have made a client, and not yet closed it. They hold nothing."""
+        self._closed: list[Program] = []
+        self._occupied: list[tuple[Grant, str]] = []
+        self._numbers = itertools.count(1)
+
+    async def play(self) -> None:
+        """Fill the history.
+
+        Raises:
+            UndecidedError: Something took too long. The history is still true.
+
+        """
+        try:
+            await self._proxy.listen()
+            client = await self._make_client()
+            for seat in range(self._style.programs):
+                self._programs.append(await self._open(client, f"worker-{seat}", seat == 0))
+            for number in range(STEPS_PER_LIFE):
+                # A step that timing has changed does not shift the draws of the later ones.
+                self._random = Random(f"{self._seed}/{number}")
+                await self._take_a_step()
+                await self._probe()
+            await self._wind_down()
+        finally:
+            await self._proxy.close()
+
+    async def _take_a_step(self) -> None:
+        steps, weights = zip(*self._style.weights.items(), strict=True)
+        while not await getattr(self, step := self._random.choices(steps, weights)[0])():
+            pass
+        self.history.counts[step] += 1
+
+    # -- holds
+
+    async def hold(self) -> bool:
+        program = self._choose(one for one in self._programs if one.is_idle)
+        if program:
+            await self._hold([program])
+        return bool(program)
+
+    async def hold_at_once(self) -> bool:
+        idle = [one for one in self._programs if one.is_idle]
+        if len(idle) > 1:
+            await self._hold(idle)
+        return len(idle) > 1
+
+    async def _hold(self, programs: list[Program]) -> None:
+        programs = [await self._with_open_client(one) for one in programs]
+        for program in programs:
+            self._begin(program, self._style.draw_hold(self._random, self._locks, program.own_name))
+        blocks = [one.block for one in programs]
+        # Starting a process takes long on a busy machine.
+        await self._within(
+            START_S_MAX if self._client.isolates else REACTION_S,
+            lambda: all(one.ended or self.history.exchanges_of(one) for one in blocks),
+        )
+        await self._within(REACTION_S, lambda: all(one.started or one.ended for one in blocks))
+
+    def _begin(self, program: Program, fields: dict[str, Any]) -> None:
+        name = fields["reason"] = f"block {len(self.history.blocks) + 1}"
+        wanted = () if fields["take"] == "any" else tuple(fields["resources"])
+        block = LifeBlock(time.monotonic(), fields.get("label"), wanted, name=name, fields=fields)
+        block.client, program.block, program.is_ending = program.client, block, False
+        self.history.blocks.append(block)
+        self._send(program, "hold", **fields)
+
+    async def end(self) -> bool:
+        if program := self._choose(self._working()):
+            self._end(program, fail=self._random.random() < 0.2)
+            await self._within(REACTION_S, lambda: program.is_idle)
+        return bool(program)
+
+    def _end(self, program: Program, *, fail: bool) -> None:
+        program.is_ending = True
+        self._send(program, "end", fail=fail, block=0)
+
+    async def save(self) -> bool:
+        program = self._choose(one for one in self._working() if not one.block.room)
+        if program:
+            await self._call(program, "save", value=next(self._numbers))
+        return bool(program)
+
+    async def release(self) -> bool:
+        program = "release call" not in self._client.lacks and self._choose(self._working())
+        if program:
+            await self._call(program, "release")
+        return bool(program)
+
+    async def _call(self, program: Program, verb: str, **fields: Any) -> None:
+        program.block.calls.append(call := Call(verb, time.monotonic(), **fields))
+        self._send(program, verb, **fields)
+        await self._within(REACTION_S, lambda: call.ended)
+
+    async def interrupt(self) -> bool:
+        """Cancel a block, whether it acquires, works or releases."""
+        if program := self._choose(one for one in self._programs if not one.is_idle):
+            self._send(program, "interrupt")
+            await self._within(REACTION_S, lambda: program.is_idle)
+        return bool(program)
+
+    # -- time
+
+    async def settle(self) -> bool:
+        """Wait for the acquires and releases in progress."""
+
+        def is_settled() -> bool:
+            return all(one.is_idle or one.is_working for one in self._programs)
+
+        await self._within(SETTLE_S_MAX, is_settled)
+        return True
+
+    async def wait(self) -> bool:
+        if is_useful := not all(one.is_idle for one in self._programs):
+            await asyncio.sleep(self._random.uniform(0, min(self._style.lease_s / 2, 4)))
+        return is_useful
+
+    # -- clients and processes
+
+    async def close_client(self) -> bool:
+        """Close a client, whatever its users are doing. Their next holds use a new one."""
+        maker = not self._client.isolates and self._choose(self._makers.values())
+        if maker:
+            await self._close(self._makers.pop(maker.name))
+        return bool(maker)
+
+    async def new_client(self) -> bool:
+        """Replace a program by one with a new client; the old client stays open."""
+        program = self._choose(one for one in self._programs if one.is_idle and not one.is_copy)
+        if program := not self._client.isolates and program:
+            await self._replace(program, await self._make_client())
+        return bool(program)
+
+    async def _with_open_client(self, program: Program) -> Program:
+        if program.is_copy or program.client in self._makers:
+            return program
+        newest = next(reversed(self._makers), None)
+        return await self._replace(program, newest or await self._make_client())
+
+    async def _replace(self, program: Program, client: str) -> Program:
+        await self._close(program)
+        seat = self._programs.index(program)
+        self._programs[seat] = await self._open(client, program.own_name, seat == 0)
+        return self._programs[seat]
+
+    async def clone(self) -> bool:
+        """Copy the process while it holds nothing, not even a session."""
+        originals = [one for one in self._programs if not one.is_copy]
+        has_room = self._client.can_be_cloned and len(self._programs) - len(originals) < CLONES_MAX
+        if not has_room or not self._holds_nothing(originals):
+            return False
+        original, name = await self._with_open_client(self._choose(originals)), self._new_name()
+        copy = self._listen(Program(name, name, f"worker-{name}"))
+        self._send(original, "clone", copy=name)
+        # A copy hangs if one of the threads that it lacks had a mutex.
+        if await self._within(START_S_MAX, lambda: copy.is_open):
+            self._programs.append(copy)
+        return copy.is_open
+
+    def _holds_nothing(self, programs: list[Program]) -> bool:
+        has_session = any("session" in one.fields for one in self.history.blocks)
+        is_closing = not all(one.is_closed for one in self._closed)
+        return all(one.is_idle for one in programs) and not has_session and not is_closing
+
+    async def _make_client(self) -> str:
+        maker = await self._open(None)
+        self._makers[maker.name] = maker
+        return maker.name
+
+    async def _open(self, client: str | None, own_name: str = "", is_main: bool = False) -> Program:
+        program = self._listen(Program(self._new_name(), client or "", own_name))
+        endpoint = f"http://{self._proxy.address}"
+        settings = {"endpoint": endpoint, "token": self._cluster.token, "slice": None}
+        self._send(program, "open", **settings, alone=is_main, shares=client)
+        await self._until(lambda: program.is_open, "the driver")
+        return program
+
+    async def _close(self, program: Program) -> None:
+        self._closed.append(program)
+        self._send(program, "close")
+        await self._within(REACTION_S, lambda: program.is_closed)
+
+    # -- the network
+
+    async def disturb(self) -> bool:
+        self._proxy.heal()
+        self._proxy.faults = faults = self._style.draw_faults(self._random)
+        self._note("; ".join(f"{one.phase}: {one.action} x {one.count}" for one in faults))
+        return True
+
+    async def heal(self) -> bool:
+        if has_faults := bool(self._proxy.faults):
+            self._note("the faults end")
+            self._proxy.heal()
+        return has_faults
+
+    async def deliver_late(self) -> bool:
+        """Let some of the swallowed requests arrive, in any order."""
+        count = len(self._proxy.swallowed)
+        for _ in range(count and self._random.choice((1, count))):
+            index = self._random.randrange(len(self._proxy.swallowed))
+            exchange, _ = self._proxy.swallowed[index]
+            self._note(f"a swallowed request arrives: {exchange.method} {exchange.path}")
+            # A wait may last; hanging up ends it.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(REACTION_S if exchange.body.get("wait") else STEP_S_MAX):
+                    await self._proxy.deliver_swallowed(index)
+            self.history.counts["late requests that took effect"] += exchange.took_effect
+        return count > 0
+
+    async def forget_connections(self) -> bool:
+        self._note("the open connections are forgotten")
+        self._proxy.forget_connections()
+        return True
+
+    # -- other programs
+
+    async def occupy(self) -> bool:
+        taken = await self._try(self._random.choice(self._locks))
+        self._occupied += taken
+        return bool(taken)
+
+    async def vacate(self) -> bool:
+        if is_occupied := bool(self._occupied):
+            self._note("the rivals release")
+            await self._give_up(self._occupied)
+        return is_occupied
+
+    async def force(self) -> bool:
+        """Force the release of a lock that some block was granted, and may still hold."""
+        blocks = [one.block for one in self._programs if one.block]
+        grant = self._choose(
+            one for block in blocks for one in self.history.grants_of(block).items()
+        )
+        if not grant:
+            return False
+        path = f"{path_of(grant[0])}?reason=conformance&fencingToken={grant[1]}"
+        status, _ = await self._cluster.call("DELETE", path)
+        if status >= 500 and status != 503:
+            raise UndecidedError(f"a forced release got {status}")
+        if status == 200:
+            self.history.forced[grant] = time.monotonic()
+            self._note(f"the release of {grant} is forced")
+        return status == 200
+
+    async def _probe(self) -> None:
+        """Have a rival try each lock that work is using."""
+        blocks = [one.block for one in self._programs if one.is_working]
+        for resource in {one for block in blocks for one in self.history.grants_of(block)}:
+            self.history.counts["probes"] += 1
+            await self._give_up(await self._try(resource))
+
+    async def _try(self, resource: str) -> list[tuple[Grant, str]]:
+        body, sent = {"owner": f"rival-{next(self._numbers)}", "timeout": RIVAL_S}, time.monotonic()
+        status, response = await self._cluster.call("POST", path_of(resource), body)
+        if status != 200:
+            return []
+        self._note(f"a rival gets {resource} with fencing token {response['fencingToken']}")
+        return [self._record_grant(response, sent)]
+
+    # -- the end
+
+    async def _wind_down(self) -> None:
+        """End all blocks, show that the client still works, and read the final state."""
+        await self.heal()
+        await self.vacate()
+
+        def have_ended() -> bool:
+            for program in self._working():
+                self._end(program, fail=False)
+            return all(one.is_idle or one.is_copy for one in self._programs)
+
+        await self._until(have_ended, "the blocks to end")
+        last = await self._with_open_client(self._programs[0])
+        options = {"take": "one", "timeout": AMPLE_S, "wait": AMPLE_S}
+        self._begin(last, {"resources": [self._last_lock], **options})
+        await self._until(have_ended, "the last block")
+        for resource in self._locks:
+            await self._read_labels(resource)
+            self.history.checkpoints[resource] = await self._read_checkpoint(resource)
+
+    # -- the driver
+
+    def _choose(self, values: Iterable[T]) -> T | None:
+        return self._random.choice(list(values) or [None])
+
+    def _working(self) -> list[Program]:
+        return [one for one in self._programs if one.is_working]
+
+    def _new_name(self) -> str:
+        return f"p{next(self._numbers)}"
+
+    def _listen(self, program: Program) -> Program:
+        self._driver.listeners[program.name] = partial(self._observe, program)
+        return program
+
+    def _send(self, program: Program, verb: str, **fields: Any) -> None:
+        shown = {name: value for name, value in fields.items() if name != "token"}
+        self._note(f"{program.name} <- {verb} {shown or ''}")
+        self._driver.send({"do": verb, "program": program.name, **fields})
+
+    def _observe(self, program: Program, seen: dict[str, Any]) -> None:
+        match seen["event"]:
+            case "opened":
+                program.is_open = True
+            case "closed":
+                program.is_closed = True
+            case "warning":
+                self.history.warnings.append(seen["message"])
+            case _:
+                program.block.observe(seen)
+        shown = {name: value for name, value in seen.items() if name not in {"event", "at"}}
+        self.history.notes.append((seen["at"], f"{program.name} -> {seen['event']} {given(shown)}"))
+        self._changed.set()
+
+    def _note(self, text: str) -> None:
+        self.history.notes.append((time.monotonic(), text))
