@@ -41,6 +41,9 @@ ca_file = "~/.config/gorilla/ca.pem"
 The token and private key of the `current` context are used only with its own endpoints, unless you
 select it explicitly with `--context`.
 
+`gorilla` connects to its endpoints directly, and ignores `HTTP_PROXY`, `HTTPS_PROXY`, `ALL_PROXY`
+and `NO_PROXY` in upper or lower case. Only [webhooks](../howto/notifications.md) use a proxy.
+
 ## Durations and times
 
 Write a duration (`SECONDS`) as `30`, `90s` or `1h30m`, and a time (`TIME`, in UTC) as
