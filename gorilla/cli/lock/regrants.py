@@ -14,7 +14,7 @@ from gorilla.client.core.extension import ROUNDING_MARGIN_S
 from gorilla.client.errors import GorillaError, NotFound, OutcomeUnknown, TimeoutTooShort
 from gorilla.client.outer_holds import OuterHold, outer_holds
 from gorilla.wire.bodies import LockBody
-from gorilla.wire.lock_requests import GroupBody
+from gorilla.wire.lock_requests import RESOURCES_MAX, GroupBody
 
 _ACQUIRES_MAX: Final = 3
 
@@ -55,10 +55,9 @@ def _belongs_to_enclosing_run(grant: _Grant) -> bool:
 
 def _replace_token(client: Client, grant: _Grant) -> _Grant | None:
     """Extend a hold by the time that it has left; return None if it has changed since the grant."""
-    locks = _locks_of(grant)
-    left_s = max(lock.timeout for lock in locks)
-    # A session that ends sooner hides the time of its locks, and a refusal reveals that of one.
-    for _ in range(len(locks) + 1):
+    left_s = max(lock.timeout for lock in _locks_of(grant))
+    # Each refusal reports one lock that lasts longer than the grant has shown.
+    for _ in range(RESOURCES_MAX + 1):
         try:
             return _extend(client, grant, left_s + ROUNDING_MARGIN_S)
         except TimeoutTooShort as error:
@@ -67,13 +66,18 @@ def _replace_token(client: Client, grant: _Grant) -> _Grant | None:
 
 
 def _extend(client: Client, grant: _Grant, timeout_s: float) -> _Grant | None:
-    if isinstance(grant, LockBody):
+    # A single lock may be part of a group, whose token releases it too. Its own token is then the
+    # group's token, a dot, and a number.
+    group = grant.group if isinstance(grant, GroupBody) else grant.token.rpartition(".")[0]
+    if isinstance(grant, LockBody) and not group:
         return _apply_extension(grant, client.extend(grant.resource, grant.token, timeout_s))
-    extended = client.extend_group(grant.group, timeout=timeout_s)
+    extended = client.extend_group(group, timeout=timeout_s)
     by_id = {lock.id: lock for lock in extended.locks}
-    if any(lock.id not in by_id for lock in grant.locks):
+    if any(lock.id not in by_id for lock in _locks_of(grant)):
         return None
-    locks = tuple(_apply_extension(lock, by_id[lock.id]) for lock in grant.locks)
+    locks = tuple(_apply_extension(lock, by_id[lock.id]) for lock in _locks_of(grant))
+    if isinstance(grant, LockBody):
+        return locks[0]
     return replace(grant, group=extended.group, locks=locks)
 
 

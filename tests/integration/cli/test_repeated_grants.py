@@ -31,6 +31,13 @@ def test_late_release_does_not_end_any_lock_of_a_group(shell):
     assert shell("lock", "release", "--group", second["group"]).code == 0
 
 
+def test_late_release_of_a_group_does_not_end_a_lock_that_was_acquired_again_alone(shell):
+    group, second = shell.json(*ACQUIRE, "b")["group"], shell.json(*ACQUIRE)
+
+    assert shell("lock", "release", "--group", group).code == ExitCode.NOT_FOUND
+    assert shell("lock", "release", "a", second["token"]).code == 0
+
+
 def test_lock_of_a_session_gets_a_new_token_and_still_lasts_as_long_as_the_session(shell, served):
     session = shell.done("session", "open", "--ttl", "60", "--quiet").strip()
     first, second = (shell.json("lock", "acquire", "a", "--session", session) for _ in range(2))
