@@ -808,6 +808,54 @@ class Acquisition {
   }
 }
 
+/** The wait of one acquisition. A long wait is several polls, each keeping its place in the queue for the next. */
+class Wait {
+  /** Nodes of an earlier release keep no places. */
+  keepsPlaces = true;
+  /** If this program itself may be in the way, a request without a wait finds that out at once. */
+  isProbe = false;
+  hasUndone = false;
+  timesReplaced = 0;
+  #began = new Moment();
+  #position = 0;
+  #seconds;
+  #longest;
+  #deadlineMs;
+
+  constructor(seconds, longestPoll, deadlineMs) {
+    [this.#seconds, this.#longest, this.#deadlineMs] = [seconds, longestPoll, deadlineMs];
+  }
+
+  /** In seconds. */
+  get left() {
+    return this.#seconds - this.#began.ago / 1000;
+  }
+
+  get deadlineLeftMs() {
+    return this.#deadlineMs + 1000 * this.left;
+  }
+
+  /** Plan the next request, which queues for `slice` seconds if that is defined. `waits` are those of the client. */
+  nextPoll(waits, abandoned) {
+    const usual = SHORT_SLICE_S + Math.floor(Math.max(this.#position, waits) / WAITERS_PER_SLICE_S);
+    const most = this.keepsPlaces ? Math.min(this.#longest, abandoned.length ? 1 : usual) : UNKEPT_S;
+    const slice = this.isProbe || !this.#seconds ? undefined : Math.max(0, Math.min(this.left, most));
+    const isKept = this.keepsPlaces && slice !== undefined && this.left > most;
+    // An undo, and the request before it, count towards the deadline.
+    const leftMs = this.hasUndone ? Math.max(ATTEMPT_MS_MIN, this.deadlineLeftMs) : Infinity;
+    const deadline = Math.min(this.#deadlineMs, leftMs);
+    return { slice, isKept, deadline, abandoned, attempts: new Attempts(), sent: new Moment() };
+  }
+
+  /** Learn from a poll that has timed out how long the next one should be. */
+  noteTimeout({ slice, sent }, place) {
+    // A short request that loses its place would never reach the front.
+    if (place) this.#position = place.keptFor === undefined ? Infinity : Number(place.position) || 0;
+    const took = sent.ago / 1000; // less than was requested: the cluster allows no more
+    if (took < slice - 0.1) this.#longest = Math.min(this.#longest, Math.max(1, took));
+  }
+}
+
 /** Run `work(lock)`, and release the lock. It is set in `Lock`, whose private members it needs. */
 let runBlock;
 
@@ -931,70 +979,59 @@ export class Gorilla {
     throw new Refused(409, { status: 409, code: "overdue", detail });
   }
 
-  /** Request the lock until the wait is over. A long wait is several requests, each keeping its place for the next. */
+  /** Request the lock until the wait is over. */
   async #queue(acquisition) {
-    const { wait } = acquisition;
-    const began = new Moment();
-    const left = () => wait - began.ago / 1000;
-    const deadlineLeftMs = () => this.#deadlineMs + 1000 * left();
-    let [keeps, longest, position, replaced, hasUndone] = [true, this.#slice, 0, 0, false];
-    // If this program itself may be in the way, a request without a wait finds that out at once.
-    let isProbe = variable("GORILLA_LOCK_TOKEN") !== undefined || this.#abandonedAt(acquisition).length > 0;
+    const wait = new Wait(acquisition.wait, this.#slice, this.#deadlineMs);
+    wait.isProbe = variable("GORILLA_LOCK_TOKEN") !== undefined || this.#abandonedAt(acquisition).length > 0;
     for (;;) {
-      const abandoned = this.#abandonedAt(acquisition);
-      const usual = SHORT_SLICE_S + Math.floor(Math.max(position, this.#waits) / WAITERS_PER_SLICE_S);
-      const most = keeps ? Math.min(longest, abandoned.length ? 1 : usual) : UNKEPT_S;
-      const slice = isProbe || !wait ? undefined : Math.max(0, Math.min(left(), most));
-      const isKept = keeps && slice !== undefined && left() > most;
-      const attempts = new Attempts();
-      const sent = new Moment();
-      // An undo, and the request before it, count towards the deadline.
-      const deadline = Math.min(this.#deadlineMs, hasUndone ? Math.max(ATTEMPT_MS_MIN, deadlineLeftMs()) : Infinity);
+      const poll = wait.nextPoll(this.#waits, this.#abandonedAt(acquisition));
       try {
-        const granted = await this.#request(acquisition, attempts, slice, isKept, deadline);
+        const granted = await this.#request(acquisition, poll);
         if (await this.#releaseIfEnded(acquisition, granted.body)) continue;
         return await this.#lockOf(acquisition, granted);
       } catch (error) {
         const refusal = refusalIn(error);
-        if (!refusal) {
-          const isOutage = error instanceof Unavailable || error instanceof OutcomeUnknown;
-          if (!isOutage || attempts.isMisconfigured || left() <= 0) throw error;
-          await pause(PAUSE_MS, acquisition.signal);
-          this.#giveWayToNewerStart(acquisition);
-          continue;
-        }
-        const { code } = refusal;
-        if (code === "wait_timeout") {
-          const { place } = refusal.problem;
-          // A short request that loses its place would never reach the front.
-          if (place) position = place.keptFor === undefined ? Infinity : Number(place.position) || 0;
-          const took = sent.ago / 1000; // less than was requested: the cluster allows no more
-          if (took < slice - 0.1) longest = Math.min(longest, Math.max(1, took));
-        }
-        if (BLOCKED.has(code) && abandoned.length) {
-          const ms = Math.min(UNDO_WAIT_MS, deadlineLeftMs() / 2);
-          await waitAtMost(ms, this.#undoBlockers(abandoned, refusal), acquisition.signal);
-          acquisition.signal?.throwIfAborted();
-          if (!hasUndone) {
-            hasUndone = true;
-            continue;
-          }
-        }
-        if (isProbe && wait && (code === "lock_held" || code === "cooling_down")) {
-          isProbe = !(await this.#refuseOwnLock(acquisition, refusal)) && left() > 0;
-        } else if (isKept && rejectsField(refusal, "keepPlace")) {
-          keeps = false; // a node of an earlier release
-        } else {
-          const goesOn = code === "wait_timeout" && (isKept || left() > 0.1); // a kept place must be given up
-          const isOwnCopy = code === "wait_replaced" && acquisition.isUncertain && ++replaced <= REPLACED_MAX;
-          if (!goesOn && !isOwnCopy) throw explainUnknownJobOption(refusal);
-        }
+        if (!refusal) await this.#outlastOutage(acquisition, wait, poll, error);
+        else if (!(await this.#goesOnAfter(acquisition, wait, poll, refusal))) throw explainUnknownJobOption(refusal);
       }
     }
   }
 
-  /** Send one request for the lock, which queues for `slice` seconds if that is given. */
-  async #request(acquisition, attempts, slice, isKept, deadline) {
+  /** Pause before the next poll, or throw the error if waiting won't help. */
+  async #outlastOutage(acquisition, wait, { attempts }, error) {
+    const isOutage = error instanceof Unavailable || error instanceof OutcomeUnknown;
+    if (!isOutage || attempts.isMisconfigured || wait.left <= 0) throw error;
+    await pause(PAUSE_MS, acquisition.signal);
+    this.#giveWayToNewerStart(acquisition);
+  }
+
+  /** Prepare the poll that follows a refusal; return false if the refusal is the result. */
+  async #goesOnAfter(acquisition, wait, poll, refusal) {
+    const { code, problem } = refusal;
+    if (code === "wait_timeout") wait.noteTimeout(poll, problem.place);
+    if (BLOCKED.has(code) && poll.abandoned.length) {
+      const ms = Math.min(UNDO_WAIT_MS, wait.deadlineLeftMs / 2);
+      await waitAtMost(ms, this.#undoBlockers(poll.abandoned, refusal), acquisition.signal);
+      acquisition.signal?.throwIfAborted();
+      if (!wait.hasUndone) {
+        wait.hasUndone = true;
+        return true;
+      }
+    }
+    if (wait.isProbe && acquisition.wait && ["lock_held", "cooling_down"].includes(code)) {
+      wait.isProbe = !(await this.#refuseOwnLock(acquisition, refusal)) && wait.left > 0;
+      return true;
+    }
+    if (poll.isKept && rejectsField(refusal, "keepPlace")) {
+      wait.keepsPlaces = false;
+      return true;
+    }
+    if (code === "wait_timeout") return poll.isKept || wait.left > 0.1; // a kept place must be given up
+    return code === "wait_replaced" && acquisition.isUncertain && ++wait.timesReplaced <= REPLACED_MAX;
+  }
+
+  /** Send one poll for the lock. */
+  async #request(acquisition, { attempts, slice, isKept, deadline }) {
     const { path, signal, instance, isGrant } = acquisition;
     const queues = slice !== undefined;
     const began = new Moment();
