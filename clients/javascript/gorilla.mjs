@@ -25,7 +25,7 @@ const ABANDONED_MAX = 256; // abandoned acquires that a client remembers
 const UNDOS_MAX = 8; // of those, how many one refusal looks into
 const UNDO_WAIT_MS = 3_000; // how long it waits for their undos; less than a place in the queue stays
 const UNDO_STALL_MS = 1_000; // an undo that takes longer is started again by the next call that needs it
-const ENDED_LEASES_MAX = 1_024; // leases of given owners whose end a client remembers
+const UNRELEASED_MAX = 1_024; // ended leases without a confirmed release that a client remembers
 const NEWER_STARTS_MAX = 8; // in an outage, so many newer calls for a job end a wait with skipOverdue in any case
 const ATTEMPTS_MAX = 10;
 const WEEK_MS = 7 * 24 * 3_600_000;
@@ -51,9 +51,19 @@ const TABLE_REFUSALS = new Set([
 /** Refusals that a grant to an abandoned acquire can cause. */
 const BLOCKED = new Set(["lock_held", "wait_timeout", "mode_conflict", "deadlock", "attempts_exhausted"]);
 
+/**
+ * Random bytes, mixed with the clocks: Node.js keeps the state of its generator in the process, so
+ * copies from one snapshot would draw the same bytes.
+ */
+function uniqueBytes(length) {
+  const bytes = crypto.getRandomValues(new Uint8Array(length));
+  const clocks = new Uint8Array(Float64Array.of(performance.now(), Date.now()).buffer);
+  for (const [at, byte] of clocks.entries()) bytes[at % length] ^= byte;
+  return bytes;
+}
+
 /** Never the same twice; `crypto.randomUUID` is missing in pages that came over plain HTTP. */
-const newId = () =>
-  Array.from(crypto.getRandomValues(new Uint8Array(12)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+const newId = () => Array.from(uniqueBytes(12), (byte) => byte.toString(16).padStart(2, "0")).join("");
 
 const pathOf = (resource) => `/api/v1/locks/${encodeURIComponent(resource)}`;
 const leasePath = ({ resource, token }) => `${pathOf(resource)}/${encodeURIComponent(token)}`;
@@ -612,8 +622,7 @@ const freeSlots = [];
 
 /** URL-safe random characters; `length` is a multiple of 4. */
 function randomText(length) {
-  const bytes = crypto.getRandomValues(new Uint8Array((length / 4) * 3));
-  return btoa(String.fromCharCode(...bytes))
+  return btoa(String.fromCharCode(...uniqueBytes((length / 4) * 3)))
     .replaceAll("+", "-")
     .replaceAll("/", "_");
 }
@@ -690,6 +699,12 @@ const isSameHold = (body, lease) =>
 
 const leaseId = ({ fencingToken, resource }) => `${fencingToken} ${resource}`;
 
+/** The leases and the group's secret in a grant or an extension. */
+const holdOf = (body) => ({ leases: body.locks ?? [body], group: body.group });
+
+/** The secret of the group that a lease was granted with, if any: its release would end the lease under any token. */
+const groupOfLease = ({ token }) => /^(.+)\.\d+$/.exec(token)?.[1];
+
 const isGroup = (body) => isString(body.group) && Array.isArray(body.locks) && body.locks.length > 0;
 
 /**
@@ -748,6 +763,10 @@ class Acquisition {
   /** A request got no definite response, so it may lead to a grant that the caller never hears of. */
   isUncertain = false;
   isGranted = false;
+  /** Its latest poll has left a place in the queue for the next. */
+  hasPlace = false;
+  /** The abandoned acquisition whose instance it has adopted. */
+  predecessor;
   /** An undo has sent a release. */
   isUndone = false;
   /** When the caller stopped using it. */
@@ -791,6 +810,25 @@ class Acquisition {
     return isGroup(body) && this.names.every((name, at) => isLease(body.locks[at], name, this.owner));
   };
 
+  /** Whether the cluster may hold the lock for it, now or later. */
+  get mayBeGranted() {
+    return this.isUncertain || this.isGranted;
+  }
+
+  /** Whether no other call can have had a grant's secret. Nodes before 0.3, and responses without a key, don't say. */
+  isNew(grant) {
+    return grant.repeated === undefined ? this.isPrivate : !grant.repeated;
+  }
+
+  /** The error for the caller: after a possible grant, only a refusal by the lock table is definite. */
+  conclude(error) {
+    if (!this.mayBeGranted) return error;
+    // Without an idempotency key, its own grant may be what refuses a retry.
+    const isOwn = this.isUncertain && error?.problem?.holder?.owner === this.owner;
+    const isInconclusive = error instanceof Refused && (isOwn || !isTableRefusal(error));
+    return isInconclusive || error instanceof Unavailable ? unknownOutcome(error) : error;
+  }
+
   overlaps(other) {
     return this.names.some((name) => other.names.some((one) => isSameName(one, name)));
   }
@@ -798,6 +836,14 @@ class Acquisition {
   /** Whether this call tries for at least as long as `older`, which may be for the same due time. */
   outlasts(older) {
     return this.waitEndMs >= older.waitEndMs && (!this.signal || this.signal === older.signal);
+  }
+
+  warnOfReuse(grant) {
+    if (!grant.repeated || !this.warnsOfReuse || this.isUncertain) return;
+    warn(
+      `${this.owner} already held ${holdOf(grant).leases[0].resource}: if another job has the same owner, both are ` +
+        "at work now. Pass reuse: false to exclude it, or reuse: true if this is intended.",
+    );
   }
 
   /** Log what a grant or a refusal says about the schedule, once. */
@@ -816,6 +862,8 @@ class Wait {
   isProbe = false;
   hasUndone = false;
   timesReplaced = 0;
+  /** Repeated grants that were over before any work could begin. */
+  endedGrants = 0;
   #began = new Moment();
   #position = 0;
   #seconds;
@@ -856,8 +904,52 @@ class Wait {
   }
 }
 
-/** Run `work(lock)`, and release the lock. It is set in `Lock`, whose private members it needs. */
+/** What a client knows of the leases of given owners, which the cluster may grant to it again. */
+class ReusableLeases {
+  #locks = new Map(); // those in use, each with the first Lock that has its present secret
+  #unreleased = new Map(); // those that have ended for the program, but maybe not in the cluster
+
+  /** Whether a Lock of this client works under this very secret, so that none has sent a release with it. */
+  async areInUse(leases) {
+    const lock = this.#locks.get(leaseId(leases[0]));
+    return lock !== undefined && (await hasSecret(lock, leases[0].token)) && !this.releaseOf(leases);
+  }
+
+  noteUse(leases, lock) {
+    const ids = leases.map(leaseId);
+    for (const id of ids) this.#locks.set(id, lock);
+    lock.lost.catch(() => {
+      for (const id of ids) if (this.#locks.get(id) === lock) this.#locks.delete(id);
+    });
+  }
+
+  /** `releasing` resolves when the releases in flight have ended, to whether the cluster has confirmed one. */
+  noteEnd(leases, releasing = Promise.resolve(false)) {
+    const ids = leases.map(leaseId);
+    for (const id of ids) {
+      this.#locks.delete(id);
+      this.#unreleased.set(id, releasing);
+    }
+    for (const id of this.#unreleased.keys()) {
+      if (this.#unreleased.size <= UNRELEASED_MAX) break;
+      this.#unreleased.delete(id);
+    }
+    releasing.then((isReleased) => {
+      if (isReleased) for (const id of ids) this.#unreleased.delete(id);
+    });
+  }
+
+  /** The promise of `noteEnd` if one of the leases has ended, or else undefined. */
+  releaseOf(leases) {
+    return leases.map((lease) => this.#unreleased.get(leaseId(lease))).find(Boolean);
+  }
+}
+
+// These are set in `Lock`, whose private members they need.
+/** Run `work(lock)`, and release the lock. */
 let runBlock;
+/** Resolve to whether a lock is held under a token. */
+let hasSecret;
 
 export class Gorilla {
   #endpoints;
@@ -872,7 +964,7 @@ export class Gorilla {
   #waits = 0; // requests in flight that queue for a lock
   #abandoned = new Set(); // acquisitions that may have a grant which nobody uses
   #starts = new Map(); // by job: the acquisitions with skipOverdue that have no result yet, in order of their calls
-  #endedLeases = new Map(); // leases of given owners that were released or lost, each with its release in flight
+  #reusable = new ReusableLeases();
 
   /**
    * @param {string | string[]} [endpoints] URLs of nodes, or of what stands before them.
@@ -952,13 +1044,8 @@ export class Gorilla {
       return lock;
     } catch (error) {
       acquisition.warnOfSchedule(error?.problem);
-      if (!acquisition.isUncertain && !acquisition.isGranted) throw error;
-      this.#abandon(acquisition);
-      this.#undoInBackground(acquisition);
-      // Without an idempotency key, its own grant may be what refuses a retry.
-      const isOwn = acquisition.isUncertain && error?.problem?.holder?.owner === acquisition.owner;
-      const isInconclusive = error instanceof Refused && (isOwn || !isTableRefusal(error));
-      throw isInconclusive || error instanceof Unavailable ? unknownOutcome(error) : error;
+      this.#cleanUp(acquisition);
+      throw acquisition.conclude(error);
     } finally {
       if (this.#starts.get(job)?.delete(acquisition) && !this.#starts.get(job).size) this.#starts.delete(job);
     }
@@ -986,9 +1073,8 @@ export class Gorilla {
     for (;;) {
       const poll = wait.nextPoll(this.#waits, this.#abandonedAt(acquisition));
       try {
-        const granted = await this.#request(acquisition, poll);
-        if (await this.#releaseIfEnded(acquisition, granted.body)) continue;
-        return await this.#lockOf(acquisition, granted);
+        const lock = await this.#accept(acquisition, wait, await this.#request(acquisition, poll));
+        if (lock) return lock;
       } catch (error) {
         const refusal = refusalIn(error);
         if (!refusal) await this.#outlastOutage(acquisition, wait, poll, error);
@@ -1008,6 +1094,7 @@ export class Gorilla {
   /** Prepare the poll that follows a refusal; return false if the refusal is the result. */
   async #goesOnAfter(acquisition, wait, poll, refusal) {
     const { code, problem } = refusal;
+    acquisition.hasPlace = problem.place?.keptFor !== undefined;
     if (code === "wait_timeout") wait.noteTimeout(poll, problem.place);
     if (BLOCKED.has(code) && poll.abandoned.length) {
       const ms = Math.min(UNDO_WAIT_MS, wait.deadlineLeftMs / 2);
@@ -1027,7 +1114,8 @@ export class Gorilla {
       return true;
     }
     if (code === "wait_timeout") return poll.isKept || wait.left > 0.1; // a kept place must be given up
-    return code === "wait_replaced" && acquisition.isUncertain && ++wait.timesReplaced <= REPLACED_MAX;
+    const mayBeOwnRequest = acquisition.isUncertain || acquisition.predecessor !== undefined;
+    return code === "wait_replaced" && mayBeOwnRequest && ++wait.timesReplaced <= REPLACED_MAX;
   }
 
   /** Send one poll for the lock. */
@@ -1062,71 +1150,93 @@ export class Gorilla {
     }
   }
 
-  /** Remember that the leases of a given owner have ended for the program, though maybe not in the cluster. */
-  #noteEnd(leases, releasing) {
-    for (const lease of leases) this.#endedLeases.set(leaseId(lease), releasing);
-    for (const id of this.#endedLeases.keys()) {
-      if (this.#endedLeases.size <= ENDED_LEASES_MAX) break;
-      this.#endedLeases.delete(id);
+  /** Make the Lock for a grant. Return undefined if the grant is over, and the lock must be requested again. */
+  async #accept(acquisition, wait, granted) {
+    Object.assign(acquisition, { isGranted: true, hasPlace: false });
+    const { leases } = holdOf(granted.body);
+    acquisition.warnOfSchedule(leases[0]);
+    const isNew = acquisition.isNew(granted.body);
+    const isShared = !isNew && (await this.#reusable.areInUse(leases));
+    const secured = isNew || isShared ? granted : await this.#takeOver(acquisition, wait, granted.body);
+    if (!secured) {
+      if (++wait.endedGrants === 1) return undefined;
+      if (wait.deadlineLeftMs <= 0) throw new LockLost(leases[0], "it ended before its grant arrived");
+      await pause(PAUSE_MS, acquisition.signal); // at the end of a policy's maxLifetime, a lease lingers
+      return undefined;
     }
+    acquisition.warnOfReuse(granted.body);
+    const lock = await this.#lockOf(acquisition, granted, secured);
+    if (!acquisition.isPrivate && !isShared) this.#reusable.noteUse(leases, lock);
+    return lock;
   }
 
   /**
-   * Release a grant that repeats such a lease, and return whether it did. Otherwise the earlier
-   * call's release would end the lock during this call's work.
+   * Replace the secret of a repeated grant, so that no earlier release, of any process, can end it.
+   * Return the `body` with the new secret and when it was `sent`, or undefined if the grant is over.
    */
-  async #releaseIfEnded({ kind, signal }, grant) {
-    const id = leaseId(kind === "group" ? grant.locks[0] : grant);
-    if (grant.repeated === false || !this.#endedLeases.has(id)) return false;
-    // The earlier release goes first, because it has the outcome of the work.
-    await waitAtMost(this.#deadlineMs, this.#endedLeases.get(id), signal);
-    await this.#releaseGrant(kind, grant, "", signal).catch((error) => {
-      if (refusalIn(error)?.code !== "lock_not_found") throw error;
-    });
-    return true;
-  }
-
-  #releaseGrant(kind, grant, query, signal) {
-    const [path, secret] = kind === "group" ? [groupPath(grant.group), grant.group] : [leasePath(grant), grant.token];
-    const internal = { numbered: new NumberedKey(), isExpected: null, mayDropKey: () => true, secret };
-    return this.ask("DELETE", path + query, { deadline: RELEASE_MS, signal, [INTERNAL]: internal });
-  }
-
-  /** Make the Lock for a grant, once it is known how long the grant surely lasts. */
-  async #lockOf(acquisition, { body, text, sent }) {
-    const { owner, signal } = acquisition;
-    acquisition.isGranted = true;
-    const leases = acquisition.kind === "group" ? body.locks : [body];
-    acquisition.warnOfSchedule(leases[0]);
-    if (body.repeated && acquisition.warnsOfReuse && !acquisition.isUncertain) {
-      warn(
-        `${owner} already held ${leases[0].resource}: if another job has the same owner, both are ` +
-          "at work now. Pass reuse: false to exclude it, or reuse: true if this is intended.",
-      );
-    }
-    let leaseMs = shortestMs(leases);
-    // After a wait, the lease began long after the request was sent: read how much is left.
-    if (sent.ago > leaseMs / 10) {
-      const began = new Moment();
-      const read = (lease) =>
-        this.ask("GET", leasePath(lease), {
-          signal,
-          deadline: Math.min(this.#deadlineMs, Math.max(1_000, leaseMs / 3)),
-          [INTERNAL]: { isExpected: (state) => isSameHold(state, lease), secret: lease.token },
-        });
-      try {
-        leaseMs = shortestMs((await Promise.all(leases.map(read))).map((state) => state.body));
-        sent = began;
-      } catch (error) {
-        if (error?.code === "lock_not_found") throw new LockLost(leases[0], "it ended before its grant arrived");
-        if (signal?.aborted || sent.ago >= leaseMs) throw error;
+  async #takeOver(acquisition, wait, grant) {
+    const { signal, timeout } = acquisition;
+    const { leases } = holdOf(grant);
+    const deadline = Math.min(this.#deadlineMs, Math.max(OUTAGE_MS, wait.deadlineLeftMs));
+    const releasing = this.#reusable.releaseOf(leases);
+    try {
+      if (releasing) {
+        // Work that has ended had this fencing token. Its release goes first, because it has the outcome.
+        await waitAtMost(deadline, releasing, signal);
+        await this.#releaseGrant(grant, "", signal);
+        return undefined;
       }
+      const attempt = Math.min(this.#attemptMs, Math.max(OUTAGE_MS, shortestMs(leases) / 3));
+      const hold = { leases, group: grant.group ?? groupOfLease(grant), isPartOfGroup: !grant.group };
+      const { body, sent } = await new Extension(timeout).send(this, hold, { deadline, attempt, signal });
+      const renewed = leases.map((lease) => holdOf(body).leases.find((one) => isSameHold(one, lease)));
+      if (renewed.every((lease) => lease?.timeout > 0)) {
+        return { body: grant.group ? { ...body, locks: renewed } : renewed[0], sent };
+      }
+      // What is left of a group would refuse the next request for all of it.
+      if (grant.group) await this.#releaseGrant(body, "", signal);
+    } catch (error) {
+      if (refusalIn(error)?.code !== "lock_not_found") throw error;
     }
-    const exact = /\d{16}/.test(text) ? parseExactly(text) : body;
-    const grant = { leases, group: body.group, leaseMs, sent, checkpoint: (exact.locks?.[0] ?? exact).checkpoint };
+    return undefined;
+  }
+
+  #releaseGrant(grant, query, signal) {
+    const internal = { numbered: new NumberedKey(), isExpected: null };
+    return askAbout(this, holdOf(grant), "DELETE", query, { deadline: RELEASE_MS, signal }, internal);
+  }
+
+  /** Make the Lock for a grant, with the secrets and times of the `latest` response. */
+  async #lockOf(acquisition, { body, text }, latest) {
+    const { leases, group } = holdOf(latest.body);
+    const { leaseMs, sent } = await this.#measureLease(leases, latest.sent, acquisition.signal);
+    // Only the grant has the label and the checkpoint.
+    const [granted] = holdOf(body).leases;
+    const [{ checkpoint }] = holdOf(/\d{16}/.test(text) ? parseExactly(text) : body).leases;
     const abandon = () => this.#abandon(acquisition);
-    const noteEnd = (releasing) => acquisition.isPrivate || this.#noteEnd(leases, releasing);
+    const noteEnd = (releasing) => acquisition.isPrivate || this.#reusable.noteEnd(leases, releasing);
+    const grant = { first: granted, leases, group, leaseMs, sent, checkpoint };
     return new Lock(this, grant, acquisition, { abandon, noteEnd }, this.#deadlineMs);
+  }
+
+  /** Find out how long leases surely last. After a wait, they began long after their request was sent. */
+  async #measureLease(leases, sent, signal) {
+    const leaseMs = shortestMs(leases);
+    if (sent.ago <= leaseMs / 10) return { leaseMs, sent };
+    const began = new Moment();
+    const read = (lease) =>
+      this.ask("GET", leasePath(lease), {
+        signal,
+        deadline: Math.min(this.#deadlineMs, Math.max(1_000, leaseMs / 3)),
+        [INTERNAL]: { isExpected: (state) => isSameHold(state, lease), secret: lease.token },
+      });
+    try {
+      return { leaseMs: shortestMs((await Promise.all(leases.map(read))).map(({ body }) => body)), sent: began };
+    } catch (error) {
+      if (error?.code === "lock_not_found") throw new LockLost(leases[0], "it ended before its grant arrived");
+      if (signal?.aborted || sent.ago >= leaseMs) throw error;
+      return { leaseMs, sent };
+    }
   }
 
   /**
@@ -1156,6 +1266,18 @@ export class Gorilla {
     return true;
   }
 
+  /** After a failure, give up the grant or the place in the queue that an acquisition may have. */
+  #cleanUp(acquisition) {
+    const { predecessor, mayBeGranted, hasPlace, isPrivate } = acquisition;
+    if (!mayBeGranted && !hasPlace) {
+      if (predecessor) this.#abandoned.add(predecessor); // its outcome is still unknown
+      return;
+    }
+    this.#abandon(acquisition);
+    if (isPrivate) this.#undoInBackground(acquisition);
+    else if (hasPlace) this.#undo(acquisition);
+  }
+
   /** Remember that an acquisition may have a grant that nobody uses, so that it blocks no later one. */
   #abandon(acquisition) {
     acquisition.abandoned = new Moment();
@@ -1175,10 +1297,14 @@ export class Gorilla {
   #adoptInstance(acquisition) {
     if (acquisition.isPrivate) return;
     const isSame = (other) => !other.isPrivate && other.owner === acquisition.owner && other.overlaps(acquisition);
-    const earlier = [...this.#abandoned].find((other) => isSame(other) && !other.isGranted);
-    if (!earlier) return;
-    this.#abandoned.delete(earlier);
-    acquisition.instance = earlier.instance;
+    // An instance that outlived its grant would only make copies of this process one holder.
+    const isUnresolved = ({ deliveredToken, abandoned, timeout }) =>
+      deliveredToken === undefined && abandoned.ago < ABANDONED_MS + 1000 * timeout;
+    const predecessor = [...this.#abandoned].find((other) => isSame(other) && isUnresolved(other));
+    if (!predecessor) return;
+    this.#abandoned.delete(predecessor);
+    Object.assign(acquisition, { predecessor, instance: predecessor.instance });
+    predecessor.predecessor = undefined; // or retries would form an endless chain
   }
 
   async #undoBlockers(abandoned, { problem }) {
@@ -1205,8 +1331,9 @@ export class Gorilla {
     const earlier = acquisition.undoing;
     if (earlier && (await waitAtMost(UNDO_STALL_MS - earlier.began.ago, earlier.done))) return;
     if (acquisition.undoing === earlier) {
+      const isFinal = () => !acquisition.mayBeGranted || acquisition.abandoned.ago > ABANDONED_MS;
       const done = this.#releaseUnused(acquisition)
-        .then(() => acquisition.abandoned.ago > ABANDONED_MS && this.#abandoned.delete(acquisition))
+        .then(() => isFinal() && this.#abandoned.delete(acquisition))
         .catch(() => undefined) // it stays abandoned, for the next undo
         .finally(() => {
           if (acquisition.undoing?.done === done) acquisition.undoing = undefined;
@@ -1216,13 +1343,13 @@ export class Gorilla {
     await waitAtMost(DEADLINE_MS, acquisition.undoing?.done);
   }
 
-  /** Release what a private acquisition holds: the same request returns its grant, with the secret. */
+  /** Leave the queue, and release a grant that nobody else can be using: the same request returns its secret. */
   async #releaseUnused(acquisition) {
-    const { kind, names, owner, path, instance, isGrant, headers } = acquisition;
+    const { kind, names, owner, path, instance, isGrant, isPrivate, headers } = acquisition;
     const read = (name) => this.ask("GET", pathOf(name), { deadline: RELEASE_MS });
     const states = await Promise.all((kind === "any" ? names : [names[0]]).map(read));
     const isAmong = (list) => states.some(({ body }) => body[list].some((one) => isSameName(one.owner, owner)));
-    if (!isAmong("holders") && !isAmong("waiters")) return;
+    if (isAmong("holders") ? !isPrivate : !isAmong("waiters")) return;
     // The shortest wait, with no place kept, takes a waiter out of the queue.
     const wait = isAmong("holders") ? undefined : 0.001;
     const timeout = Math.min(acquisition.timeout, 5);
@@ -1230,9 +1357,10 @@ export class Gorilla {
     const internal = { numbered: new NumberedKey(instance), isExpected: isGrant, mayDropKey: () => true, headers };
     try {
       const { body: grant } = await this.ask("POST", path, { body, deadline: RELEASE_MS, [INTERNAL]: internal });
+      if (!isPrivate && !acquisition.isNew(grant)) return;
       acquisition.isUndone = true;
-      const isUnused = (grant.locks?.[0] ?? grant).fencingToken !== acquisition.deliveredToken;
-      await this.#releaseGrant(kind, grant, acquisition.hasLabel && isUnused ? NOT_STARTED : "");
+      const isUnused = holdOf(grant).leases[0].fencingToken !== acquisition.deliveredToken;
+      await this.#releaseGrant(grant, acquisition.hasLabel && isUnused ? NOT_STARTED : "");
     } catch (error) {
       if (!(error instanceof Refused)) throw error;
     }
@@ -1399,6 +1527,44 @@ const shortestMs = (leases) => 1000 * Math.min(...leases.map((lease) => lease.ti
 /** A request that a later call repeats if its outcome is unknown. Until then, it keeps its slot. */
 const newRepeatableRequest = () => ({ attempts: new Attempts(), numbered: new NumberedKey(), outlivesCall: true });
 
+/** Send a request about a whole hold: the lock, or the group. */
+function askAbout(gorilla, { leases: [lease], group }, method, query, options, internal) {
+  const path = (group ? groupPath(group) : leasePath(lease)) + query;
+  const secret = group ?? lease.token;
+  return gorilla.ask(method, path, { ...options, [INTERNAL]: { ...internal, secret, mayDropKey: () => true } });
+}
+
+/** One extension of a hold, which replaces its secret. Until a response is definite, it can be sent again. */
+class Extension {
+  #timeout;
+  #request = newRepeatableRequest();
+
+  constructor(timeout) {
+    this.#timeout = timeout;
+  }
+
+  get attempts() {
+    return this.#request.attempts;
+  }
+
+  async send(gorilla, hold, limits) {
+    const isKnown = (one) => hold.leases.some((lease) => isSameHold(one, lease));
+    const isExpected = (body) =>
+      hold.group ? isGroup(body) && (hold.isPartOfGroup || body.locks.every(isKnown)) : isKnown(body);
+    const options = { body: () => ({ timeout: this.#timeout }), ...limits };
+    for (let tries = 0; ; tries++) {
+      try {
+        return await askAbout(gorilla, hold, "PUT", "", options, { ...this.#request, isExpected });
+      } catch (error) {
+        const refusal = refusalIn(error);
+        if (refusal?.code !== "timeout_too_short" || tries > RESOURCES_MAX) throw error;
+        // That is the time of one lock. It confirms nothing: another lock, or the session, may end earlier.
+        [this.#timeout, this.#request] = [refusal.problem.remaining + 0.001, newRepeatableRequest()];
+      }
+    }
+  }
+}
+
 const SUCCEEDED = "?outcome=succeeded";
 const NOT_STARTED = "?started=false"; // the hold doesn't count as an attempt
 const FAILED = "?failed=true"; // nodes of 0.2 know no other outcome, and those of 0.1 ignore it
@@ -1434,10 +1600,14 @@ export class Lock {
 
   static {
     runBlock = (lock, work) => lock.#runBlock(work);
+    hasSecret = async (lock, token) => {
+      await waitAtMost(IN_FLIGHT_MS, lock.#extending);
+      return lock.remaining() > 0 && lock.#leases.some((lease) => lease.token === token);
+    };
   }
 
-  constructor(gorilla, { leases, group, leaseMs, sent, checkpoint }, acquisition, { abandon, noteEnd }, deadlineMs) {
-    const [first] = leases;
+  constructor(gorilla, grant, acquisition, { abandon, noteEnd }, deadlineMs) {
+    const { first, leases, group, leaseMs, sent, checkpoint } = grant;
     this.#gorilla = gorilla;
     this.#acquisition = acquisition;
     this.#abandon = abandon;
@@ -1571,7 +1741,7 @@ export class Lock {
     this.#ending = ending;
     const released = this.#endInTurn(ending, this.#releasing);
     this.#releasing = Promise.allSettled([this.#releasing, released]);
-    if (!this.#isGone) this.#noteEnd(this.#releasing.then(() => undefined)); // retains no error
+    if (!this.#isGone) this.#noteEnd(this.#releasing.then(() => this.#isReleased));
     return released;
   }
 
@@ -1671,12 +1841,12 @@ export class Lock {
     this.checkpointSavedAt = isRemoved ? undefined : saved.savedAt;
   }
 
-  /** Send a request about the whole hold: the lock, or the group. */
   #ask(method, query, options, internal) {
-    const [lease] = this.#leases;
-    const path = (this.#group ? groupPath(this.#group) : leasePath(lease)) + query;
-    const secret = this.#group ?? lease.token;
-    return this.#gorilla.ask(method, path, { ...options, [INTERNAL]: { ...internal, secret, mayDropKey: () => true } });
+    return askAbout(this.#gorilla, this.#hold, method, query, options, internal);
+  }
+
+  get #hold() {
+    return { leases: this.#leases, group: this.#group };
   }
 
   #requireHeld() {
@@ -1754,32 +1924,19 @@ export class Lock {
 
   /** Send an extension, or repeat the one without a definite response. */
   async #extend(limits) {
-    const leases = this.#leases;
-    const isExpected = (body) =>
-      this.#group
-        ? isGroup(body) && body.locks.every((one) => leases.some((lease) => isSameHold(one, lease)))
-        : isSameHold(body, leases[0]);
-    for (let timeout = this.#acquisition.timeout, tries = 0; ; tries++) {
-      this.#extension ??= { body: { timeout }, ...newRepeatableRequest() };
-      const { body, ...request } = this.#extension;
-      let response;
-      try {
-        response = await this.#ask("PUT", "", { body: () => body, ...limits }, { ...request, isExpected });
-      } catch (error) {
-        const refusal = refusalIn(error);
-        const isTooShort = refusal?.code === "timeout_too_short" && tries <= RESOURCES_MAX;
-        if (error === refusal || isTooShort) this.#extension = undefined;
-        if (refusal?.code === "lock_not_found") {
-          [this.#extension, this.#isGone] = [undefined, true];
-          throw this.#lose(refusal.message);
-        }
-        if (!isTooShort) throw error;
-        // That is the time of one lock. It confirms nothing: another lock, or the session, may end earlier.
-        timeout = refusal.problem.remaining + 0.001;
-        continue;
-      }
-      return this.#renew(response);
+    this.#extension ??= new Extension(this.#acquisition.timeout);
+    let response;
+    try {
+      response = await this.#extension.send(this.#gorilla, this.#hold, limits);
+    } catch (error) {
+      const refusal = refusalIn(error);
+      if (error === refusal) this.#extension = undefined;
+      if (refusal?.code !== "lock_not_found") throw error;
+      // After an uncertain attempt, the hold may go on under a secret that never arrived.
+      [this.#extension, this.#isGone] = [undefined, error === refusal];
+      throw this.#lose(refusal.message);
     }
+    this.#renew(response);
   }
 
   #renew({ body, sent }) {

@@ -1,8 +1,9 @@
 // A proxy before a node, whose answers a test can hold back, and whose connections it can cut.
 import http from "node:http";
+import net from "node:net";
 
 export async function proxyOf(target) {
-  const proxy = { requests: [], loses: () => false, isDown: false };
+  const proxy = { requests: [], loses: () => false, delays: () => undefined, isDown: false };
   const server = http.createServer(async (request, response) => {
     const chunks = [];
     for await (const chunk of request) chunks.push(chunk);
@@ -10,6 +11,7 @@ export async function proxyOf(target) {
     const key = request.headers["idempotency-key"];
     const seen = { method: request.method, url: request.url, headers: request.headers, key, body: body.toString() };
     proxy.requests.push(seen);
+    await proxy.delays(seen);
     if (proxy.isDown) {
       response.writeHead(503, { "content-type": "application/problem+json" });
       return response.end(JSON.stringify({ status: 503, code: "no_quorum", detail: "No majority." }));
@@ -38,6 +40,33 @@ export async function proxyOf(target) {
     server.close();
   };
   return proxy;
+}
+
+/** A firewall before a node. After `forget()`, it silently drops what is sent on the connections that were open. */
+export async function firewallOf(target) {
+  const [sockets, forgotten, tried] = [new Set(), new Set(), new Set()];
+  const server = net.createServer((socket) => {
+    const onward = net.connect(new URL(target).port, "127.0.0.1");
+    sockets.add(socket);
+    socket.on("data", (data) => (forgotten.has(socket) ? tried.add(socket) : onward.write(data)));
+    onward.on("data", (data) => forgotten.has(socket) || socket.write(data));
+    onward.on("error", () => socket.destroy());
+    socket.on("error", () => undefined);
+    socket.on("close", () => sockets.delete(socket) && onward.destroy());
+  });
+  await new Promise((listening) => server.listen(0, "127.0.0.1", listening));
+  return {
+    url: `http://127.0.0.1:${server.address().port}`,
+    /** The forgotten connections on which something was sent. */
+    tried,
+    forget: () => {
+      for (const socket of sockets) forgotten.add(socket);
+    },
+    close: () => {
+      for (const socket of sockets) socket.destroy();
+      server.close();
+    },
+  };
 }
 
 export async function busyNode(status = 503, code = "no_quorum") {
