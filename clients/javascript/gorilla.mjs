@@ -615,6 +615,28 @@ function outerHoldsHeader() {
   return items.length ? { "Gorilla-Outer-Holds": items.join() } : {};
 }
 
+// Connections
+
+/** Where the fetch of Node.js finds its dispatcher, which has the pools of connections. */
+const GLOBAL_DISPATCHER = Symbol.for("undici.globalDispatcher.1");
+
+/** For a global dispatcher, the one with newer connections that all clients use in its place. */
+const renewedDispatchers = new WeakMap();
+
+/**
+ * Stop using the pooled connections: after a timeout, a firewall may have forgotten all of them.
+ * fetch has no option for that, so this copies the global dispatcher. It does nothing unless the
+ * copy is sure to behave the same: a program's proxy, certificates or interceptors must not be bypassed.
+ */
+function renewConnections() {
+  const agent = globalThis[GLOBAL_DISPATCHER];
+  const Agent = agent?.constructor;
+  if (Agent?.name !== "Agent" || agent.dispatch !== Agent.prototype.dispatch) return;
+  const setting = (name) => agent[Object.getOwnPropertySymbols(agent).find((key) => key.description === name)];
+  const [options, factory] = [setting("options"), setting("factory")];
+  if (options && factory) renewedDispatchers.set(agent, new Agent({ ...options, factory }));
+}
+
 // Idempotency keys
 
 /** Slots that no request uses, the most recently freed last. Shared, so that short-lived clients reuse them too. */
@@ -670,6 +692,15 @@ class NumberedKey {
     if (this.#slot && freeSlots.length < FREE_SLOTS_MAX) freeSlots.push(this.#slot);
     this.dropSlot();
   }
+}
+
+/** The headers of a call's next attempt, apart from the access token. */
+function headersOf({ headers: given, attempts, key, numbered, isKeyPerAttempt }, body) {
+  const headers = new Headers({ ...given, ...(body && { "Content-Type": "application/json" }) });
+  if (isKeyPerAttempt) numbered.advance();
+  if (numbered && !attempts.isKeyless) headers.set("Idempotency-Key", numbered.text);
+  if (key) headers.set("Idempotency-Key", isFunction(key) ? key() : key);
+  return headers;
 }
 
 // Responses
@@ -1479,10 +1510,7 @@ export class Gorilla {
   async #attempt(endpoint, call, ms) {
     const { method, signal, attempts, secret } = call;
     const body = call.body && JSON.stringify(call.body());
-    const headers = new Headers({ ...call.headers, ...(body && { "Content-Type": "application/json" }) });
-    if (call.isKeyPerAttempt) call.numbered.advance();
-    if (call.numbered && !attempts.isKeyless) headers.set("Idempotency-Key", call.numbered.text);
-    if (call.key) headers.set("Idempotency-Key", isFunction(call.key) ? call.key() : call.key);
+    const headers = headersOf(call, body);
     let token;
     try {
       token = await this.#token();
@@ -1503,15 +1531,17 @@ export class Gorilla {
         body,
         redirect: "manual",
         signal: stop.signal,
+        dispatcher: renewedDispatchers.get(globalThis[GLOBAL_DISPATCHER]),
       });
       const text = await response.text();
       const verdict = verdictOf(response, text, method, call.isExpected);
       // The Location of a redirect repeats the path, and so the lock's secret.
       return { ...verdict, text, token, why: secret ? verdict.why?.replaceAll(secret, "…") : verdict.why };
     } catch (error) {
-      if (!signal?.aborted) return failureOf(error);
-      attempts.isUncertain = true;
-      throw signal.reason;
+      attempts.isUncertain ||= signal?.aborted === true;
+      signal?.throwIfAborted();
+      if (stop.signal.aborted) renewConnections();
+      return failureOf(error);
     } finally {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);

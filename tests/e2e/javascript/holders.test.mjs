@@ -2,10 +2,11 @@
 // NODES: the URLs of real nodes.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { lookup } from "node:dns";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Gorilla, GorillaError, LockLost, OutcomeUnknown } from "gorilla-lock";
-import { proxyOf } from "./faulty.mjs";
+import { firewallOf, proxyOf } from "./faulty.mjs";
 
 const [node] = process.env.NODES.split(",");
 const gorilla = new Gorilla(node);
@@ -312,4 +313,52 @@ test("leaving the queue does not end the client's next wait with that owner", LI
   await held.release();
 
   assert.equal(await (await waiting).release(), true);
+});
+
+test("after a timeout, no request uses another connection of the same pool", async (t) => {
+  const firewall = await firewallOf(node);
+  t.after(firewall.close);
+  const read = () => new Gorilla(firewall.url).ask("GET", pathOf("a"), { attempt: 300, deadline: 60_000 });
+  const readMany = () => Promise.all(Array.from({ length: 8 }, read));
+  // A slow response also renews the pool, and an idle connection is closed after some seconds.
+  while (!firewall.tried.size) {
+    await readMany();
+    await sleep(1); // a connection is idle only after its response was read
+    firewall.forget();
+    await read();
+  }
+
+  await readMany();
+
+  assert.equal(firewall.tried.size, 1);
+});
+
+test("new connections have the settings of the program's dispatcher, and a wrapped one is never bypassed", async (t) => {
+  await show("load");
+  const key = Symbol.for("undici.globalDispatcher.1");
+  const original = globalThis[key];
+  t.after(() => (globalThis[key] = original));
+  const firewall = await firewallOf(node);
+  t.after(firewall.close);
+  const client = new Gorilla(firewall.url.replace("127.0.0.1", "localhost"));
+  const read = () => client.ask("GET", pathOf("a"), { attempt: 300, deadline: 60_000 });
+  const readAfterTimeout = async () => {
+    await read();
+    await sleep(1);
+    firewall.forget();
+    await read();
+  };
+  const connect = { family: 4, lookup: t.mock.fn(lookup) };
+  globalThis[key] = new original.constructor({ connect });
+  await readAfterTimeout();
+  connect.lookup.mock.resetCalls();
+  await Promise.all(Array.from({ length: 8 }, read));
+  assert(connect.lookup.mock.callCount() > 0);
+
+  globalThis[key] = new original.constructor();
+  t.mock.method(globalThis[key], "dispatch");
+  await readAfterTimeout();
+  globalThis[key].dispatch.mock.resetCalls();
+  await read();
+  assert(globalThis[key].dispatch.mock.callCount() > 0);
 });
