@@ -15,22 +15,20 @@ import (
 
 const (
 	clusterVersionMin = 5
-	// shortPoll is the length of a poll near the front of a queue, where only a missing response
-	// reveals a silent node. Each waitersPerSecond waiters add a second.
-	shortPoll        = 4 * time.Second
-	waitersPerSecond = 25
-	keepPlace        = 5 * time.Second
-	cleanupWait      = 2 * time.Second
-	lapsedGrantsMax  = 3
+	cleanupWait       = 2 * time.Second
+	lapsedGrantsMax   = 3
 )
 
 // Acquire waits for a lock, and extends it until it is released or lost. Do the work under
 // [Lock.Context], and always call [Lock.Release] or [Lock.Finish].
 //
-// ctx governs only the wait; if it ends first, the error matches ctx.Err(). Other errors are a
-// [*RefusedError], or match [ErrUnavailable], [ErrOutcomeUnknown], [ErrClosed], or [ErrLockLost] if
-// the grant arrived too late. After any error, the client releases a possible grant in the
-// background.
+// ctx governs only the wait; if it ends first, the error matches ctx.Err(). After a deadline, it also
+// matches the last cause of the wait: [ErrWaitTimeout] for a busy lock, and [ErrUnavailable] or
+// [ErrOutcomeUnknown] if no node served the call.
+//
+// Other errors are a [*RefusedError], or match [ErrUnavailable], [ErrOutcomeUnknown], [ErrClosed], or
+// [ErrLockLost] if the grant arrived too late. After any error, the client releases a possible grant
+// in the background.
 func (c *Client) Acquire(ctx context.Context, resource string, options Options) (*Lock, error) {
 	return c.acquire(ctx, oneLock, []string{resource}, options)
 }
@@ -55,6 +53,9 @@ const (
 
 // An acquisition is one call that acquires. The cluster counts all its requests as one holder's,
 // because their keys name one instance. They share a slot, so each cancels late copies of the last.
+//
+// No other call has that instance, and this one drops it before it goes on after a release. So no
+// release was ever sent for a grant that a node repeats, and its secret need not be replaced.
 type acquisition struct {
 	client    *Client
 	kind      kind
@@ -67,7 +68,7 @@ type acquisition struct {
 
 	waitEnd   time.Time
 	cancelled <-chan struct{} // of the caller's context
-	obstacle  string          // why it has to wait, as far as known
+	obstacle  error           // why it last had to wait, if known
 	hasWarned bool
 
 	needsUndo bool
@@ -102,7 +103,7 @@ func (c *Client) newAcquisition(ctx context.Context, kind kind, resources []stri
 	}
 	a := &acquisition{
 		client: c, kind: kind, resources: slices.Clone(resources), options: options,
-		header: http.Header{}, body: body, key: requestKey{prefix: "instance=" + rand.Text() + ";"},
+		header: http.Header{}, body: body, key: requestKey{instance: newInstance()},
 		waitEnd: time.Now().Add(options.Wait), cancelled: ctx.Done(),
 	}
 	switch kind {
@@ -153,11 +154,23 @@ func (c *Client) acquire(ctx context.Context, kind kind, resources []string, opt
 	}
 	switch {
 	case ctx.Err() != nil:
-		return nil, fmt.Errorf("gorilla: stopped waiting for %q%s: %w", a.resources, a.obstacle, contextError(ctx))
+		return nil, a.interruption(ctx)
 	case waiting.Err() != nil:
 		return nil, ErrClosed
 	}
 	return nil, err
+}
+
+// interruption returns the error of a wait that its context has ended.
+func (a *acquisition) interruption(ctx context.Context) error {
+	err := fmt.Errorf("gorilla: stopped waiting for %q: %w", a.resources, contextError(ctx))
+	switch {
+	case a.obstacle == nil:
+		return err
+	case ctx.Err() == context.DeadlineExceeded:
+		return fmt.Errorf("%w; last cause: %w", err, a.obstacle)
+	}
+	return fmt.Errorf("%w; last cause: %v", err, a.obstacle) // a shutdown must not look like a failure
 }
 
 func (c *Client) beginAcquire() bool {
@@ -178,12 +191,11 @@ func (a *acquisition) obtain(ctx context.Context) (*Lock, error) {
 	if err := a.nameOuterHolds(ctx); err != nil {
 		return nil, err
 	}
-	// An earlier call of this program may be in the way.
-	a.client.awaitCleanups(ctx, cleanupWait, a.resources)
-
 	granted := new(grant)
 	r := a.newRequest(granted)
 	for lapsed := 1; ; lapsed++ {
+		// An earlier grant of this program may be in the way.
+		a.client.awaitCleanups(ctx, min(cleanupWait, timeLeft(ctx)/2), a.resources)
 		err := a.queue(ctx, r)
 		a.needsUndo = r.uncertain || err == nil || (r.hasPlace && ctx.Err() != nil)
 		if err != nil {
@@ -203,9 +215,7 @@ func (a *acquisition) obtain(ctx context.Context) (*Lock, error) {
 		r.markUncertain()
 		a.key.advance()
 		if a.kind == allLocks { // the rest of the group would conflict with the next request
-			key := new(requestKey)
-			_ = a.client.send(ctx, a.unused.newRelease(key, a.unusedQuery()), releaseTimeout)
-			key.free()
+			a.abandonGrant(ctx)
 		}
 	}
 }
@@ -245,70 +255,16 @@ func (a *acquisition) send(ctx context.Context, r *request) error {
 			return c.yieldToNewerStart(a)
 		}
 	}
+	isAttempted := ctx.Err() == nil
 	err := c.send(ctx, r, max(0, time.Until(a.waitEnd))+c.config.CallTimeout)
-	if outage, ok := err.(*outageError); ok && outage.failures != "" {
-		a.obstacle = " (" + outage.failures + ")"
+	switch outage, ok := err.(*outageError); {
+	case !ok:
+	case outage.failures != "":
+		a.obstacle = &outageError{uncertain: outage.uncertain, failures: outage.failures}
+	case a.obstacle == nil && isAttempted && outage.interrupted == context.DeadlineExceeded:
+		a.obstacle = &outageError{uncertain: outage.uncertain, failures: "no response before the deadline"}
 	}
 	return err
-}
-
-// queue requests the lock until the wait is over. A wait consists of long polls, each of which keeps
-// the place in the queue for the next.
-func (a *acquisition) queue(ctx context.Context, r *request) error {
-	c := a.client
-	if a.options.Wait <= 0 {
-		r.body = mustEncode(a.body)
-		return a.send(ctx, r)
-	}
-	c.polls.Add(1)
-	defer c.polls.Add(-1)
-	var poll time.Duration
-	longest, position, keepsPlace := c.config.MaxPoll, 0, false
-	r.prepare = func(isRetry bool) time.Duration {
-		left, body := time.Until(a.waitEnd), a.body
-		poll = longest
-		if !a.key.omitted { // without a key, the next poll is another holder, and can't use the place
-			crowd := max(position, int(c.polls.Load()))
-			poll = min(poll, shortPoll+time.Duration(crowd/waitersPerSecond)*time.Second)
-		}
-		if keepsPlace = left > poll && !a.key.omitted; keepsPlace {
-			body.KeepPlace = keepPlace.Seconds()
-		}
-		poll = max(time.Millisecond, min(poll, left)) // 0 would not queue
-		body.Wait = poll.Seconds()
-		r.body = mustEncode(body)
-		a.key.advance()
-		if keepsPlace && poll <= shortPoll && !isRetry {
-			// The node ends such a poll by its own timer, even while the cluster has no leader.
-			return max(0, poll-c.config.AttemptTimeout/2)
-		}
-		return poll
-	}
-	for {
-		err := a.send(ctx, r)
-		p := problemIn(err)
-		if p.Code != ErrWaitTimeout && p.Code != codeWaitReplaced {
-			return err
-		}
-		// A place that is kept must be given up by a last poll.
-		if !keepsPlace && time.Until(a.waitEnd) < attemptTimeoutMin {
-			return err
-		}
-		a.warnOfSchedule(ctx, p.ScheduleWarning)
-		a.key.omitted = false
-		if p.Holder.Owner != "" {
-			a.obstacle = " (held by " + p.Holder.Owner + ")"
-		}
-		if p.Place != nil {
-			if position = p.Place.Position; p.Place.KeptFor == 0 {
-				position = 1 << 20 // short polls that lose their place would never reach the front
-			}
-		}
-		if took := r.sent.elapsed(); took < poll-attemptTimeoutMin { // the cluster allows no longer wait
-			longest = min(longest, max(time.Second, took))
-			sleep(ctx, attemptTimeoutMin-took)
-		}
-	}
 }
 
 func (a *acquisition) warnOfSchedule(ctx context.Context, warning string) {

@@ -27,6 +27,14 @@ func seconds(s float64) time.Duration {
 	return time.Duration(min(s, forever.Seconds()) * float64(time.Second))
 }
 
+// timeLeft returns the time until the deadline of ctx.
+func timeLeft(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return time.Until(deadline)
+	}
+	return forever
+}
+
 // sleep reports whether ctx outlasted the pause.
 func sleep(ctx context.Context, pause time.Duration) bool {
 	select {

@@ -49,7 +49,8 @@ type Config struct {
 	MaxPoll time.Duration
 
 	// HTTPClient sends the requests. Its Timeout and CheckRedirect are ignored. If it has a
-	// Transport, that must do TLS itself: CAFile, CertFile and KeyFile don't apply.
+	// Transport, that must do TLS itself: CAFile, CertFile and KeyFile don't apply. Without
+	// one, the client follows HTTP_PROXY, HTTPS_PROXY and NO_PROXY, as [http.ProxyFromEnvironment] does.
 	HTTPClient *http.Client
 	// Logger gets warnings, such as of an outage during a wait; by default slog.Default().
 	Logger *slog.Logger
@@ -148,7 +149,7 @@ func (c *Config) newHTTPClient() (*http.Client, error) {
 		return &client, nil
 	}
 	tlsConfig, err := c.newTLSConfig()
-	// No HTTP/2: after a timeout, the next attempt would use the same silent connection.
+	// No HTTP/2: one silent connection would hold up all calls.
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	client.Transport = &http.Transport{
@@ -158,7 +159,7 @@ func (c *Config) newHTTPClient() (*http.Client, error) {
 		TLSHandshakeTimeout: c.AttemptTimeout,
 		Protocols:           protocols,
 		DisableCompression:  true,
-		MaxIdleConnsPerHost: 256,
+		MaxIdleConnsPerHost: idleConnectionsMax,
 		IdleConnTimeout:     30 * time.Second,
 	}
 	return &client, err

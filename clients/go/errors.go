@@ -18,6 +18,9 @@ var (
 	ErrUnavailable = errors.New("gorilla: cluster unavailable")
 	// ErrOutcomeUnknown means that the call may have taken effect.
 	ErrOutcomeUnknown = errors.New("gorilla: outcome unknown")
+	// ErrUnconfirmed means that work with a label or schedule has succeeded, but the cluster has not
+	// confirmed its release. The work may run again.
+	ErrUnconfirmed = errors.New("gorilla: success unconfirmed")
 	// ErrClosed means that [Client.Close] was called.
 	ErrClosed = errors.New("gorilla: client closed")
 )

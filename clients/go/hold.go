@@ -15,9 +15,10 @@ import (
 // If the lock was lost, the error matches [ErrLockLost], whatever the work returned. Otherwise it
 // is the work's own error, or that of [Client.Acquire] if the work never started.
 //
-// With a label or a schedule, nil means that the cluster has recorded the success. Work that returns
-// nil after ctx has ended may have been cut short, so it counts as failed. Without a label, an
-// unconfirmed release is only logged.
+// With a label or a schedule, nil means that the cluster has recorded the success, and
+// [ErrUnconfirmed] that it may not have. Work that returns nil after ctx has ended may have been cut
+// short, so it counts as failed unless it has called [Lock.Finish]. Without a label, an unconfirmed
+// release is only logged.
 func (c *Client) Hold(ctx context.Context, resource string, options Options, work func(context.Context, *Lock) error) error {
 	return c.hold(ctx, oneLock, []string{resource}, options, work)
 }
@@ -54,6 +55,9 @@ func (c *Client) hold(ctx context.Context, kind kind, resources []string, option
 
 // endWork releases the lock after its work has returned, and returns the result of the hold.
 func (l *Lock) endWork(ctx context.Context, result error) error {
+	if l.isErrorOfFinish(result) { // the work itself has succeeded, and its release is repeated
+		result = nil
+	}
 	var err error
 	switch {
 	case result != nil:
@@ -64,7 +68,7 @@ func (l *Lock) endWork(ctx context.Context, result error) error {
 		result = fmt.Errorf("gorilla: the work for %q was interrupted: %w", l.Label(), contextError(ctx))
 		err = l.releaseOrWarn(ctx, ending{failed, "the work was interrupted"})
 	default:
-		return l.Finish(ctx, nil)
+		return l.recordSuccess(ctx)
 	}
 	switch {
 	case err == nil:
@@ -73,6 +77,24 @@ func (l *Lock) endWork(ctx context.Context, result error) error {
 		return err // callers often take context.Canceled for an orderly shutdown
 	}
 	return fmt.Errorf("%w; the work returned: %w", err, result)
+}
+
+func (l *Lock) isErrorOfFinish(err error) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return err != nil && err == l.releaseErr && l.ending.outcome == succeeded
+}
+
+// recordSuccess returns no error that would tell the caller of Hold that nothing was done.
+func (l *Lock) recordSuccess(ctx context.Context) error {
+	err := l.Finish(ctx, nil)
+	switch {
+	case err == nil || errors.Is(err, ErrLockLost) || errors.Is(err, ErrReleased):
+		return err
+	case errors.Is(err, ErrUnavailable):
+		return fmt.Errorf("%w: %v: %v", ErrUnconfirmed, l, err)
+	}
+	return fmt.Errorf("%w: %v: %w", ErrUnconfirmed, l, err)
 }
 
 // releaseOrWarn returns an error only if the lock was lost.

@@ -23,9 +23,9 @@ var freeSlots struct {
 
 // A requestKey is the idempotency key of a request. It takes a slot on first use.
 type requestKey struct {
-	prefix string // names the instance of an acquisition
-	slot   *slot
-	text   string
+	instance string // a prefix that names the holder; only an acquisition has one
+	slot     *slot
+	text     string
 	// omitted is set when the cluster has no room for the key.
 	omitted bool
 }
@@ -37,7 +37,7 @@ func (k *requestKey) value() string {
 	if k.text == "" {
 		k.slot.number++
 		// The random part tells this process from a clone of it, which has the same slots.
-		k.text = k.prefix + rand.Text() + ";slot=" + k.slot.id + ";seq=" + strconv.FormatInt(k.slot.number, 10)
+		k.text = k.instance + rand.Text() + ";slot=" + k.slot.id + ";seq=" + strconv.FormatInt(k.slot.number, 10)
 	}
 	return k.text
 }
@@ -54,6 +54,8 @@ func (k *requestKey) free() {
 	}
 	k.slot, k.text = nil, ""
 }
+
+func newInstance() string { return "instance=" + rand.Text() + ";" }
 
 func newSlot() *slot { return &slot{id: rand.Text()} }
 

@@ -50,6 +50,7 @@ type Lock struct {
 	isExtending bool
 	ended       error   // why the hold is over: ErrReleased, or an error that matches ErrLockLost
 	ending      *ending // as the first release reported it
+	releaseErr  error   // of the latest release
 	isGone      bool    // the cluster has said that the secret holds nothing
 
 	checkpoint          json.RawMessage

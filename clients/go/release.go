@@ -28,8 +28,10 @@ type ending struct {
 
 // releaser is the state of a lock's release, which is repeated until it has a definite response.
 type releaser struct {
-	request      *request
-	isDone       bool
+	isBegun      bool
+	request      *request // the one without a definite response yet
+	isSplit      bool     // a group's first lock is released alone
+	isRest       bool     // request releases the group's other locks
 	result       error
 	isBackground bool
 }
@@ -87,39 +89,61 @@ func (l *Lock) release(ctx context.Context, how ending) error {
 	if l.ended != ErrReleased {
 		return l.ended
 	}
+	l.releaseErr = err
 	return err
 }
 
-// sendRelease sends or repeats the release request. The caller holds l.releasing.
+// sendRelease sends or repeats the release requests. The caller holds l.releasing.
 func (l *Lock) sendRelease(ctx context.Context) error {
-	state := &l.releaser
-	if state.isDone {
-		return state.result
-	}
-	timeout := releaseTimeout
+	state, timeout := &l.releaser, releaseTimeout
 	if l.hasEndedAs(succeeded) {
 		timeout = l.client.config.CallTimeout
 	}
-	if state.request == nil {
+	if !state.isBegun {
 		if err := l.checkGroup(ctx, timeout); err != nil {
 			return err
 		}
-		if state.request = l.newRelease(); state.request == nil {
-			state.isDone = true
-			return nil
+		l.beginRelease()
+	}
+	for state.request != nil {
+		err := l.client.send(ctx, state.request, timeout)
+		if err != nil && problemIn(err).Code != codeLockNotFound {
+			return err
 		}
+		l.advanceRelease(err)
 	}
-	err := l.client.send(ctx, state.request, timeout)
-	p := problemIn(err)
-	if err != nil && p.Code != codeLockNotFound {
-		return err
+	return state.result
+}
+
+// beginRelease makes the first request. A group's release succeeds for whatever is left of it, so
+// only a release of the labelled lock alone shows that a success was recorded.
+func (l *Lock) beginRelease() {
+	state, target := &l.releaser, &l.grant
+	state.isBegun = true
+	if state.isSplit = len(l.resources) > 1 && l.options.hasLabel() && l.hasEndedAs(succeeded); state.isSplit {
+		target = &grant{lease: l.grant.Locks[0]}
 	}
-	state.isDone, state.result = true, err
+	state.request = l.newRelease(target)
+}
+
+// advanceRelease takes the final response to a request: nil, or that nothing was held.
+func (l *Lock) advanceRelease(response error) {
+	state := &l.releaser
 	state.request.key.free()
-	if _, isDefinite := err.(*RefusedError); isDefinite { // otherwise an earlier attempt may have released it
-		l.markLostAtRelease(l.newLoss(errors.New(p.Detail)))
+	state.request = nil
+	if state.isRest { // checkGroup has confirmed those locks after the work
+		return
 	}
-	return err
+	state.result = response
+	if refusal, isDefinite := response.(*RefusedError); isDefinite { // otherwise an earlier attempt may have released it
+		l.markLostAtRelease(l.newLoss(errors.New(refusal.Detail)))
+	}
+	if !state.isSplit {
+		return
+	}
+	if state.request, state.isRest = l.newRelease(&l.grant), true; state.request != nil {
+		state.request.markUncertain() // whatever happens to it, the release has had an effect
+	}
 }
 
 // checkGroup finds out whether all locks of a group are still held. A release can't: it succeeds
@@ -153,7 +177,7 @@ func (l *Lock) markLostAtRelease(loss error) {
 }
 
 // newRelease returns nil if the lock is lost, and the cluster holds nothing.
-func (l *Lock) newRelease() *request {
+func (l *Lock) newRelease(target *grant) *request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	how := *l.ending
@@ -163,7 +187,7 @@ func (l *Lock) newRelease() *request {
 		}
 		how = ending{failed, l.ended.Error()}
 	}
-	r := l.grant.newRelease(new(requestKey), string(how.outcome))
+	r := target.newRelease(new(requestKey), string(how.outcome))
 	if how.failure != "" && l.options.hasLabel() {
 		r.header = http.Header{"Gorilla-Failure": {url.PathEscape(cleanFailure(how.failure))}}
 	}

@@ -13,12 +13,10 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -74,6 +72,10 @@ func (r *request) markUncertain() {
 func (r *request) leaveSlot(next *slot) {
 	r.unkeyed = r.uncertain
 	r.key.slot, r.key.text, r.key.omitted = next, "", next == nil
+	// A clone that was made during this call has its instance too, and would get the same grant.
+	if next != nil && r.key.instance != "" {
+		r.key.instance = newInstance()
+	}
 }
 
 // refusalError returns the refusal itself only if no earlier attempt can have taken effect.
@@ -213,17 +215,47 @@ func describeFailures(failures map[string]*failure) string {
 
 // attempt sends r once. It returns nil for a success.
 func (c *Client) attempt(ctx context.Context, endpoint string, r *request, timeout time.Duration, denials int) *failure {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var traced atomic.Bool
-	var connections atomic.Int32
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { traced.Store(true) },
-		GotConn: func(httptrace.GotConnInfo) { connections.Add(1) },
-	})
-	request, err := http.NewRequestWithContext(ctx, r.method, endpoint+apiPath+r.path, bytes.NewReader(r.body))
+	var trace connectionTrace
+	request, err := c.newHTTPRequest(trace.attach(limited), endpoint, r, denials)
 	if err != nil {
 		return &failure{reason: "the URL is invalid", permanent: true}
+	}
+
+	r.sent = now()
+	response, err := c.http.Do(request)
+	var body []byte
+	if err == nil {
+		body, err = io.ReadAll(io.LimitReader(response.Body, responseSizeMax))
+		response.Body.Close()
+	}
+	if trace.hasUnansweredCopy(err) {
+		r.markUncertain()
+	}
+	if trace.wentSilent(err) && ctx.Err() == nil { // the caller's deadline also ends healthy polls
+		c.discardConnections(ctx, min(timeout, c.config.AttemptTimeout)/2)
+	}
+	var f *failure
+	if err != nil {
+		f = judgeError(err, timeout)
+	} else {
+		f = r.judgeResponse(response, body)
+	}
+	if f == nil {
+		return nil
+	}
+	f.reason = c.describeProxy(request) + f.reason
+	if r.secret != "" { // the Location of a redirect repeats the path
+		f.reason = strings.ReplaceAll(f.reason, r.secret, "***")
+	}
+	return f
+}
+
+func (c *Client) newHTTPRequest(ctx context.Context, endpoint string, r *request, denials int) (*http.Request, error) {
+	request, err := http.NewRequestWithContext(ctx, r.method, endpoint+apiPath+r.path, bytes.NewReader(r.body))
+	if err != nil {
+		return nil, err
 	}
 	request.Close = c.open.Err() != nil // nobody would close an idle connection
 	maps.Copy(request.Header, r.header)
@@ -239,30 +271,7 @@ func (c *Client) attempt(ctx context.Context, endpoint string, r *request, timeo
 	if denials > 0 { // lets a load balancer choose another node
 		request.Header.Set("Gorilla-Denials", strconv.Itoa(denials))
 	}
-
-	r.sent = now()
-	response, err := c.http.Do(request)
-	var body []byte
-	if err == nil {
-		body, err = io.ReadAll(io.LimitReader(response.Body, responseSizeMax))
-		response.Body.Close()
-	}
-	// net/http silently repeats a request with an Idempotency-Key if a reused connection breaks.
-	// And a supplied transport that ignores the trace may have sent anything.
-	isUnsent := traced.Load() && connections.Load() == 0
-	if connections.Load() > 1 || (err != nil && !isUnsent) {
-		r.markUncertain()
-	}
-	var f *failure
-	if err != nil {
-		f = judgeError(err, timeout)
-	} else {
-		f = r.judgeResponse(response, body)
-	}
-	if f != nil && r.secret != "" { // the Location of a redirect repeats the path
-		f.reason = strings.ReplaceAll(f.reason, r.secret, "***")
-	}
-	return f
+	return request, nil
 }
 
 func judgeError(err error, timeout time.Duration) *failure {

@@ -14,6 +14,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -94,6 +95,12 @@ func refuseAll(w http.ResponseWriter, _ *http.Request) bool {
 	return true
 }
 
+// notFound makes the proxy respond as a server that is no node does, which ends a call at once.
+func notFound(w http.ResponseWriter, r *http.Request) bool {
+	http.NotFound(w, r)
+	return true
+}
+
 func (f *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	fault := f.fault
@@ -115,10 +122,32 @@ func (f *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 var direct = &http.Transport{DisableKeepAlives: true}
 
+// bodyOf returns the body of r, which can be read again afterwards.
+func bodyOf(r *http.Request) []byte {
+	body, _ := io.ReadAll(r.Body)
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	return body
+}
+
+// waitOf returns how long r asks the node to wait.
+func waitOf(r *http.Request) time.Duration {
+	var body acquireBody
+	json.Unmarshal(bodyOf(r), &body)
+	return seconds(body.Wait)
+}
+
+type counter struct{ atomic.Int32 }
+
+func (c *counter) countIf(condition bool) int {
+	if condition {
+		return int(c.Add(1))
+	}
+	return int(c.Load())
+}
+
 // forwarded returns a copy of r for the node.
 func forwarded(r *http.Request) *http.Request {
-	body, _ := io.ReadAll(r.Body)
-	request := must(http.NewRequest(r.Method, node+r.RequestURI, bytes.NewReader(body)))
+	request := must(http.NewRequest(r.Method, node+r.RequestURI, bytes.NewReader(bodyOf(r))))
 	request.Header = r.Header.Clone()
 	return request
 }
@@ -172,6 +201,15 @@ func wantError(t *testing.T, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Errorf("got the error %v, want %v", got, want)
+	}
+}
+
+func wantOtherError(t *testing.T, got error, unwanted ...error) {
+	t.Helper()
+	for _, one := range unwanted {
+		if errors.Is(got, one) {
+			t.Errorf("the error %v matches %v", got, one)
+		}
 	}
 }
 

@@ -45,6 +45,20 @@ func (a *acquisition) releaseUnused(ctx context.Context) error {
 	return send(granted.newRelease(&a.key, a.unusedQuery()))
 }
 
+// abandonGrant releases the unused grant in the background, and makes the call a new holder. The
+// release may arrive at any later time, so no request may get that grant back.
+func (a *acquisition) abandonGrant(ctx context.Context) {
+	release := a.unused.newRelease(new(requestKey), a.unusedQuery())
+	a.unused, a.key.instance = nil, newInstance()
+	a.client.cleanUp(ctx, a.resources, a.options.Lease, func(ctx context.Context) error {
+		err := a.client.send(ctx, release, releaseTimeout)
+		if !isOutage(err) {
+			release.key.free()
+		}
+		return err
+	})
+}
+
 // unusedQuery keeps a grant under which no work began from counting as an attempt.
 func (a *acquisition) unusedQuery() string {
 	if a.options.hasLabel() {

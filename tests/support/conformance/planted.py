@@ -118,8 +118,8 @@ FAULTS = (
         "Go",
         "a lost grant on a used connection, then an outage",
         "6 error",
-        "clients/go/request.go",
-        "connections.Load() > 1 || ",
+        "clients/go/connections.go",
+        "t.connections.Load() > 1 || ",
         "",
     ),
     PlantedFault(
