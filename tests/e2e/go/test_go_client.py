@@ -3,15 +3,20 @@
 import asyncio
 import contextlib
 import hashlib
+import http.server
 import json
 import os
 import secrets
+import shutil
 import socket
 import ssl
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from http import HTTPStatus
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
@@ -22,7 +27,7 @@ from tests.support import go
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.docs.page_runs import follow
-from tests.support.docs.pages import blocks_of
+from tests.support.docs.pages import Block, blocks_of
 from tests.support.failure_texts import FAILURE_TEXTS
 from tests.support.releases.builds import released_build
 from tests.support.security.certificates import Certificates
@@ -98,11 +103,40 @@ def test_go_tests_and_examples_pass_under_the_race_detector(node):
     assert "--- SKIP" not in printed
 
 
-def test_a_module_outside_the_checkout_takes_a_lock_as_the_guide_says(node, tmp_path):
+def first_steps() -> list[Block]:
+    """Return the guide's two ways to add the module, its first program, and its command."""
+    return [one for one in blocks_of("guides/go", "sh", "go") if one.file or one.language == "sh"]
+
+
+def test_a_module_with_a_copy_of_the_client_takes_a_lock_as_the_guide_says(node, tmp_path):
     go.run("mod", "init", "shop", cwd=tmp_path)
-    blocks = [one for one in blocks_of("guides/go", "sh", "go") if one.file or one.language == "sh"]
+    _, *blocks = first_steps()
 
     follow(blocks, {**go.settings(), "CHECKOUT": str(ROOT), "GORILLA_ENDPOINTS": node}, tmp_path)
+
+
+@pytest.mark.needs("git")
+def test_a_module_gets_the_client_from_a_git_server_as_the_guide_says(node, tmp_path):
+    """Git takes a directory for the server, and may use no other protocol."""
+    repository, shop = tmp_path / "gorilla", tmp_path / "shop"
+    shutil.copytree(go.CLIENT, repository / "clients" / "go")
+    shop.mkdir()
+    (shop / ".gitconfig").write_text(
+        f'[url "file://{tmp_path}/"]\ninsteadOf = https://git.invalid/team/\n'
+        '[protocol]\nallow = never\n[protocol "file"]\nallow = always\n'
+        "[user]\nname = Anna\nemail = anna@git.invalid\n"
+    )
+    for arguments in (["init"], ["add", "."], ["commit", "-m", "Add the client"]):
+        run("git", "-C", repository, *arguments, HOME=shop)
+    commit = run("git", "-C", repository, "rev-parse", "HEAD").strip()
+    go.run("mod", "init", "shop", cwd=shop)
+    fetch, _, *blocks = first_steps()
+    commands = fetch.code.replace("HOST", "git.invalid/team").replace("COMMIT", commit)
+    fetch = replace(fetch, code=commands, output="go: downloading git.invalid/team/gorilla.git/…")
+    settings = go.settings() | {"GOPATH": str(tmp_path / "path"), "GORILLA_ENDPOINTS": node}
+    settings["GOFLAGS"] += " -modcacherw"  # so that pytest can delete it
+
+    follow([fetch, *blocks], settings, shop)
 
 
 def test_the_guide_shows_the_leader_election_that_the_examples_run():
@@ -130,6 +164,45 @@ def test_the_recipe_runs_a_task_once_in_the_zone_of_the_process(node, tmp_path):
     assert (printed.count("WORK"), printed.count("ERROR")) == (1, 0), printed
     [schedule] = call(node, "GET", "/api/v1/jobs/once").body["schedules"]
     assert schedule["timeZone"] == "Asia/Kolkata"
+
+
+def test_the_recipe_does_not_repeat_a_job_that_finished_during_a_shutdown(node, tmp_path):
+    hour = (datetime.now(UTC) - timedelta(hours=6)).hour
+    main = f"""
+        func main() {{
+            client, _ := gorilla.New(gorilla.Config{{}})
+            for range 2 {{
+                ctx, stop := context.WithCancel(context.Background())
+                work := func(ctx context.Context, _ *gorilla.Lock) error {{
+                    stop()
+                    println("WORK")
+                    return ctx.Err()
+                }}
+                once(ctx, client, "drained", "0 {hour} * * *", work)()
+            }}
+        }}"""
+    (tmp_path / "once.go").write_text(blocks_of("recipes/gocron", "go")[0].code + main)
+    recipe = go.build(tmp_path / "once.go", tmp_path / "recipe")
+
+    printed = run(recipe, GORILLA_ENDPOINTS=node, TZ="UTC")
+
+    assert (printed.count("WORK"), printed.count("ERROR")) == (1, 0), printed
+
+
+def test_the_client_follows_a_proxy_variable_and_names_the_proxy(program):
+    class Refusing(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(HTTPStatus.PROXY_AUTHENTICATION_REQUIRED)
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Refusing) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        address = f"127.0.0.1:{proxy.server_port}"
+        variables = {"HTTP_PROXY": f"http://anna:hunter2@{address}"}
+        printed = run(program, GORILLA_ENDPOINTS="http://gorilla.invalid", **variables)
+        proxy.shutdown()
+
+    assert f"through the proxy http://{address}: " in printed
+    assert "hunter2" not in printed
 
 
 def test_nodes_find_the_machine_in_a_generated_owner(node, tmp_path):
