@@ -58,6 +58,7 @@ var (
 		{gorilla.ErrOutcomeUnknown, "OutcomeUnknown"},
 		{gorilla.ErrUnavailable, "Unavailable"},
 		{gorilla.ErrAlreadyDone, "AlreadyDone"},
+		{gorilla.ErrClosed, "ClosedError"},
 	}
 	output sync.Mutex
 )
@@ -175,7 +176,9 @@ func (p *program) openSession(owner string, ttl float64) (string, error) {
 }
 
 func (p *program) callSession(method, path string, body []byte) (id string, err error) {
-	request := must(http.NewRequestWithContext(p.open, method, p.opening.Endpoint+"/api/v1/sessions"+path, bytes.NewReader(body)))
+	ctx, cancel := context.WithTimeout(p.open, 10*time.Second)
+	defer cancel()
+	request := must(http.NewRequestWithContext(ctx, method, p.opening.Endpoint+"/api/v1/sessions"+path, bytes.NewReader(body)))
 	request.Header.Set("Content-Type", "application/json")
 	if p.opening.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+p.opening.Token)
@@ -271,7 +274,11 @@ func main() {
 			p.commands <- c
 		case "close":
 			p.close()
-			go func() { p.reportResult("closed", p.client.Close()) }()
+			if p.opening.Shares != "" {
+				p.reportResult("closed", nil)
+			} else {
+				go func() { p.reportResult("closed", p.client.Close()) }()
+			}
 		default:
 			p.commands <- c
 		}

@@ -106,6 +106,7 @@ class Life(Play):
             client = await self._make_client()
             for seat in range(self._style.programs):
                 self._programs.append(await self._open(client, f"worker-{seat}", seat == 0))
+            await self.disturb()
             for number in range(STEPS_PER_LIFE):
                 # A step that timing has changed does not shift the draws of the later ones.
                 self._random = Random(f"{self._seed}/{number}")
@@ -136,7 +137,7 @@ class Life(Play):
         return len(idle) > 1
 
     async def _hold(self, programs: list[Program]) -> None:
-        programs = [await self._with_open_client(one) for one in programs]
+        programs = [await self._prepare(one) for one in programs]
         for program in programs:
             self._begin(program, self._style.draw_hold(self._random, self._locks, program.own_name))
         blocks = [one.block for one in programs]
@@ -151,7 +152,8 @@ class Life(Play):
         name = fields["reason"] = f"block {len(self.history.blocks) + 1}"
         wanted = () if fields["take"] == "any" else tuple(fields["resources"])
         block = LifeBlock(time.monotonic(), fields.get("label"), wanted, name=name, fields=fields)
-        block.client, program.block, program.is_ending = program.client, block, False
+        block.client = name if self._client.isolates else program.client
+        program.block, program.is_ending = block, False
         self.history.blocks.append(block)
         self._send(program, "hold", **fields)
 
@@ -217,9 +219,15 @@ class Life(Play):
     async def new_client(self) -> bool:
         """Replace a program by one with a new client; the old client stays open."""
         program = self._choose(one for one in self._programs if one.is_idle and not one.is_copy)
-        if program := not self._client.isolates and program:
+        if program:
             await self._replace(program, await self._make_client())
         return bool(program)
+
+    async def _prepare(self, program: Program) -> Program:
+        if self._random.random() < self._style.restart_rate and not program.is_copy:
+            self.history.counts["new_client"] += 1
+            return await self._replace(program, await self._make_client())
+        return await self._with_open_client(program)
 
     async def _with_open_client(self, program: Program) -> Program:
         if program.is_copy or program.client in self._makers:
@@ -285,8 +293,8 @@ class Life(Play):
         return has_faults
 
     async def deliver_late(self) -> bool:
-        """Let some of the swallowed requests arrive, in any order."""
-        count = len(self._proxy.swallowed)
+        """Let some of the swallowed requests arrive in any order, while work could be harmed."""
+        count = len(self._proxy.swallowed) if self._working() else 0
         for _ in range(count and self._random.choice((1, count))):
             index = self._random.randrange(len(self._proxy.swallowed))
             exchange, _ = self._proxy.swallowed[index]

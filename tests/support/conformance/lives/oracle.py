@@ -44,8 +44,8 @@ RULES = {
     name: oracle.SAFETY[name]
     for name in ("1 overlap", "3 success after loss", "4 label", "6 error")
 } | {"2 start at 0": _no_start_at_zero, "5 checkpoint": _checkpoint_stays}
-EXPECTED = ("runs", "leaves a dead pool")
-"""Of a life that was played to its end. Neither depends on speed."""
+EXPECTED = ("leaves a dead pool",)
+"""Of a life that was played to its end. It implies that the last block has worked."""
 
 
 def judge(history: LifeHistory, *, is_complete: bool = True) -> list[oracle.Violation]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import inf
 from random import Random
 from typing import Any, TypeVar
 
@@ -19,27 +20,28 @@ STEPS = {
     "save": 2,
     "release": 1,
     "interrupt": 1,
-    "close_client": 1,
-    "new_client": 2,
+    "close_client": 0.5,
+    "new_client": 1,
     "clone": 2,
-    "disturb": 3,
-    "heal": 2,
-    "deliver_late": 4,
-    "forget_connections": 1,
+    "disturb": 1,
+    "heal": 1,
+    "deliver_late": 8,
+    "forget_connections": 0.5,
     "occupy": 1,
     "vacate": 2,
     "force": 0.5,
 }
 """The usual weight of each step, which is a method of ``life.Life``."""
-ESSENTIAL_STEPS = {"hold", "end", "settle", "heal", "vacate"}
+ESSENTIAL_STEPS = {"hold", "end", "settle", "vacate"}
 
 HOLDS = ("single", "shared", "counted", "group", "any")
 OWNERS = ("default", "named", "named without reuse")
 PHASES = ("acquire", "extension", "save", "release")
-ACTIONS = (
-    "swallow request", "delay request", "no quorum",
-    "lose response", "slow response", "delay response", "504",
-)  # fmt: skip
+ACTIONS = {
+    "swallow request": 4, "delay request": 1, "no quorum": 1,
+    "lose response": 2, "slow response": 2, "delay response": 1, "504": 1,
+}  # fmt: skip
+"""The weight of each fault of the proxy. A swallowed request may still arrive, much later."""
 LEASES_S = (3, 8, 20)
 WAITS_S = (0, 2, 15)
 IMPATIENT = {"GORILLA_DEADLINE": "2", "GORILLA_ATTEMPT": "1", "GORILLA_WAIT_SLICE": "1"}
@@ -48,6 +50,10 @@ IMPATIENT = {"GORILLA_DEADLINE": "2", "GORILLA_ATTEMPT": "1", "GORILLA_WAIT_SLIC
 def _some(random: Random, values: Sequence[T]) -> list[T]:
     """Return at least one of the values, and often only one."""
     return random.sample(values, min(random.randint(1, len(values)) for _ in range(2)))
+
+
+def _draw_action(random: Random) -> str:
+    return random.choices(list(ACTIONS), list(ACTIONS.values()))[0]
 
 
 @dataclass(frozen=True)
@@ -63,8 +69,10 @@ class Style:
     waits_s: list[float]
     session_rate: float
     label_rate: float
-    actions: dict[str, list[str]]
-    """The faults of each phase."""
+    restart_rate: float
+    """How often a hold gets a new client, as in a script that is started again and again."""
+    actions: dict[str, str]
+    """The usual fault of each phase."""
 
     @classmethod
     def draw(cls, random: Random) -> "Style":
@@ -82,7 +90,8 @@ class Style:
             waits_s=_some(random, WAITS_S),
             session_rate=random.choice((0, 0, 0.3, 1)),
             label_rate=random.choice((0, 0, 0.5)),
-            actions={phase: _some(random, ACTIONS) for phase in PHASES},
+            restart_rate=random.choice((0, 0, 0.7)),
+            actions={phase: _draw_action(random) for phase in PHASES},
         )
 
     def draw_hold(self, random: Random, locks: Sequence[str], own_name: str) -> dict[str, Any]:
@@ -108,13 +117,12 @@ class Style:
         return fields
 
     def draw_faults(self, random: Random) -> list[Fault]:
-        """Return faults for some phases, which strike once, or until they are healed."""
-        count = random.choice((1, float("inf"), float("inf")))
+        """Return faults for some phases, which strike a few requests, or all until they end."""
         return [
             Fault(
-                random.choice(self.actions[phase]),
+                self.actions[phase] if random.random() < 0.8 else _draw_action(random),
                 phase,
-                random.choice((1, count, count)),
+                random.choice((1, 3, inf, inf)),
                 is_selective=True,
                 delay_s=round(random.uniform(0, min(self.lease_s, 8)), 1),
             )

@@ -1,0 +1,115 @@
+"""The oracle of the random lives tells their blocks apart, and the seeds draw everything."""
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from tests.support.conformance.history import Call, Exchange, Grant
+from tests.support.conformance.lives import oracle, styles
+from tests.support.conformance.lives.history import LifeBlock, LifeHistory
+from tests.support.conformance.lives.life import Life
+
+NAMED, SHARED = {"owner": "worker"}, {"mode": "shared"}
+SAVE = Call("save", 3, 7, ended=4)
+
+
+def hold(began, token, *, finished=None, lock="a", slow_s=0, **more):
+    """Return a block that works from a second after it began, and the request that it sent."""
+    name, started = f"block {began}", began + 1 + slow_s
+    finished = finished or started + 4
+    response = {"resource": lock, "fencingToken": token, "token": f"secret-{began}"}
+    acquire = Exchange(began, "acquire", "POST", "/", {"reason": name}, 200, response)
+    acquire.delivered = began + slow_s + 0.5
+    times = {"started": started, "samples": [(started, 9)], "finished": finished, "ended": finished}
+    return LifeBlock(began, wanted=(lock,), name=name, **times | more), acquire
+
+
+def life(*holds, sent=(), **facts):
+    blocks, acquires = zip(*holds, strict=True)
+    return LifeHistory(("a", "b"), 10, list(blocks), [*acquires, *sent], **facts)
+
+
+def save_of(began, **more):
+    return Exchange(3.5, "save", "PUT", f"/locks/a/secret-{began}/checkpoint", {}, **more)
+
+
+def unavailable_save(*, done_for):
+    failed = hold(0, 5, calls=[replace(SAVE, error="Unavailable")])
+    return life(failed, hold(1, 6, lock="b"), sent=[save_of(done_for, status=200, response={})])
+
+
+FORGOTTEN = save_of(0, fault="forgotten")
+LOST = {"error": "LockLost"}
+
+GOOD = {
+    "one block after another": life(hold(0, 5), hold(10, 6)),
+    "two locks at once": life(hold(0, 5), hold(1, 6, lock="b")),
+    "two shared holds": life(hold(0, 5, fields=SHARED), hold(1, 6, fields=SHARED)),
+    "a new client inherits its owner's hold": life(
+        hold(0, 5, fields=NAMED, client="old"), hold(10, 5, fields=NAMED, client="new")
+    ),
+    "a forced holder that starts after its successor": life(
+        hold(0, 5, slow_s=3, **LOST), hold(1, 6), forced={("a", 5): 0.9}
+    ),
+    "a forced holder that reached no node, and warned": life(
+        hold(0, 5), hold(2, 6), forced={("a", 5): 2}, warnings=["a could not be released"]
+    ),
+    "a pause between a timely grant and the start": life(hold(0, 5, samples=[(1, 0)], **LOST)),
+    "a checkpoint for the next holder": life(
+        hold(0, 5, calls=[SAVE]), hold(10, 6, checkpoint=7), checkpoints={"a": 7, "b": None}
+    ),
+    "another block's save": unavailable_save(done_for=1),
+    "two forgotten connections": life(hold(0, 5), sent=[FORGOTTEN] * 2 + [save_of(0), FORGOTTEN]),
+}
+
+BAD = [
+    ("1 overlap", life(hold(0, 5, **LOST), hold(1, 6))),
+    ("1 overlap", life(hold(0, 5, **LOST), rivals=[Grant("a", 6, 3, 4)])),
+    ("1 overlap", life(hold(0, 5, fields=SHARED, **LOST), hold(1, 5, fields=SHARED))),
+    ("1 overlap", life(hold(0, 5, fields=SHARED, **LOST), hold(1, 6))),
+    ("1 overlap", life(hold(0, 5, fields=NAMED), hold(10, 5, fields=NAMED))),
+    ("1 overlap", life(hold(0, 5, client="old"), hold(10, 5, client="new"))),
+    ("2 start at 0", life(hold(0, 5, slow_s=10, samples=[(11, 0)], **LOST))),
+    ("3 success after loss", life(hold(0, 5, finished=30), hold(20, 6))),
+    ("4 label", life(hold(0, 5, label="x", has_failed=True), labels_done={"x"})),
+    ("5 checkpoint", life(hold(0, 5, calls=[SAVE]), hold(10, 6))),
+    ("5 checkpoint", life(hold(0, 5, calls=[SAVE]), checkpoints={"a": 7, "b": 7})),
+    ("6 error", unavailable_save(done_for=0)),
+    ("leaves a dead pool", life(hold(0, 5), sent=[FORGOTTEN] * 3)),
+]
+
+
+@pytest.mark.parametrize("case", GOOD)
+def test_a_life_that_satisfies_the_guarantees_violates_no_rule(case):
+    assert oracle.judge(GOOD[case]) == []
+
+
+@pytest.mark.parametrize(("rule", "found"), BAD)
+def test_each_violating_life_breaks_only_its_intended_rule(rule, found):
+    assert [one.rule for one in oracle.judge(found)] == [rule]
+
+
+def test_every_rule_of_a_life_has_a_violating_history():
+    assert {rule for rule, _ in BAD} == {*oracle.RULES, *oracle.EXPECTED}
+
+
+def test_each_operation_of_a_batch_belongs_only_to_its_own_block():
+    operations = [{"method": "PUT", "path": f"/locks/x/secret-{began}"} for began in (0, 1)]
+    results = [{"body": {"token": f"next-{began}"}} for began in (0, 1)]
+    batch = Exchange(2, "extension", "POST", "/batch", {"operations": operations}, 200)
+    batch.response = {"results": results}
+    release = Exchange(3, "release", "DELETE", "/locks/b/next-1", {})
+    history = life(hold(0, 5), hold(1, 6, lock="b"), sent=[batch, release])
+
+    found = [history.exchanges_of(block)[1:] for block in history.blocks]
+
+    assert found == [[batch], [batch, release]]
+
+
+def test_every_public_method_of_a_life_is_a_step_that_seeds_draw():
+    drawn = [styles.Style.draw(Random(seed)) for seed in range(20)]
+
+    steps = {step for style in drawn for step, weight in style.weights.items() if weight}
+
+    assert steps == {name for name in vars(Life) if not name.startswith("_")} - {"play"}
