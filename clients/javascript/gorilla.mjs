@@ -618,7 +618,9 @@ function outerHoldsHeader() {
 // Connections
 
 /** Where the fetch of Node.js finds its dispatcher, which has the pools of connections. */
-const GLOBAL_DISPATCHER = Symbol.for("undici.globalDispatcher.1");
+const GLOBAL_DISPATCHER = Symbol.for(
+  `undici.globalDispatcher.${Number.parseInt(globalThis.process?.versions?.undici, 10) >= 8 ? 2 : 1}`,
+);
 
 /** For a global dispatcher, the one with newer connections that all clients use in its place. */
 const renewedDispatchers = new WeakMap();

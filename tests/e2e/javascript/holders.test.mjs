@@ -335,7 +335,7 @@ test("after a timeout, no request uses another connection of the same pool", asy
 
 test("new connections have the settings of the program's dispatcher, and a wrapped one is never bypassed", async (t) => {
   await show("load");
-  const key = Symbol.for("undici.globalDispatcher.1");
+  const key = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`)).find((one) => globalThis[one]);
   const original = globalThis[key];
   t.after(() => (globalThis[key] = original));
   const firewall = await firewallOf(node);
