@@ -2,7 +2,7 @@
 
 import asyncio
 import inspect
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -85,6 +85,8 @@ class CancellingHold(HoldBase):
 
     _body: "asyncio.Task[Any] | None" = None
     _has_cancelled = False
+    _is_body_closing = False
+    """Whether the block's own task is closing the client, which a cancellation would interrupt."""
 
     def _cancel_on_loss(self, body: "asyncio.Task[Any]") -> None:
         """Cancel ``body`` when the lock is lost."""
@@ -92,9 +94,25 @@ class CancellingHold(HoldBase):
 
     @override
     async def _propagate_loss(self, error: LockLost) -> None:
-        if self._body is not None:
+        self._cancel_body()
+
+    def _cancel_body(self) -> None:
+        if self._body is not None and not (self._has_cancelled or self._is_body_closing):
             self._has_cancelled = True
-            self._body.cancel(f"{error}")
+            self._body.cancel(f"{self.lost}")
+
+    @override
+    def _defer_cancellation_of_caller(self) -> Callable[[], None] | None:
+        if self._body is None or self._body is not asyncio.current_task():
+            return None
+
+        def resume() -> None:
+            self._is_body_closing = False
+            # Not at once: the block may end first, and its release must not be cancelled.
+            asyncio.get_running_loop().call_soon(self._cancel_body)
+
+        self._is_body_closing = True
+        return resume
 
     @override
     async def _end_block(self, error: BaseException | None) -> None:
@@ -120,21 +138,21 @@ class TaskLockBase(LockBase[L]):
     """Base of asyncio locks: tracks the calling task, and the task that runs the block."""
 
     @override
-    def _calling_owner(self) -> str | None:
-        """Return the owner of the calling task; None outside of an event loop.
+    def _caller_number(self) -> int | None:
+        """Return the number of the calling task; None outside of an event loop.
 
-        The owner is read before the coroutine runs, because another task may await the coroutine,
+        The number is read before the coroutine runs, because another task may await the coroutine,
         as with ``asyncio.wait_for``.
         """
         try:
             asyncio.get_running_loop()
         except RuntimeError:
             return None
-        return self._current_binding().owners.current()
+        return self._current_binding().owners.caller().number
 
     @override
     def _record_entered_hold(
-        self, table: HoldTable[L], block: WithBlock[L] | None, frame: int, actor: str, held: L
+        self, table: HoldTable[L], block: WithBlock[L] | None, frame: int, actor: int, held: L
     ) -> None:
         body = asyncio.current_task()
         if self._callbacks.cancel_on_lost and body is not None:

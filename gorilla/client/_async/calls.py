@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from gorilla.client.core.events import EventWatch
+    from gorilla.client.core.hold import HoldRegistry
     from gorilla.client.core.retry import Requester
     from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
     from gorilla.wire.cluster import HealthBody, ReadyBody
@@ -115,6 +116,7 @@ class AsyncPlainCalls:
     """
 
     _requester: Requester
+    _registry: HoldRegistry
 
     async def _send_call(self, call: Call[T], endpoint: str | None = None) -> T:
         return await self._requester.value(call, endpoint)
@@ -131,7 +133,7 @@ class AsyncPlainCalls:
         body = AcquireBody(**fields)
         make = partial(locks.acquire, resource, instance=new_instance_id(), start=start)
         lock = await acquire_by_long_polls(
-            self._requester, make, body, idempotency_key, (resource,), start
+            self._requester, make, body, idempotency_key, (resource,), start, self._registry.cleanup
         )
         if options.get("reuse") is None:
             warn_if_already_held(lock)
@@ -178,7 +180,13 @@ class AsyncPlainCalls:
         body = AcquireAllBody(resources=validate_resources(resources), **fields)
         make = partial(groups.acquire, instance=new_instance_id(), start=start)
         group = await acquire_by_long_polls(
-            self._requester, make, body, idempotency_key, body.resources, start
+            self._requester,
+            make,
+            body,
+            idempotency_key,
+            body.resources,
+            start,
+            self._registry.cleanup,
         )
         if options.get("reuse") is None:
             warn_if_already_held(group)
@@ -198,7 +206,15 @@ class AsyncPlainCalls:
         fields, _ = build_acquire_fields(options, idempotency_key)
         body = AcquireAnyBody(resources=validate_resources(resources), **fields)
         make = partial(locks.acquire_any, instance=new_instance_id())
-        lock = await acquire_by_long_polls(self._requester, make, body, idempotency_key)
+        lock = await acquire_by_long_polls(
+            self._requester,
+            make,
+            body,
+            idempotency_key,
+            body.resources,
+            None,
+            self._registry.cleanup,
+        )
         if options.get("reuse") is None:
             warn_if_already_held(lock)
         return lock

@@ -14,7 +14,7 @@ from gorilla.client._async.keeper import TaskLeaseKeeper
 from gorilla.client._async.tasks import TaskCleanupRunner, TaskOwnerNameGenerator
 from gorilla.client.calls.options import flatten_endpoints
 from gorilla.client.core.runtime import CallWrapper, ClientBase, ClientRuntime
-from gorilla.client.core.shutdown import release_all
+from gorilla.client.core.shutdown import defer_cancellation_of_caller, release_all
 from gorilla.client.settings import ClientSettings, build_settings
 from gorilla.client.transports.aiohttp import AsyncIo
 from gorilla.client.transports.tokens import wrap_io_with_tokens
@@ -144,12 +144,14 @@ class AsyncClient(AsyncHoldFactory, AsyncPlainCalls, ClientBase[AsyncIo]):
     async def close(self) -> None:
         """Release all locks and sessions that are still held, and close all connections.
 
-        Calls in flight raise :class:`ClosedError`. Safe to call repeatedly.
+        A lock or session whose block is still open is lost instead: the block fails, and releases
+        it at its end. Calls in flight raise :class:`ClosedError`. Safe to call repeatedly.
         """
         self._io.abort_waits()
-        await release_all(self._requester, self._registry)
-        await self._io.close()
-        await self._registry.keeper.close()
+        with defer_cancellation_of_caller(self._registry):
+            await release_all(self._requester, self._registry, self._runtimes.reconnect)
+            await self._io.close()
+            await self._registry.keeper.close()
 
     async def hang_up(self) -> None:
         """Abort the calls of other tasks and close all connections, but release nothing.

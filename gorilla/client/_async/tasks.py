@@ -14,25 +14,25 @@ from gorilla.client.core.cleanup import (
     LockKeys,
     run_and_log_errors,
 )
-from gorilla.client.core.owners import OwnerNameGenerator
+from gorilla.client.core.owners import Caller, OwnerNameGenerator
 
 
 class TaskOwnerNameGenerator(OwnerNameGenerator):
-    """Generates a distinct owner name for each task."""
+    """Generates distinct owner names for each task."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
-        self._tasks: WeakKeyDictionary[asyncio.Task[object], str] = WeakKeyDictionary()
+        self._tasks: WeakKeyDictionary[asyncio.Task[object], Caller] = WeakKeyDictionary()
 
     @override
-    def current(self) -> str:
+    def caller(self) -> Caller:
         task = asyncio.current_task()
         if task is None:
-            return self.new_name()
-        owner = self._tasks.get(task)
-        if owner is None:
-            owner = self._tasks[task] = self.new_name()
-        return owner
+            return Caller(next(self._numbers))
+        caller = self._tasks.get(task)
+        if caller is None:
+            caller = self._tasks[task] = Caller(next(self._numbers))
+        return caller
 
 
 class TaskCleanupRunner(CleanupRunner):

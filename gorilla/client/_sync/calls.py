@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from gorilla.client.core.events import EventWatch
+    from gorilla.client.core.hold import HoldRegistry
     from gorilla.client.core.retry import Requester
     from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
     from gorilla.wire.cluster import HealthBody, ReadyBody
@@ -117,6 +118,7 @@ class PlainCalls:
     """
 
     _requester: Requester
+    _registry: HoldRegistry
 
     def _send_call(self, call: Call[T], endpoint: str | None = None) -> T:
         return run_now(self._requester.value(call, endpoint))
@@ -133,7 +135,15 @@ class PlainCalls:
         body = AcquireBody(**fields)
         make = partial(locks.acquire, resource, instance=new_instance_id(), start=start)
         lock = run_now(
-            acquire_by_long_polls(self._requester, make, body, idempotency_key, (resource,), start)
+            acquire_by_long_polls(
+                self._requester,
+                make,
+                body,
+                idempotency_key,
+                (resource,),
+                start,
+                self._registry.cleanup,
+            )
         )
         if options.get("reuse") is None:
             warn_if_already_held(lock)
@@ -181,7 +191,13 @@ class PlainCalls:
         make = partial(groups.acquire, instance=new_instance_id(), start=start)
         group = run_now(
             acquire_by_long_polls(
-                self._requester, make, body, idempotency_key, body.resources, start
+                self._requester,
+                make,
+                body,
+                idempotency_key,
+                body.resources,
+                start,
+                self._registry.cleanup,
             )
         )
         if options.get("reuse") is None:
@@ -202,7 +218,17 @@ class PlainCalls:
         fields, _ = build_acquire_fields(options, idempotency_key)
         body = AcquireAnyBody(resources=validate_resources(resources), **fields)
         make = partial(locks.acquire_any, instance=new_instance_id())
-        lock = run_now(acquire_by_long_polls(self._requester, make, body, idempotency_key))
+        lock = run_now(
+            acquire_by_long_polls(
+                self._requester,
+                make,
+                body,
+                idempotency_key,
+                body.resources,
+                None,
+                self._registry.cleanup,
+            )
+        )
         if options.get("reuse") is None:
             warn_if_already_held(lock)
         return lock

@@ -17,7 +17,7 @@ from gorilla.client.core.cleanup import CleanupRunner
 from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.runtime import CallWrapper, ClientBase, ClientRuntime
-from gorilla.client.core.shutdown import release_all
+from gorilla.client.core.shutdown import defer_cancellation_of_caller, release_all
 from gorilla.client.settings import ClientSettings, build_settings
 from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import wrap_io_with_tokens
@@ -147,12 +147,14 @@ class Client(HoldFactory, PlainCalls, ClientBase[BlockingIo]):
     def close(self) -> None:
         """Release all locks and sessions that are still held, and close all connections.
 
-        Calls in flight raise :class:`ClosedError`. Safe to call repeatedly.
+        A lock or session whose block is still open is lost instead: the block fails, and releases
+        it at its end. Calls in flight raise :class:`ClosedError`. Safe to call repeatedly.
         """
         self._io.abort_waits()
-        run_now(release_all(self._requester, self._registry))
-        self._io.close()
-        run_now(self._registry.keeper.close())
+        with defer_cancellation_of_caller(self._registry):
+            run_now(release_all(self._requester, self._registry, self._runtimes.reconnect))
+            self._io.close()
+            run_now(self._registry.keeper.close())
 
     def hang_up(self) -> None:
         """Abort the calls of other threads and close all connections, but release nothing.

@@ -31,12 +31,16 @@ R = TypeVar("R")
 class HoldContextManager(ExitBase[H]):
     """Base of locks and sessions: a context manager that acquires a hold on entry."""
 
-    def _acquire_hold(self, binding: RuntimeBinding[H], record: Callable[[H], None]) -> H:
+    def _acquire_hold(
+        self, binding: RuntimeBinding[H], record: Callable[[H], None], *, is_for_block: bool = False
+    ) -> H:
         """Acquire the lock or open the session, pass the hold to ``record``, and return it.
 
         A call that is interrupted at any point leaves nothing held.
         """
-        acquisition = PendingAcquisition(binding.requester, binding.registry)
+        acquisition = PendingAcquisition(
+            binding.requester, binding.registry, is_for_block=is_for_block
+        )
         try:
             held = run_now(self._acquire_and_register(acquisition))
             record(held)
@@ -51,10 +55,9 @@ class HoldContextManager(ExitBase[H]):
         block, is_statement = find_entering_block(self)
         frame = id(inspect.currentframe().f_back) if is_statement else 0  # type: ignore[union-attr]
         binding = self._current_binding()
-        actor = binding.owners.current()
-        return self._acquire_hold(
-            binding, partial(self._record_entered_hold, binding.table, block, frame, actor)
-        )
+        actor = binding.owners.caller().number
+        record = partial(self._record_entered_hold, binding.table, block, frame, actor)
+        return self._acquire_hold(binding, record, is_for_block=True)
 
 
 class HeldLock(HoldBase, HeldLockView):
@@ -160,11 +163,11 @@ class Lock(LockBase[L], HoldContextManager[L]):
             OutcomeUnknown: The lock may have been acquired; retrying is safe.
 
         """
-        return self._acquire(self._calling_owner())
+        return self._acquire(self._caller_number())
 
-    def _acquire(self, caller: str | None) -> L:
+    def _acquire(self, caller: int | None) -> L:
         binding = self._current_binding()
-        actor = caller or binding.owners.current()
+        actor = caller or binding.owners.caller().number
         return self._acquire_hold(binding, partial(binding.table.add, actor, AcquiredVia.ACQUIRE))
 
     def release(self) -> None:
@@ -176,11 +179,11 @@ class Lock(LockBase[L], HoldContextManager[L]):
             GorillaError: The release is not confirmed. Call again, or let the lock expire.
 
         """
-        return self._release(self._calling_owner())
+        return self._release(self._caller_number())
 
-    def _release(self, caller: str | None) -> None:
+    def _release(self, caller: int | None) -> None:
         binding = self._current_binding()
-        actor = caller or binding.owners.current()
+        actor = caller or binding.owners.caller().number
         held = binding.table.last_acquired(actor) or raise_not_acquired_error(binding)
         try:
             held.release()
@@ -197,12 +200,12 @@ class Lock(LockBase[L], HoldContextManager[L]):
             LockLost: The lock is no longer held.
 
         """
-        return self._extend(self._calling_owner(), timeout)
+        return self._extend(self._caller_number(), timeout)
 
-    def _extend(self, caller: str | None, timeout_s: float | timedelta | None) -> None:
+    def _extend(self, caller: int | None, timeout_s: float | timedelta | None) -> None:
         binding = self._current_binding()
         held = binding.table.find_own(
-            caller or binding.owners.current()
+            caller or binding.owners.caller().number
         ) or raise_not_acquired_error(binding)
         held.extend(timeout_s)
 

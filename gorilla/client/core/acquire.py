@@ -8,7 +8,7 @@ then. So at every moment, an acquisition records how to undo the requests that i
 from contextlib import suppress
 from functools import partial
 from math import inf, isfinite
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import asdict, replace
@@ -17,6 +17,8 @@ from gorilla import keep_old_names
 from gorilla.client.calls import Call, groups, locks
 from gorilla.client.core.cleanup import (
     CLEANUP_TIMEOUT_S,
+    UNRESOLVED_ACQUIRE_S,
+    Claims,
     JobCoroutine,
     LockKeys,
     is_interruption,
@@ -35,14 +37,18 @@ from gorilla.client.core.grant_warnings import (
     warn_if_start_is_doubtful,
 )
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
-from gorilla.client.core.lease import Hold
-from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
+from gorilla.client.core.lease import Claim, Hold
+from gorilla.client.core.retry import CallResult, Requester
 from gorilla.client.core.wait import (
+    GRANT_PROBE_LEASE_S_MAX,
+    LEAVE_QUEUE,
     NO_WAIT,
     LongPoll,
     LongPolls,
+    leave_queue,
     refuse_endless_wait,
     send_long_poll,
+    unmark_wait,
     with_long_poll,
 )
 from gorilla.client.errors import (
@@ -54,6 +60,7 @@ from gorilla.client.errors import (
     GorillaError,
     InvalidRequest,
     LockHeld,
+    LockLost,
     LossReason,
     ModeConflict,
     NotFound,
@@ -77,11 +84,11 @@ from gorilla.wire.lock_requests import (
     AcquireBody,
     GroupBody,
 )
+from gorilla.wire.names import to_nfc
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from gorilla.client.calls.call import Query
     from gorilla.client.recurrence import Recurrence
 
 SLOW_GRANT_LEASE_FRACTION: Final = 0.1
@@ -99,9 +106,10 @@ GRANT_PROBE_INTERVAL_S: Final = 0.5
 """Seconds between the two requests that check whether an interrupted acquire was granted. The delay
 gives an acquire that is still in flight time to take effect."""
 
-GRANT_PROBE_LEASE_S_MAX: Final = 5.0
-"""Maximum lease, in seconds, requested by a probe: a repeated acquire that finds out whether an
-interrupted acquire was granted."""
+GRANT_RESTARTS_MAX: Final = 8
+GRANT_RESTART_DELAY_S: Final = 0.05
+"""How often an acquire requests its lock again after an unusable grant, and how many seconds longer
+it pauses each time: the cluster briefly returns a lease that can't be extended any more."""
 
 
 class LockSpec(Struct, frozen=True, kw_only=True):
@@ -197,20 +205,48 @@ class PendingAcquisition:
     """An acquisition of a lock or session that is in progress, and how to undo it.
 
     Attributes:
+        identity: The generated owner name of ``caller``, the acquiring thread or task.
         keys: The locks that the acquisition has reserved in the registry.
         undo: Creates the cleanup for the steps so far; None if there is nothing to undo.
         held: The hold that the program is about to get.
 
     """
 
-    __slots__ = ("held", "keys", "registry", "requester", "undo")
+    __slots__ = (
+        "_is_for_block",
+        "caller",
+        "held",
+        "identity",
+        "keys",
+        "registry",
+        "requester",
+        "undo",
+    )
 
-    def __init__(self, requester: Requester, registry: HoldRegistry) -> None:
+    def __init__(
+        self, requester: Requester, registry: HoldRegistry, *, is_for_block: bool = False
+    ) -> None:
         self.requester = requester
         self.registry = registry
+        self.caller = registry.owners.caller()
+        self.identity = registry.owners.choose_identity(self.caller, requester.now_s())
+        self._is_for_block = is_for_block
         self.keys: LockKeys = frozenset()
         self.undo: Callable[[], JobCoroutine] | None = None
         self.held: HoldBase | None = None
+
+    async def register(self, held: HoldBase) -> None:
+        """Register the hold that the program is about to get.
+
+        Raises:
+            ClosedError: The client is being closed.
+
+        """
+        self.held = held
+        if self._is_for_block and self.registry.is_closing:
+            raise ClosedError  # the block would begin with a lost hold
+        held._has_open_block = self._is_for_block
+        await held._register_and_schedule()
 
     def abort(self, error: BaseException) -> None:
         """Abandon the acquisition; after an interruption, also undo its effects."""
@@ -240,12 +276,14 @@ class LockAcquirer:
         """``reserve_more`` returns the current candidate locks, if that set can still grow."""
         self._acquisition = acquisition
         self._requester = acquisition.requester
-        self._cleanup = acquisition.registry.cleanup
+        self._claims = acquisition.registry.claims
         self._spec = spec
         self._owner = owner
         self._instance = instance
         self._reserve_more = reserve_more
         self._accepts_reuse = spec.accepts_reuse
+        self._removed_leftovers = 0
+        self._replaced_waits = 0
         self._slices = LongPolls(self._requester, spec.wait_s, is_polling=reserve_more is not None)
 
     async def acquire(self) -> HoldExtender:
@@ -270,7 +308,7 @@ class LockAcquirer:
                 warn_if_start_is_doubtful(self._requester, start, error)
             raise
         if start is not None:
-            warn_if_start_is_doubtful(self._requester, start, extension.kind.body)
+            warn_if_start_is_doubtful(self._requester, start, extension.granted[0])
         return extension
 
     async def _wait(self) -> HoldExtender:
@@ -285,31 +323,39 @@ class LockAcquirer:
 
     async def _request_lock(self, *, at_once: bool = False) -> HoldExtender:
         """Request the lock, removing any leftover hold or wait of this client that blocks it."""
-        slices, replaced, cleared = self._slices, 0, 0
+        self._removed_leftovers = self._replaced_waits = restarts = 0
         while True:
             if self._reserve_more is not None:
                 self._spec = replace(self._spec, resources=self._reserve_more())
             try:
-                result = await self._send_long_poll(NO_WAIT if at_once else slices.next())
-                if await self._accept_grant(result.value):
-                    return await self._confirm_grant(result)
-            except ModeConflict as error:
-                cleared += 1
-                conflict = error.conflict
-                is_own = self._spec.is_private and conflict is not None and conflict.why != "slots"
-                if not is_own or cleared > RESOURCES_MAX:
-                    raise
-                await self._release_conflicting_hold(error)
-            except Deadlock as error:
-                cleared += 1
-                if cleared > RESOURCES_MAX or not await self._break_deadlock_with_stale_hold(error):
-                    raise
-            except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
-                if not slices.continues_after(error):
-                    replaced += 1
-                    is_late = self._spec.is_private and isinstance(error, WaitReplaced)
-                    if not is_late or replaced > WAIT_RESTARTS_MAX:
-                        raise
+                result = await self._send_long_poll(NO_WAIT if at_once else self._slices.next())
+            except (Conflict, InvalidRequest) as error:
+                if await self._recover_from_refusal(error):
+                    continue
+                raise
+            if (extension := await self._take_grant(result)) is not None:
+                return extension
+            if restarts >= GRANT_RESTARTS_MAX:
+                lock = make_hold_call_builder(result.value).locks[0]
+                raise LockLost(lock.resource, lock.fencing_token, LossReason.NOT_FOUND)
+            await self._requester.pause(restarts * GRANT_RESTART_DELAY_S)
+            restarts += 1
+
+    async def _recover_from_refusal(self, error: RequestRefused) -> bool:
+        """Return whether to request the lock again, after removing what has caused ``error``."""
+        if isinstance(error, ModeConflict | Deadlock):
+            self._removed_leftovers += 1
+            if not self._spec.is_private or self._removed_leftovers > RESOURCES_MAX:
+                return False
+            if isinstance(error, ModeConflict):
+                return await self._release_conflicting_hold(error)
+            return await self._break_deadlock_with_stale_hold(error)
+        if self._slices.continues_after(error):
+            return True
+        # Only a late request of an earlier call can replace the wait of a private holder.
+        self._replaced_waits += 1
+        is_late = self._spec.is_private and isinstance(error, WaitReplaced)
+        return is_late and self._replaced_waits <= WAIT_RESTARTS_MAX
 
     async def _send_long_poll(self, poll: LongPoll) -> CallResult[GroupBody | LockBody]:
         session = self._spec.session
@@ -323,14 +369,20 @@ class LockAcquirer:
             raise lost from error
         except BaseException as error:
             is_refused = isinstance(error, RequestRefused) and not error.refusal.lost
-            if not (is_refused or isinstance(error, Unavailable)):
-                self._record_uncertain_acquire()
+            was_sent = self._acquisition.undo is not None
+            if was_sent and not (is_refused or isinstance(error, Unavailable)):
+                self._record_unresolved_acquire()
             raise
 
-    def _record_uncertain_acquire(self) -> None:
-        self._cleanup.uncertain_acquires.add(
-            self._acquisition.keys, has_label=self._spec.label is not None
+    def _record_unresolved_acquire(self) -> None:
+        acquisition, spec, now_s = self._acquisition, self._spec, self._requester.now_s()
+        claim = Claim(
+            until_s=now_s + (spec.timeout_s or inf) + UNRESOLVED_ACQUIRE_S,
+            session=None if spec.session is None else spec.session.claim,
+            has_label=spec.label is not None,
         )
+        acquisition.caller.add_claim(claim, acquisition.identity, now_s)
+        self._claims.add_unresolved(acquisition.keys, claim, now_s)
 
     def _on_send(self, call: Call[Any]) -> None:
         """Record how to undo the request that is about to be sent."""
@@ -339,53 +391,61 @@ class LockAcquirer:
         self._acquisition.undo = partial(self._undo_acquire, call, self._requester.now_s())
 
     async def _undo_acquire(self, call: Call[Any], sent_s: float) -> None:
-        """Release any lock that ``call`` was granted, unless other programs may be using it."""
+        """Leave the queue, and release any grant of ``call`` that no other program may be using."""
+        poll = LEAVE_QUEUE if self._slices.may_have_kept_place else NO_WAIT
         if not self._spec.is_private:
+            if poll is LEAVE_QUEUE:
+                await leave_queue(self._requester, self._build_grant_probe_call(self._spec, poll))
             return
-        calls, pause_s = [self._build_grant_probe_call(self._spec)], 0.0
+        calls, pause_s = [self._build_grant_probe_call(self._spec, poll)], 0.0
         if not call.wait_s:
             calls.insert(0, call)
         elif self._requester.now_s() - sent_s < ASSUME_QUEUED_AFTER_S:
             calls.append(self._build_grant_probe_call(self._spec))
             pause_s = GRANT_PROBE_INTERVAL_S
-        await undo_interrupted_call(self._requester, calls, self._release_unwanted_grant, pause_s)
+        release = self._release_unwanted_grant
+        if await undo_interrupted_call(self._requester, calls, release, pause_s):
+            self._claims.resolve(self._acquisition.keys)
 
-    def _build_grant_probe_call(self, spec: LockSpec) -> Call[Any]:
+    def _build_grant_probe_call(self, spec: LockSpec, poll: LongPoll = NO_WAIT) -> Call[Any]:
         """Return a call that gets the owner's existing grant, or the lock if it is free.
 
-        The call does not wait, because it would obstruct other waiters.
+        The call waits a moment at most, because it would obstruct other waiters.
         """
-        return spec.call(self._owner, self._instance, NO_WAIT, GRANT_PROBE_LEASE_S_MAX)
+        return unmark_wait(spec.call(self._owner, self._instance, poll, GRANT_PROBE_LEASE_S_MAX))
 
-    async def _release_unwanted_grant(self, body: GroupBody | LockBody) -> None:
+    async def _release_unwanted_grant(
+        self, body: GroupBody | LockBody, deadline_s: float = CLEANUP_TIMEOUT_S
+    ) -> None:
+        """Release a grant; run-once work that never began must cost no attempt."""
         kind = make_hold_call_builder(body)
-        try:
-            await self._requester.request(
-                kind.release(self._build_cleanup_query(kind)),
-                deadline_s=CLEANUP_TIMEOUT_S,
-                attempt_s=CLEANUP_TIMEOUT_S / 2,
-            )
-        except BaseException:
-            self._cleanup.uncertain.add(kind.secrets)
-            raise
+        earlier = self._find_earlier_hold(kind)
+        has_label = self._spec.label or self._claims.has_unresolved_label(self._acquisition.keys)
+        release = kind.release({"started": False} if has_label and earlier is None else None)
+        with suppress(NotFound):
+            await self._requester.request(release, deadline_s=deadline_s, attempt_s=deadline_s / 2)
 
-    def _build_cleanup_query(self, kind: HoldCallBuilder[Any]) -> "Query | None":
-        """Return the query of a cleanup: run-once work that never began must cost no attempt."""
-        lock, cleanup = kind.locks[0], self._cleanup
-        has_label = self._spec.label or cleanup.uncertain_acquires.has_label(self._acquisition.keys)
-        if not has_label or cleanup.seen.may_be_old(lock.resource, self._owner, lock.fencing_token):
-            return None
-        return {"started": False}
+    def _find_earlier_hold(self, kind: HoldCallBuilder[Any]) -> Claim | None:
+        """Return the claim of the program's earlier hold, if it has had this grant before."""
+        [(_, holder), *_] = self._acquisition.keys
+        claims = (
+            self._claims.find_grant((to_nfc(lock.resource), holder), lock.fencing_token)
+            for lock in kind.locks
+        )
+        return next(filter(None, claims), None)
 
-    async def _release_conflicting_hold(self, error: ModeConflict) -> None:
-        """Release the owner's leftover hold; re-acquiring it in its mode yields the token."""
+    async def _release_conflicting_hold(self, error: ModeConflict) -> bool:
+        """Release the owner's leftover hold; return False if other owners cause the conflict."""
         conflict = error.conflict
-        assert conflict is not None
+        if conflict is None or conflict.why == "slots":
+            return False
+        # Re-acquiring the hold in its own mode yields the token.
         left = self._single_lock_spec(conflict.resource, conflict.mode, conflict.limit)
         with suppress(RequestRefused):
             await undo_interrupted_call(
                 self._requester, [self._build_grant_probe_call(left)], self._release_unwanted_grant
             )
+        return True
 
     def _single_lock_spec(
         self, resource: str, mode: str | UnsetType, limit: int | UnsetType
@@ -413,7 +473,7 @@ class LockAcquirer:
 
         """
         acquisition, link = self._acquisition, error.cycle[-1] if error.cycle else None
-        if link is None or link.held_by != self._owner or not self._spec.is_private:
+        if link is None or link.held_by != self._owner:
             return False
         [(_, holder), *_] = acquisition.keys
         [key] = lock_keys([link.waits_for], holder)
@@ -421,7 +481,7 @@ class LockAcquirer:
         try:
             acquisition.registry.reserve(keys, acquisition)
             return await self._remove_stale_hold_or_wait(
-                link.waits_for, is_in_doubt=key in self._cleanup.uncertain_acquires
+                link.waits_for, is_in_doubt=self._claims.is_unresolved(key)
             )
         except (AlreadyHeld, RequestRefused):
             return False
@@ -437,39 +497,125 @@ class LockAcquirer:
         left = self._single_lock_spec(
             resource, state.mode, UNSET if state.limit == 1 else state.limit
         )
-        # A request with a wait replaces an earlier wait of the same holder, and then times out.
-        probe = left.call(
-            self._owner, self._instance, LongPoll(LOCK_WAIT_S_MIN), GRANT_PROBE_LEASE_S_MAX
-        )
         try:
-            lock: LockBody = await self._requester.value(probe)
+            lock: LockBody = await self._requester.value(
+                self._build_grant_probe_call(left, LEAVE_QUEUE)
+            )
         except WaitTimeout:
             return True
-        is_known = self._cleanup.seen.may_be_old(lock.resource, self._owner, lock.fencing_token)
-        if (is_known or not is_in_doubt) and lock.token not in self._cleanup.uncertain:
+        earlier = self._find_earlier_hold(make_hold_call_builder(lock))
+        is_unused = is_in_doubt if earlier is None else earlier.is_given_up
+        if is_unused:
+            await self._release_unwanted_grant(lock)
+        return is_unused
+
+    async def _take_grant(self, result: CallResult[Any]) -> HoldExtender | None:
+        """Make a grant ready for work; return None if the lock must be requested again."""
+        body: GroupBody | LockBody = result.value
+        # Older nodes don't report whether a grant is new.
+        is_new = body.repeated is False
+        if not is_new and self._is_leftover(body):
+            await self._release_unwanted_grant(body, RELEASE_TIMEOUT_S)
+            return None
+        extension = self._make_extender(result)
+        try:
+            if not (is_new or await self._replace_secrets(extension)):
+                return None
+            await self._confirm_lease(extension)
+        except BaseException:
+            if not extension.is_gone:
+                self._record_unresolved_acquire()
+            raise
+        self._warn_of_surprises(body)
+        acquisition, claim, sent_s = self._acquisition, extension.hold.claim, result.sent_s
+        keys = acquisition.keys
+        if self._spec.is_any:
+            self._claims.resolve(keys)
+            keys = frozenset(key for key in keys if key[0] == to_nfc(extension.hold.resource))
+        acquisition.caller.add_claim(claim, acquisition.identity, sent_s)
+        self._claims.add_grant(keys, claim, sent_s)
+        return extension
+
+    def _is_leftover(self, body: GroupBody | LockBody) -> bool:
+        """Return whether a repeated grant belongs to other work of this client.
+
+        Writes of an earlier hold may still be in flight, so new work needs a new fencing token.
+        And unrelated work must not mark the label of an earlier request as done.
+        """
+        spec = self._spec
+        may_inherit_label = body.repeated is True and spec.label is None and spec.is_private
+        if may_inherit_label and self._claims.has_unresolved_label(self._acquisition.keys):
+            return True
+        return self._find_earlier_hold(make_hold_call_builder(body)) is not None
+
+    def _make_extender(self, result: CallResult[Any]) -> HoldExtender:
+        """Return the object that extends a grant, and record how to undo the grant."""
+        spec, kind = self._spec, make_hold_call_builder(result.value)
+        granted, timeout_s = kind.locks, spec.timeout_s
+        hold = Hold(
+            resource=", ".join([lock.resource for lock in granted]),
+            secret=kind.secrets[0],
+            fencing_token=max([lock.fencing_token for lock in granted]),
+            timeout_s=inf if timeout_s is None else timeout_s,
+            sent_s=result.sent_s,
+            expires_s=result.sent_s + kind.left_s,
+            session=spec.session,
+        )
+        extension = HoldExtender(self._requester, hold, kind)
+        if spec.is_private or result.value.repeated is False:
+            if spec.label is not None:
+                extension.outcome = {"started": False}  # until the program receives the hold
+            # Not a method: the reference cycle would keep a forgotten hold alive.
+            self._acquisition.undo = partial(
+                _undo_grant, extension, self._claims, self._acquisition.keys
+            )
+        else:
+            self._acquisition.undo = None  # other programs may be using the grant
+        return extension
+
+    async def _replace_secrets(self, extension: HoldExtender) -> bool:
+        """Protect a repeated grant from earlier releases; return False if it has already ended."""
+        try:
+            await extension.replace_secrets()
+        except LockLost:
             return False
-        await self._release_unwanted_grant(lock)
+        except (Unavailable, OutcomeUnknown, RequestRefused) as error:
+            self._raise_unconfirmed(extension.hold, "its token could not be replaced", error)
         return True
 
-    async def _accept_grant(self, body: GroupBody | LockBody) -> bool:
-        """Return whether the grant is usable; release it if it is left over from an earlier hold.
+    async def _confirm_lease(self, extension: HoldExtender) -> None:
+        """Establish how long a grant is guaranteed to last."""
+        spec, hold, now_s = self._spec, extension.hold, self._requester.now_s
+        timeout_s, left_s = hold.timeout_s, extension.kind.left_s
+        if timeout_s != inf:
+            short_grants = self._acquisition.registry.short_grants
+            short_grants.check(hold.resource, timeout_s, left_s, extension.granted)
+        # The session may have been extended since the grant, before this lock was registered with
+        # it.
+        is_behind = timeout_s == inf and not hold.ends_with_session
+        if is_behind or now_s() - hold.sent_s > SLOW_GRANT_LEASE_FRACTION * left_s:
+            await extension.refresh()
+        if spec.max_lifetime_s is not None:
+            hold.ends_s = now_s() + spec.max_lifetime_s
+        if (lost := hold.look(now_s())) is None:
+            return
+        if isinstance(hold.trouble, Unavailable) and (not spec.session or spec.session.is_held):
+            self._raise_unconfirmed(hold, "no node confirmed for how long", hold.trouble)
+        # The lock was granted, but its lease ended before the response arrived.
+        if spec.is_private:
+            with suppress(GorillaError):  # raise the loss instead
+                await extension.release()
+        raise lost
 
-        The cluster reports whether a grant is new. If it is not new, or an older cluster does not
-        report that, only this client knows whether it has held the grant before.
-        """
-        spec, kind = self._spec, make_hold_call_builder(body)
-        # An earlier grant may carry a run-once label. Reusing that grant would mark the label as
-        # done when this unrelated work succeeds.
-        may_inherit = body.repeated is True and spec.label is None and spec.is_private
-        has_label = may_inherit and self._cleanup.uncertain_acquires.has_label(
-            self._acquisition.keys
-        )
-        if has_label or (body.repeated is not False and self._is_previously_held_grant(kind)):
-            with suppress(NotFound):
-                release = kind.release(self._build_cleanup_query(kind))
-                await self._requester.request(release, deadline_s=RELEASE_TIMEOUT_S)
-            self._cleanup.uncertain.discard(kind.secrets)
-            return False
+    def _raise_unconfirmed(
+        self, hold: Hold, problem: str, cause: Unavailable | OutcomeUnknown | RequestRefused
+    ) -> NoReturn:
+        self._accepts_reuse = True  # the next request gets this grant again
+        detail = f"{hold.resource!r} was granted, but {problem}: {cause}"
+        raise OutcomeUnknown(detail, cause.refusal) from cause
+
+    def _warn_of_surprises(self, body: GroupBody | LockBody) -> None:
+        spec = self._spec
         # A generated owner name is unique to this client, but other programs may know a session's
         # id.
         is_shared_owner = spec.body.owner or spec.session is not None
@@ -477,59 +623,12 @@ class LockAcquirer:
             warn_if_already_held(body)
         if spec.recurrence is not None:
             warn_if_earlier_period_failed(body)
-        return True
 
-    def _is_previously_held_grant(self, kind: HoldCallBuilder[Any]) -> bool:
-        """Return whether this client has held this grant before, or may still be releasing it."""
-        seen, uncertain = self._cleanup.seen, self._cleanup.uncertain
-        is_old = any(seen.is_old(x.resource, self._owner, x.fencing_token) for x in kind.locks)
-        return is_old or any(secret in uncertain for secret in kind.secrets)
 
-    async def _confirm_grant(self, result: CallResult[Any]) -> HoldExtender:
-        """Establish how long a grant is guaranteed to last, and return its ``HoldExtender``."""
-        spec, kind, now_s = self._spec, make_hold_call_builder(result.value), self._requester.now_s
-        timeout_s, uncertain, left_s = spec.timeout_s, self._cleanup.uncertain, kind.left_s
-        granted = kind.locks
-        hold = Hold(
-            resource=", ".join([lock.resource for lock in granted]),
-            secret=kind.secrets[0],
-            fencing_token=max([lock.fencing_token for lock in granted]),
-            timeout_s=inf if timeout_s is None else timeout_s,
-            sent_s=result.sent_s,
-            expires_s=result.sent_s + left_s,
-            session=spec.session,
-        )
-        extension = HoldExtender(self._requester, hold, kind)
-        if spec.is_private or result.value.repeated is False:
-            if spec.label is not None:
-                extension.outcome = {"started": False}  # until the program receives the hold
-            self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_TIMEOUT_S)
-        else:
-            self._acquisition.undo = None  # other programs may be using the grant
-        if timeout_s is not None:
-            short_grants = self._acquisition.registry.short_grants
-            short_grants.check(hold.resource, timeout_s, left_s, granted)
-        # The session may have been extended since the grant, before this lock was registered with
-        # it.
-        is_behind = timeout_s is None and not hold.ends_with_session
-        if is_behind or now_s() - hold.sent_s > SLOW_GRANT_LEASE_FRACTION * left_s:
-            await extension.refresh()
-        if spec.max_lifetime_s is not None:
-            hold.ends_s = now_s() + spec.max_lifetime_s
-        if (lost := hold.look(now_s())) is not None:
-            if isinstance(hold.trouble, Unavailable) and (not spec.session or spec.session.is_held):
-                self._record_uncertain_acquire()
-                self._accepts_reuse = True  # the next request gets this grant again
-                detail = f"{hold.resource!r} was granted, but no node confirmed for how long"
-                raise OutcomeUnknown(f"{detail}: {hold.trouble}", hold.trouble.refusal)
-            # The lock was granted, but its lease ended before the response arrived.
-            if spec.is_private:
-                with suppress(GorillaError):  # raise the loss instead
-                    await extension.release(uncertain)
-            raise lost
-        for lock in granted:
-            self._cleanup.seen.add(lock.resource, self._owner, lock.fencing_token, extension)
-        return extension
+async def _undo_grant(extension: HoldExtender, claims: Claims, keys: LockKeys) -> None:
+    """Release a grant that the program has not received."""
+    await extension.release(CLEANUP_TIMEOUT_S)
+    claims.resolve(keys)
 
 
 keep_old_names(__name__)

@@ -47,8 +47,8 @@ class AcquiredVia(enum.Enum):
 
 class _HoldEntry(Struct, Generic[H]):
     held: ref[H]
-    actor: str
-    """The owner name of the acquiring thread or task."""
+    actor: int
+    """The number of the acquiring thread or task."""
     via: AcquiredVia
 
 
@@ -73,7 +73,7 @@ class HoldTable(Generic[H]):
         self._unmatched = 0
         """Number of ``__exit__`` calls that could not be matched to a block."""
 
-    def add(self, actor: str, via: AcquiredVia, held: H) -> None:
+    def add(self, actor: int, via: AcquiredVia, held: H) -> None:
         if via is AcquiredVia.ACQUIRE:
             self._prune(actor)
             held._pinned_in = ref(self._pinned)
@@ -85,7 +85,7 @@ class HoldTable(Generic[H]):
         self._rows.pop(id(held), None)
         self._pinned.discard(held)
 
-    def holds(self, *via: AcquiredVia, actor: str | None = None) -> list[H]:
+    def holds(self, *via: AcquiredVia, actor: int | None = None) -> list[H]:
         """Return the holds, optionally only those of one thread or task, or acquired ``via``."""
         return [
             held
@@ -93,14 +93,14 @@ class HoldTable(Generic[H]):
             if actor in {None, row.actor} and (not via or row.via in via) and (held := row.held())
         ]
 
-    def last_acquired(self, actor: str) -> H | None:
+    def last_acquired(self, actor: int) -> H | None:
         """Return the latest unreleased hold that a thread or task got from ``acquire()``."""
         own = reversed(self.holds(AcquiredVia.ACQUIRE, actor=actor))
         return next(
             (held for held in own if held.lost is not None or not held._needs_no_release), None
         )
 
-    def find_own(self, actor: str) -> H | None:
+    def find_own(self, actor: int) -> H | None:
         """Return the hold of a thread or task, or None if it has no hold or that is ambiguous."""
         if (acquired := self.last_acquired(actor)) is not None:
             return acquired
@@ -109,7 +109,7 @@ class HoldTable(Generic[H]):
         everything = self.holds()  # a block may be entered and exited in different threads
         return everything[0] if len(everything) == 1 else None
 
-    def pop_entered(self, actor: str) -> list[H]:
+    def pop_entered(self, actor: int) -> list[H]:
         """Remove and return the holds to release when ``actor`` calls ``__exit__`` explicitly.
 
         If it is ambiguous which block has exited, all holds stay until as many blocks have exited
@@ -146,7 +146,7 @@ class HoldTable(Generic[H]):
         log.error("%s", message)
         raise RuntimeError(message)
 
-    def _prune(self, actor: str) -> None:
+    def _prune(self, actor: int) -> None:
         """Remove holds from ``acquire()`` that ended by other means than ``lock.release()``."""
         is_large = len(self._rows) > HOLD_TABLE_PRUNE_THRESHOLD
         for key, row in self._rows.copy().items():
@@ -183,7 +183,7 @@ class WithBlock(Generic[H]):
         """Leave the block once ``end``, the object that would exit it, is garbage-collected."""
         self._watch = ref(end, lambda _end: self.leave())
 
-    def enter(self, table: HoldTable[H], actor: str, held: H) -> None:
+    def enter(self, table: HoldTable[H], actor: int, held: H) -> None:
         self._table, self.held = table, held
         table.add(actor, AcquiredVia.WITH, held)
 

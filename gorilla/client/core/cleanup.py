@@ -9,18 +9,21 @@ import contextlib
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final, TypeVar
-from weakref import WeakValueDictionary, ref
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
+from gorilla.client.core.lease import Claim
 from gorilla.client.core.ports import WrongEventLoop, run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.errors import (
     ClosedError,
+    CoolingDown,
     GorillaError,
+    LockHeld,
     OutcomeUnknown,
     RequestRefused,
     Unavailable,
+    WaitTimeout,
 )
 from gorilla.client.log import log
 from gorilla.wire.names import to_nfc
@@ -31,9 +34,12 @@ CLEANUP_TIMEOUT_S: Final = 1.5
 """Seconds allowed for finding an interrupted call's grant, and again for releasing it; short, so
 that Ctrl-C exits quickly."""
 
-UNCERTAIN_RELEASES_MAX: Final = 1024
-SEEN_FENCING_TOKENS_MAX: Final = 4096
-UNCERTAIN_ACQUIRES_MAX: Final = 4096
+ENDED_CLAIMS_MAX: Final = 4096
+"""Number of claims that a table retains, besides those of current holds."""
+
+UNRESOLVED_ACQUIRE_S: Final = 660.0
+"""Seconds, on top of the lock's timeout, for which an acquire without a response counts as
+unresolved: as long as the cluster retains its idempotency key."""
 
 JobCoroutine = Coroutine[Any, Any, None]
 LockKeys = frozenset[tuple[str, str]]
@@ -44,99 +50,79 @@ def lock_keys(resources: Iterable[str], owner: str) -> LockKeys:
     return frozenset([(to_nfc(resource), owner) for resource in resources])
 
 
-class UncertainReleases:
-    """Secrets of locks whose release is unconfirmed: it may still take effect, or be retried.
-
-    The cluster grants the same owner the same lock again, with the same secret. A release that is
-    still in flight would then release the new hold.
-    """
+class _ClaimTable:
+    """The latest claim for each lock and owner."""
 
     def __init__(self) -> None:
+        self.by_key: dict[tuple[str, str], Claim] = {}
         self._guard = threading.Lock()
-        self._secrets: dict[str, None] = {}
+        self._sweep_at = 2 * ENDED_CLAIMS_MAX
 
-    def __contains__(self, secret: str) -> bool:
-        return secret in self._secrets
-
-    def add(self, secrets: Sequence[str]) -> None:
-        with self._guard:
-            self._secrets.update(dict.fromkeys(secrets))
-            while len(self._secrets) > UNCERTAIN_RELEASES_MAX:
-                del self._secrets[next(iter(self._secrets))]
-
-    def discard(self, secrets: Sequence[str]) -> None:
-        """Forget secrets whose release is confirmed; a delayed release can no longer do harm."""
-        with self._guard:
-            for secret in secrets:
-                self._secrets.pop(secret, None)
-
-
-class SeenFencingTokens:
-    """The last fencing token that this client has held, for each lock and owner.
-
-    The cluster returns the remainder of an old hold to the same owner. Writes of the old hold may
-    still be in flight, and its release may be yet to come, so a new hold needs a new fencing token.
-    """
-
-    def __init__(self) -> None:
-        self._guard = threading.Lock()
-        self._last: dict[tuple[str, str], tuple[int, ref[object] | None]] = {}
-        self._evicted_in_use: WeakValueDictionary[tuple[str, str, int], object] = (
-            WeakValueDictionary()
-        )
-        self._forgotten_max = 0
-
-    def is_old(self, resource: str, owner: str, fencing_token: int) -> bool:
-        with self._guard:
-            last, _ = self._last.get((resource, owner), (0, None))
-            return fencing_token <= last or (resource, owner, fencing_token) in self._evicted_in_use
-
-    def may_be_old(self, resource: str, owner: str, fencing_token: int) -> bool:
-        """Like :meth:`is_old`, but also true if the token's entry may have been evicted."""
-        last, _ = self._last.get((resource, owner), (self._forgotten_max, None))
-        return fencing_token <= last
-
-    def add(self, resource: str, owner: str, fencing_token: int, releaser: object = None) -> None:
-        """Record a grant. Its token stays known while ``releaser``, which can end it, exists."""
-        with self._guard:
-            self._last.pop((resource, owner), None)
-            self._last[resource, owner] = fencing_token, None if releaser is None else ref(releaser)
-            while len(self._last) > SEEN_FENCING_TOKENS_MAX:
-                key = next(iter(self._last))
-                oldest, its_releaser = self._last.pop(key)
-                self._forgotten_max = max(self._forgotten_max, oldest)
-                if its_releaser is not None and (alive := its_releaser()) is not None:
-                    self._evicted_in_use[*key, oldest] = alive
-
-
-class UncertainAcquires:
-    """Locks that an owner requested without a definite response, and may hold unknowingly."""
-
-    def __init__(self) -> None:
-        self._guard = threading.Lock()
-        self._has_label: dict[tuple[str, str], bool] = {}
-
-    def __contains__(self, key: tuple[str, str]) -> bool:
-        return key in self._has_label
-
-    def has_label(self, keys: LockKeys) -> bool:
-        return any(map(self._has_label.get, keys))
-
-    def add(self, keys: LockKeys, *, has_label: bool) -> None:
+    def add(self, keys: LockKeys, claim: Claim, now_s: float) -> None:
         with self._guard:
             for key in keys:
-                self._has_label[key] = self._has_label.pop(key, False) or has_label
-            while len(self._has_label) > UNCERTAIN_ACQUIRES_MAX:
-                del self._has_label[next(iter(self._has_label))]
+                if key in self.by_key:
+                    self.settle([key])
+                self.by_key[key] = claim
+            if len(self.by_key) > self._sweep_at:
+                self._sweep(now_s)
+
+    def settle(self, keys: Iterable[tuple[str, str]]) -> None:
+        for key in keys:
+            if (claim := self.by_key.pop(key, None)) is not None:
+                claim.is_settled = True
+
+    def _sweep(self, now_s: float) -> None:
+        """Forget the claims beyond the limit: settled claims first, and then the oldest."""
+        ended = [
+            (key, claim)
+            for key, claim in self.by_key.copy().items()
+            if claim.is_given_up or not claim.fencing_token or not claim.is_open(now_s)
+        ]
+        ended.sort(key=lambda entry: not entry[1].is_settled)
+        self.settle(key for key, _ in ended[:-ENDED_CLAIMS_MAX])
+        self._sweep_at = 2 * max(len(self.by_key), ENDED_CLAIMS_MAX)
+
+
+class Claims:
+    """A client's claims of locks, by lock and owner.
+
+    The claim of an ended hold keeps that hold from coming back with its fencing token.
+    """
+
+    def __init__(self) -> None:
+        self._granted = _ClaimTable()
+        self._unresolved = _ClaimTable()
+
+    def add_grant(self, keys: LockKeys, claim: Claim, now_s: float) -> None:
+        """Record a grant that the program receives; it resolves earlier acquires of its locks."""
+        self._granted.add(keys, claim, now_s)
+        if self._unresolved.by_key:
+            self._unresolved.settle(keys)
+
+    def add_unresolved(self, keys: LockKeys, claim: Claim, now_s: float) -> None:
+        """Record an acquire that may have been granted, without the program getting the hold."""
+        claim.has_label = claim.has_label or self.has_unresolved_label(keys)
+        self._unresolved.add(keys, claim, now_s)
+
+    def resolve(self, keys: LockKeys) -> None:
+        """Record that no acquire of these locks has left a grant behind."""
+        self._unresolved.settle(keys)
+
+    def is_unresolved(self, key: tuple[str, str]) -> bool:
+        return key in self._unresolved.by_key
+
+    def has_unresolved_label(self, keys: LockKeys) -> bool:
+        return any(claim and claim.has_label for claim in map(self._unresolved.by_key.get, keys))
+
+    def find_grant(self, key: tuple[str, str], fencing_token: int) -> Claim | None:
+        """Return the claim if the program has had this grant of a lock, or a later grant."""
+        claim = self._granted.by_key.get(key)
+        return claim if claim is not None and fencing_token <= claim.fencing_token else None
 
 
 class CleanupRunner:
     """Runs the cleanups of interrupted calls; this base class blocks the calling thread."""
-
-    def __init__(self) -> None:
-        self.uncertain = UncertainReleases()
-        self.seen = SeenFencingTokens()
-        self.uncertain_acquires = UncertainAcquires()
 
     def start(self, work: JobCoroutine, _keys: LockKeys, /) -> None:
         """Run a cleanup of the given locks; if it fails, the locks expire instead."""
@@ -175,13 +161,17 @@ async def undo_interrupted_call(
     calls: Sequence[Call[T]],
     release: Callable[[T], JobCoroutine],
     pause_s: float = 0.0,
-) -> None:
+) -> bool:
     """Send ``calls`` to find out which grant an interrupted call received, and release it.
 
     The next call is sent only if the previous call gets no response. With ``pause_s``, during which
     a request in flight may take effect, all calls are sent.
+
+    Returns:
+        Whether the last response shows that no grant is left.
+
     """
-    share_s = CLEANUP_TIMEOUT_S / len(calls)
+    share_s, is_undone = CLEANUP_TIMEOUT_S / len(calls), False
     for number, call in enumerate(calls):
         if number and pause_s:
             await requester.pause(pause_s)
@@ -191,13 +181,16 @@ async def undo_interrupted_call(
             )
         except (Unavailable, OutcomeUnknown) as error:
             log.debug("an interrupted request got no response, and is checked again: %s", error)
-        except RequestRefused:
-            if not pause_s:
-                raise
+            is_undone = False
+            continue
+        except RequestRefused as error:
+            is_undone = isinstance(error, LockHeld | WaitTimeout | CoolingDown)
         else:
             await release(result.value)
-            if not pause_s:
-                return
+            is_undone = True
+        if not pause_s:
+            break
+    return is_undone
 
 
 keep_old_names(__name__)

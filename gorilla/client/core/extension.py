@@ -16,7 +16,6 @@ from typing_extensions import override
 from gorilla.client.calls import Call, groups, locks, sessions
 from gorilla.client.calls.call import Query, reject_mismatched_responses
 from gorilla.client.calls.options import FAILED, SUCCEEDED
-from gorilla.client.core.cleanup import UncertainReleases
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import (
     LAST_ATTEMPT_RESERVE_S_MAX,
@@ -40,7 +39,7 @@ from gorilla.client.errors import (
 from gorilla.client.log import log
 from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import LockBody
-from gorilla.wire.lock_requests import GroupBody
+from gorilla.wire.lock_requests import RESOURCES_MAX, GroupBody
 
 if TYPE_CHECKING:
     import msgspec
@@ -93,6 +92,10 @@ class HoldCallBuilder(Protocol[T]):
 
     def extend(self, timeout_s: float) -> Call[T]: ...
 
+    def replace_secrets(self, timeout_s: float) -> Call[T]:
+        """Return an extension after which no earlier secret can release the hold."""
+        return self.extend(timeout_s)
+
     def release(self, outcome: Query | None = None) -> Call[None]: ...
 
     def status(self) -> Call[Any]:
@@ -124,6 +127,24 @@ class SingleLockCallBuilder(HoldCallBuilder[LockBody]):
         return replace(
             call, decode=reject_mismatched_responses(call.decode, lambda lock: lock.id == grant)
         )
+
+    @override
+    def replace_secrets(self, timeout_s: float) -> Call[LockBody]:
+        # The owner may hold the lock in a group, whose secret releases it too. Only the token shows
+        # that: it is the group's secret, a dot, and a number.
+        group, grant = self.body.token.rpartition(".")[0], self.body.id
+        if not group:
+            return self.extend(timeout_s)
+        call: Call[Any] = groups.extend(group, timeout_s)
+
+        def decode_own_lock(body: bytes) -> LockBody:
+            lock: LockBody
+            for lock in call.decode(body).locks:
+                if lock.id == grant:
+                    return lock
+            raise ValueError("the group does not have the lock")
+
+        return replace(call, decode=decode_own_lock)
 
     @override
     def release(self, outcome: Query | None = None) -> Call[None]:
@@ -219,6 +240,7 @@ class HoldExtender:
     """Sends the requests that extend and release one hold, and applies their responses.
 
     Attributes:
+        granted: The locks as first granted; only the grant has checkpoints, labels and warnings.
         unanswered: The extension that is in flight, or that got no response.
         outcome: The outcome of the work, which the release reports to the cluster.
         checkpoint: The checkpoint that the release saves, if any.
@@ -234,13 +256,14 @@ class HoldExtender:
         self.requester = requester
         self.hold = hold
         self.kind = kind
+        self.granted = kind.locks
         self.unanswered: Call[Any] | None = None
         self.outcome: Query | None = None
         self.checkpoint: msgspec.Raw | None = None
         self.group_timeout_s_min = 0.0
         self.has_failed_release = False
         self.is_gone = False
-        self._size = len(kind.locks)
+        self._size = len(self.granted)
         self._is_group_checked = False
         self._release: Call[Any] | None = None
         self._first_sent_s = 0.0
@@ -383,6 +406,31 @@ class HoldExtender:
         if call is not None:
             await self.send(call, deadline_s)
 
+    async def replace_secrets(self) -> None:
+        """Extend a grant that may not be new, so that no earlier release can end it.
+
+        Raises:
+            LockLost: The grant has ended.
+            GorillaError: The secrets may not have been replaced.
+
+        """
+        timeout_s = max(self.kind.left_s, 0 if self.hold.timeout_s == inf else self.hold.timeout_s)
+        refusals = 0
+        while True:
+            call = self.unanswered = self.kind.replace_secrets(max(timeout_s, ROUNDING_MARGIN_S))
+            try:
+                self.apply_outcome(await self.requester.request(call))
+            except TimeoutTooShort as error:
+                # Each refusal reports one lock that lasts longer than the grant has shown.
+                self.unanswered, refusals = None, refusals + 1
+                if refusals > RESOURCES_MAX:
+                    raise
+                timeout_s = (error.remaining_s or timeout_s) + ROUNDING_MARGIN_S
+            except RequestRefused as error:
+                self.apply_outcome(error)
+            else:
+                return
+
     async def status(self) -> "LockBody | SessionStateBody":
         await self.resend_unconfirmed(self.requester.settings.deadline_s)
         call: Call[LockBody | SessionStateBody] = self.kind.status()
@@ -453,17 +501,10 @@ class HoldExtender:
         [lock] = self.kind.locks
         return results.save_and_release(lock.resource, lock.token, self.checkpoint, self.outcome)
 
-    async def release(
-        self,
-        uncertain: UncertainReleases,
-        deadline_s: float = RELEASE_TIMEOUT_S,
-        *,
-        checks: bool = False,
-    ) -> None:
+    async def release(self, deadline_s: float = RELEASE_TIMEOUT_S, *, checks: bool = False) -> None:
         """Release whatever remains of the hold, and stop extending it.
 
         Args:
-            uncertain: Records the secrets if the release fails.
             deadline_s: Time limit of the release (seconds).
             checks: Whether to check first if a group has lost a lock, which is always done before
                 reporting success. Such a loss is stored in ``hold.error``.
@@ -475,6 +516,7 @@ class HoldExtender:
         """
         hold, now_s = self.hold, self.requester.now_s
         hold.released()
+        hold.claim.is_given_up = True
         self.has_failed_release = False
         until_s = now_s() + deadline_s
         try:
@@ -487,11 +529,10 @@ class HoldExtender:
                 await self._verify_group_is_intact(until_s)
             await self._send_release(until_s)
         except NotFound as error:
-            self.is_gone = True
+            self.is_gone = self.hold.claim.is_settled = True
             raise self._record_already_lost() from error
         except BaseException:
             self.has_failed_release = hold.error is None and not self.is_gone
-            uncertain.add(self.kind.secrets)
             raise
 
     async def _verify_group_is_intact(self, until_s: float) -> None:
@@ -521,7 +562,7 @@ class HoldExtender:
             await self.requester.request(
                 call, deadline_s=max(LAST_ATTEMPT_RESERVE_S_MAX, until_s - self.requester.now_s())
             )
-            self.is_gone = True
+            self.is_gone = self.hold.claim.is_settled = True
             self._release = None  # frees its slot, even if the program keeps the hold
         except RequestRefused as error:
             if self.checkpoint is None or isinstance(error, NotFound):

@@ -6,7 +6,7 @@ import os
 import time
 import warnings
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import partial
 from math import inf
@@ -20,7 +20,7 @@ from typing_extensions import override
 from gorilla import keep_old_names
 from gorilla.client.calls.call import FAILURE_PARAMETER
 from gorilla.client.calls.options import SUCCEEDED, ReleaseOptions, build_release_query
-from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, JobCoroutine, LockKeys
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, LockKeys
 from gorilla.client.core.exits import describe_exception, find_exit_code
 from gorilla.client.core.extension import (
     RELEASE_TIMEOUT_S,
@@ -48,7 +48,7 @@ MUTEX_WAIT_S: Final = 2.0
 which an unanswered extension is retried at another node)."""
 
 _LOSS_REASONS_NEEDING_RELEASE: Final = frozenset(
-    {LossReason.EXPIRED, LossReason.LIFETIME, LossReason.NOT_FOUND}
+    {LossReason.EXPIRED, LossReason.LIFETIME, LossReason.NOT_FOUND, LossReason.CLOSED}
 )
 """Loss reasons after which the cluster may still regard some locks of the hold as held, so the
 client still sends a release."""
@@ -128,8 +128,7 @@ class HoldView:
         self._requester = extension.requester
         self._pid = os.getpid()
         self._label: str | None = None
-        self._granted = extension.kind.locks
-        """The locks as first granted; only the grant contains the checkpoints."""
+        self._granted = extension.granted
         self._checkpoints: dict[str, Checkpoint] = {}
         self.owner = owner
         """The owner name under which the lock or session is held."""
@@ -334,6 +333,7 @@ class HoldBase(HoldView):
 
     Attributes:
         _frame: The ``id`` of the frame with the hold's ``with`` statement; 0 if there is none.
+        _has_open_block: Whether the hold is for a block or decorator that has not released it yet.
 
     """
 
@@ -356,6 +356,7 @@ class HoldBase(HoldView):
         self._label = wanted.label and (self._granted[0].once_for or wanted.label)
         self._sequence = 0
         self._frame = 0
+        self._has_open_block = False
         self._is_releasing = False
         self._first_loss: dict[None, object] = {}
         self._finalizer: finalize[..., HoldBase] | None = None
@@ -558,6 +559,7 @@ class HoldBase(HoldView):
         if end_reason is EndReason.CLOSED:
             self._hold.lose(LossReason.CLOSED)
         self._hold.released()
+        self._has_open_block = False
         self._keeper.remove(self._kept)
         if end_reason is EndReason.COLLECTED:
             self._registry.cleanup.start_from_finalizer(
@@ -573,8 +575,27 @@ class HoldBase(HoldView):
             self._registry.cleanup.start(self._release_with_short_deadline(), self._keys)
         return self._extension
 
-    def _release_with_short_deadline(self) -> JobCoroutine:
-        return self._extension.release(self._registry.cleanup.uncertain, CLEANUP_TIMEOUT_S)
+    async def _abandon_at_close(self) -> None:
+        """Mark the hold as lost and notify the program, but let it stay held in the cluster."""
+        error = self._hold.lose(LossReason.CLOSED)
+        if error is None:
+            return  # its block has just ended
+        try:
+            self._keeper.report_loss(self._kept, error)
+        except RuntimeError:  # no thread can be started at exit
+            await self._notify_lost(error)
+        self._keeper.remove(self._kept)
+        self._registry.remove(self._keys, self)
+
+    def _defer_cancellation_of_caller(self) -> Callable[[], None] | None:
+        """Hook that keeps a loss from cancelling the calling task, until the result is called."""
+        return None
+
+    async def _release_with_short_deadline(self) -> None:
+        extension, reconnect = self._extension, self._registry.reconnect
+        async with nullcontext(self._requester) if reconnect is None else reconnect() as requester:
+            extension.requester = requester
+            await extension.release(CLEANUP_TIMEOUT_S)
 
     def _set_outcome(self, options: ReleaseOptions, checkpoint: object = UNSET) -> Exception | None:
         """Store the outcome and checkpoint for the release to send, unless the hold has ended.
@@ -624,7 +645,7 @@ class HoldBase(HoldView):
                 self._is_releasing = True
             self._stop_and_unregister(EndReason.RELEASED)
             if was_held or extension.has_failed_release:
-                await extension.release(cleanup.uncertain, deadline_s, checks=True)
+                await extension.release(deadline_s, checks=True)
             elif self._may_remain_in_cluster():
                 await self._release_with_short_deadline()
         except GorillaError:
@@ -670,15 +691,7 @@ class HoldBase(HoldView):
         if error is not None:
             error = self._record_failed_outcome(error)
         if error is None and self._label is not None:
-            if not self._is_lost_or_released:
-                self._set_outcome({"outcome": SUCCEEDED})
-            elif self.lost is None and not self._extension.outcome:
-                log.warning(
-                    "%s was released inside its block without an outcome, so %r may run again: "
-                    "release it with outcome='succeeded', or leave that to the block",
-                    self.resource,
-                    self._label,
-                )
+            self._record_successful_run()
         try:
             await self._release_hold()
         except LockLost as found:
@@ -687,16 +700,30 @@ class HoldBase(HoldView):
             if found is not error:
                 error.add_note(f"{found}")
         except GorillaError as trouble:
-            left_s = max(0.0, self._hold.until_s - self._requester.now_s())
+            self._warn_of_failed_release(trouble)
+
+    def _record_successful_run(self) -> None:
+        if not self._is_lost_or_released:
+            self._set_outcome({"outcome": SUCCEEDED})
+        elif self.lost is None and not self._extension.outcome:
             log.warning(
-                "%s could not be released (%s); it expires in about %s%s",
+                "%s was released inside its block without an outcome, so %r may run again: "
+                "release it with outcome='succeeded', or leave that to the block",
                 self.resource,
-                trouble,
-                "the time of its session"
-                if self._is_kept_alive_by_session
-                else format_duration(left_s),
-                f", and {self._label!r} may run again" if self._extension.has_succeeded else "",
+                self._label,
             )
+
+    def _warn_of_failed_release(self, trouble: GorillaError) -> None:
+        left_s = max(0.0, self._hold.until_s - self._requester.now_s())
+        log.warning(
+            "%s could not be released (%s); it expires in about %s%s",
+            self.resource,
+            trouble,
+            "the time of its session"
+            if self._is_kept_alive_by_session
+            else format_duration(left_s),
+            f", and {self._label!r} may run again" if self._extension.has_succeeded else "",
+        )
 
     def _record_failed_outcome(self, error: BaseException) -> BaseException | None:
         """Record ``error`` as the work's failure and return it; None for an exit with code 0."""

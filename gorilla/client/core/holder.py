@@ -49,7 +49,7 @@ class RuntimeBinding(Struct, Generic[H], eq=False):
 
         """
         try:
-            return self.table.pop_entered(self.owners.current())
+            return self.table.pop_entered(self.owners.caller().number)
         except RuntimeError as unclear:
             if error is None and self.is_inherited:
                 raise ForkedError from None
@@ -101,7 +101,7 @@ class HoldContextManagerBase(Generic[H]):
         """Acquire and return the hold, keeping ``acquisition`` able to undo every step."""
 
     def _record_entered_hold(
-        self, table: HoldTable[H], block: WithBlock[H] | None, frame: int, actor: str, held: H
+        self, table: HoldTable[H], block: WithBlock[H] | None, frame: int, actor: int, held: H
     ) -> None:
         """Record the hold of ``block``, which is None if ``__enter__`` was called explicitly."""
         if block is None:

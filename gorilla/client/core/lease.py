@@ -10,7 +10,7 @@ import enum
 from math import inf
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from gorilla import keep_old_names
 from gorilla.client.errors import LockLost, LossReason, SessionLost
@@ -29,6 +29,34 @@ class LeaseState(enum.Enum):
     RELEASED = "released"
 
 
+class Claim(Struct, eq=False):
+    """A lock, group or session that the cluster may hold for this client.
+
+    A thread or task retains its identity while it has an open claim.
+
+    Attributes:
+        until_s: When the cluster has let it expire, if nothing else is sent.
+        session: The claim of the session with which it ends, if any.
+        fencing_token: The grant's number (for a group, the largest); 0 for an unresolved acquire.
+        has_label: Whether the unresolved acquire had a run-once label.
+        is_given_up: Whether a release was attempted.
+        is_settled: Whether it no longer matters: it was released, replaced or forgotten.
+
+    """
+
+    until_s: float = inf
+    session: "Claim | None" = None
+    fencing_token: int = 0
+    has_label: bool = False
+    is_given_up: bool = False
+    is_settled: bool = False
+
+    def is_open(self, now_s: float) -> bool:
+        if self.is_settled or now_s >= self.until_s:
+            return False
+        return self.session is None or self.session.is_open(now_s)
+
+
 class Hold(Struct):
     """The lease state of a single lock, a group of locks, or a session.
 
@@ -43,6 +71,7 @@ class Hold(Struct):
         ends_s: The end of the maximum lifetime, beyond which the hold is not extended.
         session: The lease state of the session that the lock is held in.
         is_disclosed: Whether the program has read this session's id, and may have passed it on.
+        claim: Outlives this object, because the cluster may still have a hold that has ended here.
 
     """
 
@@ -60,6 +89,13 @@ class Hold(Struct):
     trouble: Exception | None = None
     """Why the last extension failed; it becomes the cause of the error if the lease expires."""
     is_disclosed: bool = False
+    claim: Claim = field(default_factory=Claim)
+    _ends: list[LockLost | None] = field(default_factory=list)
+    """The losses and releases (None) that threads have reported; the first counts."""
+
+    def __post_init__(self) -> None:
+        session = None if self.session is None else self.session.claim
+        self.claim = Claim(self.expires_s + self.timeout_s, session, self.fencing_token)
 
     @property
     def until_s(self) -> float:
@@ -88,6 +124,7 @@ class Hold(Struct):
         self.trouble = None
         self.expires_s = max(self.expires_s, sent_s + left_s)
         self.sent_s = max(self.sent_s, sent_s)
+        self.claim.until_s = self.expires_s + self.timeout_s  # a response may get lost
 
     def remaining_s(self, now_s: float) -> float:
         """Return the seconds for which the hold is still guaranteed; 0 once it has ended."""
@@ -106,11 +143,23 @@ class Hold(Struct):
     def lose(self, reason: LossReason) -> LockLost | None:
         """Mark the hold as lost and return the error; None if it was already released."""
         if self.standing is LeaseState.HELD:
-            self.standing = LeaseState.LOST
             kind = SessionLost if self.is_session else LockLost
-            self.error = kind(self.resource, self.fencing_token, reason)
-            self.error.__cause__ = self.trouble
+            error = kind(self.resource, self.fencing_token, reason)
+            error.__cause__ = self.trouble
+            self._end(error)
         return self.error
+
+    def _end(self, error: LockLost | None) -> None:
+        """End the hold as lost or, without ``error``, as released; all threads agree on which.
+
+        There is no mutex, because signal handlers and the garbage collector end holds too.
+        """
+        self._ends.append(error)
+        if (first := self._ends[0]) is None:
+            self.standing = LeaseState.RELEASED
+        else:
+            self.error = first  # before the state, so that a lost hold always has its error
+            self.standing = LeaseState.LOST
 
     def look(self, now_s: float) -> LockLost | None:
         """Detect a loss as of ``now_s``, and return its error; None if held or released."""
@@ -129,7 +178,7 @@ class Hold(Struct):
 
     def released(self) -> None:
         if self.standing is LeaseState.HELD:
-            self.standing = LeaseState.RELEASED
+            self._end(None)
 
     def check(self, now_s: float) -> None:
         """Check that the lease is still held at ``now_s``.

@@ -49,9 +49,10 @@ class LockOptions(TypedDict, total=False):
     limit: int | None
     """How many owners may hold the lock at once; all owners must give the same limit."""
     owner: str | None
-    """The owner name. By default, every thread or task has its own, and locks in a session use the
-    session's owner. An owner that requests a lock twice gets the same hold, so programs that must
-    exclude each other need different owners, or ``reuse=False``."""
+    """The owner name. By default, every thread or task has its own, which changes whenever it
+    holds nothing, and locks in a session use the session's owner. An owner that requests a lock
+    twice gets the same hold, so programs that must exclude each other need different owners, or
+    ``reuse=False``."""
     reuse: bool | None
     """Whether to take over a hold of the same owner in another thread, task or program (True), or
     to treat it as another owner's hold (False). By default the hold
@@ -278,8 +279,8 @@ class LockBase(HoldContextManagerBase[H]):
             raise ForkedError
         return is_locked
 
-    def _calling_owner(self) -> str | None:
-        """Return the calling task's owner name; None in the blocking client, which needs none."""
+    def _caller_number(self) -> int | None:
+        """Return the calling task's number; None in the blocking client, which needs none."""
         return None
 
     @abstractmethod
@@ -292,41 +293,31 @@ class LockBase(HoldContextManagerBase[H]):
         if spec.recurrence is not None:
             start = spec.recurrence.start()
             spec = replace(spec, recurrence=start, body=replace(spec.body, **start.build_fields()))
-        actor = registry.owners.current()
         # All locks of a session use its owner, whichever thread or task acquires them.
         named = spec.body.owner or (None if session is None else session.owner)
-        owner = holder = named or actor
-        instance = extract_instance_id(actor)
-        if named is not None and spec.body.reuse is False:
-            # With ``reuse=False``, the cluster treats this request as a separate holder, so the
-            # client need not make it wait for other local requests of the same owner.
-            instance += "-rival"
-            holder = f"{owner} ({instance})"
-        try:
-            await self._reserve_in_registry(acquisition, holder)
-        except AlreadyHeld as error:
-            if self._is_inside_block(acquisition):
-                # A wait would never end: the block that holds the lock can't exit before this call
-                # returns.
-                raise
-            if named is None:
-                owner = await self._reserve_under_new_owner(acquisition, error)
-            else:
-                spec = replace(
-                    spec, wait_s=await self._reserve_after_local_hold(acquisition, holder, error)
-                )
+        instance = extract_instance_id(acquisition.identity)
+        if named is None:
+            owner = await self._reserve_for_generated_owner(acquisition)
+        else:
+            owner = holder = named
+            if spec.body.reuse is False:
+                # With ``reuse=False``, the cluster treats this request as a separate holder, so the
+                # client need not make it wait for other local requests of the same owner.
+                instance += "-rival"
+                holder = f"{owner} ({instance})"
+            spec = await self._reserve_for_named_owner(acquisition, spec, holder)
         if spec.is_any:
             extension = await _acquire_any(acquisition, spec, owner, instance, is_named=bool(named))
         else:
             extension = await LockAcquirer(acquisition, spec, owner, instance).acquire()
-        held = acquisition.held = self._hold_class()(
+        held = self._hold_class()(
             extension, spec, owner, registry.keeper, registry, self._callbacks, acquisition.keys
         )
         if spec.recurrence is not None:
             held._zone = spec.recurrence.zone
-        await held._register_and_schedule()
         if session is not None:
-            session._add_lock(held)
+            session._add_lock(held)  # first, so that ``close()`` finds the block in its session
+        await acquisition.register(held)
         return held
 
     async def _reserve_in_registry(self, acquisition: PendingAcquisition, holder: str) -> None:
@@ -344,24 +335,41 @@ class LockBase(HoldContextManagerBase[H]):
         )
 
     def _is_inside_block(self, acquisition: PendingAcquisition) -> bool:
+        """Return whether a wait would never end: the lock's block can't exit before this call."""
         is_inside = acquisition.registry.is_inside_block
         if self._spec.is_any:
             return all(is_inside(frozenset({key})) for key in acquisition.keys)
         return is_inside(acquisition.keys)
 
-    async def _reserve_under_new_owner(
-        self, acquisition: PendingAcquisition, error: AlreadyHeld
-    ) -> str:
-        """Reserve the locks under a new owner name, to queue behind the caller's own hold.
+    async def _reserve_for_generated_owner(self, acquisition: PendingAcquisition) -> str:
+        """Reserve the locks, and return the owner name; a new name queues behind the caller.
 
         A thread or task may serve several requests, and begin one in the middle of another.
         """
-        if self._spec.is_exclusive and self._spec.wait_s == 0:
-            raise error
-        owner = acquisition.registry.owners.new_name()
-        log.debug("%s; it is now requested as %r", error, owner)
-        await self._reserve_in_registry(acquisition, owner)
+        owner = acquisition.identity
+        try:
+            await self._reserve_in_registry(acquisition, owner)
+        except AlreadyHeld as error:
+            is_hopeless = self._spec.is_exclusive and self._spec.wait_s == 0
+            if is_hopeless or self._is_inside_block(acquisition):
+                raise
+            owner = acquisition.registry.owners.new_name()
+            log.debug("%s; it is now requested as %r", error, owner)
+            await self._reserve_in_registry(acquisition, owner)
         return owner
+
+    async def _reserve_for_named_owner(
+        self, acquisition: PendingAcquisition, spec: LockSpec, holder: str
+    ) -> LockSpec:
+        """Reserve the locks, and return ``spec`` with the wait that is left after that."""
+        try:
+            await self._reserve_in_registry(acquisition, holder)
+        except AlreadyHeld as error:
+            if self._is_inside_block(acquisition):
+                raise
+            wait_s = await self._reserve_after_local_hold(acquisition, holder, error)
+            return replace(spec, wait_s=wait_s)
+        return spec
 
     async def _reserve_after_local_hold(
         self, acquisition: PendingAcquisition, holder: str, error: AlreadyHeld

@@ -3,46 +3,108 @@
 The cluster treats a second request of one owner as a retry, and returns the same lock. So every
 thread or task of every client has its own owner name; otherwise they would not exclude each other.
 A thread or task uses one name for all its locks, because the cluster detects deadlocks between
-owners.
+owners. It draws a new name whenever it begins an acquire while the cluster holds nothing for it, so
+copies of a process, and late requests of earlier holds, never share that name.
 """
 
 import itertools
 import os
 import threading
 from inspect import currentframe
-from typing import Final, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 from weakref import WeakSet, WeakValueDictionary
 
 from gorilla import keep_old_names
-from gorilla.client.core.cleanup import CleanupRunner, LockKeys
+from gorilla.client.core.cleanup import Claims, CleanupRunner, LockKeys
 from gorilla.client.core.grant_warnings import ShortGrantWarnings
 from gorilla.client.core.keeper import LeaseKeeper
+from gorilla.client.core.lease import Claim
 from gorilla.client.errors import AlreadyHeld, ClosedError, ForkedError
 from gorilla.wire.fields import NAME_CHARS_MAX
 
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextlib import AbstractAsyncContextManager
+
+    from gorilla.client.core.retry import Requester
+
 _OWNER_SUFFIX_BYTES: Final = 5
+_CALLER_NUMBER_CHARS_MAX: Final = 12
+_CLAIMS_BEFORE_SWEEP_MIN: Final = 16
+
+
+class Caller:
+    """A thread or task that uses a client.
+
+    Attributes:
+        number: Distinguishes it from the client's other callers, and never changes.
+        identity: Its current owner name, which also determines its instance id.
+        is_identity_fixed: Whether it never draws another identity.
+
+    """
+
+    __slots__ = ("_claims", "_sweep_at", "identity", "is_identity_fixed", "number")
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+        self.identity = ""
+        self.is_identity_fixed = False
+        self._claims: list[Claim] = []
+        self._sweep_at = _CLAIMS_BEFORE_SWEEP_MIN
+
+    def add_claim(self, claim: Claim, identity: str, now_s: float) -> None:
+        """Retain ``identity`` while ``claim`` is open."""
+        self.identity = identity  # a signal handler may have drawn another during the acquire
+        self._claims.append(claim)
+        if len(self._claims) > self._sweep_at:
+            self._claims = [one for one in self._claims if one.is_open(now_s)]
+            self._sweep_at = max(_CLAIMS_BEFORE_SWEEP_MIN, 2 * len(self._claims))
+
+    def needs_identity(self, now_s: float) -> bool:
+        """Return whether something depends on the current identity."""
+        claims = self._claims
+        while claims and not claims[-1].is_open(now_s):
+            del claims[-1:]
+        return self.is_identity_fixed or bool(claims)
 
 
 class OwnerNameGenerator:
-    """Generates a distinct owner name for each thread."""
+    """Generates distinct owner names for each thread."""
 
     def __init__(self, name: str) -> None:
         """``name`` is the program's human-readable name; a random suffix makes it unique."""
-        unique = f"/{os.urandom(_OWNER_SUFFIX_BYTES).hex()}"
-        self._name = name[: NAME_CHARS_MAX - len(unique) - 12] + unique
+        suffix_chars = 1 + 2 * _OWNER_SUFFIX_BYTES + _CALLER_NUMBER_CHARS_MAX
+        self._name = name[: NAME_CHARS_MAX - suffix_chars]
         self._numbers = itertools.count(1)
         self._thread = threading.local()
 
-    def current(self) -> str:
-        """Return the owner name of the calling thread or task."""
-        owner: str | None = getattr(self._thread, "owner", None)
-        if owner is None:
-            owner = self._thread.owner = self.new_name()
-        return owner
+    def caller(self) -> Caller:
+        """Return the calling thread or task."""
+        caller: Caller | None = getattr(self._thread, "caller", None)
+        if caller is None:
+            caller = self._thread.caller = Caller(next(self._numbers))
+        return caller
 
-    def new_name(self) -> str:
-        """Return a new, unique owner name."""
-        return f"{self._name}.{next(self._numbers)}"
+    def choose_identity(self, caller: Caller, now_s: float) -> str:
+        """Return the owner name for an acquire that ``caller`` begins now."""
+        if not caller.needs_identity(now_s):
+            caller.identity = self.new_name(caller.number)
+        return caller.identity
+
+    def current(self) -> str:
+        """Return the caller's owner name, and use it for all of the caller's later acquires.
+
+        This is for a program that must know its identity before it acquires, as ``gorilla run``.
+        """
+        caller = self.caller()
+        caller.identity = caller.identity or self.new_name(caller.number)
+        caller.is_identity_fixed = True
+        return caller.identity
+
+    def new_name(self, number: int | None = None) -> str:
+        """Return a new, unique owner name, which ends with a caller's ``number``."""
+        random_part = os.urandom(_OWNER_SUFFIX_BYTES).hex()
+        return f"{self._name}/{random_part}.{number or next(self._numbers)}"
 
 
 def extract_instance_id(actor: str) -> str:
@@ -71,6 +133,7 @@ class ActiveHoldRegistry(Generic[H]):
     Attributes:
         is_closing: Whether the client is being closed, and sends no more acquire requests.
         is_closed: Whether the registry also rejects new holds.
+        reconnect: Provides a temporary requester, for a release after the client was closed.
 
     """
 
@@ -80,6 +143,8 @@ class ActiveHoldRegistry(Generic[H]):
         self.owners = owners
         self.keeper = keeper
         self.cleanup = cleanup
+        self.claims = Claims()
+        self.reconnect: Callable[[], AbstractAsyncContextManager[Requester]] | None = None
         self.short_grants = ShortGrantWarnings()
         self.is_closing = False
         self.is_closed = False

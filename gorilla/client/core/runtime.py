@@ -7,8 +7,8 @@ parent's locks.
 
 import os
 import random
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from typing import Generic, NoReturn, Protocol, TypeVar
 
 from typing_extensions import override
@@ -20,7 +20,7 @@ from gorilla.client.core.keeper import LeaseKeeper
 from gorilla.client.core.owners import ActiveHoldRegistry, OwnerNameGenerator
 from gorilla.client.core.ports import Io
 from gorilla.client.core.retry import EndpointSelector, Requester
-from gorilla.client.errors import make_type_error
+from gorilla.client.errors import ClosedError, make_type_error
 from gorilla.client.settings import ClientSettings, default_client_name
 
 
@@ -30,6 +30,9 @@ class Transport(Protocol):
     @property
     def is_outdated(self) -> bool:
         """Whether the transport is open, but belongs to another process or a closed event loop."""
+
+    def close(self) -> Awaitable[None] | None:
+        """Close all connections."""
 
 
 T = TypeVar("T", bound=Transport)
@@ -90,6 +93,19 @@ class RuntimeProvider(Generic[T]):
             # ``setdefault`` lets threads agree without a mutex, which a fork could leave locked.
             last = self._last = last.successors.setdefault(os.getpid(), self._make())
         return last
+
+    @asynccontextmanager
+    async def reconnect(self) -> AsyncIterator[Requester]:
+        """Provide a requester with connections of its own, which works after ``close()`` too."""
+        try:
+            runtime = self._make()
+        except ValueError as error:  # a file of the settings is gone
+            raise ClosedError from error
+        try:
+            yield runtime.requester
+        finally:
+            if (closing := runtime.transport.close()) is not None:
+                await closing
 
     async def value(self, call: Call[V], endpoint: str | None = None) -> V:
         """Send a call in the current runtime, and return the decoded response."""

@@ -68,7 +68,10 @@ async def open_session(
             sessions.end(opened.id), deadline_s=CLEANUP_TIMEOUT_S, attempt_s=CLEANUP_TIMEOUT_S / 2
         )
 
-    acquisition.undo = partial(undo_interrupted_call, requester, [call], end)
+    async def undo() -> None:
+        await undo_interrupted_call(requester, [call], end)
+
+    acquisition.undo = undo
     result = await requester.request(call)
     body = result.value
     hold = Hold(
@@ -80,8 +83,11 @@ async def open_session(
         expires_s=result.sent_s + body.remaining,
         is_session=True,
     )
+    extension = HoldExtender(requester, hold, SessionCallBuilder(body))
+    acquisition.undo = partial(extension.release, CLEANUP_TIMEOUT_S)
+    acquisition.caller.add_claim(hold.claim, acquisition.identity, requester.now_s())
     acquisition.registry.short_grants.check("session", spec.ttl_s, body.ttl)
-    return HoldExtender(requester, hold, SessionCallBuilder(body))
+    return extension
 
 
 class SessionBase(HoldBase):
@@ -203,12 +209,12 @@ class SessionContextManagerBase(HoldContextManagerBase[S]):
     @override
     async def _acquire_and_register(self, acquisition: PendingAcquisition) -> S:
         spec, registry = self._spec, acquisition.registry
-        owner = spec.owner or registry.owners.current()
+        owner = spec.owner or acquisition.identity
         extension = await open_session(acquisition, spec, owner)
-        held = acquisition.held = self._hold_class()(
+        held = self._hold_class()(
             extension, spec, owner, registry.keeper, registry, self._callbacks
         )
-        await held._register_and_schedule()
+        await acquisition.register(held)
         return held
 
 

@@ -1,9 +1,13 @@
-"""Releases a client's locks and sessions when it is closed, in batches where possible."""
+"""Releases a client's locks and sessions when it is closed, in batches where possible.
+
+A lock whose block is still open is not released, because its work may still be running. It is lost
+instead, and the block releases it at its end.
+"""
 
 from collections import deque
-from collections.abc import Sequence
-from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
+from typing import TYPE_CHECKING, Final, cast
 
 from gorilla import keep_old_names
 from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, is_interruption
@@ -29,6 +33,7 @@ from gorilla.client.log import log
 
 if TYPE_CHECKING:
     from gorilla.client.calls import Call
+    from gorilla.client.core.session import SessionBase
 
 PENDING_ACQUIRES_TIMEOUT_S: Final = CLEANUP_TIMEOUT_S + 0.5
 """Maximum wait for acquire calls that are in flight (seconds)."""
@@ -38,21 +43,56 @@ RELEASE_TIMEOUT_PER_HOLD_S: Final = 0.002
 """Seconds that each hold adds to ``RELEASE_ALL_TIMEOUT_S``, the time limit for all releases."""
 
 
-async def release_all(requester: Requester, registry: HoldRegistry) -> None:
-    """Release all holds, including those that are just being granted.
+async def release_all(
+    requester: Requester,
+    registry: HoldRegistry,
+    reconnect: Callable[[], AbstractAsyncContextManager[Requester]] | None = None,
+) -> None:
+    """Release all holds without an open block, including those that are just being granted.
 
-    In a forked process, nothing is done: the locks belong to its parent.
+    Open blocks use ``reconnect`` for their own release. In a forked process, nothing is done: the
+    locks belong to its parent.
     """
     if registry.is_forked:
         return
     registry.is_closing = True
     await _wait_for_acquires(requester, registry)
     registry.is_closed = True
+    sessions = cast("list[SessionBase]", registry.sessions())
+    for held in _find_holds_of_open_blocks(registry.locks(), sessions):
+        registry.reconnect = reconnect
+        await held._abandon_at_close()
     releases = _BulkRelease(requester, registry)
-    # Sessions come last, because ending a session releases its locks.
-    for holds in (registry.locks(), registry.sessions()):
-        await releases.run(holds)
+    await releases.run(registry.locks())
+    # Ending a session releases its locks, so sessions come last, and never under an open block.
+    for session in sessions:
+        if any(held._has_open_block for held in session._held_locks()):
+            await session._abandon_at_close()
+    await releases.run(registry.sessions())
     await registry.cleanup.wait()  # these release locks that were granted during shutdown
+
+
+def _find_holds_of_open_blocks(
+    locks: Sequence[HoldBase], sessions: Sequence["SessionBase"]
+) -> list[HoldBase]:
+    """Return the holds that open blocks rely on; a session's block relies on all its locks."""
+    found = [held for held in locks if held._has_open_block]
+    for session in sessions:
+        if session._has_open_block:
+            found += [*session._held_locks(), session]
+    return found
+
+
+@contextmanager
+def defer_cancellation_of_caller(registry: HoldRegistry) -> Iterator[None]:
+    """Let a task that closes the client inside its own block finish that before it is cancelled."""
+    holds = [] if registry.is_forked else registry.locks()
+    resumers = [resume for held in holds if (resume := held._defer_cancellation_of_caller())]
+    try:
+        yield
+    finally:
+        for resume in resumers:
+            resume()
 
 
 async def _wait_for_acquires(requester: Requester, registry: HoldRegistry) -> None:
@@ -133,40 +173,44 @@ class _BulkRelease:
             await one.wait_until_idle(until_s)
         failures = 0
         while queue and self._left_s > 0:
-            some = [queue.popleft() for _ in range(min(batches.SIZE, len(queue)))]
-            extensions = [one.unanswered for one in some]
-            calls = [
-                call or self._release_call(one) for one, call in zip(some, extensions, strict=True)
-            ]
-            timeout_s = min(requester.settings.attempt_s, self._silence_s_max / 2, self._left_s)
-            outcomes = await batches.send(calls, max(MUTEX_POLL_INTERVAL_S, timeout_s))
-            queue.extend(some[len(outcomes) :])
-            failure = None
-            for one, extension, outcome in zip(some, extensions, outcomes, strict=False):
-                if outcome is None:
-                    continue
-                if isinstance(outcome, Unavailable | OutcomeUnknown):
-                    one.record_error(failure := outcome)
-                    queue.append(one)
-                    continue
-                self._answered_s = requester.now_s()
-                if extension is None or isinstance(outcome, NotFound):
-                    del self._pending[one]
-                    self._registry.cleanup.uncertain.discard(one.kind.secrets)
-                else:
-                    one.apply_outcome(outcome)  # records the extension's new token
-                    queue.append(one)
+            failure = await self._send_batch(queue)
             failures = 0 if failure is None else failures + 1
             if failure is not None:
                 await requester.pause(
                     max(0.0, min(batches.pause_s(failures, failure), self._left_s))
                 )
 
+    async def _send_batch(self, queue: deque[HoldExtender]) -> GorillaError | None:
+        """Send the next calls of ``queue``; return the last error that calls for a backoff."""
+        requester, batches = self._requester, self._registry.keeper.batches
+        some = [queue.popleft() for _ in range(min(batches.SIZE, len(queue)))]
+        extensions = [one.unanswered for one in some]
+        calls = [
+            call or self._release_call(one) for one, call in zip(some, extensions, strict=True)
+        ]
+        timeout_s = min(requester.settings.attempt_s, self._silence_s_max / 2, self._left_s)
+        outcomes = await batches.send(calls, max(MUTEX_POLL_INTERVAL_S, timeout_s))
+        queue.extend(some[len(outcomes) :])
+        failure = None
+        for one, extension, outcome in zip(some, extensions, outcomes, strict=False):
+            if outcome is None:
+                continue
+            if isinstance(outcome, Unavailable | OutcomeUnknown):
+                one.record_error(failure := outcome)
+                queue.append(one)
+                continue
+            self._answered_s = requester.now_s()
+            if extension is None or isinstance(outcome, NotFound):
+                del self._pending[one]
+            else:
+                one.apply_outcome(outcome)  # records the extension's new token
+                queue.append(one)
+        return failure
+
     def _release_call(self, extension: HoldExtender) -> "Call[None]":
         call = self._pending[extension]
         if call is None:
             call = self._pending[extension] = extension.release_call()
-            self._registry.cleanup.uncertain.add(extension.kind.secrets)
         return call
 
     async def _send_single_call(self, extension: HoldExtender) -> None:
@@ -174,7 +218,7 @@ class _BulkRelease:
         why: object = extension.hold.trouble or "no node responds"
         try:
             if self._left_s > 0:
-                await extension.release(self._registry.cleanup.uncertain, self._left_s)
+                await extension.release(self._left_s)
                 why = None
         except LockLost as error:
             log.debug("%s was lost before its client was closed: %s", name, error)

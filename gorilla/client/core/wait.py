@@ -20,6 +20,14 @@ from msgspec.structs import replace
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call, locks
+from gorilla.client.core.cleanup import (
+    CLEANUP_TIMEOUT_S,
+    CleanupRunner,
+    is_interruption,
+    lock_keys,
+    undo_interrupted_call,
+)
+from gorilla.client.core.extension import make_hold_call_builder
 from gorilla.client.core.grant_warnings import warn_if_start_is_doubtful
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
 from gorilla.client.errors import (
@@ -68,6 +76,10 @@ WAIT_END_TOLERANCE_S: Final = 0.1
 LONG_POLL_S_MIN: Final = 1.0
 """Minimum length of a long poll (seconds), even if the cluster times out waits sooner."""
 
+GRANT_PROBE_LEASE_S_MAX: Final = 5.0
+"""Maximum lease, in seconds, requested by a probe: a repeated acquire that finds out whether an
+interrupted acquire was granted."""
+
 _SHORT_POLL_S: Final = 4.0
 """Length of a long poll near the front of a queue (seconds)."""
 
@@ -97,6 +109,9 @@ class LongPoll(Struct, frozen=True):
 NO_WAIT: Final = LongPoll(0.0)
 """A request that does not wait."""
 
+LEAVE_QUEUE: Final = LongPoll(LOCK_WAIT_S_MIN)
+"""A request that takes over the holder's place in the queue, and gives it up at once."""
+
 
 class LongPolls:
     """Splits one wait for a lock into consecutive long polls."""
@@ -119,7 +134,14 @@ class LongPolls:
         """The place in the queue at the end of the latest poll; 0 if it is unknown."""
         self._lost = 0
         """Number of attempts of earlier long polls that got no response, and may arrive late."""
+        self._has_kept_place = False
         self._queued: QueuedStart | None = None
+
+    @property
+    def may_have_kept_place(self) -> bool:
+        """Whether the cluster may reserve a place for this wait, which no disconnect gives up."""
+        end_s = self._poll_started_s + self._slice.wait_s - WAIT_END_TOLERANCE_S
+        return self._has_kept_place or (self._slice.keep_s > 0 and self._requester.now_s() >= end_s)
 
     def coordinate_with_other_starts(self, resource: str, start: "Recurrence") -> None:
         """During an outage, let the other starts of a scheduled job end or delay this wait."""
@@ -131,6 +153,8 @@ class LongPolls:
 
     def next(self) -> LongPoll:
         """Return the next long poll to send."""
+        if self._slice.keep_s:
+            self._has_kept_place = self.may_have_kept_place
         self._poll_started_s = self._requester.now_s()
         self._slice = self._plan_long_poll(self.until_s - self._poll_started_s)
         return self._slice
@@ -167,36 +191,36 @@ class LongPolls:
                     return await request()
                 except (Unavailable, OutcomeUnknown) as error:
                     unknown = error if isinstance(error, OutcomeUnknown) else unknown
-                    now_s = self._requester.now_s()
-                    if now_s >= self.until_s:
-                        raise unknown or error from None
-                    if queued is not None:
-                        self._lost += error.attempts if error is unknown else 0
-                        queued.enter_or_yield(unknown or error)
-                    self._requester.endpoints.note_outage(now_s, str(error))
-                    await self._requester.pause(min(pause_s, self.until_s - now_s))
+                    await self._back_off(error, unknown or error, pause_s)
                 pause_s = min(OUTAGE_BACKOFF_S_MAX, 2 * pause_s)
         finally:
             if queued is not None:
                 queued.leave()
 
+    async def _back_off(
+        self,
+        error: Unavailable | OutcomeUnknown,
+        outcome: Unavailable | OutcomeUnknown,
+        pause_s: float,
+    ) -> None:
+        """Pause after ``error``, or raise the ``outcome`` of all requests if the wait is over."""
+        now_s = self._requester.now_s()
+        if now_s >= self.until_s:
+            raise outcome from None
+        if self._queued is not None:
+            self._lost += error.attempts if isinstance(error, OutcomeUnknown) else 0
+            self._queued.enter_or_yield(outcome)
+        self._requester.endpoints.note_outage(now_s, str(error))
+        await self._requester.pause(min(pause_s, self.until_s - now_s))
+
     def continues_after(self, error: GorillaError) -> bool:
         """Return whether ``error`` ends only the current long poll, and not the whole wait."""
         if isinstance(error, WaitTimeout) and not isinstance(error, Overdue):
-            if self._queued is not None:
-                self._queued.leave()  # the cluster orders the starts that it has queued
-            self._lost += error.refusal.lost
-            if (place := error.place) is not None:
-                # A short poll that loses its place would never reach the front.
-                self._position = _BACK_OF_QUEUE if place.kept_for is UNSET else place.position
-            now_s = self._requester.now_s()
-            took_s = now_s - self._poll_started_s
-            if took_s < self._slice.wait_s - WAIT_END_TOLERANCE_S:
-                # The cluster, or a policy, has a lower limit for waits.
-                self._most_s = min(self._most_s, max(LONG_POLL_S_MIN, took_s))
+            self._record_timeout(error)
             # If the cluster still reserves this waiter's place in the queue, send one more long
             # poll without ``keepPlace`` to give it up.
-            return self.until_s - now_s > WAIT_END_TOLERANCE_S or self._slice.keep_s > 0
+            left_s = self.until_s - self._requester.now_s()
+            return left_s > WAIT_END_TOLERANCE_S or self._slice.keep_s > 0
         if isinstance(error, WaitReplaced) and self._lost:
             # An abandoned attempt of an earlier long poll arrived late.
             self._lost -= 1
@@ -209,6 +233,20 @@ class LongPolls:
             return is_unknown
         return False
 
+    def _record_timeout(self, error: WaitTimeout) -> None:
+        """Record what the end of a long poll shows about the queue and the cluster's limits."""
+        if self._queued is not None:
+            self._queued.leave()  # the cluster orders the starts that it has queued
+        self._lost += error.refusal.lost
+        self._has_kept_place = self._slice.keep_s > 0
+        if (place := error.place) is not None:
+            # A short poll that loses its place would never reach the front.
+            self._position = _BACK_OF_QUEUE if place.kept_for is UNSET else place.position
+        took_s = self._requester.now_s() - self._poll_started_s
+        if took_s < self._slice.wait_s - WAIT_END_TOLERANCE_S:
+            # The cluster, or a policy, has a lower limit for waits.
+            self._most_s = min(self._most_s, max(LONG_POLL_S_MIN, took_s))
+
 
 async def acquire_by_long_polls(
     requester: Requester,
@@ -217,26 +255,16 @@ async def acquire_by_long_polls(
     key: str | None,
     resources: Sequence[str] = (),
     start: "Recurrence | None" = None,
+    cleanup: CleanupRunner | None = None,
 ) -> G:
     """Send the acquire that ``build_call`` builds for ``body``, split into long polls if it waits.
 
-    If the caller gave a key or ``keep_place``, there is only one request. ``resources`` and
-    ``start`` describe recurring work.
+    If the caller gave a key or ``keep_place``, there is only one request. ``start`` describes
+    recurring work. With ``cleanup``, an interrupted wait leaves the queues of ``resources``.
     """
-
-    async def request(slices: LongPolls) -> G:
-        while True:
-            poll = slices.next()
-            try:
-                return (
-                    await send_long_poll(
-                        requester, poll, build_call(with_long_poll(body, poll), None)
-                    )
-                ).value
-            except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
-                if not slices.continues_after(error):
-                    raise
-
+    keys, slices = lock_keys(map(str, resources), str(body.owner)), None
+    if cleanup is not None:
+        await cleanup.wait(keys)
     grant: G
     try:
         if key is not None or body.wait is UNSET or body.keep_place is not UNSET:
@@ -245,14 +273,58 @@ async def acquire_by_long_polls(
             slices = LongPolls(requester, float(body.wait))
             if start is not None and resources:
                 slices.coordinate_with_other_starts(resources[0], start)
-            grant = await slices.retry_through_outages(partial(request, slices))
-    except Conflict as error:
-        if start is not None:
+            poll = partial(_poll_until_granted, requester, slices, build_call, body)
+            grant = await slices.retry_through_outages(poll)
+    except BaseException as error:
+        if start is not None and isinstance(error, Conflict):
             warn_if_start_is_doubtful(requester, start, error)
+        if cleanup and slices and slices.may_have_kept_place and is_interruption(error):
+            probe = build_call(as_probe(body, LEAVE_QUEUE), None)
+            cleanup.start(leave_queue(requester, probe), keys)
         raise
     if start is not None:
         warn_if_start_is_doubtful(requester, start, grant)
     return grant
+
+
+async def _poll_until_granted(
+    requester: Requester, slices: LongPolls, build_call: Callable[[B, str | None], Call[G]], body: B
+) -> G:
+    while True:
+        poll = slices.next()
+        call = build_call(with_long_poll(body, poll), None)
+        try:
+            return (await send_long_poll(requester, poll, call)).value
+        except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
+            if not slices.continues_after(error):
+                raise
+
+
+async def leave_queue(requester: Requester, probe: Call[Any]) -> None:
+    """Give up a place in the queue for an owner that other programs may have too.
+
+    If the probe is granted the lock, only a new grant is released: another may be in use.
+    """
+
+    async def release_if_new(grant: LockBody | GroupBody) -> None:
+        if grant.repeated is False:
+            kind = make_hold_call_builder(grant)
+            release = kind.release({"started": False} if kind.locks[0].once_for else None)
+            await requester.request(release, deadline_s=CLEANUP_TIMEOUT_S)
+
+    await undo_interrupted_call(requester, [unmark_wait(probe)], release_if_new)
+
+
+def as_probe(body: B, poll: LongPoll) -> B:
+    """Return the request with a short lease, so that an unwanted grant soon expires by itself."""
+    if isinstance(body.timeout, int | float):
+        body = replace(body, timeout=min(body.timeout, GRANT_PROBE_LEASE_S_MAX))
+    return with_long_poll(body, poll)
+
+
+def unmark_wait(probe: Call[T]) -> Call[T]:
+    """Return a probe that does not count as a wait, because a closing client sends no waits."""
+    return replace(probe, wait_s=0.0, with_wait=None, waiter=None)
 
 
 async def send_long_poll(

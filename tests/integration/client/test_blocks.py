@@ -227,3 +227,40 @@ async def test_async_block_can_be_entered_and_exited_in_different_tasks():
         with pytest.raises(LockHeld):
             async with client.lock("a", timeout=3), client.lock("a", owner="b", timeout=3):
                 raise AssertionError
+
+
+async def test_block_in_another_thread_fails_after_close_and_then_releases_its_lock():
+    async with running_api() as api, threads(1) as (worker,), blocking(api) as client:
+        losses: list[LockLost] = []
+        work = request(client.lock("db", timeout=600, on_lost=losses.append))
+        await worker(next, work)
+
+        await asyncio.to_thread(client.close)
+
+        await until(lambda: bool(losses))
+        assert holders(api) == [1]
+        with pytest.raises(LockLost, match="closed"):
+            await worker(ends, work)
+        assert holders(api) == []
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+async def test_task_that_closes_its_client_inside_a_block_is_cancelled_only_afterwards(goes_on):
+    async with running_api() as api:
+        client, steps = AsyncClient(api.base_url), []
+        other = await client.lock("other", timeout=600).acquire()
+
+        async def work() -> None:
+            async with client.lock("db", timeout=600, cancel_on_lost=True):
+                await client.close()
+                steps.append((holders(api), holders(api, "other")))
+                if goes_on:
+                    await asyncio.sleep(60)
+                    steps.append("not cancelled")
+
+        with pytest.raises(LockLost, match="closed"):
+            await asyncio.create_task(work())
+
+        assert steps == [([2], [])]
+        assert other.lost is None
+        assert holders(api) == []

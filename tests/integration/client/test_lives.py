@@ -258,7 +258,7 @@ async def test_a_module_level_client_works_after_a_fork_and_in_every_asyncio_run
         assert not api.node.replica.table.holders("a")
     owners = done.stdout.split()
     assert len(owners) == 15
-    assert len(set(owners)) == 14  # only the parent's thread asks twice
+    assert len(set(owners)) == 15
 
 
 async def test_using_a_hold_from_an_earlier_event_loop_raises_a_runtime_error(caplog):

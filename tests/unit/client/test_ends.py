@@ -8,7 +8,7 @@ from msgspec import Raw
 
 from gorilla.client import Client, ClientSettings
 from gorilla.client._async.keeper import JOIN_TIMEOUT_S
-from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, UncertainReleases
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S
 from gorilla.client.core.extension import RELEASE_TIMEOUT_S, HoldExtender, SingleLockCallBuilder
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.ports import run_now
@@ -66,7 +66,7 @@ def test_release_is_retried_during_a_leader_election(urls: tuple[str, ...]):
         created_at=at, updated_at=at, expire_at=at, fencing_token=1,
     )  # fmt: skip
 
-    run_now(HoldExtender(requester, hold, SingleLockCallBuilder(body)).release(UncertainReleases()))
+    run_now(HoldExtender(requester, hold, SingleLockCallBuilder(body)).release())
 
     assert len(io.attempts) == 2
 

@@ -249,10 +249,10 @@ async def test_a_cancelled_acquire_does_not_release_another_programs_hold(shared
 async def test_cancelling_a_reacquire_does_not_release_the_owners_existing_hold():
     one = client()
     await request_json(one.io.node, "POST", "locks/db", owner="job", timeout=30)
-    one.io.fate = always(Fate.SLOW)  # so the client reads how long the grant lasts
+    one.io.fate = always(Fate.SLOW)
     acquiring = asyncio.ensure_future(one.lock("db", owner="job", timeout=30).acquire())
     await asyncio.sleep(6)
-    assert [call.method for call in one.io.sent] == ["POST", "GET"]
+    assert [call.method for call in one.io.sent] == ["POST", "PUT"]
     one.io.fate = always(Fate.SERVED)
 
     assert acquiring.cancel()

@@ -11,17 +11,16 @@ from typing import Any
 
 import pytest
 
+from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client.calls import Call
-from gorilla.client.core.cleanup import (
-    CLEANUP_TIMEOUT_S,
-    SEEN_FENCING_TOKENS_MAX,
-    UNCERTAIN_RELEASES_MAX,
-    SeenFencingTokens,
-    UncertainReleases,
-)
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S
 from gorilla.client.errors import ClosedError, LockLost, LossReason, ModeConflict, OutcomeUnknown
 from tests.support.client.memory import Fate, MemoryClient, client, holders, tasks
 from tests.support.service.node import Node, on_virtual_time
+
+
+class Program(MemoryClient, AsyncPlainCalls):
+    """An in-memory client that also has the low-level calls."""
 
 
 def waiting(one: MemoryClient, lock: str = "db") -> int:
@@ -61,7 +60,7 @@ async def test_cleanup_does_not_release_a_lock_that_the_same_owner_reacquires_at
     lock = one.lock("db", timeout=600)
     task = asyncio.ensure_future(lock.acquire())
     await asyncio.sleep(1)
-    owner = one._registry.owners._tasks[task]
+    owner = one._registry.owners._tasks[task].identity
     one.io.fate = lambda _call: Fate.SLOW
     await cancel_and_wait(task)
 
@@ -440,17 +439,27 @@ async def test_hold_of_another_owner_with_another_limit_still_conflicts():
             await asyncio.ensure_future(one.lock("a", timeout=60, limit=3).acquire())
 
 
-def test_caches_of_seen_fencing_tokens_and_unconfirmed_releases_are_bounded():
-    numbers, uncertain = SeenFencingTokens(), UncertainReleases()
-    for number in range(1, SEEN_FENCING_TOKENS_MAX + 101):
-        numbers.add(f"lock-{number}", "anna", number)
-        uncertain.add([f"s{number}"])
+@pytest.mark.parametrize("kind", ["generated owner", "named owner", "plain call"])
+@on_virtual_time
+async def test_wait_that_is_cancelled_between_two_polls_leaves_the_queue(kind):
+    one = Program(Node(), wait_slice_s=1)
+    first = await one.lock("db", timeout=60).acquire()
+    options = {"timeout": 30, "wait": 60} | ({} if kind == "generated owner" else {"owner": "job"})
+    second = asyncio.ensure_future(
+        one.acquire("db", **options)
+        if kind == "plain call"
+        else one.lock("db", **options).acquire()
+    )
+    await asyncio.sleep(0.5)
+    one.io.fate = lambda _call: Fate.NOT_SENT
+    await asyncio.sleep(1)
+    assert waiting(one) == 1
 
-    last = SEEN_FENCING_TOKENS_MAX + 100
-    assert numbers.is_old(f"lock-{last}", "anna", last)
-    assert not numbers.is_old(f"lock-{last}", "bert", last)
-    assert not numbers.is_old(f"lock-{last}", "anna", last + 1)
-    assert not numbers.is_old("lock-1", "anna", 1), "forgotten"
-    assert len(numbers._last) == SEEN_FENCING_TOKENS_MAX
-    assert f"s{last}" in uncertain
-    assert len(uncertain._secrets) == UNCERTAIN_RELEASES_MAX
+    one.io.fate = lambda _call: Fate.SERVED
+    await cancel_and_wait(second)
+    await asyncio.sleep(0.1)
+
+    assert waiting(one) == 0
+    await first.release()
+    await one._registry.cleanup.wait()
+    assert holders(one) == []

@@ -28,7 +28,7 @@ from tests.support.service.node import Node, on_virtual_time, turns
 LOCK = (
     b'{"id":7,"owner":"o","resource":"a","token":"t","timeout":30,"metadata":[],"createdAt":'
     b'"2025-05-04T10:11:12","updatedAt":"2025-05-04T10:11:12","expireAt":"2025-05-04T10:11:42",'
-    b'"fencingToken":7}'
+    b'"fencingToken":7,"repeated":false}'
 )
 NODES = ("http://a:4000", "http://b:4000")
 WAIT_TIMEOUT_RESPONSE = problem(Code.WAIT_TIMEOUT, waited=4)

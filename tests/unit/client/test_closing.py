@@ -1,0 +1,154 @@
+"""A block never succeeds after its lock was lost, or its client closed; on virtual time."""
+
+import asyncio
+import sys
+from contextlib import AsyncExitStack
+from typing import Any
+
+import pytest
+
+from gorilla.client.core.lease import Hold, LeaseState
+from gorilla.client.errors import ClosedError, LockLost, LossReason, SessionLost
+from tests.support.api.direct import request_json
+from tests.support.client.memory import Fate, client, holders, tasks
+from tests.support.service.node import on_virtual_time
+
+
+async def run_block(lock: Any, form: str, may_end: asyncio.Event) -> None:
+    if form == "with":
+        async with lock:
+            await may_end.wait()
+    elif form == "decorator":
+        await lock(may_end.wait)()
+    elif form == "stack":
+        async with AsyncExitStack() as stack:
+            await stack.enter_async_context(lock)
+            await may_end.wait()
+    else:
+        await lock.__aenter__()
+        await may_end.wait()
+        await lock.__aexit__(None, None, None)
+
+
+async def start_block(lock: Any, form: str = "with") -> tuple[asyncio.Task[None], asyncio.Event]:
+    may_end = asyncio.Event()
+    block = asyncio.ensure_future(run_block(lock, form, may_end))
+    await asyncio.sleep(1)
+    return block, may_end
+
+
+@pytest.mark.parametrize("form", ["with", "decorator", "stack", "explicit"])
+@on_virtual_time
+async def test_close_fails_an_open_block_and_leaves_its_lock_until_the_block_ends(form):
+    one, losses = client(), []
+    lock = one.lock("db", timeout=30, once_for="today", on_lost=losses.append)
+    block, may_end = await start_block(lock, form)
+    await one.lock("other", timeout=30).acquire()
+
+    await one.close()
+    await asyncio.sleep(1)
+
+    assert [loss.reason for loss in losses] == [LossReason.CLOSED]
+    assert (len(holders(one)), holders(one, "other")) == (1, [])
+    may_end.set()
+    with pytest.raises(LockLost, match="closed"):
+        await block
+    assert holders(one) == []
+    assert not (await request_json(one.io.node, "GET", "runs/db"))["done"]
+    assert tasks() == set()
+
+
+@on_virtual_time
+async def test_close_cancels_the_block_of_an_election():
+    one = client()
+    block, _ = await start_block(one.election("db", cancel_on_lost=True))
+
+    await one.close()
+
+    with pytest.raises(LockLost, match="closed"):
+        await asyncio.wait_for(block, 1)
+    assert await one.leader("db") is None
+
+
+@pytest.mark.parametrize("block_of", ["lock", "session"])
+@on_virtual_time
+async def test_close_ends_no_session_with_an_open_block(block_of):
+    one, may_end = client(), asyncio.Event()
+
+    async def work() -> None:
+        if block_of == "session":
+            async with one.session(ttl=30) as session:
+                await session.lock("db").acquire()
+                await may_end.wait()
+        else:
+            session = await one.session(ttl=30).open()
+            other = await session.lock("other").acquire()
+            async with session.lock("db"):
+                await may_end.wait()
+                assert other.lost is None
+
+    block = asyncio.ensure_future(work())
+    await asyncio.sleep(1)
+
+    await one.close()
+    await one.close()
+
+    assert (len(holders(one)), holders(one, "other")) == (1, [])
+    may_end.set()
+    with pytest.raises(SessionLost if block_of == "session" else LockLost, match="closed"):
+        await block
+    assert holders(one) == []
+
+
+@on_virtual_time
+async def test_no_block_starts_while_its_client_is_closing():
+    one = client()
+    one.io.fate = lambda call: Fate.SLOW if call.method == "POST" else Fate.SERVED
+    block, _ = await start_block(one.lock("db", timeout=600))
+    await asyncio.sleep(3)
+
+    await one.close()
+
+    assert holders(one) == []
+    with pytest.raises(ClosedError):
+        await asyncio.wait_for(block, 1)
+
+
+def run_with_step_between_lines(action: Any, step: Any, line_number: int) -> bool:
+    """Run ``step`` before a line of ``action``, as another thread may; False if there is none."""
+    lines, earlier = iter(range(1_000)), sys.gettrace()
+
+    def trace(frame: Any, event: str, _argument: object) -> Any:
+        is_line = event == "line" and frame.f_code.co_filename.endswith("lease.py")
+        if is_line and next(lines) == line_number:
+            step()
+        return trace
+
+    sys.settrace(trace)
+    try:
+        action()
+    finally:
+        sys.settrace(earlier)
+    return next(lines) > line_number
+
+
+@pytest.mark.parametrize("interrupted", ["loss", "release"])
+def test_loss_and_release_in_two_threads_agree_on_how_the_hold_ended(interrupted):
+    def race(line_number: int) -> bool:
+        hold, seen = Hold("db", "secret", 1, timeout_s=30, sent_s=0, expires_s=30), {}
+
+        def lose() -> None:
+            seen["loss"] = hold.lose(LossReason.NOT_FOUND)
+
+        def release() -> None:
+            hold.released()
+            seen["release"] = hold.error
+
+        action, step = (lose, release) if interrupted == "loss" else (release, lose)
+        if not run_with_step_between_lines(action, step, line_number):
+            return False
+        assert seen["loss"] is seen["release"] is hold.error
+        assert hold.standing is (LeaseState.LOST if hold.error else LeaseState.RELEASED)
+        return True
+
+    assert sum(map(race, range(30))) > 1
