@@ -18,9 +18,9 @@ from gorilla.client.calls import Call, groups, locks
 from gorilla.client.core.cleanup import (
     CLEANUP_TIMEOUT_S,
     UNRESOLVED_ACQUIRE_S,
-    Claims,
     JobCoroutine,
     LockKeys,
+    RemoteHolds,
     is_interruption,
     lock_keys,
     undo_interrupted_call,
@@ -37,7 +37,7 @@ from gorilla.client.core.grant_warnings import (
     warn_if_start_is_doubtful,
 )
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
-from gorilla.client.core.lease import Claim, Hold
+from gorilla.client.core.lease import Hold, RemoteHold
 from gorilla.client.core.retry import CallResult, Requester
 from gorilla.client.core.wait import (
     GRANT_PROBE_LEASE_S_MAX,
@@ -276,7 +276,7 @@ class LockAcquirer:
         """``reserve_more`` returns the current candidate locks, if that set can still grow."""
         self._acquisition = acquisition
         self._requester = acquisition.requester
-        self._claims = acquisition.registry.claims
+        self._remote_holds = acquisition.registry.remote_holds
         self._spec = spec
         self._owner = owner
         self._instance = instance
@@ -376,13 +376,14 @@ class LockAcquirer:
 
     def _record_unresolved_acquire(self) -> None:
         acquisition, spec, now_s = self._acquisition, self._spec, self._requester.now_s()
-        claim = Claim(
+        remote = RemoteHold(
             until_s=now_s + (spec.timeout_s or inf) + UNRESOLVED_ACQUIRE_S,
-            session=None if spec.session is None else spec.session.claim,
+            session=None if spec.session is None else spec.session.remote,
+            requested_by=acquisition.identity,
             has_label=spec.label is not None,
         )
-        acquisition.caller.add_claim(claim, acquisition.identity, now_s)
-        self._claims.add_unresolved(acquisition.keys, claim, now_s)
+        acquisition.caller.add_remote_hold(remote, acquisition.identity, now_s)
+        self._remote_holds.add_unresolved(acquisition.keys, remote, now_s)
 
     def _on_send(self, call: Call[Any]) -> None:
         """Record how to undo the request that is about to be sent."""
@@ -405,7 +406,7 @@ class LockAcquirer:
             pause_s = GRANT_PROBE_INTERVAL_S
         release = self._release_unwanted_grant
         if await undo_interrupted_call(self._requester, calls, release, pause_s):
-            self._claims.resolve(self._acquisition.keys)
+            self._remote_holds.resolve(self._acquisition.keys)
 
     def _build_grant_probe_call(self, spec: LockSpec, poll: LongPoll = NO_WAIT) -> Call[Any]:
         """Return a call that gets the owner's existing grant, or the lock if it is free.
@@ -420,19 +421,21 @@ class LockAcquirer:
         """Release a grant; run-once work that never began must cost no attempt."""
         kind = make_hold_call_builder(body)
         earlier = self._find_earlier_hold(kind)
-        has_label = self._spec.label or self._claims.has_unresolved_label(self._acquisition.keys)
+        has_label = self._spec.label or self._remote_holds.has_unresolved_label(
+            self._acquisition.keys
+        )
         release = kind.release({"started": False} if has_label and earlier is None else None)
         with suppress(NotFound):
             await self._requester.request(release, deadline_s=deadline_s, attempt_s=deadline_s / 2)
 
-    def _find_earlier_hold(self, kind: HoldCallBuilder[Any]) -> Claim | None:
-        """Return the claim of the program's earlier hold, if it has had this grant before."""
+    def _find_earlier_hold(self, kind: HoldCallBuilder[Any]) -> RemoteHold | None:
+        """Return the program's earlier hold, if it has had this grant before."""
         [(_, holder), *_] = self._acquisition.keys
-        claims = (
-            self._claims.find_grant((to_nfc(lock.resource), holder), lock.fencing_token)
+        remote_holds = (
+            self._remote_holds.find_grant((to_nfc(lock.resource), holder), lock.fencing_token)
             for lock in kind.locks
         )
-        return next(filter(None, claims), None)
+        return next(filter(None, remote_holds), None)
 
     async def _release_conflicting_hold(self, error: ModeConflict) -> bool:
         """Release the owner's leftover hold; return False if other owners cause the conflict."""
@@ -481,7 +484,7 @@ class LockAcquirer:
         try:
             acquisition.registry.reserve(keys, acquisition)
             return await self._remove_stale_hold_or_wait(
-                link.waits_for, is_in_doubt=self._claims.is_unresolved(key)
+                link.waits_for, is_in_doubt=self._remote_holds.is_unresolved(key)
             )
         except (AlreadyHeld, RequestRefused):
             return False
@@ -527,13 +530,13 @@ class LockAcquirer:
                 self._record_unresolved_acquire()
             raise
         self._warn_of_surprises(body)
-        acquisition, claim, sent_s = self._acquisition, extension.hold.claim, result.sent_s
+        acquisition, remote, sent_s = self._acquisition, extension.hold.remote, result.sent_s
         keys = acquisition.keys
         if self._spec.is_any:
-            self._claims.resolve(keys)
+            self._remote_holds.resolve(keys)
             keys = frozenset(key for key in keys if key[0] == to_nfc(extension.hold.resource))
-        acquisition.caller.add_claim(claim, acquisition.identity, sent_s)
-        self._claims.add_grant(keys, claim, sent_s)
+        acquisition.caller.add_remote_hold(remote, acquisition.identity, sent_s)
+        self._remote_holds.add_grant(keys, remote, sent_s)
         return extension
 
     def _is_leftover(self, body: GroupBody | LockBody) -> bool:
@@ -544,7 +547,7 @@ class LockAcquirer:
         """
         spec = self._spec
         may_inherit_label = body.repeated is True and spec.label is None and spec.is_private
-        if may_inherit_label and self._claims.has_unresolved_label(self._acquisition.keys):
+        if may_inherit_label and self._remote_holds.has_unresolved_label(self._acquisition.keys):
             return True
         return self._find_earlier_hold(make_hold_call_builder(body)) is not None
 
@@ -567,7 +570,7 @@ class LockAcquirer:
                 extension.outcome = {"started": False}  # until the program receives the hold
             # Not a method: the reference cycle would keep a forgotten hold alive.
             self._acquisition.undo = partial(
-                _undo_grant, extension, self._claims, self._acquisition.keys
+                _undo_grant, extension, self._remote_holds, self._acquisition.keys
             )
         else:
             self._acquisition.undo = None  # other programs may be using the grant
@@ -625,10 +628,10 @@ class LockAcquirer:
             warn_if_earlier_period_failed(body)
 
 
-async def _undo_grant(extension: HoldExtender, claims: Claims, keys: LockKeys) -> None:
+async def _undo_grant(extension: HoldExtender, remote_holds: RemoteHolds, keys: LockKeys) -> None:
     """Release a grant that the program has not received."""
     await extension.release(CLEANUP_TIMEOUT_S)
-    claims.resolve(keys)
+    remote_holds.resolve(keys)
 
 
 keep_old_names(__name__)

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
-from gorilla.client.core.lease import Claim
+from gorilla.client.core.lease import RemoteHold
 from gorilla.client.core.ports import WrongEventLoop, run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.errors import (
@@ -34,8 +34,8 @@ CLEANUP_TIMEOUT_S: Final = 1.5
 """Seconds allowed for finding an interrupted call's grant, and again for releasing it; short, so
 that Ctrl-C exits quickly."""
 
-ENDED_CLAIMS_MAX: Final = 4096
-"""Number of claims that a table retains, besides those of current holds."""
+ENDED_HOLDS_MAX: Final = 4096
+"""Number of remote holds that a table retains, besides those of current holds."""
 
 UNRESOLVED_ACQUIRE_S: Final = 660.0
 """Seconds, on top of the lock's timeout, for which an acquire without a response counts as
@@ -50,60 +50,62 @@ def lock_keys(resources: Iterable[str], owner: str) -> LockKeys:
     return frozenset([(to_nfc(resource), owner) for resource in resources])
 
 
-class _ClaimTable:
-    """The latest claim for each lock and owner."""
+class _RemoteHoldTable:
+    """The latest remote hold for each lock and owner."""
 
     def __init__(self) -> None:
-        self.by_key: dict[tuple[str, str], Claim] = {}
+        self.by_key: dict[tuple[str, str], RemoteHold] = {}
         self._guard = threading.Lock()
-        self._sweep_at = 2 * ENDED_CLAIMS_MAX
+        self._sweep_at = 2 * ENDED_HOLDS_MAX
 
-    def add(self, keys: LockKeys, claim: Claim, now_s: float) -> None:
+    def add(self, keys: LockKeys, remote: RemoteHold, now_s: float) -> None:
         with self._guard:
             for key in keys:
-                if key in self.by_key:
-                    self.settle([key])
-                self.by_key[key] = claim
+                earlier = self.by_key.pop(key, None)
+                # Under a policy without reuse, another thread's request is another holder's.
+                if earlier is not None and earlier.requested_by == remote.requested_by:
+                    earlier.is_settled = True
+                self.by_key[key] = remote
             if len(self.by_key) > self._sweep_at:
                 self._sweep(now_s)
 
     def settle(self, keys: Iterable[tuple[str, str]]) -> None:
         for key in keys:
-            if (claim := self.by_key.pop(key, None)) is not None:
-                claim.is_settled = True
+            if (remote := self.by_key.pop(key, None)) is not None:
+                remote.is_settled = True
 
     def _sweep(self, now_s: float) -> None:
-        """Forget the claims beyond the limit: settled claims first, and then the oldest."""
+        """Forget the ended holds beyond the limit: first the settled ones, then the oldest."""
         ended = [
-            (key, claim)
-            for key, claim in self.by_key.copy().items()
-            if claim.is_given_up or not claim.fencing_token or not claim.is_open(now_s)
+            (key, remote)
+            for key, remote in self.by_key.copy().items()
+            if remote.is_given_up or not remote.fencing_token or not remote.is_open(now_s)
         ]
         ended.sort(key=lambda entry: not entry[1].is_settled)
-        self.settle(key for key, _ in ended[:-ENDED_CLAIMS_MAX])
-        self._sweep_at = 2 * max(len(self.by_key), ENDED_CLAIMS_MAX)
+        self.settle(key for key, _ in ended[:-ENDED_HOLDS_MAX])
+        self._sweep_at = 2 * max(len(self.by_key), ENDED_HOLDS_MAX)
 
 
-class Claims:
-    """A client's claims of locks, by lock and owner.
+class RemoteHolds:
+    """The locks that the cluster may hold for a client, by lock and owner.
 
-    The claim of an ended hold keeps that hold from coming back with its fencing token.
+    An ended hold is remembered, so that it does not come back with its fencing token.
     """
 
     def __init__(self) -> None:
-        self._granted = _ClaimTable()
-        self._unresolved = _ClaimTable()
+        self._granted = _RemoteHoldTable()
+        self._unresolved = _RemoteHoldTable()
 
-    def add_grant(self, keys: LockKeys, claim: Claim, now_s: float) -> None:
+    def add_grant(self, keys: LockKeys, remote: RemoteHold, now_s: float) -> None:
         """Record a grant that the program receives; it resolves earlier acquires of its locks."""
-        self._granted.add(keys, claim, now_s)
+        self._granted.add(keys, remote, now_s)
         if self._unresolved.by_key:
             self._unresolved.settle(keys)
 
-    def add_unresolved(self, keys: LockKeys, claim: Claim, now_s: float) -> None:
+    def add_unresolved(self, keys: LockKeys, remote: RemoteHold, now_s: float) -> None:
         """Record an acquire that may have been granted, without the program getting the hold."""
-        claim.has_label = claim.has_label or self.has_unresolved_label(keys)
-        self._unresolved.add(keys, claim, now_s)
+        remote.has_label = remote.has_label or self.has_unresolved_label(keys)
+        self._unresolved.add(keys, remote, now_s)
 
     def resolve(self, keys: LockKeys) -> None:
         """Record that no acquire of these locks has left a grant behind."""
@@ -113,12 +115,12 @@ class Claims:
         return key in self._unresolved.by_key
 
     def has_unresolved_label(self, keys: LockKeys) -> bool:
-        return any(claim and claim.has_label for claim in map(self._unresolved.by_key.get, keys))
+        return any(remote and remote.has_label for remote in map(self._unresolved.by_key.get, keys))
 
-    def find_grant(self, key: tuple[str, str], fencing_token: int) -> Claim | None:
-        """Return the claim if the program has had this grant of a lock, or a later grant."""
-        claim = self._granted.by_key.get(key)
-        return claim if claim is not None and fencing_token <= claim.fencing_token else None
+    def find_grant(self, key: tuple[str, str], fencing_token: int) -> RemoteHold | None:
+        """Return the remote hold if the program has had this grant of a lock, or a later grant."""
+        remote = self._granted.by_key.get(key)
+        return remote if remote is not None and fencing_token <= remote.fencing_token else None
 
 
 class CleanupRunner:

@@ -516,7 +516,7 @@ class HoldExtender:
         """
         hold, now_s = self.hold, self.requester.now_s
         hold.released()
-        hold.claim.is_given_up = True
+        hold.remote.is_given_up = True
         self.has_failed_release = False
         until_s = now_s() + deadline_s
         try:
@@ -529,7 +529,7 @@ class HoldExtender:
                 await self._verify_group_is_intact(until_s)
             await self._send_release(until_s)
         except NotFound as error:
-            self.is_gone = self.hold.claim.is_settled = True
+            self.is_gone = self.hold.remote.is_settled = True
             raise self._record_already_lost() from error
         except BaseException:
             self.has_failed_release = hold.error is None and not self.is_gone
@@ -562,7 +562,7 @@ class HoldExtender:
             await self.requester.request(
                 call, deadline_s=max(LAST_ATTEMPT_RESERVE_S_MAX, until_s - self.requester.now_s())
             )
-            self.is_gone = self.hold.claim.is_settled = True
+            self.is_gone = self.hold.remote.is_settled = True
             self._release = None  # frees its slot, even if the program keeps the hold
         except RequestRefused as error:
             if self.checkpoint is None or isinstance(error, NotFound):

@@ -29,15 +29,16 @@ class LeaseState(enum.Enum):
     RELEASED = "released"
 
 
-class Claim(Struct, eq=False):
+class RemoteHold(Struct, eq=False):
     """A lock, group or session that the cluster may hold for this client.
 
-    A thread or task retains its identity while it has an open claim.
+    A thread or task retains its identity while it has an open remote hold.
 
     Attributes:
         until_s: When the cluster has let it expire, if nothing else is sent.
-        session: The claim of the session with which it ends, if any.
+        session: The remote hold of the session with which it ends, if any.
         fencing_token: The grant's number (for a group, the largest); 0 for an unresolved acquire.
+        requested_by: The identity that sent the unresolved acquire.
         has_label: Whether the unresolved acquire had a run-once label.
         is_given_up: Whether a release was attempted.
         is_settled: Whether it no longer matters: it was released, replaced or forgotten.
@@ -45,8 +46,9 @@ class Claim(Struct, eq=False):
     """
 
     until_s: float = inf
-    session: "Claim | None" = None
+    session: "RemoteHold | None" = None
     fencing_token: int = 0
+    requested_by: str = ""
     has_label: bool = False
     is_given_up: bool = False
     is_settled: bool = False
@@ -71,7 +73,7 @@ class Hold(Struct):
         ends_s: The end of the maximum lifetime, beyond which the hold is not extended.
         session: The lease state of the session that the lock is held in.
         is_disclosed: Whether the program has read this session's id, and may have passed it on.
-        claim: Outlives this object, because the cluster may still have a hold that has ended here.
+        remote: Outlives this object, because the cluster may still have a hold that has ended here.
 
     """
 
@@ -89,13 +91,13 @@ class Hold(Struct):
     trouble: Exception | None = None
     """Why the last extension failed; it becomes the cause of the error if the lease expires."""
     is_disclosed: bool = False
-    claim: Claim = field(default_factory=Claim)
+    remote: RemoteHold = field(default_factory=RemoteHold)
     _ends: list[LockLost | None] = field(default_factory=list)
     """The losses and releases (None) that threads have reported; the first counts."""
 
     def __post_init__(self) -> None:
-        session = None if self.session is None else self.session.claim
-        self.claim = Claim(self.expires_s + self.timeout_s, session, self.fencing_token)
+        session = None if self.session is None else self.session.remote
+        self.remote = RemoteHold(self.expires_s + self.timeout_s, session, self.fencing_token)
 
     @property
     def until_s(self) -> float:
@@ -124,7 +126,7 @@ class Hold(Struct):
         self.trouble = None
         self.expires_s = max(self.expires_s, sent_s + left_s)
         self.sent_s = max(self.sent_s, sent_s)
-        self.claim.until_s = self.expires_s + self.timeout_s  # a response may get lost
+        self.remote.until_s = self.expires_s + self.timeout_s  # a response may get lost
 
     def remaining_s(self, now_s: float) -> float:
         """Return the seconds for which the hold is still guaranteed; 0 once it has ended."""

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 from weakref import WeakSet, WeakValueDictionary
 
 from gorilla import keep_old_names
-from gorilla.client.core.cleanup import Claims, CleanupRunner, LockKeys
+from gorilla.client.core.cleanup import CleanupRunner, LockKeys, RemoteHolds
 from gorilla.client.core.grant_warnings import ShortGrantWarnings
 from gorilla.client.core.keeper import LeaseKeeper
-from gorilla.client.core.lease import Claim
+from gorilla.client.core.lease import RemoteHold
 from gorilla.client.errors import AlreadyHeld, ClosedError, ForkedError
 from gorilla.wire.fields import NAME_CHARS_MAX
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 _OWNER_SUFFIX_BYTES: Final = 5
 _CALLER_NUMBER_CHARS_MAX: Final = 12
-_CLAIMS_BEFORE_SWEEP_MIN: Final = 16
+_HOLDS_BEFORE_SWEEP_MIN: Final = 16
 
 
 class Caller:
@@ -43,29 +43,29 @@ class Caller:
 
     """
 
-    __slots__ = ("_claims", "_sweep_at", "identity", "is_identity_fixed", "number")
+    __slots__ = ("_remote_holds", "_sweep_at", "identity", "is_identity_fixed", "number")
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.identity = ""
         self.is_identity_fixed = False
-        self._claims: list[Claim] = []
-        self._sweep_at = _CLAIMS_BEFORE_SWEEP_MIN
+        self._remote_holds: list[RemoteHold] = []
+        self._sweep_at = _HOLDS_BEFORE_SWEEP_MIN
 
-    def add_claim(self, claim: Claim, identity: str, now_s: float) -> None:
-        """Retain ``identity`` while ``claim`` is open."""
+    def add_remote_hold(self, remote: RemoteHold, identity: str, now_s: float) -> None:
+        """Retain ``identity`` while ``remote`` is open."""
         self.identity = identity  # a signal handler may have drawn another during the acquire
-        self._claims.append(claim)
-        if len(self._claims) > self._sweep_at:
-            self._claims = [one for one in self._claims if one.is_open(now_s)]
-            self._sweep_at = max(_CLAIMS_BEFORE_SWEEP_MIN, 2 * len(self._claims))
+        self._remote_holds.append(remote)
+        if len(self._remote_holds) > self._sweep_at:
+            self._remote_holds = [one for one in self._remote_holds if one.is_open(now_s)]
+            self._sweep_at = max(_HOLDS_BEFORE_SWEEP_MIN, 2 * len(self._remote_holds))
 
     def needs_identity(self, now_s: float) -> bool:
         """Return whether something depends on the current identity."""
-        claims = self._claims
-        while claims and not claims[-1].is_open(now_s):
-            del claims[-1:]
-        return self.is_identity_fixed or bool(claims)
+        remote_holds = self._remote_holds
+        while remote_holds and not remote_holds[-1].is_open(now_s):
+            del remote_holds[-1:]
+        return self.is_identity_fixed or bool(remote_holds)
 
 
 class OwnerNameGenerator:
@@ -143,7 +143,7 @@ class ActiveHoldRegistry(Generic[H]):
         self.owners = owners
         self.keeper = keeper
         self.cleanup = cleanup
-        self.claims = Claims()
+        self.remote_holds = RemoteHolds()
         self.reconnect: Callable[[], AbstractAsyncContextManager[Requester]] | None = None
         self.short_grants = ShortGrantWarnings()
         self.is_closing = False

@@ -85,7 +85,7 @@ async def open_session(
     )
     extension = HoldExtender(requester, hold, SessionCallBuilder(body))
     acquisition.undo = partial(extension.release, CLEANUP_TIMEOUT_S)
-    acquisition.caller.add_claim(hold.claim, acquisition.identity, requester.now_s())
+    acquisition.caller.add_remote_hold(hold.remote, acquisition.identity, requester.now_s())
     acquisition.registry.short_grants.check("session", spec.ttl_s, body.ttl)
     return extension
 

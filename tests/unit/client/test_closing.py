@@ -43,11 +43,12 @@ async def test_close_fails_an_open_block_and_leaves_its_lock_until_the_block_end
     one, losses = client(), []
     lock = one.lock("db", timeout=30, once_for="today", on_lost=losses.append)
     block, may_end = await start_block(lock, form)
-    await one.lock("other", timeout=30).acquire()
+    other = await one.lock("other", timeout=30).acquire()
 
     await one.close()
     await asyncio.sleep(1)
 
+    assert other.lost is None
     assert [loss.reason for loss in losses] == [LossReason.CLOSED]
     assert (len(holders(one)), holders(one, "other")) == (1, [])
     may_end.set()

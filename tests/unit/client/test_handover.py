@@ -83,7 +83,7 @@ async def test_next_task_does_not_discard_a_success_that_is_in_flight(sharing):
 async def test_late_release_spares_the_next_hold_after_many_other_locks(
     sharing, names, is_lost, monkeypatch
 ):
-    monkeypatch.setattr(cleanup, "ENDED_CLAIMS_MAX", 1)
+    monkeypatch.setattr(cleanup, "ENDED_HOLDS_MAX", 1)
     one = client()
     make = await lock_maker(one, sharing)
     first = await make(names, extend=False).acquire()

@@ -7,6 +7,7 @@ import pytest
 
 from gorilla.client.core import cleanup
 from gorilla.client.errors import LockHeld, OutcomeUnknown
+from gorilla.domain.commands import PolicyV3, SetPolicyV3
 from gorilla.domain.holders import machine_of
 from tests.support.client.memory import Fate, MemoryClient, client, holders
 from tests.support.service.node import on_virtual_time
@@ -119,7 +120,7 @@ async def test_owner_that_was_read_in_advance_is_used_for_every_acquire():
 async def test_memory_of_ended_holds_is_bounded_but_current_holds_are_not_forgotten(
     ending, monkeypatch
 ):
-    monkeypatch.setattr(cleanup, "ENDED_CLAIMS_MAX", 4)
+    monkeypatch.setattr(cleanup, "ENDED_HOLDS_MAX", 4)
     one = client(deadline_s=0.2)
     async with one.lock("outer", timeout=600) as outer:
         for number in range(100):
@@ -129,7 +130,19 @@ async def test_memory_of_ended_holds_is_bounded_but_current_holds_are_not_forgot
                 await (held.release() if ending == "release" else asyncio.sleep(1))
         one.io.fate = lambda _call: Fate.SERVED
 
-        tables = one._registry.claims._granted, one._registry.claims._unresolved
+        tables = one._registry.remote_holds._granted, one._registry.remote_holds._unresolved
         assert max(len(table.by_key) for table in tables) < 20
-        assert len(one._registry.owners.caller()._claims) < 40
+        assert len(one._registry.owners.caller()._remote_holds) < 40
         assert await next_owner(one) == outer.owner
+
+
+@on_virtual_time
+async def test_retry_gets_its_grant_although_another_task_with_its_owner_got_no_response():
+    """Under this policy, the two tasks are different holders with one owner name."""
+    one, options = client(), {"owner": "job", "timeout": 600}
+    await one.io.node.commands.submit(SetPolicyV3(PolicyV3("", reuse=False)), None)
+    await lose_the_grant(one, **options)
+    await asyncio.ensure_future(lose_the_grant(one, **options))
+
+    async with one.lock("db", **options) as held:
+        assert held.fencing_token == 1

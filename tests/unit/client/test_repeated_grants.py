@@ -181,7 +181,7 @@ async def test_program_that_shares_a_hold_on_purpose_takes_over_its_secret():
 
 @on_virtual_time
 async def test_ended_hold_gets_a_new_fencing_token_after_many_other_holds(monkeypatch):
-    monkeypatch.setattr("gorilla.client.core.cleanup.ENDED_CLAIMS_MAX", 3)
+    monkeypatch.setattr("gorilla.client.core.cleanup.ENDED_HOLDS_MAX", 3)
     one = client()
     held = await one.lock("db", **JOB).acquire()
     one.io.fate = lambda _call: Fate.NOT_SENT
