@@ -39,12 +39,13 @@ def judge(
 def _no_overlap(history: History) -> Iterator[str]:
     for block in _started(history):
         granted = history.grants_of(block)
+        # A forced holder can't know before its next extension, so the lease that it had been given
+        # may run out; it may then give up the rest of its group. A restore has no such excuse: its
+        # hold-off outlasts every lease.
+        excused = max(_forced(history, block).values(), default=-inf) + history.lease_s
+        relied = max(_relied_until(block), default=-inf)
         for rival in history.rivals_of(block):
-            # A forced holder can't know before its next extension, so the lease that it had been
-            # given may run out. A restore has no such excuse: its hold-off outlasts every lease.
             own = granted.get(rival.resource, inf)
-            excused = history.forced.get((rival.resource, own), -inf) + history.lease_s
-            relied = max(_relied_until(block), default=-inf)
             if rival.until >= block.started and relied > max(rival.at, excused):
                 late = f"{relied - rival.at:.2f} s after {rival.holder} had it"
                 yield f"{block.name} relied on {rival.resource} {late}"
@@ -443,11 +444,16 @@ def _relied_until(block: Block) -> Iterator[float]:
             yield min([at + (remaining or 0), *(stop for stop in stops if stop >= at)])
 
 
+def _forced(history: History, block: Block) -> dict[str, float]:
+    """Return the block's locks whose release was forced, and by when."""
+    granted = history.grants_of(block).items()
+    return {grant[0]: history.forced[grant] for grant in granted if grant in history.forced}
+
+
 def _loss(history: History, block: Block, *, counts_forced: bool = True) -> str | None:
     """Return how the block is known to have lost a lock before its work was over."""
     over = min([*block.releasing, block.finished or inf])
-    granted = history.grants_of(block).items()
-    forced = {grant[0]: history.forced[grant] for grant in granted if grant in history.forced}
+    forced = _forced(history, block)
     for resource, at in forced.items():
         if counts_forced and at < over:
             return f"the release of {resource} was forced"

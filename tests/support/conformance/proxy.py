@@ -165,6 +165,10 @@ class Proxy:
                     case "swallow request":
                         self.swallowed.append((exchange, bytes(request)))
                         return
+                    case "swallow in silence":
+                        self.swallowed.append((exchange, bytes(request)))
+                        await reader.read()
+                        return
                     case "delay request":
                         await self._healed.wait()
                     case "strand connection":  # as a balancer does that chooses per connection

@@ -283,7 +283,7 @@ class Life(Play):
     async def disturb(self) -> bool:
         self._proxy.heal()
         self._proxy.faults = faults = self._style.draw_faults(self._random)
-        self._note("; ".join(f"{one.phase}: {one.action} x {one.count}" for one in faults))
+        self._note(f"the faults are now {faults}")
         return True
 
     async def heal(self) -> bool:

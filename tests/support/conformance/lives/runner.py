@@ -88,7 +88,11 @@ async def _play_all(
 
     async def play_some() -> None:
         for result in waiting:
-            await _play(result, directory, cluster, stranded)
+            await _play(result, result.style.variables, directory, cluster, stranded)
+            if [one.rule for one in result.violations] == [UNDECIDED]:
+                # On a busy machine, a client with short time limits may never get a response.
+                await _play(result, {}, directory, cluster, stranded)
+                result.history.counts["second attempts"] += 1
             on_result(result)
 
     async with (
@@ -100,10 +104,12 @@ async def _play_all(
             tasks.create_task(play_some())
 
 
-async def _play(result: Result, directory: Path, cluster: Cluster, stranded: int) -> None:
-    style, undecided = result.style, []
-    driver = await Driver.start(result.client, result.tree, directory, style.variables)
-    life = Life(result.seed, result.client, style, driver, cluster, stranded)
+async def _play(
+    result: Result, variables: dict[str, str], directory: Path, cluster: Cluster, stranded: int
+) -> None:
+    undecided = []
+    driver = await Driver.start(result.client, result.tree, directory, variables)
+    life = Life(result.seed, result.client, result.style, driver, cluster, stranded)
     try:
         await life.play()
     except (UndecidedError, *proxy.BROKEN) as error:

@@ -1,11 +1,12 @@
 """What a seed draws from. Each life uses only a part of it, so that rare combinations recur."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import inf
 from random import Random
 from typing import Any, TypeVar
 
+from tests.support.conformance.history import Exchange
 from tests.support.conformance.proxy import Fault
 from tests.support.conformance.table import KINDS
 
@@ -38,11 +39,11 @@ HOLDS = ("single", "shared", "counted", "group", "any")
 OWNERS = ("default", "named", "named without reuse")
 PHASES = ("acquire", "extension", "save", "release")
 ACTIONS = {
-    "swallow request": 4, "delay request": 1, "no quorum": 1,
+    "swallow request": 2, "swallow in silence": 2, "delay request": 1, "no quorum": 1,
     "lose response": 2, "slow response": 2, "delay response": 1, "504": 1,
 }  # fmt: skip
 """The weight of each fault of the proxy. A swallowed request may still arrive, much later."""
-LEASES_S = (3, 8, 20)
+LEASES_S = (3, 7, 20)
 WAITS_S = (0, 2, 15)
 IMPATIENT = {"GORILLA_DEADLINE": "2", "GORILLA_ATTEMPT": "1", "GORILLA_WAIT_SLICE": "1"}
 
@@ -54,6 +55,17 @@ def _some(random: Random, values: Sequence[T]) -> list[T]:
 
 def _draw_action(random: Random) -> str:
     return random.choices(list(ACTIONS), list(ACTIONS.values()))[0]
+
+
+@dataclass
+class Lossy(Fault):
+    """Strikes each request by chance, whatever its phase."""
+
+    rate: float = 0
+    random: Random = field(default_factory=Random, repr=False)
+
+    def strikes(self, exchange: Exchange) -> bool:
+        return self.random.random() < self.rate and super().strikes(exchange)
 
 
 @dataclass(frozen=True)
@@ -71,6 +83,8 @@ class Style:
     label_rate: float
     restart_rate: float
     """How often a hold gets a new client, as in a script that is started again and again."""
+    is_lossy: bool
+    """Whether the network loses requests and delays responses by chance, instead of by phase."""
     actions: dict[str, str]
     """The usual fault of each phase."""
 
@@ -91,6 +105,7 @@ class Style:
             session_rate=random.choice((0, 0, 0.3, 1)),
             label_rate=random.choice((0, 0, 0.5)),
             restart_rate=random.choice((0, 0, 0.7)),
+            is_lossy=random.random() < 0.3,
             actions={phase: _draw_action(random) for phase in PHASES},
         )
 
@@ -117,14 +132,21 @@ class Style:
         return fields
 
     def draw_faults(self, random: Random) -> list[Fault]:
-        """Return faults for some phases, which strike a few requests, or all until they end."""
+        """Return faults that strike a few requests, or go on until they are healed."""
+        delay_s = round(random.uniform(0.2, 1) * min(self.lease_s, 7), 1)
+        if self.is_lossy:
+            chance = Random(random.random())
+            return [
+                Lossy(action, delay_s=delay_s, rate=random.choice((0.3, 0.6)), random=chance)
+                for action in ("swallow in silence", "slow response")
+            ]
         return [
             Fault(
                 self.actions[phase] if random.random() < 0.8 else _draw_action(random),
                 phase,
                 random.choice((1, 3, inf, inf)),
                 is_selective=True,
-                delay_s=round(random.uniform(0, min(self.lease_s, 8)), 1),
+                delay_s=delay_s,
             )
             for phase in random.sample(PHASES, random.randint(1, len(PHASES)))
         ]
