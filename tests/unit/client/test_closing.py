@@ -4,6 +4,7 @@ import asyncio
 import sys
 from contextlib import AsyncExitStack
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -99,6 +100,20 @@ async def test_close_ends_no_session_with_an_open_block(block_of):
     with pytest.raises(SessionLost if block_of == "session" else LockLost, match="closed"):
         await block
     assert holders(one) == []
+
+
+@on_virtual_time
+async def test_close_calls_on_lost_itself_if_no_thread_can_be_started_at_exit(monkeypatch):
+    one, losses = client(), []
+    block, may_end = await start_block(one.lock("db", timeout=30, on_lost=losses.append))
+    monkeypatch.setattr(one._registry.keeper, "_start_job", Mock(side_effect=RuntimeError))
+
+    await one.close()
+
+    assert [loss.reason for loss in losses] == [LossReason.CLOSED]
+    may_end.set()
+    with pytest.raises(LockLost):
+        await block
 
 
 @on_virtual_time
