@@ -66,6 +66,16 @@ class LifeHistory(History):
             if is_conflict and (resource, token) not in self.forced:
                 yield Grant(resource, token, other.started, other.started, holder=other.name)
 
+    def has_left_nothing(self, block: LifeBlock) -> bool:
+        """Return whether the client knows that the cluster has nothing of a block any more."""
+        sent = self.exchanges_of(block)
+        if "session" in block.fields or any(one.fault or not one.delivered for one in sent):
+            return False
+        if block.started is None:
+            return block.error in {"LockHeld", "WaitTimeout", "ModeConflict", "AlreadyDone"}
+        is_released = any(one.phase == "release" and one.took_effect for one in sent)
+        return is_released and block.error in {None, "WorkError"} and not block.releasing
+
     def timeline(self) -> Iterator[str]:
         lines = self.notes + [(one.at, f"    {_describe(one)}") for one in self.exchanges]
         lines.sort(key=lambda line: line[0])

@@ -242,7 +242,7 @@ class Life(Play):
         return self._programs[seat]
 
     async def clone(self) -> bool:
-        """Copy the process while it holds nothing, not even a session."""
+        """Copy the process while it surely holds nothing; otherwise the copies are one holder."""
         originals = [one for one in self._programs if not one.is_copy]
         has_room = self._client.can_be_cloned and len(self._programs) - len(originals) < CLONES_MAX
         if not has_room or not self._holds_nothing(originals):
@@ -256,9 +256,11 @@ class Life(Play):
         return copy.is_open
 
     def _holds_nothing(self, programs: list[Program]) -> bool:
-        has_session = any("session" in one.fields for one in self.history.blocks)
+        clients = {one.client for one in programs}
+        blocks = [one for one in self.history.blocks if one.client in clients]
         is_closing = not all(one.is_closed for one in self._closed)
-        return all(one.is_idle for one in programs) and not has_session and not is_closing
+        is_idle = all(one.is_idle for one in programs) and not is_closing
+        return is_idle and all(map(self.history.has_left_nothing, blocks))
 
     async def _make_client(self) -> str:
         maker = await self._open(None)
