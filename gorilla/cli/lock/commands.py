@@ -14,7 +14,6 @@ from gorilla.cli.failures import CommandError, ExitCode, OutputClosed, explain_e
 from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.lock import views
 from gorilla.cli.lock.keeper import start_keeper
-from gorilla.cli.lock.regrants import acquire_with_own_token
 from gorilla.cli.lock.top import top
 from gorilla.cli.lock.watch import watch
 from gorilla.cli.options import (
@@ -162,8 +161,8 @@ def lock() -> None:
 @option("--owner NAME", "Name of the holder. [the session's owner, or a new name each time]")
 @option(
     "--reuse/--no-reuse",
-    "If the owner holds the lock already, share that hold and its token, or treat it as somebody "
-    "else's. [get it again with a new token, and warn]",
+    "If the owner holds the lock already, get that hold again, or treat it as somebody "
+    "else's. [get it again, with a warning]",
     default=None,
 )
 @option(
@@ -190,9 +189,7 @@ def acquire(
 
     The lock is held until you release it or it expires. If you name several RESOURCES, you get all
     of them or none. Without --owner, each run has a new owner, so two runs never share a lock. With
-    --owner or --session they do, unless you add --no-reuse. The later run then gets a new token, so
-    that a late release of the earlier run can't end its hold. The token stays the same with --reuse
-    or --idempotency-key, and inside the gorilla run that holds the lock.
+    --owner or --session they do, unless you add --no-reuse.
 
     With --keep-alive, a background process extends the lock, and the token stays the same. If that
     process or its machine dies, the lock expires within --timeout.
@@ -341,11 +338,8 @@ def _acquire_and_show_locks(
     # Suppress the client's warning about a repeated grant: this command prints its own warning,
     # which names the command-line options.
     options |= {"owner": owner, "reuse": reuse is not False}
-    is_private, has_key = is_new_owner or is_kept_alive, options["idempotency_key"] is not None
-    keeps_token = is_private or has_key or reuse is not None
-    request = partial(_acquire_locks, cli, resources, until_s, options, is_any=is_any, quiet=quiet)
     try:
-        granted = request() if keeps_token else acquire_with_own_token(cli.client(), request)
+        granted = _acquire_locks(cli, resources, until_s, options, is_any=is_any, quiet=quiet)
     except OutcomeUnknown:
         if is_new_owner and reuse is not False:
             cli.out.say(
@@ -356,34 +350,28 @@ def _acquire_and_show_locks(
     if granted.repeated is True and reuse is None:
         cli.out.warn(
             f"{owner!r} already held {', '.join(map(repr, resources))}: if another job has the "
-            "same owner, both are at work now. Use --no-reuse to exclude it, or --reuse to share "
-            "the hold and its token."
+            "same owner, both are at work now. Use --no-reuse to exclude it, or --reuse if this "
+            "is intended."
         )
     try:
         _show_granted_locks(cli, granted, quiet=quiet, with_name=is_any)
         cli.out.flush()
     except (OutputClosed, CommandError):  # the token could not be printed
+        started = not (options.keys() & RUN_ONCE_OPTIONS.keys())
         # Another job with the same owner, session or key may share this grant, even if it is new.
-        may_be_shared = not is_private and (reuse is not False or has_key)
-        _release_unused_grant(cli, granted, options, may_be_shared=may_be_shared)
+        if not (
+            is_new_owner or is_kept_alive or (reuse is False and not options["idempotency_key"])
+        ):
+            cli.out.warn(f"The lock is not released: another job of {owner!r} may be using it.")
+        elif isinstance(granted, GroupBody):
+            cli.client().release_group(granted.group, started=started)
+        else:
+            cli.client().release(granted.resource, granted.token, started=started)
         raise
     warn_if_timeout_lowered(
         cli.client(), cli.out, options["timeout"], _first_lock_to_expire(granted)
     )
     return granted
-
-
-def _release_unused_grant(
-    cli: CliState, grant: LockBody | GroupBody, options: dict[str, Any], *, may_be_shared: bool
-) -> None:
-    started = not (options.keys() & RUN_ONCE_OPTIONS.keys())
-    if may_be_shared:
-        owner = options["owner"]
-        cli.out.warn(f"The lock is not released: another job of {owner!r} may be using it.")
-    elif isinstance(grant, GroupBody):
-        cli.client().release_group(grant.group, started=started)
-    else:
-        cli.client().release(grant.resource, grant.token, started=started)
 
 
 def _acquire_locks(

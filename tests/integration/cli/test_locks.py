@@ -71,7 +71,7 @@ def test_second_acquire_by_one_owner_warns_and_is_refused_with_no_reuse(shell):
     policy = shell.done("policy", "set", "a", "--no-reuse")
     ruled = shell(*acquire)
 
-    assert first.out != again.out == meant.out
+    assert first.out == again.out == meant.out
     assert first.err == meant.err == ""
     assert "'me' already held 'a'" in again.err
     assert "--no-reuse" in again.err
