@@ -57,6 +57,10 @@ DEADLINE_S_MIN: Final = 0.05
 RELEASE_TIMEOUT_S: Final = 5.0
 """Time limit for the release at the end of a block (seconds)."""
 
+_RELEASE_ATTEMPT_FRACTION: Final = 0.8
+"""Share of a release's time that one attempt may take. The rest lets a release that was sent on a
+dead connection try a new one."""
+
 PENDING_EXTENSION_WAIT_S: Final = 1.0
 """Seconds that a release waits for an extension in flight before resending that extension."""
 
@@ -558,10 +562,10 @@ class HoldExtender:
         if earlier is not None and (earlier.path, earlier.body) == (call.path, call.body):
             call = earlier  # reuse the idempotency key, to get the first release's result
         self._release = call
+        left_s = max(LAST_ATTEMPT_RESERVE_S_MAX, until_s - self.requester.now_s())
+        attempt_s = min(self.requester.settings.attempt_s, _RELEASE_ATTEMPT_FRACTION * left_s)
         try:
-            await self.requester.request(
-                call, deadline_s=max(LAST_ATTEMPT_RESERVE_S_MAX, until_s - self.requester.now_s())
-            )
+            await self.requester.request(call, deadline_s=left_s, attempt_s=attempt_s)
             self.is_gone = self.hold.remote.is_settled = True
             self._release = None  # frees its slot, even if the program keeps the hold
         except RequestRefused as error:

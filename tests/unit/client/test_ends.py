@@ -16,7 +16,7 @@ from gorilla.client.core.retry import EndpointSelector, Requester
 from gorilla.client.errors import ClosedError, LockLost
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.problems import ProblemCode
-from tests.support.client.memory import Fate, MemoryClient, force, tasks
+from tests.support.client.memory import Fate, MemoryClient, client, force, holders, tasks
 from tests.support.client.scripted import ScriptedIo, Step, ok, problem
 from tests.support.service.node import Node, on_virtual_time
 
@@ -152,3 +152,15 @@ def test_close_succeeds_after_the_client_hung_up_with_an_acquire_pending():
 
     with pytest.raises(ClosedError):
         client.show("db")
+
+
+@on_virtual_time
+async def test_release_has_time_for_a_second_attempt_after_a_silent_one():
+    one = client()
+    held = await one.lock("db", timeout=60).acquire()
+    fates = iter([Fate.SILENT])
+    one.io.fate = lambda _: next(fates, Fate.SERVED)
+
+    await held.release()
+
+    assert holders(one) == []
