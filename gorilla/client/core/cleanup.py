@@ -59,12 +59,13 @@ class _RemoteHoldTable:
         self._sweep_at = 2 * ENDED_HOLDS_MAX
 
     def add(self, keys: LockKeys, remote: RemoteHold, now_s: float) -> None:
+        remote.lock_count = len(keys)
         with self._guard:
             for key in keys:
                 earlier = self.by_key.pop(key, None)
                 # Under a policy without reuse, another thread's request is another holder's.
                 if earlier is not None and earlier.requested_by == remote.requested_by:
-                    earlier.is_settled = True
+                    earlier.settle_one_lock()
                 self.by_key[key] = remote
             if len(self.by_key) > self._sweep_at:
                 self._sweep(now_s)
@@ -72,7 +73,7 @@ class _RemoteHoldTable:
     def settle(self, keys: Iterable[tuple[str, str]]) -> None:
         for key in keys:
             if (remote := self.by_key.pop(key, None)) is not None:
-                remote.is_settled = True
+                remote.settle_one_lock()
 
     def _sweep(self, now_s: float) -> None:
         """Forget the ended holds beyond the limit: first the settled ones, then the oldest."""

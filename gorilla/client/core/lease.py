@@ -40,6 +40,7 @@ class RemoteHold(Struct, eq=False):
         fencing_token: The grant's number (for a group, the largest); 0 for an unresolved acquire.
         requested_by: The identity that sent the unresolved acquire.
         has_label: Whether the unresolved acquire had a run-once label.
+        lock_count: How many of its locks no later request has resolved or replaced.
         is_given_up: Whether a release was attempted.
         is_settled: Whether it no longer matters: it was released, replaced or forgotten.
 
@@ -50,6 +51,7 @@ class RemoteHold(Struct, eq=False):
     fencing_token: int = 0
     requested_by: str = ""
     has_label: bool = False
+    lock_count: int = 0
     is_given_up: bool = False
     is_settled: bool = False
 
@@ -57,6 +59,12 @@ class RemoteHold(Struct, eq=False):
         if self.is_settled or now_s >= self.until_s:
             return False
         return self.session is None or self.session.is_open(now_s)
+
+    def settle_one_lock(self) -> None:
+        """Record that one of its locks no longer matters; the others may still be held."""
+        self.lock_count -= 1
+        if self.lock_count <= 0:
+            self.is_settled = True
 
 
 class Hold(Struct):

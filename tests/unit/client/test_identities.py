@@ -146,3 +146,22 @@ async def test_retry_gets_its_grant_although_another_task_with_its_owner_got_no_
 
     async with one.lock("db", **options) as held:
         assert held.fencing_token == 1
+
+
+@pytest.mark.parametrize("unknown", ["acquire", "release"])
+@on_virtual_time
+async def test_task_does_not_wait_for_its_own_group_after_a_hold_of_one_of_its_locks(unknown):
+    one = client()
+    group = one.locks(["db", "log"], timeout=600)
+    held = await group.acquire() if unknown == "release" else None
+    one.io.fate = lambda call: Fate.LOST if call.method == "DELETE" else Fate.UNANSWERED
+    with pytest.raises(OutcomeUnknown):
+        await (group.acquire() if held is None else held.release())
+    one.io.fate = lambda _call: Fate.SERVED
+
+    for name in ("db", "log"):
+        async with one.lock(name, timeout=600):
+            pass
+
+    assert holders(one) == holders(one, "log") == []
+    assert await next_owner(one) != await next_owner(one)
