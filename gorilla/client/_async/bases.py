@@ -97,7 +97,8 @@ class CancellingHold(HoldBase):
         self._cancel_body()
 
     def _cancel_body(self) -> None:
-        if self._body is not None and not (self._has_cancelled or self._is_body_closing):
+        may_cancel = self.lost is not None and not (self._has_cancelled or self._is_body_closing)
+        if self._body is not None and may_cancel:
             self._has_cancelled = True
             self._body.cancel(f"{self.lost}")
 

@@ -2,13 +2,14 @@
 
 import asyncio
 import sys
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
 from gorilla.client.core.lease import Hold, LeaseState
+from gorilla.client.core.shutdown import defer_cancellation_of_caller
 from gorilla.client.errors import ClosedError, LockLost, LossReason, SessionLost
 from tests.support.api.direct import request_json
 from tests.support.client.memory import Fate, client, holders, tasks
@@ -168,3 +169,16 @@ def test_loss_and_release_in_two_threads_agree_on_how_the_hold_ended(interrupted
         return True
 
     assert sum(map(race, range(30))) > 1
+
+
+@on_virtual_time
+async def test_close_that_is_interrupted_before_any_loss_does_not_cancel_its_own_block():
+    """The block would take that cancellation for a loss, and mark its label as done."""
+    one, steps = client(), []
+    async with one.lock("db", timeout=30, once_for="today", cancel_on_lost=True):
+        with suppress(TimeoutError), defer_cancellation_of_caller(one._registry):
+            raise TimeoutError
+        await asyncio.sleep(1)
+        steps.append("work")
+
+    assert steps == ["work"]
