@@ -369,18 +369,20 @@ class _Connector(TCPConnector):
         super().__init__(
             limit=0, keepalive_timeout=IDLE_TIMEOUT_S, ssl=tls or True, socket_factory=_make_socket
         )
-        self._is_retired: WeakKeyDictionary[object, bool] = WeakKeyDictionary()
-        """For each connection's protocol, whether it must carry no further request."""
+        self._generation = 0
+        self._generations: WeakKeyDictionary[object, int] = WeakKeyDictionary()
+        """For each connection's protocol, the generation in which it was opened."""
 
     def retire_connections(self) -> None:
         """Send no further request on any connection that is open now."""
-        self._is_retired = WeakKeyDictionary(dict.fromkeys(self._is_retired, True))
+        self._generation += 1
 
     @override
     async def connect(self, *args: Any, **kwargs: Any) -> Connection:
         while True:
             connection = await super().connect(*args, **kwargs)
-            if not self._is_retired.setdefault(connection.protocol, False):
+            opened_in = self._generations.setdefault(connection.protocol, self._generation)
+            if opened_in == self._generation:
                 return connection
             if connection.transport is not None:
                 connection.transport.abort()  # closing TLS would wait for the peer
