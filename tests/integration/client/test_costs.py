@@ -19,16 +19,22 @@ SLOW_TO_LOAD = {
 }  # fmt: skip
 
 PROGRAM = """
-import sys, time
+import gc, sys, time
 import msgspec  # what it loads is not ours to decide
 before = set(sys.modules)
 from gorilla.client import Client
 from gorilla.client._sync import keeper
-keeper.MODULE_PRELOAD_DELAY_S = 3_600  # however busy this machine is
+from gorilla.client.core import clock, keeper as schedule
+# Put off all work that depends on time, so that the counts are the same on a busy machine.
+keeper.MODULE_PRELOAD_DELAY_S = clock.CLOCK_COMPARISON_INTERVAL_S = 3_600
+schedule.TICK_INTERVAL_S_MAX = 3_600
+gc.disable()
 client = Client(sys.argv[1])
-with client.lock("first", timeout=60):
+with client.lock("first", timeout=86_400):
     pass
 modules = sorted(set(sys.modules) - before)
+while client._registry.keeper._next_tick_s == float("inf"):  # until the timer has run
+    time.sleep(0.01)
 
 def calls_of_a_hold():
     calls = []
@@ -36,7 +42,7 @@ def calls_of_a_hold():
         if event in ("call", "c_call"):
             calls.append(frame.f_code.co_name)
     sys.setprofile(note)
-    with client.lock("orders/42", timeout=60):
+    with client.lock("orders/42", timeout=86_400):
         pass
     sys.setprofile(None)
     return calls
@@ -97,7 +103,7 @@ async def test_client_imports_few_modules_and_makes_few_function_calls_per_short
     assert SLOW_TO_LOAD.isdisjoint(modules)
     assert sum(name.startswith("gorilla") for name in modules) <= OWN_MODULES_MAX
     assert calls <= CALLS_MAX
-    assert wakeups <= 5, "only a hold that begins while the timer is at work wakes it"
+    assert wakeups == 0, "a hold that is not due before the timer's next tick does not wake it"
 
 
 async def test_holder_needs_no_import_after_the_grant_for_extension_checkpoint_loss_or_release():
