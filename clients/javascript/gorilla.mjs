@@ -617,26 +617,30 @@ function outerHoldsHeader() {
 
 // Connections
 
-/** Where the fetch of Node.js finds its dispatcher, which has the pools of connections. */
-const GLOBAL_DISPATCHER = Symbol.for(
-  `undici.globalDispatcher.${Number.parseInt(globalThis.process?.versions?.undici, 10) >= 8 ? 2 : 1}`,
-);
+/** Where the fetch of Node.js finds its dispatcher, by release. */
+const GLOBAL_DISPATCHERS = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
 
-/** For a global dispatcher, the one with newer connections that all clients use in its place. */
-const renewedDispatchers = new WeakMap();
+/** The dispatcher's pools of connections, by origin. Only a plain Agent is sure to replace one that is missing. */
+function poolsOf(agent) {
+  if (agent?.constructor?.name !== "Agent") return undefined;
+  const pools = agent[Object.getOwnPropertySymbols(agent).find((key) => key.description === "clients")];
+  return pools instanceof Map ? pools : undefined;
+}
 
 /**
- * Stop using the pooled connections: after a timeout, a firewall may have forgotten all of them.
- * fetch has no option for that, so this copies the global dispatcher. It does nothing unless the
- * copy is sure to behave the same: a program's proxy, certificates or interceptors must not be bypassed.
+ * Stop using the pooled connections to these endpoints: after a timeout, a firewall may have forgotten
+ * all of them. Requests in flight go on. fetch has no option for that, and a dispatcher of our own
+ * could bypass the program's proxy or certificates.
  */
-function renewConnections() {
-  const agent = globalThis[GLOBAL_DISPATCHER];
-  const Agent = agent?.constructor;
-  if (Agent?.name !== "Agent" || agent.dispatch !== Agent.prototype.dispatch) return;
-  const setting = (name) => agent[Object.getOwnPropertySymbols(agent).find((key) => key.description === name)];
-  const [options, factory] = [setting("options"), setting("factory")];
-  if (options && factory) renewedDispatchers.set(agent, new Agent({ ...options, factory }));
+function dropPools(endpoints) {
+  const origins = endpoints.map((endpoint) => new URL(endpoint).origin);
+  for (const pools of GLOBAL_DISPATCHERS.map((key) => poolsOf(globalThis[key]))) {
+    for (const [key, pool] of pools ?? []) {
+      if (!origins.includes(parsedUrl(key)?.origin)) continue;
+      pools.delete(key);
+      pool?.dispatcher?.removeAllListeners?.("disconnect"); // undici 7 would count them against the next pool
+    }
+  }
 }
 
 // Idempotency keys
@@ -1527,14 +1531,8 @@ export class Gorilla {
     const timer = setTimeout(abort, Math.min(ms, TIMER_MS_MAX));
     signal?.addEventListener("abort", abort);
     try {
-      const response = await fetch(endpoint + call.path, {
-        method,
-        headers,
-        body,
-        redirect: "manual",
-        signal: stop.signal,
-        dispatcher: renewedDispatchers.get(globalThis[GLOBAL_DISPATCHER]),
-      });
+      const options = { method, headers, body, redirect: "manual", signal: stop.signal };
+      const response = await fetch(endpoint + call.path, options);
       const text = await response.text();
       const verdict = verdictOf(response, text, method, call.isExpected);
       // The Location of a redirect repeats the path, and so the lock's secret.
@@ -1542,7 +1540,7 @@ export class Gorilla {
     } catch (error) {
       attempts.isUncertain ||= signal?.aborted === true;
       signal?.throwIfAborted();
-      if (stop.signal.aborted) renewConnections();
+      if (stop.signal.aborted) dropPools(this.#endpoints);
       return failureOf(error);
     } finally {
       clearTimeout(timer);

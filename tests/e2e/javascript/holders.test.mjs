@@ -333,9 +333,12 @@ test("after a timeout, no request uses another connection of the same pool", asy
   assert.equal(firewall.tried.size, 1);
 });
 
+const dispatcherKey = () =>
+  [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`)).find((key) => globalThis[key]);
+
 test("new connections have the settings of the program's dispatcher, and a wrapped one is never bypassed", async (t) => {
   await show("load");
-  const key = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`)).find((one) => globalThis[one]);
+  const key = dispatcherKey();
   const original = globalThis[key];
   t.after(() => (globalThis[key] = original));
   const firewall = await firewallOf(node);
@@ -361,4 +364,28 @@ test("new connections have the settings of the program's dispatcher, and a wrapp
   globalThis[key].dispatch.mock.resetCalls();
   await read();
   assert(globalThis[key].dispatch.mock.callCount() > 0);
+});
+
+test("a wrapper of fetch keeps its own dispatcher, before and after a timeout", async (t) => {
+  await show("load");
+  const own = new globalThis[dispatcherKey()].constructor();
+  const dispatch = t.mock.method(own, "dispatch");
+  const firewall = await firewallOf(node);
+  t.after(firewall.close);
+  let attempts = 0;
+  intercept(t, (options, _send, url) => {
+    attempts++;
+    return realFetch(url, { dispatcher: own, ...options });
+  });
+  const read = () => new Gorilla(firewall.url).ask("GET", pathOf("a"), { attempt: 300, deadline: 60_000 });
+  while (!firewall.tried.size) {
+    await read();
+    await sleep(1);
+    firewall.forget();
+    await read();
+  }
+
+  await read();
+
+  assert.equal(dispatch.mock.callCount(), attempts);
 });
