@@ -294,8 +294,8 @@ class Cell(Play):
             await self._proxy.listen(self._tls)
 
     async def deliver_swallowed(self) -> None:
-        while self._proxy.swallowed:
-            await self._proxy.deliver_swallowed()
+        for exchange in list(self._proxy.swallowed):
+            await self._proxy.deliver_swallowed(exchange)
 
     async def fill_pool(self, connections: int) -> None:
         """Have other users of the client take other locks at once, each on its own connection."""

@@ -112,7 +112,7 @@ class NumberedCall(NamedTuple):
     """Its key, method, path and body."""
 
 
-@dataclass
+@dataclass(eq=False)
 class Exchange:
     """A request of the client, as the proxy saw it."""
 

@@ -98,7 +98,7 @@ class Proxy:
     ) -> None:
         """Forward to the node at ``port``; the node at ``stranded`` has no quorum."""
         self.faults: list[Fault] = []
-        self.swallowed: list[tuple[Exchange, bytes]] = []
+        self.swallowed: dict[Exchange, bytes] = {}
         self._port, self._stranded = port, stranded
         self._exchanges, self._notify = exchanges, notify
         self._healed = asyncio.Event()
@@ -123,10 +123,9 @@ class Proxy:
         """Drop all further requests on the open connections, as a firewall does; new ones work."""
         self._forgotten_at = time.monotonic()
 
-    async def deliver_swallowed(self, index: int = 0) -> None:
+    async def deliver_swallowed(self, exchange: Exchange) -> None:
         """Let a swallowed request reach the node, long after its client has given it up."""
-        exchange, request = self.swallowed.pop(index)
-        _record_response(exchange, await send(self._port, request))
+        _record_response(exchange, await send(self._port, self.swallowed.pop(exchange)))
 
     async def close(self) -> None:
         (self._server or self._socket).close()
@@ -163,10 +162,10 @@ class Proxy:
                         writer.write(_response("200 OK", header, fault.body))
                         continue
                     case "swallow request":
-                        self.swallowed.append((exchange, bytes(request)))
+                        self.swallowed[exchange] = bytes(request)
                         return
                     case "swallow in silence":
-                        self.swallowed.append((exchange, bytes(request)))
+                        self.swallowed[exchange] = bytes(request)
                         await reader.read()
                         return
                     case "delay request":

@@ -50,6 +50,11 @@ class LifeHistory(History):
                 found.append(one)
         return found
 
+    def exchanges_for(self, resources: set[str]) -> set[Exchange]:
+        """Return the requests of all blocks that wanted any of these locks."""
+        blocks = (one for one in self.blocks if resources.intersection(one.fields["resources"]))
+        return {one for block in blocks for one in self.exchanges_of(block)}
+
     def rivals_of(self, block: LifeBlock) -> list[Grant]:
         others = (one for one in self.blocks if one is not block and one.started is not None)
         return super().rivals_of(block) + [

@@ -29,6 +29,7 @@ REACTION_S = 0.3
 """How long a step waits for its result. A later result overlaps with the next steps."""
 SETTLE_S_MAX = 8
 CLONES_MAX = 2
+REPEAT_RATE = 0.6
 RIVAL_S = 600
 """A rival's lease, which outlasts a life."""
 
@@ -90,6 +91,7 @@ class Life(Play):
         self._programs: list[Program] = []
         self._makers: dict[str, Program] = {}
         """The programs that have made a client, and not yet closed it. They hold nothing."""
+        self._jobs: dict[str, dict[str, Any]] = {}
         self._closed: list[Program] = []
         self._occupied: list[tuple[Grant, str]] = []
         self._numbers = itertools.count(1)
@@ -139,7 +141,7 @@ class Life(Play):
     async def _hold(self, programs: list[Program]) -> None:
         programs = [await self._prepare(one) for one in programs]
         for program in programs:
-            self._begin(program, self._style.draw_hold(self._random, self._locks, program.own_name))
+            self._begin(program, self._draw_hold(program.own_name))
         blocks = [one.block for one in programs]
         # Starting a process takes long on a busy machine.
         await self._within(
@@ -147,6 +149,12 @@ class Life(Play):
             lambda: all(one.ended or self.history.exchanges_of(one) for one in blocks),
         )
         await self._within(REACTION_S, lambda: all(one.started or one.ended for one in blocks))
+
+    def _draw_hold(self, own_name: str) -> dict[str, Any]:
+        """Most programs run the same job again and again."""
+        if own_name not in self._jobs or self._random.random() > REPEAT_RATE:
+            self._jobs[own_name] = self._style.draw_hold(self._random, self._locks, own_name)
+        return dict(self._jobs[own_name])
 
     def _begin(self, program: Program, fields: dict[str, Any]) -> None:
         name = fields["reason"] = f"block {len(self.history.blocks) + 1}"
@@ -295,18 +303,21 @@ class Life(Play):
         return has_faults
 
     async def deliver_late(self) -> bool:
-        """Let some of the swallowed requests arrive in any order, while work could be harmed."""
-        count = len(self._proxy.swallowed) if self._working() else 0
-        for _ in range(count and self._random.choice((1, count))):
-            index = self._random.randrange(len(self._proxy.swallowed))
-            exchange, _ = self._proxy.swallowed[index]
+        """Let swallowed requests arrive in any order, mostly for a lock that work is using."""
+        late = list(self._proxy.swallowed) if self._working() else []
+        if late and self._random.random() < 0.95:
+            used = {one for each in self._working() for one in self.history.grants_of(each.block)}
+            harmful = self.history.exchanges_for(used)
+            late = [one for one in late if one in harmful]
+        self._random.shuffle(late)
+        for exchange in late[: self._random.choice((1, None, None))]:
             self._note(f"a swallowed request arrives: {exchange.method} {exchange.path}")
             # A wait may last; hanging up ends it.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(REACTION_S if exchange.body.get("wait") else STEP_S_MAX):
-                    await self._proxy.deliver_swallowed(index)
+                    await self._proxy.deliver_swallowed(exchange)
             self.history.counts["late requests that took effect"] += exchange.took_effect
-        return count > 0
+        return bool(late)
 
     async def forget_connections(self) -> bool:
         self._note("the open connections are forgotten")

@@ -26,24 +26,24 @@ STEPS = {
     "clone": 2,
     "disturb": 1,
     "heal": 1,
-    "deliver_late": 8,
+    "deliver_late": 12,
     "forget_connections": 0.5,
     "occupy": 1,
     "vacate": 2,
     "force": 0.5,
 }
 """The usual weight of each step, which is a method of ``life.Life``."""
-ESSENTIAL_STEPS = {"hold", "end", "settle", "vacate"}
+ESSENTIAL_STEPS = {"hold", "end", "settle", "deliver_late", "vacate"}
 
 HOLDS = ("single", "shared", "counted", "group", "any")
-OWNERS = ("default", "named", "named without reuse")
+OWNERS = ("default", "default", "named", "named", "named without reuse")
 PHASES = ("acquire", "extension", "save", "release")
 ACTIONS = {
     "swallow request": 2, "swallow in silence": 2, "delay request": 1, "no quorum": 1,
     "lose response": 2, "slow response": 2, "delay response": 1, "504": 1,
 }  # fmt: skip
 """The weight of each fault of the proxy. A swallowed request may still arrive, much later."""
-LEASES_S = (3, 7, 20)
+LEASES_S = (3, 9, 20, 30)
 WAITS_S = (0, 2, 15)
 IMPATIENT = {"GORILLA_DEADLINE": "2", "GORILLA_ATTEMPT": "1", "GORILLA_WAIT_SLICE": "1"}
 
@@ -59,13 +59,17 @@ def _draw_action(random: Random) -> str:
 
 @dataclass
 class Lossy(Fault):
-    """Strikes each request by chance, whatever its phase."""
+    """Strikes calls by chance, whatever their phase. A call's retries share its fate."""
 
     rate: float = 0
     random: Random = field(default_factory=Random, repr=False)
+    fates: dict[str, bool] = field(default_factory=dict, repr=False)
 
     def strikes(self, exchange: Exchange) -> bool:
-        return self.random.random() < self.rate and super().strikes(exchange)
+        is_unlucky = self.random.random() < self.rate
+        if exchange.key:
+            is_unlucky = self.fates.setdefault(exchange.key, is_unlucky)
+        return is_unlucky and super().strikes(exchange)
 
 
 @dataclass(frozen=True)
@@ -102,10 +106,10 @@ class Style:
             holds=_some(random, HOLDS),
             owners=_some(random, OWNERS),
             waits_s=_some(random, WAITS_S),
-            session_rate=random.choice((0, 0, 0.3, 1)),
+            session_rate=random.choice((0, 0, 0, 0.3, 0.8)),
             label_rate=random.choice((0, 0, 0.5)),
-            restart_rate=random.choice((0, 0, 0.7)),
-            is_lossy=random.random() < 0.3,
+            restart_rate=random.choice((0, 0.3, 0.8)),
+            is_lossy=random.random() < 0.5,
             actions={phase: _draw_action(random) for phase in PHASES},
         )
 
@@ -137,7 +141,7 @@ class Style:
         if self.is_lossy:
             chance = Random(random.random())
             return [
-                Lossy(action, delay_s=delay_s, rate=random.choice((0.3, 0.6)), random=chance)
+                Lossy(action, delay_s=delay_s, rate=random.choice((0.25, 0.5)), random=chance)
                 for action in ("swallow in silence", "slow response")
             ]
         return [
