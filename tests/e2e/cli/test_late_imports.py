@@ -19,7 +19,8 @@ from gorilla.client._sync import keeper
 
 class Recorder:
     def find_spec(self, name, *_):
-        if name.partition(".")[0] not in sys.stdlib_module_names:
+        is_standard = name.partition(".")[0] in sys.stdlib_module_names
+        if not (is_standard or name.startswith("_sysconfigdata")):  # the list omits this one
             with open("late", "a") as file:
                 print(name, file=file)
 
