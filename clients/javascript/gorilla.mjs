@@ -8,6 +8,7 @@ const DEADLINE_MS = 15_000; // longest call, likewise
 const PAUSE_MS = 100; // first pause after all nodes were asked; it doubles
 const PAUSE_MS_MAX = 2_000;
 const RELEASE_MS = 5_000; // a release takes no longer; the lock expires anyway
+const HOLD_ATTEMPT_SHARE = 0.8; // of a call about a hold: after a dead connection, the rest is for a new one
 const SLICE_S = 45; // longest wait of one request: balancers often cut what is silent for a minute
 const SHORT_SLICE_S = 4; // near the front of a queue: only a missing response reveals a silent node
 const WAITERS_PER_SLICE_S = 25; // a request waits a second longer for every so many places, or waits of its client
@@ -1421,6 +1422,7 @@ export class Gorilla {
       ...optionsOf(options, ASK_OPTIONS),
     };
     const call = { attempts: new Attempts(), ...given, ...options?.[INTERNAL], method: method.toUpperCase(), path };
+    if (call.secret) call.attempt = Math.min(call.attempt, HOLD_ATTEMPT_SHARE * call.deadline);
     call.isWrite = call.method !== "GET" && call.method !== "HEAD";
     if (call.body && !call.isWrite) throw new TypeError(`body: can't be sent with ${call.method}`);
     let mayBeRepeated = false;

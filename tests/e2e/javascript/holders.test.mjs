@@ -333,6 +333,20 @@ test("after a timeout, no request uses another connection of the same pool", asy
   assert.equal(firewall.tried.size, 1);
 });
 
+test("a release whose first attempt gets no response has time for a second", async (t) => {
+  const lock = await gorilla.acquire(fresh("silent"), { timeout: 300 });
+  const timeouts = t.mock.method(globalThis, "setTimeout");
+  let firstAttemptMs;
+  intercept(t, (_options, send) => {
+    firstAttemptMs ??= timeouts.mock.calls.at(-1).arguments[1];
+    return send();
+  });
+
+  await lock.release();
+
+  assert(firstAttemptMs <= 4_000, `${firstAttemptMs} ms of the release's 5,000`);
+});
+
 const dispatcherKey = () =>
   [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`)).find((key) => globalThis[key]);
 
