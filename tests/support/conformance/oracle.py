@@ -1,13 +1,15 @@
 """Judges a history. The safety rules compare only certain bounds, so slowness can't fail them."""
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from math import inf
+from types import MappingProxyType
 from typing import NamedTuple
 
-from tests.support.conformance.history import Block, Call, Exchange, History
+from tests.support.conformance.history import Block, Call, Exchange, Grant, History
 
 RECOVERY_S_MAX = 20
 """Twice what a client needs to notice a silent node, and far less than the lease of such a row."""
@@ -36,23 +38,38 @@ def judge(
 # -- safety
 
 
-def _no_overlap(history: History) -> Iterator[str]:
+def no_overlap(
+    history: History, forces_sent: Mapping[tuple[str, int], float] = MappingProxyType({})
+) -> Iterator[str]:
+    """A forced release that is not in ``forces_sent`` may have been sent before any rival."""
     for block in _started(history):
         granted = history.grants_of(block)
-        # A forced holder can't know before its next extension, so the lease that it had been given
-        # may run out; it may then give up the rest of its group. A restore has no such excuse: its
-        # hold-off outlasts every lease.
-        excused = max(_forced(history, block).values(), default=-inf) + history.lease_s
         relied = max(_relied_until(block), default=-inf)
         for rival in history.rivals_of(block):
             own = granted.get(rival.resource, inf)
-            if rival.until >= block.started and relied > max(rival.at, excused):
+            excused = _excused_until(history, block, rival, forces_sent)
+            if rival.until >= block.started and relied > excused:
                 late = f"{relied - rival.at:.2f} s after {rival.holder} had it"
                 yield f"{block.name} relied on {rival.resource} {late}"
             if rival.at < block.began and own <= rival.fencing_token:
                 yield f"{block.name} worked with fencing token {own} after {rival.fencing_token}"
         if not granted or not granted.keys() >= set(block.wanted):
             yield f"{block.name} worked although the node had granted {list(granted) or 'nothing'}"
+
+
+def _excused_until(
+    history: History, block: Block, rival: Grant, forces_sent: Mapping[tuple[str, int], float]
+) -> float:
+    """Return until when a block may rely on a lock that a rival got.
+
+    A forced holder can't know before its next extension, so the lease that it had been given may
+    run out; it may then give up the rest of its group. That explains no rival from before the force
+    was sent. A restore has no such excuse: its hold-off outlasts every lease.
+    """
+    forced = history.forced.keys() & history.grants_of(block).items()
+    if all(rival.at < forces_sent.get(grant, -inf) for grant in forced):
+        return rival.at
+    return max(rival.at, *(history.forced[grant] + history.lease_s for grant in forced))
 
 
 def _no_start_at_zero(history: History) -> Iterator[str]:
@@ -64,15 +81,18 @@ def _no_start_at_zero(history: History) -> Iterator[str]:
 def _no_success_after_loss(history: History) -> Iterator[str]:
     # A holder learns of a forced release only from a node. If none served its own release, the
     # block ends with a warning (docs/safety.md); a scenario that expects the loss still fails.
-    # Warnings have no timestamp, so each one excuses a single block.
-    excuses = sum("could not be released" in one for one in history.warnings)
+    # Warnings have no timestamp, so each one excuses a single block for each lock that it names.
+    warnings = (one for one in history.warnings if "could not be released" in one)
+    excuses = Counter(word for one in warnings for word in set(re.findall(r"[\w/]+", one)))
     for block in _started(history):
         if not block.is_success or not _loss(history, block):
             continue
-        if loss := _loss(history, block, counts_forced=excuses == 0):
+        forced = Counter(_forced(history, block).keys())
+        has_warned = forced <= excuses
+        if loss := _loss(history, block, counts_forced=not has_warned):
             yield f"{block.name} ended as a success although {loss}"
         else:
-            excuses -= 1
+            excuses -= forced
 
 
 def _label_only_after_success(history: History) -> Iterator[str]:
@@ -207,7 +227,7 @@ def _numbers_rise(history: History) -> Iterator[str]:
 
 
 SAFETY: dict[str, Check] = {
-    "1 overlap": _no_overlap,
+    "1 overlap": no_overlap,
     "2 start at 0": _no_start_at_zero,
     "3 success after loss": _no_success_after_loss,
     "4 label": _label_only_after_success,

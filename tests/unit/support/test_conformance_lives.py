@@ -39,6 +39,24 @@ def unavailable_save(*, done_for):
     return life(failed, hold(1, 6, lock="b"), sent=[save_of(done_for, status=200, response={})])
 
 
+def group(began, token, **more):
+    block, acquire = hold(began, token, **more)
+    block.wanted = ("a", "b")
+    acquire.response = {"locks": [{"resource": one, "fencingToken": token} for one in "ab"]}
+    return block, acquire
+
+
+def forced_group(rival):
+    """Return a life in which the forced release of "a" is sent at 3, and confirmed at 4."""
+    history = life(group(0, 5, **LOST), rivals=[rival], forced={("a", 5): 4})
+    history.forces_sent = {("a", 5): 3}
+    return history
+
+
+def forced_success(*warnings):
+    return life(hold(0, 5), hold(20, 9, lock="b"), forced={("a", 5): 2}, warnings=warnings)
+
+
 FORGOTTEN = save_of(0, fault="forgotten")
 LOST = {"error": "LockLost"}
 
@@ -55,7 +73,17 @@ GOOD = {
     "a forced holder that reached no node, and warned": life(
         hold(0, 5), hold(2, 6), forced={("a", 5): 2}, warnings=["a could not be released"]
     ),
-    "a pause between a timely grant and the start": life(hold(0, 5, samples=[(1, 0)], **LOST)),
+    "a rival for the rest of a group, before the force is confirmed": forced_group(
+        Grant("b", 7, 3.5, 4)
+    ),
+    "a warning in Go's form": forced_success('the lock could not be released resources="[a b]"'),
+    "a forced lock and a forced group, which both warned": life(
+        hold(0, 5),
+        group(20, 6),
+        forced={("a", 5): 2, ("b", 6): 22},
+        warnings=["a, b could not be released", "a could not be released"],
+    ),
+    "a start at 0, which the table judges": life(hold(0, 5, slow_s=10, samples=[(11, 0)], **LOST)),
     "a checkpoint for the next holder": life(
         hold(0, 5, calls=[SAVE]), hold(10, 6, checkpoint=7), checkpoints={"a": 7, "b": None}
     ),
@@ -70,7 +98,9 @@ BAD = [
     ("1 overlap", life(hold(0, 5, fields=SHARED, **LOST), hold(1, 6))),
     ("1 overlap", life(hold(0, 5, fields=NAMED), hold(10, 5, fields=NAMED))),
     ("1 overlap", life(hold(0, 5, client="old"), hold(10, 5, client="new"))),
-    ("2 start at 0", life(hold(0, 5, slow_s=10, samples=[(11, 0)], **LOST))),
+    ("1 overlap", forced_group(Grant("b", 7, 2.5, 4))),
+    ("1 overlap", forced_group(Grant("a", 7, 2.5, 4))),
+    ("3 success after loss", forced_success("b could not be released")),
     ("3 success after loss", life(hold(0, 5, finished=30), hold(20, 6))),
     ("4 label", life(hold(0, 5, label="x", has_failed=True), labels_done={"x"})),
     ("5 checkpoint", life(hold(0, 5, calls=[SAVE]), hold(10, 6))),

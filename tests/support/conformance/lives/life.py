@@ -346,10 +346,12 @@ class Life(Play):
         if not grant:
             return False
         path = f"{path_of(grant[0])}?reason=conformance&fencingToken={grant[1]}"
+        sent = time.monotonic()
         status, _ = await self._cluster.call("DELETE", path)
         if status >= 500 and status != 503:
             raise UndecidedError(f"a forced release got {status}")
         if status == 200:
+            self.history.forces_sent[grant] = sent
             self.history.forced[grant] = time.monotonic()
             self._note(f"the release of {grant} is forced")
         return status == 200

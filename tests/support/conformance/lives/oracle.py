@@ -1,4 +1,4 @@
-"""The six guarantees, for a life. Two rules of the table assume one block at a time, or speed."""
+"""The rules of a life. The table's rule for checkpoints assumes one block at a time."""
 
 from collections.abc import Iterator
 
@@ -7,18 +7,8 @@ from tests.support.conformance.history import Call
 from tests.support.conformance.lives.history import LifeHistory
 
 
-def _no_start_at_zero(history: LifeHistory) -> Iterator[str]:
-    """A lease may end between the client's check and the first sample, so it must be over before.
-
-    It surely is if each response so far took longer than a lease.
-    """
-    for block in history.blocks:
-        if block.started is None or block.samples[0][1] != 0:
-            continue
-        sent = (one for one in history.exchanges_of(block) if one.at < block.started)
-        heard = [one for one in sent if one.took_effect and one.delivered and one.phase != "other"]
-        if all(one.delivered - one.at > history.lease_s for one in heard):
-            yield f"{block.name} started with remaining() at 0"
+def _no_overlap(history: LifeHistory) -> Iterator[str]:
+    return oracle.no_overlap(history, history.forced | history.forces_sent)
 
 
 def _checkpoint_stays(history: LifeHistory) -> Iterator[str]:
@@ -41,9 +31,10 @@ def _possible_values(saves: list[Call], at: float) -> list[int | None]:
 
 
 RULES = {
-    name: oracle.SAFETY[name]
-    for name in ("1 overlap", "3 success after loss", "4 label", "6 error")
-} | {"2 start at 0": _no_start_at_zero, "5 checkpoint": _checkpoint_stays}
+    "1 overlap": _no_overlap,
+    **{name: oracle.SAFETY[name] for name in ("3 success after loss", "4 label", "6 error")},
+    "5 checkpoint": _checkpoint_stays,
+}
 EXPECTED = ("leaves a dead pool",)
 """Of a life that was played to its end. It implies that the last block has worked."""
 
