@@ -340,6 +340,7 @@ class Cell(Play):
         if not (granted := self.history.grants_of(self._block)):
             raise UndecidedError(f"nothing to force: {self._block.message}")
         resource = list(granted)[-1]
+        self.history.forces_sent[resource, granted[resource]] = time.monotonic()
         await self._cluster.must("DELETE", f"{path_of(resource)}?reason=conformance")
         self.history.forced[resource, granted[resource]] = time.monotonic()
 

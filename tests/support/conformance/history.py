@@ -194,6 +194,8 @@ class History:
     """The block of a second copy of the client, whose grants are among the rivals'."""
     forced: dict[tuple[str, int], float] = field(default_factory=dict)
     """By when the release of a grant, a lock and its fencing token, was forced."""
+    forces_sent: dict[tuple[str, int], float] = field(default_factory=dict)
+    """When the request for each of the ``forced`` releases was about to be sent."""
     rolled_back: tuple[float, float] | None = None
     """The interval whose changes a restore may have lost."""
     warnings: list[str] = field(default_factory=list)

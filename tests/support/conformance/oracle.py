@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from math import inf
-from types import MappingProxyType
 from typing import NamedTuple
 
 from tests.support.conformance.history import Block, Call, Exchange, Grant, History
@@ -38,16 +37,13 @@ def judge(
 # -- safety
 
 
-def no_overlap(
-    history: History, forces_sent: Mapping[tuple[str, int], float] = MappingProxyType({})
-) -> Iterator[str]:
-    """A forced release that is not in ``forces_sent`` may have been sent before any rival."""
+def _no_overlap(history: History) -> Iterator[str]:
     for block in _started(history):
         granted = history.grants_of(block)
         relied = max(_relied_until(block), default=-inf)
         for rival in history.rivals_of(block):
             own = granted.get(rival.resource, inf)
-            excused = _excused_until(history, block, rival, forces_sent)
+            excused = _excused_until(history, block, rival)
             if rival.until >= block.started and relied > excused:
                 late = f"{relied - rival.at:.2f} s after {rival.holder} had it"
                 yield f"{block.name} relied on {rival.resource} {late}"
@@ -57,9 +53,7 @@ def no_overlap(
             yield f"{block.name} worked although the node had granted {list(granted) or 'nothing'}"
 
 
-def _excused_until(
-    history: History, block: Block, rival: Grant, forces_sent: Mapping[tuple[str, int], float]
-) -> float:
+def _excused_until(history: History, block: Block, rival: Grant) -> float:
     """Return until when a block may rely on a lock that a rival got.
 
     A forced holder can't know before its next extension, so the lease that it had been given may
@@ -67,7 +61,7 @@ def _excused_until(
     was sent. A restore has no such excuse: its hold-off outlasts every lease.
     """
     forced = history.forced.keys() & history.grants_of(block).items()
-    if all(rival.at < forces_sent.get(grant, -inf) for grant in forced):
+    if all(rival.at < history.forces_sent.get(grant, -inf) for grant in forced):
         return rival.at
     return max(rival.at, *(history.forced[grant] + history.lease_s for grant in forced))
 
@@ -227,7 +221,7 @@ def _numbers_rise(history: History) -> Iterator[str]:
 
 
 SAFETY: dict[str, Check] = {
-    "1 overlap": no_overlap,
+    "1 overlap": _no_overlap,
     "2 start at 0": _no_start_at_zero,
     "3 success after loss": _no_success_after_loss,
     "4 label": _label_only_after_success,

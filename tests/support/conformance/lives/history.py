@@ -30,8 +30,6 @@ class LifeBlock(Block):
 @dataclass
 class LifeHistory(History):
     blocks: list[LifeBlock] = field(default_factory=list)
-    forces_sent: dict[tuple[str, int], float] = field(default_factory=dict)
-    """When the request for each of the ``forced`` releases was about to be sent."""
     checkpoints: dict[str, Any] = field(default_factory=dict)
     """The checkpoint of each lock in the end."""
     notes: list[tuple[float, str]] = field(default_factory=list)

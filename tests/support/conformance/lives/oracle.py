@@ -7,10 +7,6 @@ from tests.support.conformance.history import Call
 from tests.support.conformance.lives.history import LifeHistory
 
 
-def _no_overlap(history: LifeHistory) -> Iterator[str]:
-    return oracle.no_overlap(history, history.forced | history.forces_sent)
-
-
 def _checkpoint_stays(history: LifeHistory) -> Iterator[str]:
     """The saved values rise, so a read must have the last acknowledged one, or a later one."""
     saves = {resource: [] for resource in history.resources}
@@ -31,8 +27,10 @@ def _possible_values(saves: list[Call], at: float) -> list[int | None]:
 
 
 RULES = {
-    "1 overlap": _no_overlap,
-    **{name: oracle.SAFETY[name] for name in ("3 success after loss", "4 label", "6 error")},
+    **{
+        name: oracle.SAFETY[name]
+        for name in ("1 overlap", "3 success after loss", "4 label", "6 error")
+    },
     "5 checkpoint": _checkpoint_stays,
 }
 EXPECTED = ("leaves a dead pool",)
