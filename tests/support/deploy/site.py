@@ -189,10 +189,21 @@ def running_site(directory: Path, packages: Path, names: list[str]) -> Iterator[
         yield site
 
 
+def _remove_test_accounts(etc: Path) -> None:
+    """Remove the accounts that the tests create, in case this machine has them too."""
+    for name in ("passwd", "shadow", "group", "gshadow"):
+        with contextlib.suppress(FileNotFoundError):
+            lines = (etc / name).read_bytes().splitlines(keepends=True)
+            kept = (line for line in lines if not line.startswith((b"anna:", b"gorilla:")))
+            (etc / name).unlink()  # a copied link would lead to this machine's own file
+            (etc / name).write_bytes(b"".join(kept))
+
+
 @contextlib.contextmanager
 def _machine(site: Site, name: str, network: str) -> Iterator[None]:
     root = site.directory / name
     shutil.copytree("/etc", root / "etc", symlinks=True, ignore=shutil.ignore_patterns("gorilla*"))
+    _remove_test_accounts(root / "etc")
     for path in (*PRIVATE, "run/systemd/system", "etc/systemd/system"):
         (root / path).mkdir(parents=True, exist_ok=True)
     if machine_python().parent == Path("/usr/local/bin"):
