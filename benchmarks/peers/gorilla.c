@@ -1,7 +1,7 @@
 /* The dialog with Gorilla. Its requests are templates in the environment, LOAD_ACQUIRE and
  * LOAD_RELEASE, which tests/support/costs/requests.py defines. Their placeholders:
  *
- *   $l  the lock's number      $i  the client's instance    $r  12 random characters
+ *   $l  the lock's number      $i  the hold's instance      $r  12 random characters
  *   $t  the lock's token       $s  the client's slot        $n  the next number of the slot */
 #include "load.h"
 
@@ -131,6 +131,7 @@ static enum progress hear(struct client *client) {
     if (status == 200 && copy_field(client, "\"token\":\"", client->held, TEXT_MAX)) {
         client->step = RELEASING;
         send_template(client, "LOAD_RELEASE");
+        put_random(client->session, INSTANCE_CHARS); /* the next hold has a new owner */
         return GOES_ON;
     }
     if (!copy_field(client, "\"code\":\"", client->refusal, CODE_MAX)) {

@@ -64,7 +64,7 @@ class Requests:
         self._keys = keys
         self._random = random.Random(seed)
         self._headers = _HEADERS | ({"Authorization": f"Bearer {token}"} if token else {})
-        self._instance = f"{self._random.getrandbits(40):010x}"
+        self._instance = self._draw_instance()
         self._slot = f"{self._random.getrandbits(96):024x}"
         self._number = 0
 
@@ -90,7 +90,8 @@ class Requests:
         return self.release_at(f"locks/{lock}/{token}")
 
     def release_at(self, route: str) -> Request:
-        """Like :meth:`release`, at any route that releases."""
+        """Like :meth:`release`, at any route that releases. The next hold has a new owner."""
+        self._instance = self._draw_instance()
         return self.build("DELETE", route, None, self._next_key(""))
 
     def build(self, method: str, route: str, body: object = None, key: str = "") -> Request:
@@ -108,6 +109,9 @@ class Requests:
         if self._keys == "plain":
             return f"{prefix}{self._random_text()}{self._random_text()}"
         return f"{prefix}{self._random_text()};slot={self._slot};seq={self._next_number()}"
+
+    def _draw_instance(self) -> str:
+        return f"{self._random.getrandbits(40):010x}"
 
     def _random_text(self) -> str:
         return f"{self._random.getrandbits(48):012x}"
@@ -131,6 +135,9 @@ class Templates(Requests):
             name: request.encode().decode().replace(self._slot, "$s").replace(self._instance, "$i")
             for name, request in requests.items()
         }
+
+    def _draw_instance(self) -> str:
+        return "<instance>"  # as long as a real one
 
     def _random_text(self) -> str:
         return "$r"
