@@ -35,7 +35,7 @@ class _LazyCommand(NamedTuple):
 
 TOP_LEVEL_COMMANDS: Final[dict[str, _LazyCommand]] = {
     "run": _LazyCommand("run.commands", "Run a command while holding a lock, and never longer."),
-    "cron": _LazyCommand("jobs.cron", "Run a crontab line once, on one of several machines."),
+    "cron": _LazyCommand("crontab.cron", "Run a crontab line once, on one of several machines."),
     "elect": _LazyCommand("run.commands", "Run a command while elected as the only leader."),
     "lock": _LazyCommand("lock.commands", "Acquire, release, inspect and repair locks."),
     "cluster": _LazyCommand("cluster.commands", "Show the cluster; change its members and leader."),
@@ -49,7 +49,7 @@ TOP_LEVEL_COMMANDS: Final[dict[str, _LazyCommand]] = {
         "checkpoint", "Save progress with a lock, so that a job can resume."
     ),
     "job": _LazyCommand("jobs.job", "Whether scheduled jobs ran, and when they are due next."),
-    "crontab": _LazyCommand("jobs.crontab", "Convert a crontab to gorilla cron, and check it."),
+    "crontab": _LazyCommand("crontab.commands", "Convert a crontab to gorilla cron, and check it."),
     "label": _LazyCommand("label", "Work recorded as done by --once-for and --once-per."),
     "election": _LazyCommand("election", "Who leads, and who is waiting to lead."),
     "completion": _LazyCommand("completion", "Completion for bash, zsh and fish."),

@@ -1,16 +1,15 @@
 """Reports once from each machine that a notifier can't use the cluster, and then that it can."""
 
 import hashlib
-import os
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 
 import msgspec
 
 from gorilla.cli.jobs.notify_destinations import Destination
 from gorilla.cli.jobs.notify_messages import Message, name_scope
+from gorilla.cli.local_state import find_state_directory
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.text.quantities import format_duration
@@ -33,10 +32,7 @@ class OutageReporter:
         self._machine = socket.gethostname()
         # Machines may share a home directory.
         digest = hashlib.sha256(ascii([self._machine, *key]).encode()).hexdigest()[:16]
-        root = os.environ.get("XDG_STATE_HOME", "")
-        if not root.startswith("/"):  # the XDG specification ignores relative paths
-            root = os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
-        self._path = Path(root, "gorilla", f"outage-{digest}.json")
+        self._path = find_state_directory() / f"outage-{digest}.json"
         self._outage: _Outage | None = None
         with suppress(OSError, msgspec.DecodeError):
             self._outage = msgspec.json.decode(self._path.read_bytes(), type=_Outage | None)

@@ -246,6 +246,6 @@ def test_it_loads_only_its_own_modules_beyond_those_of_a_scheduled_run(machine):
     )
     added -= {"gorilla.cli.run", "gorilla.cli.run.commands"}  # import_module is not profiled
 
-    assert "gorilla.cli.jobs.own_line" in added
-    assert [name for name in added if not name.startswith("gorilla.cli.jobs")] == []
+    assert "gorilla.cli.crontab.own_line" in added
+    assert [name for name in added if not name.startswith("gorilla.cli.crontab")] == []
     assert len(added) <= 7

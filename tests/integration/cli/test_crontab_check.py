@@ -7,8 +7,8 @@ import pwd
 
 import pytest
 
+from gorilla.cli.crontab import own_line
 from gorilla.cli.failures import ExitCode
-from gorilla.cli.jobs import own_line
 from gorilla.domain.access import Right
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.served import served_api

@@ -710,7 +710,7 @@ def test_all_settings_and_options_of_the_same_value_type_parse_their_input_ident
 
 def test_every_setting_that_names_a_file_has_a_test_for_parsing_that_file():
     files = [place.name for place in COLLECTED if place.kind == "file"]
-    # A crontab's bytes pass through; tests/unit/cli/jobs has its forms.
+    # A crontab's bytes pass through; tests/unit/cli/crontab has its forms.
     files = [name for name in files if not name.startswith("gorilla crontab ")]
     files.remove("gorillad init --wheel FILE")  # an archive, which no editor has saved
 
@@ -742,6 +742,6 @@ def test_only_the_shared_parsers_expand_home_or_pass_files_to_openssl():
 
     # The default places of the config file, of the notifier's state and of libpq's files, and
     # cron's HOME, are not written by anybody.
-    defaults = {"cli/jobs/notify_outages.py", "cli/jobs/check.py"}
+    defaults = {"cli/local_state.py", "cli/crontab/check.py"}
     defaults |= {"daemon/commands/init/database.py", "daemon/commands/init/database_url.py"}
     assert found - defaults == {"values/files.py", "values/pem.py", "cli/settings.py"}

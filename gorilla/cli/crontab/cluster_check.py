@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from gorilla.cli.crontab.check import CrontabCheck, Finding, Job
+from gorilla.cli.crontab.time_fields import are_equal_schedules
 from gorilla.cli.failures import CommandError, explain_error
 from gorilla.cli.invocation import CliState
-from gorilla.cli.jobs.check import CrontabCheck, Finding, Job
-from gorilla.cli.jobs.time_fields import are_equal_schedules
 from gorilla.client.errors import GorillaError, NotFound
 from gorilla.text.shell import shell_join
 from gorilla.wire.access import CallerBody

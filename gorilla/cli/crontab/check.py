@@ -10,11 +10,14 @@ from typing import Any, Final, Literal, NamedTuple
 import click
 import msgspec
 
-from gorilla.cli.failures import CommandError
-from gorilla.cli.invocation import CliState
-from gorilla.cli.jobs.convert import MALFORMED_REASON, PYTHON_REMEDY, is_marked_local, is_notifier
-from gorilla.cli.jobs.cron import cron as cron_command
-from gorilla.cli.jobs.crontab_lines import (
+from gorilla.cli.crontab.convert import (
+    MALFORMED_REASON,
+    PYTHON_REMEDY,
+    is_marked_local,
+    is_notifier,
+)
+from gorilla.cli.crontab.cron import cron as cron_command
+from gorilla.cli.crontab.crontab_lines import (
     COMMAND_BYTES_MAX,
     DEFAULT_PATH,
     DEFAULT_SHELL,
@@ -22,12 +25,14 @@ from gorilla.cli.jobs.crontab_lines import (
     CronLine,
     Crontab,
 )
-from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, Daemon, find_zone, name_zone
-from gorilla.cli.jobs.invocations import Invocation, find_invocations, may_use_gorilla
-from gorilla.cli.jobs.own_line import find_own_line, list_variables
-from gorilla.cli.jobs.programs import SETUP_PROGRAMS, ProgramSearch, unwrap_programs
-from gorilla.cli.jobs.shell_words import ShellSyntaxError, has_substitution, parse_shell_line
-from gorilla.cli.jobs.time_fields import are_equal_schedules, validate_schedule
+from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_zone, name_zone
+from gorilla.cli.crontab.invocations import Invocation, find_invocations, may_use_gorilla
+from gorilla.cli.crontab.own_line import find_own_line, list_variables
+from gorilla.cli.crontab.programs import SETUP_PROGRAMS, ProgramSearch, unwrap_programs
+from gorilla.cli.crontab.shell_words import ShellSyntaxError, has_substitution, parse_shell_line
+from gorilla.cli.crontab.time_fields import are_equal_schedules, validate_schedule
+from gorilla.cli.failures import CommandError
+from gorilla.cli.invocation import CliState
 from gorilla.cli.run.commands import parse_run_options, run as run_command
 from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.settings import GlobalOptions

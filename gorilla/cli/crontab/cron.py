@@ -8,11 +8,11 @@ from typing import Any, Final
 import click
 from msgspec.structs import replace
 
+from gorilla.cli.crontab.crontab_lines import DEFAULT_SHELL, Cron
+from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_daemon, find_zone, name_zone
+from gorilla.cli.crontab.own_line import OwnLine, find_own_line, find_split_line
 from gorilla.cli.failures import CommandError, explain_error
 from gorilla.cli.invocation import PROGRAM, CliState
-from gorilla.cli.jobs.crontab_lines import DEFAULT_SHELL, Cron
-from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, Daemon, find_daemon, find_zone, name_zone
-from gorilla.cli.jobs.own_line import OwnLine, find_own_line, find_split_line
 from gorilla.cli.options import TIMEOUT_TYPE, WAIT_TYPE, flag, option
 from gorilla.cli.run.commands import (
     RunCommand,

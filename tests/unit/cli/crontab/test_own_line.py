@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from gorilla.cli.crontab import own_line
+from gorilla.cli.crontab.crontab_lines import Cron
 from gorilla.cli.failures import CommandError
-from gorilla.cli.jobs import own_line
-from gorilla.cli.jobs.crontab_lines import Cron
 
 USER = pwd.getpwuid(os.getuid()).pw_name
 

@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from gorilla.cli.jobs.shell_words import SimpleCommand, Word, parse_shell_line
+from gorilla.cli.crontab.shell_words import SimpleCommand, Word, parse_shell_line
 
 SETUP_PROGRAMS: Final = frozenset(
     {"", ".", ":", "[", "[[", "cd", "command", "export", "mountpoint", "set", "sleep", "source"}

@@ -4,8 +4,8 @@ import click
 import pytest
 
 from gorilla.cli.app import root
-from gorilla.cli.jobs.crontab_lines import Cron, parse_crontab
-from gorilla.cli.jobs.invocations import find_invocations
+from gorilla.cli.crontab.crontab_lines import Cron, parse_crontab
+from gorilla.cli.crontab.invocations import find_invocations
 from tests.support.cli.cron_model import read_command
 
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from gorilla.cli.crontab.crontab_lines import Cron
 from gorilla.cli.failures import CommandError
-from gorilla.cli.jobs.crontab_lines import Cron
 from gorilla.client.periods import zone_name
 
 CRONTAB_VARIABLE: Final = "GORILLA_CRONTAB"

@@ -11,10 +11,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from gorilla.cli.crontab.crontab_lines import CRONTAB_BYTES_MAX, Cron, CronLine, parse_crontab
+from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, find_program
+from gorilla.cli.crontab.invocations import Invocation, find_invocations
 from gorilla.cli.failures import CommandError
-from gorilla.cli.jobs.crontab_lines import CRONTAB_BYTES_MAX, Cron, CronLine, parse_crontab
-from gorilla.cli.jobs.daemon import CRONTAB_VARIABLE, find_program
-from gorilla.cli.jobs.invocations import Invocation, find_invocations
 from gorilla.client.core.clock import now_s
 from gorilla.values.files import FileError, read_small_file
 
@@ -115,7 +115,7 @@ def _choose_line(
     found: Sequence[OwnLine], foreign: Sequence[OwnLine], command: list[str]
 ) -> OwnLine:
     """Return the one of several lines that has this command; ``foreign`` are other users'."""
-    from gorilla.cli.jobs.time_fields import are_equal_schedules  # noqa: PLC0415 - rarely needed
+    from gorilla.cli.crontab.time_fields import are_equal_schedules  # noqa: PLC0415 - rarely needed
 
     matching = [one for one in found if one.invocation.work == command or not found[1:]]
     simultaneous = [

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from gorilla.cli.jobs.crontab_lines import Cron, CronLine
-from gorilla.cli.jobs.shell_words import (
+from gorilla.cli.crontab.crontab_lines import Cron, CronLine
+from gorilla.cli.crontab.shell_words import (
     ShellLine,
     ShellSyntaxError,
     SimpleCommand,

@@ -7,22 +7,22 @@ from contextlib import suppress
 from itertools import count
 from typing import Final, NamedTuple
 
-from gorilla.cli.jobs.crontab_lines import (
+from gorilla.cli.crontab.crontab_lines import (
     COMMAND_BYTES_MAX,
     DEFAULT_SHELL,
     Cron,
     CronLine,
     Crontab,
 )
-from gorilla.cli.jobs.invocations import find_invocations, may_use_gorilla
-from gorilla.cli.jobs.programs import SETUP_PROGRAMS, unwrap_programs
-from gorilla.cli.jobs.shell_words import (
+from gorilla.cli.crontab.invocations import find_invocations, may_use_gorilla
+from gorilla.cli.crontab.programs import SETUP_PROGRAMS, unwrap_programs
+from gorilla.cli.crontab.shell_words import (
     ShellSyntaxError,
     SimpleCommand,
     parse_shell_line,
     quote_line,
 )
-from gorilla.cli.jobs.time_fields import expand_schedule
+from gorilla.cli.crontab.time_fields import expand_schedule
 
 LOCAL_MARK: Final = "# gorilla: local"
 MALFORMED_REASON: Final = "it is neither a job, a variable nor a comment"

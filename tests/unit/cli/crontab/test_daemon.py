@@ -10,16 +10,16 @@ from pathlib import Path
 
 import pytest
 
+from gorilla.cli.crontab.crontab_lines import Cron
+from gorilla.cli.crontab.daemon import Daemon, find_zone
 from gorilla.cli.failures import CommandError
-from gorilla.cli.jobs.crontab_lines import Cron
-from gorilla.cli.jobs.daemon import Daemon, find_zone
 from tests.support import needs
 from tests.support.tree import ROOT
 
 TARAWA, CHATHAM = "Pacific/Tarawa", "Pacific/Chatham"
 UNKNOWN = "unknown"
 REPORT = (
-    "from gorilla.cli.jobs.daemon import find_daemon; found = find_daemon();"
+    "from gorilla.cli.crontab.daemon import find_daemon; found = find_daemon();"
     "print(found.cron, found.is_ancestor, found.is_bypassed)"
 )
 

@@ -1,0 +1,130 @@
+"""``gorilla crontab convert``: prints a crontab in which each job runs on one machine."""
+
+import re
+import shutil
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import click
+
+from gorilla.cli.crontab.convert import convert_crontab
+from gorilla.cli.crontab.crontab_lines import (
+    DEFAULT_PATH,
+    Cron,
+    CronLine,
+)
+from gorilla.cli.crontab.options import (
+    CRON_HELP,
+    FILE_ARGUMENT,
+    PREFIX_HELP,
+    SYSTEM_OPTION,
+    choose_daemon,
+    choose_prefix,
+    read_crontab,
+)
+from gorilla.cli.failures import CommandError
+from gorilla.cli.invocation import PROGRAM, CliState
+from gorilla.cli.options import (
+    DIRECTORY_TYPE,
+    SEARCH_PREFIX_TYPE,
+    LeafCommand,
+    option,
+)
+from gorilla.cli.terminal.output import translate_write_error
+from gorilla.text.quantities import format_count
+from gorilla.text.shell import shell_quote
+
+_ANY_CRON: Final = "any"
+_PREFIX_PATTERN: Final = r"(?:\w[\w@+:./-]{0,150})?"
+
+
+@click.command(
+    cls=LeafCommand,
+    examples=[
+        "gorilla crontab convert --prefix shop/ > crontab.new",
+        "gorilla crontab convert /etc/cron.d/shop --local logrotate",
+    ],
+)
+@FILE_ARGUMENT
+@option("--prefix TEXT", f"The beginning of each job's name. {PREFIX_HELP}", SEARCH_PREFIX_TYPE)
+@option(
+    "--local TEXT",
+    "Mark the lines that contain this text as belonging to each machine; repeat for more.",
+    multiple=True,
+)
+@option(
+    "--gorilla PATH",
+    "How the lines start gorilla. [by its name if cron's PATH finds it, or else by its path]",
+    DIRECTORY_TYPE,
+    to="program",
+)
+@option(
+    "--cron NAME",
+    f"{CRON_HELP}; or any, to convert only what means the same to all. [this machine's]",
+    click.Choice([*map(str, Cron), _ANY_CRON]),
+)
+@SYSTEM_OPTION
+@click.pass_obj
+def convert(
+    cli: CliState,
+    /,
+    *,
+    file: str | None,
+    prefix: str | None,
+    local: tuple[str, ...],
+    program: str | None,
+    cron: str | None,
+    system: bool | None,
+) -> None:
+    """Print a crontab in which each job runs on only one of its machines.
+
+    Each line becomes gorilla cron NAME -c 'LINE', or is left alone with a reason on stderr. Nothing
+    is installed. A name depends only on the line's command, so machines with the same crontab get
+    the same names. A line that must run on every machine has "# gorilla: local" above it or at its
+    end.
+    """
+    prefix = choose_prefix(prefix, file)
+    if not re.fullmatch(_PREFIX_PATTERN, prefix):
+        raise CommandError("--prefix: use at most 150 letters, digits and - _ . / : @ +.")
+    parsed = read_crontab(file, system=system)
+    for text in local:
+        if not (text.strip() and any(text in line.command for line in parsed.jobs)):
+            raise CommandError(f"--local: no line's command contains {text!r}.")
+    known = None if cron == _ANY_CRON else choose_daemon(cron).cron
+    has_users = any(line.user for line in parsed.jobs)
+    crons = [known] if known else [one for one in Cron if one.has_input or not has_users]
+    find_gorilla = partial(_find_gorilla, program)
+    result = convert_crontab(
+        parsed, prefix=prefix, crons=crons, local=local, find_gorilla=find_gorilla
+    )
+    try:
+        cli.out.stdout.buffer.write(result.text.encode(errors="surrogateescape"))
+    except OSError as error:
+        raise translate_write_error(error) from error
+    cli.out.flush()
+    for flaw in parsed.flaws:
+        cli.out.warn(f"the crontab has {flaw}, which cron misreads. The output is mended.")
+    for note in result.notes:
+        verb = " is left alone" if note.is_left else ""
+        cli.out.say(f"line {note.number}{verb}: {note.text}.", "" if note.is_left else "warn")
+    total = format_count(len(parsed.jobs) + len(parsed.malformed), "line")
+    cli.out.say(f"Converted {result.converted} of {total}; nothing was installed.")
+    if result.converted:
+        cli.out.say("From now on, a long outage of the cluster stops these jobs.")
+        cli.out.say("A hung run blocks the later ones, unless you add --max-runtime before -c.")
+        if any(line.variables.get("MAILTO") == "" for line in parsed.jobs):
+            cli.out.warn("MAILTO is empty, so only gorilla job list will show gorilla's errors.")
+
+
+def _find_gorilla(program: str | None, line: CronLine) -> str:
+    """Return the shell text that starts ``gorilla`` with the line's ``PATH``."""
+    if program is None and not shutil.which(PROGRAM, path=line.variables.get("PATH", DEFAULT_PATH)):
+        own = sys.argv[0] if Path(sys.argv[0]).name == PROGRAM else shutil.which(PROGRAM)
+        program = own and str(Path(own).absolute())
+    if program and (Path(program).name != PROGRAM or re.search(r"[%#\\'\n]", program)):
+        raise CommandError(
+            f"A crontab can't start {program}. Give --gorilla a plain path of gorilla."
+        )
+    return shell_quote(program or PROGRAM)

@@ -1,0 +1,95 @@
+"""The options that the subcommands of ``gorilla crontab`` share, and what they select."""
+
+import os
+import pwd
+import re
+import shutil
+import sys
+from pathlib import Path
+from typing import Final
+
+import click
+
+from gorilla.cli.crontab.crontab_lines import (
+    CRONTAB_BYTES_MAX,
+    Cron,
+    Crontab,
+    parse_crontab,
+)
+from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_daemon
+from gorilla.cli.crontab.own_line import read_user_crontab
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.options import (
+    FILE_TYPE,
+    flag,
+)
+from gorilla.values.files import FileError, read_small_file
+
+PREFIX_DEFAULT: Final = "cron/"
+
+_USER_AND_PROGRAM_PATTERN: Final = (
+    r"(?!(?:cd|command|exec|source|test|time|(?:ba)?sh|node|perl|php|python|ruby)\d*\s)"
+    r"[a-z_][\w-]*\s+"
+    r"(?:\S*/s?bin/|(?:cd|(?:ba)?sh|php|python3?)\s)"
+)
+_COMMON_USERS: Final = frozenset({"root", "www-data", "apache", "nginx", "postgres", "nobody"})
+
+FILE_ARGUMENT: Final = click.argument("file", required=False, type=FILE_TYPE)
+SYSTEM_OPTION: Final = flag(
+    "--system/--no-system",
+    "Whether the lines have a user column. [only in /etc/crontab and cron.d]",
+    default=None,
+)
+CRON_HELP: Final = f"The daemon that reads the crontab: {', '.join(Cron)}"
+PREFIX_HELP: Final = f"[{PREFIX_DEFAULT}, or {PREFIX_DEFAULT}FILE/ for a file in cron.d]"
+
+
+def choose_prefix(given: str | None, file: str | None) -> str:
+    """Keep the files of cron.d apart: with other variables, the same command is another job."""
+    if given is not None:
+        return given
+    path = Path(file or "-").absolute()
+    if path.name == "-" or path.parent.name != "cron.d":
+        return PREFIX_DEFAULT
+    return PREFIX_DEFAULT + re.sub(r"[^\w-]", "-", path.name, flags=re.ASCII)[:100] + "/"
+
+
+def choose_daemon(name: str | None) -> Daemon:
+    found = find_daemon()
+    return found if name in {None, found.cron} else Daemon(Cron(str(name)))
+
+
+def read_crontab(file: str | None, *, system: bool | None) -> Crontab:
+    file = os.environ.get(CRONTAB_VARIABLE) or None if file is None else file
+    if file == "":
+        raise CommandError("FILE is empty. Is its variable set?")
+    path = Path(file or "").absolute()
+    is_system = bool(file) and (
+        path.parts[-2:] == ("etc", "crontab") or "cron.d" in path.parts[-2:-1]
+    )
+    try:
+        if file == "-":
+            content = sys.stdin.buffer.read(CRONTAB_BYTES_MAX + 1) if sys.stdin else b""
+        else:
+            content = read_user_crontab() if file is None else read_small_file(file)
+        parsed = parse_crontab(content, has_user_column=is_system if system is None else system)
+    except FileError as error:
+        raise CommandError(f"{error}.".replace("?.", "?"), ExitCode.IO) from error
+    except ValueError as error:
+        raise CommandError(f"The crontab {error}.") from error
+    if system is None and file and not is_system:
+        _refuse_user_column(parsed)
+    return parsed
+
+
+def _refuse_user_column(parsed: Crontab) -> None:
+    """Refuse a crontab that seems to have a user column, which would be taken for a command."""
+    users = _COMMON_USERS | {user.pw_name for user in pwd.getpwall()} - {"mail", "sync"}
+    for line in parsed.jobs:
+        first, second, *_ = [*line.command.split(), "", ""]
+        may_be_user = first in users or re.match(_USER_AND_PROGRAM_PATTERN, line.command)
+        if second and (first in _COMMON_USERS or (may_be_user and not shutil.which(first))):
+            raise CommandError(
+                f"Line {line.number} has {first} after its time fields. If that is a user, add "
+                "--system, and otherwise --no-system."
+            )
