@@ -5,7 +5,7 @@ from typing import Annotated
 from msgspec import UNSET, Meta, UnsetType
 
 from gorilla.wire.bodies import Milliseconds, Timestamp, WireBody
-from gorilla.wire.jobs import JobBody, JobRunBody
+from gorilla.wire.jobs import JobBody, JobFindingBody, JobRunBody
 
 # A string, not a Literal, so that released clients accept further kinds.
 JobChangeKind = Annotated[
@@ -28,6 +28,8 @@ class JobChangeBody(WireBody, frozen=True, kw_only=True):
     job: JobBody
     run: JobRunBody | UnsetType = UNSET
     """The run, or the due time without a run, that the change is about."""
+    finding: JobFindingBody | UnsetType = UNSET
+    """What happened, why, and what to do."""
 
 
 class JobChangesBody(WireBody, frozen=True, kw_only=True):
@@ -40,6 +42,8 @@ class JobChangesBody(WireBody, frozen=True, kw_only=True):
     problems: _Count
     """The number of jobs with a problem or a lost standby, whether they have changed or not. A
     failure does not count while a standby is taking over."""
+    warnings: _Count | UnsetType = UNSET
+    """How many of those jobs have only a warning, such as a lost standby."""
     until: Timestamp
     until_ms: Milliseconds
     """The end of the period. Pass it as `since` in the next request."""

@@ -68,6 +68,42 @@ _LostStandby = Annotated[
 _JobCount = Annotated[int, Meta(ge=0)]
 
 
+class JobFindingBody(WireBody, frozen=True, kw_only=True):
+    """A problem, a warning or a change of a job: what happened, why, and what to do."""
+
+    # Strings, not Literals, so that released clients accept further values.
+    kind: str
+    """The same values as the kind of a change."""
+    cause: str
+    """For failed: exitCode, leaseExpired, forced, lost (expired or forced), stopped or unstable.
+    For missed: notStarted, blocked or scheduleChanged. For overrun: hanging, silentMachine,
+    unfinished or slow. For other kinds, the kind again. Later releases may add causes."""
+    title: str
+    """What happened, in words that follow the job's name, such as "hangs"."""
+    why: str
+    """The evidence, in a sentence or two."""
+    remedy: str | UnsetType = UNSET
+    """What to do, in a sentence or two."""
+    command: str | UnsetType = UNSET
+    """A shell command that belongs to the remedy."""
+    schedule: str | UnsetType = UNSET
+    """The schedule that this is about."""
+    machines: tuple[str, ...] = ()
+    """The machines that this is about."""
+
+
+class ScheduleMachineBody(WireBody, frozen=True, kw_only=True):
+    """A machine that starts a schedule, or has registered it."""
+
+    name: str
+    state: str
+    """starting; registered, until its first start; or missing, if it is a lost standby."""
+    users: tuple[str, ...] = ()
+    """The users that start the schedule there; empty if the client did not say."""
+    crontab: bool = False
+    """true: the machine starts the schedule with a line of gorilla cron."""
+
+
 class ScheduleBody(WireBody, frozen=True, kw_only=True):
     """One schedule of a job, and its state."""
 
@@ -96,6 +132,8 @@ class ScheduleBody(WireBody, frozen=True, kw_only=True):
     replaced_by: str | UnsetType = UNSET
     """The schedule that appears to have replaced this one, because it was first used after this
     one's last start. A replaced schedule no longer affects the job's state."""
+    machines: tuple[ScheduleMachineBody, ...] | UnsetType = UNSET
+    """The machines that start this schedule, by name."""
 
 
 class JobRunBody(WireBody, frozen=True, kw_only=True):
@@ -109,6 +147,8 @@ class JobRunBody(WireBody, frozen=True, kw_only=True):
     due_at: Timestamp | UnsetType = UNSET
     due_at_ms: Milliseconds | UnsetType = UNSET
     owner: Owner | UnsetType = UNSET
+    machine: str | UnsetType = UNSET
+    """The machine that the start named; without one, the machine that its owner shows."""
     fencing_token: FencingToken | UnsetType = UNSET
     at: Timestamp
     """When the run ended; its start if it is running, or its due time if it was missed."""
@@ -125,6 +165,8 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     """A job: a lock with a schedule or a run-once label. It has its schedules' worst state."""
 
     resource: Resource
+    description: str | UnsetType = UNSET
+    """What the job does, as its latest start or registration with a description said."""
     state: JobStateName
     overrun: OverrunFlag
     running: _RunningFlag | UnsetType = UNSET
@@ -136,6 +178,8 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     paused: PauseBody | UnsetType = UNSET
     """Present while the job is paused. Its state is then pending, unless it had a problem."""
     lost_standby: _LostStandby | UnsetType = UNSET
+    findings: tuple[JobFindingBody, ...] | UnsetType = UNSET
+    """Each of the job's present problems and warnings, the worst first."""
     schedules: tuple[ScheduleBody, ...]
     """The job's schedules, worst state first. Replaced schedules come last, and job lists include
     them for 30 days."""
