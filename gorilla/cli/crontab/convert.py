@@ -15,6 +15,8 @@ from gorilla.cli.crontab.crontab_lines import (
     Crontab,
 )
 from gorilla.cli.crontab.invocations import find_invocations, may_use_gorilla
+from gorilla.cli.crontab.marks import LOCAL_MARK, is_marked_local
+from gorilla.cli.crontab.notifier_line import is_notifier
 from gorilla.cli.crontab.programs import SETUP_PROGRAMS, unwrap_programs
 from gorilla.cli.crontab.shell_words import (
     ShellSyntaxError,
@@ -24,11 +26,9 @@ from gorilla.cli.crontab.shell_words import (
 )
 from gorilla.cli.crontab.time_fields import expand_schedule
 
-LOCAL_MARK: Final = "# gorilla: local"
 MALFORMED_REASON: Final = "it is neither a job, a variable nor a comment"
 PYTHON_REMEDY: Final = "set it at the beginning of the job's own command instead"
 
-_MARK_PATTERN: Final = r"(?i)#\s*gorilla:\s*local\b"
 _SHELL_PATTERN: Final = r"(?:.*/)?(?:a|ba|da|k|mk|z)?sh"
 _INTERPRETER_PATTERN: Final = r"(?:(?:ba|da|k|z)?sh|php|python|perl|ruby|node)[\d.]*"
 _SCRIPT_PATTERN: Final = r"(?:[^\s=:]*/)?(\w[\w.-]*)\.(?:sh|bash|php|py|pl|rb|m?js)"
@@ -114,16 +114,6 @@ def convert_crontab(
         lines[line.number - 1], converted = line.head + command, converted + 1
         notes += (Note(line.number, text) for text in _point_out(line, rest, commands))
     return Conversion("".join(f"{line}\n" for line in lines), converted, sorted(notes))
-
-
-def is_notifier(line: CronLine) -> bool:
-    return bool(re.search(r"\bgorilla\s.*\bjob\s+notify\b", line.command))
-
-
-def is_marked_local(crontab: Crontab, line: CronLine) -> bool:
-    """Return whether the mark ends the line, or is the comment directly above it."""
-    above = crontab.lines[line.number - 2].lstrip() if line.number > 1 else ""
-    return bool(re.match(_MARK_PATTERN, above) or re.search(_MARK_PATTERN, line.command))
 
 
 def _split_job(line: CronLine, crons: Collection[Cron]) -> tuple[str, str]:

@@ -22,7 +22,7 @@ FLAG_PATTERN: Final = (
 
 _PROGRAM_PATTERN: Final = r"(?:.*/)?gorilla|gorilla\.cli"
 _LINE_OPTIONS: Final = ("-c", "--command")
-_PRINTING_PROGRAMS: Final = frozenset({"echo", "printf", "logger"})
+PRINTING_PROGRAMS: Final = frozenset({"echo", "printf", "logger"})
 _TRUNCATING_PATTERN: Final = r"&>|\d*>[|&]?"
 _STREAM_PATTERN: Final = r"/dev/(?:null|stdout|stderr|console|tty\w*|fd/\d+)|/proc/\w+/fd/\d+"
 
@@ -100,10 +100,14 @@ def may_use_gorilla(line: CronLine) -> bool:
     return re.search(r"(?i)\bgorilla[)}`'\"]*\s+(?:cron|run)\s", line.command) is not None
 
 
+def is_gorilla(word: Word) -> bool:
+    return bool(re.fullmatch(_PROGRAM_PATTERN, word.text)) and "=" not in word.text
+
+
 def _find_in_text(text: str, variables: Mapping[str, str]) -> Iterator[Invocation]:
     parsed = parse_shell_line(text, variables)
     for at, command in enumerate(parsed.commands):
-        if command.program in _PRINTING_PROGRAMS:
+        if command.program in PRINTING_PROGRAMS:
             continue
         if found := _parse_invocation(command, parsed.commands[:at]):
             outside = _find_outside(parsed.commands[at:])
@@ -125,7 +129,7 @@ def _find_in_text(text: str, variables: Mapping[str, str]) -> Iterator[Invocatio
 
 def _parse_invocation(own: SimpleCommand, before: tuple[SimpleCommand, ...]) -> Invocation | None:
     for at, program in enumerate(own.words):
-        if not re.fullmatch(_PROGRAM_PATTERN, program.text) or "=" in program.text:
+        if not is_gorilla(program):
             continue
         arguments = own.words[at + 1 :]
         options, names, command = _split_arguments(arguments)
