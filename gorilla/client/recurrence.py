@@ -31,6 +31,7 @@ from gorilla.wire.schedules import (
     validate_expression_length,
 )
 
+_LABEL_OPTIONS: Final = ("schedule", "once_per", "once_for")
 _PERIOD_OPTIONS: Final = frozenset({"time_zone", "started_at"})
 """The options of a schedule that also go with ``once_per``."""
 
@@ -102,13 +103,7 @@ def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
     if isinstance(parsed := options.get("schedule"), Recurrence):
         del options["schedule"]
         return parsed
-    kinds = [name for name in ("schedule", "once_per", "once_for") if options.get(name) is not None]
-    if len(kinds) > 1:
-        raise ValueError(f"{kinds[0]}: makes the label, so leave out {kinds[1]}")
-    for name in SCHEDULE_OPTIONS:
-        needed = ("once_per", "schedule") if name in _PERIOD_OPTIONS else ("schedule",)
-        if options.get(name) is not None and set(needed).isdisjoint(kinds):
-            raise ValueError(f"{name}: requires {' or '.join(needed)}")
+    _validate_combination({name for name, value in options.items() if value is not None})
     fields = {
         name: _parse_option(name, value)
         for name in ("schedule", "once_per", *SCHEDULE_OPTIONS)
@@ -132,6 +127,16 @@ def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
         started_at=started_at,
         is_explicit=started_at is not None,
     )
+
+
+def _validate_combination(given: set[str]) -> None:
+    kinds = [name for name in _LABEL_OPTIONS if name in given]
+    if len(kinds) > 1:
+        raise ValueError(f"{kinds[0]}: makes the label, so leave out {kinds[1]}")
+    for name in SCHEDULE_OPTIONS:
+        needed = ("once_per", "schedule") if name in _PERIOD_OPTIONS else ("schedule",)
+        if name in given and given.isdisjoint(needed):
+            raise ValueError(f"{name}: requires {' or '.join(needed)}")
 
 
 def _parse_option(name: str, value: object) -> Any:  # noqa: ANN401

@@ -236,10 +236,15 @@ def parse_options(
         max_lifetime_s=max_lifetime_s,
         accepts_reuse=reuse is True,
     )
-    if is_once and (is_any or not spec.is_exclusive):
+    if is_once:
+        _require_exclusive_lock(spec, options)
+    return spec, callbacks, session
+
+
+def _require_exclusive_lock(spec: LockSpec, options: LockOptions) -> None:
+    if spec.is_any or not spec.is_exclusive:
         name = next(one for one in ("schedule", "once_per", "once_for") if options.get(one))
         raise ValueError(f"{name}: needs an exclusive lock, without a limit and not of lock_any")
-    return spec, callbacks, session
 
 
 class LockBase(HoldContextManagerBase[H]):
