@@ -1,4 +1,4 @@
-"""Parses the options of recurring work (``schedule``, ``once_per``) into fields and headers."""
+"""Parses a job's options (``schedule``, ``once_per``, ``once_for``) into fields and headers."""
 
 import time
 from collections.abc import Callable
@@ -10,7 +10,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gorilla.client.errors import make_type_error
-from gorilla.client.name_warnings import warn_once
+from gorilla.client.name_warnings import warn_if_suspicious_label, warn_once
+from gorilla.client.origins import build_origin_headers
 from gorilla.client.periods import (
     describe_zone_doubt,
     label_of,
@@ -20,6 +21,7 @@ from gorilla.client.periods import (
     zone_name,
 )
 from gorilla.text.quantities import HOUR_S, MINUTE_S
+from gorilla.wire.job_origins import JobOrigin
 from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
 from gorilla.wire.schedules import (
     ATTEMPTS_MAX,
@@ -37,13 +39,20 @@ _PERIOD_OPTIONS: Final = frozenset({"time_zone", "started_at"})
 
 
 class Recurrence(Struct, frozen=True, kw_only=True):
-    """When work is due: once in each period, or at each due time of a schedule.
+    """When work is due: once in each period, at each due time of a schedule, or once for a label.
+
+    A label (``once_for``) stays among the caller's options, and has neither a period nor fields
+    here. The command line may pass an instance as ``schedule``, to an acquire or to
+    ``jobs.register``, after it has replaced ``origin``. With a label or a period, it passes only
+    the option ``description``.
 
     Attributes:
         zone: The time zone, or None for this machine's zone.
         schedule_fields: The fields of a request that are the same at each start.
         started_at: The job's start time, or None to use the time of each acquire.
         is_explicit: Whether the user gave the start time.
+        origin: What each request says about itself. An empty machine or user is read from this
+            process when the request is made.
 
     """
 
@@ -52,6 +61,12 @@ class Recurrence(Struct, frozen=True, kw_only=True):
     schedule_fields: dict[str, Any]
     started_at: datetime | None
     is_explicit: bool
+    origin: JobOrigin = JobOrigin()
+
+    @property
+    def is_plain_label(self) -> bool:
+        """Whether the caller chose the label, so that the time of the start does not matter."""
+        return self.period_s is None and not self.schedule_fields
 
     def start(self, *, is_keyed: bool = False) -> "Recurrence":
         """Fix the start time for all requests of an acquire that begins now.
@@ -59,7 +74,8 @@ class Recurrence(Struct, frozen=True, kw_only=True):
         With ``is_keyed``, the caller may retry the request under its own idempotency key. The body
         must then stay the same, so the node supplies a schedule's start time.
         """
-        if self.started_at is not None or (is_keyed and self.period_s is None):
+        needs_no_time = self.is_plain_label or (is_keyed and self.period_s is None)
+        if self.started_at is not None or needs_no_time:
             return self
         return replace(self, started_at=datetime.now(UTC))  # noqa: TID251  schedulers go by the wall clock
 
@@ -74,9 +90,11 @@ class Recurrence(Struct, frozen=True, kw_only=True):
 
     def build_headers(self) -> dict[str, str]:
         """Return the headers of this start's requests."""
+        headers = build_origin_headers(self.origin)
         if self.period_s is not None:
-            return {PERIOD_HEADER: str(self.period_s)}
-        headers = {START_HEADER: EXPLICIT_START} if self.is_explicit else {}
+            return headers | {PERIOD_HEADER: str(self.period_s)}
+        if self.is_explicit:
+            headers[START_HEADER] = EXPLICIT_START
         if self.zone is None and self.started_at is not None:
             offset_s = time.localtime(self.started_at.timestamp()).tm_gmtoff
             hours, rest_s = divmod(abs(offset_s), HOUR_S)
@@ -86,7 +104,9 @@ class Recurrence(Struct, frozen=True, kw_only=True):
 
     def describe_zone_doubt(self) -> str | None:
         """Return why the zone that the client chose may not be the scheduler's, or None."""
-        return None if self.zone else describe_zone_doubt(self.schedule_fields["time_zone"])
+        if self.zone or not self.schedule_fields:
+            return None
+        return describe_zone_doubt(self.schedule_fields["time_zone"])
 
 
 def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
@@ -102,8 +122,9 @@ def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
     """
     if isinstance(parsed := options.get("schedule"), Recurrence):
         del options["schedule"]
-        return parsed
+        return replace(parsed, origin=_pop_description(options, parsed.origin))
     _validate_combination({name for name, value in options.items() if value is not None})
+    warn_if_suspicious_label(options.get("once_for"))
     fields = {
         name: _parse_option(name, value)
         for name in ("schedule", "once_per", *SCHEDULE_OPTIONS)
@@ -126,7 +147,14 @@ def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
         schedule_fields=fields,
         started_at=started_at,
         is_explicit=started_at is not None,
+        origin=_pop_description(options, JobOrigin()),
     )
+
+
+def _pop_description(options: dict[str, Any], origin: JobOrigin) -> JobOrigin:
+    if (description := options.pop("description", None)) is None:
+        return origin
+    return replace(origin, description=_parse_option("description", description))
 
 
 def _validate_combination(given: set[str]) -> None:
@@ -137,6 +165,10 @@ def _validate_combination(given: set[str]) -> None:
         needed = ("once_per", "schedule") if name in _PERIOD_OPTIONS else ("schedule",)
         if name in given and given.isdisjoint(needed):
             raise ValueError(f"{name}: requires {' or '.join(needed)}")
+    if "description" in given and not kinds:
+        raise ValueError(
+            "description: requires schedule, once_per or once_for; other locks have a reason"
+        )
 
 
 def _parse_option(name: str, value: object) -> Any:  # noqa: ANN401
@@ -199,5 +231,6 @@ _OPTION_RULES: Final = {
     "started_at": _OptionRule((datetime,), "a datetime", _require_time_zone),
     "grace": _OptionRule(*_DURATION_TYPE, _parse_grace_s),
     "skip_overdue": _OptionRule((bool,), "True or False", bool),
+    "description": _OptionRule((str,), "a string", str),
     "attempts": _OptionRule((int,), "an integer", _validate_attempts),
 }

@@ -406,7 +406,7 @@ CLIENT_VARIABLES: Final = frozenset(
         "DEBUG", "ENDPOINT", "ENDPOINTS", "FENCING_TOKEN", "KEY_FILE", "LOCK_OWNER",
         "LOCK_RESOURCE", "LOCK_TOKEN", "OUTER_HOLDS", "OUTPUT", "SESSION", "TOKEN", "TOKEN_FILE",
         "WAIT_SLICE", "CHECKPOINT", "CHECKPOINT_SAVED_AT", "CHECKPOINT_SAVED_BY", "FENCING_TOKENS",
-        "ONCE_FOR", "RUN_SOCKETS",
+        "MACHINE", "ONCE_FOR", "RUN_SOCKETS",
     )
 )  # fmt: skip
 """Variables of clients, and of commands that run under a lock."""

@@ -239,14 +239,20 @@ class Jobs(_Namespace):
         owner: str,
         time_zone: str | None = None,
         grace: float | str | timedelta | None = None,
+        description: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
         """Make a job known before its first start, so that it is missed if it never starts.
 
-        The options are those of the job's ``lock``. If the job has this schedule already, nothing
-        changes. Needs cluster version 5.
+        The options are those of the job's ``lock``. If the job has this schedule already, only
+        this machine and the description are recorded. Needs cluster version 5.
         """
-        options = {"schedule": schedule, "time_zone": time_zone, "grace": grace}
+        options = {
+            "schedule": schedule,
+            "time_zone": time_zone,
+            "grace": grace,
+            "description": description,
+        }
         self._send_call(jobs.register(resource, owner, options, idempotency_key))
 
     def pause(

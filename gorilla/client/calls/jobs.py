@@ -4,6 +4,7 @@ from datetime import timedelta
 from typing import Any, Final
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from gorilla.client.calls.call import (
     Call,
@@ -49,10 +50,15 @@ def show(resource: str) -> Call[JobBody]:
 
 
 def register(resource: str, owner: str, options: dict[str, Any], key: str | None) -> Call[None]:
+    from gorilla.client.origins import build_origin_headers  # noqa: PLC0415  slow to load
     from gorilla.client.recurrence import pop_and_parse_recurrence  # noqa: PLC0415  slow to load
 
-    body = RegisterJobBody(owner=owner, **pop_and_parse_recurrence(options).schedule_fields)
+    recurrence = pop_and_parse_recurrence(options)
+    fields = recurrence.schedule_fields
+    known = {name: fields[name] for name in RegisterJobBody.__struct_fields__ if name in fields}
+    body = RegisterJobBody(owner=owner, **known)
     call = build_write_call("PUT", _job_path(resource), decode_empty, body, key=key)
+    call = replace(call, headers=build_origin_headers(recurrence.origin))
     return mark_required_feature("the registration of jobs", call)
 
 

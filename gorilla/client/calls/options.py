@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Required, TypedDict, cast
 from gorilla import keep_old_names
 from gorilla.client.calls.call import FAILURE_PARAMETER
 from gorilla.client.errors import make_type_error
-from gorilla.client.name_warnings import warn_if_suspicious_label, warn_if_suspicious_lock_name
+from gorilla.client.name_warnings import warn_if_suspicious_lock_name
 from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.fields import NAME_CHARS_MAX
 from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
@@ -21,7 +21,9 @@ TimeArgument = str | datetime
 SUCCEEDED: Final = "succeeded"
 FAILED: Final = "failed"
 
-_RECURRENCE_OPTIONS: Final = frozenset({"schedule", "once_per", *SCHEDULE_OPTIONS})
+_RECURRENCE_OPTIONS: Final = frozenset(
+    {"schedule", "once_per", "once_for", "description", *SCHEDULE_OPTIONS}
+)
 
 _CONTROL_TO_SPACE: Final = dict.fromkeys([*range(0x20), *range(0x7F, 0xA0)], " ")
 
@@ -55,6 +57,8 @@ class AcquireOptions(TypedDict, total=False):
     label was released with the outcome ``succeeded``."""
     schedule: str | None
     """A cron expression whose latest due time becomes the label, as in :class:`LockOptions`."""
+    description: str | None
+    """What the job does, as in :class:`LockOptions`."""
     once_per: str | float | timedelta | None
     """A period length; the current period becomes the label, as in :class:`LockOptions`."""
     time_zone: str | tzinfo | None
@@ -90,7 +94,6 @@ def build_acquire_fields(
 ) -> tuple[dict[str, Any], "Recurrence | None"]:
     """Return the fields of an acquire request's body, and the start of recurring work, if any."""
     given: dict[str, Any] = {**options}
-    warn_if_suspicious_label(options.get("once_for"))
     if (recurrence := pop_recurrence_options(given)) is not None:
         recurrence = recurrence.start(is_keyed=key is not None)
         given |= recurrence.build_fields()

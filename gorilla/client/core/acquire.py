@@ -624,7 +624,7 @@ class LockAcquirer:
         is_shared_owner = spec.body.owner or spec.session is not None
         if is_shared_owner and spec.body.reuse is UNSET and not self._accepts_reuse:
             warn_if_already_held(body)
-        if spec.recurrence is not None:
+        if spec.recurrence is not None and not spec.recurrence.is_plain_label:
             warn_if_earlier_period_failed(body)
 
 

@@ -24,7 +24,6 @@ from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.core.session import SessionBase
 from gorilla.client.errors import AlreadyHeld, ForkedError, make_type_error
 from gorilla.client.log import log
-from gorilla.client.name_warnings import warn_if_suspicious_label
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
 from gorilla.wire.names import ELECTION_LOCK_PREFIX, to_nfc
 
@@ -71,6 +70,11 @@ class LockOptions(TypedDict, total=False):
     Like ``once_for``, with a label for the latest due time at or before the start. The cluster
     reports a due time without a run as missed. A prefix like ``CRON_TZ=Europe/Berlin`` gives the
     time zone."""
+    description: str | None
+    """With a schedule or a label: what the job does, for the web page, ``gorilla job show`` and
+    notifications. It is joined into one line, and truncated to 200 characters. The job retains its
+    latest description, and ``""`` removes it. Every start also names its user and its machine: the
+    host name, or the variable ``GORILLA_MACHINE``. Clusters before version 6 ignore all three."""
     grace: str | float | timedelta | None
     """Time after a due time until a job that has not run counts as missed; by default an hour, or
     half the time to the next due time if that is less."""
@@ -192,9 +196,7 @@ def parse_options(
     recurrence = pop_recurrence_options(given)
     if recurrence is not None:
         given |= recurrence.start().build_fields()
-    elif "once_for" in given:
-        warn_if_suspicious_label(given["once_for"])
-    is_once = recurrence is not None or given.get("once_for") is not None
+    is_once = recurrence is not None
     callbacks = HoldCallbacks(
         given.pop("on_lost", None),
         given.pop("on_extended", None),
@@ -216,12 +218,10 @@ def parse_options(
     # refuse a field that they don't know.
     given["owner"] = given.get("owner") or ""
     given["mode"] = SHARED if mode == SHARED else None
-    if is_once and reuse is None:
-        # Allow reuse only for a generated owner name, which is unique anyway. Without reuse, the
-        # cluster would treat the owner's run-once hold as another holder's, and miss a deadlock
-        # that involves it.
-        reuse = not given["owner"] and session is None
-    given["reuse"] = reuse if is_once or reuse is False else None
+    if is_once:
+        reuse = given["reuse"] = _choose_reuse_for_job(given["owner"], session, chosen=reuse)
+    elif reuse is False:
+        given["reuse"] = False
     given["reason"] = normalise_reason(given.get("reason"))
     given["session"] = None if session is None else session._hold.secret
     spec = LockSpec(
@@ -239,6 +239,14 @@ def parse_options(
     if is_once:
         _require_exclusive_lock(spec, options)
     return spec, callbacks, session
+
+
+def _choose_reuse_for_job(owner: str, session: SessionBase | None, *, chosen: bool | None) -> bool:
+    # Allow reuse only for a generated owner name, which is unique anyway. Without reuse, the
+    # cluster would treat the owner's run-once hold as another holder's, and miss a deadlock that
+    # involves it.
+    is_owner_generated = not owner and session is None
+    return is_owner_generated if chosen is None else chosen
 
 
 def _require_exclusive_lock(spec: LockSpec, options: LockOptions) -> None:

@@ -145,7 +145,7 @@ class LongPolls:
 
     def coordinate_with_other_starts(self, resource: str, start: "Recurrence") -> None:
         """During an outage, let the other starts of a scheduled job end or delay this wait."""
-        if self._is_wait and start.period_s is None:
+        if self._is_wait and start.schedule_fields:
             from gorilla.client.core.start_queue import QueuedStart  # noqa: PLC0415  not for a plain lock
 
             wait_s = self.until_s - self._poll_started_s

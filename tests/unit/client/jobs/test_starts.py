@@ -89,7 +89,12 @@ async def start_each_minute(run, one, count: int, **options) -> list[asyncio.Tas
 @pytest.mark.parametrize("declared", [LockOptions, AcquireOptions])
 def test_every_option_of_a_schedule_has_a_type_and_a_parser(declared):
     assert SCHEDULE_OPTIONS.keys() <= declared.__optional_keys__
-    assert recurrence._OPTION_RULES.keys() == {"schedule", "once_per", *SCHEDULE_OPTIONS}
+    assert recurrence._OPTION_RULES.keys() == {
+        "schedule",
+        "once_per",
+        "description",
+        *SCHEDULE_OPTIONS,
+    }
 
 
 # -- overdue starts
