@@ -172,6 +172,19 @@ REGULAR_STARTERS_MAX: Final = 8
 NEW_STARTERS_MAX: Final = 4
 """Maximum machines of a schedule that are not regular yet. They never displace regular ones."""
 
+USERS_PER_STARTER_MAX: Final = 4
+"""Maximum users of one machine that a schedule records. New users never displace known ones."""
+
+ENDED_SCHEDULES_MAX: Final = 4
+"""Maximum number of ended schedules that a job remembers."""
+
+STARTER_ABSENCE_MS_MAX: Final = 7 * 24 * 3600 * 1000
+"""A machine counts as removed for good this long after the first due time that it did not start."""
+
+MACHINE_CHARS_MAX: Final = 128
+USER_CHARS_MAX: Final = 64
+DESCRIPTION_CHARS_MAX: Final = 200
+
 FAILURE_TEXT_CHARS_MAX: Final = 1_024
 FAILURE_TEXTS_PER_LOCK_MAX: Final = 3
 

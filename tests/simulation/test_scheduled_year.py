@@ -6,10 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.rules import results
-from gorilla.domain.state import snapshot_format
 from gorilla.domain.state.results import RunHistory
 from gorilla.domain.state.snapshot_format import FrozenTable
-from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.jobs import calendar, monitor, starts, states
 from gorilla.service.jobs.calendar import CronSchedule
 from gorilla.service.jobs.starts import ScheduledJobStart
@@ -106,7 +104,6 @@ def remembered_states_never_expire(patch):
 
 def snapshots_lose_the_new_fields(patch):
     patch.setattr(FrozenTable, "format_version", 3)
-    patch.setattr(snapshot_format, "START_TERMS_LEVEL", FEATURE_LEVEL + 1)
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
+from gorilla.domain.holders import machine_of
 from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.limits import (
     FAILURE_TEXTS_PER_LOCK_MAX,
@@ -48,6 +49,17 @@ class JobRun(FinishedRun, frozen=True, gc=False):
     failure: str = ""
     """Why the run failed, as its holder reported it, from cluster version 5 on. Only a job's latest
     ``FAILURE_TEXTS_PER_LOCK_MAX`` texts are retained."""
+    # The following fields were added in cluster version 6.
+    machine: str = ""
+    """The machine that the run's start named, or empty; see :attr:`known_machine`."""
+    is_forced: bool | None = None
+    """For a lost run: whether an operator ended its lease, which otherwise expired. None if that
+    was not recorded."""
+
+    @property
+    def known_machine(self) -> str:
+        """The machine that the start named, or else the one that its owner shows."""
+        return self.machine or machine_of(self.holder)
 
     def as_finished_run(self) -> FinishedRun:
         """Return the fields that an outcome has."""
@@ -57,6 +69,29 @@ class JobRun(FinishedRun, frozen=True, gc=False):
     def schedule_or_period(self) -> str | int:
         """The cron expression or period from which the label is derived, or 0 if neither."""
         return parse_label_expression(self.label) if self.due_wall_ms else self.period_s
+
+
+class StarterUser(ReplicatedStruct, frozen=True):
+    """A user of a machine who starts a schedule. The user is forgotten after skipping a due time."""
+
+    name: str
+    """The name of the user's account, or empty if the client did not say."""
+    identity: str
+    awaited_after_wall_ms: int
+    """The user's next start is for the first due time after this."""
+    started_wall_ms: int = 0
+    """When a scheduler made the user's latest start; 0 for a registration or a start by hand."""
+
+
+class Sharing(ReplicatedStruct, frozen=True):
+    """A period in which several users of one machine started the same due times."""
+
+    users: tuple[str, ...]
+    """Their names, sorted."""
+    last_due_wall_ms: int
+    since_wall_ms: int
+    until_wall_ms: int = 0
+    """The leader's wall time at which the period ended, or 0 while it lasts."""
 
 
 class Starter(ReplicatedStruct, frozen=True):
@@ -70,10 +105,10 @@ class Starter(ReplicatedStruct, frozen=True):
     """
 
     machine: str
-    """See :func:`~gorilla.domain.holders.machine_of`."""
+    """The name that the machine gave, or else see :func:`~gorilla.domain.holders.machine_of`."""
     last_due_wall_ms: int
     """The latest due time that the machine started. A start for a due time before the schedule's
-    ``last_due_wall_ms`` is a repeat, and is not recorded."""
+    ``last_due_wall_ms`` is a repeat, and is not recorded. 0 if the machine has only registered."""
     streak: int = 1
     """How many consecutive due times it started; this stops changing once it is regular."""
     absent_after_wall_ms: int = 0
@@ -82,7 +117,41 @@ class Starter(ReplicatedStruct, frozen=True):
     returned_wall_ms: int = 0
     """The leader's wall time at the start that ended that absence, or 0."""
     first_due_wall_ms: int = 0
-    """The first due time that it started, which shows whether it took another machine's place."""
+    """The first due time that it started, which shows whether it took another machine's place. If
+    the machine has only registered, this is the next due time after its registration."""
+    # The following fields were added in cluster version 6.
+    is_told: bool = False
+    """Whether a client gave the name ``machine``, which is otherwise a guess."""
+    is_crontab: bool = False
+    """Whether the starts come from a line of ``gorilla cron``."""
+    users: tuple[StarterUser, ...] = ()
+    sharing: Sharing | None = None
+    """The latest period in which several users started the schedule on this machine."""
+    left_wall_ms: int = 0
+    """The leader's wall time at which the machine left the schedule or was dismissed, or 0. A later
+    start or registration undoes that."""
+
+    @property
+    def has_started(self) -> bool:
+        """False while the machine has only registered the schedule."""
+        return self.streak > 0
+
+    @property
+    def awaited_after_wall_ms(self) -> int:
+        """The machine's next start is for the first due time after this."""
+        return self.last_due_wall_ms if self.has_started else self.first_due_wall_ms - 1
+
+    @property
+    def sharing_users(self) -> tuple[str, ...]:
+        """The users who now share the job on this machine, so that only one of them runs it."""
+        return self.sharing.users if self.sharing and not self.sharing.until_wall_ms else ()
+
+    def find_sharing_users(self, wall_ms: int) -> tuple[str, ...]:
+        """Return what :attr:`sharing_users` was at ``wall_ms``; only the latest period is known."""
+        sharing = self.sharing
+        if sharing is None or wall_ms < sharing.since_wall_ms:
+            return ()
+        return () if 0 < sharing.until_wall_ms <= wall_ms else sharing.users
 
     @property
     def is_regular(self) -> bool:
@@ -110,7 +179,11 @@ class JobPause(ReplicatedStruct, frozen=True):
 
 
 class Schedule(ReplicatedStruct, frozen=True):
-    """A schedule that requests for a lock have declared, with the settings of its latest start."""
+    """A schedule that requests for a lock have declared, with the settings of its latest start.
+
+    Until :attr:`has_started`, ``last_start_wall_ms`` is the time of the registration, and both due
+    times are the first one after the registration.
+    """
 
     expression: str
     zone: str
@@ -131,6 +204,20 @@ class Schedule(ReplicatedStruct, frozen=True):
     """The latest due time whose run was dropped to make room for others, or 0 if none was."""
     starters: tuple[Starter, ...] = ()
     """The machines that start this schedule, in the order of their latest due times."""
+    # The following fields were added in cluster version 6.
+    registered_wall_ms: int = 0
+    """When the schedule was registered, if that was before its first start; otherwise 0."""
+    ended_wall_ms: int = 0
+    """In ``RunHistory.ended``: the leader's wall time at which the last machine left."""
+    ended_by: str = ""
+    """The machine that left last, or the operator who dismissed that machine."""
+    ended_reason: str = ""
+    """The reason that the operator gave."""
+
+    @property
+    def has_started(self) -> bool:
+        """False while the schedule has only been registered."""
+        return self.first_start_wall_ms > 0
 
 
 class RunHistory(ReplicatedStruct, frozen=True):
@@ -154,11 +241,18 @@ class RunHistory(ReplicatedStruct, frozen=True):
     don't overlap, so only the last can be in effect."""
     creator: str = ""
     """The holder whose request made this record, from cluster version 5 on."""
+    # The following fields were added in cluster version 6.
+    description: str = ""
+    """What the job does, according to the latest start or registration that said so."""
+    ended: tuple[Schedule, ...] = ()
+    """The latest ``ENDED_SCHEDULES_MAX`` schedules whose last machine has left, oldest first. They
+    are not in ``schedules``, to which a later start or registration moves them back."""
 
     @property
     def holder(self) -> str:
         """The holder of the latest scheduled start, or of the latest run, or else the creator."""
         latest = self.schedules or ((self.last,) if self.last else self.done or self.undone)
+        latest = latest or self.ended
         return latest[-1].holder if latest else self.creator
 
     def find_pause(self, wall_ms: int) -> JobPause | None:
@@ -213,6 +307,12 @@ class RunInProgress(ReplicatedStruct, frozen=True):
     """The period from which the label is derived, or 0 if there is none."""
     due_wall_ms: int = 0
     """The due time from which the label is derived, or 0 if there is none."""
+    machine: str = ""
+    """The machine that the run's start named, or empty; from cluster version 6 on."""
+
+    def find_machine(self, holder: str) -> str:
+        """Return the machine that the start named, or else the one that ``holder`` shows."""
+        return self.machine or machine_of(holder)
 
 
 LockItem = TypeVar("LockItem", Checkpoint, RunHistory)

@@ -21,7 +21,7 @@ releases without tokens reject immediately, naming the remedy. Likewise, every s
 version 3 is written in format version 3, the first with the sections and fields of level 3. Format
 version 4, for cluster version 4, adds fields to waiters, checkpoints, runs and work. Format version
 5 adds a slot and a number to idempotency keys, and fields to waiters, runs and schedules, and the
-pauses of jobs.
+pauses of jobs. Format version 6 adds machines, users, descriptions and ended schedules.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -41,25 +41,33 @@ from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.state.idempotency_keys import KeyRecord
 from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.origins import Origin
-from gorilla.domain.state.results import Checkpoint, JobRun, RunHistory, RunInProgress, Schedule
+from gorilla.domain.state.results import (
+    Checkpoint,
+    JobRun,
+    RunHistory,
+    RunInProgress,
+    Schedule,
+    Starter,
+)
 from gorilla.domain.state.timers import GapChange, GapEnds, LockDelay
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import ReplicatedStruct
-from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL, START_TERMS_LEVEL
+from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL
 
-SNAPSHOT_VERSION: Final = 5
+SNAPSHOT_VERSION: Final = 6
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
 _FORMAT_V3_FEATURE_LEVEL: Final = 3
-_OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int, int, int]]] = {
-    Waiter: (17, 17, 20, 22),
-    Checkpoint: (5, 5, 5, 6),
-    RunHistory: (4, 4, 4, 7),
-    JobRun: (7, 7, 7, 10),
-    Schedule: (8, 8, 8, 8),
-    RunInProgress: (3, 3, 3, 5),
+_OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int, int, int, int]]] = {
+    Waiter: (17, 17, 20, 22, 25),
+    Checkpoint: (5, 5, 5, 6, 6),
+    RunHistory: (4, 4, 4, 7, 9),
+    JobRun: (7, 7, 7, 10, 12),
+    Schedule: (8, 8, 8, 8, 12),
+    Starter: (0, 0, 0, 0, 6),
+    RunInProgress: (3, 3, 3, 5, 5),
 }
-"""Number of fields of each struct in format versions 1 to 4."""
+"""Number of fields of each struct in format versions 1 to 5."""
 _MAGIC: Final = "gorilla-table"
 _CHUNK_BYTES: Final = 256 * 1024
 _ITEMS_BETWEEN_PAUSES: Final = 1_000
@@ -249,9 +257,9 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
 
     def _encode_versioned_items(self, items: Iterable[ReplicatedStruct]) -> Iterator[bytes | None]:
         """Like :func:`_encode_items`, but without the fields of later format versions."""
-        if self.marks.cluster_version >= START_TERMS_LEVEL:
-            return _encode_items(items)
         version = self.format_version
+        if version == SNAPSHOT_VERSION:
+            return _encode_items(items)
         return _encode_items(_fields_for_older_format(item, version) for item in items)
 
 
@@ -264,6 +272,8 @@ def _fields_for_older_format(item: ReplicatedStruct, version: int) -> tuple[obje
         )
         last = item.last and _fields_for_older_format(item.last, version)
         fields = (*fields[:2], done, last, undone, schedules, *fields[6:])
+    elif isinstance(item, Schedule):
+        fields = (*fields[:11], [_fields_for_older_format(one, version) for one in item.starters])
     return fields[: _OLDER_FIELD_COUNTS[type(item)][version - 1]]
 
 

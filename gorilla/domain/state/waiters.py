@@ -114,6 +114,8 @@ class Waiter(ReplicatedStruct, frozen=True):
     overdue_wall_ms: int = 0
     overdue_ms: int = 0
     """The cluster time that corresponded to ``overdue_wall_ms`` when the request arrived."""
+    machine: str = ""
+    """The machine that a job's start named, from cluster version 6 on."""
 
     @property
     def is_any(self) -> bool:
