@@ -1,8 +1,9 @@
 """``gorilla cron``: ``gorilla run`` for a crontab line, which already states the schedule."""
 
 import os
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
 from typing import Any, Final
 
 import click
@@ -10,14 +11,16 @@ from msgspec.structs import replace
 
 from gorilla.cli.crontab.crontab_lines import DEFAULT_SHELL, Cron
 from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_daemon, find_zone, name_zone
-from gorilla.cli.crontab.own_line import OwnLine, find_own_line, find_split_line
+from gorilla.cli.crontab.own_line import OwnLine, find_own_line, find_stated_line
 from gorilla.cli.failures import CommandError, explain_error
 from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.options import TIMEOUT_TYPE, WAIT_TYPE, flag, option
 from gorilla.cli.run.commands import (
+    JobDefinition,
+    RunArguments,
     RunCommand,
     add_run_options,
-    parse_run_options,
+    build_run_job,
     record_unstarted_run,
     run_job,
 )
@@ -29,12 +32,16 @@ LEASE_S_DEFAULT: Final = 300
 """With this lease, a job survives three minutes without the cluster, and a dead holder blocks the
 job for at most five."""
 
+Surroundings = Callable[[], AbstractContextManager[object]]
+
 
 @click.command(
     "cron",
     cls=RunCommand,
     examples=[
-        "gorilla cron db/backup -c 'pg_dump shop | gzip > /backups/shop.gz'",
+        "gorilla cron db/backup --description 'Dump of the shop' -c 'pg_dump shop > shop.sql'",
+        "gorilla cron db/backup -- bash -o pipefail -c 'pg_dump shop | gzip > shop.sql.gz'",
+        "gorilla cron shop/invoices --log invoices.log -- ./send-invoices",
         "gorilla cron mail/digest --attempts 1 --max-runtime 2h -- ./send-digest",
         "gorilla cron db/vacuum --schedule @daily --grace 20h -- vacuumdb --all",
     ],
@@ -92,43 +99,26 @@ def cron(cli: CliState, /, **given: Any) -> int:
     Typed by hand, the same command runs the job for its latest due time, with the crontab's shell
     and variables, or says that it is done. In everything else, this is gorilla run --schedule.
     """
-    daemon, own = find_daemon(), None
-    is_by_hand = daemon.is_bypassed
-    command = given["command"] or [given["line"]]
-    if given["schedule"] is None:
-        own = find_own_line(given["resource"], command, daemon.cron)
-        given["schedule"], variables = _read_schedule(own), own.line.variables
-        split = own if own.invocation.outside else None
+    arguments, daemon = RunArguments(**given), find_daemon()
+    name, work = arguments.resource, arguments.command or [arguments.line or ""]
+    surroundings: Surroundings = nullcontext
+    own: OwnLine | None
+    if arguments.schedule is not None:
+        own = find_stated_line(name, work, arguments.schedule, daemon.cron)
     else:
-        split = find_split_line(given["resource"], command, given["schedule"], daemon.cron)
-        inherited = {"CRON_TZ"} if is_by_hand else {"CRON_TZ", "SHELL"}
-        variables = {name: os.environ[name] for name in inherited & os.environ.keys()}
-    has_zone = given["time_zone"] is not None or split_zone_prefix(given["schedule"])[0]
-    zone = None if has_zone else find_zone(daemon, variables)
-    if own and not daemon.is_ancestor:
-        _imitate_cron(own)
-    if not has_zone:
-        # Without these variables, the client chooses the machine's zone, and the node checks it.
-        is_masked = "TZ" in os.environ or "CRON_TZ" in os.environ
-        given["time_zone"] = zone or (name_zone(None) if is_masked else None)
-    if given["skip_overdue"] is None:
-        given["skip_overdue"] = given["started_at"] is None
-    given["quiet"] |= not is_by_hand
-    words, options = parse_run_options(cli, skips_when_paused=True, **given)
-    if given["line"]:
-        words = (_choose_shell(daemon, variables), *words[1:])
-    if is_by_hand:
-        start = replace(options.once["schedule"], is_explicit=True)
-        options = replace(options, once={"schedule": start})
-    if split:
+        own = find_own_line(name, work, daemon.cron)
+        if not daemon.is_ancestor:
+            surroundings = partial(_imitate_cron, own)
+    words, options = build_cron_job(cli, arguments, own, daemon, surroundings)
+    if own and own.invocation.outside:
         # The full message quotes the line, which may contain secrets.
-        cause = f"The job did not run: a part of {split.place} is outside the quotes of -c."
+        cause = f"The job did not run: a part of {own.place} is outside the quotes of -c."
         record_unstarted_run(cli, options, CommandError(cause))
-        raise CommandError(_describe_outside_part(split))
+        raise CommandError(_describe_outside_part(own))
     try:
         return run_job(cli, words, options)
     except RequestRefused as error:
-        if error.code != ProblemCode.UPGRADE_UNFINISHED or not given["skip_overdue"]:
+        if error.code != ProblemCode.UPGRADE_UNFINISHED or not _skips_overdue(arguments):
             raise
         failure = explain_error(error)
         raise CommandError(
@@ -136,6 +126,68 @@ def cron(cli: CliState, /, **given: Any) -> int:
             "cron needs --no-skip-overdue.",
             failure.code,
         ) from error
+
+
+def build_cron_job(
+    cli: CliState,
+    arguments: RunArguments,
+    own: OwnLine | None,
+    daemon: Daemon,
+    surroundings: Surroundings = nullcontext,
+) -> JobDefinition:
+    """Return the job that ``gorilla cron`` runs for a line; ``crontab check`` asks the same.
+
+    Args:
+        cli: The state of the command.
+        arguments: The line's arguments, as typed.
+        own: The crontab line. Only a job with ``--schedule`` may have none.
+        daemon: The daemon that starts the line.
+        surroundings: Enters the variables and the directory of the line, unless this process has
+            them. The daemon's zone is found outside, because the line's ``TZ`` is not the daemon's.
+
+    Raises:
+        CommandError: The schedule or its zone is unknown, or the options contradict each other.
+        ValueError: A value is invalid; the message begins with its name.
+
+    """
+    is_by_hand, schedule = daemon.is_bypassed, arguments.schedule
+    if schedule is None:
+        assert own is not None
+        schedule, variables = _read_schedule(own), own.line.variables
+    else:
+        inherited = {"CRON_TZ"} if is_by_hand else {"CRON_TZ", "SHELL"}
+        with surroundings():
+            variables = {name: os.environ[name] for name in inherited & os.environ.keys()}
+    has_zone = arguments.time_zone is not None or split_zone_prefix(schedule)[0]
+    zone = arguments.time_zone if has_zone else find_zone(daemon, variables)
+    with surroundings():
+        completed = replace(
+            arguments,
+            schedule=schedule,
+            time_zone=zone if has_zone else zone or _name_masked_machine_zone(),
+            skip_overdue=_skips_overdue(arguments),
+            quiet=arguments.quiet or not is_by_hand,
+        )
+        words, options = build_run_job(cli, completed)
+        if options.is_line:
+            words = (_choose_shell(daemon, variables), *words[1:])
+    start = options.once["schedule"]
+    start = replace(
+        start,
+        is_explicit=start.is_explicit or is_by_hand,
+        origin=replace(start.origin, is_crontab=own is not None),
+    )
+    return JobDefinition(words, replace(options, once={"schedule": start}, skips_when_paused=True))
+
+
+def _skips_overdue(arguments: RunArguments) -> bool:
+    stated = arguments.skip_overdue
+    return arguments.started_at is None if stated is None else stated
+
+
+def _name_masked_machine_zone() -> str | None:
+    """Return this machine's zone if a variable hides it; otherwise the client chooses it."""
+    return name_zone(None) if "TZ" in os.environ or "CRON_TZ" in os.environ else None
 
 
 def _read_schedule(own: OwnLine) -> str:
@@ -152,14 +204,16 @@ def _read_schedule(own: OwnLine) -> str:
     return own.line.schedule
 
 
-def _imitate_cron(own: OwnLine) -> None:
-    """Take the variables and the directory that cron gives to the line, which may rely on them."""
+@contextmanager
+def _imitate_cron(own: OwnLine) -> Iterator[None]:
+    """Take the variables and the directory that cron gives to the line; the run keeps them."""
     assigned = {word.text.partition("=")[0] for word in own.invocation.own.words}
     os.environ.update({k: v for k, v in own.line.variables.items() if k not in assigned})
     has_directory = any(command.program == "cd" for command in own.invocation.before)
     if not (has_directory or os.environ.get(CRONTAB_VARIABLE)):
         with suppress(KeyError, OSError):
             os.chdir(os.environ["HOME"])
+    yield
 
 
 def _choose_shell(daemon: Daemon, variables: Mapping[str, str]) -> str:

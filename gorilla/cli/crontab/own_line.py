@@ -3,19 +3,15 @@
 import os
 import pwd
 import re
-import select
-import signal
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from gorilla.cli.crontab.crontab_lines import CRONTAB_BYTES_MAX, Cron, CronLine, parse_crontab
+from gorilla.cli.crontab.crontab_lines import Cron, CronLine, parse_crontab
 from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, find_program
 from gorilla.cli.crontab.invocations import Invocation, find_invocations
 from gorilla.cli.failures import CommandError
-from gorilla.client.core.clock import now_s
 from gorilla.values.files import FileError, read_small_file
 
 LISTING_TIMEOUT_S: Final = 10.0
@@ -28,6 +24,8 @@ _DEBIAN_IGNORED_PATTERN: Final = r"[^A-Za-z0-9_-]"
 _CRONIE_IGNORED_PATTERN: Final = r"^[.#]|(?:~|\.rpm(?:save|orig|new))$"
 _NO_QUOTING: Final = str.maketrans("", "", "'\"\\")
 _ERROR_BYTES_SHOWN: Final = 200
+_HAS_SCHEDULE: Final = "it has --schedule"
+_RUNS_AS: Final = "it runs as"
 
 
 class OwnLine(NamedTuple):
@@ -36,6 +34,22 @@ class OwnLine(NamedTuple):
     place: str
     line: CronLine
     invocation: Invocation
+
+
+class OwnLineFinder:
+    """Finds the lines of many jobs, and reads and parses each crontab only once."""
+
+    def __init__(self, cron: Cron | None) -> None:
+        self._cron = cron
+        self._indexes: dict[tuple[int, str, str], _LineIndex] = {}
+
+    def find(self, name: str, command: Sequence[str]) -> OwnLine:
+        """Do what :func:`find_own_line` does for the current user, variables and directory."""
+        path = os.environ.get(CRONTAB_VARIABLE, "")
+        key = os.geteuid(), path, path and os.path.realpath(path)
+        if key not in self._indexes:
+            self._indexes[key] = _LineIndex(self._cron)
+        return self._indexes[key].find_own_line(name, command)
 
 
 def find_own_line(name: str, command: Sequence[str], cron: Cron | None) -> OwnLine:
@@ -50,54 +64,74 @@ def find_own_line(name: str, command: Sequence[str], cron: Cron | None) -> OwnLi
         CommandError: There is no such line, or several fit.
 
     """
-    found: list[OwnLine] = []
-    foreign: list[OwnLine] = []
-    notes: list[str] = []
-    for source, read in _list_crontabs():
-        try:
-            named = list(_find_named_lines(source, read(), name, cron))
-        except ValueError as error:
-            note = str(error) if isinstance(error, FileError) else f"{source} {error}"
-            notes.append(note if note.endswith("?") else f"{note}.")
-            continue
-        for one in named:
-            if _is_ignored(source, cron):
-                reason = "cron ignores a file with such a name"
-            elif "--schedule" in one.invocation.options:
-                reason = "it has --schedule"
-            elif _is_foreign(one.line):
-                reason = f"it runs as {one.line.user}"
-                foreign.append(one)
-            else:
-                found.append(one)
-                continue
-            notes.append(f"The one in {one.place} doesn't count: {reason}.")
-    if not found:
+    return _LineIndex(cron, name).find_own_line(name, command)
+
+
+def find_stated_line(
+    name: str, command: Sequence[str], schedule: str, cron: Cron | None
+) -> OwnLine | None:
+    """Return a line with this ``--schedule`` and command; prefer one with a part outside quotes."""
+    lines = [
+        one
+        for one, objection in _LineIndex(cron, name).lines.get(name, ())
+        if objection == _HAS_SCHEDULE
+        and one.invocation.options["--schedule"].text == schedule
+        and one.invocation.work == list(command)
+        and not _is_foreign(one.line)
+    ]
+    return max(lines, key=lambda one: bool(one.invocation.outside), default=None)
+
+
+class _LineIndex:
+    """The lines of ``gorilla cron`` in the crontabs that this process can read.
+
+    Attributes:
+        lines: By the job's name, each line with the reason why it gives no schedule, or "".
+
+    """
+
+    def __init__(self, cron: Cron | None, wanted_name: str = "") -> None:
+        """Read the crontabs; with ``wanted_name``, other jobs' lines may be left out."""
+        self.lines: dict[str, list[tuple[OwnLine, str]]] = {}
+        self._read_errors: list[str] = []
+        for source, read in _list_crontabs():
+            try:
+                for name, one in _find_named_lines(source, read(), wanted_name, cron):
+                    entry = one, _find_objection(one, source, cron)
+                    self.lines.setdefault(name, []).append(entry)
+            except ValueError as error:
+                note = str(error) if isinstance(error, FileError) else f"{source} {error}"
+                self._read_errors.append(note if note.endswith("?") else f"{note}.")
+
+    def find_own_line(self, name: str, command: Sequence[str]) -> OwnLine:
+        lines = self.lines.get(name, ())
+        found = [one for one, objection in lines if not objection]
+        foreign = [one for one, objection in lines if objection.startswith(_RUNS_AS)]
+        if not found:
+            raise CommandError(self._describe_missing_line(name))
+        return _choose_line(found, foreign, list(command)) if found[1:] or foreign else found[0]
+
+    def _describe_missing_line(self, name: str) -> str:
         where = (
             f"{path} ({CRONTAB_VARIABLE})"
             if (path := os.environ.get(CRONTAB_VARIABLE))
             else f"{_LISTING}, {_SYSTEM_CRONTAB} or {_SYSTEM_DIRECTORY}"
         )
+        notes = [
+            f"The one in {one.place} doesn't count: {objection}."
+            for one, objection in self.lines.get(name, ())
+        ]
+        missing = f"No line with `gorilla cron {name}` was found in {where}."
         remedy = f"Add the line, set {CRONTAB_VARIABLE} to its file, or give --schedule."
-        raise CommandError(
-            " ".join([f"No line with `gorilla cron {name}` was found in {where}.", *notes, remedy])
-        )
-    return _choose_line(found, foreign, list(command)) if found[1:] or foreign else found[0]
+        return " ".join([missing, *self._read_errors, *notes, remedy])
 
 
-def find_split_line(
-    name: str, command: Sequence[str], schedule: str, cron: Cron | None
-) -> OwnLine | None:
-    """Return a line with this ``--schedule`` and command that has a part outside the quotes."""
-    for source, read in _list_crontabs():
-        with suppress(ValueError):  # the job needs no crontab
-            for one in _find_named_lines(source, read(), name, cron):
-                stated = one.invocation.options.get("--schedule")
-                is_own = stated and stated.text == schedule and one.invocation.work == list(command)
-                is_started = not (_is_ignored(source, cron) or _is_foreign(one.line))
-                if is_own and is_started and one.invocation.outside:
-                    return one
-    return None
+def _find_objection(one: OwnLine, source: str, cron: Cron | None) -> str:
+    if _is_ignored(source, cron):
+        return "cron ignores a file with such a name"
+    if "--schedule" in one.invocation.options:
+        return _HAS_SCHEDULE
+    return f"{_RUNS_AS} {one.line.user}" if _is_foreign(one.line) else ""
 
 
 def is_system_crontab(path: str) -> bool:
@@ -159,22 +193,22 @@ def _list_crontabs() -> Iterator[tuple[str, Callable[[], bytes]]]:
 
 
 def _find_named_lines(
-    source: str, content: bytes, name: str, cron: Cron | None
-) -> Iterator[OwnLine]:
+    source: str, content: bytes, wanted_name: str, cron: Cron | None
+) -> Iterator[tuple[str, OwnLine]]:
     jobs = parse_crontab(content, has_user_column=is_system_crontab(source)).jobs
     if cron is Cron.SUPERCRONIC:
         # Supercronic gives every job the values that the variables have at the end of the file.
         last = parse_crontab(content + b"\n@daily true\n").jobs[-1]
         jobs = tuple(job._replace(variables=last.variables) for job in jobs)
-    bare_name, environment = name.translate(_NO_QUOTING), dict(os.environ)
+    bare_name, environment = wanted_name.translate(_NO_QUOTING), dict(os.environ)
     for job in jobs:
         # Parsing every line of a long crontab would slow down each start.
         text = job.command.translate(_NO_QUOTING)
         if bare_name not in text and "$" not in text:
             continue
         for one in find_invocations(job, cron, {**environment, **job.variables}):
-            if one.subcommand == "cron" and one.name and one.name.text == name:
-                yield OwnLine(f"line {job.number} of {source}", job, one)
+            if one.subcommand == "cron" and one.name:
+                yield one.name.text, OwnLine(f"line {job.number} of {source}", job, one)
 
 
 def _is_ignored(source: str, cron: Cron | None) -> bool:
@@ -209,50 +243,23 @@ def read_user_crontab() -> bytes:
         raise FileError(_LISTING, "can't be run: there is no such program")
     # The program goes by the real user, but `crontab check` takes only the effective one.
     words = ["crontab", *(["-u", _read_user_name()] if os.getuid() != os.geteuid() else []), "-l"]
-    # Not subprocess: importing it would slow down every start. Our stdin belongs to the job.
-    (out, out_end), (err, err_end) = os.pipe(), os.pipe()
-    actions = [
-        (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-        (os.POSIX_SPAWN_DUP2, out_end, 1),
-        (os.POSIX_SPAWN_DUP2, err_end, 2),
-    ]
+    import subprocess  # noqa: PLC0415 - a start with GORILLA_CRONTAB needs none
+
     try:
-        try:
-            pid = os.posix_spawn(program, words, os.environ, file_actions=actions)
-        finally:
-            os.close(out_end)
-            os.close(err_end)
-        return _collect_listing(pid, out, err)
+        listing = subprocess.run(  # noqa: S603 - fixed arguments
+            words,
+            executable=program,
+            stdin=subprocess.DEVNULL,  # ours belongs to the job
+            capture_output=True,
+            timeout=LISTING_TIMEOUT_S,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise FileError(_LISTING, f"did not end within {LISTING_TIMEOUT_S:g} s") from None
     except OSError as error:
         raise FileError(_LISTING, f"can't be run: {error.strerror}") from error
-    finally:
-        os.close(out)
-        os.close(err)
-
-
-def _collect_listing(pid: int, out: int, err: int) -> bytes:
-    """Read the output of ``crontab -l`` until it exits; kill it if it is too slow or too long."""
-    output, open_pipes = {out: b"", err: b""}, [out, err]
-    until_s = now_s() + LISTING_TIMEOUT_S
-    while now_s() < until_s and sum(map(len, output.values())) <= CRONTAB_BYTES_MAX:
-        # A process closes its pipes shortly before it can be waited for.
-        pause_s = max(0, until_s - now_s()) if open_pipes else 0.0002
-        for pipe in select.select(open_pipes, [], [], pause_s)[0]:
-            if chunk := os.read(pipe, CRONTAB_BYTES_MAX):
-                output[pipe] += chunk
-            else:
-                open_pipes.remove(pipe)
-        try:
-            has_ended, status = (0, 0) if open_pipes else os.waitpid(pid, os.WNOHANG)
-        except ChildProcessError:  # our caller ignores SIGCHLD
-            has_ended, status = pid, not output[out]
-        if status:
-            reason = " ".join(os.fsdecode(output[err][:_ERROR_BYTES_SHOWN]).split())
-            raise FileError(_LISTING, f"failed: {reason.rstrip('.') or 'it gave no reason'}")
-        if has_ended:
-            return output[out]
-    with suppress(PermissionError):  # it may be setuid
-        os.kill(pid, signal.SIGKILL)
-    raise FileError(
-        _LISTING, f"did not end within {LISTING_TIMEOUT_S:g} s and {CRONTAB_BYTES_MAX} bytes"
-    )
+    # If our caller ignores SIGCHLD, the exit code is always 0.
+    if listing.returncode or (listing.stderr and not listing.stdout):
+        reason = " ".join(os.fsdecode(listing.stderr[:_ERROR_BYTES_SHOWN]).split())
+        raise FileError(_LISTING, f"failed: {reason.rstrip('.') or 'it gave no reason'}")
+    return listing.stdout

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import click
 import msgspec
@@ -91,9 +91,20 @@ _RUN_OPTIONS_BY_SECTION: Final[dict[str, dict[str, CommandDecorator]]] = {
         "wait_all": flag(
             "--wait-all", "Hold the lock until all the command's descendants have exited too."
         ),
+        "log": option(
+            "--log FILE",
+            "Append the command's output and errors to this file, like >> FILE 2>&1, but keep the "
+            "failure text. Gorilla's own errors still go to standard error.",
+            click.Path(readable=False),
+        ),
     },
     "Running once": {
         **RUN_ONCE_OPTIONS,
+        "description": option(
+            "--description TEXT",
+            "What the job does, for gorilla job show, the web page and notifications. Whoever may "
+            "see the job can read it; '' removes it.",
+        ),
         "failure_text": flag(
             "--failure-text",
             "If the command fails, send the last 1 KiB of its standard error to the cluster. "
@@ -167,6 +178,48 @@ _RUN_OPTIONS_BY_SECTION: Final[dict[str, dict[str, CommandDecorator]]] = {
 """The options of ``gorilla run``, by the sections of its help and the names of their parameters."""
 
 
+class RunArguments(msgspec.Struct, frozen=True, kw_only=True):
+    """The parameters of :func:`add_run_options`, as typed; a command may lack some."""
+
+    resource: str
+    command: tuple[str, ...]
+    line: str | None
+    max_runtime: float | None
+    kill_after: float | None
+    wait_all: bool
+    log: str | None
+    schedule: str | None
+    time_zone: str | None
+    grace: float | None
+    started_at: str | None
+    skip_overdue: bool | None
+    attempts: int | None
+    once_for: str | None = None
+    once_per: float | None = None
+    description: str | None
+    failure_text: bool
+    wait: float | None
+    no_wait: bool
+    conflict_exit_code: int
+    quiet: bool
+    also: tuple[str, ...]
+    alternatives: tuple[str, ...] = ()
+    shared: bool = False
+    limit: int | None = None
+    timeout: float
+    owner: str | None
+    reason: str | None
+    session: bool
+    pass_token: bool
+
+
+class JobDefinition(NamedTuple):
+    """The words of the command to run, and the checked options of its run."""
+
+    words: tuple[str, ...]
+    options: JobOptions
+
+
 class RunCommand(CommandWithProgram):
     """A command with the options of ``gorilla run``, which its help groups by purpose."""
 
@@ -182,7 +235,7 @@ class RunCommand(CommandWithProgram):
 
 
 def add_run_options(**replaced: CommandDecorator | None) -> CommandDecorator:
-    """Declare the command to run, and the options that :func:`parse_run_options` reads.
+    """Declare the command to run, and the options that fill :class:`RunArguments`.
 
     ``replaced`` maps the names of parameters to other declarations, or to None to omit them.
     """
@@ -205,7 +258,7 @@ def add_run_options(**replaced: CommandDecorator | None) -> CommandDecorator:
     cls=RunCommand,
     examples=[
         "gorilla run nightly-backup --no-wait -- ./backup.sh",
-        "gorilla run nightly-backup --no-wait -c 'pg_dump shop | gzip > shop.gz'",
+        "gorilla run nightly-backup --no-wait -c 'pg_dump shop > shop.sql && gzip -f shop.sql'",
         "gorilla run deploy/shop --wait 10m --reason 'release 4.2' -- ./deploy.sh shop",
         "gorilla run cron/backup --schedule '0 22 * * *' --skip-overdue -- ./backup.sh",
         "gorilla run gpu/0 --or gpu/1 --or gpu/2 -- ./train.sh",
@@ -234,48 +287,81 @@ def run(cli: CliState, /, **given: Any) -> int:
     The command can save its progress with gorilla checkpoint save. The next run finds it in
     GORILLA_CHECKPOINT.
     """
-    return run_job(cli, *parse_run_options(cli, **given))
+    return run_job(cli, *build_run_job(cli, RunArguments(**given)))
 
 
-def parse_run_options(
-    cli: CliState,
-    /,
-    *,
-    command: tuple[str, ...],
-    line: str | None,
-    also: tuple[str, ...] = (),
-    alternatives: tuple[str, ...] = (),
-    no_wait: bool = False,
-    shared: bool = False,
-    limit: int | None = None,
-    **given: Any,
-) -> tuple[tuple[str, ...], JobOptions]:
-    """Check the parameters of :func:`add_run_options`; return the command's words and the options.
+def parse_run_options(cli: CliState, /, **given: Any) -> JobDefinition:
+    """Call :func:`build_run_job` with click's parameters."""
+    return build_run_job(cli, RunArguments(**given))
+
+
+def build_run_job(cli: CliState, arguments: RunArguments) -> JobDefinition:
+    """Check the arguments of ``gorilla run``, and return the job that they describe.
 
     Raises:
         CommandError: The options contradict each other.
         ValueError: A value is invalid; the message begins with its name.
 
     """
-    words = _choose_command(command, line)
-    if no_wait and given["wait"]:
+    words = _choose_command(arguments.command, arguments.line)
+    if arguments.no_wait and arguments.wait:
         raise CommandError("Use either --wait or --no-wait, not both.")
-    if no_wait:
-        given["wait"] = 0
-    if also and alternatives:
+    if arguments.also and arguments.alternatives:
         raise CommandError("Use either --and or --or, not both. One run can be inside another.")
-    others = also or alternatives
-    check_lock_names(cli.out, (given["resource"], *others), added=others)
-    mode, is_any = resolve_lock_mode(shared=shared, limit=limit), bool(alternatives)
-    is_exclusive = not shared and limit in {None, 1}
-    once = pop_run_once_options(given, is_exclusive=is_exclusive, is_any=is_any)
-    if given["failure_text"] and not once:
-        raise CommandError("--failure-text goes with --schedule or --once-for or --once-per.")
-    given["is_line"] = line is not None
-    given["outlives_outages"] = bool(once) if given["wait"] is None else given["wait"] > 0
-    return words, _build_job_options(
-        cli, others=others, is_any=is_any, once=once, mode=mode, limit=limit, **given
+    if arguments.log == "":
+        raise CommandError("--log: the file's name is empty. Is its variable set?")
+    others = arguments.also or arguments.alternatives
+    check_lock_names(cli.out, (arguments.resource, *others), added=others)
+    mode = resolve_lock_mode(shared=arguments.shared, limit=arguments.limit)
+    once, wait = _parse_run_once(arguments), 0 if arguments.no_wait else arguments.wait
+    options = JobOptions(
+        resource=arguments.resource,
+        others=others,
+        is_any=bool(arguments.alternatives),
+        once=once,
+        owner=arguments.owner or cli.new_owner_name(),
+        timeout=arguments.timeout,
+        wait=wait,
+        mode=mode,
+        limit=arguments.limit,
+        reason=arguments.reason,
+        session=arguments.session or arguments.pass_token or _needs_session(arguments.owner),
+        outlives_outages=bool(once) if wait is None else wait > 0,
+        is_line=arguments.line is not None,
+        kill_after=arguments.kill_after,
+        max_runtime=arguments.max_runtime,
+        wait_all=arguments.wait_all,
+        log=arguments.log,
+        failure_text=arguments.failure_text,
+        pass_token=arguments.pass_token,
+        quiet=arguments.quiet,
+        conflict_exit_code=arguments.conflict_exit_code,
     )
+    return JobDefinition(words, options)
+
+
+def _parse_run_once(arguments: RunArguments) -> dict[str, Any]:
+    """Return the client's arguments for the schedule or the label, if there is one."""
+    once = pop_run_once_options(
+        msgspec.structs.asdict(arguments),
+        is_exclusive=not arguments.shared and arguments.limit in {None, 1},
+        is_any=bool(arguments.alternatives),
+    )
+    if arguments.failure_text and not once:
+        raise CommandError("--failure-text goes with --schedule or --once-for or --once-per.")
+    if arguments.description is None:
+        return once
+    if not once:
+        raise CommandError("--description goes with --schedule or --once-for or --once-per.")
+    if (start := once.get("schedule")) is None:
+        return once | {"description": arguments.description}
+    origin = msgspec.structs.replace(start.origin, description=arguments.description)
+    return {"schedule": msgspec.structs.replace(start, origin=origin)}
+
+
+def _needs_session(given_owner: str | None) -> bool:
+    """Without a session, a second run of the same owner would count as a retry of the first."""
+    return given_owner is not None
 
 
 def _choose_command(words: tuple[str, ...], line: str | None) -> tuple[str, ...]:
@@ -399,6 +485,7 @@ def elect(
     *,
     name: str,
     command: tuple[str, ...],
+    owner: str | None,
     once: bool,
     restart: bool,
     **given: Any,
@@ -415,19 +502,16 @@ def elect(
         resource = election_lock_name(name)
     except ValueError as error:
         raise CommandError(f"{error}.") from error
-    options = _build_job_options(
-        cli, resource=resource, outlives_outages=True, is_election=True, **given
+    options = JobOptions(
+        resource=resource,
+        owner=owner or cli.new_owner_name(),
+        session=_needs_session(owner),
+        outlives_outages=True,
+        is_election=True,
+        **given,
     )
     with LockedJob(cli, command, options) as job:
         return _campaign_for_leadership(cli, job, once=once, restart=restart)
-
-
-def _build_job_options(cli: CliState, owner: str | None, **fields: Any) -> JobOptions:
-    options = JobOptions(owner=owner or cli.new_owner_name(), **fields)
-    # Runs with the same owner need sessions to exclude each other: without one, the second request
-    # would count as a retry of the first.
-    session = options.session or options.pass_token or owner is not None
-    return msgspec.structs.replace(options, session=session)
 
 
 def _campaign_for_leadership(cli: CliState, job: LockedJob, *, once: bool, restart: bool) -> int:

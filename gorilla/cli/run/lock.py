@@ -105,6 +105,8 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     kill_after: float | None = None
     max_runtime: float | None = None
     wait_all: bool = False
+    log: str | None = None
+    """The file to which the command's output and errors are appended."""
     failure_text: bool = False
     """Whether a failed run's release says why it failed."""
     skips_when_paused: bool = False

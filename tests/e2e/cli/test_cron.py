@@ -244,6 +244,7 @@ def test_it_loads_only_its_own_modules_beyond_those_of_a_scheduled_run(machine):
     added = list_modules("") - list_modules(
         f"gorilla run heavy --schedule '{fields}' --timeout 1 true"
     )
+    added -= {"subprocess", "_posixsubprocess", "fcntl", "msvcrt"}  # 2 ms, for crontab -l
     added -= {"gorilla.cli.run", "gorilla.cli.run.commands"}  # import_module is not profiled
 
     assert "gorilla.cli.crontab.own_line" in added

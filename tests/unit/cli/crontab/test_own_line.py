@@ -132,7 +132,7 @@ def test_a_named_file_replaces_the_search(machine, monkeypatch):
         ("echo '@hourly gorilla cron job -c work'; kill $$", "failed: it gave no reason."),
         ("exec sleep 600", "did not end within"),
         ("exec sleep 600 >&- 2>&-", "did not end within"),
-        ("exec yes", "did not end within"),
+        ("yes | head -c 2000000", "has more than 10000 lines"),
         (r"printf 'a\0b'", "has NUL bytes"),
     ],
 )
@@ -186,3 +186,19 @@ def test_another_users_line_with_the_same_name_and_schedule_is_refused(machine):
     machine.write("cron.d/other", "0 0 * * * www-other gorilla cron job -c work")
 
     assert f"line 1 of {machine.directory}/cron.d/other have the same job name" in refusal()
+
+
+def test_a_finder_reads_each_crontab_once_for_all_its_jobs(machine, monkeypatch):
+    machine.write("user", *(f"{n} 3 * * * gorilla cron job{n} -c 'cd $HOME'" for n in range(9)))
+    machine.install_crontab_program(f"cd '{machine.directory}'; echo read >> reads; cat user")
+    machine.write("named", "@daily gorilla cron job1 -c work")
+    finder = own_line.OwnLineFinder(Cron.DEBIAN)
+
+    schedules = [finder.find(f"job{n}", ["cd $HOME"]).line.schedule for n in range(9)]
+    with pytest.raises(CommandError, match="No line with `gorilla cron job9`"):
+        finder.find("job9", ["work"])
+    monkeypatch.setenv("GORILLA_CRONTAB", str(machine.directory / "named"))
+
+    assert schedules == [f"{n} 3 * * *" for n in range(9)]
+    assert (machine.directory / "reads").read_text() == "read\n"
+    assert finder.find("job1", ["work"]).line.schedule == "@daily"
