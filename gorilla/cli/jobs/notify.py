@@ -210,7 +210,7 @@ def _repeat(out: Output, look: Callable[[], object], interval_s: float) -> NoRet
 
 
 def _send_sample(cli: CliState, notifier: "Notifier") -> None:
-    from gorilla.cli.jobs.notify_messages import make_sample
+    from gorilla.cli.jobs.notify_wording import make_sample
 
     notifier.check_access()
     jobs = format_count(notifier.count_jobs(), "scheduled job")

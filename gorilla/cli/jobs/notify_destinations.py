@@ -21,6 +21,7 @@ import msgspec
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import current_user
 from gorilla.cli.jobs.notify_messages import Message
+from gorilla.cli.jobs.notify_rendering import render_json, render_subject, render_text
 from gorilla.cli.terminal.output import Output
 
 WEBHOOK_TIMEOUT_S: Final = 10.0
@@ -51,7 +52,7 @@ class StandardOutput:
         self.identity = f"output {reader}"
 
     def deliver(self, message: Message) -> None:
-        self._out.show_stream_item(msgspec.json.decode(message.as_json()), message.as_text())
+        self._out.show_stream_item(msgspec.json.decode(render_json(message)), render_text(message))
 
 
 class ShellLine:
@@ -60,11 +61,11 @@ class ShellLine:
         self.identity = f"command {line}"
 
     def deliver(self, message: Message) -> None:
-        data = message.as_json() if self._wants_json else message.as_text().encode()
+        data = render_json(message) if self._wants_json else render_text(message).encode()
         with subprocess.Popen(  # noqa: S603 - the user's own line; the message is only its input
             ["/bin/sh", "-c", self._line],
             stdin=subprocess.PIPE,
-            env={**os.environb, b"GORILLA_SUBJECT": message.subject.encode()},
+            env={**os.environb, b"GORILLA_SUBJECT": render_subject(message).encode()},
             process_group=0,
         ) as shell:
             try:
@@ -95,7 +96,7 @@ class Webhook:
             self._headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
 
     def deliver(self, message: Message) -> None:
-        body = message.as_json()
+        body = render_json(message)
         status, retry_after = self._post_within_timeout(body)
         for _ in range(WEBHOOK_ATTEMPTS_MAX - 1):
             is_busy = status in {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}

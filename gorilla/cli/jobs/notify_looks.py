@@ -8,7 +8,8 @@ from typing import Annotated, Final
 import msgspec
 
 from gorilla.cli.jobs.notify_destinations import Destination
-from gorilla.cli.jobs.notify_messages import Message, describe_changes, describe_empty_scope
+from gorilla.cli.jobs.notify_messages import Message
+from gorilla.cli.jobs.notify_wording import describe_changes, describe_empty_scope
 from gorilla.client import Client, HeldLock
 from gorilla.client.calls.call import build_read_call, mark_required_feature
 from gorilla.client.errors import CoolingDown, GorillaError, LockHeld, NotFound
@@ -115,32 +116,45 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
 
     def _plan(self, saved: object) -> tuple[Sequence[Message], _Progress | None]:
         """Return the messages to deliver, and the checkpoint to save after them, if any."""
-        try:
-            old, note = msgspec.convert({} if saved is None else saved, _Progress), ""
-        except msgspec.ValidationError:
-            old, note = _Progress(), _START_OVER_NOTE
+        old, note = _decode_progress(saved)
         body = self._fetch_changes(old.since)
         # For a time in the future, the node reports all present problems as new.
         if (ahead_ms := (old.since or 0) - body.until_ms) > _CLOCK_SKEW_MS_MAX:
             old, note = _Progress(), _START_OVER_NOTE
         elif ahead_ms > 0:
             return [], None  # a new leader's clock is slightly behind; the next look will do
-        messages, now_ms = [], body.until_ms
+        messages, now_ms = self._describe_news(old, body, note), body.until_ms
+        reminded_ms = (old.reminded_at or now_ms) if body.problems else None
+        if self.remind_s and reminded_ms and now_ms - reminded_ms >= self.remind_s * 1_000:
+            reminded_ms = now_ms
+            messages += self._describe_present()
+        # The node retains few failures: from an older time, a frequent job's would seem new.
+        is_due = messages or self._is_stale(old, now_ms) or body.problems
+        return messages, _Progress(now_ms, reminded_ms) if is_due else None
+
+    def _describe_news(self, old: _Progress, body: JobChangesBody, note: str) -> list[Message]:
         # A problem can end without a change, as when its job is retired.
         have_problems_ended = old.reminded_at is not None and not body.problems
         if note or any(body.counts.values()) or have_problems_ended:
-            messages.append(describe_changes(body, self.prefix, self.page_url, note=note))
-        elif old.since is None and not self.count_jobs():
-            messages.append(describe_empty_scope(self.prefix))
-        reminded_ms = (old.reminded_at or now_ms) if body.problems else None
-        if self.remind_s and reminded_ms and now_ms - reminded_ms >= self.remind_s * 1_000:
-            reminded_ms, present = now_ms, self._fetch_changes(None)
-            if present.changes:
-                messages.append(
-                    describe_changes(present, self.prefix, self.page_url, event="reminder")
-                )
+            return [describe_changes(body, self.prefix, self.page_url, note=note)]
+        if old.since is None and not self.count_jobs():
+            return [describe_empty_scope(self.prefix)]
+        return []
+
+    def _describe_present(self) -> list[Message]:
+        present = self._fetch_changes(None)
+        if not present.changes:
+            return []
+        return [describe_changes(present, self.prefix, self.page_url, event="reminder")]
+
+    def _is_stale(self, progress: _Progress, now_ms: int) -> bool:
         next_look_ms = now_ms + (self.every_s or _CRON_INTERVAL_S) * 1_000
-        is_stale = next_look_ms - (old.since or 0) >= SAVE_INTERVAL_S * 1_000
-        # The node retains few failures: from an older time, a frequent job's would seem new.
-        is_due = messages or is_stale or body.problems
-        return messages, _Progress(now_ms, reminded_ms) if is_due else None
+        return next_look_ms - (progress.since or 0) >= SAVE_INTERVAL_S * 1_000
+
+
+def _decode_progress(saved: object) -> tuple[_Progress, str]:
+    """Return a checkpoint's progress, and a note if the checkpoint is unreadable."""
+    try:
+        return msgspec.convert({} if saved is None else saved, _Progress), ""
+    except msgspec.ValidationError:
+        return _Progress(), _START_OVER_NOTE

@@ -8,7 +8,8 @@ from contextlib import suppress
 import msgspec
 
 from gorilla.cli.jobs.notify_destinations import Destination
-from gorilla.cli.jobs.notify_messages import Message, name_scope
+from gorilla.cli.jobs.notify_messages import Message
+from gorilla.cli.jobs.notify_wording import name_scope
 from gorilla.cli.local_state import find_state_directory
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_clock_now

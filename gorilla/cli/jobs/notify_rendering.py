@@ -1,0 +1,101 @@
+"""Lays out a notifier's message as plain text, and as JSON with a text for chats."""
+
+from collections.abc import Callable, Iterator
+from itertools import product
+from typing import Final
+
+import msgspec
+
+from gorilla.cli.jobs.notify_messages import Entry, Message
+from gorilla.text.unicode import escape_invisible
+
+TEXT_BYTES_MAX: Final = 3_900
+"""Slack splits a message of over 4,000 characters, and ntfy makes a file of over 4,096 bytes."""
+
+_DETAILED_JOBS_MAX: Final = 5
+_LINE_CHARS_MAX: Final = 300
+_OUTPUT_LINES_MAX: Final = 8
+
+# Slack wants &lt; where Mattermost would show just that, so similar characters replace the markup
+# of both. A zero-width space breaks up mentions, character references and
+# labelled links.
+_CHAT_REPLACEMENTS: Final = str.maketrans(
+    {"<": "\u2039", ">": "\u203a", "`": "'", "@": "@\u200b", "&": "&\u200b"}
+)
+
+
+class _Style(msgspec.Struct, frozen=True):
+    escape: Callable[[str], str]
+    quote: Callable[[list[str]], list[str]]
+
+    def clean(self, *lines: str) -> list[str]:
+        return [self.escape(_fit_line(line)) for line in lines if line]
+
+
+_PLAIN: Final = _Style(str, lambda lines: [f"> {line}" for line in lines])
+_CHAT: Final = _Style(
+    lambda line: line.translate(_CHAT_REPLACEMENTS).replace("](", "]\u200b("),
+    lambda lines: ["```", *lines, "```"],
+)
+
+
+def render_subject(message: Message) -> str:
+    """Return the first line. Its start is fixed, so it is neither a mail header nor an option."""
+    return _fit_line(f"[Gorilla] {message.title}")
+
+
+def render_text(message: Message) -> str:
+    return _render(message, _PLAIN)
+
+
+def render_json(message: Message) -> bytes:
+    fields = msgspec.to_builtins(message) | {"title": render_subject(message)}
+    del fields["entries"]
+    return msgspec.json.encode({"text": _render(message, _CHAT), **fields})
+
+
+def _render(message: Message, style: _Style) -> str:
+    """Return as much of a message as fits. No line begins with a user's text, except in quotes."""
+    texts = (_compose(message, style, *size) for size in _list_sizes(len(message.entries)))
+    fitting = (text for text in texts if len(text.encode()) < TEXT_BYTES_MAX)
+    return next(fitting, None) or _compose(message, style, 0, 0)
+
+
+def _list_sizes(entries: int) -> Iterator[tuple[int, int]]:
+    """Yield how many entries get details, and how many are named, from the longest text on.
+
+    All details but the first give way, then names, and the first entry's details last.
+    """
+    most = entries if entries <= _DETAILED_JOBS_MAX else 2
+    yield from ((detailed, entries) for detailed in range(most, 1, -1))
+    yield from product((1, 0), range(entries, 0, -1))
+
+
+def _compose(message: Message, style: _Style, detailed: int, named: int) -> str:
+    lines = [style.escape(render_subject(message)), *style.clean(*message.note.split("\n"))]
+    total = sum(message.counts.values())
+    for entry in message.entries[:detailed]:
+        if entry.jobs < total:
+            lines += ["", *style.clean(f"• {entry.headline}")]
+        lines += _render_details(entry, style)
+    rest = style.clean(*(f"• {entry.headline}" for entry in message.entries[detailed:named]))
+    unnamed = total - sum(one.jobs for one in message.entries[:named])
+    if unnamed > 0:
+        rest.append(f"… and {unnamed:,} more")
+    return "\n".join([*lines, "", *rest, message.url] if rest else lines)
+
+
+def _render_details(entry: Entry, style: _Style) -> list[str]:
+    output = style.clean(*entry.output.splitlines())[-_OUTPUT_LINES_MAX:]
+    return [
+        *style.clean(*entry.facts),
+        *(style.quote(output) if output else []),
+        *style.clean(*entry.closing),
+        entry.url,
+    ]
+
+
+def _fit_line(text: str) -> str:
+    line = escape_invisible(text.expandtabs(4))
+    half = _LINE_CHARS_MAX // 2
+    return line if len(line) <= _LINE_CHARS_MAX else f"{line[:half]}…{line[-half:]}"
