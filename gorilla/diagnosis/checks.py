@@ -129,6 +129,7 @@ def check_node_ready(report: NodeReport) -> Iterator[Finding]:
 def check_node_resources(report: NodeReport) -> Iterator[Finding]:
     """Yield findings on a node's disk, open files and background tasks."""
     yield from _check_disk(report.about, report.figures)
+    yield from _check_data_owner(report.about, report.figures)
     yield from _check_open_files(report.about, report.figures)
     if report.figures.get("gorilla_background_failing"):
         yield bad_finding(
@@ -219,6 +220,19 @@ def _check_disk(subject: str, metrics: Mapping[str, float]) -> Iterator[Finding]
             subject,
             f"Its disk takes {mean_s * 1e3:.0f} ms on average to make a write durable.",
             "Every change of a lock waits for that: use a faster disk, or one for Gorilla alone.",
+        )
+
+
+def _check_data_owner(subject: str, metrics: Mapping[str, float]) -> Iterator[Finding]:
+    if metrics.get("gorilla_data_denied_paths", 0) > 0:
+        yield bad_finding(
+            CheckCategory.DISK,
+            subject,
+            "Its user may not write its data directory, or a file there, so the node may exit at "
+            "its next snapshot.",
+            "Run gorillad doctor as root on its machine: it prints the chown or chmod. If another "
+            "systemd unit has StateDirectory=gorilla, give that unit a directory of its own "
+            "(docs/operations/disk-trouble.md#data-that-belongs-to-another-user).",
         )
 
 

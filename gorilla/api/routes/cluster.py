@@ -44,6 +44,7 @@ TAKE_SNAPSHOT_S_MAX: Final = 120.0
 
 _HEALTH_CHECK_METRICS: Final = (
     "gorilla_background_failing",
+    "gorilla_data_denied_paths",
     "gorilla_data_free_bytes",
     "gorilla_journal_sync_seconds_count",
     "gorilla_journal_sync_seconds_sum",

@@ -6,7 +6,8 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -29,13 +30,14 @@ from gorilla.daemon.commands.settings import (
     add_config_options,
     add_node_option,
 )
+from gorilla.daemon.data_owner import NodeUser, find_node_user, format_user
 from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import ArchiveError, ForeignDatabaseError, SchemaOutdatedError
 from gorilla.service.events import RETAINED_EVENTS_MAX
 from gorilla.service.history.queries import HISTORY_DISABLED_MESSAGE, NOT_CONFIGURED_MESSAGE
 from gorilla.service.history.records import HistoryState
-from gorilla.text.shell import shell_quote
+from gorilla.text.shell import shell_join, shell_quote
 
 FREE_BYTES_MIN: Final = 4 * FRAME_BYTES_MAX
 """Minimum free disk space; with less, a journal segment and a snapshot may not fit."""
@@ -44,6 +46,12 @@ DIRECTORY_CHECK_ATTEMPTS: Final = 4
 """Number of times a directory is examined before a problem is reported, because a running node
 changes its files during the check."""
 RETRY_DELAY_S: Final = 0.25
+
+_SHARED_DIRECTORY_REMEDY: Final = (
+    "If another systemd unit has the node's StateDirectory, as the notifier's had in the manual of "
+    "0.5.0, first give that unit a directory of its own "
+    "(docs/operations/disk-trouble.md#data-that-belongs-to-another-user)"
+)
 
 
 class ReadOnlyDirectory:
@@ -199,39 +207,88 @@ def _examine_free_space(directory: Path) -> Iterator[DirectoryFinding]:
         )
 
 
-def _examine_permissions(directory: Path) -> Iterator[DirectoryFinding]:
+def _examine_permissions(directory: Path) -> list[DirectoryFinding]:
     """Check owners and modes, because the files contain the tokens of locks."""
     try:
-        paths = sorted(directory.iterdir())
+        statuses = dict(_list_statuses(directory))
     except OSError:
-        return  # reported when the contents are examined
-    own = directory.stat()
-    problem_count = 0
-    for path in (directory, *paths):
-        for problem, remedy in _find_permission_problems(path, own.st_uid):
-            problem_count += 1
-            place = path.name if path != directory else str(directory)
-            yield DirectoryFinding(Severity.TROUBLE, place, problem, remedy)
-    if not problem_count:
-        yield DirectoryFinding(Severity.OK, "permissions", "only the owner has access")
-
-
-def _find_permission_problems(path: Path, owner: int) -> Iterator[tuple[str, str]]:
-    try:
-        found = path.lstat()
-    except FileNotFoundError:
-        return  # a running node has removed it
-    if stat.S_ISLNK(found.st_mode):
-        return  # a node reads only regular files, and a symlink's mode is meaningless
-    mode = stat.S_IMODE(found.st_mode)
-    is_directory = stat.S_ISDIR(found.st_mode)
-    needed, allowed = (0o700, 0o755) if is_directory else (0o600, 0o600)
-    chmod_command = f"chmod {needed:o} {shell_quote(path)}"
-    if found.st_uid != owner:
-        yield (
-            f"belongs to user {found.st_uid}, but the directory belongs to user {owner}",
-            f"chown {owner} {shell_quote(path)}",
+        return []  # reported when the contents are examined
+    user, own = find_node_user(directory), statuses[directory]
+    found = list(
+        _compare_with_node_user(directory, statuses, user)
+        if user
+        else _compare_with_directory_owner(statuses, own)
+    )
+    for path, status in statuses.items():
+        place = path.name if path != directory else str(directory)
+        found += (
+            DirectoryFinding(Severity.TROUBLE, place, problem, remedy)
+            for problem, remedy in _find_mode_problems(path, status, own)
         )
+    users = "the owner and the volume's group have" if _is_group_volume(own) else "the owner has"
+    return found or [DirectoryFinding(Severity.OK, "permissions", f"only {users} access")]
+
+
+def _list_statuses(directory: Path) -> Iterator[tuple[Path, os.stat_result]]:
+    yield directory, directory.stat()
+    for path in sorted(directory.iterdir()):
+        with suppress(FileNotFoundError):  # a running node has removed it
+            status = path.lstat()
+            # A node reads only regular files, and a symlink's mode is meaningless.
+            if path.name != "lost+found" and not stat.S_ISLNK(status.st_mode):
+                yield path, status
+
+
+def _compare_with_node_user(
+    directory: Path, statuses: Mapping[Path, os.stat_result], user: NodeUser
+) -> Iterator[DirectoryFinding]:
+    foreign = [path for path, status in statuses.items() if user.is_locked_out(status)]
+    if not foreign:
+        return
+    first, name = foreign[0], format_user(user.uid)
+    others = f" and {len(foreign) - 1} more" if len(foreign) > 1 else ""
+    yield DirectoryFinding(
+        Severity.TROUBLE,
+        f"{first}{others}",
+        f"the owner is {format_user(statuses[first].st_uid)}, but the node's user is {name}, so "
+        "the node may exit at its next snapshot or start",
+        f"{_SHARED_DIRECTORY_REMEDY}. Run: {shell_join('chown', '-R', name, directory.resolve())}",
+    )
+
+
+def _compare_with_directory_owner(
+    statuses: Mapping[Path, os.stat_result], own: os.stat_result
+) -> Iterator[DirectoryFinding]:
+    for path, status in statuses.items():
+        if status.st_uid != own.st_uid and not _is_shared_with_volume_group(status, own):
+            yield DirectoryFinding(
+                Severity.TROUBLE,
+                path.name,
+                f"belongs to user {status.st_uid}, but the directory belongs to user {own.st_uid}",
+                f"chown {own.st_uid} {shell_quote(path)}",
+            )
+
+
+def _is_group_volume(directory: os.stat_result) -> bool:
+    """Return whether a directory was given to a group, as Kubernetes does for ``fsGroup``."""
+    marks = stat.S_ISGID | stat.S_IRWXG
+    return directory.st_mode & marks == marks
+
+
+def _is_shared_with_volume_group(status: os.stat_result, directory: os.stat_result) -> bool:
+    rights = stat.S_IRGRP | stat.S_IWGRP
+    has_rights = status.st_gid == directory.st_gid and status.st_mode & rights == rights
+    return has_rights and _is_group_volume(directory)
+
+
+def _find_mode_problems(
+    path: Path, status: os.stat_result, directory: os.stat_result
+) -> Iterator[tuple[str, str]]:
+    mode = stat.S_IMODE(status.st_mode)
+    needed, allowed = (0o700, 0o755) if stat.S_ISDIR(status.st_mode) else (0o600, 0o600)
+    if _is_shared_with_volume_group(status, directory):
+        allowed |= stat.S_IRWXG
+    chmod_command = f"chmod {needed:o} {shell_quote(path)}"
     if mode & needed != needed:
         yield f"its owner can't write to it (mode {mode:o})", chmod_command
     if mode & ~allowed & 0o777:

@@ -115,6 +115,7 @@ class MetricSources(msgspec.Struct, frozen=True, kw_only=True):
     connections: Callable[[], int]
     journal_bytes: Callable[[], int]
     free_bytes: Callable[[], int]
+    denied_paths: Callable[[], int]
     named_jobs_max: int = 0
     named_identities_max: int = 0
 
@@ -157,9 +158,9 @@ class MetricDeclaration(NamedTuple):
     labels: tuple[str, ...] = ()
 
 
-def _free_bytes(node: MetricSources) -> int | None:
+def _ask_disk(measure: Callable[[], int]) -> int | None:
     try:
-        return node.free_bytes()
+        return measure()
     except OSError:
         return None  # a failing disk stops the node at the journal, not here
 
@@ -344,7 +345,14 @@ METRICS: Final = (
         "gauge",
         "data_free_bytes",
         "Free space on the file system of the data directory; NaN while it is unknown.",
-        _free_bytes,
+        lambda node: _ask_disk(node.free_bytes),
+    ),
+    MetricDeclaration(
+        "gauge",
+        "data_denied_paths",
+        "How many of the data directory and its files the node's user may not read and write; NaN "
+        "while that is unknown. If this is not 0, the node may exit at its next snapshot.",
+        lambda node: _ask_disk(node.denied_paths),
     ),
     MetricDeclaration(
         "gauge",

@@ -113,6 +113,18 @@ async def test_the_findings_reflect_the_nodes_own_metrics_and_readiness(kind):
     assert (drained.verdict, grades["ready"], grades["disk"]) == ("warnings", "warning", "ok")
 
 
+async def test_a_node_reports_data_that_its_user_may_not_write():
+    async with (
+        NodeParts(free_bytes=lambda: 10**12, denied_paths=lambda: 1) as parts,
+        running_api(registry=parts.registry) as api,
+        open_client(FACES[0], api.base_url) as face,
+    ):
+        told = await face(lambda c: c.cluster.findings())
+
+    [bad] = (one for one in told.findings if (one.check, one.grade) == ("disk", "bad"))
+    assert "StateDirectory=gorilla" in bad.remedy
+
+
 async def test_read_permission_on_any_prefix_suffices_to_get_the_cluster_findings():
     async with guarded_api() as api:
         await api.allow("some", grant(Right.LOOK, prefixes=("a/",)))

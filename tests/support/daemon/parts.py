@@ -27,6 +27,7 @@ class NodeParts:
         name: str = "n1",
         free_bytes: Callable[[], int] = lambda: 0,
         clock: Clock | None = None,
+        denied_paths: Callable[[], int] = lambda: 0,
         **variables: str,
     ) -> None:
         members = {"GORILLA_MEMBERS": f"{name}=127.0.0.1:1/127.0.0.1:2"}
@@ -45,6 +46,7 @@ class NodeParts:
             connections=lambda: 0,
             journal_bytes=lambda: 0,
             free_bytes=free_bytes,
+            denied_paths=denied_paths,
             named_jobs_max=config.http.metrics_named_jobs,
         )
         register_metrics(self.registry, sources)

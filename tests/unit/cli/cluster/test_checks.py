@@ -562,3 +562,13 @@ def test_two_urls_of_one_node_count_as_a_single_endpoint():
 
     assert one[-1][2].startswith("The only endpoint is n1")
     assert [grade for grade, _, _ in two] == ["ok"]
+
+
+@pytest.mark.parametrize(("denied", "grades"), [(1.0, ["bad"]), (0.0, []), (float("nan"), [])])
+def test_data_that_the_nodes_user_may_not_write_is_bad(denied, grades):
+    figures = {"gorilla_data_denied_paths": denied}
+    seen = AddressProbeResult(**struct_fields(node("n1"), metrics=figures))
+
+    told = found(check_machines(evidence(seen)), CheckCategory.DISK)
+
+    assert [grade for grade, _, _ in told] == grades
