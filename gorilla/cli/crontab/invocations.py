@@ -114,17 +114,21 @@ def _find_in_text(text: str, variables: Mapping[str, str]) -> Iterator[Invocatio
             corrected = outside and _move_inside(text, parsed, found)
             yield found._replace(outside=outside, corrected=corrected)
             continue
-        # The argument of `sh -c`, `flock -c` or `su -c` is a line of its own.
-        for option, word in zip(command.words, command.words[1:], strict=False):
-            is_line = re.fullmatch("-[a-z]*c", option.text) and len(word.text) < len(text)
-            if is_line and "gorilla" in word.text:
-                with suppress(ShellSyntaxError):
-                    for one in _find_in_text(word.text, variables):
-                        outside = one.outside or _find_outside(parsed.commands[at:])
-                        before = parsed.commands[:at] + one.before
-                        yield one._replace(
-                            before=before, outside=outside, corrected="", is_nested=True
-                        )
+        for one in _find_nested(command, text, variables):
+            outside = one.outside or _find_outside(parsed.commands[at:])
+            before = parsed.commands[:at] + one.before
+            yield one._replace(before=before, outside=outside, corrected="", is_nested=True)
+
+
+def _find_nested(
+    command: SimpleCommand, text: str, variables: Mapping[str, str]
+) -> Iterator[Invocation]:
+    """Search the argument of ``sh -c``, ``flock -c`` or ``su -c``, which is a line of its own."""
+    for option, word in zip(command.words, command.words[1:], strict=False):
+        is_line = re.fullmatch("-[a-z]*c", option.text) and len(word.text) < len(text)
+        if is_line and "gorilla" in word.text:
+            with suppress(ShellSyntaxError):
+                yield from _find_in_text(word.text, variables)
 
 
 def _parse_invocation(own: SimpleCommand, before: tuple[SimpleCommand, ...]) -> Invocation | None:
@@ -169,19 +173,24 @@ def _find_outside(commands: Sequence[SimpleCommand]) -> str:
     for command in commands:
         if operator and command.words:
             return operator
-        for redirection, target in () if is_fallback else command.redirections:
-            is_stream = re.fullmatch(
-                rf"{_STREAM_PATTERN}|\d+|-" if redirection.endswith("&") else _STREAM_PATTERN,
-                target.text,
-            )
-            if re.fullmatch(_TRUNCATING_PATTERN, redirection) and not is_stream:
-                return f"{redirection} {target.text}"
+        if not is_fallback and (truncation := _find_truncation(command)):
+            return truncation
         # A skipped run exits with 0, so the pipeline after || does not run then.
         depth = min(depth, command.depth)
         if command.depth > depth or command.operator in {"(", ")"}:
             continue
         is_fallback = command.operator == "||" or (is_fallback and command.operator[:1] == "|")
         operator = "" if is_fallback else command.operator
+    return ""
+
+
+def _find_truncation(command: SimpleCommand) -> str:
+    """Return the first redirection that empties a file, or ""."""
+    for redirection, target in command.redirections:
+        streams = rf"{_STREAM_PATTERN}|\d+|-" if redirection.endswith("&") else _STREAM_PATTERN
+        is_stream = re.fullmatch(streams, target.text)
+        if re.fullmatch(_TRUNCATING_PATTERN, redirection) and not is_stream:
+            return f"{redirection} {target.text}"
     return ""
 
 

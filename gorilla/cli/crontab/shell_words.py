@@ -154,18 +154,23 @@ def _skip_element(text: str, at: int, nesting: int, *, is_quoted: bool = False) 
     if found is None or (is_quoted and found[0][0] not in "$`"):
         return at + 1
     opener, at = found[0], at + found.end()
-    if opener in "'`":
-        closed = re.compile("[^']*'" if opener == "'" else r"(?:\\.|[^\\`])*`").match(text, at)
-        if closed:
-            return closed.end()
-    elif nesting < _NESTING_MAX:
+    if opener not in "'`":
         is_quoted = opener == '"' or (is_quoted and opener == "${")
-        while at < len(text):
-            if text[at] == _CLOSERS[opener]:
-                return at + 1
-            # Parentheses are plain text in ${...}.
-            is_plain = opener == "${" and text[at] in "(<>"
-            at = at + 1 if is_plain else _skip_element(text, at, nesting + 1, is_quoted=is_quoted)
+        return _skip_to_closer(text, at, opener, nesting + 1, is_quoted=is_quoted)
+    closed = re.compile("[^']*'" if opener == "'" else r"(?:\\.|[^\\`])*`").match(text, at)
+    if closed is None:
+        raise ShellSyntaxError(f"an unclosed {opener}")
+    return closed.end()
+
+
+def _skip_to_closer(text: str, at: int, opener: str, nesting: int, *, is_quoted: bool) -> int:
+    """Return the index after the end of a construct that can contain other constructs."""
+    while at < len(text) and nesting <= _NESTING_MAX:
+        if text[at] == _CLOSERS[opener]:
+            return at + 1
+        # Parentheses are plain text in ${...}.
+        is_plain = opener == "${" and text[at] in "(<>"
+        at = at + 1 if is_plain else _skip_element(text, at, nesting, is_quoted=is_quoted)
     raise ShellSyntaxError(f"an unclosed {opener}")
 
 
