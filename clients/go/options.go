@@ -56,6 +56,10 @@ type Options struct {
 	SkipOverdue bool
 	// Attempts limits the runs of one due time, from 1 to 10.
 	Attempts int
+	// Description says what a job with OnceFor or Schedule does, on the web page and in
+	// notifications: one line of up to 200 characters. The job retains its latest description, and
+	// " " removes it.
+	Description string
 	// FailureMessage shows the message of a failed run's error to all who may look at the lock.
 	// By default they see only its type, because a message may contain secrets.
 	FailureMessage bool
@@ -95,6 +99,8 @@ func (o *Options) complete() error {
 	switch {
 	case hasJobOption && o.Schedule == "":
 		return errors.New("TimeZone, StartedAt, Grace, SkipOverdue and Attempts require Schedule")
+	case o.Description != "" && !o.hasLabel():
+		return errors.New("Description: requires OnceFor or Schedule; other locks have a Reason")
 	case o.Session != "" && o.Owner == "":
 		return errors.New("Session: requires the session's Owner")
 	case !utf8.ValidString(o.Owner) || !utf8.ValidString(o.OnceFor):

@@ -82,6 +82,11 @@ export interface LockOptions {
 }
 
 export interface RunOptions extends LockOptions {
+  /**
+   * What the job does, for the web page and notifications: one line of up to 200 characters.
+   * The job retains its latest description, and "" removes it.
+   */
+  description?: string;
   /** A failed run reports the type of the work's error. true adds its message, which may contain secrets. */
   failureMessage?: boolean;
 }

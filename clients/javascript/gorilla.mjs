@@ -33,6 +33,9 @@ const WEEK_MS = 7 * 24 * 3_600_000;
 const FREE_SLOTS_MAX = 4_096; // idle slots for numbered requests, in one process
 const NAME_CHARS_MAX = 255;
 const RESOURCES_MAX = 64;
+const MACHINE_CHARS_MAX = 128;
+const USER_CHARS_MAX = 64;
+const DESCRIPTION_CHARS_MAX = 200;
 const LABEL_WARNINGS_MAX = 100; // in one process
 const FAILURE_BYTES_MAX = 1_024;
 const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
@@ -293,7 +296,8 @@ const SCHEDULE_OPTIONS = {
     Number,
   ],
 };
-const LOCK_OPTIONS = { ...ANY_LOCK_OPTIONS, onceFor: NAME, failureMessage: BOOLEAN, ...SCHEDULE_OPTIONS };
+const RUN_OPTIONS = { onceFor: NAME, description: STRING, failureMessage: BOOLEAN };
+const LOCK_OPTIONS = { ...ANY_LOCK_OPTIONS, ...RUN_OPTIONS, ...SCHEDULE_OPTIONS };
 const ASK_OPTIONS = {
   body: [isFunction, "a function that returns the body"],
   key: STRING_OR_FUNCTION,
@@ -423,6 +427,25 @@ async function scheduleRequest(options) {
   return { ...fields, headers };
 }
 
+/** The headers that say where a job's start comes from, and what the job does. Nodes before 0.6 ignore them. */
+async function originHeaders(description) {
+  // A page sends no header unasked, because a proxy's list of headers for CORS would lack it.
+  const os = globalThis.document ? undefined : await nodeModule("node:os").catch(() => undefined);
+  const headers = {
+    "Gorilla-Machine": os && encodeLine(machineName(os), MACHINE_CHARS_MAX),
+    "Gorilla-User": os && encodeLine(userName(os), USER_CHARS_MAX),
+    // A proxy may drop an empty header, so a space stands for the empty text.
+    "Gorilla-Description": description !== undefined && (encodeLine(description, DESCRIPTION_CHARS_MAX) || "%20"),
+  };
+  return Object.fromEntries(Object.entries(headers).filter(([, value]) => value));
+}
+
+/** The start of a text as one percent-encoded line. `encodeURIComponent` would throw for a lone surrogate. */
+function encodeLine(text, charsMax) {
+  const line = [...text.trim().replace(/\s+/g, " ")].slice(0, charsMax).join("");
+  return encodeURIComponent(line.replace(/\p{Surrogate}/gu, "\ufffd"));
+}
+
 /** The offset from UTC that `Date` uses at a moment, like +05:30. */
 function machineOffset(date) {
   const east = -Math.round(date.getTimezoneOffset());
@@ -527,6 +550,24 @@ async function processName() {
     return `js/${(await nodeModule("node:os")).hostname()}:${globalThis.process.pid}`;
   } catch {
     return "js"; // a browser
+  }
+}
+
+/** Read for each start, because a clone of this process has another host name. */
+function machineName(os) {
+  try {
+    return variable("GORILLA_MACHINE") ?? os.hostname();
+  } catch {
+    return ""; // a runtime may deny access
+  }
+}
+
+function userName(os) {
+  try {
+    return os.userInfo().username;
+  } catch (error) {
+    const hasNoName = error?.info?.code === "ENOENT"; // as in some containers
+    return hasNoName ? `uid-${globalThis.process.geteuid?.()}` : "";
   }
 }
 
@@ -1067,6 +1108,12 @@ export class Gorilla {
     if ("metadata" in options) options.metadata = jsonCopy("metadata", options.metadata);
     if ("session" in options && !("owner" in options)) throw new TypeError("session: needs the session's owner");
     Object.assign(options, await scheduleRequest(options));
+    if ("schedule" in options || "onceFor" in options) {
+      options.headers = { ...options.headers, ...(await originHeaders(options.description)) };
+      delete options.description; // the other options become fields of the body
+    } else if ("description" in options) {
+      throw new TypeError("description: needs a schedule or a label; other locks have a reason");
+    }
     if ("onceFor" in options) warnOfLabelMistake(options.onceFor);
     warnOfMilliseconds(options);
     this.#name ??= await processName();

@@ -5,6 +5,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { readFileSync, symlinkSync } from "node:fs";
+import os from "node:os";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -62,6 +63,38 @@ test("the offset is sent only with the client's own zone, and only a given start
   ]) {
     assert.deepEqual(await statedBy(t, options), ["Asia/Tokyo", undefined, undefined]);
   }
+});
+
+/** Return the machine, user and description that a call states. */
+async function originOf(t, options) {
+  const [proxy, client] = await proxied(t);
+  await client.withLock(fresh("origin"), options, () => 0);
+  const [{ headers }] = proxy.requests;
+  return ["machine", "user", "description"].map((name) => headers[`gorilla-${name}`]);
+}
+
+test("only the start of a job names its machine, user and description", async (t) => {
+  const here = [os.hostname(), os.userInfo().username];
+  assert.deepEqual(await originOf(t, {}), [undefined, undefined, undefined]);
+  assert.deepEqual(await originOf(t, { schedule: "* * * * *" }), [...here, undefined]);
+  for (const [description, sent] of [
+    ["", "%20"],
+    ["ö\r\n 1%\ud800", "%C3%B6%201%25%EF%BF%BD"],
+    [`a${"🦍".repeat(9_999)}`, `a${"%F0%9F%A6%8D".repeat(199)}`],
+  ]) {
+    assert.deepEqual(await originOf(t, { onceFor: "v1", description }), [...here, sent]);
+  }
+  await assert.rejects(originOf(t, { description: "Backup" }), /^TypeError: description: needs a schedule or a label/);
+});
+
+test("the machine is read for each start, the variable overrides it, and a page names none", async (t) => {
+  t.after(() => delete process.env.GORILLA_MACHINE && delete globalThis.document);
+  t.mock.method(os, "hostname", () => "clone");
+  assert.equal((await originOf(t, { onceFor: "v1" }))[0], "clone");
+  process.env.GORILLA_MACHINE = "pod ä";
+  assert.equal((await originOf(t, { onceFor: "v1" }))[0], "pod%20%C3%A4");
+  globalThis.document = {};
+  assert.deepEqual(await originOf(t, { onceFor: "v1" }), [undefined, undefined, undefined]);
 });
 
 test("a zone that Intl has guessed wrongly is replaced by one with the offsets of Date", async (t) => {
