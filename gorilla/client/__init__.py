@@ -67,7 +67,10 @@ _NAMES_BY_MODULE = {
     "wire.hold_off": "HoldOffBody HoldOffReportBody",
     "wire.incidents": "IncidentBody IncidentsBody",
     "wire.job_pauses": "PauseBody",
-    "wire.jobs": ("JobBody JobCountsBody JobListBody JobRunBody JobSummaryBody ScheduleBody"),
+    "wire.jobs": (
+        "JobBody JobCountsBody JobFindingBody JobListBody JobRunBody JobSummaryBody ScheduleBody "
+        "ScheduleMachineBody"
+    ),
     "wire.lock_requests": "AskedHoldersBody GroupBody",
     "wire.lock_views": (
         "ExplainedHolderBody ExplanationBody FencingBody ForcedBody LinkBody LockDelayBody "

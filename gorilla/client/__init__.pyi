@@ -144,10 +144,12 @@ from gorilla.wire.job_pauses import PauseBody
 from gorilla.wire.jobs import (
     JobBody,
     JobCountsBody,
+    JobFindingBody,
     JobListBody,
     JobRunBody,
     JobSummaryBody,
     ScheduleBody,
+    ScheduleMachineBody,
 )
 from gorilla.wire.lock_requests import AskedHoldersBody, GroupBody
 from gorilla.wire.lock_views import (
@@ -271,6 +273,7 @@ __all__ = [
     "InvalidRequest",
     "JobBody",
     "JobCountsBody",
+    "JobFindingBody",
     "JobListBody",
     "JobPaused",
     "JobRunBody",
@@ -329,6 +332,7 @@ __all__ = [
     "Runs",
     "RunsBody",
     "ScheduleBody",
+    "ScheduleMachineBody",
     "SearchBody",
     "ServerError",
     "SessionBody",
