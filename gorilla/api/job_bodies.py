@@ -10,7 +10,8 @@ from gorilla.domain.holders import owner_of
 from gorilla.domain.labels import parse_label_expression
 from gorilla.domain.state.results import JobPause, JobRun
 from gorilla.service.jobs.monitor import JobCounts, JobView
-from gorilla.service.jobs.states import ActiveRun, JobState, JobStatus, RunListEntry, ScheduleStatus
+from gorilla.service.jobs.records import ActiveRun, RunListEntry
+from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 
@@ -92,14 +93,13 @@ def job_run_body(entry: RunListEntry, now_ms: int) -> JobRunBody:
         due_at_ms=due_ms or UNSET,
     )
     if isinstance(entry, ActiveRun):
-        lease = entry.lease
         return body(
             outcome="running",
-            owner=owner_of(lease.holder),
-            fencing_token=lease.fencing_token,
-            at=format_timestamp(lease.created_wall_ms),
-            at_ms=lease.created_wall_ms,
-            duration=ms_to_seconds(max(0, now_ms - lease.created_wall_ms)),
+            owner=owner_of(entry.holder),
+            fencing_token=entry.fencing_token,
+            at=format_timestamp(entry.began_wall_ms),
+            at_ms=entry.began_wall_ms,
+            duration=ms_to_seconds(max(0, now_ms - entry.began_wall_ms)),
         )
     if isinstance(entry, JobRun):
         return body(

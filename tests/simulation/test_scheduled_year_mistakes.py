@@ -5,7 +5,7 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from gorilla.service.jobs import monitor, states
+from gorilla.service.jobs import monitor, rules, states
 from gorilla.service.jobs.clock import LeaderClock
 from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.jobs.states import JobState
@@ -94,13 +94,13 @@ def success_clears_off_schedule(patch):
 
 
 def off_schedule_never_ends(patch):
-    find = states.find_disagreement
+    find = rules.find_disagreement
 
     def find_forever(calendar, starts_ms, now_ms):
         found = find(calendar, starts_ms, max(starts_ms, default=now_ms))
         return found and found._replace(until_wall_ms=LAST_WALL_MS)
 
-    patch.setattr(states, "find_disagreement", find_forever)
+    patch.setattr(rules, "find_disagreement", find_forever)
 
 
 def one_catch_up_raises_an_alarm(patch):
@@ -109,7 +109,7 @@ def one_catch_up_raises_an_alarm(patch):
 
 
 def future_run_counts(patch):
-    patch.setattr(states, "CLOCK_TOLERANCE_MS", 1_000 * DAY_S * 1_000)
+    patch.setattr(rules, "CLOCK_TOLERANCE_MS", 1_000 * DAY_S * 1_000)
 
 
 def clock_of_the_receiving_node_is_used(patch):
@@ -121,7 +121,7 @@ def respelled_schedule_runs_again(patch):
 
 
 def slowness_is_forgotten_after_each_success(patch):
-    patch.setattr(states, "_was_too_slow", lambda *_: False)
+    patch.setattr(rules, "_was_too_slow", lambda *_: False)
 
 
 PLANTED = [

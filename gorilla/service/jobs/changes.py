@@ -3,7 +3,6 @@
 The table stores no states, so both are reconstructed (docs/adr/0034-notifications.md).
 """
 
-from enum import StrEnum
 from typing import Final
 
 import msgspec
@@ -11,46 +10,22 @@ import msgspec
 from gorilla.domain.holders import machine_of
 from gorilla.domain.limits import PAUSES_PER_LOCK_MAX
 from gorilla.domain.state.results import JobRun
-from gorilla.service.jobs.past import (
-    START_LAG_MS_MAX,
-    began_ms,
-    compute_past_status,
-    is_older_than_retained,
-    list_ended_runs,
+from gorilla.service.jobs.past import START_LAG_MS_MAX, compute_past_status, is_older_than_retained
+from gorilla.service.jobs.problems import (
+    ChangeKind,
+    JobChange,
+    describe_failure,
+    describe_miss,
+    find_worst_problem,
+    list_broken_schedules,
 )
-from gorilla.service.jobs.starts import FAILED_RUN_ENDS
-from gorilla.service.jobs.states import (
-    JobState,
-    JobStatus,
-    MissedRun,
-    RunListEntry,
-    ScheduleStatus,
-    find_excused_times,
-)
+from gorilla.service.jobs.records import MissedRun, began_ms, list_ended_runs, list_failures
+from gorilla.service.jobs.rules import find_excused_times
+from gorilla.service.jobs.states import JobState, JobStatus
 from gorilla.service.jobs.takeovers import hide_open_failure, may_have_been_open
-
-
-class ChangeKind(StrEnum):
-    """The kinds of changes, worst first; ``gorilla.wire.job_changes`` describes them."""
-
-    MISSED = "missed"
-    FAILED = "failed"
-    OVERRUN = "overrun"
-    OFF_SCHEDULE = "offSchedule"
-    FUTURE_RUN = "futureRun"
-    LOST_STANDBY = "lostStandby"
-    SKIPPED = "skipped"
-    REPAIRED = "repaired"
-    RECOVERED = "recovered"
-
 
 _FAILED_OR_MISSED: Final = frozenset({ChangeKind.FAILED, ChangeKind.MISSED})
 """One problem, so that a job that alternates between the two is reported once."""
-
-
-class JobChange(msgspec.Struct, frozen=True):
-    kind: ChangeKind
-    run: RunListEntry | None = None
 
 
 class Period(msgspec.Struct, frozen=True):
@@ -86,88 +61,58 @@ def find_change(
     """Return the most important change of a job in ``period``, or None."""
     since_ms, after = period.since_ms, compute_past_status(present, period.until_ms, now_ms)
     after = hide_open_failure(after, period.until_ms, now_ms)
-    before, reported_ms = None, since_ms or 0
-    if since_ms is not None and not is_older_than_retained(present.runs, since_ms, successes_max):
+    if since_ms is None:
+        return find_worst_problem(after) or _find_new_warning(None, after)
+    before, reported_ms = None, since_ms
+    if not is_older_than_retained(present.runs, since_ms, successes_max):
         past = compute_past_status(present, since_ms, now_ms)
         before = hide_open_failure(past, since_ms, now_ms)
         if before is not past and past.runs.last:
             reported_ms = past.runs.last.wall_ms - 1
-    old, new = _find_problem(before) if before else None, _find_problem(after)
-    if before and old and new and _is_miss_in_doubt(before, present, since_ms or 0):
-        old = None
-    if new and not (old and (old.kind is new.kind or {old.kind, new.kind} == _FAILED_OR_MISSED)):
-        return new
-    if before and new and (further := _find_further_problem(before, after, now_ms)):
-        return further
-    successes = [] if since_ms is None else [x for x in after.runs.done if x.wall_ms > since_ms]
-    if old and not new and successes:
-        return JobChange(ChangeKind.RECOVERED, successes[-1])
-    if old and not new and old.kind is ChangeKind.OFF_SCHEDULE:
-        return JobChange(ChangeKind.RECOVERED)
-    if after.lost_standby and not (before and before.lost_standby):
-        return JobChange(ChangeKind.LOST_STANDBY)
-    if new or since_ms is None:
-        return None
+    if find_worst_problem(after):
+        new = _find_new_problem(before, after, present, since_ms, now_ms)
+        return new or _find_new_warning(before, after)
+    successes = [run for run in after.runs.done if run.wall_ms > since_ms]
+    if change := _find_recovery(before, successes) or _find_new_warning(before, after):
+        return change
     if before and _has_standby_returned(before, after, period):
         return JobChange(ChangeKind.RECOVERED)
     repair = _find_repair(after, successes, reported_ms, successes_max)
     return repair or _find_skip(after, successes)
 
 
-def _find_problem(status: JobStatus) -> JobChange | None:
-    """Return a job's worst problem; due times that a flag explains are part of that flag."""
-    broken = _list_broken_schedules(status)
-    if status.is_failing:
-        return _describe_failure(status, [one for one in broken if one.is_failing])
-    if broken:
-        return _describe_miss(broken[0])
-    if status.off_schedule:
-        return JobChange(ChangeKind.OFF_SCHEDULE)
-    if status.is_overrun:
-        return JobChange(ChangeKind.OVERRUN, status.active or status.last_success)
-    return JobChange(ChangeKind.FUTURE_RUN) if status.future_run else None
+def _find_new_problem(
+    before: JobStatus | None, after: JobStatus, present: JobStatus, since_ms: int, now_ms: int
+) -> JobChange | None:
+    old, new = before and find_worst_problem(before), find_worst_problem(after)
+    if not (before and old and new) or _is_miss_in_doubt(before, present, since_ms):
+        return new
+    is_known = old.kind is new.kind or {old.kind, new.kind} == _FAILED_OR_MISSED
+    return _find_further_problem(before, after, now_ms) if is_known else new
+
+
+def _find_recovery(before: JobStatus | None, successes: list[JobRun]) -> JobChange | None:
+    if not (old := before and find_worst_problem(before)):
+        return None
+    if successes:
+        return JobChange(ChangeKind.RECOVERED, successes[-1])
+    return JobChange(ChangeKind.RECOVERED) if old.kind is ChangeKind.OFF_SCHEDULE else None
+
+
+def _find_new_warning(before: JobStatus | None, after: JobStatus) -> JobChange | None:
+    is_new = after.lost_standby and not (before and before.lost_standby)
+    return JobChange(ChangeKind.LOST_STANDBY) if is_new else None
 
 
 def _find_further_problem(before: JobStatus, after: JobStatus, now_ms: int) -> JobChange | None:
     """Return the problem of a schedule that has become failed or missed beside another problem."""
-    known: set[str | int] = {one.schedule.expression for one in _list_broken_schedules(before)}
+    known: set[str | int] = {one.schedule.expression for one in list_broken_schedules(before)}
     if before.runs.last and may_have_been_open(before, after, now_ms):
         known.discard(before.runs.last.schedule_or_period)
-    broken = [x for x in _list_broken_schedules(after) if x.schedule.expression not in known]
+    broken = [x for x in list_broken_schedules(after) if x.schedule.expression not in known]
     if failing := [one for one in broken if one.is_failing]:
-        return _describe_failure(after, failing)
-    return _describe_miss(broken[0]) if broken else None
-
-
-def _list_broken_schedules(status: JobStatus) -> list[ScheduleStatus]:
-    """Return the live schedules that are failing, or missed without a flag that explains it."""
-    return [
-        one
-        for one in status.schedules
-        if one.replaced_by is None
-        and (
-            one.is_failing
-            or (one.state is JobState.MISSED and not (one.off_schedule or one.is_missed_by_hang))
-        )
-    ]
-
-
-def _describe_failure(status: JobStatus, failing: list[ScheduleStatus]) -> JobChange:
-    runs = status.runs
-    failures = (run for run in (*runs.undone, runs.last) if run and run.end in FAILED_RUN_ENDS)
-    dues = {(one.schedule.expression, one.due_wall_ms) for one in failing}
-    expressions = {one.schedule.expression for one in failing}
-
-    def rank(run: JobRun) -> tuple[bool, bool, int]:
-        series = run.schedule_or_period
-        return (series, run.due_wall_ms) in dues, series in expressions, run.fencing_token
-
-    return JobChange(ChangeKind.FAILED, max(failures, key=rank))
-
-
-def _describe_miss(status: ScheduleStatus) -> JobChange:
-    due_ms = status.due_wall_ms
-    return JobChange(ChangeKind.MISSED, MissedRun(status.calendar.label(due_ms), due_ms))
+        return describe_failure(after, failing)
+    return describe_miss(broken[0]) if broken else None
 
 
 def _is_miss_in_doubt(before: JobStatus, present: JobStatus, since_ms: int) -> bool:
@@ -186,7 +131,7 @@ def _is_miss_in_doubt(before: JobStatus, present: JobStatus, since_ms: int) -> b
         return True
     starts_ms = [began_ms(run) for run in list_ended_runs(present.runs) if run.label == label]
     if active is not None and active.work.label == label:
-        starts_ms.append(active.lease.created_wall_ms)
+        starts_ms.append(active.began_wall_ms)
     if not starts_ms and present.runs.may_have_dropped(label, due_ms):
         return since_ms < missed.calendar.after(due_ms)  # the dropped run may have been going on
     schedule = present.runs.find_schedule(label) or missed.schedule
@@ -209,7 +154,7 @@ def _find_repair(
     after: JobStatus, successes: list[JobRun], since_ms: int, successes_max: int
 ) -> JobChange | None:
     """Return the latest failure that a success has followed, unless its machine keeps failing."""
-    failures = [run for run in after.runs.undone if run.end in FAILED_RUN_ENDS]
+    failures = list_failures(after.runs)
     for run in reversed(failures if successes else []):
         is_repaired = run.wall_ms > since_ms and run.fencing_token < successes[-1].fencing_token
         if is_repaired and not _was_machine_failing(after, failures, run, since_ms, successes_max):

@@ -35,24 +35,32 @@ def _describe_times(hours: list[int], minutes: list[int], seconds: list[int]) ->
         times = product(hours, minutes) if is_on_the_minute else product(hours, minutes, seconds)
         return "at " + _join([":".join(f"{part:02}" for part in time) for time in times])
     if hour_step and is_on_the_minute and len(minutes) == 1:
-        every, minute = _every(hour_step, "hour"), minutes[0]
-        if _is_plain_interval(hours, "hour"):
-            return f"{every} at minute {minute}" if minute else every
-        return f"{every} from {hours[0]:02}:{minute:02} through {hours[-1]:02}:{minute:02}"
-    if is_on_the_minute:
-        text = _describe_values(minutes, "minute")
-    elif len(minutes) < _CYCLES["minute"]:
-        when, within = _describe_values(minutes, "minute"), _describe_values(seconds, "second")
-        is_listed = when.startswith("at ")
-        text = f"{within} of {when.removeprefix('at ')}" if is_listed else f"{when} {within}"
-    else:
-        suffix = "" if _is_plain_interval(seconds, "second") else " of every minute"
-        text = _describe_values(seconds, "second") + suffix
+        return _describe_hourly_times(hours, hour_step, minutes[0])
+    text = _describe_times_in_hour(minutes, seconds)
     if len(hours) == _CYCLES["hour"]:
         return text if _is_plain_interval(minutes, "minute") else f"{text} of every hour"
     if hours[-1] - hours[0] == len(hours) - 1:
         return f"{text}, from {hours[0]:02}:00 through {hours[-1]:02}:59"
     return f"{text}, in {_list_values(hours, 'hour')}"
+
+
+def _describe_hourly_times(hours: list[int], step: int, minute: int) -> str:
+    every = _every(step, "hour")
+    if _is_plain_interval(hours, "hour"):
+        return f"{every} at minute {minute}" if minute else every
+    return f"{every} from {hours[0]:02}:{minute:02} through {hours[-1]:02}:{minute:02}"
+
+
+def _describe_times_in_hour(minutes: list[int], seconds: list[int]) -> str:
+    when = _describe_values(minutes, "minute")
+    if seconds == [0]:
+        return when
+    within = _describe_values(seconds, "second")
+    if len(minutes) == _CYCLES["minute"]:
+        return within if _is_plain_interval(seconds, "second") else f"{within} of every minute"
+    return (
+        f"{within} of {when.removeprefix('at ')}" if when.startswith("at ") else f"{when} {within}"
+    )
 
 
 def _describe_values(values: list[int], unit: str) -> str:

@@ -15,8 +15,6 @@ import msgspec
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.errors import NotServedError
 from gorilla.service.jobs.changes import (
-    ChangeKind,
-    JobChange,
     Period,
     find_change,
     may_have_changed,
@@ -24,14 +22,11 @@ from gorilla.service.jobs.changes import (
 )
 from gorilla.service.jobs.clock import LeaderClock
 from gorilla.service.jobs.notifiers import WatchedPrefixes
+from gorilla.service.jobs.problems import ChangeKind, JobChange
+from gorilla.service.jobs.records import RunListEntry
+from gorilla.service.jobs.run_lists import recent_runs
 from gorilla.service.jobs.shares import JobShares
-from gorilla.service.jobs.states import (
-    JobState,
-    JobStatus,
-    RunListEntry,
-    compute_job_status,
-    recent_runs,
-)
+from gorilla.service.jobs.states import JobState, JobStatus, compute_job_status
 from gorilla.service.pacing import ScanScheduler
 from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica

@@ -5,10 +5,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.domain.outcomes import Lease, RunEndStatus
+from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule, Starter
+from gorilla.service.jobs.records import ActiveRun, began_ms, list_ended_runs
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS
-from gorilla.service.jobs.states import ActiveRun, JobStatus, compute_status_of_runs
+from gorilla.service.jobs.states import JobStatus, compute_status_of_runs
 
 START_LAG_MS_MAX: Final = CLOCK_TOLERANCE_MS
 """A start has its client's time, and reaches the table at most this much later."""
@@ -22,7 +23,7 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
     def has_ended(run: JobRun) -> bool:
         return not at_ms < run.wall_ms <= wrong_ms
 
-    if active is not None and at_ms < active.lease.created_wall_ms <= wrong_ms:
+    if active is not None and at_ms < active.began_wall_ms <= wrong_ms:
         active = None
     ended, last = list_ended_runs(runs), runs.last
     later = [run for run in ended if at_ms < run.wall_ms <= wrong_ms]
@@ -30,7 +31,7 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
         active = _as_active_run(runs.lock, first) if began_ms(first) <= at_ms else None
         with_outcome = (x for x in ended if x.end is not RunEndStatus.UNKNOWN and has_ended(x))
         last = max(with_outcome, key=_fencing_token, default=None)
-    latest_run_ms = active.lease.created_wall_ms if active else began_ms(last) if last else 0
+    latest_run_ms = active.began_wall_ms if active else began_ms(last) if last else 0
     past = replace(
         runs,
         done=tuple(filter(has_ended, runs.done)) if later else runs.done,
@@ -61,24 +62,13 @@ def is_older_than_retained(runs: RunHistory, at_ms: int, successes_max: int) -> 
     return next(run for run in runs.done if run.schedule_or_period == largest).wall_ms > at_ms
 
 
-def list_ended_runs(runs: RunHistory) -> tuple[JobRun, ...]:
-    """Return the ended runs; the last may be there twice."""
-    return (*runs.done, *runs.undone, *([runs.last] if runs.last else []))
-
-
-def began_ms(run: JobRun) -> int:
-    """Return when a run began; too late if the cluster had no leader during the run."""
-    return run.wall_ms - (run.held_ms or 0)
-
-
 def _fencing_token(run: JobRun) -> int:
     return run.fencing_token
 
 
 def _as_active_run(lock: str, run: JobRun) -> ActiveRun:
     work = RunInProgress(lock, run.label, 0, run.period_s, run.due_wall_ms)
-    lease = Lease(lock, run.holder, "", run.fencing_token, 0, 0, b"", began_ms(run), 0, 0)
-    return ActiveRun(work, lease)
+    return ActiveRun(work, run.holder, run.fencing_token, began_ms(run))
 
 
 def _cut_schedule(schedule: Schedule, at_ms: int, latest_run_ms: int) -> Schedule:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from gorilla.domain.state.results import JobPause, Schedule
+from gorilla.domain.state.results import JobPause, Schedule, Starter
 from gorilla.service.jobs.calendar import CronSchedule
 from gorilla.wire.times import LAST_WALL_MS
 
@@ -29,7 +29,7 @@ def find_lost_standby(
     pauses: Iterable[JobPause],
     now_ms: int,
 ) -> LostStandby:
-    """Compare each regular machine's last due time with the due times that have had a run.
+    """Lost standby: a regular machine has skipped due times that other machines have run.
 
     A due time without a run counts against no machine: the job was paused, or is missed.
     """
@@ -45,19 +45,11 @@ def find_lost_standby(
         later_ms = [one for one in due_times_ms if one > starter.last_due_wall_ms][:2]
         if not later_ms:
             continue
-        # Each machine that has come since takes the place of one that has left.
-        came = (x for x in newest_last if x.first_due_wall_ms >= starter.last_due_wall_ms)
-        stayed = (x for x in came if x.is_regular or x.first_due_wall_ms <= later_ms[0])
-        if successor := next(stayed, None):
+        if successor := _find_successor(starter, newest_last, later_ms[0]):
             newest_last.remove(successor)
             continue
-        first_ms, *second_ms = (one + calendar.grace_ms(one, schedule.grace_ms) for one in later_ms)
-        lost_ms = min([max(first_ms, later_ms[0] + ABSENCE_MS_MIN), *second_ms])
-        # Not from the runs, because the oldest are dropped.
-        absent_ms = calendar.after(starter.last_due_wall_ms)
-        for pause in pauses:
-            if pause.from_wall_ms <= absent_ms < pause.until_wall_ms:
-                absent_ms = calendar.after(pause.until_wall_ms - 1)
+        lost_ms = find_lost_ms(schedule, calendar, later_ms)
+        absent_ms = _find_first_skipped_ms(starter, calendar, pauses)
         changes_ms += (lost_ms, absent_ms + WARNING_MS_MAX)
         if lost_ms <= now_ms < absent_ms + WARNING_MS_MAX:
             missing.append(starter)
@@ -68,6 +60,31 @@ def find_lost_standby(
     present = sum(one.last_due_wall_ms > left_ms for one in schedule.starters)
     names = sorted(one.machine for one in missing)
     return LostStandby(_describe(max(1, present), names), until_ms)
+
+
+def find_lost_ms(schedule: Schedule, calendar: CronSchedule, skipped_ms: list[int]) -> int:
+    """Return when a machine is lost, given the first one or two due times that others ran."""
+    first_ms, *second_ms = (one + calendar.grace_ms(one, schedule.grace_ms) for one in skipped_ms)
+    return min([max(first_ms, skipped_ms[0] + ABSENCE_MS_MIN), *second_ms])
+
+
+def _find_successor(starter: Starter, others: list[Starter], skipped_ms: int) -> Starter | None:
+    """Return a machine that has come since ``starter`` stopped, and so takes its place."""
+    came = (one for one in others if one.first_due_wall_ms >= starter.last_due_wall_ms)
+    return next(
+        (one for one in came if one.is_regular or one.first_due_wall_ms <= skipped_ms), None
+    )
+
+
+def _find_first_skipped_ms(
+    starter: Starter, calendar: CronSchedule, pauses: Iterable[JobPause]
+) -> int:
+    # Not from the runs, because the oldest are dropped.
+    due_ms = calendar.after(starter.last_due_wall_ms)
+    for pause in pauses:
+        if pause.from_wall_ms <= due_ms < pause.until_wall_ms:
+            due_ms = calendar.after(pause.until_wall_ms - 1)
+    return due_ms
 
 
 def _describe(present: int, missing: list[str]) -> str:

@@ -4,29 +4,28 @@ The lock table records only starts and runs. Missed due times are derived from t
 calendar and the current time, so a job that does not run causes no writes.
 """
 
-from collections.abc import Hashable, Iterable, Iterator
 from contextlib import suppress
 from enum import StrEnum
-from heapq import merge
-from itertools import islice
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.domain.labels import parse_label_expression
-from gorilla.domain.outcomes import Lease, RunEndStatus
-from gorilla.domain.state.results import JobPause, JobRun, RunHistory, RunInProgress, Schedule
+from gorilla.domain.state.results import JobPause, JobRun, RunHistory, Schedule
 from gorilla.domain.table import TableReader
-from gorilla.service.jobs.calendar import (
-    DEFAULT_GRACE_MS,
-    CronSchedule,
-    ScheduleError,
-    get_calendar,
+from gorilla.service.jobs.calendar import CronSchedule, ScheduleError
+from gorilla.service.jobs.records import ActiveRun
+from gorilla.service.jobs.rules import (
+    Deadline,
+    ScheduleRuns,
+    find_deadline,
+    find_failure,
+    find_future_run,
+    find_off_schedule,
+    find_overrun_ms,
 )
-from gorilla.service.jobs.off_schedule import find_disagreement
 from gorilla.service.jobs.standbys import find_lost_standby
-from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS, FAILED_RUN_ENDS, START_AHEAD_MS_MAX
+from gorilla.service.jobs.starts import FAILED_RUN_ENDS
 from gorilla.wire.times import LAST_WALL_MS
 
 
@@ -44,23 +43,6 @@ class JobState(StrEnum):
 _SEVERITY_RANKS: Final = {state: 2 * place for place, state in enumerate(JobState)}
 _LAST_PROBLEM_RANK: Final = _SEVERITY_RANKS[JobState.RUNNING] - 1
 """The sort rank of a job whose only problem is a flag."""
-
-SLOW_RUN_FACTOR_MAX: Final = 2
-"""A job that is too slow is also missed if a run takes this many times as long as its last one."""
-
-
-class ActiveRun(msgspec.Struct, frozen=True):
-    """The run in progress."""
-
-    work: RunInProgress
-    lease: Lease
-
-
-class MissedRun(msgspec.Struct, frozen=True):
-    """A due time without a run."""
-
-    label: str
-    due_wall_ms: int
 
 
 class _Condition(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,7 +101,9 @@ class JobStatus(_Condition, frozen=True, kw_only=True):
 def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> JobStatus:
     """Compute the state of the job with these ``runs`` at wall time ``now_ms``."""
     work, lease = table.results.work.get(runs.lock), table.lease(runs.lock)
-    active = ActiveRun(work, lease) if work is not None and work.label and lease else None
+    active = None
+    if work is not None and work.label and lease:
+        active = ActiveRun(work, lease.holder, lease.fencing_token, lease.created_wall_ms)
     return compute_status_of_runs(runs, active, now_ms)
 
 
@@ -128,7 +112,7 @@ def compute_status_of_runs(runs: RunHistory, active: ActiveRun | None, now_ms: i
     for schedule in reversed(runs.schedules):
         # A node that lacks the time zone shows the job as if it had no schedule.
         with suppress(ScheduleError):
-            schedules.append(_schedule_status(runs, schedule, active, now_ms))
+            schedules.append(_compute_schedule_status(ScheduleRuns(runs, schedule, active, now_ms)))
     _mark_replaced_schedules(runs, schedules)
     schedules.sort(key=lambda one: (bool(one.replaced_by), one.rank))
     live = [one for one in schedules if one.replaced_by is None]
@@ -166,7 +150,7 @@ def _mark_replaced_schedules(runs: RunHistory, schedules: list[ScheduleStatus]) 
     replaced if a new one appeared after its last start. A new schedule replaces only the earliest
     missed one, so changing a daily schedule does not hide a missed monthly one on the same lock.
     """
-    latest_spellings: dict[Hashable, Schedule] = {}
+    latest_spellings: dict[object, Schedule] = {}
     for place, status in enumerate(schedules):
         latest = latest_spellings.setdefault(status.calendar.key, status.schedule)
         if latest is not status.schedule:
@@ -192,219 +176,50 @@ def _may_replace(runs: RunHistory, successor: Schedule, status: ScheduleStatus) 
     return bool(succeeded & new) and not (was_missed and succeeded - new)
 
 
-def _schedule_status(
-    runs: RunHistory, schedule: Schedule, active: ActiveRun | None, now_ms: int
-) -> ScheduleStatus:
-    calendar = get_calendar(schedule.expression, schedule.zone)
-    if active is not None and not _belongs_to_schedule(schedule, active.work):
-        active = None
-    failures = (run for run in runs.undone if run.end in FAILED_RUN_ENDS)
-    ended = [run for run in (*runs.done, *failures) if _belongs_to_schedule(schedule, run)]
-    present_ms = now_ms + CLOCK_TOLERANCE_MS
-    own: list[JobRun | RunInProgress] = [*ended, active.work] if active else [*ended]
-    future = min((x for x in own if x.due_wall_ms > present_ms), key=_due_time, default=None)
-    ended = [run for run in ended if run.due_wall_ms <= present_ms]
-    done = {run.label for run in runs.done}
-    latest = max(ended, key=_due_time, default=None)
-    success = max(
-        (x for x in ended if x.end is RunEndStatus.SUCCEEDED), key=_due_time, default=None
-    )
-    slow = success if success and _was_too_slow(calendar, success) else None
-    covering = active if active and active.work.due_wall_ms <= present_ms else None
-    begun = schedule
-    if schedule.first_start_wall_ms > now_ms + START_AHEAD_MS_MAX:
-        # A wrong clock dated the first start, so nothing shows that the job is not due yet.
-        first_ms = calendar.at_or_before(now_ms - (schedule.grace_ms or DEFAULT_GRACE_MS))
-        begun = replace(schedule, first_start_wall_ms=first_ms, first_due_wall_ms=first_ms)
-    open_ms, missed_ms = _find_open_due_time(
-        begun, calendar, done, latest, slow, covering, runs.pauses
-    )
-    overrun_ms = LAST_WALL_MS
-    if active is not None:
-        began_ms = max(active.work.due_wall_ms, active.lease.created_wall_ms)
-        overrun_ms = _next_due_without_run(calendar, began_ms, {active.work.label})
-    is_failing = latest is not None and latest.label not in done
-    if now_ms >= missed_ms:
-        state, due_ms = JobState.MISSED, open_ms
-    elif latest is not None and is_failing:
-        state, due_ms = JobState.FAILED, latest.due_wall_ms
-    elif runs.find_pause(now_ms):
-        state, due_ms = JobState.PENDING, open_ms
-    elif active is not None:
-        state, due_ms = JobState.RUNNING, active.work.due_wall_ms
-    elif latest is not None:
-        state, due_ms = JobState.OK, latest.due_wall_ms
-    else:
-        state, due_ms = JobState.PENDING, open_ms
-    standby = find_lost_standby(schedule, calendar, map(_due_time, own), runs.pauses, now_ms)
-    changes_ms = [missed_ms, overrun_ms, standby.until_wall_ms]
-    if future is not None:
-        changes_ms.append(future.due_wall_ms - CLOCK_TOLERANCE_MS)
-    elif success is not None and success.due_wall_ms > success.wall_ms + CLOCK_TOLERANCE_MS:
-        future = success  # or a clock that is minutes ahead would be a problem only at times
-    # A new schedule is the usual remedy.
-    starts_ms = () if runs.successors_of(schedule) else schedule.off_starts_wall_ms
-    if disagreement := find_disagreement(calendar, starts_ms, now_ms):
+def _compute_schedule_status(seen: ScheduleRuns) -> ScheduleStatus:
+    """Apply each rule to one schedule."""
+    schedule, calendar, active, now_ms = seen.schedule, seen.calendar, seen.active, seen.now_ms
+    failure = find_failure(seen)
+    deadline = find_deadline(seen)
+    overrun_ms = find_overrun_ms(seen)
+    disagreement = find_off_schedule(seen)
+    future = find_future_run(seen)
+    due_times_ms = (run.due_wall_ms for run in seen.own)
+    standby = find_lost_standby(schedule, calendar, due_times_ms, seen.runs.pauses, now_ms)
+    changes_ms = [deadline.missed_wall_ms, overrun_ms, future.until_wall_ms, standby.until_wall_ms]
+    if disagreement is not None:
         changes_ms.append(disagreement.until_wall_ms)
+    state, due_ms = _choose_state(seen, deadline, failure)
+    began_in_time = active is not None and active.began_wall_ms < deadline.missed_wall_ms
     return ScheduleStatus(
         schedule=schedule,
         calendar=calendar,
         state=state,
-        is_overrun=now_ms >= overrun_ms or slow is not None,
+        is_overrun=now_ms >= overrun_ms or seen.slow is not None,
         is_running=active is not None,
-        is_failing=is_failing,
+        is_failing=failure is not None,
         off_schedule=disagreement.cause if disagreement else "",
-        future_run=future.label if future else "",
+        future_run=future.label,
         lost_standby=standby.warning,
         due_wall_ms=due_ms,
-        missed_wall_ms=missed_ms,
-        is_missed_by_hang=bool(
-            active
-            and not slow
-            and active.lease.created_wall_ms < missed_ms
-            and overrun_ms <= now_ms
-        ),
+        missed_wall_ms=deadline.missed_wall_ms,
+        is_missed_by_hang=began_in_time and not seen.slow and overrun_ms <= now_ms,
         until_wall_ms=min(at for at in changes_ms if at > now_ms),
     )
 
 
-def _find_open_due_time(
-    schedule: Schedule,
-    calendar: CronSchedule,
-    done: set[str],
-    latest: JobRun | None,
-    slow: JobRun | None,
-    active: ActiveRun | None,
-    pauses: tuple[JobPause, ...],
-) -> tuple[int, int]:
-    """Return the first due time without a run, and the time from which it counts as missed.
-
-    Args:
-        latest: The ended run for the latest due time.
-        slow: The latest success, if it was too slow. The due times that it delayed are part of that
-            problem, and not a second one that comes and goes.
-
-    """
-
-    def find_after(after_ms: int, labels: set[str]) -> tuple[int, int]:
-        open_ms = _next_due_without_run(calendar, after_ms, labels)
-        # A schedule's first start may be long after its due time.
-        from_ms = max(open_ms, schedule.first_start_wall_ms)
-        missed_ms = from_ms + calendar.grace_ms(open_ms, schedule.grace_ms)
-        excused = find_excused_times(pauses, schedule, open_ms, missed_ms)
-        return find_after(excused[-1], labels) if excused else (open_ms, missed_ms)
-
-    labels = done if latest is None else done | {latest.label}
-    after_ms = max(
-        schedule.first_due_wall_ms - 1,
-        latest.due_wall_ms if latest else 0,
-        slow.wall_ms if slow else 0,
-    )
-    open_ms, missed_ms = find_after(after_ms, labels)
-    # A run that began when the job was missed already has yet to prove itself.
-    if active is None or active.lease.created_wall_ms >= missed_ms:
-        return open_ms, missed_ms
-    open_ms, missed_ms = find_after(
-        max(after_ms, active.work.due_wall_ms), labels | {active.work.label}
-    )
-    if slow is not None:
-        usual_ms = SLOW_RUN_FACTOR_MAX * (slow.held_ms or 0)
-        missed_ms = max(missed_ms, active.lease.created_wall_ms + usual_ms)
-    return open_ms, missed_ms
-
-
-def find_excused_times(
-    pauses: Iterable[JobPause], schedule: Schedule, due_ms: int, missed_ms: int
-) -> range | None:
-    """Return a period around ``due_ms`` whose due times a pause excuses, or None.
-
-    Outside a pause that takes a start, for this due time or a later one, which met the pause before
-    ``missed_ms``. So a pause neither hides a dead scheduler nor ends a miss.
-    """
-    for pause in pauses:
-        if pause.from_wall_ms <= due_ms < pause.until_wall_ms:
-            return range(pause.from_wall_ms, pause.until_wall_ms)
-        for start in pause.starts:
-            is_own = start.expression == schedule.expression
-            if is_own and due_ms <= start.due_wall_ms and start.wall_ms < missed_ms:
-                first_ms = min(due_ms, start.wall_ms - schedule.grace_ms + 1)
-                return range(first_ms, start.due_wall_ms + 1)
-    return None
-
-
-def _was_too_slow(calendar: CronSchedule, run: JobRun) -> bool:
-    next_ms = _next_due_without_run(calendar, run.due_wall_ms, {run.label})
-    return (run.held_ms or 0) >= next_ms - run.due_wall_ms
-
-
-def _belongs_to_schedule(schedule: Schedule, run: JobRun | RunInProgress) -> bool:
-    return bool(run.due_wall_ms) and parse_label_expression(run.label) == schedule.expression
-
-
-def _due_time(run: JobRun | RunInProgress) -> int:
-    return run.due_wall_ms
-
-
-def _next_due_without_run(calendar: CronSchedule, after_ms: int, run_labels: set[str]) -> int:
-    """Return the first due time after ``after_ms`` whose label is not among ``run_labels``."""
-    due_ms = calendar.after(after_ms)
-    while due_ms < LAST_WALL_MS and calendar.label(due_ms) in run_labels:
-        due_ms = calendar.after(due_ms)
-    return due_ms
-
-
-RunListEntry = JobRun | ActiveRun | MissedRun
-
-
-def recent_runs(status: JobStatus, now_ms: int, limit: int, labels_kept: int) -> list[RunListEntry]:
-    """Return the latest runs and missed due times, the latest first."""
-    runs, active = status.runs, status.active
-    ended = {run.fencing_token: run for run in (*runs.done, *runs.undone, runs.last) if run}
-    labels = {run.label for run in ended.values()} | {active.work.label if active else ""}
-    live = (one for one in status.schedules if one.replaced_by is None)
-    is_full = len(runs.done) >= labels_kept
-    sources: list[Iterator[RunListEntry] | list[RunListEntry]] = [
-        sorted(ended.values(), key=_run_sort_key, reverse=True),
-        *(
-            _iter_overdue_runs(
-                one,
-                _successes_retained_since_ms(one, runs, is_full=is_full),
-                now_ms,
-                runs.pauses,
-            )
-            for one in live
-        ),
-    ]
-    entries = merge(*sources, key=_run_sort_key, reverse=True)
-    shown = (one for one in entries if not (isinstance(one, MissedRun) and one.label in labels))
-    return [*([active] if active else []), *islice(shown, limit - bool(active))]
-
-
-def _run_sort_key(entry: RunListEntry) -> tuple[int, int]:
-    if isinstance(entry, JobRun):
-        return entry.due_wall_ms or entry.wall_ms, entry.fencing_token
-    assert isinstance(entry, MissedRun)
-    return entry.due_wall_ms, 0
-
-
-def _successes_retained_since_ms(status: ScheduleStatus, runs: RunHistory, *, is_full: bool) -> int:
-    """Return the time since which all successful runs are retained, so misses can be detected."""
-    schedule = status.schedule
-    own = (run for run in runs.done if _belongs_to_schedule(schedule, run))
-    oldest_ms = next((run.wall_ms for run in own), 0) if is_full else 0
-    return max(schedule.first_due_wall_ms, oldest_ms)
-
-
-def _iter_overdue_runs(
-    status: ScheduleStatus, from_ms: int, now_ms: int, pauses: tuple[JobPause, ...]
-) -> Iterator[MissedRun]:
-    """Yield the due times since ``from_ms`` whose grace period has passed, latest first."""
-    calendar, stated_ms = status.calendar, status.schedule.grace_ms
-    due_ms = calendar.at_or_before(now_ms - stated_ms)
-    while due_ms >= from_ms:
-        missed_ms = due_ms + calendar.grace_ms(due_ms, stated_ms)
-        if excused := find_excused_times(pauses, status.schedule, due_ms, missed_ms):
-            due_ms = excused[0]
-        elif missed_ms <= now_ms:
-            yield MissedRun(calendar.label(due_ms), due_ms)
-        due_ms = calendar.at_or_before(due_ms - 1)
+def _choose_state(
+    seen: ScheduleRuns, deadline: Deadline, failure: JobRun | None
+) -> tuple[JobState, int]:
+    """Return a schedule's state, and the due time that the state refers to."""
+    if seen.now_ms >= deadline.missed_wall_ms:
+        return JobState.MISSED, deadline.due_wall_ms
+    if failure is not None:
+        return JobState.FAILED, failure.due_wall_ms
+    if seen.runs.find_pause(seen.now_ms):
+        return JobState.PENDING, deadline.due_wall_ms
+    if seen.active is not None:
+        return JobState.RUNNING, seen.active.work.due_wall_ms
+    if seen.latest is not None:
+        return JobState.OK, seen.latest.due_wall_ms
+    return JobState.PENDING, deadline.due_wall_ms

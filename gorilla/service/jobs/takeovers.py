@@ -27,8 +27,8 @@ def hide_open_failure(status: JobStatus, at_ms: int, now_ms: int) -> JobStatus:
     if active is None:
         is_open = failure.wall_ms <= at_ms < end_ms and _has_standby(own, failure)
     else:
-        is_prompt = active.lease.created_wall_ms <= end_ms
-        is_open = is_prompt and _is_takeover(failure, active.work.label, active.lease.holder)
+        is_prompt = active.began_wall_ms <= end_ms
+        is_open = is_prompt and _is_takeover(failure, active.work.label, active.holder)
     if not (is_open and _was_healthy(status, own, failure, now_ms)):
         return status
     running = replace(own, state=JobState.RUNNING, is_failing=False)

@@ -6,7 +6,8 @@ import pytest
 
 from gorilla.domain import limits
 from gorilla.service.jobs.calendar import get_calendar
-from gorilla.service.jobs.states import MissedRun, recent_runs
+from gorilla.service.jobs.records import MissedRun
+from gorilla.service.jobs.run_lists import recent_runs
 from tests.support.api.jobs import JobApi, wall_ms
 from tests.support.domain.builders import raised, reloaded
 from tests.support.service.node import Node, on_virtual_time
