@@ -13,7 +13,7 @@ from gorilla.api.routes import jobs as job_routes
 from gorilla.api.routes.jobs import JobRoutes
 from gorilla.cli import bulk
 from gorilla.cli.failures import ExitCode
-from gorilla.cli.jobs import job
+from gorilla.cli.jobs import states as state_commands
 from gorilla.cli.run.commands import run
 from gorilla.cli.terminal import notices
 from gorilla.domain.access import Right
@@ -85,7 +85,7 @@ def rows(text):
 
 @pytest.mark.usefixtures("night")
 def test_job_list_shows_the_worst_first_and_summarizes_all_jobs(shell, monkeypatch):
-    monkeypatch.setattr(job, "PAGE_SIZE_MAX", 2)
+    monkeypatch.setattr(state_commands, "PAGE_SIZE_MAX", 2)
     listed = shell("job", "list")
     cut = shell("job", "list", "--limit", "1", "--state", "problem")
 

@@ -1,0 +1,76 @@
+"""``gorilla job retire``: forget a job that is no longer meant to run."""
+
+from functools import partial
+
+import click
+
+from gorilla.cli.bulk import remove_each_with_progress, require_name_or_prefix
+from gorilla.cli.failures import CommandError
+from gorilla.cli.invocation import CliState, current_user
+from gorilla.cli.jobs.selection import (
+    BY_OPTION,
+    PREFIXES_OPTION,
+    complete_job_names,
+    fetch_job_names,
+)
+from gorilla.cli.options import (
+    YES_OPTION,
+    LeafCommand,
+    option,
+    selector_option,
+)
+from gorilla.text.quantities import format_count
+from gorilla.values.prefixes import drop_covered_prefixes
+
+
+@click.command(
+    "retire",
+    cls=LeafCommand,
+    examples=[
+        "gorilla job retire cron/backup --reason 'moved to the new storage'",
+        "gorilla job retire cron/backup --schedule '0 3 * * 0' --reason 'only daily now'",
+        "gorilla job retire --prefix orders/2025- --reason 'archived' --yes",
+    ],
+)
+@click.argument("resource", required=False, shell_complete=complete_job_names)
+@PREFIXES_OPTION
+@selector_option("--schedule CRON", "Retire only this schedule of the job, and keep its runs.")
+@option("--reason TEXT", "The reason; recorded in the events and the audit trail.", required=True)
+@BY_OPTION
+@YES_OPTION
+@click.pass_obj
+def retire(
+    cli: CliState,
+    /,
+    *,
+    resource: str | None,
+    prefixes: tuple[str, ...],
+    schedule: str | None,
+    reason: str,
+    by: str | None,
+    yes: bool,
+) -> None:
+    """Forget a job that is no longer meant to run.
+
+    Its schedules, runs and labels are forgotten; its checkpoint stays. Remove the job from its
+    scheduler first: the next start registers it again, and runs even if its due time was done.
+    """
+    for prefix in prefixes or (None,):
+        require_name_or_prefix(resource, prefix)
+    if schedule is not None and not (resource and schedule):
+        raise CommandError("--schedule needs a cron expression, and RESOURCE instead of --prefix.")
+    client, by = cli.client(), by or current_user()
+    if resource:
+        what = f"the schedule {schedule!r} of {resource}" if schedule else f"the job {resource}"
+        cli.confirm(f"Retire {what}?", yes=yes)
+        client.jobs.retire(resource, schedule=schedule, by=by, reason=reason)
+        cli.out.say(f"Retired {what}.")
+        return
+    scope = drop_covered_prefixes(prefixes)
+    scheduled = sum(client.jobs.page(one, limit=1).counts.scheduled for one in scope)
+    names = fetch_job_names(cli, scope)
+    what = f"{format_count(len(names), 'job')} below {' and '.join(scope)}"
+    cli.confirm(f"Retire {what} ({scheduled} with a schedule)?", yes=yes)
+    remove_each_with_progress(
+        cli.out, names, partial(client.jobs.retire, by=by, reason=reason), "Retired", "job"
+    )

@@ -1,0 +1,213 @@
+"""``gorilla job list`` and ``show``: whether jobs ran, and what to do if they did not."""
+
+import heapq
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from operator import attrgetter
+from typing import Final
+
+import click
+from msgspec import UNSET
+
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import CliState
+from gorilla.cli.jobs.remedies import suggest_remedies
+from gorilla.cli.jobs.selection import (
+    PREFIXES_OPTION,
+    complete_job_names,
+)
+from gorilla.cli.jobs.views import JOB_COLUMNS, format_job, format_job_row
+from gorilla.cli.lock.views import (
+    describe_job_problem,
+    format_job_counts,
+)
+from gorilla.cli.options import (
+    LeafCommand,
+    flag,
+    limit_option,
+    selector_option,
+)
+from gorilla.client.errors import GorillaError
+from gorilla.values.prefixes import drop_covered_prefixes
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobListBody
+
+LIST_LIMIT_DEFAULT: Final = 100
+PAGE_SIZE_MAX: Final = 1_000
+
+_EARLY_START_MS_MAX: Final = 60_000
+"""How long before its due time a run can take place if all clocks are right."""
+
+_JOB_STATE_CHOICES: Final = (
+    "problem",
+    "missed",
+    "failed",
+    "running",
+    "pending",
+    "ok",
+    "unscheduled",
+)
+_FLAG_FILTERS: Final = {"paused": "paused", "lost-standby": "lost_standby"}
+"""The choices of ``--state`` that nodes don't filter by, and the field that each requires."""
+
+
+class _Listing:
+    """The jobs below several prefixes; all pages but the first are fetched when they are needed.
+
+    Attributes:
+        scope: The prefixes that no other one covers, so that each job counts once.
+
+    """
+
+    def __init__(self, request_page: Callable[..., JobListBody], prefixes: Sequence[str]) -> None:
+        self._request_page = request_page
+        self.first_pages = {prefix: request_page(prefix or None) for prefix in prefixes or ("",)}
+        self.scope = drop_covered_prefixes(self.first_pages)
+        self.counts = _sum_counts([self.first_pages[prefix].counts for prefix in self.scope])
+
+    def iterate_jobs(self) -> Iterator[JobBody]:
+        """Yield the jobs of all prefixes, the worst first."""
+        yield from heapq.merge(*map(self._iterate_prefix, self.scope), key=_job_sort_key)
+
+    def _iterate_prefix(self, prefix: str) -> Iterator[JobBody]:
+        page = self.first_pages[prefix]
+        yield from page.jobs
+        while page.cursor is not None:
+            page = self._request_page(prefix or None, cursor=page.cursor)
+            yield from page.jobs
+
+
+@click.command(
+    "list",
+    cls=LeafCommand,
+    examples=["gorilla job list", "gorilla job list --prefix cron/ --check --quiet"],
+)
+@PREFIXES_OPTION
+@selector_option(
+    "--state STATE",
+    f"Only jobs in this state: {', '.join(_JOB_STATE_CHOICES[1:])}; or problem, paused or "
+    "lost-standby for such jobs in any state.",
+    click.Choice([*_JOB_STATE_CHOICES, *_FLAG_FILTERS]),
+)
+@flag("--check", "Exit with code 1 if a job has a problem.")
+@flag("-q, --quiet", "List only jobs with a problem; if there is none, print nothing at all.")
+@limit_option(LIST_LIMIT_DEFAULT)
+@flag("--all", "List all jobs, however many there are.", to="everything")
+@click.pass_obj
+def list_(
+    cli: CliState,
+    /,
+    prefixes: tuple[str, ...],
+    state: str | None,
+    limit: int,
+    *,
+    check: bool,
+    quiet: bool,
+    everything: bool,
+) -> int:
+    """List jobs, the worst first.
+
+    A job has a problem if it is missed, failed, too slow (overrun) or off schedule, or if a wrong
+    clock has left a future run. A pause or a lost standby is no problem, but a paused job is not on
+    time. The summary and --check cover every job below the prefixes that you may see, listed or
+    not.
+
+    Exit codes with --check: 0 no job has a problem; 1 at least one has; 4 a prefix has no job with
+    a schedule, so nothing was checked there; 3, 69 or 77 the cluster could not report the state.
+    """
+    field = _FLAG_FILTERS.get(state or "")
+    state = (None if field else state) or ("problem" if quiet else None)
+    size = PAGE_SIZE_MAX if everything or field else min(limit + 1, PAGE_SIZE_MAX)
+    client = cli.client()
+    if quiet:
+        client.omit_notice()
+    listing = _Listing(partial(client.jobs.page, state=state, limit=size), prefixes)
+    jobs = listing.iterate_jobs()
+    if field:
+        jobs = filter(attrgetter(field), jobs)
+    if quiet:
+        jobs = filter(describe_job_problem, jobs)
+    if not quiet or _counts_any_problem(listing.counts):
+        _show_jobs(cli, listing, jobs, None if everything else limit)
+    if listing.counts.missed:
+        _warn_of_hold_off(cli)
+    return _check_jobs(cli, listing) if check else ExitCode.OK
+
+
+def _show_jobs(
+    cli: CliState, listing: _Listing, jobs: Iterator[JobBody], limit: int | None
+) -> None:
+    as_of = max(page.as_of for page in listing.first_pages.values())
+    count = cli.out.show_all(islice(jobs, limit), JOB_COLUMNS, partial(format_job_row, as_of))
+    if next(jobs, None) is not None:
+        cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
+    cli.out.say(f"{format_job_counts(listing.counts)}.")
+
+
+def _check_jobs(cli: CliState, listing: _Listing) -> ExitCode:
+    """Return the exit code of ``--check``; fail if a prefix has no job that could be checked."""
+    if any(_has_problem(cli, prefix, listing.first_pages[prefix]) for prefix in listing.scope):
+        return ExitCode.CONFLICT
+    for prefix, page in listing.first_pages.items():
+        if not page.counts.scheduled:
+            where = f" below {prefix}" if prefix else ""
+            raise CommandError(
+                f"No job with a schedule was found{where}, so nothing was checked. Check the "
+                "prefix and your rights; a job is known from its first start.",
+                ExitCode.NOT_FOUND,
+            )
+    return ExitCode.OK
+
+
+def _job_sort_key(body: JobBody) -> tuple[bool, int]:
+    return not describe_job_problem(body), _JOB_STATE_CHOICES.index(body.state)
+
+
+def _sum_counts(counts: Collection[JobCountsBody]) -> JobCountsBody:
+    fields = JobCountsBody.__struct_fields__
+    return JobCountsBody(**{x: sum(getattr(one, x) or 0 for one in counts) for x in fields})
+
+
+def _counts_any_problem(counts: JobCountsBody) -> bool:
+    return bool(counts.problems or counts.missed or counts.failed or counts.overrun)
+
+
+def _has_problem(cli: CliState, prefix: str, page: JobListBody) -> bool:
+    """Return whether any job below ``prefix`` has a problem; ``page`` is a page of those jobs."""
+    if _counts_any_problem(page.counts):
+        return True
+    if page.counts.problems is not UNSET:
+        return False
+    # A node of 0.4.0 takes a run in progress, or a run in the future, for a success.
+    for body in cli.client().jobs.list(prefix or None, page=PAGE_SIZE_MAX):
+        if cause := _find_unreported_problem(body, page.as_of_ms):
+            cli.out.warn(f"{body.resource} is listed as {body.state}, but {cause}.")
+            return True
+    return False
+
+
+def _find_unreported_problem(body: JobBody, now_ms: int) -> str:
+    ends = (run.outcome for run in body.runs if run.outcome not in {"running", "unknown"})
+    if body.state == "running" and next(ends, "succeeded") != "succeeded":
+        return "its previous run failed or was missed"
+    is_early = any(one.due_at_ms > now_ms + _EARLY_START_MS_MAX for one in body.schedules)
+    return "its latest run is due in the future" if is_early else ""
+
+
+@click.command("show", cls=LeafCommand, examples=["gorilla job show cron/backup"])
+@click.argument("resource", shell_complete=complete_job_names)
+@click.pass_obj
+def show(cli: CliState, /, resource: str) -> None:
+    """Show a job's schedules and recent runs, why they failed, and how to repeat a run."""
+    body = cli.client().jobs.show(resource)
+    cli.out.show(body, *format_job(body), *suggest_remedies(body))
+    if body.state == "missed":
+        _warn_of_hold_off(cli)
+
+
+def _warn_of_hold_off(cli: CliState) -> None:
+    """Warn if grants are paused after a restore (the hold-off), which explains missed jobs."""
+    with suppress(GorillaError):  # the listing and its exit code matter more
+        if hold_off := cli.client().cluster.status().hold_off:
+            cli.out.warn(f"no job can start. {hold_off.sentence}")

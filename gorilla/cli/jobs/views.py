@@ -1,0 +1,126 @@
+"""Formats jobs for ``gorilla job list`` and ``show``. No I/O."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from gorilla.cli.lock.views import (
+    describe_job_pause,
+    describe_job_problem,
+    format_job_state,
+    format_outcome,
+    format_run,
+    split_failure_lines,
+    unset_to_none,
+)
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList, StyledText, Table, View
+from gorilla.cli.terminal.times import format_timestamp, seconds_between
+from gorilla.text.quantities import format_duration
+from gorilla.wire.jobs import JobBody, JobRunBody, ScheduleBody
+
+_OUTCOME_STYLES: Final = {"succeeded": "good", "running": "", "unknown": "warn"}
+
+JOB_COLUMNS: Final = (
+    Column("STATE"),
+    Column("JOB", flexible=True),
+    Column("SCHEDULE", flexible=True),
+    Column("LAST SUCCESS", right=True),
+    Column("NEXT DUE (UTC)"),
+)
+_RUN_COLUMNS: Final = (
+    Column("RUN FOR", flexible=True),
+    Column("OUTCOME", flexible=True),
+    Column("ENDED (UTC)"),
+    Column("TOOK", right=True),
+    Column("OWNER", flexible=True),
+)
+
+
+def format_job(body: JobBody) -> list[View]:
+    """Return a job's state, schedules, runs and failure texts."""
+    facts: list[tuple[str, Cell]] = [
+        ("job", body.resource),
+        ("state", format_job_state(body)),
+        ("problem", describe_job_problem(body) or None),
+        ("paused", describe_job_pause(body) or None),
+        ("warning", StyledText(body.lost_standby, "warn") if body.lost_standby else None),
+        ("last success", format_run(unset_to_none(body.last_success)) or "none is remembered"),
+        ("waiting", body.waiting or None),
+        ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
+    ]
+    views: list[View] = [NameValueList(facts), *map(_format_schedule, body.schedules)]
+    if body.runs:
+        views.append(Table(_RUN_COLUMNS, [*map(_format_run_row, body.runs)]))
+    return [*views, *_format_failures(body.runs)]
+
+
+def format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
+    return (
+        format_job_state(body),
+        body.resource,
+        "; ".join(map(_format_listed_schedule, body.schedules)) or StyledText("none", "dim"),
+        _format_last_success(body, as_of),
+        f"paused until {format_timestamp(body.paused.until)}"
+        if body.paused
+        else format_timestamp(
+            min(
+                (schedule.next_due_at for schedule in body.schedules if not schedule.replaced_by),
+                default="",
+            )
+        ),
+    )
+
+
+def _format_last_success(body: JobBody, as_of: str) -> str:
+    if not (success := body.last_success):
+        return "none"
+    if body.future_run and success.at > as_of:
+        return "in the future"
+    return f"{format_duration(seconds_between(success.at, as_of))} ago"
+
+
+def _format_listed_schedule(schedule: ScheduleBody) -> str:
+    return (
+        f"no longer: {schedule.schedule}" if schedule.replaced_by else _describe_schedule(schedule)
+    )
+
+
+def _describe_schedule(schedule: ScheduleBody) -> str:
+    return f"{schedule.description} ({schedule.time_zone})"
+
+
+def _format_schedule(schedule: ScheduleBody) -> NameValueList:
+    facts: list[tuple[str, Cell]] = [
+        ("schedule", f"{schedule.schedule}: {_describe_schedule(schedule)}")
+    ]
+    if successor := unset_to_none(schedule.replaced_by):
+        return NameValueList([*facts, ("replaced by", f"{successor}, and not started since")])
+    text, style = format_job_state(schedule)
+    return NameValueList(
+        [
+            *facts,
+            ("state", StyledText(f"{text} (due {format_timestamp(schedule.due_at)} UTC)", style)),
+            ("grace", format_duration(schedule.grace)),
+            ("attempts", f"{schedule.attempts} for each due time" if schedule.attempts else None),
+            ("next due", f"{format_timestamp(schedule.next_due_at)} UTC"),
+            ("started by", schedule.started_by),
+        ]
+    )
+
+
+def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
+    took_s = unset_to_none(run.duration)
+    return (
+        run.label,
+        StyledText(format_outcome(run), _OUTCOME_STYLES.get(run.outcome, "bad")),
+        "" if run.outcome in {"running", "missed"} else format_timestamp(run.at),
+        "" if took_s is None else format_duration(took_s),
+        unset_to_none(run.owner) or "",
+    )
+
+
+def _format_failures(runs: Sequence[JobRunBody]) -> Iterator[NameValueList]:
+    """Yield each distinct failure text, with the runs that reported it."""
+    for text in dict.fromkeys(run.failure for run in runs if run.failure):
+        titles = [("failure", f"{x.label}, on {x.owner}") for x in runs if x.failure == text]
+        # The margin keeps a job's output apart from the commands that are suggested below.
+        yield NameValueList([*titles, *(("", f"| {line}") for line in split_failure_lines(text))])
