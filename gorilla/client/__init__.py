@@ -67,6 +67,7 @@ _NAMES_BY_MODULE = {
     "wire.hold_off": "HoldOffBody HoldOffReportBody",
     "wire.incidents": "IncidentBody IncidentsBody",
     "wire.job_pauses": "PauseBody",
+    "wire.job_requests": "DepartureBody",
     "wire.jobs": (
         "JobBody JobCountsBody JobFindingBody JobListBody JobRunBody JobSummaryBody ScheduleBody "
         "ScheduleMachineBody"

@@ -141,6 +141,7 @@ from gorilla.wire.history import (
 from gorilla.wire.hold_off import HoldOffBody, HoldOffReportBody
 from gorilla.wire.incidents import IncidentBody, IncidentsBody
 from gorilla.wire.job_pauses import PauseBody
+from gorilla.wire.job_requests import DepartureBody
 from gorilla.wire.jobs import (
     JobBody,
     JobCountsBody,
@@ -230,6 +231,7 @@ __all__ = [
     "ConflictBody",
     "CoolingDown",
     "Deadlock",
+    "DepartureBody",
     "EntryBody",
     "EventBody",
     "Events",

@@ -27,6 +27,7 @@ from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
 from gorilla.wire.hold_off import HoldOffReportBody
 from gorilla.wire.job_pauses import PauseBody
+from gorilla.wire.job_requests import DepartureBody
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.membership import ChangeReportBody
 from gorilla.wire.policies import PolicyBody, PolicyListBody
@@ -290,6 +291,43 @@ class AsyncJobs(_Namespace):
 
         """
         await self._send_call(jobs.resume(resource, by, reason, idempotency_key))
+
+    async def leave(
+        self, resource: str, schedule: str | None = None, *, idempotency_key: str | None = None
+    ) -> DepartureBody:
+        """Say that this user on this machine no longer starts a job, or one of its schedules.
+
+        The machine is then no lost standby, and a schedule ends when its last machine has left.
+        Runs, labels and pauses stay, and a later start or registration undoes the call. Needs the
+        identity that made the starts, and cluster version 6.
+
+        Raises:
+            NotFound: The lock is not a job.
+
+        """
+        return await self._send_call(jobs.leave(resource, schedule, idempotency_key))
+
+    async def dismiss(
+        self,
+        resource: str,
+        machine: str,
+        *,
+        schedule: str | None = None,
+        by: str | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> DepartureBody:
+        """Like :meth:`leave`, on behalf of a machine that is gone; needs the right ``break``.
+
+        ``machine`` is a name from a schedule's ``machines``. ``by`` and ``reason`` are recorded.
+
+        Raises:
+            NotFound: The lock is not a job.
+
+        """
+        return await self._send_call(
+            jobs.dismiss(resource, machine, schedule, by, reason, idempotency_key)
+        )
 
     async def retire(
         self,

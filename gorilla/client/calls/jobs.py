@@ -19,11 +19,12 @@ from gorilla.client.calls.call import (
 from gorilla.client.calls.locks import consistency_parameter
 from gorilla.client.calls.options import normalise_reason
 from gorilla.wire.job_pauses import PAUSE_S_MAX, PauseBody, PauseJobBody
-from gorilla.wire.job_requests import RegisterJobBody
+from gorilla.wire.job_requests import DepartureBody, LeaveJobBody, RegisterJobBody
 from gorilla.wire.jobs import JobBody, JobListBody
 
 _JOBS_PATH: Final = "/api/v1/jobs"
 _FEATURE_NAME: Final = "the states of jobs"
+_DEPARTURE_FEATURE_NAME: Final = "how a machine leaves a job"
 _PAUSE_FEATURE_NAME: Final = "the pausing of jobs"
 
 
@@ -60,6 +61,39 @@ def register(resource: str, owner: str, options: dict[str, Any], key: str | None
     call = build_write_call("PUT", _job_path(resource), decode_empty, body, key=key)
     call = replace(call, headers=build_origin_headers(recurrence.origin))
     return mark_required_feature("the registration of jobs", call)
+
+
+def leave(resource: str, schedule: str | None, key: str | None = None) -> Call[DepartureBody]:
+    from gorilla.client.origins import build_origin_headers  # noqa: PLC0415  slow to load
+    from gorilla.wire.job_origins import JobOrigin, decode_origin_headers  # noqa: PLC0415  slow to load
+
+    headers = build_origin_headers(JobOrigin())
+    machine = decode_origin_headers(headers.get).machine  # cleaned, as the node will compare it
+    body = LeaveJobBody(
+        owner=machine, machine=machine, schedule=UNSET if schedule is None else schedule
+    )
+    path = f"{_job_path(resource)}/leave"
+    call = replace(
+        build_write_call("POST", path, decoder(DepartureBody), body, key=key), headers=headers
+    )
+    # A retry without the idempotency key might undo a start or registration that came meanwhile.
+    return mark_required_feature(_DEPARTURE_FEATURE_NAME, mark_unsafe_without_key(call))
+
+
+def dismiss(
+    resource: str,
+    machine: str,
+    schedule: str | None,
+    by: str | None,
+    reason: str | None,
+    key: str | None = None,
+) -> Call[DepartureBody]:
+    path = f"{_job_path(resource)}/machines/{quote_segment(machine, 'machine')}"
+    if not machine:  # the path would be unknown, which reads as an outdated node
+        raise ValueError("machine: must not be empty")
+    query = {"schedule": schedule, "by": by, "reason": normalise_reason(reason)}
+    call = build_write_call("DELETE", path, decoder(DepartureBody), key=key, query=query)
+    return mark_required_feature(_DEPARTURE_FEATURE_NAME, mark_unsafe_without_key(call))
 
 
 def retire(
