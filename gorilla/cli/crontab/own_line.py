@@ -39,8 +39,10 @@ class OwnLine(NamedTuple):
 class OwnLineFinder:
     """Finds the lines of many jobs, and reads and parses each crontab only once."""
 
-    def __init__(self, cron: Cron | None) -> None:
+    def __init__(self, cron: Cron | None, *, user_crontab: bytes | None = None) -> None:
+        """``user_crontab`` stands for the output of ``crontab -l``, before it is installed."""
         self._cron = cron
+        self._user_crontab = user_crontab
         self._indexes: dict[tuple[int, str, str], _LineIndex] = {}
 
     def find(self, name: str, command: Sequence[str]) -> OwnLine:
@@ -48,7 +50,7 @@ class OwnLineFinder:
         path = os.environ.get(CRONTAB_VARIABLE, "")
         key = os.geteuid(), path, path and os.path.realpath(path)
         if key not in self._indexes:
-            self._indexes[key] = _LineIndex(self._cron)
+            self._indexes[key] = _LineIndex(self._cron, user_crontab=self._user_crontab)
         return self._indexes[key].find_own_line(name, command)
 
 
@@ -90,11 +92,13 @@ class _LineIndex:
 
     """
 
-    def __init__(self, cron: Cron | None, wanted_name: str = "") -> None:
+    def __init__(
+        self, cron: Cron | None, wanted_name: str = "", *, user_crontab: bytes | None = None
+    ) -> None:
         """Read the crontabs; with ``wanted_name``, other jobs' lines may be left out."""
         self.lines: dict[str, list[tuple[OwnLine, str]]] = {}
         self._read_errors: list[str] = []
-        for source, read in _list_crontabs():
+        for source, read in _list_crontabs(user_crontab):
             try:
                 for name, one in _find_named_lines(source, read(), wanted_name, cron):
                     entry = one, _find_objection(one, source, cron)
@@ -127,7 +131,7 @@ class _LineIndex:
 
 
 def _find_objection(one: OwnLine, source: str, cron: Cron | None) -> str:
-    if _is_ignored(source, cron):
+    if is_ignored_name(source, cron):
         return "cron ignores a file with such a name"
     if "--schedule" in one.invocation.options:
         return _HAS_SCHEDULE
@@ -177,12 +181,12 @@ def _choose_line(
     )
 
 
-def _list_crontabs() -> Iterator[tuple[str, Callable[[], bytes]]]:
+def _list_crontabs(user_crontab: bytes | None) -> Iterator[tuple[str, Callable[[], bytes]]]:
     """Yield the name of each crontab, and a function that reads it or raises FileError."""
     if path := os.environ.get(CRONTAB_VARIABLE):
         yield path, partial(read_small_file, path)
         return
-    yield _LISTING, read_user_crontab
+    yield _LISTING, read_user_crontab if user_crontab is None else lambda: user_crontab
     try:
         files = sorted(map(str, Path(_SYSTEM_DIRECTORY).iterdir()))
         paths = [*filter(os.path.isfile, [_SYSTEM_CRONTAB, *files])]
@@ -211,7 +215,7 @@ def _find_named_lines(
                 yield one.name.text, OwnLine(f"line {job.number} of {source}", job, one)
 
 
-def _is_ignored(source: str, cron: Cron | None) -> bool:
+def is_ignored_name(source: str, cron: Cron | None) -> bool:
     folder, _, file = source.rpartition("/")
     ignored = _DEBIAN_IGNORED_PATTERN if cron is Cron.DEBIAN else _CRONIE_IGNORED_PATTERN
     return folder == _SYSTEM_DIRECTORY and re.search(ignored, file) is not None
