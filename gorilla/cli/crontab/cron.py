@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from gorilla.cli.crontab.crontab_lines import DEFAULT_SHELL, Cron
 from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_daemon, find_zone, name_zone
 from gorilla.cli.crontab.own_line import OwnLine, find_own_line, find_stated_line
-from gorilla.cli.failures import CommandError, explain_error
+from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.options import TIMEOUT_TYPE, WAIT_TYPE, flag, option
 from gorilla.cli.run.commands import (
@@ -24,6 +24,7 @@ from gorilla.cli.run.commands import (
     record_unstarted_run,
     run_job,
 )
+from gorilla.cli.run.job import StartError
 from gorilla.client.errors import RequestRefused
 from gorilla.wire.problems import ProblemCode
 from gorilla.wire.schedules import split_zone_prefix
@@ -111,10 +112,10 @@ def cron(cli: CliState, /, **given: Any) -> int:
             surroundings = partial(_imitate_cron, own)
     words, options = build_cron_job(cli, arguments, own, daemon, surroundings)
     if own and own.invocation.outside:
-        # The full message quotes the line, which may contain secrets.
         cause = f"The job did not run: a part of {own.place} is outside the quotes of -c."
-        record_unstarted_run(cli, options, CommandError(cause))
-        raise CommandError(_describe_outside_part(own))
+        refusal = StartError(_describe_outside_part(own), ExitCode.USAGE, cause)
+        record_unstarted_run(cli, options, refusal)
+        raise refusal
     try:
         return run_job(cli, words, options)
     except RequestRefused as error:

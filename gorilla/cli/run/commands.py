@@ -27,7 +27,7 @@ from gorilla.cli.options import (
     resolve_lock_mode,
 )
 from gorilla.cli.run.arguments import CommandWithProgram
-from gorilla.cli.run.job import LockedJob, RunOutcome
+from gorilla.cli.run.job import LockedJob, RunOutcome, StartError
 from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.run.plan import LEASE_S_DEFAULT
 from gorilla.cli.run.wrapper import WaitAborted, has_controlling_terminal
@@ -383,9 +383,8 @@ def run_job(cli: CliState, words: tuple[str, ...], options: JobOptions) -> int:
     """Run a command once under its lock, and return this program's exit code."""
     try:
         job = LockedJob(cli, words, options)
-    except CommandError as error:
-        if error.code in {ExitCode.NOT_COMMAND, ExitCode.NOT_EXECUTABLE}:
-            record_unstarted_run(cli, options, error)
+    except StartError as error:
+        record_unstarted_run(cli, options, error)
         raise
     with job:
         try:
@@ -408,7 +407,7 @@ def run_job(cli: CliState, words: tuple[str, ...], options: JobOptions) -> int:
         return job.run(lock).code
 
 
-def record_unstarted_run(cli: CliState, options: JobOptions, cause: CommandError) -> None:
+def record_unstarted_run(cli: CliState, options: JobOptions, failure: StartError) -> None:
     """Record a failed run that uses up no attempt, for a scheduled job that can't be started.
 
     This is quick and raises nothing, so that the caller can report the real cause.
@@ -425,9 +424,9 @@ def record_unstarted_run(cli: CliState, options: JobOptions, cause: CommandError
             reason=options.reason,
             **options.once,
         )
-        text = f"{PROGRAM}: {cause}" if options.failure_text else None
+        text = f"{PROGRAM}: {failure.cause}" if options.failure_text else None
         client.release(
-            lock.resource, lock.token, exit_code=int(cause.code), started=False, failure=text
+            lock.resource, lock.token, exit_code=int(failure.code), started=False, failure=text
         )
     except (AlreadyDone, AttemptsExhausted, JobPaused, LockHeld, Overdue):
         return  # another run, or a pause, decides the state of this due time

@@ -230,7 +230,7 @@ class _GuardLoop:
             environment = {**os.environ, **message.added}
             pid = start_command(self._command, environment, until_s=plan.next_wakeup_s())
         except CommandNotStarted as error:
-            self._link.send(NotStarted(error.number))
+            self._link.send(NotStarted(error.number, error.is_log))
             return
         except OSError as error:
             self._link.send(NotStarted(error.errno or errno.EAGAIN))

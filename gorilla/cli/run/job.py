@@ -91,6 +91,20 @@ class RunOutcome(msgspec.Struct, frozen=True):
     was_lost: bool = False
 
 
+class StartError(CommandError):
+    """The command can't be started.
+
+    Attributes:
+        cause: The reason for the cluster. Unlike the message, it quotes nothing of the command
+            line, in which any word may be a secret.
+
+    """
+
+    def __init__(self, message: str, code: ExitCode, cause: str) -> None:
+        super().__init__(message, code)
+        self.cause = cause
+
+
 class LockedJob:
     """A command that can be run repeatedly under a lock, supervised by a guard process."""
 
@@ -128,10 +142,15 @@ class LockedJob:
         if options.failure_text:
             from gorilla.cli.run.stderr_relay import start_stderr_relay  # noqa: PLC0415 - most runs have none
 
-            self._relay = start_stderr_relay()
-        group = os.getpgrp() if has_terminal else 0
-        redirections = self._relay.redirections if self._relay else ()
-        guard = start_guard(CommandSpec(words, group, redirections=redirections))
+            self._relay = start_stderr_relay(has_log=options.log is not None)
+        command = CommandSpec(
+            words,
+            os.getpgrp() if has_terminal else 0,
+            log=options.log,
+            stderr=self._relay.sink if self._relay else None,
+            log_handover=self._relay.log_handover if self._relay else None,
+        )
+        guard = start_guard(command)
         os.environ.update(inherited)  # only the guard passes variables on to the command
         self.wrapper = WrapperLoop(guard, has_terminal=has_terminal, say=self.say)
 
@@ -183,7 +202,7 @@ class LockedJob:
         """Run the command while the lock is held, then release the lock.
 
         Raises:
-            CommandError: The command can't be executed.
+            StartError: The command can't be executed, or its log can't be opened.
 
         """
         watcher = self._start_revocation_watcher(lock)
@@ -213,8 +232,10 @@ class LockedJob:
         lost_later = self._release(lock, result)
         if self._relay is not None:
             self._relay.wait_until_flushed(self.wrapper.wait_after_command)
+            if error := self._relay.log_error:
+                self._cli.out.warn(f"output is missing in the log {self._options.log}: {error}.")
         if isinstance(ended, NotStarted):
-            raise _build_exec_error(self._words[0], ended.number)
+            raise self._build_start_error(ended)
         return self._report_outcome(ended, lock.held.resource, lost_later, extension_error)
 
     def _start_revocation_watcher(self, lock: AcquiredLock) -> RevocationWatcher:
@@ -242,9 +263,19 @@ class LockedJob:
         """Return the end of the command's standard error, followed by Gorilla's own cause."""
         output = self._relay.read_failure_text() if self._relay else ""
         if isinstance(exit_report, NotStarted):
-            return f"{PROGRAM}: {_build_exec_error(self._words[0], exit_report.number)}"
+            return f"{PROGRAM}: {self._build_start_error(exit_report).cause}"
         cause = exit_report.why and TERMINATION_MESSAGES.get(exit_report.why)
         return f"{output}\n{PROGRAM}: {cause}, so the command was ended." if cause else output
+
+    def _build_start_error(self, exit_report: NotStarted) -> StartError:
+        if not exit_report.is_log:
+            return _build_exec_error(self._words[0], exit_report.number)
+        reason = f"can't be opened: {os.strerror(exit_report.number)}."
+        return StartError(
+            f"The command was not started, because its log {self._options.log} {reason}",
+            ExitCode.IO,
+            f"The command was not started, because the file of --log {reason}",
+        )
 
     def _release(self, lock: AcquiredLock, result: CommandResult) -> LockLost | None:
         """Release the lock, and return the LockLost error if the lock had already been lost."""
@@ -323,6 +354,8 @@ class LockedJob:
 
 def _wrapper_exit_code(exit_report: Ended | NotStarted) -> int:
     """Return this program's exit code for the way in which the command ended."""
+    if isinstance(exit_report, NotStarted) and exit_report.is_log:
+        return ExitCode.IO
     if isinstance(exit_report, NotStarted):
         return (
             ExitCode.NOT_COMMAND
@@ -352,14 +385,17 @@ def _require_executable_command(program: str) -> None:
     raise _build_exec_error(program, errno.ENOENT)
 
 
-def _build_exec_error(program: str, error_number: int) -> CommandError:
+def _build_exec_error(program: str, error_number: int) -> StartError:
     code = ExitCode(_wrapper_exit_code(NotStarted(error_number)))
     path = find_executable(program) if error_number in _NOT_FOUND_ERRNOS else None
     if path is not None and (line := read_first_line(path)).startswith(b"#!"):
         remedy = "save it with Unix line endings" if line.endswith(b"\r\n") else "correct that line"
         named_there = os.fsdecode(line[2:].strip(b" \t\n").partition(b" ")[0])
-        message = (
-            f"{program}: its first line names {named_there!r}, which does not exist; {remedy}."
-        )
-        return CommandError(message, code)
-    return CommandError(f"{program}: {os.strerror(error_number)}.", code)
+        reason = f"first line names {named_there!r}, which does not exist; {remedy}."
+        return StartError(f"{program}: its {reason}", code, f"The program's {reason}")
+    reason = f"{os.strerror(error_number)}."
+    if code is ExitCode.NOT_COMMAND and re.search(r"[\s=]", program):
+        reason += " If this is a line for the shell, put it in quotes after -c."
+    return StartError(
+        f"{program}: {reason}", code, f"The command's program can't be started: {reason}"
+    )

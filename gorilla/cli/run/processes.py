@@ -4,6 +4,7 @@ import contextlib
 import errno
 import os
 import signal
+import socket
 import sys
 from collections.abc import Iterator, Mapping
 from itertools import islice
@@ -36,14 +37,18 @@ _SYSTEMD_PIDFD_VARIABLE: Final = "LISTEN_PIDFDID"
 
 _SHELL: Final = "/bin/sh"
 _FIRST_LINE_BYTES_MAX: Final = 256
+_STDOUT: Final = 1
+_STDERR: Final = 2
+_LOG_ERROR_PREFIX: Final = b"log "
 
 
 class CommandNotStarted(Exception):  # noqa: N818 - the command's fault, and reported as an exit code
-    """The command can't be executed; ``number`` is the errno."""
+    """The command can't be executed, or its log can't be opened; ``number`` is the errno."""
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, *, is_log: bool = False) -> None:
         super().__init__(os.strerror(number))
         self.number = number
+        self.is_log = is_log
 
 
 class InheritedProcessState(msgspec.Struct, frozen=True):
@@ -96,14 +101,18 @@ class CommandSpec(msgspec.Struct, frozen=True):
     Attributes:
         words: The program and its arguments.
         group: The process group that the command joins, or 0 for a new group.
-        redirections: Pairs of a descriptor, and the command's descriptor that it replaces.
+        log: The file to which both of the command's streams are appended.
+        stderr: The descriptor that replaces the command's standard error, even with a log.
+        log_handover: The socket over which the reader of ``stderr`` gets the open log.
 
     """
 
     words: tuple[str, ...]
     group: int = 0
     inherited: InheritedProcessState = msgspec.field(default_factory=InheritedProcessState.now)
-    redirections: tuple[tuple[int, int], ...] = ()
+    log: str | None = None
+    stderr: int | None = None
+    log_handover: socket.socket | None = None
 
 
 def start_command(
@@ -120,7 +129,7 @@ def start_command(
             that, the command counts as started, and exits by itself if it can't be executed.
 
     Raises:
-        CommandNotStarted: The command can't be executed.
+        CommandNotStarted: The command can't be executed, or its log can't be opened.
 
     """
     read_end, write_end = os.pipe()
@@ -133,7 +142,8 @@ def start_command(
         os.setpgid(pid, command.group or pid)
     if failure := _read_exec_error(read_end, until_s):
         os.waitpid(pid, 0)
-        raise CommandNotStarted(int(failure))
+        number = failure.removeprefix(_LOG_ERROR_PREFIX)
+        raise CommandNotStarted(int(number), is_log=number != failure)
     return pid
 
 
@@ -157,17 +167,45 @@ def _exec_in_child(
         if os.getppid() != parent:
             os._exit(128 + signal.SIGKILL)
         os.setpgid(0, command.group)
-        for file, stream in command.redirections:
-            os.dup2(file, stream)
+        _redirect_output(command)
         command.inherited.restore()
         found = command.inherited.environment(environment)
         _execvp(command.words, found)
+    except CommandNotStarted as error:
+        os.write(write_end, _LOG_ERROR_PREFIX + str(error.number).encode())
     except OSError as error:
         os.write(write_end, str(error.errno or errno.EIO).encode())
     except BaseException:  # the forked child must never return to the caller
         os.write(write_end, str(errno.EINVAL).encode())
     finally:
         os._exit(127)
+
+
+def _redirect_output(command: CommandSpec) -> None:
+    """Connect the streams of the process that is about to become the command.
+
+    This process opens the log, as a shell's child does, so that a file server that hangs blocks
+    neither the extensions nor the kill.
+    """
+    log = None if command.log is None else _open_log(command.log)
+    if log is not None and command.log_handover is not None:
+        socket.send_fds(command.log_handover, [b"\0"], [log])
+    stderr = log if command.stderr is None else command.stderr
+    for file, stream in ((stderr, _STDERR), (log, _STDOUT)):
+        if file is not None:
+            os.dup2(file, stream)
+            os.set_inheritable(stream, True)  # noqa: FBT003 - dup2 leaves an equal descriptor alone
+
+
+def _open_log(path: str) -> int:
+    """Open the file as ``>>`` does, but don't wait for the reader of a named pipe."""
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOCTTY
+    try:
+        log = os.open(path, flags | (os.O_NONBLOCK if Path(path).is_fifo() else 0), 0o666)
+    except OSError as error:
+        raise CommandNotStarted(error.errno or errno.EIO, is_log=True) from error
+    os.set_blocking(log, True)
+    return log
 
 
 def _execvp(words: tuple[str, ...], environment: Mapping[str, str]) -> None:

@@ -65,6 +65,8 @@ class NotStarted(Message, frozen=True):
     """From the guard: the command can't be executed; ``number`` is the errno."""
 
     number: int
+    is_log: bool = False
+    """Whether the error is that of opening the log."""
 
 
 class EndingNotice(Message, frozen=True):

@@ -15,6 +15,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 from itertools import pairwise
 from typing import Final, NoReturn
 
@@ -37,26 +38,34 @@ class StderrRelay:
     """The wrapper's handle on the relay of one run.
 
     The wrapper closes its half of a socket when the command has ended. The relay then sends the
-    text, and an empty message once it has passed all output on.
+    text. Once it has passed all output on, it sends the log's write error, or an empty message.
 
     Attributes:
-        redirections: The relay's pipe, paired with the command's descriptor that it replaces.
+        sink: The relay's pipe, which replaces the command's standard error.
+        log_handover: With a log, the socket to which the command's process sends the open file.
 
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_log: bool) -> None:
         """Fork the relay; this process must have only one thread."""
-        source, self._sink = os.pipe()
+        source, self.sink = os.pipe()
         self._control, far_end = socket.socketpair()
+        self.log_handover, log_receiver = socket.socketpair() if has_log else (None, None)
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS_IGNORED_BY_GUARD)
         self._pid = os.fork()
         if self._pid == 0:
-            _run_relay(source, far_end)  # the signals stay blocked there
+            _run_relay(source, far_end, log_receiver)  # the signals stay blocked there
         signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
         os.close(source)
         far_end.close()
+        if log_receiver is not None:
+            log_receiver.close()
         self._received = b""
-        self.redirections = ((self._sink, _STDERR),)
+
+    @property
+    def log_error(self) -> str:
+        """Why output is missing in the log, or ""; known after :meth:`wait_until_flushed`."""
+        return b"".join(self._received.split(_MESSAGE_END)[1:2]).decode(errors="replace")
 
     def read_failure_text(self) -> str:
         """Return the clean end of what was written so far; empty if the relay doesn't respond."""
@@ -78,7 +87,9 @@ class StderrRelay:
 
     def close(self) -> None:
         """Reap the relay, unless it is still needed. The guard must have exited."""
-        os.close(self._sink)
+        os.close(self.sink)
+        if self.log_handover is not None:
+            self.log_handover.close()
         self.read_failure_text()
         if self._receive(3, _RESPONSE_TIMEOUT_S):
             with suppress(ChildProcessError):  # it was killed with the guard, or SIGCHLD is ignored
@@ -98,32 +109,37 @@ class StderrRelay:
         return False
 
 
-def start_stderr_relay() -> StderrRelay | None:
-    """Start a relay, unless standard error is closed, or a terminal, which the command may need."""
-    return None if sys.__stderr__ is None or os.isatty(_STDERR) else StderrRelay()
+def start_stderr_relay(*, has_log: bool) -> StderrRelay | None:
+    """Start a relay, unless the command's standard error is closed, or a terminal that it needs."""
+    is_kept = not has_log and (sys.__stderr__ is None or os.isatty(_STDERR))
+    return None if is_kept else StderrRelay(has_log=has_log)
 
 
-def _run_relay(source: int, control: socket.socket) -> NoReturn:
+def _run_relay(source: int, control: socket.socket, log_receiver: socket.socket | None) -> NoReturn:
     try:
         os.setpgid(0, 0)  # the command may still write after the wrapper's group was killed
         gc.disable()
         set_process_name(PROCESS_NAME)
-        # Nobody may wait for another inherited descriptor, such as that of a file lock.
-        kept = sorted((-1, _STDERR, source, control.fileno(), os.sysconf("SC_OPEN_MAX")))
+        # Nobody may wait for another inherited descriptor, such as that of a file lock. With a log,
+        # that includes our standard error, which cron reads to its end.
+        target = _STDERR if log_receiver is None else log_receiver.fileno()
+        kept = sorted((-1, target, source, control.fileno(), os.sysconf("SC_OPEN_MAX")))
         for low, high in pairwise(kept):
             if low + 1 < high:
                 os.closerange(low + 1, high)
-        _RelayLoop(source).run(control)
+        _RelayLoop(source, log_receiver).run(control)
     finally:
         os._exit(0)
 
 
 class _RelayLoop:
-    """Copies the pipe to standard error. A second thread responds even while a write blocks."""
+    """Copies the pipe to standard error or the log. A second thread responds if a write blocks."""
 
-    def __init__(self, source: int) -> None:
+    def __init__(self, source: int, log_receiver: socket.socket | None) -> None:
         os.set_blocking(source, False)
         self._source = source
+        self._log_receiver = log_receiver
+        self._log_error = ""
         self._is_open = True
         self._tail = b""
         self._pending: deque[bytes] = deque()
@@ -152,7 +168,7 @@ class _RelayLoop:
             control.sendall(clean_failure_text(tail).encode() + _MESSAGE_END)
         self._write_pending()
         with suppress(OSError):
-            control.sendall(_MESSAGE_END)
+            control.sendall(self._log_error.encode() + _MESSAGE_END)
 
     def _read(self) -> None:
         with self._reading, suppress(BlockingIOError):
@@ -167,13 +183,27 @@ class _RelayLoop:
             while self._pending:
                 data = self._pending.popleft()
                 try:
-                    if rest := data[os.write(_STDERR, data) :]:
+                    if rest := data[os.write(self._target, data) :]:
                         self._pending.appendleft(rest)
                 except BlockingIOError:  # another process has made the stream non-blocking
                     self._pending.appendleft(data)
-                    _wait_for(_STDERR, select.POLLOUT)
-                except OSError:  # a closed reader, or a full disk
-                    self._is_open = False  # the command gets SIGPIPE: a pipe has no other error
+                    _wait_for(self._target, select.POLLOUT)
+                except OSError as error:
+                    self._handle_write_error(error)
+
+    @cached_property
+    def _target(self) -> int:
+        """The descriptor to write to. The log was sent before the command could write anything."""
+        if self._log_receiver is None:
+            return _STDERR
+        _, files, _, _ = socket.recv_fds(self._log_receiver, 1, 1)
+        return files[0]
+
+    def _handle_write_error(self, error: OSError) -> None:
+        if self._log_receiver is None or isinstance(error, BrokenPipeError):
+            self._is_open = False  # the command gets SIGPIPE: a pipe has no other error
+        else:
+            self._log_error = error.strerror or str(error)  # after >>, a full disk kills nobody
 
 
 def _wait_for(file: int, event: int) -> None:

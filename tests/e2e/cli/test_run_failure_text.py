@@ -147,8 +147,80 @@ def test_a_command_that_cannot_start_is_its_own_cause(job):
     (job.directory / "script").write_text("#!/no/such/shell\n")
     (job.directory / "script").chmod(0o755)
 
-    for program in ("./missing", "./script"):
-        assert job.run(program)[2].decode() == f"{job.failure()}\n"
+    for program, cause in [
+        ("./missing", "No such file or directory.\n"),
+        ("./script", "first line names '/no/such/shell'"),
+        ("mysqldump Hunter2 shop", "after -c"),
+        ("ANY=Hunter2", "after -c"),
+    ]:
+        message, failure = job.run(program)[2].decode(), f"{job.failure()}\n"
+
+        assert (program in message, cause in message) == (True, True)
+        assert (program in failure, cause in failure) == (False, True)
+
+
+@pytest.mark.parametrize("command", ["cron", "cron --no-failure-text"])
+def test_a_log_gets_both_streams_and_the_cluster_only_the_errors(command, job):
+    (log := job.directory / "log").write_text("earlier\n")
+    line = "seq 200000; seq 200000 >&2; echo why >&2; exit 3"
+
+    assert job.run("--log", "log", "-c", line, command=command.split()) == (3, b"", b"")
+
+    numbers = "".join(f"{n}\n" for n in range(1, 200_001))
+    assert log.read_text() == f"earlier\n{numbers}{numbers}why\n"
+    assert (job.failure() or "").endswith("200000\nwhy") is (command == "cron")
+
+
+def test_a_log_is_created_by_the_umask_and_only_by_a_start_that_runs(job):
+    before = os.umask(0o007)
+    try:
+        job.run("--log", "ran", "true")
+    finally:
+        os.umask(before)
+    job.run("--log", "skipped", "true")
+
+    assert [(one.name, one.stat().st_mode & 0o777) for one in job.directory.iterdir()] == [
+        ("ran", 0o660)
+    ]
+
+
+def test_a_discarded_log_keeps_the_failure_text_also_at_a_terminal(job, url):
+    words = ("--log", os.devnull, "-c", "echo private; echo why >&2; exit 1")
+
+    typed = invoking.at_terminal("cron", job.name, *YEARLY, *words, GORILLA_ENDPOINTS=url)
+
+    assert (typed, job.failure()) == ("", "why")
+
+
+def test_a_child_that_outlives_the_run_writes_to_the_log_and_keeps_no_stream_of_cron(job):
+    child = "for n in $(seq 1500); do [ -e go ] && break; sleep 0.02; done; echo out; echo err >&2"
+
+    code, _, message = job.run("--log", "log", "-c", f"mv log rotated; ({child}) &")
+    (job.directory / "go").touch()
+
+    assert (code, b"still run without the lock" in message) == (0, True)
+    until(lambda: (job.directory / "rotated").read_text() == "out\nerr\n", "the child has written")
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="this machine has no /dev/full")
+def test_a_full_disk_under_the_log_is_reported_and_does_not_kill_the_command(job):
+    line = "seq 200000 >&2 && ! /bin/echo lost && exit 7"
+
+    code, _, message = job.run("--log", "/dev/full", "-c", line)
+
+    assert (code, b"missing in the log /dev/full: No space left" in message) == (7, True)
+    assert "No space left" in job.failure()
+
+
+@pytest.mark.parametrize("log", ["missing/log", "unread"])
+def test_a_log_that_cannot_be_opened_is_a_failed_run_that_uses_no_attempt(log, job):
+    os.mkfifo(job.directory / "unread")
+
+    code, output, message = job.run("--attempts", "1", "--log", log, "echo", "ran")
+
+    assert (code, output, f"its log {log} can't be opened" in message.decode()) == (74, b"", True)
+    assert "the file of --log can't be opened: " in job.failure()
+    assert job.run("--attempts", "1", "echo", "ran") == (0, b"ran\n", b"")
 
 
 @pytest.mark.parametrize(
