@@ -41,9 +41,15 @@ class NodeUser(NamedTuple):
 
     def is_locked_out(self, found: os.stat_result) -> bool:
         """Return whether a file belongs to another user, and its mode does not make up for that."""
+        is_directory = stat.S_ISDIR(found.st_mode)
+        return self._lacks(stat.S_IRWXO if is_directory else stat.S_IROTH | stat.S_IWOTH, found)
+
+    def may_pass(self, directory: os.stat_result) -> bool:
+        return not self._lacks(stat.S_IXOTH, directory)
+
+    def _lacks(self, needed: int, found: os.stat_result) -> bool:
         if self.uid in {0, found.st_uid}:
             return False
-        needed = stat.S_IRWXO if stat.S_ISDIR(found.st_mode) else stat.S_IROTH | stat.S_IWOTH
         granted = found.st_mode >> 3 if found.st_gid in self.gids else found.st_mode
         return granted & needed != needed
 

@@ -242,17 +242,21 @@ def _list_statuses(directory: Path) -> Iterator[tuple[Path, os.stat_result]]:
 def _compare_with_node_user(
     directory: Path, statuses: Mapping[Path, os.stat_result], user: NodeUser
 ) -> Iterator[DirectoryFinding]:
-    foreign = [path for path, status in statuses.items() if user.is_locked_out(status)]
+    name, place = format_user(user.uid), directory.resolve()
+    foreign = {path: status for path, status in statuses.items() if user.is_locked_out(status)}
+    commands = [shell_join("chown", "-R", name, place)] if foreign else []
+    if not user.may_pass(above := place.parent.stat()):
+        foreign = {place.parent: above, **foreign}
+        commands.append(shell_join("chown", name, place.parent))
     if not foreign:
         return
-    first, name = foreign[0], format_user(user.uid)
-    others = f" and {len(foreign) - 1} more" if len(foreign) > 1 else ""
+    first, *others = foreign
     yield DirectoryFinding(
         Severity.TROUBLE,
-        f"{first}{others}",
-        f"the owner is {format_user(statuses[first].st_uid)}, but the node's user is {name}, so "
+        f"{first} and {len(others)} more" if others else str(first),
+        f"the owner is {format_user(foreign[first].st_uid)}, but the node's user is {name}, so "
         "the node may exit at its next snapshot or start",
-        f"{_SHARED_DIRECTORY_REMEDY}. Run: {shell_join('chown', '-R', name, directory.resolve())}",
+        f"{_SHARED_DIRECTORY_REMEDY}. Run: {' && '.join(commands)}",
     )
 
 

@@ -68,6 +68,8 @@ def troubles(directory: Path) -> list:
     "line",
     [
         "chown -R 0:0 .",
+        "chown 0 .. && chmod 700 ..",
+        "chown -R 0:0 .. && chmod 700 ..",
         f"chown -R {OTHER}:{GROUP} .",
         f"chown {OTHER} . && chmod 755 .",
         f"chown {OTHER} {IDENTITY_FILE}",
@@ -103,12 +105,6 @@ def test_root_a_volume_of_the_group_and_lost_and_found_are_no_problem(directory,
         change(directory, line)
 
         assert (count_as(uid, directory), troubles(directory)) == (0, [])
-
-
-def test_node_notices_a_parent_directory_that_it_cannot_enter(directory):
-    change(directory, "chown 0 .. && chmod 700 ..")
-
-    assert count_as(NODE, directory) == 1
 
 
 def test_process_that_only_has_the_number_in_the_lock_file_is_not_the_node(directory):
