@@ -2,7 +2,7 @@
 
 A machine is a set of mount, process and network namespaces, with private directories such as /etc
 and /srv. ``ssh`` is a script that enters them, and ``systemctl`` is ``systemctl.py``. pip is real,
-and a directory stands in for its index.
+and a directory stands in for its index. ``systemd.py`` starts machines with the real systemd.
 """
 
 import contextlib
@@ -12,7 +12,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from hashlib import sha256
 from pathlib import Path
 
@@ -178,14 +178,20 @@ class Site:
 
 
 @contextlib.contextmanager
-def running_site(directory: Path, packages: Path, names: list[str]) -> Iterator[Site]:
+def running_site(
+    directory: Path,
+    packages: Path,
+    names: list[str],
+    machine: Callable[[Site, str, str], contextlib.AbstractContextManager[None]] | None = None,
+) -> Iterator[Site]:
+    """Run a site; ``machine`` starts each machine, given its name and its network namespace."""
     need_network()
     with contextlib.ExitStack() as stack:
         network = Network(directory, names)
         stack.callback(network.close)
         site = Site(directory, packages, network, names)
         for name in names:
-            stack.enter_context(_machine(site, name, network.spaces[name]))
+            stack.enter_context((machine or _machine)(site, name, network.spaces[name]))
         yield site
 
 
@@ -199,15 +205,20 @@ def _remove_test_accounts(etc: Path) -> None:
             (etc / name).write_bytes(b"".join(kept))
 
 
-@contextlib.contextmanager
-def _machine(site: Site, name: str, network: str) -> Iterator[None]:
-    root = site.directory / name
+def make_private_directories(root: Path) -> None:
+    """Create a machine's own directories, of which only /etc has contents."""
     shutil.copytree("/etc", root / "etc", symlinks=True, ignore=shutil.ignore_patterns("gorilla*"))
     _remove_test_accounts(root / "etc")
     for path in (*PRIVATE, "run/systemd/system", "etc/systemd/system"):
         (root / path).mkdir(parents=True, exist_ok=True)
     if machine_python().parent == Path("/usr/local/bin"):
         shutil.copy(machine_python(), root / "usr/local/bin")
+
+
+@contextlib.contextmanager
+def _machine(site: Site, name: str, network: str) -> Iterator[None]:
+    root = site.directory / name
+    make_private_directories(root)
     mounts = "".join(f"mount --bind '{root / path}' /{path}; " for path in PRIVATE)
     # As the first process, this shell also reaps the service.
     script = f"set -e; {mounts}: >/run/booted; while :; do sleep 3600 & wait; done"
