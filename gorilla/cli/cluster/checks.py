@@ -18,7 +18,8 @@ from gorilla.cli.cluster.evidence import (
     RoundTripTimings,
 )
 from gorilla.cli.failures import DEFAULT_ENDPOINT_HINT, error_code
-from gorilla.cli.lock.views import describe_job_condition, format_job_counts
+from gorilla.cli.lock.views import describe_job_condition, describe_job_pause, format_job_counts
+from gorilla.cli.terminal.tables import join_nonempty
 from gorilla.client.errors import GorillaError
 from gorilla.diagnosis.checks import (
     NODE_STARTING_REMEDY,
@@ -47,7 +48,7 @@ from gorilla.text.quantities import format_count, format_duration
 from gorilla.text.shell import format_command, shell_join, shell_quote
 from gorilla.wire.access import EXPIRY_WARNING_S, is_expiring
 from gorilla.wire.cluster import ClusterBody
-from gorilla.wire.jobs import JobListBody
+from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.problems import ProblemCode
 
 
@@ -642,14 +643,24 @@ def check_jobs(evidence: DoctorEvidence) -> Iterator[Finding]:
         yield warning_finding(
             CheckCategory.JOBS, "jobs", f"{format_job_counts(page.counts)}.", "gorilla job list"
         )
-        for job in page.jobs:
-            problem = describe_job_condition(job)
-            remedy = format_command("gorilla job show", [job.resource])
-            yield warning_finding(
-                CheckCategory.JOBS, job.resource, f"{problem[0].upper()}{problem[1:]}.", remedy
-            )
+        yield from map(_problem_job_finding, page.jobs)
     elif page is not None and page.counts.scheduled and not page.counts.paused:
         yield ok_finding(CheckCategory.JOBS, "jobs", f"{format_job_counts(page.counts)}.")
+
+
+def _problem_job_finding(job: JobBody) -> Finding:
+    """Return a job's problems in the node's words, with the remedy of the worst one."""
+    show = format_command("gorilla job show", [job.resource])
+    if not job.findings:  # nodes of 0.5.0 send none
+        problem = describe_job_condition(job)
+        text = f"{problem[0].upper()}{problem[1:]}."
+        return warning_finding(CheckCategory.JOBS, job.resource, text, show)
+    sentences = [f"{one.title[:1].upper()}{one.title[1:]}. {one.why}" for one in job.findings]
+    if job.paused:
+        sentences.append(f"The job is paused {describe_job_pause(job)}.")
+    worst = job.findings[0]
+    remedy = join_nonempty([worst.remedy or "", worst.command or show], " ")
+    return warning_finding(CheckCategory.JOBS, job.resource, " ".join(sentences), remedy)
 
 
 def _check_job_precautions(evidence: DoctorEvidence) -> Iterator[Finding]:
@@ -671,5 +682,7 @@ def _check_job_precautions(evidence: DoctorEvidence) -> Iterator[Finding]:
             f"No notifier has checked {format_count(counts.unwatched, 'scheduled job')} in the "
             "last hour, so a failure may go unnoticed.",
             "If Prometheus sends the alerts, set jobs.alerts_from_prometheus on the nodes. "
-            "Otherwise add this to a crontab: `* * * * * gorilla job notify`",
+            "Otherwise add a notifier (docs/howto/notifications.md). On a machine that starts the "
+            "jobs, this writes its line with a path that cron finds: "
+            "gorilla crontab install --prefix PREFIX --webhook-file FILE",
         )
