@@ -5,7 +5,8 @@ client so that no secret leaves the machine, and the node because any program ca
 """
 
 import re
-from typing import Final
+from collections.abc import Collection, Iterator
+from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
 FAILURE_HEADER: Final = "Gorilla-Failure"
@@ -14,6 +15,10 @@ FAILURE_BYTES_MAX: Final = 1_024
 """Maximum size of a failure text in UTF-8."""
 
 _MASK: Final = "***"
+_QUOTING: Final = "'\"\\"
+_NO_QUOTING: Final = str.maketrans("", "", _QUOTING)
+_WORD_CHARS_MAX: Final = 12
+"""A longer run of letters is no ordinary word."""
 
 # No pattern can fail after it has scanned over the start of another attempt, so all are linear.
 _ESCAPE_SEQUENCES: Final = re.compile(
@@ -39,27 +44,80 @@ _SECRET_AFTER_NAME: Final = re.compile(
 )
 
 
-def clean_failure_text(data: bytes | str) -> str:
+class KnownSecret(NamedTuple):
+    """A text to hide, however it is quoted or escaped; with ``context``, only after that text."""
+
+    value: str
+    context: str = ""
+
+
+def clean_failure_text(
+    data: bytes | str, secrets: Collection[KnownSecret] = (), *, is_cut: bool = False
+) -> str:
     """Return the end of ``data`` as printable text without passwords in URLs and Gorilla's tokens.
 
-    Secrets are masked before the text is cut. A caller that has already cut ``data`` must drop its
-    first word, which may be the second half of a secret.
+    Secrets are masked before the text is cut.
+
+    Args:
+        data: The output.
+        secrets: Further texts to mask. Each costs one search of the output.
+        is_cut: Whether the output has lost its start, so that it may begin inside a secret.
+
     """
-    text = data if isinstance(data, str) else data.decode(errors="replace")
     # Escape sequences go first, because one may be in the middle of a secret.
-    text = _LINE_ENDS.sub("\n", _ESCAPE_SEQUENCES.sub("", text))
-    text = _UNPRINTABLE.sub("\N{REPLACEMENT CHARACTER}", text)
-    text = _URL_AFTER_SCHEME.sub(_mask_url_password, text)
-    text = _API_PATH.sub(lambda path: _LOCK_TOKEN_IN_PATH.sub(_MASK, path[0]), text)
-    text = _SECRET_AFTER_NAME.sub(rf"\1\2\3\4\5{_MASK}", text)
+    text = _make_printable(data if isinstance(data, str) else data.decode(errors="replace"))
+    # All secrets are found in the same text, because one mask could make another's name unreadable.
+    spans = [*_find_recognisable_secrets(text), *_find_known_secrets(text, secrets)]
+    parts, at = [], _measure_cut_secret(text, secrets) if is_cut else 0
+    for start, end in sorted(spans):
+        if start >= at:
+            parts += [text[at:start], _MASK] if start > at or not parts else []
+        at = max(at, end)
+    text = "".join([*parts, text[at:]])
     return text.rstrip().encode()[-FAILURE_BYTES_MAX:].decode(errors="ignore").lstrip("\n")
 
 
-def _mask_url_password(url: re.Match[str]) -> str:
-    # Up to the last @, because a password that breaks a URL often has an unescaped / or @.
-    credentials, _, host = url[0].rpartition("@")
-    user, colon, _ = credentials[1:].partition(":")
-    return f":{user}:{_MASK}@{host}" if colon else url[0]
+def _make_printable(text: str) -> str:
+    text = _LINE_ENDS.sub("\n", _ESCAPE_SEQUENCES.sub("", text))
+    return _UNPRINTABLE.sub("\N{REPLACEMENT CHARACTER}", text)
+
+
+def _find_recognisable_secrets(text: str) -> Iterator[tuple[int, int]]:
+    for url in _URL_AFTER_SCHEME.finditer(text):
+        # Up to the last @, because a password that breaks a URL often has an unescaped / or @.
+        credentials = url[0].rpartition("@")[0]
+        if (colon := credentials.find(":", 1)) > 0:
+            yield url.start() + colon + 1, url.start() + len(credentials)
+    for path in _API_PATH.finditer(text):
+        yield from (token.span() for token in _LOCK_TOKEN_IN_PATH.finditer(text, *path.span()))
+    for named in _SECRET_AFTER_NAME.finditer(text):
+        yield named.end(named.lastindex or 0), named.end()
+
+
+def _find_known_secrets(text: str, secrets: Collection[KnownSecret]) -> Iterator[tuple[int, int]]:
+    """Compare without quotes and backslashes, which each shell adds in its own way."""
+    if not secrets:
+        return
+    bare = text.translate(_NO_QUOTING)
+    places = [at for at, character in enumerate(text) if character not in _QUOTING]
+    for secret in secrets:
+        value, context = (_make_printable(part).translate(_NO_QUOTING) for part in secret)
+        # The password "postgres" must not spoil "postgresql".
+        is_word = value.isalpha() and len(value) <= _WORD_CHARS_MAX
+        at = bare.find(context + value) if value else -1
+        while at >= 0:
+            start, end = places[at + len(context)], places[at + len(context + value) - 1] + 1
+            before = "" if context else text[start - 1 : start]
+            if not (is_word and (before.isalpha() or text[end : end + 1].isalpha())):
+                yield start, end
+            at = bare.find(context + value, at + len(context + value))
+
+
+def _measure_cut_secret(text: str, secrets: Collection[KnownSecret]) -> int:
+    """Return the length of the start of ``text`` that may be the second half of a secret."""
+    spaces = max((len(secret.value.split()) - 1 for secret in secrets), default=0)
+    found = re.match(rf"\S*+(?:\s++\S++){{0,{max(0, spaces)}}}", text)
+    return found.end() if found else 0
 
 
 def encode_failure_header(text: str) -> str:

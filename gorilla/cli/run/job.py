@@ -142,7 +142,7 @@ class LockedJob:
         if options.failure_text:
             from gorilla.cli.run.stderr_relay import start_stderr_relay  # noqa: PLC0415 - most runs have none
 
-            self._relay = start_stderr_relay(has_log=options.log is not None)
+            self._relay = start_stderr_relay(words, has_log=options.log is not None)
         command = CommandSpec(
             words,
             os.getpgrp() if has_terminal else 0,

@@ -6,20 +6,20 @@ and so that processes which outlive the run can still write. It exits when the l
 
 import gc
 import os
-import re
 import select
 import signal
 import socket
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property
 from itertools import pairwise
 from typing import Final, NoReturn
 
 from gorilla.cli.run.kernel import set_process_name
+from gorilla.cli.run.line_secrets import find_line_secrets
 from gorilla.cli.run.processes import SIGNALS_IGNORED_BY_GUARD
 from gorilla.wire.failure_text import FAILURE_BYTES_MAX, clean_failure_text
 
@@ -46,15 +46,15 @@ class StderrRelay:
 
     """
 
-    def __init__(self, *, has_log: bool) -> None:
-        """Fork the relay; this process must have only one thread."""
+    def __init__(self, words: Sequence[str], *, has_log: bool) -> None:
+        """Fork the relay for the command ``words``; this process must have only one thread."""
         source, self.sink = os.pipe()
         self._control, far_end = socket.socketpair()
         self.log_handover, log_receiver = socket.socketpair() if has_log else (None, None)
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS_IGNORED_BY_GUARD)
         self._pid = os.fork()
         if self._pid == 0:
-            _run_relay(source, far_end, log_receiver)  # the signals stay blocked there
+            _run_relay(source, far_end, log_receiver, words)  # the signals stay blocked there
         signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
         os.close(source)
         far_end.close()
@@ -109,13 +109,15 @@ class StderrRelay:
         return False
 
 
-def start_stderr_relay(*, has_log: bool) -> StderrRelay | None:
+def start_stderr_relay(words: Sequence[str], *, has_log: bool) -> StderrRelay | None:
     """Start a relay, unless the command's standard error is closed, or a terminal that it needs."""
     is_kept = not has_log and (sys.__stderr__ is None or os.isatty(_STDERR))
-    return None if is_kept else StderrRelay(has_log=has_log)
+    return None if is_kept else StderrRelay(words, has_log=has_log)
 
 
-def _run_relay(source: int, control: socket.socket, log_receiver: socket.socket | None) -> NoReturn:
+def _run_relay(
+    source: int, control: socket.socket, log_receiver: socket.socket | None, words: Sequence[str]
+) -> NoReturn:
     try:
         os.setpgid(0, 0)  # the command may still write after the wrapper's group was killed
         gc.disable()
@@ -127,7 +129,7 @@ def _run_relay(source: int, control: socket.socket, log_receiver: socket.socket 
         for low, high in pairwise(kept):
             if low + 1 < high:
                 os.closerange(low + 1, high)
-        _RelayLoop(source, log_receiver).run(control)
+        _RelayLoop(source, log_receiver).run(control, words)
     finally:
         os._exit(0)
 
@@ -146,8 +148,8 @@ class _RelayLoop:
         """At most one read of each thread."""
         self._reading, self._writing = threading.Lock(), threading.Lock()
 
-    def run(self, control: socket.socket) -> None:
-        responder = threading.Thread(target=self._respond, args=(control,))
+    def run(self, control: socket.socket, words: Sequence[str]) -> None:
+        responder = threading.Thread(target=self._respond, args=(control, words))
         responder.start()
         while self._is_open:
             _wait_for(self._source, select.POLLIN)
@@ -157,15 +159,16 @@ class _RelayLoop:
             os.close(self._source)
         responder.join()
 
-    def _respond(self, control: socket.socket) -> None:
+    def _respond(self, control: socket.socket, words: Sequence[str]) -> None:
         with suppress(OSError):  # the wrapper has died
             control.recv(1)
         self._read()
         tail = self._tail
-        if len(tail) == _TAIL_BYTES_MAX:
-            tail = re.sub(rb"\A\S+", b"", tail)  # it may be the second half of a secret
+        # The environment has the variables of the crontab, and those before `gorilla` on the line.
+        secrets = find_line_secrets(words, os.environ) if tail else ()
+        text = clean_failure_text(tail, secrets, is_cut=len(tail) == _TAIL_BYTES_MAX)
         with suppress(OSError):
-            control.sendall(clean_failure_text(tail).encode() + _MESSAGE_END)
+            control.sendall(text.encode() + _MESSAGE_END)
         self._write_pending()
         with suppress(OSError):
             control.sendall(self._log_error.encode() + _MESSAGE_END)

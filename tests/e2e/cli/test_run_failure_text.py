@@ -13,6 +13,7 @@ import pytest
 from tests.support.cli import invoking
 from tests.support.cli.guarded import is_alive
 from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.needs import program
 from tests.support.tree import ROOT
 from tests.support.waiting import until
 
@@ -33,11 +34,12 @@ class Job:
     def __init__(self, url, directory):
         self.url, self.directory, self.name = url, directory, directory.name
 
-    def start(self, *words, command=("run", "--failure-text"), stderr=subprocess.PIPE):
+    def start(self, *words, command=("run", "--failure-text"), stderr=subprocess.PIPE, **env):
+        env |= {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "GORILLA_ENDPOINT": self.url}
         return subprocess.Popen(
             [sys.executable, "-m", "gorilla.cli", *command, self.name, *YEARLY, *words],
             cwd=self.directory,
-            env={"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "GORILLA_ENDPOINT": self.url},
+            env=env,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=stderr,
@@ -147,16 +149,31 @@ def test_a_command_that_cannot_start_is_its_own_cause(job):
     (job.directory / "script").write_text("#!/no/such/shell\n")
     (job.directory / "script").chmod(0o755)
 
-    for program, cause in [
+    for word, cause in [
         ("./missing", "No such file or directory.\n"),
         ("./script", "first line names '/no/such/shell'"),
         ("mysqldump Hunter2 shop", "after -c"),
         ("ANY=Hunter2", "after -c"),
     ]:
-        message, failure = job.run(program)[2].decode(), f"{job.failure()}\n"
+        message, failure = job.run(word)[2].decode(), f"{job.failure()}\n"
 
-        assert (program in message, cause in message) == (True, True)
-        assert (program in failure, cause in failure) == (False, True)
+        assert (word in message, cause in message) == (True, True)
+        assert (word in failure, cause in failure) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("line", "rest"),
+    [
+        ("PGPASSWORD=Hunter2 sh -c 'kill -9 $$' && gzip -f shop.sql", "PGPASSWORD=*** sh"),
+        ("./dump -pHunter2(x shop", "-p*** shop"),
+        ('set -x; false "$SHOP_PASSWORD" "$PATH"', "false *** /"),
+    ],
+)
+def test_the_shell_does_not_quote_a_secret_of_the_line_or_a_variable(line, rest, job):
+    message = job.run(program("bash"), "-c", line, SHOP_PASSWORD="Hunter2")[2]
+
+    assert b"Hunter2" in message
+    assert ("Hunter2" in job.failure(), rest in job.failure()) == (False, True)
 
 
 @pytest.mark.parametrize("command", ["cron", "cron --no-failure-text"])
