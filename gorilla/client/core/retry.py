@@ -194,6 +194,8 @@ class EndpointSelector:
         self._warns_again_s = float("-inf")
         self.warn: Callable[[str], object] | None = None
         """If set, receives the warnings about outages and schedules instead of the log."""
+        self.may_warn_of_outage: Callable[[], bool] | None = None
+        """If set, is asked before each warning about an outage."""
         self.hold_off = ""
         """The message of the latest refusal due to the hold-off (the pause in granting after a
         restore)."""
@@ -242,9 +244,10 @@ class EndpointSelector:
         """Log a rate-limited warning that a wait for a lock continues during an outage."""
         if now_s >= self._warns_again_s:
             self._warns_again_s = now_s + OUTAGE_WARNING_INTERVAL_S
-            self.show_warning(
-                f"still trying to acquire the lock, but the cluster does not serve: {cause}"
-            )
+            if self.may_warn_of_outage is None or self.may_warn_of_outage():
+                self.show_warning(
+                    f"still trying to acquire the lock, but the cluster does not serve: {cause}"
+                )
 
     def show_warning(self, message: str) -> None:
         """Log a warning that the command line shows too."""
