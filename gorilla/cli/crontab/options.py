@@ -68,11 +68,8 @@ def read_crontab(file: str | None, *, system: bool | None) -> Crontab:
         path.parts[-2:] == ("etc", "crontab") or "cron.d" in path.parts[-2:-1]
     )
     try:
-        if file == "-":
-            content = sys.stdin.buffer.read(CRONTAB_BYTES_MAX + 1) if sys.stdin else b""
-        else:
-            content = read_user_crontab() if file is None else read_small_file(file)
-        parsed = parse_crontab(content, has_user_column=is_system if system is None else system)
+        has_user_column = is_system if system is None else system
+        parsed = parse_crontab(_read_content(file), has_user_column=has_user_column)
     except FileError as error:
         raise CommandError(f"{error}.".replace("?.", "?"), ExitCode.IO) from error
     except ValueError as error:
@@ -80,6 +77,12 @@ def read_crontab(file: str | None, *, system: bool | None) -> Crontab:
     if system is None and file and not is_system:
         _refuse_user_column(parsed)
     return parsed
+
+
+def _read_content(file: str | None) -> bytes:
+    if file == "-":
+        return sys.stdin.buffer.read(CRONTAB_BYTES_MAX + 1) if sys.stdin else b""
+    return read_user_crontab() if file is None else read_small_file(file)
 
 
 def _refuse_user_column(parsed: Crontab) -> None:
