@@ -1,14 +1,13 @@
 """``gorilla crontab check``: reports the lines that would not work under cron."""
 
 import os
+from collections.abc import Sequence
 
 import click
 
-from gorilla.cli.crontab.check import CrontabCheck
-from gorilla.cli.crontab.cluster_check import ClusterCheck
-from gorilla.cli.crontab.crontab_lines import (
-    Cron,
-)
+from gorilla.cli.crontab.check import CheckReport, Place, check_crontab, register_jobs
+from gorilla.cli.crontab.crontab_lines import Cron
+from gorilla.cli.crontab.findings import Finding
 from gorilla.cli.crontab.options import (
     CRON_HELP,
     FILE_ARGUMENT,
@@ -39,8 +38,8 @@ from gorilla.text.unicode import escape_invisible
 @FILE_ARGUMENT
 @flag(
     "--register",
-    "Make the jobs without a problem known to the cluster, so that a line that never starts is "
-    "missed after its next due time.",
+    "Tell the cluster that this machine starts the jobs without a problem, so that a line that "
+    "never starts is missed after its next due time.",
 )
 @selector_option(
     "--prefix TEXT",
@@ -62,9 +61,10 @@ def check(
 ) -> int:
     """Find the lines that would not work under cron, without running any.
 
-    Checks each line with gorilla cron or gorilla run: its quotes, options, schedule and programs,
-    and the cluster and the right to its lock. As under cron, only the crontab's variables and the
-    config file count, and not your environment.
+    Checks that cron accepts the crontab, and each line with gorilla cron, gorilla run or gorilla
+    job notify: its quotes, options, schedule and programs, and the cluster and the right to its
+    lock. As under cron, only the crontab's variables and the config file count, and not your
+    environment. Doubtful lines are shown with a better line, and don't change the exit code.
 
     Exit codes: 0 no problem was found; 1 a line has a problem; 4 no line uses gorilla; 75 a line
     could not be checked.
@@ -74,33 +74,49 @@ def check(
             "The check uses cron's settings, so leave out --endpoint, --context and --token. "
             "Choose the cluster with gorilla context, or in the crontab."
         )
-    is_installed = file is None or is_system_crontab(os.path.abspath(file))  # noqa: PTH100 - keeps links
-    parsed = read_crontab(file, system=system)
-    lines = CrontabCheck(parsed, choose_daemon(cron), is_installed=is_installed)
-    cluster = ClusterCheck(lines, choose_prefix(prefix, file), cli.given.deadline)
-    for job in lines.jobs:
-        cluster.check_job(job, registers=register)
-    findings = sorted(set(lines.findings))
+    path = os.path.abspath(file or "-")  # noqa: PTH100 - keeps links
+    system_file = path if is_system_crontab(path) else None
+    with check_crontab(
+        read_crontab(file, system=system),
+        choose_daemon(cron),
+        prefix=choose_prefix(prefix, file),
+        place=Place.INSTALLED if file is None or system_file else Place.DRAFT,
+        system_file=system_file,
+        deadline_s=cli.given.deadline,
+    ) as report:
+        new_schedules, failures = register_jobs(report) if register else (0, ())
+    findings = sorted([*report.findings, *failures])
     cli.out.show({"findings": findings})
     # Not folded like other text, because corrected lines are copied from here.
     for one in findings if cli.out.form == "table" else ():
-        place = f"line {one.line}: " if one.line else ""
-        cli.out.write(escape_invisible(f"{place}{one.grade}: {one.text}".expandtabs(1)) + "\n")
+        cli.out.write(escape_invisible(one.describe().expandtabs(1)) + "\n")
     cli.out.flush()
     if register:
-        cli.out.say(f"Registered {format_count(cluster.registered, 'new schedule')}.")
-    grades = [one.grade for one in findings]
-    if problems := grades.count("problem"):
+        cli.out.say(f"Registered {format_count(new_schedules, 'new schedule')}.")
+    _require_pass(report, findings)
+    cli.out.say(_summarize_pass(report))
+    return ExitCode.OK
+
+
+def _require_pass(report: CheckReport, findings: Sequence[Finding]) -> None:
+    if problems := sum(one.grade == "problem" for one in findings):
         raise CommandError(f"Found {format_count(problems, 'problem')}.", ExitCode.CONFLICT)
-    if unchecked := grades.count("unchecked"):
+    if unchecked := {one.line for one in findings if one.grade == "unchecked"}:
         raise CommandError(
-            f"{format_count(unchecked, 'line')} could not be checked.", ExitCode.UNKNOWN
+            f"{format_count(len(unchecked), 'line')} could not be checked.", ExitCode.UNKNOWN
         )
-    if not lines.jobs:
+    if not (report.jobs or report.notifiers):
         raise CommandError(
             "No line uses gorilla, so nothing was checked. See: gorilla crontab convert --help",
             ExitCode.NOT_FOUND,
         )
-    notes = f", but see {format_count(len(grades), 'note')}" if grades else ""
-    cli.out.say(f"Found no problem in {format_count(len(lines.jobs), 'job')}{notes}.")
-    return ExitCode.OK
+
+
+def _summarize_pass(report: CheckReport) -> str:
+    counts = {"job": len(report.jobs), "notifier": len(report.notifiers)}
+    checked = " and ".join(format_count(count, noun) for noun, count in counts.items() if count)
+    if report.doubts:
+        lines = format_count(len({doubt.number for doubt in report.doubts}), "doubtful line")
+        return f"Checked {checked}, and found {lines}."
+    notes = f", but see {format_count(len(report.findings), 'note')}" if report.findings else ""
+    return f"Found no problem in {checked}{notes}."

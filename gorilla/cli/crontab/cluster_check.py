@@ -1,139 +1,317 @@
-"""Checks a crontab's jobs at the cluster, with the settings that cron would give them."""
+"""Checks a crontab's jobs and notifiers at the cluster, with the settings that cron gives them."""
 
 import os
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
-from gorilla.cli.crontab.check import CrontabCheck, Finding, Job
-from gorilla.cli.crontab.time_fields import are_equal_schedules
+from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab
+from gorilla.cli.crontab.doubts import Doubt, DoubtKind, differ_only_in_digest
+from gorilla.cli.crontab.findings import Finding, FindingKind, Grade
+from gorilla.cli.crontab.line_jobs import Job
+from gorilla.cli.crontab.marks import ACCEPT_MARK, is_accepted
+from gorilla.cli.crontab.notifier_check import Notifier
+from gorilla.cli.crontab.time_fields import are_equal_schedules, normalize_schedule
 from gorilla.cli.failures import CommandError, explain_error
-from gorilla.cli.invocation import CliState
-from gorilla.client.errors import GorillaError, NotFound
+from gorilla.cli.settings import Settings
+from gorilla.client import Client
+from gorilla.client.errors import GorillaError
 from gorilla.text.shell import shell_join
-from gorilla.wire.access import CallerBody
-from gorilla.wire.jobs import JobBody
+from gorilla.wire.access import CallerBody, GrantBody
+from gorilla.wire.cluster import ClusterBody
+from gorilla.wire.jobs import JobBody, ScheduleBody
 from gorilla.wire.names import to_nfc
-
-if TYPE_CHECKING:
-    from gorilla.client import Client
 
 DEADLINE_S_DEFAULT: Final = 5.0
 ABSENT_JOBS_MAX: Final = 100
 
 _START_TERMS_CLUSTER_VERSION: Final = 5
+_ORIGINS_CLUSTER_VERSION: Final = 6
+_NAMESAKES_SHOWN_MAX: Final = 3
+_REQUEST_ERRORS: Final = (CommandError, GorillaError, ImportError, OSError, ValueError)
 
 
-class ClusterCheck:
-    """Adds the cluster's findings to a check, and registers the jobs that have no problem.
+class Connection(NamedTuple):
+    """The cluster as the lines with the same user and settings see it.
 
     Attributes:
-        registered: The number of schedules that the cluster did not know before.
+        client: A client with those settings. It may read a token file at any time, so use it inside
+            ``job.surroundings.entered()``.
+        jobs: The jobs of those lines.
+        known: The cluster's jobs below the prefix and those of these lines, by their names in NFC.
 
     """
 
-    def __init__(self, check: CrontabCheck, prefix: str, deadline_s: float | None) -> None:
-        self._check = check
+    client: Client
+    caller: CallerBody
+    cluster: ClusterBody
+    jobs: Sequence[Job]
+    known: Mapping[str, JobBody]
+
+    def list_known_schedules(self, name: str) -> list[ScheduleBody]:
+        """Return a job's schedules that no other schedule has replaced."""
+        known = self.known.get(to_nfc(name))
+        return [one for one in known.schedules if not one.replaced_by] if known else []
+
+    def find_known_schedule(self, job: Job) -> ScheduleBody | None:
+        """Return the line's schedule as the cluster knows it, in any spelling."""
+        known = self.list_known_schedules(job.name)
+        return next((one for one in known if are_equal_schedules(one.schedule, job.schedule)), None)
+
+    def register(self, job: Job) -> bool:
+        """Tell the cluster that this machine starts a job; return whether its schedule is new.
+
+        Raises:
+            GorillaError: The registration has failed.
+
+        """
+        is_new = self.find_known_schedule(job) is None
+        if is_new or self.cluster.cluster_version >= _ORIGINS_CLUSTER_VERSION:
+            # The request names the machine and the user of the surroundings, as a start does.
+            with job.surroundings.entered():
+                start = job.options.once["schedule"]
+                self.client.jobs.register(job.name, start, owner=job.options.owner)
+        return is_new
+
+
+class ClusterCheck:
+    """Asks the cluster once for all lines with the same settings, and changes nothing there.
+
+    Attributes:
+        findings: The results so far.
+        doubts: The doubts about edited lines.
+        connections: One for each set of settings that works.
+
+    """
+
+    def __init__(
+        self,
+        crontab: Crontab,
+        names: Collection[str],
+        *,
+        prefix: str,
+        cron: Cron | None,
+        deadline_s: float | None,
+        cleanup: ExitStack,
+    ) -> None:
+        """``names`` are those of all the crontab's jobs, and ``cleanup`` closes the clients."""
+        self._crontab = crontab
+        self._names = {to_nfc(name) for name in names}
         self._prefix = prefix
+        self._cron = cron
         self._deadline_s = deadline_s or DEADLINE_S_DEFAULT
-        self._has_own_settings = any(
+        self._cleanup = cleanup
+        self.findings: list[Finding] = []
+        self.doubts: list[Doubt] = []
+        self.connections: list[Connection] = []
+
+    def check(self, starts: Iterable[Job | Notifier]) -> None:
+        groups: dict[str, list[Job | Notifier]] = {}
+        for one in sorted(starts, key=lambda one: one.line.number):
+            groups.setdefault(repr((one.line.user, one.settings.values)), []).append(one)
+        for group in groups.values():
+            try:
+                with group[0].surroundings.entered():
+                    self._check_group(group)
+            except _REQUEST_ERRORS as error:
+                self._report_failure(group, error)
+
+    def _check_group(self, group: Sequence[Job | Notifier]) -> None:
+        client = self._cleanup.enter_context(_create_client(group[0].settings, self._deadline_s))
+        caller, cluster = client.tokens.whoami(), client.cluster.status()
+        jobs = [one for one in group if isinstance(one, Job)]
+        connection = Connection(client, caller, cluster, jobs, self._fetch_jobs(client, jobs))
+        for notifier in (one for one in group if isinstance(one, Notifier)):
+            self.findings += self._check_notifier(notifier, connection)
+        for job in jobs:
+            self.findings += _check_requirements(job, connection)
+            self.findings += _check_other_users(job, connection)
+        self.findings += _compare_schedules(connection)
+        if jobs:
+            self._compare_names(connection)
+        self.connections.append(connection)
+
+    def _fetch_jobs(self, client: Client, jobs: Sequence[Job]) -> dict[str, JobBody]:
+        """List the jobs below the prefix, and with one more list the lines' jobs outside it."""
+        prefixes = [self._prefix] if jobs else []
+        if outside := [job.name for job in jobs if not job.name.startswith(self._prefix)]:
+            prefixes.append(os.path.commonprefix(outside))  # noqa: RUF071 - names, not paths
+        listed = (one for prefix in prefixes for one in client.jobs.list(prefix or None))
+        return {to_nfc(one.resource): one for one in listed}
+
+    def _report_failure(self, group: Sequence[Job | Notifier], error: Exception) -> None:
+        first, *others = group
+        text = f"in cron's environment: {explain_error(error).sentence}"
+        has_own_settings = any(
             name.startswith("GORILLA_") and name != "GORILLA_CRONTAB" for name in os.environ
         )
-        self._clusters: dict[str, tuple[CallerBody, int] | str] = {}
-        """For each set of settings, the caller and the cluster version, or the error."""
-        self.registered = 0
-
-    def check_job(self, job: Job, *, registers: bool) -> None:
-        cli, number, findings = CliState(), job.line.number, self._check.findings
-        cli.given = replace(job.given, deadline=self._deadline_s, output="table")
-        try:
-            with job.surroundings.entered():
-                cluster = self._connect(cli, job)
-                if isinstance(cluster, str):
-                    findings.append(Finding(number, "problem", cluster))
-                    return
-                findings += _check_requirements(job, *cluster)
-                is_new = job.schedule and self._compare_schedules(cli.client(), job)
-                has_problem = any(x.line == number and x.grade != "note" for x in findings)
-                if registers and is_new and not has_problem:
-                    fields = {name: job.schedule.get(name) for name in ("time_zone", "grace")}
-                    cli.client().jobs.register(
-                        job.options.resource,
-                        job.schedule["schedule"],
-                        owner=job.options.owner,
-                        **fields,
-                    )
-                    self.registered += 1
-        except (CommandError, GorillaError, ImportError, OSError, ValueError) as error:
-            findings.append(Finding(number, "problem", explain_error(error).sentence))
-
-    def _connect(self, cli: CliState, job: Job) -> tuple[CallerBody, int] | str:
-        """Try the job's settings, unless an earlier line has the same."""
-        client, key = cli.client(), repr((job.line.user, cli.settings.values))
-        if key in self._clusters:
-            return self._clusters[key]
-        try:
-            self._clusters[key] = client.tokens.whoami(), client.cluster.status().cluster_version
-        except GorillaError as error:
-            self._clusters[key] = f"it can't use the cluster either; see line {job.line.number}"
-            text = f"in cron's environment: {explain_error(error).sentence}"
-            if cli.has_default_endpoint or self._has_own_settings:
-                text += " Cron has none of your variables; connect it with gorilla context add."
-            return text
-        absent = (
-            Finding(0, "note", f"the cluster has the job {one.resource}, which this crontab lacks")
-            for one in client.jobs.list(self._prefix or None)
-            if _list_schedules(one) and one.resource not in self._check.names
-        )
-        self._check.findings += islice(absent, ABSENT_JOBS_MAX)
-        if next(absent, None):
-            self._check.findings.append(Finding(0, "note", "there are more; see gorilla job list"))
-        return self._clusters[key]
-
-    def _compare_schedules(self, client: "Client", job: Job) -> bool:
-        """Report the job's schedules that the crontab lacks; return whether the line's is new."""
-        name = job.options.resource
-        try:
-            known = _list_schedules(client.jobs.show(name))
-        except NotFound:
-            return True
-        own = [one.schedule for one in self._check.jobs if one.options.resource == name]
-        for schedule in known:
-            if not any(are_equal_schedules(schedule, x["schedule"]) for x in own if x):
-                retire = shell_join("gorilla", "job", "retire", name, "--schedule", schedule)
-                text = (
-                    f"the cluster knows {name} with the schedule {schedule!r}. If no machine has "
-                    f"that any more: {retire} --reason changed"
-                )
-                self._check.findings.append(Finding(job.line.number, "problem", text))
-        return not any(are_equal_schedules(one, job.schedule["schedule"]) for one in known)
-
-
-def _list_schedules(job: JobBody) -> Sequence[str]:
-    return [one.schedule for one in job.schedules if not one.replaced_by]
-
-
-def _check_requirements(job: Job, caller: CallerBody, cluster_version: int) -> Iterator[Finding]:
-    number, owner = job.line.number, job.options.owner
-    for lock in () if caller.mode == "open" else (job.options.resource, *job.options.others):
-        if not any(
-            "lock" in grant.may
-            and to_nfc(lock).startswith(tuple(map(to_nfc, grant.prefixes)))
-            and any(
-                owner.startswith(pattern[:-1]) if pattern.endswith("*") else owner == pattern
-                for pattern in grant.owners or ("*",)
+        if self._cron is Cron.BUSYBOX:
+            text += (
+                " Busybox passes on the variables of its daemon, which the check can't know; "
+                "connect it with gorilla context add."
             )
-            for grant in caller.grants
-        ):
-            who = repr(caller.identity) if caller.identity else "a request without a token"
-            text = f"in cron's environment, {who} lacks the right lock for {lock}"
-            yield Finding(number, "problem" if caller.mode == "enforce" else "note", text)
-    has_terms = job.schedule.get("skip_overdue") or job.schedule.get("attempts")
-    if has_terms and cluster_version < _START_TERMS_CLUSTER_VERSION:
-        text = (
-            f"the cluster has version {cluster_version}; until it has "
-            f"{_START_TERMS_CLUSTER_VERSION}, add --no-skip-overdue and leave out --attempts"
+        elif has_own_settings or first.settings.values["endpoints"].source == "default":
+            text += " Cron has none of your variables; connect it with gorilla context add."
+        self.findings.append(Finding(first.line.number, "problem", text, FindingKind.CLUSTER))
+        text = f"it can't use the cluster either; see line {first.line.number}"
+        self.findings += (
+            Finding(one.line.number, "problem", text, FindingKind.CLUSTER) for one in others
         )
-        yield Finding(number, "problem", text)
+
+    def _check_notifier(self, notifier: Notifier, connection: Connection) -> Iterator[Finding]:
+        prefix, line = notifier.prefix, notifier.line
+        if lacking := _check_right(line, connection.caller, f"{prefix}.notify/", owner=None):
+            yield lacking
+        if not self._names or any(name.startswith(to_nfc(prefix)) for name in self._names):
+            return
+        text = f"its --prefix {prefix} covers no job of this crontab"
+        # It may be meant for the jobs of other crontabs.
+        if connection.client.jobs.page(prefix, limit=1).counts.scheduled:
+            yield Finding(line.number, "note", text, FindingKind.NOTIFIER)
+        else:
+            text += ", and none that the cluster knows"
+            yield Finding(line.number, "problem", text, FindingKind.NOTIFIER)
+
+    def _compare_names(self, connection: Connection) -> None:
+        """Report the cluster's jobs that the crontab lacks, and the lines that may be edits."""
+        absent = [
+            one
+            for name, one in connection.known.items()
+            if name.startswith(to_nfc(self._prefix))
+            and name not in self._names
+            and connection.list_known_schedules(name)
+        ]
+        machines = {job.machine for job in connection.jobs}
+        texts = [_describe_absent_job(one, machines) for one in absent[:ABSENT_JOBS_MAX]]
+        texts += ["there are more; see gorilla job list"] if absent[ABSENT_JOBS_MAX:] else []
+        self.findings += (Finding(0, "note", text, FindingKind.ABSENT_JOB) for text in texts)
+        by_stem: dict[str, list[JobBody]] = {}
+        for one in absent:
+            by_stem.setdefault(_remove_digest(one.resource), []).append(one)
+        for job in connection.jobs:
+            if to_nfc(job.name) in connection.known or is_accepted(self._crontab, job.line):
+                continue
+            similar = by_stem.get(_remove_digest(job.name), ())
+            namesakes = (one for one in similar if differ_only_in_digest(one.resource, job.name))
+            if shown := list(islice(namesakes, _NAMESAKES_SHOWN_MAX)):
+                self.doubts.append(_doubt_edit(job, shown))
+
+
+def _create_client(settings: Settings, deadline_s: float) -> Client:
+    return Client(
+        *settings.endpoints,
+        token=None if settings.token_file else settings.text("token"),
+        token_file=settings.token_file,
+        ca_file=settings.text("ca_file"),
+        cert_file=settings.text("cert_file"),
+        key_file=settings.text("key_file"),
+        deadline_s=deadline_s,
+    )
+
+
+def _check_requirements(job: Job, connection: Connection) -> Iterator[Finding]:
+    for lock in job.options.resources:
+        if lacking := _check_right(job.line, connection.caller, lock, job.options.owner):
+            yield lacking
+    start, version = job.options.scheduled_start, connection.cluster.cluster_version
+    has_terms = start and any(map(start.schedule_fields.get, ("skip_overdue", "attempts")))
+    if has_terms and version < _START_TERMS_CLUSTER_VERSION:
+        text = (
+            f"the cluster has version {version}; until it has {_START_TERMS_CLUSTER_VERSION}, add "
+            "--no-skip-overdue and leave out --attempts"
+        )
+        yield Finding(job.line.number, "problem", text, FindingKind.CLUSTER)
+
+
+def _check_right(
+    line: CronLine, caller: CallerBody, lock: str, owner: str | None
+) -> Finding | None:
+    """Return a finding unless the caller may take the lock; an unknown owner is not judged."""
+    if caller.mode == "open" or any(_allows_lock(grant, lock, owner) for grant in caller.grants):
+        return None
+    who = repr(caller.identity) if caller.identity else "a request without a token"
+    grade: Grade = "problem" if caller.mode == "enforce" else "note"
+    text = f"in cron's environment, {who} lacks the right lock for {lock}"
+    return Finding(line.number, grade, text, FindingKind.CLUSTER)
+
+
+def _allows_lock(grant: GrantBody, lock: str, owner: str | None) -> bool:
+    if "lock" not in grant.may or not to_nfc(lock).startswith(tuple(map(to_nfc, grant.prefixes))):
+        return False
+    return owner is None or any(
+        owner.startswith(pattern[:-1]) if pattern.endswith("*") else owner == pattern
+        for pattern in grant.owners or ("*",)
+    )
+
+
+def _check_other_users(job: Job, connection: Connection) -> Iterator[Finding]:
+    known, user = connection.find_known_schedule(job), job.surroundings.user
+    if known is None or user is None:
+        return
+    here = (one for one in known.machines or () if one.name == job.machine)
+    if others := sorted({name for one in here for name in one.users} - {user.pw_name}):
+        text = (
+            f"on this machine, {job.name} is also started by {' and '.join(others)}, so only one "
+            "user's command runs each time. If they are different jobs, give this line another name"
+        )
+        yield Finding(job.line.number, "note", text, FindingKind.OTHER_USER)
+
+
+def _compare_schedules(connection: Connection) -> Iterator[Finding]:
+    """Report the schedules that the cluster knows for the crontab's jobs, and that no line has."""
+    scheduled = [job for job in connection.jobs if job.schedule]
+    own = {(job.name, normalize_schedule(job.schedule)) for job in scheduled}
+    for job in scheduled:
+        for known in connection.list_known_schedules(job.name):
+            if (job.name, normalize_schedule(known.schedule)) not in own:
+                text = (
+                    f"the cluster knows {job.name} with the schedule {known.schedule!r}. "
+                    f"{_advise_on_schedule(job, known, connection.cluster.cluster_version)}"
+                )
+                yield Finding(job.line.number, "problem", text, FindingKind.OTHER_SCHEDULE)
+
+
+def _advise_on_schedule(job: Job, known: ScheduleBody, cluster_version: int) -> str:
+    selection = shell_join(job.name, "--schedule", known.schedule)
+    machines = [one.name for one in known.machines or ()]
+    if cluster_version < _ORIGINS_CLUSTER_VERSION or not machines:
+        return f"If no machine has that any more: gorilla job retire {selection} --reason changed"
+    if job.machine in machines:
+        return (
+            "If this machine no longer starts that, gorilla crontab install tells the cluster, and "
+            f"so does: gorilla job leave {selection}"
+        )
+    dismissal = shell_join("gorilla", "job", "dismiss", machines[0], job.name, "--reason", "gone")
+    return (
+        f"Until that ends on {', '.join(machines)}, the job runs by both schedules. Edit the line "
+        f"there too, and run gorilla crontab install; or, if a machine is gone: {dismissal}"
+    )
+
+
+def _describe_absent_job(job: JobBody, own_machines: Collection[str]) -> str:
+    text = f"the cluster has the job {job.resource}, which this crontab lacks"
+    if any(one.name in own_machines for known in job.schedules for one in known.machines or ()):
+        leave = shell_join("gorilla", "job", "leave", job.resource)
+        return f"{text}. If this machine no longer starts it: {leave}"
+    return text
+
+
+def _remove_digest(name: str) -> str:
+    return re.sub(r"-[0-9a-f]{6}(?:-\d+)?$", "", name)
+
+
+def _doubt_edit(job: Job, namesakes: Sequence[JobBody]) -> Doubt:
+    """Two lines with the same program also differ only in the digest, so the user must decide."""
+    shown = " and ".join(
+        f"{one.resource} ({one.description or one.schedules[0].schedule})" for one in namesakes
+    )
+    why = (
+        f"{job.name} is new, and the cluster has {shown}, which this crontab lacks. If the line is "
+        "an edit of that job, keep the old name, or the job runs twice until all machines have the "
+        f"edit. If it is another job, put `{ACCEPT_MARK}` above it"
+    )
+    is_plain = not namesakes[1:] and job.line.command.count(job.name) == 1
+    renamed = job.line.head + job.line.command.replace(job.name, namesakes[0].resource)
+    return Doubt(job.line.number, DoubtKind.EDIT, why, renamed if is_plain else "")

@@ -20,6 +20,7 @@ _VARIABLE_PATTERN: Final = r"""[ \t]*["']?([^\s="']+)["']?\s*=\s*(.*\S|)\s*"""
 _SCHEDULE_PATTERN: Final = r"[ \t]*-?(@\S+|[\d*?~]\S*(?:[ \t]+\S+){4})[ \t]+"
 _USER_PATTERN: Final = r"(\S+)[ \t]+"
 _TIME_FIELD_PATTERN: Final = r"(?i)(?!#)(?:[\d*?,/#-]|sun|mon|tue|wed|thu|fri|sat)+[ \t]"
+_INVISIBLE_CHARACTERS: Final = {"\xa0": "a no-break space", "\ufeff": "a byte-order mark"}
 _BEFORE_INPUT_PATTERN: Final = r"(?:\\.?|[^\\%])*"
 
 
@@ -61,6 +62,11 @@ class CronLine(NamedTuple):
     def has_more_fields(self) -> bool:
         """Whether a sixth time field follows, so that ``schedule`` is incomplete."""
         return re.match(_TIME_FIELD_PATTERN, self.command) is not None
+
+    def move_option_to_head(self) -> "CronLine":
+        """Return the line as cronie reads it: a leading ``-n`` is not a part of the command."""
+        found = re.fullmatch(r"(-n[ \t]+)(\S.*)", self.command)
+        return self._replace(head=self.head + found[1], command=found[2]) if found else self
 
     def split_command(self, cron: Cron = Cron.DEBIAN) -> tuple[str, str]:
         """Split the command, as written, where ``cron`` ends the shell's text."""
@@ -106,6 +112,10 @@ class Crontab(NamedTuple):
     flaws: tuple[str, ...]
     variables: Mapping[str, str]
 
+    def encode(self) -> bytes:
+        """Return the content of the file without its flaws."""
+        return "".join(f"{line}\n" for line in self.lines).encode(errors="surrogateescape")
+
 
 def parse_crontab(content: bytes, *, has_user_column: bool = False) -> Crontab:
     """Parse a user's or a system crontab. Bytes that aren't UTF-8 become surrogate escapes.
@@ -118,7 +128,49 @@ def parse_crontab(content: bytes, *, has_user_column: bool = False) -> Crontab:
         raise ValueError("has NUL bytes, as in UTF-16, which cron can't read; save it as UTF-8")
     if len(content) > CRONTAB_BYTES_MAX or content.count(b"\n") > CRONTAB_LINES_MAX:
         raise ValueError(f"has more than {CRONTAB_LINES_MAX} lines or {CRONTAB_BYTES_MAX} bytes")
-    text = content.decode(errors="surrogateescape")
+    lines, flaws = _split_lines(content.decode(errors="surrogateescape"))
+    jobs, malformed = [], []
+    variables: dict[str, str] = {}
+    is_shared = False
+    for number, line in enumerate(lines, start=1):
+        if is_comment_or_blank(line):
+            continue
+        if found := re.fullmatch(_VARIABLE_PATTERN, line, re.ASCII):
+            # The jobs above keep their values.
+            variables, is_shared = dict(variables) if is_shared else variables, False
+            variables[found[1]] = re.sub(r"""^(["'])(.*)\1$""", r"\2", found[2])
+        elif job := _parse_job(number, line, variables, has_user_column=has_user_column):
+            jobs.append(job)
+            is_shared = True
+        else:
+            malformed.append(number)
+    return Crontab(lines, tuple(jobs), tuple(malformed), flaws, variables)
+
+
+def is_comment_or_blank(line: str) -> bool:
+    return line.lstrip(" \t")[:1] in {"", "#"}
+
+
+def explain_malformed_line(line: str) -> str:
+    """Return why a line is malformed, with the remedy if the cause is a common one."""
+    hidden = (one for one in line if one != "\t" and not one.isprintable())
+    if character := next(hidden, ""):
+        name = _INVISIBLE_CHARACTERS.get(character, f"the character U+{ord(character):04X}")
+        cause = f"it contains {name}, which is invisible; remove that, or type a space instead"
+    elif re.match(r"\s*export\s+\w+=", line):
+        cause = "cron knows no export; write only NAME=value"
+    elif re.match(r"\s*-?[\d*?~@]", line):
+        cause = (
+            "a job needs five time fields or a name like @daily, a user if the crontab is the "
+            "system's, and a command"
+        )
+    else:
+        cause = "a job begins with its time fields, and can't continue on another line"
+    return f"it is neither a job, a variable nor a comment: {cause}"
+
+
+def _split_lines(text: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the lines without their endings, and the flaws in how they were saved."""
     *lines, unfinished = re.split(r"\r?\n" if "\n" in text else r"\r", text.removeprefix("\ufeff"))
     flaws = {
         "a byte-order mark": text.startswith("\ufeff"),
@@ -127,23 +179,7 @@ def parse_crontab(content: bytes, *, has_user_column: bool = False) -> Crontab:
         "no newline at its end": not is_comment_or_blank(unfinished),
     }
     lines += [unfinished] if unfinished else []
-    jobs, malformed = [], []
-    variables: dict[str, str] = {}
-    for number, line in enumerate(lines, start=1):
-        if is_comment_or_blank(line):
-            continue
-        if found := re.fullmatch(_VARIABLE_PATTERN, line, re.ASCII):
-            variables = variables | {found[1]: re.sub(r"""^(["'])(.*)\1$""", r"\2", found[2])}
-        elif job := _parse_job(number, line, variables, has_user_column=has_user_column):
-            jobs.append(job)
-        else:
-            malformed.append(number)
-    found_flaws = tuple(flaw for flaw, is_found in flaws.items() if is_found)
-    return Crontab(tuple(lines), tuple(jobs), tuple(malformed), found_flaws, variables)
-
-
-def is_comment_or_blank(line: str) -> bool:
-    return line.lstrip(" \t")[:1] in {"", "#"}
+    return tuple(lines), tuple(flaw for flaw, is_found in flaws.items() if is_found)
 
 
 def _parse_job(

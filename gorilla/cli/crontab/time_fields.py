@@ -1,9 +1,10 @@
 """Validates and compares the time fields of crontab lines. Only a node computes due times."""
 
 import re
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from typing import Final
 
+from gorilla.cli.crontab.crontab_lines import Cron
 from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
 
 _NAMED_SCHEDULES: Final = {
@@ -25,6 +26,14 @@ _FIELDS: Final = (
 """The name of each field, its lowest and highest value, and the names of its values."""
 
 _DAYS_IN_MONTHS: Final = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
+_RANGE_PATTERN: Final = r"(?:\*|V-V)(?:/STEP)?|V"
+_ITEM_PATTERNS: Final = {
+    Cron.DEBIAN: _RANGE_PATTERN,
+    Cron.CRONIE: rf"{_RANGE_PATTERN}|V?~V?(?:/STEP)?",
+    Cron.BUSYBOX: _RANGE_PATTERN,
+}
+"""What each daemon understands between a field's commas. V stands for a number or a name."""
+
 _ALL_DAYS: Final = frozenset(range(1, 32))
 _ALL_WEEKDAYS: Final = frozenset(range(7))
 
@@ -61,11 +70,52 @@ def validate_schedule(schedule: str) -> None:
 
 
 def are_equal_schedules(one: str, other: str) -> bool:
-    """Compare two schedules; those with extensions are compared as text."""
+    return normalize_schedule(one) == normalize_schedule(other)
+
+
+def normalize_schedule(schedule: str) -> Hashable:
+    """Return a key for comparing schedules; those with extensions are compared as text."""
     try:
-        return expand_schedule(one) == expand_schedule(other)
+        return expand_schedule(schedule)
     except ValueError:
-        return one.lower().replace("?", "*").split() == other.lower().replace("?", "*").split()
+        return tuple(schedule.lower().replace("?", "*").split())
+
+
+def find_dialect_error(schedule: str, cron: Cron) -> str:
+    """Return what ``cron`` refuses or misreads in a line's five time fields or name, or "".
+
+    Supercronic has many extensions, so only its plain numbers are judged.
+    """
+    if schedule.startswith("@"):
+        is_known = schedule in {*_NAMED_SCHEDULES, "@reboot"}
+        is_omitted = cron is Cron.SUPERCRONIC and schedule in {"@midnight", "@reboot"}
+        return "" if is_known and not is_omitted else f"{schedule} is unknown; write five fields"
+    for text, (name, lowest, highest, names) in zip(schedule.split(), _FIELDS, strict=True):
+        last = highest - 1 if cron is Cron.BUSYBOX and name == "weekday" else highest
+        values = {word: number for number, word in enumerate(names.split(), lowest)}
+        allowed = range(lowest, last + 1)
+        if not all(_is_understood(one, allowed, values, cron) for one in text.lower().split(",")):
+            words = f" or {', '.join(list(values)[:2])}, ..." if values else ""
+            return (
+                f"the {name} {text!r} is not understood; write values from {lowest} to {last}"
+                f"{words}, rising ranges, and steps only after * or a range"
+            )
+    return ""
+
+
+def _is_understood(item: str, allowed: range, names: Mapping[str, int], cron: Cron) -> bool:
+    """Return whether ``cron`` reads an item of a field's list as its author meant it."""
+    if cron is Cron.SUPERCRONIC:
+        return not re.fullmatch(r"[0-9]{1,9}", item) or int(item) in allowed
+    value = "|".join(["[0-9]{1,9}", *names])
+    pattern = _ITEM_PATTERNS[cron].replace("V", f"(?:{value})").replace("STEP", "0*[1-9][0-9]*")
+    if not re.fullmatch(pattern, item):
+        return False
+    words = re.findall(value, item.partition("/")[0])
+    bounds = [names[word] if word in names else int(word) for word in words]
+    ends_on_sunday = "sun" in names and bounds[1:] == [0]
+    may_fall = cron is Cron.BUSYBOX or (cron is Cron.CRONIE and ends_on_sunday)
+    return all(bound in allowed for bound in bounds) and (may_fall or bounds == sorted(bounds))
 
 
 def _expand_field(text: str, name: str, lowest: int, highest: int, names: str) -> frozenset[int]:

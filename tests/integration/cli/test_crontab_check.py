@@ -1,14 +1,21 @@
 """``gorilla crontab check`` on the real API, with the environment that cron would give."""
 
 import asyncio
+import cProfile
 import json
 import os
 import pwd
+from contextlib import ExitStack
 
 import pytest
 
-from gorilla.cli.crontab import own_line
+from gorilla.cli.crontab import file_check, notifier_check, own_line, surroundings
+from gorilla.cli.crontab.check import Place, check_crontab, register_jobs
+from gorilla.cli.crontab.crontab_lines import Cron, parse_crontab
+from gorilla.cli.crontab.daemon import Daemon
+from gorilla.cli.crontab.findings import FindingKind
 from gorilla.cli.failures import ExitCode
+from gorilla.client import Client
 from gorilla.domain.access import Right
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.served import served_api
@@ -28,6 +35,8 @@ class Machine:
         (home / "bin").mkdir()
         for name, mode in (("gorilla", 0o755), ("job", 0o755), ("nice", 0o755), ("plain", 0o644)):
             (home / "bin" / name).touch(mode)
+        (home / "bin" / "crontab").touch(0o755)  # hides the checker of this machine's own cron
+        (home / "url").write_text(f"{DEAD}/hook\n")
 
     def connect(self, url, token=""):
         config = self.home / ".config" / "gorilla" / "config.toml"
@@ -40,13 +49,21 @@ class Machine:
         """Check a crontab whose first line sets ``PATH``."""
         text = f"PATH={self.home}/bin\n{lines}\n"
         words = ("crontab", "check", "-", "--cron", cron, *options)
-        return gorilla(*words, text=text, HOME=str(self.home), **environment)
+        path = str(self.home / "bin")
+        return gorilla(*words, text=text, HOME=str(self.home), PATH=path, **environment)
 
 
 @pytest.fixture
 def served():
     with served_api(has_access_routes=True) as made:
         yield made
+
+
+@pytest.fixture(autouse=True)
+def own_system_files(tmp_path, monkeypatch):
+    monkeypatch.setattr(notifier_check, "_MAILER", str(tmp_path / "sendmail"))
+    for module in (surroundings, file_check):
+        monkeypatch.setattr(module, "PAM_ENVIRONMENT_FILE", str(tmp_path / "environment"))
 
 
 @pytest.fixture
@@ -73,7 +90,15 @@ def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
     [
         ("@daily gorilla cron a -c job | job", "Write: @daily gorilla cron a -c 'job | job'"),
         ("@daily gorilla run a -- job > out", "`> out` is outside the quotes"),
-        ("@daily job && gorilla cron a -c job", "`job` runs before gorilla"),
+        ("@daily job; gorilla cron a -c job", "`job` runs before gorilla"),
+        ("@daily job | gorilla cron a -c job", "`job` runs before gorilla"),
+        ("@daily gorilla cron a -c 'cd /none && job > out'", "no directory /none"),
+        ("@daily cd /none || exit; gorilla cron a -c job", "no directory /none"),
+        ("@daily gorilla cron a -c 'job | job >> /none/log'", "/none/log can't be written"),
+        ("@daily gorilla cron a --log /none/log -c job", "/none/log can't be written"),
+        ("@daily gorilla cron a -c job >> /none/$$.log", "there is no directory /none"),
+        ("0 3 ? * * gorilla cron a -c job", "for debian cron, the day '?'"),
+        ("@daily -n gorilla cron a -c job", "only cronie reads -n"),
         ("0 3 * * * gorilla run a --schedule '0 3 * * 0' job", "differs from the line's"),
         (f"0 3 * * * gorilla run a --schedule '0 3 * * *' --time-zone {OTHER_ZONE} job", "zone"),
         (f"TZ={OTHER_ZONE}\n@daily gorilla run a --schedule @daily job", f"in {OTHER_ZONE}"),
@@ -118,10 +143,14 @@ def test_an_installed_line_must_be_found_as_gorilla_cron_searches_for_it(machine
     def install_and_check(name, schedule):
         variables = f"HOME={machine.home}\nPATH={machine.home}/bin"
         (folder / name).write_text(f"{variables}\n{schedule} {user} gorilla cron a -c job\n")
-        return gorilla("crontab", "check", str(folder / name), "--cron", "debian")
+        (folder / name).chmod(0o644)
+        words = ("crontab", "check", str(folder / name), "--cron", "debian")
+        return gorilla(*words, PATH=str(machine.home / "bin"))
 
     assert "cron ignores a file with such a name" in install_and_check("a.cron", "@daily").out
-    assert install_and_check("a", "@daily").code == ExitCode.OK
+    only_findings = [] if user == "root" else [True]
+    found = install_and_check("a", "@daily").out.splitlines()
+    assert ["root does not own it" in line for line in found] == only_findings
     assert f"schedule from line 3 of {folder}/a," in install_and_check("a.cron", "@hourly").out
     assert "have the same job name" in install_and_check("b", "@hourly").out
 
@@ -189,11 +218,19 @@ async def test_each_lock_needs_the_right_lock_and_registering_needs_no_more(tmp_
         await api.allow("cron", grant(Right.LOCK, prefixes=("cron/",)))
         machine = Machine(tmp_path, api.api.base_url)
         machine.connect(api.api.base_url, api.tokens["cron"])
-        lines = "@daily gorilla cron cron/a -c job\n@daily gorilla cron cron/b --and db -c job"
+        lines = (
+            "@daily gorilla cron cron/a -c job\n"
+            "@daily gorilla cron cron/b --and db -c job\n"
+            "* * * * * gorilla job notify --prefix cron/ -c job\n"
+            "* * * * * gorilla job notify -c job"
+        )
 
         ran = await asyncio.to_thread(machine.check, lines, "--register")
 
-    assert ran.out == "line 3: problem: in cron's environment, 'cron' lacks the right lock for db\n"
+    assert ran.out.splitlines() == [
+        f"line {number}: problem: in cron's environment, 'cron' lacks the right lock for {lock}"
+        for number, lock in ((3, "db"), (5, ".notify/"))
+    ]
     assert "Registered 1 new schedule." in ran.err
 
 
@@ -205,7 +242,241 @@ def test_the_clusters_schedules_and_jobs_are_compared_with_the_crontab(machine, 
     respelled = machine.check("0 03 * * mon-thu,fri gorilla cron cron/a -c job", "--register")
     moved = machine.check("0 4 * * 1-5 gorilla cron cron/a -c job", "--register")
 
-    assert respelled.out == "note: the cluster has the job cron/b, which this crontab lacks\n"
+    assert respelled.out == (
+        "note: the cluster has the job cron/b, which this crontab lacks. If this machine no longer "
+        "starts it: gorilla job leave cron/b\n"
+    )
     assert (respelled.code, moved.code) == (0, ExitCode.CONFLICT)
-    assert "gorilla job retire cron/a --schedule '0 3 * * 1-5'" in moved.out
+    assert "gorilla job leave cron/a --schedule '0 3 * * 1-5'" in moved.out
     assert len(shell.json("job", "show", "cron/a")["schedules"]) == 1
+
+
+def test_another_machines_schedule_is_not_for_this_machine_to_leave(machine):
+    machine.check("GORILLA_MACHINE=web-2\n@daily gorilla cron a -c job", "--register")
+
+    ran = machine.check("@hourly gorilla cron a -c job")
+
+    assert ran.code == ExitCode.CONFLICT
+    assert "gorilla job dismiss web-2 a --reason" in ran.out
+    assert "job leave" not in ran.out
+
+
+@pytest.mark.parametrize(
+    ("cron", "lines"),
+    [
+        ("debian", "@daily if job | job; then gorilla cron a -c job; fi"),
+        ("debian", "@daily job && gorilla cron a -c job # gorilla: accept"),
+        ("debian", "@daily gorilla cron a -c 'job && cd /none && job > /none/log'"),
+        ("debian", "@daily gorilla cron a -c 'cd /none || cd bin'"),
+        ("debian", "@daily gorilla cron a -c 'job > /var/$$/log 2> /dev/null'"),
+        ("debian", "SHELL=/bin/bash\n@daily gorilla cron a -c 'declare A; typeset B; job'"),
+        ("cronie", "@daily -n gorilla cron a -c job"),
+    ],
+)
+def test_a_guard_a_directory_that_may_appear_and_a_daemons_own_forms_pass(machine, cron, lines):
+    ran = machine.check(lines, cron=cron)
+
+    assert ran.code == ExitCode.OK
+    assert [line for line in ran.out.splitlines() if ": doubt: " not in line] == []
+
+
+@pytest.mark.parametrize("guard", ["job &&", "job | job ||", "job || exit 0;"])
+def test_a_command_that_decides_before_gorilla_is_taken_for_a_guard(machine, guard):
+    ran = machine.check(f"@daily {guard} gorilla cron a -c job")
+
+    assert ran.code == ExitCode.OK
+    assert "is taken for a guard, and runs on every machine" in ran.out
+
+
+@pytest.mark.parametrize(("shell", "code"), [("dash", ExitCode.CONFLICT), ("bash", ExitCode.OK)])
+def test_a_builtin_of_bash_is_a_problem_only_if_the_shell_is_dash(machine, shell, code):
+    (machine.home / "sh").symlink_to(shell)
+
+    ran = machine.check(f"SHELL={machine.home}/sh\n@daily gorilla cron a -c 'source env && job'")
+
+    assert (ran.code, "write . instead" in ran.out) == (code, shell == "dash")
+
+
+def test_a_path_or_settings_that_cron_may_have_from_elsewhere_are_named(machine):
+    line = "PATH=/usr/bin:/bin\n@daily ~/bin/gorilla cron a -c job"
+    assert machine.check(line).code == ExitCode.CONFLICT
+
+    under_busybox = machine.check(line, cron="busybox")
+    (machine.home / "environment").write_text(f'PATH="{machine.home}/bin"\nGORILLA_CONTEXT=b\n')
+    with_pam = machine.check(line)
+
+    assert (under_busybox.code, with_pam.code) == (ExitCode.UNKNOWN, ExitCode.UNKNOWN)
+    assert "the PATH with which busybox's crond was started" in under_busybox.out
+    assert f"finds it with the PATH of {machine.home}/environment" in with_pam.out
+    assert "sets GORILLA_CONTEXT, which cron may pass on" in with_pam.out
+
+
+NOTIFY = "* * * * * gorilla job notify --prefix cron/"
+
+
+@pytest.mark.parametrize(
+    ("lines", "finding"),
+    [
+        (f"PATH=/none\n{NOTIFY} --webhook-file url", "problem: gorilla is not in cron's PATH"),
+        (f"{NOTIFY} --webhook-file none", "problem: none can't be read"),
+        (f"{NOTIFY} --webhook hooks.example/t0ken", "problem: The webhook must be"),
+        (f"{NOTIFY} --prefx cron/", "--prefx"),
+        (f"{NOTIFY} -c mail ops", "takes no arguments"),
+        (f"{NOTIFY} -c 'mailer ops'", "problem: mailer is not in cron's PATH"),
+        (f"{NOTIFY} -c job --every 30s", "problem: with --every"),
+        (f"{NOTIFY} -c job --test", "problem: with --test"),
+        ("@reboot gorilla job notify -c job", "problem: the notifier looks only once"),
+        (f"{NOTIFY}x/ -c job", "problem: its --prefix cron/x/ covers no job"),
+        (f'MAILTO=""\n{NOTIFY}', "but MAILTO is empty"),
+        (NOTIFY, "but this machine has no"),
+        (f"{NOTIFY} >/dev/null 2>&1", "problem: the notifier's output is discarded"),
+        (f"{NOTIFY} 2>/dev/null >&2", "problem: the notifier's output is discarded"),
+        (f"{NOTIFY} >> log", "note: the notifier's messages only go to log"),
+        ("* * * * * gorilla cron cron/n -c 'gorilla job notify'", "problem: under gorilla cron"),
+        ("* * * * * gorilla run n -- gorilla job notify", "problem: under gorilla run"),
+        (f"{NOTIFY} --webhook $URL", "unchecked: $URL is only known"),
+        ("* * * * * job -c 'gorilla job notify'", "unchecked: it seems"),
+    ],
+)
+def test_a_notifier_that_may_tell_nobody_is_reported(machine, lines, finding):
+    ran = machine.check(f"@daily gorilla cron cron/a -c job\n{lines}")
+
+    [found] = ran.out.splitlines()
+    assert found.startswith(f"line {3 + lines.count(chr(10))}: ")
+    assert finding in found
+    assert "t0ken" not in found
+
+
+def test_working_notifiers_pass_and_send_nothing(machine, shell):
+    (machine.home / "sendmail").touch(0o755)
+    (machine.home / "bin" / "job").write_text(f"#!/bin/sh\n: > {machine.home}/sent\n")
+
+    ran = machine.check(
+        f"{NOTIFY} 2>/dev/null\n"
+        f"G={machine.home}/bin/gorilla\n"
+        'MAILTO=""\n'
+        "* * * * * $G job notify --webhook-file url > /dev/null\n"
+        "@reboot gorilla job notify --every 30s -c 'job \"$GORILLA_SUBJECT\"'"
+    )
+
+    assert (ran.code, ran.out, ran.sentence) == (0, "", "Found no problem in 3 notifiers.")
+    assert not (machine.home / "sent").exists()
+    assert shell.json("lock", "list") == []
+
+
+def test_a_notifier_may_watch_the_jobs_of_another_crontab(machine):
+    machine.check("@daily gorilla cron db/a -c job", "--register")
+
+    ran = machine.check(
+        "@daily gorilla cron a -c job\n@hourly gorilla job notify --prefix db/ -c job"
+    )
+
+    assert (ran.code, ran.out) == (
+        0,
+        "line 3: note: its --prefix db/ covers no job of this crontab\n",
+    )
+
+
+def test_cronies_option_for_less_mail_mutes_a_notifier(machine):
+    assert "remove -n" in machine.check("@hourly -n gorilla job notify", cron="cronie").out
+
+
+def test_a_new_name_that_differs_only_in_its_digest_is_a_doubt_with_both_names(machine):
+    old, new = (f"@daily gorilla cron cron/job-{one} -c 'job 2'" for one in ("aaaaaa", "bbbbbb"))
+    machine.check(old, "--register")
+
+    edited = machine.check(new)
+    [*_, found] = json.loads(machine.check(new, "-o", "json").out)["findings"]
+
+    assert (edited.code, edited.sentence) == (0, "Checked 1 job, and found 1 doubtful line.")
+    assert (
+        "line 2: doubt: cron/job-bbbbbb is new, and the cluster has cron/job-aaaaaa" in edited.out
+    )
+    assert edited.out.endswith(f"Write: {old}\n")
+    assert (found["grade"], found["kind"]) == ("note", "doubt")
+    for settled in (f"{old}\n{new}", f"# gorilla: accept\n{new}", new.replace("/job", "/other")):
+        assert "doubt" not in machine.check(settled).out
+
+
+def test_registering_names_each_machine_its_user_and_the_description(machine, shell):
+    line = "@daily gorilla cron a --description 'The shop' -c job"
+
+    said = [machine.check(f"GORILLA_MACHINE=web-{n}\n{line}", "--register").err for n in (1, 2)]
+
+    job, user = shell.json("job", "show", "a"), pwd.getpwuid(os.geteuid()).pw_name
+    assert [text.splitlines()[0][:12] for text in said] == ["Registered 1", "Registered 0"]
+    assert job["description"] == "The shop"
+    assert job["schedules"][0]["machines"] == [
+        {"name": name, "state": "registered", "users": [user], "crontab": True}
+        for name in ("web-1", "web-2")
+    ]
+
+
+def test_another_user_of_this_machine_with_the_same_job_is_named(machine, served, monkeypatch):
+    with monkeypatch.context() as patch, Client(served.url) as client:
+        patch.setenv("GORILLA_MACHINE", "web-1")
+        patch.setattr(os, "geteuid", lambda: pwd.getpwnam("daemon").pw_uid)
+        client.jobs.register("a", "@daily", owner="x")
+
+    here, there = (
+        machine.check(f"GORILLA_MACHINE={name}\n@daily gorilla cron a -c job")
+        for name in ("web-1", "web-2")
+    )
+
+    assert "line 3: note: on this machine, a is also started by daemon" in here.out
+    assert (here.code, there.out) == (0, "")
+
+
+def test_a_crontab_can_be_checked_and_registered_before_it_is_installed(
+    machine, monkeypatch, capsys
+):
+    machine.check("@hourly gorilla cron cron/a -c job", "--register")
+    monkeypatch.setenv("HOME", str(machine.home))
+    monkeypatch.setenv("PATH", str(machine.home / "bin"))
+    monkeypatch.setattr(own_line, "_SYSTEM_DIRECTORY", str(machine.home / "cron.d"))
+    (machine.home / "cron.d").mkdir()
+    text = f"PATH={machine.home}/bin\n@daily gorilla cron cron/a --and 'b, c' -c job\n"
+
+    def check(place):
+        return check_crontab(
+            parse_crontab(text.encode()), Daemon(Cron.DEBIAN), prefix="cron/", place=place
+        )
+
+    with check(Place.INSTALLED) as report:
+        assert any("would run nothing" in one.text for one in report.findings)
+    with check(Place.NEXT_USER_CRONTAB) as report:
+        [problem] = [one for one in report.findings if one.grade != "note"]
+        assert problem.kind is FindingKind.OTHER_SCHEDULE
+        assert any("b, c" in one.text for one in report.findings)
+        assert register_jobs(report) == (0, [])
+        assert register_jobs(report, despite=problem.kind) == (1, [])
+    assert capsys.readouterr() == ("", "")
+
+
+def test_the_work_grows_linearly_and_requests_and_open_files_do_not_grow(machine):
+    file = machine.home / "crontab"
+
+    def measure(count):
+        lines = (
+            f"{n} 3 * * * gorilla cron {'cron' if n % 2 else 'db'}/{n} -c 'cd $HOME && job {n}'\n"
+            for n in range(count)
+        )
+        file.write_text(f"PATH={machine.home}/bin\nGORILLA_CRONTAB={file}\n{''.join(lines)}")
+        parsed, profile = parse_crontab(file.read_bytes()), cProfile.Profile()
+        with ExitStack() as stack:
+            with profile:
+                report = stack.enter_context(
+                    check_crontab(parsed, Daemon(Cron.DEBIAN), prefix="cron/", place=Place.DRAFT)
+                )
+            assert (len(report.jobs), len(report.connections)) == (count, 1)
+            assert {one.grade for one in report.findings} <= {"note"}
+        counts = [(getattr(one.code, "co_name", ""), one.callcount) for one in profile.getstats()]
+        return sum(n for _, n in counts), sum(n for name, n in counts if name == "_send_call")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("HOME", str(machine.home))
+        patch.setenv("PATH", str(machine.home / "bin"))
+        _, (few, few_requests), (more, _), (most, most_requests) = map(measure, (4, 4, 24, 44))
+
+    assert most - more < 1.1 * (more - few)
+    assert most_requests == few_requests > 0
