@@ -12,7 +12,12 @@ from gorilla.cli.crontab.shell_words import SimpleCommand
 from gorilla.cli.crontab.surroundings import Surroundings
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import CliState
-from gorilla.cli.jobs.notify import _choose_destination, notify as notify_command
+from gorilla.cli.jobs.notify import (
+    check_arguments,
+    choose_destination,
+    choose_heartbeat,
+    notify as notify_command,
+)
 from gorilla.cli.settings import Settings
 
 _MAILER: Final = "/usr/sbin/sendmail"
@@ -55,10 +60,10 @@ def parse_notifier(line: CronLine, invocation: Invocation, surroundings: Surroun
     words.remove("notify")
     context = notify_command.make_context("notify", words, obj=cli)
     given = context.params
-    if context.args:
-        raise CommandError("This command takes no arguments: use --prefix, and quote -c's line.")
+    check_arguments(context.args, given["page_url"])
     destinations = given["webhook_file"], given["webhook"], given["line"]
-    _choose_destination(cli, cli.out, *destinations)
+    choose_destination(cli, cli.out, *destinations)
+    choose_heartbeat(given["heartbeat_file"], given["heartbeat"])
     if given["test"]:
         raise CommandError("with --test, the notifier only sends a sample at each start")
     return Notifier(

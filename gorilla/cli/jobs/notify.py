@@ -7,12 +7,12 @@ import os
 import re
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 
-from gorilla.cli.failures import CommandError, ExitCode, explain_error
+from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import CliState
 from gorilla.cli.jobs.selection import complete_job_names
 from gorilla.cli.options import (
@@ -27,15 +27,13 @@ from gorilla.cli.options import (
 )
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_clock_now
-from gorilla.client.errors import Forbidden, GorillaError, RequestRefused
 from gorilla.text.quantities import format_count
 from gorilla.values.files import FileError
 from gorilla.values.secrets import read_secret_file
 
 if TYPE_CHECKING:
-    from gorilla.cli.jobs.notify_destinations import Destination
+    from gorilla.cli.jobs.notify_destinations import Destination, Heartbeat
     from gorilla.cli.jobs.notify_looks import Notifier
-    from gorilla.cli.jobs.notify_outages import OutageReporter
 
 OUTAGE_DELAY_S_DEFAULT: Final = 180
 _SLEEP_S_MAX: Final = 86_400
@@ -71,6 +69,13 @@ _CLUSTER_VARIABLES: Final = (
     "the first line.",
     to="line",
 )
+@selector_option(
+    "--heartbeat-file FILE",
+    "Request the URL in this file after each look that leaves nothing to send, so that an outside "
+    "monitor notices when all notifiers stop.",
+    FILE_TYPE,
+)
+@selector_option("--heartbeat URL", "Request this URL instead; `ps` and cron's logs show options.")
 @option("--remind SECONDS", "Repeat what is still wrong this often.", DurationType(least=1))
 @option("--every SECONDS", "Keep running, and look this often.", DurationType(least=1))
 @option(
@@ -80,7 +85,7 @@ _CLUSTER_VARIABLES: Final = (
     default=OUTAGE_DELAY_S_DEFAULT,
 )
 @option("--page-url URL", "Address of the web page, for links. [the first endpoint]")
-@flag("--test", "Check the access to the cluster, send a sample message, and exit.")
+@flag("--test", "Check the access and the heartbeat, send a sample and its recovery, and exit.")
 @click.pass_obj
 def notify(
     cli: CliState,
@@ -90,6 +95,8 @@ def notify(
     webhook_file: str | None,
     webhook: str | None,
     line: str | None,
+    heartbeat_file: str | None,
+    heartbeat: str | None,
     remind: float | None,
     every: float | None,
     outage_after: float,
@@ -100,25 +107,30 @@ def notify(
 
     Run it every minute from cron, on several machines: each message is sent once, by default to
     standard output. If nothing has changed, nothing is printed. A message that was not delivered is
-    sent at the next look.
+    sent by another machine, or at the next look. A notifier that can't get its lock sends anyway.
 
-    Exit codes: 0 nothing is left to send, or another machine is sending; 74 the delivery failed; 69
-    or 75, without output, the cluster is away; 3 or 77 the cluster refuses the notifier.
+    Exit codes: 0 nothing is left to send; 74 the delivery or the heartbeat failed; 69 or 75,
+    without output, the cluster is away; 3 or 77 the cluster refuses the notifier or its lock.
     """
+    from gorilla.cli.jobs.notify_heartbeats import HeartbeatSender
     from gorilla.cli.jobs.notify_looks import Notifier, name_lock
-    from gorilla.cli.jobs.notify_outages import OutageReporter
+    from gorilla.cli.jobs.notify_outages import ObstacleReporter, OutageReporter
+    from gorilla.cli.jobs.notify_plans import UnsavedProgress
+    from gorilla.cli.jobs.notify_rounds import Round
+    from gorilla.cli.jobs.notify_state import StateFile
+    from gorilla.cli.jobs.notify_wording import Scope
     from gorilla.client import Client
 
-    if click.get_current_context().args:
-        raise CommandError("This command takes no arguments: use --prefix, and quote -c's line.")
-    if page_url is not None and not re.fullmatch(r"https?://[\w.:/%~\[\]-]+", page_url):
-        raise CommandError("--page-url must be like https://locks.example.com, without # or ?.")
+    check_arguments(click.get_current_context().args, page_url)
     try:
         out = cli.out
     except CommandError:  # a look reports what is wrong with the settings
         out = Output()
-    destination, prefix = _choose_destination(cli, out, webhook_file, webhook, line), prefix or ""
+    destination, prefix = choose_destination(cli, out, webhook_file, webhook, line), prefix or ""
     lock = name_lock(prefix, destination)
+    # The cluster as it was named, because the settings may be unreadable during an outage.
+    key = [lock, *cli.given.endpoints, cli.given.context or ""]
+    key += [os.environ.get(name, "") for name in _CLUSTER_VARIABLES]
 
     @functools.cache
     def connect() -> Notifier:
@@ -131,33 +143,48 @@ def notify(
             client=client,
             destination=destination,
             lock=lock,
-            prefix=prefix,
-            page_url=(page_url or client.settings.endpoints[0]).rstrip("/"),
+            scope=Scope(prefix, (page_url or client.settings.endpoints[0]).rstrip("/")),
+            unsaved=StateFile("progress", key, UnsavedProgress),
             every_s=every,
             remind_s=remind,
         )
 
-    # The cluster as it was named, because the settings may be unreadable during an outage.
-    cluster = [*cli.given.endpoints, cli.given.context or ""]
-    cluster += [os.environ.get(name, "") for name in _CLUSTER_VARIABLES]
-    outages = OutageReporter(destination, prefix, [lock, *cluster], outage_after)
+    outages = OutageReporter(destination, prefix, key, outage_after)
+    choose = functools.partial(choose_heartbeat, heartbeat_file, heartbeat)
     if test:
         outages.check_file()
-        _send_sample(cli, connect())
+        _send_samples(cli, connect(), choose())
         return ExitCode.OK
+    one_round = Round(
+        connect=connect,
+        outages=outages,
+        obstacles=ObstacleReporter(destination, prefix, key, outage_after),
+        heartbeat=HeartbeatSender(choose, out, key, has_log=every is not None),
+        out=out,
+        has_log=every is not None,
+    )
     if every is None:
-        return _look(out, connect, outages)
+        return one_round.run()
     try:
-        _repeat(out, lambda: _look(out, connect, outages), every)
+        _repeat(out, one_round.run, every)
     except SystemExit as ended:
         if ended.code != 128 + signal.SIGTERM:
             raise
     return ExitCode.OK
 
 
-def _choose_destination(
+def check_arguments(arguments: Sequence[str], page_url: str | None) -> None:
+    """Refuse what click lets pass, without showing a URL that may be a secret."""
+    if arguments:
+        raise CommandError("This command takes no arguments: use --prefix, and quote -c's line.")
+    if page_url is not None and not re.fullmatch(r"https?://[\w.:/%~\[\]-]+", page_url):
+        raise CommandError("--page-url must be like https://locks.example.com, without # or ?.")
+
+
+def choose_destination(
     cli: CliState, out: Output, file: str | None, url: str | None, line: str | None
 ) -> "Destination":
+    """Return the destination that the options name, without sending anything."""
     from gorilla.cli.jobs.notify_destinations import ShellLine, StandardOutput, Webhook
 
     if [file, url, line].count(None) < 2:  # noqa: PLR2004 - all but one
@@ -166,38 +193,29 @@ def _choose_destination(
         if not line.strip():
             raise CommandError("The line after -c is empty, so messages would be lost.")
         return ShellLine(line, wants_json=cli.given.output == "json")
-    if file is not None:
-        if "://" in file:
-            raise CommandError("--webhook-file takes the name of a file; for a URL, use --webhook.")
-        try:
-            url = read_secret_file(file)
-        except FileError as error:
-            raise CommandError(f"{error}.") from None
+    url = _read_url(file, "--webhook") if file is not None else url
     return StandardOutput(out) if url is None else Webhook(url)
 
 
-def _look(out: Output, connect: Callable[[], "Notifier"], outages: "OutageReporter") -> int:
+def choose_heartbeat(file: str | None, url: str | None) -> "Heartbeat | None":
+    """Return the heartbeat that the options name, without a request."""
+    from gorilla.cli.jobs.notify_destinations import Heartbeat
+
+    if file is not None and url is not None:
+        raise CommandError("Give one of --heartbeat-file and --heartbeat.")
+    url = _read_url(file, "--heartbeat") if file is not None else url
+    return None if url is None else Heartbeat(url)
+
+
+def _read_url(file: str, url_option: str) -> str:
+    if "://" in file:
+        raise CommandError(
+            f"{url_option}-file takes the name of a file; for a URL, use {url_option}."
+        )
     try:
-        notifier = connect()
-    except CommandError as error:
-        out.say(f"gorilla: {error}", "bad")
-        outages.report_failure(str(error), is_refusal=False)
-        return error.code
-    try:
-        if notifier.look() and not notifier.count_jobs():
-            out.warn(f"no job with a schedule is known yet below {notifier.prefix!r}.")
-    except GorillaError as error:
-        sentence, code = explain_error(error)
-        is_refusal = isinstance(error, RequestRefused)
-        if isinstance(error, Forbidden):
-            sentence += " A notifier needs the right to lock below its --prefix."
-        # A log has room for every failure, but cron would mail each.
-        say = out.say if is_refusal or notifier.every_s else out.say_on_terminal
-        say(f"gorilla: {sentence}")
-        outages.report_failure(sentence if is_refusal else str(error), is_refusal=is_refusal)
-        return code
-    outages.report_success()
-    return ExitCode.OK
+        return read_secret_file(file)
+    except FileError as error:
+        raise CommandError(f"{error}.") from None
 
 
 def _repeat(out: Output, look: Callable[[], object], interval_s: float) -> NoReturn:
@@ -209,13 +227,19 @@ def _repeat(out: Output, look: Callable[[], object], interval_s: float) -> NoRet
         time.sleep(min(interval_s, _SLEEP_S_MAX))
 
 
-def _send_sample(cli: CliState, notifier: "Notifier") -> None:
-    from gorilla.cli.jobs.notify_wording import make_sample
+def _send_samples(cli: CliState, notifier: "Notifier", heartbeat: "Heartbeat | None") -> None:
+    from gorilla.cli.jobs.notify_outages import explain_obstacle
+    from gorilla.cli.jobs.notify_wording import make_samples
 
-    notifier.check_access()
-    jobs = format_count(notifier.count_jobs(), "scheduled job")
+    obstacle = notifier.check_access()
+    jobs = format_count(notifier.fetch_counts().scheduled, "scheduled job")
     note = f"This is only a sample. The notifier sees {jobs}."
-    notifier.destination.deliver(
-        make_sample(notifier.prefix, notifier.page_url, note, wall_clock_now())
-    )
-    cli.out.say(f"Sent a sample. The notifier sees {jobs}.")
+    for message in make_samples(notifier.scope, note, wall_clock_now()):
+        notifier.destination.deliver(message)
+    cli.out.say(f"Sent a sample failure and its recovery. The notifier sees {jobs}.")
+    if heartbeat:
+        heartbeat.send()
+        cli.out.say("Requested the heartbeat.")
+    if obstacle:
+        why = explain_obstacle(obstacle, notifier.scope.prefix)
+        raise CommandError(f"The notifier can't use its lock. {why}", ExitCode.REFUSED)

@@ -83,73 +83,105 @@ class ShellLine:
 
 
 class Webhook:
-    """Posts JSON. Any part of the URL may be secret, so errors quote no library and no response."""
-
     def __init__(self, url: str) -> None:
         self.identity = f"webhook {url}"
-        parts = _parse_url(url)
+        self._url = _SecretUrl(url, "webhook")
+
+    def deliver(self, message: Message) -> None:
+        try:
+            self._url.request(render_json(message), WEBHOOK_ATTEMPTS_MAX)
+        except _RequestError as error:
+            raise _undelivered(str(error), is_certain=error.is_certain) from None
+
+
+class Heartbeat:
+    """The URL of a monitor that raises an alarm when requests stop."""
+
+    def __init__(self, url: str) -> None:
+        self._url = _SecretUrl(url, "heartbeat")
+
+    def send(self) -> None:
+        try:
+            self._url.request(None, 1)  # the next look is the next attempt
+        except _RequestError as error:
+            text = f"The monitor was not told: {error}."
+            raise CommandError(text, ExitCode.IO) from None
+
+
+class _RequestError(Exception):
+    def __init__(self, cause: str, *, is_certain: bool = True) -> None:
+        super().__init__(cause)
+        self.is_certain = is_certain
+
+
+class _SecretUrl:
+    """Any part of the URL may be secret, so errors quote no library and no response."""
+
+    def __init__(self, url: str, noun: str) -> None:
+        parts = _parse_url(url, noun)
         login, _, address = parts.netloc.rpartition("@")
-        self._url = parts._replace(netloc=address).geturl()
-        self._headers = {"Content-Type": "application/json", "User-Agent": "gorilla-notify"}
+        self._url, self._noun = parts._replace(netloc=address).geturl(), noun
+        self._headers = {"User-Agent": "gorilla-notify"}
         if login:
             pair = f"{unquote(parts.username or '')}:{unquote(parts.password or '')}"
             self._headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
 
-    def deliver(self, message: Message) -> None:
-        body = render_json(message)
-        status, retry_after = self._post_within_timeout(body)
-        for _ in range(WEBHOOK_ATTEMPTS_MAX - 1):
+    def request(self, body: bytes | None, attempts: int) -> None:
+        """Post JSON, or send a GET without a body; raise ``_RequestError`` unless it succeeds."""
+        status, retry_after = self._send_within_timeout(body)
+        for _ in range(attempts - 1):
             is_busy = status in {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}
             is_seconds = re.fullmatch(r"[0-9]{1,9}", retry_after)
             if not (is_busy and is_seconds) or int(retry_after) > RETRY_AFTER_S_MAX:
                 break
             time.sleep(int(retry_after))
-            status, retry_after = self._post_within_timeout(body)
+            status, retry_after = self._send_within_timeout(body)
         if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
             is_redirect = HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST
             advice = ", and redirects are not followed" if is_redirect else ""
-            raise _undelivered(f"the webhook responded with status {status}{advice}")
+            raise _RequestError(f"the {self._noun} responded with status {status}{advice}")
 
-    def _post_within_timeout(self, body: bytes) -> tuple[int, str]:
+    def _send_within_timeout(self, body: bytes | None) -> tuple[int, str]:
         """A socket's timeout covers neither a name lookup nor a response that trickles in."""
         response: Future[tuple[int, str]] = Future()
 
-        def post() -> None:
+        def send() -> None:
             try:
-                response.set_result(self._post(body))
+                response.set_result(self._send(body))
             except Exception as error:  # reported below
                 response.set_exception(error)
 
-        threading.Thread(target=post, name="gorilla-webhook", daemon=True).start()
+        threading.Thread(target=send, name="gorilla-webhook", daemon=True).start()
         try:
             return response.result(WEBHOOK_TIMEOUT_S)
         except Exception as error:  # any library's message may contain the URL
-            raise _explain_request_error(error) from None
+            raise _explain_request_error(error, self._noun) from None
 
-    def _post(self, body: bytes) -> tuple[int, str]:
+    def _send(self, body: bytes | None) -> tuple[int, str]:
         # Without further handlers, every status is returned, and no redirect is followed.
         opener = urllib.request.OpenerDirector()
         opener.add_handler(urllib.request.ProxyHandler())
         opener.add_handler(urllib.request.UnknownHandler())
         opener.add_handler(urllib.request.HTTPHandler())
         opener.add_handler(urllib.request.HTTPSHandler(context=ssl.create_default_context()))
-        request = urllib.request.Request(self._url, body, self._headers)  # noqa: S310 - validated
+        headers = self._headers | ({"Content-Type": "application/json"} if body else {})
+        request = urllib.request.Request(self._url, body, headers)  # noqa: S310 - validated
         with opener.open(request, timeout=WEBHOOK_TIMEOUT_S) as response:
             return response.status, response.headers.get("Retry-After", "").strip()
 
 
-def _parse_url(url: str) -> SplitResult:
+def _parse_url(url: str, noun: str) -> SplitResult:
     with suppress(ValueError):
         parts = urlsplit(url)
         if re.fullmatch(r"https?://[!-~]+", url) and parts.hostname and parts.port != 0:
             return parts
     raise CommandError(
-        "The webhook must be one http:// or https:// URL, in ASCII and without spaces or quotes. "
+        f"The {noun} must be one http:// or https:// URL, in ASCII and without spaces or quotes. "
         "The value is not shown, because it is a secret."
     )
 
 
-def _explain_request_error(error: Exception) -> CommandError:
+def _explain_request_error(error: Exception, noun: str) -> _RequestError:
     is_unsent = isinstance(error, urllib.error.URLError)
     cause = error.reason if isinstance(error, urllib.error.URLError) else error
     if isinstance(cause, ssl.SSLCertVerificationError):
@@ -160,4 +192,4 @@ def _explain_request_error(error: Exception) -> CommandError:
         why = getattr(cause, "strerror", None) or type(cause).__name__
         text = f"{'could not be reached' if is_unsent else 'gave no valid response'} ({why})"
     proxy = " or its proxy" if urllib.request.getproxies().keys() & {"http", "https"} else ""
-    return _undelivered(f"the webhook{proxy} {text}", is_certain=is_unsent)
+    return _RequestError(f"the {noun}{proxy} {text}", is_certain=is_unsent)

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from datetime import datetime
+from typing import Literal
 
 import msgspec
 
@@ -10,24 +11,41 @@ class Change(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The facts about one job; times are ISO 8601 in the job's time zone."""
 
     job: str
+    description: str | None = None
     kind: str
+    cause: str | None = None
+    schedule: str | None = None
     due_at: datetime | None = None
     machine: str | None = None
     why: str | None = None
+    remedy: str | None = None
+    command: str | None = None
     failure: str | None = None
     last_success_at: datetime | None = None
     url: str
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """A paragraph of a message's text. ``facts`` precede the job's output; ``closing`` follows."""
+    """A paragraph of a message's text, about one job or about one machine's jobs.
+
+    The text has the fields in this order.
+    """
 
     headline: str
-    jobs: int = 1
     facts: Sequence[str] = ()
     output: str = ""
     closing: Sequence[str] = ()
+    command: str = ""
     url: str
+    jobs: int = 1
+
+
+class Incident(msgspec.Struct, frozen=True):
+    """What a pager should do with the incident that has this key."""
+
+    key: str
+    action: Literal["trigger", "resolve"]
+    severity: Literal["error", "warning"] = "error"
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -35,8 +53,9 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     Attributes:
         topic: Equal in a message about a problem and in the message about its end.
-        ok: Whether the topic has no problem left.
+        ok: Whether the topic has no problem or warning left.
         counts: The number of changes of each kind, including those that ``changes`` omits.
+        incidents: None for one incident, which is open until the topic is ``ok``.
         entries: The changes in words; the JSON has them only within its text.
 
     """
@@ -49,4 +68,18 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     counts: dict[str, int] = {}
     changes: Sequence[Change] = ()
     url: str = ""
+    incidents: Sequence[Incident] | None = None
     entries: Sequence[Entry] = ()
+
+
+class Outage(msgspec.Struct, frozen=True, rename="camel"):
+    """The first and the last of a machine's consecutive looks that did not reach the cluster."""
+
+    machine: str
+    from_ms: int
+    until_ms: int
+
+    def covers(self, at_ms: float) -> bool:
+        """Return whether the outage may have lasted at a time; looks are about a minute apart."""
+        margin_ms = 120_000
+        return self.from_ms - margin_ms <= at_ms <= self.until_ms + margin_ms // 2

@@ -1,92 +1,145 @@
-"""Reports once from each machine that a notifier can't use the cluster, and then that it can."""
+"""Reports once from each machine that a notifier can't use the cluster or its lock, and the end."""
 
-import hashlib
-import socket
+import shlex
 from collections.abc import Sequence
-from contextlib import suppress
+from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from gorilla.cli.jobs.notify_destinations import Destination
-from gorilla.cli.jobs.notify_messages import Message
+from gorilla.cli.jobs.notify_messages import Incident, Message
+from gorilla.cli.jobs.notify_plans import RecentOutage
+from gorilla.cli.jobs.notify_state import Fault, StateFile
 from gorilla.cli.jobs.notify_wording import name_scope
-from gorilla.cli.local_state import find_state_directory
-from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_clock_now
+from gorilla.client.errors import (
+    GorillaError,
+    LockHeld,
+    OutcomeUnknown,
+    QuotaExceeded,
+    RequestRefused,
+    Unavailable,
+)
+from gorilla.client.origins import read_machine_name
 from gorilla.text.quantities import format_duration
+
+_UNREMEMBERED: Final = "only --every can report an outage of the cluster"
+_LOOK_GAP_S_MAX: Final = 600
+"""Two failed looks that are further apart are no evidence for the time between them."""
 
 
 class _Outage(msgspec.Struct, frozen=True):
     began_at_s: float
     reported_event: str = ""
     was_report_due: bool = False
+    unreachable_s: tuple[float, float] | None = None
+    """The times of the first and the last look that got no service, as opposed to a refusal."""
 
 
 class OutageReporter:
-    """Remembers an outage in a local file, because the cluster can't, and cron starts anew."""
+    def __init__(
+        self, destination: Destination, prefix: str, key: Sequence[str], delay_s: float
+    ) -> None:
+        self._destination, self._scope, self._delay_s = destination, name_scope(prefix), delay_s
+        self._machine = read_machine_name()
+        self._file = StateFile("outage", key, _Outage)
+
+    def report_failure(self, error: Exception, cause: str) -> None:
+        now_s = wall_clock_now().timestamp()
+        outage = self._file.value or _Outage(now_s)
+        if isinstance(error, Unavailable | OutcomeUnknown):
+            first_s, last_s = outage.unreachable_s or (now_s, now_s)
+            is_continued = 0 <= now_s - last_s <= _LOOK_GAP_S_MAX
+            outage = replace(outage, unreachable_s=(first_s if is_continued else now_s, now_s))
+        self._file.store(outage, _UNREMEMBERED)
+        # After the clock was set back, a message comes early rather than never.
+        lasted_s = abs(now_s - outage.began_at_s)
+        event = "refused" if isinstance(error, RequestRefused) else "unavailable"
+        if lasted_s >= self._delay_s and event != outage.reported_event:
+            # If the destination is away too, it must at least hear of the outage's end.
+            self._file.store(outage := replace(outage, was_report_due=True))
+            unchecked = f"have not been checked from there for {format_duration(lasted_s)}"
+            note = f"{self._scope} {unchecked}.\nWhy: {cause}"
+            self._deliver(event, self._describe_failure(error), note)
+            self._file.store(replace(outage, reported_event=event))
+
+    def report_success(self) -> None:
+        outage = self._file.value
+        if outage and outage.was_report_due:
+            lasted = format_duration(wall_clock_now().timestamp() - outage.began_at_s)
+            title = f"The notifier on {self._machine} can use the cluster again"
+            if outage.unreachable_s:
+                title = f"{self._machine} can reach the cluster again"
+            self._deliver("available", title, f"{self._scope} are checked again, after {lasted}.")
+        self._file.clear()
+
+    def find_recent_outage(self) -> RecentOutage | None:
+        """Return when this machine could not reach the cluster since its last successful look."""
+        if not (self._file.value and self._file.value.unreachable_s):
+            return None
+        now_s, (first_s, last_s) = wall_clock_now().timestamp(), self._file.value.unreachable_s
+        return RecentOutage(self._machine, now_s - first_s, now_s - last_s)
+
+    def check_file(self) -> None:
+        """Warn now if an outage could not be remembered."""
+        self._file.store(self._file.value, _UNREMEMBERED)
+
+    def _describe_failure(self, error: Exception) -> str:
+        if isinstance(error, Unavailable | OutcomeUnknown):
+            return f"{self._machine} can't reach the cluster, so no job can start there"
+        # The jobs may have other settings and another token than the notifier.
+        verb = "is refused by" if isinstance(error, RequestRefused) else "can't use"
+        return f"The notifier on {self._machine} {verb} the cluster"
+
+    def _deliver(self, event: str, title: str, note: str) -> None:
+        topic, ok = f"{self._scope} from {self._machine}", event == "available"
+        self._destination.deliver(Message(event=event, title=title, topic=topic, ok=ok, note=note))
+
+
+class ObstacleReporter:
+    """Reports a lock that can't be used; a minimum gap lets a look pass now and then."""
 
     def __init__(
         self, destination: Destination, prefix: str, key: Sequence[str], delay_s: float
     ) -> None:
-        """``key`` tells this notifier from the user's others, and has no secret."""
         self._destination, self._prefix, self._delay_s = destination, prefix, delay_s
-        self._machine = socket.gethostname()
-        # Machines may share a home directory.
-        digest = hashlib.sha256(ascii([self._machine, *key]).encode()).hexdigest()[:16]
-        self._path = find_state_directory() / f"outage-{digest}.json"
-        self._outage: _Outage | None = None
-        with suppress(OSError, msgspec.DecodeError):
-            self._outage = msgspec.json.decode(self._path.read_bytes(), type=_Outage | None)
+        self._machine = read_machine_name()
+        self._file = StateFile("obstacle", key, Fault)
 
-    def report_failure(self, cause: str, *, is_refusal: bool) -> None:
+    def report_failure(self, obstacle: GorillaError) -> None:
         now_s = wall_clock_now().timestamp()
-        outage = self._outage or _Outage(now_s)
-        self._store(outage)
-        # After the clock was set back, a message comes early rather than never.
-        lasted_s = abs(now_s - outage.began_at_s)
-        event = "refused" if is_refusal else "unavailable"
-        if lasted_s >= self._delay_s and event != outage.reported_event:
-            title = "is refused by" if is_refusal else "can't use"
-            note = (
-                f"{name_scope(self._prefix)} have not been checked from there for "
-                f"{format_duration(lasted_s)}.\nWhy: {cause}"
-            )
-            # If the destination is away too, it must at least hear of the outage's end.
-            self._store(msgspec.structs.replace(outage, was_report_due=True))
-            self._deliver(event, f"{title} the cluster", note)
-            self._store(_Outage(outage.began_at_s, event, was_report_due=True))
+        fault = replace(self._file.value or Fault(now_s, now_s), seen_at_s=now_s)
+        self._file.store(fault)
+        if abs(now_s - fault.began_at_s) >= self._delay_s and not fault.is_reported:
+            note = "It sends its messages anyway, so other machines may repeat them.\nWhy: "
+            self._deliver("can't use its lock", note + explain_obstacle(obstacle, self._prefix))
+            self._file.store(replace(fault, is_reported=True))
 
     def report_success(self) -> None:
-        if self._outage is None:
-            return
-        if self._outage.was_report_due:
-            lasted = format_duration(wall_clock_now().timestamp() - self._outage.began_at_s)
-            note = f"{name_scope(self._prefix)} are checked again, after {lasted}."
-            self._deliver("available", "can use the cluster again", note)
-        self._store(None)
+        fault = self._file.value
+        if fault and fault.has_settled(wall_clock_now().timestamp()):
+            if fault.is_reported:
+                self._deliver("can use its lock again", ok=True)
+            self._file.clear()
 
-    def check_file(self) -> None:
-        """Warn now if an outage could not be remembered."""
-        self._store(self._outage)
-
-    def _deliver(self, event: str, title: str, note: str) -> None:
-        self._destination.deliver(
-            Message(
-                event=event,
-                title=f"The notifier on {self._machine} {title}",
-                topic=f"{name_scope(self._prefix)} from {self._machine}",
-                ok=event == "available",
-                note=note,
-            )
+    def _deliver(self, title: str, note: str = "", *, ok: bool = False) -> None:
+        topic = f"{name_scope(self._prefix)} from {self._machine}: the lock"
+        message = Message(
+            event="available" if ok else "refused",
+            title=f"The notifier on {self._machine} {title}",
+            topic=topic,
+            ok=ok,
+            note=note,
+            incidents=[Incident(topic, "resolve" if ok else "trigger", "warning")],
         )
+        self._destination.deliver(message)
 
-    def _store(self, outage: _Outage | None) -> None:
-        self._outage = outage
-        try:
-            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._path.write_bytes(msgspec.json.encode(outage))
-        except OSError as error:
-            Output().warn(
-                f"{self._path} can't be written ({error.strerror}), so only --every can report an "
-                "outage of the cluster. Set XDG_STATE_HOME to a writable directory."
-            )
+
+def explain_obstacle(obstacle: GorillaError, prefix: str) -> str:
+    """Return why the lock or its checkpoint could not be used; a remedy has its own line."""
+    sentence = f"{str(obstacle).rstrip('.')}."
+    if isinstance(obstacle, LockHeld | QuotaExceeded):
+        return sentence
+    exemption = f"gorilla policy set {shlex.quote(f'{prefix}.notify/')} --no-rules"
+    return f"{sentence}\nIf a policy is the cause, exempt the notifiers: {exemption}"

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.cli.jobs.notify_messages import Entry, Message
+from gorilla.cli.jobs.notify_messages import Entry, Incident, Message
 from gorilla.text.unicode import escape_invisible
 
 TEXT_BYTES_MAX: Final = 3_900
@@ -14,6 +14,7 @@ TEXT_BYTES_MAX: Final = 3_900
 
 _DETAILED_JOBS_MAX: Final = 5
 _LINE_CHARS_MAX: Final = 300
+_SENTENCES_CHARS_MAX: Final = 600
 _OUTPUT_LINES_MAX: Final = 8
 
 # Slack wants &lt; where Mattermost would show just that, so similar characters replace the markup
@@ -27,15 +28,19 @@ _CHAT_REPLACEMENTS: Final = str.maketrans(
 class _Style(msgspec.Struct, frozen=True):
     escape: Callable[[str], str]
     quote: Callable[[list[str]], list[str]]
+    show_command: Callable[[str], list[str]]
 
-    def clean(self, *lines: str) -> list[str]:
-        return [self.escape(_fit_line(line)) for line in lines if line]
+    def clean(self, *lines: str, chars_max: int = _LINE_CHARS_MAX) -> list[str]:
+        return [self.escape(_fit_line(line, chars_max)) for line in lines if line]
 
 
-_PLAIN: Final = _Style(str, lambda lines: [f"> {line}" for line in lines])
+_PLAIN: Final = _Style(
+    str, lambda lines: [f"> {line}" for line in lines], lambda line: [f"$ {line}"]
+)
 _CHAT: Final = _Style(
     lambda line: line.translate(_CHAT_REPLACEMENTS).replace("](", "]\u200b("),
     lambda lines: ["```", *lines, "```"],
+    lambda line: ["```", line, "```"],
 )
 
 
@@ -49,6 +54,9 @@ def render_text(message: Message) -> str:
 
 
 def render_json(message: Message) -> bytes:
+    if message.incidents is None:
+        incident = Incident(message.topic, "resolve" if message.ok else "trigger")
+        message = msgspec.structs.replace(message, incidents=[incident])
     fields = msgspec.to_builtins(message) | {"title": render_subject(message)}
     del fields["entries"]
     return msgspec.json.encode({"text": _render(message, _CHAT), **fields})
@@ -87,15 +95,18 @@ def _compose(message: Message, style: _Style, detailed: int, named: int) -> str:
 
 def _render_details(entry: Entry, style: _Style) -> list[str]:
     output = style.clean(*entry.output.splitlines())[-_OUTPUT_LINES_MAX:]
+    # A command that was shortened or escaped would do something else; the link leads to it.
+    is_command_intact = style.clean(entry.command) == [entry.command]
     return [
-        *style.clean(*entry.facts),
+        *style.clean(*entry.facts, chars_max=_SENTENCES_CHARS_MAX),
         *(style.quote(output) if output else []),
-        *style.clean(*entry.closing),
+        *style.clean(*entry.closing, chars_max=_SENTENCES_CHARS_MAX),
+        *(style.show_command(entry.command) if is_command_intact else []),
         entry.url,
     ]
 
 
-def _fit_line(text: str) -> str:
+def _fit_line(text: str, chars_max: int = _LINE_CHARS_MAX) -> str:
     line = escape_invisible(text.expandtabs(4))
-    half = _LINE_CHARS_MAX // 2
-    return line if len(line) <= _LINE_CHARS_MAX else f"{line[:half]}…{line[-half:]}"
+    half = chars_max // 2
+    return line if len(line) <= chars_max else f"{line[:half]}…{line[-half:]}"

@@ -1,155 +1,296 @@
-"""The words of a notifier's messages."""
+"""The words of a notifier's messages about jobs. A node's finding explains each change."""
 
 import re
+from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import quote, urlencode
 from zoneinfo import ZoneInfo
 
-from gorilla.cli.jobs.notify_messages import Change, Entry, Message
+import msgspec
+
+from gorilla.cli.jobs.notify_messages import Change, Entry, Message, Outage
 from gorilla.cli.lock.views import describe_job_problem, format_outcome, unset_to_none
-from gorilla.text.quantities import format_duration
+from gorilla.text.quantities import format_count, format_duration
 from gorilla.wire.job_changes import JobChangeBody, JobChangesBody
-from gorilla.wire.jobs import ScheduleBody
+from gorilla.wire.jobs import JobBody, JobFindingBody, ScheduleBody
 
 _KIND_WORDS: Final = {
     "failed": ("failed", "failed"),
     "missed": ("missed a run", "missed"),
-    "overrun": ("is taking too long", "too slow"),
+    "overrun": ("is taking too long", "overdue"),
     "offSchedule": ("is started off schedule", "off schedule"),
     "futureRun": ("ran before its due time", "too early"),
     "lostStandby": ("has lost a standby", "lost a standby"),
+    "sharedByUsers": ("is shared by several users", "shared by several users"),
+    "scheduleEnded": ("has an ended schedule", "ended a schedule"),
     "skipped": ("skipped a run, and is well again", "skipped a run"),
     "repaired": ("failed, and is well again", "repaired"),
     "recovered": ("has recovered", "recovered"),
 }
-"""What follows a job's name, and what follows a number of jobs."""
+"""What follows a job's name if the node has no finding, and what follows a number of jobs."""
+
+_KINDS_WITHOUT_DUE_TIME: Final = {"recovered", "lostStandby", "sharedByUsers", "scheduleEnded"}
+_MISS_KINDS: Final = {"missed", "skipped"}
+_NAMED_JOBS_MAX: Final = 8
 
 
-def describe_changes(
-    body: JobChangesBody, prefix: str, page_url: str, *, event: str = "changes", note: str = ""
-) -> Message:
-    changes = [_describe_change(change, page_url) for change in body.changes]
-    if sum(body.counts.values()) == len(changes) == 1:
-        title = f"{changes[0].job} {_words(changes[0].kind)[0]}"
-    else:
-        counts = (f"{count:,} {_words(kind)[1]}" for kind, count in body.counts.items() if count)
-        title = f"{name_scope(prefix)}: {', '.join(counts) or 'no problems any more'}"
-    return Message(
-        event=event,
-        title=f"Reminder: {title}" if event == "reminder" else title,
-        topic=name_scope(prefix),
-        ok=not body.problems,
-        note=note,
-        counts=dict(body.counts),
-        changes=changes,
-        entries=[_make_entry(change) for change in changes],
-        url=f"{page_url}/#/jobs?{urlencode({'prefix': prefix})}".removesuffix("?prefix="),
-    )
+class Scope(NamedTuple):
+    """The jobs that a notifier watches, and the web page that shows them."""
+
+    prefix: str
+    page_url: str
+
+    @property
+    def list_url(self) -> str:
+        query = f"?{urlencode({'prefix': self.prefix})}" if self.prefix else ""
+        return f"{self.page_url}/#/jobs{query}"
+
+    def link_job(self, name: str) -> str:
+        # A chat would not take a final full stop or a tilde for a part of the link.
+        path = re.sub(r"~|[._-]$", lambda mark: f"%{ord(mark[0]):X}", quote(name))
+        return f"{self.page_url}/#/lock/{path}"
 
 
-def describe_empty_scope(prefix: str) -> Message:
-    return Message(
-        event="noJobs",
-        title=f"{name_scope(prefix)}: none with a schedule is known yet",
-        topic=name_scope(prefix),
-        ok=True,
-        note="A job is known from its first run on. If one has run, check the notifier's --prefix.",
-    )
+class _Item(NamedTuple):
+    """A change as the node sent it, with its finding, and as the message's JSON has it."""
 
-
-def make_sample(prefix: str, page_url: str, note: str, now: datetime) -> Message:
-    change = Change(
-        job=f"{prefix}example",
-        kind="failed",
-        due_at=now.replace(second=0, microsecond=0),
-        machine="web-1",
-        why="the run failed with exit code 1",
-        failure="This is where the job's last error output appears.",
-        url=f"{page_url}/#/jobs",
-    )
-    return Message(
-        event="test",
-        title=f"Test: {change.job} failed",
-        topic=f"Test of {name_scope(prefix)}",
-        ok=False,
-        note=note,
-        counts={"failed": 1},
-        changes=[change],
-        entries=[_make_entry(change)],
-        url=change.url,
-    )
+    job: JobBody
+    finding: JobFindingBody
+    change: Change
 
 
 def name_scope(prefix: str) -> str:
     return f"Jobs below {prefix}" if prefix else "Jobs"
 
 
+def describe_changes(body: JobChangesBody, scope: Scope, outages: Sequence[Outage] = ()) -> Message:
+    items = [_describe_change(change, scope, outages) for change in body.changes]
+    entries = [
+        _make_job_entry(group[0]) if len(group) == 1 else _make_machine_entry(group, scope)
+        for group in _group_by_machine(items)
+    ]
+    counts = {kind: count for kind, count in body.counts.items() if count}
+    summary = ", ".join(f"{count:,} {_words(kind)[1]}" for kind, count in counts.items())
+    is_one_story = len(entries) == len(counts) == 1
+    return Message(
+        event="changes",
+        title=entries[0].headline if is_one_story else f"{name_scope(scope.prefix)}: {summary}",
+        topic=name_scope(scope.prefix),
+        ok=not body.problems,
+        counts=dict(body.counts),
+        changes=[item.change for item in items],
+        entries=entries,
+        url=scope.list_url,
+    )
+
+
+def describe_silent_end(body: JobChangesBody, scope: Scope, problems_before: int | None) -> Message:
+    """Say that problems or warnings have ended without a change, which is no recovery."""
+    if problems_before:
+        title = "no problems any more"
+        note = f"Warnings remain for {format_count(body.problems, 'job')}." if body.problems else ""
+    else:
+        title = "nothing to report" if problems_before is None else "a warning is no longer shown"
+        note = (
+            "This is no recovery: a warning expires after seven days, and also ends when its "
+            "machine, schedule or job is removed."
+        )
+    return Message(
+        event="changes",
+        title=f"{name_scope(scope.prefix)}: {title}",
+        topic=name_scope(scope.prefix),
+        ok=not body.problems,
+        note=note,
+        counts=dict(body.counts),
+        url=scope.list_url,
+    )
+
+
+def describe_empty_scope(scope: Scope) -> Message:
+    return Message(
+        event="noJobs",
+        title=f"{name_scope(scope.prefix)}: none with a schedule is known yet",
+        topic=name_scope(scope.prefix),
+        ok=True,
+        note="A job is known from its first run on. If one has run, check the notifier's --prefix.",
+    )
+
+
+def make_samples(scope: Scope, note: str, now: datetime) -> list[Message]:
+    """Return a sample failure and its end, which closes the incident of a pager."""
+    change = Change(
+        job=f"{scope.prefix}example",
+        kind="failed",
+        cause="exitCode",
+        due_at=now.replace(second=0, microsecond=0),
+        machine="web-1",
+        why="The run failed with exit code 1.",
+        failure="This is where the job's last error output appears.",
+        url=f"{scope.page_url}/#/jobs",
+    )
+    topic = f"Test of {name_scope(scope.prefix)}"
+    failure = Message(
+        event="test",
+        title=f"Test: {change.job} failed",
+        topic=topic,
+        ok=False,
+        note=note,
+        counts={"failed": 1},
+        changes=[change],
+        entries=[_make_entry(change, "failed")],
+        url=change.url,
+    )
+    title = f"Test: {change.job} has recovered"
+    return [failure, Message(event="test", title=title, topic=topic, ok=True, url=change.url)]
+
+
 def _words(kind: str) -> tuple[str, str]:
     return _KIND_WORDS.get(kind, (f"has changed ({kind})", kind))
 
 
-def _describe_change(change: JobChangeBody, page_url: str) -> Change:
-    job, run, schedule = change.job, unset_to_none(change.run), _find_schedule(change)
+def _describe_change(body: JobChangeBody, scope: Scope, outages: Sequence[Outage]) -> _Item:
+    job, run = body.job, unset_to_none(body.run)
+    expression, schedule = _find_schedule(body)
+    finding = body.finding or _make_finding(body, schedule)
     zone = _load_zone(schedule.time_zone) if schedule else UTC
-    due_ms = run.due_at_ms if run else schedule and schedule.due_at_ms
-    owner = unset_to_none(run.owner) if run else None
-    return Change(
+    subject = run or schedule
+    due_at = _to_time(subject.due_at_ms, zone) if subject else None
+    outage = _describe_outage(outages, due_at) if body.kind in _MISS_KINDS else ""
+    change = Change(
         job=job.resource,
-        kind=change.kind,
-        due_at=_to_time(due_ms, zone) if due_ms else None,
-        machine=owner and _name_machine(owner),
-        why=_explain_change(change, schedule) or None,
+        description=unset_to_none(job.description),
+        kind=body.kind,
+        cause=finding.cause or None,
+        schedule=expression,
+        due_at=due_at,
+        machine=unset_to_none(run.machine or run.owner) if run else None,
+        why=f"{finding.why} {outage}".strip() or None,
+        remedy=unset_to_none(finding.remedy),
+        command=unset_to_none(finding.command),
         failure=(run.failure or None) if run else None,
         last_success_at=_to_time(job.last_success.at_ms, zone) if job.last_success else None,
-        url=_link_job(job.resource, page_url),
+        url=scope.link_job(job.resource),
     )
+    return _Item(job, finding, change)
 
 
-def _find_schedule(change: JobChangeBody) -> ScheduleBody | None:
-    schedules, run = change.job.schedules, change.run
-    own = [one for one in schedules if run and one.schedule == run.schedule]
-    return next(iter(own or schedules), None)
+def _find_schedule(body: JobChangeBody) -> tuple[str | None, ScheduleBody | None]:
+    """Return the expression that a change names, and that schedule or else the job's worst."""
+    expression = (body.finding and body.finding.schedule) or (body.run and body.run.schedule)
+    own = [one for one in body.job.schedules if one.schedule == expression]
+    return expression or None, next(iter(own or body.job.schedules), None)
 
 
-def _explain_change(change: JobChangeBody, schedule: ScheduleBody | None) -> str:
-    job, run = change.job, unset_to_none(change.run)
-    if change.kind in {"missed", "skipped"}:
-        starter = f"; last started by {_name_machine(schedule.started_by)}" if schedule else ""
+def _make_finding(body: JobChangeBody, schedule: ScheduleBody | None) -> JobFindingBody:
+    """Stand in for the finding that a node of 0.5.0 lacks; the cause is unknown."""
+    why = _explain_change(body, schedule)
+    sentence = why and f"{why[0].upper()}{why[1:]}."
+    return JobFindingBody(kind=body.kind, cause="", title=_words(body.kind)[0], why=sentence)
+
+
+def _explain_change(body: JobChangeBody, schedule: ScheduleBody | None) -> str:
+    job, run = body.job, unset_to_none(body.run)
+    if body.kind in _MISS_KINDS:
+        starter = f"; last started by {schedule.started_by}" if schedule else ""
         return f"no run began in time{starter}"
-    if run and change.kind in {"failed", "repaired"}:
+    if run and body.kind in {"failed", "repaired"}:
         guess = ", as after a crash or a network outage" if run.outcome == "lost" else ""
         return f"the run {format_outcome(run)}{guess}"
-    if run and run.duration and change.kind == "overrun":
+    if run and run.duration and body.kind == "overrun":
         verb = "has been going for" if run.outcome == "running" else "took"
         return f"the run {verb} {format_duration(run.duration)}, past the next due time"
-    if change.kind in {"recovered", "lostStandby"}:
+    if body.kind in {"recovered", "lostStandby"}:
         # The job's body can be newer than the change; a new problem gets its own message.
         return job.lost_standby or ""
     return "; ".join(filter(None, [describe_job_problem(job), job.lost_standby or ""]))
 
 
-def _make_entry(change: Change) -> Entry:
-    due = None if change.kind in {"recovered", "lostStandby"} else change.due_at
+def _describe_outage(outages: Sequence[Outage], due_at: datetime | None) -> str:
+    outage = next(
+        (one for one in outages if due_at and one.covers(due_at.timestamp() * 1_000)), None
+    )
+    if outage is None or due_at is None:
+        return ""
+    times = (
+        datetime.fromtimestamp(ms // 1_000, due_at.tzinfo)
+        for ms in (outage.from_ms, outage.until_ms)
+    )
+    began, ended = map(_format_time, times)
+    period = f"at {began}" if began == ended else f"from {began} to {ended}"
+    return f"There was an outage: {outage.machine} could not reach the cluster {period}."
+
+
+def _group_by_machine(items: Sequence[_Item]) -> list[list[_Item]]:
+    """Group the changes that say that the same machines are missing, or are back."""
+    groups: dict[object, list[_Item]] = {}
+    for item in items:
+        kind, machines = item.change.kind, item.finding.machines
+        is_about_machine = machines and kind in {"lostStandby", "recovered"}
+        groups.setdefault((kind, machines) if is_about_machine else item.change.job, []).append(
+            item
+        )
+    return list(groups.values())
+
+
+def _make_machine_entry(group: Sequence[_Item], scope: Scope) -> Entry:
+    machines, names = group[0].finding.machines, [item.change.job for item in group]
+    subject, verb = ", ".join(machines), "starts" if len(machines) == 1 else "start"
+    jobs = format_count(len(names), "job")
+    more = f" and {len(names) - _NAMED_JOBS_MAX} more" if len(names) > _NAMED_JOBS_MAX else ""
+    listed = f"Jobs: {', '.join(names[:_NAMED_JOBS_MAX])}{more}"
+    entry = Entry(
+        headline=f"{subject} {verb} {jobs} again",
+        facts=[listed],
+        url=scope.list_url,
+        jobs=len(names),
+    )
+    if group[0].change.kind == "recovered":
+        return entry
+    return msgspec.structs.replace(
+        entry,
+        headline=f"{subject} no longer {verb} {jobs}",
+        closing=_label_lines({"Do": group[0].change.remedy}),
+    )
+
+
+def _make_job_entry(item: _Item) -> Entry:
+    job, change = item.job, item.change
+    if len(job.schedules) <= 1 or change.schedule is None:
+        return _make_entry(change, item.finding.title)
+    token = job.last_success and job.last_success.fencing_token
+    succeeded = next((run.schedule for run in job.runs if run.fencing_token == token), None)
+    is_other = succeeded and succeeded != change.schedule
+    remark = f", for the schedule {succeeded}" if is_other else ""
+    return _make_entry(change, item.finding.title, change.schedule, remark)
+
+
+def _make_entry(change: Change, title: str, schedule: str = "", success_remark: str = "") -> Entry:
+    due = None if change.kind in _KINDS_WITHOUT_DUE_TIME else change.due_at
     success = change.last_success_at
-    facts = {"Due": due and _format_time(due), "Machine": change.machine, "Why": change.why}
+    facts = {
+        "Job": change.description,
+        "Schedule": schedule,
+        "Due": _format_time(due) if due else None,
+        "Machine": change.machine,
+        "Why": change.why,
+    }
+    closing = {
+        "Last success": _format_time(success) + success_remark if success else "none is known",
+        "Do": change.remedy,
+    }
     return Entry(
-        headline=f"{change.job} {_words(change.kind)[0]}",
-        facts=[f"{label}: {value}" for label, value in facts.items() if value],
+        headline=f"{change.job} {title}",
+        facts=_label_lines(facts),
         output=change.failure or "",
-        closing=[f"Last success: {_format_time(success) if success else 'none is known'}"],
+        closing=_label_lines(closing),
+        command=change.command or "",
         url=change.url,
     )
 
 
-def _link_job(name: str, page_url: str) -> str:
-    # A chat would not take a final full stop or a tilde for a part of the link.
-    path = re.sub(r"~|[._-]$", lambda mark: f"%{ord(mark[0]):X}", quote(name))
-    return f"{page_url}/#/lock/{path}"
-
-
-def _to_time(at_ms: int, zone: tzinfo) -> datetime:
-    return datetime.fromtimestamp(at_ms // 1_000, zone)
+def _label_lines(values: dict[str, str | None]) -> list[str]:
+    return [f"{label}: {value}" for label, value in values.items() if value]
 
 
 def _load_zone(name: str) -> tzinfo:
@@ -159,10 +300,8 @@ def _load_zone(name: str) -> tzinfo:
         return UTC
 
 
-def _name_machine(owner: str) -> str:
-    """Return the host of a generated owner name, ``user@host:pid…``; any other name as it is."""
-    found = re.fullmatch(r"(?:js/|[^:]*@)?([^:@/]+):\d+(?:[-/].+)?", owner)
-    return found[1] if found else owner
+def _to_time(at_ms: int | msgspec.UnsetType, zone: tzinfo) -> datetime | None:
+    return datetime.fromtimestamp(at_ms // 1_000, zone) if at_ms else None
 
 
 def _format_time(moment: datetime) -> str:

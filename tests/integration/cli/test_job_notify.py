@@ -5,14 +5,19 @@ import json
 import re
 import shlex
 import signal
+import socket
 import ssl
 import subprocess
 from datetime import timedelta
+from functools import partial
+from pathlib import Path
 
 import pytest
 
 from gorilla.cli.failures import ExitCode
-from gorilla.cli.jobs import notify_destinations, notify_outages
+from gorilla.cli.jobs import notify_destinations, notify_looks, notify_outages
+from gorilla.cli.jobs.notify_destinations import ShellLine
+from gorilla.cli.jobs.notify_looks import Notifier, name_lock
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.domain.access import Right
 from gorilla.wire.failure_text import encode_failure_header
@@ -31,6 +36,7 @@ from tests.support.waiting import until
 
 NOTIFY = ("job", "notify", "--prefix", "db/")
 NIGHTLY = {"schedule": "0 22 * * *", "timeZone": "Europe/Berlin", "owner": "root@web-1:71-0a1b2c"}
+MINUTE = timedelta(minutes=1)
 PAGE = "howto/notifications"
 
 
@@ -198,7 +204,7 @@ def test_a_job_that_fails_more_often_than_the_node_retains_is_reported_once(site
 
 def test_without_mailto_each_user_gets_the_message_once_from_all_machines(failed, monkeypatch):
     def is_mailed(user, machine):
-        monkeypatch.setattr(notify_outages.socket, "gethostname", lambda: machine)
+        monkeypatch.setattr(socket, "gethostname", lambda: machine)
         return bool(failed.shell.done(*NOTIFY, LOGNAME=user))
 
     assert is_mailed("anna", "web-1")
@@ -211,7 +217,9 @@ def test_a_prefix_without_jobs_is_reported_once_even_if_the_first_delivery_fails
     receiver.script.append((500, {}))
 
     assert site.notify().code == ExitCode.IO
-    assert site.titles("01 21:01") == ["Jobs below db/: none with a schedule is known yet"]
+    assert "no job with a schedule is known yet" in site.notify().err
+    [message] = receiver.take()
+    assert message["title"] == "[Gorilla] Jobs below db/: none with a schedule is known yet"
     assert site.look("01 21:02") == []
 
 
@@ -350,19 +358,142 @@ def test_a_failing_or_hanging_command_and_a_full_output_lose_nothing(failed, tmp
     assert "db/backup failed" in failed.shell.done(*NOTIFY)
 
 
-def test_others_are_silent_while_one_sends_and_repeat_its_message_if_it_is_killed(failed, receiver):
+@pytest.mark.parametrize(("status", "sent"), [(200, 0), (500, 1)])
+@pytest.mark.parametrize("rules", [["--no-rules"], ["--min-gap", "1h"]])
+def test_a_second_machine_waits_for_the_holder_and_is_silent_only_if_that_has_delivered(
+    failed, receiver, monkeypatch, status, sent, rules
+):
+    failed.shell.done("policy", "set", "db/", *rules)
+    failed.set_time("02 23:00")
     receiver.script.append((0, {}))
+    receiver.late_status = status
     with failed.start() as first:
-        try:
-            assert receiver.is_hanging.wait(RUN_S_MAX)
-            assert failed.look("02 21:01:05") == []
-        finally:
-            first.kill()
-    # Instead of waiting for the lease.
-    failed.shell.done("lock", "force-release", failed.checkpoint()["resource"], "--reason=r", "-y")
 
-    assert failed.titles("02 21:02") == ["db/backup failed"]
-    assert failed.look("02 21:03") == []
+        def let_first_finish(_):
+            receiver.may_respond.set()
+            first.wait(RUN_S_MAX)
+
+        monkeypatch.setattr(notify_looks, "Notifier", partial(Notifier, sleep=let_first_finish))
+        assert receiver.is_hanging.wait(RUN_S_MAX)
+        second = failed.notify()
+        assert first.returncode == (ExitCode.IO if sent else ExitCode.OK)
+
+    assert (len(receiver.requests), len(receiver.accepted)) == (1 + sent, 1)
+    assert second.code == (ExitCode.REFUSED if sent and "1h" in rules else ExitCode.OK)
+
+
+def test_a_lock_that_stays_held_delays_a_message_by_less_than_a_minute(failed, monkeypatch):
+    failed.shell.token(failed.checkpoint()["resource"], timeout="3600")
+    slept = []
+    clock = {"sleep": lambda _: slept.append(15), "monotonic": lambda: sum(slept)}
+    monkeypatch.setattr(notify_looks, "Notifier", partial(Notifier, **clock))
+
+    ran = failed.notify()
+
+    assert (ran.code, "is held by" in ran.err, sum(slept)) == (ExitCode.REFUSED, True, 45)
+    assert [one["title"] for one in failed.receiver.take()] == ["[Gorilla] db/backup failed"]
+
+
+@pytest.mark.parametrize("rule", [("--min-gap", "25d"), ("--owner", "cron")])
+def test_a_policy_on_the_prefix_mutes_nothing_and_is_reported_once(site, monkeypatch, rule):
+    began = wall_clock_now()
+
+    def look(minute):
+        monkeypatch.setattr(notify_outages, "wall_clock_now", lambda: began + minute * MINUTE)
+        site.set_time(f"02 21:{minute:02}:30")
+        ran = site.notify()
+        return ran.code, bool(ran.err), [one["title"][10:] for one in site.receiver.take()]
+
+    site.run("01 21:00")
+    site.shell.done("policy", "set", "db/.", *rule)
+    site.notify()
+    site.run("02 21:00", failure="no space")
+    notifier = f"The notifier on {socket.gethostname()}"
+
+    assert look(1) == (ExitCode.REFUSED, True, ["db/backup failed"])
+    assert look(2) == (ExitCode.REFUSED, False, [])
+    assert look(4) == (ExitCode.REFUSED, False, [f"{notifier} can't use its lock"])
+    site.run("02 21:05")
+    assert look(5) == (ExitCode.REFUSED, True, ["db/backup has recovered"])
+    remedy = site.notify("--test").err.rpartition(": gorilla ")[2]
+    site.receiver.take()
+    site.shell.done(*shlex.split(remedy))
+    assert look(6) == (ExitCode.OK, False, [])
+    assert look(40) == (ExitCode.OK, False, [f"{notifier} can use its lock again"])
+
+
+def test_a_hold_that_ends_during_the_delivery_repeats_no_message(failed, tmp_path):
+    # The command ends the hold, as a policy's maxLifetime would.
+    force = shlex.join([*PROGRAM, "lock", "force-release", "--reason=r", "-y"])
+    line = f"cd {tmp_path}; cat >> mail; {force} $(cat lock) > /dev/null 2>&1"
+    (tmp_path / "lock").write_text(name_lock("db/", ShellLine(line, wants_json=False)))
+
+    codes = [failed.shell(*NOTIFY, "-c", line).code for _ in range(2)]
+
+    assert codes == [ExitCode.REFUSED, ExitCode.OK]
+    assert (tmp_path / "mail").read_text().count("[Gorilla] db/backup failed") == 1
+
+
+def test_the_heartbeat_follows_only_looks_that_leave_nothing_to_deliver(failed, tmp_path):
+    with receiving() as monitor:
+        (tmp_path / "url").write_text(f"{monitor.url}\n")
+        option = ("--heartbeat-file", str(tmp_path / "url"))
+        failed.receiver.script.append((500, {}))
+        assert failed.notify(*option).code == ExitCode.IO
+        away = gorilla(*failed.arguments, *option, "--deadline=0.1", GORILLA_ENDPOINTS=DEAD)
+        assert (away.code, monitor.requests) == (ExitCode.UNAVAILABLE, [])
+
+        assert failed.titles("02 21:02", *option) == ["db/backup failed"]
+        assert failed.titles("02 21:03", *option) == []
+        assert failed.notify(*option, "--test").code == ExitCode.OK
+
+    assert [one.command for one in monitor.requests] == ["GET"] * 3
+
+
+@pytest.mark.parametrize(
+    "option",
+    [
+        ("--heartbeat", f"{DEAD}/{SECRET}"),
+        ("--heartbeat", f"no url/{SECRET}"),
+        ("--heartbeat-file", "/dev/null"),
+    ],
+)
+def test_a_failing_heartbeat_is_printed_once_and_affects_no_message(failed, option):
+    first, second, test = (failed.notify(*option, *more) for more in ([], [], ["--test"]))
+
+    assert (first.code, second.code, bool(first.err), second.err) == (74, 74, True, "")
+    assert test.code != ExitCode.OK
+    assert SECRET not in first.err + test.err
+    assert [one["event"] for one in failed.receiver.accepted].count("changes") == 1
+
+
+def test_a_miss_names_the_outage_that_another_machine_has_seen(site, monkeypatch):
+    site.run("01 21:00")
+    assert site.look("02 20:55") == []
+    consensus, began = site.served.past.api.node.consensus, wall_clock_now()
+
+    async def call(switch):
+        switch()
+
+    def look_from_web_2(minute, *options):
+        monkeypatch.setattr(notify_outages, "wall_clock_now", lambda: began + minute * MINUTE)
+        home = {"GORILLA_MACHINE": "web-2", "XDG_STATE_HOME": f"{Path.home()}/web-2"}
+        site.notify("--outage-after=1h", *options, **home)
+
+    site.served.run(lambda: call(consensus.lose_leader))
+    for minute in (0, 4):
+        look_from_web_2(minute, "--deadline=0.1")
+    site.served.run(lambda: call(consensus.elect))
+    site.set_time("02 21:03")
+    look_from_web_2(5)
+
+    [missed] = site.look("02 22:01")
+
+    outage = "web-2 could not reach the cluster from Tue 2 Mar 21:58 CET to Tue 2 Mar 22:02 CET"
+    assert outage in missed["text"]
+    site.run("03 21:00")
+    site.look("03 21:01")
+    assert "outage" not in site.look("04 22:01")[0]["text"]
 
 
 def test_every_goes_on_after_errors_sends_once_from_two_machines_and_ends_on_sigterm(
@@ -404,7 +535,7 @@ def test_an_outage_is_reported_once_by_each_machine_after_a_while_and_so_is_its_
     node, began = site.served.past.api.node, wall_clock_now()
 
     def look(minute, machine="web-1"):
-        monkeypatch.setattr(notify_outages.socket, "gethostname", lambda: machine)
+        monkeypatch.setattr(socket, "gethostname", lambda: machine)
         now = began + timedelta(minutes=minute)
         monkeypatch.setattr(notify_outages, "wall_clock_now", lambda: now)
         ran = site.notify("--deadline", "5" if is_up else "0.1")
@@ -414,15 +545,15 @@ def test_an_outage_is_reported_once_by_each_machine_after_a_while_and_so_is_its_
     async def switch():
         (node.consensus.elect if is_up else node.consensus.lose_leader)()
 
-    is_up = False
+    is_up, is_cut_off = False, "can't reach the cluster, so no job can start there"
     site.served.run(switch)
     assert look(0) == look(2) == look(0, "web-2") == []
-    assert look(3) == ["[Gorilla] The notifier on web-1 can't use the cluster"]
+    assert look(3) == [f"[Gorilla] web-1 {is_cut_off}"]
     assert look(4) == []
-    assert look(4, "web-2") == ["[Gorilla] The notifier on web-2 can't use the cluster"]
+    assert look(4, "web-2") == [f"[Gorilla] web-2 {is_cut_off}"]
     is_up = True
     site.served.run(switch)
-    assert look(5) == ["[Gorilla] The notifier on web-1 can use the cluster again"]
+    assert look(5) == ["[Gorilla] web-1 can reach the cluster again"]
     assert look(6) == []
     is_up = False
     site.served.run(switch)
@@ -480,13 +611,14 @@ def test_a_sample_uses_up_no_message_and_goes_through_the_proxy_with_its_login(f
     ran = failed.shell(*NOTIFY, "--test", "--webhook", url, http_proxy=proxy)
     failed.notify("--test")
 
-    assert ran.err == "Sent a sample. The notifier sees 1 scheduled job.\n"
+    assert ran.err == "Sent a sample failure and its recovery. The notifier sees 1 scheduled job.\n"
+    samples = ["Test: db/example failed", "Test: db/example has recovered"]
     request = receiver.requests[0]
     assert (request.path, request.headers["Authorization"]) == (
         f"{DEAD}/hook",
         "Basic YW5uYTpwQHNz",
     )
-    assert failed.titles("02 21:02") == ["Test: db/example failed"] * 2 + ["db/backup failed"]
+    assert failed.titles("02 21:02") == [*samples, *samples, "db/backup failed"]
 
 
 def test_the_webhooks_certificate_is_verified(failed, tmp_path):
@@ -534,21 +666,67 @@ def test_the_manuals_line_for_ntfy_reads_the_url_from_a_file(failed, tmp_path):
     assert [one["title"] for one in failed.receiver.accepted] == ["[Gorilla] db/backup failed"]
 
 
+def install_recipe(site, directory, name):
+    """Save the manual's files for a service; return the arguments of its crontab line."""
+    [script], programs = blocks_of(PAGE, "shell"), blocks_of(PAGE, "jq")
+    (directory / "post-json").write_text(script.code)
+    (directory / "post-json").chmod(0o700)
+    for file, block in zip(("event.jq", "teams.jq"), programs, strict=True):
+        (directory / file).write_text(block.code)
+    (directory / "pagerduty-key").write_text("R0UTING\n")
+    (directory / f"{name}.curl").write_text(f'url = "{site.receiver.url}"\n')
+    [line] = [x for x in blocks_of(PAGE, "crontab")[1].code.splitlines() if f"/{name}.curl" in x]
+    return shlex.split(line.replace("/etc/locks", str(directory)))[6:]
+
+
 @pytest.mark.needs("curl")
 @pytest.mark.needs("jq")
-def test_the_manuals_line_for_pagerduty_triggers_and_resolves_one_incident(failed, tmp_path):
-    (tmp_path / "pagerduty-key").write_text("R0UTING\n")
-    (tmp_path / "event.jq").write_text(blocks_of(PAGE, "jq")[0].code)
-    line = blocks_of(PAGE, "crontab")[1].code.strip().splitlines()[-1]
-    line = line.replace("/etc/locks", str(tmp_path))
-    line, replaced = re.subn(r"https://[\w./]+", failed.receiver.url, line)
-    assert replaced == 1
+def test_the_manuals_recipe_for_pagerduty_pages_for_each_job_and_leaves_nothing_open(
+    failed, tmp_path
+):
+    arguments, incidents = install_recipe(failed, tmp_path, "pagerduty"), {}
 
-    failed.shell.done(*shlex.split(line)[6:])
+    def look(*options):
+        failed.shell.done(*arguments, *options)
+        for event in failed.receiver.take():
+            assert event["routing_key"] == "R0UTING"
+            if event["event_action"] == "trigger":
+                incidents.setdefault(event["dedup_key"], event["payload"]["summary"])
+            else:
+                incidents.pop(event["dedup_key"], None)
+        return [title.split()[1] for title in incidents.values()]
+
+    assert look("--test") == []
+    assert look() == ["db/backup"]
+    failed.run("02 21:02", "db/vacuum", failure="no space")
+    failed.set_time("02 21:03")
+    failed.receiver.script.append((500, {}))
+    assert failed.shell(*arguments).code == ExitCode.IO
+    assert look() == ["db/backup", "db/vacuum"]
     failed.run("02 21:05")
-    failed.shell.done(*shlex.split(line)[6:])
+    failed.set_time("02 21:06")
+    assert look() == ["db/vacuum"]
+    failed.shell.done("job", "retire", "db/vacuum", "--yes", "--reason", "gone")
+    assert look() == []
 
-    assert [
-        (one["routing_key"], one["dedup_key"], one["event_action"])
-        for one in failed.receiver.accepted
-    ] == [("R0UTING", "Jobs below db/", action) for action in ("trigger", "resolve")]
+
+@pytest.mark.needs("curl")
+@pytest.mark.needs("jq")
+def test_the_manuals_recipe_for_teams_posts_a_card_and_hides_no_error_of_jq(site, tmp_path):
+    site.run("01 21:00", failure='C:\\new "*file*"')
+    site.set_time("01 21:01")
+    arguments = install_recipe(site, tmp_path, "teams")
+    (tmp_path / "teams.jq").write_text("{")
+    assert site.shell(*arguments).code == ExitCode.IO
+
+    site.shell.done(*install_recipe(site, tmp_path, "teams"))
+
+    [message] = site.receiver.accepted
+    [attachment] = message["attachments"]
+    card = attachment["content"]
+    lines = [block["inlines"][0]["text"] for block in card["body"]]
+    assert (message["type"], card["type"]) == ("message", "AdaptiveCard")
+    assert attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
+    assert lines[0] == "[Gorilla] db/backup failed"
+    assert 'C:\\new "*file*"' in lines
+    assert card["actions"][0]["url"].endswith("/#/jobs?prefix=db%2F")

@@ -16,12 +16,13 @@ HANG_S_MAX = 120.0
 
 
 class Receiver(ThreadingHTTPServer):
-    """Responds with 200, after the ``script`` of statuses with headers; status 0 waits first."""
+    """Responds with 200, after the ``script`` of statuses; 0 waits, and gives ``late_status``."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url = f"http://127.0.0.1:{self.server_port}/hooks/{SECRET}"
         self.script: deque[tuple[int, dict[str, str]]] = deque()
+        self.late_status = 200
         self.requests: list[BaseHTTPRequestHandler] = []
         self.accepted: list[Any] = []
         self.is_hanging, self.may_respond = threading.Event(), threading.Event()
@@ -40,15 +41,21 @@ class _Handler(BaseHTTPRequestHandler):
     server: Receiver
 
     def do_POST(self) -> None:
-        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        self._respond(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+
+    def do_GET(self) -> None:
+        self._respond(None)
+
+    def _respond(self, body: Any) -> None:
         self.server.requests.append(self)
         status, headers = self.server.script.popleft() if self.server.script else (200, {})
         if not status:
             self.server.is_hanging.set()
             self.server.may_respond.wait(HANG_S_MAX)
-        if status in {0, 200}:
+            status = self.server.late_status
+        if status == 200:
             self.server.accepted.append(body)
-        self.send_response(status or 200, f"for {self.path}")
+        self.send_response(status, f"for {self.path}")
         for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()

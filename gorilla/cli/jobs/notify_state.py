@@ -1,0 +1,60 @@
+"""What a notifier remembers on its own machine, because the cluster can't, and cron starts anew."""
+
+import hashlib
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, Generic, TypeVar
+
+import msgspec
+
+from gorilla.cli.local_state import find_state_directory
+from gorilla.cli.terminal.output import Output
+
+SETTLE_S: Final = 1_800
+"""How long a fault that comes and goes must be absent to count as over."""
+
+_T = TypeVar("_T", bound=msgspec.Struct)
+
+
+class StateFile(Generic[_T]):
+    """One value in a file. If the file can't be written, this process still has the value."""
+
+    def __init__(self, name: str, key: Sequence[str], kind: type[_T]) -> None:
+        """``key`` tells this notifier from the user's others, and has no secret."""
+        # Machines may share a home directory.
+        digest = hashlib.sha256(ascii([socket.gethostname(), *key]).encode()).hexdigest()[:16]
+        self._path = find_state_directory() / f"{name}-{digest}.json"
+        self.value: _T | None = None
+        with suppress(OSError, msgspec.DecodeError):
+            self.value = msgspec.json.decode(self._path.read_bytes(), type=kind)
+
+    def store(self, value: _T | None, consequence: str = "") -> bool:
+        """Return whether the file was written; if not, warn of the ``consequence``, if any."""
+        self.value = value
+        try:
+            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._path.write_bytes(msgspec.json.encode(value))
+        except OSError as error:
+            if consequence:
+                Output().warn(
+                    f"{self._path} can't be written ({error.strerror}), so {consequence}. Set "
+                    "XDG_STATE_HOME to a writable directory."
+                )
+            return False
+        return True
+
+    def clear(self) -> None:
+        if self.value is not None:
+            self.store(None)
+
+
+class Fault(msgspec.Struct, frozen=True):
+    """A fault that may come and go, and is reported once until it has settled."""
+
+    began_at_s: float
+    seen_at_s: float
+    is_reported: bool = False
+
+    def has_settled(self, now_s: float) -> bool:
+        return abs(now_s - self.seen_at_s) >= SETTLE_S

@@ -1,0 +1,180 @@
+"""What a notifier makes of a node's responses: its words, its incidents and its checkpoint."""
+
+import json
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+from msgspec import UNSET
+
+from gorilla.cli.jobs.notify_incidents import OPEN_ALARMS_MAX
+from gorilla.cli.jobs.notify_plans import Planner, Progress, RecentOutage, UnsavedProgress
+from gorilla.cli.jobs.notify_rendering import render_json, render_text
+from gorilla.cli.jobs.notify_wording import Scope
+from gorilla.domain.limits import CHECKPOINT_BYTES_MAX
+from gorilla.wire.job_changes import JobChangeBody, JobChangesBody
+from gorilla.wire.jobs import JobBody, JobFindingBody, JobRunBody
+
+START_MS = 1_800_000_000_000
+
+
+def change(job, kind, run=UNSET, **finding):
+    """Return a change; without fields of a finding, as a node of 0.5.0 sends it."""
+    is_problem = kind in {"failed", "missed", "overrun"}
+    body = JobBody(
+        resource=job,
+        state="ok",
+        overrun=False,
+        problem=is_problem,
+        schedules=(),
+        runs=(),
+        waiting=0,
+    )
+    words = {"kind": kind, "cause": kind, "title": kind, "why": "Because."}
+    found = JobFindingBody(**words | finding) if finding else UNSET
+    return JobChangeBody(kind=kind, job=body, run=run, finding=found)
+
+
+class Site:
+    """A notifier whose node responds as it is told, and a pager that gets the incidents."""
+
+    def __init__(self, *, is_old_node=False):
+        self.is_old_node, self.now_ms = is_old_node, START_MS
+        self.checkpoint, self.open, self.asked_since = None, {}, None
+
+    def look(self, *changes, problems=0, warnings=0, remind_s=None, **more):
+        self.now_ms += 600_000
+        kinds = [one.kind for one in changes]
+        body = JobChangesBody(
+            changes=changes,
+            counts={kind: kinds.count(kind) for kind in kinds},
+            problems=problems + warnings,
+            warnings=UNSET if self.is_old_node else warnings,
+            until="",
+            until_ms=self.now_ms,
+        )
+
+        def fetch_changes(since_ms):
+            self.asked_since = since_ms
+            return body
+
+        plan = Planner(
+            scope=Scope("db/", "https://locks.example"),
+            fetch_changes=fetch_changes,
+            fetch_counts=lambda: SimpleNamespace(scheduled=3, problems=problems),
+            remind_s=remind_s,
+        ).plan_look(self.checkpoint, **more)
+        self.checkpoint = json.loads(msgspec.json.encode(plan.progress))
+        for incident in (one for message in plan.messages for one in message.incidents):
+            if incident.action == "trigger":
+                self.open.setdefault(incident.key, incident.severity)
+            else:
+                self.open.pop(incident.key, None)
+        return plan.messages
+
+    @property
+    def severities(self):
+        return list(self.open.values())
+
+
+@pytest.mark.parametrize("is_old_node", [False, True])
+def test_a_warning_swallows_no_alarm_and_keeps_none_open(is_old_node):
+    site = Site(is_old_node=is_old_node)
+    site.look(change("db/a", "lostStandby"), warnings=1)
+    site.look(change("db/b", "failed"), change("db/c", "missed"), problems=2, warnings=1)
+    assert site.severities == ["warning", "error"]
+
+    [retired] = site.look(warnings=1)
+    assert (retired.title, retired.ok) == ("Jobs below db/: no problems any more", False)
+    assert site.severities == ["warning"]
+
+    [expired] = site.look()
+    assert (expired.title, expired.ok) == ("Jobs below db/: a warning is no longer shown", True)
+    assert "no recovery" in expired.note
+    assert (site.severities, site.look()) == ([], [])
+
+
+def test_after_a_checkpoint_of_0_5_0_an_end_is_not_called_a_recovery():
+    site = Site()
+    site.checkpoint = {"since": START_MS, "remindedAt": START_MS}
+
+    [message] = site.look()
+
+    assert (message.title, message.ok) == ("Jobs below db/: nothing to report", True)
+    assert site.checkpoint["since"] == site.now_ms
+
+
+def test_a_reminder_reopens_an_incident_that_the_recovery_closes():
+    site = Site()
+    site.look(change("db/a", "failed"), problems=1)
+    site.open.clear()
+    reminder = site.look(change("db/b", "lostStandby"), problems=1, remind_s=60)[-1]
+    assert (reminder.event, "error" in site.severities) == ("reminder", True)
+
+    site.look(change("db/a", "recovered"))
+
+    assert site.severities == []
+
+
+def test_the_checkpoint_and_the_open_incidents_are_bounded():
+    site = Site()
+    for number in range(30):
+        outage = RecentOutage("🦍" * 255, 60, 0)
+        site.look(change(f"db/{number}", "failed"), problems=number + 1, outage=outage)
+
+    assert len(site.open) == OPEN_ALARMS_MAX
+    assert len(msgspec.json.encode(site.checkpoint)) < CHECKPOINT_BYTES_MAX
+
+
+@pytest.mark.parametrize(("saved_ms", "since_ms"), [(1, 5), (3, 5), (7, 7)])
+def test_a_look_continues_from_the_later_of_the_checkpoint_and_unsaved_progress(saved_ms, since_ms):
+    site = Site()
+    site.checkpoint = {"since": saved_ms}
+
+    site.look(unsaved=UnsavedProgress({"since": 1}, Progress(since=5)))
+
+    assert site.asked_since == since_ms
+
+
+def test_the_changes_about_one_machine_make_one_entry_and_the_title():
+    site = Site()
+    gone = [change(f"db/{name}", "lostStandby", machines=("web-2",)) for name in "abc"]
+    back = [change(f"db/{name}", "recovered", machines=("web-2",)) for name in "abc"]
+
+    [alone] = site.look(*gone, warnings=3)
+    [mixed] = site.look(change("db/d", "failed"), *back, problems=1)
+
+    assert render_text(alone).splitlines()[:2] == [
+        "[Gorilla] web-2 no longer starts 3 jobs",
+        "Jobs: db/a, db/b, db/c",
+    ]
+    assert len(alone.changes) == 3
+    assert [line for line in render_text(mixed).splitlines() if line[:1] in {"•", "…"}] == [
+        "• db/d failed",
+        "• web-2 starts 3 jobs again",
+    ]
+
+
+def test_a_change_from_a_node_of_0_5_0_has_its_owner_and_no_cause():
+    run = JobRunBody(outcome="failed", label="x", owner="root@web-1:7", exit_code=3, at="", at_ms=1)
+
+    [message] = Site(is_old_node=True).look(change("db/a", "failed", run), problems=1)
+
+    [facts] = json.loads(render_json(message))["changes"]
+    assert (facts["machine"], facts["cause"], facts["remedy"]) == ("root@web-1:7", None, None)
+    assert "\nWhy: The run failed with exit code 3.\n" in render_text(message)
+
+
+@pytest.mark.parametrize(
+    ("name", "in_text", "in_chat"),
+    [("db/a", True, True), ("'db/`;id;`'", True, False), ("a" * 400, False, False)],
+)
+def test_a_command_is_shown_exactly_or_not_at_all(name, in_text, in_chat):
+    command = f"gorilla job show {name}"
+
+    [message] = Site().look(change("db/a", "failed", command=command), problems=1)
+
+    fields = json.loads(render_json(message))
+    assert ("gorilla job show" in render_text(message)) == in_text
+    assert ("gorilla job show" in fields["text"]) == in_chat
+    assert fields["changes"][0]["command"] == command
