@@ -8,10 +8,11 @@ from msgspec.structs import replace
 
 from gorilla.api.calls import ApiCall
 from gorilla.api.fingerprints import CACHED_BODIES_MAX, CACHED_BODY_BYTES_MAX
-from gorilla.domain.commands import DueTime, StartTerms
+from gorilla.api.job_origins import read_origin
+from gorilla.domain.commands import DueTime, StartOrigin, StartTerms
 from gorilla.domain.state.results import RunHistory
 from gorilla.service.jobs.calendar import ScheduleError
-from gorilla.service.jobs.starts import ScheduledJobStart
+from gorilla.service.jobs.starts import ScheduledJobStart, describe_sharing
 from gorilla.service.locks.names import stored_name
 from gorilla.service.locks.service import LockService
 from gorilla.service.pacing import FairLock
@@ -61,6 +62,7 @@ class ParsedAcquire(msgspec.Struct):
     due: DueTime | None = None
     start_terms: StartTerms | None = None
     schedule_warning: str = ""
+    origin: StartOrigin | None = None
 
 
 class AcquireRequestParser:
@@ -74,14 +76,18 @@ class AcquireRequestParser:
         self._schedule_lock = FairLock()
 
     async def add_period_or_due_time(self, call: ApiCall, parsed: ParsedAcquire) -> None:
-        """Add the period header or the schedule's due time to an acquire for run-once work."""
+        """Add the origin, and the period or the due time, to an acquire for run-once work."""
         if parsed.start is None:
+            parsed.origin = read_origin(call)
             parsed.period_s = call.parse_header(PERIOD_HEADER, parse_period_header, 0)
             return
+        is_explicit = bool(call.parse_header(START_HEADER, parse_start_header, ""))
+        parsed.origin = read_origin(call, is_explicit=is_explicit)
         start = replace(
             parsed.start,
             owner=parsed.holder,
-            is_explicit=bool(call.parse_header(START_HEADER, parse_start_header, "")),
+            machine=parsed.origin.machine,
+            is_explicit=is_explicit,
             utc_offset_minutes=call.parse_header(UTC_OFFSET_HEADER, parse_utc_offset_minutes, None),
         )
         zone, expression = split_zone_prefix(start.expression)
@@ -113,6 +119,14 @@ class AcquireRequestParser:
                     parsed.schedule_warning = start.warning(due, runs, now_ms)
                     return
             await self._locks.catch_up()  # this node may not know of another spelling yet
+
+    def warn_refused_start(self, parsed: ParsedAcquire) -> str:
+        """Return the warnings for a start that the table has recorded, and then refused."""
+        if parsed.due is None or parsed.origin is None:
+            return ""
+        # Two users start at the same moment, so only the table's order shows who came second.
+        sharing = describe_sharing(self._runs_of(parsed), parsed.due, parsed.origin)
+        return f"{parsed.schedule_warning} {sharing}".strip()
 
     def _runs_of(self, parsed: ParsedAcquire) -> RunHistory | None:
         table = self._locks.replica.table

@@ -51,6 +51,7 @@ class ApiCall:
         content: The body, once it has been read.
         replayed: Whether the outcome is that of an earlier request with the same key.
         closes_connection: Whether to close the connection after a successful response with a body.
+        audit_note: What the handler of an audited call adds to its record; only such calls have it.
 
     """
 
@@ -60,6 +61,7 @@ class ApiCall:
         "_path",
         "_query",
         "_response_headers",
+        "audit_note",
         "buffered_body",
         "caller",
         "closes_connection",
@@ -72,6 +74,8 @@ class ApiCall:
         "route",
         "segments",
     )
+
+    audit_note: str
 
     def __init__(
         self, request: Request, route: Route, path: str, segments: Segments, query: str

@@ -177,7 +177,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     writes: bool
     is_audited: bool
     """Whether the audit trail records the call. True for writes that require the ``break`` or
-    ``operate`` right."""
+    ``operate`` right, and for routes that ask for it."""
     in_batch: bool
     while_starting: bool
     summary: str
@@ -241,6 +241,7 @@ def route(
     takes_key: bool = False,
     instead_of_key: str = "check the outcome instead",
     only_reads: bool = False,
+    is_audited: bool = False,
     in_batch: bool = False,
     while_starting: bool = False,
     status: int = 200,
@@ -270,6 +271,7 @@ def route(
         takes_key: Whether a reader uses an idempotency key; an argument ``key`` implies it.
         instead_of_key: Advice for clients that send a key although the route accepts none.
         only_reads: Whether the route is read-only although its method is not GET.
+        is_audited: Whether the call is audited although it needs neither ``break`` nor ``operate``.
         in_batch: Whether the route is allowed in a batch; its response must be small and immediate.
         while_starting: Whether a starting node serves the route before it has applied its own log.
         status: The status of a successful response with a body.
@@ -319,7 +321,7 @@ def route(
             takes_key=takes_key or any(one.source is ArgumentSource.KEY for one in arguments),
             instead_of_key=instead_of_key,
             writes=writes,
-            is_audited=writes and permission.right in {Right.BREAK, Right.OPERATE},
+            is_audited=is_audited or (writes and permission.right in {Right.BREAK, Right.OPERATE}),
             in_batch=in_batch,
             while_starting=while_starting,
             summary=summary,

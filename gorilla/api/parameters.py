@@ -91,6 +91,12 @@ PATH_PARAMETERS: Final = {
         "The group from the acquire of several locks, or from its last extension."
     ),
     "session": _secret_parameter("The session's id, a secret."),
+    "machine": PathParameter(
+        "The machine's name, as the job shows it.",
+        validate_name_text,
+        _text_schema(NAME_CHARS_MAX),
+        "web-2",
+    ),
     "name": PathParameter(
         "The token's name.",
         validate_name_text,

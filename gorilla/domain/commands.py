@@ -188,6 +188,11 @@ class StartTerms(ReplicatedStruct, frozen=True):
     attempts: Annotated[int, InclusiveBounds(0)] = 0
     """How many runs of one due time may start, or 0 if the request states no limit."""
 
+    @property
+    def may_refuse(self) -> bool:
+        """Whether the terms can keep a job from running, and so must never be dropped."""
+        return bool(self.overdue_wall_ms or self.attempts)
+
 
 class AcquireV5(AcquireV4, frozen=True, tag=62, gc=False):
     """An acquire for a scheduled job, with terms other than the default."""
@@ -195,6 +200,26 @@ class AcquireV5(AcquireV4, frozen=True, tag=62, gc=False):
     feature_level: ClassVar[int] = 5
 
     terms: StartTerms = StartTerms()
+
+
+class StartOrigin(ReplicatedStruct, frozen=True):
+    """What a job's start or registration says about itself; an empty name is unknown."""
+
+    machine: Annotated[str, InclusiveBounds(0, limits.MACHINE_CHARS_MAX)] = ""
+    user: Annotated[str, InclusiveBounds(0, limits.USER_CHARS_MAX)] = ""
+    description: Annotated[str, InclusiveBounds(0, limits.DESCRIPTION_CHARS_MAX)] | None = None
+    """None leaves the job's description as it is, and an empty text removes it."""
+    is_crontab: bool = False
+    is_explicit: bool = False
+    """Whether a person made the start, or chose its time."""
+
+
+class AcquireV6(AcquireV5, frozen=True, tag=71, gc=False):
+    """An acquire with a schedule, a period or a label, which says where it comes from."""
+
+    feature_level: ClassVar[int] = 6
+
+    origin: StartOrigin = StartOrigin()
 
 
 AcquireCommand = Acquire | AcquireAll | AcquireV3
@@ -530,6 +555,34 @@ class RegisterJob(ReplicatedStruct, frozen=True, tag=65):
     due: DueTime
 
 
+class RegisterJobV6(RegisterJob, frozen=True, tag=72, gc=False):
+    """A registration that says where it comes from."""
+
+    feature_level: ClassVar[int] = 6
+
+    origin: StartOrigin = StartOrigin()
+
+
+class LeaveJob(ReplicatedStruct, frozen=True, tag=73):
+    """Record that ``machine`` no longer starts ``schedules``, and end those that have no other."""
+
+    feature_level: ClassVar[int] = 6
+
+    lock: LockName
+    machine: Name
+    schedules: Annotated[
+        tuple[tuple[Label, int], ...], InclusiveBounds(0, limits.SCHEDULES_PER_LOCK_MAX)
+    ]
+    """Each cron expression, with its last due time before ``STARTER_ABSENCE_MS_MAX`` ago. A machine
+    that has started neither that one nor a later one does not keep the schedule alive."""
+    holder: Operator = ""
+    """The caller on the machine, who speaks only for its own identity and ``user``. Empty if an
+    operator dismisses the machine."""
+    user: Annotated[str, InclusiveBounds(0, limits.USER_CHARS_MAX)] = ""
+    by: Operator = ""
+    reason: Reason = ""
+
+
 class PauseJob(ReplicatedStruct, frozen=True, tag=68):
     """End the pause of the job of ``lock``, and begin a new one unless ``duration_ms`` is 0."""
 
@@ -549,6 +602,7 @@ UnkeyedCommand = (
     | AcquireV3
     | AcquireV4
     | AcquireV5
+    | AcquireV6
     | ClaimTurn
     | LeaveQueue
     | OpenSession
@@ -576,6 +630,8 @@ UnkeyedCommand = (
     | ForgetRuns
     | RetireJob
     | RegisterJob
+    | RegisterJobV6
+    | LeaveJob
     | PauseJob
     | CreateAccessToken
     | RotateAccessToken

@@ -175,6 +175,9 @@ NEW_STARTERS_MAX: Final = 4
 USERS_PER_STARTER_MAX: Final = 4
 """Maximum users of one machine that a schedule records. New users never displace known ones."""
 
+SHARED_STARTS_APART_MS_MAX: Final = 60_000
+"""Starts of two users that are this close together come from the same crontab line."""
+
 ENDED_SCHEDULES_MAX: Final = 4
 """Maximum number of ended schedules that a job remembers."""
 

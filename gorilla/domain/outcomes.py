@@ -292,6 +292,14 @@ class Done(ReplicatedStruct, frozen=True, tag=26):
     changed: bool = True
 
 
+class Departed(ReplicatedStruct, frozen=True, tag=84):
+    """A machine, or one of its users, has left schedules; both fields have cron expressions."""
+
+    left: tuple[str, ...]
+    ended: tuple[str, ...]
+    """Those of ``left`` that have ended as a result."""
+
+
 class CheckpointStored(ReplicatedStruct, frozen=True, tag=40):
     """The checkpoint was saved. The value is omitted, because outcomes are stored in the state."""
 
@@ -404,6 +412,7 @@ UnreplayedOutcome = (
     | Overdue
     | AttemptsExhausted
     | Paused
+    | Departed
 )
 
 

@@ -33,6 +33,7 @@ from gorilla.domain.commands import (
     ForgetRuns,
     IdempotentCommand,
     KeepSessionAlive,
+    LeaveJob,
     LeaveQueue,
     LiftGap,
     OpenSession,
@@ -58,6 +59,7 @@ from gorilla.domain.outcomes import Lease, Outcome, Session, UnreplayedOutcome, 
 from gorilla.domain.rules import (
     acquire,
     administration,
+    departures,
     expiry,
     gaps,
     held_locks,
@@ -611,6 +613,8 @@ class LockTable(TableReader):
                 return results.forget_runs(state, command)
             case RegisterJob():
                 return registration.register_job(state, command)
+            case LeaveJob():
+                return departures.leave_job(state, command)
             case PauseJob():
                 return pauses.pause_job(state, command)
             case CreateAccessToken():

@@ -94,7 +94,11 @@ FAILURE_TEXTS_LEVEL: Final = 5
 JOB_PAUSES_LEVEL: Final = 5
 """From this level on, a job can be paused."""
 
-FEATURE_LEVEL: Final = 5
+JOB_ORIGINS_LEVEL: Final = 6
+"""From this level on, a job records the machines, users and description that its clients state, a
+machine can leave a schedule, and no rule takes a registration for a start."""
+
+FEATURE_LEVEL: Final = 6
 """The highest level that this software supports."""
 
 COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {

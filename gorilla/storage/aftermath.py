@@ -24,10 +24,13 @@ from gorilla.service.audit.trail import OUTCOME_DONE
 from gorilla.service.history.records import HistoryState, Hold
 from gorilla.service.snapshots.archive import (
     CLOCK_SKEW_ALLOWANCE_MS,
+    DISMISS_MACHINE_OPERATION,
     FORGET_RUNS_OPERATION,
+    LEAVE_JOB_OPERATION,
     PAUSE_JOB_OPERATION,
     RESUME_JOB_OPERATION,
     RETIRE_JOB_OPERATION,
+    MachineDeparture,
     PauseChange,
     PostSnapshotHistory,
     RunRemoval,
@@ -119,6 +122,13 @@ async def read_post_snapshot_history(
         (PAUSE_JOB_OPERATION, RESUME_JOB_OPERATION),
         REPLAYED_JOB_RUNS_MAX,
     )
+    departures = await _read_audited_actions(
+        connection,
+        cluster_ids,
+        snapshot.taken_ms,
+        (LEAVE_JOB_OPERATION, DISMISS_MACHINE_OPERATION),
+        REPLAYED_JOB_RUNS_MAX,
+    )
     states = (
         await connection.execute(select(cursors).where(cursors.c.cluster_id.in_(cluster_ids)))
     ).all()
@@ -133,7 +143,8 @@ async def read_post_snapshot_history(
     records = (row_to_record(Hold, row, encoding) for row in reversed(runs))
     return PostSnapshotHistory(
         until_ms=max(datetime_to_ms(one.at) for one in states),
-        is_complete=not has_gap and max(len(runs), len(acts), len(pauses)) < REPLAYED_JOB_RUNS_MAX,
+        is_complete=not has_gap
+        and max(map(len, (runs, acts, pauses, departures))) < REPLAYED_JOB_RUNS_MAX,
         runs=list({hold.fencing_token: hold for hold in records}.values()),
         run_removals=[
             RunRemoval(
@@ -154,12 +165,23 @@ async def read_post_snapshot_history(
             )
             for act in pauses
         ],
+        departures=[_row_to_departure(act, encoding) for act in departures],
         hold_count=hold_count,
         longest_timeout_ms=longest_ms,
         unknown_timeout_count=unknown_count,
         now_ms=datetime_to_ms(
             (await connection.execute(select(func.clock_timestamp()))).scalar_one()
         ),
+    )
+
+
+def _row_to_departure(act: "Row[Any]", encoding: str) -> MachineDeparture:
+    return MachineDeparture(
+        lock=unescape_for_encoding(act.target, encoding),
+        is_dismissal=act.operation == DISMISS_MACHINE_OPERATION,
+        by=unescape_for_encoding(_name_actor(act.said_by, act.identity), encoding),
+        reason=unescape_for_encoding(act.reason, encoding),
+        at_ms=datetime_to_ms(act.first_at),
     )
 
 

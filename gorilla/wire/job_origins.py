@@ -65,6 +65,11 @@ def decode_origin_headers(get_header: Callable[[str], str | None]) -> JobOrigin:
     )
 
 
+def repair_machine_name(name: str) -> str:
+    """Return ``name`` as a node reads it from :data:`MACHINE_HEADER`."""
+    return _clean(name, MACHINE_CHARS_MAX)
+
+
 def _clean(text: str, chars_max: int) -> str:
     """Return the start of ``text`` as one line of printable characters."""
     line = " ".join(text.split())[:chars_max].rstrip()

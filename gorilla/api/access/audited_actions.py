@@ -1,4 +1,4 @@
-"""Records audited actions: changes that require the ``break`` or ``operate`` access right."""
+"""Records audited actions: changes that need ``break`` or ``operate``, and leaving a job."""
 
 from typing import Final
 
@@ -27,6 +27,7 @@ them with the reason."""
 async def run_audited(call: ApiCall, trail: AuditTrail) -> Response:
     """Run an authorised call of an audited action, and record its outcome in the audit trail."""
     request_id = call.request.request_id
+    call.audit_note = ""
     before = log_request_id.set(request_id)
     try:
         response = await call.respond()
@@ -47,10 +48,12 @@ async def run_audited(call: ApiCall, trail: AuditTrail) -> Response:
 def _record_action(trail: AuditTrail, call: ApiCall, outcome: str) -> None:
     body, query = _extract_string_fields(call)
     given = body | query
-    if given.get("dry_run") == "true":
+    # A route that has no such parameter ignores it, and acts.
+    if "dry_run" in call.route.query and query.get("dry_run") == "true":
         return
     target = next((given[name] for name in _TARGET_FIELDS if name in given), None)
-    parts = "".join(f"[{name} {query[name]}] " for name in _SUBTARGET_PARAMETERS if name in query)
+    parts = call.audit_note
+    parts += "".join(f"[{name} {query[name]}] " for name in _SUBTARGET_PARAMETERS if name in query)
     parts += f"[for {body['for']}] " if "for" in body else ""  # a restore repeats the pause
     trail.add(
         call.route.operation_id,

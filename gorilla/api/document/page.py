@@ -63,6 +63,9 @@ _SHELL_VARIABLES_BY_PATH_PARAMETER: Final = {
 _QUERY_EXAMPLES: Final = {"reason": "it hangs", "prefix": "deploy/", "q": "shop"}
 """Example values for required query parameters."""
 
+_HEADER_EXAMPLES: Final = {"leaveJob": ("-H 'Gorilla-Machine: web-1'",)}
+"""Options of curl for the headers that an operation's example body needs."""
+
 _SHELL_SETUP: Final = r"""G=<span id="address">http://127.0.0.1:4000</span>
 AUTH="Authorization:${GORILLA_TOKEN:+ Bearer $GORILLA_TOKEN}"
 field() { a=$(cat); printf '%s\n' "$a" &gt;&amp;2
@@ -230,6 +233,7 @@ def _build_curl_command(method: str, path: str, operation: dict[str, Any]) -> st
             query[name] = _QUERY_EXAMPLES.get(name, "…")
     words = ["curl", "-sS"] if method == "get" else ["curl", "-sS", "-X", method.upper()]
     words.append(f'"$G{path}{"?" if query else ""}{urlencode(query)}"')
+    words += _HEADER_EXAMPLES.get(operation["operationId"], ())
     if "security" not in operation:
         words.append('-H "$AUTH"')
     if "requestBody" in operation:

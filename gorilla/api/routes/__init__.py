@@ -11,6 +11,7 @@ from gorilla.api.routes.events import EventRoutes
 from gorilla.api.routes.groups import GroupRoutes
 from gorilla.api.routes.history import HistoryRoutes
 from gorilla.api.routes.hold_off import HoldOffRoutes
+from gorilla.api.routes.job_departures import JobDepartureRoutes
 from gorilla.api.routes.job_pauses import JobPauseRoutes
 from gorilla.api.routes.job_registration import JobRegistrationRoutes
 from gorilla.api.routes.jobs import JobRoutes
@@ -39,6 +40,7 @@ def all_routes(
         ResultRoutes(deps),
         JobRoutes(deps),
         JobRegistrationRoutes(deps),
+        JobDepartureRoutes(deps),
         JobPauseRoutes(deps),
         SessionRoutes(deps),
         PolicyRoutes(deps),

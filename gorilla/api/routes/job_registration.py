@@ -12,11 +12,13 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.job_origins import ORIGIN_HEADER_PARAMETERS, read_origin
 from gorilla.domain.access import Right
-from gorilla.domain.commands import DueTime, RegisterJob
+from gorilla.domain.commands import DueTime, RegisterJob, RegisterJobV6
 from gorilla.domain.holders import make_holder
 from gorilla.domain.outcomes import Done
 from gorilla.domain.state.results import RunHistory
+from gorilla.domain.versions import JOB_ORIGINS_LEVEL
 from gorilla.service.jobs.calendar import ScheduleError, get_calendar
 from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.locks.names import stored_name
@@ -42,6 +44,7 @@ class JobRegistrationRoutes(RouteGroup):
         "/api/v1/jobs/{resource}",
         "registerJob",
         RequiredPermission(Right.LOCK, PermissionScope.LOCK, stores_identity=True),
+        headers=ORIGIN_HEADER_PARAMETERS,
         body=RegisterJobBody,
         example={"owner": "cron", "schedule": "0 22 * * *", "timeZone": "Europe/Berlin"},
         problems=(
@@ -63,8 +66,8 @@ class JobRegistrationRoutes(RouteGroup):
         """Register a job.
 
         Records a schedule before the job's first start, so that the job is missed if no run follows
-        its next due time. No lock is taken. If the job has this schedule already, nothing changes;
-        its other schedules stay. Needs cluster version 5.
+        its next due time. No lock is taken. If the job has this schedule already, only the
+        machine and the description are recorded; its other schedules stay. Needs cluster version 5.
 
         Returns:
             The job has this schedule.
@@ -87,9 +90,12 @@ class JobRegistrationRoutes(RouteGroup):
             call.errors.add(error.field if zone is None else "schedule", str(error))
             raise InvalidFieldsError(call.errors) from error
         call.errors.raise_if_any()
+        command = RegisterJob(lock, holder, due)
+        if replica.table.cluster_version >= JOB_ORIGINS_LEVEL:
+            command = RegisterJobV6(lock, holder, due, read_origin(call))
         is_repeat = partial(self._locks.is_repeated_request, key)
         async with caller.reserve_job(lock, replica.table.results.runs.items, is_repeat):
-            outcome = await self._commands.submit_if_supported(RegisterJob(lock, holder, due), key)
+            outcome = await self._commands.submit_if_supported(command, key)
         call.expect_outcome(outcome, Done)
 
 
@@ -99,4 +105,5 @@ def _find_next_due_time(start: ScheduledJobStart, runs: RunHistory | None, now_m
     due_ms = calendar.after(now_ms)
     if due_ms >= LAST_WALL_MS:
         raise ScheduleError("schedule", "has no further due time")
-    return DueTime(calendar.expression, start.zone, start.grace_ms, now_ms, due_ms, 0)
+    previous_ms = calendar.at_or_before(now_ms)
+    return DueTime(calendar.expression, start.zone, start.grace_ms, now_ms, due_ms, previous_ms)

@@ -29,6 +29,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.job_origins import ORIGIN_HEADER_PARAMETERS
 from gorilla.api.parameters import (
     CONSISTENCY_PARAMETER,
     OUTER_HOLDS_HEADER_PARAMETER,
@@ -138,6 +139,7 @@ _JOB_ACQUIRE_HEADERS: Final = (
     PERIOD_HEADER_PARAMETER,
     START_HEADER_PARAMETER,
     UTC_OFFSET_HEADER_PARAMETER,
+    *ORIGIN_HEADER_PARAMETERS,
 )
 
 
@@ -518,6 +520,7 @@ class LockRoutes(RouteGroup):
             period_s=parsed.period_s,
             due=parsed.due,
             start_terms=parsed.start_terms,
+            origin=parsed.origin,
             outer=parsed.outer,
             key=parsed.key,
             # Only waiting requests are watched for a disconnect.
@@ -604,8 +607,8 @@ class LockRoutes(RouteGroup):
         if isinstance(outcome, NotHolder):
             return ProblemError(Code.NOT_OWNER, "The session belongs to another owner.")
         problem = refusal_problem(outcome)
-        if parsed.schedule_warning:
-            problem.extra["scheduleWarning"] = parsed.schedule_warning
+        if parsed.due is not None and (warning := self._reader.warn_refused_start(parsed)):
+            problem.extra["scheduleWarning"] = warning
         if isinstance(outcome, InRestoreHoldOff):
             hold_off = describe_hold_off(self._locks.replica, refused_ms=outcome.remaining_ms)
             assert hold_off is not None

@@ -9,6 +9,7 @@ from gorilla.domain.outcomes import Done, NotFound, Paused, UnreplayedOutcome
 from gorilla.domain.state.results import JobPause, PausedStart, RunHistory
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
+from gorilla.domain.versions import JOB_ORIGINS_LEVEL
 
 
 def pause_job(state: WorkingState, command: PauseJob) -> UnreplayedOutcome:
@@ -16,8 +17,8 @@ def pause_job(state: WorkingState, command: PauseJob) -> UnreplayedOutcome:
     lock, results = command.lock, state.results
     if lock not in results.runs.items:
         return NotFound()
-    runs = with_pause(results.renew_retention(lock, state.now_ms), command, state.wall_ms)
-    results.set_runs(lock, runs)
+    runs = results.renew_retention(lock, state.now_ms)
+    results.set_runs(lock, with_pause(runs, command, state.wall_ms, state.cluster_version))
     paused = _find_pause_outcome(state, lock)
     if paused is None:
         return Done()
@@ -31,7 +32,9 @@ def pause_job(state: WorkingState, command: PauseJob) -> UnreplayedOutcome:
     return paused
 
 
-def with_pause(runs: RunHistory, command: PauseJob, wall_ms: int) -> RunHistory:
+def with_pause(
+    runs: RunHistory, command: PauseJob, wall_ms: int, cluster_version: int
+) -> RunHistory:
     """End the current pause at ``wall_ms``, or pause from then on for the command's duration."""
     pauses = [
         replace(one, until_wall_ms=min(one.until_wall_ms, wall_ms))
@@ -41,7 +44,7 @@ def with_pause(runs: RunHistory, command: PauseJob, wall_ms: int) -> RunHistory:
     starts = [
         PausedStart(one.expression, one.last_due_wall_ms, wall_ms)
         for one in runs.schedules
-        if one.last_start_wall_ms
+        if (one.has_started if cluster_version >= JOB_ORIGINS_LEVEL else one.last_start_wall_ms)
     ]
     is_paused = bool(pauses) and pauses[-1].until_wall_ms == wall_ms
     if is_paused:

@@ -233,7 +233,7 @@ def begin_run(state: WorkingState, lock: str, request: Waiter) -> None:
     """Record that the new hold of ``lock`` is a run for the run-once label of ``request``."""
     results = state.results
     results.work[lock] = RunInProgress(
-        lock, request.once_for, 0, request.period_s, request.due_wall_ms
+        lock, request.once_for, 0, request.period_s, request.due_wall_ms, request.machine
     )
     results.set_runs(lock, with_recorded_period(runs_for(state, lock, request), request.period_s))
 
@@ -276,7 +276,7 @@ def remove_runs(
             return retires and command.label in {"", one.expression}
         return not command.label or (not retires and command.label == one.label)
 
-    known = (*runs.schedules, *runs.undone, *runs.done, runs.last)
+    known = (*runs.ended, *runs.schedules, *runs.undone, *runs.done, runs.last)
     gone: list[FinishedRun | Schedule] = [one for one in known if one is not None and is_gone(one)]
     if not gone:
         return []
@@ -286,17 +286,22 @@ def remove_runs(
         last=None if runs.last in gone else runs.last,
         undone=tuple(filterfalse(is_gone, runs.undone)),
         schedules=tuple(filterfalse(is_gone, runs.schedules)),
+        ended=tuple(filterfalse(is_gone, runs.ended)),
     )
     if not command.label:
-        # Otherwise, all earlier due times would count as missed runs.
-        restarted = (
-            replace(one, first_due_wall_ms=one.last_due_wall_ms, dropped_due_wall_ms=0)
-            for one in rest.schedules
-        )
-        rest = replace(rest, schedules=tuple(restarted), pauses=() if retires else rest.pauses)
-    is_needed = rest.done or rest.last or rest.undone or rest.schedules or results.label_of(lock)
-    results.set_runs(lock, rest if is_needed or rest.find_pause(wall_ms) else None)
+        rest = replace(rest, pauses=(), description="") if retires else _restart_schedules(rest)
+    has_records = rest.done or rest.last or rest.undone or rest.schedules or rest.ended
+    is_needed = has_records or results.label_of(lock) or rest.find_pause(wall_ms)
+    results.set_runs(lock, rest if is_needed else None)
     return gone
+
+
+def _restart_schedules(runs: RunHistory) -> RunHistory:
+    """Begin the schedules anew, or all earlier due times would count as missed runs."""
+    for one in (*runs.schedules, *runs.ended):
+        restarted = replace(one, first_due_wall_ms=one.last_due_wall_ms, dropped_due_wall_ms=0)
+        runs = runs.with_schedule(restarted)
+    return runs
 
 
 def remove_expired_runs(state: WorkingState) -> None:

@@ -6,25 +6,36 @@ from typing import Final
 from msgspec.structs import replace
 
 from gorilla.domain import limits
-from gorilla.domain.commands import AcquireV4, AcquireV5, DueTime, StartTerms
-from gorilla.domain.holders import machine_of
+from gorilla.domain.commands import (
+    AcquireV4,
+    AcquireV5,
+    AcquireV6,
+    DueTime,
+    StartOrigin,
+    StartTerms,
+)
 from gorilla.domain.outcomes import AttemptsExhausted, Overdue, StartRefusal
-from gorilla.domain.rules import pauses, results
-from gorilla.domain.state.results import RunHistory, Schedule, Starter
+from gorilla.domain.rules import pauses, results, starters
+from gorilla.domain.state.results import RunHistory, Schedule
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.domain.versions import START_TERMS_LEVEL
+from gorilla.domain.versions import JOB_ORIGINS_LEVEL, START_TERMS_LEVEL
 
 _DEFAULT_TERMS: Final = StartTerms()
+_UNKNOWN_ORIGIN: Final = StartOrigin()
 _HOUR_MS: Final = 3_600_000
 
 
 def with_job_fields(state: WorkingState, command: AcquireV4, request: Waiter) -> Waiter:
-    """Return the request with the period, or the due time and the terms, of its command."""
+    """Return the request with the machine, period, due time and terms of its command."""
     due_wall_ms = 0 if command.due is None else command.due.wall_ms
     terms = _terms_of(command)
     request = replace(
-        request, period_s=command.period_s, due_wall_ms=due_wall_ms, attempts=terms.attempts
+        request,
+        period_s=command.period_s,
+        due_wall_ms=due_wall_ms,
+        attempts=terms.attempts,
+        machine=_origin_of(command).machine,
     )
     if not terms.overdue_wall_ms:
         return request
@@ -41,48 +52,92 @@ def _terms_of(command: AcquireV4) -> StartTerms:
     return command.terms if isinstance(command, AcquireV5) else _DEFAULT_TERMS
 
 
+def _origin_of(command: AcquireV4) -> StartOrigin:
+    return command.origin if isinstance(command, AcquireV6) else _UNKNOWN_ORIGIN
+
+
 # Recording starts
 
 
 def record_start(state: WorkingState, command: AcquireV4, request: Waiter) -> None:
-    """Record the period or the schedule of a request, whether or not it gets the lock."""
-    due = command.due
-    if not (request.period_s or due) or results.label_capacity_refusal(state, request):
+    """Record a request's period, schedule and description, whether or not it gets the lock."""
+    lock, description = request.locks[0], _origin_of(command).description
+    is_described = description or (description is not None and lock in state.results.runs.items)
+    if not (request.period_s or command.due or is_described):
         return
-    runs = results.runs_for(state, request.locks[0], request)
-    if due is not None and state.cluster_version >= START_TERMS_LEVEL:
-        known = (_without_future_times(one, due, state.wall_ms) for one in runs.schedules)
+    if results.label_capacity_refusal(state, request):
+        return
+    runs = results.runs_for(state, lock, request).with_description(description)
+    if command.due is not None and not is_start_before_end(runs, command.due):
+        runs = _with_scheduled_start(state, runs, command, command.due, request)
+    state.results.set_runs(lock, results.with_recorded_period(runs, request.period_s))
+
+
+def is_start_before_end(runs: RunHistory, due: DueTime) -> bool:
+    """Return whether a start was made before its schedule ended, and so does not bring it back."""
+    ended = runs.find_ended(due.expression)
+    if ended is None or not ended.has_started:
+        return False
+    return not starters.is_start_after(due, ended.last_due_wall_ms, ended.ended_wall_ms)
+
+
+def _with_scheduled_start(
+    state: WorkingState, runs: RunHistory, command: AcquireV4, due: DueTime, request: Waiter
+) -> RunHistory:
+    version, holder, wall_ms = state.cluster_version, request.holder, state.wall_ms
+    origin = _origin_of(command) if version >= JOB_ORIGINS_LEVEL else None
+    if origin is not None:
+        runs = with_schedule_begun(runs, due, holder)
+    if version >= START_TERMS_LEVEL:
+        known = (_without_future_times(one, due, wall_ms, version) for one in runs.schedules)
         runs = replace(runs, schedules=tuple(known))
         _pause_grants_after_hold_off(state, request, runs, due)
         due = _without_stray_settings(runs, request.once_for, due)
-        runs = pauses.with_late_start(runs, due, state.wall_ms)
-    if due is not None:
-        schedules = schedules_after_start(runs, due, request.holder)
-        terms = _terms_of(command)
-        if state.cluster_version >= START_TERMS_LEVEL:
-            machine = machine_of(request.holder)
-            schedules = tuple(_with_starter(x, due, machine, state.wall_ms) for x in schedules)
-        runs = replace(runs, schedules=tuple(_with_terms(one, due, terms) for one in schedules))
-    state.results.set_runs(runs.lock, results.with_recorded_period(runs, request.period_s))
+        runs = pauses.with_late_start(runs, due, wall_ms)
+    schedules = schedules_after_start(runs, due, holder, version)
+    if version >= START_TERMS_LEVEL:
+        schedules = tuple(starters.with_start(x, due, holder, origin, wall_ms) for x in schedules)
+    terms = _terms_of(command)
+    return replace(runs, schedules=tuple(_with_terms(one, due, terms) for one in schedules))
 
 
-def schedules_after_start(runs: RunHistory, due: DueTime, holder: str) -> tuple[Schedule, ...]:
-    """Return a lock's schedules updated for a job's start, least recently started first."""
+def with_schedule_begun(runs: RunHistory, due: DueTime, holder: str) -> RunHistory:
+    """Make ``due`` the first start of its schedule, if that has ended or was only registered."""
+    if runs.find_ended(due.expression) is not None:
+        return runs.with_added(_make_schedule(due, holder))
+    known = next((one for one in runs.schedules if one.expression == due.expression), None)
+    if known is None or known.has_started:
+        return runs
+    begun = replace(
+        known,
+        first_start_wall_ms=min(due.started_wall_ms, known.first_due_wall_ms),
+        last_start_wall_ms=due.started_wall_ms,
+        last_due_wall_ms=due.wall_ms,
+        registered_wall_ms=known.last_start_wall_ms,
+    )
+    return runs.with_schedule(begun)
+
+
+def _make_schedule(due: DueTime, holder: str) -> Schedule:
     start = (due.started_wall_ms, due.wall_ms)
-    started = Schedule(due.expression, due.zone, due.grace_ms, holder, *start, *start)
-    others = []
-    for known in runs.schedules:
-        if known.expression != due.expression:
-            others.append(known)
-            continue
+    return Schedule(due.expression, due.zone, due.grace_ms, holder, *start, *start)
+
+
+def schedules_after_start(
+    runs: RunHistory, due: DueTime, holder: str, cluster_version: int
+) -> tuple[Schedule, ...]:
+    """Return a lock's schedules updated for a job's start, least recently started first."""
+    started = _make_schedule(due, holder)
+    known = next((one for one in runs.schedules if one.expression == due.expression), None)
+    if known is not None:
         if due.started_wall_ms < known.last_start_wall_ms:
             return runs.schedules  # a rerun of an earlier start changes no setting
         # A schedule that returns after being replaced counts as new, and replaces its successor.
-        is_new = known.last_due_wall_ms < due.previous_wall_ms and bool(runs.successors_of(known))
+        is_new = known.last_due_wall_ms < due.previous_wall_ms and _has_successor(runs, known)
         first = started if is_new else known
         started = replace(
             started,
-            # A registered schedule has no first start yet.
+            # Below cluster version 6, a registered schedule still has no first start here.
             first_start_wall_ms=first.first_start_wall_ms
             or min(due.started_wall_ms, first.first_due_wall_ms),
             first_due_wall_ms=first.first_due_wall_ms,
@@ -90,15 +145,39 @@ def schedules_after_start(runs: RunHistory, due: DueTime, holder: str) -> tuple[
             attempts=known.attempts,
             dropped_due_wall_ms=known.dropped_due_wall_ms,
             starters=known.starters,
+            registered_wall_ms=first.registered_wall_ms,
         )
-    others.sort(key=lambda one: one.last_start_wall_ms)
+    others = sorted((x for x in runs.schedules if x is not known), key=_last_start)
+    if cluster_version >= JOB_ORIGINS_LEVEL:
+        others.sort(key=lambda one: one.has_started)
     return (*others, started)[-limits.SCHEDULES_PER_LOCK_MAX :]
 
 
-def _without_future_times(schedule: Schedule, due: DueTime, wall_ms: int) -> Schedule:
+def _last_start(schedule: Schedule) -> int:
+    return schedule.last_start_wall_ms
+
+
+def _has_successor(runs: RunHistory, schedule: Schedule) -> bool:
+    if schedule.has_started:
+        return bool(runs.successors_of(schedule))
+    # Below cluster version 6, a registration counts as a start.
+    return any(one.first_start_wall_ms > schedule.last_start_wall_ms for one in runs.schedules)
+
+
+def _without_future_times(
+    schedule: Schedule, due: DueTime, wall_ms: int, cluster_version: int
+) -> Schedule:
     """Replace the times that a wrong clock has left in ``schedule`` by those of a new start."""
     latest_ms, start_ms = wall_ms + _HOUR_MS, due.started_wall_ms
     due_ms = due.wall_ms if schedule.expression == due.expression else start_ms
+    if cluster_version >= JOB_ORIGINS_LEVEL and not schedule.has_started:
+        # A registered schedule's due time is in the future by right.
+        if schedule.last_start_wall_ms <= latest_ms:
+            return schedule
+        due_times = {"first_due_wall_ms": wall_ms, "last_due_wall_ms": wall_ms}
+        return replace(schedule, last_start_wall_ms=wall_ms, **due_times)
+    if schedule.registered_wall_ms > latest_ms:
+        schedule = replace(schedule, registered_wall_ms=0)
     if max(schedule.first_start_wall_ms, schedule.first_due_wall_ms) > latest_ms:
         schedule = replace(schedule, first_start_wall_ms=start_ms, first_due_wall_ms=due_ms)
     if schedule.last_start_wall_ms > latest_ms:
@@ -106,8 +185,8 @@ def _without_future_times(schedule: Schedule, due: DueTime, wall_ms: int) -> Sch
     if schedule.dropped_due_wall_ms > latest_ms:
         schedule = replace(schedule, dropped_due_wall_ms=due.previous_wall_ms)
     off_starts = tuple(one for one in schedule.off_starts_wall_ms if one <= latest_ms)
-    starters = tuple(one for one in schedule.starters if one.last_due_wall_ms <= latest_ms)
-    return replace(schedule, off_starts_wall_ms=off_starts, starters=starters)
+    machines = tuple(one for one in schedule.starters if one.last_due_wall_ms <= latest_ms)
+    return replace(schedule, off_starts_wall_ms=off_starts, starters=machines)
 
 
 def _without_stray_settings(runs: RunHistory, label: str, due: DueTime) -> DueTime:
@@ -124,32 +203,6 @@ def _without_stray_settings(runs: RunHistory, label: str, due: DueTime) -> DueTi
 
 def _late_after_ms(due: DueTime) -> int:
     return min(_HOUR_MS, (due.wall_ms - due.previous_wall_ms) // 2)
-
-
-def _with_starter(schedule: Schedule, due: DueTime, machine: str, wall_ms: int) -> Schedule:
-    """Record that ``machine`` has started the latest due time; see :class:`Starter`."""
-    if schedule.expression != due.expression or due.wall_ms < schedule.last_due_wall_ms:
-        return schedule
-    known = {
-        one.machine: one
-        for one in schedule.starters
-        if one.is_regular or one.last_due_wall_ms >= due.previous_wall_ms
-    }
-    own = known.pop(machine, None)
-    if own is None:
-        own = Starter(machine, due.wall_ms, first_due_wall_ms=due.wall_ms)
-    elif own.last_due_wall_ms >= due.wall_ms:
-        return schedule
-    elif own.last_due_wall_ms < due.previous_wall_ms:
-        own = replace(own, absent_after_wall_ms=own.last_due_wall_ms, returned_wall_ms=wall_ms)
-        own = replace(own, last_due_wall_ms=due.wall_ms)
-    else:
-        own = replace(own, last_due_wall_ms=due.wall_ms, streak=own.streak + (not own.is_regular))
-    starters = sorted((*known.values(), own), key=lambda one: one.last_due_wall_ms)
-    # A new machine keeps its place until it has skipped a due time, or none could become regular.
-    new = [one for one in starters if not one.is_regular][: limits.NEW_STARTERS_MAX]
-    regular = [one for one in starters if one.is_regular][-limits.REGULAR_STARTERS_MAX :]
-    return replace(schedule, starters=tuple(one for one in starters if one in (*new, *regular)))
 
 
 def _with_terms(schedule: Schedule, due: DueTime, terms: StartTerms) -> Schedule:

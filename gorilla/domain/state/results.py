@@ -72,7 +72,7 @@ class JobRun(FinishedRun, frozen=True, gc=False):
 
 
 class StarterUser(ReplicatedStruct, frozen=True):
-    """A user of a machine who starts a schedule. The user is forgotten after skipping a due time."""
+    """A user of a machine who starts a schedule, and is forgotten after skipping a due time."""
 
     name: str
     """The name of the user's account, or empty if the client did not say."""
@@ -81,6 +81,8 @@ class StarterUser(ReplicatedStruct, frozen=True):
     """The user's next start is for the first due time after this."""
     started_wall_ms: int = 0
     """When a scheduler made the user's latest start; 0 for a registration or a start by hand."""
+    is_repeated: bool = False
+    """Whether a scheduler made the user's start for the due time before, too."""
 
 
 class Sharing(ReplicatedStruct, frozen=True):
@@ -206,7 +208,7 @@ class Schedule(ReplicatedStruct, frozen=True):
     """The machines that start this schedule, in the order of their latest due times."""
     # The following fields were added in cluster version 6.
     registered_wall_ms: int = 0
-    """When the schedule was registered, if that was before its first start; otherwise 0."""
+    """Once the schedule has started: when it was registered before that, or else 0."""
     ended_wall_ms: int = 0
     """In ``RunHistory.ended``: the leader's wall time at which the last machine left."""
     ended_by: str = ""
@@ -218,6 +220,20 @@ class Schedule(ReplicatedStruct, frozen=True):
     def has_started(self) -> bool:
         """False while the schedule has only been registered."""
         return self.first_start_wall_ms > 0
+
+    def appeared_after(self, other: "Schedule") -> bool:
+        """Return whether it was registered, or else first started, after all use of ``other``."""
+        registered_ms = self.registered_wall_ms if self.has_started else self.last_start_wall_ms
+        if not registered_ms:
+            return self.first_start_wall_ms > max(
+                other.last_start_wall_ms, other.registered_wall_ms
+            )
+        return (
+            registered_ms >= other.last_start_wall_ms and registered_ms > other.registered_wall_ms
+        )
+
+    def find_starter(self, machine: str) -> Starter | None:
+        return next((one for one in self.starters if one.machine == machine), None)
 
 
 class RunHistory(ReplicatedStruct, frozen=True):
@@ -272,9 +288,33 @@ class RunHistory(ReplicatedStruct, frozen=True):
         return None
 
     def find_schedule(self, label: str) -> Schedule | None:
-        """Return the schedule that the label of a due time names."""
-        expression = parse_label_expression(label)
-        return next((one for one in self.schedules if one.expression == expression), None)
+        """Return the schedule that the label of a due time names, even if it has ended."""
+        expression, known = parse_label_expression(label), (*self.schedules, *self.ended)
+        return next((one for one in known if one.expression == expression), None)
+
+    def find_ended(self, expression: str) -> Schedule | None:
+        return next((one for one in self.ended if one.expression == expression), None)
+
+    def with_schedule(self, schedule: Schedule) -> "RunHistory":
+        """Return the record with ``schedule`` in the place of the one with the same expression."""
+        schedules, ended = (
+            tuple(schedule if one.expression == schedule.expression else one for one in part)
+            for part in (self.schedules, self.ended)
+        )
+        return replace(self, schedules=schedules, ended=ended)
+
+    def with_added(self, schedule: Schedule) -> "RunHistory":
+        """Return the record with a new schedule; one that had ended still limits its attempts."""
+        old = self.find_ended(schedule.expression)
+        if old is not None:
+            schedule = replace(
+                schedule, attempts=old.attempts, dropped_due_wall_ms=old.dropped_due_wall_ms
+            )
+        ended = tuple(one for one in self.ended if one is not old)
+        return replace(self, schedules=(schedule, *self.schedules), ended=ended)
+
+    def with_description(self, description: str | None) -> "RunHistory":
+        return self if description is None else replace(self, description=description)
 
     def may_have_dropped(self, label: str, due_wall_ms: int) -> bool:
         """Return whether a due time is so old that the record of its run may have been dropped."""
@@ -290,8 +330,13 @@ class RunHistory(ReplicatedStruct, frozen=True):
         return count
 
     def successors_of(self, schedule: Schedule) -> list[Schedule]:
-        """Return the schedules first started after the last start of ``schedule``, in order."""
-        later = (x for x in self.schedules if x.first_start_wall_ms > schedule.last_start_wall_ms)
+        """Return the schedules that appeared after the last start of ``schedule``, in order.
+
+        A schedule that has only been registered neither has a successor nor is one.
+        """
+        if not schedule.has_started:
+            return []
+        later = (x for x in self.schedules if x.has_started and x.appeared_after(schedule))
         return sorted(later, key=lambda one: one.first_start_wall_ms)
 
 
@@ -523,8 +568,7 @@ def _with_dropped_run_noted(runs: RunHistory, dropped: JobRun, wall_ms: int) -> 
     is_success = dropped.end is RunEndStatus.SUCCEEDED
     if not is_success and any(run.label == dropped.label for run in (*runs.done, *runs.undone)):
         return runs
-    noted = replace(schedule, dropped_due_wall_ms=dropped.due_wall_ms)
-    return replace(runs, schedules=tuple(noted if x is schedule else x for x in runs.schedules))
+    return runs.with_schedule(replace(schedule, dropped_due_wall_ms=dropped.due_wall_ms))
 
 
 def _tokens_of_failure_texts(runs: RunHistory) -> list[int]:

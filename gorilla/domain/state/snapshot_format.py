@@ -71,7 +71,10 @@ _OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int, int, int, int]]] = {
 _MAGIC: Final = "gorilla-table"
 _CHUNK_BYTES: Final = 256 * 1024
 _ITEMS_BETWEEN_PAUSES: Final = 1_000
-_FRAME_BYTES_MAX: Final = 1024 * 1024
+_PIECE_BYTES_MAX: Final = 1024 * 1024
+"""The largest piece that the file of a local snapshot takes."""
+_FRAME_BYTES_MAX: Final = 4 * 1024 * 1024
+"""An item is in one frame, and a job with all its machines and users can exceed 2 MiB."""
 _LENGTH_BYTES: Final = 4
 _DECODE_ERRORS: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
@@ -183,7 +186,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         return 2 if self.access else 1
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the canonical encoding in pieces of at most about 256 KiB."""
+        """Yield the canonical encoding in pieces of about 256 KiB, and never above 1 MiB."""
         return (chunk for chunk in self.steps() if chunk is not None)
 
     def steps(self) -> Iterator[bytes | None]:
@@ -195,7 +198,8 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
                 continue
             framed = _add_length_prefix(chunk)
             running.update(framed)
-            yield framed
+            for start in range(0, len(framed), _PIECE_BYTES_MAX):
+                yield framed[start : start + _PIECE_BYTES_MAX]
         yield _add_length_prefix(_encoder.encode(running.digest()))
 
     def digest(self) -> str:

@@ -49,7 +49,7 @@ from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.timers import ActiveGaps, LockDelays, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
 from gorilla.domain.state.waiters import Party, Waiter, WaitQueues, is_blocked, unblocked_waiters
-from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOBS_LEVEL
+from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOB_ORIGINS_LEVEL, JOBS_LEVEL
 
 _GET_CLAIM_DEADLINE: Final = attrgetter("claim_by_ms")
 
@@ -285,6 +285,7 @@ class WorkingState:
         *,
         has_started: bool = True,
         failure: str = "",
+        is_forced: bool = False,
     ) -> str:
         """Record the outcome of a lease's run if it has a run-once label, and return that label."""
         work = self.results.work.pop(lease.lock, None)
@@ -297,6 +298,9 @@ class WorkingState:
             *fields, exit_code, signal, held_ms, work.period_s, work.due_wall_ms, failure=failure
         )
         version = self.cluster_version
+        if version >= JOB_ORIGINS_LEVEL:
+            is_lost = end is RunEndStatus.LOST
+            run = replace(run, machine=work.machine, is_forced=is_forced if is_lost else None)
         self.results.add_run(
             lease.lock, run, self.now_ms, cluster_version=version, has_started=has_started
         )
@@ -584,7 +588,7 @@ class WorkingState:
         )
 
     def record_force_release(self, lease: Lease, reason: str, by: str) -> None:
-        self.record_run_end(lease, RunEndStatus.LOST)
+        self.record_run_end(lease, RunEndStatus.LOST, is_forced=True)
         fields = (*self.next_event_fields(lease.lock, lease.holder), lease.fencing_token)
         self._begin_lock_delay(lease)
         self.record(ForceReleasedEvent(*fields, self.now_ms - lease.granted_ms, reason, by))

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.domain.commands import DueTime, StartTerms
+from gorilla.domain.commands import DueTime, StartOrigin, StartTerms
 from gorilla.domain.holders import is_same_host
 from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory, Schedule
@@ -45,11 +45,16 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
     utc_offset_minutes: int | None = None
     """The offset of the machine whose zone the client has named, or None."""
     owner: str = ""
+    machine: str = ""
+    """The machine that the client has named, or empty."""
 
     def stored_spellings(self, runs: RunHistory | None) -> list[str]:
         """Return the job's expressions that have this calendar, the latest started first."""
         key = get_calendar(self.expression, self.zone).key
-        stored = (one.expression for one in reversed(runs.schedules if runs else ()))
+        # An ended schedule's labels stay, so its spelling is still needed to find them.
+        stored = (
+            one.expression for one in reversed((*runs.ended, *runs.schedules) if runs else ())
+        )
         return [one for one in stored if get_calendar(one, "UTC").key == key]
 
     def resolve(self, now_wall_ms: int, runs: RunHistory | None = None) -> tuple[str, DueTime]:
@@ -123,9 +128,14 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
             due.wall_ms, due.grace_ms
         ) or (
             run is not None
-            and is_same_host(run.holder, self.owner)
+            and self._is_on_machine_of(run)
             and due.started_wall_ms - run.wall_ms >= calendar.grace_ms(due.wall_ms, 0)
         )
+
+    def _is_on_machine_of(self, run: JobRun) -> bool:
+        if self.machine and run.machine:
+            return self.machine == run.machine
+        return is_same_host(run.holder, self.owner)
 
     def warning(self, due: DueTime, runs: RunHistory | None, now_wall_ms: int) -> str:
         """Return why this start looks like a mistake, or an empty text."""
@@ -137,27 +147,9 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
         if (ahead_ms := started_ms - now_wall_ms) > CLOCK_TOLERANCE_MS:
             yield f"This start {_describe_start_ahead(ahead_ms, now_wall_ms)}."
         if self._is_far_from_due_time(calendar, due, runs):
-            due_at = f"{_local_time(calendar, due.wall_ms):%Y-%m-%d %H:%M} ({due.zone})"
-            if known is not None and known.zone != due.zone:
-                yield (
-                    f"The job was last started in the time zone {known.zone}, but this start is "
-                    f"for the due time {due_at}. Give the job's zone if that is not intended."
-                )
-            if not self.is_explicit:
-                yield (
-                    f"This start is {format_duration((started_ms - due.wall_ms) // 1_000)} after "
-                    f"its due time {due_at}. Does the scheduler have another schedule than "
-                    f"'{due.expression}', or another time zone? If the start is deliberate, give "
-                    "its time (--started-at, started_at, startedAt)."
-                )
+            yield from self._describe_late_start(calendar, due, known)
         if not runs.find_successful_run(calendar.label(due.wall_ms)):
-            if calendar.ambiguity and (known is None or known.first_due_wall_ms == due.wall_ms):
-                yield calendar.ambiguity
-            if (run := _find_run_before_move(calendar, due, runs, known)) is not None:
-                yield (
-                    f"The schedule '{due.expression}' is new, and the job has already succeeded "
-                    f"for {run.label}. If the schedule was moved, this run repeats that work."
-                )
+            yield from _describe_new_schedule(calendar, due, runs, known)
         elif (
             -ahead_ms > CLOCK_TOLERANCE_MS
             and calendar.after(due.wall_ms) <= now_wall_ms + CLOCK_TOLERANCE_MS
@@ -169,6 +161,52 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
                 "it has waited that long, correct the clock of the machine that is wrong."
             )
 
+    def _describe_late_start(
+        self, calendar: CronSchedule, due: DueTime, known: Schedule | None
+    ) -> Iterator[str]:
+        due_at = f"{_local_time(calendar, due.wall_ms):%Y-%m-%d %H:%M} ({due.zone})"
+        if known is not None and known.zone != due.zone:
+            yield (
+                f"The job was {'last started' if known.has_started else 'registered'} in the time "
+                f"zone {known.zone}, but this start is for the due time {due_at}. Give the job's "
+                "zone if that is not intended."
+            )
+        if not self.is_explicit:
+            late = format_duration((due.started_wall_ms - due.wall_ms) // 1_000)
+            yield (
+                f"This start is {late} after its due time {due_at}. Does the scheduler have "
+                f"another schedule than '{due.expression}', or another time zone? If the start is "
+                "deliberate, give its time (--started-at, started_at, startedAt)."
+            )
+
+
+def _describe_new_schedule(
+    calendar: CronSchedule, due: DueTime, runs: RunHistory, known: Schedule | None
+) -> Iterator[str]:
+    if calendar.ambiguity and (known is None or known.first_due_wall_ms == due.wall_ms):
+        yield calendar.ambiguity
+    if (run := _find_run_before_move(calendar, due, runs, known)) is not None:
+        yield (
+            f"The schedule '{due.expression}' is new, and the job has already succeeded for "
+            f"{run.label}. If the schedule was moved, this run repeats that work."
+        )
+
+
+def describe_sharing(runs: RunHistory | None, due: DueTime, origin: StartOrigin) -> str:
+    """Return a warning if another user of the start's machine has started the same due time."""
+    schedules = runs.schedules if runs and not origin.is_explicit else ()
+    schedule = next((one for one in schedules if one.expression == due.expression), None)
+    starter = None if schedule is None else schedule.find_starter(origin.machine)
+    if starter is None or starter.sharing is None or origin.user not in starter.sharing_users:
+        return ""
+    if starter.sharing.last_due_wall_ms != due.wall_ms:
+        return ""
+    return (
+        f"Several users of {origin.machine} start this job ({', '.join(starter.sharing_users)}), "
+        "and it runs for only one of them. If each needs a run, give each job its own name, for "
+        "example with --prefix in a line of gorilla cron."
+    )
+
 
 def _find_run_before_move(
     calendar: CronSchedule, due: DueTime, runs: RunHistory, known: Schedule | None
@@ -177,8 +215,9 @@ def _find_run_before_move(
     in_use = {due.expression}
     # A schedule that returns after being replaced counts as new.
     is_back = known and known.last_due_wall_ms < due.previous_wall_ms and runs.successors_of(known)
-    if known and not is_back and (first_ms := known.first_start_wall_ms):
-        in_use |= {one.expression for one in runs.schedules if one.last_start_wall_ms >= first_ms}
+    if known and not is_back:
+        started = (one for one in runs.schedules if one.has_started)
+        in_use |= {one.expression for one in started if not known.appeared_after(one)}
     midnight_ms = datetime_to_ms(_local_time(calendar, due.wall_ms).replace(hour=0, minute=0))
     since_ms = max(
         due.previous_wall_ms, min(midnight_ms, (due.previous_wall_ms + due.wall_ms) // 2)

@@ -19,6 +19,7 @@ from gorilla.domain.commands import (
     AcquireV3,
     AcquireV4,
     AcquireV5,
+    AcquireV6,
     DueTime,
     ExplainedFailure,
     Release,
@@ -31,6 +32,7 @@ from gorilla.domain.commands import (
     RenewAll,
     SaveCheckpoint,
     SaveCheckpointWithFailure,
+    StartOrigin,
     StartTerms,
     WorkOutcome,
     is_for_group,
@@ -48,6 +50,7 @@ from gorilla.domain.versions import (
     ANY_LOCK_LEVEL,
     FAILURE_TEXTS_LEVEL,
     GAP_LIFT_AND_FORCE_ONE_LEVEL,
+    JOB_ORIGINS_LEVEL,
     JOBS_LEVEL,
     KEPT_GROUP_SECRETS_LEVEL,
     OWNER_INSTANCES_LEVEL,
@@ -197,6 +200,7 @@ class LockService(LockReader):
         period_s: int = 0,
         due: DueTime | None = None,
         start_terms: StartTerms | None = None,
+        origin: StartOrigin | None = None,
         outer: tuple[tuple[str, int, int], ...] = (),
         key: IdempotencyKey | None = None,
         hung_up: asyncio.Future[None] | None = None,
@@ -226,6 +230,7 @@ class LockService(LockReader):
                 has no periods.
             due: The due time from which the label was derived.
             start_terms: The terms of a scheduled start, unless they are the default.
+            origin: What a job's start says about itself; ignored below cluster version 6.
             outer: The caller's enclosing holds (see ``AcquireV3.outer``); ignored if the cluster
                 version does not support them.
             key: The idempotency key, if there is one.
@@ -261,6 +266,7 @@ class LockService(LockReader):
                 period_s=period_s,
                 due=due,
                 start_terms=start_terms,
+                origin=origin,
                 outer=outer,
             )
             names = "".join(command.locks)
@@ -285,6 +291,7 @@ class LockService(LockReader):
         period_s: int,
         due: DueTime | None,
         start_terms: StartTerms | None,
+        origin: StartOrigin | None,
         outer: tuple[tuple[str, int, int], ...],
     ) -> AcquireV3:
         """Return the command for an acquire that needs cluster version 3 or later.
@@ -301,11 +308,15 @@ class LockService(LockReader):
         is_group = not (is_any or isinstance(lock, str))
         fields = (locks, *terms, is_group, outer, once_for)
         is_job = due is not None or (period_s and await self._has_cluster_version(JOBS_LEVEL))
-        if start_terms is not None:
-            if start_terms.overdue_wall_ms or start_terms.attempts:
-                await self._require_cluster_version(START_TERMS_LEVEL)
-            if self.replica.table.cluster_version >= START_TERMS_LEVEL:
-                return AcquireV5(*fields, period_s, due, start_terms)
+        job_terms = start_terms or StartTerms()
+        if job_terms.may_refuse:
+            await self._require_cluster_version(START_TERMS_LEVEL)
+        # A node that lags behind drops the origin: waiting for the version could fail the start.
+        version = self.replica.table.cluster_version
+        if origin is not None and version >= JOB_ORIGINS_LEVEL:
+            return AcquireV6(*fields, period_s, due, job_terms, origin)
+        if start_terms is not None and version >= START_TERMS_LEVEL:
+            return AcquireV5(*fields, period_s, due, start_terms)
         return AcquireV4(*fields, period_s, due) if is_job else AcquireV3(*fields)
 
     async def _restored_lease_reuse_delay_ms(self, command: AcquireCommand) -> int:
@@ -371,10 +382,9 @@ class LockService(LockReader):
         ends_s = self._loop.time() + command.wait_ms / 1_000
         for names in others:
             passing = _with_lock_names(command, names, PROBE_LEASE_PREFIX + self._make_secret())
-            if isinstance(passing, AcquireV4):
-                # Under the other spelling, the schedule would register a job that never runs.
-                passing = replace(passing, due=None)
-            outcome = await self._acquire(passing, keep_ms, None, hung_up, is_gone)
+            outcome = await self._acquire(
+                _without_job_record(passing), keep_ms, None, hung_up, is_gone
+            )
             release = make_probe_lease_release(outcome)
             if release is None:
                 return outcome
@@ -559,6 +569,13 @@ class LockService(LockReader):
     def _can_record_failures(self) -> bool:
         """Return whether the cluster version can record failed work (older ones need not)."""
         return self.replica.table.cluster_version >= GAP_LIFT_AND_FORCE_ONE_LEVEL
+
+
+def _without_job_record(probe: AcquireCommand) -> AcquireCommand:
+    """Drop what would register a job that never runs under another spelling of its lock."""
+    if isinstance(probe, AcquireV6):
+        probe = replace(probe, origin=replace(probe.origin, description=None))
+    return replace(probe, due=None) if isinstance(probe, AcquireV4) else probe
 
 
 def _with_lock_names(

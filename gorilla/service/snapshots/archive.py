@@ -31,6 +31,8 @@ RETIRE_JOB_OPERATION: Final = "retireJob"
 
 PAUSE_JOB_OPERATION: Final = "pauseJob"
 RESUME_JOB_OPERATION: Final = "resumeJob"
+LEAVE_JOB_OPERATION: Final = "leaveJob"
+DISMISS_MACHINE_OPERATION: Final = "dismissMachine"
 
 CLOCK_SKEW_ALLOWANCE_MS: Final = 10 * 60 * 1000
 """Clock skew between nodes that is tolerated when searching for records made after a snapshot."""
@@ -148,6 +150,17 @@ class PauseChange(msgspec.Struct, frozen=True, kw_only=True):
     at_ms: int
 
 
+class MachineDeparture(msgspec.Struct, frozen=True, kw_only=True):
+    """An audited request by which a machine left a job, or was dismissed."""
+
+    lock: str
+    is_dismissal: bool
+    by: str
+    reason: str
+    """The audit record's reason, which begins with the machine and the effect."""
+    at_ms: int
+
+
 class PostSnapshotHistory(msgspec.Struct, frozen=True, kw_only=True):
     """What the history recorded after a snapshot was taken. Times are wall times."""
 
@@ -163,6 +176,8 @@ class PostSnapshotHistory(msgspec.Struct, frozen=True, kw_only=True):
     """Removals of runs since ``CLOCK_SKEW_ALLOWANCE_MS`` before the snapshot, oldest first."""
     pause_changes: Sequence[PauseChange] = ()
     """Pauses and resumes since the snapshot, oldest first."""
+    departures: Sequence[MachineDeparture] = ()
+    """Departures of machines since the snapshot, oldest first."""
     hold_count: int
     longest_timeout_ms: int
     """The longest timeout among the latest ``hold_count`` holds, even those before the snapshot."""

@@ -7,26 +7,34 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.domain.commands import DueTime, ForgetRuns, PauseJob, RetireJob
+from gorilla.domain.commands import DueTime, ForgetRuns, LeaveJob, PauseJob, RetireJob
 from gorilla.domain.holders import make_holder
 from gorilla.domain.labels import parse_label_expression
-from gorilla.domain.limits import OWNER_CHARS_MAX
+from gorilla.domain.limits import OWNER_CHARS_MAX, REASON_CHARS_MAX
 from gorilla.domain.outcomes import RunEndStatus
+from gorilla.domain.rules.departures import with_ended_schedule, without_machine
 from gorilla.domain.rules.pauses import with_pause
 from gorilla.domain.rules.results import remove_runs, with_recorded_period
-from gorilla.domain.rules.schedules import schedules_after_start
-from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule
+from gorilla.domain.rules.schedules import (
+    is_start_before_end,
+    schedules_after_start,
+    with_schedule_begun,
+)
+from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule, Starter
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import (
     FAILURE_TEXTS_LEVEL,
+    JOB_ORIGINS_LEVEL,
     JOB_PAUSES_LEVEL,
     JOBS_LEVEL,
     WORK_RESULTS_LEVEL,
 )
+from gorilla.service.audit.departures import parse_departure
 from gorilla.service.history.records import SESSION_EXPIRED_REASON, EndedBy, Hold
 from gorilla.service.jobs.calendar import canonical_expression
 from gorilla.service.snapshots.archive import (
     LISTED_ITEMS_MAX,
+    MachineDeparture,
     PauseChange,
     PostSnapshotHistory,
     RunRemoval,
@@ -77,6 +85,7 @@ class _RunReplay:
         self._left_out: list[LockLabel] = []
         self._forgotten: set[LockLabel] = set()
         self._paused: set[LockLabel] = set()
+        self._departed: set[LockLabel] = set()
 
     def steps(self, later_history: PostSnapshotHistory) -> Iterator[tuple[int, Callable[[], None]]]:
         """Yield the replay steps for run starts, run ends and removals, each with its wall time."""
@@ -90,6 +99,8 @@ class _RunReplay:
             yield removal.at_ms, partial(self._replay_removal, removal)
         for change in later_history.pause_changes:
             yield change.at_ms, partial(self._replay_pause, change)
+        for departure in later_history.departures:
+            yield departure.at_ms, partial(self._replay_departure, departure)
 
     def _can_record_runs(self, lock: str) -> bool:
         known = self._results.runs.items
@@ -105,9 +116,7 @@ class _RunReplay:
             due = DueTime(
                 expression, hold.time_zone, hold.grace_ms or 0, hold.granted_ms, hold.due_ms, 0
             )
-            known = tuple(_with_starters_assumed(one, due) for one in runs.schedules)
-            runs = replace(runs, schedules=known)
-            runs = replace(runs, schedules=schedules_after_start(runs, due, _holder_name(hold)))
+            runs = _with_start(runs, due, _holder_name(hold), self._table.cluster_version)
         self._results.set_runs(runs.lock, with_recorded_period(runs, hold.period_s or 0))
 
     def _replay_end(self, hold: Hold) -> None:
@@ -123,19 +132,10 @@ class _RunReplay:
             (self._succeeded if has_room else self._left_out).append((lock, label))
         if not has_room:
             return
-        ended_ms = hold.ended_ms or hold.granted_ms
-        fields = (label, _holder_name(hold), hold.fencing_token, ended_ms, end)
-        run = JobRun(*fields, hold.exit_code, hold.signal or "")
-        if self._has_jobs:
-            run = replace(
-                run, held_ms=hold.held_ms, period_s=work.period_s, due_wall_ms=work.due_wall_ms
-            )
         # The history does not say whether the work began, so every run counts as an attempt.
-        table = self._table
-        run = replace(
-            run, failure=hold.failure if table.cluster_version >= FAILURE_TEXTS_LEVEL else ""
-        )
-        self._results.add_run(lock, run, table.now_ms, cluster_version=table.cluster_version)
+        version = self._table.cluster_version
+        run = _make_run(hold, work, version)
+        self._results.add_run(lock, run, self._table.now_ms, cluster_version=version)
 
     def _find_runs(self, lock: str) -> RunHistory | None:
         known = self._results.runs.items
@@ -150,7 +150,30 @@ class _RunReplay:
         if change.pauses and (found := _DURATION_IN_REASON_PATTERN.match(change.reason)):
             by = change.by[:OWNER_CHARS_MAX]
             command = PauseJob(runs.lock, round(float(found[1]) * 1_000), by, found[2])
-        self._results.set_runs(runs.lock, with_pause(runs, command, change.at_ms))
+        runs = with_pause(runs, command, change.at_ms, self._table.cluster_version)
+        self._results.set_runs(runs.lock, runs)
+
+    def _replay_departure(self, departure: MachineDeparture) -> None:
+        """Repeat what the record says has happened; the snapshot may lack machines that stayed."""
+        recorded, runs = parse_departure(departure.reason), self._find_runs(departure.lock)
+        if recorded is None:
+            return
+        self._departed.add((departure.lock, ""))
+        if runs is None or self._table.cluster_version < JOB_ORIGINS_LEVEL:
+            return
+        machine, reason = recorded.machine, recorded.reason[:REASON_CHARS_MAX]
+        command = LeaveJob(runs.lock, machine, (), machine, recorded.user, by=machine)
+        if departure.is_dismissal:
+            by = departure.by[:OWNER_CHARS_MAX]
+            command = LeaveJob(runs.lock, machine, (), by=by, reason=reason)
+        for expression in recorded.outcome.left:
+            if (left := without_machine(runs, expression, command, departure.at_ms)) is not None:
+                runs = runs.with_schedule(left)
+        for schedule in runs.schedules:
+            if schedule.expression in recorded.outcome.ended:
+                runs = with_ended_schedule(runs, schedule, command, departure.at_ms)
+        self._results.set_runs(runs.lock, runs)
+        self._results.renew_retention(runs.lock, self._table.now_ms)
 
     def _replay_removal(self, removal: RunRemoval) -> None:
         runs = self._find_runs(removal.lock)
@@ -195,6 +218,11 @@ class _RunReplay:
                 self._paused,
                 "Jobs were paused or resumed since. Check them with gorilla job show: {}.",
             ),
+            (
+                self._departed,
+                "Machines have left jobs since. A schedule that ended and was only registered "
+                "again is not monitored until its next start. Check with gorilla job show: {}.",
+            ),
         )
         paragraphs = [text.format(_format_labels(labels)) for labels, text in groups if labels]
         if has_history and not self._succeeded and not self._left_out:
@@ -206,6 +234,15 @@ def _holder_name(hold: Hold) -> str:
     return make_holder(hold.owner, hold.identity or "")
 
 
+def _with_start(runs: RunHistory, due: DueTime, holder: str, cluster_version: int) -> RunHistory:
+    if is_start_before_end(runs, due):
+        return runs
+    runs = replace(runs, schedules=tuple(_with_starters_assumed(x, due) for x in runs.schedules))
+    if cluster_version >= JOB_ORIGINS_LEVEL:
+        runs = with_schedule_begun(runs, due, holder)
+    return replace(runs, schedules=schedules_after_start(runs, due, holder, cluster_version))
+
+
 def _with_starters_assumed(schedule: Schedule, due: DueTime) -> Schedule:
     """Assume that the machines of the latest due time started ``due`` too.
 
@@ -214,11 +251,38 @@ def _with_starters_assumed(schedule: Schedule, due: DueTime) -> Schedule:
     latest_ms = schedule.last_due_wall_ms
     if schedule.expression != due.expression or due.wall_ms <= latest_ms:
         return schedule
-    starters = (
-        replace(one, last_due_wall_ms=due.wall_ms) if one.last_due_wall_ms >= latest_ms else one
-        for one in schedule.starters
-    )
+    starters = (_with_start_assumed(one, latest_ms, due.wall_ms) for one in schedule.starters)
     return replace(schedule, starters=tuple(starters))
+
+
+def _with_start_assumed(starter: Starter, latest_ms: int, due_ms: int) -> Starter:
+    if starter.left_wall_ms or starter.last_due_wall_ms < latest_ms:
+        return starter
+    # Without a start time, an assumed start can't make two users seem to share the job.
+    users = (
+        replace(one, awaited_after_wall_ms=due_ms, started_wall_ms=0)
+        if latest_ms <= one.awaited_after_wall_ms < due_ms
+        else one
+        for one in starter.users
+    )
+    return replace(starter, last_due_wall_ms=due_ms, users=tuple(users))
+
+
+def _make_run(hold: Hold, work: RunInProgress, cluster_version: int) -> JobRun:
+    """Return the run of an ended hold, with the fields that the cluster version has."""
+    end, ended_ms = _classify_run_end(hold), hold.ended_ms or hold.granted_ms
+    fields = (hold.once_for or "", _holder_name(hold), hold.fencing_token, ended_ms, end)
+    run = JobRun(*fields, hold.exit_code, hold.signal or "")
+    if cluster_version >= JOBS_LEVEL:
+        run = replace(
+            run, held_ms=hold.held_ms, period_s=work.period_s, due_wall_ms=work.due_wall_ms
+        )
+    if cluster_version >= FAILURE_TEXTS_LEVEL:
+        run = replace(run, failure=hold.failure)
+    if cluster_version >= JOB_ORIGINS_LEVEL:
+        is_forced = hold.ended_by is EndedBy.FORCED if end is RunEndStatus.LOST else None
+        run = replace(run, machine=work.machine, is_forced=is_forced)
+    return run
 
 
 def _classify_run_end(hold: Hold) -> RunEndStatus:
@@ -237,7 +301,7 @@ def _all_runs(runs: RunHistory) -> list[JobRun]:
 
 
 def _last_use_ms(runs: RunHistory) -> int:
-    starts = (one.last_start_wall_ms for one in runs.schedules)
+    starts = (one.last_start_wall_ms for one in (*runs.schedules, *runs.ended))
     return max((*starts, *(run.wall_ms for run in _all_runs(runs))), default=0)
 
 

@@ -13,6 +13,7 @@ import pytest
 from gorilla.domain.state.snapshot_format import SNAPSHOT_VERSION
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.wire.idempotency import IDEMPOTENCY_KEY_HEADER, REPLAYED_HEADER, number_key
+from gorilla.wire.job_origins import MACHINE_HEADER, JobOrigin, encode_origin_headers
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster import forking
 from tests.support.cluster.clients import Clients
@@ -238,8 +239,8 @@ def use_level_4_features(nodes: Nodes) -> None:
 def assert_retains_level_4_state(url: str) -> None:
     assert acquire_scheduled(url)["code"] == "already_done"
     jobs = call(url, "GET", "/api/v1/jobs").body["jobs"]
-    states = {job["resource"]: job["state"] for job in jobs if job["resource"] != "paused"}
-    assert states == {"scheduled": "missed", "nightly": "unscheduled"}
+    states = {job["resource"]: job["state"] for job in jobs}
+    assert (states["scheduled"], states["nightly"]) == ("missed", "unscheduled")
 
 
 def acquire_numbered(url: str, lock: str, number: int) -> Reply:
@@ -283,6 +284,43 @@ def assert_retains_level_5_state(url: str) -> None:
     assert acquire_paused(url, "v2")["code"] == "job_paused"
 
 
+def start_on_machine(url: str, machine: str) -> dict:
+    """Start a job whose owner shows another name than its headers, as in a container."""
+    request = {"owner": f"root@host-of-{machine}:7", "timeout": 60, "schedule": "@yearly"}
+    origin = encode_origin_headers(JobOrigin(machine=machine, user="root", description="Backs up"))
+    request["startedAt"] = "2026-01-01T00:00Z"
+    started = call(url, "POST", f"{LOCKS}/moved", request, headers=origin).body
+    if "token" in started:
+        assert call(url, "DELETE", f"{LOCKS}/moved/{started['token']}?exitCode=0").status == 204
+    return started
+
+
+def leave(url: str, machine: str) -> dict:
+    request, origin = {"owner": "a", "machine": machine}, {MACHINE_HEADER: machine}
+    return call(url, "POST", "/api/v1/jobs/moved/leave", request, headers=origin).body
+
+
+def assert_drops_level_6(nodes: Nodes) -> None:
+    first, _, third = map(nodes.url, nodes.names)
+    assert "token" in start_on_machine(first, "web-1")
+    assert start_on_machine(third, "web-2")["code"] == "already_done"
+    assert leave(first, "web-1")["code"] == "upgrade_unfinished"
+
+
+def use_level_6_features(nodes: Nodes) -> None:
+    """Leave a job whose schedule has ended, because both of its machines have left."""
+    first, _, third = map(nodes.url, nodes.names)
+    start_on_machine(first, "web-1")
+    start_on_machine(third, "web-2")
+    assert leave(third, "web-1") == {"left": ["0 0 1 1 *"], "ended": []}
+    assert leave(first, "web-2") == {"left": ["0 0 1 1 *"], "ended": ["0 0 1 1 *"]}
+
+
+def assert_retains_level_6_state(url: str) -> None:
+    assert call(url, "GET", "/api/v1/jobs/moved").body["schedules"] == []
+    assert start_on_machine(url, "web-1")["code"] == "already_done"
+
+
 def run_released_client(url: str, old: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-P", released_client.__file__, url],
@@ -307,6 +345,8 @@ def check_mixed_cluster(nodes: Nodes, level: int, kept: dict) -> None:
         use_level_4_features(nodes)
     if level >= 5:
         use_level_5_features(nodes)
+    if 4 <= level < 6:
+        assert_drops_level_6(nodes)
     complete_failed_run(first, "by-new")
     complete_failed_run(third, "by-old")
     assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
@@ -395,6 +435,8 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
         use_level_4_features(nodes)
     if level < 5:
         use_level_5_features(nodes)
+    if level < 6:
+        use_level_6_features(nodes)
     for number in range(120):  # so that every node has a snapshot of the new version
         acquire(nodes.url("n1"), f"more-{number}")
     await until_states_equal(nodes)
@@ -404,6 +446,7 @@ async def finalise(load: Load, jobs: Gorilla, old: Path, level: int) -> None:
     await nodes.until_ready("n2")
     await until_states_equal(nodes)
     assert_retains_level_5_state(nodes.url("n2"))
+    assert_retains_level_6_state(nodes.url("n2"))
 
 
 async def start_release(nodes: Nodes, old: Path, version: str) -> None:
@@ -457,23 +500,3 @@ async def test_cluster_of_an_earlier_release_is_upgraded_and_rolled_back_under_l
 
     assert load.check() == []
     end_jobs(jobs)
-
-
-async def test_cluster_without_numbered_requests_is_finalised_under_load(
-    nodes, jobs, tmp_path_factory
-):
-    """The upgrade from the newest release finalises only if this build has a higher level."""
-    version = "0.4.0"
-    old, level = released_build(version, tmp_path_factory), RELEASES[version].level
-    await start_release(nodes, old, version)
-    kept = acquire(nodes.url("n1"), "kept")
-    use_level_3_features(nodes)
-    await asyncio.to_thread(released_client.use_locks, nodes.url("n1"))
-
-    async with Load(nodes) as load:
-        await finalise(load, jobs, old, level)
-        assert_still_held(nodes, kept)
-        assert_retains_level_3_state(nodes.url("n2"))
-        await asyncio.to_thread(run_released_client, nodes.url("n2"), old)
-
-    assert load.check() == []

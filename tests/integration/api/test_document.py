@@ -29,6 +29,8 @@ PATHS = {
     "/api/v1/job-changes": {"get"},
     "/api/v1/jobs": {"get"},
     "/api/v1/jobs/{resource}": {"put", "get", "delete"},
+    "/api/v1/jobs/{resource}/leave": {"post"},
+    "/api/v1/jobs/{resource}/machines/{machine}": {"delete"},
     "/api/v1/jobs/{resource}/pause": {"put", "delete"},
     "/api/v1/any-lock": {"post"},
     "/api/v1/overview": {"get"},
@@ -98,7 +100,9 @@ async def test_each_path_accepts_its_documented_methods_and_returns_405_for_othe
     every = {"get", "put", "post", "delete", "patch", "options", "trace"}
     async with membership_api() as api:
         for path, methods in (PATHS | MEMBERSHIP_PATHS).items():
-            concrete = path.format(resource="a", token="b", id="c", group="d", session="e")
+            concrete = path.format(
+                resource="a", token="b", id="c", group="d", session="e", machine="f"
+            )
             for method in every:
                 # The event stream never ends, so request only its head.
                 asked = "HEAD" if (path, method) == ("/api/v1/events", "get") else method.upper()

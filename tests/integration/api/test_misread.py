@@ -45,8 +45,11 @@ async def test_null_for_an_optional_field_equals_an_absent_field_in_every_route(
             example.pop("reuse", None)  # it would refuse the second request
             left_out = body_field_names(route, optional=True) - example.keys() - NULLABLE_FIELDS
             nulls = dict.fromkeys(left_out)
-            plain = await api.ask(route.method, path, json=example)
-            with_nulls = await api.ask(route.method, path, json={**example, **nulls})
+            headers = {"Gorilla-Machine": str(example.get("machine", "web-1"))}
+            plain = await api.ask(route.method, path, json=example, headers=headers)
+            with_nulls = await api.ask(
+                route.method, path, json={**example, **nulls}, headers=headers
+            )
 
             assert outcome(with_nulls) == outcome(plain), (route.operation_id, with_nulls)
             assert plain.status != 400

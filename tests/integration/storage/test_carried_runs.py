@@ -5,6 +5,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from gorilla.api.routes.history import _hold_body
+from gorilla.api.routes.job_departures import JobDepartureRoutes
 from gorilla.api.routes.job_pauses import JobPauseRoutes
 from gorilla.api.routes.jobs import JobRoutes
 from gorilla.api.routes.results import ResultRoutes
@@ -102,6 +103,8 @@ async def test_finished_job_runs_and_job_states_survive_a_restore(lost):
 
     assert "Carried over 4 successful runs from the history: backup for 2027-03-01T22" in done.said
     after = [await api.show("2027-03-02 09:00", job) for job in jobs]
+    for schedule in (one for job in (*before, *after) for one in job["schedules"]):
+        schedule.pop("machines", None)  # the history does not know who starts a new job
     for field in ("state", "schedules", "lastSuccess"):
         assert [job.get(field) for job in after] == [job.get(field) for job in before]
     at = "2027-03-02 09:10"
@@ -169,8 +172,39 @@ async def test_a_restore_does_not_make_a_standby_look_lost(lost):
     api, _ = await lost.restore()
 
     tables = (one.node.replica.table for one in (lost, api))
-    before, after = (one.results.runs.items["job"].schedules[0].starters for one in tables)
+    starters = (one.results.runs.items["job"].schedules[0].starters for one in tables)
+    before, after = ([replace(one, users=()) for one in each] for each in starters)
     assert (len(after), after) == (3, before)
+
+
+async def test_departures_and_ended_schedules_survive_a_restore(lost):
+    for lock in ("left", "ended", "back", "unsure"):
+        for owner in ("web-1", "web-2"):
+            await lost.run("2027-03-01 01:00", lock, owner=owner, schedule="0 * * * *")
+    await lost.snapshot()
+    leave = JobDepartureRoutes.leave_job.operation_id
+    dismiss = JobDepartureRoutes.dismiss_machine.operation_id
+    at, hourly = "2027-03-01 01:10", "0 * * * *"
+    for lock in ("left", "ended", "back"):
+        lost.act(at, leave, lock, f"[machine web-1] [user ann] [ended none] [left {hourly}]")
+    for lock in ("ended", "back"):
+        lost.act(at, dismiss, lock, f"[machine web-2] [ended {hourly}] [left {hourly}] it is sold")
+    lost.act(at, dismiss, "unsure", "[machine web-2] [ended none] [left none]")
+    for lock in ("left", "back"):
+        await lost.run("2027-03-01 02:00", lock, owner="web-2", schedule=hourly)
+
+    api, done = await lost.restore()
+
+    jobs = api.node.replica.table.results.runs.items
+    assert "gorilla job show: back; ended; left." in done.said
+    assert [(x.machine, x.left_wall_ms) for x in jobs["left"].schedules[0].starters] == [
+        ("web-1", wall_ms(at)),
+        ("web-2", 0),
+    ]
+    assert (jobs["ended"].schedules, jobs["ended"].ended[0].ended_reason) == ((), "it is sold")
+    assert (len(jobs["back"].schedules), jobs["back"].ended) == (1, ())
+    assert not any(one.left_wall_ms for one in jobs["unsure"].schedules[0].starters)
+    assert await api.run("2027-03-01 01:20", "ended", schedule=hourly) == DONE
 
 
 async def test_forgotten_labels_and_retired_jobs_stay_removed_after_a_restore(lost):

@@ -8,7 +8,8 @@ since), and policies apply only to locks that are never requested.
 
 Two valid history times in the wrong order are swapped, as no schema can require their order. Nor
 can a schema require that a save with an outcome also releases, or that the header with the UTC
-offset agrees with the time zone; that header is removed.
+offset agrees with the time zone; that header is removed. Nor that a machine which leaves a job is
+the one in the header; both are replaced.
 
 The schema of a name covers what all names have in common. Invisible characters, which new locks
 reject, are removed from valid names here. So is whatever makes a new prefix or owner look like a
@@ -33,6 +34,7 @@ from gorilla.values.prefixes import find_owner_error
 from gorilla.wire import outer_holds
 from gorilla.wire.fields import NUMBER_STRING_CHARS_MAX, FieldRuleError, validate_name_text
 from gorilla.wire.history import parse_timestamp_ms
+from gorilla.wire.job_origins import MACHINE_HEADER
 from gorilla.wire.names import to_nfc
 from gorilla.wire.policies import validate_owner_pattern
 from gorilla.wire.schedules import UTC_OFFSET_HEADER
@@ -43,6 +45,8 @@ KEY = "Idempotency-Key"
 MEMBERSHIP_PATHS = ("/api/v1/cluster/members", "/api/v1/cluster/leader")
 POLICIES = "/api/v1/policies"
 JOB = "/api/v1/jobs/{resource}"
+LEAVE = f"{JOB}/leave"
+DISMISS = f"{JOB}/machines/{{machine}}"
 HISTORY = "/api/v1/history"
 NULLABLE = {"checkpoint", "metadata", "owner", "replaces", "to"}
 PROSE_FORMAT_EXAMPLES = {
@@ -71,6 +75,7 @@ def before_call(context, case, **kwargs):
         ][0]
     if UTC_OFFSET_HEADER in (case.headers or {}):
         del case.headers[UTC_OFFSET_HEADER]
+    adjust_departure(case)
     query = case.query or {}
     if case.path.startswith(MEMBERSHIP_PATHS) and query.get("dry_run", False) in (False, "false"):
         case.query = {**query, "dry_run": "true"}
@@ -87,6 +92,23 @@ def before_call(context, case, **kwargs):
                 strip_invisible(UNUSED_PREFIX + prefix), find_new_prefix_error
             ),
         }
+
+
+def adjust_departure(case) -> None:
+    """Give a valid request to leave a job its machine's header, and a dismissal a real schedule."""
+    machine = case.body.get("machine") if isinstance(case.body, dict) else None
+    if case.path == LEAVE and is_valid_name(machine):
+        case.body = {**case.body, "machine": "web-1"}
+        case.headers = {**(case.headers or {}), MACHINE_HEADER: "web-1"}
+    if case.path == DISMISS and is_valid_name((case.query or {}).get("schedule")):
+        case.query = {**case.query, "schedule": PROSE_FORMAT_EXAMPLES["schedule"][1]}
+
+
+def is_valid_name(text: object) -> bool:
+    try:
+        return isinstance(text, str) and bool(validate_name_text(text))
+    except FieldRuleError:
+        return False
 
 
 def adjust_times_and_names(body: dict) -> dict:

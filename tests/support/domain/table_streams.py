@@ -4,7 +4,8 @@ That is: entries that can't end all that is due, deadlines that tie, identities,
 batches that come twice, a wall clock that jumps, and what cluster version 3 added: checkpoints,
 labels, outcomes, lock delays, any free lock and outer holds; the periods, schedules and bounded
 dequeues of cluster version 4; and the numbered keys, shares of the key table, kept group secrets,
-terms of starts, starters, failure texts and pauses of version 5.
+terms of starts, starters, failure texts and pauses of version 5; and the origins and departures of
+version 6.
 """
 
 import random
@@ -27,6 +28,8 @@ from tests.support.domain.queue_state import BOUNDS
 
 TEAMS = ["red", "blue", "green", "grey"]
 LABELS = ["mon", "tue", "wed"]
+MACHINES = ["web-1", "web-2"]
+USERS = ["alice", "bob"]
 SCHEDULES = ["0 22 * * *", "0 22 * * 0"]
 ENDINGS = [
     c.WorkOutcome(True),
@@ -168,6 +171,8 @@ class _Draw(Draw):
         chance, wall_ms = self.chance, self.state.wall_ms
         if chance.random() < 1 / 6:
             return c.PauseJob("b", chance.choice([0, PERIOD_MS // 2, PERIOD_MS]), "eve", "why")
+        if self.state.version >= 6 and chance.random() < 1 / 5:
+            return self.departure()
         latest_ms = wall_ms - wall_ms % PERIOD_MS
         due_ms = latest_ms + PERIOD_MS * chance.choice([0, 0, 0, 0, -1, 1])
         zone = chance.choice(["UTC", "UTC", "Asia/Tokyo"])
@@ -175,7 +180,21 @@ class _Draw(Draw):
         label = scheduled_label(str(due_ms), due.expression)
         terms = c.StartTerms(chance.random() < 1 / 3, 0, chance.choice([0, 1, 2]))
         fields = self.asked("b") | {"slots": 1, "once_for": label}
-        return c.AcquireV5(("b",), **fields, due=due, terms=terms)
+        if self.state.version < 6 or chance.random() < 1 / 5:
+            return c.AcquireV5(("b",), **fields, due=due, terms=terms)
+        names = (chance.choice(["", *MACHINES]), chance.choice(["", *USERS]))
+        flags = (chance.random() < 1 / 2, chance.random() < 1 / 6)
+        origin = c.StartOrigin(*names, chance.choice([None, "", "größer"]), *flags)
+        if chance.random() < 1 / 5:
+            return c.RegisterJobV6("b", fields["holder"], due, origin)
+        return c.AcquireV6(("b",), **fields, due=due, terms=terms, origin=origin)
+
+    def departure(self) -> c.UnkeyedCommand:
+        chance = self.chance
+        schedules = tuple((one, chance.choice([0, self.state.wall_ms])) for one in SCHEDULES)
+        holder = chance.choice(["", self.asked("b")["holder"]])
+        caller = (holder, chance.choice(USERS), "eve", "why")
+        return c.LeaveJob("b", chance.choice(MACHINES), schedules, *caller)
 
     def labelled(self) -> c.UnkeyedCommand:
         locks = tuple(self.chance.sample(["a", "a/b", "b"], self.chance.choice([1, 1, 2])))

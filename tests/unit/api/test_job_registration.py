@@ -49,7 +49,7 @@ async def test_the_past_and_the_next_due_time_still_run():
 @pytest.mark.parametrize("schedule", ["0 22 * * *", "0 22 * * 0-6"])
 @on_virtual_time
 async def test_a_known_schedule_stays_as_it_is_however_it_is_spelled(schedule):
-    api = JobApi()
+    api = JobApi(Node(table=raised(5)))  # from version 6 on, the machine is recorded
     await api.run("2027-02-26 22:00", code=1, **NIGHTLY)
     before = api.node.replica.table.results.runs.items["job"]
 

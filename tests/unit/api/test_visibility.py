@@ -14,6 +14,7 @@ from tests.support.api.streams import watching
 from tests.support.service.history import MemoryHistory
 from tests.support.service.node import Node
 
+MACHINE = {"Gorilla-Machine": "web-1"}
 HIDDEN = "zebra"
 """A substring of every lock name hidden from team a; no request of team a contains it."""
 
@@ -72,6 +73,7 @@ async def api_with_hidden_locks():
             "token": [group["locks"][0]["token"]],
             "group": [group["group"]],
             "session": [begun.json["id"]],
+            "machine": ["web-1"],
             "name": ["of-b", "configured"],
             "id": ["n2"],
         }
@@ -133,7 +135,7 @@ async def calls_that_name_hidden_locks(who):
             for chosen in itertools.product(*(values[name] for name in names)):
                 path = template.format(**dict(zip(names, chosen, strict=True)))
                 for query, body in requests_for_operation(operation, examples[operation]):
-                    answered = await api.ask(who, method, path + query, json=body)
+                    answered = await api.ask(who, method, path + query, json=body, headers=MACHINE)
                     assert answered.status not in {400, 401, 500}, (operation, answered.content)
                     found |= {operation} if HIDDEN.encode() in answered.content else set()
     return found

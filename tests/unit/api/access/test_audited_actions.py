@@ -26,7 +26,7 @@ async def test_every_change_that_needs_the_break_or_operate_permission_is_audite
         "addMember", "removeMember", "moveMember", "transferLeadership", "drainMember",
         "undrainMember", "createToken", "rotateToken", "revokeToken",
         "deleteCheckpoint", "forgetRuns", "retireJob", "endHoldOff", "finaliseUpgrade",
-        "pauseJob", "resumeJob",
+        "pauseJob", "resumeJob", "dismissMachine", "leaveJob",
     }  # fmt: skip
 
 
