@@ -1,5 +1,6 @@
 """Builds the response bodies for jobs."""
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -8,11 +9,15 @@ from msgspec import UNSET
 from gorilla.api.presentation import pause_body, run_body
 from gorilla.domain.holders import owner_of
 from gorilla.domain.labels import parse_label_expression
-from gorilla.domain.state.results import JobPause, JobRun
-from gorilla.service.jobs.monitor import JobCounts, JobView
+from gorilla.domain.state.results import JobPause, JobRun, Starter
+from gorilla.service.jobs.monitor import JobCounts
+from gorilla.service.jobs.problems import Finding
 from gorilla.service.jobs.records import ActiveRun, RunListEntry
 from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
-from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
+from gorilla.service.jobs.views import JobView
+from gorilla.service.jobs.words import explain_change, explain_finding
+from gorilla.wire.job_changes import JobChangeBody
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody, ScheduleMachineBody
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 REPLACED_SCHEDULE_VISIBILITY_MS: Final = 30 * 24 * 3600 * 1000
@@ -26,14 +31,26 @@ def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
     schedules = (x for x in status.schedules if x.replaced_by is None or x.due_wall_ms >= since_ms)
     return JobBody(
         resource=status.runs.lock,
+        description=status.runs.description or UNSET,
         **_state_and_flags(status),
         problem=status.is_problem,
         paused=UNSET if status.pause is None else pause_body(status.pause),
         lost_standby=status.lost_standby or UNSET,
+        findings=tuple(explain_finding(view, one) for one in view.findings),
         schedules=tuple(_schedule_body(one, now_ms, status.pause) for one in schedules),
         runs=tuple(job_run_body(entry, now_ms) for entry in view.runs),
         last_success=UNSET if status.last_success is None else run_body(status.last_success),
         waiting=view.waiting,
+    )
+
+
+def job_change_body(view: JobView, findings: Sequence[Finding]) -> JobChangeBody:
+    run = findings[0].run
+    return JobChangeBody(
+        kind=findings[0].kind.value,
+        job=job_body(view),
+        run=UNSET if run is None else job_run_body(run, view.now_wall_ms),
+        finding=explain_change(view, findings),
     )
 
 
@@ -79,6 +96,19 @@ def _schedule_body(status: ScheduleStatus, now_ms: int, pause: JobPause | None) 
         started_by=owner_of(schedule.holder),
         attempts=schedule.attempts or UNSET,
         replaced_by=UNSET if status.replaced_by is None else status.replaced_by.expression,
+        machines=tuple(_machine_body(status, one) for one in status.machines),
+    )
+
+
+def _machine_body(status: ScheduleStatus, starter: Starter) -> ScheduleMachineBody:
+    state = "starting" if starter.has_started else "registered"
+    if any(one.machine == starter.machine for one in status.absences):
+        state = "missing"
+    return ScheduleMachineBody(
+        name=starter.machine,
+        state=state,
+        users=tuple(sorted({one.name for one in starter.users} - {""})),
+        crontab=starter.is_crontab,
     )
 
 
@@ -95,6 +125,7 @@ def job_run_body(entry: RunListEntry, now_ms: int) -> JobRunBody:
     if isinstance(entry, ActiveRun):
         return body(
             outcome="running",
+            machine=entry.machine,
             owner=owner_of(entry.holder),
             fencing_token=entry.fencing_token,
             at=format_timestamp(entry.began_wall_ms),
@@ -104,6 +135,7 @@ def job_run_body(entry: RunListEntry, now_ms: int) -> JobRunBody:
     if isinstance(entry, JobRun):
         return body(
             outcome=entry.end.value,
+            machine=entry.known_machine,
             owner=owner_of(entry.holder),
             fencing_token=entry.fencing_token,
             at=format_timestamp(entry.wall_ms),

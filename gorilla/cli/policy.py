@@ -21,9 +21,9 @@ from gorilla.cli.options import (
     selector_option,
 )
 from gorilla.cli.terminal.tables import Cell, Column, StyledText
-from gorilla.cli.terminal.times import format_exact_duration, seconds_between
+from gorilla.cli.terminal.times import seconds_between
 from gorilla.client.errors import GorillaError, NotFound
-from gorilla.text.quantities import format_duration
+from gorilla.text.quantities import format_duration, format_exact_duration
 from gorilla.wire.bodies import HOLDERS_MAX, HeldLockBody
 from gorilla.wire.policies import PolicyBody
 

@@ -32,6 +32,14 @@ def format_duration(seconds: float) -> str:
     return f"{minutes}m {rest:02}s" if minutes else f"{rest}s"
 
 
+def format_exact_duration(seconds: float) -> str:
+    """Format a duration so that it can be entered again: ``90s``, ``15m``, ``1h``."""
+    for size, unit in ((DAY_S, "d"), (HOUR_S, "h"), (MINUTE_S, "m")):
+        if seconds and seconds % size == 0:
+            return f"{seconds / size:g}{unit}"
+    return f"{seconds:g}s"
+
+
 def format_count(number: int, singular: str, plural: str | None = None) -> str:
     """Return a number with its noun: ``1 lock``, ``2 locks``."""
     return f"{number} {singular if number == 1 else plural or singular + 's'}"

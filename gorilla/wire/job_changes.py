@@ -11,10 +11,12 @@ from gorilla.wire.jobs import JobBody, JobFindingBody, JobRunBody
 JobChangeKind = Annotated[
     str,
     Meta(
-        description="missed, failed, overrun, offSchedule, futureRun, lostStandby: the job has got "
-        "this problem or warning. skipped: a due time had no run, but the job is well again. "
-        "repaired: a run failed, and a later one has succeeded. recovered: the job's problem or "
-        "warning has ended. Later releases may add kinds.",
+        description="missed, failed, overrun, offSchedule, futureRun: the job has got this "
+        "problem, its cause has become clear, or it remains after a worse one has ended. "
+        "lostStandby, sharedByUsers: the job has got this warning. scheduleEnded: the last machine "
+        "has left a schedule. skipped: a due time had no run, and a later run has succeeded. "
+        "repaired: a run failed, and a later one has succeeded. recovered: the job's last problem "
+        "has ended, or a missing machine is back. Later releases may add kinds.",
         examples=["failed"],
     ),
 ]
@@ -29,7 +31,7 @@ class JobChangeBody(WireBody, frozen=True, kw_only=True):
     run: JobRunBody | UnsetType = UNSET
     """The run, or the due time without a run, that the change is about."""
     finding: JobFindingBody | UnsetType = UNSET
-    """What happened, why, and what to do."""
+    """What happened, why, and what to do. Its field why also names the job's lesser changes."""
 
 
 class JobChangesBody(WireBody, frozen=True, kw_only=True):
@@ -40,8 +42,8 @@ class JobChangesBody(WireBody, frozen=True, kw_only=True):
     counts: dict[str, _Count]
     """The number of changes of each kind that occurs, regardless of the limit."""
     problems: _Count
-    """The number of jobs with a problem or a lost standby, whether they have changed or not. A
-    failure does not count while a standby is taking over."""
+    """The number of jobs with a problem or a warning, whether they have changed or not. An
+    unstable job counts, but a failure does not while a standby is taking over."""
     warnings: _Count | UnsetType = UNSET
     """How many of those jobs have only a warning, such as a lost standby."""
     until: Timestamp

@@ -23,7 +23,8 @@ JobStateName = Annotated[
     Literal["missed", "failed", "running", "pending", "ok", "unscheduled"],
     Meta(
         description="missed: a due time and its grace have passed without a run. failed: the "
-        "latest run that has ended failed or was lost. A run in progress ends neither state. "
+        "latest run that has ended failed, was lost, or ended without an outcome and left no "
+        "attempt. A run in progress ends neither state. "
         "running: a run is in progress, and the job is neither missed nor failed. pending: no run "
         "has succeeded yet, and the grace has not passed. ok: the latest due time whose grace has "
         "passed has a successful run, or a later one has. unscheduled: the job states no "
@@ -76,8 +77,9 @@ class JobFindingBody(WireBody, frozen=True, kw_only=True):
     """The same values as the kind of a change."""
     cause: str
     """For failed: exitCode, leaseExpired, forced, lost (expired or forced), stopped or unstable.
-    For missed: notStarted, blocked or scheduleChanged. For overrun: hanging, silentMachine,
-    unfinished or slow. For other kinds, the kind again. Later releases may add causes."""
+    For missed: notStarted, blocked, scheduleChanged, or stopped if attempts are left. For overrun:
+    hanging, silentMachine, unfinished or slow. For repaired, and for recovered after a lost lease,
+    the cause of that failure. Otherwise the kind again. Later releases may add causes."""
     title: str
     """What happened, in words that follow the job's name, such as "hangs"."""
     why: str
@@ -179,7 +181,8 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     """Present while the job is paused. Its state is then pending, unless it had a problem."""
     lost_standby: _LostStandby | UnsetType = UNSET
     findings: tuple[JobFindingBody, ...] | UnsetType = UNSET
-    """Each of the job's present problems and warnings, the worst first."""
+    """Each of the job's present problems and warnings, the worst first. A miss that another problem
+    has caused is left out. An unstable job has a finding even while its state is ok."""
     schedules: tuple[ScheduleBody, ...]
     """The job's schedules, worst state first. Replaced schedules come last, and job lists include
     them for 30 days."""

@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 
 import pytest
 
@@ -73,12 +73,17 @@ def may_be_taken_over(job, now_ms: int) -> bool:
     return [run["outcome"] for run in running] == ["running"] and len(machines) == 2
 
 
+def name_problem(finding) -> str | None:
+    return "unstable" if finding["cause"] == "unstable" else PROBLEMS.get(finding["kind"])
+
+
 class Replay:
     """What a notifier has been told."""
 
     def __init__(self) -> None:
-        self.problems: dict[str, str] = {}
+        self.problems: defaultdict[str, set[str]] = defaultdict(set)
         self.warned: set[str] = set()
+        self.is_machine_missing = False
         self.told: Counter[tuple[str, str, str]] = Counter()
 
     def add_look(self, body, since_ms: int, jobs) -> None:
@@ -86,33 +91,52 @@ class Replay:
         assert len(changes) == len(body["changes"]) == sum(body["counts"].values())
         for job in jobs:
             name = job["resource"]
-            self._add_change(job, changes.get(name, {}), since_ms)
-            is_excused = name not in self.problems and may_be_taken_over(job, body["untilMs"])
-            assert (name in self.problems) == job["problem"] or is_excused, (job, changes.get(name))
-            if job["state"] == "failed" and not is_excused:
-                assert self.problems[name] == "broken"
+            if name in changes:
+                self._add_change(job, changes[name], since_ms)
+            self._compare_problems(job, changes.get(name), body["untilMs"])
             if "lostStandby" in job and name not in self.warned:
-                assert name in changes, job
+                assert name in changes or self.is_machine_missing, job
         self.warned = {job["resource"] for job in jobs if "lostStandby" in job}
-        assert body["problems"] == len(self.problems.keys() | self.warned)
+        self.is_machine_missing |= bool(self.warned)
+        troubled = {name for name, problems in self.problems.items() if problems}
+        assert body["problems"] == len(troubled | self.warned)
+        assert body["warnings"] == len(self.warned - troubled)
+
+    def _compare_problems(self, job, change, now_ms: int) -> None:
+        """Check that each listed problem has been told, and that the last one ends with a word."""
+        known, listed = self.problems[job["resource"]], set(map(name_problem, job["findings"]))
+        listed -= {None}
+        assert job["problem"] == bool(listed - {"unstable"}), job
+        if "unstable" in listed and "missed" not in {one["kind"] for one in job["findings"]}:
+            listed -= {"broken"}
+        if change and "The job also" in change["finding"]["why"]:
+            known |= listed
+        is_excused = may_be_taken_over(job, now_ms) or (job["failing"] and known)
+        assert listed <= known or is_excused, (job, change)
+        assert listed or not known, (job, change)
+        if known:
+            self.problems[job["resource"]] = listed
 
     def _add_change(self, job, change, since_ms: int) -> None:
-        name, kind, run = job["resource"], change.get("kind"), change.get("run", {})
-        if kind in PROBLEMS:
-            assert self.problems.get(name) != PROBLEMS[kind], change
-            self.problems[name] = PROBLEMS[kind]
+        name, kind, run = job["resource"], change["kind"], change.get("run", {})
+        finding, known = change["finding"], self.problems[name]
+        if problem := name_problem(finding):
+            is_clearer = finding["cause"] in {"hanging", "silentMachine", "leaseExpired"}
+            is_left = "Another problem remains" in finding["why"]
+            assert problem not in known or is_clearer or is_left or "unstable" in known, change
+            known.add(problem)
         elif kind == "recovered":
-            old = self.problems.pop(name, None)
-            assert old or name in self.warned, change
-            assert old in {None, "off"} or job["lastSuccess"]["atMs"] > since_ms, change
+            assert known or name in self.warned, change
+            is_by_time = not known or known & {"off", "unstable"}
+            assert is_by_time or job["lastSuccess"]["atMs"] > since_ms, change
+            known.clear()
         elif kind == "lostStandby":
             assert "lostStandby" in job
             assert name not in self.warned, change
-        elif kind:
-            assert name not in self.problems, change
-        if kind:
-            fact = str(run.get("fencingToken") or run.get("label") or since_ms)
-            self.told[name, kind, fact] += 1
+        else:
+            assert not known & {"broken", "unstable"}, change
+        fact = run.get("fencingToken") or run.get("label") or since_ms
+        self.told[name, kind, f"{finding['cause']} {fact}"] += 1
 
 
 async def replay_history(seed: int, moods: list[str]) -> Replay:

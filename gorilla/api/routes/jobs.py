@@ -4,7 +4,6 @@ import re
 from contextlib import suppress
 from typing import Final
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from gorilla.api.calls import ApiCall
@@ -19,7 +18,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.job_bodies import job_body, job_counts_body, job_run_body
+from gorilla.api.job_bodies import job_body, job_change_body, job_counts_body
 from gorilla.api.parameters import (
     CONSISTENCY_PARAMETER,
     PREFIX_PARAMETER,
@@ -40,7 +39,7 @@ from gorilla.service.jobs.states import JobState, JobStatus
 from gorilla.service.locks.names import stored_name
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, bounded_int, validate_name_text
-from gorilla.wire.job_changes import JobChangeBody, JobChangesBody
+from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 from gorilla.wire.schedules import split_zone_prefix
@@ -173,9 +172,9 @@ class JobRoutes(RouteGroup):
     ) -> JobChangesBody:
         """List what has changed in the jobs.
 
-        A job is listed once when it gets a problem or another kind of problem, and once when it
-        recovers. Failed and missed are one problem. Pass untilMs as since in the next request, to
-        any node. Each request writes one empty entry to the cluster's log.
+        A job is listed once for each new problem or warning, and once when it recovers. Failed and
+        missed are one problem. Pass untilMs as since in the next request, to any node.
+        Each request writes one empty entry to the cluster's log.
 
         Returns:
             The changes, worst first, and their counts.
@@ -188,19 +187,14 @@ class JobRoutes(RouteGroup):
             identity=call.caller.holder_identity,
         )
         page = found.page
-        jobs = await self._jobs.build_response_bodies(page, job_body)
-        changes = (
-            JobChangeBody(
-                kind=change.kind.value,
-                job=job,
-                run=UNSET if change.run is None else job_run_body(change.run, page.now_wall_ms),
-            )
-            for change, job in zip(found.changes, jobs, strict=True)
-        )
+        by_lock = dict(zip((x.status.runs.lock for x in page.jobs), found.changes, strict=True))
         return JobChangesBody(
-            changes=tuple(changes),
+            changes=await self._jobs.build_response_bodies(
+                page, lambda view: job_change_body(view, by_lock[view.status.runs.lock])
+            ),
             counts={kind.value: count for kind, count in found.counts.items()},
             problems=page.counts.problems,
+            warnings=found.warnings,
             until=format_timestamp(page.now_wall_ms),
             until_ms=page.now_wall_ms,
         )

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from gorilla.cli.terminal.times import format_exact_duration
+from gorilla.text.quantities import format_exact_duration
 from gorilla.text.shell import format_command
 from gorilla.wire.jobs import JobBody, ScheduleBody
 

@@ -2,8 +2,6 @@
 
 from datetime import UTC, datetime
 
-from gorilla.text.quantities import DAY_S, HOUR_S, MINUTE_S
-
 
 def format_api_timestamp(moment: datetime) -> str:
     """Format a time for the API."""
@@ -13,14 +11,6 @@ def format_api_timestamp(moment: datetime) -> str:
 def wall_clock_now() -> datetime:
     """Return the time on this machine's wall clock, for display only: no lease depends on it."""
     return datetime.now(UTC)  # noqa: TID251 - for "2h ago" of somebody who looks back
-
-
-def format_exact_duration(seconds: float) -> str:
-    """Format a duration so that it can be entered again: ``90s``, ``15m``, ``1h``."""
-    for size, unit in ((DAY_S, "d"), (HOUR_S, "h"), (MINUTE_S, "m")):
-        if seconds and seconds % size == 0:
-            return f"{seconds / size:g}{unit}"
-    return f"{seconds:g}s"
 
 
 def parse_timestamp(stamp: str) -> datetime:

@@ -14,19 +14,15 @@ import msgspec
 
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.errors import NotServedError
-from gorilla.service.jobs.changes import (
-    Period,
-    find_change,
-    may_have_changed,
-    needs_attention,
-)
+from gorilla.service.jobs.changes import Period
 from gorilla.service.jobs.clock import LeaderClock
+from gorilla.service.jobs.extensions import read_extensions
+from gorilla.service.jobs.news import News
 from gorilla.service.jobs.notifiers import WatchedPrefixes
-from gorilla.service.jobs.problems import ChangeKind, JobChange
-from gorilla.service.jobs.records import RunListEntry
-from gorilla.service.jobs.run_lists import recent_runs
+from gorilla.service.jobs.problems import Finding, Kind
 from gorilla.service.jobs.shares import JobShares
 from gorilla.service.jobs.states import JobState, JobStatus, compute_job_status
+from gorilla.service.jobs.views import JobView, build_job_view
 from gorilla.service.pacing import ScanScheduler
 from gorilla.service.replication.read_points import ReadBarrier
 from gorilla.service.replication.replica import LockReplica
@@ -53,15 +49,6 @@ _FAILED_OR_MISSED: Final = (JobState.FAILED, JobState.MISSED)
 
 JobSortKey = tuple[int, str]
 """A job's sort key in lists: its rank and its name."""
-
-
-class JobView(msgspec.Struct, frozen=True):
-    """A job's status, recent runs and number of waiters, as needed for an API response."""
-
-    status: JobStatus
-    runs: list[RunListEntry]
-    waiting: int
-    now_wall_ms: int
 
 
 class JobCounts(msgspec.Struct):
@@ -102,10 +89,12 @@ class JobPage(msgspec.Struct, frozen=True):
 
 
 class ChangePage(msgspec.Struct, frozen=True):
-    changes: list[JobChange]
+    changes: list[list[Finding]]
+    """The changes of each job on ``page``, the most important first."""
     page: JobPage
-    """The job of each of ``changes``, and the number of problems; its time ends the period."""
-    counts: dict[ChangeKind, int]
+    """Its counts have only the number of problems, and its time ends the period."""
+    counts: dict[Kind, int]
+    warnings: int
 
 
 class JobMonitor:
@@ -183,7 +172,7 @@ class JobMonitor:
             if runs := table.results.runs.items.get(lock):
                 status = compute_job_status(table, runs, now_ms)
                 yield _SCAN_COST_PER_STATUS * _weigh_searches(status)
-                view = self._build_job_view(status, now_ms, RUNS_PER_JOB_IN_DETAIL)
+                view = build_job_view(table, status, now_ms, RUNS_PER_JOB_IN_DETAIL)
                 yield _weigh_view(status, RUNS_PER_JOB_IN_DETAIL)
 
         await self._steps.run_iterator(describe(), identity)
@@ -267,33 +256,30 @@ class JobMonitor:
     ) -> ChangePage:
         """Return the changes of the jobs under ``visible_prefixes``, worst first."""
         until_ms = await self._clock.settled_ms()
-        counts = JobCounts()
         if since_ms is not None and (since_ms := self._clock.rewind_ms(since_ms)) > until_ms:
             since_ms = None  # a clock was set back, so nothing shows what has been reported
-        period = Period(since_ms, until_ms)
-        by_kind: dict[ChangeKind, list[tuple[JobChange, JobStatus]]] = {x: [] for x in ChangeKind}
+        news = News(Period(since_ms, until_ms), self._replica.table.bounds.labels_per_lock)
 
         def examine() -> Iterator[int]:
             statuses: list[JobStatus] = []
             scope = _find_scope(prefix, visible_prefixes)
             yield from self._compute_statuses(scope, until_ms, statuses.append)
-            table = self._replica.table
-            latest_ms = max(until_ms, table.now_ms + table.wall_offset_ms)
             for status in statuses:
-                counts.problems += needs_attention(status, until_ms, latest_ms)
-                if may_have_changed(status, period):
-                    change = find_change(status, period, latest_ms, table.bounds.labels_per_lock)
-                    if change is not None:
-                        by_kind[change.kind].append((change, status))
+                table = self._replica.table
+                stamp_ms = table.now_ms + table.wall_offset_ms
+                extensions = read_extensions(table, status.active, stamp_ms)
+                if news.add_job(status, extensions, max(until_ms, stamp_ms)):
                     yield _weigh_view(status, RUNS_PER_JOB_IN_LIST)
                 yield 1
+            yield from news.sort_changes()
 
         await self._steps.run_iterator(examine(), identity)
-        found = list(islice(chain.from_iterable(by_kind.values()), limit))
-        views = await self._build_job_views([status for _, status in found], until_ms, identity)
-        totals = {kind: len(changes) for kind, changes in by_kind.items() if changes}
+        found = list(islice(chain.from_iterable(news.by_kind.values()), limit))
+        views = await self._build_job_views([one.status for one in found], until_ms, identity)
+        totals = {kind: len(changes) for kind, changes in news.by_kind.items() if changes}
+        counts = JobCounts(problems=news.problems)
         page = JobPage(views, sum(totals.values()) > limit, counts, until_ms, identity)
-        return ChangePage([change for change, _ in found], page, totals)
+        return ChangePage([one.findings for one in found], page, totals, news.warnings)
 
     async def _build_job_views(
         self, statuses: list[JobStatus], now_ms: int, identity: str
@@ -302,7 +288,8 @@ class JobMonitor:
 
         def describe() -> Iterator[int]:
             for status in statuses:
-                views.append(self._build_job_view(status, now_ms, RUNS_PER_JOB_IN_LIST))
+                table = self._replica.table
+                views.append(build_job_view(table, status, now_ms, RUNS_PER_JOB_IN_LIST))
                 yield _weigh_view(status, RUNS_PER_JOB_IN_LIST)
 
         await self._steps.run_iterator(describe(), identity)
@@ -340,11 +327,6 @@ class JobMonitor:
                 work += 1 + _SCAN_COST_PER_STATUS * _weigh_searches(status)
             on_status(status)
             yield work
-
-    def _build_job_view(self, status: JobStatus, now_ms: int, runs_max: int) -> JobView:
-        table = self._replica.table
-        runs = recent_runs(status, now_ms, runs_max, table.bounds.labels_per_lock)
-        return JobView(status, runs, len(table.waiters.queue(status.runs.lock)), now_ms)
 
 
 def _find_scope(prefix: str, visible_prefixes: tuple[str, ...] | None) -> tuple[str, ...]:

@@ -6,8 +6,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from gorilla.domain.outcomes import RunEndStatus
-from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Schedule, Starter
-from gorilla.service.jobs.records import ActiveRun, began_ms, list_ended_runs
+from gorilla.domain.state.results import JobRun, RunHistory, Schedule, Starter
+from gorilla.service.jobs.records import as_active_run, began_ms, list_ended_runs
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS
 from gorilla.service.jobs.states import JobStatus, compute_status_of_runs
 
@@ -20,18 +20,22 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
     runs, active = present.runs, present.active
     wrong_ms = now_ms + CLOCK_TOLERANCE_MS  # later stamps are old ones, from a wrong clock
 
-    def has_ended(run: JobRun) -> bool:
-        return not at_ms < run.wall_ms <= wrong_ms
+    def is_later(wall_ms: int) -> bool:
+        return at_ms < wall_ms <= wrong_ms
 
-    if active is not None and at_ms < active.began_wall_ms <= wrong_ms:
+    def has_ended(run: JobRun) -> bool:
+        return not is_later(run.wall_ms)
+
+    if active is not None and is_later(active.began_wall_ms):
         active = None
     ended, last = list_ended_runs(runs), runs.last
-    later = [run for run in ended if at_ms < run.wall_ms <= wrong_ms]
+    later = [run for run in ended if is_later(run.wall_ms)]
     if first := min(later, key=_fencing_token, default=None):
-        active = _as_active_run(runs.lock, first) if began_ms(first) <= at_ms else None
+        active = as_active_run(runs.lock, first) if began_ms(first) <= at_ms else None
         with_outcome = (x for x in ended if x.end is not RunEndStatus.UNKNOWN and has_ended(x))
         last = max(with_outcome, key=_fencing_token, default=None)
     latest_run_ms = active.began_wall_ms if active else began_ms(last) if last else 0
+    schedules = (*(one for one in runs.ended if is_later(one.ended_wall_ms)), *runs.schedules)
     past = replace(
         runs,
         done=tuple(filter(has_ended, runs.done)) if later else runs.done,
@@ -39,10 +43,11 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
         last=last,
         schedules=tuple(
             _cut_schedule(one, at_ms, latest_run_ms)
-            for one in runs.schedules
-            if not at_ms < one.first_start_wall_ms <= wrong_ms
+            for one in schedules
+            if not is_later(one.first_start_wall_ms)
         ),
-        pauses=tuple(one for one in runs.pauses if not at_ms < one.from_wall_ms <= wrong_ms),
+        ended=tuple(one for one in runs.ended if not is_later(one.ended_wall_ms)),
+        pauses=tuple(one for one in runs.pauses if not is_later(one.from_wall_ms)),
     )
     is_valid = present.since_wall_ms <= at_ms < present.until_wall_ms
     if is_valid and active is present.active and past == runs:
@@ -66,11 +71,6 @@ def _fencing_token(run: JobRun) -> int:
     return run.fencing_token
 
 
-def _as_active_run(lock: str, run: JobRun) -> ActiveRun:
-    work = RunInProgress(lock, run.label, 0, run.period_s, run.due_wall_ms)
-    return ActiveRun(work, run.holder, run.fencing_token, began_ms(run))
-
-
 def _cut_schedule(schedule: Schedule, at_ms: int, latest_run_ms: int) -> Schedule:
     # A start was certainly known once a run had begun after it.
     known_ms = min(at_ms, max(at_ms - START_LAG_MS_MAX, latest_run_ms))
@@ -83,6 +83,12 @@ def _cut_schedule(schedule: Schedule, at_ms: int, latest_run_ms: int) -> Schedul
 
 
 def _cut_starter(starter: Starter, at_ms: int) -> Starter:
-    if starter.returned_wall_ms <= at_ms:
-        return starter
-    return replace(starter, last_due_wall_ms=starter.absent_after_wall_ms)
+    if starter.returned_wall_ms > at_ms:
+        starter = replace(starter, last_due_wall_ms=starter.absent_after_wall_ms)
+    if starter.left_wall_ms > at_ms:
+        starter = replace(starter, left_wall_ms=0)
+    if starter.sharing and starter.find_sharing_users(at_ms) != starter.sharing_users:
+        was_shared = not starter.sharing_users
+        sharing = replace(starter.sharing, until_wall_ms=0) if was_shared else None
+        starter = replace(starter, sharing=sharing)
+    return starter

@@ -1,98 +1,212 @@
-"""Names a job's problems, and says which of them takes precedence."""
+"""Lists all problems and warnings of a job, and says which of them takes precedence."""
 
-from collections.abc import Callable
+from collections.abc import Hashable, Iterator
 from enum import StrEnum
 from typing import Final
 
 import msgspec
 
+from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun
-from gorilla.service.jobs.records import MissedRun, RunListEntry
-from gorilla.service.jobs.starts import FAILED_RUN_ENDS
+from gorilla.service.jobs.causes import (
+    Cause,
+    find_failure_cause,
+    find_miss_cause,
+    find_overrun_cause,
+)
+from gorilla.service.jobs.extensions import Extensions
+from gorilla.service.jobs.instability import find_relapse, may_be_unstable
+from gorilla.service.jobs.records import MissedRun, RunListEntry, list_failures, parse_expression_of
+from gorilla.service.jobs.rules import has_overrun
+from gorilla.service.jobs.standbys import Absence
 from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
 
 
-class ChangeKind(StrEnum):
-    """The kinds of changes, worst first; ``gorilla.wire.job_changes`` describes them."""
+class Kind(StrEnum):
+    """The table of precedence, worst first; ``gorilla.wire.job_changes`` describes the kinds."""
 
+    # Problems
     MISSED = "missed"
     FAILED = "failed"
     OVERRUN = "overrun"
     OFF_SCHEDULE = "offSchedule"
     FUTURE_RUN = "futureRun"
+    # Warnings
     LOST_STANDBY = "lostStandby"
+    SHARED_BY_USERS = "sharedByUsers"
+    # Events, which leave nothing to attend to
+    SCHEDULE_ENDED = "scheduleEnded"
     SKIPPED = "skipped"
     REPAIRED = "repaired"
     RECOVERED = "recovered"
 
 
-class JobChange(msgspec.Struct, frozen=True):
-    kind: ChangeKind
+_RANKS: Final = {kind: rank for rank, kind in enumerate(Kind)}
+
+
+class Finding(msgspec.Struct, frozen=True):
+    """A problem, a warning or a change of a job; ``words.py`` explains it.
+
+    Attributes:
+        run: The run, or the due time without a run, that the finding is about.
+        topics: What a reader knows after hearing of the finding. A finding is news if one of its
+            topics is new, so a finding without topics is part of another one.
+        absences: The machines that are missing, or that have returned.
+        ended: In a change, the problems that are over.
+        lost_run: In a change, the run whose lost lease has ended an overrun.
+
+    """
+
+    kind: Kind
+    cause: Cause | None = None
+    schedule: ScheduleStatus | None = None
     run: RunListEntry | None = None
+    topics: frozenset[Hashable] = frozenset()
+    absences: tuple[Absence, ...] = ()
+    ended: tuple["Finding", ...] = ()
+    lost_run: JobRun | None = None
+
+    @property
+    def rank(self) -> int:
+        return _RANKS[self.kind]
+
+    @property
+    def is_problem(self) -> bool:
+        return self.rank < _RANKS[Kind.LOST_STANDBY]
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether work is left undone. A job that alternates between the two is reported once."""
+        return self.kind in {Kind.FAILED, Kind.MISSED}
+
+    @property
+    def expression(self) -> str:
+        """The schedule's expression; empty for the runs without a schedule."""
+        return _expression_of(self.schedule)
 
 
-def _find_failure(status: JobStatus) -> JobChange | None:
-    failing = [one for one in list_broken_schedules(status) if one.is_failing]
-    return describe_failure(status, failing) if status.is_failing else None
+def list_findings(
+    job: JobStatus, extensions: Extensions | None, at_ms: int, *, is_present: bool = False
+) -> list[Finding]:
+    """Return each problem and warning that ``job`` has at ``at_ms``, the worst first.
 
+    Args:
+        is_present: Whether the findings are only shown, and not compared with earlier ones.
 
-def _find_miss(status: JobStatus) -> JobChange | None:
-    return next(map(describe_miss, list_broken_schedules(status)), None)
-
-
-def _find_off_schedule(status: JobStatus) -> JobChange | None:
-    return JobChange(ChangeKind.OFF_SCHEDULE) if status.off_schedule else None
-
-
-def _find_overrun(status: JobStatus) -> JobChange | None:
-    run = status.active or status.last_success
-    return JobChange(ChangeKind.OVERRUN, run) if status.is_overrun else None
-
-
-def _find_future_run(status: JobStatus) -> JobChange | None:
-    return JobChange(ChangeKind.FUTURE_RUN) if status.future_run else None
-
-
-_PRECEDENCE: Final[tuple[Callable[[JobStatus], JobChange | None], ...]] = (
-    _find_failure,
-    _find_miss,
-    _find_off_schedule,
-    _find_overrun,
-    _find_future_run,
-)
-"""The problems, worst first. A lost standby is only a warning, and comes after all of them."""
-
-
-def find_worst_problem(status: JobStatus) -> JobChange | None:
-    return next(filter(None, (find(status) for find in _PRECEDENCE)), None)
-
-
-def list_broken_schedules(status: JobStatus) -> list[ScheduleStatus]:
-    """Return the live schedules that are failing, or missed without a flag that explains it."""
-    return [
-        one
-        for one in status.schedules
-        if one.replaced_by is None
-        and (
-            one.is_failing
-            or (one.state is JobState.MISSED and not (one.off_schedule or one.is_missed_by_hang))
-        )
+    """
+    unstable = list(_list_instabilities(job, at_ms))
+    expressions = {one.expression for one in unstable}
+    found = [
+        *_list_misses(job, expressions, at_ms),
+        *_list_failures(job, expressions),
+        *unstable,
+        *_list_overruns(job, extensions, at_ms, is_present=is_present),
+        *_list_flags(job),
+        *_list_warnings(job),
     ]
+    return sorted(found, key=lambda one: one.rank)
 
 
-def describe_failure(status: JobStatus, failing: list[ScheduleStatus]) -> JobChange:
-    runs = status.runs
-    failures = (run for run in (*runs.undone, runs.last) if run and run.end in FAILED_RUN_ENDS)
-    dues = {(one.schedule.expression, one.due_wall_ms) for one in failing}
-    expressions = {one.schedule.expression for one in failing}
-
-    def rank(run: JobRun) -> tuple[bool, bool, int]:
-        series = run.schedule_or_period
-        return (series, run.due_wall_ms) in dues, series in expressions, run.fencing_token
-
-    return JobChange(ChangeKind.FAILED, max(failures, key=rank))
+def has_problem(job: JobStatus, at_ms: int) -> bool:
+    """Return whether :func:`list_findings` would have a problem, without calendar work."""
+    return job.is_problem or any(_list_instabilities(job, at_ms))
 
 
-def describe_miss(status: ScheduleStatus) -> JobChange:
-    due_ms = status.due_wall_ms
-    return JobChange(ChangeKind.MISSED, MissedRun(status.calendar.label(due_ms), due_ms))
+def name_broken_topic(expression: str) -> Hashable:
+    return "broken", expression
+
+
+def _list_misses(job: JobStatus, unstable: set[str], at_ms: int) -> Iterator[Finding]:
+    for one in job.live_schedules:
+        if one.state is JobState.MISSED and not _is_miss_explained(job, one, at_ms):
+            expression, due_ms = one.schedule.expression, one.due_wall_ms
+            is_part_of_failure = one.is_failing and expression not in unstable
+            topics = frozenset(() if is_part_of_failure else [name_broken_topic(expression)])
+            run = MissedRun(one.calendar.label(due_ms), due_ms)
+            yield Finding(Kind.MISSED, find_miss_cause(job, one, at_ms), one, run, topics)
+
+
+def _is_miss_explained(job: JobStatus, missed: ScheduleStatus, at_ms: int) -> bool:
+    """Return whether another problem has caused a miss: a late scheduler, or a run that went on."""
+    if missed.is_awaiting_late_start:
+        return True
+    if job.active and any(one.overrun_wall_ms <= at_ms for one in job.schedules):
+        return missed.is_running or job.active.began_wall_ms < missed.missed_wall_ms
+    failure, calendar = missed.failure, missed.calendar
+    if failure is None or not has_overrun(calendar, failure):
+        return False
+    next_ms = calendar.after(failure.wall_ms)
+    return at_ms < next_ms + calendar.grace_ms(next_ms, missed.schedule.grace_ms)
+
+
+def _list_failures(job: JobStatus, unstable: set[str]) -> Iterator[Finding]:
+    for one, run in _list_series(job):
+        if run is None:
+            continue
+        expression = _expression_of(one)
+        topics = set() if expression in unstable else {name_broken_topic(expression)}
+        if one is not None and has_overrun(one.calendar, run):
+            # It is no news if the next run overruns too, but it is if this one lost its lease.
+            topics |= set() if expression in unstable else {(Kind.OVERRUN, expression)}
+            if run.end is RunEndStatus.LOST:
+                topics |= {(x, run.known_machine) for x in (Cause.LOST, Cause.SILENT_MACHINE)}
+        yield Finding(Kind.FAILED, find_failure_cause(run), one, run, frozenset(topics))
+
+
+def _list_instabilities(job: JobStatus, at_ms: int) -> Iterator[Finding]:
+    if not may_be_unstable(job.runs, at_ms):
+        return
+    ended = sorted((*job.runs.done, *list_failures(job.runs)), key=lambda run: run.fencing_token)
+    for one, failure in _list_series(job):
+        expression = _expression_of(one)
+        own = [run for run in ended if parse_expression_of(run) == expression]
+        if run := find_relapse(own, job.active, at_ms, is_failing=failure is not None):
+            topics = frozenset([(Cause.UNSTABLE, expression)])
+            yield Finding(Kind.FAILED, Cause.UNSTABLE, one, run, topics)
+
+
+def _list_overruns(
+    job: JobStatus, extensions: Extensions | None, at_ms: int, *, is_present: bool
+) -> Iterator[Finding]:
+    active = job.active
+    if not (active and extensions and extensions.fencing_token == active.fencing_token):
+        extensions = None
+    for one in job.schedules:
+        if not one.is_overrun or (one.replaced_by and not one.is_running):
+            continue
+        cause = find_overrun_cause(one, active, extensions, at_ms, is_present=is_present)
+        topics: set[Hashable] = {(Kind.OVERRUN, one.schedule.expression)}
+        if active and cause in {Cause.HANGING, Cause.SILENT_MACHINE}:
+            topics.add((cause, active.machine))
+        run = one.slow if cause is Cause.SLOW else active
+        yield Finding(Kind.OVERRUN, cause, one, run, frozenset(topics))
+
+
+def _list_flags(job: JobStatus) -> Iterator[Finding]:
+    for one in job.live_schedules:
+        for kind, text in (
+            (Kind.OFF_SCHEDULE, one.off_schedule),
+            (Kind.FUTURE_RUN, one.future_run),
+        ):
+            if text:
+                yield Finding(kind, None, one, topics=frozenset([(kind, one.schedule.expression)]))
+
+
+def _list_warnings(job: JobStatus) -> Iterator[Finding]:
+    if absences := job.absences:
+        topics = frozenset((Kind.LOST_STANDBY, one.machine) for one in absences)
+        schedule = next(one for one in job.live_schedules if one.absences)
+        yield Finding(Kind.LOST_STANDBY, None, schedule, topics=topics, absences=absences)
+    for one in job.live_schedules:
+        if one.shared:
+            users = frozenset((x.machine, x.sharing_users) for x in one.shared)
+            yield Finding(Kind.SHARED_BY_USERS, None, one, topics=users)
+
+
+def _list_series(job: JobStatus) -> list[tuple[ScheduleStatus | None, JobRun | None]]:
+    """Return each live schedule, and None for all other runs, with the failure that it has."""
+    return [*((one, one.failure) for one in job.live_schedules), (None, job.other_failure)]
+
+
+def _expression_of(status: ScheduleStatus | None) -> str:
+    return "" if status is None else status.schedule.expression

@@ -15,6 +15,10 @@ class ActiveRun(msgspec.Struct, frozen=True):
     fencing_token: int
     began_wall_ms: int
 
+    @property
+    def machine(self) -> str:
+        return self.work.find_machine(self.holder)
+
 
 class MissedRun(msgspec.Struct, frozen=True):
     """A due time without a run."""
@@ -32,8 +36,21 @@ def list_ended_runs(runs: RunHistory) -> tuple[JobRun, ...]:
 
 
 def list_failures(runs: RunHistory) -> list[JobRun]:
-    """Return the retained runs that failed or were lost, oldest first."""
-    return [run for run in runs.undone if run.end in FAILED_RUN_ENDS]
+    """Return the runs that failed, were lost, or were stopped in their last attempt, in order."""
+    return [
+        run for run in runs.undone if run.end in FAILED_RUN_ENDS or _was_last_attempt(runs, run)
+    ]
+
+
+def _was_last_attempt(runs: RunHistory, run: JobRun) -> bool:
+    own = (one for one in (*runs.schedules, *runs.ended) if belongs_to_schedule(one, run))
+    return any(0 < one.attempts <= (run.attempts or 0) for one in own)
+
+
+def as_active_run(lock: str, run: JobRun) -> ActiveRun:
+    """Return what an ended run was while it went on."""
+    work = RunInProgress(lock, run.label, 0, run.period_s, run.due_wall_ms, run.machine)
+    return ActiveRun(work, run.holder, run.fencing_token, began_ms(run))
 
 
 def began_ms(run: JobRun) -> int:
@@ -41,5 +58,10 @@ def began_ms(run: JobRun) -> int:
     return run.wall_ms - (run.held_ms or 0)
 
 
+def parse_expression_of(run: JobRun | RunInProgress | MissedRun) -> str:
+    """Return the expression of a run's schedule; empty if the run has none."""
+    return parse_label_expression(run.label) if run.due_wall_ms else ""
+
+
 def belongs_to_schedule(schedule: Schedule, run: JobRun | RunInProgress) -> bool:
-    return bool(run.due_wall_ms) and parse_label_expression(run.label) == schedule.expression
+    return parse_expression_of(run) == schedule.expression

@@ -9,10 +9,17 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from gorilla.domain.outcomes import RunEndStatus
-from gorilla.domain.state.results import JobPause, JobRun, RunHistory, RunInProgress, Schedule
+from gorilla.domain.state.results import (
+    JobPause,
+    JobRun,
+    PausedStart,
+    RunHistory,
+    RunInProgress,
+    Schedule,
+)
 from gorilla.service.jobs.calendar import DEFAULT_GRACE_MS, CronSchedule, get_calendar
 from gorilla.service.jobs.off_schedule import Disagreement, find_disagreement
-from gorilla.service.jobs.records import ActiveRun, belongs_to_schedule, list_failures
+from gorilla.service.jobs.records import ActiveRun, began_ms, belongs_to_schedule, list_failures
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS, START_AHEAD_MS_MAX
 from gorilla.wire.times import LAST_WALL_MS
 
@@ -69,7 +76,9 @@ class FutureRun(NamedTuple):
 
 def find_failure(seen: ScheduleRuns) -> JobRun | None:
     """Failed: the latest due time with an ended run has no success."""
-    return seen.latest if seen.latest and seen.latest.label not in seen.done_labels else None
+    if seen.latest is None or seen.latest.label in seen.done_labels:
+        return None
+    return next(run for run in reversed(list_failures(seen.runs)) if run.label == seen.latest.label)
 
 
 def find_deadline(seen: ScheduleRuns) -> Deadline:
@@ -113,6 +122,26 @@ def find_off_schedule(seen: ScheduleRuns) -> Disagreement | None:
     return find_disagreement(seen.calendar, seen.schedule.off_starts_wall_ms, seen.now_ms)
 
 
+def find_late_deadline_ms(seen: ScheduleRuns, deadline: Deadline) -> int:
+    """Return until when a scheduler that is off schedule explains a miss.
+
+    That is the grace after a start as late as the latest run; a run on time explains nothing.
+    """
+    if (run := seen.latest) is None:
+        return 0
+    late_ms = began_ms(run) - run.due_wall_ms
+    was_late = late_ms >= seen.calendar.grace_ms(run.due_wall_ms, seen.schedule.grace_ms)
+    until_ms = deadline.missed_wall_ms + late_ms if was_late else 0
+    has_begun = seen.active is not None and seen.active.began_wall_ms < until_ms
+    return LAST_WALL_MS if has_begun else until_ms
+
+
+def has_overrun(calendar: CronSchedule, run: JobRun) -> bool:
+    """Return whether an ended run was still going at the next due time."""
+    from_ms = max(run.due_wall_ms, began_ms(run))
+    return run.wall_ms >= _next_due_without_run(calendar, from_ms, {run.label})
+
+
 def find_future_run(seen: ScheduleRuns) -> FutureRun:
     """Future run: a run's due time is yet to come, or the latest success ended before its own."""
     if run := min((x for x in seen.own if not seen.is_due(x)), key=_due_time, default=None):
@@ -136,11 +165,17 @@ def find_excused_times(
         if pause.from_wall_ms <= due_ms < pause.until_wall_ms:
             return range(pause.from_wall_ms, pause.until_wall_ms)
         for start in pause.starts:
-            is_own = start.expression == schedule.expression
-            if is_own and due_ms <= start.due_wall_ms and start.wall_ms < missed_ms:
+            is_in_time = due_ms <= start.due_wall_ms and start.wall_ms < missed_ms
+            if is_in_time and _is_start_of(schedule, start):
                 first_ms = min(due_ms, start.wall_ms - schedule.grace_ms + 1)
                 return range(first_ms, start.due_wall_ms + 1)
     return None
+
+
+def _is_start_of(schedule: Schedule, start: PausedStart) -> bool:
+    # Pauses of 0.5.0 recorded a registration as a start, for the due time that was yet to come.
+    was_due = start.due_wall_ms <= start.wall_ms + CLOCK_TOLERANCE_MS
+    return start.expression == schedule.expression and schedule.has_started and was_due
 
 
 def _with_plausible_first_start(seen: ScheduleRuns) -> Schedule:

@@ -15,7 +15,6 @@ def recent_runs(status: JobStatus, now_ms: int, limit: int, labels_kept: int) ->
     runs, active = status.runs, status.active
     ended = {run.fencing_token: run for run in (*runs.done, *runs.undone, runs.last) if run}
     labels = {run.label for run in ended.values()} | {active.work.label if active else ""}
-    live = (one for one in status.schedules if one.replaced_by is None)
     is_full = len(runs.done) >= labels_kept
     sources: list[Iterator[RunListEntry] | list[RunListEntry]] = [
         sorted(ended.values(), key=_run_sort_key, reverse=True),
@@ -26,7 +25,7 @@ def recent_runs(status: JobStatus, now_ms: int, limit: int, labels_kept: int) ->
                 now_ms,
                 runs.pauses,
             )
-            for one in live
+            for one in status.live_schedules
         ),
     ]
     entries = merge(*sources, key=_run_sort_key, reverse=True)

@@ -1,5 +1,6 @@
 """Finds the machines that used to start a job, and have stopped while others go on."""
 
+from bisect import bisect_right
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
@@ -15,9 +16,25 @@ WARNING_MS_MAX: Final = 7 * 24 * 3_600_000
 """A machine counts as removed for good this long after the first due time that it did not start."""
 
 
-class LostStandby(NamedTuple):
-    """The warning for a schedule, or an empty text, and until when that stays valid."""
+class Absence(NamedTuple):
+    """A missing machine, and the first due time that it did not start."""
 
+    machine: str
+    from_wall_ms: int
+
+
+class Standbys(NamedTuple):
+    """The machines of a schedule, and until when all this stays valid.
+
+    Attributes:
+        machines: Those that have not left, been replaced or counted as removed, by name.
+        absences: The missing ones among them.
+        warning: The warning about those, or an empty text.
+
+    """
+
+    machines: tuple[Starter, ...]
+    absences: tuple[Absence, ...]
     warning: str
     until_wall_ms: int
 
@@ -28,38 +45,39 @@ def find_lost_standby(
     run_due_times_ms: Iterable[int],
     pauses: Iterable[JobPause],
     now_ms: int,
-) -> LostStandby:
+) -> Standbys:
     """Lost standby: a regular machine has skipped due times that other machines have run.
 
     A due time without a run counts against no machine: the job was paused, or is missed.
     """
-    behind = [
-        one
-        for one in schedule.starters
-        if one.is_regular and one.last_due_wall_ms < schedule.last_due_wall_ms
-    ]
+    machines = {one.machine: one for one in schedule.starters if not one.left_wall_ms}
+    regular = (one for one in machines.values() if one.is_regular)
+    behind = [one for one in regular if one.last_due_wall_ms < schedule.last_due_wall_ms]
     due_times_ms = sorted(set(run_due_times_ms)) if behind else []
-    missing, changes_ms = [], [LAST_WALL_MS]
-    newest_last = sorted(schedule.starters, key=lambda one: one.first_due_wall_ms)
+    absences, changes_ms = [], [LAST_WALL_MS]
+    started = (one for one in schedule.starters if one.has_started)
+    newest_last = sorted(started, key=lambda one: one.first_due_wall_ms)
     for starter in sorted(behind, key=lambda one: one.last_due_wall_ms):
-        later_ms = [one for one in due_times_ms if one > starter.last_due_wall_ms][:2]
+        later_ms = due_times_ms[bisect_right(due_times_ms, starter.last_due_wall_ms) :][:2]
         if not later_ms:
             continue
         if successor := _find_successor(starter, newest_last, later_ms[0]):
             newest_last.remove(successor)
+            del machines[starter.machine]
             continue
         lost_ms = find_lost_ms(schedule, calendar, later_ms)
         absent_ms = _find_first_skipped_ms(starter, calendar, pauses)
         changes_ms += (lost_ms, absent_ms + WARNING_MS_MAX)
-        if lost_ms <= now_ms < absent_ms + WARNING_MS_MAX:
-            missing.append(starter)
-    until_ms = min(one for one in changes_ms if one > now_ms)
-    if not missing:
-        return LostStandby("", until_ms)
-    left_ms = max(one.last_due_wall_ms for one in missing)
-    present = sum(one.last_due_wall_ms > left_ms for one in schedule.starters)
-    names = sorted(one.machine for one in missing)
-    return LostStandby(_describe(max(1, present), names), until_ms)
+        if now_ms >= absent_ms + WARNING_MS_MAX:
+            del machines[starter.machine]
+        elif now_ms >= lost_ms:
+            absences.append(Absence(starter.machine, absent_ms))
+    return Standbys(
+        tuple(machines[name] for name in sorted(machines)),
+        tuple(sorted(absences)),
+        _describe(machines, sorted(one.machine for one in absences)),
+        min(one for one in changes_ms if one > now_ms),
+    )
 
 
 def find_lost_ms(schedule: Schedule, calendar: CronSchedule, skipped_ms: list[int]) -> int:
@@ -87,7 +105,11 @@ def _find_first_skipped_ms(
     return due_ms
 
 
-def _describe(present: int, missing: list[str]) -> str:
+def _describe(starters: dict[str, Starter], missing: list[str]) -> str:
+    if not missing:
+        return ""
+    left_ms = max(starters[name].last_due_wall_ms for name in missing)
+    present = max(1, sum(one.last_due_wall_ms > left_ms for one in starters.values()))
     machines = "1 machine" if present == 1 else f"{present} machines"
     names = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} missing"
     return f"started by {machines}; usually {present + len(missing)} ({names})"

@@ -11,20 +11,21 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.domain.state.results import JobPause, JobRun, RunHistory, Schedule
+from gorilla.domain.state.results import JobPause, JobRun, RunHistory, Schedule, Starter
 from gorilla.domain.table import TableReader
 from gorilla.service.jobs.calendar import CronSchedule, ScheduleError
-from gorilla.service.jobs.records import ActiveRun
+from gorilla.service.jobs.records import ActiveRun, belongs_to_schedule
 from gorilla.service.jobs.rules import (
     Deadline,
     ScheduleRuns,
     find_deadline,
     find_failure,
     find_future_run,
+    find_late_deadline_ms,
     find_off_schedule,
     find_overrun_ms,
 )
-from gorilla.service.jobs.standbys import find_lost_standby
+from gorilla.service.jobs.standbys import Absence, find_lost_standby
 from gorilla.service.jobs.starts import FAILED_RUN_ENDS
 from gorilla.wire.times import LAST_WALL_MS
 
@@ -77,8 +78,17 @@ class ScheduleStatus(_Condition, frozen=True, kw_only=True):
     """The due time that ``state`` refers to."""
     missed_wall_ms: int
     """The time from which the schedule counts as missed."""
-    is_missed_by_hang: bool
-    """Whether the schedule is missed only because a run is far longer than the one before."""
+    is_awaiting_late_start: bool
+    """Whether the schedule is missed only because its scheduler always starts it late."""
+    overrun_wall_ms: int
+    """The time from which the run in progress overruns."""
+    failure: JobRun | None
+    slow: JobRun | None
+    """The latest success, if it was too slow."""
+    machines: tuple[Starter, ...]
+    absences: tuple[Absence, ...]
+    shared: tuple[Starter, ...]
+    """The machines on which several users start the schedule."""
     replaced_by: Schedule | None = None
 
 
@@ -90,8 +100,24 @@ class JobStatus(_Condition, frozen=True, kw_only=True):
     pause: JobPause | None
     schedules: tuple[ScheduleStatus, ...]
     """Sorted worst first, with replaced schedules last."""
+    live_schedules: tuple[ScheduleStatus, ...]
+    """The schedules that are not replaced."""
+    other_failure: JobRun | None
+    """The last run, if it failed and no schedule accounts for it."""
     since_wall_ms: int
     """The state is valid from this time until ``until_wall_ms``."""
+
+    @property
+    def has_warning(self) -> bool:
+        return any(one.absences or one.shared for one in self.live_schedules)
+
+    @property
+    def absences(self) -> tuple[Absence, ...]:
+        """The machines that any schedule misses, by name, each with its earliest absence."""
+        if not self.lost_standby:
+            return ()
+        found = sorted((x for one in self.live_schedules for x in one.absences), reverse=True)
+        return tuple(reversed({one.machine: one for one in found}.values()))
 
     @property
     def last_success(self) -> JobRun | None:
@@ -117,9 +143,7 @@ def compute_status_of_runs(runs: RunHistory, active: ActiveRun | None, now_ms: i
     schedules.sort(key=lambda one: (bool(one.replaced_by), one.rank))
     live = [one for one in schedules if one.replaced_by is None]
     states = [one.state for one in live]
-    # Scheduled runs fail through their schedules; among other runs, only the latest counts.
-    last = runs.last
-    if last and last.end in FAILED_RUN_ENDS and not (live and last.due_wall_ms):
+    if other_failure := _find_other_failure(runs, has_schedule=bool(live)):
         states.append(JobState.FAILED)
     if pause is not None:
         states.append(JobState.PENDING)
@@ -138,9 +162,19 @@ def compute_status_of_runs(runs: RunHistory, active: ActiveRun | None, now_ms: i
         future_run=next(filter(None, (one.future_run for one in live)), ""),
         lost_standby=next(filter(None, (one.lost_standby for one in live)), ""),
         schedules=tuple(schedules),
-        since_wall_ms=now_ms if schedules or runs.pauses else 0,
+        live_schedules=tuple(live),
+        other_failure=other_failure,
+        since_wall_ms=now_ms if schedules or runs.pauses or runs.ended else 0,
         until_wall_ms=min([pause_end_ms, *(one.until_wall_ms for one in schedules)]),
     )
+
+
+def _find_other_failure(runs: RunHistory, *, has_schedule: bool) -> JobRun | None:
+    """Scheduled runs fail through their schedules; among other runs, only the latest counts."""
+    last = runs.last
+    if last is None or last.end not in FAILED_RUN_ENDS or (has_schedule and last.due_wall_ms):
+        return None
+    return None if any(belongs_to_schedule(one, last) for one in runs.ended) else last
 
 
 def _mark_replaced_schedules(runs: RunHistory, schedules: list[ScheduleStatus]) -> None:
@@ -158,10 +192,19 @@ def _mark_replaced_schedules(runs: RunHistory, schedules: list[ScheduleStatus]) 
     used: set[Schedule] = set()
     for place, status in sorted(enumerate(schedules), key=lambda one: one[1].due_wall_ms):
         if status.state is JobState.MISSED and status.replaced_by is None:
-            unused = (one for one in runs.successors_of(status.schedule) if one not in used)
+            unused = (one for one in _list_successors(runs, status) if one not in used)
             if (successor := next(unused, None)) and _may_replace(runs, successor, status):
                 used.add(successor)
                 schedules[place] = replace(status, replaced_by=successor)
+
+
+def _list_successors(runs: RunHistory, missed: ScheduleStatus) -> list[Schedule]:
+    """Return the schedules that may have replaced one; a registration shows nothing of the kind."""
+    if not missed.schedule.has_started:
+        return []
+    # A schedule that was replaced doesn't come back when its successor ends.
+    ended = (one for one in runs.ended if one.ended_wall_ms > missed.missed_wall_ms)
+    return replace(runs, schedules=(*runs.schedules, *ended)).successors_of(missed.schedule)
 
 
 def _may_replace(runs: RunHistory, successor: Schedule, status: ScheduleStatus) -> bool:
@@ -171,7 +214,7 @@ def _may_replace(runs: RunHistory, successor: Schedule, status: ScheduleStatus) 
         return True
     later = (run for run in runs.done if run.due_wall_ms and run.wall_ms > old.last_start_wall_ms)
     succeeded = {run.schedule_or_period for run in later} - {old.expression}
-    new = {one.expression for one in runs.successors_of(old)}
+    new = {one.expression for one in _list_successors(runs, status)}
     # If another line was running meanwhile, that may be the one that was edited.
     return bool(succeeded & new) and not (was_missed and succeeded - new)
 
@@ -187,10 +230,11 @@ def _compute_schedule_status(seen: ScheduleRuns) -> ScheduleStatus:
     due_times_ms = (run.due_wall_ms for run in seen.own)
     standby = find_lost_standby(schedule, calendar, due_times_ms, seen.runs.pauses, now_ms)
     changes_ms = [deadline.missed_wall_ms, overrun_ms, future.until_wall_ms, standby.until_wall_ms]
+    late_deadline_ms = 0
     if disagreement is not None:
-        changes_ms.append(disagreement.until_wall_ms)
+        late_deadline_ms = find_late_deadline_ms(seen, deadline)
+        changes_ms += (disagreement.until_wall_ms, late_deadline_ms)
     state, due_ms = _choose_state(seen, deadline, failure)
-    began_in_time = active is not None and active.began_wall_ms < deadline.missed_wall_ms
     return ScheduleStatus(
         schedule=schedule,
         calendar=calendar,
@@ -203,7 +247,13 @@ def _compute_schedule_status(seen: ScheduleRuns) -> ScheduleStatus:
         lost_standby=standby.warning,
         due_wall_ms=due_ms,
         missed_wall_ms=deadline.missed_wall_ms,
-        is_missed_by_hang=began_in_time and not seen.slow and overrun_ms <= now_ms,
+        is_awaiting_late_start=now_ms < late_deadline_ms,
+        overrun_wall_ms=overrun_ms,
+        failure=failure,
+        slow=seen.slow,
+        machines=standby.machines,
+        absences=standby.absences,
+        shared=tuple(one for one in standby.machines if one.sharing_users),
         until_wall_ms=min(at for at in changes_ms if at > now_ms),
     )
 

@@ -7,10 +7,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.domain.holders import machine_of
 from gorilla.domain.limits import REGULAR_STARTER_STREAK
 from gorilla.domain.state.results import JobRun
 from gorilla.service.jobs.past import compute_past_status
+from gorilla.service.jobs.records import ActiveRun
 from gorilla.service.jobs.starts import FAILED_RUN_ENDS
 from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
 
@@ -27,16 +27,16 @@ def hide_open_failure(status: JobStatus, at_ms: int, now_ms: int) -> JobStatus:
     if active is None:
         is_open = failure.wall_ms <= at_ms < end_ms and _has_standby(own, failure)
     else:
-        is_prompt = active.began_wall_ms <= end_ms
-        is_open = is_prompt and _is_takeover(failure, active.work.label, active.holder)
+        is_open = is_prompt_takeover(failure, active)
     if not (is_open and _was_healthy(status, own, failure, now_ms)):
         return status
-    running = replace(own, state=JobState.RUNNING, is_failing=False)
+    running = replace(own, state=JobState.RUNNING, is_failing=False, failure=None)
     schedules = tuple(running if one is own else one for one in status.schedules)
     live = [one for one in schedules if one.replaced_by is None]
     return replace(
         status,
         schedules=schedules,
+        live_schedules=tuple(live),
         state=min(live, key=lambda one: one.rank).state,
         is_failing=any(one.is_failing for one in live),
     )
@@ -51,7 +51,7 @@ def may_have_been_open(status: JobStatus, present: JobStatus, now_ms: int) -> bo
     if failure is None or (own := _find_failed_schedule(status, failure)) is None:
         return False
     later = (x for x in present.runs.undone if x.fencing_token > failure.fencing_token)
-    is_taken_over = any(_is_takeover(failure, run.label, run.holder) for run in later)
+    is_taken_over = any(_is_takeover(failure, run.label, run.known_machine) for run in later)
     return is_taken_over and _was_healthy(status, own, failure, now_ms)
 
 
@@ -69,8 +69,13 @@ def _find_failed_schedule(status: JobStatus, run: JobRun) -> ScheduleStatus | No
     return None
 
 
-def _is_takeover(failure: JobRun, label: str, holder: str) -> bool:
-    return label == failure.label and machine_of(holder) != machine_of(failure.holder)
+def is_prompt_takeover(failure: JobRun, run: ActiveRun) -> bool:
+    is_prompt = run.began_wall_ms <= failure.wall_ms + TAKEOVER_MS_MAX
+    return is_prompt and _is_takeover(failure, run.work.label, run.machine)
+
+
+def _is_takeover(failure: JobRun, label: str, machine: str) -> bool:
+    return label == failure.label and machine != failure.known_machine
 
 
 def _has_standby(status: ScheduleStatus, failure: JobRun) -> bool:
@@ -78,7 +83,8 @@ def _has_standby(status: ScheduleStatus, failure: JobRun) -> bool:
     first_ms = failure.due_wall_ms
     for _ in range(REGULAR_STARTER_STREAK):
         first_ms = status.calendar.at_or_before(first_ms - 1)
-    others = (x for x in status.schedule.starters if x.machine != machine_of(failure.holder))
+    others = (x for x in status.schedule.starters if x.machine != failure.known_machine)
+    others = (one for one in others if not one.left_wall_ms)
     return any(one.is_regular and one.first_due_wall_ms <= first_ms for one in others)
 
 

@@ -71,7 +71,7 @@ async def test_a_late_run_that_fails_continues_the_problem_of_the_missed_job():
 async def test_a_hang_is_one_overrun_although_the_job_becomes_missed():
     api, reader = await watch_job(**MINUTELY)
     await asyncio.sleep(54)
-    hung, kinds = await api.start(**MINUTELY), []
+    hung, kinds = await api.start(timeout=3_600, **MINUTELY), []
     for _ in range(5):
         await asyncio.sleep(61)
         kinds += await reader.kinds()

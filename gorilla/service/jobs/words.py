@@ -1,0 +1,507 @@
+"""Explains a job's problems, warnings and changes, for the page, the command line and messages.
+
+The words have no absolute times, because each viewer has its own time zone.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from gorilla.domain.holders import owner_of
+from gorilla.domain.state.results import JobRun
+from gorilla.service.jobs.causes import (
+    Cause,
+    find_edited_schedule,
+    find_failure_cause,
+    find_stopped_run,
+)
+from gorilla.service.jobs.instability import RELAPSE_MS_MAX
+from gorilla.service.jobs.problems import Finding, Kind
+from gorilla.service.jobs.records import ActiveRun, MissedRun, list_failures, parse_expression_of
+from gorilla.service.jobs.states import JobState, ScheduleStatus
+from gorilla.service.jobs.views import JobView
+from gorilla.text.quantities import format_count, format_duration, format_exact_duration
+from gorilla.text.shell import format_command
+from gorilla.wire.jobs import JobFindingBody
+from gorilla.wire.times import format_timestamp
+
+_FAILURE_TITLES: Final = {
+    Cause.EXIT_CODE: "failed",
+    Cause.LEASE_EXPIRED: "failed: its lease expired",
+    Cause.FORCED: "failed: its lock was force-released",
+    Cause.LOST: "failed: its lock was lost",
+    Cause.STOPPED: "was stopped during a run",
+}
+_ENDED_PROBLEMS: Final = {
+    Kind.MISSED: "The job is no longer missed.",
+    Kind.FAILED: "The job no longer fails.",
+    Kind.OVERRUN: "No run lasts past the next due time any more.",
+    Kind.OFF_SCHEDULE: "The starts that were far from their due times have ceased.",
+    Kind.FUTURE_RUN: "No run is ahead of its due time any more.",
+}
+
+
+class _Words(NamedTuple):
+    title: str
+    why: str
+    remedy: str = ""
+    command: str = ""
+    machines: Sequence[str] = ()
+
+
+def explain_finding(view: JobView, finding: Finding) -> JobFindingBody:
+    words = _EXPLANATIONS[finding.kind](view, finding)
+    return JobFindingBody(
+        kind=finding.kind.value,
+        cause=(finding.cause or finding.kind).value,
+        title=words.title,
+        why=_join_sentences(_describe_improvement(finding), words.why),
+        remedy=words.remedy or UNSET,
+        command=words.command or UNSET,
+        schedule=finding.expression or UNSET,
+        machines=tuple(words.machines),
+    )
+
+
+def explain_change(view: JobView, findings: Sequence[Finding]) -> JobFindingBody:
+    """Explain the first of a job's changes, and name the others, which get no later message."""
+    first, *others = (explain_finding(view, one) for one in findings)
+    also = (f"The job also {one.title}. {one.why}" for one in others)
+    return replace(first, why=_join_sentences(first.why, *also))
+
+
+# Failures
+
+
+def _explain_failure(view: JobView, finding: Finding) -> _Words:
+    run = finding.run
+    assert isinstance(run, JobRun)
+    if finding.cause is Cause.UNSTABLE:
+        return _explain_instability(view, finding, run)
+    cause, machine = find_failure_cause(run), run.known_machine
+    title, why = _FAILURE_TITLES[cause], _describe_failure(run)
+    if any(one.cause is Cause.UNSTABLE for one in finding.ended):
+        title, why = "fails steadily", f"The job was unstable, and now only fails. {why}"
+    check = f"Check {machine}, and how much of the work was done."
+    if cause is Cause.EXIT_CODE:
+        check = f"Find the error in the job's output on {machine}, and correct it."
+    rerun, command = _suggest_rerun(view, finding.schedule, run)
+    why = _join_sentences(why, _name_schedule(view, finding))
+    return _Words(title, why, _join_sentences(check, rerun), command, [machine])
+
+
+def _describe_failure(run: JobRun) -> str:
+    subject = f"The run on {run.known_machine}"
+    match find_failure_cause(run):
+        case Cause.LEASE_EXPIRED:
+            return (
+                f"The lease of the run on {run.known_machine} expired, as after a crash, a reboot "
+                "or a network outage."
+            )
+        case Cause.FORCED:
+            return f"{subject} lost its lock to a forced release, which doesn't stop its process."
+        case Cause.LOST:
+            return f"{subject} lost its lock: the lease expired, or was force-released."
+        case Cause.STOPPED:
+            return f"{subject} began, but ended without an outcome, as when a signal stops it."
+        case _ if run.signal:
+            return f"{subject} was ended by {run.signal}."
+        case _:
+            code = f" with exit code {run.exit_code}" if run.exit_code else ""
+            return f"{subject} failed{code}."
+
+
+def _explain_instability(view: JobView, finding: Finding, run: JobRun) -> _Words:
+    since_ms = run.wall_ms - RELAPSE_MS_MAX
+    own = (
+        x for x in list_failures(view.status.runs) if parse_expression_of(x) == finding.expression
+    )
+    recent = [one for one in own if one.wall_ms > since_ms] or [run]
+    why = (
+        f"The job keeps changing between failure and success: {format_count(len(recent), 'run')} "
+        f"failed in the last {_format_age(view, recent[0].wall_ms)}."
+    )
+    return _Words(
+        "is unstable",
+        _join_sentences(why, _describe_failure(run), _name_schedule(view, finding)),
+        "Look for what the failed runs have in common. Further failures are not reported until the "
+        "job has settled, which takes up to about an hour without a change.",
+        _format_job_command("gorilla job show", view),
+        sorted({one.known_machine for one in recent}),
+    )
+
+
+def _explain_repair(_view: JobView, finding: Finding) -> _Words:
+    run = finding.run
+    assert isinstance(run, JobRun)
+    return _Words(
+        "failed, and a later run succeeded",
+        _describe_failure(run),
+        f"Nothing is urgent, but check {run.known_machine}: its further failures are not reported "
+        "while they go on and are repaired.",
+        machines=[run.known_machine],
+    )
+
+
+# Misses
+
+
+def _explain_miss(view: JobView, finding: Finding) -> _Words:
+    status = finding.schedule
+    assert status is not None
+    due = f"due {_format_age(view, status.due_wall_ms)} ago"
+    if len(view.status.live_schedules) > 1:
+        due += f" by the schedule {_quote_schedule(status)}"
+    rerun, command = _suggest_rerun(view, status, None)
+    if stopped := find_stopped_run(view.status.runs, status):
+        why = f"The run that was {due} has not succeeded. {_describe_failure(stopped)}"
+        check = f"Check {stopped.known_machine}, and how much of the work was done."
+        title = "was stopped during a run, which was not repeated"
+        return _Words(title, why, f"{check} {rerun}", command, [stopped.known_machine])
+    if finding.cause is Cause.BLOCKED:
+        return _explain_blocked_start(view, status, due)
+    if finding.cause is Cause.SCHEDULE_CHANGED and (
+        newer := find_edited_schedule(view.status, status)
+    ):
+        return _explain_edit(view, status, newer, due)
+    machines = [one.machine for one in status.machines]
+    names = _join_names(machines, "and")
+    why = f"No machine started the run that was {due} in time."
+    if not status.schedule.has_started:
+        why += " The schedule was registered, but has never been started."
+    check = f"Check the scheduler, the job's line and the token on {names or 'its machines'}."
+    remedy = _join_sentences(
+        check, f"If the job is no longer meant to run: {_format_retirement(view, status)}.", rerun
+    )
+    return _Words("missed a run", why, remedy, command, machines)
+
+
+def _explain_blocked_start(view: JobView, status: ScheduleStatus, due: str) -> _Words:
+    machines = [x.machine for x in status.machines if x.last_due_wall_ms >= status.due_wall_ms]
+    names = _join_names(machines, "and") or "A machine"
+    why = f"The run that was {due} is missed. {names} started the job, but did not get the lock."
+    remedy, command = _suggest_rerun(view, status, None)
+    if view.is_held and not status.is_running:
+        remedy = "See who holds the lock; another start would only wait for that holder."
+        command = _format_job_command("gorilla lock explain", view)
+    elif not status.is_running:
+        explain = _format_job_command("gorilla lock explain", view)
+        remedy = f"The job's output on that machine says why, and so may {explain}. {remedy}"
+    return _Words("missed a run: it did not get its lock", why, remedy, command, machines)
+
+
+def _explain_edit(view: JobView, old: ScheduleStatus, new: ScheduleStatus, due: str) -> _Words:
+    machines = [one.machine for one in old.machines]
+    leave = _format_job_command("gorilla job leave", view, "--schedule", old.schedule.expression)
+    return _Words(
+        "missed a run, perhaps because its schedule was edited",
+        f"No machine started the run that was {due}. Its starts ceased when the schedule "
+        f"{_quote_schedule(new)} appeared.",
+        "If both schedules are meant to run, restore the old line. If it was an edit, end the old "
+        f"schedule: run {leave} on {_join_names(machines, 'and') or 'each machine'} (gorilla "
+        "crontab install does that for the lines it replaces), or retire it as an operator.",
+        _format_retirement(view, old),
+        machines,
+    )
+
+
+def _explain_skip(view: JobView, finding: Finding) -> _Words:
+    assert isinstance(finding.run, MissedRun)
+    why = f"No run began for the due time {_format_age(view, finding.run.due_wall_ms)} ago."
+    return _Words(
+        "skipped a run, and a later run succeeded",
+        _join_sentences(why, _name_schedule(view, finding)),
+        "If each due time has work of its own, make up for that run with --started-at.",
+    )
+
+
+def _suggest_rerun(
+    view: JobView, status: ScheduleStatus | None, failure: JobRun | None
+) -> tuple[str, str]:
+    """Return how to make up for a run, and the command for that if there is one."""
+    job = view.status
+    if job.active and (status is None or status.is_running or job.is_overrun):
+        return "A run is in progress; the problem ends when a run succeeds.", ""
+    if status is not None:
+        options = _list_rerun_options(view, status)
+    elif failure is not None and not failure.due_wall_ms:
+        options = [f"--once-for={failure.label}"]
+    else:
+        return "", ""
+    obstacle = _describe_obstacle(view, status, failure)
+    missing = {one.machine for one in job.absences}
+    crontabs = [x.machine for x in (status.machines if status else ()) if x.is_crontab]
+    if names := _join_names([x for x in crontabs if x not in missing] or crontabs, "or"):
+        typing = f"To repeat the run, type the command of its crontab line on {names}."
+        return _join_sentences(obstacle, typing), ""
+    line = _format_job_command("gorilla run", view, *options)
+    adding = (
+        "To make up for the run, add these options to the job's own line. The cluster knows "
+        "neither its command nor its other locks."
+    )
+    # Only the first -- ends the options; a second one would be taken for the command.
+    separator = "" if job.runs.lock.startswith("-") else " --"
+    return _join_sentences(obstacle, adding), f"{line}{separator} COMMAND"
+
+
+def _describe_obstacle(view: JobView, status: ScheduleStatus | None, failure: JobRun | None) -> str:
+    if view.status.pause is not None:
+        resume = _format_job_command("gorilla job resume", view)
+        return f"The job is paused, so an operator must first run: {resume}."
+    if not (status and failure and status.state is JobState.FAILED):
+        return ""
+    used = view.status.runs.count_attempts(failure.label, failure.due_wall_ms)
+    if not 0 < status.schedule.attempts <= used:
+        return ""
+    forget = format_command("gorilla label forget", [view.status.runs.lock, failure.label])
+    return (
+        "No attempt is left for this due time, so give a higher --attempts, or first allow new "
+        f"ones as an operator: {forget}."
+    )
+
+
+def _list_rerun_options(view: JobView, status: ScheduleStatus) -> list[str]:
+    """Return the options of a rerun; it restates all settings, which it would otherwise reset."""
+    schedule = status.schedule
+    # If several due times were missed, only a run for the latest puts the job back on schedule.
+    missed = (x for x in view.runs if isinstance(x, MissedRun))
+    own = (x.due_wall_ms for x in missed if parse_expression_of(x) == schedule.expression)
+    due_ms = max([status.due_wall_ms, *own])
+    grace_ms = status.calendar.grace_ms(status.due_wall_ms, schedule.grace_ms)
+    return [
+        *("--schedule", schedule.expression, "--time-zone", schedule.zone),
+        *("--grace", format_exact_duration(grace_ms / 1_000)),
+        *(("--attempts", str(schedule.attempts)) if schedule.attempts else ()),
+        *("--started-at", f"{format_timestamp(due_ms)}Z"),
+    ]
+
+
+# Overruns
+
+
+def _explain_overrun(view: JobView, finding: Finding) -> _Words:
+    run = finding.run
+    if isinstance(run, JobRun):
+        took = format_duration((run.held_ms or 0) / 1_000)
+        return _Words(
+            "is too slow",
+            f"The latest successful run, on {run.known_machine}, took {took}, which is longer than "
+            "the time between two due times.",
+            "Speed the job up, or run it less often.",
+            machines=[run.known_machine],
+        )
+    assert isinstance(run, ActiveRun)
+    machine, show = run.machine, _format_job_command("gorilla lock show", view)
+    going = (
+        f"The run on {machine} began {_format_age(view, run.began_wall_ms)} ago, and holds the "
+        "lock past the next due time, so no other run can begin."
+    )
+    if finding.cause is Cause.SILENT_MACHINE:
+        silence, expiry = _describe_silence(view, machine)
+        remedy = f"Check {machine}. Unless the machine returns, {expiry}, which frees the lock."
+        title = f"has lost contact with {machine} during a run"
+        return _Words(title, f"{silence} {going}", remedy, show, [machine])
+    if finding.cause is Cause.HANGING:
+        remedy = (
+            f"Unless the run is only slow, stop its process on {machine} ({owner_of(run.holder)}), "
+            "which frees the lock; a forced release would leave the process running. With "
+            "--max-runtime, such a run is stopped automatically."
+        )
+        why = f"{going} The machine is alive: it still extends the lease."
+        return _Words("hangs", why, remedy, show, [machine])
+    return _Words(
+        "is still running at its next due time",
+        f"{going} It is too early to tell whether the run is slow or stuck, or {machine} is down.",
+        f"Look at the job's process on {machine}, or wait until the lease shows the cause.",
+        show,
+        [machine],
+    )
+
+
+def _describe_silence(view: JobView, machine: str) -> tuple[str, str]:
+    """Return for how long a machine has been silent, and when its lease expires."""
+    length, expiry = "", "the lease expires"
+    if (extensions := view.extensions) is not None:
+        since_ms = extensions.silent_since_wall_ms
+        length = f" for {_format_age(view, since_ms)}"
+        left_ms = since_ms + extensions.ttl_ms - view.now_wall_ms
+        expiry += f" in {format_duration(left_ms // 1_000)}"
+    return f"No extension from {machine}{length}; it may be down or cut off.", expiry
+
+
+# Wrong schedulers and clocks
+
+
+def _explain_off_schedule(view: JobView, finding: Finding) -> _Words:
+    assert finding.schedule is not None
+    text = finding.schedule.off_schedule
+    why = text.capitalize()[0] + text[1:] if text.startswith("a machine") else f"The job {text}"
+    return _Words(
+        "is started off schedule",
+        _join_sentences(why if why.endswith("?") else f"{why}.", _name_schedule(view, finding)),
+        "Starts that are far from a due time are skipped or late. Make the job's schedule and time "
+        "zone say what its scheduler does. If the extra starts are intended, give them "
+        "--started-at now.",
+    )
+
+
+def _explain_future_run(view: JobView, finding: Finding) -> _Words:
+    assert finding.schedule is not None
+    label = finding.schedule.future_run
+    return _Words(
+        "ran before its due time",
+        f"The run for {label} was made too early, so a clock is or was ahead. That due time will "
+        "not run again.",
+        "Correct the clock, and then let that due time run.",
+        format_command("gorilla label forget", [view.status.runs.lock, label]),
+    )
+
+
+# Machines and users
+
+
+def _explain_lost_standby(view: JobView, finding: Finding) -> _Words:
+    assert finding.schedule is not None
+    machines = [one.machine for one in finding.absences]
+    names, is_one = _join_names(machines, "and"), len(machines) == 1
+    missing = [one.machine for one in view.status.absences]
+    left = [x.machine for x in finding.schedule.machines if x.has_started]
+    left = [one for one in left if one not in (*missing, *machines)]
+    age = _format_age(view, max(one.from_wall_ms for one in finding.absences))
+    why = _join_sentences(
+        f"{names} {'has' if is_one else 'have'} not started the job for {age}.",
+        _name_missing_machines([one for one in missing if one not in machines]),
+        f"Only {left[0]} still starts the job, so no machine can take over."
+        if len(left) == 1
+        else "",
+    )
+    remedy = (
+        f"Check that {names} {'is' if is_one else 'are'} up, and the scheduler, the job's line and "
+        "the token there. If a machine was removed on purpose, dismiss it as an operator."
+    )
+    arguments = [machines[0], view.status.runs.lock]
+    dismiss = format_command("gorilla job dismiss", arguments, "--reason", "WHY")
+    title = "has lost a standby" if is_one else f"has lost {len(machines)} standbys"
+    return _Words(title, why, remedy, dismiss, machines)
+
+
+def _explain_sharing(_view: JobView, finding: Finding) -> _Words:
+    assert finding.schedule is not None
+    shared = finding.schedule.shared
+    who = (f"{_join_names(one.sharing_users, 'and')} on {one.machine}" for one in shared)
+    return _Words(
+        "is shared by several users",
+        f"The users {'; '.join(who)} start this job. Each due time runs for only one of them, and "
+        "the others are skipped.",
+        "If each user's command must run, give each job a name of its own, as gorilla crontab "
+        "convert does with --prefix. Otherwise remove all lines but one from that machine.",
+        machines=[one.machine for one in shared],
+    )
+
+
+def _explain_ended_schedule(_view: JobView, finding: Finding) -> _Words:
+    status = finding.schedule
+    assert status is not None
+    schedule = status.schedule
+    reason = f": {schedule.ended_reason}" if schedule.ended_reason else ""
+    why = _join_sentences(
+        f"No machine starts the schedule {_quote_schedule(status)} any more, so its due times are "
+        f"no longer watched. It was ended by {owner_of(schedule.ended_by)}{reason}.",
+        "The schedule was missed until then." if status.state is JobState.MISSED else "",
+        f"Its last run did not succeed. {_describe_failure(status.failure)}"
+        if status.failure
+        else "",
+    )
+    remedy = (
+        "If that was not intended, restore the job's line; its next start resumes the schedule."
+    )
+    return _Words("has a schedule that has ended", why, remedy)
+
+
+# Recoveries
+
+
+def _explain_recovery(view: JobView, finding: Finding) -> _Words:
+    still = _name_missing_machines([one.machine for one in view.status.absences])
+    if machines := [one.machine for one in finding.absences]:
+        names = _join_names(machines, "and")
+        why = _join_sentences(f"{names} started the job again, and can take over.", still)
+        return _Words(f"is started by {names} again", why, machines=machines)
+    run = finding.run
+    success = f"A run has succeeded on {run.known_machine}." if isinstance(run, JobRun) else ""
+    remedy = ""
+    if (lost := finding.lost_run) is not None:
+        remedy = f"Check {lost.known_machine}, and how much of the lost run's work was done."
+    return _Words("has recovered", _join_sentences(success, still), remedy)
+
+
+def _describe_improvement(finding: Finding) -> str:
+    """Return what has ended, for a recovery or for the problem that remains."""
+    if finding.kind is Kind.FAILED and any(x.cause is Cause.UNSTABLE for x in finding.ended):
+        return ""
+    ended = dict.fromkeys(
+        "The job is stable again." if one.cause is Cause.UNSTABLE else _ENDED_PROBLEMS[one.kind]
+        for one in finding.ended
+    )
+    remains = "Another problem remains." if ended and finding.is_problem else ""
+    lost = _describe_failure(finding.lost_run) if finding.lost_run else ""
+    return _join_sentences(lost, *ended, remains)
+
+
+_EXPLANATIONS: Final[dict[Kind, Callable[[JobView, Finding], _Words]]] = {
+    Kind.MISSED: _explain_miss,
+    Kind.FAILED: _explain_failure,
+    Kind.OVERRUN: _explain_overrun,
+    Kind.OFF_SCHEDULE: _explain_off_schedule,
+    Kind.FUTURE_RUN: _explain_future_run,
+    Kind.LOST_STANDBY: _explain_lost_standby,
+    Kind.SHARED_BY_USERS: _explain_sharing,
+    Kind.SCHEDULE_ENDED: _explain_ended_schedule,
+    Kind.SKIPPED: _explain_skip,
+    Kind.REPAIRED: _explain_repair,
+    Kind.RECOVERED: _explain_recovery,
+}
+
+
+# Parts of sentences
+
+
+def _name_schedule(view: JobView, finding: Finding) -> str:
+    if finding.schedule is None or len(view.status.live_schedules) <= 1:
+        return ""
+    return f"This concerns the schedule {_quote_schedule(finding.schedule)}."
+
+
+def _quote_schedule(status: ScheduleStatus) -> str:
+    description = status.calendar.description
+    return f"'{status.schedule.expression}' ({description[:1].lower()}{description[1:]})"
+
+
+def _name_missing_machines(machines: Sequence[str]) -> str:
+    verb = "is" if len(machines) == 1 else "are"
+    return f"{_join_names(machines, 'and')} {verb} still missing." if machines else ""
+
+
+def _format_retirement(view: JobView, status: ScheduleStatus) -> str:
+    has_others = len(view.status.live_schedules) > 1
+    only = ["--schedule", status.schedule.expression] if has_others else []
+    return _format_job_command("gorilla job retire", view, *only, "--reason", "WHY")
+
+
+def _format_job_command(command: str, view: JobView, *options: str) -> str:
+    return format_command(command, [view.status.runs.lock], *options)
+
+
+def _format_age(view: JobView, wall_ms: int) -> str:
+    return format_duration((view.now_wall_ms - wall_ms) // 1_000)
+
+
+def _join_names(names: Iterable[str], conjunction: str) -> str:
+    *first, last = [*names] or [""]
+    return f"{', '.join(first)} {conjunction} {last}" if first else last
+
+
+def _join_sentences(*sentences: str) -> str:
+    return " ".join(filter(None, sentences))
