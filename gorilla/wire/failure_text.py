@@ -68,10 +68,11 @@ def clean_failure_text(
     text = _make_printable(data if isinstance(data, str) else data.decode(errors="replace"))
     # All secrets are found in the same text, because one mask could make another's name unreadable.
     spans = [*_find_recognisable_secrets(text), *_find_known_secrets(text, secrets)]
-    parts, at = [], _measure_cut_secret(text, secrets) if is_cut else 0
+    parts: list[str] = []
+    at = _measure_cut_secret(text, secrets) if is_cut else 0
     for start, end in sorted(spans):
-        if start >= at:
-            parts += [text[at:start], _MASK] if start > at or not parts else []
+        if start > at or (start == at and not parts):  # otherwise it continues the last mask
+            parts += [text[at:start], _MASK]
         at = max(at, end)
     text = "".join([*parts, text[at:]])
     return text.rstrip().encode()[-FAILURE_BYTES_MAX:].decode(errors="ignore").lstrip("\n")

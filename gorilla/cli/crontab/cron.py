@@ -178,7 +178,10 @@ def build_cron_job(
         is_explicit=start.is_explicit or is_by_hand,
         origin=replace(start.origin, is_crontab=own is not None),
     )
-    return JobDefinition(words, replace(options, once={"schedule": start}, skips_when_paused=True))
+    options = replace(
+        options, once={"schedule": start}, skips_when_paused=True, is_mailed=not is_by_hand
+    )
+    return JobDefinition(words, options)
 
 
 def _skips_overdue(arguments: RunArguments) -> bool:

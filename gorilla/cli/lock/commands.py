@@ -268,7 +268,7 @@ def _queue_start(cli: CliState, resource: str, options: dict[str, Any]) -> "Queu
         return None
     from gorilla.cli.run.start_directory import queue_start  # noqa: PLC0415 - most locks have no schedule
 
-    return queue_start(cli.client(), cli.out, resource, options["schedule"], options["wait"])
+    return queue_start(cli.client(), cli.out.warn, resource, options["schedule"], options["wait"])
 
 
 def _retry_during_outage(

@@ -1,9 +1,10 @@
 """``gorilla run`` and ``gorilla elect``: a command that runs only while a lock is held."""
 
 import os
+import re
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 import msgspec
@@ -46,6 +47,9 @@ from gorilla.client.errors import (
     Unavailable,
 )
 
+if TYPE_CHECKING:
+    from gorilla.cli.run.outage_messages import OutageMessages
+
 _F = TypeVar("_F", bound=Callable[..., Any])
 
 EXIT_CODE_MAX: Final = 255
@@ -58,6 +62,12 @@ CAMPAIGN_PAUSE_S_MIN: Final = 1.0
 CAMPAIGN_PAUSE_S_MAX: Final = 30.0
 """Bounds in seconds of the pause before the next election campaign. The pause doubles each time,
 and is reset after a leadership term that outlasts the maximum pause."""
+
+_FAILED_ATTEMPT_PATTERN: Final = (
+    r"""the last one by ['"](.*)['"] failed (?:with [\w ]+ )?at \S+ UTC"""
+)
+"""Only the words of an ``attempts_exhausted`` refusal say how the last attempt ended. With other
+words, the standby prints the refusal."""
 
 _command_argument: Final = partial(
     click.argument, "command", metavar="[--] COMMAND...", nargs=-1, type=click.UNPROCESSED
@@ -290,11 +300,6 @@ def run(cli: CliState, /, **given: Any) -> int:
     return run_job(cli, *build_run_job(cli, RunArguments(**given)))
 
 
-def parse_run_options(cli: CliState, /, **given: Any) -> JobDefinition:
-    """Call :func:`build_run_job` with click's parameters."""
-    return build_run_job(cli, RunArguments(**given))
-
-
 def build_run_job(cli: CliState, arguments: RunArguments) -> JobDefinition:
     """Check the arguments of ``gorilla run``, and return the job that they describe.
 
@@ -387,24 +392,52 @@ def run_job(cli: CliState, words: tuple[str, ...], options: JobOptions) -> int:
         record_unstarted_run(cli, options, error)
         raise
     with job:
+        outages = _share_outage_messages(cli, options)
         try:
-            lock = job.acquire()
+            lock = job.acquire(outages)
         except WaitAborted as signalled:
             return 128 + signalled.number
-        except AlreadyDone as done:
-            _report_done_work(cli, options, done)
-            return ExitCode.OK
         except GorillaError as error:
-            failure = explain_error(error)
-            if isinstance(error, JobPaused) and options.skips_when_paused:
-                if not options.quiet:
-                    cli.out.say(f"{PROGRAM}: {failure.sentence}")
-                return ExitCode.OK
-            if failure.code is not ExitCode.CONFLICT:
-                raise
-            cli.out.say(f"{PROGRAM}: {failure.sentence}", "bad")
-            return options.conflict_exit_code
+            is_new = outages is None or outages.note_failure(error)
+            if not is_new or (options.is_mailed and _has_failed_elsewhere(error)):
+                return explain_error(error).code
+            return _report_skipped_start(cli, options, error)
         return job.run(lock).code
+
+
+def _share_outage_messages(cli: CliState, options: JobOptions) -> "OutageMessages | None":
+    if not options.is_mailed:
+        return None
+    from gorilla.cli.run.outage_messages import OutageMessages  # noqa: PLC0415 - only under cron
+
+    return OutageMessages(cli.settings.endpoints, options.resource)
+
+
+def _has_failed_elsewhere(error: GorillaError) -> bool:
+    """Return whether the last attempt has failed on another machine, whose cron mails that.
+
+    A run that was lost, or stopped by a shutdown, may have sent no mail, so its standbys do.
+    """
+    if not isinstance(error, AttemptsExhausted):
+        return False
+    last = re.search(_FAILED_ATTEMPT_PATTERN, error.detail)
+    return last is not None and not last[1].startswith(f"{current_user()}:")
+
+
+def _report_skipped_start(cli: CliState, options: JobOptions, error: GorillaError) -> int:
+    """Return the exit code of a start that found its work done, paused or held; else raise."""
+    if isinstance(error, AlreadyDone):
+        _report_done_work(cli, options, error)
+        return ExitCode.OK
+    failure = explain_error(error)
+    if isinstance(error, JobPaused) and options.skips_when_paused:
+        if not options.quiet:
+            cli.out.say(f"{PROGRAM}: {failure.sentence}")
+        return ExitCode.OK
+    if failure.code is not ExitCode.CONFLICT:
+        raise error
+    cli.out.say(f"{PROGRAM}: {failure.sentence}", "bad")
+    return options.conflict_exit_code
 
 
 def record_unstarted_run(cli: CliState, options: JobOptions, failure: StartError) -> None:

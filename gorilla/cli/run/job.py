@@ -52,6 +52,7 @@ from gorilla.client.log import log
 from gorilla.text.quantities import format_duration
 
 if TYPE_CHECKING:
+    from gorilla.cli.run.outage_messages import OutageMessages
     from gorilla.cli.run.stderr_relay import StderrRelay
 
 ABORT_TIMEOUT_S: Final = 3.0
@@ -168,8 +169,8 @@ class LockedJob:
     def say(self, sentence: str) -> None:
         self._cli.out.say(f"{PROGRAM}: {sentence}.", "bad")
 
-    def acquire(self) -> AcquiredLock:
-        """Wait for the lock.
+    def acquire(self, outages: "OutageMessages | None" = None) -> AcquiredLock:
+        """Wait for the lock; with ``outages``, only one start of the job prints about an outage.
 
         Raises:
             WaitAborted: A termination signal arrived before the lock was acquired.
@@ -184,7 +185,7 @@ class LockedJob:
             client.settings, self._cli.out.warn
         )
         acquirer = JobLockAcquirer(
-            client, self._options, self.wrapper.handle_lock_lost, self._cli.out
+            client, self._options, self.wrapper.handle_lock_lost, self._cli.out, outages
         )
         try:
             lock = self.wrapper.acquire(acquirer.acquire)

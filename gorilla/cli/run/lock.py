@@ -47,6 +47,7 @@ from gorilla.text.quantities import format_duration
 from gorilla.wire.lock_requests import EXCLUSIVE
 
 if TYPE_CHECKING:
+    from gorilla.cli.run.outage_messages import OutageMessages
     from gorilla.client.core.start_queue import QueuedStart
     from gorilla.client.recurrence import Recurrence
 
@@ -111,6 +112,8 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a failed run's release says why it failed."""
     skips_when_paused: bool = False
     """Whether a paused job is a skipped start with exit code 0, instead of a conflict."""
+    is_mailed: bool = False
+    """Whether cron mails this start's output, so that it omits what another start has said."""
     pass_token: bool = False
     quiet: bool = False
     conflict_exit_code: int = ExitCode.CONFLICT
@@ -254,12 +257,19 @@ class JobLockAcquirer:
         options: JobOptions,
         on_lost: Callable[[LockLost], object],
         out: Output,
+        outages: "OutageMessages | None" = None,
     ) -> None:
-        """Store the arguments; ``out`` receives notices about waits and lowered timeouts."""
+        """Store the arguments; ``out`` receives notices about waits and lowered timeouts.
+
+        With ``outages``, only one start of the job prints about an outage.
+        """
         self._client = client
         self._options = options
         self._on_lost = on_lost
         self._out = out
+        self._outages = outages
+        if outages is not None:
+            client._requester.endpoints.may_warn_of_outage = outages.note_outage  # noqa: SLF001  not for programs
         self._session: HeldSession | None = None
         self._session_s = 0.0
         self._has_unended_session = False
@@ -273,7 +283,9 @@ class JobLockAcquirer:
             from gorilla.cli.run.start_directory import queue_start  # noqa: PLC0415 - most runs have no schedule
 
             start = options.scheduled_start
-            self._queued = queue_start(client, out, options.resource, start, options.wait)
+            self._queued = queue_start(
+                client, self._warn_during_outage, options.resource, start, options.wait
+            )
 
     def acquire(self) -> AcquiredLock:
         """Acquire the lock, and wait for it as long as requested.
@@ -286,9 +298,23 @@ class JobLockAcquirer:
         """
         self._instance = extract_instance_id(self._client._registry.owners.current())  # noqa: SLF001  it is not public
         try:
-            return self._acquire_through_outages()
+            lock = self._acquire_through_outages()
         finally:
             self._leave_local_queue()
+        self._note_service()
+        return lock
+
+    def _note_service(self) -> None:
+        if self._outages is not None:
+            self._outages.note_service()
+
+    def _note_outage(self) -> bool:
+        """Record that the cluster does not serve; return whether this start may say so."""
+        return self._outages is None or self._outages.note_outage()
+
+    def _warn_during_outage(self, text: str) -> None:
+        if self._note_outage():
+            self._out.warn(text)
 
     def _leave_local_queue(self) -> None:
         if self._queued is not None:
@@ -310,9 +336,9 @@ class JobLockAcquirer:
                 failure = error
             # Prefer OutcomeUnknown: another error would claim that no attempt had an effect.
             self._give_up_unless_wait_continues(unknown or failure)
-            if not has_warned:
+            if self._note_outage() and not has_warned:
                 self._warn_of_outage(failure)
-            has_warned = True
+                has_warned = True
             if self._aborted.wait(ACQUIRE_RETRY_S):
                 raise failure
 
@@ -321,7 +347,7 @@ class JobLockAcquirer:
         options = self._options
         if not options.outlives_outages or now_s() + ACQUIRE_RETRY_S >= self._until_s:
             may_stay_held = not options.session or self._has_unended_session
-            if isinstance(error, OutcomeUnknown) and may_stay_held:
+            if isinstance(error, OutcomeUnknown) and may_stay_held and self._note_outage():
                 self._out.say(
                     f"If {options.name!r} was granted to this run after all, nobody else "
                     f"can get it for up to {format_duration(options.timeout)}."
@@ -458,6 +484,7 @@ class JobLockAcquirer:
                 return self._send_acquire_request(0)
             except (LockHeld, CoolingDown) as error:
                 self._leave_local_queue()
+                self._note_service()
                 refuse_endless_wait(
                     self._client, options.resources, options.mode, is_any=options.is_any
                 )

@@ -17,7 +17,6 @@ from typing import Final
 
 from typing_extensions import override
 
-from gorilla.cli.terminal.output import Output
 from gorilla.client import Client
 from gorilla.client.core.limits import WaitingStart, WaitingStarts
 from gorilla.client.core.start_queue import QueuedStart
@@ -27,14 +26,18 @@ _JOB_DIGEST_BYTES: Final = 12
 
 
 def queue_start(
-    client: Client, out: Output, resource: str, start: Recurrence, wait_s: float | None
+    client: Client,
+    warn: Callable[[str], object],
+    resource: str,
+    start: Recurrence,
+    wait_s: float | None,
 ) -> QueuedStart:
     """Let ``client`` see this machine's waiting starts, and return a place among them.
 
     The place is for retries outside the client; the client's own waits take their own.
     """
     requester = client._requester  # noqa: SLF001  not for programs
-    requester.waiting_starts = StartDirectory(" ".join(sorted(client.settings.endpoints)), out.warn)
+    requester.waiting_starts = StartDirectory(" ".join(sorted(client.settings.endpoints)), warn)
     return QueuedStart(requester, resource, start, inf if wait_s is None else wait_s)
 
 

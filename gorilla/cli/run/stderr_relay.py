@@ -50,6 +50,7 @@ class StderrRelay:
         """Fork the relay for the command ``words``; this process must have only one thread."""
         source, self.sink = os.pipe()
         self._control, far_end = socket.socketpair()
+        self.log_handover: socket.socket | None
         self.log_handover, log_receiver = socket.socketpair() if has_log else (None, None)
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS_IGNORED_BY_GUARD)
         self._pid = os.fork()

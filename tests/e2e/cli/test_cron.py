@@ -10,6 +10,7 @@ import pytest
 
 from gorilla.cli.failures import ExitCode
 from tests.support.api.access import guarded_api
+from tests.support.cli.gates import gated_endpoint
 from tests.support.cli.runs import ended
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_nodes
@@ -23,6 +24,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.e2e
 
 BY_HAND = {"TERM": "xterm", "SHELL": "/nonexistent/fish"}
+YEARLY = "--schedule @yearly --time-zone UTC --grace 366d"
 
 
 @pytest.fixture(scope="module")
@@ -197,6 +199,95 @@ def test_a_past_due_time_is_skipped_only_on_request_if_the_start_is_given(machin
 
     assert machine.run(f"{earlier} --skip-overdue")[:2] == (ExitCode.REFUSED, "")
     assert machine.run(earlier) == (0, "ran\n", "")
+
+
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [
+        ("gorilla cron shape1 -- bash -o pipefail -c '(echo ran; exit 5) | cat'", 5),
+        ("true && gorilla cron shape2 -c 'echo ran'", 0),
+        ("if test -d /; then gorilla cron shape3 -c 'echo ran'; fi", 0),
+        ("if true | true; then gorilla cron shape4 -- bash -o pipefail -c 'echo ran | cat'; fi", 0),
+        (
+            "[ -d / ] || exit 0; gorilla cron shape5 --description 'a; b' --log /dev/fd/1 echo ran",
+            0,
+        ),
+    ],
+)
+def test_a_line_with_a_guard_or_with_pipefail_finds_itself(line, code, machine):
+    machine.schedule(line)
+
+    assert machine.run() == (code, "ran\n", "")
+
+
+@pytest.mark.parametrize("kind", ["cron", "run --once-for v1", "run --once-per 1d"])
+def test_a_description_reaches_the_job_and_stays_until_it_is_emptied(kind, machine):
+    name = f"described-{kind.split()[-1]}"
+    machine.schedule(f"gorilla {kind} {name} false")
+
+    found = []
+    for option in ("--description 'Dump of the café'", "", "--description ''"):
+        machine.run(f"gorilla {kind} {name} {option} false")
+        found.append(machine.get(f"jobs/{name}").get("description"))
+
+    assert found == ["Dump of the café", "Dump of the café", None]
+
+
+def start_elsewhere(
+    machine: Machine, name: str, outcome: str | None, user: str = "anna", **fields: object
+) -> None:
+    """Run a yearly job on web-1; without an outcome, its lease expires."""
+    body = {"schedule": "@yearly", "timeZone": "UTC", "grace": 366 * 86_400, **fields}
+    body |= {"owner": f"{user}@web-1:1", "timeout": 600 if outcome else 1}
+    origin, path = {"Gorilla-Machine": "web-1", "Gorilla-User": user}, f"/api/v1/locks/{name}"
+    token = call(machine.url, "POST", path, body, headers=origin).body["token"]
+    if outcome:
+        call(machine.url, "DELETE", f"{path}/{token}?outcome={outcome}")
+
+
+def test_a_start_that_another_user_of_the_machine_has_done_warns(machine):
+    machine.schedule(f"gorilla cron shared {YEARLY} -c 'echo ran'")
+    start_elsewhere(machine, "shared", "succeeded", user="other-user")
+
+    code, out, err = machine.run(GORILLA_MACHINE="web-1")
+
+    assert (code, out, "Several users of web-1" in err) == (0, "", True)
+    assert machine.run(GORILLA_MACHINE="web-2") == (0, "", "")
+
+
+def test_standbys_send_no_mail_about_a_failure_but_about_a_run_that_died(machine):
+    def start(name: str, **variables: str) -> tuple[int, str, str]:
+        return machine.run(f"gorilla cron {name} {YEARLY} --attempts 1 false", **variables)
+
+    start_elsewhere(machine, "died", None, attempts=1)
+    start_elsewhere(machine, "failed", "failed&exitCode=5", attempts=1)
+    start("failed-here")
+
+    assert start("failed") == (ExitCode.REFUSED, "", "")
+    assert "failed with exit code 5" in start("failed", **BY_HAND)[2]
+    assert "failed with exit code 1" in start("failed-here")[2]
+    assert "lost its lock" in start("died")[2]
+
+
+def test_an_outage_is_mailed_once_and_again_after_the_cluster_has_served(machine):
+    with gated_endpoint(machine.url) as gate:
+        settings = {"GORILLA_ENDPOINTS": gate.url, "TMPDIR": str(machine.home)}
+        line = "gorilla cron away --deadline 0.2"
+        machine.schedule(f"{line} -c 'echo ran'")
+        first = machine.run(f"{line} --no-wait -c 'echo ran'", **settings)
+        older = machine.start(**settings)
+        until(lambda: list(machine.home.glob("gorilla-starts-*/*")), "the older start waits")
+        newer = machine.start(**settings)
+        replaced = ended(older)
+        typed = machine.run(f"{line} --no-wait -c 'echo ran'", **settings, **BY_HAND)
+        gate.open()
+        served = ended(newer)
+    later = machine.run(f"{line} --no-wait -c 'echo ran'", **settings)
+
+    for code, _, err in (first, typed, later):
+        assert (code, "No node could do it" in err) == (ExitCode.UNAVAILABLE, True)
+    assert (replaced.returncode, replaced.stderr) == (ExitCode.REFUSED, "")
+    assert (served.returncode, served.stdout, served.stderr) == (0, "ran\n", "")
 
 
 def check_advice_for_an_older_cluster(machine: Machine, **variables: str) -> None:

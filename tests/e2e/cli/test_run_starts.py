@@ -2,14 +2,12 @@
 
 import os
 import signal
-import socket
-import threading
-from contextlib import ExitStack, suppress
-from urllib.parse import urlsplit
+from contextlib import suppress
 
 import pytest
 
 from tests.support.cli import invoking
+from tests.support.cli.gates import gated_endpoint
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.waiting import until
@@ -114,31 +112,8 @@ def test_start_far_from_its_due_time_warns_once_even_with_quiet(words, gorilla, 
 @pytest.fixture
 def gate(url):
     """Return an endpoint that refuses connections, and a function that connects it to the node."""
-
-    def pump(source: socket.socket, target: socket.socket) -> None:
-        with suppress(OSError):
-            while data := source.recv(65_536):
-                target.sendall(data)
-            target.shutdown(socket.SHUT_WR)
-
-    def forward() -> None:
-        with suppress(OSError):
-            while True:
-                near = sockets.enter_context(listener.accept()[0])
-                far = socket.create_connection(("127.0.0.1", urlsplit(url).port))
-                for pair in ((near, sockets.enter_context(far)), (far, near)):
-                    threading.Thread(target=pump, args=pair, daemon=True).start()
-
-    def open_gate() -> None:
-        listener.listen()
-        threading.Thread(target=forward, daemon=True).start()
-
-    with ExitStack() as sockets:
-        listener = sockets.enter_context(socket.socket())
-        listener.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{listener.getsockname()[1]}", open_gate
-        with suppress(OSError):
-            listener.shutdown(socket.SHUT_RDWR)
+    with gated_endpoint(url) as gate:
+        yield gate
 
 
 def waiting_starts(gorilla: Gorilla) -> list[str]:

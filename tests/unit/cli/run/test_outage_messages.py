@@ -1,0 +1,88 @@
+"""Of a job's starts on one machine, only the first prints about an outage."""
+
+import os
+
+import pytest
+
+from gorilla.cli.run import outage_messages
+from gorilla.cli.run.outage_messages import OUTAGE_GAP_S_MAX, OutageMessages
+from gorilla.client.errors import (
+    AlreadyDone,
+    OutcomeUnknown,
+    Overdue,
+    Refusal,
+    Unauthenticated,
+    Unavailable,
+)
+
+REFUSAL = Refusal(code="any", status=409, detail="refused")
+
+
+@pytest.fixture(autouse=True)
+def state(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    return tmp_path
+
+
+def start(job="job", cluster="http://a"):
+    return OutageMessages([cluster], job)
+
+
+def test_one_start_prints_for_each_job_machine_and_cluster(monkeypatch):
+    first, second = start(), start()
+
+    assert [one.note_outage() for one in (first, second, first, start())] == [True, False] * 2
+    assert (start("other").note_outage(), start(cluster="http://b").note_outage()) == (True, True)
+    monkeypatch.setenv("GORILLA_MACHINE", "../same home")
+    assert (start().note_outage(), start().note_outage()) == (True, False)
+
+
+def test_only_the_errors_of_the_outage_are_muted():
+    start().note_outage()
+    replaced = Overdue(REFUSAL)
+    replaced.__cause__ = Unavailable("away")
+
+    for error in (Unavailable("away"), OutcomeUnknown("silent"), replaced):
+        assert not start().note_failure(error)
+    assert start().note_failure(Unauthenticated(REFUSAL))
+    assert not start().note_outage()  # a node without a majority refuses a token too
+
+
+def test_a_start_that_became_overdue_in_the_outage_is_muted_after_its_end(monkeypatch):
+    first, waiter, behind_hung_run = start(), start(), start()
+    for one in (first, waiter, behind_hung_run):
+        one.note_outage()
+    start().note_service()
+
+    assert [one.note_failure(Overdue(REFUSAL)) for one in (first, waiter)] == [True, False]
+    monkeypatch.setattr(outage_messages, "OVERDUE_DELAY_S_MAX", -1)
+    assert behind_hung_run.note_failure(Overdue(REFUSAL))
+    assert start().note_outage()
+
+
+def test_any_job_that_the_cluster_serves_ends_the_outage(state):
+    start().note_outage()
+
+    start("other", "http://b").note_service()
+    assert not start().note_outage()
+    start("other").note_failure(AlreadyDone(REFUSAL))
+    assert list((state / "gorilla").iterdir()) == []
+    assert start().note_outage()
+
+
+@pytest.mark.parametrize("direction", [-1, 1])
+def test_an_outage_that_no_start_has_met_for_long_is_a_new_one(direction, state):
+    start().note_outage()
+    [mark] = state.glob("gorilla/*/*")
+    moved_s = mark.stat().st_mtime + direction * 10 * OUTAGE_GAP_S_MAX
+    os.utime(mark, (moved_s, moved_s))
+
+    assert (start().note_outage(), start().note_outage()) == (True, False)
+
+
+def test_every_start_prints_without_a_directory(monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", os.devnull)
+
+    start().note_service()
+
+    assert (start().note_outage(), start().note_outage()) == (True, True)
