@@ -169,7 +169,8 @@ def test_every_view_reports_a_problem_beside_a_run_in_progress_or_a_success(shel
     }.items():
         assert shell("job", "list", "--check", "--prefix", name).code == ExitCode.CONFLICT
         assert cause in shell.done("job", "show", name)
-        assert cause in findings[name]
+        [worst, *_] = json.loads(shell.done("job", "show", name, "-o", "json"))["findings"]
+        assert worst["title"] in findings[name].lower()
         assert len(re.findall(rf"(?m)^{name} +(missed|the run|off schedule)", top)) == 1
 
 
@@ -386,7 +387,7 @@ def test_top_doctor_and_lock_show_report_each_problem_job_once(shell):
         *(("warning", about) for about in ("jobs", "cron/stopped", "cron/report", "cron/slow")),
         ("note", "notifier"),
     ]
-    assert found[2][2].endswith("failed with exit code 3 at 2027-03-03 21:00:00 UTC, on cron.")
+    assert found[2][2] == "Failed. The run on cron failed with exit code 3."
     assert missed in shell.done("lock", "show", "cron/stopped")
     assert "see gorilla job list\n" in shell("label", "list", "--failed").err
     assert shell("label", "list", "--failed", "--prefix", "cron/report").err == ""
