@@ -19,9 +19,9 @@ _OUTPUT_LINES_MAX: Final = 8
 
 # Slack wants &lt; where Mattermost would show just that, so similar characters replace the markup
 # of both. A zero-width space breaks up mentions, character references and
-# labelled links.
+# labelled links. No replacement means anything to a shell, because remedies quote commands.
 _CHAT_REPLACEMENTS: Final = str.maketrans(
-    {"<": "\u2039", ">": "\u203a", "`": "'", "@": "@\u200b", "&": "&\u200b"}
+    {"<": "\u2039", ">": "\u203a", "`": "\u02cb", "@": "@\u200b", "&": "&\u200b"}
 )
 
 

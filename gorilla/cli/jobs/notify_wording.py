@@ -12,13 +12,14 @@ import msgspec
 from gorilla.cli.jobs.notify_messages import Change, Entry, Message, Outage
 from gorilla.cli.lock.views import describe_job_problem, format_outcome, unset_to_none
 from gorilla.text.quantities import format_count, format_duration
+from gorilla.text.shell import format_command
 from gorilla.wire.job_changes import JobChangeBody, JobChangesBody
 from gorilla.wire.jobs import JobBody, JobFindingBody, ScheduleBody
 
 _KIND_WORDS: Final = {
     "failed": ("failed", "failed"),
     "missed": ("missed a run", "missed"),
-    "overrun": ("is taking too long", "overdue"),
+    "overrun": ("is taking too long", "overrun"),
     "offSchedule": ("is started off schedule", "off schedule"),
     "futureRun": ("ran before its due time", "too early"),
     "lostStandby": ("has lost a standby", "lost a standby"),
@@ -33,6 +34,7 @@ _KIND_WORDS: Final = {
 _KINDS_WITHOUT_DUE_TIME: Final = {"recovered", "lostStandby", "sharedByUsers", "scheduleEnded"}
 _MISS_KINDS: Final = {"missed", "skipped"}
 _NAMED_JOBS_MAX: Final = 8
+_REASONS_MAX: Final = 4
 
 
 class Scope(NamedTuple):
@@ -59,6 +61,10 @@ class _Item(NamedTuple):
     finding: JobFindingBody
     change: Change
 
+    @property
+    def is_about_machines(self) -> bool:
+        return bool(self.finding.machines) and self.change.kind in {"lostStandby", "recovered"}
+
 
 def name_scope(prefix: str) -> str:
     return f"Jobs below {prefix}" if prefix else "Jobs"
@@ -67,7 +73,9 @@ def name_scope(prefix: str) -> str:
 def describe_changes(body: JobChangesBody, scope: Scope, outages: Sequence[Outage] = ()) -> Message:
     items = [_describe_change(change, scope, outages) for change in body.changes]
     entries = [
-        _make_job_entry(group[0]) if len(group) == 1 else _make_machine_entry(group, scope)
+        _make_machine_entry(group, scope)
+        if group[0].is_about_machines
+        else _make_job_entry(group[0])
         for group in _group_by_machine(items)
     ]
     counts = {kind: count for kind, count in body.counts.items() if count}
@@ -225,33 +233,59 @@ def _group_by_machine(items: Sequence[_Item]) -> list[list[_Item]]:
     """Group the changes that say that the same machines are missing, or are back."""
     groups: dict[object, list[_Item]] = {}
     for item in items:
-        kind, machines = item.change.kind, item.finding.machines
-        is_about_machine = machines and kind in {"lostStandby", "recovered"}
-        groups.setdefault((kind, machines) if is_about_machine else item.change.job, []).append(
-            item
+        key = (
+            (item.change.kind, item.finding.machines) if item.is_about_machines else item.change.job
         )
+        groups.setdefault(key, []).append(item)
     return list(groups.values())
 
 
 def _make_machine_entry(group: Sequence[_Item], scope: Scope) -> Entry:
-    machines, names = group[0].finding.machines, [item.change.job for item in group]
-    subject, verb = ", ".join(machines), "starts" if len(machines) == 1 else "start"
-    jobs = format_count(len(names), "job")
-    more = f" and {len(names) - _NAMED_JOBS_MAX} more" if len(names) > _NAMED_JOBS_MAX else ""
-    listed = f"Jobs: {', '.join(names[:_NAMED_JOBS_MAX])}{more}"
-    entry = Entry(
-        headline=f"{subject} {verb} {jobs} again",
-        facts=[listed],
-        url=scope.list_url,
-        jobs=len(names),
+    first, names = group[0], [item.change.job for item in group]
+    machines = first.finding.machines
+    subject, verb = " and ".join(machines), "starts" if len(machines) == 1 else "start"
+    jobs = names[0] if len(names) == 1 else f"{len(names)} jobs"
+    if first.change.kind == "recovered":
+        headline, closing, command = f"{subject} {verb} {jobs} again", [], ""
+    else:
+        headline = f"{subject} no longer {verb} {jobs}"
+        closing = _label_lines({"Do": first.change.remedy})
+        closing.append(f"Further jobs that lose {subject} get no message of their own.")
+        command = _suggest_dismissal(group, scope)
+    return Entry(
+        headline=headline,
+        facts=_list_reasons(group),
+        closing=closing,
+        command=command,
+        url=first.change.url if len(group) == 1 else scope.list_url,
+        jobs=len(group),
     )
-    if group[0].change.kind == "recovered":
-        return entry
-    return msgspec.structs.replace(
-        entry,
-        headline=f"{subject} no longer {verb} {jobs}",
-        closing=_label_lines({"Do": group[0].change.remedy}),
+
+
+def _suggest_dismissal(group: Sequence[_Item], scope: Scope) -> str:
+    if len(group) == 1 or not scope.prefix:
+        return group[0].change.command or ""
+    machine = group[0].finding.machines[0]
+    return format_command(
+        "gorilla job dismiss", [machine], "--prefix", scope.prefix, "--reason", "WHY"
     )
+
+
+def _list_reasons(group: Sequence[_Item]) -> list[str]:
+    """Name the jobs of a machine; jobs with the same explanation share a line."""
+    if len(group) == 1:
+        return _label_lines({"Job": group[0].change.description, "Why": group[0].change.why})
+    names_by_why: dict[str, list[str]] = {}
+    for item in group:
+        names_by_why.setdefault(item.finding.why, []).append(item.change.job)
+    lines = [f"For {_join_jobs(names)}: {why}" for why, names in names_by_why.items()]
+    rest = [name for names in list(names_by_why.values())[_REASONS_MAX:] for name in names]
+    return lines[:_REASONS_MAX] + _label_lines({"Also": _join_jobs(rest)})
+
+
+def _join_jobs(names: Sequence[str]) -> str:
+    more = len(names) - _NAMED_JOBS_MAX
+    return ", ".join(names[:_NAMED_JOBS_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 def _make_job_entry(item: _Item) -> Entry:

@@ -36,6 +36,7 @@ from tests.support.waiting import until
 
 NOTIFY = ("job", "notify", "--prefix", "db/")
 NIGHTLY = {"schedule": "0 22 * * *", "timeZone": "Europe/Berlin", "owner": "root@web-1:71-0a1b2c"}
+DESCRIBED = {"Gorilla_Description": "Dumps%20the%20shop"}
 MINUTE = timedelta(minutes=1)
 PAGE = "howto/notifications"
 
@@ -59,8 +60,9 @@ class Site:
     def run(self, at, *names, failure=None, **fields):
         async def run_all():
             for name in names or ["db/backup"]:
-                held = await self._api.start(name, **(NIGHTLY | fields))
-                path = f"locks/{encode_failure_header(name)}/{held['token']}"
+                path, body = f"locks/{encode_failure_header(name)}", {"timeout": 600} | NIGHTLY
+                held = await self._api.send("POST", path, body | fields, **DESCRIBED)
+                path += f"/{held['token']}"
                 header = {"Gorilla_Failure": encode_failure_header(failure)} if failure else {}
                 await self._api.send("DELETE", f"{path}?exitCode={int(bool(failure))}", **header)
 
@@ -82,6 +84,9 @@ class Site:
 
     def start(self, *options):
         return started(*self.arguments, *options, **self.shell.environment)
+
+    def finding(self):
+        return self.served.run(lambda: self._api.send("GET", "jobs/db%2Fbackup"))["findings"][0]
 
     def checkpoint(self):
         [saved] = self.shell.json("checkpoint", "list")
@@ -119,6 +124,7 @@ def failed(site):
 
 def test_a_problem_and_its_recovery_are_reported_once_each(failed):
     [message] = failed.look("02 21:01")
+    finding = failed.finding()
     assert failed.look("02 21:02") == failed.look("03 20:59") == []
     failed.run("03 21:00")
     [recovery] = failed.look("03 21:01")
@@ -126,10 +132,13 @@ def test_a_problem_and_its_recovery_are_reported_once_each(failed):
     assert message["changes"] == [
         {
             "job": "db/backup",
+            "description": "Dumps the shop",
             "kind": "failed",
+            "cause": "exitCode",
+            "schedule": "0 22 * * *",
             "dueAt": "2027-03-02T22:00:00+01:00",
             "machine": "web-1",
-            "why": "the run failed with exit code 1",
+            **{field: finding[field] for field in ("why", "remedy", "command")},
             "failure": "pg_dump: password authentication failed",
             "lastSuccessAt": "2027-03-01T22:00:00+01:00",
             "url": f"{failed.served.url}/#/lock/db/backup",
@@ -145,13 +154,17 @@ def test_each_destination_first_gets_the_present_problems(failed, tmp_path):
     line = f'{{ echo "$GORILLA_SUBJECT"; cat; }} > {tmp_path}/mail'
     failed.shell.done(*NOTIFY, "--page-url", "https://locks.example", "-c", line)
 
+    finding = failed.finding()
     assert printed.splitlines() == [
         "[Gorilla] db/backup failed",
+        "Job: Dumps the shop",
         "Due: Tue 2 Mar 22:00 CET",
         "Machine: web-1",
-        "Why: the run failed with exit code 1",
+        f"Why: {finding['why']}",
         "> pg_dump: password authentication failed",
         "Last success: Mon 1 Mar 22:00 CET",
+        f"Do: {finding['remedy']}",
+        f"$ {finding['command']}",
         "https://locks.example/#/lock/db/backup",
     ]
     assert (tmp_path / "mail").read_text() == f"[Gorilla] db/backup failed\n{printed}"
@@ -163,11 +176,25 @@ def test_each_destination_first_gets_the_present_problems(failed, tmp_path):
 
 def test_missed_runs_and_problems_between_two_looks_are_reported(failed):
     failed.run("02 21:00:30")
-    assert failed.titles("02 21:01") == ["db/backup failed, and is well again"]
+    assert failed.titles("02 21:01") == ["db/backup failed, and a later run succeeded"]
     failed.run("04 21:00")
-    assert failed.titles("04 21:01") == ["db/backup skipped a run, and is well again"]
+    assert failed.titles("04 21:01") == ["db/backup skipped a run, and a later run succeeded"]
     [missed] = failed.look("05 22:01")
-    assert missed["text"].startswith("[Gorilla] db/backup missed a run\nDue: Fri 5 Mar 22:00 CET")
+    assert missed["title"] == "[Gorilla] db/backup missed a run"
+    assert "\nDue: Fri 5 Mar 22:00 CET\n" in missed["text"]
+    assert "Schedule:" not in missed["text"]
+
+
+def test_a_job_with_several_schedules_names_that_of_the_miss_and_that_of_the_success(site):
+    for day in ("01", "02"):
+        site.run(f"{day} 21:00", schedule="0 */2 * * *")
+        if day == "01":
+            site.run("01 21:00", grace=60)
+
+    [missed] = site.look("02 21:02")
+
+    assert "\nSchedule: 0 22 * * *\nDue: Tue 2 Mar 22:00 CET\n" in missed["text"]
+    assert "\nLast success: Tue 2 Mar 22:00 CET, for the schedule 0 */2 * * *\n" in missed["text"]
 
 
 def test_a_healthy_hour_gives_no_message_and_a_hold_only_every_ten_minutes(site):

@@ -140,15 +140,18 @@ def test_the_changes_about_one_machine_make_one_entry_and_the_title():
     site = Site()
     gone = [change(f"db/{name}", "lostStandby", machines=("web-2",)) for name in "abc"]
     back = [change(f"db/{name}", "recovered", machines=("web-2",)) for name in "abc"]
+    last = change("db/e", "lostStandby", machines=("web-2",), why="No standby is left.")
 
-    [alone] = site.look(*gone, warnings=3)
+    [alone] = site.look(*gone, last, warnings=4)
     [mixed] = site.look(change("db/d", "failed"), *back, problems=1)
 
-    assert render_text(alone).splitlines()[:2] == [
-        "[Gorilla] web-2 no longer starts 3 jobs",
-        "Jobs: db/a, db/b, db/c",
+    assert render_text(alone).splitlines()[:3] == [
+        "[Gorilla] web-2 no longer starts 4 jobs",
+        "For db/a, db/b, db/c: Because.",
+        "For db/e: No standby is left.",
     ]
-    assert len(alone.changes) == 3
+    assert "\n$ gorilla job dismiss web-2 --prefix db/ --reason WHY\n" in render_text(alone)
+    assert len(alone.changes) == 4
     assert [line for line in render_text(mixed).splitlines() if line[:1] in {"•", "…"}] == [
         "• db/d failed",
         "• web-2 starts 3 jobs again",
