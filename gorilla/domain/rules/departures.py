@@ -96,7 +96,10 @@ def _has_started_there(runs: RunHistory, schedule: Schedule, command: LeaveJob) 
 
 def _keeps_alive(starter: Starter, schedule: Schedule, absent_due_ms: int) -> bool:
     """Return whether a machine is still expected to start the schedule."""
-    awaited_ms = max(one.awaited_after_wall_ms for one in (starter, *starter.users))
+    # A user who has registered the schedule again is expected even after the machine's absence.
+    awaited_ms = max(
+        [starter.awaited_after_wall_ms, *(x.awaited_after_wall_ms for x in starter.users)]
+    )
     if starter.left_wall_ms or awaited_ms < absent_due_ms:
         return False
     has_skipped = schedule.has_started and awaited_ms < schedule.last_due_wall_ms

@@ -29,7 +29,8 @@ TEXT_CHARS_MAX: Final = 512
 
 class AuditKind(StrEnum):
     ACT = "act"
-    """A caller performed or attempted an action that needs the ``break`` or ``operate`` right."""
+    """A caller performed or attempted an action that needs the ``break`` or ``operate`` right, or
+    left a job."""
     REFUSED = "refused"
     """Requests were refused for lack of permission."""
     WARNED = "warned"

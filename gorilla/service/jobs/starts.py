@@ -203,8 +203,8 @@ def describe_sharing(runs: RunHistory | None, due: DueTime, origin: StartOrigin)
         return ""
     return (
         f"Several users of {origin.machine} start this job ({', '.join(starter.sharing_users)}), "
-        "and it runs for only one of them. If each needs a run, give each job its own name, for "
-        "example with --prefix in a line of gorilla cron."
+        "and it runs for only one of them. If each needs a run, give each user's job a name of "
+        "its own (gorilla crontab convert --prefix)."
     )
 
 
