@@ -1,20 +1,15 @@
 """``gorilla crontab convert``: prints a crontab in which each job runs on one machine."""
 
 import re
-import shutil
-import sys
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import click
 
-from gorilla.cli.crontab.convert import convert_crontab
-from gorilla.cli.crontab.crontab_lines import (
-    DEFAULT_PATH,
-    Cron,
-    CronLine,
-)
+from gorilla.cli.crontab.convert import Conversion, convert_crontab
+from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab
+from gorilla.cli.crontab.marks import ACCEPT_MARK, LOCAL_MARK
 from gorilla.cli.crontab.options import (
     CRON_HELP,
     FILE_ARGUMENT,
@@ -24,6 +19,7 @@ from gorilla.cli.crontab.options import (
     choose_prefix,
     read_crontab,
 )
+from gorilla.cli.crontab.program_paths import locate_gorilla
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.options import (
@@ -83,7 +79,8 @@ def convert(
     Each line becomes gorilla cron NAME -c 'LINE', or is left alone with a reason on stderr. Nothing
     is installed. A name depends only on the line's command, so machines with the same crontab get
     the same names. A line that must run on every machine has "# gorilla: local" above it or at its
-    end.
+    end. A line whose meaning may change is reported as doubtful, with a better line if there is
+    one, until it has "# gorilla: accept" in the same way.
     """
     prefix = choose_prefix(prefix, file)
     if not re.fullmatch(_PREFIX_PATTERN, prefix):
@@ -104,13 +101,36 @@ def convert(
     except OSError as error:
         raise translate_write_error(error) from error
     cli.out.flush()
+    _report_lines(cli, parsed, result)
+    _report_totals(cli, parsed, result)
+
+
+def _report_lines(cli: CliState, parsed: Crontab, result: Conversion) -> None:
     for flaw in parsed.flaws:
         cli.out.warn(f"the crontab has {flaw}, which cron misreads. The output is mended.")
-    for note in result.notes:
-        verb = " is left alone" if note.is_left else ""
-        cli.out.say(f"line {note.number}{verb}: {note.text}.", "" if note.is_left else "warn")
+    messages = [
+        (note.number, f"{' is left alone' if note.is_left else ''}: {note.text}.", "")
+        for note in result.notes
+    ]
+    messages += ((doubt.number, f" is doubtful: {doubt.text}", "warn") for doubt in result.doubts)
+    for number, text, style in sorted(messages, key=lambda message: message[0]):
+        cli.out.say(f"line {number}{text}", style)
+
+
+def _report_totals(cli: CliState, parsed: Crontab, result: Conversion) -> None:
     total = format_count(len(parsed.jobs) + len(parsed.malformed), "line")
     cli.out.say(f"Converted {result.converted} of {total}; nothing was installed.")
+    if doubtful := {doubt.number for doubt in result.doubts if doubt.can_be_accepted}:
+        cli.out.say(
+            f"Decide about {format_count(len(doubtful), 'doubtful line')}: write a better line, or "
+            f"put `{ACCEPT_MARK}` above the line, or `{LOCAL_MARK}` above the original.",
+            "warn",
+        )
+    if result.logging:
+        cli.out.say(
+            "With --log, the end of a failed run's error output leaves the machine, unless you add "
+            "--no-failure-text. Such lines need this release of gorilla on every machine."
+        )
     if result.converted:
         cli.out.say("From now on, a long outage of the cluster stops these jobs.")
         cli.out.say("A hung run blocks the later ones, unless you add --max-runtime before -c.")
@@ -120,11 +140,9 @@ def convert(
 
 def _find_gorilla(program: str | None, line: CronLine) -> str:
     """Return the shell text that starts ``gorilla`` with the line's ``PATH``."""
-    if program is None and not shutil.which(PROGRAM, path=line.variables.get("PATH", DEFAULT_PATH)):
-        own = sys.argv[0] if Path(sys.argv[0]).name == PROGRAM else shutil.which(PROGRAM)
-        program = own and str(Path(own).absolute())
-    if program and (Path(program).name != PROGRAM or re.search(r"[%#\\'\n]", program)):
+    program = program or locate_gorilla(line)
+    if Path(program).name != PROGRAM or re.search(r"[%#\\'\n]", program):
         raise CommandError(
             f"A crontab can't start {program}. Give --gorilla a plain path of gorilla."
         )
-    return shell_quote(program or PROGRAM)
+    return shell_quote(program)

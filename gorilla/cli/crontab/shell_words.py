@@ -1,7 +1,7 @@
 """Splits one line of POSIX shell text into simple commands, without executing anything."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Final, NamedTuple
 
@@ -14,6 +14,10 @@ _CLOSERS: Final = {"$(": ")", "<(": ")", ">(": ")", "(": ")", "${": "}", '"': '"
 _QUOTING_PATTERN: Final = r"""'([^']*)'|"((?:\\.|[^"\\])*)"|\\(.)|([^'"\\]+)"""
 _EXPANSION_PATTERN: Final = r"""\\([$`"\\])|\$(\w+)|\$\{(\w+)\}|\$[({]|`"""
 _ASSIGNMENT_PATTERN: Final = r"[A-Za-z_]\w*="
+_BASH_QUOTE_PATTERN: Final = r"\$'(?:\\.|[^\\'])*'"
+_ARITHMETIC_PATTERN: Final = r"\(\((?:[^();]|\([^();]*\))*\)\)"
+_BASH_TEST_END_PATTERN: Final = r"[ \t]\]\](?![^ \t;&|)<>])"
+_KEYWORD_LEVELS: Final = {"if": 1, "while": 1, "until": 1, "fi": -1, "done": -1}
 _RESERVED_WORDS: Final = frozenset(
     {"!", "{", "}", "if", "then", "elif", "else", "fi", "while", "until", "do", "done", "esac"}
 )
@@ -44,6 +48,9 @@ class SimpleCommand(NamedTuple):
         redirections: Each redirection's operator, like ``2>``, and its target.
         operator: The operator that follows, like ``&&`` or ``(``; "" at the end of the text.
         depth: The number of parentheses and braces around the command.
+        keywords: The reserved words before the command, like ``then`` or ``}``.
+        level: The number of brackets, conditionals and loops that are open after the operator.
+        operator_at: The operator's index in the shell text.
 
     """
 
@@ -51,6 +58,9 @@ class SimpleCommand(NamedTuple):
     redirections: tuple[tuple[str, Word], ...]
     operator: str
     depth: int
+    keywords: tuple[str, ...] = ()
+    level: int = 0
+    operator_at: int = 0
 
     @property
     def assignments(self) -> tuple[Word, ...]:
@@ -74,41 +84,74 @@ class ShellLine(NamedTuple):
     end: int
 
 
+class _Token(NamedTuple):
+    kind: str
+    start: int
+    end: int
+
+
 class ShellSyntaxError(ValueError):
     """The shell would refuse the text. The message is a noun phrase, like "an unclosed quote"."""
 
 
-def parse_shell_line(text: str, variables: Mapping[str, str]) -> ShellLine:
+def parse_shell_line(
+    text: str, variables: Mapping[str, str], *, knows_bash: bool = True
+) -> ShellLine:
     """Parse ``text``, in which ``variables`` have the given values.
+
+    Unless ``knows_bash`` is false, ``[[ a && b ]]`` and ``((a > b))`` are one command each, and
+    ``a=(b c)`` and ``$'a'`` are one word each.
 
     Raises:
         ShellSyntaxError: The text is incomplete.
 
     """
-    commands = []
-    words: list[Word] = []
-    redirections: list[tuple[str, Word]] = []
-    redirection, depth, end = "", 0, 0
-    for kind, start, end in _scan_tokens(text):
-        lexeme = text[start:end]
-        if kind == "word" and redirection:
-            redirections.append((redirection, _parse_word(text, start, end, variables)))
-        elif redirection:
-            break
-        elif kind == "word" and not words and lexeme in _RESERVED_WORDS:
-            depth += (lexeme == "{") - (lexeme == "}")
-        elif kind == "word":
-            words.append(_parse_word(text, start, end, variables))
-        elif kind == "operator":
-            commands.append(SimpleCommand(tuple(words), tuple(redirections), lexeme, depth))
-            words, redirections = [], []
-            depth += (lexeme == "(") - (lexeme == ")")
-        redirection = lexeme if kind == "redirection" else ""
-    if redirection:
-        raise ShellSyntaxError(f"no file after {redirection}")
+    tokens = list(_scan_tokens(text, knows_bash=knows_bash))
+    end = tokens[-1].end if tokens else 0
+    commands: list[SimpleCommand] = []
+    parts: list[_Token] = []
+    depth = level = 0
+    for token in (*tokens, _Token("operator", end, end)):
+        if token.kind != "operator":
+            parts.append(token)
+            continue
+        command = _parse_command(text, parts, variables)
+        operator, parts = text[token.start : token.end], []
+        braces = command.keywords.count("{") - command.keywords.count("}")
+        parentheses = (operator == "(") - (operator == ")")
+        level += braces + parentheses + (command.program == "for")
+        level += sum(_KEYWORD_LEVELS.get(keyword, 0) for keyword in command.keywords)
+        commands.append(
+            command._replace(
+                operator=operator, depth=depth + braces, level=level, operator_at=token.start
+            )
+        )
+        depth += braces + parentheses
     if depth > 0:
         raise ShellSyntaxError("an unclosed bracket")
-    return ShellLine((*commands, SimpleCommand(tuple(words), tuple(redirections), "", depth)), end)
+    return ShellLine(tuple(commands), end)
+
+
+def _parse_command(
+    text: str, tokens: Sequence[_Token], variables: Mapping[str, str]
+) -> SimpleCommand:
+    """Return the keywords, words and redirections of the tokens between two operators."""
+    keywords: list[str] = []
+    words: list[Word] = []
+    redirections: list[tuple[str, Word]] = []
+    remaining = iter(tokens)
+    for kind, start, end in remaining:
+        lexeme = text[start:end]
+        if kind == "redirection":
+            target = next(remaining, None)
+            if target is None or target.kind != "word":
+                raise ShellSyntaxError(f"no file after {lexeme}")
+            redirections.append((lexeme, _parse_word(text, target.start, target.end, variables)))
+        elif not words and lexeme in _RESERVED_WORDS:
+            keywords.append(lexeme)
+        else:
+            words.append(_parse_word(text, start, end, variables))
+    return SimpleCommand(tuple(words), tuple(redirections), "", 0, tuple(keywords))
 
 
 def has_substitution(word: str) -> bool:
@@ -126,24 +169,38 @@ def quote_line(text: str) -> str:
     return "'" + text.replace("'", "'\\''") + "'"
 
 
-def _scan_tokens(text: str) -> Iterator[tuple[str, int, int]]:
-    """Yield the kind, start and end of each token before the comment."""
+def _scan_tokens(text: str, *, knows_bash: bool) -> Iterator[_Token]:
+    """Yield each word, redirection and operator before the comment."""
     symbol = re.compile(
-        f"(?P<redirection>{_REDIRECTION_PATTERN})|(?P<operator>{_OPERATOR_PATTERN})"
+        rf"(?P<blank>[ \t]+)|(?P<word>{_ARITHMETIC_PATTERN if knows_bash else '(?!)'})"
+        f"|(?P<redirection>{_REDIRECTION_PATTERN})|(?P<operator>{_OPERATOR_PATTERN})"
     )
-    at = 0
+    at = test_end = 0
     while at < len(text) and text[at] != "#":
-        start = at
-        if text[at] in " \t":
-            at += 1
-        elif found := symbol.match(text, at):
-            at = found.end()
-            yield str(found.lastgroup), start, at
-        else:
-            at = _skip_element(text, at, 0)
-            while at < len(text) and text[at] not in " \t|&;()<>":
-                at = _skip_element(text, at, 0)
-            yield "word", start, at
+        start, found = at, symbol.match(text, at)
+        at = found.end() if found else _skip_word(text, at, knows_bash=knows_bash)
+        kind = str(found.lastgroup) if found else "word"
+        if kind != "blank":
+            yield _Token("word" if start < test_end else kind, start, at)
+        if knows_bash and text[start:at] == "[[":
+            test_end = _find_test_end(text, at)
+
+
+def _find_test_end(text: str, at: int) -> int:
+    """Return the index after the ``]]`` of a bash test, in which operators are words; or 0."""
+    closer = re.compile(_BASH_TEST_END_PATTERN).search(text, at)
+    return closer.end() if closer else 0
+
+
+def _skip_word(text: str, start: int, *, knows_bash: bool) -> int:
+    """Return the index after the word that begins at ``start``."""
+    at = start
+    if knows_bash and (array := re.compile(r"[A-Za-z_]\w*\+?=(?=\()").match(text, at)):
+        at = _skip_element(text, array.end(), 0)
+    while at == start or (at < len(text) and text[at] not in " \t|&;()<>"):
+        quoted = re.compile(_BASH_QUOTE_PATTERN).match(text, at) if text[at] == "$" else None
+        at = quoted.end() if quoted and knows_bash else _skip_element(text, at, 0)
+    return at
 
 
 def _skip_element(text: str, at: int, nesting: int, *, is_quoted: bool = False) -> int:
@@ -188,5 +245,7 @@ def _parse_word(text: str, start: int, end: int, variables: Mapping[str, str]) -
             found[1] or found[3] or re.sub(_EXPANSION_PATTERN, expand, found[2] or found[4] or "")
         )
 
+    if text.startswith(("((", "$'"), start):
+        return Word(text[start:end], is_known=False, start=start, end=end)
     word = re.sub(_QUOTING_PATTERN, unquote, re.sub(r"^~(?=/|$)", "${HOME}", text[start:end]))
     return Word(word, not unknown and not word.startswith("~"), start, end)

@@ -83,7 +83,7 @@ def test_comments_variables_blanks_and_order_stay():
         "# caf\udce9\nMAILTO = ops\n\n"
         "  0  3\t* * mon-fri\tgorilla cron shop/pg-dump -c 'pg_dump shop | gzip > /b/shop.gz'"
         "  # it's 100% nightly\n"
-        "@daily gorilla cron shop/echo -c 'cd /srv && echo '\\''a'\\'' >/dev/null 2>&1'\n"
+        "@daily gorilla cron shop/echo --log /dev/null -c 'cd /srv && echo '\\''a'\\'''\n"
     )
     assert "outage" in ran.err
     assert "--max-runtime" in ran.err
@@ -107,6 +107,35 @@ def test_a_name_says_what_runs_and_has_no_argument(command, name):
     assert names_in(without_digests(convert(f"{NIGHTLY}{command}\n").out)) == [f"cron/{name}"]
 
 
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        ("a >> /b 2>&1", "cron/a-1f82ca"),
+        ("[[ -f a && -d b ]] && c", "cron/d-5e7b11"),
+        ("a=(x y); b", "cron/x-1c0d0d"),
+    ],
+)
+def test_a_name_is_that_of_release_0_5_0(command, name):
+    assert names_in(convert(f"{NIGHTLY}{command}\n").out) == [name]
+
+
+def test_the_notifier_gets_the_path_of_gorilla_once():
+    program = ("--gorilla", "/srv/gorilla")
+    ran = convert("* * * * * cd /a && gorilla --context b job notify # c\n", gorilla=program)
+
+    assert ran.out == "* * * * * cd /a && /srv/gorilla --context b job notify # c\n"
+    assert convert(ran.out, gorilla=program).out == ran.out
+
+
+def test_the_consequences_of_log_are_stated_once_and_only_for_new_lines():
+    ran = convert("@daily a >> /a 2>&1\n@daily b >> /b 2>&1\n")
+    old = "@daily gorilla cron a -c 'a >> /a 2>&1'\n"
+
+    assert ran.err.count("leaves the machine") == ran.err.count("this release") == 1
+    assert "--log" not in convert(ran.out).err
+    assert convert(old).out == old
+
+
 def test_names_are_distinct_and_survive_other_edits():
     before = names_in(convert("0 3 * * * sync a\n0 3 * * * sync b\n0 4 * * * sync b\n").out)
     after = names_in(convert("A=1\n@daily sync c\n5 3 * * * sync b # moved\n@hourly sync a\n").out)
@@ -122,6 +151,10 @@ def test_names_are_distinct_and_survive_other_edits():
     [
         ("@reboot a", (), "@reboot belongs to each machine"),
         ("* * * * * /srv/gorilla job notify --prefix db/", (), "a notifier"),
+        ("G=/srv/gorilla\n* * * * * $G job notify", (), "a notifier"),
+        ('* * * * * "/srv/gorilla" --context job job -q notify', (), "a notifier"),
+        ("* * * * * $(cat /where) job notify", (), "a notifier"),
+        ("* * * * * flock /a -c 'gorilla job notify'", (), "a notifier"),
         ("# gorilla: local\n@daily a", (), "marked"),
         ("@daily a # Gorilla: local", (), "marked"),
         ("@daily cd /x && /srv/gorilla run a -- b", (), "already uses gorilla"),
@@ -169,13 +202,15 @@ def test_a_selected_line_is_marked_so_that_the_next_conversion_leaves_it_too():
         ("cd / && run-parts /etc/cron.daily", "`run-parts` probably"),
         ("find /tmp -mtime +7 -delete", "`find /tmp` probably"),
         ("date +%F", "input"),
-        ("[ -f /a ] && b", "counts as failed"),
-        ("cd /x && [ -f a ] && { b; c; }", "counts as failed"),
-        ("if [ -f a ] && [ -f b ]; then c; fi", ""),
-        ("[ -f a ] && b || true", ""),
+        ("[ -f /a ] && b", "line 1 is doubtful: its guard may differ between machines"),
+        ("a | b", "Write: 0 3 * * * gorilla cron cron/a-"),
+        ("a > /b 2>&1", "no cause for its failures"),
+        ("a 2>/dev/null", "no cause for its failures"),
+        ("a >> /b 2>&1", ""),
+        ("a # 100% sure", ""),
         ("a &", "background"),
         ("a &>/dev/null", "dash reads &>"),
-        ("/srv/service/report > /tmp/log 2>&1", ""),
+        ("/srv/service/report > /tmp/log", ""),
     ],
 )
 def test_a_line_that_may_surprise_is_converted_and_pointed_out(command, remark):

@@ -1,0 +1,287 @@
+"""The rules about a job whose exit code, which cron ignored, doesn't tell its outcome."""
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import Final
+
+from gorilla.cli.crontab.converted_lines import JobLine, Objection, Work
+from gorilla.cli.crontab.guards import PIPES, find_guard, is_test, split_pipelines
+from gorilla.cli.crontab.programs import SETUP_PROGRAMS, unwrap_programs
+from gorilla.cli.crontab.shell_words import SimpleCommand
+
+_INCIDENTAL_PROGRAMS: Final = SETUP_PROGRAMS | {
+    *("date", "echo", "eval", "exit", "false", "for", "logger", "mkdir", "printenv", "printf"),
+    *("pwd", "read", "rm", "touch", "trap", "wait", "yes"),
+}
+"""Commands whose failure is not the job's, if other work follows them."""
+
+_MATCHER_PATTERN: Final = r"(?:[efzp]|bz|xz)?grep|rg|z?diff|z?cmp"
+"""These exit with 1 to report a result."""
+
+_EARLY_EXIT_PATTERN: Final = (
+    r"(?:head|yes|ls|read|false|test|\[|ifne)(?: .*)?|tail (?:.* )?-\w*[fF].*"
+    r"|g?sed .*(?<![a-zA-Z])[qQ]\b.*|[gm]?awk .*\bexit\b.*|dd .*count=.*|.*/dev/(?:u?random|zero).*"
+)
+"""These end a pipe early, are ended by it, or fail when there is nothing to do."""
+
+_DIALECT_PATTERN: Final = (
+    r"""&>|\|&|<<<|[<>]\(|\[\[|\(\(|\$['"\[]|\{[^\s{}]*(?:,|\.\.)[^\s{}]*\}|\[\^|~[+-]|\w\+?=\("""
+    r"|\$\{?(?:0|_\b|RANDOM|SECONDS|E?UID|HOSTNAME|OSTYPE|BASH|PIPESTATUS|SHLVL|LINENO)"
+    r"|\$\{(?!\w+\})|>&\s*[^\d\s-]|\d\d[<>]|=~|\s==\s|\becho\s+-|\becho\b[^|]*[\\$`]|\bprintf\b.*\\[xeu]"
+    r"|\[[^\]\s]*\w-\w[^\]\s]*\]"
+)
+"""Text that bash and dash may read differently, unless it is between single quotes."""
+
+_DIALECT_PROGRAMS: Final = frozenset(
+    {".", "source", "eval", "time", "set", "trap", "kill", "read", "ulimit", "let", "declare"}
+    | {"shopt", "pushd", "function", "type", "local", "alias", "export"}
+)
+_CONTINUING_KEYWORDS: Final = frozenset({"then", "elif", "else", "do"})
+
+
+def find_hiding_pipeline(job: JobLine) -> Objection | None:
+    """Without pipefail, a pipeline succeeds whenever its last command does."""
+    work = job.work
+    hiding = [one for one in _list_pipelines(work) if any(map(_is_work, one[:-1]))]
+    if not hiding or work.has_pipefail or "PIPESTATUS" in work.text or find_filter(job):
+        return None
+    first, last = next(filter(_is_work, hiding[0])), hiding[0][-1]
+    why = f"a failure of {_name(first)} counts as a success if {_name(last)} succeeds"
+    better = job.write_with_pipefail(work.text)
+    if not better:
+        remedy = "use bash -o pipefail" if job.bash else "install bash for its -o pipefail"
+        return Objection(f"{why}; {remedy}, or write to a file and join the commands with &&")
+    others = set(work.commands).difference(*hiding)
+    if any(one.operator in PIPES for one in others) or _has_substituted_pipe(work):
+        return Objection(f"{why}. Check that pipefail also suits the line's other pipes", better)
+    if not (job.is_rewritten_exactly and _means_the_same_to_bash(job)):
+        return Objection(f"{why}. Check that bash reads the line as {work.shell} does", better)
+    return Objection(why, better, is_certain=True)
+
+
+def find_filter(job: JobLine) -> Objection | None:
+    """Some commands fail although all is well, so neither of a pipeline's exit codes is right."""
+    for pipeline in _list_pipelines(job.work):
+        needs_pipefail = job.work.has_pipefail or any(map(_is_work, pipeline[:-1]))
+        is_last = not pipeline[-1].operator
+        stages = pipeline if needs_pipefail else pipeline[-1:] if is_last else ()
+        matchers = (one for one in stages if _is_matcher(one) and not is_test([one]))
+        if matcher := next(matchers, None):
+            why = (
+                f"{_name(matcher)} can exit with 1 although the work succeeded, and another "
+                "machine may then repeat the run"
+            )
+            return Objection(why, _tolerate_matchers(job))
+        if stages[1:] and (early := next(filter(_ends_early, stages), None)):
+            return Objection(
+                f"{_name(early)} can make a good run fail with pipefail, and without it the "
+                "pipeline hides failures; write to a file, and join the commands with &&"
+            )
+    return None
+
+
+def find_hiding_fallback(job: JobLine) -> Objection | None:
+    """After ``WORK || FALLBACK``, the exit code is the fallback's."""
+    work, commands = job.work, _list_guarded(job.work)
+    for at, fallback in _list_fallbacks(commands):
+        failed = next(filter(_is_work, reversed(commands[: at + 1])), None)
+        last = [one for one in fallback if one.words][-1:]
+        if not (failed and last) or _is_failure(last[0]) or _is_retry(last[0], failed):
+            continue
+        why = f"after ||, a failure of {_name(failed)} counts as a success"
+        cut, end = commands[at].operator_at, fallback[-1].operator_at
+        if last[0].program in {"true", ":", "exit"} and not fallback[1:]:
+            better = f"{work.text[:cut].rstrip()} {work.text[end:]}".rstrip()
+        else:
+            better = f"{work.text[:cut]}|| {{ {work.text[cut + 2 : end].strip()}; exit 1; }}"
+            better += work.text[end:]
+        has_case = any(one.program == "case" for one in commands)
+        return Objection(why, "" if has_case else job.write(better))
+    return None
+
+
+def find_hiding_sequence(job: JobLine) -> Objection | None:
+    """After ``WORK; OTHER``, and after a loop, the exit code is the last command's."""
+    work = job.work
+    if work.stops_at_errors or re.search(r"(\w+)=\$\?.*\bexit \"?\$[({]*\1\b", work.text):
+        return None
+    hidden = list(_list_hidden_commands(_list_guarded(work)))
+    if not hidden:
+        return None
+    failed, last = hidden[0]
+    why = f"a failure of {_name(failed)} counts as a success if what follows it succeeds"
+    if any(one.level or one.operator == "||" for one in work.commands):
+        return Objection(f"{why}; add `|| exit` to the command")
+    later = work.commands[work.commands.index(last) + 1 :]
+    is_report = "$?" in work.text[last.operator_at :] or not any(map(_is_work, later))
+    better = _save_exit_code(work, last) if is_report else _chain_commands(work, last)
+    return Objection(why, better and job.write(better))
+
+
+def find_background(job: JobLine) -> Objection | None:
+    """The shell doesn't wait for the exit code of a command before ``&``."""
+    work = job.work
+    detached = [one for one in work.commands if one.operator == "&"]
+    if detached and not re.search(r"\bwait\s+\"?\$", work.text):
+        is_last = not detached[1:] and not work.text[detached[0].operator_at + 1 :].strip()
+        better = job.write(work.text[: detached[0].operator_at].rstrip()) if is_last else ""
+        return Objection("a failure of the work in the background (&) counts as a success", better)
+    both = [one for command in work.commands for one in command.redirections if one[0][0] == "&"]
+    if not both or work.shell in {"bash", "zsh"}:
+        return None
+    better = work.text
+    for operator, file in reversed(both):
+        head = better[: file.start].rstrip().removesuffix(operator).rstrip()
+        better = f"{head} {operator[1:]} {better[file.start : file.end]} 2>&1{better[file.end :]}"
+    why = "dash reads &> as &, so the job runs in the background, and its failure is hidden"
+    return Objection(why, job.write(better))
+
+
+def _save_exit_code(work: Work, last: SimpleCommand) -> str:
+    """Return the text that runs everything, but ends with the exit code of ``last``; or ""."""
+    head = work.text[: last.operator_at].rstrip()
+    tail = work.text[last.operator_at + 1 :].strip().removesuffix(";")
+    if re.search(r"\bexit\b|'.*\$\?|[&\\]$", tail):
+        return ""
+    return f"{head}; code=$?; {tail.replace('$?', '${code}')}; exit $code"
+
+
+def _chain_commands(work: Work, first: SimpleCommand) -> str:
+    """Return the text with ``&&`` for the ``;`` after ``first``, and for each later one."""
+    text = work.text
+    for command in reversed(work.commands[work.commands.index(first) : -1]):
+        at = command.operator_at
+        if command.operator == ";" and text[at + 1 :].strip():
+            text = f"{text[:at].rstrip()} && {text[at + 1 :].lstrip()}"
+    return text
+
+
+def _list_guarded(work: Work) -> Sequence[SimpleCommand]:
+    """Return the commands after the guard, whose exit codes are about the work."""
+    guard = find_guard(work.commands)
+    return work.commands[guard.work_at :] if guard else work.commands
+
+
+def _list_pipelines(work: Work) -> Iterator[Sequence[SimpleCommand]]:
+    """Yield the pipelines of the work, without those that report a failure after ``||``."""
+    commands = _list_guarded(work)
+    reporting = {one for _, fallback in _list_fallbacks(commands) for one in fallback}
+    for pipeline in split_pipelines(commands):
+        if pipeline[0] in reporting:
+            continue
+        # The commands of a group before a pipe are its first stage.
+        is_group = pipeline[1:] and not pipeline[0].words
+        group = [one for one in commands[: commands.index(pipeline[0])] if is_group and one.words]
+        yield (*[one for one in group if _is_work(one)][-1:], *pipeline)
+
+
+def _list_fallbacks(
+    commands: Sequence[SimpleCommand],
+) -> Iterator[tuple[int, Sequence[SimpleCommand]]]:
+    """Yield the index of each command before ``||``, and the pipeline or group after it."""
+    for at, command in enumerate(commands):
+        if command.operator == "||":
+            ends = (
+                end
+                for end, one in enumerate(commands[at + 1 :], start=at + 2)
+                if one.level < command.level
+                or (one.level == command.level and one.operator not in {*PIPES, "(", ")"})
+            )
+            yield at, commands[at + 1 : next(ends, None)]
+
+
+def _list_hidden_commands(
+    commands: Sequence[SimpleCommand],
+) -> Iterator[tuple[SimpleCommand, SimpleCommand]]:
+    """Yield each command whose failure a ``;`` discards, and the command before that ``;``."""
+    fallbacks = {one for _, fallback in _list_fallbacks(commands) for one in fallback[:-1]}
+    pending = None
+    for command, following in pairwise(commands):
+        if command.program == "exit" and _is_failure(command):
+            pending = None
+        elif _is_work(command) and command not in fallbacks:
+            pending = command
+        if pending and command not in fallbacks and _discards_exit_code(command, following):
+            yield pending, command
+            pending = None
+
+
+def _discards_exit_code(command: SimpleCommand, following: SimpleCommand) -> bool:
+    if command.operator != ";" or _CONTINUING_KEYWORDS.intersection(following.keywords):
+        return False
+    is_loop_end = "done" in following.keywords
+    has_more = bool(following.words) or following.operator == "("
+    return is_loop_end or (has_more and not _is_failure(following))
+
+
+def _is_work(command: SimpleCommand) -> bool:
+    is_condition = {"while", "until"}.intersection(command.keywords) or is_test([command])
+    return command.program not in _INCIDENTAL_PROGRAMS and not is_condition
+
+
+def _is_failure(command: SimpleCommand) -> bool:
+    """Return whether the command fails, or passes on or judges the previous exit code."""
+    words = " ".join(word.text for word in command.words)
+    return (
+        re.fullmatch(r"(?:\S*/)?false|exit(?: (?!0$).*)?|(?:\[\[?|test) \$\?.*", words) is not None
+    )
+
+
+def _is_retry(command: SimpleCommand, failed: SimpleCommand) -> bool:
+    return [word.text for word in command.words] == [word.text for word in failed.words]
+
+
+def _is_matcher(command: SimpleCommand) -> bool:
+    """Return whether the command exits with 1 for a result, which the line doesn't handle."""
+    is_handled = command.operator == "||" and "{" in command.keywords
+    return re.fullmatch(_MATCHER_PATTERN, command.program) is not None and not is_handled
+
+
+def _ends_early(command: SimpleCommand) -> bool:
+    words = " ".join([command.program, *(word.text for word in command.arguments[1:])])
+    is_quiet_grep = _is_matcher(command) and is_test([command])
+    return is_quiet_grep or re.fullmatch(_EARLY_EXIT_PATTERN, words) is not None
+
+
+def _tolerate_matchers(job: JobLine) -> str:
+    """Return the line with pipefail, in which exit code 1 of ``grep`` and ``diff`` is a success."""
+    text, commands = job.work.text, _list_guarded(job.work)
+    if any(_ends_early(one) for one in commands):
+        return ""
+    for command in reversed([one for one in commands if _is_matcher(one)]):
+        start, end = command.words[0].start, len(text[: command.operator_at].rstrip())
+        text = f"{text[:start]}{{ {text[start:end]} || [ $? = 1 ]; }}{text[end:]}"
+    has_pipe = any(one.operator in PIPES for one in commands)
+    return job.write_with_pipefail(text) if has_pipe else job.write(text)
+
+
+def _has_substituted_pipe(work: Work) -> bool:
+    """Return whether a command substitution, which inherits pipefail, may have a pipe."""
+    words = (
+        word for one in work.commands for word in (*one.words, *(w for _, w in one.redirections))
+    )
+    return any(not word.is_known and re.search(r"(?:\$\(|`).*\|", word.text) for word in words)
+
+
+def _means_the_same_to_bash(job: JobLine) -> bool:
+    work = job.work
+    if work.shell == "bash":
+        return True
+    if work.shell not in {"sh", "dash", "ash"} or "BASH_ENV" in job.line.variables:
+        return False
+    # Quotes protect a text from the shell, but not from echo and printf.
+    is_printed = any(one.program in {"echo", "printf"} for one in work.commands)
+    quoted = r"""(\\.|"(?:\\.|[^"\\])*"|\$')|'[^']*'"""
+    text = work.text if is_printed else re.sub(quoted, lambda found: found[1] or "''", work.text)
+    has_builtin = any(one.program in _DIALECT_PROGRAMS for one in work.commands)
+    return not (has_builtin or re.search(_DIALECT_PATTERN, text))
+
+
+def _name(command: SimpleCommand) -> str:
+    """Name the command's program for a message."""
+    if not command.arguments:
+        return "the last command"
+    *_, words = unwrap_programs(command.arguments)
+    program = next((word for word in words if "$(" not in word.text), words[0])
+    return f"`{program.text.rpartition('/')[2]}`"
