@@ -16,7 +16,7 @@ from gorilla.cli.crontab.line_jobs import Job
 from gorilla.cli.crontab.notifier_check import Notifier
 from gorilla.cli.crontab.own_line import OwnLineFinder
 from gorilla.cli.failures import explain_error
-from gorilla.client.errors import GorillaError
+from gorilla.client.errors import GorillaError, OutcomeUnknown, Unavailable
 
 
 class Place(Enum):
@@ -91,7 +91,7 @@ def check_crontab(
             crontab, lines.names, prefix=prefix, cron=cron, deadline_s=deadline_s, cleanup=cleanup
         )
         cluster.check([*lines.jobs, *lines.notifiers])
-        doubts = sorted([*find_doubts(crontab, daemon.cron), *cluster.doubts])
+        doubts = sorted([*find_doubts(crontab, daemon.cron, prefix=prefix), *cluster.doubts])
         findings += cluster.findings
         findings += (Finding(one.number, "note", one.text, FindingKind.DOUBT) for one in doubts)
         yield CheckReport(
@@ -109,18 +109,29 @@ def register_jobs(report: CheckReport, *, despite: FindingKind | None = None) ->
     excluded = {
         one.line for one in report.findings if one.grade != "note" and one.kind is not despite
     }
-    selected = [
-        (connection, job)
-        for connection in report.connections
-        for job in connection.jobs
-        if job.schedule and job.line.number not in excluded
-    ]
+    new_schedules, failures = 0, list[Finding]()
+    for connection in report.connections:
+        jobs = [job for job in connection.jobs if job.schedule and job.line.number not in excluded]
+        registration = _register_at(connection, jobs)
+        new_schedules += registration.new_schedules
+        failures += registration.failures
+    return Registration(new_schedules, failures)
+
+
+def _register_at(connection: Connection, jobs: Sequence[Job]) -> Registration:
     new_schedules, failures = set(), []
-    for connection, job in selected:
+    remaining = iter(jobs)
+    for job in remaining:
         try:
             if connection.register(job):
-                new_schedules.add((connection.cluster.cluster_id, job.name, job.schedule))
+                new_schedules.add((job.name, job.schedule))
         except (GorillaError, OSError, ValueError) as error:
-            text = explain_error(error).sentence
-            failures.append(Finding(job.line.number, "problem", text, FindingKind.CLUSTER))
-    return Registration(len(new_schedules), failures)
+            failures.append((job, explain_error(error).sentence))
+            # Otherwise each further job would wait for the whole deadline.
+            if isinstance(error, Unavailable | OutcomeUnknown):
+                text = f"it was not registered either; see line {job.line.number}"
+                failures += ((other, text) for other in remaining)
+    return Registration(
+        len(new_schedules),
+        [Finding(job.line.number, "problem", text, FindingKind.CLUSTER) for job, text in failures],
+    )

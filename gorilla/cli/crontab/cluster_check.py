@@ -1,7 +1,6 @@
 """Checks a crontab's jobs and notifiers at the cluster, with the settings that cron gives them."""
 
 import os
-import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import islice
@@ -10,6 +9,7 @@ from typing import Final, NamedTuple
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab
 from gorilla.cli.crontab.doubts import Doubt, DoubtKind, differ_only_in_digest
 from gorilla.cli.crontab.findings import Finding, FindingKind, Grade
+from gorilla.cli.crontab.job_names import split_digest
 from gorilla.cli.crontab.line_jobs import Job
 from gorilla.cli.crontab.marks import ACCEPT_MARK, is_accepted
 from gorilla.cli.crontab.notifier_check import Notifier
@@ -189,11 +189,11 @@ class ClusterCheck:
         self.findings += (Finding(0, "note", text, FindingKind.ABSENT_JOB) for text in texts)
         by_stem: dict[str, list[JobBody]] = {}
         for one in absent:
-            by_stem.setdefault(_remove_digest(one.resource), []).append(one)
+            by_stem.setdefault(split_digest(one.resource)[0], []).append(one)
         for job in connection.jobs:
             if to_nfc(job.name) in connection.known or is_accepted(self._crontab, job.line):
                 continue
-            similar = by_stem.get(_remove_digest(job.name), ())
+            similar = by_stem.get(stem, ()) if (stem := split_digest(job.name)[0]) else ()
             namesakes = (one for one in similar if differ_only_in_digest(one.resource, job.name))
             if shown := list(islice(namesakes, _NAMESAKES_SHOWN_MAX)):
                 self.doubts.append(_doubt_edit(job, shown))
@@ -296,10 +296,6 @@ def _describe_absent_job(job: JobBody, own_machines: Collection[str]) -> str:
         leave = shell_join("gorilla", "job", "leave", job.resource)
         return f"{text}. If this machine no longer starts it: {leave}"
     return text
-
-
-def _remove_digest(name: str) -> str:
-    return re.sub(r"-[0-9a-f]{6}(?:-\d+)?$", "", name)
 
 
 def _doubt_edit(job: Job, namesakes: Sequence[JobBody]) -> Doubt:

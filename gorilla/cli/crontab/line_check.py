@@ -2,7 +2,6 @@
 
 import io
 import os
-import re
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from contextlib import redirect_stderr
 from itertools import pairwise
@@ -10,10 +9,10 @@ from typing import Final
 
 import click
 
-from gorilla.cli.crontab.convert import PYTHON_REMEDY
 from gorilla.cli.crontab.crontab_lines import DEFAULT_SHELL, Cron, CronLine, Crontab
 from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon
 from gorilla.cli.crontab.findings import Finding, FindingKind, Grade
+from gorilla.cli.crontab.guards import PIPES, is_test, split_pipelines
 from gorilla.cli.crontab.invocations import Invocation, find_invocations, may_use_gorilla
 from gorilla.cli.crontab.line_jobs import Job, parse_job
 from gorilla.cli.crontab.marks import is_accepted, is_marked_local
@@ -34,6 +33,7 @@ from gorilla.cli.crontab.shell_words import (
 )
 from gorilla.cli.crontab.surroundings import Surroundings, find_possible_path, find_surroundings
 from gorilla.cli.crontab.time_fields import are_equal_schedules, normalize_schedule
+from gorilla.cli.crontab.wrapping import PYTHON_REMEDY
 from gorilla.cli.failures import CommandError
 
 _FREE_TEXT_OPTIONS: Final = frozenset(
@@ -127,7 +127,7 @@ class LineCheck:
         if is_notifier(line._replace(command=" ".join(invocation.work))):
             cause = f"under gorilla {invocation.subcommand}, the notifier can't report an outage"
             yield "problem", f"{cause}; it has its own lock, so start gorilla job notify directly"
-        for grade, finding in _check_earlier_commands(invocation.before, text):
+        for grade, finding in _check_earlier_commands(invocation.before):
             if grade == "problem" or not is_accepted(self._crontab, line):
                 yield grade, finding
 
@@ -256,13 +256,14 @@ def _find_syntax_error(line: CronLine, cron: Cron) -> str:
     return ""
 
 
-def _check_earlier_commands(commands: Sequence[SimpleCommand], shell_text: str) -> _Results:
+def _check_earlier_commands(commands: Sequence[SimpleCommand]) -> _Results:
     """Report the first command before ``gorilla`` that does work; a guard belongs there."""
+    if any(command.program == "case" for command in commands):
+        return  # its patterns look like commands; such a line is reported as unchecked
     others = [
         (command.program, _find_next_condition(commands[at:]))
         for at, command in enumerate(commands)
-        if command.program not in {*SETUP_PROGRAMS, "exit"}
-        and not re.match(r"[^;]*;\s*then\s", shell_text[command.words[-1].end :])
+        if command.program not in {*SETUP_PROGRAMS, "exit"} and not _is_plain_guard(commands, at)
     ]
     if program := next((program for program, condition in others if not condition), ""):
         yield "problem", f"`{program}` runs before gorilla, so without the lock; move it into -c"
@@ -272,9 +273,21 @@ def _check_earlier_commands(commands: Sequence[SimpleCommand], shell_text: str) 
         yield "note", f"{cause}; if it does work, move it into -c"
 
 
+def _is_plain_guard(commands: Sequence[SimpleCommand], at: int) -> bool:
+    """Return whether a command follows ``if``, or is a known test, or decides on an ``exit``."""
+    keywords = [word for one in commands[: at + 1] for word in one.keywords if word.isalpha()]
+    if keywords[-1:] in (["if"], ["elif"]):
+        return True
+    pipeline = next(split_pipelines(commands[at:]), ())
+    if not pipeline or not _find_next_condition(commands[at:]):
+        return False
+    following = commands[at + len(pipeline) :]
+    return is_test(pipeline) or any(one.program == "exit" for one in following[:1])
+
+
 def _find_next_condition(commands: Sequence[SimpleCommand]) -> str:
     """Return ``&&`` or ``||`` if that follows the first command's pipeline, or else ""."""
-    operators = (one.operator for one in commands if one.operator not in {"|", "|&", "(", ")"})
+    operators = (one.operator for one in commands if one.operator not in {*PIPES, "(", ")"})
     operator = next(operators, "")
     return operator if operator in {"&&", "||"} else ""
 

@@ -95,7 +95,7 @@ def find_dialect_error(schedule: str, cron: Cron) -> str:
         values = {word: number for number, word in enumerate(names.split(), lowest)}
         allowed = range(lowest, last + 1)
         if not all(_is_understood(one, allowed, values, cron) for one in text.lower().split(",")):
-            words = f" or {', '.join(list(values)[:2])}, ..." if values else ""
+            words = f" or names of three letters ({names[:3]} is {lowest})" if names else ""
             return (
                 f"the {name} {text!r} is not understood; write values from {lowest} to {last}"
                 f"{words}, rising ranges, and steps only after * or a range"

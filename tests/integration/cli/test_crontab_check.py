@@ -35,6 +35,7 @@ class Machine:
         (home / "bin").mkdir()
         for name, mode in (("gorilla", 0o755), ("job", 0o755), ("nice", 0o755), ("plain", 0o644)):
             (home / "bin" / name).touch(mode)
+        (home / "bin" / "is-primary").touch(0o755)
         (home / "bin" / "crontab").touch(0o755)  # hides the checker of this machine's own cron
         (home / "url").write_text(f"{DEAD}/hook\n")
 
@@ -73,7 +74,9 @@ def machine(served, tmp_path):
 
 def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
     ran = machine.check(
+        "# gorilla: accept\n"
         "0 3 * * * gorilla cron cron/a -c 'cd bin && A=1 nice -n 5 ./job | job > out' >> log 2>&1\n"
+        "# gorilla: accept\n"
         "0 4 * * * gorilla cron cron/a -c 'export PATH=/bin:$PATH; [ -x /no ] && /no; sh'\n"
         "0 0 * * 7 cd ~/bin && gorilla run cron/b --schedule @weekly -- ./job\n"
         "@reboot gorilla run cron/c --once-for $(job) job\n"
@@ -91,6 +94,7 @@ def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
         ("@daily gorilla cron a -c job | job", "Write: @daily gorilla cron a -c 'job | job'"),
         ("@daily gorilla run a -- job > out", "`> out` is outside the quotes"),
         ("@daily job; gorilla cron a -c job", "`job` runs before gorilla"),
+        ("@daily if job; then job 2; fi; gorilla cron a -c job", "`job` runs before gorilla"),
         ("@daily job | gorilla cron a -c job", "`job` runs before gorilla"),
         ("@daily gorilla cron a -c 'cd /none && job > out'", "no directory /none"),
         ("@daily cd /none || exit; gorilla cron a -c job", "no directory /none"),
@@ -128,7 +132,7 @@ def test_a_problem_is_reported_with_its_line_and_its_job_is_not_registered(
 ):
     ran = machine.check(lines, "--register", "-o", "json")
 
-    [found] = json.loads(ran.out)["findings"]
+    [found] = [one for one in json.loads(ran.out)["findings"] if one["kind"] != "doubt"]
     assert ran.code == ExitCode.CONFLICT
     assert (found["line"], found["grade"]) == (2 + lines.count("\n"), "problem")
     assert problem in found["text"]
@@ -222,14 +226,15 @@ async def test_each_lock_needs_the_right_lock_and_registering_needs_no_more(tmp_
             "@daily gorilla cron cron/a -c job\n"
             "@daily gorilla cron cron/b --and db -c job\n"
             "* * * * * gorilla job notify --prefix cron/ -c job\n"
-            "* * * * * gorilla job notify -c job"
+            "* * * * * gorilla job notify -c job\n"
+            "@daily gorilla cron db/c -c job"
         )
 
         ran = await asyncio.to_thread(machine.check, lines, "--register")
 
     assert ran.out.splitlines() == [
         f"line {number}: problem: in cron's environment, 'cron' lacks the right lock for {lock}"
-        for number, lock in ((3, "db"), (5, ".notify/"))
+        for number, lock in ((3, "db"), (5, ".notify/"), (6, "db/c"))
     ]
     assert "Registered 1 new schedule." in ran.err
 
@@ -266,6 +271,9 @@ def test_another_machines_schedule_is_not_for_this_machine_to_leave(machine):
     [
         ("debian", "@daily if job | job; then gorilla cron a -c job; fi"),
         ("debian", "@daily job && gorilla cron a -c job # gorilla: accept"),
+        ("debian", "@daily job || exit 0; gorilla cron a -c job"),
+        ("debian", "@daily is-primary && gorilla cron a -c job"),
+        ("debian", "SHELL=/bin/bash\n@daily gorilla cron a -c '[[ -d a && -d b ]] && a=(x y) job'"),
         ("debian", "@daily gorilla cron a -c 'job && cd /none && job > /none/log'"),
         ("debian", "@daily gorilla cron a -c 'cd /none || cd bin'"),
         ("debian", "@daily gorilla cron a -c 'job > /var/$$/log 2> /dev/null'"),
@@ -280,7 +288,7 @@ def test_a_guard_a_directory_that_may_appear_and_a_daemons_own_forms_pass(machin
     assert [line for line in ran.out.splitlines() if ": doubt: " not in line] == []
 
 
-@pytest.mark.parametrize("guard", ["job &&", "job | job ||", "job || exit 0;"])
+@pytest.mark.parametrize("guard", ["job &&", "job | job ||"])
 def test_a_command_that_decides_before_gorilla_is_taken_for_a_guard(machine, guard):
     ran = machine.check(f"@daily {guard} gorilla cron a -c job")
 
@@ -320,6 +328,9 @@ NOTIFY = "* * * * * gorilla job notify --prefix cron/"
         (f"PATH=/none\n{NOTIFY} --webhook-file url", "problem: gorilla is not in cron's PATH"),
         (f"{NOTIFY} --webhook-file none", "problem: none can't be read"),
         (f"{NOTIFY} --webhook hooks.example/t0ken", "problem: The webhook must be"),
+        (f"{NOTIFY} -c job --heartbeat-file none", "problem: none can't be read"),
+        (f"{NOTIFY} -c job --heartbeat monitor.example/t0ken", "problem: The heartbeat must be"),
+        (f"{NOTIFY} -c job --page-url locks", "problem: --page-url must be"),
         (f"{NOTIFY} --prefx cron/", "--prefx"),
         (f"{NOTIFY} -c mail ops", "takes no arguments"),
         (f"{NOTIFY} -c 'mailer ops'", "problem: mailer is not in cron's PATH"),
@@ -355,7 +366,7 @@ def test_working_notifiers_pass_and_send_nothing(machine, shell):
         f"{NOTIFY} 2>/dev/null\n"
         f"G={machine.home}/bin/gorilla\n"
         'MAILTO=""\n'
-        "* * * * * $G job notify --webhook-file url > /dev/null\n"
+        "* * * * * $G job notify --webhook-file url --heartbeat-file url > /dev/null\n"
         "@reboot gorilla job notify --every 30s -c 'job \"$GORILLA_SUBJECT\"'"
     )
 
@@ -379,6 +390,16 @@ def test_a_notifier_may_watch_the_jobs_of_another_crontab(machine):
 
 def test_cronies_option_for_less_mail_mutes_a_notifier(machine):
     assert "remove -n" in machine.check("@hourly -n gorilla job notify", cron="cronie").out
+
+
+def test_a_doubt_keeps_the_exit_code_and_its_better_line_passes(machine):
+    doubtful = machine.check("@daily gorilla cron a -c 'if job; then job 2; fi'")
+
+    better = machine.check(doubtful.out.partition("Write: ")[2])
+
+    assert doubtful.out.startswith("line 2: doubt: its guard may differ")
+    assert (doubtful.code, doubtful.sentence) == (0, "Checked 1 job, and found 1 doubtful line.")
+    assert (better.code, better.out, better.sentence) == (0, "", "Found no problem in 1 job.")
 
 
 def test_a_new_name_that_differs_only_in_its_digest_is_a_doubt_with_both_names(machine):
@@ -451,6 +472,23 @@ def test_a_crontab_can_be_checked_and_registered_before_it_is_installed(
         assert register_jobs(report) == (0, [])
         assert register_jobs(report, despite=problem.kind) == (1, [])
     assert capsys.readouterr() == ("", "")
+
+
+def test_registering_stops_when_the_cluster_is_gone(machine, monkeypatch):
+    monkeypatch.setenv("HOME", str(machine.home))
+    monkeypatch.setenv("PATH", str(machine.home / "bin"))
+    lines = "@daily gorilla cron a -c job\n@daily gorilla cron b -c job"
+    parsed = parse_crontab(f"PATH={machine.home}/bin\n{lines}\n".encode())
+
+    with (
+        check_crontab(parsed, Daemon(Cron.DEBIAN), prefix="", place=Place.DRAFT) as report,
+        Client(DEAD, deadline_s=0.1) as client,
+    ):
+        gone = [report.connections[0]._replace(client=client)]
+        new_schedules, (first, second) = register_jobs(report._replace(connections=gone))
+
+    assert (new_schedules, first.line, second.line) == (0, 2, 3)
+    assert second.text == "it was not registered either; see line 2"
 
 
 def test_the_work_grows_linearly_and_requests_and_open_files_do_not_grow(machine):
