@@ -641,7 +641,10 @@ def check_jobs(evidence: DoctorEvidence) -> Iterator[Finding]:
             yield warning_finding(CheckCategory.JOBS, "jobs", text, "Try again: gorilla job list.")
     elif page is not None and page.jobs:
         yield warning_finding(
-            CheckCategory.JOBS, "jobs", f"{format_job_counts(page.counts)}.", "gorilla job list"
+            CheckCategory.JOBS,
+            "jobs",
+            f"{format_job_counts(page.counts, page.jobs)}.",
+            "gorilla job list",
         )
         yield from map(_problem_job_finding, page.jobs)
     elif page is not None and page.counts.scheduled and not page.counts.paused:

@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
+from msgspec import UNSET
+
 from gorilla.text.quantities import format_exact_duration
 from gorilla.text.shell import format_command
 from gorilla.wire.jobs import JobBody, ScheduleBody
@@ -10,10 +12,25 @@ from gorilla.wire.jobs import JobBody, ScheduleBody
 
 def suggest_remedies(body: JobBody) -> Iterator[str]:
     """Yield what to do about each of the job's problems."""
-    name, live = body.resource, [one for one in body.schedules if not one.replaced_by]
     if body.paused:
-        resuming = format_command("gorilla job resume", [name])
+        resuming = format_command("gorilla job resume", [body.resource])
         yield f"Every start is skipped, also by hand. To end the pause early: {resuming}"
+    if body.findings is UNSET:
+        yield from _guess_remedies(body)
+        return
+    this_command = format_command("gorilla job show", [body.resource])
+    for remedy, command in dict.fromkeys((one.remedy, one.command) for one in body.findings):
+        if remedy:
+            yield remedy
+        if command and command != this_command:
+            yield command
+
+
+# Nodes of 0.5.0 send no findings, so the following remedies know no causes.
+
+
+def _guess_remedies(body: JobBody) -> Iterator[str]:
+    name, live = body.resource, [one for one in body.schedules if not one.replaced_by]
     if body.lost_standby:
         yield "Check the scheduler, the job's line and the token on the machine that is missing."
     if body.running and body.state in {"missed", "failed"}:
@@ -31,6 +48,8 @@ def suggest_remedies(body: JobBody) -> Iterator[str]:
     if body.future_run:
         forget = format_command("gorilla label forget", [name, body.future_run])
         yield f"A clock is or was ahead. Correct it, and then let that due time run: {forget}"
+    if body.overrun and body.running:
+        return  # another start would only queue, and the job is evidently meant to run
     yield from _suggest_reruns(body, live)
     for missed in (schedule for schedule in live if schedule.state == "missed"):
         only = ["--schedule", missed.schedule] if len(live) > 1 else []

@@ -18,7 +18,7 @@ from gorilla.cli.jobs.selection import (
     PREFIXES_OPTION,
     complete_job_names,
 )
-from gorilla.cli.jobs.views import JOB_COLUMNS, format_job, format_job_row
+from gorilla.cli.jobs.views import JOB_COLUMNS, format_job, format_job_row, summarize_findings
 from gorilla.cli.lock.views import (
     describe_job_problem,
     format_job_counts,
@@ -29,6 +29,7 @@ from gorilla.cli.options import (
     limit_option,
     selector_option,
 )
+from gorilla.cli.terminal.tables import Cell
 from gorilla.client.errors import GorillaError
 from gorilla.values.prefixes import drop_covered_prefixes
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobListBody
@@ -106,12 +107,12 @@ def list_(
     quiet: bool,
     everything: bool,
 ) -> int:
-    """List jobs, the worst first.
+    """List jobs, the worst first, and explain their problems.
 
     A job has a problem if it is missed, failed, too slow (overrun) or off schedule, or if a wrong
     clock has left a future run. A pause or a lost standby is no problem, but a paused job is not on
-    time. The summary and --check cover every job below the prefixes that you may see, listed or
-    not.
+    time. A hanging run shows as hanging, but --state finds it under missed or running. The summary
+    and --check cover every job below the prefixes that you may see, listed or not.
 
     Exit codes with --check: 0 no job has a problem; 1 at least one has; 4 a prefix has no job with
     a schedule, so nothing was checked there; 3, 69 or 77 the cluster could not report the state.
@@ -139,10 +140,19 @@ def _show_jobs(
     cli: CliState, listing: _Listing, jobs: Iterator[JobBody], limit: int | None
 ) -> None:
     as_of = max(page.as_of for page in listing.first_pages.values())
-    count = cli.out.show_all(islice(jobs, limit), JOB_COLUMNS, partial(format_job_row, as_of))
+    flagged: list[JobBody] = []
+
+    def format_row(body: JobBody) -> Sequence[Cell]:
+        if body.findings:
+            flagged.append(body)
+        return format_job_row(as_of, body)
+
+    count = cli.out.show_all(islice(jobs, limit), JOB_COLUMNS, format_row)
+    for sentences in summarize_findings(flagged):
+        cli.out.say(sentences)
     if next(jobs, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
-    cli.out.say(f"{format_job_counts(listing.counts)}.")
+    cli.out.say(f"{format_job_counts(listing.counts, flagged)}.")
 
 
 def _check_jobs(cli: CliState, listing: _Listing) -> ExitCode:
@@ -199,7 +209,7 @@ def _find_unreported_problem(body: JobBody, now_ms: int) -> str:
 @click.argument("resource", shell_complete=complete_job_names)
 @click.pass_obj
 def show(cli: CliState, /, resource: str) -> None:
-    """Show a job's schedules and recent runs, why they failed, and how to repeat a run."""
+    """Show a job's schedules, machines and runs, its problems, and what to do."""
     body = cli.client().jobs.show(resource)
     cli.out.show(body, *format_job(body), *suggest_remedies(body))
     if body.state == "missed":

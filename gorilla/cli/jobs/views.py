@@ -3,7 +3,10 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from msgspec import UNSET
+
 from gorilla.cli.lock.views import (
+    describe_job_finding,
     describe_job_pause,
     describe_job_problem,
     format_job_state,
@@ -12,12 +15,24 @@ from gorilla.cli.lock.views import (
     split_failure_lines,
     unset_to_none,
 )
-from gorilla.cli.terminal.tables import Cell, Column, NameValueList, StyledText, Table, View
+from gorilla.cli.terminal.tables import (
+    Cell,
+    Column,
+    NameValueList,
+    StyledText,
+    Table,
+    View,
+    join_nonempty,
+)
 from gorilla.cli.terminal.times import format_timestamp, seconds_between
 from gorilla.text.quantities import format_duration
-from gorilla.wire.jobs import JobBody, JobRunBody, ScheduleBody
+from gorilla.text.shell import format_command
+from gorilla.wire.jobs import JobBody, JobRunBody, ScheduleBody, ScheduleMachineBody
 
 _OUTCOME_STYLES: Final = {"succeeded": "good", "running": "", "unknown": "warn"}
+_MACHINE_STATES: Final = {"starting": "", "registered": "registered, no start yet"}
+_WARNING_KINDS: Final = frozenset({"lostStandby", "sharedByUsers"})
+_EXPLAINED_JOBS_MAX: Final = 10
 
 JOB_COLUMNS: Final = (
     Column("STATE"),
@@ -31,7 +46,6 @@ _RUN_COLUMNS: Final = (
     Column("OUTCOME", flexible=True),
     Column("ENDED (UTC)"),
     Column("TOOK", right=True),
-    Column("OWNER", flexible=True),
 )
 
 
@@ -39,24 +53,47 @@ def format_job(body: JobBody) -> list[View]:
     """Return a job's state, schedules, runs and failure texts."""
     facts: list[tuple[str, Cell]] = [
         ("job", body.resource),
+        ("description", body.description or None),
         ("state", format_job_state(body)),
-        ("problem", describe_job_problem(body) or None),
+        *_format_findings(body),
         ("paused", describe_job_pause(body) or None),
-        ("warning", StyledText(body.lost_standby, "warn") if body.lost_standby else None),
         ("last success", format_run(unset_to_none(body.last_success)) or "none is remembered"),
         ("waiting", body.waiting or None),
         ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
     ]
-    views: list[View] = [NameValueList(facts), *map(_format_schedule, body.schedules)]
+    views: list[View] = [NameValueList(facts), *(_format_schedule(body, x) for x in body.schedules)]
     if body.runs:
-        views.append(Table(_RUN_COLUMNS, [*map(_format_run_row, body.runs)]))
+        place = Column("OWNER" if body.findings is UNSET else "MACHINE", flexible=True)
+        views.append(Table((*_RUN_COLUMNS, place), [*map(_format_run_row, body.runs)]))
     return [*views, *_format_failures(body.runs)]
+
+
+def _format_findings(body: JobBody) -> Iterator[tuple[str, Cell]]:
+    if not body.findings:  # nodes of 0.5.0 send none
+        yield "problem", describe_job_problem(body) or None
+        yield "warning", StyledText(body.lost_standby, "warn") if body.lost_standby else None
+    for finding in body.findings or ():
+        text = f"The job {describe_job_finding(finding)}"
+        if body.problem and finding.kind not in _WARNING_KINDS:
+            yield "problem", text
+        else:
+            yield "warning", StyledText(text, "warn")
+
+
+def summarize_findings(jobs: Sequence[JobBody]) -> Iterator[str]:
+    """Yield what has happened to the first few of the listed jobs, and where the remedies are."""
+    explained = [(job.resource, job.findings) for job in jobs if job.findings]
+    for name, findings in explained[:_EXPLAINED_JOBS_MAX]:
+        yield from (f"{name} {describe_job_finding(one)}" for one in findings)
+    if explained:
+        show = format_command("gorilla job show", [explained[0][0]])
+        yield f"For a job's details, and what to do: {show}"
 
 
 def format_job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
     return (
         format_job_state(body),
-        body.resource,
+        f"{body.resource} ({body.description})" if body.description else body.resource,
         "; ".join(map(_format_listed_schedule, body.schedules)) or StyledText("none", "dim"),
         _format_last_success(body, as_of),
         f"paused until {format_timestamp(body.paused.until)}"
@@ -88,13 +125,13 @@ def _describe_schedule(schedule: ScheduleBody) -> str:
     return f"{schedule.description} ({schedule.time_zone})"
 
 
-def _format_schedule(schedule: ScheduleBody) -> NameValueList:
+def _format_schedule(body: JobBody, schedule: ScheduleBody) -> NameValueList:
     facts: list[tuple[str, Cell]] = [
         ("schedule", f"{schedule.schedule}: {_describe_schedule(schedule)}")
     ]
     if successor := unset_to_none(schedule.replaced_by):
         return NameValueList([*facts, ("replaced by", f"{successor}, and not started since")])
-    text, style = format_job_state(schedule)
+    text, style = format_job_state(body, schedule)
     return NameValueList(
         [
             *facts,
@@ -102,9 +139,22 @@ def _format_schedule(schedule: ScheduleBody) -> NameValueList:
             ("grace", format_duration(schedule.grace)),
             ("attempts", f"{schedule.attempts} for each due time" if schedule.attempts else None),
             ("next due", f"{format_timestamp(schedule.next_due_at)} UTC"),
-            ("started by", schedule.started_by),
+            ("machines", "; ".join(map(_describe_machine, schedule.machines or ())) or None),
+            ("started by", None if _is_only_registered(schedule) else schedule.started_by),
         ]
     )
+
+
+def _is_only_registered(schedule: ScheduleBody) -> bool:
+    return {one.state for one in schedule.machines or ()} == {"registered"}
+
+
+def _describe_machine(machine: ScheduleMachineBody) -> str:
+    """Return a text like ``web-2 (crontab of root): missing``."""
+    users = " and ".join(machine.users)
+    source = join_nonempty(["crontab" if machine.crontab else "", users], " of ")
+    name = f"{machine.name} ({source})" if source else machine.name
+    return join_nonempty([name, _MACHINE_STATES.get(machine.state, machine.state)], ": ")
 
 
 def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
@@ -114,13 +164,15 @@ def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
         StyledText(format_outcome(run), _OUTCOME_STYLES.get(run.outcome, "bad")),
         "" if run.outcome in {"running", "missed"} else format_timestamp(run.at),
         "" if took_s is None else format_duration(took_s),
-        unset_to_none(run.owner) or "",
+        run.machine or run.owner or "",
     )
 
 
 def _format_failures(runs: Sequence[JobRunBody]) -> Iterator[NameValueList]:
     """Yield each distinct failure text, with the runs that reported it."""
     for text in dict.fromkeys(run.failure for run in runs if run.failure):
-        titles = [("failure", f"{x.label}, on {x.owner}") for x in runs if x.failure == text]
+        titles = [
+            ("failure", f"{x.label}, on {x.machine or x.owner}") for x in runs if x.failure == text
+        ]
         # The margin keeps a job's output apart from the commands that are suggested below.
         yield NameValueList([*titles, *(("", f"| {line}") for line in split_failure_lines(text))])

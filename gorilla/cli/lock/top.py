@@ -332,7 +332,7 @@ def render_page(content: TopPageData, width: int | None, *, rows: int, color: bo
     ]
     rows -= _SECTION_HEADER_LINES if concerns.rows else 0
     if content.jobs and (content.jobs.counts.scheduled or content.jobs.counts.paused):
-        summary = render_view(format_job_counts(content.jobs.counts), width)
+        summary = render_view(format_job_counts(content.jobs.counts, content.jobs.problems), width)
         lines += summary
         rows -= len(summary)
     shares = allocate_fair_shares([len(table.rows) for _, table, _ in parts], rows)

@@ -1,6 +1,6 @@
 """Formats locks, holders and waiters for human-readable output. No I/O."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, TypeVar
 
 import msgspec
@@ -27,7 +27,7 @@ from gorilla.wire.bodies import (
 )
 from gorilla.wire.events import ReleasedEventBody
 from gorilla.wire.history import HoldEntryBody
-from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobFindingBody, JobRunBody, ScheduleBody
 from gorilla.wire.lock_requests import SHARED, GroupBody
 from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody
 
@@ -38,6 +38,8 @@ _EXPIRY_HIGHLIGHT_THRESHOLD_S: Final = 10
 
 _OUTCOME_TEXTS: Final = {"lost": "lost its lock", "unknown": "ended without an outcome"}
 _JOB_STYLES: Final = {"missed": "bad", "failed": "bad", "ok": "good", "unscheduled": "dim"}
+_STUCK_RUN_NAMES: Final = {"hanging": "hanging", "silentMachine": "lost contact"}
+"""The names of a job's state, by the cause of its overrun."""
 
 LIST_COLUMNS: Final = (
     Column("RESOURCE", flexible=True),
@@ -165,28 +167,48 @@ def format_run(run: RunBody | None) -> Cell:
     return StyledText(f"{run.label}: {text} ({run.owner}, {format_timestamp(run.at)} UTC)", style)
 
 
-def format_job_state(job: JobBody | ScheduleBody) -> StyledText:
-    """Return the state and the flags beside it, such as ``failed, running``."""
-    is_paused, lost_standby = getattr(job, "paused", None), getattr(job, "lost_standby", None)
+def format_job_state(job: JobBody, schedule: ScheduleBody | None = None) -> StyledText:
+    """Return a job's or a schedule's state with its flags, such as ``failed, running``."""
+    subject = schedule or job
+    findings = [x for x in job.findings or () if not schedule or x.schedule == schedule.schedule]
+    is_paused, stuck = not schedule and job.paused, _name_stuck_run(findings)
+    is_replaced = (is_paused and job.state == "pending") or _is_missed_by_overrun(subject, findings)
     flags = {
-        job.state: not (is_paused and job.state == "pending"),
+        subject.state: not is_replaced,
         "paused": is_paused,
-        "failed": job.failing or job.state == "failed",
-        "running": job.running or job.state == "running",
-        "overrun": job.overrun,
-        "off schedule": job.off_schedule,
-        "future run": job.future_run,
-        "lost standby": lost_standby,
+        "failed": subject.failing or subject.state == "failed",
+        "running": (subject.running or subject.state == "running") and not stuck,
+        stuck or "overrun": subject.overrun,
+        "unstable": any(one.cause == "unstable" for one in findings),
+        "off schedule": subject.off_schedule,
+        "future run": subject.future_run,
+        "lost standby": not schedule and job.lost_standby,
+        "shared by users": any(one.kind == "sharedByUsers" for one in findings),
     }
     names = [name for name, is_set in flags.items() if is_set]
-    style = _JOB_STYLES.get(job.state, "")
-    if style != "bad" and set(names) - {job.state, "running"}:
+    style = _JOB_STYLES.get(subject.state, "")
+    if style != "bad" and set(names) - {subject.state, "running"}:
         style = "warn"
     return StyledText(", ".join(names), style)
 
 
+def _name_stuck_run(findings: Sequence[JobFindingBody]) -> str:
+    return next((_STUCK_RUN_NAMES[x.cause] for x in findings if x.cause in _STUCK_RUN_NAMES), "")
+
+
+def _is_missed_by_overrun(job: JobBody | ScheduleBody, findings: Sequence[JobFindingBody]) -> bool:
+    """Return whether the node has left a miss out, because a run that is too long caused it."""
+    kinds = {one.kind for one in findings}
+    return job.state == "missed" and "overrun" in kinds and "missed" not in kinds
+
+
+def describe_job_finding(finding: JobFindingBody) -> str:
+    """Return the node's words for a problem or warning, which can follow the job's name."""
+    return f"{finding.title}. {finding.why}"
+
+
 def describe_job_problem(job: JobBody) -> str:
-    """Return why a job needs attention, or "" if it does not."""
+    """Return why a job needs attention, or "" if it does not, without the node's findings."""
     parts = [
         f"missed the run due at {format_timestamp(schedule.due_at)} UTC ({schedule.schedule})"
         for schedule in job.schedules
@@ -215,8 +237,12 @@ def describe_job_pause(job: JobBody) -> str:
 
 
 def describe_job_condition(job: JobBody) -> str:
-    """Return a job's problem, lost standby and pause; or "" if it has none of them."""
+    """Return a job's problems, warnings and pause; or "" if it has none of them."""
     pause = f"paused {describe_job_pause(job)}" if job.paused else ""
+    if job.findings:
+        # All titles come first, because a table may cut the text.
+        titles = join_nonempty([*dict.fromkeys(one.title for one in job.findings), pause])
+        return f"{titles}. {job.findings[0].why}"
     return join_nonempty([describe_job_problem(job), job.lost_standby or "", pause])
 
 
@@ -235,16 +261,17 @@ def _describe_failed_run(job: JobBody) -> str:
     return "a run failed"
 
 
-def format_job_counts(counts: JobCountsBody) -> str:
-    """Return a sentence without a full stop, such as ``11 of 12 jobs are on time: 1 missed``."""
+def format_job_counts(counts: JobCountsBody, jobs: Iterable[JobBody] = ()) -> str:
+    """Return a sentence without a full stop, such as ``11 of 12 jobs are on time: 1 missed``.
+
+    The counts know no causes. So pass the ``jobs`` that are shown, to count each under its name.
+    """
     total = counts.missed + counts.failed + counts.running + counts.pending + counts.ok
     unscheduled = total + counts.unscheduled - counts.scheduled
     verb = "is" if 1 in {counts.on_time, counts.scheduled} else "are"
     on_time = f"{counts.on_time} of {format_count(counts.scheduled, 'job')} {verb} on time"
     others = {
-        "missed": counts.missed,
-        "failed": counts.failed,
-        "overrun": counts.overrun,
+        **_count_late_jobs(counts, jobs),
         "off schedule": counts.off_schedule,
         "with a future run": counts.future_run,
         "pending": counts.pending,
@@ -258,6 +285,18 @@ def format_job_counts(counts: JobCountsBody) -> str:
         f"{format_count(unscheduled, 'job')} without a schedule" if unscheduled else "",
     ]
     return "; ".join(filter(None, parts)) or "No job is known"
+
+
+def _count_late_jobs(counts: JobCountsBody, jobs: Iterable[JobBody]) -> dict[str, int]:
+    late = {"missed": counts.missed, "failed": counts.failed, "overrun": counts.overrun}
+    for job in jobs:
+        findings = job.findings or ()
+        counted = job.state if job.state in late else "overrun"
+        if job.overrun and (counted == "overrun" or _is_missed_by_overrun(job, findings)):
+            name = _name_stuck_run(findings) or "overrun"
+            late[counted] -= 1
+            late[name] = late.get(name, 0) + 1
+    return late
 
 
 def _format_checkpoint(

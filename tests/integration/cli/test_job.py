@@ -99,8 +99,13 @@ def test_job_list_shows_the_worst_first_and_summarizes_all_jobs(shell, monkeypat
     assert "(Europe/Berlin)" in rows(listed.out)[1][2]
     assert rows(listed.out)[1][4] == "2027-03-04 21:00:00"
     summary = "1 of 4 jobs is on time; 1 missed, 1 failed, 1 overrun; 1 job without a schedule.\n"
-    assert (listed.code, listed.err) == (ExitCode.OK, summary)
-    assert cut.err == f"These are the first 1; --limit N or --all shows more.\n{summary}"
+    *explained, pointer, last = listed.err.splitlines(keepends=True)
+    assert (listed.code, last) == (ExitCode.OK, summary)
+    assert [line.split()[0] for line in explained] == ["cron/stopped", "cron/report", "cron/slow"]
+    assert "exit code 3" in explained[1]
+    assert pointer.endswith("gorilla job show cron/stopped\n")
+    assert cut.err.endswith(f"These are the first 1; --limit N or --all shows more.\n{summary}")
+    assert shell("job", "list", "-o", "json").err == summary
     assert [one["state"] for one in shell.json("job", "list", "--state", "ok")] == ["ok"]
 
 
@@ -130,7 +135,7 @@ def test_every_prefix_counts_and_a_job_below_two_counts_once(shell):
 
     names = ["cron/stopped", "cron/report", "cron/slow", "cron/backup"]
     assert (listed.code, [row[1] for row in rows(listed.out)[1:]]) == (ExitCode.CONFLICT, names)
-    assert listed.err == "1 of 4 jobs is on time; 1 missed, 1 failed, 1 overrun.\n"
+    assert listed.err.endswith("\n1 of 4 jobs is on time; 1 missed, 1 failed, 1 overrun.\n")
     assert (mistyped.code, "below crno/" in mistyped.err) == (ExitCode.NOT_FOUND, True)
     assert retired.code == ExitCode.OK
     left = {one["resource"] for one in shell.json("job", "list")}
@@ -163,15 +168,15 @@ def test_every_view_reports_a_problem_beside_a_run_in_progress_or_a_success(shel
     }
     assert findings["jobs"].startswith("0 of 3 jobs are on time; 1 missed, 1 failed, 1 off")
     for name, cause in {
-        "fails": "a run is in progress",
+        "fails": "exit code 3",
         "edited": "starts every day, but is due every week",
         "ahead": "before its due time",
     }.items():
         assert shell("job", "list", "--check", "--prefix", name).code == ExitCode.CONFLICT
-        assert cause in shell.done("job", "show", name)
+        assert cause in " ".join(shell.done("job", "show", name).split())
         [worst, *_] = json.loads(shell.done("job", "show", name, "-o", "json"))["findings"]
         assert worst["title"] in findings[name].lower()
-        assert len(re.findall(rf"(?m)^{name} +(missed|the run|off schedule)", top)) == 1
+        assert len(re.findall(rf"(?m)^{name} +(missed|ran before|failed|is started off)", top)) == 1
 
 
 @pytest.mark.usefixtures("mistakes")
@@ -255,7 +260,7 @@ def test_job_show_says_how_to_run_a_due_time_whose_attempts_are_used_up(shell, j
     jobs.run("2027-03-01 21:00", "mail", 3, attempts=1, **NIGHTLY)
 
     shown = shell.done("job", "show", "mail")
-    [forget] = re.findall(r"gorilla (label forget .*)", shown)
+    [forget] = re.findall(r"\(gorilla (label forget .*?)\)", shown)
     shell.done(*shlex.split(forget))
 
     assert re.search("attempts +1 for each due time", shown)
@@ -272,7 +277,7 @@ def test_suggested_commands_do_not_take_a_jobs_name_for_an_option(shell, jobs):
 
     shown = shell.done("job", "show", "--", name)
     [rerun] = re.findall(r"(?m)^gorilla run (.*)", shown)
-    [retire] = re.findall(r"gorilla job retire (.*)", shown)
+    [retire] = re.findall(r"\(gorilla job retire (.*?)\)", shown)
     shell.done("job", "retire", "--yes", *shlex.split(retire))
 
     parsed = run.make_context("run", shlex.split(rerun)).params
@@ -298,7 +303,7 @@ def test_retiring_a_jobs_missed_schedule_does_not_affect_its_active_schedule(she
     jobs.run("2027-03-14 03:00", "backup", **WEEKLY)
     jobs.set_time("2027-03-14 08:00")
 
-    [line] = re.findall(r"gorilla (job retire .*)", shell.done("job", "show", "backup"))
+    [line] = re.findall(r"gorilla (job retire .* WHY)", shell.done("job", "show", "backup"))
     retired = shell(*shlex.split(line), "--yes")
 
     assert retired.err == "Retired the schedule '0 22 * * *' of backup.\n"
@@ -374,7 +379,8 @@ def doctor_on_jobs(shell):
 
 @pytest.mark.usefixtures("night")
 def test_top_doctor_and_lock_show_report_each_problem_job_once(shell):
-    missed = "missed the run due at 2027-03-02 21:00:00 UTC (0 22 * * *)"
+    [finding] = shell.json("job", "show", "cron/stopped")["findings"]
+    missed = f"{finding['title']}. {finding['why']}"
 
     top = shell.done("lock", "top", "--once")
     found = doctor_on_jobs(shell)
@@ -524,7 +530,7 @@ def test_a_lost_standby_a_pause_and_a_missing_notifier_are_shown_but_fail_no_che
     listed = shell("job", "list", "--check", "--state", "lost-standby")
 
     assert (listed.code, [row[0] for row in rows(listed.out)[1:]]) == (0, ["ok, lost standby"])
-    assert re.search("warning +started by 1 machine; usually 2", shell.done("job", "show", "sync"))
+    assert re.search("warning +The job has lost a standby", shell.done("job", "show", "sync"))
     assert "1 with a lost standby" in shell.done("lock", "top", "--once")
     assert [one[:2] for one in doctor_on_jobs(shell)] == [
         ("note", about) for about in ("pauses", "standbys", "notifier")
