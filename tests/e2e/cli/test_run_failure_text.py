@@ -219,8 +219,9 @@ def test_a_child_that_outlives_the_run_writes_to_the_log_and_keeps_no_stream_of_
     until(lambda: (job.directory / "rotated").read_text() == "out\nerr\n", "the child has written")
 
 
-@pytest.mark.skipif(not Path("/dev/full").exists(), reason="this machine has no /dev/full")
 def test_a_full_disk_under_the_log_is_reported_and_does_not_kill_the_command(job):
+    if not Path("/dev/full").exists():
+        pytest.skip("this machine has no /dev/full")
     line = "seq 200000 >&2 && ! /bin/echo lost && exit 7"
 
     code, _, message = job.run("--log", "/dev/full", "-c", line)

@@ -45,7 +45,7 @@ def test_command_that_cannot_be_executed_is_reported_with_its_errno(program, num
     (tmp_path / "not-executable").write_text("#!/bin/sh\n")
     with running(tmp_path, program) as run:
         assert run.wait() == NOT_STARTED
-        assert f"NotStarted(number={number})" in run.read_stderr()
+        assert f"NotStarted(number={number}, is_log=False)" in run.read_stderr()
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from gorilla.wire.failure_text import FAILURE_BYTES_MAX, clean_failure_text
 
 VARIABLES = {
     "PATH": "/usr/bin:/bin",
-    "HOME": "/home/anna",
+    "HOME": "/srv/anna",
     "PWD": "/srv/shop",
     "OLDPWD": "/srv",
     "SSH_AUTH_SOCK": "/run/agent",
@@ -114,7 +114,7 @@ def test_a_secret_is_hidden_in_the_form_in_which_it_is_printed(line, variables, 
 @pytest.mark.parametrize(
     "line",
     [
-        "mkdir -pv /srv/shop && cp -pr /home/anna /usr/bin:/bin /run/agent /etc/shop.json true",
+        "mkdir -pv /srv/shop && cp -pr /srv/anna /usr/bin:/bin /run/agent /etc/shop.json true",
         "find /srv -path old -prune -o -print0 | tar -pczf shop-2025.tgz -T -",
         "ssh -p2222 db pg_dump -p 5432 --no-password shop",
         "mysql -p shop --password --all-databases",
