@@ -2,6 +2,7 @@
 
 import click
 
+from gorilla.cli.jobs.departures import dismiss, leave
 from gorilla.cli.jobs.notify import notify
 from gorilla.cli.jobs.pause import pause, resume
 from gorilla.cli.jobs.retire import retire
@@ -9,7 +10,9 @@ from gorilla.cli.jobs.states import list_, show
 from gorilla.cli.options import CommandGroup
 
 
-@click.group(cls=CommandGroup, commands=[list_, show, notify, pause, resume, retire])
+@click.group(
+    cls=CommandGroup, commands=[list_, show, notify, pause, resume, leave, dismiss, retire]
+)
 def job() -> None:
     """Whether scheduled jobs ran, and when they are due next.
 

@@ -22,6 +22,7 @@ from gorilla.client.core.pages import CursorPaginator, iterate_items_blocking
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
+from gorilla.client.settings import default_client_name
 from gorilla.text.quantities import convert_timedelta
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.bodies import CheckpointBody
@@ -293,19 +294,26 @@ class Jobs(_Namespace):
         self._send_call(jobs.resume(resource, by, reason, idempotency_key))
 
     def leave(
-        self, resource: str, schedule: str | None = None, *, idempotency_key: str | None = None
+        self,
+        resource: str,
+        schedule: str | None = None,
+        *,
+        owner: str | None = None,
+        idempotency_key: str | None = None,
     ) -> DepartureBody:
         """Say that this user on this machine no longer starts a job, or one of its schedules.
 
         The machine is then no lost standby, and a schedule ends when its last machine has left.
         Runs, labels and pauses stay, and a later start or registration undoes the call. Needs the
-        identity that made the starts, and cluster version 6.
+        identity that made the starts, and cluster version 6. Give the job's ``owner`` if a policy
+        or the token admits only certain owners.
 
         Raises:
             NotFound: The lock is not a job.
 
         """
-        return self._send_call(jobs.leave(resource, schedule, idempotency_key))
+        owner = owner or default_client_name()
+        return self._send_call(jobs.leave(resource, schedule, owner, idempotency_key))
 
     def dismiss(
         self,

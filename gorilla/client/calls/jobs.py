@@ -63,14 +63,16 @@ def register(resource: str, owner: str, options: dict[str, Any], key: str | None
     return mark_required_feature("the registration of jobs", call)
 
 
-def leave(resource: str, schedule: str | None, key: str | None = None) -> Call[DepartureBody]:
-    from gorilla.client.origins import build_origin_headers  # noqa: PLC0415  slow to load
-    from gorilla.wire.job_origins import JobOrigin, decode_origin_headers  # noqa: PLC0415  slow to load
+def leave(
+    resource: str, schedule: str | None, owner: str, key: str | None = None
+) -> Call[DepartureBody]:
+    from gorilla.client.origins import build_origin_headers, read_machine_name  # noqa: PLC0415  slow to load
+    from gorilla.wire.job_origins import JobOrigin, repair_machine_name  # noqa: PLC0415  slow to load
 
-    headers = build_origin_headers(JobOrigin())
-    machine = decode_origin_headers(headers.get).machine  # cleaned, as the node will compare it
+    machine = repair_machine_name(read_machine_name())
+    headers = build_origin_headers(JobOrigin(machine=machine))
     body = LeaveJobBody(
-        owner=machine, machine=machine, schedule=UNSET if schedule is None else schedule
+        owner=owner, machine=machine, schedule=UNSET if schedule is None else schedule
     )
     path = f"{_job_path(resource)}/leave"
     call = replace(

@@ -74,6 +74,8 @@ def calls() -> dict[str, Call]:
         "registerJob": jobs.register("a", "who", {"schedule": "@daily"}, None),
         "pauseJob": jobs.pause("a", "2h", "who", "why"),
         "resumeJob": jobs.resume("a", "who", "why"),
+        "leaveJob": jobs.leave("a", "@daily", "who"),
+        "dismissMachine": jobs.dismiss("a", "web-1", "@daily", "who", "why"),
         "retireJob": jobs.retire("a", "@daily", "who", "why"),
         "extendLock": locks.extend("a", "t", 3, "o"),
         "releaseLock": locks.release("a", "t", outcome=ended),
