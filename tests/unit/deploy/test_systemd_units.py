@@ -8,6 +8,7 @@ import pytest
 from tests.support.tree import ROOT
 
 NODE_UNIT = ROOT / "deploy/gorillad.service"
+FENCE = re.compile(r"(?m)^ *```")
 PARENTS = {
     "StateDirectory": "/var/lib",
     "RuntimeDirectory": "/run",
@@ -21,7 +22,7 @@ PARENTS = {
 def other_units() -> list[tuple[str, str]]:
     """Return the place and text of each unit in a page or in deploy/, except the node's."""
     pages = (ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/**/*.md"))
-    blocks = [(page, text) for page in pages for text in page.read_text().split("```")[1::2]]
+    blocks = [(page, text) for page in pages for text in FENCE.split(page.read_text())[1::2]]
     files = {*ROOT.glob("deploy/**/*.service"), *ROOT.glob("deploy/**/*.timer")} - {NODE_UNIT}
     return [
         (str(path.relative_to(ROOT)), text)
