@@ -169,7 +169,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs of {{ $labels.job }} whose runs last past their next due time: {{ $value }}."
+          summary: "Jobs of {{ $labels.job }} with a run past the next due time, which hangs, is too slow or has lost its machine: {{ $value }}."
           runbook_url: docs/operations/alerts.md#gorillajobsoverrun
 
       - alert: GorillaJobOffSchedule
