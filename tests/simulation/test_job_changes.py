@@ -111,8 +111,7 @@ class Replay:
             listed -= {"broken"}
         if change and "The job also" in change["finding"]["why"]:
             known |= listed
-        is_excused = may_be_taken_over(job, now_ms) or (job["failing"] and known)
-        assert listed <= known or is_excused, (job, change)
+        assert listed <= known or may_be_taken_over(job, now_ms), (job, change)
         assert listed or not known, (job, change)
         if known:
             self.problems[job["resource"]] = listed

@@ -29,7 +29,8 @@ class _Machine:
     def is_absence_known(self, absence: Absence) -> bool:
         # If the machine has started any job since, the earlier warning was only about one line.
         is_still_away = self.last_due_ms <= self.missing_from_ms > 0
-        return is_still_away or absence.from_wall_ms in self.away_ms
+        was_away = absence.from_wall_ms in self.away_ms and absence.last_wall_ms in self.away_ms
+        return is_still_away or was_away
 
     def is_return_known(self, absence: Absence) -> bool:
         return self.returned_ms >= absence.from_wall_ms

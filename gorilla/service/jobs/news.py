@@ -65,7 +65,7 @@ class News:
                 known.add_job(status, earlier_absences)
                 yield 1 + len(status.runs.done) // 10
         named: set[tuple[Kind, str]] = set()
-        repeats = []
+        repeats: list[JobChange] = []
         for status, all_findings in self._changes:
             if findings := known.drop_known(all_findings):
                 kind = findings[0].kind

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from gorilla.domain.table import TableReader
+from gorilla.domain.table import LockTable
 from gorilla.service.jobs.extensions import Extensions, read_extensions
 from gorilla.service.jobs.problems import Finding, list_findings
 from gorilla.service.jobs.records import RunListEntry
@@ -22,7 +22,7 @@ class JobView(msgspec.Struct, frozen=True, kw_only=True):
     now_wall_ms: int
 
 
-def build_job_view(table: TableReader, status: JobStatus, now_ms: int, runs_max: int) -> JobView:
+def build_job_view(table: LockTable, status: JobStatus, now_ms: int, runs_max: int) -> JobView:
     lock, extensions = status.runs.lock, read_extensions(table, status.active, now_ms)
     return JobView(
         status=status,

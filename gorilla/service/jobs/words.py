@@ -140,7 +140,7 @@ def _explain_repair(_view: JobView, finding: Finding) -> _Words:
         "failed, and a later run succeeded",
         _describe_failure(run),
         f"Nothing is urgent, but check {run.known_machine}: its further failures are not reported "
-        "while they go on and are repaired.",
+        "as long as they keep coming and other runs repair them.",
         machines=[run.known_machine],
     )
 
@@ -168,13 +168,14 @@ def _explain_miss(view: JobView, finding: Finding) -> _Words:
         return _explain_edit(view, status, newer, due)
     machines = [one.machine for one in status.machines]
     names = _join_names(machines, "and")
-    why = f"No machine started the run that was {due} in time."
+    why = f"No run began in time; the first missed one was {due}."
     if not status.schedule.has_started:
         why += " The schedule was registered, but has never been started."
     check = f"Check the scheduler, the job's line and the token on {names or 'its machines'}."
-    remedy = _join_sentences(
-        check, f"If the job is no longer meant to run: {_format_retirement(view, status)}.", rerun
+    retire = (
+        f"If the job is no longer meant to run, retire it ({_format_retirement(view, status)})."
     )
+    remedy = _join_sentences(check, retire, rerun)
     return _Words("missed a run", why, remedy, command, machines)
 
 
@@ -249,7 +250,7 @@ def _suggest_rerun(
 def _describe_obstacle(view: JobView, status: ScheduleStatus | None, failure: JobRun | None) -> str:
     if view.status.pause is not None:
         resume = _format_job_command("gorilla job resume", view)
-        return f"The job is paused, so an operator must first run: {resume}."
+        return f"The job is paused, so an operator must first resume it ({resume})."
     if not (status and failure and status.state is JobState.FAILED):
         return ""
     used = view.status.runs.count_attempts(failure.label, failure.due_wall_ms)
@@ -258,7 +259,7 @@ def _describe_obstacle(view: JobView, status: ScheduleStatus | None, failure: Jo
     forget = format_command("gorilla label forget", [view.status.runs.lock, failure.label])
     return (
         "No attempt is left for this due time, so give a higher --attempts, or first allow new "
-        f"ones as an operator: {forget}."
+        f"ones as an operator ({forget})."
     )
 
 
@@ -305,9 +306,9 @@ def _explain_overrun(view: JobView, finding: Finding) -> _Words:
         return _Words(title, f"{silence} {going}", remedy, show, [machine])
     if finding.cause is Cause.HANGING:
         remedy = (
-            f"Unless the run is only slow, stop its process on {machine} ({owner_of(run.holder)}), "
-            "which frees the lock; a forced release would leave the process running. With "
-            "--max-runtime, such a run is stopped automatically."
+            f"Unless the run is only slow, stop its process on {machine}; its owner name is "
+            f"{owner_of(run.holder)}. That frees the lock, whereas a forced release would leave "
+            "the process running. With --max-runtime, such a run is stopped automatically."
         )
         why = f"{going} The machine is alive: it still extends the lease."
         return _Words("hangs", why, remedy, show, [machine])
@@ -395,8 +396,8 @@ def _explain_sharing(_view: JobView, finding: Finding) -> _Words:
         "is shared by several users",
         f"The users {'; '.join(who)} start this job. Each due time runs for only one of them, and "
         "the others are skipped.",
-        "If each user's command must run, give each job a name of its own, as gorilla crontab "
-        "convert does with --prefix. Otherwise remove all lines but one from that machine.",
+        "If each user's command must run, give each user's job another name, for example with "
+        "the --prefix of gorilla crontab convert. Otherwise keep only one user's line.",
         machines=[one.machine for one in shared],
     )
 
