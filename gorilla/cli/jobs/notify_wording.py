@@ -62,6 +62,14 @@ class _Item(NamedTuple):
     change: Change
 
     @property
+    def name(self) -> str:
+        """The job's name; a machine may start one of several schedules, and not the others."""
+        is_ambiguous = self.change.schedule and len(self.job.schedules) > 1
+        return self.change.job + (
+            f" on the schedule {self.change.schedule}" if is_ambiguous else ""
+        )
+
+    @property
     def is_about_machines(self) -> bool:
         return bool(self.finding.machines) and self.change.kind in {"lostStandby", "recovered"}
 
@@ -241,10 +249,10 @@ def _group_by_machine(items: Sequence[_Item]) -> list[list[_Item]]:
 
 
 def _make_machine_entry(group: Sequence[_Item], scope: Scope) -> Entry:
-    first, names = group[0], [item.change.job for item in group]
+    first = group[0]
     machines = first.finding.machines
     subject, verb = " and ".join(machines), "starts" if len(machines) == 1 else "start"
-    jobs = names[0] if len(names) == 1 else f"{len(names)} jobs"
+    jobs = first.name if len(group) == 1 else f"{len(group)} jobs"
     if first.change.kind == "recovered":
         headline, closing, command = f"{subject} {verb} {jobs} again", [], ""
     else:
@@ -277,7 +285,7 @@ def _list_reasons(group: Sequence[_Item]) -> list[str]:
         return _label_lines({"Job": group[0].change.description, "Why": group[0].change.why})
     names_by_why: dict[str, list[str]] = {}
     for item in group:
-        names_by_why.setdefault(item.finding.why, []).append(item.change.job)
+        names_by_why.setdefault(item.finding.why, []).append(item.name)
     lines = [f"For {_join_jobs(names)}: {why}" for why, names in names_by_why.items()]
     rest = [name for names in list(names_by_why.values())[_REASONS_MAX:] for name in names]
     return lines[:_REASONS_MAX] + _label_lines({"Also": _join_jobs(rest)})

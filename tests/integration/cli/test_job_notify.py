@@ -186,15 +186,31 @@ def test_missed_runs_and_problems_between_two_looks_are_reported(failed):
 
 
 def test_a_job_with_several_schedules_names_that_of_the_miss_and_that_of_the_success(site):
-    for day in ("01", "02"):
-        site.run(f"{day} 21:00", schedule="0 */2 * * *")
-        if day == "01":
-            site.run("01 21:00", grace=60)
+    site.run("01 21:00", schedule="0 22 * * 1-5")
+    site.run("01 21:00:30", grace=60)
+    site.run("02 21:00", schedule="0 22 * * 1-5")
 
     [missed] = site.look("02 21:02")
 
     assert "\nSchedule: 0 22 * * *\nDue: Tue 2 Mar 22:00 CET\n" in missed["text"]
-    assert "\nLast success: Tue 2 Mar 22:00 CET, for the schedule 0 */2 * * *\n" in missed["text"]
+    assert "\nLast success: Tue 2 Mar 22:00 CET, for the schedule 0 22 * * 1-5\n" in missed["text"]
+
+
+def test_a_machine_that_stops_one_of_several_schedules_is_not_said_to_stop_the_job(site):
+    async def start(machine):
+        held = await site._api.start("db/backup", **NIGHTLY | {"owner": machine})
+        if "token" in held:
+            await site._api.finish(held)
+
+    for day in range(1, 6):
+        site.run(f"0{day} 04:00", schedule="0 5 * * *", owner="web-2")
+        site.set_time(f"0{day} 21:00")
+        for machine in ["web-1", "web-2"][: 2 if day < 5 else 1]:
+            site.served.run(partial(start, machine))
+
+    assert site.titles("05 23:00") == [
+        "web-2 no longer starts db/backup on the schedule 0 22 * * *"
+    ]
 
 
 def test_a_healthy_hour_gives_no_message_and_a_hold_only_every_ten_minutes(site):
