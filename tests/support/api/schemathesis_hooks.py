@@ -9,7 +9,8 @@ since), and policies apply only to locks that are never requested.
 Two valid history times in the wrong order are swapped, as no schema can require their order. Nor
 can a schema require that a save with an outcome also releases, or that the header with the UTC
 offset agrees with the time zone; that header is removed. Nor that a machine which leaves a job is
-the one in the header; both are replaced.
+the one in the header; both are replaced. A node reads a job's headers only with a label or a
+schedule, so a request with an invalid header gets one.
 
 The schema of a name covers what all names have in common. Invisible characters, which new locks
 reject, are removed from valid names here. So is whatever makes a new prefix or owner look like a
@@ -28,7 +29,12 @@ from urllib.parse import quote, unquote
 
 import schemathesis
 
-from gorilla.api.parameters import OUTER_HOLDS_HEADER_PARAMETER
+from gorilla.api.parameters import (
+    OUTER_HOLDS_HEADER_PARAMETER,
+    PERIOD_HEADER_PARAMETER,
+    START_HEADER_PARAMETER,
+    UTC_OFFSET_HEADER_PARAMETER,
+)
 from gorilla.service.locks.names import find_name_error, find_new_prefix_error
 from gorilla.values.prefixes import find_owner_error
 from gorilla.wire import outer_holds
@@ -73,8 +79,7 @@ def before_call(context, case, **kwargs):
         case.headers[outer_holds.OUTER_HOLDS_HEADER] = OUTER_HOLDS_HEADER_PARAMETER.schema[
             "examples"
         ][0]
-    if UTC_OFFSET_HEADER in (case.headers or {}):
-        del case.headers[UTC_OFFSET_HEADER]
+    adjust_job_headers(case)
     adjust_departure(case)
     query = case.query or {}
     if case.path.startswith(MEMBERSHIP_PATHS) and query.get("dry_run", False) in (False, "false"):
@@ -92,6 +97,25 @@ def before_call(context, case, **kwargs):
                 strip_invisible(UNUSED_PREFIX + prefix), find_new_prefix_error
             ),
         }
+
+
+def adjust_job_headers(case) -> None:
+    """Make the node read a job's header that is invalid, and remove a valid UTC offset."""
+    headers, schedule = case.headers or {}, {"schedule": PROSE_FORMAT_EXAMPLES["schedule"][1]}
+    for parameter, fields in (
+        (START_HEADER_PARAMETER, schedule),
+        (UTC_OFFSET_HEADER_PARAMETER, schedule),
+        (PERIOD_HEADER_PARAMETER, {"onceFor": "v1"}),
+    ):
+        try:
+            if parameter.name in headers:
+                parameter.rule(str(headers[parameter.name]))
+        except FieldRuleError:
+            if isinstance(case.body, dict):
+                others = {k: v for k, v in case.body.items() if k not in {"schedule", "onceFor"}}
+                case.body = others | fields
+            return
+    headers.pop(UTC_OFFSET_HEADER, None)
 
 
 def adjust_departure(case) -> None:
