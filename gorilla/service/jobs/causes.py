@@ -6,7 +6,7 @@ from typing import Final
 from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory
 from gorilla.service.jobs.extensions import Extensions
-from gorilla.service.jobs.records import ActiveRun, belongs_to_schedule
+from gorilla.service.jobs.records import ActiveRun, appeared_ms, belongs_to_schedule
 from gorilla.service.jobs.rules import SLOW_RUN_FACTOR_MAX, has_overrun
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS
 from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
@@ -73,14 +73,7 @@ def find_edited_schedule(job: JobStatus, missed: ScheduleStatus) -> ScheduleStat
     from_ms = min(from_ms, old.last_start_wall_ms - EDIT_ROLLOUT_MS_MAX)
     from_ms = max(from_ms, old.first_start_wall_ms + 1)
     others = (x for x in job.live_schedules if x.state is not JobState.MISSED)
-    return next((x for x in others if _find_appearance_ms(x) >= from_ms), None)
-
-
-def _find_appearance_ms(status: ScheduleStatus) -> int:
-    schedule = status.schedule
-    if not schedule.has_started:
-        return schedule.last_start_wall_ms
-    return schedule.registered_wall_ms or schedule.first_start_wall_ms
+    return next((x for x in others if appeared_ms(x.schedule) >= from_ms), None)
 
 
 def find_overrun_cause(

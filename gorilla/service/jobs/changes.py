@@ -177,7 +177,7 @@ class Comparison:
             # Such a failure is no lasting problem, so this is the only word of it.
             late = (x for x in list_failures(runs) if x.wall_ms >= ended_ms)
             own = [x for x in late if belongs_to_schedule(schedule, x)]
-            if own and self._period.includes(own[-1].wall_ms):
+            if ended_ms and own and self._period.includes(own[-1].wall_ms):
                 yield Finding(Kind.FAILED, find_failure_cause(own[-1]), None, own[-1])
             if self._period.includes(ended_ms):
                 last = compute_past_status(self._present, ended_ms - 1, self._now_ms)

@@ -61,11 +61,13 @@ class JobCounts(msgspec.Struct):
     problems: int = 0
     paused: int = 0
     lost_standby: int = 0
+    shared_by_users: int = 0
     unwatched: int = 0
 
     def add(self, status: JobStatus, watched: WatchedPrefixes) -> None:
         self.paused += status.pause is not None
         self.lost_standby += bool(status.lost_standby)
+        self.shared_by_users += any(one.shared for one in status.live_schedules)
         self.unwatched += bool(status.schedules) and not watched.covers(status.runs.lock)
         self.states[status.state] += 1
         self.scheduled += bool(status.schedules)
@@ -189,11 +191,14 @@ class JobMonitor:
     async def search(
         self, text: str, limit: int, visible_prefixes: tuple[str, ...] | None, identity: str = ""
     ) -> JobPage | None:
-        """Return the jobs whose names contain ``text``; None if this node is not up to date."""
+        """Return the jobs with ``text`` in their names or descriptions; None if not up to date."""
         folded = to_nfc(text).casefold()
-        return await self._read_local_page(
-            "", limit, visible_prefixes, lambda x: folded in x.runs.lock.casefold(), identity
-        )
+
+        def has_text(status: JobStatus) -> bool:
+            texts = (status.runs.lock, to_nfc(status.runs.description))
+            return any(folded in one.casefold() for one in texts)
+
+        return await self._read_local_page("", limit, visible_prefixes, has_text, identity)
 
     async def _read_local_page(
         self,

@@ -1,13 +1,20 @@
 """Reconstructs the state that a job had at an earlier time, from its present record."""
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import replace
 
 from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory, Schedule, Starter
-from gorilla.service.jobs.records import as_active_run, began_ms, list_ended_runs
+from gorilla.service.jobs.records import (
+    appeared_ms,
+    as_active_run,
+    began_ms,
+    belongs_to_schedule,
+    list_ended_runs,
+)
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS
 from gorilla.service.jobs.states import JobStatus, compute_status_of_runs
 
@@ -36,17 +43,20 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
         last = max(with_outcome, key=_fencing_token, default=None)
     latest_run_ms = active.began_wall_ms if active else began_ms(last) if last else 0
     schedules = (*(one for one in runs.ended if is_later(one.ended_wall_ms)), *runs.schedules)
+    ended_before = (one for one in runs.ended if not is_later(one.ended_wall_ms))
+    # A schedule that has come back was ended then, so its last failure was no problem.
+    yet_to_come = [one for one in schedules if is_later(appeared_ms(one))]
     past = replace(
         runs,
         done=tuple(filter(has_ended, runs.done)) if later else runs.done,
         undone=tuple(filter(has_ended, runs.undone)),
         last=last,
         schedules=tuple(
-            _cut_schedule(one, at_ms, latest_run_ms)
+            _cut_schedule(one, ended, at_ms, latest_run_ms)
             for one in schedules
-            if not is_later(one.first_start_wall_ms)
+            if one not in yet_to_come
         ),
-        ended=tuple(one for one in runs.ended if not is_later(one.ended_wall_ms)),
+        ended=(*ended_before, *(replace(one, ended_wall_ms=0) for one in yet_to_come)),
         pauses=tuple(one for one in runs.pauses if not is_later(one.from_wall_ms)),
     )
     is_valid = present.since_wall_ms <= at_ms < present.until_wall_ms
@@ -71,15 +81,28 @@ def _fencing_token(run: JobRun) -> int:
     return run.fencing_token
 
 
-def _cut_schedule(schedule: Schedule, at_ms: int, latest_run_ms: int) -> Schedule:
+def _cut_schedule(
+    schedule: Schedule, ended: Iterable[JobRun], at_ms: int, latest_run_ms: int
+) -> Schedule:
     # A start was certainly known once a run had begun after it.
     known_ms = min(at_ms, max(at_ms - START_LAG_MS_MAX, latest_run_ms))
     return replace(
         schedule,
-        last_start_wall_ms=min(schedule.last_start_wall_ms, at_ms),
+        last_start_wall_ms=_estimate_last_start_ms(schedule, ended, at_ms),
         off_starts_wall_ms=tuple(one for one in schedule.off_starts_wall_ms if one <= known_ms),
         starters=tuple(_cut_starter(one, at_ms) for one in schedule.starters),
     )
+
+
+def _estimate_last_start_ms(schedule: Schedule, ended: Iterable[JobRun], at_ms: int) -> int:
+    """Only the latest start is recorded, so choose an earlier one that hides no news.
+
+    A schedule counts as in use. But a newer schedule may have suspended its flag off schedule.
+    """
+    if schedule.last_start_wall_ms <= at_ms or not schedule.off_starts_wall_ms:
+        return min(schedule.last_start_wall_ms, at_ms)
+    own_ms = (began_ms(run) for run in ended if belongs_to_schedule(schedule, run))
+    return max((x for x in (*own_ms, *schedule.off_starts_wall_ms) if x <= at_ms), default=at_ms)
 
 
 def _cut_starter(starter: Starter, at_ms: int) -> Starter:

@@ -58,6 +58,13 @@ def began_ms(run: JobRun) -> int:
     return run.wall_ms - (run.held_ms or 0)
 
 
+def appeared_ms(schedule: Schedule) -> int:
+    """Return when a schedule was registered or first started, or came back after its end."""
+    if not schedule.has_started:
+        return schedule.last_start_wall_ms
+    return schedule.registered_wall_ms or schedule.first_start_wall_ms
+
+
 def parse_expression_of(run: JobRun | RunInProgress | MissedRun) -> str:
     """Return the expression of a run's schedule; empty if the run has none."""
     return parse_label_expression(run.label) if run.due_wall_ms else ""

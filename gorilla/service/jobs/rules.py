@@ -19,7 +19,13 @@ from gorilla.domain.state.results import (
 )
 from gorilla.service.jobs.calendar import DEFAULT_GRACE_MS, CronSchedule, get_calendar
 from gorilla.service.jobs.off_schedule import Disagreement, find_disagreement
-from gorilla.service.jobs.records import ActiveRun, began_ms, belongs_to_schedule, list_failures
+from gorilla.service.jobs.records import (
+    ActiveRun,
+    appeared_ms,
+    began_ms,
+    belongs_to_schedule,
+    list_failures,
+)
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS, START_AHEAD_MS_MAX
 from gorilla.wire.times import LAST_WALL_MS
 
@@ -46,7 +52,8 @@ class ScheduleRuns:
         self.calendar = get_calendar(schedule.expression, schedule.zone)
         self.active = active if active and belongs_to_schedule(schedule, active.work) else None
         self.done_labels = {run.label for run in runs.done}
-        ended = [x for x in (*runs.done, *list_failures(runs)) if belongs_to_schedule(schedule, x)]
+        failures = (run for run in list_failures(runs) if not _predates(schedule, run))
+        ended = [x for x in (*runs.done, *failures) if belongs_to_schedule(schedule, x)]
         self.own: list[JobRun | RunInProgress] = [*ended]
         if self.active is not None:
             self.own.append(self.active.work)
@@ -170,6 +177,11 @@ def find_excused_times(
                 first_ms = min(due_ms, start.wall_ms - schedule.grace_ms + 1)
                 return range(first_ms, start.due_wall_ms + 1)
     return None
+
+
+def _predates(schedule: Schedule, run: JobRun) -> bool:
+    """Return whether a run is from before the schedule ended or was replaced, and came back."""
+    return run.due_wall_ms < schedule.first_due_wall_ms and run.wall_ms < appeared_ms(schedule)
 
 
 def _is_start_of(schedule: Schedule, start: PausedStart) -> bool:

@@ -58,7 +58,8 @@ def find_lost_standby(
     absences, changes_ms = [], [LAST_WALL_MS]
     started = (one for one in schedule.starters if one.has_started)
     newest_last = sorted(started, key=lambda one: one.first_due_wall_ms)
-    for starter in sorted(behind, key=lambda one: one.last_due_wall_ms):
+    # The latest first, so that a new machine keeps the place that it took when it becomes regular.
+    for starter in sorted(behind, key=lambda one: -one.last_due_wall_ms):
         later_ms = due_times_ms[bisect_right(due_times_ms, starter.last_due_wall_ms) :][:2]
         if not later_ms:
             continue

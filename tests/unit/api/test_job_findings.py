@@ -376,6 +376,18 @@ async def test_each_further_missing_machine_and_each_return_is_reported():
 
 
 @on_virtual_time
+async def test_a_new_machine_keeps_the_place_that_it_took():
+    site, missing = await watch(HOURLY, "web-1 web-2 web-3"), set()
+    for hour, machines in enumerate(2 * [PAIR] + 4 * ["web-1 web-4"], 4):
+        await site.cron(at(hour), machines)
+        missing |= {
+            x for one in (await site.show(at(hour, 50)))["findings"] for x in one["machines"]
+        }
+
+    assert missing == {"web-3"}
+
+
+@on_virtual_time
 async def test_a_machine_that_has_left_is_no_lost_standby_and_no_recovery():
     site = await watch(HOURLY, "web-1 web-2 web-3")
     await site.leave(at(3, 10), "web-3")
@@ -498,6 +510,39 @@ async def test_a_run_that_fails_after_the_end_of_its_schedule_is_reported():
     await site.finish(grant, "exitCode=1")
 
     assert [await site.look(at(4, 3)), await site.look(at(9))] == [["exitCode"], []]
+
+
+@pytest.mark.parametrize("registers", [False, True])
+@pytest.mark.parametrize(("code", "causes"), [(0, []), (1, ["exitCode"])])
+@on_virtual_time
+async def test_a_schedule_that_comes_back_leaves_its_old_failure_behind(registers, code, causes):
+    site = await watch(HOURLY)
+    await site.cron(at(4), code=1)
+    await site.leave(at(4, 10), "web-1")
+    assert await site.look(at(4, 11)) == ["scheduleEnded"]
+    if registers:
+        await site.register(at(8, 10))
+        assert (await site.look(at(8, 11)), await site.causes()) == ([], [])
+
+    grant = await site.begin(at(9))
+    assert (await site.look(), await site.causes()) == ([], [])
+    await site.finish(grant, f"exitCode={code}")
+
+    assert await site.look(at(9, 1)) == causes
+
+
+@on_virtual_time
+async def test_off_schedule_is_reported_again_if_a_new_schedule_was_no_remedy():
+    site = await watch(DAILY)
+    for day in range(1, 4):
+        await site.cron(at(24 * day + 5))
+    assert await site.look(at(24 * 3 + 6)) == ["offSchedule"]
+    await site.cron(at(24 * 3 + 9), schedule="0 9 * * *")
+    assert await site.look(at(24 * 3 + 10)) == ["recovered"]
+
+    await site.cron(at(24 * 4 + 5))
+
+    assert await site.look(at(24 * 4 + 6)) == ["offSchedule"]
 
 
 @on_virtual_time
