@@ -1,7 +1,6 @@
 """Reconstructs the state that a job had at an earlier time, from its present record."""
 
 from collections import Counter
-from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,7 +15,7 @@ from gorilla.service.jobs.records import (
     list_ended_runs,
 )
 from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS
-from gorilla.service.jobs.states import JobStatus, compute_status_of_runs
+from gorilla.service.jobs.states import JobState, JobStatus, compute_status_of_runs
 
 START_LAG_MS_MAX: Final = CLOCK_TOLERANCE_MS
 """A start has its client's time, and reaches the table at most this much later."""
@@ -52,7 +51,7 @@ def compute_past_status(present: JobStatus, at_ms: int, now_ms: int) -> JobStatu
         undone=tuple(filter(has_ended, runs.undone)),
         last=last,
         schedules=tuple(
-            _cut_schedule(one, ended, at_ms, latest_run_ms)
+            _cut_schedule(one, present, at_ms, latest_run_ms)
             for one in schedules
             if one not in yet_to_come
         ),
@@ -82,27 +81,32 @@ def _fencing_token(run: JobRun) -> int:
 
 
 def _cut_schedule(
-    schedule: Schedule, ended: Iterable[JobRun], at_ms: int, latest_run_ms: int
+    schedule: Schedule, present: JobStatus, at_ms: int, latest_run_ms: int
 ) -> Schedule:
     # A start was certainly known once a run had begun after it.
     known_ms = min(at_ms, max(at_ms - START_LAG_MS_MAX, latest_run_ms))
     return replace(
         schedule,
-        last_start_wall_ms=_estimate_last_start_ms(schedule, ended, at_ms),
+        last_start_wall_ms=_estimate_last_start_ms(schedule, present, at_ms),
         off_starts_wall_ms=tuple(one for one in schedule.off_starts_wall_ms if one <= known_ms),
         starters=tuple(_cut_starter(one, at_ms) for one in schedule.starters),
     )
 
 
-def _estimate_last_start_ms(schedule: Schedule, ended: Iterable[JobRun], at_ms: int) -> int:
-    """Only the latest start is recorded, so choose an earlier one that hides no news.
+def _estimate_last_start_ms(schedule: Schedule, present: JobStatus, at_ms: int) -> int:
+    """Return the schedule's last start up to ``at_ms``; only the very latest one is recorded.
 
-    A schedule counts as in use. But a newer schedule may have suspended its flag off schedule.
+    In doubt the schedule was in use, so that it doesn't seem replaced. But if it is off schedule
+    now, its runs show whether a newer schedule had suspended that flag.
     """
-    if schedule.last_start_wall_ms <= at_ms or not schedule.off_starts_wall_ms:
+    own = (one for one in present.schedules if one.schedule is schedule)
+    is_off = any(one.off_schedule and one.state is not JobState.MISSED for one in own)
+    if schedule.last_start_wall_ms <= at_ms or not is_off:
         return min(schedule.last_start_wall_ms, at_ms)
-    own_ms = (began_ms(run) for run in ended if belongs_to_schedule(schedule, run))
-    return max((x for x in (*own_ms, *schedule.off_starts_wall_ms) if x <= at_ms), default=at_ms)
+    runs_ms = (
+        began_ms(x) for x in list_ended_runs(present.runs) if belongs_to_schedule(schedule, x)
+    )
+    return max((x for x in (*runs_ms, *schedule.off_starts_wall_ms) if x <= at_ms), default=at_ms)
 
 
 def _cut_starter(starter: Starter, at_ms: int) -> Starter:
