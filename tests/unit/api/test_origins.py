@@ -7,12 +7,16 @@ from msgspec.structs import replace
 
 from gorilla.consensus.snapshots.format import CHUNK_BYTES_MAX
 from gorilla.domain import limits
+from gorilla.domain.commands import DueTime, StartOrigin
+from gorilla.domain.labels import scheduled_label
+from gorilla.domain.outcomes import Granted
 from gorilla.domain.state import results as records
 from gorilla.domain.table import LockTable
 from gorilla.wire import job_origins
 from tests.support.api.jobs import wall_ms
 from tests.support.api.machines import HOURLY, MachineApi, at, headers_of, raise_to_6
 from tests.support.domain.builders import raised, reloaded
+from tests.support.service.lagging import LaggingNode
 from tests.support.service.node import Node, on_virtual_time
 
 LABELLED = {"owner": "cron", "timeout": 600, "onceFor": "v1"}
@@ -43,6 +47,18 @@ async def test_every_kind_of_start_records_its_machine_and_description(path, fie
     await api.finish(grant)
     assert (api.runs.last.known_machine, api.runs.description) == ("größer 1", "Backs up")
     assert list(table.results.runs.items) == ["job"]
+
+
+@on_virtual_time
+async def test_a_snapshot_has_the_machine_of_a_waiter():
+    api = MachineApi()
+    grant = await api.start(onceFor="v1")
+    waiting = asyncio.create_task(api.start_as("web-2", at(0), wait=20))
+    await asyncio.sleep(1)
+
+    assert [x.machine for x in reloaded(api.node.replica.table).freeze().waiters] == ["web-2"]
+    await api.finish(grant)
+    await waiting
 
 
 @on_virtual_time
@@ -104,6 +120,31 @@ async def test_below_version_6_the_facts_are_dropped_and_a_wait_outlasts_the_fin
     assert (api.runs.description, list(api.starters)) == ("text", ["web-2"])
 
 
+@on_virtual_time
+async def test_a_node_that_has_not_seen_the_finalising_starts_a_job_without_its_facts():
+    api, owner, due_ms = MachineApi(Node(table=raised(5))), "root@web-1:7", wall_ms(at(3))
+    lagging = LaggingNode(api.node)
+    raise_to_6(api.node)
+    for hour in range(3):
+        await api.start_as("web-1", at(hour), owner=owner, description="old")
+    api.set_time(at(3))
+
+    outcome = await lagging.locks.acquire(
+        lock="job",
+        holder=owner,
+        ttl_ms=60_000,
+        once_for=scheduled_label("2027-03-01T03:00", HOURLY),
+        due=DueTime(HOURLY, "UTC", 0, due_ms, due_ms, wall_ms(at(2))),
+        origin=StartOrigin("web-1", "root", "new"),
+    )
+
+    assert isinstance(outcome, Granted)
+    (starter,) = api.starters.values()
+    assert (starter.last_due_wall_ms, starter.is_regular, starter.sharing) == (due_ms, True, None)
+    assert api.runs.description == "old"
+    assert (await api.leave("web-1"))["ended"] == [HOURLY]
+
+
 @pytest.mark.parametrize(
     ("owner", "is_regular"), [("root@web-1:7-0a1b", True), ("root@pod-7:7", False), ("cron", False)]
 )
@@ -113,6 +154,7 @@ async def test_a_machine_that_was_known_by_its_owner_is_no_lost_standby(owner, i
     for hour in range(3):
         await api.run(at(hour), owner=owner, schedule=HOURLY)
 
+    await api.register("web-1", at(2, "30:00"), owner=owner)
     await api.start_as("web-1", at(3), owner=owner)
 
     assert {name: x.is_regular for name, x in api.starters.items()} == {"web-1": is_regular}

@@ -24,17 +24,12 @@ from gorilla.domain.outcomes import (
     Renewed,
     ReservedForWaiter,
 )
-from gorilla.domain.table import LockTable
 from gorilla.service.locks.names import find_name_error, find_new_prefix_error, stored_prefix
 from gorilla.service.locks.reads import LeaseView
-from gorilla.service.locks.service import LockService
 from gorilla.service.locks.waits import WaitEnded
-from gorilla.service.replication.read_points import ReadBarrier
-from gorilla.service.replication.replica import LockReplica
-from gorilla.service.replication.submission import CommandSubmitter
-from gorilla.service.settings import LockSettings
 from tests.support.api.direct import request_json
 from tests.support.selection import sized
+from tests.support.service.lagging import LaggingNode
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 from tests.support.service.old_names import APART, COMPOSED, OldNode
 
@@ -372,22 +367,6 @@ async def test_a_non_nfc_name_needs_no_extra_command_if_no_lock_is_held_under_th
 
 OWNERS = ("ann", "bob", "cid")
 STEPS = 60
-
-
-class LaggingNode:
-    """A node whose replica lags until the test lets it catch up."""
-
-    def __init__(self, node: Node) -> None:
-        self._node = node
-        self._replica = LockReplica(node.clock, lambda *_: None, lambda _: None, "behind")
-        commands = CommandSubmitter(node.proposals, self._replica, node.loop, LockSettings())
-        reads = ReadBarrier(node.consensus, self._replica, node.loop, LockSettings())
-        self.locks = LockService(commands, reads)
-        self.catch_up()
-
-    def catch_up(self) -> None:
-        state = LockTable.load(self._node.replica.table.freeze().chunks())
-        self._replica.install_state(self._node.consensus.index, state)
 
 
 class RandomOwners:
