@@ -153,8 +153,9 @@ def _report_departures(cli: CliState, machine: str, bodies: Mapping[str, Departu
 def _report_departure(cli: CliState, machine: str, resource: str, body: DepartureBody) -> None:
     for schedule in body.left:
         result = (
-            "The schedule has ended, because nobody else starts it."
+            "The schedule has ended, because no other machine or user is expected to start it."
             if schedule in body.ended
-            else "The schedule goes on, because others start it."
+            else "The schedule goes on until its other machines and users have left too; see "
+            f"{format_command('gorilla job show', [resource])}"
         )
         cli.out.say(f"{machine} has left the schedule {schedule!r} of {resource}. {result}")

@@ -32,7 +32,8 @@ def leave_job(state: WorkingState, command: LeaveJob) -> UnreplayedOutcome:
             continue
         left.append(expression)
         runs = runs.with_schedule(schedule)
-        if not any(_keeps_alive(one, schedule, absent_due_ms) for one in schedule.starters):
+        machines = _find_unreplaced_machines(schedule)
+        if not any(_keeps_alive(one, schedule, absent_due_ms) for one in machines):
             ended.append(expression)
             runs = with_ended_schedule(runs, schedule, command, state.wall_ms)
             _record_end(state, schedule, command)
@@ -94,12 +95,30 @@ def _has_started_there(runs: RunHistory, schedule: Schedule, command: LeaveJob) 
     )
 
 
+def _find_unreplaced_machines(schedule: Schedule) -> list[Starter]:
+    """Leave out each machine whose place a later one has taken, as a new pod does.
+
+    Only a regular machine counts here, so that a passing one can't end the schedule of others.
+    """
+    firsts_ms = sorted(one.first_due_wall_ms for one in schedule.starters if one.is_regular)
+    unreplaced = []
+    for starter in schedule.starters:
+        later_ms = [one for one in firsts_ms if one >= _awaited_after_ms(starter)]
+        if starter.is_regular and later_ms:
+            firsts_ms.remove(later_ms[0])
+        else:
+            unreplaced.append(starter)
+    return unreplaced
+
+
+def _awaited_after_ms(starter: Starter) -> int:
+    # A user who has registered the schedule again is expected even after the machine's absence.
+    return max([starter.awaited_after_wall_ms, *(x.awaited_after_wall_ms for x in starter.users)])
+
+
 def _keeps_alive(starter: Starter, schedule: Schedule, absent_due_ms: int) -> bool:
     """Return whether a machine is still expected to start the schedule."""
-    # A user who has registered the schedule again is expected even after the machine's absence.
-    awaited_ms = max(
-        [starter.awaited_after_wall_ms, *(x.awaited_after_wall_ms for x in starter.users)]
-    )
+    awaited_ms = _awaited_after_ms(starter)
     if starter.left_wall_ms or awaited_ms < absent_due_ms:
         return False
     has_skipped = schedule.has_started and awaited_ms < schedule.last_due_wall_ms

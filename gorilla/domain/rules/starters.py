@@ -21,8 +21,7 @@ def with_start(
         return schedule
     guess = machine_of(holder)
     machine = (origin.machine if origin else "") or guess
-    # A name that was guessed from this owner is not used again, and would look like a lost standby.
-    starters = [x for x in schedule.starters if x.is_told or x.machine != guess or guess == machine]
+    starters = _without_former_name(schedule, machine, guess, due)
     known = {one.machine: one for one in starters if _is_remembered(one, due, wall_ms)}
     before = known.pop(machine, None)
     if before is not None and before.left_wall_ms:
@@ -53,7 +52,9 @@ def with_registration(
         starters.remove(own)  # the due times since it left are no absence
         own = None
     if own is None:
-        if sum(not one.is_regular for one in starters) >= limits.NEW_STARTERS_MAX:
+        if _count_new(starters) >= limits.NEW_STARTERS_MAX:
+            starters = [one for one in starters if one.is_regular or not one.left_wall_ms]
+        if _count_new(starters) >= limits.NEW_STARTERS_MAX:
             return replace(schedule, starters=tuple(starters))
         own = Starter(machine, 0, streak=0, first_due_wall_ms=due.wall_ms)
         starters.insert(0, own)
@@ -89,6 +90,22 @@ def with_departure(
 # Machines
 
 
+def _without_former_name(
+    schedule: Schedule, machine: str, guess: str, due: DueTime
+) -> tuple[Starter, ...]:
+    """Drop the guessed name of a machine that begins to tell its own, or it would seem lost.
+
+    If that name appears again, it belongs to another machine with the same owner.
+    """
+    own = schedule.find_starter(machine)
+    was_telling = (
+        own is not None and own.has_started and own.last_due_wall_ms >= due.previous_wall_ms
+    )
+    if machine == guess or was_telling:
+        return schedule.starters
+    return tuple(one for one in schedule.starters if one.is_told or one.machine != guess)
+
+
 def _is_remembered(starter: Starter, due: DueTime, wall_ms: int) -> bool:
     if starter.awaited_after_wall_ms >= due.previous_wall_ms:
         return True
@@ -118,6 +135,10 @@ def _with_due_time(own: Starter | None, machine: str, due: DueTime, wall_ms: int
 
 def _with_replaced(starters: Iterable[Starter], own: Starter) -> tuple[Starter, ...]:
     return tuple(own if one.machine == own.machine else one for one in starters)
+
+
+def _count_new(starters: Iterable[Starter]) -> int:
+    return sum(not one.is_regular for one in starters)
 
 
 def _within_limits(starters: Iterable[Starter]) -> tuple[Starter, ...]:

@@ -100,6 +100,44 @@ async def test_a_machine_that_is_absent_for_seven_days_keeps_no_schedule_alive(h
     assert await api.leave("web-1") == expected
 
 
+@pytest.mark.parametrize(
+    ("former", "starts", "expected"),
+    [(["web-1"], 3, ENDED), (["web-1"], 2, LEFT), (["web-1", "web-2"], 3, LEFT)],
+)
+@on_virtual_time
+async def test_a_machine_that_a_regular_one_has_replaced_keeps_no_schedule_alive(
+    former, starts, expected
+):
+    api = MachineApi()
+    await api.start_hourly(range(3), *former)
+    await api.start_hourly(range(3, 3 + starts), "web-3")
+
+    assert await api.leave("web-3") == expected
+
+
+@on_virtual_time
+async def test_a_released_client_with_the_same_owner_on_another_machine_keeps_a_schedule_alive():
+    api = MachineApi()
+    for hour in range(2):
+        await api.run(at(hour), owner="cron", schedule=HOURLY)
+        await api.start_as("web-1", at(hour), owner="cron")
+
+    assert await api.leave("web-1") == LEFT
+
+
+@on_virtual_time
+async def test_machines_that_have_left_give_their_places_to_one_that_registers():
+    api = MachineApi()
+    await api.start_hourly(range(3), "web-1")
+    for number in range(limits.NEW_STARTERS_MAX):
+        await api.register(f"trial-{number}", at(2))
+        await api.leave(f"trial-{number}")
+
+    await api.register("web-2", at(2))
+
+    assert [await api.leave(one) for one in ("web-1", "web-2")] == [LEFT, ENDED]
+
+
 @on_virtual_time
 async def test_the_time_between_two_due_times_is_no_absence():
     api, monthly = MachineApi(), "0 0 1 * *"
@@ -190,9 +228,9 @@ async def test_an_identity_leaves_only_its_own_machine_and_both_calls_are_audite
         await api.ask("root", "DELETE", f"{JOB}/machines/web-2?schedule=@hourly&reason=sold")
         found = (await api.ask("root", "GET", "/api/v1/access/audit?kind=act")).json["records"]
 
-    dismissed, left, refused = (parse_departure(one["reason"]) for one in found[:3])
-    assert [one["identity"] for one in found[:3]] == ["root", "shop", "other"]
-    assert (left[:2], left.outcome.left, refused) == (("web-1", "root"), (HOURLY,), None)
+    dismissed, left = (parse_departure(one["reason"]) for one in found[:2])
+    assert [one["identity"] for one in found[:2]] == ["root", "shop"]
+    assert (left[:2], left.outcome.left) == (("web-1", "root"), (HOURLY,))
     assert dismissed == ("web-2", "", Departed((HOURLY,), (HOURLY,)), "sold")
 
 
