@@ -271,7 +271,7 @@ def route(
         takes_key: Whether a reader uses an idempotency key; an argument ``key`` implies it.
         instead_of_key: Advice for clients that send a key although the route accepts none.
         only_reads: Whether the route is read-only although its method is not GET.
-        is_audited: Whether the call is audited although it needs neither ``break`` nor ``operate``.
+        is_audited: Whether a call that needs only ``lock`` is audited if it has an ``audit_note``.
         in_batch: Whether the route is allowed in a batch; its response must be small and immediate.
         while_starting: Whether a starting node serves the route before it has applied its own log.
         status: The status of a successful response with a body.

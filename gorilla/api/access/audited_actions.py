@@ -8,6 +8,7 @@ from gorilla.api.calls import ApiCall, decode_segment_if_valid
 from gorilla.api.http.responses import Response
 from gorilla.api.problems import problem_for_error
 from gorilla.api.router import parse_query
+from gorilla.domain.access import Right
 from gorilla.logs import log_request_id
 from gorilla.service.audit.trail import OUTCOME_DONE, AuditTrail
 from gorilla.service.errors import AccessError
@@ -46,6 +47,8 @@ async def run_audited(call: ApiCall, trail: AuditTrail) -> Response:
 
 
 def _record_action(trail: AuditTrail, call: ApiCall, outcome: str) -> None:
+    if call.route.permission.right is Right.LOCK and not call.audit_note:
+        return
     body, query = _extract_string_fields(call)
     given = body | query
     # A route that has no such parameter ignores it, and acts.

@@ -23,7 +23,7 @@ from gorilla.domain.holders import make_holder
 from gorilla.domain.limits import STARTER_ABSENCE_MS_MAX
 from gorilla.domain.outcomes import Departed, NotFound
 from gorilla.domain.state.results import RunHistory, Schedule
-from gorilla.service.audit.departures import format_departure
+from gorilla.service.audit.departures import format_departure, format_leaver
 from gorilla.service.jobs.calendar import ScheduleError, get_calendar
 from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.locks.names import stored_name
@@ -134,14 +134,15 @@ class JobDepartureRoutes(RouteGroup):
                 schedules.append((one.expression, _find_absent_due_time(one, now_ms)))
         command = replace(command, lock=lock, schedules=tuple(schedules))
         # If the outcome stays unknown, the record must still say which machine was meant.
-        call.audit_note = format_departure(command, Departed((), ()))
+        call.audit_note = format_leaver(command)
         outcome = call.unwrap_replayed(await self._commands.submit_if_supported(command, key))
+        if command.holder and not (isinstance(outcome, Departed) and outcome.left):
+            call.audit_note = ""  # a script may leave at each of its runs, and would fill the trail
+        elif isinstance(outcome, Departed):
+            call.audit_note = format_departure(command, outcome, is_repeat=call.replayed)
         if isinstance(outcome, NotFound):
             raise ProblemError(Code.NOT_FOUND, f"{resource!r} has no schedule and no label.")
         departed = call.expect_outcome(outcome, Departed)
-        # A restore must not repeat a departure at the time of a later, replayed response.
-        if not call.replayed:
-            call.audit_note = format_departure(command, departed)
         return DepartureBody(left=departed.left, ended=departed.ended)
 
 

@@ -22,11 +22,20 @@ class RecordedDeparture(NamedTuple):
     reason: str
 
 
-def format_departure(command: LeaveJob, outcome: Departed) -> str:
-    """Return the text that precedes the caller's reason in the record."""
+def format_leaver(command: LeaveJob) -> str:
+    """Return the text that precedes the caller's reason in a record without a known effect."""
     user = f"[user {quote(command.user)}] " if command.user else ""
+    return f"[machine {quote(command.machine)}] {user}"
+
+
+def format_departure(command: LeaveJob, outcome: Departed, *, is_repeat: bool = False) -> str:
+    """Return the text that precedes the caller's reason in the record.
+
+    A restore ignores the record of a repeated request, because the effect came at an earlier time.
+    """
+    repeat = "[repeat] " if is_repeat else ""
     ended, left = (_SEPARATOR.join(one) or _NO_SCHEDULE for one in (outcome.ended, outcome.left))
-    return f"[machine {quote(command.machine)}] {user}[ended {ended}] [left {left}] "
+    return f"{repeat}{format_leaver(command)}[ended {ended}] [left {left}] "
 
 
 def parse_departure(text: str) -> RecordedDeparture | None:

@@ -19,6 +19,7 @@ def make_request(method: str, target: str, body: object = None, key: str | None 
         headers=CIMultiDict({} if key is None else {"Idempotency-Key": key}),
         body=b"" if body is None else msgspec.json.encode(body),
         request_id="direct",
+        address=lambda: "",
         is_disconnected=lambda: False,
         admit_acquire=lambda may_wait: None,
         disconnect_future=lambda: asyncio.get_running_loop().create_future(),

@@ -20,9 +20,9 @@ def wall_ms(text: str) -> int:
 
 
 class JobApi:
-    def __init__(self, node: Node | None = None) -> None:
+    def __init__(self, node: Node | None = None, **changes: Any) -> None:
         self.node = node or Node()
-        self._api = Api(dependencies(self.node))
+        self._api = Api(dependencies(self.node, **changes))
 
     def set_time(self, text: str) -> None:
         """Set the wall clock, which does not age leases."""

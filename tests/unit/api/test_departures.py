@@ -11,8 +11,9 @@ from gorilla.domain.events import LabelForgotten
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Departed
 from gorilla.domain.table import LockTable
+from gorilla.service.access.authentication import AccessMode
 from gorilla.service.audit.departures import format_departure, parse_departure
-from gorilla.service.audit.records import sanitise_text
+from gorilla.service.audit.records import AuditQuery, sanitise_text
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.machines import HOURLY, MachineApi, at, headers_of, raise_to_6
 from tests.support.domain.builders import raised, reloaded
@@ -232,6 +233,51 @@ async def test_an_identity_leaves_only_its_own_machine_and_both_calls_are_audite
     assert [one["identity"] for one in found[:2]] == ["root", "shop"]
     assert (left[:2], left.outcome.left) == (("web-1", "root"), (HOURLY,))
     assert dismissed == ("web-2", "", Departed((HOURLY,), (HOURLY,)), "sold")
+
+
+class AuditedApi(MachineApi):
+    def __init__(self) -> None:
+        node = Node()
+        access = node.access(AccessMode.OPEN)
+        self._audit = node.audit(access)
+        super().__init__(node, access=access, tokens=node.tokens, audit=self._audit)
+
+    def read_audit(self) -> list[tuple[str, str]]:
+        found = self._audit.trail.page(AuditQuery(limit=10)).records
+        return [(one.outcome, one.reason) for one in reversed(found)]
+
+
+@on_virtual_time
+async def test_leaving_without_an_effect_does_not_crowd_out_the_operators_audit_records():
+    api = AuditedApi()
+    assert (await api.leave("web-1"))["code"] == "not_found"
+    await api.start_as("web-1", at(0))
+
+    assert (await api.leave("web-1", machine="web-2"))["code"] == "invalid_request"
+    assert await api.leave("web-2") == NOTHING
+    assert await api.send("DELETE", "jobs/job/machines/web-2") == NOTHING
+
+    assert api.read_audit() == [("done", "[machine web-2] [ended none] [left none]")]
+
+
+@on_virtual_time
+async def test_the_audit_trail_states_the_effect_of_a_departure_only_once_it_is_known():
+    api, body = AuditedApi(), {"owner": "cron", "machine": "web-1"}
+    headers = headers_of("web-1") | {"Idempotency-Key": "7f9d1c-7f9d1c-7f9d1c"}
+    await api.start_as("web-1", at(0))
+
+    for is_deaf in (True, False):
+        api.node.is_deaf = is_deaf
+        await api.send("POST", "jobs/job/leave", body, **headers)
+        await asyncio.sleep(1)  # records are sorted by time
+
+    records = api.read_audit()
+    assert records == [
+        ("outcome_unknown", "[machine web-1] [user root]"),
+        ("done", f"[repeat] [machine web-1] [user root] [ended {HOURLY}] [left {HOURLY}]"),
+    ]
+    # A restore would otherwise end the schedule at the time of the repeat, after later starts.
+    assert [parse_departure(reason) for _, reason in records] == [None, None]
 
 
 def test_an_audit_record_states_any_departure_and_a_cut_one_ends_nothing_else():
