@@ -218,6 +218,8 @@ class JobCountsBody(WireBody, frozen=True, kw_only=True):
     """The number of jobs that are paused, in any state."""
     lost_standby: _JobCount | UnsetType = UNSET
     """The number of jobs with the field lostStandby, in any state."""
+    shared_by_users: _JobCount | UnsetType = UNSET
+    """The number of jobs with a finding of the kind sharedByUsers, in any state."""
     unwatched: _JobCount | UnsetType = UNSET
     """The number of scheduled jobs that no notifier has checked in the last hour; 0 if the cluster
     is configured to leave alerts to Prometheus."""

@@ -108,5 +108,5 @@ class SearchBody(WireBody, frozen=True, kw_only=True):
     is_complete: bool
     """Whether all matches are listed; false if the limit or the time budget was reached."""
     jobs: tuple[JobBody, ...] | UnsetType = UNSET
-    """The jobs whose name contains the text, held or not, the worst first. Absent if the node has
-    no leader or lags behind, and can't determine their states."""
+    """The jobs whose name or description contains the text, held or not, the worst first. Absent if
+    the node has no leader or lags behind, and can't determine their states."""
