@@ -1,8 +1,9 @@
 // @ts-check
-// The dialogs that pause, resume and retire a job.
+// The dialogs that pause, resume and retire a job, and dismiss one of its machines.
 
 const PAUSE_S_MAX = 30 * 24 * 3600;
 const PAUSES_VERSION = 5;
+const DEPARTURES_VERSION = 6;
 
 /** @typedef {object} JobAct
  * @property {string} verb
@@ -78,6 +79,26 @@ function openRetire(resource, schedule) {
   });
 }
 
+/** @type {(resource: string, schedule: string, machine: string) => void} */
+function openDismiss(resource, schedule, machine) {
+  const what = () => [named(machine), " from ", named(resource)];
+  openJobAct({
+    verb: "Dismiss",
+    subject: what(),
+    effects: sentence(
+      ["The machine is no longer expected to start the schedule ", named(schedule), ", so its warning ends. "],
+      "This does not stop its scheduler: the machine's next start undoes the dismissal.",
+    ),
+    async send(record) {
+      const path = withQuery(`${jobPath(resource)}/machines/${encodeURIComponent(machine)}`, { schedule, ...record });
+      /** @type {{left: string[], ended: string[]}} */
+      const { left, ended } = await ask(path, { method: "DELETE", patienceMs: acting.patienceMs });
+      if (!left.length) return ["Nothing was changed: ", named(machine), " had already left this schedule."];
+      return ["Dismissed ", what(), ".", ended.length > 0 && " No machine is left, so the schedule has ended."];
+    },
+  });
+}
+
 /** Reads a duration like "1h30m" as seconds; 0 if it is invalid.
  * @param {string} text */
 function readDuration(text) {
@@ -134,6 +155,15 @@ const retireButton = (resource, schedule) =>
     `retire ${schedule}`,
     button("plain", schedule ? "Retire this schedule…" : "Retire this job…", () => openRetire(resource, schedule)),
   );
+
+/** @type {(resource: string, schedule: string, machine: string, cluster: ClusterBody) => Part} */
+function dismissButton(resource, schedule, machine, cluster) {
+  const isSupported = isUpToDate(cluster) && (cluster.clusterVersion ?? 1) >= DEPARTURES_VERSION;
+  // A browser takes these two names for steps in the path, and would send the request to another route.
+  if (!isSupported || !mayBreak(resource) || machine === "." || machine === "..") return null;
+  const made = button("plain", "Dismiss…", () => openDismiss(resource, schedule, machine));
+  return keyed("dismiss", Object.assign(made, { ariaLabel: `Dismiss ${readable(machine)}…` }));
+}
 
 /** @type {(job: JobBody, cluster: ClusterBody) => Part} */
 function pauseButtons({ resource, paused }, cluster) {

@@ -45,8 +45,8 @@ function headline({ holders, concern, lastRun }, why) {
       element("em", "", runEnd(concern.run)),
       " at ",
       clock(at),
-      ", on ",
-      machineList([{ owner }]),
+      ", run by ",
+      named(owner),
       ".",
     ];
   }
@@ -124,36 +124,43 @@ function chains({ holders, firstWaitsFor = [], resource }) {
   );
 }
 
+/** The words about a job with problems. The page's own concern about the lock would name a second cause.
+ * @type {(state: LockStateBody, why: ExplanationBody, job: JobBody) => Part} */
+function problemWords(state, why, job) {
+  const isExplained = state.concern?.run || stuckFinding(job);
+  const lock = isExplained ? { ...state, concern: undefined } : state;
+  const pause = pauseSentence(job);
+  return [
+    problemsOf(job).map((finding, at) => findingInFull(job, finding, at === 0)),
+    pause && sentence(pause, " Starts are skipped until then."),
+    sentence(lastSuccessText(job), "."),
+    sentence((state.held || why.cooling) && [headline(lock, why), " "], signOfLife(lock), queueSentence(state)),
+  ];
+}
+
+/** @type {(state: LockStateBody, why: ExplanationBody, job: JobBody | null) => Part} */
+function lockWords(state, why, job) {
+  const isIdle = !state.held && !state.concern && !why.cooling;
+  const pause = job && pauseSentence(job);
+  return [
+    element("p", "lead", (isIdle && job && (pause || idleHeadline(job))) || headline(state, why)),
+    pause &&
+      sentence(!isIdle && [pause, " "], "Starts are skipped until then.", isIdle && [" ", lastSuccessText(job), "."]),
+    sentence(signOfLife(state), queueSentence(state)),
+  ];
+}
+
 /** @type {(state: LockStateBody, why: ExplanationBody, job: JobBody | null, cluster: ClusterBody) => HTMLElement} */
 function verdict(state, why, job, cluster) {
-  const jobProblem = job && jobHeadline(job);
-  const isIdle = !state.held && !state.concern && !why.cooling;
+  const hasProblem = job && problemsOf(job).length > 0;
   const { holders, concern } = state;
   const hold =
     holders.find((one) => one.fencingToken === concern?.fencingToken) ?? (holders.length === 1 ? holders[0] : null);
   const work = hold && workLink(hold);
-  const pause = job && pauseSentence(job);
-  const isPauseFirst = isIdle && !jobProblem;
-  const words = [
-    element("p", "lead", jobProblem || (isIdle && job && (pause || idleHeadline(job))) || headline(state, why)),
-    job && causePart(job),
-    pause &&
-      sentence(
-        !isPauseFirst && [pause, " "],
-        "Starts are skipped until then.",
-        isPauseFirst && [" ", lastSuccessText(job), "."],
-      ),
-    jobProblem && [otherProblems(job), sentence(lastSuccessText(job), ".")],
-    (jobProblem || concern?.run) &&
-      (state.held || why.cooling) &&
-      sentence(headline({ ...state, concern: concern?.run ? undefined : concern }, why)),
-    sentence(!(jobProblem && concern?.run && !state.held) && signOfLife(state), queueSentence(state)),
-    chains(why),
-  ];
   return element(
     "div",
-    concern || jobProblem ? "verdict concern" : "verdict",
-    element("div", "", words),
+    concern || hasProblem ? "verdict concern" : "verdict",
+    element("div", "", hasProblem ? problemWords(state, why, job) : lockWords(state, why, job), chains(why)),
     work && Object.assign(work, { className: "button main" }),
     job && pauseButtons(job, cluster),
   );
@@ -455,9 +462,10 @@ async function lockView({ name }) {
     ];
     return [
       lockTop(name, isServed && actsOn(state)),
+      element("div", "", knownJob && descriptionPart(knownJob)),
       spellingsNote(why),
       isServed ? verdict(state, why, currentJob, cluster) : pausedVerdict(state),
-      currentJob && standbyNote(currentJob),
+      currentJob && warningNotes(currentJob),
       columns(main, side),
     ];
   };

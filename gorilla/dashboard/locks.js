@@ -97,9 +97,12 @@ const usualOf = ({ usualMin, usualMax }) =>
 
 /** @param {Pick<RunBody, "outcome" | "exitCode" | "signal">} run */
 const runEnd = (run) =>
-  ({ succeeded: "succeeded", failed: `failed${howItEnded(run)}`, lost: "lost its lock", unknown: "ended" })[
-    run.outcome
-  ];
+  ({
+    succeeded: "succeeded",
+    failed: `failed${howItEnded(run)}`,
+    lost: "lost its lock",
+    unknown: "ended without an outcome",
+  })[run.outcome];
 
 /** @param {ConcernBody} concern */
 function concernCard(concern) {

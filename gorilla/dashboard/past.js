@@ -196,7 +196,7 @@ function leaderAt(cluster, at) {
 const heldRow = (hold) => [
   lockLink(hold.resource),
   [
-    hold.onceFor ? machineList([hold]) : named(hold.owner),
+    named(hold.owner),
     hold.reason && [" · ", worded(hold.reason)],
     endOf(hold) && [" · ", endOf(hold)],
     foldedFailure(hold.failure),

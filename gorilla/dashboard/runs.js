@@ -1,18 +1,7 @@
 // @ts-check
 // How all views name a run: its machine, its due time, and why it failed.
 
-// These follow gorilla.domain.holders.machine_of.
-const DEFAULT_OWNER = /^(?:js\/|[^:]*@)?([^:@/]+):\d+(?:[-/][\w.]+)?$/;
-const OWNER_OF_NAMED_CLIENT = /^(.+)\/[0-9a-f]{10,}(?:\.\d+)?$/;
 const SCHEDULED_LABEL = /^(\d{4}-\d\d-\d\dT\d\d:\d\d)(:\d\d)?(Z|[+-]\d{4})? \[.*\]$/;
-
-/** The host in a default owner, or the name of a named client; otherwise the whole owner.
- * @param {string} owner */
-const machineOf = (owner) => (DEFAULT_OWNER.exec(owner) ?? OWNER_OF_NAMED_CLIENT.exec(owner))?.[1] ?? owner;
-
-/** As "anna@", if a default owner names its user.
- * @param {string} owner */
-const userOf = (owner) => (DEFAULT_OWNER.test(owner) ? owner.slice(0, owner.lastIndexOf("@") + 1) : "");
 
 /** As "web-1 and web-2".
  * @param {string[]} names Possibly with repetitions. */
@@ -22,12 +11,15 @@ function nameList(names) {
   return sorted.length > NAMED_MAX ? [first[0], ` and ${figure(sorted.length - 1)} others`] : listed(first, " and ");
 }
 
-/** The machines of some runs. The tooltip has their whole owners.
- * @param {{owner?: string}[]} runs */
+/** A node of 0.5.0, behind the same load balancer, names no machine.
+ * @param {JobRunBody} run */
+const machineOrOwner = (run) => run.machine ?? run.owner ?? "";
+
+/** The machines of some runs. The tooltip has their owners.
+ * @param {JobRunBody[]} runs */
 function machineList(runs) {
-  const owners = runs.flatMap((run) => run.owner ?? []);
-  const title = owners.map(readable).join(", ");
-  return Object.assign(element("span", "", nameList(owners.map(machineOf))), { title });
+  const title = runs.map((run) => readable(run.owner ?? "")).join(", ");
+  return Object.assign(element("span", "", nameList(runs.map(machineOrOwner))), { title });
 }
 
 /** Groups the consecutive runs of one due time that failed alike.
@@ -37,16 +29,16 @@ function foldedRuns(runs) {
   const groups = [];
   for (const run of runs) {
     const [first] = groups.at(-1) ?? [];
-    const isAlike = run.outcome === "failed" && first?.label === run.label && runOutcome(first) === runOutcome(run);
+    const isAlike =
+      run.outcome === "failed" &&
+      first?.outcome === "failed" &&
+      first.label === run.label &&
+      howItEnded(first) === howItEnded(run);
     if (isAlike && (!run.failure || run.failure === first.failure)) groups.at(-1)?.push(run);
     else groups.push([run]);
   }
   return groups;
 }
-
-/** The machines on which a run's due time failed as that run did.
- * @type {(job: JobBody, run: JobRunBody) => HTMLElement} */
-const failedMachines = (job, run) => machineList(foldedRuns(job.runs).find((group) => group.includes(run)) ?? [run]);
 
 /** The due time in a label, or else the label. `startedMs` is when its run began, or shortly after.
  * @type {(label: string, startedMs: number) => Part} */

@@ -1,4 +1,7 @@
-const CRONTAB_EXAMPLE = "0 3 * * * gorilla cron db/backup -c 'pg_dump shop | gzip > /backups/shop.gz'";
+const crontabExample = () => [
+  command("0 3 * * * /usr/local/bin/gorilla cron db/backup --description 'Dump of the shop' -c 'pg_dump shop > /backups/shop.sql'"),
+  remark("Cron has a short PATH, so write the full path that ", element("code", "", "command -v gorilla"), " prints. ", element("code", "", "gorilla crontab install"), " converts an existing crontab."),
+];
 
 // The first steps, with this node's address.
 function startParts() {
@@ -17,7 +20,7 @@ function startParts() {
     element("h2", "", "Run a cron job on one of several machines"),
     element("p", "", "Connect each machine, and put the same line in its crontab:"),
     command("gorilla context add main --use --endpoint " + quoted(node)),
-    command(CRONTAB_EXAMPLE),
+    ...crontabExample(),
     element("h2", "", "Use it in Python"),
     command("from gorilla.client import Client\nwith Client(\"" + node + "\").lock(\"my-job\", timeout=30, wait=60):\n    print(\"done\")"),
     element("p", "", "All endpoints, with examples: ", link("docs", "the API"), "."),

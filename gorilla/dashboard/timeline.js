@@ -21,6 +21,7 @@ const WAIT_ENDS = new Map([
  * @property {string} tone
  * @property {(who: Part, what: Part, due: Part) => Parts} words The first part is the headline.
  * @property {string} [owner]
+ * @property {string} [machine] Only the runs that are listed with a job have one.
  * @property {string} [resource]
  * @property {string} [label] Of a job's run. Those of one job are folded however far apart they are.
  * @property {number} [dueMs]
@@ -34,11 +35,11 @@ const WAIT_ENDS = new Map([
 /** @param {{exitCode?: number, signal?: string}} run */
 const howItEnded = ({ exitCode, signal }) => (signal ? ` (${signal})` : exitCode ? ` (exit code ${exitCode})` : "");
 
-/** @typedef {Pick<HoldEntryBody, "endedBy" | "forcedBy" | "endReason" | "outcome" | "onceFor" | "exitCode" | "signal">} End */
+/** @typedef {Pick<HoldEntryBody, "endedBy" | "forcedBy" | "endReason" | "outcome" | "exitCode" | "signal">} End */
 
 /** @type {(hold: End) => Pick<Happening, "kind" | "tone" | "words"> | null} */
 function endOfHold(hold) {
-  const { endedBy, forcedBy, endReason, onceFor } = hold;
+  const { endedBy, forcedBy, endReason } = hold;
   if (endedBy === "forced") {
     const by = forcedBy ? named(forcedBy) : "somebody";
     return {
@@ -69,7 +70,7 @@ function endOfHold(hold) {
   return {
     kind: `failed ${howItEnded(hold)}`,
     tone: "warn",
-    words: (who, what, due) => ["Failed:", " ", what, due, onceFor ? ", on " : ", run by ", who, howItEnded(hold)],
+    words: (who, what, due) => ["Failed:", " ", what, due, ", run by ", who, howItEnded(hold)],
   };
 }
 
@@ -117,17 +118,18 @@ const MISSED = { kind: "missed", tone: "bad", words: (_who, what, due) => ["Miss
 
 /** The failed and missed runs that are listed with a job. No history has the missed ones.
  * @type {(job: JobBody) => Happening[]} */
-function ofJob({ resource, runs, schedules }) {
+function ofJob(job) {
+  const { resource, runs, schedules } = job;
   const listed = runs.flatMap(({ outcome, label, atMs: ms, dueAtMs: dueMs, ...run }, at) => {
-    const end = outcome === "failed" ? endOfHold({ ...run, outcome, endedBy: "released", onceFor: label }) : MISSED;
-    const { owner, fencingToken, failure } = run;
-    const isShown = end && (outcome === "failed" || outcome === "missed");
+    const end = outcome === "failed" ? endOfHold({ ...run, outcome, endedBy: "released" }) : MISSED;
+    const { owner, machine, fencingToken, failure } = run;
+    const isShown = end && (outcome === "failed" || outcome === "missed") && !isBlocked(job, runs[at]);
     const isPartial = at === STRIP_RUNS - 1;
-    return isShown ? [{ ...end, ms, dueMs, label, resource, owner, fencingToken, failure, isPartial }] : [];
+    return isShown ? [{ ...end, ms, dueMs, label, resource, owner, machine, fencingToken, failure, isPartial }] : [];
   });
   // Of a longer series, the schedule has the first.
   const firsts = schedules
-    .filter((one) => one.state === "missed" && !one.replacedBy && one.dueAtMs < (runs.at(-1)?.dueAtMs ?? 0))
+    .filter((one) => shownState(job, one) === "missed" && !one.replacedBy && one.dueAtMs < (runs.at(-1)?.dueAtMs ?? 0))
     .map(({ dueAtMs: ms, schedule }) => ({ ...MISSED, ms, dueMs: ms, label: schedule, resource, isPartial: true }));
   return [...listed, ...firsts];
 }
@@ -140,7 +142,10 @@ function withRuns(happenings, jobs) {
   const merged = new Map(happenings.map((one) => [keyFor(one), one]));
   for (const run of jobs.flatMap(ofJob)) {
     const known = merged.get(keyFor(run));
-    merged.set(keyFor(run), known ? { ...known, dueMs: run.dueMs, failure: run.failure ?? known.failure } : run);
+    merged.set(
+      keyFor(run),
+      known ? { ...known, dueMs: run.dueMs, machine: run.machine, failure: run.failure ?? known.failure } : run,
+    );
   }
   return [...merged.values()];
 }
@@ -219,7 +224,9 @@ function timelineRow(group, isDetailed) {
   const atLeast = (isCut || group.some((one) => one.isPartial)) && "at least ";
   const noun = group.every((one) => one.label) ? "jobs" : "locks";
   const several = [isCut && "at least ", `${figure(locks)} ${noun}`, prefix && [" in ", bold(named(prefix))]];
-  const owners = group.map((one) => (one.label ? "" : userOf(one.owner ?? "")) + machineOf(one.owner ?? ""));
+  // A list with both would count one machine twice.
+  const hasMachines = group.every((one) => one.machine);
+  const owners = group.map((one) => (hasMachines ? one.machine : one.owner) ?? "");
   const isOneRun = label && distinct(group, "label") === 1;
   // The machines of one due time already say how often it was tried.
   const isRepeated = times > (isOneRun ? Math.max(locks, new Set(owners).size) : locks);

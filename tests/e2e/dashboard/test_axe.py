@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from gorilla.client import Client
+from tests.support.api.jobs import JobApi
+from tests.support.api.server import running_api
 from tests.support.dashboard.axe import install_axe, violations
-from tests.support.dashboard.browser import Page
+from tests.support.dashboard.browser import Page, browser_page
 from tests.support.dashboard.cases import (
     SCHEMES,
     SIZES,
@@ -21,6 +23,7 @@ from tests.support.dashboard.cases import (
     running_page,
 )
 from tests.support.dashboard.person import Person
+from tests.support.dashboard.troubled_jobs import make_troubled_jobs
 from tests.support.selection import sized
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("chromium", "npm")]
@@ -39,8 +42,8 @@ VIEWS = {
     "shared": ("#/lock/reports", "This lock has 2 holders"),
     "free": ("#/lock/nobody/has/it", "Nobody holds this lock"),
     "failed": ("#/lock/cron/backup", "Checkpoint"),
-    "jobs": ("#/jobs", "Missed since"),
-    "missed": ("#/lock/cron/vacuum", "Catch up"),
+    "jobs": ("#/jobs", "The job missed a run"),
+    "missed": ("#/lock/cron/vacuum", "What to do"),
     "pool": ("#/find?prefix=cron/", "2 free"),
     "past": ("#/past", "Lost: carla"),
     "cluster": ("#/cluster", "Findings"),
@@ -126,6 +129,19 @@ async def test_lock_view_and_its_dialogs_have_no_accessibility_violations(tmp_pa
                 await page.until("Reason, for the record", "#act[open]")
                 found += await find_view_violations(page, source, tmp_path, label.lower())
                 await page.evaluate("document.querySelector('#act').close()")
+    assert found == []
+
+
+async def test_findings_and_machines_of_jobs_have_no_accessibility_violations(tmp_path):
+    source = await asyncio.to_thread(install_axe, tmp_path)
+    async with running_api() as api, browser_page() as page:
+        await make_troubled_jobs(JobApi(api.node))
+        await page.open(f"{api.base_url}/#/jobs")
+        await page.until("The job hangs", "#view")
+        found = await find_view_violations(page, source, tmp_path, "findings")
+        await page.go("#/lock/standby")
+        await page.until("Dismiss…", "#view")
+        found += await find_view_violations(page, source, tmp_path, "machines")
     assert found == []
 
 

@@ -1,6 +1,7 @@
 """The page shows whether the jobs ran and which devices are free, in a real browser."""
 
 import asyncio
+import re
 import shlex
 import urllib.request
 from datetime import UTC, datetime, timedelta
@@ -17,12 +18,16 @@ from tests.support.dashboard.cases import (
     ask,
     check_layout,
     console_errors,
+    override_response,
     running_page,
 )
 from tests.support.dashboard.person import Person
+from tests.support.dashboard.troubled_jobs import DESCRIPTION, LOST_MACHINE, make_troubled_jobs
 from tests.support.network.path_proxy import below_a_path
 
 pytestmark = pytest.mark.e2e
+
+ICONS = "[...document.querySelectorAll('td .icon')].map((one) => one.classList[1])"
 
 
 def daily():
@@ -58,13 +63,12 @@ async def test_jobs_view_summarizes_lists_searches_pauses_and_retires_jobs(tmp_p
 
         await person.click("1 of 4")
         await page.until("Last success", "table[aria-label=Jobs]")
-        icons = "[...document.querySelectorAll('td .icon')].map((one) => one.classList[1])"
-        assert await page.evaluate(icons) == ["missed", "failed", "overrun", "ok", "unscheduled"]
+        assert await page.evaluate(ICONS) == ["missed", "failed", "overrun", "ok", "unscheduled"]
         assert len(await page.texts("tbody tr:first-child .strip .missed")) == 3
         await check_layout(page, tmp_path, "page-jobs")
         await person.click("Failed")
         await page.until_gone("cron/backup", "#view")
-        await page.until("The last run failed (exit code 2)", "#view td")
+        await page.until("The run on cron-1 failed with exit code 2.", "#view td")
         await page.until("Running for", "#view td")
         await person.tab_to("prefix")
         await person.type("legacy")
@@ -74,7 +78,7 @@ async def test_jobs_view_summarizes_lists_searches_pauses_and_retires_jobs(tmp_p
         await page.type("#sought", "grüße")
         await page.until(missed, "table[aria-label=Jobs]")
         await person.press("Enter")
-        await page.until("Missed since", "#view .concern")
+        await page.until("The job missed a run", "#view .concern")
         _, _, name, _, expression, _, zone, _, grace, _, due, *rest = shlex.split(
             await page.text("#view .command code")
         )
@@ -108,7 +112,7 @@ async def test_jobs_view_summarizes_lists_searches_pauses_and_retires_jobs(tmp_p
         await page.until("On time", "#view .lead")
 
         await page.go("#/lock/cron/load")
-        await page.until("The job stays failed until a run succeeds.", "#view")
+        await page.until("the problem ends when a run succeeds.", "#view")
         await ask(url, "DELETE", "locks/cron%2Fload?reason=hangs")
         await person.tab_to("Retire this job…")
         await person.press("Enter")
@@ -141,13 +145,13 @@ async def test_each_problem_of_a_job_is_counted_and_shown_with_its_remedy(tmp_pa
         await page.until("starts every day, but is due every week", "table[aria-label=Jobs]")
         await check_layout(page, tmp_path, "page-job-problems")
         await page.go("#/lock/edited")
-        await page.until("Correct the schedule", "#view")
+        await page.until("say what its scheduler does", "#view .remedy")
         await page.go("#/lock/-ahead")
-        await page.until("gorilla label forget -- '-ahead' '", "#view .command")
+        await page.until("gorilla label forget -- -ahead '", "#view .concern")
         await page.until("dated in the future", "#view .concern")
         await page.go("#/lock/-mail")
-        await page.until("gorilla label forget -- '-mail' '", "#view .command")
-        repeat = shlex.split((await page.texts("#view .command code"))[1])
+        await page.until("gorilla label forget -- -mail '", "#view .remedy")
+        repeat = shlex.split(await page.text("#view .command code"))
 
     parsed = run_command.make_context("run", repeat[2:]).params
     assert (parsed["resource"], parsed["command"], parsed["attempts"]) == ("-mail", ("COMMAND",), 1)
@@ -183,12 +187,13 @@ async def test_failed_and_missed_runs_are_folded_and_named_by_due_time_and_machi
         await page.open(f"{api.base_url}/#/past")
         await page.send("Emulation.setTimezoneOverride", timezoneId="UTC")
         await page.until("Missed: warm, 2 times between", ".timeline")
-        await page.until("Failed: sync, on web-1 and web-2 (exit code 1), 6 times", ".timeline")
-        await page.until(f"{last:%H:%M}, on web-1 and web-2 (exit code 1).\ndisk full", ".timeline")
+        await page.until("Failed: sync, run by web-1 and web-2 (exit code 1), 6 times", ".timeline")
+        once = f"{last:%H:%M}, run by web-1 and web-2 (exit code 1).\ndisk full"
+        await page.until(once, ".timeline")
         assert len(await page.texts(".timeline > li")) == 3
 
         await page.go("#/lock/sync")
-        await page.until("on web-1 and web-2.", "#view .lead")
+        await page.until("The job failed (at ", "#view .lead")
         assert await page.texts("#view pre") == [FAILURE]
         assert (
             await page.texts("#view .runs .what") == ["Failed (exit code 1) · web-1 and web-2"] * 3
@@ -198,8 +203,127 @@ async def test_failed_and_missed_runs_are_folded_and_named_by_due_time_and_machi
 
         await page.go("#/jobs")
         await page.until("<b>password</b> authentication failed", "table[aria-label=Jobs]")
-        await page.until("usually 2 (web-2 is missing)", "table[aria-label=Jobs]")
-        await page.until("* * * * * gorilla job notify", "#view .note")
+        await page.until("on web-1; missing: web-2", "table[aria-label=Jobs]")
+        await page.until("gorilla crontab install --prefix PREFIX --webhook-file", "#view .note")
+
+
+async def open_job(page, name):
+    await page.go(f"#/lock/{name}")
+    await page.until(name, "#view h1")
+    await page.until("Machines", "#view .plan")
+
+
+async def test_each_finding_is_shown_in_the_words_of_the_node():
+    async with running_api() as api, browser_page() as page:
+        jobs = JobApi(api.node)
+        await make_troubled_jobs(jobs)
+        listed = {job["resource"]: job["findings"] for job in (await jobs.list())["jobs"]}
+        assert {name: [x["cause"] for x in found] for name, found in listed.items()} == {
+            "dead": ["silentMachine"],
+            "edited": ["scheduleChanged"],
+            "expired": ["leaseExpired"],
+            "hangs": ["hanging"],
+            "shared": ["sharedByUsers"],
+            "standby": ["lostStandby"],
+            "stopped": ["stopped"],
+            "unstable": ["unstable"],
+            "unstarted": ["notStarted"],
+        }
+
+        await page.open(f"{api.base_url}/")
+        await page.until("1 shared by users", "#view .summary")
+        assert await page.texts("#view .look .description") == [DESCRIPTION] * 6
+        await page.type("#sought", "dump OF <b")
+        await page.until("unstable", "table[aria-label=Jobs]")
+        rows = dict(zip(listed, await page.texts("#view td.job"), strict=True))
+        for name, (finding,) in listed.items():
+            await open_job(page, name)
+            told = await page.text("#view .finding")
+            assert finding["remedy"] in told
+            for text in (f"The job {finding['title']}", finding["why"]):
+                assert text in told
+                assert text in rows[name]
+            assert DESCRIPTION in rows[name]
+            assert await page.text("#view .description") == DESCRIPTION
+            # A job of gorilla cron is repeated with its own line.
+            commands = await page.texts("#view .command code")
+            assert commands == ([finding["command"]] if name in {"edited", "standby"} else [])
+
+
+async def test_a_run_that_hangs_or_has_lost_contact_is_never_called_missed_or_slow():
+    async with running_api() as api, browser_page() as page:
+        await make_troubled_jobs(JobApi(api.node))
+
+        await page.open(f"{api.base_url}/")
+        await page.until("Missed: unstarted", ".timeline")
+        assert not re.search("Missed: (hangs|dead)", await page.text(".timeline"))
+        counts = await page.texts("#view .summary > span")
+        assert counts[:4] == ["2 missed", "2 failed", "1 hanging", "1 lost contact"]
+        await page.go("#/jobs?state=missed")
+        await page.until("Missed 2", "#view .tabs")
+        assert await page.texts("#view td .lock") == ["edited", "unstarted"]
+        for name, state in (("hangs", "Hanging"), ("dead", "Lost contact")):
+            await page.go("#/jobs?state=ok")
+            await page.until("unstable", "table[aria-label=Jobs]")
+            await Person(page).click(f"{state} 1")
+            await page.until(name, "#view td .lock")
+            assert await page.texts("#view td .lock") == [name]
+            await open_job(page, name)
+            assert await page.text("#view .runs .what") == f"{state} · web-1"
+            assert not re.search("(?i)missed|too slow|speed", await page.text("#view"))
+
+
+async def test_a_missing_machine_is_dismissed_from_its_schedule():
+    async with running_api() as api, browser_page() as page:
+        await make_troubled_jobs(JobApi(api.node))
+        person = Person(page)
+
+        await page.open(f"{api.base_url}/#/lock/standby")
+        await page.until(f"{LOST_MACHINE}: missing\ncrontab of root", "#view .machines")
+        await person.click("Dismiss…")
+        await person.type("scaled in")
+        await person.tab_to("by")
+        await person.type("anna")
+        await person.press("Enter")
+
+        await page.until(f"Dismissed {LOST_MACHINE} from standby.", "#done")
+        await page.until_gone("has lost a standby", "#view")
+        assert await page.texts("#view .machines li > bdi") == ["web-1", "web-2"]
+
+
+def as_from_release_0_5(body):
+    """Return a job or a list of jobs without the fields that later releases added."""
+    if isinstance(body, list):
+        return [*map(as_from_release_0_5, body)]
+    if not isinstance(body, dict):
+        return body
+    newer = {"findings", "machines", "machine", *(["description"] if "runs" in body else [])}
+    return {name: as_from_release_0_5(one) for name, one in body.items() if name not in newer}
+
+
+async def test_problems_stay_visible_if_a_node_of_0_5_responds_behind_a_load_balancer():
+    async with running_api() as api, browser_page() as page:
+        jobs = JobApi(api.node)
+        await make_troubled_jobs(jobs)
+        older = as_from_release_0_5((await jobs.list())["jobs"])
+        await page.open(f"{api.base_url}/#/jobs")
+        await page.until("The job hangs", "#view")
+
+        await override_response(page, "jobs", jobs=older)
+        await page.until("This node runs an earlier release", "#view td.job")
+        assert await page.evaluate(ICONS) == [
+            *["missed"] * 4,
+            *["failed"] * 2,
+            "ok",
+            "standby",
+            "ok",
+        ]
+        async with below_a_path(api.base_url, {"api/v1/jobs/dead": older[0]}) as address:
+            await page.open(f"{address}#/lock/dead")
+            await page.until("The job has run past its next due time", "#view .concern")
+            assert (
+                await page.text("#view .runs .what") == f"Running · {older[0]['runs'][0]['owner']}"
+            )
 
 
 async def test_summary_says_unknown_when_the_node_reports_no_job_status(tmp_path):

@@ -79,7 +79,7 @@ async def test_new_event_appears_in_the_history_view_within_seconds(tmp_path, da
         )
         await release_as_failed(url, run, "disk full")
         await page.until("disk full", "table[aria-label=Held]")
-        await page.until("on web-1 (exit code 2).\ndisk full", ".timeline")
+        await page.until("run by web-1 (exit code 2).\ndisk full", ".timeline")
         await page.go("#/lock/db")
         await page.until("Other holders", "#view")
         assert await page.texts("#view .runs .what") == [

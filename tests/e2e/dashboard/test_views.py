@@ -1,7 +1,6 @@
 """The dashboard's views other than the lock view, in a real browser."""
 
 import asyncio
-import gzip
 import os
 import subprocess
 import sys
@@ -190,7 +189,7 @@ async def test_getting_started_examples_run_successfully(tmp_path):
         await page.open(f"{url}/")
         await page.until("No lock is held", "#view h1")
         await check_layout(page, tmp_path, "page-start")
-        curl, _install, run, connect, crontab, python = await page.texts("#view code")
+        curl, _install, run, connect, crontab, python = await page.texts("#view .command code")
 
         program = [sys.executable, "-c", python]
         for command in (program, ["bash", "-c", curl.replace("my-job", "other")]):
@@ -202,14 +201,16 @@ async def test_getting_started_examples_run_successfully(tmp_path):
         done = await asyncio.to_thread(subprocess.run, line, capture_output=True, text=True)
         assert done.stdout == "done\n"
         crontab = crontab.replace("pg_dump", "echo").replace("/backups", str(tmp_path))
+        gorilla = Path(sys.executable).with_name("gorilla")
+        crontab = crontab.replace("/usr/local/bin/gorilla", str(gorilla))
         (tmp_path / "crontab").write_text(f"{crontab}\n")
-        script = ["sh", "-c", f"{connect} && {crontab.split(maxsplit=5)[5]}"]
+        script = ["sh", "-c", f"{gorilla.parent}/{connect} && {crontab.split(maxsplit=5)[5]}"]
         environment = {
             "HOME": str(tmp_path),
-            "PATH": f"{Path(sys.executable).parent}:{os.defpath}",
+            "PATH": os.defpath,
             "GORILLA_CRONTAB": str(tmp_path / "crontab"),
         }
         await asyncio.to_thread(subprocess.run, script, env=environment, check=True)
-        assert gzip.decompress((tmp_path / "shop.gz").read_bytes()) == b"shop\n"
+        assert (tmp_path / "shop.sql").read_text() == "shop\n"
         await page.until("longest held first", "#view")
         assert console_errors(page) == []
