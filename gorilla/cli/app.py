@@ -49,7 +49,7 @@ TOP_LEVEL_COMMANDS: Final[dict[str, _LazyCommand]] = {
         "checkpoint", "Save progress with a lock, so that a job can resume."
     ),
     "job": _LazyCommand("jobs.job", "Whether scheduled jobs ran, and when they are due next."),
-    "crontab": _LazyCommand("crontab.commands", "Convert a crontab to gorilla cron, and check it."),
+    "crontab": _LazyCommand("crontab.commands", "Move a crontab to gorilla cron, and check it."),
     "label": _LazyCommand("label", "Work recorded as done by --once-for and --once-per."),
     "election": _LazyCommand("election", "Who leads, and who is waiting to lead."),
     "completion": _LazyCommand("completion", "Completion for bash, zsh and fish."),

@@ -580,4 +580,4 @@ class CommandGroup(_CommandWithGlobalOptions, click.Group):
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the commands in the order of their definition: the most common ones come first."""
-        return list(self.commands)
+        return [name for name, command in self.commands.items() if not command.hidden]

@@ -16,6 +16,7 @@ from gorilla.cli.crontab.options import (
     choose_daemon,
     choose_prefix,
     read_crontab,
+    refuse_connection_options,
 )
 from gorilla.cli.crontab.own_line import is_system_crontab
 from gorilla.cli.failures import CommandError, ExitCode
@@ -69,11 +70,7 @@ def check(
     Exit codes: 0 no problem was found; 1 a line has a problem; 4 no line uses gorilla; 75 a line
     could not be checked.
     """
-    if cli.given.endpoints or cli.given.context or cli.given.token:
-        raise CommandError(
-            "The check uses cron's settings, so leave out --endpoint, --context and --token. "
-            "Choose the cluster with gorilla context, or in the crontab."
-        )
+    refuse_connection_options(cli.given)
     path = os.path.abspath(file or "-")  # noqa: PTH100 - keeps links
     system_file = path if is_system_crontab(path) else None
     with check_crontab(

@@ -26,9 +26,9 @@ from gorilla.wire.names import to_nfc
 
 DEADLINE_S_DEFAULT: Final = 5.0
 ABSENT_JOBS_MAX: Final = 100
+ORIGINS_CLUSTER_VERSION: Final = 6
 
 _START_TERMS_CLUSTER_VERSION: Final = 5
-_ORIGINS_CLUSTER_VERSION: Final = 6
 _NAMESAKES_SHOWN_MAX: Final = 3
 _REQUEST_ERRORS: Final = (CommandError, GorillaError, ImportError, OSError, ValueError)
 
@@ -68,7 +68,7 @@ class Connection(NamedTuple):
 
         """
         is_new = self.find_known_schedule(job) is None
-        if is_new or self.cluster.cluster_version >= _ORIGINS_CLUSTER_VERSION:
+        if is_new or self.cluster.cluster_version >= ORIGINS_CLUSTER_VERSION:
             # The request names the machine and the user of the surroundings, as a start does.
             with job.surroundings.entered():
                 start = job.options.once["schedule"]
@@ -119,7 +119,7 @@ class ClusterCheck:
                 self._report_failure(group, error)
 
     def _check_group(self, group: Sequence[Job | Notifier]) -> None:
-        client = self._cleanup.enter_context(_create_client(group[0].settings, self._deadline_s))
+        client = self._cleanup.enter_context(create_client(group[0].settings, self._deadline_s))
         caller, cluster = client.tokens.whoami(), client.cluster.status()
         jobs = [one for one in group if isinstance(one, Job)]
         connection = Connection(client, caller, cluster, jobs, self._fetch_jobs(client, jobs))
@@ -199,7 +199,7 @@ class ClusterCheck:
                 self.doubts.append(_doubt_edit(job, shown))
 
 
-def _create_client(settings: Settings, deadline_s: float) -> Client:
+def create_client(settings: Settings, deadline_s: float) -> Client:
     return Client(
         *settings.endpoints,
         token=None if settings.token_file else settings.text("token"),
@@ -276,7 +276,7 @@ def _compare_schedules(connection: Connection) -> Iterator[Finding]:
 def _advise_on_schedule(job: Job, known: ScheduleBody, cluster_version: int) -> str:
     selection = shell_join(job.name, "--schedule", known.schedule)
     machines = [one.name for one in known.machines or ()]
-    if cluster_version < _ORIGINS_CLUSTER_VERSION or not machines:
+    if cluster_version < ORIGINS_CLUSTER_VERSION or not machines:
         return f"If no machine has that any more: gorilla job retire {selection} --reason changed"
     if job.machine in machines:
         return (

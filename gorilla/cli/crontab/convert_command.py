@@ -13,11 +13,14 @@ from gorilla.cli.crontab.marks import ACCEPT_MARK, LOCAL_MARK
 from gorilla.cli.crontab.options import (
     CRON_HELP,
     FILE_ARGUMENT,
+    LOCAL_OPTION,
     PREFIX_HELP,
     SYSTEM_OPTION,
     choose_daemon,
     choose_prefix,
     read_crontab,
+    require_local_lines,
+    require_plain_prefix,
 )
 from gorilla.cli.crontab.program_paths import locate_gorilla
 from gorilla.cli.failures import CommandError
@@ -33,7 +36,6 @@ from gorilla.text.quantities import format_count
 from gorilla.text.shell import shell_quote
 
 _ANY_CRON: Final = "any"
-_PREFIX_PATTERN: Final = r"(?:\w[\w@+:./-]{0,150})?"
 
 
 @click.command(
@@ -45,11 +47,7 @@ _PREFIX_PATTERN: Final = r"(?:\w[\w@+:./-]{0,150})?"
 )
 @FILE_ARGUMENT
 @option("--prefix TEXT", f"The beginning of each job's name. {PREFIX_HELP}", SEARCH_PREFIX_TYPE)
-@option(
-    "--local TEXT",
-    "Mark the lines that contain this text as belonging to each machine; repeat for more.",
-    multiple=True,
-)
+@LOCAL_OPTION
 @option(
     "--gorilla PATH",
     "How the lines start gorilla. [by its name if cron's PATH finds it, or else by its path]",
@@ -83,12 +81,9 @@ def convert(
     one, until it has "# gorilla: accept" in the same way.
     """
     prefix = choose_prefix(prefix, file)
-    if not re.fullmatch(_PREFIX_PATTERN, prefix):
-        raise CommandError("--prefix: use at most 150 letters, digits and - _ . / : @ +.")
+    require_plain_prefix(prefix)
     parsed = read_crontab(file, system=system)
-    for text in local:
-        if not (text.strip() and any(text in line.command for line in parsed.jobs)):
-            raise CommandError(f"--local: no line's command contains {text!r}.")
+    require_local_lines(parsed, local)
     known = None if cron == _ANY_CRON else choose_daemon(cron).cron
     has_users = any(line.user for line in parsed.jobs)
     crons = [known] if known else [one for one in Cron if one.has_input or not has_users]

@@ -5,6 +5,7 @@ import pwd
 import re
 import shutil
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +14,7 @@ import click
 from gorilla.cli.crontab.crontab_lines import (
     CRONTAB_BYTES_MAX,
     Cron,
+    CronLine,
     Crontab,
     parse_crontab,
 )
@@ -22,11 +24,14 @@ from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.options import (
     FILE_TYPE,
     flag,
+    option,
 )
+from gorilla.cli.settings import GlobalOptions
 from gorilla.values.files import FileError, read_small_file
 
 PREFIX_DEFAULT: Final = "cron/"
 
+_PREFIX_PATTERN: Final = r"(?:\w[\w@+:./-]{0,150})?"
 _USER_AND_PROGRAM_PATTERN: Final = (
     r"(?!(?:cd|command|exec|source|test|time|(?:ba)?sh|node|perl|php|python|ruby)\d*\s)"
     r"[a-z_][\w-]*\s+"
@@ -39,6 +44,11 @@ SYSTEM_OPTION: Final = flag(
     "--system/--no-system",
     "Whether the lines have a user column. [only in /etc/crontab and cron.d]",
     default=None,
+)
+LOCAL_OPTION: Final = option(
+    "--local TEXT",
+    "Mark the lines that contain this text as belonging to each machine; repeat for more.",
+    multiple=True,
 )
 CRON_HELP: Final = f"The daemon that reads the crontab: {', '.join(Cron)}"
 PREFIX_HELP: Final = f"[{PREFIX_DEFAULT}, or {PREFIX_DEFAULT}FILE/ for a file in cron.d]"
@@ -63,10 +73,7 @@ def read_crontab(file: str | None, *, system: bool | None) -> Crontab:
     file = os.environ.get(CRONTAB_VARIABLE) or None if file is None else file
     if file == "":
         raise CommandError("FILE is empty. Is its variable set?")
-    path = Path(file or "").absolute()
-    is_system = bool(file) and (
-        path.parts[-2:] == ("etc", "crontab") or "cron.d" in path.parts[-2:-1]
-    )
+    is_system = file is not None and has_system_path(file)
     try:
         has_user_column = is_system if system is None else system
         parsed = parse_crontab(_read_content(file), has_user_column=has_user_column)
@@ -74,9 +81,42 @@ def read_crontab(file: str | None, *, system: bool | None) -> Crontab:
         raise CommandError(f"{error}.".replace("?.", "?"), ExitCode.IO) from error
     except ValueError as error:
         raise CommandError(f"The crontab {error}.") from error
-    if system is None and file and not is_system:
-        _refuse_user_column(parsed)
+    if system is None and file and not is_system and (line := find_user_column(parsed)):
+        raise CommandError(
+            f"Line {line.number} has {line.command.split()[0]} after its time fields. If that is a "
+            "user, add --system, and otherwise --no-system."
+        )
     return parsed
+
+
+def has_system_path(file: str) -> bool:
+    """Return whether a file is a system crontab, or a copy in a directory of the same name."""
+    parts = Path(file).absolute().parts
+    return parts[-2:] == ("etc", "crontab") or "cron.d" in parts[-2:-1]
+
+
+def is_plain_prefix(prefix: str) -> bool:
+    return re.fullmatch(_PREFIX_PATTERN, prefix) is not None
+
+
+def require_plain_prefix(prefix: str) -> None:
+    if not is_plain_prefix(prefix):
+        raise CommandError("--prefix: use at most 150 letters, digits and - _ . / : @ +.")
+
+
+def require_local_lines(crontab: Crontab, texts: Iterable[str]) -> None:
+    """Refuse a mistyped ``--local``, because its line would be converted."""
+    for text in texts:
+        if not (text.strip() and any(text in line.command for line in crontab.jobs)):
+            raise CommandError(f"--local: no line's command contains {text!r}.")
+
+
+def refuse_connection_options(given: GlobalOptions) -> None:
+    if given.endpoints or given.context or given.token:
+        raise CommandError(
+            "The check uses cron's settings, so leave out --endpoint, --context and --token. "
+            "Choose the cluster with gorilla context, or in the crontab."
+        )
 
 
 def _read_content(file: str | None) -> bytes:
@@ -85,14 +125,12 @@ def _read_content(file: str | None) -> bytes:
     return read_user_crontab() if file is None else read_small_file(file)
 
 
-def _refuse_user_column(parsed: Crontab) -> None:
-    """Refuse a crontab that seems to have a user column, which would be taken for a command."""
+def find_user_column(parsed: Crontab) -> CronLine | None:
+    """Return a line that seems to have a user column, which would be taken for a command."""
     users = _COMMON_USERS | {user.pw_name for user in pwd.getpwall()} - {"mail", "sync"}
     for line in parsed.jobs:
         first, second, *_ = [*line.command.split(), "", ""]
         may_be_user = first in users or re.match(_USER_AND_PROGRAM_PATTERN, line.command)
         if second and (first in _COMMON_USERS or (may_be_user and not shutil.which(first))):
-            raise CommandError(
-                f"Line {line.number} has {first} after its time fields. If that is a user, add "
-                "--system, and otherwise --no-system."
-            )
+            return line
+    return None

@@ -98,7 +98,7 @@ class _LineIndex:
         """Read the crontabs; with ``wanted_name``, other jobs' lines may be left out."""
         self.lines: dict[str, list[tuple[OwnLine, str]]] = {}
         self._read_errors: list[str] = []
-        for source, read in _list_crontabs(user_crontab):
+        for source, read in list_crontabs(user_crontab):
             try:
                 for name, one in _find_named_lines(source, read(), wanted_name, cron):
                     entry = one, _find_objection(one, source, cron)
@@ -181,7 +181,7 @@ def _choose_line(
     )
 
 
-def _list_crontabs(user_crontab: bytes | None) -> Iterator[tuple[str, Callable[[], bytes]]]:
+def list_crontabs(user_crontab: bytes | None) -> Iterator[tuple[str, Callable[[], bytes]]]:
     """Yield the name of each crontab, and a function that reads it or raises FileError."""
     if path := os.environ.get(CRONTAB_VARIABLE):
         yield path, partial(read_small_file, path)

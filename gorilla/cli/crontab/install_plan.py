@@ -1,0 +1,175 @@
+"""What an installation is going to do, and the words that show it before the user agrees."""
+
+import difflib
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from gorilla.cli.crontab.check import CheckReport
+from gorilla.cli.crontab.crontab_lines import Crontab
+from gorilla.cli.crontab.findings import Finding, FindingKind
+from gorilla.cli.crontab.install_departures import Departure, Starter
+from gorilla.cli.crontab.install_draft import Draft, list_job_names
+from gorilla.cli.crontab.install_notifier import NotifierOptions
+from gorilla.cli.crontab.install_review import describe_finding
+from gorilla.cli.crontab.notifier_line import is_notifier
+from gorilla.cli.invocation import CliState
+from gorilla.text.quantities import format_count
+from gorilla.text.shell import shell_join
+from gorilla.text.unicode import escape_invisible
+
+
+class Plan(NamedTuple):
+    """An installation that has passed its check.
+
+    Attributes:
+        before: The installed crontab, without a proof's line.
+        lost: The installed jobs and variables that the draft lacks.
+        url_file: The file that gets a new URL, if any.
+
+    """
+
+    before: Crontab
+    draft: Draft
+    report: CheckReport
+    starters: Sequence[Starter]
+    departures: Sequence[Departure]
+    lost: Sequence[str]
+    url_file: Path | None
+
+    @property
+    def changes_crontab(self) -> bool:
+        return self.draft.crontab.lines != self.before.lines or bool(self.before.flaws)
+
+    @property
+    def needs_consent(self) -> bool:
+        return bool(self.changes_crontab or self.departures or self.url_file)
+
+
+def show_plan(cli: CliState, plan: Plan, notifier: NotifierOptions) -> None:
+    out = cli.out
+    old, new = plan.before.lines, plan.draft.crontab.lines
+    if out.form == "table":
+        for text in difflib.unified_diff(old, new, "installed", "new", n=0, lineterm=""):
+            out.write(escape_invisible(text.expandtabs(1)) + "\n")
+        out.flush()
+    for text in (*_describe_lines(plan), *_describe_consequences(plan), *_describe_edits(plan)):
+        out.say(text)
+    if plan.url_file:
+        out.say(f"The webhook's URL will be stored in {plan.url_file}, which only you can read.")
+    warnings = (
+        *_warn_of_losses(plan),
+        *_warn_of_rollout(plan),
+        *_warn_of_clusters(cli, plan),
+        *_warn_of_notifier(plan, notifier),
+    )
+    for text in warnings:
+        out.warn(text)
+
+
+def _describe_lines(plan: Plan) -> Iterator[str]:
+    draft = plan.draft
+    for doubt in draft.settled:
+        yield f"line {doubt.number} is rewritten, because otherwise {doubt.why}."
+    for note in draft.notes:
+        yield f"line {note.number}{' runs on every machine' if note.is_left else ''}: {note.text}."
+    explained = {note.number for note in draft.notes if note.is_left}
+    for finding in plan.report.findings:
+        if draft.source_numbers.get(finding.line) not in explained and _is_news(plan, finding):
+            is_edit = finding.kind is FindingKind.OTHER_SCHEDULE
+            note_on_edit = Finding(finding.line, "note", finding.text)
+            yield describe_finding(draft, note_on_edit if is_edit else finding)
+
+
+def _is_news(plan: Plan, finding: Finding) -> bool:
+    """Return whether the plan's departures leave a finding worth reading."""
+    if finding.kind is FindingKind.ABSENT_JOB:
+        return not all(one.can_leave for one in plan.starters)
+    if finding.kind is FindingKind.OTHER_SCHEDULE:
+        names = {job.name for job in plan.report.jobs if job.line.number == finding.line}
+        return not any(one.name in names for one in plan.departures)
+    return finding.kind is not FindingKind.DOUBT
+
+
+def _describe_consequences(plan: Plan) -> Iterator[str]:
+    names = list_job_names(plan.draft.crontab) - list_job_names(plan.before)
+    jobs = [job for job in plan.report.jobs if job.name in names]
+    if not jobs:
+        return
+    clusters = " and ".join(sorted({one.cluster.name for one in plan.starters}))
+    yield f"{format_count(len(jobs), 'job')} will run through the cluster {clusters}:"
+    yield "- Each run happens on one machine, and not always on the same one."
+    yield "- If a machine is down at the start, another one runs the job."
+    attempts = (job.invocation.options.get("--attempts") for job in jobs)
+    if any(word and word.text == "1" for word in attempts):
+        yield "- A run that fails or dies is reported, not repeated; --attempts 2 allows a retry."
+    yield "- A failed run's last error output leaves the machine, unless it has --no-failure-text."
+    yield "- A hung run blocks the later ones, unless its line has --max-runtime."
+    yield "- A long outage of the cluster stops the jobs."
+    yield "Other machines run their unconverted lines too, until you repeat this command there."
+
+
+def _describe_edits(plan: Plan) -> Iterator[str]:
+    for one in plan.departures:
+        outcome = f"It remains on {', '.join(one.others)}." if one.others else "It then ends."
+        yield f"This machine will leave the schedule {one.schedule!r} of {one.name}. {outcome}"
+
+
+def _warn_of_losses(plan: Plan) -> Iterator[str]:
+    for text in plan.lost:
+        yield f"the installed crontab loses this line: {text.expandtabs(1)}"
+    if unchecked := {one.line for one in plan.report.findings if one.grade == "unchecked"}:
+        yield (
+            f"{format_count(len(unchecked), 'line')} could not be checked. The cluster learns of "
+            "such a job only at its first start."
+        )
+
+
+def _warn_of_rollout(plan: Plan) -> Iterator[str]:
+    if any(one.others or plan.report.jobs for one in plan.departures):
+        yield (
+            "a job that is moved, renamed or no longer converted can run twice: once by its old "
+            "line, here or on a machine without this edit, and once by its new line. Change all "
+            "machines between the same two runs."
+        )
+
+
+def _warn_of_clusters(cli: CliState, plan: Plan) -> Iterator[str]:
+    if versions := [one.cluster.cluster_version for one in plan.starters if not one.can_leave]:
+        yield (
+            f"the cluster has version {min(versions)}, so it can't be told which schedules this "
+            "machine starts, or no longer starts. After a job was moved or removed on all "
+            "machines, an operator must end its old schedule with gorilla job retire."
+        )
+    of_cron = {url for job in plan.report.jobs for url in job.settings.endpoints}
+    if of_cron and of_cron.isdisjoint(cli.settings.endpoints) and not cli.has_default_endpoint:
+        yield (
+            f"under cron, the jobs use {min(of_cron)}, but your own commands use "
+            f"{cli.settings.endpoints[0]}. Cron has none of your variables."
+        )
+
+
+def _warn_of_notifier(plan: Plan, options: NotifierOptions) -> Iterator[str]:
+    report, lines = plan.report, list(filter(is_notifier, plan.draft.crontab.jobs))
+    if report.jobs and not lines:
+        yield (
+            "nobody will be told when a job fails or doesn't run, unless another machine has a "
+            "notifier. Add --webhook-file FILE, --notify-command LINE or --notify-mail."
+        )
+    is_added = any(line.number not in plan.draft.source_numbers for line in lines)
+    if lines and options.destinations and not (is_added or _has_destination(report, options)):
+        yield (
+            "the crontab's own notifier is kept, and your options for one are not used. Edit or "
+            f"remove its line: {lines[0].command}"
+        )
+    prefixes = tuple(one.prefix for one in report.notifiers)
+    if prefixes and (outside := [x.name for x in report.jobs if not x.name.startswith(prefixes)]):
+        yield f"no notifier of this crontab covers {shell_join(*sorted(set(outside)))}."
+
+
+def _has_destination(report: CheckReport, options: NotifierOptions) -> bool:
+    return any(
+        one.prints_messages == options.notify_mail
+        and set(options.list_words()) <= {word.text for word in one.invocation.arguments}
+        for one in report.notifiers
+    )

@@ -1,0 +1,155 @@
+"""Checks a draft, and has each of its doubtful lines decided before anything is installed."""
+
+import sys
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import Final
+
+import click
+
+from gorilla.cli.crontab.check import CheckReport
+from gorilla.cli.crontab.crontab_lines import CronLine, Crontab
+from gorilla.cli.crontab.doubts import Doubt
+from gorilla.cli.crontab.findings import Finding, FindingKind
+from gorilla.cli.crontab.install_draft import Draft, Drafter, select_lines
+from gorilla.cli.crontab.invocations import find_invocations, may_use_gorilla
+from gorilla.cli.crontab.marks import ACCEPT_MARK, LOCAL_MARK
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.terminal.output import Output
+from gorilla.text.quantities import format_count
+from gorilla.text.shell import shell_quote
+
+_ANSWERS: Final = {
+    "w": "write the better line",
+    "a": "accept the line as it is",
+    "l": "run it on every machine (local)",
+    "s": "stop",
+}
+_SELECTOR_CHARS_MIN: Final = 4
+
+
+@contextmanager
+def review_drafts(
+    drafter: Drafter,
+    check: Callable[[Crontab], AbstractContextManager[CheckReport]],
+    out: Output,
+    *,
+    accept: Collection[str],
+    may_ask: bool,
+) -> Iterator[tuple[Draft, CheckReport]]:
+    """Provide the first draft without a problem or a doubt, with the report of its check.
+
+    Raises:
+        CommandError: A line has a problem, or a doubt was not decided.
+
+    """
+    selected = select_lines(drafter.source, accept)
+    may_ask = may_ask and sys.stdin is not None and sys.stdin.isatty()
+    while True:  # each round needs a new decision
+        draft = drafter.write()
+        with check(draft.crontab) as report:
+            doubts, problems = _group_doubts(draft, report), _list_problems(report)
+            if not (doubts or problems):
+                yield draft, report
+                return
+        acceptable = {at for at, line in doubts.items() if all(x.can_be_accepted for x in line)}
+        if accepted := (acceptable & selected) - drafter.accepted:
+            drafter.accepted |= accepted
+            continue
+        # A decision may also solve a problem of its own line, but no answer should be in vain.
+        troubled = {*doubts, *(draft.source_numbers.get(one.line) for one in problems)}
+        if not (may_ask and troubled <= acceptable):
+            raise _build_refusal(out, drafter.source, draft, doubts, problems)
+        for line_doubts in doubts.values():
+            _ask(out, drafter, line_doubts)
+
+
+def describe_finding(draft: Draft, finding: Finding) -> str:
+    """Describe a finding with the number that its line has in the user's own crontab."""
+    number = draft.source_numbers.get(finding.line, 0)
+    place = "the notifier's new line: " if finding.line and not number else ""
+    return place + Finding(number, finding.grade, finding.text, finding.kind).describe()
+
+
+def _list_problems(report: CheckReport) -> list[Finding]:
+    """Another schedule is no problem here, because an edit is what the installation is for."""
+    problems = (one for one in report.findings if one.grade == "problem")
+    return [one for one in problems if one.kind is not FindingKind.OTHER_SCHEDULE]
+
+
+def _group_doubts(draft: Draft, report: CheckReport) -> dict[int, list[Doubt]]:
+    """Return the doubts of the conversion and of the check, by the source's lines."""
+    checked = [one._replace(number=draft.source_numbers[one.number]) for one in report.doubts]
+    unique = {(one.number, one.kind): one for one in (*checked, *draft.doubts)}
+    groups: dict[int, list[Doubt]] = {}
+    for doubt in sorted(unique.values(), key=lambda one: one.number):
+        groups.setdefault(doubt.number, []).append(doubt)
+    return groups
+
+
+def _show_doubts(out: Output, source: Crontab, doubts: Sequence[Doubt]) -> None:
+    number = doubts[0].number
+    out.say(f"line {number} is doubtful: {source.lines[number - 1].expandtabs(1)}", "warn")
+    for doubt in doubts:
+        out.say(f"  {doubt.text[0].upper()}{doubt.text[1:].expandtabs(1)}")
+
+
+def _ask(out: Output, drafter: Drafter, doubts: Sequence[Doubt]) -> None:
+    _show_doubts(out, drafter.source, doubts)
+    better = next((one for one in doubts if one.better), None)
+    keys = [key for key in _ANSWERS if better or key != "w"]
+    menu = "".join(f"  {key}: {_ANSWERS[key]}\n" for key in keys)
+    answer = click.prompt(f"{menu}Your choice", type=click.Choice(keys), err=True)
+    if answer == "w" and better:
+        drafter.take_better_line(better)
+    elif answer == "a":
+        drafter.accepted.add(doubts[0].number)
+    elif answer == "l":
+        drafter.local.add(doubts[0].number)
+    else:
+        raise CommandError("Nothing was changed.", ExitCode.CONFLICT)
+
+
+def _build_refusal(
+    out: Output,
+    source: Crontab,
+    draft: Draft,
+    doubts: Mapping[int, Sequence[Doubt]],
+    problems: Sequence[Finding],
+) -> CommandError:
+    """Show each problem, and each doubt with the ways to decide it."""
+    for line_doubts in doubts.values():
+        _show_doubts(out, source, line_doubts)
+        for advice in _advise(source, line_doubts):
+            out.say(f"  {advice}")
+    for problem in problems:
+        out.say(describe_finding(draft, problem).expandtabs(1), "bad")
+    tasks = [f"correct {format_count(len(problems), 'problem')}"] if problems else []
+    tasks += [f"decide about {format_count(len(doubts), 'doubtful line')}"] if doubts else []
+    return CommandError(
+        f"Nothing was changed. First {' and '.join(tasks)}, then run the command again.",
+        ExitCode.CONFLICT,
+    )
+
+
+def _advise(source: Crontab, doubts: Sequence[Doubt]) -> Iterator[str]:
+    line = next(one for one in source.jobs if one.number == doubts[0].number)
+    selector = _find_selector(source, line)
+    # Above a converted line, the mark alone would be a contradiction.
+    removal = "remove gorilla from it and " if may_use_gorilla(line) else ""
+    ways = {"--local": f"run it on every machine, {removal}put `{LOCAL_MARK}` above it"}
+    if all(one.can_be_accepted for one in doubts):
+        ways = {"--accept": f"keep it as it is, put `{ACCEPT_MARK}` above it", **ways}
+    for name, way in ways.items():
+        yield f"To {way}, or add {name} {shell_quote(selector)}" if selector else f"To {way}."
+
+
+def _find_selector(source: Crontab, line: CronLine) -> str:
+    """Return a text that only this line's command contains, or ""."""
+    others = "\n".join(one.command for one in source.jobs if one is not line)
+    # The text should also select the line on a machine on which it is not converted yet.
+    own = next((" ".join(one.work) for one in find_invocations(line)), line.command)
+    words = (word.strip("'\";") for word in own.split())
+    plain = [word for word in words if len(word) >= _SELECTOR_CHARS_MIN and word[0] != "-"]
+    texts = (text for text in (*plain, line.command) if text in line.command)
+    return next((text for text in texts if text not in others), "")

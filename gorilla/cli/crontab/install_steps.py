@@ -1,0 +1,164 @@
+"""Carries out an installation's plan, and says what is done if a step fails or is interrupted."""
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from gorilla.cli.crontab.check import register_jobs
+from gorilla.cli.crontab.daemon import Daemon
+from gorilla.cli.crontab.findings import FindingKind
+from gorilla.cli.crontab.install_files import InstallFiles
+from gorilla.cli.crontab.install_notifier import UrlFile
+from gorilla.cli.crontab.install_plan import Plan
+from gorilla.cli.crontab.install_review import describe_finding
+from gorilla.cli.crontab.install_signals import defer_signals
+from gorilla.cli.crontab.proof import Proof, remove_proof_lines, strip_proof_lines
+from gorilla.cli.crontab.user_crontab import UserCrontab
+from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.invocation import current_user
+from gorilla.cli.terminal.output import Output
+from gorilla.text.quantities import format_count
+from gorilla.text.shell import shell_join, shell_quote
+
+_BACKUP_OF_NOTHING: Final = b"# There was no crontab before gorilla crontab install.\n"
+"""An empty FILE is refused, because it usually comes from a command that has failed."""
+
+
+class Outcome(msgspec.Struct, rename="camel"):
+    """The result for ``-o json``; ``changed`` covers the crontab, the URL and the schedules."""
+
+    changed: bool = False
+    backup: str | None = None
+    new_schedules: int = 0
+    left_schedules: int = 0
+    proven: bool = False
+
+
+class Installation:
+    """The steps after the user's consent. Each can be repeated, so a second run finishes them."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        installed: UserCrontab,
+        files: InstallFiles,
+        url_file: UrlFile,
+        out: Output,
+    ) -> None:
+        self._plan = plan
+        self._installed = installed
+        self._files = files
+        self._url_file = url_file
+        self._out = out
+        self._outcome = Outcome(changed=plan.needs_consent)
+        self._is_installed = False
+
+    def run(self, daemon: Daemon, *, wants_proof: bool) -> Outcome:
+        steps = self._list_later_steps(daemon, wants_proof=wants_proof)
+        install = self._replace_crontab if self._plan.changes_crontab else self._keep_crontab
+        try:
+            with defer_signals():
+                install()
+            for name, step in list(steps.items()):
+                step()
+                del steps[name]
+        except BaseException:
+            if self._is_installed and steps:
+                self._out.say(
+                    f"The crontab is installed. Not finished: {', '.join(steps)}. To finish, run "
+                    "the same command again.",
+                    "warn",
+                )
+            raise
+        self._outcome.proven = self._files.is_proven
+        return self._outcome
+
+    def _list_later_steps(
+        self, daemon: Daemon, *, wants_proof: bool
+    ) -> dict[str, Callable[[], None]]:
+        plan, steps = self._plan, dict[str, Callable[[], None]]()
+        connection = next((one for one in plan.report.connections if one.jobs), None)
+        if connection:
+            steps["registering the jobs"] = self._register
+        # After the registration, so that a moved job is never without a schedule.
+        if plan.departures:
+            steps["leaving the old schedules"] = self._leave
+        if connection and wants_proof and (plan.changes_crontab or not self._files.is_proven):
+            proof = Proof(connection.jobs[0], connection.cluster, daemon, self._files.directory)
+            steps["the proof by cron"] = partial(self._prove, proof)
+        return steps
+
+    def _keep_crontab(self) -> None:
+        self._installed.require_unchanged()
+        remove_proof_lines(self._installed)
+        self._store_url()
+        self._is_installed = True
+        has_jobs = self._plan.before.jobs
+        self._out.say(
+            "The crontab needs no change." if has_jobs else f"{current_user()} has no cron job."
+        )
+
+    def _replace_crontab(self) -> None:
+        before = strip_proof_lines(self._installed.content or b"")
+        backup = self._files.save_backup(before if before.strip() else _BACKUP_OF_NOTHING)
+        self._files.forget_proof()
+        try:
+            self._installed.replace(self._plan.draft.crontab.encode())
+        except CommandError as error:
+            if error.code is ExitCode.UNKNOWN:
+                self._show_way_back(backup)
+                self._store_url()
+            else:
+                backup.unlink()
+            raise
+        self._is_installed = True
+        self._outcome.backup = str(backup)
+        self._out.say("Installed the crontab.")
+        self._show_way_back(backup)
+        self._store_url()
+        self._files.prune_backups()
+
+    def _store_url(self) -> None:
+        if self._plan.url_file:
+            self._url_file.store()
+
+    def _show_way_back(self, backup: Path) -> None:
+        self._out.say(f"To go back: gorilla crontab install --restore {shell_quote(backup)}")
+        self._out.say(f"While the cluster is away: crontab - < {shell_quote(backup)}")
+
+    def _register(self) -> None:
+        new, failures = register_jobs(self._plan.report, despite=FindingKind.OTHER_SCHEDULE)
+        for failure in failures:
+            self._out.say(describe_finding(self._plan.draft, failure), "bad")
+        if failures:
+            text = f"{format_count(len(failures), 'job')} may not be registered."
+            raise CommandError(text, ExitCode.CONFLICT)
+        self._outcome.new_schedules = new
+        self._outcome.changed |= bool(new)
+        if self._outcome.changed:
+            self._out.say(f"Registered the jobs, with {format_count(new, 'new schedule')}.")
+
+    def _leave(self) -> None:
+        for departure in self._plan.departures:
+            body, name = departure.send(), departure.name
+            what = f"the schedule {departure.schedule!r} of {name}"
+            if body.left:
+                self._outcome.left_schedules += 1
+                self._out.say(f"Left {what}{', which has ended' if body.ended else ''}.")
+            else:
+                leave = shell_join(
+                    "gorilla", "job", "leave", name, "--schedule", departure.schedule
+                )
+                self._out.warn(f"this token has not started {what}. With the one that has: {leave}")
+
+    def _prove(self, proof: Proof) -> None:
+        seen = proof.run(self._installed, self._out)
+        self._files.record_proof()
+        zone = f" Its time zone is {seen.zone}." if seen.zone else ""
+        self._out.say(
+            "Cron has started gorilla, which has read the crontab and reached the cluster "
+            f"{seen.cluster_name}.{zone}"
+        )
