@@ -33,14 +33,16 @@ _PAIR_PATTERN: Final = r"""(?<![\w./@-])([\w.-]++)[\\"']*+ *+(=|:(?!//)) *+"""
 _PAIR_VALUE_PATTERN: Final = r"""(?i:bearer +|basic +)?(?:"[^"]*|'[^']*|[^\s&;,"']*)"""
 _SCHEME_PATTERN: Final = r"""(?i)["']?(?:(?:bearer|basic|token) +)?"""
 _SENSITIVE_NAME_PATTERN: Final = (
-    r"(?:passw(?:or)?d|passphrase|(?<!by)(?<!ask)pass|secret|token|(?:api|access|private)key)_"
+    r"(?:passw(?:or)?d|passphrase|(?<!by)(?<!ask)pass|secret|token)_"
+    r"|(?:api|app|access|auth|private|secret)key_"
     r"|_(?:pw|passin|passout|bearer|authorization|cookie|sig|signature)_|[^_]_pwd_|^_pwd_."
 )
-_KEY_NAME_PATTERN: Final = r"_(?:key|auth|credentials?)_"
-"""Names whose value may also be the path of a file with the secret."""
+_KEY_NAME_PATTERN: Final = r"_(?:key|auth|creds|credentials?)_|pwd_"
+"""Names whose value may also be a path, such as that of a file with the secret."""
 _HARMLESS_NAME_PATTERN: Final = (
-    r"^_(?:no|ask|skip)_|_fencing_"
-    r"|_(?:file|path|dir|sock|jar|id|name|user|type|url|command|cmd|stdin|env|ttl)_$"
+    r"^_(?:no|ask|skip)_|_fencing_|(?<!secret)_id_$"
+    r"|_(?:file|path|dir|sock|jar|name|user|type|url|command|cmd|stdin|env|ttl)_$"
+    r"|_(?:host|port|server|mode|method|timeout)_$"
 )
 _PATH_PATTERN: Final = r"(?:\.{0,2}|~|\$\{?\w+\}?)/[\w./-]*"
 _SWITCH_PATTERN: Final = r"(?i)true|false|none|null"
@@ -49,7 +51,7 @@ _PUBLIC_VARIABLES: Final = frozenset({"HOME", "LOGNAME", "OLDPWD", "PATH", "PWD"
 _URL_PATTERN: Final = r"(?<=://)\S+"
 _WEB_URL_PATTERN: Final = r"https?://[^\s/]*([^\s?]*)"
 _RANDOM_PATTERN: Final = r"(?i)[0-9a-f]{8}(?:-[0-9a-f]{4}){3}|[a-z0-9]{16}"
-_LOGIN_PATTERN: Final = r"[\w.-]+[:/](?!/)(.+)@"
+_LOGIN_PATTERN: Final = r"(?:--[\w-]+=)?[\w.-]+[:/](?!/)(.+)@(?!sha256:)"
 """``user:password@host`` without a scheme, and Oracle's ``user/password@database``."""
 
 _PASSWORD_OPTIONS: Final = {
@@ -59,7 +61,7 @@ _PASSWORD_OPTIONS: Final = {
     r"sqlcmd|bcp|ipmitool|(?:un)?zip|mosquitto_\w+": ("-P", "-P "),
     r"ldap\w+": ("-w", "-w "),
     r"openssl": ("-k ",),
-    r"ssh|scp|rsync|find|tar|cp|mkdir|psql|pg_\w+": (),
+    r"scp|rsync|find|tar|cp|mkdir|zfs|psql|pg_\w+": (),
 }
 """By program, the short options for a password; after a space, the next word is the value."""
 _LOGIN_OPTIONS: Final = {
@@ -134,7 +136,7 @@ def _follow_program(program: str, word: str) -> str:
     name = word.rpartition("/")[2]
     if any(re.fullmatch(pattern, name) for pattern in (*_PASSWORD_OPTIONS, *_LOGIN_OPTIONS)):
         return name
-    return "" if word in {";", "&", "|"} else program
+    return "" if name in {";", "&", "|", "ssh"} else program
 
 
 def _find_options(table: Mapping[str, tuple[str, ...]], program: str) -> tuple[str, ...] | None:
@@ -168,7 +170,8 @@ def _find_logins(program: str, before: str, word: str) -> Iterator[tuple[str, st
     if before in options or is_curl_cluster or word.startswith(options):
         if login := re.match(r"(?s)([^:%,]*[:%,])(.*)", word):
             yield login[1], login[2]
-    elif " " not in word and (login := re.match(_LOGIN_PATTERN, word)):
+    # The snapshot pool/data@daily looks like Oracle's login.
+    elif program != "zfs" and " " not in word and (login := re.match(_LOGIN_PATTERN, word)):
         yield word[: login.start(1)], login[1]
 
 
@@ -192,7 +195,7 @@ def _is_secret(name: str, value: str = "") -> bool:
     """Return whether an option, variable or field of this name holds a secret."""
     parts = re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)
     joined = f"_{'_'.join(parts).lower()}_"
-    if re.search(_HARMLESS_NAME_PATTERN, joined) or name in _PUBLIC_VARIABLES:
+    if re.search(_HARMLESS_NAME_PATTERN, joined):
         return False
     if re.search(_SENSITIVE_NAME_PATTERN, joined):
         return True

@@ -74,6 +74,14 @@ def test_a_quoted_line_keeps_everything_but_its_secret(shape, secret):
         "psql 'host=db password={} dbname=shop'",
         "openssl enc -pass pass:{}",
         "A={}; mysql -p$A",
+        "ssh db /opt/dump -p{}",
+        "./dump --dsn=anna:{}@db/shop",
+        "./dump --creds anna:{}",
+        "./send --pwd {} --all",
+        "./send --authkey={} --all",
+        "DBPWD={} ./dump",
+        "SECRETKEY={} ./dump",
+        "VAULT_SECRET_ID={} ./dump",
     ],
 )
 def test_other_places_of_a_secret_are_recognised(shape):
@@ -124,6 +132,10 @@ def test_a_secret_is_hidden_in_the_form_in_which_it_is_printed(line, variables, 
         'mysql -p"$DB_PASSWORD" shop',
         "curl https://anna@auth:8080/backups/shop-2025-05-04-database.sql.gz?format=plain",
         "rsync -a shop anna@db:/backups/shop",
+        "zfs snapshot tank/shop@daily",
+        "docker run example.com/shop/dump@sha256:0a1b",
+        "AUTH_HOST=login.example.com KEY_SERVER=keys TOKEN_TIMEOUT=3600 ./send --auth-method ldap",
+        "PWD=/srv/shop ./send --pwd /srv/anna --access-key-id anna",
     ],
 )
 def test_paths_flags_and_ordinary_words_stay_readable(line):
