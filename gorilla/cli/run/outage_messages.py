@@ -2,7 +2,7 @@
 
 The first start that meets an outage marks a file, and prints as usual; the others find the mark and
 print nothing about that outage. Any start that the cluster serves removes all of the cluster's
-marks. If a mark can't be read or written, the start prints.
+marks, and a mark expires after a day. If a mark can't be read or written, the start prints.
 """
 
 import contextlib
@@ -29,10 +29,14 @@ from gorilla.client.origins import read_machine_name
 OUTAGE_GAP_S_MAX: Final = 15 * 60
 """If no start of the job has met the outage for this long, the next one may be another outage."""
 
+OUTAGE_SILENCE_S_MAX: Final = 24 * 60 * 60
+"""A wrong endpoint or an expired certificate looks like an outage, and never ends by itself."""
+
 OVERDUE_DELAY_S_MAX: Final = 120.0
 """An outage explains an overdue start for this long. A wait notes an outage every minute."""
 
 _DIGEST_BYTES: Final = 12
+_MARK_BYTES_MAX: Final = 20
 _OUTAGE_ERRORS: Final = (Unavailable, OutcomeUnknown, LockLost)
 
 
@@ -77,20 +81,25 @@ class OutageMessages:
         return self._is_reporter or not (isinstance(error, Overdue) and is_explained)
 
     def _mark_outage(self) -> bool:
-        """Create or refresh the job's mark; return whether the outage is new."""
+        """Touch the job's mark, which has the time of its last message; return if one is due."""
         self._directory.mkdir(0o700, parents=True, exist_ok=True)
         if not os.access(self._directory, os.W_OK):
             return True  # nobody could remove the mark after the outage
         path = Path(self._directory, f"{_digest(self._cluster)}-{_digest(self._resource)}")
-        with path.open("ab", buffering=0) as mark:
+        with path.open("a+b", buffering=0) as mark:
             fcntl.flock(mark, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            before = os.fstat(mark.fileno())
-            if not before.st_size:
-                mark.write(b"\n")
-            # Both times come from the file system, whose clock may differ from ours.
+            # All times come from the file system, whose clock may differ from ours.
+            met_s = os.fstat(mark.fileno()).st_mtime
             os.utime(mark.fileno())
-            gap_s = abs(os.fstat(mark.fileno()).st_mtime - before.st_mtime)
-        return not before.st_size or gap_s > OUTAGE_GAP_S_MAX
+            touched_s = os.fstat(mark.fileno()).st_mtime
+            content = os.pread(mark.fileno(), _MARK_BYTES_MAX, 0)
+            silence_s = abs(touched_s - int(content)) if content.isdigit() else inf
+            if abs(touched_s - met_s) <= OUTAGE_GAP_S_MAX and silence_s < OUTAGE_SILENCE_S_MAX:
+                return False
+            mark.truncate(0)
+            mark.write(b"%d" % touched_s)
+            os.utime(mark.fileno())
+        return True
 
 
 def _digest(text: str) -> str:

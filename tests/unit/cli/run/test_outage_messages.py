@@ -80,6 +80,20 @@ def test_an_outage_that_no_start_has_met_for_long_is_a_new_one(direction, state)
     assert (start().note_outage(), start().note_outage()) == (True, False)
 
 
+def test_an_outage_that_never_ends_is_printed_again_each_day(monkeypatch):
+    """A wrong endpoint or an expired certificate looks like that."""
+    now_s, utime = 1_800_000_000, os.utime
+    monkeypatch.setattr(os, "utime", lambda file: utime(file, (now_s, now_s)))
+    printed = []
+
+    for minute in range(0, 50 * 60, 10):
+        now_s = 1_800_000_000 + 60 * minute
+        if start().note_outage():
+            printed.append(minute / 60)
+
+    assert printed == [0, 24, 48]
+
+
 def test_every_start_prints_without_a_directory(monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", os.devnull)
 
