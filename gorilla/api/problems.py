@@ -418,7 +418,8 @@ def _attempts_exhausted_problem(outcome: AttemptsExhausted) -> ProblemError:
     if allowed <= ATTEMPTS_MAX:
         remedy = f"with --attempts {allowed}" + (f", or {remedy}" if outcome.last else "")
     detail = f"The run of {lock!r} for {label!r} {cause}. To run it once more, start it {remedy}."
-    return ProblemError(ProblemCode.ATTEMPTS_EXHAUSTED, detail, extra={"resource": lock})
+    last = {"lastAttempt": run_body(outcome.last)} if outcome.last else {}
+    return ProblemError(ProblemCode.ATTEMPTS_EXHAUSTED, detail, extra={"resource": lock, **last})
 
 
 def _describe_attempt(run: FinishedRun) -> str:

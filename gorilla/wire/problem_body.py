@@ -98,6 +98,8 @@ class ProblemBody(WireBody, frozen=True, kw_only=True):
     """The remaining period after a restore in which no lock is granted (for recovering)."""
     done: RunBody | UnsetType = UNSET
     """The successful run: who completed it, and when (for already_done)."""
+    last_attempt: RunBody | UnsetType = UNSET
+    """The due time's last run, if the cluster still retains it (for attempts_exhausted)."""
     paused: PauseBody | UnsetType = UNSET
     """Until when the job is paused, by whom and why (for job_paused)."""
     schedule_warning: str | UnsetType = UNSET

@@ -1,7 +1,6 @@
 """``gorilla run`` and ``gorilla elect``: a command that runs only while a lock is held."""
 
 import os
-import re
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
@@ -63,11 +62,8 @@ CAMPAIGN_PAUSE_S_MAX: Final = 30.0
 """Bounds in seconds of the pause before the next election campaign. The pause doubles each time,
 and is reset after a leadership term that outlasts the maximum pause."""
 
-_FAILED_ATTEMPT_PATTERN: Final = (
-    r"""the last one by ['"](.*)['"] failed (?:with [\w ]+ )?at \S+ UTC"""
-)
-"""Only the words of an ``attempts_exhausted`` refusal say how the last attempt ended. With other
-words, the standby prints the refusal."""
+_OWN_EXIT_CODES: Final = range(1, 128)
+"""The codes of a command that has failed by itself; a shell reports a signal with a higher one."""
 
 _command_argument: Final = partial(
     click.argument, "command", metavar="[--] COMMAND...", nargs=-1, type=click.UNPROCESSED
@@ -416,12 +412,12 @@ def _share_outage_messages(cli: CliState, options: JobOptions) -> "OutageMessage
 def _has_failed_elsewhere(error: GorillaError) -> bool:
     """Return whether the last attempt has failed on another machine, whose cron mails that.
 
-    A run that was lost, or stopped by a shutdown, may have sent no mail, so its standbys do.
+    A run that was lost or killed, as by a shutdown, may have sent no mail, so its standbys do.
     """
-    if not isinstance(error, AttemptsExhausted):
+    last = isinstance(error, AttemptsExhausted) and error.problem and error.problem.last_attempt
+    if not last or last.outcome != "failed" or last.exit_code not in _OWN_EXIT_CODES:
         return False
-    last = re.search(_FAILED_ATTEMPT_PATTERN, error.detail)
-    return last is not None and not last[1].startswith(f"{current_user()}:")
+    return not last.owner.startswith(f"{current_user()}:")
 
 
 def _report_skipped_start(cli: CliState, options: JobOptions, error: GorillaError) -> int:

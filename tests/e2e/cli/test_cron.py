@@ -261,12 +261,14 @@ def test_standbys_send_no_mail_about_a_failure_but_about_a_run_that_died(machine
 
     start_elsewhere(machine, "died", None, attempts=1)
     start_elsewhere(machine, "failed", "failed&exitCode=5", attempts=1)
+    start_elsewhere(machine, "shut-down", "failed&signal=SIGTERM", attempts=1)
     start("failed-here")
 
     assert start("failed") == (ExitCode.REFUSED, "", "")
     assert "failed with exit code 5" in start("failed", **BY_HAND)[2]
     assert "failed with exit code 1" in start("failed-here")[2]
     assert "lost its lock" in start("died")[2]
+    assert "failed with SIGTERM" in start("shut-down")[2]
 
 
 def test_an_outage_is_mailed_once_and_again_after_the_cluster_has_served(machine):

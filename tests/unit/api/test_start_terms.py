@@ -76,6 +76,7 @@ async def test_a_standby_is_refused_after_the_last_attempt_and_the_named_command
     problem = await standby
     assert (problem["status"], problem["code"]) == (409, EXHAUSTED)
     assert "1 attempt; the last one by 'cron' failed with exit code 3" in problem["detail"]
+    assert (problem["lastAttempt"]["owner"], problem["lastAttempt"]["exitCode"]) == ("cron", 3)
     assert await api.state() == "failed"
     *command, lock, label = shlex.split(problem["detail"].split("`")[1])
     assert command == ["gorilla", "label", "forget"]
@@ -93,7 +94,7 @@ async def test_a_standby_is_refused_after_the_last_attempt_and_the_named_command
         ("started=false&exitCode=127", "failed", "ran"),
         ("started=false&exitCode=0", "ok", "already_done"),
         ("started=true&exitCode=127", "failed", EXHAUSTED),
-        ("started=2027-03-01", "pending", EXHAUSTED),
+        ("started=2027-03-01", "failed", EXHAUSTED),
     ],
 )
 @on_virtual_time
