@@ -8,17 +8,15 @@ A request that must not reuse its owner's hold adds a third part, its *instance*
 then competes with all other requests of the same owner (docs/adr/0027-instances-of-an-owner.md).
 """
 
-import re
 from typing import Final
+
+from gorilla.values.owners import guess_machine, parse_owner_host
 
 HOLDER_PART_SEPARATOR: Final = "\x1f"
 """Separates the parts of a holder. Hot paths test for it before they call :func:`owner_of`."""
 
 INSTANCE_CHARS: Final = 24
 """Length of a holder's instance id, the optional third part."""
-
-_DEFAULT_OWNER: Final = re.compile(r"(?:js/|[^:]*@)?([^:@/]+):\d+(?:[-/][\w.]+)?")
-_OWNER_OF_NAMED_CLIENT: Final = re.compile(r"(.+)/[0-9a-f]{10,}(?:\.\d+)?")
 
 
 def make_holder(owner: str, identity: str, instance: str = "") -> str:
@@ -33,21 +31,14 @@ def owner_of(holder: str) -> str:
 
 
 def machine_of(holder: str) -> str:
-    """Return the machine of a holder, as far as its owner name shows it.
-
-    That is the host in the default owners of the command line (``user@host:pid-id``), Python
-    and Go (``host:pid/id``) and JavaScript (``js/host:pid/id``), the name of a named client
-    (``name/id``), and otherwise the whole owner.
-    """
-    owner = owner_of(holder)
-    found = _DEFAULT_OWNER.fullmatch(owner) or _OWNER_OF_NAMED_CLIENT.fullmatch(owner)
-    return found[1] if found else owner
+    """Return the machine of a holder, as far as its owner name shows it."""
+    return guess_machine(owner_of(holder))
 
 
 def is_same_host(holder: str, other: str) -> bool:
     """Return whether two holders have default owners of one host; chosen owners may be shared."""
-    one, two = (_DEFAULT_OWNER.fullmatch(owner_of(each)) for each in (holder, other))
-    return one is not None and two is not None and one[1] == two[1]
+    host = parse_owner_host(owner_of(holder))
+    return host is not None and host == parse_owner_host(owner_of(other))
 
 
 def identity_of(holder: str) -> str:

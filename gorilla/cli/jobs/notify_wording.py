@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from gorilla.cli.jobs.notify_messages import Change, Entry, Message, Outage
+from gorilla.cli.jobs.views import name_machine
 from gorilla.cli.lock.views import describe_job_problem, format_outcome, unset_to_none
 from gorilla.text.quantities import format_count, format_duration
 from gorilla.text.shell import format_command
@@ -180,7 +181,7 @@ def _describe_change(body: JobChangeBody, scope: Scope, outages: Sequence[Outage
         cause=finding.cause or None,
         schedule=expression,
         due_at=due_at,
-        machine=unset_to_none(run.machine or run.owner) if run else None,
+        machine=(name_machine(run) or None) if run else None,
         why=f"{finding.why} {outage}".strip() or None,
         remedy=unset_to_none(finding.remedy),
         command=unset_to_none(finding.command),

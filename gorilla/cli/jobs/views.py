@@ -3,8 +3,6 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from msgspec import UNSET
-
 from gorilla.cli.lock.views import (
     describe_job_finding,
     describe_job_pause,
@@ -27,11 +25,13 @@ from gorilla.cli.terminal.tables import (
 from gorilla.cli.terminal.times import format_timestamp, seconds_between
 from gorilla.text.quantities import format_duration
 from gorilla.text.shell import format_command
+from gorilla.values.owners import guess_machine
 from gorilla.wire.jobs import JobBody, JobRunBody, ScheduleBody, ScheduleMachineBody
+
+WARNING_KINDS: Final = frozenset({"lostStandby", "sharedByUsers"})
 
 _OUTCOME_STYLES: Final = {"succeeded": "good", "running": "", "unknown": "warn"}
 _MACHINE_STATES: Final = {"starting": "", "registered": "registered, no start yet"}
-_WARNING_KINDS: Final = frozenset({"lostStandby", "sharedByUsers"})
 _EXPLAINED_JOBS_MAX: Final = 10
 
 JOB_COLUMNS: Final = (
@@ -46,6 +46,7 @@ _RUN_COLUMNS: Final = (
     Column("OUTCOME", flexible=True),
     Column("ENDED (UTC)"),
     Column("TOOK", right=True),
+    Column("MACHINE", flexible=True),
 )
 
 
@@ -63,8 +64,7 @@ def format_job(body: JobBody) -> list[View]:
     ]
     views: list[View] = [NameValueList(facts), *(_format_schedule(body, x) for x in body.schedules)]
     if body.runs:
-        place = Column("OWNER" if body.findings is UNSET else "MACHINE", flexible=True)
-        views.append(Table((*_RUN_COLUMNS, place), [*map(_format_run_row, body.runs)]))
+        views.append(Table(_RUN_COLUMNS, [*map(_format_run_row, body.runs)]))
     return [*views, *_format_failures(body.runs)]
 
 
@@ -74,7 +74,7 @@ def _format_findings(body: JobBody) -> Iterator[tuple[str, Cell]]:
         yield "warning", StyledText(body.lost_standby, "warn") if body.lost_standby else None
     for finding in body.findings or ():
         text = f"The job {describe_job_finding(finding)}"
-        if body.problem and finding.kind not in _WARNING_KINDS:
+        if body.problem and finding.kind not in WARNING_KINDS:
             yield "problem", text
         else:
             yield "warning", StyledText(text, "warn")
@@ -157,6 +157,11 @@ def _describe_machine(machine: ScheduleMachineBody) -> str:
     return join_nonempty([name, _MACHINE_STATES.get(machine.state, machine.state)], ": ")
 
 
+def name_machine(run: JobRunBody) -> str:
+    """Return a run's machine, which nodes of 0.5.0 don't state; empty for a missed run."""
+    return run.machine or guess_machine(run.owner or "")
+
+
 def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
     took_s = unset_to_none(run.duration)
     return (
@@ -164,7 +169,7 @@ def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
         StyledText(format_outcome(run), _OUTCOME_STYLES.get(run.outcome, "bad")),
         "" if run.outcome in {"running", "missed"} else format_timestamp(run.at),
         "" if took_s is None else format_duration(took_s),
-        run.machine or run.owner or "",
+        name_machine(run),
     )
 
 
@@ -172,7 +177,7 @@ def _format_failures(runs: Sequence[JobRunBody]) -> Iterator[NameValueList]:
     """Yield each distinct failure text, with the runs that reported it."""
     for text in dict.fromkeys(run.failure for run in runs if run.failure):
         titles = [
-            ("failure", f"{x.label}, on {x.machine or x.owner}") for x in runs if x.failure == text
+            ("failure", f"{x.label}, on {name_machine(x)}") for x in runs if x.failure == text
         ]
         # The margin keeps a job's output apart from the commands that are suggested below.
         yield NameValueList([*titles, *(("", f"| {line}") for line in split_failure_lines(text))])

@@ -142,7 +142,7 @@ async def test_node_of_0_5_0_still_gets_a_problem_and_the_commands_that_end_it()
     missed = show(as_of_0_5_0(await site.job()))
 
     assert re.search("problem +the run for .* failed with exit code 3", failed)
-    assert "OWNER" in failed
+    assert "MACHINE" in failed
     assert "gorilla label forget job '2027-03-01T03:00" in failed
     assert re.search("problem +missed the run due at 2027-03-01 04:00", missed)
     assert "--attempts 1 --started-at 2027-03-01T05:00:00Z -- COMMAND\n" in missed
