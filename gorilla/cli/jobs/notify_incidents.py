@@ -9,10 +9,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from gorilla.cli.jobs.notify_messages import Incident
+from gorilla.cli.jobs.views import WARNING_KINDS
 from gorilla.wire.job_changes import JobChangesBody
+from gorilla.wire.jobs import JobBody
 
 OPEN_ALARMS_MAX: Final = 10
-WARNING_KINDS: Final = frozenset({"lostStandby", "sharedByUsers"})
 
 _QUIET_KINDS: Final = WARNING_KINDS | {"skipped", "repaired", "recovered", "scheduleEnded"}
 _TOPIC_CHARS_MAX: Final = 200
@@ -31,16 +32,18 @@ def update_alarms(
     """Return the ids of the alarms that are open after the changes since ``since_ms``.
 
     An alarm about one job ends when that job is well, and every alarm when no job has a problem.
-    A repeated delivery starts from the same time, and so opens no second incident.
+    An alarm that displaces the oldest one stands for that one too. A repeated delivery starts from
+    the same time, and so opens no second incident.
     """
     if not problems:
         return ()
     quiet = [one.job for one in body.changes if one.kind in _QUIET_KINDS]
-    well = tuple(_digest(job.resource) for job in quiet if not job.problem)
+    well = tuple(_digest(job.resource) for job in quiet if _is_well(job))
     still_open = [alarm for alarm in alarms if not alarm.startswith(well)]
     if count := count_new_problems(body):
         worst = next((one for one in body.changes if one.kind not in _QUIET_KINDS), None)
-        subject = _digest(worst.job.resource) if worst and count == 1 else "several"
+        is_alone = count == 1 and len(still_open) < OPEN_ALARMS_MAX
+        subject = _digest(worst.job.resource) if worst and is_alone else "several"
         still_open.append(f"{subject}-{since_ms}")
     return tuple(still_open[-OPEN_ALARMS_MAX:])
 
@@ -63,6 +66,11 @@ def list_reminded_incidents(topic: str, alarms: Sequence[str]) -> list[Incident]
     if alarms:
         return [Incident(_name_key(topic, alarms[-1]), "trigger")]
     return [Incident(topic, "trigger", "warning")]
+
+
+def _is_well(job: JobBody) -> bool:
+    """Return whether a job has no problem; an unstable job has one even while it is ok."""
+    return not job.problem and all(one.kind in WARNING_KINDS for one in job.findings or ())
 
 
 def _digest(job: str) -> str:

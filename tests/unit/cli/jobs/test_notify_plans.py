@@ -1,11 +1,13 @@
 """What a notifier makes of a node's responses: its words, its incidents and its checkpoint."""
 
 import json
+import random
 from types import SimpleNamespace
 
 import msgspec
 import pytest
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from gorilla.cli.jobs.notify_incidents import OPEN_ALARMS_MAX
 from gorilla.cli.jobs.notify_plans import Planner, Progress, RecentOutage, UnsavedProgress
@@ -126,6 +128,41 @@ def test_the_checkpoint_and_the_open_incidents_are_bounded():
     assert len(msgspec.json.encode(site.checkpoint)) < CHECKPOINT_BYTES_MAX
 
 
+@pytest.mark.parametrize("is_old_node", [False, True])
+@pytest.mark.parametrize("seed", range(5))
+def test_each_problem_pages_and_some_alarm_is_open_exactly_while_one_lasts(seed, is_old_node):
+    site, draw, broken, warnings = Site(is_old_node=is_old_node), random.Random(seed), set(), 0
+    for step in range(300):
+        is_storm = step % 60 < 25
+        names = [f"db/{number}" for number in range(15)] if is_storm else sorted(broken)
+        jobs = draw.sample(names, min(len(names), draw.choice([0, *[1] * 12, 2])))
+        kind = draw.choice(["failed", "missed"] if is_storm else [*["recovered"] * 20, "retired"])
+        broken = broken.union(jobs) if is_storm else broken.difference(jobs)
+        changes = [change(job, kind) for job in jobs if kind != "retired"]
+        if draw.random() < 0.1 and (warnings := 1 - warnings):
+            changes.append(change("db/w", "lostStandby"))
+        before = set(site.open)
+
+        site.look(*changes, problems=len(broken), warnings=warnings)
+
+        opened = [site.open[key] for key in site.open.keys() - before]
+        assert ("error" in opened) == bool(is_storm and jobs)
+        assert ("error" in site.severities, bool(site.open)) == (
+            bool(broken),
+            bool(broken or warnings),
+        )
+
+
+def test_a_warning_about_an_unstable_job_does_not_end_its_alarm():
+    site, warning = Site(), change("db/a", "lostStandby")
+    unstable = change("db/a", "failed", cause="unstable")
+    site.look(unstable, problems=1)
+
+    site.look(replace(warning, job=replace(warning.job, findings=(unstable.finding,))), problems=1)
+
+    assert site.severities == ["error", "warning"]
+
+
 @pytest.mark.parametrize(("saved_ms", "since_ms"), [(1, 5), (3, 5), (7, 7)])
 def test_a_look_continues_from_the_later_of_the_checkpoint_and_unsaved_progress(saved_ms, since_ms):
     site = Site()
@@ -158,13 +195,13 @@ def test_the_changes_about_one_machine_make_one_entry_and_the_title():
     ]
 
 
-def test_a_change_from_a_node_of_0_5_0_has_its_owner_and_no_cause():
+def test_a_change_from_a_node_of_0_5_0_has_the_machine_of_its_owner_and_no_cause():
     run = JobRunBody(outcome="failed", label="x", owner="root@web-1:7", exit_code=3, at="", at_ms=1)
 
     [message] = Site(is_old_node=True).look(change("db/a", "failed", run), problems=1)
 
     [facts] = json.loads(render_json(message))["changes"]
-    assert (facts["machine"], facts["cause"], facts["remedy"]) == ("root@web-1:7", None, None)
+    assert (facts["machine"], facts["cause"], facts["remedy"]) == ("web-1", None, None)
     assert "\nWhy: The run failed with exit code 3.\n" in render_text(message)
 
 
