@@ -112,11 +112,10 @@ def notify(
     Exit codes: 0 nothing is left to send; 74 the delivery or the heartbeat failed; 69 or 75,
     without output, the cluster is away; 3 or 77 the cluster refuses the notifier or its lock.
     """
-    from gorilla.cli.jobs.notify_heartbeats import HeartbeatSender
     from gorilla.cli.jobs.notify_looks import Notifier, name_lock
-    from gorilla.cli.jobs.notify_outages import ObstacleReporter, OutageReporter
+    from gorilla.cli.jobs.notify_outages import OutageReporter
     from gorilla.cli.jobs.notify_plans import UnsavedProgress
-    from gorilla.cli.jobs.notify_rounds import Round
+    from gorilla.cli.jobs.notify_rounds import HeartbeatFailure, Round
     from gorilla.cli.jobs.notify_state import StateFile
     from gorilla.cli.jobs.notify_wording import Scope
     from gorilla.client import Client
@@ -158,8 +157,8 @@ def notify(
     one_round = Round(
         connect=connect,
         outages=outages,
-        obstacles=ObstacleReporter(destination, prefix, key, outage_after),
-        heartbeat=HeartbeatSender(choose, out, key, has_log=every is not None),
+        choose_heartbeat=choose,
+        heartbeat_failure=StateFile("heartbeat", key, HeartbeatFailure),
         out=out,
         has_log=every is not None,
     )
@@ -228,7 +227,7 @@ def _repeat(out: Output, look: Callable[[], object], interval_s: float) -> NoRet
 
 
 def _send_samples(cli: CliState, notifier: "Notifier", heartbeat: "Heartbeat | None") -> None:
-    from gorilla.cli.jobs.notify_outages import explain_obstacle
+    from gorilla.cli.jobs.notify_looks import explain_obstacle
     from gorilla.cli.jobs.notify_wording import make_samples
 
     obstacle = notifier.check_access()

@@ -5,12 +5,14 @@ doesn't see the checkpoint advance, delivers without the lock, and remembers its
 """
 
 import hashlib
+import shlex
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from gorilla.cli.jobs.notify_destinations import Destination
 from gorilla.cli.jobs.notify_plans import (
@@ -57,6 +59,15 @@ def name_lock(prefix: str, destination: Destination) -> str:
     secret = destination.identity.encode(errors="surrogateescape")
     digest = hashlib.pbkdf2_hmac("sha256", secret, prefix.encode(), _DIGEST_ROUNDS, 6)
     return f"{prefix}.notify/{digest.hex()}"
+
+
+def explain_obstacle(obstacle: GorillaError, prefix: str) -> str:
+    """Return why the lock or its checkpoint could not be used; a remedy has its own line."""
+    sentence = f"{str(obstacle).rstrip('.')}."
+    if isinstance(obstacle, LockHeld | QuotaExceeded):
+        return sentence
+    exemption = f"gorilla policy set {shlex.quote(f'{prefix}.notify/')} --no-rules"
+    return f"{sentence}\nIf a policy is the cause, exempt the notifiers: {exemption}"
 
 
 class Look(msgspec.Struct, frozen=True):
@@ -154,8 +165,11 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
         return None
 
     def _finish_without_lock(self, refusal: GorillaError, checkpoint: object, plan: Plan) -> Look:
+        remark = "The notifier can't use its lock, so another machine may repeat this message."
+        why = explain_obstacle(refusal, self.scope.prefix)
         for message in plan.messages:
-            self.destination.deliver(message)
+            note = f"{message.note}\n{remark}\n{why}".lstrip()
+            self.destination.deliver(replace(message, note=note))
         self._remember(checkpoint, plan)
         return Look(plan, obstacle=refusal if plan.is_urgent else None)
 

@@ -1,6 +1,5 @@
-"""Reports once from each machine that a notifier can't use the cluster or its lock, and the end."""
+"""Reports once from each machine that a notifier can't use the cluster, and when it can again."""
 
-import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -8,19 +7,12 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.cli.jobs.notify_destinations import Destination
-from gorilla.cli.jobs.notify_messages import Incident, Message
+from gorilla.cli.jobs.notify_messages import Message
 from gorilla.cli.jobs.notify_plans import RecentOutage
-from gorilla.cli.jobs.notify_state import Fault, StateFile
+from gorilla.cli.jobs.notify_state import StateFile
 from gorilla.cli.jobs.notify_wording import name_scope
 from gorilla.cli.terminal.times import wall_clock_now
-from gorilla.client.errors import (
-    GorillaError,
-    LockHeld,
-    OutcomeUnknown,
-    QuotaExceeded,
-    RequestRefused,
-    Unavailable,
-)
+from gorilla.client.errors import OutcomeUnknown, RequestRefused, Unavailable
 from gorilla.client.origins import read_machine_name
 from gorilla.text.quantities import format_duration
 
@@ -95,51 +87,3 @@ class OutageReporter:
     def _deliver(self, event: str, title: str, note: str) -> None:
         topic, ok = f"{self._scope} from {self._machine}", event == "available"
         self._destination.deliver(Message(event=event, title=title, topic=topic, ok=ok, note=note))
-
-
-class ObstacleReporter:
-    """Reports a lock that can't be used; a minimum gap lets a look pass now and then."""
-
-    def __init__(
-        self, destination: Destination, prefix: str, key: Sequence[str], delay_s: float
-    ) -> None:
-        self._destination, self._prefix, self._delay_s = destination, prefix, delay_s
-        self._machine = read_machine_name()
-        self._file = StateFile("obstacle", key, Fault)
-
-    def report_failure(self, obstacle: GorillaError) -> None:
-        now_s = wall_clock_now().timestamp()
-        fault = replace(self._file.value or Fault(now_s, now_s), seen_at_s=now_s)
-        self._file.store(fault)
-        if abs(now_s - fault.began_at_s) >= self._delay_s and not fault.is_reported:
-            note = "It sends its messages anyway, so other machines may repeat them.\nWhy: "
-            self._deliver("can't use its lock", note + explain_obstacle(obstacle, self._prefix))
-            self._file.store(replace(fault, is_reported=True))
-
-    def report_success(self) -> None:
-        fault = self._file.value
-        if fault and fault.has_settled(wall_clock_now().timestamp()):
-            if fault.is_reported:
-                self._deliver("can use its lock again", ok=True)
-            self._file.clear()
-
-    def _deliver(self, title: str, note: str = "", *, ok: bool = False) -> None:
-        topic = f"{name_scope(self._prefix)} from {self._machine}: the lock"
-        message = Message(
-            event="available" if ok else "refused",
-            title=f"The notifier on {self._machine} {title}",
-            topic=topic,
-            ok=ok,
-            note=note,
-            incidents=[Incident(topic, "resolve" if ok else "trigger", "warning")],
-        )
-        self._destination.deliver(message)
-
-
-def explain_obstacle(obstacle: GorillaError, prefix: str) -> str:
-    """Return why the lock or its checkpoint could not be used; a remedy has its own line."""
-    sentence = f"{str(obstacle).rstrip('.')}."
-    if isinstance(obstacle, LockHeld | QuotaExceeded):
-        return sentence
-    exemption = f"gorilla policy set {shlex.quote(f'{prefix}.notify/')} --no-rules"
-    return f"{sentence}\nIf a policy is the cause, exempt the notifiers: {exemption}"

@@ -4,15 +4,12 @@ import hashlib
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final, Generic, TypeVar
+from typing import Generic, TypeVar
 
 import msgspec
 
 from gorilla.cli.local_state import find_state_directory
 from gorilla.cli.terminal.output import Output
-
-SETTLE_S: Final = 1_800
-"""How long a fault that comes and goes must be absent to count as over."""
 
 _T = TypeVar("_T", bound=msgspec.Struct)
 
@@ -47,14 +44,3 @@ class StateFile(Generic[_T]):
     def clear(self) -> None:
         if self.value is not None:
             self.store(None)
-
-
-class Fault(msgspec.Struct, frozen=True):
-    """A fault that may come and go, and is reported once until it has settled."""
-
-    began_at_s: float
-    seen_at_s: float
-    is_reported: bool = False
-
-    def has_settled(self, now_s: float) -> bool:
-        return abs(now_s - self.seen_at_s) >= SETTLE_S

@@ -438,11 +438,8 @@ def test_a_lock_that_stays_held_delays_a_message_by_less_than_a_minute(failed, m
 
 
 @pytest.mark.parametrize("rule", [("--min-gap", "25d"), ("--owner", "cron")])
-def test_a_policy_on_the_prefix_mutes_nothing_and_is_reported_once(site, monkeypatch, rule):
-    began = wall_clock_now()
-
+def test_a_policy_on_the_prefix_mutes_nothing_and_each_message_names_the_remedy(site, rule):
     def look(minute):
-        monkeypatch.setattr(notify_outages, "wall_clock_now", lambda: began + minute * MINUTE)
         site.set_time(f"02 21:{minute:02}:30")
         ran = site.notify()
         return ran.code, bool(ran.err), [one["title"][10:] for one in site.receiver.take()]
@@ -451,18 +448,18 @@ def test_a_policy_on_the_prefix_mutes_nothing_and_is_reported_once(site, monkeyp
     site.shell.done("policy", "set", "db/.", *rule)
     site.notify()
     site.run("02 21:00", failure="no space")
-    notifier = f"The notifier on {socket.gethostname()}"
 
     assert look(1) == (ExitCode.REFUSED, True, ["db/backup failed"])
-    assert look(2) == (ExitCode.REFUSED, False, [])
-    assert look(4) == (ExitCode.REFUSED, False, [f"{notifier} can't use its lock"])
+    assert look(2) == look(4) == (ExitCode.REFUSED, False, [])
     site.run("02 21:05")
-    assert look(5) == (ExitCode.REFUSED, True, ["db/backup has recovered"])
-    remedy = site.notify("--test").err.rpartition(": gorilla ")[2]
+    site.set_time("02 21:05:30")
+    site.notify()
+    [recovery] = site.receiver.take()
+    remedy = recovery["note"].rpartition(": gorilla ")[2]
+    assert (recovery["ok"], remedy in site.notify("--test").err) == (True, True)
     site.receiver.take()
     site.shell.done(*shlex.split(remedy))
     assert look(6) == (ExitCode.OK, False, [])
-    assert look(40) == (ExitCode.OK, False, [f"{notifier} can use its lock again"])
 
 
 def test_a_hold_that_ends_during_the_delivery_repeats_no_message(failed, tmp_path):
