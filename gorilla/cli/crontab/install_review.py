@@ -91,7 +91,7 @@ def _show_doubts(out: Output, source: Crontab, doubts: Sequence[Doubt]) -> None:
     number = doubts[0].number
     out.say(f"line {number} is doubtful: {source.lines[number - 1].expandtabs(1)}", "warn")
     for doubt in doubts:
-        out.say(f"  {doubt.text[0].upper()}{doubt.text[1:].expandtabs(1)}")
+        out.say(f"  Why: {doubt.text.expandtabs(1)}")
 
 
 def _ask(out: Output, drafter: Drafter, doubts: Sequence[Doubt]) -> None:
