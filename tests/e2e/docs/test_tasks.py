@@ -191,6 +191,7 @@ def crontab(machine: Machine, job: dict[str, str]) -> tuple[str, dict[str, str]]
     """Install the page's crontab line for this minute; return its command and environment."""
     [block] = blocks_of(CRON, "crontab")
     command = machine.adapted(block.code).strip().split(maxsplit=5)[-1]
+    command = command.replace("/usr/local/bin/", f"{PROGRAMS}/")
     (machine.directory / "table").write_text(f"{due_now()} {command}\n")
     return command, job | {"GORILLA_CRONTAB": str(machine.directory / "table")}
 
@@ -201,9 +202,13 @@ def due_now() -> str:
 
 
 def test_the_first_steps_of_the_cron_page_lead_to_a_run_without_gorilla_variables(server):
-    [block] = blocks_of(CRON, "console")
-    install, _, steps = server.adapted(block.code).replace("$ ", "").partition("\n")
-    server.install("crontab", 'if [ "$1" = -l ]; then cat ~/table; else cp "$1" ~/table; fi')
+    move, connect, _ = blocks_of(CRON, "console")
+    script = server.adapted(connect.code + move.code).replace("$ ", "")
+    # This machine has neither a terminal nor a cron daemon.
+    script = script.replace("crontab install", "crontab install --yes --no-wait")
+    install, _, steps = script.partition("\n")
+    server.install("crontab", 'if [ "$1" = -l ]; then cat ~/table; else cat > ~/table; fi')
+    (server.directory / "chat-url").write_text("http://127.0.0.1:1/hook\n")
     bare = {"PATH": f"{server.directory}:/usr/bin:/bin"}
     table = server.directory / "table"
     table.write_text(f"PATH={bare['PATH']}\n{due_now()} ./backup.sh full && ./deploy.sh\n")
