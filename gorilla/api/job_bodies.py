@@ -9,7 +9,7 @@ from msgspec import UNSET
 from gorilla.api.presentation import pause_body, run_body
 from gorilla.domain.holders import owner_of
 from gorilla.domain.labels import parse_label_expression
-from gorilla.domain.state.results import JobPause, JobRun, Starter
+from gorilla.domain.state.results import JobPause, JobRun, Schedule, Starter
 from gorilla.service.jobs.monitor import JobCounts
 from gorilla.service.jobs.problems import Finding
 from gorilla.service.jobs.records import ActiveRun, RunListEntry
@@ -17,7 +17,14 @@ from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
 from gorilla.service.jobs.views import JobView
 from gorilla.service.jobs.words import explain_change, explain_finding
 from gorilla.wire.job_changes import JobChangeBody
-from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody, ScheduleMachineBody
+from gorilla.wire.jobs import (
+    EndedScheduleBody,
+    JobBody,
+    JobCountsBody,
+    JobRunBody,
+    ScheduleBody,
+    ScheduleMachineBody,
+)
 from gorilla.wire.times import format_timestamp, ms_to_seconds
 
 REPLACED_SCHEDULE_VISIBILITY_MS: Final = 30 * 24 * 3600 * 1000
@@ -38,6 +45,7 @@ def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
         lost_standby=status.lost_standby or UNSET,
         findings=tuple(explain_finding(view, one) for one in view.findings),
         schedules=tuple(_schedule_body(one, now_ms, status.pause) for one in schedules),
+        ended_schedules=tuple(map(_ended_schedule_body, status.runs.ended)) or UNSET,
         runs=tuple(job_run_body(entry, now_ms) for entry in view.runs),
         last_success=UNSET if status.last_success is None else run_body(status.last_success),
         waiting=view.waiting,
@@ -98,6 +106,16 @@ def _schedule_body(status: ScheduleStatus, now_ms: int, pause: JobPause | None) 
         attempts=schedule.attempts or UNSET,
         replaced_by=UNSET if status.replaced_by is None else status.replaced_by.expression,
         machines=tuple(_machine_body(status, one) for one in status.machines),
+    )
+
+
+def _ended_schedule_body(schedule: Schedule) -> EndedScheduleBody:
+    return EndedScheduleBody(
+        schedule=schedule.expression,
+        at=format_timestamp(schedule.ended_wall_ms),
+        at_ms=schedule.ended_wall_ms,
+        by=owner_of(schedule.ended_by),
+        reason=schedule.ended_reason or UNSET,
     )
 
 

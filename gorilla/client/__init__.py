@@ -70,7 +70,7 @@ _NAMES_BY_MODULE = {
     "wire.job_requests": "DepartureBody",
     "wire.jobs": (
         "JobBody JobCountsBody JobFindingBody JobListBody JobRunBody JobSummaryBody ScheduleBody "
-        "ScheduleMachineBody"
+        "ScheduleMachineBody EndedScheduleBody"
     ),
     "wire.lock_requests": "AskedHoldersBody GroupBody",
     "wire.lock_views": (

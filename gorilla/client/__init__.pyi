@@ -143,6 +143,7 @@ from gorilla.wire.incidents import IncidentBody, IncidentsBody
 from gorilla.wire.job_pauses import PauseBody
 from gorilla.wire.job_requests import DepartureBody
 from gorilla.wire.jobs import (
+    EndedScheduleBody,
     JobBody,
     JobCountsBody,
     JobFindingBody,
@@ -232,6 +233,7 @@ __all__ = [
     "CoolingDown",
     "Deadlock",
     "DepartureBody",
+    "EndedScheduleBody",
     "EntryBody",
     "EventBody",
     "Events",

@@ -138,6 +138,16 @@ class ScheduleBody(WireBody, frozen=True, kw_only=True):
     """The machines that start this schedule, by name."""
 
 
+class EndedScheduleBody(WireBody, frozen=True, kw_only=True):
+    """A schedule whose last machine has left, so that its due times are no longer watched."""
+
+    schedule: str
+    at: Timestamp
+    at_ms: Milliseconds
+    by: str
+    reason: str | UnsetType = UNSET
+
+
 class JobRunBody(WireBody, frozen=True, kw_only=True):
     """A run of a job, or a due time at which the job did not run."""
 
@@ -186,6 +196,8 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     schedules: tuple[ScheduleBody, ...]
     """The job's schedules, worst state first. Replaced schedules come last, and job lists include
     them for 30 days."""
+    ended_schedules: tuple[EndedScheduleBody, ...] | UnsetType = UNSET
+    """The latest few schedules that have ended, if there are any."""
     runs: tuple[JobRunBody, ...]
     """The job's recent runs, newest first: up to 10 in lists, and 50 otherwise."""
     last_success: RunBody | UnsetType = UNSET

@@ -26,7 +26,13 @@ from gorilla.cli.terminal.times import format_timestamp, seconds_between
 from gorilla.text.quantities import format_duration
 from gorilla.text.shell import format_command
 from gorilla.values.owners import guess_machine
-from gorilla.wire.jobs import JobBody, JobRunBody, ScheduleBody, ScheduleMachineBody
+from gorilla.wire.jobs import (
+    EndedScheduleBody,
+    JobBody,
+    JobRunBody,
+    ScheduleBody,
+    ScheduleMachineBody,
+)
 
 WARNING_KINDS: Final = frozenset({"lostStandby", "sharedByUsers"})
 
@@ -61,6 +67,7 @@ def format_job(body: JobBody) -> list[View]:
         ("last success", format_run(unset_to_none(body.last_success)) or "none is remembered"),
         ("waiting", body.waiting or None),
         ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
+        *(("ended", _describe_ending(one)) for one in body.ended_schedules or ()),
     ]
     views: list[View] = [NameValueList(facts), *(_format_schedule(body, x) for x in body.schedules)]
     if body.runs:
@@ -143,6 +150,11 @@ def _format_schedule(body: JobBody, schedule: ScheduleBody) -> NameValueList:
             ("started by", None if _is_only_registered(schedule) else schedule.started_by),
         ]
     )
+
+
+def _describe_ending(ended: EndedScheduleBody) -> str:
+    text = f"{ended.schedule}, at {format_timestamp(ended.at)} UTC, by {ended.by}"
+    return join_nonempty([text, ended.reason or ""], ": ")
 
 
 def _is_only_registered(schedule: ScheduleBody) -> bool:

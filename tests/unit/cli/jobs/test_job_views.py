@@ -134,6 +134,20 @@ async def test_unstable_job_and_shared_job_are_warnings_while_the_state_is_ok():
 
 
 @on_virtual_time
+async def test_ended_schedule_says_when_and_by_whom_until_it_is_started_again():
+    site = Site()
+    await site.cron("03:00")
+    body = {"owner": "anna", "machine": "web-1"}
+    await site.send("POST", "jobs/job/leave", body, **site.name("root@web-1"))
+
+    ended = show(await site.job())
+    await site.cron("03:05")
+
+    assert re.search(r"ended +\* \* \* \* \*, at 2027-03-01 03:00:00 UTC, by web-1\n", ended)
+    assert ", by web-1" not in show(await site.job())
+
+
+@on_virtual_time
 async def test_node_of_0_5_0_still_gets_a_problem_and_the_commands_that_end_it():
     site = Site("0 * * * *")
     await site.cron("03:00", code=3, attempts=1)
