@@ -678,6 +678,10 @@ def _check_job_precautions(evidence: DoctorEvidence) -> Iterator[Finding]:
         text = f"A usual machine no longer starts {format_count(counts.lost_standby, 'job')}."
         remedy = "gorilla job list --state lost-standby"
         yield note_finding(CheckCategory.JOBS, "standbys", text, remedy)
+    if counts.shared_by_users:
+        jobs = format_count(counts.shared_by_users, "job")
+        text = f"Several users of one machine share {jobs}; each due time runs for only one user."
+        yield note_finding(CheckCategory.JOBS, "users", text, "gorilla job list")
     if counts.unwatched:
         yield note_finding(
             CheckCategory.JOBS,

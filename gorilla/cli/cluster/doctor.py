@@ -104,9 +104,10 @@ def doctor(
     The doctor queries every endpoint, and every member that the endpoints report. It checks whether
     they are up, agree, run the same version, are ready and keep up with the leader; their clocks,
     disks and database; the load balancer, TLS, tokens that expire soon, and how long acquiring a
-    lock takes; jobs that are missed, failed, too slow or off schedule, or ran by a wrong clock;
-    pauses, lost standbys and missing notifiers; the limits on labels, checkpoints and idempotency
-    keys; and lock names that were encoded twice. It changes nothing except a temporary lock.
+    lock takes; jobs that are missed, failed, overrun or off schedule, or ran by a wrong clock;
+    pauses, lost standbys, jobs that several users share, and missing notifiers; the limits on
+    labels, checkpoints and idempotency keys; and lock names that were encoded twice. It changes
+    nothing except a temporary lock.
 
     Exit codes: 0 healthy, maybe with warnings; 3 something is bad (with --strict, also for a
     warning); 69 no node responded; 77 every node that responded refused your token.

@@ -109,10 +109,10 @@ def list_(
 ) -> int:
     """List jobs, the worst first, and explain their problems.
 
-    A job has a problem if it is missed, failed, too slow (overrun) or off schedule, or if a wrong
-    clock has left a future run. A pause or a lost standby is no problem, but a paused job is not on
-    time. A hanging run shows as hanging, but --state finds it under missed or running. The summary
-    and --check cover every job below the prefixes that you may see, listed or not.
+    A job has a problem if it is missed, failed, overrun or off schedule, or if a wrong clock has
+    left a future run. A pause or a lost standby is no problem, but a paused job is not on time. A
+    hanging run shows as hanging, but --state finds it under missed or running. The summary and
+    --check cover every job below the prefixes that you may see, listed or not.
 
     Exit codes with --check: 0 no job has a problem; 1 at least one has; 4 a prefix has no job with
     a schedule, so nothing was checked there; 3, 69 or 77 the cluster could not report the state.

@@ -56,6 +56,10 @@ def test_problem_is_described_for_a_node_that_sends_no_findings():
     assert remedy == "gorilla job show db/dump"
 
 
+def test_jobs_that_several_users_share_get_a_note():
+    assert "2 jobs" in findings_about(shared_by_users=2)["users"].text
+
+
 def test_missing_notifier_gets_no_line_that_depends_on_the_path_of_cron():
     remedy = findings_about(unwatched=1)["notifier"].remedy
 
