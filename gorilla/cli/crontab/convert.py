@@ -17,6 +17,7 @@ from gorilla.cli.crontab.marks import (
 )
 from gorilla.cli.crontab.notifier_line import find_notifier, is_notifier
 from gorilla.cli.crontab.program_paths import find_bash_path
+from gorilla.cli.crontab.programs import unwrap_programs
 from gorilla.cli.crontab.wrapping import LineWrapper, NewJob, UnconvertibleError
 from gorilla.cli.invocation import PROGRAM
 
@@ -149,7 +150,9 @@ class _Draft:
     def keep_notifier(self, line: CronLine, find_gorilla: Callable[[CronLine], str]) -> None:
         """Leave the notifier without a wrapper, but give it a path that cron finds."""
         found = find_notifier(line, self._cron)
-        word = found.program if found and found.program.text == PROGRAM else None
+        # After `docker exec` or `ssh`, this machine's path would be wrong.
+        started = [words[0] for words in unwrap_programs(found.own.arguments)] if found else []
+        word = next((one for one in started if one.text == PROGRAM), None)
         # An escape before the word would have moved it.
         is_in_place = word and "\\" not in line.command[: word.end]
         if word and is_in_place and line.number not in self._tools:

@@ -5,8 +5,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from gorilla.cli.crontab.crontab_lines import COMMAND_BYTES_MAX, DEFAULT_SHELL, Cron, CronLine
-from gorilla.cli.crontab.invocations import Invocation, find_invocations
+from gorilla.cli.crontab.crontab_lines import (
+    COMMAND_BYTES_MAX,
+    DEFAULT_SHELL,
+    Cron,
+    CronLine,
+    count_bytes,
+)
+from gorilla.cli.crontab.invocations import LINE_OPTIONS, Invocation, find_invocations
 from gorilla.cli.crontab.job_names import SHELL_PATTERN
 from gorilla.cli.crontab.shell_words import (
     ShellSyntaxError,
@@ -20,6 +26,7 @@ HOME: Final = "/~"
 """Stands for the user's home directory in the words of a job's commands."""
 
 _ONCE_OPTIONS: Final = frozenset({"--schedule", "--once-per", "--once-for"})
+_LITERAL_PATTERN: Final = r"""("(?:\\.|[^"\\])*"|\$')|'[^']*'|\\."""
 _RUNNER_PATTERN: Final = r"[ \t]+(?:-c|--command|--)[ \t]+$"
 
 
@@ -93,8 +100,8 @@ class JobLine(NamedTuple):
         """Whether quoting the work anew gives the shell the same text under the line's daemon."""
         if self.frame is None:
             return False
-        is_literal = self.frame.argument == quote_line(self.work.text)
-        is_literal = is_literal or not re.search(r"[$`~*?]", self.frame.argument)
+        unquoted = re.sub(_LITERAL_PATTERN, lambda found: found[1] or "", self.frame.argument)
+        is_literal = self.frame.runner == "--" or not re.search(r"[$`~*?]", unquoted)
         same_text = self.line.with_shell_text(self.line.shell_text())
         return is_literal and (bool(self.cron) or same_text == self.line.head + self.line.command)
 
@@ -130,23 +137,21 @@ class JobLine(NamedTuple):
         """Return the line as it runs on every machine, or "" if that can't be derived."""
         if self.original:
             return self.original.head + self.original.command
-        if self.frame is None:
+        own, log = self.invocation.own, self.invocation.options.get("--log")
+        if self.frame is None or not self.is_rewritten_exactly:
+            return ""
+        if own.words[0] != self.invocation.program:
+            return ""  # a wrapper or an assignment before gorilla applies to the whole work
+        if log and (own.redirections or "--log=" in self.frame.start):
             return ""
         before, _, runner, argument, after = self.frame
-        work = (
-            self.work.text if runner.startswith(("-c", "--command")) else f"{runner[2:]} {argument}"
-        )
-        log = self.invocation.options.get("--log")
-        if log and "--log=" in self.frame.start:
-            return ""
+        work = self.work.text if runner in LINE_OPTIONS else f"{runner[2:]} {argument}"
         suffix = (
             f" >> {self.line.shell_text(self._reader)[log.start : log.end]} 2>&1" if log else ""
         )
         is_enclosed = before or suffix or after.strip()[:1] not in {"", "#"}
         if is_enclosed and (self.work.commands[1:] or self.work.commands[0].redirections):
-            work = f"({work})"
-        if self.invocation.own.words[0] != self.invocation.program:
-            return ""  # a wrapper or an assignment before gorilla applies to the whole work
+            work = f"( {work} )"  # bash reads (( as arithmetic
         return self.line.with_shell_text(f"{before}{work.lstrip()}{suffix}{after}", self._reader)
 
     @property
@@ -158,7 +163,7 @@ class JobLine(NamedTuple):
         text = f"{frame.before}{frame.start} {frame.runner} {frame.argument}{frame.after}"
         whole = self.line.with_shell_text(text, self._reader)
         line = self.line._replace(command=whole.removeprefix(self.line.head))
-        size = len(line.command.encode(errors="surrogateescape"))
+        size = count_bytes(line.command)
         found = find_invocations(line, self._reader)
         is_refused = not found or found[0].outside
         return "" if is_refused or (self._reader.has_input and size > COMMAND_BYTES_MAX) else whole
@@ -180,15 +185,20 @@ def parse_job_line(
     work = inner if is_bash_line else parse_work(text, line, line.variables.get("SHELL", ""))
     if work is None:
         return None
-    argument = words[-1:] if is_bash_line else words or (invocation.line and (invocation.line,))
-    frame = _find_frame(line.shell_text(cron or Cron.DEBIAN), invocation, argument or ())
-    return JobLine(line, cron, invocation, work, None if found[1:] else frame, original, bash)
+    argument = invocation.work_words[-1:] if is_bash_line else invocation.work_words
+    frame = _find_frame(line.shell_text(cron or Cron.DEBIAN), invocation, argument)
+    # Whatever a better line added to the work would be a part of the comment.
+    has_comment = "#" in work.text[work.commands[-1].operator_at :]
+    frame = None if found[1:] or has_comment else frame
+    return JobLine(line, cron, invocation, work, frame, original, bash)
 
 
 def parse_work(text: str, line: CronLine, shell: str, flags: str = "") -> Work | None:
     """Return None if the shell would refuse the text."""
     with suppress(ShellSyntaxError):
         commands = parse_shell_line(text, {"HOME": HOME, **line.variables}).commands
+        if commands[1:] and text[commands[-2].operator_at :].rstrip() == ";":
+            return parse_work(text[: commands[-2].operator_at], line, shell, flags)
         return Work(text, commands, (shell or DEFAULT_SHELL).rpartition("/")[2], flags)
     return None
 

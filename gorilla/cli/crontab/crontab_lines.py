@@ -147,6 +147,10 @@ def parse_crontab(content: bytes, *, has_user_column: bool = False) -> Crontab:
     return Crontab(lines, tuple(jobs), tuple(malformed), flaws, variables)
 
 
+def count_bytes(text: str) -> int:
+    return len(text.encode(errors="surrogateescape"))
+
+
 def is_comment_or_blank(line: str) -> bool:
     return line.lstrip(" \t")[:1] in {"", "#"}
 

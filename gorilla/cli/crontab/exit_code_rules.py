@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Final
 
 from gorilla.cli.crontab.converted_lines import JobLine, Objection, Work
-from gorilla.cli.crontab.guards import PIPES, find_guard, is_test, split_pipelines
+from gorilla.cli.crontab.guards import PIPES, find_guard, is_test, join_words, split_pipelines
 from gorilla.cli.crontab.programs import SETUP_PROGRAMS, unwrap_programs
 from gorilla.cli.crontab.shell_words import SimpleCommand
 
@@ -22,6 +22,7 @@ _MATCHER_PATTERN: Final = r"(?:[efzp]|bz|xz)?grep|rg|z?diff|z?cmp"
 _EARLY_EXIT_PATTERN: Final = (
     r"(?:head|yes|ls|read|false|test|\[|ifne)(?: .*)?|tail (?:.* )?-\w*[fF].*"
     r"|g?sed .*(?<![a-zA-Z])[qQ]\b.*|[gm]?awk .*\bexit\b.*|dd .*count=.*|.*/dev/(?:u?random|zero).*"
+    rf"|(?:xargs|ssh|docker|kubectl) (?:.*[ /|])?(?:{_MATCHER_PATTERN})(?: .*)?"
 )
 """These end a pipe early, are ended by it, or fail when there is nothing to do."""
 
@@ -55,6 +56,8 @@ def find_hiding_pipeline(job: JobLine) -> Objection | None:
     others = set(work.commands).difference(*hiding)
     if any(one.operator in PIPES for one in others) or _has_substituted_pipe(work):
         return Objection(f"{why}. Check that pipefail also suits the line's other pipes", better)
+    if any(_decides_on_later_work(work, pipeline) for pipeline in hiding):
+        return Objection(f"{why}. Check that the rest of the line may see that failure", better)
     if not (job.is_rewritten_exactly and _means_the_same_to_bash(job)):
         return Objection(f"{why}. Check that bash reads the line as {work.shell} does", better)
     return Objection(why, better, is_certain=True)
@@ -104,17 +107,19 @@ def find_hiding_fallback(job: JobLine) -> Objection | None:
 def find_hiding_sequence(job: JobLine) -> Objection | None:
     """After ``WORK; OTHER``, and after a loop, the exit code is the last command's."""
     work = job.work
-    if work.stops_at_errors or re.search(r"(\w+)=\$\?.*\bexit \"?\$[({]*\1\b", work.text):
+    if work.stops_at_errors or re.search(r"\$\?.*\bexit +(?!0\b)[\"$\d]", work.text):
         return None
     hidden = list(_list_hidden_commands(_list_guarded(work)))
     if not hidden:
         return None
     failed, last = hidden[0]
     why = f"a failure of {_name(failed)} counts as a success if what follows it succeeds"
-    if any(one.level or one.operator == "||" for one in work.commands):
+    reads_code = "$?" in work.text[last.operator_at :]
+    is_nested = any(one.level or one.operator == "||" for one in work.commands)
+    if last.level or (is_nested and not reads_code):
         return Objection(f"{why}; add `|| exit` to the command")
     later = work.commands[work.commands.index(last) + 1 :]
-    is_report = "$?" in work.text[last.operator_at :] or not any(map(_is_work, later))
+    is_report = reads_code or not any(map(_is_work, later))
     better = _save_exit_code(work, last) if is_report else _chain_commands(work, last)
     return Objection(why, better and job.write(better))
 
@@ -141,7 +146,7 @@ def find_background(job: JobLine) -> Objection | None:
 def _save_exit_code(work: Work, last: SimpleCommand) -> str:
     """Return the text that runs everything, but ends with the exit code of ``last``; or ""."""
     head = work.text[: last.operator_at].rstrip()
-    tail = work.text[last.operator_at + 1 :].strip().removesuffix(";")
+    tail = work.text[last.operator_at + 1 :].strip()
     if re.search(r"\bexit\b|'.*\$\?|[&\\]$", tail):
         return ""
     return f"{head}; code=$?; {tail.replace('$?', '${code}')}; exit $code"
@@ -212,7 +217,24 @@ def _discards_exit_code(command: SimpleCommand, following: SimpleCommand) -> boo
         return False
     is_loop_end = "done" in following.keywords
     has_more = bool(following.words) or following.operator == "("
-    return is_loop_end or (has_more and not _is_failure(following))
+    return is_loop_end or (has_more and (not _is_failure(following) or _handles_failure(following)))
+
+
+def _handles_failure(test: SimpleCommand) -> bool:
+    """Return whether a test of ``$?`` leads to other work, whose exit code then counts."""
+    asks_for_success = re.search(r"\$\? (?:-eq|==?) 0\b", join_words(test))
+    return "if" in test.keywords or (test.operator == "&&" and not asks_for_success)
+
+
+def _decides_on_later_work(work: Work, pipeline: Sequence[SimpleCommand]) -> bool:
+    """Return whether another exit code of the pipeline can change what else the line does."""
+    last = pipeline[-1]
+    if any("!" in one.keywords for one in pipeline):
+        return True
+    if not any(one.words for one in work.commands[work.commands.index(last) + 1 :]):
+        return False
+    is_ignored = last.operator == ";" and not (last.level or work.stops_at_errors)
+    return not is_ignored or "$?" in work.text[last.operator_at :]
 
 
 def _is_work(command: SimpleCommand) -> bool:
@@ -235,13 +257,13 @@ def _is_retry(command: SimpleCommand, failed: SimpleCommand) -> bool:
 def _is_matcher(command: SimpleCommand) -> bool:
     """Return whether the command exits with 1 for a result, which the line doesn't handle."""
     is_handled = command.operator == "||" and "{" in command.keywords
-    return re.fullmatch(_MATCHER_PATTERN, command.program) is not None and not is_handled
+    program = join_words(command).partition(" ")[0]
+    return re.fullmatch(_MATCHER_PATTERN, program) is not None and not is_handled
 
 
 def _ends_early(command: SimpleCommand) -> bool:
-    words = " ".join([command.program, *(word.text for word in command.arguments[1:])])
     is_quiet_grep = _is_matcher(command) and is_test([command])
-    return is_quiet_grep or re.fullmatch(_EARLY_EXIT_PATTERN, words) is not None
+    return is_quiet_grep or re.fullmatch(_EARLY_EXIT_PATTERN, join_words(command)) is not None
 
 
 def _tolerate_matchers(job: JobLine) -> str:

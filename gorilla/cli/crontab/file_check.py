@@ -12,6 +12,7 @@ from gorilla.cli.crontab.crontab_lines import (
     Cron,
     CronLine,
     Crontab,
+    count_bytes,
     explain_malformed_line,
     is_comment_or_blank,
 )
@@ -101,7 +102,7 @@ def _find_job_error(line: CronLine, cron: Cron) -> str:
         return f"it has more than five time fields, which {cron} cron does not read"
     if line.user and find_user(line.user) is None:
         return f"this machine has no user {line.user}"
-    size = len(line.command.encode(errors="surrogateescape"))
+    size = count_bytes(line.command)
     if cron.has_input and size > COMMAND_BYTES_MAX:
         return f"its command has {size} bytes, and cron accepts {COMMAND_BYTES_MAX}"
     return ""

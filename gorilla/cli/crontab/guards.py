@@ -13,9 +13,10 @@ _COMPARISON_PATTERN: Final = r"\[\[?|test|expr|\(\(.*"
 _TEST_PATTERN: Final = (
     rf"(?:{_COMPARISON_PATTERN}|command -v|which|type|hash|mountpoint|pgrep|pidof|ping6?|kill -0"
     r"|on_ac_power|pg_isready|nc -\w*z\w*|systemctl (?:\S+ )*is-\w+"
-    r"|(?:is|has|am|if|should)[-_]\S+|(?:(?:check|only|on)[-_])?(?:primary|leader)(?:\.\w+)?"
+    r"|(?:is|has|am|if|should)[-_]\S+|(?:(?:check|only|on)[-_])?(?:primary|leader|master)(?:\.\w+)?"
     r")(?: .*)?"
 )
+_PREPARING_PROGRAMS: Final = SETUP_PROGRAMS | {"mkdir"}
 _PROBES: Final = frozenset({"hostname", "ifconfig", "ip", "mount", "ps", "uname", "date"})
 _CLOCK_PATTERN: Final = r"(?:\$\(|`)\s*(?:\S*/)?date\b(?![^()`]* -r)[^()`$]*[)`]"
 _VARYING_PATTERN: Final = r"\$[\w{]|\$\((?!\(|expr )|`|(?<!\S)-[b-mp-yA-Z] |RANDOM"
@@ -44,13 +45,11 @@ class Guard(NamedTuple):
 
 def find_guard(commands: Sequence[SimpleCommand]) -> Guard | None:
     """Recognise ``if A; then B; fi``, ``A || exit 0; B``, ``TEST && B`` and ``TEST || B``."""
-    start = next((at for at, one in enumerate(commands) if not _is_preparation(one)), 0)
+    start = 0
+    while following := _skip_preparation(commands, start):
+        start = following
     if "if" in commands[start].keywords:
-        end = next((at for at, one in enumerate(commands) if "then" in one.keywords), 0)
-        work_at = end
-        closing = next((at for at, one in enumerate(commands) if "fi" in one.keywords), None)
-        if all(one.program in SETUP_PROGRAMS for one in commands[end:closing]):
-            return None  # as in `if [ -f env ]; then . ./env; fi; work`
+        end = work_at = _find_keyword(commands, start, "then")
     elif commands[start].program == "case":
         end = work_at = start + 1
     else:
@@ -59,7 +58,7 @@ def find_guard(commands: Sequence[SimpleCommand]) -> Guard | None:
     if end <= start or not any(one.words for one in commands[work_at:]):
         return None
     tests = commands[start:end]
-    condition = " ".join(f"{_join_words(one)} {one.operator}" for one in tests).rstrip("&|;) ")
+    condition = " ".join(f"{join_words(one)} {one.operator}" for one in tests).rstrip("&|;) ")
     fails_when_false = tests[-1].operator == "&&" and all(
         one.level > tests[-1].level or one.operator in {"&&", "|", "(", ")"}
         for one in commands[end:-1]
@@ -81,15 +80,43 @@ def is_test(pipeline: Sequence[SimpleCommand]) -> bool:
     """Return whether the pipeline only finds something out."""
     last = pipeline[-1]
     if not re.fullmatch(r"[ef]?grep", last.program):
-        return re.fullmatch(_TEST_PATTERN, _join_words(last)) is not None
+        return re.fullmatch(_TEST_PATTERN, join_words(last)) is not None
     is_quiet = any(re.fullmatch(r"-\w*q\w*|--quiet", word.text) for word in last.words)
     is_discarded = any(word.text == "/dev/null" for _, word in last.redirections)
     return is_quiet or is_discarded or pipeline[0].program in _PROBES
 
 
-def _is_preparation(command: SimpleCommand) -> bool:
-    is_unconditional = command.operator in {"&&", ";", "("} and "if" not in command.keywords
-    return command.program in SETUP_PROGRAMS and is_unconditional and not is_test([command])
+def join_words(command: SimpleCommand) -> str:
+    """Return the command without its wrappers and its program's directory."""
+    if not command.arguments:
+        return ""
+    *_, (program, *arguments) = unwrap_programs(command.arguments)
+    name = program.text.rpartition("/")[2] if program.is_known else program.text
+    return " ".join([name, *(word.text for word in arguments)])
+
+
+def _skip_preparation(commands: Sequence[SimpleCommand], start: int) -> int:
+    """Return the index after a step like ``cd A`` or ``[ -f env ] && . ./env;``, or 0."""
+    is_conditional = "if" in commands[start].keywords
+    if is_conditional:
+        first, last = _find_keyword(commands, start, "then"), _find_keyword(commands, start, "fi")
+    else:
+        first = last = _skip_tests(commands, start) or start
+    steps = commands[first : last + 1]
+    if not steps or any(one.program not in _PREPARING_PROGRAMS or is_test([one]) for one in steps):
+        return 0
+    # A test must guard nothing but the step.
+    if first > start and not is_conditional:
+        is_ended = steps[0].operator == ";" and steps[0].level == commands[start].level
+    else:
+        is_ended = steps[-1].operator in {"&&", ";", "("}
+    return last + 1 if is_ended else 0
+
+
+def _find_keyword(commands: Sequence[SimpleCommand], start: int, keyword: str) -> int:
+    """Return the index of the next command with the keyword, or else that of the last command."""
+    found = (at for at in range(start, len(commands)) if keyword in commands[at].keywords)
+    return next(found, len(commands) - 1)
 
 
 def _skip_tests(commands: Sequence[SimpleCommand], start: int) -> int:
@@ -106,21 +133,12 @@ def _skip_quiet_exit_condition(commands: Sequence[SimpleCommand], start: int) ->
     """Return the index after a pipeline that ``|| exit 0`` or ``&& exit`` follows, or 0."""
     end = start + len(next(split_pipelines(commands[start:]), ()))
     following = (
-        f"{commands[end - 1].operator} {_join_words(commands[end])}" if commands[end:] else ""
+        f"{commands[end - 1].operator} {join_words(commands[end])}" if commands[end:] else ""
     )
     return end if following in {"|| exit 0", "&& exit 0", "&& exit"} else 0
 
 
-def _join_words(command: SimpleCommand) -> str:
-    """Return the command without its wrappers and its program's directory."""
-    if not command.arguments:
-        return ""
-    *_, (program, *arguments) = unwrap_programs(command.arguments)
-    name = program.text.rpartition("/")[2] if program.is_known else program.text
-    return " ".join([name, *(word.text for word in arguments)])
-
-
 def _reads_only_the_date(command: SimpleCommand) -> bool:
-    rest, clocks = re.subn(_CLOCK_PATTERN, "", _join_words(command))
+    rest, clocks = re.subn(_CLOCK_PATTERN, "", join_words(command))
     is_comparison = re.match(rf"(?:{_COMPARISON_PATTERN}|case)(?: |$)", rest)
     return bool(clocks and is_comparison) and not re.search(_VARYING_PATTERN, rest)

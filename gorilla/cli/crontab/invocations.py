@@ -21,7 +21,7 @@ FLAG_PATTERN: Final = (
 """Matches the options of ``gorilla cron`` and ``gorilla run`` that take no value."""
 
 _PROGRAM_PATTERN: Final = r"(?:.*/)?gorilla|gorilla\.cli"
-_LINE_OPTIONS: Final = ("-c", "--command")
+LINE_OPTIONS: Final = ("-c", "--command")
 PRINTING_PROGRAMS: Final = frozenset({"echo", "printf", "logger"})
 _TRUNCATING_PATTERN: Final = r"&>|\d*>[|&]?"
 _STREAM_PATTERN: Final = r"/dev/(?:null|stdout|stderr|console|tty\w*|fd/\d+)|/proc/\w+/fd/\d+"
@@ -62,12 +62,16 @@ class Invocation(NamedTuple):
     @property
     def line(self) -> Word | None:
         """The value of ``-c``."""
-        return next((self.options[name] for name in _LINE_OPTIONS if name in self.options), None)
+        return next((self.options[name] for name in LINE_OPTIONS if name in self.options), None)
+
+    @property
+    def work_words(self) -> tuple[Word, ...]:
+        """The value of ``-c``, or the words of the wrapped command."""
+        return (self.line,) if self.line else self.command
 
     @property
     def work(self) -> list[str]:
-        """The value of ``-c``, or the words of the wrapped command."""
-        return [word.text for word in ([self.line] if self.line else self.command)]
+        return [word.text for word in self.work_words]
 
 
 def find_invocations(

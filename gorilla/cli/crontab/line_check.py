@@ -113,7 +113,7 @@ class LineCheck:
     def _check_extent_of_lock(self, line: CronLine, invocation: Invocation) -> _Results:
         """Report what is outside the lock and belongs inside, and the reverse."""
         text = line.shell_text(self._cron)
-        work = [invocation.line] if invocation.line else invocation.command
+        work = invocation.work_words
         written = () if invocation.is_nested else (text[word.start : word.end] for word in work)
         if any(map(has_substitution, written)):
             cause = "a command substitution outside single quotes runs on every machine"
@@ -187,7 +187,11 @@ class LineCheck:
             if log := invocation.options.get("--log"):
                 search.check_output_file(log)
             search.follow_words(invocation.command)
-            search.follow_line(invocation.line.text if invocation.line else "")
+            match [word.text for word in invocation.command]:
+                case []:
+                    search.follow_line(invocation.line.text if invocation.line else "")
+                case [shell, "-o", "pipefail", "-c", text] if shell.endswith("bash"):
+                    search.follow_line(text, shell=shell)
         job = parse_job(line, invocation, surroundings, self._daemon)
         self.jobs.append(job)
         if problem := self._find_clash(job) or self._search_for_line(job):

@@ -110,7 +110,7 @@ def _read_path(text: str, word: Word) -> str:
     written = text[word.start : word.end]
     quoted = re.fullmatch(r""""([^~].*)"|'([^~$]+)'""", written)
     path = (quoted[1] or quoted[2]) if quoted else written
-    return path if word.is_known and re.fullmatch(_PATH_PATTERN, path) else ""
+    return path if word.is_known and word.text and re.fullmatch(_PATH_PATTERN, path) else ""
 
 
 def _quote_path(path: str) -> str:

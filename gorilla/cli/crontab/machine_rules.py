@@ -23,6 +23,7 @@ _MACHINE_WORK_PATTERN: Final = (
     r"|chef-client|systemctl|service|reboot|shutdown|pgrep|pkill|killall|certbot|docker \w+ prune"
     r")(?![\w./-])|/etc/init\.d/|\b(?:find|rm|truncate) (?:-\S+ )*/(?:tmp|var/(?:tmp|log|cache))\b"
 )
+_BASH_TEST_PATTERN: Final = r"(?<!\S)(?:==|\[\[|\(\()"
 _DISPATCHER_PATTERN: Final = (
     r"(?<!\S)(?:scheduler?[:/]run|tasks:run|scheduler:execute)(?!\S)|\bgrav scheduler\b|\bjobby\b"
 )
@@ -54,6 +55,12 @@ def find_false_test(job: JobLine) -> Objection | None:
     work, guard = job.work, find_guard(job.work.commands)
     if guard is None or guard.may_differ or not guard.fails_when_false:
         return None
+    # Inside `if`, a test that the shell refuses would be a success on every day.
+    if work.shell in {"sh", "dash"} and (found := re.search(_BASH_TEST_PATTERN, guard.condition)):
+        return Objection(
+            f"dash doesn't know `{found[0]}`, so the job may never have run. Write the test as "
+            "[ A = B ], or set SHELL=/bin/bash above the line"
+        )
     why = "on the days when its test is false, the run counts as failed"
     first, last = work.commands[guard.start], work.commands[guard.end - 1]
     if first.keywords or last.level or work.commands[guard.end].program == "exit":

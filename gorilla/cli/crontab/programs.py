@@ -18,6 +18,11 @@ _BASH_BUILTINS: Final = frozenset(
     {"[[", "builtin", "declare", "disown", "let", "mapfile", "popd", "pushd", "readarray", "shopt"}
     | {"source", "typeset"}
 )
+_POSIX_REMEDIES: Final = {
+    "source": "write . instead",
+    "==": "write = instead",
+    ">&": "write > FILE 2>&1 instead",
+}
 _BUILTINS: Final = (SETUP_PROGRAMS - {"mountpoint", "sleep", "which"}) | frozenset(
     {"break", "continue", "echo", "exec", "exit", "false", "for", "kill", "printf", "pwd", "read"}
     | {"alias", "getopts", "hash", "jobs", "readonly", "shift", "time", "trap", "type", "wait"}
@@ -68,6 +73,21 @@ def _find_wrapped_command(words: Sequence[Word]) -> Sequence[Word]:
         operands -= bool(operands) and not is_option
         at += 2 if is_option and text[-1] in letters and text[1:].isalpha() else 1
     return words[at:]
+
+
+def _find_bash_syntax(command: SimpleCommand) -> str:
+    """Return the first part of the command that dash refuses, or ""."""
+    unquoted = [word.text for word in command.words if len(word.text) == word.end - word.start]
+    targets = [(operator, target) for operator, target in command.redirections if target.is_known]
+    parts = {
+        command.program: command.program in _BASH_BUILTINS and command.operator != "||",
+        "==": command.program in {"[", "test"} and "==" in unquoted,
+        "|&": command.operator == "|&",
+        "<(": any(text.startswith("<(") for text in unquoted),
+        "<<<": any(operator == "<<<" for operator, _ in command.redirections),
+        ">&": any(kind == ">&" and not re.fullmatch(r"\d|-", one.text) for kind, one in targets),
+    }
+    return next((part for part, is_found in parts.items() if is_found), "")
 
 
 class PossiblePath(NamedTuple):
@@ -136,6 +156,8 @@ class ProgramSearch:
             if ">" in operator and not operator.endswith("&"):
                 self.check_output_file(target)
         self._assign(command.words if command.program == "export" else command.assignments)
+        if unknown := _find_bash_syntax(command):
+            self._refuse_under_dash(unknown)
         self._apply_builtin(command)
         self.follow_words(command.arguments)
 
@@ -166,8 +188,6 @@ class ProgramSearch:
 
     def _apply_builtin(self, command: SimpleCommand) -> None:
         program, operands = command.program, command.arguments[1:]
-        if program in _BASH_BUILTINS and command.operator != "||":
-            self._refuse_under_dash(program)
         if program in _OPAQUE_BUILTINS or (program and command.operator == "("):
             self._stop(f"what follows `{program}`")
         elif program == "cd":
@@ -175,11 +195,11 @@ class ProgramSearch:
         elif program in SETUP_PROGRAMS:
             self._tested.update(word.text for word in operands)
 
-    def _refuse_under_dash(self, program: str) -> None:
+    def _refuse_under_dash(self, syntax: str) -> None:
         shell = self.environment.get("SHELL", DEFAULT_SHELL)
         if not self.obstacle and os.path.realpath(shell).endswith("/dash"):
-            remedy = "write . instead" if program == "source" else "set SHELL=/bin/bash above it"
-            self.missing.append(f"`{program}` is unknown to {shell}, which is dash; {remedy}")
+            remedy = _POSIX_REMEDIES.get(syntax, "set SHELL=/bin/bash above it")
+            self.missing.append(f"`{syntax}` is unknown to {shell}, which is dash; {remedy}")
 
     def _change_directory(self, target: Word | None) -> None:
         if target is None or target.text == "-" or re.search(_UNKNOWN_PATTERN, target.text):

@@ -96,10 +96,17 @@ def _list_commands(job: JobLine) -> Iterator[tuple[SimpleCommand, str]]:
     """Yield each command of the job, with its working directory."""
     directory = HOME
     inner = (command for one in job.list_inner_jobs() for command in one.work.commands)
-    for command in (*job.invocation.before, *inner):
+    for command in (*job.invocation.before, *_list_log_redirections(job), *inner):
         if command.program == "cd" and command.arguments[1:]:
             directory = _resolve(directory, command.arguments[-1].text)
         yield command, directory
+
+
+def _list_log_redirections(job: JobLine) -> Iterator[SimpleCommand]:
+    """Yield ``--log FILE`` as the redirection that it replaces."""
+    if log := job.invocation.options.get("--log"):
+        file = log._replace(text=re.sub(r"^\$(?:HOME\b|\{HOME\})", HOME, log.text))
+        yield SimpleCommand((), ((">>", file),), operator="", depth=0)
 
 
 def _list_lock_files(job: JobLine) -> Iterator[str]:

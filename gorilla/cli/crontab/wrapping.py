@@ -11,6 +11,7 @@ from gorilla.cli.crontab.crontab_lines import (
     Cron,
     CronLine,
     Crontab,
+    count_bytes,
 )
 from gorilla.cli.crontab.guards import find_guard
 from gorilla.cli.crontab.invocations import find_invocations, may_use_gorilla
@@ -80,11 +81,13 @@ class LineWrapper:
             guard = find_guard(commands)
             has_guard = guard is not None and guard.may_differ
             options += map(shell_quote, self._choose_options(NewJob(line, name, has_guard)))
-        if log := find_log(line, self._crons):
-            job = job.removesuffix(log.redirection)
-            options += ["--log", log.file]
         start = " ".join([self._find_gorilla(line), "cron", name, *options])
         command = f"{start} -c {quote_line(job)}{rest}"
+        if log := find_log(line, self._crons):
+            work = quote_line(job.removesuffix(log.redirection))
+            logging = f"{start} --log {log.file} -c {work}{rest}"
+            # The log's path can repeat the directory of a `cd`.
+            command = logging if count_bytes(logging) <= COMMAND_BYTES_MAX else command
         _require_length(command, self._crons)
         self._taken.add(name)
         return line._replace(command=command)
@@ -161,7 +164,7 @@ def _find_cut(line: CronLine, cron: Cron) -> int | str:
 
 
 def _require_length(command: str, crons: Collection[Cron]) -> None:
-    size = len(command.encode(errors="surrogateescape"))
+    size = count_bytes(command)
     if size > COMMAND_BYTES_MAX and any(cron.has_input for cron in crons):
         raise UnconvertibleError(
             f"its command would have {size} bytes, and cron accepts {COMMAND_BYTES_MAX}; move it "

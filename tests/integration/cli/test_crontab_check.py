@@ -111,6 +111,7 @@ def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
         ("PATH=$HOME/bin\n@daily gorilla cron a -c true", "gorilla is not in cron's PATH"),
         ("@daily /no/gorilla cron a -c job", "/no/gorilla does not exist"),
         ("@daily gorilla cron a -c 'job; nice -n 1 pg_dump'", "pg_dump is not in cron's PATH"),
+        ("@daily gorilla cron a -- /bin/bash -o pipefail -c 'dump | job'", "dump is not in cron's"),
         ("@daily gorilla cron a -- plain", "plain is not executable"),
         ("@daily gorilla cron a -c 'job \"a'", 'after -c has an unclosed "'),
         ("@daily gorilla cron a -c 'job +%F'", "ends the command at %"),
@@ -297,12 +298,23 @@ def test_a_command_that_decides_before_gorilla_is_taken_for_a_guard(machine, gua
 
 
 @pytest.mark.parametrize(("shell", "code"), [("dash", ExitCode.CONFLICT), ("bash", ExitCode.OK)])
-def test_a_builtin_of_bash_is_a_problem_only_if_the_shell_is_dash(machine, shell, code):
+def test_the_syntax_of_bash_is_a_problem_only_if_the_shell_is_dash(machine, shell, code):
     (machine.home / "sh").symlink_to(shell)
+    refused = {
+        "source": "source env && job",
+        "==": "[ a == a ] && job",
+        "|&": "job |& job",
+        "<(": "job <(job)",
+        "<<<": "job <<< a",
+        ">&": "job >& /dev/null",
+    }
+    works = [*refused.values(), 'job == "<(" >&2 2>&-']
+    lines = [f"@daily gorilla cron a{at} -c '{work}'" for at, work in enumerate(works)]
 
-    ran = machine.check(f"SHELL={machine.home}/sh\n@daily gorilla cron a -c 'source env && job'")
+    ran = machine.check("\n".join([f"SHELL={machine.home}/sh", *lines]))
 
-    assert (ran.code, "write . instead" in ran.out) == (code, shell == "dash")
+    named = [line.split("`")[1] for line in ran.out.splitlines() if ": problem: " in line]
+    assert (ran.code, named) == (code, list(refused) if shell == "dash" else [])
 
 
 def test_a_path_or_settings_that_cron_may_have_from_elsewhere_are_named(machine):

@@ -127,6 +127,13 @@ def test_the_notifier_gets_the_path_of_gorilla_once():
     assert convert(ran.out, gorilla=program).out == ran.out
 
 
+@pytest.mark.parametrize("starter", ["docker exec tools", "ssh admin", "uv run"])
+def test_a_notifier_that_another_program_looks_up_keeps_its_name(starter):
+    line = f"* * * * * {starter} gorilla job notify\n"
+
+    assert convert(line, gorilla=("--gorilla", "/srv/gorilla")).out == line
+
+
 def test_the_consequences_of_log_are_stated_once_and_only_for_new_lines():
     ran = convert("@daily a >> /a 2>&1\n@daily b >> /b 2>&1\n")
     old = "@daily gorilla cron a -c 'a >> /a 2>&1'\n"

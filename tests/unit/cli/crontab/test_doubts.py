@@ -93,7 +93,17 @@ def run(shell, tmp_path_factory):
         ("dump | grep -v noise", "filter"),
         ("dump | head -1", "filter"),
         ("diff a b | mail ops", "filter"),
-        ("diff a b", "filter"),
+        ("diff a b;", "filter"),
+        ("sudo grep a /b | mail ops", "filter"),
+        ("find /a | xargs grep b | mail ops", "filter"),
+        ("dump | nice head -1", "filter"),
+        ("dump; [ $? -ne 0 ] && tell", "lastCommand"),
+        ("dump; if [ $? -eq 0 ]; then tell; fi", "lastCommand"),
+        ("[ $(date +\\%d) -le 7 ] && dump;", "falseTest"),
+        ("mkdir -p a && is-primary && dump", "guard"),
+        ("if [ -f a ]; then . ./a; fi; is-primary && dump", "guard"),
+        ("[ -f a ] && { cd b; dump; }", "guard"),
+        ("/srv/check_master.sh && dump", "guard"),
         ("set -o pipefail; yes | dump", "filter"),
         ("dump; tell $?", "lastCommand"),
         ("dump || true", "lastCommand"),
@@ -132,6 +142,9 @@ def test_a_doubt_is_the_same_before_and_after_the_conversion_until_accepted(comm
         "{ . /a && dump; } >> /b 2>&1",
         "echo hello | mail ops",
         "if [ -f env ]; then . ./env; fi && dump",
+        "[ -f env ] && . ./env; [ -d a ] || mkdir a; dump",
+        "dump; [ $? -eq 0 ] && tell",
+        "dump; if [ $? -ne 0 ]; then tell; exit 1; fi",
         "yes | dump",
         "dump || { echo bad | mail ops; tell; exit 1; }",
         "dump || exit 1; tell",
@@ -159,6 +172,9 @@ def test_a_sound_line_is_not_doubtful(command):
         'dump "$(cat)" | cat%one%two',
         "dump; tell $?",
         "dump; echo done",
+        "dump; [ $? -ne 0 ] && tell failed",
+        "dump; if [ $? -ne 0 ]; then tell failed; fi",
+        "[ $(date +\\%Y) -gt 2000 ] && dump ;",
         "dump || tell failed",
         "(dump || tell failed) > out",
         "dump || true",
@@ -182,6 +198,41 @@ def test_a_false_test_of_the_date_is_no_failure_in_the_better_line(run):
 
     assert run(convert(line).text)[0] == 1
     assert run(convert(line, writes_certain=True).text) == (0, ("", "", {}), True)
+
+
+@pytest.mark.parametrize(
+    "test", ["[ $(date +\\%d) == 1 ]", "[[ $(date +\\%d) = 1 ]]", "(( $(date +\\%d) < 8 ))"]
+)
+def test_a_test_that_dash_refuses_is_not_turned_into_a_success(test):
+    result = convert(f"{DAILY}{test} && dump", writes_certain=True)
+
+    assert [(doubt.kind, doubt.better) for doubt in result.doubts] == [("falseTest", "")]
+    assert convert(f"SHELL=/bin/bash\n{DAILY}{test} && dump", writes_certain=True).settled
+
+
+def test_nothing_is_written_behind_a_comment_inside_the_quotes():
+    line = f"{DAILY}gorilla cron a --log b -c '[ $(date +\\%d) = 1 ] && dump # monthly'"
+
+    assert convert(line, writes_certain=True, local={1}).text == f"{line}\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "is_unwrapped"),
+    [
+        ("(cd app; dump) >> log 2>&1", True),
+        ("cd app && dump 'a\\\\b' \\% >> log 2>&1", True),
+        ("dump | cat > out%input", True),
+        ("gorilla cron a -- dump 'a b' \"$CODE\"", True),
+        ("gorilla cron a --log log -c dump >> other 2>&1", False),
+        ("gorilla cron a -c \"dump '$CODE'\"", False),
+    ],
+)
+def test_a_line_that_is_made_local_does_the_same_work_or_stays(command, is_unwrapped, run):
+    converted = convert(DAILY + command, writes_certain=True).text
+
+    local = convert(converted.rstrip(), local={1}).text
+
+    assert run(local, 3) == (*run(converted, 3)[:2], not is_unwrapped)
 
 
 @pytest.mark.parametrize(
@@ -247,6 +298,10 @@ def test_pipefail_is_certain_for_bashs_own_syntax_only_under_bash(command):
         ("@daily dump 'a\\\\b' | cat", {"cron": None}),
         ('@daily gorilla cron a -c "dump $A | cat"', {}),
         ("BASH_ENV=/a\n@daily dump | cat", {}),
+        ("@daily dump | cat && tell", {}),
+        ("@daily ! dump | cat", {}),
+        ("@daily dump | cat; code=$?; tell $code; exit $code", {}),
+        ("SHELL=/bin/bash\n@daily set -e; dump | cat; tell", {}),
         ("#Ansible: a\n@daily gorilla cron a -c 'dump | cat'", {}),
     ],
 )
@@ -285,6 +340,13 @@ def test_log_replaces_a_redirection_only_with_the_same_result(command, has_log, 
 
     assert (" --log " in converted) == has_log
     assert not has_log or run(converted, 3)[:2] == run(DAILY + command, 3)[:2]
+
+
+def test_log_is_not_written_where_the_directory_is_empty_or_the_line_gets_too_long():
+    long = convert(f"{DAILY}cd /{'a' * 500} && dump >> log 2>&1")
+
+    assert (long.converted, long.logging) == (1, 0)
+    assert "--log" not in convert('APP=""\n@daily cd $APP && dump >> log 2>&1').text
 
 
 def test_only_bash_has_a_redirection_of_both_streams():
@@ -335,6 +397,7 @@ def test_lines_with_one_lock_file_get_a_common_lock():
         ("cd /b && dump -o a-$(date +\\%F).sql", "rsync -a /b/ host:/b", True),
         ("dump /b/a.sql", "upload < /b/a.sql", True),
         ("dump > /b/a.sql", "upload /b/*.sql", True),
+        ("dump >> ~/log 2>&1", "mail ops < $HOME/log", True),
         ("a >> /b/log", "b >> /b/log", False),
         ("a --config /b/c /etc/d /b/e.yml", "b --config /b/c /etc/d /b/e.yml", False),
         ("cd /b && php /b/run a", "cd /b && php /b/run b", False),
@@ -414,7 +477,7 @@ def test_decisions_change_the_lines_that_they_name_and_a_repeat_changes_nothing(
         "# gorilla: accept\n@daily gorilla cron {} --wait-all --attempts 1 -c 'e &'\n"
         "# gorilla: local\n@daily logrotate f >> g 2>&1\n"
         "@daily gorilla cron h --timeout 9 -- bash -o pipefail -c 'h | i'\n"
-        "# gorilla: local\n@daily (j; l) >> k 2>&1\n"
+        "# gorilla: local\n@daily ( j; l ) >> k 2>&1\n"
         "@daily gorilla cron {} --attempts 1 -c 'm || true'\n"
     ).format(*names)
     assert [doubt.number for doubt in result.doubts] == [7]
