@@ -177,7 +177,7 @@ def _find_outside(commands: Sequence[SimpleCommand]) -> str:
     for command in commands:
         if operator and command.words:
             return operator
-        if not is_fallback and (truncation := _find_truncation(command)):
+        if not is_fallback and (truncation := find_truncation(command)):
             return truncation
         # A skipped run exits with 0, so the pipeline after || does not run then.
         depth = min(depth, command.depth)
@@ -188,7 +188,7 @@ def _find_outside(commands: Sequence[SimpleCommand]) -> str:
     return ""
 
 
-def _find_truncation(command: SimpleCommand) -> str:
+def find_truncation(command: SimpleCommand) -> str:
     """Return the first redirection that empties a file, or ""."""
     for redirection, target in command.redirections:
         streams = rf"{_STREAM_PATTERN}|\d+|-" if redirection.endswith("&") else _STREAM_PATTERN

@@ -13,7 +13,12 @@ from gorilla.cli.crontab.crontab_lines import DEFAULT_SHELL, Cron, CronLine, Cro
 from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon
 from gorilla.cli.crontab.findings import Finding, FindingKind, Grade
 from gorilla.cli.crontab.guards import PIPES, is_test, split_pipelines
-from gorilla.cli.crontab.invocations import Invocation, find_invocations, may_use_gorilla
+from gorilla.cli.crontab.invocations import (
+    Invocation,
+    find_invocations,
+    find_truncation,
+    may_use_gorilla,
+)
 from gorilla.cli.crontab.line_jobs import Job, parse_job
 from gorilla.cli.crontab.marks import is_accepted, is_marked_local
 from gorilla.cli.crontab.notifier_check import (
@@ -261,11 +266,11 @@ def _find_syntax_error(line: CronLine, cron: Cron) -> str:
 
 
 def _check_earlier_commands(commands: Sequence[SimpleCommand]) -> _Results:
-    """Report the first command before ``gorilla`` that does work; a guard belongs there."""
+    """Report the first command before ``gorilla`` that does work, such as writing a file."""
     if any(command.program == "case" for command in commands):
         return  # its patterns look like commands; such a line is reported as unchecked
     others = [
-        (command.program, _find_next_condition(commands[at:]))
+        (command.program, "" if find_truncation(command) else _find_next_condition(commands[at:]))
         for at, command in enumerate(commands)
         if command.program not in {*SETUP_PROGRAMS, "exit"} and not _is_plain_guard(commands, at)
     ]

@@ -3,6 +3,7 @@
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.crontab_lines import DEFAULT_PATH, DEFAULT_SHELL
@@ -75,6 +76,16 @@ def _find_wrapped_command(words: Sequence[Word]) -> Sequence[Word]:
     return words[at:]
 
 
+def _find_gap(commands: Sequence[SimpleCommand]) -> str:
+    """Return what keeps the shell from running any of the commands, as a noun phrase; or ""."""
+    for command, following in pairwise(commands):
+        is_empty = not (following.words or following.redirections or following.keywords)
+        if command.operator in {"&&", "||", "|"} and is_empty and following.operator != "(":
+            return f"no command after {command.operator}"
+    keywords = [keyword for command in commands for keyword in command.keywords]
+    return "an if without fi" if keywords.count("if") > keywords.count("fi") else ""
+
+
 def _find_bash_syntax(command: SimpleCommand) -> str:
     """Return the first part of the command that dash refuses, or ""."""
     unquoted = [word.text for word in command.words if len(word.text) == word.end - word.start]
@@ -133,6 +144,8 @@ class ProgramSearch:
         except ShellSyntaxError as error:
             self.missing.append(f"the line after -c has {error}")
             return
+        if gap := _find_gap(commands):
+            self.missing.append(f"the line after -c has {gap}")
         for at in range(len(commands)):
             before = dict(self.environment)
             self.follow(commands[at], "".join(one.program for one in commands[at + 1 : at + 2]))
@@ -158,6 +171,8 @@ class ProgramSearch:
         self._assign(command.words if command.program == "export" else command.assignments)
         if unknown := _find_bash_syntax(command):
             self._refuse_under_dash(unknown)
+        if command.arguments[:1] and command.arguments[0].text == "time":
+            self._look_up_time()
         self._apply_builtin(command)
         self.follow_words(command.arguments)
 
@@ -183,6 +198,8 @@ class ProgramSearch:
             return
         if not os.path.isdir(folder):  # noqa: PTH112 - never raises
             self.missing.append(f"{file.text} can't be written: there is no directory {folder}")
+        elif os.path.isdir(path):  # noqa: PTH112
+            self.missing.append(f"{file.text} can't be written: it is a directory")
         elif not os.access(path if os.path.exists(path) else folder, os.W_OK, effective_ids=True):  # noqa: PTH110
             self.missing.append(f"{file.text} can't be written by the line's user")
 
@@ -194,6 +211,11 @@ class ProgramSearch:
             self._change_directory(operands[-1] if operands else None)
         elif program in SETUP_PROGRAMS:
             self._tested.update(word.text for word in operands)
+
+    def _look_up_time(self) -> None:
+        """For dash, ``time`` is a program, which many machines lack."""
+        if not self._find_files("time", self.environment.get("PATH", "")):
+            self._refuse_under_dash("time")
 
     def _refuse_under_dash(self, syntax: str) -> None:
         shell = self.environment.get("SHELL", DEFAULT_SHELL)

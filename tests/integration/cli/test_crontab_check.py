@@ -95,6 +95,10 @@ def test_correct_lines_pass_and_nothing_is_run_or_recorded(machine, shell):
         ("@daily gorilla run a -- job > out", "`> out` is outside the quotes"),
         ("@daily job; gorilla cron a -c job", "`job` runs before gorilla"),
         ("@daily if job; then job 2; fi; gorilla cron a -c job", "`job` runs before gorilla"),
+        ("@daily job > out && gorilla cron a -c job", "`job` runs before gorilla"),
+        ("@daily gorilla cron a --log bin -c job", "bin can't be written: it is a directory"),
+        ("@daily gorilla cron a -c 'job &&'", "after -c has no command after &&"),
+        ("@daily gorilla cron a -c 'if job; then job'", "after -c has an if without fi"),
         ("@daily job | gorilla cron a -c job", "`job` runs before gorilla"),
         ("@daily gorilla cron a -c 'cd /none && job > out'", "no directory /none"),
         ("@daily cd /none || exit; gorilla cron a -c job", "no directory /none"),
@@ -307,8 +311,9 @@ def test_the_syntax_of_bash_is_a_problem_only_if_the_shell_is_dash(machine, shel
         "<(": "job <(job)",
         "<<<": "job <<< a",
         ">&": "job >& /dev/null",
+        "time": "time job",
     }
-    works = [*refused.values(), 'job == "<(" >&2 2>&-']
+    works = [*refused.values(), 'job == "<(" >&2 2>&- && (job) | { job; } && >out']
     lines = [f"@daily gorilla cron a{at} -c '{work}'" for at, work in enumerate(works)]
 
     ran = machine.check("\n".join([f"SHELL={machine.home}/sh", *lines]))
