@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from gorilla.cli.crontab.converted_lines import JobLine
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, explain_malformed_line
 from gorilla.cli.crontab.doubts import Doubt, DoubtKind, judge_jobs, parse_job_lines
+from gorilla.cli.crontab.invocations import find_notifier, is_notifier
 from gorilla.cli.crontab.marks import (
     ACCEPT_MARK,
     LOCAL_MARK,
@@ -15,9 +16,7 @@ from gorilla.cli.crontab.marks import (
     is_accepted,
     is_marked_local,
 )
-from gorilla.cli.crontab.notifier_line import find_notifier, is_notifier
-from gorilla.cli.crontab.program_paths import find_bash_path
-from gorilla.cli.crontab.programs import unwrap_programs
+from gorilla.cli.crontab.programs import find_bash_path, unwrap_programs
 from gorilla.cli.crontab.wrapping import LineWrapper, NewJob, UnconvertibleError
 from gorilla.cli.invocation import PROGRAM
 

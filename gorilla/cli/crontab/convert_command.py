@@ -22,7 +22,7 @@ from gorilla.cli.crontab.options import (
     require_local_lines,
     require_plain_prefix,
 )
-from gorilla.cli.crontab.program_paths import locate_gorilla
+from gorilla.cli.crontab.programs import locate_gorilla
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.options import (

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from gorilla.cli.crontab import exit_code_rules, machine_rules, sharing_rules
 from gorilla.cli.crontab.converted_lines import JobLine, Objection, parse_job_line
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab
+from gorilla.cli.crontab.invocations import is_notifier
 from gorilla.cli.crontab.job_names import split_digest
 from gorilla.cli.crontab.marks import (
     LOCAL_MARK,
@@ -18,8 +19,7 @@ from gorilla.cli.crontab.marks import (
     is_accepted,
     is_marked_local,
 )
-from gorilla.cli.crontab.notifier_line import is_notifier
-from gorilla.cli.crontab.program_paths import find_bash_path, find_gorilla_path
+from gorilla.cli.crontab.programs import find_bash_path, find_gorilla_path
 from gorilla.cli.crontab.wrapping import LineWrapper, UnconvertibleError
 
 

@@ -14,12 +14,11 @@ from gorilla.cli.crontab.crontab_lines import (
 )
 from gorilla.cli.crontab.doubts import Doubt
 from gorilla.cli.crontab.install_notifier import NotifierOptions
-from gorilla.cli.crontab.invocations import find_invocations, may_use_gorilla
+from gorilla.cli.crontab.invocations import find_invocations, is_notifier, may_use_gorilla
 from gorilla.cli.crontab.machine_rules import find_shortest_interval_s
 from gorilla.cli.crontab.marks import LOCAL_MARK, is_marked_local
-from gorilla.cli.crontab.notifier_line import is_notifier
 from gorilla.cli.crontab.options import PREFIX_DEFAULT, is_plain_prefix
-from gorilla.cli.crontab.program_paths import find_gorilla_path
+from gorilla.cli.crontab.programs import find_gorilla_path
 from gorilla.cli.crontab.wrapping import NewJob
 from gorilla.cli.failures import CommandError
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from gorilla.cli.crontab.crontab_lines import DEFAULT_PATH, Cron, CronLine, Crontab
 from gorilla.cli.crontab.install_files import write_private_file
-from gorilla.cli.crontab.program_paths import locate_gorilla
+from gorilla.cli.crontab.programs import locate_gorilla
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import CliState
 from gorilla.cli.jobs.notify import choose_destination, choose_heartbeat

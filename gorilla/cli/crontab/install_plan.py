@@ -12,7 +12,7 @@ from gorilla.cli.crontab.install_departures import Departure, Starter
 from gorilla.cli.crontab.install_draft import Draft, list_job_names
 from gorilla.cli.crontab.install_notifier import NotifierOptions
 from gorilla.cli.crontab.install_review import describe_finding
-from gorilla.cli.crontab.notifier_line import is_notifier
+from gorilla.cli.crontab.invocations import is_notifier
 from gorilla.cli.invocation import CliState
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import shell_join

@@ -1,4 +1,4 @@
-"""Finds ``gorilla cron`` and ``gorilla run`` in a crontab line, and what runs outside them."""
+"""Finds ``gorilla cron``, ``run`` and ``job notify`` in a line, and what runs outside them."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,17 +22,17 @@ FLAG_PATTERN: Final = (
 
 _PROGRAM_PATTERN: Final = r"(?:.*/)?gorilla|gorilla\.cli"
 LINE_OPTIONS: Final = ("-c", "--command")
-PRINTING_PROGRAMS: Final = frozenset({"echo", "printf", "logger"})
+_PRINTING_PROGRAMS: Final = frozenset({"echo", "printf", "logger"})
 _TRUNCATING_PATTERN: Final = r"&>|\d*>[|&]?"
 _STREAM_PATTERN: Final = r"/dev/(?:null|stdout|stderr|console|tty\w*|fd/\d+)|/proc/\w+/fd/\d+"
 
 
 class Invocation(NamedTuple):
-    """One ``gorilla cron`` or ``gorilla run`` in a crontab line.
+    """One ``gorilla cron``, ``gorilla run`` or ``gorilla job notify`` in a crontab line.
 
     Attributes:
         program: The word that names ``gorilla``.
-        subcommand: "cron" or "run".
+        subcommand: "cron", "run" or "notify".
         name: The job's name, or None if it is missing.
         options: The value of each option of ``gorilla``, by its name as written; "" for a flag.
         arguments: All words after ``program``.
@@ -104,14 +104,54 @@ def may_use_gorilla(line: CronLine) -> bool:
     return re.search(r"(?i)\bgorilla[)}`'\"]*\s+(?:cron|run)\s", line.command) is not None
 
 
-def is_gorilla(word: Word) -> bool:
+def _is_gorilla(word: Word) -> bool:
     return bool(re.fullmatch(_PROGRAM_PATTERN, word.text)) and "=" not in word.text
+
+
+def is_notifier(line: CronLine) -> bool:
+    """Return whether the line seems to start the notifier, even through a shell of its own."""
+    if "notify" not in line.command:
+        return False
+    expanded = re.sub(
+        r"\$\{?(\w+)\}?", lambda found: line.variables.get(found[1], found[0]), line.command
+    )
+    is_named = re.search(r"\bgorilla[)}`'\"]*\s.*\bjob\s+notify\b", expanded)
+    return bool(is_named or find_notifier(line))
+
+
+def find_notifier(
+    line: CronLine, cron: Cron | None = None, environment: Mapping[str, str] | None = None
+) -> Invocation | None:
+    """Return the line's own ``gorilla job notify``, with the subcommand "notify".
+
+    The result has no name and no options; its arguments include ``job`` and ``notify``. Its program
+    is unknown for ``$(which gorilla)``. A notifier in the argument of ``sh -c`` is not returned.
+    """
+    variables = line.variables if environment is None else environment
+    with suppress(ShellSyntaxError):
+        commands = parse_shell_line(line.shell_text(cron or Cron.DEBIAN), variables).commands
+        for index, own in enumerate(commands):
+            for at, word in enumerate(() if own.program in _PRINTING_PROGRAMS else own.words):
+                arguments = own.words[at + 1 :]
+                is_program = _is_gorilla(word) or (not word.is_known and word in own.arguments[:1])
+                if is_program and _names_notifier(arguments):
+                    return Invocation(
+                        word, "notify", None, {}, arguments, (), commands[:index], own
+                    )
+    return None
+
+
+def _names_notifier(arguments: Sequence[Word]) -> bool:
+    """Return whether only global options come before ``job``, and between it and ``notify``."""
+    text = "".join(f"{word.text}\0" for word in arguments)
+    options = r"(?:-[^\0]+\0(?:[^-\0][^\0]*\0)?)*"
+    return re.match(rf"{options}job\0{options}notify\0", text) is not None
 
 
 def _find_in_text(text: str, variables: Mapping[str, str]) -> Iterator[Invocation]:
     parsed = parse_shell_line(text, variables)
     for at, command in enumerate(parsed.commands):
-        if command.program in PRINTING_PROGRAMS:
+        if command.program in _PRINTING_PROGRAMS:
             continue
         if found := _parse_invocation(command, parsed.commands[:at]):
             outside = _find_outside(parsed.commands[at:])
@@ -137,7 +177,7 @@ def _find_nested(
 
 def _parse_invocation(own: SimpleCommand, before: tuple[SimpleCommand, ...]) -> Invocation | None:
     for at, program in enumerate(own.words):
-        if not is_gorilla(program):
+        if not _is_gorilla(program):
             continue
         arguments = own.words[at + 1 :]
         options, names, command = _split_arguments(arguments)

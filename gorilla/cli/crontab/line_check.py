@@ -16,7 +16,9 @@ from gorilla.cli.crontab.guards import PIPES, is_test, split_pipelines
 from gorilla.cli.crontab.invocations import (
     Invocation,
     find_invocations,
+    find_notifier,
     find_truncation,
+    is_notifier,
     may_use_gorilla,
 )
 from gorilla.cli.crontab.line_jobs import Job, parse_job
@@ -27,7 +29,6 @@ from gorilla.cli.crontab.notifier_check import (
     check_notifier_timing,
     parse_notifier,
 )
-from gorilla.cli.crontab.notifier_line import find_notifier, is_notifier
 from gorilla.cli.crontab.own_line import OwnLineFinder, list_variables
 from gorilla.cli.crontab.programs import SETUP_PROGRAMS, ProgramSearch, unwrap_programs
 from gorilla.cli.crontab.shell_words import (

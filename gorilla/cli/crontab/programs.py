@@ -1,13 +1,18 @@
-"""Finds the programs that a shell line starts, also through wrappers like ``nice``."""
+"""Finds the programs of a crontab line on this machine, also behind wrappers like ``nice``."""
 
 import os
 import re
+import shutil
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
+from pathlib import Path
 from typing import Final, NamedTuple
 
-from gorilla.cli.crontab.crontab_lines import DEFAULT_PATH, DEFAULT_SHELL
+from gorilla.cli.crontab.crontab_lines import DEFAULT_PATH, DEFAULT_SHELL, CronLine
 from gorilla.cli.crontab.shell_words import ShellSyntaxError, SimpleCommand, Word, parse_shell_line
+from gorilla.cli.invocation import PROGRAM
+from gorilla.text.shell import shell_quote
 
 SETUP_PROGRAMS: Final = frozenset(
     {"", ".", ":", "[", "[[", "cd", "command", "export", "mountpoint", "set", "sleep", "source"}
@@ -50,6 +55,29 @@ _WRAPPERS: Final = {
     "timeout": ("ks", 1),
 }
 """For each wrapper, the letters of its options that take a value, and its number of operands."""
+
+
+def locate_gorilla(line: CronLine) -> str:
+    """Return the name of ``gorilla`` if the line's ``PATH`` has it, or else this program's path."""
+    if shutil.which(PROGRAM, path=line.variables.get("PATH", DEFAULT_PATH)):
+        return PROGRAM
+    own = sys.argv[0] if Path(sys.argv[0]).name == PROGRAM else shutil.which(PROGRAM)
+    return str(Path(own).absolute()) if own else PROGRAM
+
+
+def find_gorilla_path(line: CronLine) -> str:
+    """Return the shell text that starts ``gorilla`` in the line."""
+    return shell_quote(locate_gorilla(line))
+
+
+def find_bash_path(line: CronLine) -> str:
+    """Return the shell text that starts bash in the line, or "" if there is no bash."""
+    shell = line.variables.get("SHELL", "")
+    if re.fullmatch(r"[\w./-]*/bash", shell):
+        return shell
+    if shutil.which("bash", path=line.variables.get("PATH", DEFAULT_PATH)):
+        return "bash"
+    return shutil.which("bash", path=f"{DEFAULT_PATH}:/usr/local/bin") or ""
 
 
 def unwrap_programs(words: Sequence[Word]) -> Iterator[Sequence[Word]]:
