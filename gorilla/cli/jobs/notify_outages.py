@@ -23,7 +23,7 @@ _LOOK_GAP_S_MAX: Final = 600
 
 class _Outage(msgspec.Struct, frozen=True):
     began_at_s: float
-    reported_event: str = ""
+    reported_events: tuple[str, ...] = ()
     was_report_due: bool = False
     unreachable_s: tuple[float, float] | None = None
     """The times of the first and the last look that got no service, as opposed to a refusal."""
@@ -48,13 +48,13 @@ class OutageReporter:
         # After the clock was set back, a message comes early rather than never.
         lasted_s = abs(now_s - outage.began_at_s)
         event = "refused" if isinstance(error, RequestRefused) else "unavailable"
-        if lasted_s >= self._delay_s and event != outage.reported_event:
+        if lasted_s >= self._delay_s and event not in outage.reported_events:
             # If the destination is away too, it must at least hear of the outage's end.
             self._file.store(outage := replace(outage, was_report_due=True))
             unchecked = f"have not been checked from there for {format_duration(lasted_s)}"
             note = f"{self._scope} {unchecked}.\nWhy: {cause}"
             self._deliver(event, self._describe_failure(error), note)
-            self._file.store(replace(outage, reported_event=event))
+            self._file.store(replace(outage, reported_events=(*outage.reported_events, event)))
 
     def report_success(self) -> None:
         outage = self._file.value
