@@ -141,6 +141,7 @@ class _PathType(click.Path):
 
 
 FILE_TYPE: Final = _PathType(parse_secret_path)
+OUTPUT_FILE_TYPE: Final = _PathType(parse_path)
 DIRECTORY_TYPE: Final = _PathType(parse_path)
 
 

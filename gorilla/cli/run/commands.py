@@ -13,6 +13,7 @@ from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.invocation import PROGRAM, CliState, current_user
 from gorilla.cli.options import (
     HOLDER_LIMIT_OPTION,
+    OUTPUT_FILE_TYPE,
     REASON_OPTION,
     RESOURCE_ARGUMENT,
     TIMEOUT_TYPE,
@@ -101,7 +102,7 @@ _RUN_OPTIONS_BY_SECTION: Final[dict[str, dict[str, CommandDecorator]]] = {
             "--log FILE",
             "Append the command's output and errors to this file, like >> FILE 2>&1, but keep the "
             "failure text. Gorilla's own errors still go to standard error.",
-            click.Path(readable=False),
+            OUTPUT_FILE_TYPE,
         ),
     },
     "Running once": {

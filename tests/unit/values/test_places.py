@@ -259,6 +259,7 @@ FORMS: dict[str, dict[Any, object]] = {
 
 KINDS = {
     r"--database-url URL": "",
+    r"--log FILE": "directory",  # a path that Gorilla writes, so no secret is mistaken for it
     r".*(file|FILE|\bkeys)": "file",
     r".*(dir|DIR|directory|DIRECTORY|path|PATH)": "directory",
     r".*(SECONDS|DAYS|deadline|(?<!_per)_s|_ms|_ms_m..|_days)": "length",
@@ -601,7 +602,7 @@ CONTENTS: dict[str, tuple[str, Callable[[str], object]]] = {
         "text",
         lambda file: "büro" in read_secret_file(file),
     ),
-    "gorilla job notify --webhook-file FILE": (
+    "gorilla job notify --(webhook|heartbeat)-file FILE": (
         "text",
         lambda file: "büro" in read_secret_file(file),
     ),

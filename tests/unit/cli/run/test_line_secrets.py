@@ -74,7 +74,7 @@ def test_a_quoted_line_keeps_everything_but_its_secret(shape, secret):
         "psql 'host=db password={} dbname=shop'",
         "openssl enc -pass pass:{}",
         "A={}; mysql -p$A",
-        "ssh db /opt/dump -p{}",
+        "ssh db /srv/dump -p{}",
         "./dump --dsn=anna:{}@db/shop",
         "./dump --creds anna:{}",
         "./send --pwd {} --all",
