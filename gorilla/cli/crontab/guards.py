@@ -13,7 +13,7 @@ _COMPARISON_PATTERN: Final = r"\[\[?|test|expr|\(\(.*"
 _TEST_PATTERN: Final = (
     rf"(?:{_COMPARISON_PATTERN}|command -v|which|type|hash|mountpoint|pgrep|pidof|ping6?|kill -0"
     r"|on_ac_power|pg_isready|nc -\w*z\w*|systemctl (?:\S+ )*is-\w+"
-    r"|(?:is|has|am|if|should)[-_]\S+|(?:(?:check|only|on)[-_])?(?:primary|leader|master)(?:\.\w+)?"
+    r"|(?:is|has|am|if|should)[-_]\S+|(?:(?:check|only|on)[-_])?(?:primary|leader)(?:\.\w+)?"
     r")(?: .*)?"
 )
 _PREPARING_PROGRAMS: Final = SETUP_PROGRAMS | {"mkdir"}

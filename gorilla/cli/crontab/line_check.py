@@ -193,11 +193,11 @@ class LineCheck:
             if log := invocation.options.get("--log"):
                 search.check_output_file(log)
             search.follow_words(invocation.command)
-            match [word.text for word in invocation.command]:
-                case []:
-                    search.follow_line(invocation.line.text if invocation.line else "")
-                case [shell, "-o", "pipefail", "-c", text] if shell.endswith("bash"):
-                    search.follow_line(text, shell=shell)
+            work = invocation.work
+            if invocation.line:
+                search.follow_line(invocation.line.text)
+            elif work[1:-1] == ["-o", "pipefail", "-c"] and work[0].endswith("bash"):
+                search.follow_line(work[-1], shell=work[0])
         job = parse_job(line, invocation, surroundings, self._daemon)
         self.jobs.append(job)
         if problem := self._find_clash(job) or self._search_for_line(job):

@@ -103,7 +103,6 @@ def run(shell, tmp_path_factory):
         ("mkdir -p a && is-primary && dump", "guard"),
         ("if [ -f a ]; then . ./a; fi; is-primary && dump", "guard"),
         ("[ -f a ] && { cd b; dump; }", "guard"),
-        ("/srv/check_master.sh && dump", "guard"),
         ("set -o pipefail; yes | dump", "filter"),
         ("dump; tell $?", "lastCommand"),
         ("dump || true", "lastCommand"),
