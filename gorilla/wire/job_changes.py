@@ -14,9 +14,10 @@ JobChangeKind = Annotated[
         description="missed, failed, overrun, offSchedule, futureRun: the job has got this "
         "problem, its cause has become clear, or it remains after a worse one has ended. "
         "lostStandby, sharedByUsers: the job has got this warning. scheduleEnded: the last machine "
-        "has left a schedule. skipped: a due time had no run, and a later run has succeeded. "
-        "repaired: a run failed, and a later one has succeeded. recovered: the job's last problem "
-        "has ended, or a missing machine is back. Later releases may add kinds.",
+        "has left a schedule. skipped: a due time had no run, or only a stopped one, and a later "
+        "run has succeeded. repaired: a run failed, and a later one has succeeded. recovered: "
+        "the job's last problem has ended, or a missing machine is back. Later releases may add "
+        "kinds.",
         examples=["failed"],
     ),
 ]

@@ -98,13 +98,14 @@ def _has_started_there(runs: RunHistory, schedule: Schedule, command: LeaveJob) 
 def _find_unreplaced_machines(schedule: Schedule) -> list[Starter]:
     """Leave out each machine whose place a later one has taken, as a new pod does.
 
-    Only a regular machine counts here, so that a passing one can't end the schedule of others.
+    Only a regular machine counts here, so that a passing one can't end the schedule of others. As
+    in a job's list of machines, the place is that of the latest to stop without leaving.
     """
     firsts_ms = sorted(one.first_due_wall_ms for one in schedule.starters if one.is_regular)
     unreplaced = []
-    for starter in schedule.starters:
+    for starter in sorted(schedule.starters, key=lambda one: -one.last_due_wall_ms):
         later_ms = [one for one in firsts_ms if one >= _awaited_after_ms(starter)]
-        if starter.is_regular and later_ms:
+        if starter.is_regular and later_ms and not starter.left_wall_ms:
             firsts_ms.remove(later_ms[0])
         else:
             unreplaced.append(starter)

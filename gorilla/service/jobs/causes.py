@@ -49,10 +49,20 @@ def find_miss_cause(job: JobStatus, missed: ScheduleStatus, at_ms: int) -> Cause
     if find_stopped_run(job.runs, missed):
         return Cause.STOPPED
     was_started = missed.due_wall_ms <= schedule.last_due_wall_ms <= at_ms + CLOCK_TOLERANCE_MS
-    is_late_run = missed.is_running and schedule.last_start_wall_ms >= missed.missed_wall_ms
     if schedule.has_started and was_started:
-        return Cause.NOT_STARTED if is_late_run else Cause.BLOCKED
+        is_late_run = missed.is_running and schedule.last_start_wall_ms >= missed.missed_wall_ms
+        is_blocked = not is_late_run or _has_started_without_a_gap(missed)
+        return Cause.BLOCKED if is_blocked else Cause.NOT_STARTED
     return Cause.SCHEDULE_CHANGED if find_edited_schedule(job, missed) else Cause.NOT_STARTED
+
+
+def _has_started_without_a_gap(missed: ScheduleStatus) -> bool:
+    """Return whether a machine has started the missed due time, and each later one."""
+    due_ms = missed.due_wall_ms
+    return any(
+        one.first_due_wall_ms <= due_ms < one.last_due_wall_ms and one.returned_wall_ms < due_ms
+        for one in missed.machines
+    )
 
 
 def find_stopped_run(runs: RunHistory, missed: ScheduleStatus) -> JobRun | None:

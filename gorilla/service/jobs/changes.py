@@ -14,7 +14,11 @@ from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun
 from gorilla.service.jobs.causes import Cause, find_failure_cause
 from gorilla.service.jobs.extensions import Extensions
-from gorilla.service.jobs.instability import RELAPSE_MS_MAX, may_be_unstable
+from gorilla.service.jobs.instability import (
+    RELAPSE_MS_MAX,
+    may_be_unstable,
+    may_have_dropped_relapse,
+)
 from gorilla.service.jobs.past import START_LAG_MS_MAX, compute_past_status, is_older_than_retained
 from gorilla.service.jobs.problems import Finding, Kind, list_findings, name_broken_topic
 from gorilla.service.jobs.records import (
@@ -106,9 +110,9 @@ class Comparison:
             *problems,
             *self._list_ended_schedules(),
             *(one for one in news if not one.is_problem),
-            *self._list_return(),
-            *self._list_repair(),
             *self._list_skip(),
+            *self._list_repair(),
+            *self._list_return(),
         ]
 
     # Problems and warnings that have begun
@@ -130,6 +134,9 @@ class Comparison:
         known = {topic for one in certain for topic in one.topics}
         if before.runs.last and may_have_been_open(before, self._after, self._now_ms):
             known.discard(name_broken_topic(parse_expression_of(before.runs.last)))
+        for one in before.live_schedules:
+            if may_have_dropped_relapse(before.runs, one, since_ms):
+                known.discard(name_broken_topic(one.schedule.expression))
         return known
 
     def _follow_instability(self, new: Finding) -> Finding:
@@ -199,12 +206,16 @@ class Comparison:
     # Problems that began and ended within the period
 
     def _list_repair(self) -> Iterator[Finding]:
-        """Yield the latest failure that a success has followed, unless its machine often fails."""
+        """Yield the latest failure that a success has followed, unless it is routine.
+
+        It is routine if another attempt has done its work, and its machine was reported before.
+        """
         if not self._successes:
             return
         told = {x.expression for x in (*self._old, *self._new) if x.is_broken}
         active = self._before and self._before.is_overrun and self._before.active
         failures = list_failures(self._after.runs)
+        done = {run.label for run in self._after.runs.done}
         for run in reversed(failures):
             is_told = parse_expression_of(run) in told or (
                 active
@@ -213,7 +224,9 @@ class Comparison:
             )
             is_repaired = run.fencing_token < self._successes[-1].fencing_token
             is_new = run.wall_ms > self._reported_ms and not is_told
-            if is_new and is_repaired and not self._was_machine_failing(failures, run):
+            if not (is_new and is_repaired):
+                continue
+            if not (run.label in done and self._was_machine_failing(failures, run)):
                 yield Finding(Kind.REPAIRED, find_failure_cause(run), None, run)
                 return
 
@@ -231,11 +244,11 @@ class Comparison:
         return not has_succeeded or run.wall_ms - reported.wall_ms < RELAPSE_MS_MAX
 
     def _list_skip(self) -> Iterator[Finding]:
-        """Yield the latest due time without a run that a success in the period has followed."""
+        """Yield the latest due time without an outcome before a success in the period."""
         if not self._successes:
             return
         after, found = self._after, (*self._old, *self._new)
-        labels = {run.label for run in list_ended_runs(after.runs)}
+        labels = {run.label for run in (*after.runs.done, *list_failures(after.runs))}
         labels.add(after.active.work.label if after.active else "")
         told = {one.expression for one in found if one.is_broken or one.kind is Kind.OVERRUN}
         by_expression = {one.schedule.expression: one for one in after.schedules}
@@ -245,8 +258,14 @@ class Comparison:
                 continue
             skipped = _find_due_time_before(after, status, run)
             if skipped and skipped.label not in labels:
-                yield Finding(Kind.SKIPPED, None, status, skipped)
+                yield _make_skip(after, status, skipped)
                 return
+
+
+def _make_skip(job: JobStatus, status: ScheduleStatus, skipped: MissedRun) -> Finding:
+    if stopped := [run for run in job.runs.undone if run.label == skipped.label]:
+        return Finding(Kind.SKIPPED, Cause.STOPPED, status, stopped[-1])
+    return Finding(Kind.SKIPPED, None, status, skipped)
 
 
 def _is_same_problem(old: Finding, new: Finding) -> bool:

@@ -1,12 +1,13 @@
 """Finds out whether a job keeps changing between failure and success, from its retained runs."""
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby, zip_longest
+from itertools import groupby, pairwise, zip_longest
 from typing import Final
 
 from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory
-from gorilla.service.jobs.records import ActiveRun, as_active_run
+from gorilla.service.jobs.records import ActiveRun, as_active_run, belongs_to_schedule
+from gorilla.service.jobs.states import ScheduleStatus
 from gorilla.service.jobs.takeovers import is_prompt_takeover
 
 RELAPSE_MS_MAX: Final = 65 * 60_000
@@ -15,13 +16,17 @@ its runs have had one outcome for as long. This is over an hour, so that jitter 
 
 STEADY_FAILURES: Final = 10
 STEADY_SUCCESSES: Final = 60
-"""So many equal outcomes in a row settle a job too, before the runs that show the relapse are
-dropped."""
+"""So many runs with one outcome settle a job too, before those that show the relapse are dropped.
+The failed run of each standby counts, because each is recorded."""
 
 
 def may_be_unstable(runs: RunHistory, at_ms: int) -> bool:
     """Return false if, from ``at_ms`` on, only a new run can make the job unstable."""
-    return len(runs.undone) > 1 and runs.undone[-1].wall_ms > at_ms - RELAPSE_MS_MAX
+    if not (runs.done and runs.undone and runs.undone[-1].wall_ms > at_ms - RELAPSE_MS_MAX):
+        return False
+    # The recovery, the relapse, and the settling can each take that long.
+    earlier_ms = range(at_ms - 3 * RELAPSE_MS_MAX, runs.done[-1].wall_ms + 1)
+    return any(run.wall_ms in earlier_ms for run in runs.undone[:-1])
 
 
 def find_relapse(
@@ -47,11 +52,30 @@ def find_relapse(
     earlier, between, failures = streaks[-3:]
     failing_until_ms = successes[0].wall_ms if successes else at_ms
     is_relapse = not _has_recovered(earlier[-1], between, failures[0].wall_ms)
-    is_steady = (
-        len(failures) >= STEADY_FAILURES or failing_until_ms - failures[0].wall_ms >= RELAPSE_MS_MAX
-    )
+    streak_ms = range(between[-1].wall_ms + 1, failing_until_ms + 1)
+    failed_runs = sum(run.wall_ms in streak_ms for run in ended if not _is_success(run))
+    is_long = failing_until_ms - failures[0].wall_ms >= RELAPSE_MS_MAX
+    is_steady = is_long or (len(failures) > 1 and failed_runs >= STEADY_FAILURES)
     has_settled = is_steady or _has_recovered(failures[-1], successes, at_ms)
     return failures[-1] if is_relapse and not has_settled else None
+
+
+def may_have_dropped_relapse(past: RunHistory, status: ScheduleStatus, at_ms: int) -> bool:
+    """Return whether many later failures may have dropped those that made a job unstable.
+
+    Only the gaps between the successes remain of them. ``past`` has the runs up to ``at_ms``.
+    """
+    schedule, after = status.schedule, status.calendar.after
+    if not schedule.dropped_due_wall_ms or len(past.undone) >= STEADY_FAILURES:
+        return False
+    done_ms = [run.due_wall_ms for run in past.done if belongs_to_schedule(schedule, run)]
+    last_ms = steady_ms = max(done_ms, default=0)
+    for _ in range(STEADY_FAILURES):
+        steady_ms = after(steady_ms)
+    if at_ms >= min(steady_ms, after(last_ms) + RELAPSE_MS_MAX):
+        return False
+    recent = (pair for pair in pairwise(done_ms) if last_ms - pair[1] < RELAPSE_MS_MAX)
+    return any(after(one) < later for one, later in recent)
 
 
 def _has_recovered(failure: JobRun, successes: Sequence[JobRun], at_ms: int) -> bool:

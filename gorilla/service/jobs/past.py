@@ -83,6 +83,9 @@ def _fencing_token(run: JobRun) -> int:
 def _cut_schedule(
     schedule: Schedule, present: JobStatus, at_ms: int, latest_run_ms: int
 ) -> Schedule:
+    if schedule.registered_wall_ms and at_ms < schedule.first_start_wall_ms:
+        registered = replace(schedule, first_start_wall_ms=0, registered_wall_ms=0)
+        schedule = replace(registered, last_start_wall_ms=schedule.registered_wall_ms)
     # A start was certainly known once a run had begun after it.
     known_ms = min(at_ms, max(at_ms - START_LAG_MS_MAX, latest_run_ms))
     return replace(

@@ -193,11 +193,11 @@ def _list_flags(job: JobStatus) -> Iterator[Finding]:
 
 
 def _list_warnings(job: JobStatus) -> Iterator[Finding]:
-    if absences := job.absences:
-        topics = frozenset((Kind.LOST_STANDBY, one.machine) for one in absences)
-        schedule = next(one for one in job.live_schedules if one.absences)
-        yield Finding(Kind.LOST_STANDBY, None, schedule, topics=topics, absences=absences)
     for one in job.live_schedules:
+        # A machine is named with the schedule that has missed it first.
+        if absences := tuple(x for x in one.absences if x in job.absences):
+            topics = frozenset((Kind.LOST_STANDBY, x.machine) for x in absences)
+            yield Finding(Kind.LOST_STANDBY, None, one, topics=topics, absences=absences)
         if one.shared:
             users = frozenset((x.machine, x.sharing_users) for x in one.shared)
             yield Finding(Kind.SHARED_BY_USERS, None, one, topics=users)

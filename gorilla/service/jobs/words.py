@@ -1,6 +1,7 @@
 """Explains a job's problems, warnings and changes, for the page, the command line and messages.
 
-The words have no absolute times, because each viewer has its own time zone.
+The words have no absolute times, because each viewer has its own time zone. A command with
+arguments is the finding's own command, or else ends the remedy, so that a reader can copy it.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -68,7 +69,7 @@ def explain_finding(view: JobView, finding: Finding) -> JobFindingBody:
 def explain_change(view: JobView, findings: Sequence[Finding]) -> JobFindingBody:
     """Explain the first of a job's changes, and name the others, which get no later message."""
     first, *others = (explain_finding(view, one) for one in findings)
-    also = (f"The job also {one.title}. {one.why}" for one in others)
+    also = (x.why if x.title == first.title else f"The job also {x.title}. {x.why}" for x in others)
     return replace(first, why=_join_sentences(first.why, *also))
 
 
@@ -88,8 +89,10 @@ def _explain_failure(view: JobView, finding: Finding) -> _Words:
     if cause is Cause.EXIT_CODE:
         check = f"Find the error in the job's output on {machine}, and correct it."
     rerun, command = _suggest_rerun(view, finding.schedule, run)
-    why = _join_sentences(why, _name_schedule(view, finding))
-    return _Words(title, why, _join_sentences(check, rerun), command, [machine])
+    remedy = _join_sentences(check, rerun, _suggest_new_attempts(view, finding.schedule, run))
+    return _Words(
+        title, _join_sentences(why, _name_schedule(view, finding)), remedy, command, [machine]
+    )
 
 
 def _describe_failure(run: JobRun) -> str:
@@ -133,15 +136,18 @@ def _explain_instability(view: JobView, finding: Finding, run: JobRun) -> _Words
     )
 
 
-def _explain_repair(_view: JobView, finding: Finding) -> _Words:
+def _explain_repair(view: JobView, finding: Finding) -> _Words:
     run = finding.run
     assert isinstance(run, JobRun)
+    machine = run.known_machine
+    remedy = f"Check {machine}. No other attempt has done the work of that run."
+    if any(one.label == run.label for one in view.status.runs.done):
+        remedy = (
+            f"Nothing is urgent, but check {machine}: its further failures are not reported as "
+            "long as they keep coming and other attempts do their work."
+        )
     return _Words(
-        "failed, and a later run succeeded",
-        _describe_failure(run),
-        f"Nothing is urgent, but check {run.known_machine}: its further failures are not reported "
-        "as long as they keep coming and other runs repair them.",
-        machines=[run.known_machine],
+        "failed, and a later run succeeded", _describe_failure(run), remedy, "", [machine]
     )
 
 
@@ -172,10 +178,9 @@ def _explain_miss(view: JobView, finding: Finding) -> _Words:
     if not status.schedule.has_started:
         why += " The schedule was registered, but has never been started."
     check = f"Check the scheduler, the job's line and the token on {names or 'its machines'}."
-    retire = (
-        f"If the job is no longer meant to run, retire it ({_format_retirement(view, status)})."
-    )
-    remedy = _join_sentences(check, retire, rerun)
+    what = "this schedule" if len(view.status.live_schedules) > 1 else "the job"
+    retire = f"If {what} is no longer meant to run, retire it: {_format_retirement(view, status)}"
+    remedy = _join_sentences(check, rerun, retire)
     return _Words("missed a run", why, remedy, command, machines)
 
 
@@ -184,12 +189,12 @@ def _explain_blocked_start(view: JobView, status: ScheduleStatus, due: str) -> _
     names = _join_names(machines, "and") or "A machine"
     why = f"The run that was {due} is missed. {names} started the job, but did not get the lock."
     remedy, command = _suggest_rerun(view, status, None)
+    explain = _format_job_command("gorilla lock explain", view)
     if view.is_held and not status.is_running:
         remedy = "See who holds the lock; another start would only wait for that holder."
-        command = _format_job_command("gorilla lock explain", view)
+        command = explain
     elif not status.is_running:
-        explain = _format_job_command("gorilla lock explain", view)
-        remedy = f"The job's output on that machine says why, and so may {explain}. {remedy}"
+        remedy += f" For the reason, see the job's output there, or the lock's history: {explain}"
     return _Words("missed a run: it did not get its lock", why, remedy, command, machines)
 
 
@@ -201,16 +206,20 @@ def _explain_edit(view: JobView, old: ScheduleStatus, new: ScheduleStatus, due: 
         f"No machine started the run that was {due}. Its starts ceased when the schedule "
         f"{_quote_schedule(new)} appeared.",
         "If both schedules are meant to run, restore the old line. If it was an edit, end the old "
-        f"schedule: run {leave} on {_join_names(machines, 'and') or 'each machine'} (gorilla "
-        "crontab install does that for the lines it replaces), or retire it as an operator.",
-        _format_retirement(view, old),
+        f"schedule with the command below on {_join_names(machines, 'and') or 'each machine'}, or "
+        f"retire that schedule as an operator: {_format_retirement(view, old)}",
+        leave,
         machines,
     )
 
 
 def _explain_skip(view: JobView, finding: Finding) -> _Words:
-    assert isinstance(finding.run, MissedRun)
-    why = f"No run began for the due time {_format_age(view, finding.run.due_wall_ms)} ago."
+    run = finding.run
+    assert isinstance(run, MissedRun | JobRun)
+    due = f"the due time {_format_age(view, run.due_wall_ms)} ago"
+    why = f"No run began for {due}."
+    if isinstance(run, JobRun):
+        why = f"No run succeeded for {due}. {_describe_failure(run)}"
     return _Words(
         "skipped a run, and a later run succeeded",
         _join_sentences(why, _name_schedule(view, finding)),
@@ -231,7 +240,7 @@ def _suggest_rerun(
         options = [f"--once-for={failure.label}"]
     else:
         return "", ""
-    obstacle = _describe_obstacle(view, status, failure)
+    obstacle = "The job is paused, so an operator must first resume it." if job.pause else ""
     missing = {one.machine for one in job.absences}
     crontabs = [x.machine for x in (status.machines if status else ()) if x.is_crontab]
     if names := _join_names([x for x in crontabs if x not in missing] or crontabs, "or"):
@@ -239,7 +248,7 @@ def _suggest_rerun(
         return _join_sentences(obstacle, typing), ""
     line = _format_job_command("gorilla run", view, *options)
     adding = (
-        "To make up for the run, add these options to the job's own line. The cluster knows "
+        "To make up for the run, add the options below to the job's own line; the cluster knows "
         "neither its command nor its other locks."
     )
     # Only the first -- ends the options; a second one would be taken for the command.
@@ -247,11 +256,8 @@ def _suggest_rerun(
     return _join_sentences(obstacle, adding), f"{line}{separator} COMMAND"
 
 
-def _describe_obstacle(view: JobView, status: ScheduleStatus | None, failure: JobRun | None) -> str:
-    if view.status.pause is not None:
-        resume = _format_job_command("gorilla job resume", view)
-        return f"The job is paused, so an operator must first resume it ({resume})."
-    if not (status and failure and status.state is JobState.FAILED):
+def _suggest_new_attempts(view: JobView, status: ScheduleStatus | None, failure: JobRun) -> str:
+    if status is None or status.state is not JobState.FAILED or status.is_running:
         return ""
     used = view.status.runs.count_attempts(failure.label, failure.due_wall_ms)
     if not 0 < status.schedule.attempts <= used:
@@ -259,7 +265,7 @@ def _describe_obstacle(view: JobView, status: ScheduleStatus | None, failure: Jo
     forget = format_command("gorilla label forget", [view.status.runs.lock, failure.label])
     return (
         "No attempt is left for this due time, so give a higher --attempts, or first allow new "
-        f"ones as an operator ({forget})."
+        f"ones as an operator: {forget}"
     )
 
 
@@ -377,6 +383,7 @@ def _explain_lost_standby(view: JobView, finding: Finding) -> _Words:
         f"Only {left[0]} still starts the job, so no machine can take over."
         if len(left) == 1
         else "",
+        _name_schedule(view, finding),
     )
     remedy = (
         f"Check that {names} {'is' if is_one else 'are'} up, and the scheduler, the job's line and "
@@ -406,11 +413,12 @@ def _explain_ended_schedule(_view: JobView, finding: Finding) -> _Words:
     status = finding.schedule
     assert status is not None
     schedule = status.schedule
+    was_missed = status.state is JobState.MISSED and not status.replaced_by
     reason = f": {schedule.ended_reason}" if schedule.ended_reason else ""
     why = _join_sentences(
         f"No machine starts the schedule {_quote_schedule(status)} any more, so its due times are "
         f"no longer watched. It was ended by {owner_of(schedule.ended_by)}{reason}.",
-        "The schedule was missed until then." if status.state is JobState.MISSED else "",
+        "The schedule was missed until then." if was_missed else "",
         f"Its last run did not succeed. {_describe_failure(status.failure)}"
         if status.failure
         else "",

@@ -260,7 +260,7 @@ def test_job_show_says_how_to_run_a_due_time_whose_attempts_are_used_up(shell, j
     jobs.run("2027-03-01 21:00", "mail", 3, attempts=1, **NIGHTLY)
 
     shown = shell.done("job", "show", "mail")
-    [forget] = re.findall(r"\(gorilla (label forget .*?)\)", shown)
+    [forget] = re.findall(r"gorilla (label forget .*)", shown)
     shell.done(*shlex.split(forget))
 
     assert re.search("attempts +1 for each due time", shown)
@@ -277,7 +277,7 @@ def test_suggested_commands_do_not_take_a_jobs_name_for_an_option(shell, jobs):
 
     shown = shell.done("job", "show", "--", name)
     [rerun] = re.findall(r"(?m)^gorilla run (.*)", shown)
-    [retire] = re.findall(r"\(gorilla job retire (.*?)\)", shown)
+    [retire] = re.findall(r"gorilla job retire (.*)", shown)
     shell.done("job", "retire", "--yes", *shlex.split(retire))
 
     parsed = run.make_context("run", shlex.split(rerun)).params

@@ -244,6 +244,17 @@ async def test_a_stopped_run_fails_at_once_unless_an_attempt_is_left(attempts, k
 
 
 @on_virtual_time
+async def test_a_stopped_run_is_reported_although_a_later_due_time_has_succeeded():
+    site = await watch(HOURLY)
+    await site.finish(await site.begin(at(4)), "")
+    await site.cron(at(5))
+
+    assert await site.look(at(5, 1)) == ["stopped"]
+    assert site.told["kind"] == "skipped"
+    assert "The run on web-1 began" in site.told["why"]
+
+
+@on_virtual_time
 async def test_a_job_that_was_started_but_never_got_its_lock_is_blocked():
     site = await watch(HOURLY)
     await site.start(owner="anna")
@@ -251,6 +262,19 @@ async def test_a_job_that_was_started_but_never_got_its_lock_is_blocked():
 
     assert await site.look(at(4, 40)) == ["blocked"]
     assert (site.told["machines"], site.told["command"]) == (["web-1"], "gorilla lock explain job")
+
+
+@pytest.mark.parametrize(("caller", "cause"), [("web-1", "blocked"), ("", "notStarted")])
+@on_virtual_time
+async def test_a_miss_keeps_its_cause_while_the_next_due_time_runs(caller, cause):
+    site = await watch(HOURLY)
+    held = await site.start(owner="anna")
+    await site.cron(at(4), caller)
+    await site.finish(held, "")
+
+    await site.begin(at(5))
+
+    assert await site.look(at(5, 1)) == [cause]
 
 
 @pytest.mark.parametrize(("age_days", "cause"), [(0, "scheduleChanged"), (3, "notStarted")])
@@ -267,7 +291,7 @@ async def test_a_missed_schedule_is_named_and_has_the_cure_if_a_new_one_has_just
     assert await site.look(at(last + 1, 40)) == [cause]
     assert site.told["schedule"] == HOURLY
     assert f"'{HOURLY}' (every hour)" in site.told["why"]
-    assert ("gorilla job leave" in site.told["remedy"]) == (cause == "scheduleChanged")
+    assert ("gorilla job leave" in site.told["command"]) == (cause == "scheduleChanged")
 
 
 @pytest.mark.parametrize("is_crontab", [False, True])
@@ -323,6 +347,18 @@ async def test_two_changes_in_one_period_are_both_told():
 # Registrations
 
 
+@pytest.mark.parametrize(("code", "causes"), [(0, []), (1, ["exitCode"])])
+@on_virtual_time
+async def test_a_registered_job_had_no_problem_before_its_first_start(code, causes):
+    site = Site(DAILY)
+    await site.register(at())
+    assert await site.look(at(0, 1)) == []
+
+    await site.cron(at(3), code=code)
+
+    assert await site.look(at(3, 1)) == causes
+
+
 @on_virtual_time
 async def test_of_two_schedules_that_were_registered_together_the_dead_one_is_missed():
     site = Site(DAILY)
@@ -376,6 +412,31 @@ async def test_each_further_missing_machine_and_each_return_is_reported():
 
 
 @on_virtual_time
+async def test_a_missing_machine_is_named_with_the_schedule_that_it_has_dropped():
+    site, told = Site(HOURLY), []
+    for hour in range(9):
+        await site.cron(at(hour), PAIR if hour < 6 else "web-2")
+        await site.cron(at(hour, 20), PAIR if hour < 3 else "web-1", schedule="20 * * * *")
+        if await site.look(at(hour, 55)):
+            told.append((*site.told["machines"], site.told["schedule"]))
+            assert f"'{site.told['schedule']}'" in site.told["why"]
+
+    assert told == [("web-2", "20 * * * *"), ("web-1", HOURLY)]
+
+
+@on_virtual_time
+async def test_the_return_of_a_machine_does_not_headline_a_skipped_run():
+    site = await watch(HOURLY, PAIR)
+    await site.cron(at(4))
+    assert await site.look(at(5, 1)) == ["lostStandby"]
+
+    await site.cron(at(6), PAIR)
+
+    assert await site.look(at(6, 1)) == ["skipped"]
+    assert "web-2 started the job again" in site.told["why"]
+
+
+@on_virtual_time
 async def test_a_new_machine_keeps_the_place_that_it_took():
     site, missing = await watch(HOURLY, "web-1 web-2 web-3"), set()
     for hour, machines in enumerate(2 * [PAIR] + 4 * ["web-1 web-4"], 4):
@@ -385,6 +446,18 @@ async def test_a_new_machine_keeps_the_place_that_it_took():
         }
 
     assert missing == {"web-3"}
+
+
+@on_virtual_time
+async def test_a_schedule_ends_when_all_machines_that_it_lists_have_left():
+    site = await watch(HOURLY, "web-1 web-2 web-3")
+    for hour, machines in enumerate(2 * [PAIR] + 2 * ["web-1"] + 3 * ["web-1 web-4"], 4):
+        await site.cron(at(hour), machines)
+
+    for machine in (await site.show(at(10, 5)))["schedules"][0]["machines"]:
+        await site.leave(at(10, 10), machine["name"])
+
+    assert await site.state() == "unscheduled"
 
 
 @on_virtual_time
@@ -501,6 +574,20 @@ async def test_an_ended_schedule_is_reported_once_and_leaves_no_problem(code):
 
 
 @on_virtual_time
+async def test_a_replaced_schedule_that_ends_beside_its_successor_was_not_missed():
+    site = await watch(DAILY)
+    for day in (1, 2):
+        await site.cron(at(24 * day + 2), schedule="0 2 * * *")
+
+    await site.leave(at(24 * 2 + 9), "web-1")
+
+    assert await site.look(at(24 * 2 + 10)) == ["scheduleEnded"]
+    assert site.told["why"].count("No machine starts the schedule") == 2
+    assert "missed" not in site.told["why"]
+    assert "also" not in site.told["why"]
+
+
+@on_virtual_time
 async def test_a_run_that_fails_after_the_end_of_its_schedule_is_reported():
     site = await watch(HOURLY)
     grant = await site.begin(at(4))
@@ -602,6 +689,22 @@ async def test_an_unstable_job_with_few_runs_settles_after_about_an_hour(last, t
     assert told == {1: "failed", 2: "has recovered", 3: "is unstable", 6: title}
 
 
+@pytest.mark.parametrize(
+    ("machines", "look_minutes"), [("web-1 web-2 web-3", 1), (PAIR, 12), ("web-1", 30)]
+)
+@on_virtual_time
+async def test_an_unstable_job_that_only_fails_is_reported_although_its_failures_are_dropped(
+    machines, look_minutes
+):
+    site, told = await watch(MINUTELY, machines), []
+    for minute, code in enumerate([1, 0, *[1] * 63], -4):
+        await site.cron(at(3, minute + 5), machines, code=code)
+        if minute >= 0 and minute % look_minutes == 0:
+            told += await site.look(at(3, minute + 5.4))
+
+    assert told == ["unstable", "exitCode"]
+
+
 @on_virtual_time
 async def test_each_failure_of_a_daily_job_is_reported():
     site, told = await watch(DAILY), []
@@ -621,6 +724,17 @@ async def test_failures_that_a_standby_repairs_every_second_minute_are_reported_
         told += await site.reader.kinds(at(3, minute + 0.5))
 
     assert told == ["repaired"]
+
+
+@on_virtual_time
+async def test_a_failure_whose_work_nobody_did_is_reported_although_its_machine_failed_before():
+    site, told = await watch(HOURLY, PAIR), []
+    for hour in (4, 6):
+        await site.cron(at(hour), "web-1 web-2", code=1, attempts=1)
+        await site.cron(at(hour + 1), "web-2 web-1")
+        told += await site.reader.kinds(at(hour + 1, 1))
+
+    assert told == ["repaired", "repaired"]
 
 
 @on_virtual_time
