@@ -1,21 +1,49 @@
-"""Each mistake with a scheduled job is reported in time and until its repair, and nothing else."""
+"""Each mistake with a scheduled job is reported in time and until its repair, and nothing else.
+
+A notifier names the true cause of each problem, in time and once.
+"""
 
 import os
 
 import pytest
 from msgspec.structs import replace
 
-from gorilla.service.jobs import monitor, rules, states
+from gorilla.cli.jobs.notify_plans import Planner
+from gorilla.domain.state.results import JobRun
+from gorilla.service.jobs import (
+    causes,
+    changes,
+    instability,
+    monitor,
+    past,
+    problems,
+    records,
+    rules,
+    states,
+)
+from gorilla.service.jobs.absences import KnownAbsences
+from gorilla.service.jobs.causes import Cause
+from gorilla.service.jobs.changes import Comparison
 from gorilla.service.jobs.clock import LeaderClock
+from gorilla.service.jobs.extensions import Extensions
+from gorilla.service.jobs.problems import Finding, Kind
 from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.jobs.states import JobState
 from gorilla.service.locks import waits
 from gorilla.service.replication import replica
 from gorilla.wire.times import LAST_WALL_MS
+from tests.support.scheduled_year import troubles
 from tests.support.scheduled_year.alerts import check_alerts, job_metrics, job_rules
 from tests.support.scheduled_year.cluster import HEARTBEAT_INTERVAL_S
 from tests.support.scheduled_year.machines import UserYear
 from tests.support.scheduled_year.oracle import ViolationError
+from tests.support.scheduled_year.troubles import (
+    PACES,
+    SITE_TROUBLES,
+    Round,
+    plan_rounds,
+    play_rounds,
+)
 from tests.support.scheduled_year.users import DAY_S, USERS
 from tests.support.selection import long, sized
 from tests.support.service.node import on_virtual_time
@@ -182,3 +210,193 @@ async def test_promtool_finds_a_planted_bug_in_an_alert(expression, tmp_path):
 
     with pytest.raises(AssertionError, match=r'got: \{alertname="GorillaJobFailed"'):
         check_alerts(tmp_path, user.name, year.looks, planted)
+
+
+# The messages of a notifier
+
+TOLD = {
+    *(f"failed: {cause}" for cause in ("exitCode", "leaseExpired")),
+    *(f"missed: {cause}" for cause in ("notStarted", "blocked", "scheduleChanged")),
+    *(f"{kind}: {kind}" for kind in ("lostStandby", "sharedByUsers", "scheduleEnded", "recovered")),
+    *("failed: stopped", "failed: forced", "overrun: hanging", "overrun: slow"),
+    *("repaired: exitCode", "skipped: stopped"),
+}
+"""What the first seed must tell at each pace; a later seed may have a mute notifier just then."""
+
+
+@pytest.mark.parametrize("seed", [1, *map(long, range(2, 3 * YEARS + 1))])
+@pytest.mark.parametrize("pace", PACES)
+@on_virtual_time
+async def test_a_notifier_tells_each_problem_once_in_time_and_with_its_true_cause(pace, seed):
+    rounds = plan_rounds(seed) * sized(1, 3)
+
+    seen = (await play_rounds(PACES[pace], seed, rounds)).seen
+
+    print(dict(sorted(seen.items())))
+    assert all(seen[trouble.__name__] for trouble in SITE_TROUBLES)
+    assert min(seen["failed deliveries"], seen["looks at two problems of one job"]) >= 5
+    if seed == 1:
+        only_frequent = {"failed: unstable", "overrun: silentMachine"}
+        assert set(+seen) >= {*TOLD, "restarts", *(only_frequent if pace == "frequent" else ())}
+
+
+def dead_machine_seems_alive(patch):
+    patch.setattr(Extensions, "is_overdue", lambda *_: False)
+
+
+def live_machine_seems_dead(patch):
+    patch.setattr(Extensions, "is_overdue", lambda *_: True)
+
+
+def hang_is_never_proven(patch):
+    patch.setattr(causes, "_was_hanging", lambda *_: False)
+
+
+def hang_is_called_a_miss(patch):
+    patch.setattr(problems, "_is_miss_explained", lambda *_: False)
+
+
+def failure_hides_a_hang(patch):
+    list_overruns = problems._list_overruns
+    patch.setattr(
+        problems,
+        "_list_overruns",
+        lambda job, *given, **named: () if job.is_failing else list_overruns(job, *given, **named),
+    )
+
+
+def forced_run_is_said_to_have_expired(patch):
+    patch.setattr(problems, "find_failure_cause", lambda _: Cause.LEASE_EXPIRED)
+
+
+def machine_is_guessed_from_the_owner(patch):
+    patch.setattr(JobRun, "known_machine", property(lambda run: run.holder))
+
+
+def last_attempt_may_be_stopped_in_silence(patch):
+    patch.setattr(records, "_was_last_attempt", lambda *_: False)
+
+
+def every_miss_is_blamed_on_the_scheduler(patch):
+    patch.setattr(problems, "find_miss_cause", lambda *_: Cause.NOT_STARTED)
+
+
+def dead_line_looks_like_an_edit(patch):
+    patch.setattr(causes, "find_edited_schedule", lambda job, _: job.schedules[-1])
+
+
+def registration_counts_as_a_start(patch):
+    cut = past._cut_schedule
+    patch.setattr(
+        past, "_cut_schedule", lambda one, *given: cut(replace(one, registered_wall_ms=0), *given)
+    )
+
+
+def each_change_of_an_unstable_job_is_told(patch):
+    patch.setattr(problems, "find_relapse", lambda *_, **__: None)
+
+
+def unstable_job_settles_after_its_failures_are_dropped(patch):
+    patch.setattr(instability, "STEADY_FAILURES", 30)
+    patch.setattr(changes, "may_have_dropped_relapse", lambda *_: False)
+
+
+def each_job_reports_the_lost_machine(patch):
+    patch.setattr(KnownAbsences, "drop_known", lambda _, findings: list(findings))
+
+
+def first_warning_hides_all_others(patch):
+    list_warnings, topics = problems._list_warnings, frozenset(["warning"])
+    patch.setattr(
+        problems,
+        "_list_warnings",
+        lambda job: (replace(x, topics=topics) for x in list_warnings(job)),
+    )
+
+
+def machine_that_has_left_is_missing(patch):
+    find = states.find_lost_standby
+
+    def find_among_all(schedule, *given):
+        starters = tuple(replace(one, left_wall_ms=0) for one in schedule.starters)
+        return find(replace(schedule, starters=starters), *given)
+
+    patch.setattr(states, "find_lost_standby", find_among_all)
+
+
+def end_of_a_warning_is_a_recovery(patch):
+    def list_return(comparison):
+        if comparison.earlier_absences and not comparison._after.absences:
+            yield Finding(Kind.RECOVERED, absences=comparison.earlier_absences)
+
+    patch.setattr(Comparison, "_list_return", list_return)
+
+
+def recovery_is_not_told(patch):
+    patch.setattr(Comparison, "_list_improvement", lambda _: [])
+
+
+def schedule_ends_in_silence(patch):
+    patch.setattr(Comparison, "_list_ended_schedules", lambda _: ())
+
+
+def warnings_are_not_told(patch):
+    patch.setattr(problems, "_list_warnings", lambda _: ())
+
+
+def miss_between_two_deliveries_is_lost(patch):
+    patch.setattr(Comparison, "_list_skip", lambda _: ())
+
+
+def checkpoint_stands_still(patch):
+    advance = Planner._advance
+
+    def keep_time(planner, old, *given):
+        new = advance(planner, old, *given)
+        return replace(new, since=old.since or new.since)
+
+    patch.setattr(Planner, "_advance", keep_time)
+
+
+PLANTED_IN_MESSAGES = [
+    (dead_machine_seems_alive, Round("hangs, and then dies"), "not told|false cause"),
+    (live_machine_seems_dead, Round("hangs"), "false cause"),
+    (hang_is_never_proven, Round("hangs"), "not told"),
+    (hang_is_called_a_miss, Round("hangs"), "false cause"),
+    (failure_hides_a_hang, Round("fails, and then hangs"), "not told"),
+    (forced_run_is_said_to_have_expired, Round(rare="is forced"), "false cause"),
+    (machine_is_guessed_from_the_owner, Round("fails"), "false cause"),
+    (last_attempt_may_be_stopped_in_silence, Round(rare="is stopped"), "not told"),
+    (every_miss_is_blamed_on_the_scheduler, Round(rare="is blocked"), "false cause"),
+    (dead_line_looks_like_an_edit, Round(site=troubles.registers_a_dead_line), "false cause"),
+    (registration_counts_as_a_start, Round(), "recovery without a problem"),
+    (each_change_of_an_unstable_job_is_told, Round("keeps changing"), "noise"),
+    (
+        unstable_job_settles_after_its_failures_are_dropped,
+        Round("changes, and then fails"),
+        "not told",
+    ),
+    (each_job_reports_the_lost_machine, Round(site=troubles.goes_silently), "told twice"),
+    (first_warning_hides_all_others, Round(site=troubles.two_go_one_after_the_other), "not told"),
+    (machine_that_has_left_is_missing, Round(site=troubles.leaves), "false cause"),
+    (end_of_a_warning_is_a_recovery, Round(site=troubles.is_dismissed), "false all-clear"),
+    (recovery_is_not_told, Round("fails"), "not told"),
+    (schedule_ends_in_silence, Round(site=troubles.edits_a_schedule), "not told"),
+    (warnings_are_not_told, Round(site=troubles.has_two_users), "not told"),
+    (miss_between_two_deliveries_is_lost, Round(rare="is not started", mute=15), "not told"),
+    (checkpoint_stands_still, Round("fails"), "told twice"),
+]
+
+
+@pytest.mark.parametrize(
+    ("plant", "trouble", "broken"),
+    PLANTED_IN_MESSAGES,
+    ids=[case[0].__name__ for case in PLANTED_IN_MESSAGES],
+)
+@on_virtual_time
+async def test_the_reader_of_messages_finds_a_planted_bug(plant, trouble, broken, monkeypatch):
+    pace = PACES["nightly" if plant is registration_counts_as_a_start else "frequent"]
+    plant(monkeypatch)
+
+    with pytest.raises(ViolationError, match=f"^({broken})"):
+        await play_rounds(pace, 2, [trouble])
