@@ -404,7 +404,7 @@ def _explain_sharing(_view: JobView, finding: Finding) -> _Words:
         f"The users {'; '.join(who)} start this job. Each due time runs for only one of them, and "
         "the others are skipped.",
         "If each user's command must run, give each user's job another name, for example with "
-        "the --prefix of gorilla crontab convert. Otherwise keep only one user's line.",
+        "a prefix for each user. Otherwise keep only one user's line.",
         machines=[one.machine for one in shared],
     )
 

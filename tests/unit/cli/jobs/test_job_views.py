@@ -148,6 +148,17 @@ async def test_ended_schedule_says_when_and_by_whom_until_it_is_started_again():
 
 
 @on_virtual_time
+async def test_remedy_for_several_users_fits_the_terminal():
+    site = Site()
+    await site.cron("03:00", "anna@web-1 ben@web-1")
+    await site.cron("03:01", "anna@web-1 ben@web-1")
+
+    [remedy] = suggest_remedies(await site.job())
+
+    assert max(map(len, render_view(remedy, 60))) <= 60
+
+
+@on_virtual_time
 async def test_node_of_0_5_0_still_gets_a_problem_and_the_commands_that_end_it():
     site = Site("0 * * * *")
     await site.cron("03:00", code=3, attempts=1)
