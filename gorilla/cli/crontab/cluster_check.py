@@ -13,7 +13,7 @@ from gorilla.cli.crontab.job_names import split_digest
 from gorilla.cli.crontab.line_jobs import Job
 from gorilla.cli.crontab.marks import ACCEPT_MARK, is_accepted
 from gorilla.cli.crontab.notifier_check import Notifier
-from gorilla.cli.crontab.time_fields import are_equal_schedules, normalize_schedule
+from gorilla.cli.crontab.time_fields import identify_schedule
 from gorilla.cli.failures import CommandError, explain_error
 from gorilla.cli.settings import Settings
 from gorilla.client import Client
@@ -57,8 +57,8 @@ class Connection(NamedTuple):
 
     def find_known_schedule(self, job: Job) -> ScheduleBody | None:
         """Return the line's schedule as the cluster knows it, in any spelling."""
-        known = self.list_known_schedules(job.name)
-        return next((one for one in known if are_equal_schedules(one.schedule, job.schedule)), None)
+        known, own = self.list_known_schedules(job.name), identify_schedule(job.schedule)
+        return next((one for one in known if identify_schedule(one.schedule) == own), None)
 
     def register(self, job: Job) -> bool:
         """Tell the cluster that this machine starts a job; return whether its schedule is new.
@@ -262,10 +262,10 @@ def _check_other_users(job: Job, connection: Connection) -> Iterator[Finding]:
 def _compare_schedules(connection: Connection) -> Iterator[Finding]:
     """Report the schedules that the cluster knows for the crontab's jobs, and that no line has."""
     scheduled = [job for job in connection.jobs if job.schedule]
-    own = {(job.name, normalize_schedule(job.schedule)) for job in scheduled}
+    own = {(job.name, identify_schedule(job.schedule)) for job in scheduled}
     for job in scheduled:
         for known in connection.list_known_schedules(job.name):
-            if (job.name, normalize_schedule(known.schedule)) not in own:
+            if (job.name, identify_schedule(known.schedule)) not in own:
                 text = (
                     f"the cluster knows {job.name} with the schedule {known.schedule!r}. "
                     f"{_advise_on_schedule(job, known, connection.cluster.cluster_version)}"

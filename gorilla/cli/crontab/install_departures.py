@@ -16,7 +16,7 @@ from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, parse_cro
 from gorilla.cli.crontab.invocations import Invocation, find_invocations, may_use_gorilla
 from gorilla.cli.crontab.own_line import is_ignored_name, is_system_crontab, list_crontabs
 from gorilla.cli.crontab.surroundings import Surroundings, find_surroundings
-from gorilla.cli.crontab.time_fields import expand_schedule, normalize_schedule
+from gorilla.cli.crontab.time_fields import expand_schedule, identify_schedule
 from gorilla.cli.invocation import CliState
 from gorilla.cli.settings import GlobalOptions, resolve_settings
 from gorilla.client import Client
@@ -133,7 +133,7 @@ class _StartedSchedules:
     def may_include(self, name: str, schedule: str) -> bool:
         name = to_nfc(name)
         return (
-            (name, normalize_schedule(schedule)) in self._schedules
+            (name, identify_schedule(schedule)) in self._schedules
             or name in self._names
             or name.startswith(tuple(self._beginnings))
             or any(name in command for command in self._unparsed)
@@ -147,9 +147,11 @@ class _StartedSchedules:
             self._beginnings.add(re.split(r"[$`]", name)[0])
         try:
             schedule = split_zone_prefix(stated.text)[1] if stated else line.schedule
-            self._schedules.add((name, expand_schedule(schedule)))
+            expand_schedule(schedule)
         except ValueError:
             self._names.add(name)
+        else:
+            self._schedules.add((name, identify_schedule(schedule)))
 
 
 def _list_lines(crontab: Crontab, cron: Cron | None) -> Iterator[CronLine]:

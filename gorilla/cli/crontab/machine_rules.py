@@ -2,7 +2,7 @@
 
 import re
 from itertools import pairwise
-from typing import Final, cast
+from typing import Final
 
 from gorilla.cli.crontab.converted_lines import JobLine, Objection, Work
 from gorilla.cli.crontab.crontab_lines import Cron
@@ -121,7 +121,7 @@ def find_random_delay(job: JobLine) -> Objection | None:
 
 def find_shortest_interval_s(schedule: str) -> int:
     """Return the least time between two due times, at most a day. Raises ValueError."""
-    minutes, hours, *_ = cast("tuple[frozenset[int], ...]", expand_schedule(schedule))
+    minutes, hours, *_ = expand_schedule(schedule)
     times_s = sorted(hour * 3600 + minute * 60 for hour in hours for minute in minutes)
     return min(later - one for one, later in pairwise([*times_s, times_s[0] + _DAY_S]))
 

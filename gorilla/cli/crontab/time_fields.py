@@ -2,7 +2,8 @@
 
 import re
 from collections.abc import Hashable, Mapping
-from typing import Final
+from itertools import product
+from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.crontab_lines import Cron
 from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
@@ -36,16 +37,28 @@ _ITEM_PATTERNS: Final = {
 
 _ALL_DAYS: Final = frozenset(range(1, 32))
 _ALL_WEEKDAYS: Final = frozenset(range(7))
+_CLOCK_CHANGE_HOURS: Final = frozenset({21, 22, 23, 0, 1, 2, 3})
 
 
-def expand_schedule(schedule: str) -> Hashable:
-    """Return a value that is equal for all spellings of a schedule.
+class TimeFields(NamedTuple):
+    """The values of each field; ``is_either`` means that the day or the weekday must match."""
+
+    minutes: frozenset[int]
+    hours: frozenset[int]
+    days: frozenset[int]
+    months: frozenset[int]
+    weekdays: frozenset[int]
+    is_either: bool
+
+
+def expand_schedule(schedule: str) -> TimeFields:
+    """Return the values of a schedule's fields, however they are spelled.
 
     Raises:
         ValueError: The schedule is invalid, or has an extension such as ``L`` or a sixth field.
 
     """
-    texts = _NAMED_SCHEDULES.get(schedule.lower(), schedule.lower()).replace("?", "*").split()
+    texts = _split_fields(schedule)
     if len(texts) != len(_FIELDS) or len(schedule) > EXPRESSION_CHARS_MAX:
         raise ValueError(
             f"the schedule is neither five fields of at most {EXPRESSION_CHARS_MAX} characters nor "
@@ -60,7 +73,7 @@ def expand_schedule(schedule: str) -> Hashable:
         is_either, days, weekdays = False, _ALL_DAYS, _ALL_WEEKDAYS
     if not is_either and min(days) > max(_DAYS_IN_MONTHS[month - 1] for month in months):
         raise ValueError("the schedule is never due")
-    return minutes, hours, days, months, weekdays, is_either
+    return TimeFields(minutes, hours, days, months, weekdays, is_either)
 
 
 def validate_schedule(schedule: str) -> None:
@@ -78,7 +91,23 @@ def normalize_schedule(schedule: str) -> Hashable:
     try:
         return expand_schedule(schedule)
     except ValueError:
-        return tuple(schedule.lower().replace("?", "*").split())
+        return tuple(_split_fields(schedule))
+
+
+def identify_schedule(schedule: str) -> Hashable:
+    """Return a key that is equal for the spellings that a node takes for one schedule."""
+    try:
+        minutes, hours, days, months, weekdays, is_either = expand_schedule(schedule)
+    except ValueError:
+        return normalize_schedule(schedule)
+    dates = tuple(
+        (month, day, _ALL_WEEKDAYS if is_either and day in days else weekdays)
+        for month, day in product(sorted(months), sorted(_ALL_DAYS if is_either else days))
+        if day <= _DAYS_IN_MONTHS[month - 1]
+    )
+    # A leading * decides what cron does when the clocks change.
+    is_wildcard = any(text.startswith("*") for text in _split_fields(schedule)[:2])
+    return minutes, hours, dates, is_wildcard and not hours.isdisjoint(_CLOCK_CHANGE_HOURS)
 
 
 def find_dialect_error(schedule: str, cron: Cron) -> str:
@@ -101,6 +130,10 @@ def find_dialect_error(schedule: str, cron: Cron) -> str:
                 f"{words}, rising ranges, and steps only after * or a range"
             )
     return ""
+
+
+def _split_fields(schedule: str) -> list[str]:
+    return _NAMED_SCHEDULES.get(schedule.lower(), schedule.lower()).replace("?", "*").split()
 
 
 def _is_understood(item: str, allowed: range, names: Mapping[str, int], cron: Cron) -> bool:
