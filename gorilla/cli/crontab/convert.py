@@ -35,7 +35,6 @@ class Decisions(NamedTuple):
         choose_options: Returns more words for ``gorilla cron`` in a newly converted line.
         accepted: The lines to mark as accepted.
         local: The lines to mark as belonging to each machine; a converted one loses ``gorilla``.
-        rewritten: The number and kind of each doubt whose better line is written, certain or not.
 
     """
 
@@ -43,7 +42,6 @@ class Decisions(NamedTuple):
     choose_options: Callable[[NewJob], Sequence[str]] | None = None
     accepted: Collection[int] = ()
     local: Collection[int] = ()
-    rewritten: Collection[tuple[int, DoubtKind]] = ()
 
 
 class Note(NamedTuple):
@@ -175,8 +173,8 @@ class _Draft:
         self._apply_marks(decisions)
         jobs, doubts = self._judge()
         settled: list[Doubt] = []
-        for _ in range(_REWRITES_MAX):
-            chosen = {one.number: one for one in reversed(doubts) if _is_chosen(one, decisions)}
+        for _ in range(_REWRITES_MAX if decisions.writes_certain else 0):
+            chosen = {x.number: x for x in reversed(doubts) if x.better and x.is_certain}
             if not chosen:
                 break
             for doubt in chosen.values():
@@ -229,11 +227,6 @@ class _Draft:
                 yield line.head + line.command
             else:
                 yield text
-
-
-def _is_chosen(doubt: Doubt, decisions: Decisions) -> bool:
-    is_wanted = (doubt.number, doubt.kind) in decisions.rewritten
-    return bool(doubt.better) and (is_wanted or (doubt.is_certain and decisions.writes_certain))
 
 
 def _point_out(job: JobLine) -> Iterator[str]:

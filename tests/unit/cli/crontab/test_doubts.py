@@ -6,7 +6,7 @@ import pytest
 
 from gorilla.cli.crontab.convert import Decisions, convert_crontab
 from gorilla.cli.crontab.crontab_lines import Cron, parse_crontab
-from gorilla.cli.crontab.doubts import DoubtKind, differ_only_in_digest, find_doubts
+from gorilla.cli.crontab.doubts import differ_only_in_digest, find_doubts
 from gorilla.cli.crontab.shell_words import parse_shell_line
 from gorilla.cli.terminal.tables import render_view
 from tests.support.cli.cron_model import read_command
@@ -367,7 +367,9 @@ def test_only_bash_has_a_redirection_of_both_streams():
 )
 def test_a_mark_without_effect_is_doubtful_and_its_better_line_settles_it(text):
     (doubt,) = convert(text).doubts
-    rewritten = convert(text, rewritten={(doubt.number, DoubtKind.MARK)})
+    lines = text.split("\n")
+    lines[doubt.number - 1] = doubt.better
+    rewritten = convert("\n".join(lines))
 
     assert doubt.kind == "mark"
     assert rewritten.doubts == list_kinds(rewritten.text) == []
@@ -467,20 +469,20 @@ def test_decisions_change_the_lines_that_they_name_and_a_repeat_changes_nothing(
         "@daily m || true"
     )
 
-    result = convert(text, rewritten={(2, DoubtKind.GUARD)}, accepted={3}, local={4, 6}, **settings)
+    result = convert(text, accepted={3}, local={4, 6}, **settings)
 
     names = [word for word in result.text.split() if word.startswith("cron/")]
     assert result.text == (
         "@daily gorilla cron {} --attempts 1 -- bash -o pipefail -c 'a | b'\n"
-        "@daily is-primary && gorilla cron {} -- bash -o pipefail -c 'c | d'\n"
+        "@daily gorilla cron {} -- bash -o pipefail -c 'is-primary && c | d'\n"
         "# gorilla: accept\n@daily gorilla cron {} --wait-all --attempts 1 -c 'e &'\n"
         "# gorilla: local\n@daily logrotate f >> g 2>&1\n"
         "@daily gorilla cron h --timeout 9 -- bash -o pipefail -c 'h | i'\n"
         "# gorilla: local\n@daily ( j; l ) >> k 2>&1\n"
         "@daily gorilla cron {} --attempts 1 -c 'm || true'\n"
     ).format(*names)
-    assert [doubt.number for doubt in result.doubts] == [7]
-    assert [doubt.number for doubt in result.settled] == [1, 2, 2, 5]
+    assert [doubt.number for doubt in result.doubts] == [2, 7]
+    assert [doubt.number for doubt in result.settled] == [1, 2, 5]
     assert convert(result.text.rstrip(), **settings).text == result.text
 
 
