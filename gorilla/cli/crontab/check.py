@@ -104,11 +104,10 @@ def check_crontab(
         )
 
 
-def register_jobs(report: CheckReport, *, despite: FindingKind | None = None) -> Registration:
-    """Register the scheduled jobs whose lines have only notes, and findings of ``despite``."""
-    excluded = {
-        one.line for one in report.findings if one.grade != "note" and one.kind is not despite
-    }
+def register_jobs(report: CheckReport, *, despite_findings: bool = False) -> Registration:
+    """Register the scheduled jobs; by default, only those whose lines have nothing but notes."""
+    findings = () if despite_findings else report.findings
+    excluded = {one.line for one in findings if one.grade != "note"}
     new_schedules, failures = 0, list[Finding]()
     for connection in report.connections:
         jobs = [job for job in connection.jobs if job.schedule and job.line.number not in excluded]

@@ -109,8 +109,8 @@ def install(cli: CliState, /, **given: Any) -> None:
     A doubtful line gets a question at a terminal. Otherwise, and with --yes, nothing is installed
     until the line is rewritten, accepted or marked as local.
 
-    Exit codes: 0 all is done; 1 a line has a problem or a doubt, or the registration or the proof
-    has failed. After a failure, the message says whether the crontab is installed.
+    Exit codes: 0 all is done; 1 a line has a problem or a doubt, or a later step has failed. After
+    a failure, the message says whether the crontab is installed.
     """
     notifier = NotifierOptions(*(given.pop(name) for name in NotifierOptions._fields))
     request, daemon = _Request(**given, notifier=notifier), find_daemon()
@@ -120,7 +120,7 @@ def install(cli: CliState, /, **given: Any) -> None:
         installed, url_file = UserCrontab(), UrlFile(notifier.webhook)
         cleanup.enter_context(url_file.provided())
         plan = _make_plan(cli, request, daemon, installed, url_file, cleanup)
-        show_plan(cli, plan, notifier)
+        show_plan(cli, plan, notifier, daemon.cron or Cron.DEBIAN)
         if plan.needs_consent:
             question = "Install this crontab?" if plan.changes_crontab else "Go on?"
             cli.confirm(question, yes=request.yes)

@@ -6,13 +6,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from gorilla.cli.crontab.check import CheckReport
-from gorilla.cli.crontab.crontab_lines import Crontab
+from gorilla.cli.crontab.crontab_lines import Cron, Crontab
 from gorilla.cli.crontab.findings import Finding, FindingKind
 from gorilla.cli.crontab.install_departures import Departure, Starter
 from gorilla.cli.crontab.install_draft import Draft, list_job_names
 from gorilla.cli.crontab.install_notifier import NotifierOptions
 from gorilla.cli.crontab.install_review import describe_finding
 from gorilla.cli.crontab.invocations import is_notifier
+from gorilla.cli.crontab.notifier_check import check_notifier_output
 from gorilla.cli.invocation import CliState
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import shell_join
@@ -46,7 +47,7 @@ class Plan(NamedTuple):
         return bool(self.changes_crontab or self.departures or self.url_file)
 
 
-def show_plan(cli: CliState, plan: Plan, notifier: NotifierOptions) -> None:
+def show_plan(cli: CliState, plan: Plan, notifier: NotifierOptions, cron: Cron) -> None:
     out = cli.out
     old, new = plan.before.lines, plan.draft.crontab.lines
     if out.form == "table":
@@ -58,9 +59,11 @@ def show_plan(cli: CliState, plan: Plan, notifier: NotifierOptions) -> None:
     if plan.url_file:
         out.say(f"The webhook's URL will be stored in {plan.url_file}, which only you can read.")
     warnings = (
-        *_warn_of_losses(plan),
+        *(f"the installed crontab loses this line: {text.expandtabs(1)}" for text in plan.lost),
+        *_warn_of_unchecked_jobs(plan.report),
         *_warn_of_rollout(plan),
         *_warn_of_clusters(cli, plan),
+        *_warn_of_silence(plan, cron),
         *_warn_of_notifier(plan, notifier),
     )
     for text in warnings:
@@ -100,9 +103,11 @@ def _describe_consequences(plan: Plan) -> Iterator[str]:
     yield f"{format_count(len(jobs), 'job')} will run through the cluster {clusters}:"
     yield "- Each run happens on one machine, and not always on the same one."
     yield "- If a machine is down at the start, another one runs the job."
-    attempts = (job.invocation.options.get("--attempts") for job in jobs)
+    attempts = [job.invocation.options.get("--attempts") for job in jobs]
     if any(word and word.text == "1" for word in attempts):
         yield "- A run that fails or dies is reported, not repeated; --attempts 2 allows a retry."
+    if None in attempts:
+        yield "- Without --attempts, as on a line with a guard, other machines repeat a failed run."
     yield "- A failed run's last error output leaves the machine, unless it has --no-failure-text."
     yield "- A hung run blocks the later ones, unless its line has --max-runtime."
     yield "- A long outage of the cluster stops the jobs."
@@ -115,13 +120,19 @@ def _describe_edits(plan: Plan) -> Iterator[str]:
         yield f"This machine will leave the schedule {one.schedule!r} of {one.name}. {outcome}"
 
 
-def _warn_of_losses(plan: Plan) -> Iterator[str]:
-    for text in plan.lost:
-        yield f"the installed crontab loses this line: {text.expandtabs(1)}"
-    if unchecked := {one.line for one in plan.report.findings if one.grade == "unchecked"}:
+def _list_unchecked_jobs(report: CheckReport) -> set[int]:
+    """Return the lines that seem to have a job, whose options or settings are unknown."""
+    findings = (one for one in report.findings if one.kind is FindingKind.LINE)
+    unchecked = {one.line for one in findings if one.grade == "unchecked"}
+    return unchecked - {job.line.number for job in report.jobs}
+
+
+def _warn_of_unchecked_jobs(report: CheckReport) -> Iterator[str]:
+    if unchecked := _list_unchecked_jobs(report):
         yield (
             f"{format_count(len(unchecked), 'line')} could not be checked. The cluster learns of "
-            "such a job only at its first start."
+            "such a job only at its first start"
+            + ("." if report.jobs else ", and cron can't prove this installation.")
         )
 
 
@@ -149,13 +160,28 @@ def _warn_of_clusters(cli: CliState, plan: Plan) -> Iterator[str]:
         )
 
 
-def _warn_of_notifier(plan: Plan, options: NotifierOptions) -> Iterator[str]:
-    report, lines = plan.report, list(filter(is_notifier, plan.draft.crontab.jobs))
-    if report.jobs and not lines:
+def _warn_of_silence(plan: Plan, cron: Cron) -> Iterator[str]:
+    report = plan.report
+    notifiers = {line.number for line in plan.draft.crontab.jobs if is_notifier(line)}
+    unheard = {
+        one.line.number
+        for one in report.notifiers
+        if any(grade != "unchecked" for grade, _ in check_notifier_output(one, cron))
+    }
+    if notifiers <= unheard and (report.jobs or _list_unchecked_jobs(report)):
+        remedy = (
+            "This crontab's notifier needs another destination."
+            if notifiers
+            else "Add --webhook-file FILE, --notify-command LINE or --notify-mail."
+        )
         yield (
             "nobody will be told when a job fails or doesn't run, unless another machine has a "
-            "notifier. Add --webhook-file FILE, --notify-command LINE or --notify-mail."
+            f"notifier. {remedy}"
         )
+
+
+def _warn_of_notifier(plan: Plan, options: NotifierOptions) -> Iterator[str]:
+    report, lines = plan.report, list(filter(is_notifier, plan.draft.crontab.jobs))
     is_added = any(line.number not in plan.draft.source_numbers for line in lines)
     if lines and options.destinations and not (is_added or _has_destination(report, options)):
         yield (

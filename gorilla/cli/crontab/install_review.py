@@ -48,7 +48,7 @@ def review_drafts(
     while True:  # each round needs a new decision
         draft = drafter.write()
         with check(draft.crontab) as report:
-            doubts, problems = _group_doubts(draft, report), _list_problems(report)
+            doubts, problems = _group_doubts(draft, report), _list_problems(draft, report)
             if not (doubts or problems):
                 yield draft, report
                 return
@@ -71,10 +71,25 @@ def describe_finding(draft: Draft, finding: Finding) -> str:
     return place + Finding(number, finding.grade, finding.text, finding.kind).describe()
 
 
-def _list_problems(report: CheckReport) -> list[Finding]:
+def _list_problems(draft: Draft, report: CheckReport) -> list[Finding]:
     """Another schedule is no problem here, because an edit is what the installation is for."""
-    problems = (one for one in report.findings if one.grade == "problem")
-    return [one for one in problems if one.kind is not FindingKind.OTHER_SCHEDULE]
+    found = (one for one in report.findings if one.grade == "problem")
+    problems = [one for one in found if one.kind is not FindingKind.OTHER_SCHEDULE]
+    troubled = {one.line for one in problems}
+    return sorted([*problems, *(x for x in _refuse_unconverted(draft) if x.line not in troubled)])
+
+
+def _refuse_unconverted(draft: Draft) -> Iterator[Finding]:
+    """A job must not run on every machine unless the user has said so."""
+    reasons = {note.number: note.text for note in draft.notes if note.is_left}
+    for line in draft.crontab.jobs:
+        reason = reasons.get(draft.source_numbers.get(line.number, 0))
+        if reason and line.schedule != "@reboot":
+            text = (
+                f"it can't be converted, so it would run on every machine: {reason}. If it belongs "
+                f"to each machine, put `{LOCAL_MARK}` above it, or select it with --local TEXT"
+            )
+            yield Finding(line.number, "problem", text)
 
 
 def _group_doubts(draft: Draft, report: CheckReport) -> dict[int, list[Doubt]]:

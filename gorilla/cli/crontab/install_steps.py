@@ -9,7 +9,6 @@ import msgspec
 
 from gorilla.cli.crontab.check import register_jobs
 from gorilla.cli.crontab.daemon import Daemon
-from gorilla.cli.crontab.findings import FindingKind
 from gorilla.cli.crontab.install_files import InstallFiles
 from gorilla.cli.crontab.install_notifier import UrlFile
 from gorilla.cli.crontab.install_plan import Plan
@@ -130,7 +129,8 @@ class Installation:
         self._out.say(f"While the cluster is away: crontab - < {shell_quote(backup)}")
 
     def _register(self) -> None:
-        new, failures = register_jobs(self._plan.report, despite=FindingKind.OTHER_SCHEDULE)
+        # The lines are installed, so one that never starts must be reported as missed.
+        new, failures = register_jobs(self._plan.report, despite_findings=True)
         for failure in failures:
             self._out.say(describe_finding(self._plan.draft, failure), "bad")
         if failures:
@@ -139,9 +139,11 @@ class Installation:
         self._outcome.new_schedules = new
         self._outcome.changed |= bool(new)
         if self._outcome.changed:
-            self._out.say(f"Registered the jobs, with {format_count(new, 'new schedule')}.")
+            news = f", with {format_count(new, 'new schedule')}" if new else ""
+            self._out.say(f"Registered the jobs{news}.")
 
     def _leave(self) -> None:
+        kept = 0
         for departure in self._plan.departures:
             body, name = departure.send(), departure.name
             what = f"the schedule {departure.schedule!r} of {name}"
@@ -152,7 +154,16 @@ class Installation:
                 leave = shell_join(
                     "gorilla", "job", "leave", name, "--schedule", departure.schedule
                 )
-                self._out.warn(f"this token has not started {what}. With the one that has: {leave}")
+                kept += 1
+                self._out.say(
+                    f"Could not leave {what}. If another token started it: {leave}", "bad"
+                )
+        if kept:
+            raise CommandError(
+                f"The cluster may still expect {format_count(kept, 'old schedule')} from this "
+                "machine. Leave with that token, or let an operator run gorilla job dismiss.",
+                ExitCode.CONFLICT,
+            )
 
     def _prove(self, proof: Proof) -> None:
         seen = proof.run(self._installed, self._out)

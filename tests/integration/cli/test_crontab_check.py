@@ -487,7 +487,7 @@ def test_a_crontab_can_be_checked_and_registered_before_it_is_installed(
         assert problem.kind is FindingKind.OTHER_SCHEDULE
         assert any("b, c" in one.text for one in report.findings)
         assert register_jobs(report) == (0, [])
-        assert register_jobs(report, despite=problem.kind) == (1, [])
+        assert register_jobs(report, despite_findings=True) == (1, [])
     assert capsys.readouterr() == ("", "")
 
 

@@ -22,9 +22,11 @@ from gorilla.cli.crontab import (
     proof,
     surroundings,
 )
+from gorilla.cli.crontab.install_departures import Departure
 from gorilla.cli.failures import ExitCode
 from gorilla.client import Client
 from gorilla.domain.access import Right
+from gorilla.wire.job_requests import DepartureBody
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.served import served_api
 from tests.support.cli.invoking import DEAD, Terminal, gorilla, started
@@ -196,6 +198,7 @@ def test_a_crontab_is_converted_saved_and_registered_and_a_repeat_changes_nothin
     assert second.lines.replace("web-2", "web-1") == machine.lines
     assert "-*/2 * * * * job poll\n" in first.out
     assert "reported, not repeated" in first.err
+    assert "a line with a guard" in first.err
     assert "line 8 runs on every machine" in first.err
     [backup] = machine.backups
     assert backup.read_text() == machine.head + lines
@@ -267,6 +270,7 @@ def test_each_doubtful_line_gets_a_question_at_a_terminal(machine):
         (f"GORILLA_CRONTAB=other\n{NIGHTLY}", [], "Remove that variable"),
         (f"GORILLA_ENDPOINTS={DEAD}\n{NIGHTLY}", ["--deadline", "0.1"], "in cron's environment"),
         ("0 3 * * * nothing\n", ["--webhook", DEAD], "is not in cron's PATH"),
+        (f"{NIGHTLY}SHELL=/bin/tcsh\n{NIGHTLY}", [], "line 5: problem: it can't be converted"),
     ],
     ids=lambda value: value[:30] if isinstance(value, str) else "",
 )
@@ -279,6 +283,42 @@ def test_an_error_before_the_installation_changes_nothing(machine, starters, lin
     assert text in ran.err
     assert (machine.writes, machine.backups, starters()) == (0, [], {})
     assert [path.name for path in machine.home.glob(".config/gorilla/*")] == ["config.toml"]
+
+
+def test_a_line_that_cannot_be_converted_is_installed_once_it_is_local(machine):
+    machine.write(f"0 3 * * * job {'x' * 980}\n")
+
+    assert "would run on every machine" in machine.install("--accept", "job").err
+    assert machine.install("--local", "job").code == ExitCode.OK
+
+
+def test_a_job_whose_program_only_cron_may_find_is_registered(machine, starters, tmp_path):
+    (tmp_path / "environment").write_text(f"PATH={machine.path}\n")
+    machine.spool.write_text(
+        f"GORILLA_MACHINE=web-1\n0 3 * * * {machine.home}/bin/gorilla cron cron/a-1 -c job\n"
+    )
+
+    ran = machine.install()
+
+    assert "line 2: unchecked" in ran.err
+    assert "first start" not in ran.err
+    assert starters() == {("cron/a", "0 3 * * *"): ["web-1"]}
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "0 3 * * * . bin/job && gorilla cron cron/a -c job\n",
+        f"{NIGHTLY}* * * * * gorilla job notify >> messages\n",
+    ],
+)
+def test_nobody_will_be_told_of_an_unchecked_job_or_through_a_file(machine, lines):
+    machine.write(lines)
+
+    err = machine.install().err
+
+    assert "nobody will be told" in err
+    assert ("cron can't prove" in err) == ("unchecked" in err)
 
 
 def test_other_schedulers_and_missing_consent_are_refused(machine):
@@ -375,6 +415,33 @@ def test_a_moved_job_is_left_by_each_machine_until_its_old_schedule_ends(machine
     assert machine.run("--no-wait").code == ExitCode.OK
     assert "which has ended" in second.install().err
     assert starters() == {("cron/job", "0 4 * * *"): ["web-1", "web-2"]}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_same"),
+    [("0 */6 * * *", "0 0,6,12,18 * * *", False), ("0 0 31 * *", "0 0 31 1-3,5,7,8,10,12 *", True)],
+)
+def test_a_respelled_schedule_is_left_only_if_the_cluster_takes_it_for_another(
+    machine, starters, old, new, is_same
+):
+    machine.write(f"{old} job\n")
+    machine.install()
+    machine.edit(re.escape(old), new)
+
+    assert json.loads(machine.install("-o", "json").out)["changed"] != is_same
+    assert starters() == {("cron/job", old if is_same else new): ["web-1"]}
+
+
+def test_a_schedule_that_the_cluster_does_not_let_go_is_no_success(machine, monkeypatch):
+    machine.write(NIGHTLY)
+    machine.install()
+    machine.edit("^0 3", "0 4")
+    monkeypatch.setattr(Departure, "send", lambda _: DepartureBody(left=(), ended=()))
+
+    ran = machine.install()
+
+    assert ran.code == ExitCode.CONFLICT
+    assert "Not finished: leaving the old schedules." in ran.err
 
 
 @pytest.mark.parametrize(
