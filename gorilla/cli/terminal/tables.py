@@ -23,7 +23,7 @@ _OUTER_SPACES_PATTERN: Final = r"\A +| +\Z"
 _BREAK_AFTER_CHARS: Final = "/-_.:,;@+"
 _COMMAND_START_PATTERN: Final = (
     r"(?<![^\s(`])(?:(?:gorillad?|chmod|chown|curl|export|kill|pip|uv|--[a-z-]+) \S|GRANT |CREATE )"
-    r"|(?<=Write: )\S"
+    r"|(?<=Write: )\S|crontab - <"
 )
 """Matches the start of a shell command, of a crontab line, or of an option with its value, in a
 message from this program or from a node."""

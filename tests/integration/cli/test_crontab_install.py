@@ -243,6 +243,7 @@ def test_each_doubtful_line_gets_a_question_at_a_terminal(machine):
     terminal.type("y\n")
 
     assert terminal.end() == ExitCode.OK, terminal.text
+    assert f"crontab - < {machine.backups[0]}\n" in terminal.text
     assert without_digests(machine.lines).splitlines() == [
         "0 3 * * * gorilla cron cron/job --attempts 1 -c 'job a'",
         "# gorilla: accept",
