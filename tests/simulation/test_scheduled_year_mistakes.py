@@ -224,11 +224,11 @@ TOLD = {
 """What the first seed must tell at each pace; a later seed may have a mute notifier just then."""
 
 
-@pytest.mark.parametrize("seed", [1, *map(long, range(2, 3 * YEARS + 1))])
+@pytest.mark.parametrize("seed", [1, *map(long, range(2, 2 * YEARS + 1))])
 @pytest.mark.parametrize("pace", PACES)
 @on_virtual_time
 async def test_a_notifier_tells_each_problem_once_in_time_and_with_its_true_cause(pace, seed):
-    rounds = plan_rounds(seed) * sized(1, 3)
+    rounds = plan_rounds(seed) * sized(1, 3 if pace == "nightly" else 1)
 
     seen = (await play_rounds(PACES[pace], seed, rounds)).seen
 

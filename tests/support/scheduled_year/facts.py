@@ -44,6 +44,7 @@ class Line:
         fates: What happens at the coming due times; see ``troubles.py``.
         left_s: When each machine left the schedule, or was dismissed.
         second_user_on: The machine on which another user has the same line.
+        edited_s: When the first machine got another schedule in its place.
 
     """
 
@@ -56,7 +57,7 @@ class Line:
     dues: list[Due] = field(default_factory=list)
     left_s: dict[str, float] = field(default_factory=dict)
     second_user_on: str = ""
-    was_edited: bool = False
+    edited_s: float = inf
     ended_s: float = inf
 
     @property
@@ -69,6 +70,13 @@ class Line:
     @property
     def grace_s(self) -> float:
         return min(3_600, self.period_s / 2)
+
+    @property
+    def is_replaced(self) -> bool:
+        """Whether no machine has started the line since its edit, so that a miss is no problem."""
+        return self.edited_s < inf and not any(
+            x.starters for x in self.dues if x.at_s > self.edited_s
+        )
 
     def due_after(self, at_s: float) -> float:
         return at_s + self.period_s - (at_s - self.offset_s) % self.period_s

@@ -66,7 +66,7 @@ class Reader:
         """The first due time of that absence."""
         self._away: set[str] = set()
         self._ended: set[Line] = set()
-        self._shared: set[Line] = set()
+        self._shared_s: dict[Line, float] = {}
         self._failures_s: defaultdict[Line, list[float]] = defaultdict(list)
         self._blamed: dict[Line, str | None] = {}
         self._mishaps: set[object] = set()
@@ -134,11 +134,13 @@ class Reader:
             self._ended.add(ended)
             self._known[ended].clear()
         if sharing := re.search(r"users bob and root on (web-\d+)", change.why):
-            self._require(line not in self._shared, "told twice", line, "two users")
+            since = [x for x in line.dues if x.at_s > self._shared_s.get(line, 0)]
+            is_new = line not in self._shared_s or not all(x.second_user_on for x in since)
+            self._require(is_new, "told twice", line, "two users")
             recent = (x for x in line.dues if x.at_s > self._before_s - 2 * line.period_s)
             is_true = any(x.second_user_on == sharing[1] for x in recent)
             self._require(is_true, "false cause", line, "two users")
-            self._shared.add(line)
+            self._shared_s[line] = self._now_s
 
     def _read_problem(self, line: Line, change: Any) -> None:
         known, cause = self._known[line], change.cause
@@ -237,9 +239,9 @@ class Reader:
     def _check_sharing(self, line: Line) -> None:
         sharing = [x for x in line.dues[-3:] if x.second_user_on and x.at_s < self._now_s - 3]
         if line.dues[-1:] == sharing[-1:] != []:
-            self._require(line in self._shared, "not told", line, "two users")
+            self._require(line in self._shared_s, "not told", line, "two users")
         elif not sharing and not line.second_user_on:
-            self._shared.discard(line)
+            self._shared_s.pop(line, None)
 
     def _has_settled(self, line: Line) -> bool:
         """Return whether all due times have succeeded in time, for long enough to be stable."""
@@ -255,7 +257,7 @@ class Reader:
         if runs and runs[-1].ended_s > now_s:
             return list(self._list_overruns(line, runs[-1]))
         due = next((x for x in line.dues[:-3:-1] if self._is_decided(line, x)), None)
-        if due is None or due.has_succeeded or line.dues[-1].has_succeeded:
+        if due is None or due.has_succeeded or line.dues[-1].has_succeeded or line.is_replaced:
             return []
         if runs and line.has_overrun(runs[-1], now_s) and due.at_s < runs[-1].ended_s:
             return [{EXPIRED} if runs[-1].end == EXPIRED else {OVERRUN, BROKEN}]
@@ -286,6 +288,7 @@ class Reader:
         return any(
             not earlier.has_succeeded
             and later.has_succeeded
+            and earlier.at_s < line.edited_s  # a replaced line that comes back begins anew
             and self._before_s + _SLACK_S < later.runs[-1].ended_s < self._now_s - _SLACK_S
             and not any(line.has_overrun(x, inf) for x in line.list_runs()[-9:])
             for earlier, later in pairwise(line.dues[-40:])
@@ -303,8 +306,8 @@ class Reader:
             is_replaced = any(x.starters - usual for x in line.dues if x.at_s >= last.at_s)
             times_s = {x.at_s for x in (*earlier, last)}
             was_regular = any({x + line.period_s, x - line.period_s} <= times_s for x in times_s)
-            is_away = last is not line.dues[-1] and self._now_s < last.at_s + WEEK_S
-            if was_regular and is_away and not is_replaced:
+            is_back = _find_last_start_s(self._lines, machine) > skipped[-1].at_s
+            if was_regular and not (is_back or is_replaced) and self._now_s < last.at_s + WEEK_S:
                 missing[machine] = last.at_s + line.period_s
         return missing
 
@@ -328,7 +331,7 @@ def _is_cause_of_miss(line: Line, due: Due, cause: str) -> bool:
     since = [x for x in line.dues if x.at_s >= due.at_s]
     return {
         "notStarted": not due.starters,
-        "scheduleChanged": not due.starters and line.was_edited,
+        "scheduleChanged": not due.starters and line.edited_s < inf,
         "blocked": any(x.starters and x.fate == "is blocked" for x in since),
         STOPPED: any(run.end == STOPPED for x in since for run in x.runs),
         "skipped": not due.runs,

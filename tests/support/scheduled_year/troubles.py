@@ -112,10 +112,10 @@ async def edits_a_schedule(site: Site) -> None:
     old, new = _plan_two_lines(site)
     for machine in site.machines:
         await site.install(old, machine)
-    old.was_edited = True
     for machine in site.machines:
         await _wait(site, 1)
         old.machines.remove(machine)
+        old.edited_s = min(old.edited_s, site.now_s)
         await site.install(new, machine)
     await _wait(site, 2)
     await _end(site, old)
