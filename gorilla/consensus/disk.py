@@ -190,6 +190,22 @@ class _DirectoryFile:
             os.close(fd)
 
 
+def count_denied_paths(directory: Path) -> int:
+    """Count the data directory and those of its files that this process can't read and write.
+
+    The kernel decides, so root, groups and access control lists count. Subdirectories such as
+    ``lost+found`` are not the node's.
+    """
+    try:
+        with os.scandir(directory) as entries:
+            files = [entry.path for entry in entries if entry.is_file(follow_symlinks=False)]
+    except PermissionError:
+        return 1
+    # The node may remove a file at any time.
+    denied = sum(not os.access(file, os.R_OK | os.W_OK) and os.path.lexists(file) for file in files)
+    return denied + (not os.access(directory, os.W_OK | os.X_OK))
+
+
 def _count_free_bytes(file: Path | int) -> int:
     space = os.statvfs(file)
     return space.f_bavail * space.f_frsize
@@ -289,6 +305,10 @@ class DirectoryDisk:
     def free_bytes(self) -> int:
         """Return the free disk space available to this process."""
         return _count_free_bytes(self.directory)
+
+    def denied_paths(self) -> int:
+        """Return how many of the directory and its files this process can no longer use."""
+        return count_denied_paths(self.directory)
 
     def _path(self, name: str) -> Path:
         validate_file_name(name)

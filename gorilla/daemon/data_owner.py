@@ -17,22 +17,6 @@ _UNIT: Final = Path("/etc/systemd/system/gorillad.service")
 _STATE_DIRECTORIES: Final = Path("/var/lib")
 
 
-def count_denied_paths(directory: Path) -> int:
-    """Count the data directory and those of its files that this process can't read and write.
-
-    The kernel decides, so root, groups and access control lists count. Subdirectories such as
-    ``lost+found`` are not the node's.
-    """
-    try:
-        with os.scandir(directory) as entries:
-            files = [entry.path for entry in entries if entry.is_file(follow_symlinks=False)]
-    except PermissionError:
-        return 1
-    # The node may remove a file at any time.
-    denied = sum(not os.access(file, os.R_OK | os.W_OK) and os.path.lexists(file) for file in files)
-    return denied + (not os.access(directory, os.W_OK | os.X_OK))
-
-
 class NodeUser(NamedTuple):
     """The user that runs a node."""
 

@@ -41,7 +41,6 @@ from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.remedies import describe_disk_error, is_disk_full
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotError
 from gorilla.consensus.snapshots.store import SnapshotFailedError
-from gorilla.daemon.data_owner import count_denied_paths
 from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.daemon.node.access import warn_about_access_settings
 from gorilla.daemon.node.local_operator import LocalOperatorVerifier
@@ -194,7 +193,7 @@ class NodeProcess:
             connections=lambda: server.connection_count,
             journal_bytes=lambda: 0 if journal is None else journal.bytes_on_disk,
             free_bytes=disk.free_bytes,
-            denied_paths=lambda: count_denied_paths(disk.directory),
+            denied_paths=disk.denied_paths,
             named_jobs_max=self._config.http.metrics_named_jobs,
             named_identities_max=self._config.http.metrics_named_identities,
         )

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.consensus.disk import LOCK_FILE_NAME, DirectoryDisk
+from gorilla.consensus.disk import LOCK_FILE_NAME, DirectoryDisk, count_denied_paths
 from gorilla.consensus.examination import Severity
 from gorilla.consensus.identity import IDENTITY_FILE, load_or_create
 from gorilla.daemon import data_owner
@@ -54,7 +54,7 @@ def count_as(uid: int, directory: Path) -> int:
     os.setgroups([GROUP])
     os.setresuid(uid, uid, 0)
     try:
-        return data_owner.count_denied_paths(directory)
+        return count_denied_paths(directory)
     finally:
         os.setresuid(0, 0, 0)
         os.setgroups(groups)

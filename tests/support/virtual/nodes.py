@@ -62,6 +62,9 @@ class DataDirectory(SimDisk):
     def free_bytes(self) -> int:
         return 1 << 40
 
+    def denied_paths(self) -> int:
+        return 0
+
     def __enter__(self) -> Self:
         return self
 
