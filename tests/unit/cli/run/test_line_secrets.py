@@ -80,6 +80,8 @@ def test_a_quoted_line_keeps_everything_but_its_secret(shape, secret):
         "./send --pwd {} --all",
         "./send --authkey={} --all",
         "DBPWD={} ./dump",
+        "PASSWORD_SQL_SERVER={} ./dump",
+        "DB_PASS_BACKUP_HOST={} ./dump",
         "SECRETKEY={} ./dump",
         "VAULT_SECRET_ID={} ./dump",
     ],
