@@ -109,7 +109,7 @@ class Replay:
         assert job["problem"] == bool(listed - {"unstable"}), job
         if "unstable" in listed and "missed" not in {one["kind"] for one in job["findings"]}:
             listed -= {"broken"}
-        if change and "The job also" in change["finding"]["why"]:
+        if change and "Apart from that" in change["finding"]["why"]:
             known |= listed
         assert listed <= known or may_be_taken_over(job, now_ms), (job, change)
         assert listed or not known, (job, change)

@@ -51,8 +51,7 @@ class OutageReporter:
         if lasted_s >= self._delay_s and event not in outage.reported_events:
             # If the destination is away too, it must at least hear of the outage's end.
             self._file.store(outage := replace(outage, was_report_due=True))
-            unchecked = f"have not been checked from there for {format_duration(lasted_s)}"
-            note = f"{self._scope} {unchecked}.\nWhy: {cause}"
+            note = self._explain_failure(error, cause, lasted_s)
             self._deliver(event, self._describe_failure(error), note)
             self._file.store(replace(outage, reported_events=(*outage.reported_events, event)))
 
@@ -83,6 +82,16 @@ class OutageReporter:
         # The jobs may have other settings and another token than the notifier.
         verb = "is refused by" if isinstance(error, RequestRefused) else "can't use"
         return f"The notifier on {self._machine} {verb} the cluster"
+
+    def _explain_failure(self, error: Exception, cause: str, lasted_s: float) -> str:
+        lasted = format_duration(lasted_s).removesuffix(" 00s")
+        note = f"{self._scope} have not been checked from there for {lasted}.\nWhy: "
+        if not isinstance(error, Unavailable | OutcomeUnknown):
+            return note + cause
+        # The client's error presumes that its reader has just made the request.
+        cause = cause.replace("no node could do it", "no node had served the notifier's request")
+        remedy = f"Check the nodes and the network: run gorilla doctor on {self._machine}."
+        return f"{note}{cause}\nDo: {remedy}"
 
     def _deliver(self, event: str, title: str, note: str) -> None:
         topic, ok = f"{self._scope} from {self._machine}", event == "available"

@@ -111,7 +111,8 @@ def describe_silent_end(body: JobChangesBody, scope: Scope, problems_before: int
         title = "nothing to report" if problems_before is None else "a warning is no longer shown"
         note = (
             "This is no recovery: a warning expires after seven days, and also ends when its "
-            "machine, schedule or job is removed."
+            "machine, schedule or job is removed.\nDo: Check that the jobs still have the machines "
+            "that you expect, with gorilla job list and gorilla job show NAME."
         )
     return Message(
         event="changes",
@@ -183,7 +184,7 @@ def _describe_change(body: JobChangeBody, scope: Scope, outages: Sequence[Outage
         due_at=due_at,
         machine=(name_machine(run) or None) if run else None,
         why=f"{finding.why} {outage}".strip() or None,
-        remedy=unset_to_none(finding.remedy),
+        remedy=_adapt_remedy(finding) if outage else unset_to_none(finding.remedy),
         command=unset_to_none(finding.command),
         failure=(run.failure or None) if run else None,
         last_success_at=_to_time(job.last_success.at_ms, zone) if job.last_success else None,
@@ -238,6 +239,15 @@ def _describe_outage(outages: Sequence[Outage], due_at: datetime | None) -> str:
     return f"There was an outage: {outage.machine} could not reach the cluster {period}."
 
 
+def _adapt_remedy(finding: JobFindingBody) -> str | None:
+    """After an outage, make the remedy's first step, the check of the scheduler, conditional."""
+    remedy = unset_to_none(finding.remedy)
+    if not remedy or finding.cause != "notStarted":
+        return remedy
+    condition = "The outage may explain the miss. If the next run is missed too"
+    return f"{condition}, {remedy[0].lower()}{remedy[1:]}"
+
+
 def _group_by_machine(items: Sequence[_Item]) -> list[list[_Item]]:
     """Group the changes that say that the same machines are missing, or are back."""
     groups: dict[object, list[_Item]] = {}
@@ -259,7 +269,7 @@ def _make_machine_entry(group: Sequence[_Item], scope: Scope) -> Entry:
     else:
         headline = f"{subject} no longer {verb} {jobs}"
         closing = _label_lines({"Do": first.change.remedy})
-        closing.append(f"Further jobs that lose {subject} get no message of their own.")
+        closing.append(f"Other jobs that {subject} no longer {verb} get no message of their own.")
         command = _suggest_dismissal(group, scope)
     return Entry(
         headline=headline,

@@ -25,6 +25,7 @@ from gorilla.service.jobs.states import JobState, ScheduleStatus
 from gorilla.service.jobs.views import JobView
 from gorilla.text.quantities import format_count, format_duration, format_exact_duration
 from gorilla.text.shell import format_command
+from gorilla.values.owners import parse_owner_host
 from gorilla.wire.jobs import JobFindingBody
 from gorilla.wire.times import format_timestamp
 
@@ -42,6 +43,7 @@ _ENDED_PROBLEMS: Final = {
     Kind.OFF_SCHEDULE: "The starts that were far from their due times have ceased.",
     Kind.FUTURE_RUN: "No run is ahead of its due time any more.",
 }
+_START_CONDITIONS: Final = "the scheduler, the job's line and the access token for Gorilla"
 
 
 class _Words(NamedTuple):
@@ -54,6 +56,10 @@ class _Words(NamedTuple):
 
 def explain_finding(view: JobView, finding: Finding) -> JobFindingBody:
     words = _EXPLANATIONS[finding.kind](view, finding)
+    if _has_succeeded_since(view, finding):
+        names = _join_names(words.machines, "and") or "the job's machines"
+        why = f"{words.why} A later run has just succeeded."
+        words = words._replace(why=why, remedy=f"Nothing is urgent, but check {names}.", command="")
     return JobFindingBody(
         kind=finding.kind.value,
         cause=(finding.cause or finding.kind).value,
@@ -69,8 +75,20 @@ def explain_finding(view: JobView, finding: Finding) -> JobFindingBody:
 def explain_change(view: JobView, findings: Sequence[Finding]) -> JobFindingBody:
     """Explain the first of a job's changes, and name the others, which get no later message."""
     first, *others = (explain_finding(view, one) for one in findings)
-    also = (x.why if x.title == first.title else f"The job also {x.title}. {x.why}" for x in others)
+    also = (
+        x.why if x.title == first.title else f"Apart from that, the job {x.title}. {x.why}"
+        for x in others
+    )
     return replace(first, why=_join_sentences(first.why, *also))
+
+
+def _has_succeeded_since(view: JobView, finding: Finding) -> bool:
+    """Return whether a success has ended a change's problem; the job's view can be newer."""
+    old = finding.schedule
+    if old is None or not finding.is_broken or finding.cause is Cause.UNSTABLE:
+        return False
+    own = (x for x in view.status.live_schedules if x.schedule.expression == finding.expression)
+    return any(x.state is JobState.OK and x.due_wall_ms >= old.due_wall_ms for x in own)
 
 
 # Failures
@@ -89,7 +107,9 @@ def _explain_failure(view: JobView, finding: Finding) -> _Words:
     if cause is Cause.EXIT_CODE:
         check = f"Find the error in the job's output on {machine}, and correct it."
     rerun, command = _suggest_rerun(view, finding.schedule, run)
-    remedy = _join_sentences(check, rerun, _suggest_new_attempts(view, finding.schedule, run))
+    if _has_no_attempt_left(view, finding.schedule, run):
+        rerun, command = _put_new_attempts_first(view, run, rerun, command)
+    remedy = _join_sentences(check, rerun)
     return _Words(
         title, _join_sentences(why, _name_schedule(view, finding)), remedy, command, [machine]
     )
@@ -104,7 +124,7 @@ def _describe_failure(run: JobRun) -> str:
                 "or a network outage."
             )
         case Cause.FORCED:
-            return f"{subject} lost its lock to a forced release, which doesn't stop its process."
+            return f"{subject} lost its lock to a forced release."
         case Cause.LOST:
             return f"{subject} lost its lock: the lease expired, or was force-released."
         case Cause.STOPPED:
@@ -130,7 +150,7 @@ def _explain_instability(view: JobView, finding: Finding, run: JobRun) -> _Words
         "is unstable",
         _join_sentences(why, _describe_failure(run), _name_schedule(view, finding)),
         "Look for what the failed runs have in common. Further failures are not reported until the "
-        "job has settled, which takes up to about an hour without a change.",
+        "job has only succeeded, or only failed, for a while (at most about an hour).",
         _format_job_command("gorilla job show", view),
         sorted({one.known_machine for one in recent}),
     )
@@ -174,10 +194,12 @@ def _explain_miss(view: JobView, finding: Finding) -> _Words:
         return _explain_edit(view, status, newer, due)
     machines = [one.machine for one in status.machines]
     names = _join_names(machines, "and")
-    why = f"No run began in time; the first missed one was {due}."
+    has_more = _find_latest_missed_ms(view, status) > status.due_wall_ms
+    why = f"No run began in time; {'the first of several' if has_more else 'one'} was {due}."
     if not status.schedule.has_started:
         why += " The schedule was registered, but has never been started."
-    check = f"Check the scheduler, the job's line and the token on {names or 'its machines'}."
+    # This comes first, because a notifier that knows of an outage puts a condition before it.
+    check = f"Check {_START_CONDITIONS} on {names or 'its machines'}."
     what = "this schedule" if len(view.status.live_schedules) > 1 else "the job"
     retire = f"If {what} is no longer meant to run, retire it: {_format_retirement(view, status)}"
     remedy = _join_sentences(check, rerun, retire)
@@ -200,14 +222,16 @@ def _explain_blocked_start(view: JobView, status: ScheduleStatus, due: str) -> _
 
 def _explain_edit(view: JobView, old: ScheduleStatus, new: ScheduleStatus, due: str) -> _Words:
     machines = [one.machine for one in old.machines]
+    names = _join_names(machines, "and")
+    listed = f" ({names})" if names else ""
     leave = _format_job_command("gorilla job leave", view, "--schedule", old.schedule.expression)
     return _Words(
         "missed a run, perhaps because its schedule was edited",
-        f"No machine started the run that was {due}. Its starts ceased when the schedule "
-        f"{_quote_schedule(new)} appeared.",
-        "If both schedules are meant to run, restore the old line. If it was an edit, end the old "
-        f"schedule with the command below on {_join_names(machines, 'and') or 'each machine'}, or "
-        f"retire that schedule as an operator: {_format_retirement(view, old)}",
+        f"No machine started the run that was {due}. The starts by that schedule ceased when the "
+        f"schedule {_quote_schedule(new)} appeared.",
+        "If both schedules are meant to run, restore the old line. If it was an edit, end the "
+        f"old schedule with the command below on each machine{listed}. Or an operator with "
+        f"the right break can end it once for all machines: {_format_retirement(view, old)}",
         leave,
         machines,
     )
@@ -232,7 +256,7 @@ def _suggest_rerun(
 ) -> tuple[str, str]:
     """Return how to make up for a run, and the command for that if there is one."""
     job = view.status
-    if job.active and (status is None or status.is_running or job.is_overrun):
+    if _is_run_in_progress(view, status):
         return "A run is in progress; the problem ends when a run succeeds.", ""
     if status is not None:
         options = _list_rerun_options(view, status)
@@ -256,26 +280,46 @@ def _suggest_rerun(
     return _join_sentences(obstacle, adding), f"{line}{separator} COMMAND"
 
 
-def _suggest_new_attempts(view: JobView, status: ScheduleStatus | None, failure: JobRun) -> str:
-    if status is None or status.state is not JobState.FAILED or status.is_running:
-        return ""
+def _has_no_attempt_left(view: JobView, status: ScheduleStatus | None, failure: JobRun) -> bool:
+    if status is None or status.state is not JobState.FAILED or _is_run_in_progress(view, status):
+        return False
     used = view.status.runs.count_attempts(failure.label, failure.due_wall_ms)
-    if not 0 < status.schedule.attempts <= used:
-        return ""
+    return 0 < status.schedule.attempts <= used
+
+
+def _put_new_attempts_first(
+    view: JobView, failure: JobRun, rerun: str, command: str
+) -> tuple[str, str]:
     forget = format_command("gorilla label forget", [view.status.runs.lock, failure.label])
-    return (
-        "No attempt is left for this due time, so give a higher --attempts, or first allow new "
-        f"ones as an operator: {forget}"
+    first = (
+        "No attempt is left for this due time, so first raise --attempts, or allow new attempts "
+        "as an operator"
     )
+    if command:
+        return f"{first}. {rerun} The operator's command is: {forget}", command
+    return f"{first} with the command below. {rerun}", forget
+
+
+def _is_run_in_progress(view: JobView, status: ScheduleStatus | None) -> bool:
+    """Ask the job's view, because a run may have begun after the change that has ``status``."""
+    job = view.status
+    if status is None or job.is_overrun:
+        return job.is_running
+    expression = status.schedule.expression
+    return any(x.is_running and x.schedule.expression == expression for x in job.schedules)
+
+
+def _find_latest_missed_ms(view: JobView, status: ScheduleStatus) -> int:
+    missed = (x for x in view.runs if isinstance(x, MissedRun))
+    own = (x.due_wall_ms for x in missed if parse_expression_of(x) == status.schedule.expression)
+    return max([status.due_wall_ms, *own])
 
 
 def _list_rerun_options(view: JobView, status: ScheduleStatus) -> list[str]:
     """Return the options of a rerun; it restates all settings, which it would otherwise reset."""
     schedule = status.schedule
     # If several due times were missed, only a run for the latest puts the job back on schedule.
-    missed = (x for x in view.runs if isinstance(x, MissedRun))
-    own = (x.due_wall_ms for x in missed if parse_expression_of(x) == schedule.expression)
-    due_ms = max([status.due_wall_ms, *own])
+    due_ms = _find_latest_missed_ms(view, status)
     grace_ms = status.calendar.grace_ms(status.due_wall_ms, schedule.grace_ms)
     return [
         *("--schedule", schedule.expression, "--time-zone", schedule.zone),
@@ -307,14 +351,19 @@ def _explain_overrun(view: JobView, finding: Finding) -> _Words:
     )
     if finding.cause is Cause.SILENT_MACHINE:
         silence, expiry = _describe_silence(view, machine)
-        remedy = f"Check {machine}. Unless the machine returns, {expiry}, which frees the lock."
+        remedy = (
+            f"Check {machine}. Unless the machine returns, {expiry}, which frees the lock. If it "
+            "is only cut off, gorilla run and gorilla cron stop their command before that."
+        )
         title = f"has lost contact with {machine} during a run"
         return _Words(title, f"{silence} {going}", remedy, show, [machine])
     if finding.cause is Cause.HANGING:
+        owner = owner_of(run.holder)
+        hint = ", with the process id after the colon" if parse_owner_host(owner) else ""
         remedy = (
             f"Unless the run is only slow, stop its process on {machine}; its owner name is "
-            f"{owner_of(run.holder)}. That frees the lock, whereas a forced release would leave "
-            "the process running. With --max-runtime, such a run is stopped automatically."
+            f"{owner}{hint}. That frees the lock; a forced release would not wait for the process "
+            "to end. With --max-runtime, such a run is stopped automatically."
         )
         why = f"{going} The machine is alive: it still extends the lease."
         return _Words("hangs", why, remedy, show, [machine])
@@ -344,6 +393,8 @@ def _describe_silence(view: JobView, machine: str) -> tuple[str, str]:
 def _explain_off_schedule(view: JobView, finding: Finding) -> _Words:
     assert finding.schedule is not None
     text = finding.schedule.off_schedule
+    # The records don't show whether other machines start the job on time.
+    text = text.replace("always starts", "a machine always starts the job", 1)
     why = text.capitalize()[0] + text[1:] if text.startswith("a machine") else f"The job {text}"
     return _Words(
         "is started off schedule",
@@ -377,17 +428,19 @@ def _explain_lost_standby(view: JobView, finding: Finding) -> _Words:
     left = [x.machine for x in finding.schedule.machines if x.has_started]
     left = [one for one in left if one not in (*missing, *machines)]
     age = _format_age(view, max(one.from_wall_ms for one in finding.absences))
+    has_others = len(view.status.live_schedules) > 1
+    by = f" by the schedule {_quote_schedule(finding.schedule)}" if has_others else ""
+    is_last_machine = len(left) == 1 and finding.schedule.state is not JobState.MISSED
     why = _join_sentences(
-        f"{names} {'has' if is_one else 'have'} not started the job for {age}.",
+        f"{names} {'has' if is_one else 'have'} not started the job{by} for {age}.",
         _name_missing_machines([one for one in missing if one not in machines]),
         f"Only {left[0]} still starts the job, so no machine can take over."
-        if len(left) == 1
+        if is_last_machine
         else "",
-        _name_schedule(view, finding),
     )
     remedy = (
-        f"Check that {names} {'is' if is_one else 'are'} up, and the scheduler, the job's line and "
-        "the token there. If a machine was removed on purpose, dismiss it as an operator."
+        f"Check that {names} {'is' if is_one else 'are'} up, and {_START_CONDITIONS} there. If a "
+        "machine is gone for good, an operator can tell the cluster so with the command below."
     )
     arguments = [machines[0], view.status.runs.lock]
     dismiss = format_command("gorilla job dismiss", arguments, "--reason", "WHY")
@@ -490,7 +543,8 @@ def _quote_schedule(status: ScheduleStatus) -> str:
 
 def _name_missing_machines(machines: Sequence[str]) -> str:
     verb = "is" if len(machines) == 1 else "are"
-    return f"{_join_names(machines, 'and')} {verb} still missing." if machines else ""
+    names = _join_names(machines, "and")
+    return f"{names}, which used to start the job too, {verb} still missing." if machines else ""
 
 
 def _format_retirement(view: JobView, status: ScheduleStatus) -> str:
@@ -504,7 +558,7 @@ def _format_job_command(command: str, view: JobView, *options: str) -> str:
 
 
 def _format_age(view: JobView, wall_ms: int) -> str:
-    return format_duration((view.now_wall_ms - wall_ms) // 1_000)
+    return format_duration((view.now_wall_ms - wall_ms) // 1_000).removesuffix(" 00s")
 
 
 def _join_names(names: Iterable[str], conjunction: str) -> str:

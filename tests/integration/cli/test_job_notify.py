@@ -531,6 +531,7 @@ def test_a_miss_names_the_outage_that_another_machine_has_seen(site, monkeypatch
 
     outage = "web-2 could not reach the cluster from Tue 2 Mar 21:58 CET to Tue 2 Mar 22:02 CET"
     assert outage in missed["text"]
+    assert "If the next run is missed too, check the scheduler" in missed["text"]
     site.run("03 21:00")
     site.look("03 21:01")
     assert "outage" not in site.look("04 22:01")[0]["text"]

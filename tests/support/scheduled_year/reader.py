@@ -40,11 +40,11 @@ BROKEN, UNSTABLE, OVERRUN, HANGING, SILENT = (
     "silentMachine",
 )
 _LESSER_CHANGES = {
-    "also (failed(?!, and)|missed|was stopped)": {BROKEN},
-    "also is unstable": {UNSTABLE},
-    "also hangs": {OVERRUN, HANGING},
-    "also has lost contact": {OVERRUN, SILENT},
-    "also is (too slow|still running)": {OVERRUN},
+    "that, the job (failed(?!, and)|missed|was stopped)": {BROKEN},
+    "that, the job is unstable": {UNSTABLE},
+    "that, the job hangs": {OVERRUN, HANGING},
+    "that, the job has lost contact": {OVERRUN, SILENT},
+    "that, the job is (too slow|still running)": {OVERRUN},
 }
 """What a reader learns from the sentences that follow a job's main change."""
 

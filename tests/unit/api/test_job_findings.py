@@ -7,10 +7,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from gorilla.api.job_bodies import job_change_body
 from gorilla.domain.restore import build_restored_state
 from gorilla.domain.state.results import PausedStart
 from gorilla.domain.table import LockTable
 from gorilla.service.jobs.instability import STEADY_FAILURES, STEADY_SUCCESSES
+from gorilla.service.jobs.states import compute_job_status
+from gorilla.service.jobs.views import build_job_view
 from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
 from tests.support.api.jobs import ChangeReader, JobApi, wall_ms
 from tests.support.domain.builders import raised
@@ -129,6 +132,7 @@ async def test_a_hang_has_one_name_and_no_command_that_would_only_queue():
     (finding,) = (job := await site.show())["findings"]
     assert (job["state"], finding["title"], finding["machines"]) == ("missed", "hangs", ["web-1"])
     assert "--max-runtime" in finding["remedy"]
+    assert "process id" not in finding["remedy"]  # this owner name has none
     assert finding["command"] == "gorilla lock show job"
     await site.finish(await hanging)
     assert (await site.look(), await site.causes()) == ([], ["slow"])
@@ -303,6 +307,7 @@ async def test_the_remedy_says_how_to_repeat_the_latest_missed_run(is_crontab):
 
     assert await site.look(at(2, 40)) == ["notStarted"]
 
+    assert "the first of several was due" in site.told["why"]
     assert ("crontab line on web-1 or web-2" in site.told["remedy"]) == is_crontab
     options = "--time-zone UTC --grace 30m --started-at 2027-03-01T02:00:00Z"
     command = f"gorilla run job --schedule '{HOURLY}' {options} -- COMMAND"
@@ -317,6 +322,7 @@ async def test_off_schedule_explains_a_miss_only_until_its_late_start_is_overdue
         await site.cron(at(24 * day + 3), on_time)
         await site.cron(at(24 * day + 5), "web-2")
     assert await site.look(at(24 * 4 + 9)) == ["offSchedule"]
+    assert site.told["why"].startswith("A machine always starts the job 2h 00m late")
 
     assert await site.look(at(24 * 5 + 3 + quiet_h)) == []
     assert await site.look(at(24 * 5 + 3.2 + quiet_h)) == ["notStarted"]
@@ -341,7 +347,33 @@ async def test_two_changes_in_one_period_are_both_told():
     await site.cron(at(5), code=1)
 
     assert await site.look(at(5, 1)) == ["exitCode"]
-    assert "The job also has lost a standby. web-2 has not" in site.told["why"]
+    assert "Apart from that, the job has lost a standby. web-2 has not" in site.told["why"]
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+@on_virtual_time
+async def test_a_change_advises_no_repetition_if_the_jobs_body_has_a_later_run(has_ended):
+    site = Site(MINUTELY)
+    site.is_crontab = True
+
+    def view():
+        table, now_ms = site.node.replica.table, wall_ms(at(3, 2)) - 1
+        status = compute_job_status(table, table.results.runs.items["job"], now_ms)
+        return build_job_view(table, status, now_ms, 10)
+
+    await site.cron(at(3, 1), code=1, attempts=1)
+    findings = view().findings
+    before = job_change_body(view(), findings).finding
+    assert 0 < before.remedy.index("--attempts") < before.remedy.index("To repeat the run")
+    assert before.command.startswith("gorilla label forget job ")
+
+    grant = await site.begin(at(3, 2), attempts=1)
+    if has_ended:
+        await site.finish(grant)
+
+    after = job_change_body(view(), findings).finding
+    assert ("A later run has just succeeded." in after.why) == has_ended
+    assert ("--attempts" in after.remedy, bool(after.command)) == (False, False)
 
 
 # Registrations
@@ -584,7 +616,7 @@ async def test_a_replaced_schedule_that_ends_beside_its_successor_was_not_missed
     assert await site.look(at(24 * 2 + 10)) == ["scheduleEnded"]
     assert site.told["why"].count("No machine starts the schedule") == 2
     assert "missed" not in site.told["why"]
-    assert "also" not in site.told["why"]
+    assert "Apart from" not in site.told["why"]
 
 
 @on_virtual_time

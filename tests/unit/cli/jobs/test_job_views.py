@@ -78,7 +78,7 @@ async def test_stuck_run_has_one_name_in_every_view_and_no_catch_up_command(is_a
     assert await site.summary() == f"0 of 1 job is on time; 1 {name}"
     for text in (show(job), describe_job_condition(job), *[*summarize_findings([job])][:1]):
         assert words in text
-        assert not re.search("gorilla run|too slow|overrun|missed the|missed a", text)
+        assert not re.search("gorilla run job|too slow|overrun|missed the|missed a", text)
     assert "gorilla run" not in show(as_of_0_5_0(job))
 
 
