@@ -11,6 +11,7 @@ from typing import Final
 
 _STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
 _RERAISE_DELAY_S: Final = 0.01
+_FAILED_REPORT_MESSAGE: Final = "Exception in default exception handler"
 
 
 class TimeLimitError(KeyboardInterrupt):
@@ -43,7 +44,9 @@ def time_limit(seconds: float) -> Iterator[None]:
 
 def _is_unrelated_to_interrupt(record: logging.LogRecord) -> bool:
     """Return whether an asyncio log record is about anything other than an interrupted task."""
-    return record.exc_info is None or not isinstance(record.exc_info[1], KeyboardInterrupt)
+    is_interrupt = record.exc_info is not None and isinstance(record.exc_info[1], KeyboardInterrupt)
+    # An interrupt can leave a task half constructed, and asyncio then fails to describe that task.
+    return not (is_interrupt or record.msg == _FAILED_REPORT_MESSAGE)
 
 
 def _raise_after(seconds: float, error: type[BaseException]) -> None:

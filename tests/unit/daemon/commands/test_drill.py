@@ -131,3 +131,18 @@ def test_interrupted_task_is_not_logged_as_an_error(caplog):
     gc.collect()
 
     assert caplog.text == ""
+
+
+def test_half_constructed_task_is_not_logged_as_an_error(caplog):
+    class HalfConstructed:
+        def __repr__(self):
+            raise RuntimeError
+
+    async def main():
+        context = {"message": "Task was destroyed", "task": HalfConstructed()}
+        asyncio.get_running_loop().call_exception_handler(context)
+
+    with time_limit(60):
+        asyncio.run(main())
+
+    assert caplog.text == ""
