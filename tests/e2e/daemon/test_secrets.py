@@ -187,7 +187,7 @@ def call_every_operation(setting: ObservedNode) -> None:
             if operation.get("operationId") in {None, "drainMember"} | SKIPPED_OPERATIONS:
                 continue
             for number, secret in enumerate(values):
-                path = template.replace("{resource}", "db")
+                path = template.replace("{resource}", "db").replace("{machine}", "web-1")
                 if "members" in path:
                     path = path.replace("{id}", "nowhere")
                 # A user may pass a token where its name is expected.

@@ -72,7 +72,10 @@ LINEAR_PATTERNS = (
 """The beginnings of the regular expressions that may get a text whose length was not checked: they
 take linear time. So do those that are anchored and repeat nothing without a bound."""
 
-REQUIRED_EXTRA_VALUES = {"saveCheckpoint": {("body", "release"): True}}
+REQUIRED_EXTRA_VALUES = {
+    "saveCheckpoint": {("body", "release"): True},
+    "leaveJob": {("body", "machine"): "web-1", ("headers", "Gorilla-Machine"): "web-1"},
+}
 """Additional values without which a route rejects its costliest request."""
 
 
