@@ -3,6 +3,7 @@
 import os
 import pwd
 import re
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, chdir, contextmanager, suppress
 from typing import Final, NamedTuple
@@ -93,3 +94,4 @@ def read_pam_variables(cron: Cron) -> dict[str, str]:
 def _replace_environment(variables: Mapping[str, str]) -> None:
     os.environ.clear()
     os.environ.update(variables)
+    time.tzset()  # the C library would keep the zone of the previous TZ

@@ -19,7 +19,7 @@ from gorilla.client import Client
 from gorilla.domain.access import Right
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.served import served_api
-from tests.support.cli.invoking import DEAD, gorilla
+from tests.support.cli.invoking import DEAD, gorilla, process
 from tests.support.environment import read_machine_clock
 
 OTHER_ZONE = "Pacific/Marquesas" if read_machine_clock().utcoffset().days >= 0 else "Asia/Kathmandu"
@@ -142,6 +142,17 @@ def test_a_problem_is_reported_with_its_line_and_its_job_is_not_registered(
     assert (found["line"], found["grade"]) == (2 + lines.count("\n"), "problem")
     assert problem in found["text"]
     assert len(shell.json("job", "list")) == lines.count("gorilla cron a -c job\n")
+
+
+def test_the_time_zone_of_the_users_shell_is_not_crons(machine):
+    (machine.home / "crontab").write_text(
+        f"PATH={machine.home}/bin\n@daily gorilla cron a -c job\n"
+    )
+    words = ("crontab", "check", str(machine.home / "crontab"), "--cron", "debian")
+
+    ran = process(*words, HOME=str(machine.home), PATH=str(machine.home / "bin"), TZ=OTHER_ZONE)
+
+    assert (ran.code, ran.out) == (ExitCode.OK, "")
 
 
 def test_an_installed_line_must_be_found_as_gorilla_cron_searches_for_it(machine, monkeypatch):
@@ -322,7 +333,8 @@ def test_the_syntax_of_bash_is_a_problem_only_if_the_shell_is_dash(machine, shel
     assert (ran.code, named) == (code, list(refused) if shell == "dash" else [])
 
 
-def test_a_path_or_settings_that_cron_may_have_from_elsewhere_are_named(machine):
+def test_a_path_or_settings_that_cron_may_have_from_elsewhere_are_named(machine, monkeypatch):
+    monkeypatch.delenv("TZ")  # otherwise the zone of busybox would be in doubt too
     line = "PATH=/usr/bin:/bin\n@daily ~/bin/gorilla cron a -c job"
     assert machine.check(line).code == ExitCode.CONFLICT
 

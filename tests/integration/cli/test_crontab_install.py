@@ -68,6 +68,7 @@ class Machine:
         self.add_program("crontab", CRONTAB_PROGRAM.replace(" HOME ", f" {home} "))
         python = f"PYTHONPATH={shlex.quote(str(ROOT))} exec {shlex.quote(sys.executable)}"
         self.add_program("gorilla", f'#!/bin/sh\n{python} -m gorilla.cli "$@"\n')
+        self.add_program("cron", "#!/bin/sh\n")  # is taken for Debian's, on any machine
         for name in ("job", "is-primary", "logrotate"):
             self.add_program(name, "")
         self.environment = {"HOME": str(home), "PATH": self.path, "XDG_STATE_HOME": str(home)}
