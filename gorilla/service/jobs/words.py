@@ -116,12 +116,14 @@ def _explain_failure(view: JobView, finding: Finding) -> _Words:
 
 
 def _describe_failure(run: JobRun) -> str:
-    subject = f"The run on {run.known_machine}"
+    # Views show the due time of a scheduled run, but no other label.
+    label = "" if run.due_wall_ms else f" for {run.label}"
+    name = f"run{label} on {run.known_machine}"
+    subject = f"The {name}"
     match find_failure_cause(run):
         case Cause.LEASE_EXPIRED:
             return (
-                f"The lease of the run on {run.known_machine} expired, as after a crash, a reboot "
-                "or a network outage."
+                f"The lease of the {name} expired, as after a crash, a reboot or a network outage."
             )
         case Cause.FORCED:
             return f"{subject} lost its lock to a forced release."

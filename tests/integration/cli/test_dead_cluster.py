@@ -103,6 +103,15 @@ FOREIGN_RESPONSES = {
 }
 
 
+def make_crontab_programs(directory: Path) -> Path:
+    """Return a directory with the programs of a machine whose user has no crontab yet."""
+    directory.mkdir(exist_ok=True)
+    for name in ("gorilla", "cron", "crontab"):
+        (directory / name).write_text("#!/bin/sh\necho 'no crontab for anna' >&2; exit 1\n")
+        (directory / name).chmod(0o755)
+    return directory
+
+
 def check_clean_failure(
     command: click.Command,
     context: click.Context,
@@ -113,16 +122,16 @@ def check_clean_failure(
     """Run a command, and check that it fails as the reference page says."""
     arguments = OWN_ARGUMENTS.get(context.command_path) or arguments_for(command, context, home)
     path, endpoint, text = context.command_path.split()[1:], ["--endpoint", url], ""
-    is_check = path == ["crontab", "check"]
-    if is_check:  # it has only the crontab's settings
-        (home / "bin").mkdir()
-        (home / "bin" / "gorilla").touch(0o755)
+    is_check = path in (["crontab", "check"], ["crontab", "install"])
+    variables = {"XDG_STATE_HOME": str(home)}
+    if is_check:  # these have only the crontab's settings
+        variables["PATH"] = str(make_crontab_programs(home / "bin"))
         text = f"HOME={home}\nGORILLA_ENDPOINTS={url}\n@daily ~/bin/gorilla cron a -c true\n"
-        arguments, endpoint = ["-", "--cron", "debian"], []
+        arguments, endpoint = ["-", *(["--yes"] if "install" in path else [])], []
 
     options = (*endpoint, "--deadline", str(DEADLINE_S))
 
-    ran = run(*path, *options, *arguments, home=home, text=text, XDG_STATE_HOME=str(home))
+    ran = run(*path, *options, *arguments, home=home, text=text, **variables)
 
     said = f"gorilla {' '.join([*path, *arguments])}: {ran}"
     assert "Traceback" not in ran.out + ran.err, said
@@ -134,7 +143,7 @@ def check_clean_failure(
         assert ran.code in {ExitCode.OK, ExitCode.USAGE, ExitCode.NOT_FOUND}, said
         return
     assert ran.code in ({ExitCode.CONFLICT} if is_check else EXPECTED_EXIT_CODES), said
-    assert not is_check or ran.out.startswith("line 3: problem: in cron's environment"), said
+    assert not is_check or "line 3: problem: in cron's environment" in ran.out + ran.err, said
     lines = ran.err.strip().splitlines()
     assert lines, said
     assert lines[-1].startswith("gorilla: ") or path[0] in REPORTING_COMMANDS, said

@@ -90,7 +90,9 @@ async def test_top_and_lock_show_say_why_a_lock_needs_attention():
     assert lines[3] == "Need attention"
     assert re.fullmatch(r"deploy +anna has held it for \S+, usually .*s; 1 waiting", lines[5])
     assert re.fullmatch(r"quiet +no sign of life from anna for \S+; 1 waiting", lines[6])
-    assert re.fullmatch(r"cron +the run for night failed with exit code 3 at .* on carla", lines[7])
+    assert re.fullmatch(
+        r"cron +failed. The run for night on \S+ failed with exit code 3.", lines[7]
+    )
     assert "no sign of life from anna" in "".join(
         render_view(views.format_lock_state(state)[0], 200)
     )
