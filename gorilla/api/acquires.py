@@ -7,7 +7,12 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.api.calls import ApiCall
-from gorilla.api.fingerprints import CACHED_BODIES_MAX, CACHED_BODY_BYTES_MAX
+from gorilla.api.fingerprints import (
+    CACHED_BODIES_MAX,
+    CACHED_BODY_BYTES_MAX,
+    OWNER_AND_REST_REGEX,
+    is_cacheable_rest,
+)
 from gorilla.api.job_origins import read_origin
 from gorilla.domain.commands import DueTime, StartOrigin, StartTerms
 from gorilla.domain.state.results import RunHistory
@@ -71,8 +76,9 @@ class AcquireRequestParser:
     def __init__(self, locks: LockService, heavy: HeavyRequestThrottle) -> None:
         self._locks = locks
         self._heavy = heavy
-        self._parsed_bodies: dict[bytes | None, ParsedAcquire] = {}
-        """Parsed single-lock requests, by their raw body."""
+        self._parsed_bodies: dict[bytes | tuple[bytes], ParsedAcquire] = {}
+        """Parsed single-lock requests, by their raw body, or by its rest after the owner. A rest is
+        in a tuple, so that it is never taken for a whole body."""
         self._schedule_lock = FairLock()
 
     async def add_period_or_due_time(self, call: ApiCall, parsed: ParsedAcquire) -> None:
@@ -141,20 +147,28 @@ class AcquireRequestParser:
             )
             return replace(_parse_acquire(call, body, ()), wait_ms=wait_ms)
         locks = (call.parse_path_parameter("resource"),)
+        content = call.buffered_body
         # The cache is bypassed if there is a query, which can make the same body invalid.
-        if call.buffered_body in self._parsed_bodies and not call.query_text:
-            return replace(
-                self._parsed_bodies[call.buffered_body],
-                locks=locks,
-                key=call.parse_idempotency_key(),
-            )
+        if content is None or call.query_text:
+            return _parse_acquire(call, await call.body(), locks)
+        parts = OWNER_AND_REST_REGEX.fullmatch(content)
+        cache_key = (parts[2],) if parts else content
+        if cache_key in self._parsed_bodies:
+            known = self._parsed_bodies[cache_key]
+            owner = parts[1].decode() if parts else known.holder
+            return replace(known, locks=locks, holder=owner, key=call.parse_idempotency_key())
         body = await call.body()
         parsed = _parse_acquire(call, body, locks)
-        if not (call.errors or body.unconsumed) and len(body.content) <= CACHED_BODY_BYTES_MAX:
-            if len(self._parsed_bodies) >= CACHED_BODIES_MAX:
-                self._parsed_bodies.clear()
-            self._parsed_bodies[body.content] = replace(parsed)
+        is_valid = not (call.errors or body.unconsumed)
+        is_small = len(content) <= CACHED_BODY_BYTES_MAX
+        if is_valid and is_small and (not parts or is_cacheable_rest(parts[2])):
+            self._cache(cache_key, parsed)
         return parsed
+
+    def _cache(self, cache_key: bytes | tuple[bytes], parsed: ParsedAcquire) -> None:
+        if len(self._parsed_bodies) >= CACHED_BODIES_MAX:
+            self._parsed_bodies.clear()
+        self._parsed_bodies[cache_key] = replace(parsed)
 
 
 def _estimate_resources_cost(body: JsonBodyParser) -> int:

@@ -1,6 +1,7 @@
 """The fingerprint that detects an idempotency key being reused for a different request."""
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from hashlib import blake2b
@@ -8,10 +9,21 @@ from typing import Final
 
 import msgspec
 
+from gorilla.wire.fields import NAME_CHARS_MAX
+
 CACHED_BODY_BYTES_MAX: Final = 1_024
 CACHED_BODIES_MAX: Final = 1_024
 """Maximum number of request bodies whose parsed form is cached, each of at most
 ``CACHED_BODY_BYTES_MAX``. The cache helps because a job sends the same body repeatedly."""
+
+OWNER_AND_REST_REGEX: Final = re.compile(
+    rb'\{"owner":"([ !#-\[\]-~]{1,%d})"(,[^\\]*+)' % NAME_CHARS_MAX
+)
+"""Splits a body that begins with a valid owner in plain ASCII. The clients draw a new owner for
+each hold, so the caches know such a body by its rest. That must pass :func:`is_cacheable_rest`."""
+
+_OWNER_PLACEHOLDER: Final = b"\\n"
+"""A rest has no escapes, and gains none in canonical form."""
 
 _FINGERPRINT_BYTES: Final = 16
 _EMPTY_DIGEST: Final = blake2b(digest_size=_FINGERPRINT_BYTES)
@@ -42,12 +54,22 @@ def fingerprint_request(
             response.
 
     """
-    if body:
-        is_large = len(body) > CACHED_BODY_BYTES_MAX
-        body = _canonicalise_json(body) if is_large else _canonicalise_json_cached(body)
+    if body and len(body) > CACHED_BODY_BYTES_MAX:
+        body = _canonicalise_json(body)
+    elif body:
+        parts = OWNER_AND_REST_REGEX.fullmatch(body)
+        if parts and (around := _canonicalise_around_owner(parts[2])):
+            body = around[0] + parts[1] + around[1]
+        else:
+            body = _canonicalise_json_cached(body)
     digest = _EMPTY_DIGEST.copy()
     digest.update(_encode_json_sorted((method, path, query)) + body)
     return digest.digest() + identity_digest(identity) if identity else digest.digest()
+
+
+def is_cacheable_rest(rest: bytes) -> bool:
+    """Return whether the rest of a body can't override its owner; of two, the last would count."""
+    return b'"owner"' not in rest
 
 
 def identity_digest(identity: str) -> bytes:
@@ -77,6 +99,15 @@ def _canonicalise_json(body: bytes) -> bytes:
 
 
 _canonicalise_json_cached: Final = lru_cache(maxsize=CACHED_BODIES_MAX)(_canonicalise_json)
+
+
+@lru_cache(maxsize=CACHED_BODIES_MAX)
+def _canonicalise_around_owner(rest: bytes) -> Sequence[bytes]:
+    """Return a body's canonical form before and after its owner; nothing if that is ambiguous."""
+    if not is_cacheable_rest(rest):
+        return ()
+    body = b'{"owner":"%b"%b' % (_OWNER_PLACEHOLDER, rest)
+    return _canonicalise_json(body).split(_OWNER_PLACEHOLDER)
 
 
 def _preserve_number(number: str) -> msgspec.Raw:

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 
 from gorilla.api import acquires
@@ -73,3 +74,44 @@ async def test_the_body_cache_is_bounded_and_skips_large_bodies(monkeypatch):
     for number in range(10):
         await asker.post(f"lock-{number}", BODY | {"timeout": number + 1})
         assert 1 <= len(known) <= 3
+
+
+@on_virtual_time
+async def test_bodies_that_differ_only_in_their_owners_are_parsed_once_but_kept_apart():
+    asker = AcquireClient()
+    route, _ = asker.api.router.find("POST", "/api/v1/locks/a")
+
+    for name in "abc":
+        assert (await asker.post(name, BODY | {"owner": name}, name))["owner"] == name
+
+    assert len(route.handler.__self__._reader._parsed_bodies) == 1  # type: ignore[attr-defined]
+    assert (await asker.post("a", BODY | {"owner": "b"}))["code"] == "lock_held"
+    assert (await asker.post("a", BODY | {"owner": "b"}, "a"))["code"] == "idempotency_conflict"
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        b',"timeout":60}',
+        b',"timeout":60,"owner":"last"}',
+        b',"timeout":60,\n"owner" :"last"}',
+        b',"timeout":60,"\\u006fwner":"last"}',
+        b',"timeout":60,"owner":null}',
+        b',"timeout":60,"metadata":{"owner":"inner"}}',
+        b',"timeout":60,"reason":"\\n"}',
+        b' ,"timeout":60}',
+    ],
+)
+@on_virtual_time
+async def test_an_acquire_means_the_same_to_a_node_that_has_seen_it_with_other_owners(rest):
+    owners = [b"a", b"b", b"", b"x" * 255, b"x" * 256, b"\\u0061", b'a\\"', b"\xc3\xa9", b"\x7f"]
+    bodies = [b'{"owner":"%b"%b' % (owner, rest) for owner in owners] + [rest]
+    used = AcquireClient()
+
+    for number, body in enumerate(bodies):
+        given, expected = [
+            await asker.post(f"lock-{number}", msgspec.Raw(body))
+            for asker in (used, AcquireClient())
+        ]
+        for field in ("owner", "metadata", "code", "errors"):
+            assert given.get(field) == expected.get(field), body

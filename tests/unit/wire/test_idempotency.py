@@ -5,7 +5,7 @@ import json
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.api.fingerprints import fingerprint_request
+from gorilla.api.fingerprints import CACHED_BODY_BYTES_MAX, fingerprint_request
 from gorilla.domain import limits
 from gorilla.wire import idempotency
 from gorilla.wire.fields import FieldRuleError
@@ -107,3 +107,30 @@ def test_fingerprints_equal_those_of_released_nodes():
         fingerprint_request("DELETE", ["", "x"], {}, b"").hex()
         == "7e15c0aba9fbb2da1a4696b2831e79d6"
     )
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        b',"timeout":60,"a":1.0}',
+        b',"owner":"last"}',
+        b',\n"\\u006fwner":"last"}',
+        b',"metadata":{"owner":"inner"}}',
+        b',"a":"\\n","z":"\\n"}',
+        b',"a":"\xc3\xa9\xe2\x80\xa8\x7f"}',
+    ],
+)
+def test_the_cache_of_bodies_without_their_owners_changes_no_fingerprint(rest: bytes):
+    for owner in (b"a", b"b", b"<a/b> ~", b"\\u0061", b"a\\/", b'a\\"', b"\xc3\xa9", b"x" * 256):
+        body = b'{"owner":"%b"%b' % (owner, rest)
+
+        # White space makes no difference, but this much of it bypasses all caches.
+        assert fingerprint(body) == fingerprint(body + b" " * CACHED_BODY_BYTES_MAX)
+
+
+def test_fingerprints_of_acquires_equal_those_of_released_nodes():
+    assert (
+        fingerprint(b'{"owner":"a/1","timeout":60,"keepPlace":5}').hex()
+        == "3eecad74c8c1367bcdf72b805937243c"
+    )
+    assert fingerprint(b'{"owner":"a/1",not JSON').hex() == "76a268aa5c33cc796865e895566a3bbd"
