@@ -109,6 +109,7 @@ class WaitingAcquire:
 
     __slots__ = (
         "command",
+        "deadline_timer",
         "future",
         "has_key",
         "has_turn",
@@ -123,6 +124,7 @@ class WaitingAcquire:
         "timer",
         "wait_ms",
         "waited_before_ms",
+        "woken",
     )
 
     def __init__(
@@ -138,6 +140,8 @@ class WaitingAcquire:
         self.locks = requested_locks(command)
         """The locks that the call queues for, which may be fewer than it requested."""
         self.future = future
+        self.woken: asyncio.Future[None] = future.get_loop().create_future()
+        """Done after a result or a disconnect. Unlike ``future``, it is cancelled with the task."""
         self.since_s = now_s
         self.sent_s = now_s
         self.has_key = has_key
@@ -150,6 +154,7 @@ class WaitingAcquire:
         """Time already spent in the queue by earlier requests that reserved the position."""
         self.ticket: int | None = None
         self.timer: TimerHandle | None = None
+        self.deadline_timer: TimerHandle | None = None
         self.is_claiming = False
         self.has_turn = False
         """Whether the lock table has signalled that it is this call's turn to claim the lock."""
@@ -157,6 +162,10 @@ class WaitingAcquire:
         """Whether the caller has stopped waiting, so that the call leaves the queue."""
         self.is_over = False
         """Whether the caller's wait has timed out, so that its position is to be reserved."""
+
+    def wake(self, _cause: object = None) -> None:
+        if not self.woken.done():
+            self.woken.set_result(None)
 
     @property
     def secret(self) -> str:
@@ -276,25 +285,24 @@ class Waits:
     async def _await_result(
         self, call: WaitingAcquire, hung_up: "asyncio.Future[None] | None"
     ) -> None:
-        """Wait for the call's result; leave the queue on a disconnect or a timeout."""
-        timeout_s = self._call_deadline_s(call) - self._loop.time()
-        awaited: list[asyncio.Future[Outcome | WaitEnded] | asyncio.Future[None]] = [call.future]
-        if hung_up is not None:
-            awaited.append(hung_up)
-        first = asyncio.FIRST_COMPLETED
-        done, _ = await asyncio.wait(awaited, timeout=timeout_s, return_when=first)
-        if not done and call.is_claiming:
-            # The claim was sent at the last moment; its own deadline ends this wait.
-            await asyncio.wait(awaited, return_when=first)
-        gone = hung_up is not None and hung_up.done()
+        """Wait for the call's result; after a disconnect, leave the queue or undo the grant."""
+        if hung_up is None:
+            await call.woken
+            return
+        hung_up.add_done_callback(call.wake)
+        try:
+            await call.woken
+        finally:
+            hung_up.remove_done_callback(call.wake)
+        if not hung_up.done():
+            return
         if call.future.done():
-            if gone and not call.future.exception():
+            if not call.future.exception():
                 self._undo_grant(call, call.future.result())
-            if gone:
-                self._give_up_queue_position(call)
+            self._give_up_queue_position(call)
             return
         self._leave_queue(call)
-        self._end_wait(call, WaitEndReason.HUNG_UP if gone else WaitEndReason.TIMEOUT)
+        self._end_wait(call, WaitEndReason.HUNG_UP)
 
     def _call_deadline_s(self, call: WaitingAcquire) -> float:
         """Return the loop time at which this node times out a call if the table has not done so."""
@@ -335,6 +343,10 @@ class Waits:
         if call.is_left:
             self._propose_best_effort(LeaveQueue(outcome.ticket, call.secret))
             return
+        # Until now, the command's own deadline was the limit, so a free lock needs no timer.
+        call.deadline_timer = self._loop.call_at(
+            self._call_deadline_s(call), partial(self._on_call_deadline, call)
+        )
         self._read_queue_times(call)
         if self._is_closed:
             self._end_for_drain(call)
@@ -356,6 +368,12 @@ class Waits:
             call.timer = self._loop.call_at(
                 max(now_s, call.wait_deadline_s), partial(self._on_wait_timeout, call)
             )
+
+    def _on_call_deadline(self, call: WaitingAcquire) -> None:
+        # If a claim was sent at the last moment, its own deadline ends the wait.
+        if not (call.is_claiming or call.future.done()):
+            self._leave_queue(call)
+            self._end_wait(call, WaitEndReason.TIMEOUT)
 
     def _on_wait_timeout(self, call: WaitingAcquire) -> None:
         call.is_over = True
@@ -566,6 +584,7 @@ class Waits:
             call.future.set_exception(result)
         else:
             call.future.set_result(result)
+        call.wake()
 
     def _remove_call(self, call: WaitingAcquire) -> None:
         if self._calls.get(call.secret) is call:
@@ -574,6 +593,8 @@ class Waits:
             self._replica.wants_uncommitted_entries = False
         if call.timer is not None:
             call.timer.cancel()
+        if call.deadline_timer is not None:
+            call.deadline_timer.cancel()
 
     def _propose(
         self, command: Command, done: OnOutcome, is_gone: IsCallerGone | None = None

@@ -178,11 +178,14 @@ async def test_a_caller_that_disconnects_as_its_wait_times_out_loses_its_queue_p
     hung_up = node.loop.create_future()
     call = asyncio.ensure_future(asked(node, "bob", hung_up=hung_up))
     await turns(8)
-    await asyncio.sleep(when_s - 0.001)
-    while when_s > 1 and not node.locks.waits._kept:
-        await asyncio.sleep(0.0001)
-        await turns(1)
-    hung_up.set_result(None)
+    if when_s > 1:  # after the place is kept, but before the call resumes
+        [waiting] = node.locks.waits._calls.values()
+        node.loop.call_at(waiting.timer.when() + 1e-9, hung_up.set_result, None)
+        await asyncio.sleep(when_s - 0.001)
+        assert (await call).place.kept_ms
+    else:
+        await asyncio.sleep(when_s)
+        hung_up.set_result(None)
     await turns(12)
 
     assert call.done()

@@ -7,10 +7,11 @@ import pytest
 from gorilla.domain.commands import Release
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Granted, GrantedAll, Held, Replayed
-from gorilla.service.errors import DrainingError, NotServedError
+from gorilla.service.errors import DrainingError, NotServedError, OutcomeUnknownError
 from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.pacing import DEFAULT_WEIGHT_PER_CHUNK
 from gorilla.service.replication.submission import IdempotencyKey
+from gorilla.service.settings import LockSettings
 from tests.support.service.node import Fate, Node, acquired, on_virtual_time, turns, waiting
 
 
@@ -411,3 +412,52 @@ async def test_grant_already_visible_in_its_session_survives_the_callers_disconn
     await asyncio.sleep(3)
 
     assert len((await node.sessions.show(session)).leases) == 1
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@pytest.mark.parametrize("is_free", [False, True])
+@on_virtual_time
+async def test_caller_that_leaves_before_its_first_outcome_gets_neither_lock_nor_place(
+    is_free: bool, is_cancelled: bool
+):
+    node = Node()
+    others = () if is_free else ((await acquired(node, "ann")).lease,)
+    node.consensus.fates.append(Fate.DELAY)
+    hung_up = node.loop.create_future()
+    call = asyncio.ensure_future(acquired(node, "bob", wait_ms=60_000, hung_up=hung_up))
+    await turns(8)
+
+    call.cancel() if is_cancelled else hung_up.set_result(None)
+    await turns(8)
+    assert call.done()
+    node.consensus.deliver_delayed()
+    await turns(12)
+
+    assert node.replica.table.holders("db") == others
+    assert queue(node) == []
+
+
+@pytest.mark.parametrize("wait_ms", [1, 60_000])
+@on_virtual_time
+async def test_wait_without_a_first_outcome_ends_as_unknown_at_the_request_deadline(wait_ms: int):
+    node = Node()
+    node.consensus.fate = Fate.DROP
+    began_s = node.loop.time()
+
+    with pytest.raises(OutcomeUnknownError):
+        await acquired(node, "bob", wait_ms=wait_ms, hung_up=node.loop.create_future())
+
+    assert node.loop.time() - began_s == pytest.approx(LockSettings().request_deadline_s, abs=0.1)
+
+
+@on_virtual_time
+async def test_wait_for_a_free_lock_is_granted_by_the_next_leader():
+    node = Node()
+    node.consensus.fates.append(Fate.DROP)
+    hung_up = node.loop.create_future()
+    call = asyncio.ensure_future(acquired(node, "bob", wait_ms=1, hung_up=hung_up))
+    await asyncio.sleep(0.5)
+
+    node.consensus.elect()
+
+    assert isinstance(await call, Granted)
