@@ -45,7 +45,7 @@ class ApiCall:
     Attributes:
         segments: The parameters of the path, still percent-encoded.
         query_text: The query string, still percent-encoded.
-        headers: The request headers; an operation of a batch has its own.
+        headers: The request headers; an operation of a batch has none.
         caller: The authenticated caller; ``UNRESTRICTED_CALLER`` while access is open.
         buffered_body: The body if it has arrived in full, or else None.
         content: The body, once it has been read.
@@ -193,10 +193,14 @@ class ApiCall:
         given = self.headers.getall(name, ())
         if not given:
             return default
-        if len(given) > 1:
+        if given[1:]:
             self.errors.add(name, "is given more than once")
             return default
-        value = self.errors.check(name, rule, given[0])
+        try:
+            value = rule(given[0])
+        except FieldRuleError as error:
+            self.errors.add(name, str(error))
+            return default
         return default if value is None else value
 
     async def body(self) -> JsonBodyParser:
@@ -236,8 +240,9 @@ class ApiCall:
         if IDEMPOTENCY_KEY_HEADER not in self.headers:
             return None
         key = self.parse_header(IDEMPOTENCY_KEY_HEADER, validate_idempotency_key, None)
-        if key is None:
-            return None
+        return None if key is None else self._add_fingerprint(key)
+
+    def _add_fingerprint(self, key: str) -> IdempotencyKey:
         segments, content = self._path.split("/"), b""
         if self._is_escaped:
             segments = [

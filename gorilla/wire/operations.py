@@ -123,6 +123,16 @@ class Operation(msgspec.Struct, frozen=True):
     key: str | None
 
 
+class _TypedOperation(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    method: Literal["DELETE", "GET", "POST", "PUT"]
+    path: Annotated[str, Meta(min_length=1)]
+    body: msgspec.Raw = msgspec.Raw()
+    key: str | None = msgspec.field(default=None, name="idempotencyKey")
+
+
+_decode_operation: Final = msgspec.json.Decoder(_TypedOperation).decode
+
+
 class _OperationErrors(ValidationErrors):
     """Adds one operation's validation errors to those of the batch, under a field prefix."""
 
@@ -164,6 +174,22 @@ def read_operation(index: int, raw: msgspec.Raw, errors: ValidationErrors) -> Op
         errors: Collects the validation errors of the whole batch.
 
     """
+    try:
+        one = _decode_operation(raw)
+        return Operation(
+            one.method,
+            validate_printable(one.path),
+            _require_json_object(bytes(one.body)) if one.body else b"",
+            None if one.key is None else validate_idempotency_key(one.key),
+        )
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, FieldRuleError):
+        return _read_field_by_field(index, raw, errors)
+
+
+def _read_field_by_field(
+    index: int, raw: msgspec.Raw, errors: ValidationErrors
+) -> Operation | None:
+    """Parse an operation at several times the cost, to find all errors and the words for them."""
     name = f"operations[{index}]"
     try:
         body = JsonBodyParser(bytes(raw), _OperationErrors(errors, name))

@@ -6,7 +6,10 @@ leader, and share one log entry unless that is full.
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import ContextVar
+from functools import partial
+from operator import attrgetter
 from typing import Annotated, Final
 
 import msgspec
@@ -29,7 +32,8 @@ from gorilla.api.http.responses import Response, problem_response
 from gorilla.api.problems import problem_for_error
 from gorilla.api.router import Router, split_target
 from gorilla.domain.access import Right
-from gorilla.wire.idempotency import IDEMPOTENCY_KEY_HEADER, REPLAYED_HEADER
+from gorilla.service.replication.submission import IdempotencyKey
+from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.operations import BatchBody, Operation, ResultBody, ResultsBody, read_operation
 from gorilla.wire.problems import FieldError, InvalidFieldsError, ProblemCode, ProblemError
 
@@ -37,22 +41,34 @@ _NO_WAIT_MESSAGE: Final = (
     "is not allowed in a batch, because the other operations would wait too: leave it out, or send "
     "this operation as a single request"
 )
+_NO_HEADERS: Final = CIMultiDictProxy(CIMultiDict[str]())
+
+OperationTracer = Callable[[str, str, Callable[[], Awaitable[Response]]], Awaitable[Response]]
+"""Runs an operation within a span, which is named by the operation's method and path."""
+
+operation_tracer: Final[ContextVar[OperationTracer | None]] = ContextVar(
+    "operation_tracer", default=None
+)
+"""Set while a request is traced."""
 
 
 class _BatchOperationCall(ApiCall):
     """One operation of a batch, with its own body and key but the batch's connection and caller."""
 
-    __slots__ = ()
+    __slots__ = ("_key",)
 
     def __init__(self, batch: ApiCall, operation: Operation, router: Router) -> None:
         path, query = split_target(operation.path)
         found, segments = router.find(operation.method, path)
         super().__init__(batch.request, found, path, segments, query)
         self.caller = batch.caller
-        self.headers = CIMultiDictProxy(
-            CIMultiDict({} if operation.key is None else {IDEMPOTENCY_KEY_HEADER: operation.key})
-        )
+        self.headers = _NO_HEADERS
         self.buffered_body = operation.body
+        self._key = operation.key
+
+    @override
+    def parse_idempotency_key(self) -> IdempotencyKey | None:
+        return None if self._key is None else self._add_fingerprint(self._key)
 
     @override
     def admit_acquire(self, *, may_wait: bool) -> None:
@@ -114,8 +130,14 @@ class BatchRoutes(RouteGroup):
         Returns:
             The result of each operation.
         """
-        responses = await asyncio.gather(*[self._run_operation(call, one) for one in operations])
-        call.closes_connection = any(response.is_last for response in responses)
+        trace, run = operation_tracer.get(), partial(self._run_operation, call)
+        responses = await asyncio.gather(
+            *[
+                run(one) if trace is None else trace(one.method, one.path, partial(run, one))
+                for one in operations
+            ]
+        )
+        call.closes_connection = any(map(attrgetter("is_last"), responses))
         return ResultsBody(results=tuple(map(_result_body, responses)))
 
     async def _run_operation(self, batch: ApiCall, operation: Operation) -> Response:
@@ -142,10 +164,13 @@ async def _reject_unbatchable_call() -> Response:
 
 
 def _result_body(response: Response) -> ResultBody:
+    body = msgspec.Raw(response.content) if response.content else UNSET
+    if not response.more_headers:
+        return ResultBody(status=response.status, body=body)
     headers = dict(response.more_headers)
     return ResultBody(
         status=response.status,
-        body=msgspec.Raw(response.content) if response.content else UNSET,
+        body=body,
         retry_after=int(headers["Retry-After"]) if "Retry-After" in headers else UNSET,
         replayed=REPLAYED_HEADER in headers or UNSET,
     )

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from functools import partial
 from time import time_ns
@@ -26,6 +26,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from typing_extensions import override
 
 from gorilla.api.router import split_target
+from gorilla.api.routes.batch import operation_tracer
 from gorilla.domain.commands import Command
 from gorilla.domain.outcomes import Outcome
 from gorilla.service.errors import GorillaError
@@ -136,22 +137,41 @@ class NodeTracer:
     async def _handle(self, api: "Api", request: "Request") -> "Response":
         if not request.target.startswith(_TRACED_PATH_PREFIX):
             return await api.handle(request)
-        template = _find_route_template(api, request)
+        parent = _propagator.extract(request.headers, Context())
+        handle = partial(api.handle, request)
+        return await self._run_in_span(
+            api, parent, SpanKind.SERVER, request.method, request.target, handle
+        )
+
+    async def _run_in_span(
+        self,
+        api: "Api",
+        parent: Context,
+        kind: SpanKind,
+        method: str,
+        target: str,
+        handle: "Callable[[], Awaitable[Response]]",
+    ) -> "Response":
+        """Handle a request, or an operation of a batch, whose span is a child of the batch's."""
+        template = _find_route_template(api, method, target)
         span = self._tracer.start_span(
-            f"{request.method} {template}".rstrip(),
-            _propagator.extract(request.headers, Context()),
-            SpanKind.SERVER,
-            {"http.request.method": request.method}
-            | ({"http.route": template} if template else {}),
+            f"{method} {template}".rstrip(),
+            parent,
+            kind,
+            {"http.request.method": method} | ({"http.route": template} if template else {}),
         )
         if not span.is_recording():
-            return await api.handle(request)
-        traced = _TracedRequest()
+            return await handle()
+        traced, within = _TracedRequest(), set_span_in_context(span, Context())
         before = _current_request.set(traced)
+        tracer_before = operation_tracer.set(
+            partial(self._run_in_span, api, within, SpanKind.INTERNAL)
+        )
         try:
-            response = await api.handle(request)
+            response = await handle()
             self._set_response_attributes(span, response.status)
         finally:
+            operation_tracer.reset(tracer_before)
             _current_request.reset(before)
             traced.is_over = True
             self._add_command_spans(span, traced.commands)
@@ -192,10 +212,10 @@ class NodeTracer:
                 await ended.wait()
 
 
-def _find_route_template(api: "Api", request: "Request") -> str:
+def _find_route_template(api: "Api", method: str, target: str) -> str:
     """Return the request's route template, as in the metrics; the path may contain a token."""
     try:
-        return api.router.find(request.method, split_target(request.target)[0])[0].template
+        return api.router.find(method, split_target(target)[0])[0].template
     except ProblemError:
         return ""
 

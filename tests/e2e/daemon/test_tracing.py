@@ -9,7 +9,7 @@ import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
 from gorilla.client import AsyncClient, Client
-from tests.support.cluster.real_cluster import acquire, running_nodes
+from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.collector import running_collector
 from tests.support.waiting import until
 
@@ -64,6 +64,31 @@ def test_sampled_request_has_commit_and_apply_spans(tmp_path):
     assert request.resource["service.instance.id"] == follower
     assert token not in str(collector.spans)
     assert "secret-lock" not in str(collector.spans)
+
+
+def test_each_operation_of_a_batch_has_its_own_span(tmp_path):
+    body = {"owner": "anna", "timeout": 60}
+    operations = [
+        {"method": "POST", "path": "/api/v1/locks/secret-lock", "body": body},
+        {"method": "DELETE", "path": "/api/v1/locks/other/secret-token"},
+    ]
+    with running_collector() as collector:
+        settings = {"OTEL_EXPORTER_OTLP_ENDPOINT": collector.url}
+        with running_nodes(tmp_path, count=1, **settings) as nodes:
+            call(nodes.url("n1"), "POST", "/api/v1/batch", {"operations": operations})
+            assert nodes.stop("n1") == [0]
+
+    def children(parent):
+        return {one.name: one for one in collector.spans if one.parent == parent.id}
+
+    [batch] = [one for one in collector.spans if one.name == "POST /api/v1/batch"]
+    spans = children(batch)
+    assert {name: one.attributes["http.response.status_code"] for name, one in spans.items()} == {
+        "POST /api/v1/locks/{resource}": 200,
+        "DELETE /api/v1/locks/{resource}/{token}": 404,
+    }
+    assert [set(children(one)) for one in spans.values()] == [{"commit", "apply"}] * 2
+    assert "secret" not in str(collector.spans)
 
 
 def test_unresponsive_collector_delays_neither_requests_nor_shutdown(tmp_path):
