@@ -1,4 +1,4 @@
-"""The requests of the shipped Python client, for ``make costs`` and for every benchmark.
+"""The requests of the shipped clients, for ``make costs``, and Python's for every benchmark.
 
 The client itself costs more than a node, so load generators build its requests here.
 ``tests/integration/deploy/test_benchmark_requests.py`` compares the two.
@@ -6,10 +6,11 @@ The client itself costs more than a node, so load generators build its requests 
 
 import contextlib
 import random
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, Literal, NamedTuple, get_args
 
 import msgspec
+from typing_extensions import override
 
 from gorilla import __version__
 from gorilla.client.core.wait import _SHORT_POLL_S, _WAITERS_PER_POLL_S
@@ -103,6 +104,14 @@ class Requests:
             headers["Idempotency-Key"] = key
         return Request(method, f"/api/v1/{route}", headers, content)
 
+    def batch(self, requests: Iterable[Request]) -> Request:
+        """Return a batch of the requests of other threads."""
+        return self.build("POST", "batch", {"operations": [one.as_operation() for one in requests]})
+
+    def encode(self, request: Request) -> bytes:
+        """Return a request as this client's HTTP library sends it."""
+        return request.encode()
+
     def _next_key(self, prefix: str) -> str:
         if self._keys == "none":
             return ""
@@ -119,6 +128,77 @@ class Requests:
     def _next_number(self) -> str:
         self._number += 1
         return str(self._number)
+
+
+class JavaScriptRequests(Requests):
+    """The requests of the JavaScript client in Node.js, for a lock that it does not wait for."""
+
+    @override
+    def acquire(self, lock: str, wait_s: float = 0.0, **fields: object) -> Request:
+        body = {"owner": f"js/worker:12345/{self._draw_instance()}", "timeout": TIMEOUT_S}
+        key = self._next_key(f"instance={self._instance};")
+        return self.build("POST", f"locks/{lock}", body, key)
+
+    @override
+    def encode(self, request: Request) -> bytes:
+        headers = {
+            "host": HOST,
+            "connection": "keep-alive",
+            "Content-Type": request.headers.get("Content-Type"),
+            "Idempotency-Key": request.headers.get("Idempotency-Key"),
+            "accept": "*/*",
+            "accept-language": "*",
+            "sec-fetch-mode": "cors",
+            "user-agent": "node",
+            "accept-encoding": "gzip, deflate",
+            "content-length": request.body and len(request.body),
+        }
+        return _encode_with_headers(request, headers)
+
+    @override
+    def _draw_instance(self) -> str:
+        return f"{self._random.getrandbits(96):024x}"
+
+
+class GoRequests(Requests):
+    """The requests of the Go client, which is ready to wait for every lock."""
+
+    def __init__(self, keys: Keys = "numbered", token: str = "", seed: int | None = None) -> None:
+        super().__init__(keys, token, seed)
+        self._slot = self._random_text()
+
+    @override
+    def acquire(self, lock: str, wait_s: float = 0.0, **fields: object) -> Request:
+        owner = f"worker:12345/{self._random.getrandbits(64):016x}"
+        body = {"owner": owner, "timeout": TIMEOUT_S, "reuse": False, "wait": 4, "keepPlace": 5}
+        key = self._next_key(f"instance={self._instance};")
+        return self.build("POST", f"locks/{lock}", body, key)
+
+    @override
+    def encode(self, request: Request) -> bytes:
+        headers = {
+            "Host": HOST,
+            "User-Agent": "Go-http-client/1.1",
+            "Content-Length": request.body and len(request.body),
+            "Content-Type": request.headers.get("Content-Type"),
+            "Idempotency-Key": request.headers.get("Idempotency-Key"),
+        }
+        return _encode_with_headers(request, headers)
+
+    @override
+    def _draw_instance(self) -> str:
+        return self._random_text()
+
+    @override
+    def _random_text(self) -> str:
+        return f"{self._random.getrandbits(104):026X}"
+
+
+def _encode_with_headers(request: Request, headers: dict[str, object]) -> bytes:
+    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items() if value)
+    return f"{request.method} {request.target} HTTP/1.1\r\n{lines}\r\n".encode() + (
+        request.body or b""
+    )
 
 
 class Templates(Requests):
