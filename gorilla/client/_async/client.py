@@ -16,14 +16,14 @@ from gorilla.client.calls.options import flatten_endpoints
 from gorilla.client.core.runtime import CallWrapper, ClientBase, ClientRuntime
 from gorilla.client.core.shutdown import defer_cancellation_of_caller, release_all
 from gorilla.client.settings import ClientSettings, build_settings
-from gorilla.client.transports.aiohttp import AsyncIo
+from gorilla.client.transports.batching import BatchingIo
 from gorilla.client.transports.tokens import wrap_io_with_tokens
 
 if TYPE_CHECKING:
     from gorilla.client._async import areas
 
 
-class AsyncClient(AsyncHoldFactory, AsyncPlainCalls, ClientBase[AsyncIo]):
+class AsyncClient(AsyncHoldFactory, AsyncPlainCalls, ClientBase[BatchingIo]):
     """A client of a cluster, for one event loop at a time.
 
     After a fork, and once its event loop is closed, it starts over with new connections and no
@@ -176,8 +176,8 @@ class AsyncClient(AsyncHoldFactory, AsyncPlainCalls, ClientBase[AsyncIo]):
 
 def _make_runtime(
     settings: ClientSettings, name: str, watch: CallWrapper
-) -> ClientRuntime[AsyncIo]:
-    transport = AsyncIo(settings)
+) -> ClientRuntime[BatchingIo]:
+    transport = BatchingIo(settings)
     io = wrap_io_with_tokens(transport, settings)
     return ClientRuntime(
         settings,

@@ -40,6 +40,10 @@ _FREE_SLOTS_MAX: Final = 16_384
 
 JSON_MEDIA_TYPE: Final = "application/json"
 
+HOLDS_LANE: Final = "holds"
+EXTENSIONS_LANE: Final = "extensions"
+"""The lanes of batches. Extensions have their own, because a node serves them before acquires."""
+
 FAILURE_PARAMETER: Final = "failure"
 """The key of the failure text in a release's query. The text is sent in a header instead, because
 proxies log URLs."""
@@ -159,6 +163,8 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
             any.
         is_punctual: Whether a working node responds as soon as the wait ends, so that the first
             attempt gets only half of an attempt's timeout on top of the wait.
+        batch_lane: The kind of concurrent calls with which ``AsyncClient`` may send this call in
+            one batch; None if it is always sent alone.
 
     """
 
@@ -179,6 +185,11 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     headers: Mapping[str, str] | None = None
     feature: str | None = None
     is_punctual: bool = False
+    batch_lane: str | None = None
+
+    def alone(self) -> "Call[T]":
+        """Return the same call, to be sent in a request of its own."""
+        return self if self.batch_lane is None else replace(self, batch_lane=None)
 
     def shortened(self, left_s: float) -> "Call[T]":
         """Return the same call with its wait reduced to ``left_s`` seconds.
@@ -276,6 +287,7 @@ def build_write_call(
     *,
     key: str | None = None,
     query: Query | None = None,
+    batch_lane: str | None = None,
 ) -> "Call[T]":
     """Return a write with an idempotency key: it takes effect once, however often it is sent.
 
@@ -298,6 +310,7 @@ def build_write_call(
         retryable_without_key=True if key is None else None,
         headers=headers,
         writes=True,
+        batch_lane=batch_lane,
     )
 
 

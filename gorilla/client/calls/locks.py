@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from gorilla import keep_old_names
 from gorilla.client.calls.call import (
+    EXTENSIONS_LANE,
+    HOLDS_LANE,
     Call,
     Query,
     add_instance_id_to_key,
@@ -142,6 +144,8 @@ def build_acquire_call(
         feature = "the options to skip overdue starts and to limit attempts"
     elif body.schedule is not UNSET:
         feature = "schedules"
+    # A batch takes only single locks, and can't wait.
+    lane = HOLDS_LANE if type(body) is AcquireBody and not body.wait else None
 
     def make(wait_s: float) -> "Call[T]":
         keep_place = body.keep_place if wait_s else UNSET
@@ -149,7 +153,7 @@ def build_acquire_call(
         call = mark_required_feature(
             feature,
             add_instance_id_to_key(
-                build_write_call("POST", path, decode, asked, key=key), instance
+                build_write_call("POST", path, decode, asked, key=key, batch_lane=lane), instance
             ),
         )
         return call if start is None else replace(call, headers=start.build_headers())
@@ -164,7 +168,12 @@ def release(
 ) -> Call[None]:
     """Release the lock that is held with ``token``; ``outcome`` reports the work's outcome."""
     return build_write_call(
-        "DELETE", lease_path(resource, token), decode_empty, key=key, query=outcome
+        "DELETE",
+        lease_path(resource, token),
+        decode_empty,
+        key=key,
+        query=outcome,
+        batch_lane=HOLDS_LANE,
     )
 
 
@@ -178,7 +187,12 @@ def extend(
     """Extend a hold to ``timeout_s`` from now on; this replaces its token."""
     body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
     return build_write_call(
-        "PUT", lease_path(resource, token), decoder_for_lock(resource, LockBody), body, key=key
+        "PUT",
+        lease_path(resource, token),
+        decoder_for_lock(resource, LockBody),
+        body,
+        key=key,
+        batch_lane=EXTENSIONS_LANE,
     )
 
 

@@ -6,6 +6,7 @@ from msgspec import UNSET
 
 from gorilla import keep_old_names
 from gorilla.client.calls.call import (
+    EXTENSIONS_LANE,
     Call,
     build_read_call,
     build_write_call,
@@ -41,7 +42,9 @@ def send_heartbeat(session: str, key: str | None = None) -> Call["SessionBody"]:
     from gorilla.wire.sessions import SessionBody  # noqa: PLC0415  not for a plain lock
 
     decode = reject_mismatched_responses(decoder(SessionBody), lambda kept: kept.id == session)
-    return build_write_call("PUT", _session_path(session), decode, key=key)
+    return build_write_call(
+        "PUT", _session_path(session), decode, key=key, batch_lane=EXTENSIONS_LANE
+    )
 
 
 def show(session: str) -> Call["SessionStateBody"]:

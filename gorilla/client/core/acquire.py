@@ -404,8 +404,14 @@ class LockAcquirer:
         elif self._requester.now_s() - sent_s < ASSUME_QUEUED_AFTER_S:
             calls.append(self._build_grant_probe_call(self._spec))
             pause_s = GRANT_PROBE_INTERVAL_S
-        release = self._release_unwanted_grant
-        if await undo_interrupted_call(self._requester, calls, release, pause_s):
+        requester, release = self._requester, self._release_unwanted_grant
+        batch_end = requester.io.find_batch_end(call)
+        is_undone = await undo_interrupted_call(requester, calls, release, pause_s)
+        if not is_undone and batch_end is not None:
+            # The node has not seen the caller leave, so it may grant the lock after an outage.
+            await batch_end.wait(requester.settings.attempt_s)
+            is_undone = await undo_interrupted_call(requester, calls, release)
+        if is_undone:
             self._remote_holds.resolve(self._acquisition.keys)
 
     def _build_grant_probe_call(self, spec: LockSpec, poll: LongPoll = NO_WAIT) -> Call[Any]:

@@ -4,7 +4,7 @@ A batched call has the same idempotency key as the single call, so either can be
 other.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from math import inf
 from typing import Any, Final
@@ -32,6 +32,7 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.wire.fields import BODY_BYTES_MAX
+from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.operations import OPERATIONS_MAX, OperationBody, ResultBody, ResultsBody
 from gorilla.wire.problems import ProblemCode
 
@@ -46,6 +47,8 @@ retried; None means that it must be resent as a single call, with the full retry
 
 _ENVELOPE_BYTES: Final = 64
 """Upper bound for the size of the JSON that wraps the operations."""
+
+_FIRST_ERROR_STATUS: Final = 300
 
 _encode: Final = msgspec.json.Encoder().encode
 _decode: Final = decoder(ResultsBody)
@@ -77,9 +80,52 @@ class BatchBuilder:
         self._size = size
         return True
 
-    def call(self) -> Call[ResultsBody]:
+    def call(self, headers: Mapping[str, str] | None = None) -> Call[ResultsBody]:
         body = b'{"operations":[%b]}' % b",".join(self._operations)
-        return Call(method="POST", path=BATCH_PATH, decode=_decode, body=body, writes=True)
+        return Call(
+            method="POST", path=BATCH_PATH, decode=_decode, body=body, writes=True, headers=headers
+        )
+
+
+def is_batch_refused(response: HttpResponse) -> bool:
+    """Return whether an endpoint did nothing with a batch, but may serve its calls one by one.
+
+    It may be a 0.1.0 node, or a proxy that forwards only known paths or small bodies. Single calls
+    would also get a 429, or a node's 401.
+    """
+    status = response.status
+    if status == HTTPStatus.UNAUTHORIZED:
+        return parse_refusal(response) is None
+    is_refusal = HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.INTERNAL_SERVER_ERROR
+    return is_refusal and status != HTTPStatus.TOO_MANY_REQUESTS
+
+
+def split_response(response: HttpResponse, count: int) -> list[HttpResponse]:
+    """Return the response to each of the ``count`` calls of a batch, as if it was sent alone.
+
+    Raises:
+        ResponseLost: The response is a success, but not that of this batch.
+
+    """
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+        return [response] * count
+    try:
+        results = _decode(response.body).results
+    except (msgspec.MsgspecError, ValueError) as error:
+        raise ResponseLost(f"the response does not fit the batch: {error}") from error
+    if len(results) != count:
+        raise ResponseLost(f"the response does not fit the batch: it has {len(results)} results")
+    return [_build_single_response(result, response.headers) for result in results]
+
+
+def _build_single_response(result: ResultBody, headers: Mapping[str, str]) -> HttpResponse:
+    if result.status >= _FIRST_ERROR_STATUS:
+        headers = {**headers, "content-type": PROBLEM_JSON}
+    if result.retry_after is not UNSET:
+        headers = {**headers, "retry-after": str(result.retry_after)}
+    if result.replayed:
+        headers = {**headers, REPLAYED_HEADER.lower(): "true"}
+    return HttpResponse(result.status, headers, b"" if result.body is UNSET else bytes(result.body))
 
 
 class BatchSender:
@@ -159,8 +205,8 @@ class BatchSender:
                 self._unbatched_until_s[endpoint] = self._requester.now_s() + BATCHING_SUSPENSION_S
                 outcome = None
             return [outcome] * len(batch.calls)
+        results = zip(batch.calls, split_response(response, len(batch.calls)), strict=True)
         try:
-            results = zip(batch.calls, _decode(response.body).results, strict=True)
             return [_parse_outcome(call, result, endpoint, sent_s) for call, result in results]
         except (msgspec.MsgspecError, ValueError) as error:
             raise ResponseLost(f"the response does not fit the batch: {error}") from error
@@ -171,15 +217,11 @@ def is_retryable(outcome: BatchedCallOutcome) -> bool:
 
 
 def _parse_outcome(
-    call: Call[Any], result: ResultBody, endpoint: str, sent_s: float
+    call: Call[Any], response: HttpResponse, endpoint: str, sent_s: float
 ) -> BatchedCallOutcome:
-    body = b"" if result.body is UNSET else bytes(result.body)
-    if result.status < HTTPStatus.MULTIPLE_CHOICES:
-        return CallResult(value=call.decode(body), sent_s=sent_s, endpoint=endpoint)
-    headers = {"content-type": PROBLEM_JSON}
-    if result.retry_after is not UNSET:
-        headers["retry-after"] = str(result.retry_after)
-    return _classify_error(HttpResponse(result.status, headers, body), endpoint)
+    if response.status < _FIRST_ERROR_STATUS:
+        return CallResult(value=call.decode(response.body), sent_s=sent_s, endpoint=endpoint)
+    return _classify_error(response, endpoint)
 
 
 def _classify_error(response: HttpResponse, endpoint: str) -> BatchedCallOutcome:

@@ -179,8 +179,9 @@ async def undo_interrupted_call(
         if number and pause_s:
             await requester.pause(pause_s)
         try:
+            # Alone, so that the node drops a request that is given up.
             result = await requester.request(
-                call, deadline_s=share_s, attempt_s=CLEANUP_TIMEOUT_S / 2
+                call.alone(), deadline_s=share_s, attempt_s=CLEANUP_TIMEOUT_S / 2
             )
         except (Unavailable, OutcomeUnknown) as error:
             log.debug("an interrupted request got no response, and is checked again: %s", error)

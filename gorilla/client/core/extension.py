@@ -339,9 +339,9 @@ class HoldExtender:
         try:
             if is_background:
                 # Bypass the client's concurrency limits: background extensions must not queue
-                # behind other requests, and the keeper limits their number itself.
+                # behind other requests, and the keeper limits and batches them itself.
                 result = await send_with_retries(
-                    requester.io, requester.endpoints, call, left_s, attempt_s
+                    requester.io, requester.endpoints, call.alone(), left_s, attempt_s
                 )
             else:
                 result = await requester.request(call, deadline_s=left_s, attempt_s=attempt_s)

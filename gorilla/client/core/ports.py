@@ -113,6 +113,13 @@ class Io(Protocol):
         A response with a status other than 200 is read completely, and has no stream.
         """
 
+    def find_batch_end(self, _call: Call[Any], /) -> Wakeup | None:
+        """Return an event for the end of the batch in flight that has this call, if there is one.
+
+        An interrupted call does not close the connection of its batch, so the node goes on with it.
+        """
+        return None
+
     async def run_blocking(self, work: Callable[[], T]) -> T:
         """Run a function that may block for some seconds, without stalling an event loop."""
         return work()

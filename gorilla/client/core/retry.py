@@ -673,6 +673,7 @@ class _CallAttempts(Generic[T]):
         self._record_failure(endpoint, why)
         self._uncertain = True
         self._late += 1
+        self._call = self._call.alone()  # a proxy may fail only for batches
         if not self._call.repeatable:
             self.give_up()
 

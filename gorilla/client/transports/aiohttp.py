@@ -60,7 +60,7 @@ from gorilla.client.transports.tls import TlsFiles
 T = TypeVar("T")
 
 _TRANSPORT_ERRORS: Final = (ClientError, OSError, TimeoutError, ValueError, ResponseLost)
-"""``ResponseLost`` comes from :func:`_on_sending`."""
+"""``ResponseLost`` comes from :meth:`InFlightRequest.mark_sent`."""
 
 
 class InFlightRequest:
@@ -76,6 +76,16 @@ class InFlightRequest:
         self.timeout = asyncio.timeout(timeout_s)
         self.is_sent = False
         self.aborted: str | None = None
+
+    def mark_sent(self) -> None:
+        """Record that the first byte is about to leave; raise to prevent that.
+
+        aiohttp retries a request by itself when a connection breaks, but only
+        ``gorilla.client.core.retry`` may decide on retries.
+        """
+        if self.is_sent:
+            raise ResponseLost(HUNG_UP)
+        self.is_sent = True
 
     def abort(self, why: str) -> None:
         self.aborted = self.aborted or why
@@ -129,11 +139,14 @@ class AsyncIo(Io):
 
     @override
     async def send(self, endpoint: str, call: Call[Any], timeout_s: float) -> HttpResponse:
-        return (await self._exchange(endpoint, call, timeout_s, is_stream=False)).response
+        self.check()
+        attempt = InFlightRequest(timeout_s)
+        return (await self._exchange(endpoint, call, attempt, is_stream=False)).response
 
     @override
     async def open(self, endpoint: str, call: Call[Any], timeout_s: float) -> OpenedStream:
-        return await self._exchange(endpoint, call, timeout_s, is_stream=True)
+        self.check()
+        return await self._exchange(endpoint, call, InFlightRequest(timeout_s), is_stream=True)
 
     @property
     def is_outdated(self) -> bool:
@@ -210,10 +223,8 @@ class AsyncIo(Io):
         return ResponseLost(why) if attempt.is_sent else NotSent(why)
 
     async def _exchange(
-        self, endpoint: str, call: Call[Any], timeout_s: float, *, is_stream: bool
+        self, endpoint: str, call: Call[Any], attempt: InFlightRequest, *, is_stream: bool
     ) -> OpenedStream:
-        self.check()
-        attempt = InFlightRequest(timeout_s)
         probing = None
         try:
             self._in_flight += 1
@@ -404,15 +415,8 @@ def _make_session(tls: ssl.SSLContext | None) -> ClientSession:
 async def _on_sending(
     _session: ClientSession, context: SimpleNamespace, _params: TraceRequestHeadersSentParams
 ) -> None:
-    """Mark an attempt as sent; abort it if aiohttp is about to send it a second time.
-
-    aiohttp retries a request by itself when a connection breaks, but only
-    ``gorilla.client.core.retry`` may decide on retries.
-    """
     attempt: InFlightRequest = context.trace_request_ctx
-    if attempt.is_sent:
-        raise ResponseLost(HUNG_UP)
-    attempt.is_sent = True
+    attempt.mark_sent()
 
 
 def _make_socket(

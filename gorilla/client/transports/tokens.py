@@ -162,6 +162,10 @@ class AuthenticatingIo(Io):
             endpoint, call, timeout_s, self._io.open, lambda opened: opened.response
         )
 
+    @override
+    def find_batch_end(self, call: Call[Any], /) -> Wakeup | None:
+        return self._io.find_batch_end(call)
+
     async def _with_token(
         self,
         endpoint: str,

@@ -11,6 +11,7 @@ import pytest
 
 from gorilla.client import AsyncClient, Client, ClosedError, Unavailable, WaitTimeout
 from gorilla.client.core import limits, retry
+from gorilla.client.transports import batching
 from tests.support.api.server import running_api, until
 from tests.support.client.faces import FACES, Face, open_client
 from tests.support.client.stub_server import OK, Handler, sends, stub
@@ -25,6 +26,7 @@ async def kind(request, monkeypatch) -> str:
     monkeypatch.setattr(limits, "REQUESTS_IN_FLIGHT_MAX", REQUESTS)
     monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", WAITS)
     monkeypatch.setattr(retry, "LOCK_POLL_INTERVAL_S_MIN", 0.05)
+    monkeypatch.setattr(batching, "_CALLS_MAX", 1)  # so that each call needs a connection
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(64))
     return request.param
 
