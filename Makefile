@@ -342,6 +342,11 @@ bench-pages: deps ## Load on a node with many locks from open dashboards: LOCKS=
 bench-people: deps ## Load on a node from dashboard users, each in their own browser: LOCKS=1000000
 	@$(BIN)/python -m benchmarks.people --locks $(or $(LOCKS),1000000)
 
+.PHONY: bench-programs
+bench-programs: programs ## The same program in each language, on Gorilla and on etcd: ROUNDS=3 BEFORE=another-tree ARGS=--help
+	@$(BIN)/python -m benchmarks.languages --rounds $(or $(ROUNDS),3) $(ARGS) \
+		$(if $(BEFORE),--before $(BEFORE))
+
 .PHONY: bench-peers
 bench-peers: deps ## Compare with etcd and ZooKeeper, in alternating runs: ROUNDS=3 BEFORE=another-tree SECURED=1 PLOT=file.svg ARGS=--help
 	@$(BIN)/python -m benchmarks.peers --rounds $(or $(ROUNDS),3) $(ARGS) \
@@ -360,8 +365,8 @@ bench-caller: deps ## Client-side cost of a lock, in a program and in gorilla ru
 	@$(BIN)/python -m benchmarks.caller $(if $(BEFORE),--before $(BEFORE))
 
 .PHONY: bench-go
-bench-go: programs ## Rate of the Go client beside the C generator
-	@$(BIN)/python -m benchmarks.go_client
+bench-go: ## The Go rows of bench-programs
+	@$(MAKE) bench-programs ARGS="--languages go $(ARGS)"
 
 .PHONY: bench-tls
 bench-tls: deps ## Overhead of TLS between the nodes, compared with a cluster without TLS: ROUNDS=5
@@ -404,6 +409,7 @@ lock: deps ## Resolve the dependencies again and write deploy/lock/; ONLY="a b" 
 		--output-file deploy/lock/client.txt
 	$(HASH) deploy/lock/sdist.in --output-file deploy/lock/build.txt
 	$(HASH) deploy/lock/conda.in --output-file deploy/lock/conda.txt
+	$(HASH) benchmarks/languages/lock/python.in --output-file benchmarks/languages/lock/python.txt
 
 .PHONY: overview
 overview: ## List the commands that you need first

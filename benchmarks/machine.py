@@ -48,6 +48,13 @@ def family_cpu_s(pids: Collection[int]) -> float:
     return ticks / TICKS_A_SECOND
 
 
+def busy_s() -> float:
+    """Processor time of the whole machine, including what its host withheld (seconds)."""
+    with Path("/proc/stat").open() as file:
+        user, nice, system, _idle, _waiting, *rest = map(int, file.readline().split()[1:9])
+    return (user + nice + system + sum(rest)) / TICKS_A_SECOND
+
+
 def processor() -> str:
     """The model, where the kernel names it; otherwise the architecture."""
     with contextlib.suppress(OSError):

@@ -30,10 +30,6 @@ WINDOW = {Load("own", 64): 0.65, Load("one-lock", 16): 0.35}
 RAMP_S = 0.25
 """How long load.c runs before it starts to count."""
 
-REST_S = 0.2
-REST_CPU_PART = 0.15
-REST_S_MAX = 5.0
-
 
 @dataclass
 class Bench:
@@ -60,7 +56,7 @@ class Bench:
             return rates
 
         found = warm_up(window, int(seconds_max / window_s))
-        self.rest(name)
+        service.rest()
         verdict = ""
         if found.windows >= 2 * COMPARED or name == "zookeeper":
             rates = "; ".join(
@@ -92,7 +88,7 @@ class Bench:
             ports = service.followers_first()
             run = self.observe(name, load, ports, pace)
             is_valid = load.kind != "zones" or service.followers_first() == ports
-            self.rest(name)
+            service.rest()
             if service.keys == "plain" and QUOTA_CODE in run.refusals:
                 self.note(name, f"no figure for {load.label}, because the table of keys was full")
                 return None
@@ -123,18 +119,6 @@ class Bench:
             run.relayed_chunks, run.relayed_ms = traffic.chunks, traffic.held_ms
             check_relayed(service, run)
         return run
-
-    def rest(self, name: str) -> None:
-        """Wait for a service's background work after a load, which would slow down the next."""
-        service = self.services[name]
-        if service.history is not None:
-            service.history.catch_up()
-        until_s = time.monotonic() + REST_S_MAX
-        while time.monotonic() < until_s:
-            before_s = family_cpu_s(service.pids)
-            time.sleep(REST_S)
-            if family_cpu_s(service.pids) - before_s <= REST_S * REST_CPU_PART:
-                return
 
     def run_load(
         self, name: str, load: Load, ports: list[int], seconds: float, pace: float = 0.0

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from benchmarks.access import operator_token
 from benchmarks.history import History, default_cluster
+from benchmarks.machine import family_cpu_s
 from benchmarks.peers.relay import Relay
 from benchmarks.programs import MissingError
 from benchmarks.started import defer_interrupts
@@ -26,6 +27,9 @@ from tools.programs import find
 
 NODES = 3
 READY_S_MAX = 60.0
+REST_S = 0.2
+REST_CPU_PART = 0.15
+REST_S_MAX = 5.0
 ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
 
 
@@ -65,6 +69,17 @@ class Service:
 
         until(is_settled)
         return sorted(self.ports, key=roles.__getitem__)
+
+    def rest(self) -> None:
+        """Wait for the background work after a load, which would slow down the next."""
+        if self.history is not None:
+            self.history.catch_up()
+        until_s = time.monotonic() + REST_S_MAX
+        while time.monotonic() < until_s:
+            before_s = family_cpu_s(self.pids)
+            time.sleep(REST_S)
+            if family_cpu_s(self.pids) - before_s <= REST_S * REST_CPU_PART:
+                return
 
 
 @contextlib.contextmanager

@@ -107,13 +107,9 @@ class Report:
             for title, cell in columns
             if any(cell(load) != MISSING for load in self.loads)
         ]
-        rows = [
-            ["clients", *(title for title, _ in filled)],
-            ["---", *["---:"] * len(filled)],
-            *([load.label, *(cell(load) for _, cell in filled)] for load in self.loads),
-        ]
-        lines = [caption, "", *(f"| {' | '.join(row)} |" for row in rows)]
-        return "\n".join(lines) if filled else ""
+        headings = ["clients", *(title for title, _ in filled)]
+        rows = [[load.label, *(cell(load) for _, cell in filled)] for load in self.loads]
+        return f"{caption}\n\n{markdown_table(headings, rows)}" if filled else ""
 
     def extent(self, *, is_paced: bool) -> str:
         """Describe how many runs each figure is based on, and their length."""
@@ -144,6 +140,12 @@ class Report:
         if delays:
             lines.append(f"Mean delay of the nodes' messages in a run: {', '.join(delays)}.")
         return lines
+
+
+def markdown_table(headings: Sequence[str], rows: Sequence[Sequence[str]], labels: int = 1) -> str:
+    """Return a table whose columns have figures, except for the first ``labels``."""
+    rule = ["---"] * labels + ["---:"] * (len(headings) - labels)
+    return "\n".join(f"| {' | '.join(row)} |" for row in (headings, rule, *rows))
 
 
 def cell_text(values: Sequence[float], form: str) -> str:

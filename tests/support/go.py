@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from tests.support.tree import ROOT
@@ -68,12 +68,20 @@ def compile_standard_library() -> None:
         run("build", ".")
 
 
-def build(source: Path, program: Path, tree: Path = ROOT, *, is_optimised: bool = False) -> Path:
-    """Compile a file in a module of its own, which imports the client of ``tree``."""
+def build(
+    source: Path,
+    program: Path,
+    tree: Path = ROOT,
+    *,
+    is_optimised: bool = False,
+    others: Sequence[Path] = (),
+) -> Path:
+    """Compile a file and ``others`` in a module of their own, with the client of ``tree``."""
     if not is_optimised:
         compile_standard_library()
     with tempfile.TemporaryDirectory() as directory:
-        shutil.copy(source, directory)
+        for file in (source, *others):
+            shutil.copy(file, directory)
         Path(directory, "go.mod").write_text(
             f"module program\n\ngo 1.25\n\nrequire {MODULE} v0.0.0\n\n"
             f'replace {MODULE} => "{tree / "clients" / "go"}"\n'

@@ -1,10 +1,11 @@
 """Unpacks a Debian or Ubuntu package into a directory, without root privileges."""
 
+import hashlib
 import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -31,14 +32,7 @@ def unpack(package: str, programs: Iterable[str], target: Path, suite: str | Non
     shutil.rmtree(target, ignore_errors=True)
     target.mkdir(parents=True)  # dpkg creates no parent directories
     with tempfile.TemporaryDirectory() as scratch:
-        # Private package lists: the machine's may be stale or absent, and only root can update
-        # them.
-        Path(scratch, "lists", "partial").mkdir(parents=True)
-        apt = ["apt-get", "-q", f"-oDir::State::Lists={scratch}/lists", f"-oDir::Cache={scratch}"]
-        if suite:
-            Path(scratch, "sources.list").write_text(f"{SOURCE} {suite} main\n")
-            apt += [f"-oDir::Etc::SourceList={scratch}/sources.list", "-oDir::Etc::SourceParts=-"]
-        _run([*apt, "-oAcquire::Languages=none", "-oAcquire::Retries=0", "update"], scratch)
+        apt = _update_private_lists(scratch, suite)
         simulate = [*apt, "--simulate", "--no-install-recommends", "install", package]
         plan = "" if suite else _run(simulate, scratch)
         _run([*apt, "download", *{package, *re.findall(r"(?m)^Inst (lib\S+)", plan)}], scratch)
@@ -48,6 +42,37 @@ def unpack(package: str, programs: Iterable[str], target: Path, suite: str | Non
     for program in programs:
         for real in target.glob(f"usr/*bin/{program}"):
             write_wrapper_script(target / "bin" / program, real, libraries)
+
+
+def unpack_pinned(hashes: Mapping[str, str], target: Path, suite: str) -> None:
+    """Unpack exactly these packages of a release; ``hashes`` has the SHA-256 of each NAME=VERSION.
+
+    Raises:
+        InstallError: A package could not be downloaded or unpacked, or has another hash.
+
+    """
+    if shutil.which("apt-get") is None:
+        raise InstallError("it comes from Debian's packages, and there is no apt-get here")
+    with tempfile.TemporaryDirectory() as scratch:
+        _run([*_update_private_lists(scratch, suite), "download", *hashes], scratch)
+        for archive in Path(scratch).glob("*.deb"):
+            if hashlib.sha256(archive.read_bytes()).hexdigest() not in hashes.values():
+                raise InstallError(f"{archive.name} does not have its pinned hash")
+            _run(["dpkg", "--extract", str(archive), str(target)], scratch)
+
+
+def _update_private_lists(scratch: str, suite: str | None) -> list[str]:
+    """Download package lists into ``scratch``, and return the apt-get command that uses them.
+
+    The machine's lists may be stale or absent, and only root can update them.
+    """
+    Path(scratch, "lists", "partial").mkdir(parents=True)
+    apt = ["apt-get", "-q", f"-oDir::State::Lists={scratch}/lists", f"-oDir::Cache={scratch}"]
+    if suite:
+        Path(scratch, "sources.list").write_text(f"{SOURCE} {suite} main\n")
+        apt += [f"-oDir::Etc::SourceList={scratch}/sources.list", "-oDir::Etc::SourceParts=-"]
+    _run([*apt, "-oAcquire::Languages=none", "-oAcquire::Retries=0", "update"], scratch)
+    return apt
 
 
 def _run(command: list[str], directory: str) -> str:

@@ -19,13 +19,13 @@ HERE: Final = Path(__file__).parent
 ROOT: Final = HERE.parents[1]
 TOOLS: Final = ROOT / ".venv" / "javascript"
 
-FOLDERS: Final = ("gorilla/dashboard", "clients/javascript", "tests/e2e/javascript")
+FOLDERS: Final = ("gorilla/dashboard", "clients/javascript", "tests/e2e/javascript", "benchmarks")
 SUFFIXES: Final = {".js", ".mjs", ".ts", ".mts"}
 _LEGACY_SCRIPT_NAMES: Final = ("caller", "live", "rights", "start")
 UNCHECKED_SCRIPTS: Final = {f"gorilla/dashboard/{name}.js" for name in _LEGACY_SCRIPT_NAMES}
 """Scripts that predate the checks and are exempt. Remove a script from here when it is
 rewritten."""
-UNTYPED_FOLDERS: Final = ("clients/javascript/", "tests/e2e/javascript/")
+UNTYPED_FOLDERS: Final = ("clients/javascript/", "tests/e2e/javascript/", "benchmarks/")
 """Folders whose scripts need no type-check marker: a test compares the client with its
 declarations."""
 

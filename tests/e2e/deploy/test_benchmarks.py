@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.languages.running import LANGUAGES
 from benchmarks.peers.clusters import ZOOKEEPER, find_etcd
 from tests.support import needs
 from tests.support.tree import ROOT
@@ -27,13 +28,13 @@ def leftovers(process):
     return list((ROOT / ".gorilla").glob(f"bench-{process.pid}-*"))
 
 
-def run_benchmark(*arguments):
+def run_benchmark(*arguments, seconds_max=RUN_S_MAX):
     """Run a benchmark to its end, and return the lines that it prints; it leaves no files."""
     with subprocess.Popen(
         [sys.executable, "-m", *arguments], cwd=ROOT, stdout=subprocess.PIPE, text=True
     ) as running:
         try:
-            output, _ = running.communicate(timeout=RUN_S_MAX)
+            output, _ = running.communicate(timeout=seconds_max)
         finally:
             running.send_signal(signal.SIGINT)  # after a timeout: it ends what it has started
     assert running.returncode == 0
@@ -57,20 +58,25 @@ def test_short_benchmark_prints_a_row_per_load_and_leaves_no_files():
     assert sum(value.endswith("*") for value in cells[0]) == 1
 
 
-@pytest.mark.long
-@pytest.mark.needs("go", "cc")
-def test_go_benchmark_prints_the_rates_of_the_client_and_the_generator():
-    *_, in_c, in_go = run_benchmark("benchmarks.go_client", "--rounds", "1", "--seconds", "0.5")
-
-    assert re.match(r"C generator +[1-9][\d,]* \(.*\) +1\.00 ", in_c)
-    assert re.match(r"Go client +[1-9][\d,]* \(.*\) +\d+\.\d\d ", in_go)
-
-
 def markdown_tables(lines):
     """Return each table as a list of rows, and each row as a mapping from headings to cells."""
     blocks = [block for block in "\n".join(lines).split("\n\n") if block.startswith("|")]
     tables = [[line[2:-2].split(" | ") for line in block.splitlines()] for block in blocks]
     return [[dict(zip(rows[0], row, strict=True)) for row in rows[2:]] for rows in tables]
+
+
+@pytest.mark.long
+@pytest.mark.needs("etcd-3.5", "go", "node", "npm")
+def test_programs_benchmark_compares_each_language_with_etcd_and_another_tree():
+    short = ["--rounds=1", "--seconds=2", "--callers=2", "--rivals=2", f"--before={ROOT}"]
+
+    lines = run_benchmark("benchmarks.languages", *short, seconds_max=3 * RUN_S_MAX)
+
+    rates, p99s, costs = markdown_tables(lines)
+    assert [row["program"] for row in rates[::2]] == [*LANGUAGES.values()]
+    assert [row["callers"] for row in rates] == ["2", "2 on one lock"] * len(LANGUAGES)
+    assert all(float(row[f"÷ {name}"]) > 0 for row in p99s + costs for name in ("etcd", "before"))
+    assert "- Failed cycles: none." in lines
 
 
 @pytest.mark.long

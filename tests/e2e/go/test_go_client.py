@@ -35,7 +35,8 @@ from tests.support.tree import ROOT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("go")]
 
-PROGRAMS = (ROOT / "tests/support/conformance/drivers/go_client.go", ROOT / "benchmarks/go_load.go")
+DRIVER = ROOT / "tests/support/conformance/drivers/go_client.go"
+BENCHMARK = ROOT / "benchmarks/languages"
 SHIPPED = "shipping with fencing token"
 
 
@@ -73,15 +74,15 @@ def started(nodes: Nodes) -> Iterator[None]:
 def test_go_sources_are_formatted():
     gofmt = Path(go.run("env", "GOROOT").strip(), "bin", "gofmt")
 
-    assert run(gofmt, "-d", go.CLIENT, *PROGRAMS) == ""
+    assert run(gofmt, "-d", go.CLIENT, DRIVER, BENCHMARK) == ""
 
 
 def test_go_vet_accepts_the_client_and_the_programs():
     go.compile_standard_library()
 
     go.run("vet", ".")
-    for source in PROGRAMS:
-        go.run("vet", source)
+    go.run("vet", DRIVER)
+    go.run("vet", BENCHMARK / "load.go", BENCHMARK / "on_gorilla.go")
 
 
 def test_go_client_depends_only_on_the_standard_library():

@@ -1,0 +1,1 @@
+"""The same small program in each language, on Gorilla and on etcd: ``make bench-programs``."""
