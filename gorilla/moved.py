@@ -121,7 +121,7 @@ MOVED: Final = {
         "gorilla.client.core.acquire:GRANT_PROBE_INTERVAL_S"
     ),
     "gorilla.client.core.acquire:RELEASE_S": "gorilla.client.core.extension:RELEASE_TIMEOUT_S",
-    "gorilla.client.core.acquire:UNDONE_S": "gorilla.client.core.acquire:GRANT_PROBE_LEASE_S_MAX",
+    "gorilla.client.core.acquire:UNDONE_S": "gorilla.client.core.wait:GRANT_PROBE_LEASE_S_MAX",
     "gorilla.client.core.acquire:WAITED_SHARE": (
         "gorilla.client.core.acquire:SLOW_GRANT_LEASE_FRACTION"
     ),
@@ -475,7 +475,7 @@ MOVED: Final = {
     "gorilla.client.taking:HEARD_S": "gorilla.client.core.acquire:ASSUME_QUEUED_AFTER_S",
     "gorilla.client.taking:LOOK_AGAIN_S": "gorilla.client.core.acquire:GRANT_PROBE_INTERVAL_S",
     "gorilla.client.taking:RELEASE_S": "gorilla.client.core.extension:RELEASE_TIMEOUT_S",
-    "gorilla.client.taking:UNDONE_S": "gorilla.client.core.acquire:GRANT_PROBE_LEASE_S_MAX",
+    "gorilla.client.taking:UNDONE_S": "gorilla.client.core.wait:GRANT_PROBE_LEASE_S_MAX",
     "gorilla.client.taking:WAITED_SHARE": "gorilla.client.core.acquire:SLOW_GRANT_LEASE_FRACTION",
     "gorilla.client.taking:Wanted": "gorilla.client.core.acquire:LockSpec",
     "gorilla.client.transport": "gorilla.client.transports.common",

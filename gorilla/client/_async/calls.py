@@ -34,12 +34,14 @@ from gorilla.wire.lock_requests import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
+    from collections.abc import AsyncIterator, Callable, Sequence
     from types import TracebackType
 
     from gorilla.client.core.events import EventWatch
     from gorilla.client.core.hold import HoldRegistry
     from gorilla.client.core.retry import Requester
+    from gorilla.client.core.wait import B, G
+    from gorilla.client.recurrence import Recurrence
     from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
     from gorilla.wire.cluster import HealthBody, ReadyBody
     from gorilla.wire.events import StreamBody
@@ -121,6 +123,22 @@ class AsyncPlainCalls:
     async def _send_call(self, call: Call[T], endpoint: str | None = None) -> T:
         return await self._requester.value(call, endpoint)
 
+    async def _send_acquire(
+        self,
+        build_call: Callable[[B, str | None], Call[G]],
+        body: B,
+        key: str | None,
+        resources: Sequence[str],
+        options: AcquireOptions,
+        start: Recurrence | None = None,
+    ) -> G:
+        grant = await acquire_by_long_polls(
+            self._requester, build_call, body, key, resources, start, self._registry.cleanup
+        )
+        if options.get("reuse") is None:
+            warn_if_already_held(grant)
+        return grant
+
     async def acquire(
         self,
         resource: str,
@@ -132,12 +150,7 @@ class AsyncPlainCalls:
         fields, start = build_acquire_fields(options, idempotency_key)
         body = AcquireBody(**fields)
         make = partial(locks.acquire, resource, instance=new_instance_id(), start=start)
-        lock = await acquire_by_long_polls(
-            self._requester, make, body, idempotency_key, (resource,), start, self._registry.cleanup
-        )
-        if options.get("reuse") is None:
-            warn_if_already_held(lock)
-        return lock
+        return await self._send_acquire(make, body, idempotency_key, (resource,), options, start)
 
     async def release(
         self,
@@ -179,18 +192,7 @@ class AsyncPlainCalls:
         fields, start = build_acquire_fields(options, idempotency_key)
         body = AcquireAllBody(resources=validate_resources(resources), **fields)
         make = partial(groups.acquire, instance=new_instance_id(), start=start)
-        group = await acquire_by_long_polls(
-            self._requester,
-            make,
-            body,
-            idempotency_key,
-            body.resources,
-            start,
-            self._registry.cleanup,
-        )
-        if options.get("reuse") is None:
-            warn_if_already_held(group)
-        return group
+        return await self._send_acquire(make, body, idempotency_key, body.resources, options, start)
 
     async def acquire_any(
         self,
@@ -206,18 +208,7 @@ class AsyncPlainCalls:
         fields, _ = build_acquire_fields(options, idempotency_key)
         body = AcquireAnyBody(resources=validate_resources(resources), **fields)
         make = partial(locks.acquire_any, instance=new_instance_id())
-        lock = await acquire_by_long_polls(
-            self._requester,
-            make,
-            body,
-            idempotency_key,
-            body.resources,
-            None,
-            self._registry.cleanup,
-        )
-        if options.get("reuse") is None:
-            warn_if_already_held(lock)
-        return lock
+        return await self._send_acquire(make, body, idempotency_key, body.resources, options)
 
     async def extend_group(
         self,

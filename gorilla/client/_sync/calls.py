@@ -36,12 +36,14 @@ from gorilla.wire.lock_requests import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
     from types import TracebackType
 
     from gorilla.client.core.events import EventWatch
     from gorilla.client.core.hold import HoldRegistry
     from gorilla.client.core.retry import Requester
+    from gorilla.client.core.wait import B, G
+    from gorilla.client.recurrence import Recurrence
     from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
     from gorilla.wire.cluster import HealthBody, ReadyBody
     from gorilla.wire.events import StreamBody
@@ -123,6 +125,24 @@ class PlainCalls:
     def _send_call(self, call: Call[T], endpoint: str | None = None) -> T:
         return run_now(self._requester.value(call, endpoint))
 
+    def _send_acquire(
+        self,
+        build_call: Callable[[B, str | None], Call[G]],
+        body: B,
+        key: str | None,
+        resources: Sequence[str],
+        options: AcquireOptions,
+        start: Recurrence | None = None,
+    ) -> G:
+        grant = run_now(
+            acquire_by_long_polls(
+                self._requester, build_call, body, key, resources, start, self._registry.cleanup
+            )
+        )
+        if options.get("reuse") is None:
+            warn_if_already_held(grant)
+        return grant
+
     def acquire(
         self,
         resource: str,
@@ -134,20 +154,7 @@ class PlainCalls:
         fields, start = build_acquire_fields(options, idempotency_key)
         body = AcquireBody(**fields)
         make = partial(locks.acquire, resource, instance=new_instance_id(), start=start)
-        lock = run_now(
-            acquire_by_long_polls(
-                self._requester,
-                make,
-                body,
-                idempotency_key,
-                (resource,),
-                start,
-                self._registry.cleanup,
-            )
-        )
-        if options.get("reuse") is None:
-            warn_if_already_held(lock)
-        return lock
+        return self._send_acquire(make, body, idempotency_key, (resource,), options, start)
 
     def release(
         self,
@@ -189,20 +196,7 @@ class PlainCalls:
         fields, start = build_acquire_fields(options, idempotency_key)
         body = AcquireAllBody(resources=validate_resources(resources), **fields)
         make = partial(groups.acquire, instance=new_instance_id(), start=start)
-        group = run_now(
-            acquire_by_long_polls(
-                self._requester,
-                make,
-                body,
-                idempotency_key,
-                body.resources,
-                start,
-                self._registry.cleanup,
-            )
-        )
-        if options.get("reuse") is None:
-            warn_if_already_held(group)
-        return group
+        return self._send_acquire(make, body, idempotency_key, body.resources, options, start)
 
     def acquire_any(
         self,
@@ -218,20 +212,7 @@ class PlainCalls:
         fields, _ = build_acquire_fields(options, idempotency_key)
         body = AcquireAnyBody(resources=validate_resources(resources), **fields)
         make = partial(locks.acquire_any, instance=new_instance_id())
-        lock = run_now(
-            acquire_by_long_polls(
-                self._requester,
-                make,
-                body,
-                idempotency_key,
-                body.resources,
-                None,
-                self._registry.cleanup,
-            )
-        )
-        if options.get("reuse") is None:
-            warn_if_already_held(lock)
-        return lock
+        return self._send_acquire(make, body, idempotency_key, body.resources, options)
 
     def extend_group(
         self,

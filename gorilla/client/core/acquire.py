@@ -40,16 +40,17 @@ from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
 from gorilla.client.core.lease import Hold, RemoteHold
 from gorilla.client.core.retry import CallResult, Requester
 from gorilla.client.core.wait import (
-    GRANT_PROBE_LEASE_S_MAX,
     LEAVE_QUEUE,
     NO_WAIT,
     LongPoll,
     LongPolls,
     leave_queue,
     refuse_endless_wait,
+    release_unwanted_grant,
     send_long_poll,
     unmark_wait,
     with_long_poll,
+    with_probe_lease,
 )
 from gorilla.client.errors import (
     AlreadyHeld,
@@ -63,7 +64,6 @@ from gorilla.client.errors import (
     LockLost,
     LossReason,
     ModeConflict,
-    NotFound,
     OutcomeUnknown,
     RequestRefused,
     SessionNotFound,
@@ -184,13 +184,9 @@ class LockSpec(Struct, frozen=True, kw_only=True):
             return True
         return not self.body.owner if self.session is None else not self.session.is_disclosed
 
-    def call(
-        self, owner: str, instance: str, poll: LongPoll = NO_WAIT, timeout_s_max: float = inf
-    ) -> Call[Any]:
+    def call(self, owner: str, instance: str, poll: LongPoll = NO_WAIT) -> Call[Any]:
         """Build the acquire call; ``instance`` identifies the requesting thread or task."""
-        timeout_s = self.timeout_s
-        timeout = UNSET if timeout_s is None else min(timeout_s, timeout_s_max)
-        body = with_long_poll(replace(self.body, owner=owner, timeout=timeout), poll)
+        body = with_long_poll(replace(self.body, owner=owner), poll)
         if self.is_group:
             several = AcquireAllBody(resources=self.resources, **asdict(body))
             return groups.acquire(several, instance=instance, start=self.recurrence)
@@ -419,7 +415,8 @@ class LockAcquirer:
 
         The call waits a moment at most, because it would obstruct other waiters.
         """
-        return unmark_wait(spec.call(self._owner, self._instance, poll, GRANT_PROBE_LEASE_S_MAX))
+        probe = replace(spec, body=with_probe_lease(spec.body))
+        return unmark_wait(probe.call(self._owner, self._instance, poll))
 
     async def _release_unwanted_grant(
         self, body: GroupBody | LockBody, deadline_s: float = CLEANUP_TIMEOUT_S
@@ -430,9 +427,9 @@ class LockAcquirer:
         has_label = self._spec.label or self._remote_holds.has_unresolved_label(
             self._acquisition.keys
         )
-        release = kind.release({"started": False} if has_label and earlier is None else None)
-        with suppress(NotFound):
-            await self._requester.request(release, deadline_s=deadline_s, attempt_s=deadline_s / 2)
+        await release_unwanted_grant(
+            self._requester, kind, deadline_s, returns_attempt=bool(has_label) and earlier is None
+        )
 
     def _find_earlier_hold(self, kind: HoldCallBuilder[Any]) -> RemoteHold | None:
         """Return the program's earlier hold, if it has had this grant before."""

@@ -27,13 +27,14 @@ from gorilla.client.core.cleanup import (
     lock_keys,
     undo_interrupted_call,
 )
-from gorilla.client.core.extension import make_hold_call_builder
+from gorilla.client.core.extension import HoldCallBuilder, make_hold_call_builder
 from gorilla.client.core.grant_warnings import warn_if_start_is_doubtful
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN, CallResult, Requester
 from gorilla.client.errors import (
     Conflict,
     GorillaError,
     InvalidRequest,
+    NotFound,
     OutcomeUnknown,
     Overdue,
     RequestRefused,
@@ -279,7 +280,7 @@ async def acquire_by_long_polls(
         if start is not None and isinstance(error, Conflict):
             warn_if_start_is_doubtful(requester, start, error)
         if cleanup and slices and slices.may_have_kept_place and is_interruption(error):
-            probe = build_call(as_probe(body, LEAVE_QUEUE), None)
+            probe = build_call(with_long_poll(with_probe_lease(body), LEAVE_QUEUE), None)
             cleanup.start(leave_queue(requester, probe), keys)
         raise
     if start is not None:
@@ -309,17 +310,30 @@ async def leave_queue(requester: Requester, probe: Call[Any]) -> None:
     async def release_if_new(grant: LockBody | GroupBody) -> None:
         if grant.repeated is False:
             kind = make_hold_call_builder(grant)
-            release = kind.release({"started": False} if kind.locks[0].once_for else None)
-            await requester.request(release, deadline_s=CLEANUP_TIMEOUT_S)
+            has_label = bool(kind.locks[0].once_for)
+            await release_unwanted_grant(requester, kind, returns_attempt=has_label)
 
     await undo_interrupted_call(requester, [unmark_wait(probe)], release_if_new)
 
 
-def as_probe(body: B, poll: LongPoll) -> B:
+async def release_unwanted_grant(
+    requester: Requester,
+    kind: HoldCallBuilder[Any],
+    deadline_s: float = CLEANUP_TIMEOUT_S,
+    *,
+    returns_attempt: bool,
+) -> None:
+    """Release a grant; with ``returns_attempt``, its run-once work counts as never started."""
+    release = kind.release({"started": False} if returns_attempt else None)
+    with suppress(NotFound):
+        await requester.request(release, deadline_s=deadline_s, attempt_s=deadline_s / 2)
+
+
+def with_probe_lease(body: B) -> B:
     """Return the request with a short lease, so that an unwanted grant soon expires by itself."""
     if isinstance(body.timeout, int | float):
         body = replace(body, timeout=min(body.timeout, GRANT_PROBE_LEASE_S_MAX))
-    return with_long_poll(body, poll)
+    return body
 
 
 def unmark_wait(probe: Call[T]) -> Call[T]:
