@@ -31,6 +31,9 @@ const NEWER_STARTS_MAX = 8; // in an outage, so many newer calls for a job end a
 const ATTEMPTS_MAX = 10;
 const WEEK_MS = 7 * 24 * 3_600_000;
 const FREE_SLOTS_MAX = 4_096; // idle slots for numbered requests, in one process
+const BATCH_CHARS_MAX = 21_000; // at three bytes each, less than a node's limits of 64 KiB and 256 operations
+const UNBATCHED_MS = 60_000; // how long an endpoint gets single requests after it has refused a batch
+const BUSY_CALLS = 2; // with fewer in flight, as when a lock changes hands, a write has nobody to travel with
 const NAME_CHARS_MAX = 255;
 const RESOURCES_MAX = 64;
 const MACHINE_CHARS_MAX = 128;
@@ -742,12 +745,18 @@ class NumberedKey {
   }
 }
 
-/** The headers of a call's next attempt, apart from the access token. */
-function headersOf({ headers: given, attempts, key, numbered, isKeyPerAttempt }, body) {
-  const headers = new Headers({ ...given, ...(body && { "Content-Type": "application/json" }) });
+/** The idempotency key of a call's next attempt, if it has one. */
+function keyOf({ attempts, key, numbered, isKeyPerAttempt }) {
   if (isKeyPerAttempt) numbered.advance();
-  if (numbered && !attempts.isKeyless) headers.set("Idempotency-Key", numbered.text);
-  if (key) headers.set("Idempotency-Key", isFunction(key) ? key() : key);
+  if (key) return String(isFunction(key) ? key() : key);
+  return attempts.isKeyless ? undefined : numbered?.text;
+}
+
+function headersOf({ body, key, token }, given) {
+  const headers = new Headers(given);
+  if (body) headers.set("Content-Type", "application/json");
+  if (key !== undefined) headers.set("Idempotency-Key", key);
+  if (token) headers.set("Authorization", `Bearer ${token}`);
   return headers;
 }
 
@@ -761,6 +770,8 @@ class Attempts {
   isKeyless = false;
   /** The key of an uncertain attempt was given up, so no later response says what that attempt did. */
   isSuperseded = false;
+  /** If an attempt has stopped waiting for its batch: resolves when that batch is no longer in flight. */
+  batchEnded;
 }
 
 /** Whether `body` is a lock with a secret and a lease, granted to `owner`. */
@@ -797,16 +808,27 @@ function verdictOf({ status, type, headers }, text, method, isExpected) {
     const target = headers.get("Location") ?? "another address";
     return { isPermanent: true, why: `it redirects to ${target}, and no redirect is followed: correct the endpoint` };
   }
-  const body = parsed(text);
-  const retryMs = 1000 * (Number(headers.get("Retry-After")) || 0);
-  if (status < 300) {
-    const isFromNode = headers.has("X-Gorilla-Node");
-    const isEmpty = text === "" && (status === 204 || method === "HEAD");
-    if (isExpected ? isObject(body) && isExpected(body) : isFromNode && isEmpty) return { status, body: body ?? {} };
-    if (isExpected === undefined && isFromNode && body !== undefined) return { status, body };
-  } else if (headers.get("Content-Type")?.startsWith("application/problem+json")) {
-    if (body?.status === status && isString(body.code)) return { status, problem: body, retryMs };
-  }
+  const content = {
+    status,
+    body: parsed(text),
+    retryAfter: headers.get("Retry-After"),
+    isFromNode: headers.has("X-Gorilla-Node"),
+    isEmpty: text === "" && (status === 204 || method === "HEAD"),
+    isProblem: headers.get("Content-Type")?.startsWith("application/problem+json"),
+  };
+  return verdictOfContent(content, isExpected);
+}
+
+/** Judge what a response says, or one result of a batch. */
+function verdictOfContent({ status, body, retryAfter, isFromNode, isEmpty, isProblem }, isExpected) {
+  const retryMs = 1000 * (Number(retryAfter) || 0);
+  const isAccepted = () => {
+    if (isExpected) return isObject(body) && isExpected(body);
+    return isFromNode && (isEmpty || (isExpected === undefined && body !== undefined));
+  };
+  if (status < 300 && isAccepted()) return { status, body: isEmpty ? {} : body };
+  const isStated = isProblem && body?.status === status && isString(body.code);
+  if (status >= 300 && isStated) return { status, problem: body, retryMs };
   // A proxy also sends 5xx for a request that it has passed on.
   const isRejected = status >= 400 && status < 500;
   return {
@@ -833,6 +855,218 @@ function failureOf(error) {
   return { isUncertain: !isUnreachable && !why.includes("before secure TLS connection"), why };
 }
 
+const noResponse = (ms) => `no response within ${(ms / 1000).toFixed(1)} s`;
+
+// Batches
+
+/** Extensions have batches of their own, so that no lease depends on how long an acquire takes. */
+const [EXTENSIONS, OTHER_WRITES] = ["extensions", "other writes"];
+
+/** The source text of the runtime's own fetch, in browsers and Bun, or in Node.js. */
+const OWN_FETCH = /^function fetch\(\) \{\s*\[native code\]|internal\/deps\/undici|lazyUndici\(\)/;
+
+/** An agent with interceptors keeps its class, but has another `dispatch`. */
+const isPlainDispatcher = ({ constructor: type, dispatch }) =>
+  /^_?(Agent|ProxyAgent|EnvHttpProxyAgent)$/.test(type?.name) && dispatch === type.prototype.dispatch;
+
+let ownFetch;
+/** Where tracers subscribe to the requests of Node.js. */
+let requestChannel;
+
+async function findRequestChannel() {
+  const channels = await nodeModule("node:diagnostics_channel").catch(() => undefined);
+  requestChannel ??= channels?.channel?.("undici:request:create") ?? { hasSubscribers: false };
+}
+
+/**
+ * Whether a tracer, a mock or another wrapper may see the requests. It expects one for each call, in
+ * the caller's context, from which it may add a trace or credentials.
+ */
+function isFetchObserved() {
+  if ("mock" in fetch) return true; // a mock of Bun has the source text of native code
+  if (fetch !== ownFetch && !OWN_FETCH.test(Function.prototype.toString.call(fetch))) return true;
+  ownFetch = fetch;
+  const dispatcher = globalThis[GLOBAL_DISPATCHERS[1]] ?? globalThis[GLOBAL_DISPATCHERS[0]];
+  if (dispatcher && !isPlainDispatcher(dispatcher)) return true;
+  return requestChannel?.hasSubscribers ?? true;
+}
+
+/** Call `action` after the events that are ready now. Unlike a timer, a message is neither slowed down nor mocked. */
+function afterReadyEvents(action) {
+  // A Cloudflare Worker must not do the I/O of one of its requests in another.
+  if (!globalThis.MessageChannel || globalThis.navigator?.userAgent === "Cloudflare-Workers") {
+    Promise.resolve().then(action);
+    return;
+  }
+  const { port1, port2 } = new MessageChannel();
+  port1.onmessage = () => {
+    port1.close();
+    action();
+  };
+  port2.postMessage(0);
+}
+
+function operationOf({ call: { method, path }, key, body }) {
+  const head = `"method":"${method}","path":${JSON.stringify(path)},"idempotencyKey":${JSON.stringify(key)}`;
+  return body ? `{${head},"body":${body}}` : `{${head}}`;
+}
+
+/** Whether nothing of a batch was done, and single requests may fare better. A 401 is about the access token. */
+const refusesBatches = ({ isPermanent, problem, status }) =>
+  problem ? status < 500 && ![401, 408, 429].includes(status) : isPermanent === true;
+
+/** One request with the attempts of several calls. Each waits for it as long as it would for its own request. */
+class Batch {
+  #members = [];
+  #chars = 0;
+  #waiting = new Map(); // by member: a function that removes its timer and its listener
+  #stop = new AbortController();
+  #hasTimedOut = false;
+  #ended;
+
+  /** Add a member, unless it doesn't fit. */
+  add(member) {
+    member.operation ??= operationOf(member.request);
+    const chars = this.#chars + member.operation.length + 1;
+    if (chars > BATCH_CHARS_MAX && this.#members.length) return false;
+    this.#chars = chars;
+    this.#members.push(member);
+    return true;
+  }
+
+  /** Settle each member with its verdict, or with undefined if it must be sent alone. */
+  send(events) {
+    if (this.#members.length === 1) return this.#members[0].settle(undefined);
+    for (const member of this.#members) this.#watch(member, events);
+    this.#ended = this.#exchange(events)
+      .catch((error) => this.#members.map(() => failureOf(error)))
+      .then((verdicts) => {
+        for (const [at, member] of this.#members.entries()) this.#settle(member, verdicts[at]);
+      });
+  }
+
+  #watch(member, { onTimeout }) {
+    const { call, ms, began } = member.request;
+    const leave = () => this.#leave(member);
+    const timeOut = () => {
+      if (!this.#hasTimedOut) onTimeout();
+      this.#hasTimedOut = true;
+      leave();
+    };
+    const timer = setTimeout(timeOut, Math.min(Math.max(0, ms - began.ago), TIMER_MS_MAX));
+    call.signal?.addEventListener("abort", leave);
+    this.#waiting.set(member, () => {
+      clearTimeout(timer);
+      call.signal?.removeEventListener("abort", leave);
+    });
+  }
+
+  /** Stop waiting for one member, which may still take effect. Only the last one hangs up. */
+  #leave(member) {
+    member.request.call.attempts.batchEnded = this.#ended;
+    this.#settle(member, { isUncertain: true, why: noResponse(member.request.ms) });
+    if (!this.#waiting.size) this.#stop.abort();
+  }
+
+  #settle(member, verdict) {
+    this.#waiting.get(member)?.();
+    if (this.#waiting.delete(member)) member.settle(verdict);
+  }
+
+  async #exchange({ onRefusal }) {
+    const members = this.#members;
+    const { endpoint, token } = members[0].request;
+    const body = `{"operations":[${members.map(({ operation }) => operation).join()}]}`;
+    const options = { method: "POST", headers: headersOf({ body, token }), body, redirect: "manual" };
+    const response = await fetch(`${endpoint}/api/v1/batch`, { ...options, signal: this.#stop.signal });
+    const text = await response.text();
+    const isComplete = ({ results }) =>
+      Array.isArray(results) && results.length === members.length && results.every((one) => one?.status >= 200);
+    const whole = verdictOf(response, text, "POST", isComplete);
+    if (refusesBatches(whole)) {
+      onRefusal(endpoint);
+      return [];
+    }
+    if (!whole.body) return members.map(() => whole);
+    const isFromNode = response.headers.has("X-Gorilla-Node");
+    return withExactCheckpoints(whole.body.results, text).map(({ status, body, retryAfter }, at) => {
+      const isEmpty = status === 204 && body === undefined;
+      const content = { status, body, retryAfter, isFromNode, isEmpty, isProblem: true };
+      return verdictOfContent(content, members[at].request.call.isExpected);
+    });
+  }
+}
+
+/** Give the grants among the results of a batch their checkpoints with no integer rounded. */
+function withExactCheckpoints(results, text) {
+  const hasCheckpoint = ({ body }) => body?.checkpoint !== undefined;
+  if (!results.some(hasCheckpoint) || !/\d{16}/.test(text)) return results;
+  for (const [at, exact] of parseExactly(text).results.entries()) {
+    if (hasCheckpoint(exact)) results[at].body.checkpoint = exact.body.checkpoint;
+  }
+  return results;
+}
+
+/** Sends the writes that one client begins in one turn of the event loop as batches. It never repeats one. */
+class Batcher {
+  #gathered = [];
+  #calls = 0; // gathered or in flight
+  #refusals = new Map(); // by endpoint: when it last refused a batch
+  #events;
+
+  constructor(onTimeout) {
+    this.#events = { onTimeout, onRefusal: (endpoint) => this.#refusals.set(endpoint, new Moment()) };
+    if (!requestChannel) findRequestChannel();
+  }
+
+  accepts({ endpoint, call, key }) {
+    if (!call.lane || key === undefined) return false;
+    if (Object.keys(call.headers ?? {}).length) return false; // an operation has no headers
+    if (call.attempts.isUncertain) return false; // whatever has swallowed its batch may swallow the next
+    return !(this.#refusals.get(endpoint)?.ago < UNBATCHED_MS) && !isFetchObserved();
+  }
+
+  /** Return the verdict on one attempt. `sendAlone(ms)` runs in the caller's context. */
+  async send(request, sendAlone) {
+    if (!this.#gathered.length) this.#flushAfterTurn();
+    this.#calls++;
+    try {
+      const { call, ms, began } = request;
+      const verdict = await new Promise((settle) => this.#gathered.push({ request, settle }));
+      if (!verdict) return await sendAlone(Math.max(ms - began.ago, Math.min(ms, ATTEMPT_MS_MIN)));
+      call.attempts.isUncertain ||= verdict.isUncertain === true;
+      if (!verdict.status) call.signal?.throwIfAborted();
+      return verdict;
+    } finally {
+      this.#calls--;
+    }
+  }
+
+  /** Callers that one event has resumed are all here a microtask later. In a busy client, other events resume more. */
+  #flushAfterTurn() {
+    if (this.#calls < BUSY_CALLS) Promise.resolve().then(() => this.#flush());
+    else afterReadyEvents(() => this.#flush());
+  }
+
+  #flush() {
+    const members = this.#gathered.splice(0);
+    if (members.length === 1) return members[0].settle(undefined);
+    const batches = new Map();
+    for (const member of members) {
+      const { call, endpoint, token } = member.request;
+      if (call.signal?.aborted) {
+        member.settle({ why: "it was aborted before it was sent" });
+        continue;
+      }
+      const id = `${call.lane} ${endpoint} ${token}`;
+      if (batches.get(id)?.add(member)) continue;
+      batches.get(id)?.send(this.#events);
+      batches.set(id, new Batch()).get(id).add(member);
+    }
+    for (const batch of batches.values()) batch.send(this.#events);
+  }
+}
+
 // Acquiring
 
 /** One call that acquires a lock, a group or any of several locks, and what is known of its requests. */
@@ -850,6 +1084,8 @@ class Acquisition {
   isUndone = false;
   /** When the caller stopped using it. */
   abandoned;
+  /** Resolves when the batch that it has stopped waiting for is no longer in flight. */
+  batchEnded;
   /** The undo that is in flight: when it `began`, and the promise `done`. */
   undoing;
   /** The fencing token of the lock that the caller received. No work has begun under any other. */
@@ -1044,6 +1280,7 @@ export class Gorilla {
   #abandoned = new Set(); // acquisitions that may have a grant which nobody uses
   #starts = new Map(); // by job: the acquisitions with skipOverdue that have no result yet, in order of their calls
   #reusable = new ReusableLeases();
+  #batcher = new Batcher(() => dropPools(this.#endpoints));
 
   /**
    * @param {string | string[]} [endpoints] URLs of nodes, or of what stands before them.
@@ -1217,6 +1454,7 @@ export class Gorilla {
       attempts,
       numbered: new NumberedKey(instance),
       isKeyPerAttempt: queues, // each attempt of a wait names the time that is left
+      lane: queues || acquisition.kind !== "one" ? undefined : OTHER_WRITES, // a batch has no waits and no groups
       isExpected: isGrant,
       mayDropKey: () => !attempts.isUncertain,
       // The node ends such a wait by its own timer, even while the cluster has no leader.
@@ -1232,6 +1470,7 @@ export class Gorilla {
     } finally {
       if (queues) this.#waits--;
       acquisition.isUncertain ||= attempts.isUncertain;
+      acquisition.batchEnded = attempts.batchEnded;
     }
   }
 
@@ -1361,6 +1600,7 @@ export class Gorilla {
     this.#abandon(acquisition);
     if (isPrivate) this.#undoInBackground(acquisition);
     else if (hasPlace) this.#undo(acquisition);
+    if (isPrivate && acquisition.batchEnded) this.#undoAfterBatch(acquisition);
   }
 
   /** Remember that an acquisition may have a grant that nobody uses, so that it blocks no later one. */
@@ -1397,6 +1637,13 @@ export class Gorilla {
       ({ owner }, at) => owner === problem.holder?.owner || at >= abandoned.length - UNDOS_MAX,
     );
     await Promise.all(suspects.map((acquisition) => this.#undo(acquisition)));
+  }
+
+  /** A batch goes on without a call that has left it, so its grant may come after the first undo. */
+  async #undoAfterBatch(acquisition) {
+    await acquisition.batchEnded;
+    await waitAtMost(UNDO_STALL_MS, acquisition.undoing?.done); // that one may have looked too early
+    await this.#undo(acquisition);
   }
 
   /** Undo at once, and again after longer and longer pauses: a request may arrive late, or an outage last. */
@@ -1561,31 +1808,37 @@ export class Gorilla {
     return isWrite && attempts.isUncertain && !isStored ? unknownOutcome(refusal) : refusal;
   }
 
-  /** Send one request, and return the verdict on it. */
+  /** Make one attempt, alone or in a batch, and return the verdict on it. */
   async #attempt(endpoint, call, ms) {
-    const { method, signal, attempts, secret } = call;
     const body = call.body && JSON.stringify(call.body());
-    const headers = headersOf(call, body);
-    let token;
+    const request = { endpoint, call, ms, began: new Moment(), body, key: keyOf(call), token: undefined };
     try {
-      token = await this.#token();
+      request.token = await this.#token();
     } catch (error) {
       return { why: `there is no access token: ${error?.message}` };
     }
-    if (token) headers.set("Authorization", `Bearer ${token}`);
+    const sendAlone = (leftMs) => this.#sendAlone(request, leftMs);
+    const verdict = await (this.#batcher.accepts(request) ? this.#batcher.send(request, sendAlone) : sendAlone(ms));
+    // The Location of a redirect repeats the path, and so the lock's secret.
+    const why = call.secret ? verdict.why?.replaceAll(call.secret, "…") : verdict.why;
+    return { ...verdict, token: request.token, why };
+  }
+
+  async #sendAlone(request, ms) {
+    const { endpoint, call, body } = request;
+    const { method, signal, attempts } = call;
+    const headers = headersOf(request, call.headers);
     signal?.throwIfAborted();
     // Not AbortSignal.any: Node.js 20 lets the garbage collector take a timeout signal out of it.
     const stop = new AbortController();
-    const abort = () => stop.abort(new Error(`no response within ${(ms / 1000).toFixed(1)} s`));
+    const abort = () => stop.abort(new Error(noResponse(ms)));
     const timer = setTimeout(abort, Math.min(ms, TIMER_MS_MAX));
     signal?.addEventListener("abort", abort);
     try {
       const options = { method, headers, body, redirect: "manual", signal: stop.signal };
       const response = await fetch(endpoint + call.path, options);
       const text = await response.text();
-      const verdict = verdictOf(response, text, method, call.isExpected);
-      // The Location of a redirect repeats the path, and so the lock's secret.
-      return { ...verdict, text, token, why: secret ? verdict.why?.replaceAll(secret, "…") : verdict.why };
+      return { ...verdictOf(response, text, method, call.isExpected), text };
     } catch (error) {
       attempts.isUncertain ||= signal?.aborted === true;
       signal?.throwIfAborted();
@@ -1610,7 +1863,9 @@ const newRepeatableRequest = () => ({ attempts: new Attempts(), numbered: new Nu
 function askAbout(gorilla, { leases: [lease], group }, method, query, options, internal) {
   const path = (group ? groupPath(group) : leasePath(lease)) + query;
   const secret = group ?? lease.token;
-  return gorilla.ask(method, path, { ...options, [INTERNAL]: { ...internal, secret, mayDropKey: () => true } });
+  const lane = method === "PUT" ? EXTENSIONS : OTHER_WRITES;
+  const more = { secret, mayDropKey: () => true, lane: group ? undefined : lane }; // a batch has no groups
+  return gorilla.ask(method, path, { ...options, [INTERNAL]: { ...internal, ...more } });
 }
 
 /** One extension of a hold, which replaces its secret. Until a response is definite, it can be sent again. */

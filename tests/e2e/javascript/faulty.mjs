@@ -3,7 +3,7 @@ import http from "node:http";
 import net from "node:net";
 
 export async function proxyOf(target) {
-  const proxy = { requests: [], loses: () => false, delays: () => undefined, isDown: false };
+  const proxy = { requests: [], loses: () => false, delays: () => undefined, answers: () => false, isDown: false };
   const server = http.createServer(async (request, response) => {
     const chunks = [];
     for await (const chunk of request) chunks.push(chunk);
@@ -12,6 +12,11 @@ export async function proxyOf(target) {
     const seen = { method: request.method, url: request.url, headers: request.headers, key, body: body.toString() };
     proxy.requests.push(seen);
     await proxy.delays(seen);
+    const own = proxy.answers(seen);
+    if (own) {
+      response.writeHead(own.status, { "content-type": own.type ?? "application/json" });
+      return response.end(JSON.stringify(own.body));
+    }
     if (proxy.isDown) {
       response.writeHead(503, { "content-type": "application/problem+json" });
       return response.end(JSON.stringify({ status: 503, code: "no_quorum", detail: "No majority." }));

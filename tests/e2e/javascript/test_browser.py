@@ -35,6 +35,13 @@ try {
   });
   const next = await new Gorilla("/", { name: "page" }).acquire("orders/42", { wait: 5 });
   tell(`afterwards free: ${await next.release()}`);
+  await Promise.all(["a", "b", "c"].map((name) => gorilla.acquire(name, { timeout: 600 })));
+  const isBatch = ({ name }) => name.endsWith("/api/v1/batch");
+  await new Promise((resolve) => {
+    const look = (list) => list.getEntries().some(isBatch) && resolve();
+    new PerformanceObserver(look).observe({ type: "resource", buffered: true });
+  });
+  tell("concurrent calls were a batch");
   const moved = await new Gorilla("/moved").acquire("orders/42").catch((error) => error);
   tell(`behind a redirect: ${moved.name}, ${/redirects/.test(moved.message)}`);
 } catch (error) {
@@ -102,6 +109,7 @@ async def test_client_acquires_extends_and_releases_locks_in_a_plain_http_page(t
                 "somebody else: lock_held",
                 "extended: true",
                 "afterwards free: true",
+                "concurrent calls were a batch",
                 "behind a redirect: Unavailable, true",
                 "over",
             ]

@@ -131,6 +131,15 @@ def test_javascript_tests_of_repeated_grants_copies_and_connections_pass(project
     assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
 
 
+def test_javascript_tests_of_batches_pass(project, environment):
+    cases = project / "batches.test.mjs"
+
+    printed = run(needs.program("node"), "--test-force-exit", cases, env=environment)
+
+    count = len(re.findall(r"(?m)^test\(", cases.read_text(encoding="utf-8")))
+    assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
+
+
 def test_the_package_has_a_readme(project):
     assert (project / "node_modules" / "gorilla-lock" / "README.md").is_file()
 
