@@ -58,19 +58,29 @@ const TABLE_REFUSALS = new Set([
 /** Refusals that a grant to an abandoned acquire can cause. */
 const BLOCKED = new Set(["lock_held", "wait_timeout", "mode_conflict", "deadlock", "attempts_exhausted"]);
 
+// Allocating these would cost more than filling them.
+const drawn = new Uint8Array(18);
+const clocks = new Float64Array(2);
+const clockBytes = new Uint8Array(clocks.buffer);
+
 /**
- * Random bytes, mixed with the clocks: Node.js keeps the state of its generator in the process, so
- * copies from one snapshot would draw the same bytes.
+ * Up to 18 random bytes, mixed with the clocks: Node.js keeps the state of its generator in the
+ * process, so copies from one snapshot would draw the same bytes.
  */
 function uniqueBytes(length) {
-  const bytes = crypto.getRandomValues(new Uint8Array(length));
-  const clocks = new Uint8Array(Float64Array.of(performance.now(), Date.now()).buffer);
-  for (const [at, byte] of clocks.entries()) bytes[at % length] ^= byte;
+  crypto.getRandomValues(drawn);
+  clocks[0] = performance.now();
+  clocks[1] = Date.now();
+  for (let at = 0; at < clockBytes.length; at++) drawn[at % length] ^= clockBytes[at];
+  const bytes = [];
+  for (let at = 0; at < length; at++) bytes.push(drawn[at]);
   return bytes;
 }
 
+const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+
 /** Never the same twice; `crypto.randomUUID` is missing in pages that came over plain HTTP. */
-const newId = () => Array.from(uniqueBytes(12), (byte) => byte.toString(16).padStart(2, "0")).join("");
+const newId = () => uniqueBytes(12).reduce((text, byte) => text + HEX[byte], "");
 
 const pathOf = (resource) => `/api/v1/locks/${encodeURIComponent(resource)}`;
 const leasePath = ({ resource, token }) => `${pathOf(resource)}/${encodeURIComponent(token)}`;
@@ -1360,8 +1370,7 @@ export class Gorilla {
     if (job) this.#starts.set(job, (this.#starts.get(job) ?? new Set()).add(acquisition));
     try {
       const lock = await this.#queue(acquisition);
-      lock.remaining(); // the response may have come after the end of the lease
-      lock.signal.throwIfAborted();
+      if (lock.remaining() === 0) lock.signal.throwIfAborted(); // the response came after the end of the lease
       acquisition.deliveredToken = lock.fencingToken;
       return lock;
     } catch (error) {
@@ -1916,8 +1925,10 @@ export class Lock {
   #earlierLeftMs = () => Number.NEGATIVE_INFINITY; // by the best of the confirmations before that one
   #granted = new Moment();
   #failure; // the text of a failed release
+  #loss; // the LockLost, once it is lost
+  #isOver = false; // it is lost, or its release has begun
   #aborting = new AbortController();
-  #stopping = new AbortController();
+  #wake; // ends the pause before the next extension
   #cancelling = new AbortController(); // ends the background extension that is in flight
   #reject;
   #expiry;
@@ -1994,7 +2005,7 @@ export class Lock {
   /** Release the lock. Whether this call surely did; after false, call it again or let the lock expire. */
   async release(options) {
     const { failure, failed = failure !== undefined } = optionsOf(options, { failed: ANYTHING, failure: STRING });
-    if (!this.signal.aborted) this.#failure = failure ?? this.#failure;
+    if (!this.#loss) this.#failure = failure ?? this.#failure;
     try {
       await this.#end({ query: failed ? FAILED : "", needsAll: !failed });
       return true;
@@ -2050,7 +2061,7 @@ export class Lock {
       const failure = this.#failure ?? describeError(error, this.#acquisition.failureMessage);
       const release = () => this.release({ failure });
       // Work that outlives its lock keeps whatever is left of the lease, and a policy's lockDelay.
-      if (this.signal.aborted) working.then(release, release);
+      if (this.#loss) working.then(release, release);
       else await release();
       await waitAtMost(IN_FLIGHT_MS, this.#releasing); // for the rest of a group
       throw error;
@@ -2082,22 +2093,22 @@ export class Lock {
   async #endInTurn(ending, earlier) {
     const left = countdown(ending.query === SUCCEEDED ? this.#deadlineMs : RELEASE_MS);
     if (!(await waitAtMost(left(), earlier))) {
-      throw this.signal.reason ?? new OutcomeUnknown("an earlier release has no response yet");
+      throw this.#loss ?? new OutcomeUnknown("an earlier release has no response yet");
     }
     if (this.#isReleased) throw new LockLost(this, "it was released");
-    if (!this.signal.aborted) {
+    if (!this.#loss) {
       try {
         await this.#sendRelease(ending, left);
         this.#isReleased = true;
         if (this.#acquisition.isUncertain) this.#abandon(); // a late copy of its request may still be granted
         return;
       } catch (error) {
-        if (!this.signal.aborted) throw error;
+        if (!this.#loss) throw error;
       }
     }
     // It is lost, but the cluster may still hold it, or the rest of its group.
     if (!this.#isGone) await this.#sendRelease({ query: FAILED }).catch(() => undefined);
-    throw this.signal.reason;
+    throw this.#loss;
   }
 
   async #sendRelease({ query, checkpoint, needsAll }, left = countdown(RELEASE_MS)) {
@@ -2146,7 +2157,7 @@ export class Lock {
       const ms = this.#extension.attempts.isKeyless ? RELEASE_MS : IN_FLIGHT_MS;
       await waitAtMost(Math.min(ms, left()), this.#extending);
     }
-    this.#cancelling.abort();
+    if (this.#extending) this.#cancelling.abort();
     const hasEnded = await waitAtMost(ATTEMPT_MS_MIN, this.#extending);
     if (this.#extension && !hasEnded) this.#extension.attempts.isUncertain = true;
     if (this.#extension?.attempts.isUncertain) await this.#extend({ deadline: left() });
@@ -2185,12 +2196,8 @@ export class Lock {
 
   #requireHeld() {
     this.remaining();
-    this.signal.throwIfAborted();
+    if (this.#loss) throw this.#loss;
     if (this.#isOver) throw new LockLost(this, "it was released");
-  }
-
-  get #isOver() {
-    return this.#stopping.signal.aborted;
   }
 
   get #leftMs() {
@@ -2207,7 +2214,17 @@ export class Lock {
 
   #stop() {
     clearTimeout(this.#expiry);
-    this.#stopping.abort();
+    this.#isOver = true;
+    this.#wake?.();
+  }
+
+  /** Pause until the hold is over, at most. An AbortSignal for this would cost a tenth of a short hold. */
+  #pause(ms) {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, Math.min(ms, TIMER_MS_MAX));
+      this.#wake = () => resolve(clearTimeout(timer));
+      if (this.#isOver) this.#wake();
+    });
   }
 
   #watch() {
@@ -2218,8 +2235,9 @@ export class Lock {
 
   /** Report the loss, once; return its error. */
   #lose(why, { keepsGroup = false } = {}) {
-    if (!this.signal.aborted) {
+    if (!this.#loss) {
       const error = new LockLost(this, why);
+      this.#loss = error;
       this.#stop();
       this.#cancelling.abort();
       this.#aborting.abort(error);
@@ -2228,13 +2246,13 @@ export class Lock {
       // The other locks of a group may last much longer.
       if (this.#group && !keepsGroup) this.release();
     }
-    return this.signal.reason;
+    return this.#loss;
   }
 
   /** Extend after a third of the time; two more chances remain. */
   async #keepAlive() {
     for (;;) {
-      await pause(Math.max(EXTENSION_GAP_MS, this.#leaseMs / 3 - this.#sent.ago), this.#stopping.signal);
+      await this.#pause(Math.max(EXTENSION_GAP_MS, this.#leaseMs / 3 - this.#sent.ago));
       if (this.remaining() === 0) return;
       this.#extending = this.#extendInBackground();
       await this.#extending;
@@ -2251,7 +2269,7 @@ export class Lock {
       } catch (error) {
         if (this.#isOver) return;
         if (!hasWarned) warn(`${this.resources.join(", ")} can't be extended: ${error.message}`);
-        await pause(Math.min(PAUSE_MS_MAX, Math.max(EXTENSION_GAP_MS, this.#leftMs / 3)), this.#stopping.signal);
+        await this.#pause(Math.min(PAUSE_MS_MAX, Math.max(EXTENSION_GAP_MS, this.#leftMs / 3)));
       }
     }
   }
