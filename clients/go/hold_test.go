@@ -283,7 +283,7 @@ func TestNamesArriveUnchangedAndKeepTheSpellingOfTheCaller(t *testing.T) {
 			if lock.Resource() != name || lock.FencingTokens()[name] != lock.FencingToken() {
 				t.Errorf("got %v, want %q", lock, name)
 			}
-			return errors.Join(lock.extend(ctx, time.Minute), lock.SaveCheckpoint(ctx, 1))
+			return errors.Join(lock.extend(ctx, time.Minute, false), lock.SaveCheckpoint(ctx, 1))
 		}
 		options := Options{Wait: NoWait, Owner: "owner" + suffix}
 		wantError(t, f.Hold(t.Context(), name, options, check), nil)
@@ -425,7 +425,7 @@ func TestWorkThatCleansUpAfterItsContextStillLearnsOfALoss(t *testing.T) {
 		wantError(t, ctx.Err(), context.Canceled)
 		wantError(t, lock.SaveCheckpoint(lock.Context(), "stopped here"), nil)
 		callNode("DELETE", lockPath(f.name)+"/"+lock.grant.Token)
-		lock.extend(t.Context(), time.Minute)
+		lock.extend(t.Context(), time.Minute, false)
 		wantError(t, context.Cause(lock.Context()), ErrLockLost)
 		return nil
 	})

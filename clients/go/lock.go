@@ -134,7 +134,7 @@ func (l *Lock) confirm(ctx context.Context) error {
 	if l.latest.sent.elapsed() <= l.latest.length/10 && l.latest.length > 0 {
 		return nil
 	}
-	err := l.extend(ctx, min(l.client.config.CallTimeout, max(time.Second, l.latest.length/3)))
+	err := l.extend(ctx, min(l.client.config.CallTimeout, max(time.Second, l.latest.length/3)), false)
 	switch {
 	case err == nil || errors.Is(err, ErrLockLost):
 		return err
@@ -167,25 +167,33 @@ func (l *Lock) watch() {
 		return
 	}
 	if !l.isExtending {
-		if due := l.untilExtensionLocked(); due > 0 {
+		due, mayBatch := l.untilExtensionLocked(), l.mayBatchLocked()
+		if mayBatch {
+			due = l.client.align(due, l.intervalLocked())
+		}
+		if due > 0 {
 			next = min(next, due)
 		} else {
 			l.isExtending = true
-			go l.extendInBackground(l.ctx)
+			go l.extendInBackground(l.ctx, mayBatch)
 		}
 	}
 	l.timer.Reset(next)
 }
 
 func (l *Lock) untilExtensionLocked() time.Duration {
-	return max(extensionGapMin, (l.latest.length-l.margin)/3) - l.latest.sent.elapsed()
+	return l.intervalLocked() - l.latest.sent.elapsed()
+}
+
+func (l *Lock) intervalLocked() time.Duration {
+	return max(extensionGapMin, (l.latest.length-l.margin)/3)
 }
 
 // extendInBackground tries until the lease is over. Only the cluster's word ends a lock earlier.
-func (l *Lock) extendInBackground(ctx context.Context) {
+func (l *Lock) extendInBackground(ctx context.Context, mayBatch bool) {
 	for tries := 0; ; tries++ {
 		// An attempt takes at most half of this, so there is time for three.
-		err := l.extend(ctx, l.Remaining()*2/3)
+		err := l.extend(ctx, l.Remaining()*2/3, mayBatch && tries == 0)
 		if err == nil || ctx.Err() != nil {
 			break
 		}
@@ -205,7 +213,7 @@ func (l *Lock) extendInBackground(ctx context.Context) {
 }
 
 // extend renews the lease. If the cluster says that any lock has ended, the hold is lost.
-func (l *Lock) extend(ctx context.Context, timeout time.Duration) error {
+func (l *Lock) extend(ctx context.Context, timeout time.Duration, mayBatch bool) error {
 	key := new(requestKey)
 	defer key.free()
 	deadline, wanted := time.Now().Add(timeout), l.options.Lease.Seconds()
@@ -213,6 +221,7 @@ func (l *Lock) extend(ctx context.Context, timeout time.Duration) error {
 		var renewed grant
 		r := l.grant.newRequest(http.MethodPut, key)
 		r.body = mustEncode(map[string]any{"timeout": wanted, "keepToken": true})
+		r.mayBatch = mayBatch && tries == 0
 		r.accept = decodeInto(&renewed, func(g *grant) bool { return g.isPartOf(&l.grant) })
 		err := l.client.send(ctx, r, time.Until(deadline))
 		switch p := problemIn(err); {

@@ -155,7 +155,7 @@ func (l *Lock) checkGroup(ctx context.Context, timeout time.Duration) error {
 	if !isNeeded {
 		return nil
 	}
-	err := l.extend(ctx, timeout)
+	err := l.extend(ctx, timeout, false)
 	switch outage, ok := err.(*outageError); {
 	case ok:
 		outage.uncertain = false // an extension releases nothing
