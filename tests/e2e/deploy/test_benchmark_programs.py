@@ -10,7 +10,7 @@ from benchmarks.peers.results import Load
 from tests.support.cluster.real_cluster import running_nodes
 from tests.support.tree import ROOT
 from tests.support.waiting import until
-from tools.install import InstallError
+from tools.install import InstallError, debian
 
 pytestmark = pytest.mark.e2e
 
@@ -132,3 +132,12 @@ def test_lock_files_of_etcds_clients_have_hashes_and_no_addresses():
         text = (etcd_clients.LOCKS / name).read_text()
         assert "://" not in text
         assert "sha256" in text.lower() or '"integrity"' in text
+
+
+def test_a_debian_package_with_another_hash_is_not_unpacked(tmp_path, monkeypatch):
+    (tmp_path / "apt-get").write_text("#!/bin/sh\necho other > client_1_all.deb\n")
+    (tmp_path / "apt-get").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+
+    with pytest.raises(InstallError, match=r"client_1_all\.deb does not have its pinned hash"):
+        debian.unpack_pinned({"client=1": "0" * 64}, tmp_path / "target", "trixie")
