@@ -1,20 +1,22 @@
-"""``make costs`` and the load generators send what the Python client sends."""
+"""``make costs`` and the load generators send what the shipped clients send."""
 
 import asyncio
 import contextlib
+import json
 import re
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
 
 from benchmarks.peers.generator import compile_generator, generator_command, generator_environment
 from benchmarks.peers.results import Load
-from gorilla.client import Client
-from tests.support import needs
+from gorilla.client import AsyncClient, Client
+from tests.support import go, needs
 from tests.support.api.server import running_api
 from tests.support.costs.counting import NODES
-from tests.support.costs.loads import Crowd, Load as CountedLoad
+from tests.support.costs.loads import LOADS, Crowd, Load as CountedLoad
 from tests.support.costs.requests import TIMEOUT_S, WAIT_S
 from tests.support.tree import ROOT
 from tests.support.virtual.nodes import VirtualCluster
@@ -26,11 +28,31 @@ RUN_S_MAX = 120
 ARBITRARY = {
     r"(?<=/locks/)[\w-]+": "LOCK",
     r"(?<=/LOCK/)[\w-]+": "TOKEN",
-    r"(?<=Host: )\S+": "HOST",
-    r"(?<=\"owner\":\")[^\"/]+": "PROGRAM",
-    r"(?<=Content-Length: )\d+": "LENGTH",
+    r"(?i)(?<=Host: )\S+": "HOST",
+    r"(?<=\"owner\":\")[^\"]+(?=/)": "PROGRAM",
+    r"(?i)(?<=Content-Length: )\d+": "LENGTH",
 }
 RANDOM = r"(?<=instance=)\w+|(?<=PROGRAM/)\w+|[\w-]+(?=;slot=)|(?<=;slot=)[\w-]+"
+
+JAVASCRIPT_PROGRAM = """
+const [, library, url, tasks] = process.argv;
+const gorilla = new (await import(library)).Gorilla(url);
+const hold = (_, number) => gorilla.withLock(`job-${number}`, { timeout: 60 }, async () => {});
+for (const _ of [1, 2]) await Promise.all(Array.from({ length: Number(tasks) }, hold));
+process.exit();
+"""
+GO_PROGRAM = """package main
+
+import ("context"; "os"; "time"; "gorilla.invalid/gorilla")
+
+func main() {
+    client, _ := gorilla.New(gorilla.Config{Endpoints: os.Args[1:]})
+    work := func(context.Context, *gorilla.Lock) error { return nil }
+    for range 2 {
+        client.Hold(context.Background(), "job", gorilla.Options{Lease: time.Minute}, work)
+    }
+}
+"""
 
 
 def shape(sent: bytes) -> list[str]:
@@ -50,7 +72,17 @@ def shape(sent: bytes) -> list[str]:
     )
 
 
-async def record(send) -> list[str]:
+def shape_of_operations(sent: bytes) -> set[str]:
+    """Return the kinds of operations in batches, without the lengths of their random parts."""
+    bodies = re.findall(r'\{"operations":.*?\]\}', sent.decode())
+    operations = [one for body in bodies for one in json.loads(body)["operations"]]
+    texts = [json.dumps(dict(sorted(one.items())), separators=(",", ":")) for one in operations]
+    for pattern, name in (ARBITRARY | {rf"{RANDOM}|(?<=;seq=)\d+": "X", r"X\.\d+": "X"}).items():
+        texts = [re.sub(pattern, name, text) for text in texts]
+    return set(texts)
+
+
+async def record(send, shape=shape) -> list[str]:
     """Call ``send`` with the port of a proxy before a real API; return its requests' shape."""
     sent, connections = bytearray(), []
 
@@ -98,14 +130,73 @@ def record_client(*, is_contended: bool) -> list[str]:
     return requests
 
 
+def counted_requests(load: CountedLoad) -> bytes:
+    with VirtualCluster(NODES, lambda *_: 0.0001) as cluster:
+        Crowd(cluster, load).work(CYCLES)
+        written = cluster.net.written.items()
+        return b"".join(b"".join(pieces) for (near, _), pieces in written if near == "client-0")
+
+
+def run_javascript(port: int, tasks: int = 1) -> None:
+    library = ROOT / "clients" / "javascript" / "gorilla.mjs"
+    command = [needs.program("node"), "--input-type=module", "--eval", JAVASCRIPT_PROGRAM]
+    arguments = [library.as_uri(), f"http://127.0.0.1:{port}", str(tasks)]
+    subprocess.run([*command, *arguments], check=True, timeout=RUN_S_MAX)
+
+
 @pytest.mark.parametrize("is_contended", [False, True])
 def test_costs_are_counted_for_the_requests_of_the_python_client(is_contended):
-    with VirtualCluster(NODES, lambda *_: 0.0001) as cluster:
-        Crowd(cluster, CountedLoad(clients=1, cycles=0, is_contended=is_contended)).work(CYCLES)
-        written = cluster.net.written.items()
-        sent = b"".join(b"".join(pieces) for (near, _), pieces in written if near == "client-0")
+    sent = counted_requests(CountedLoad(clients=1, cycles=0, is_contended=is_contended))
 
     assert shape(sent) == record_client(is_contended=is_contended)
+
+
+@pytest.mark.needs("node")
+def test_costs_are_counted_for_the_requests_of_the_javascript_client():
+    sent = counted_requests(replace(LOADS["64 in JavaScript"], clients=1))
+
+    # The other headers are those of fetch, and depend on the version of Node.js.
+    def without_headers_of_fetch(requests):
+        return [re.sub(r"(?m)^[a-z-]+: .*\n", "", one) for one in requests]
+
+    recorded = asyncio.run(record(run_javascript))
+    assert without_headers_of_fetch(shape(sent)) == without_headers_of_fetch(recorded)
+
+
+@pytest.mark.needs("go")
+def test_costs_are_counted_for_the_requests_of_the_go_client(tmp_path):
+    (tmp_path / "main.go").write_text(GO_PROGRAM)
+    program = go.build(tmp_path / "main.go", tmp_path / "program")
+
+    def send(port):
+        command = [program, f"http://127.0.0.1:{port}"]
+        subprocess.run(command, check=True, timeout=RUN_S_MAX, env=go.RACE_SETTINGS)
+
+    sent = counted_requests(replace(LOADS["64 in Go"], clients=1))
+
+    assert shape(sent) == asyncio.run(record(send))
+
+
+@pytest.mark.parametrize(
+    "language", ["asyncio", pytest.param("js", marks=pytest.mark.needs("node"))]
+)
+def test_costs_are_counted_for_the_batches_of_the_clients(language):
+    async def hold(client, name):
+        async with client.lock(name, timeout=TIMEOUT_S, wait=0):
+            pass
+
+    async def hold_together(port):
+        async with AsyncClient(f"http://127.0.0.1:{port}") as client:
+            for _ in range(CYCLES):
+                await asyncio.gather(*(hold(client, f"job-{number}") for number in range(3)))
+
+    def send(port):
+        return run_javascript(port, 3) if language == "js" else asyncio.run(hold_together(port))
+
+    counted = shape_of_operations(counted_requests(replace(LOADS["64 in a batch"], clients=3)))
+
+    assert len(counted) == 2  # an acquire and a release
+    assert counted == asyncio.run(record(send, shape_of_operations))
 
 
 def test_the_generator_in_c_sends_the_requests_of_the_python_client(tmp_path):
