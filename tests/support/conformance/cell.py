@@ -309,7 +309,8 @@ class Cell(Play):
         for program in programs:
             self._driver.listeners[program] = observe
             self._send_open(program, shares=self._program)
-            self._send("hold", program, resources=[program], take="one", timeout=AMPLE_S)
+            # With a wait, so that the acquires share no batch.
+            self._send("hold", program, resources=[program], take="one", timeout=AMPLE_S, wait=60)
             self._send("end", program, fail=False, block=0)
         await self._until(lambda: self._fault.hits >= connections, "the other requests")
         self._proxy.heal()
