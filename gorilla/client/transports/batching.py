@@ -7,6 +7,7 @@ with its own response, timeout and failure.
 import asyncio
 import os
 from collections import defaultdict
+from collections.abc import Sequence
 from contextvars import Context
 from functools import partial
 from math import inf
@@ -101,7 +102,7 @@ class _Batch(InFlightRequest):
             member.settle(outcome)
         self.ended.set()
 
-    def _read_outcomes(self, count: int) -> list[HttpResponse] | list[_Outcome]:
+    def _read_outcomes(self, count: int) -> Sequence[_Outcome]:
         error = asyncio.CancelledError() if self.task.cancelled() else self.task.exception()
         if error is None:
             return self.task.result() or [None] * count
