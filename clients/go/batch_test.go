@@ -191,6 +191,22 @@ func TestLoneExtensionGoesAlone(t *testing.T) {
 	f.wantRequests(0, 1)
 }
 
+func TestGroupsShortLeasesAndSuppliedTransportsGetNoBatches(t *testing.T) {
+	for name, change := range map[string]func(*Lock){
+		"nothing":   func(*Lock) {},
+		"group":     func(l *Lock) { l.grant.Group = "secret" },
+		"lease":     func(l *Lock) { l.latest.length = batchedLeaseMin / 2 },
+		"transport": func(l *Lock) { l.client.config.HTTPClient = &http.Client{Transport: direct} },
+		"only lock": func(l *Lock) { l.client.held = map[*Lock]struct{}{l: {}} },
+	} {
+		lock := &Lock{client: &Client{}, latest: confirmation{length: time.Minute}}
+		lock.client.held = map[*Lock]struct{}{lock: {}, new(Lock): {}}
+		if change(lock); lock.mayBatchLocked() != (name == "nothing") {
+			t.Errorf("after a change of %s, mayBatchLocked is %v", name, lock.mayBatchLocked())
+		}
+	}
+}
+
 func TestBatchesStayWithinTheLimitsOfANode(t *testing.T) {
 	for _, full := range []*batch{{operations: make([]*operation, operationsMax)}, {size: batchSizeMax}} {
 		c := must(New(Config{Endpoints: []string{"http://127.0.0.1"}}))
