@@ -149,7 +149,7 @@ class AcquireRequestParser:
         locks = (call.parse_path_parameter("resource"),)
         content = call.buffered_body
         # The cache is bypassed if there is a query, which can make the same body invalid.
-        if content is None or call.query_text:
+        if content is None or call.query_text or len(content) > CACHED_BODY_BYTES_MAX:
             return _parse_acquire(call, await call.body(), locks)
         parts = OWNER_AND_REST_REGEX.fullmatch(content)
         cache_key = (parts[2],) if parts else content
@@ -159,9 +159,7 @@ class AcquireRequestParser:
             return replace(known, locks=locks, holder=owner, key=call.parse_idempotency_key())
         body = await call.body()
         parsed = _parse_acquire(call, body, locks)
-        is_valid = not (call.errors or body.unconsumed)
-        is_small = len(content) <= CACHED_BODY_BYTES_MAX
-        if is_valid and is_small and (not parts or is_cacheable_rest(parts[2])):
+        if not (call.errors or body.unconsumed) and (not parts or is_cacheable_rest(parts[2])):
             self._cache(cache_key, parsed)
         return parsed
 
