@@ -993,10 +993,10 @@ class Batch {
     const isComplete = ({ results }) =>
       Array.isArray(results) && results.length === members.length && results.every((one) => one?.status >= 200);
     const whole = verdictOf(response, text, "POST", isComplete);
-    if (refusesBatches(whole)) {
-      onRefusal(endpoint);
-      return [];
-    }
+    const isRefused = refusesBatches(whole);
+    const isForeign = response.ok && !whole.body; // a proxy may have a default page for unknown paths
+    if (isRefused || isForeign) onRefusal(endpoint);
+    if (isRefused) return [];
     if (!whole.body) return members.map(() => whole);
     const isFromNode = response.headers.has("X-Gorilla-Node");
     return withExactCheckpoints(whole.body.results, text).map(({ status, body, retryAfter }, at) => {
@@ -1134,6 +1134,11 @@ class Acquisition {
     if (this.kind !== "group") return this.names.some((name) => isLease(body, name, this.owner));
     return isGroup(body) && this.names.every((name, at) => isLease(body.locks[at], name, this.owner));
   };
+
+  /** A batch takes only single locks. It doesn't hang up for an aborted call, so that call needs an undo. */
+  get fitsBatch() {
+    return this.kind === "one" && this.isPrivate;
+  }
 
   /** Whether the cluster may hold the lock for it, now or later. */
   get mayBeGranted() {
@@ -1463,7 +1468,7 @@ export class Gorilla {
       attempts,
       numbered: new NumberedKey(instance),
       isKeyPerAttempt: queues, // each attempt of a wait names the time that is left
-      lane: queues || acquisition.kind !== "one" ? undefined : OTHER_WRITES, // a batch has no waits and no groups
+      lane: queues || !acquisition.fitsBatch ? undefined : OTHER_WRITES, // a batch has no waits
       isExpected: isGrant,
       mayDropKey: () => !attempts.isUncertain,
       // The node ends such a wait by its own timer, even while the cluster has no leader.
@@ -1609,7 +1614,7 @@ export class Gorilla {
     this.#abandon(acquisition);
     if (isPrivate) this.#undoInBackground(acquisition);
     else if (hasPlace) this.#undo(acquisition);
-    if (isPrivate && acquisition.batchEnded) this.#undoAfterBatch(acquisition);
+    if (acquisition.batchEnded) this.#undoAfterBatch(acquisition);
   }
 
   /** Remember that an acquisition may have a grant that nobody uses, so that it blocks no later one. */

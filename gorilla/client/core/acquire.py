@@ -194,7 +194,9 @@ class LockSpec(Struct, frozen=True, kw_only=True):
             fields = {name: value for name, value in asdict(body).items() if value is not UNSET}
             any_one = AcquireAnyBody(resources=self.resources, **fields)
             return locks.acquire_any(any_one, instance=instance)
-        return locks.acquire(self.resources[0], body, instance=instance, start=self.recurrence)
+        call = locks.acquire(self.resources[0], body, instance=instance, start=self.recurrence)
+        # Without an undo, only hanging up stops a cancelled call, and a batch would not hang up.
+        return call if self.is_private else call.alone()
 
 
 class PendingAcquisition:
@@ -402,6 +404,8 @@ class LockAcquirer:
             pause_s = GRANT_PROBE_INTERVAL_S
         requester, release = self._requester, self._release_unwanted_grant
         batch_end = requester.io.find_batch_end(call)
+        if batch_end is not None:
+            del calls[1:]  # the probe has another key, so the batch could get the lock after it
         is_undone = await undo_interrupted_call(requester, calls, release, pause_s)
         if not is_undone and batch_end is not None:
             # The node has not seen the caller leave, so it may grant the lock after an outage.

@@ -262,6 +262,7 @@ async def acquire_by_long_polls(
 
     If the caller gave a key or ``keep_place``, there is only one request. ``start`` describes
     recurring work. With ``cleanup``, an interrupted wait leaves the queues of ``resources``.
+    Nothing undoes the grant of an interrupted call, so it joins no batch, where it can't hang up.
     """
     keys, slices = lock_keys(map(str, resources), str(body.owner)), None
     if cleanup is not None:
@@ -269,7 +270,7 @@ async def acquire_by_long_polls(
     grant: G
     try:
         if key is not None or body.wait is UNSET or body.keep_place is not UNSET:
-            grant = await requester.value(build_call(body, key))
+            grant = await requester.value(build_call(body, key).alone())
         else:
             slices = LongPolls(requester, float(body.wait))
             if start is not None and resources:
@@ -293,7 +294,7 @@ async def _poll_until_granted(
 ) -> G:
     while True:
         poll = slices.next()
-        call = build_call(with_long_poll(body, poll), None)
+        call = build_call(with_long_poll(body, poll), None).alone()
         try:
             return (await send_long_poll(requester, poll, call)).value
         except (WaitTimeout, WaitReplaced, InvalidRequest) as error:

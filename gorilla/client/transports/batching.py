@@ -225,9 +225,16 @@ class BatchingIo(AsyncIo):
         self.check()
         response = (await self._exchange(endpoint, call, batch, is_stream=False)).response
         if is_batch_refused(response):
-            self._unbatched_until_s[endpoint] = self.now_s() + BATCHING_SUSPENSION_S
+            self._suspend_batches(endpoint)
             return None
-        return split_response(response, len(batch.members))
+        try:
+            return split_response(response, len(batch.members))
+        except ResponseLost:
+            self._suspend_batches(endpoint)  # a proxy may have a default page for unknown paths
+            raise
+
+    def _suspend_batches(self, endpoint: str) -> None:
+        self._unbatched_until_s[endpoint] = self.now_s() + BATCHING_SUSPENSION_S
 
     def _end_batch(self, batch: _Batch, _task: object) -> None:
         self._batches.discard(batch)

@@ -114,18 +114,19 @@ test("a busy client gathers the calls of separate events, also while timers are 
   await finish();
 });
 
-test("waits, groups, calls with headers and plain calls go alone", async (t) => {
+test("waits, groups, shared owners, calls with headers and plain calls go alone", async (t) => {
   const { proxy, client } = await proxied(t);
   const body = () => ({ owner: "worker", timeout: 5 });
 
   await acquireMany(client, 2, { wait: 60 });
+  await acquireMany(client, 2, { owner: "worker" }); // it has no undo, so it must be able to hang up
   const groups = await times(2, () => client.acquire([fresh(), fresh()], LONG));
   await Promise.all(groups.map((group) => group.release({ failed: true })));
   const jobs = await acquireMany(client, 2, { schedule: "@daily", timeZone: "UTC", startedAt: new Date() });
   await Promise.all(jobs.map((job) => job.release({ failure: "disk full" })));
   await times(2, () => client.ask("POST", pathOf(fresh()), { body, key: randomUUID() }));
 
-  assert(proxy.requests.length >= 12);
+  assert(proxy.requests.length >= 14);
   assert(!proxy.requests.some(isBatch));
 });
 
@@ -304,7 +305,8 @@ test("a result's Retry-After pauses its call", async (t) => {
 
 test("an endpoint that refuses a batch gets single requests for a minute", async (t) => {
   const { now } = Date;
-  for (const answer of [problem(404, "not_found"), { status: 403 }, { status: 413 }, { status: 302 }]) {
+  const page = { status: 200, type: "text/html", body: "Welcome" };
+  for (const answer of [problem(404, "not_found"), { status: 403 }, { status: 413 }, { status: 302 }, page]) {
     const { proxy, client } = await proxied(t);
     proxy.answers = (request) => isBatch(request) && answer;
 

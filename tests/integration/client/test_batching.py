@@ -22,7 +22,7 @@ from gorilla.wire.problems import ProblemCode
 from tests.support.api.server import running_api
 from tests.support.client.scripted import problem
 from tests.support.client.stub_server import Handler, Request, Stub, answers, hangs_up, stub
-from tests.support.service.node import Fate, turns
+from tests.support.service.node import turns
 from tests.support.waiting import eventually
 
 LONG_S = 60.0
@@ -194,6 +194,26 @@ async def test_call_that_a_batch_cannot_carry_goes_alone(build):
     assert "a b" in rig.sent
 
 
+@pytest.mark.parametrize(
+    ("take", "is_batched"),
+    [
+        (lambda client, name: client.acquire(name, owner="me", timeout=600), False),
+        (lambda client, name: client.acquire(name, owner="me", timeout=600, wait=0), False),
+        (lambda client, name: client.lock(name, owner="me", timeout=600).acquire(), False),
+        (
+            lambda client, name: client.lock(name, owner="me", timeout=600, reuse=False).acquire(),
+            True,
+        ),
+    ],
+    ids=["plain", "plain with wait=0", "named owner", "named owner without reuse"],
+)
+async def test_acquire_without_an_undo_goes_alone_so_that_it_can_hang_up(take, is_batched):
+    async with running_api() as api, AsyncClient(api.base_url, **PATIENT) as client:
+        await asyncio.gather(*[take(client, name) for name in "abcd"])
+
+        assert api.server.request_count == (2 if is_batched else 4)
+
+
 async def test_call_in_a_span_goes_alone_with_its_trace():
     async with busy_client() as rig:
         with use_span(NonRecordingSpan(SpanContext(1, 2, is_remote=False))):
@@ -287,8 +307,14 @@ async def test_batch_without_a_connection_was_not_sent():
 
 @pytest.mark.parametrize(
     "refusal",
-    [refuses(ProblemCode.NOT_FOUND), answers(401), answers(413), answers(307, Location="/other")],
-    ids=["node of 0.1.0", "proxy's 401", "size limit", "redirect"],
+    [
+        refuses(ProblemCode.NOT_FOUND),
+        answers(401),
+        answers(413),
+        answers(307, Location="/other"),
+        answers(200, b"<html>Welcome</html>"),
+    ],
+    ids=["node of 0.1.0", "proxy's 401", "size limit", "redirect", "proxy's default page"],
 )
 async def test_endpoint_that_refuses_a_batch_gets_single_calls_for_a_while(refusal, monkeypatch):
     async with busy_client() as rig:
@@ -431,29 +457,42 @@ async def test_closing_the_client_ends_every_batched_call(steps):
         assert [type(error) for error in errors] == [ClosedError] * 2
 
 
-@pytest.mark.parametrize("outlasts_undo", [False, True])
-async def test_cancelled_acquire_leaves_nothing_held_although_its_batch_goes_on(
-    outlasts_undo, monkeypatch
+@pytest.mark.parametrize("undo_fails", [False, True])
+async def test_cancelled_acquire_leaves_nothing_held_although_its_batch_arrives_after_the_undo(
+    undo_fails, monkeypatch
 ):
-    undo, results = acquire.undo_interrupted_call, []
+    send, undo = transport.AsyncIo._request, acquire.undo_interrupted_call
+    network, delayed, results = asyncio.Event(), [], []
+
+    async def delay_batches(io: Any, url: str, one: Call[Any], attempt: Any, tls: Any) -> Any:
+        if one.path == BATCH_PATH and not network.is_set():
+            attempt.mark_sent()
+            delayed.append(one.body)
+            await network.wait()
+            attempt = transport.InFlightRequest(LONG_S)
+        return await send(io, url, one, attempt, tls)
+
+    async def fail_repeats(one: Call[Any], **options: Any) -> Any:
+        if undo_fails and not network.is_set() and str(one.key).encode() in delayed[0]:
+            raise Unavailable("the batch's node is cut off", None, 1)
+        return await request(one, **options)
 
     async def observed_undo(*args: Any) -> bool:
-        is_in_outage = outlasts_undo and bool(client._io._batches)
-        results.append(False if is_in_outage else await undo(*args))
+        results.append(await undo(*args))
         return results[-1]
 
+    monkeypatch.setattr(transport.AsyncIo, "_request", delay_batches)
     monkeypatch.setattr(acquire, "undo_interrupted_call", observed_undo)
     monkeypatch.setattr("gorilla.client.core.cleanup.CLEANUP_TIMEOUT_S", LONG_S)
     async with running_api() as api, AsyncClient(api.base_url, **PATIENT) as client:
-        consensus, table = api.node.consensus, api.node.replica.table
-        consensus.fate = Fate.DELAY
+        request, table = client._requester.request, api.node.replica.table
         tasks = [asyncio.ensure_future(client.lock(name, timeout=600).acquire()) for name in "abc"]
-        await eventually(lambda: sum(len(one.commands) for one in consensus.offered) >= 3)
+        await eventually(lambda: delayed)
+        monkeypatch.setattr(client._requester, "request", fail_repeats)
         tasks.pop().cancel()
-        await turns()
-        consensus.fate = Fate.DELIVER
-        consensus.deliver_delayed()
-        held = await asyncio.gather(*tasks)
+        await eventually(lambda: results, "the first undo has ended")
+        network.set()
+        await asyncio.gather(*tasks)
 
-        await eventually(lambda: True in results, "the undo has ended")
-        assert [name for name in "abc" if table.holders(name)] == [one.resource for one in held]
+        await eventually(lambda: results[-1], "an undo has succeeded")
+        assert [name for name in "abc" if table.holders(name)] == ["a", "b"]
