@@ -11,7 +11,6 @@ import pytest
 
 from gorilla.client import AsyncClient, Client, ClosedError, Unavailable, WaitTimeout
 from gorilla.client.core import limits, retry
-from gorilla.client.transports import batching
 from tests.support.api.server import running_api, until
 from tests.support.client.faces import FACES, Face, open_client
 from tests.support.client.stub_server import OK, Handler, sends, stub
@@ -26,7 +25,6 @@ async def kind(request, monkeypatch) -> str:
     monkeypatch.setattr(limits, "REQUESTS_IN_FLIGHT_MAX", REQUESTS)
     monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", WAITS)
     monkeypatch.setattr(retry, "LOCK_POLL_INTERVAL_S_MIN", 0.05)
-    monkeypatch.setattr(batching, "_CALLS_MAX", 1)  # so that each call needs a connection
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(64))
     return request.param
 
@@ -67,6 +65,11 @@ def acquires(name: str, owner: str = "o", **options: Any) -> Callable[[Any], Any
     return lambda client: client.acquire(name, owner=owner, timeout=600, **options)
 
 
+def release_alone(client: Any) -> Any:
+    """A call with the caller's own key joins no batch, so it needs a connection."""
+    return client.release("a", "t", idempotency_key="own")
+
+
 def queued(face: Face) -> int:
     return face.client._requester._limits.waits.queued
 
@@ -85,7 +88,7 @@ async def test_calls_beyond_the_limit_queue_in_the_client_and_share_its_connecti
         stub(after(may_answer)) as node,
         open_client(kind, node.url, **LONG_TIMEOUTS) as face,
     ):
-        calls = [started(face, lambda c: c.release("a", "t")) for _ in range(20)]
+        calls = [started(face, release_alone) for _ in range(20)]
         limit = face.client._requester._limits._by_method["DELETE"]
         await until(lambda: limit.queued + len(node.requests) == 20)
         may_answer.set()
@@ -101,7 +104,7 @@ async def test_call_that_times_out_in_the_client_queue_is_not_sent_and_names_the
         stub(after(may_answer)) as node,
         open_client(kind, node.url, **LONG_TIMEOUTS) as face,
     ):
-        before = [started(face, lambda c: c.release("a", "t")) for _ in range(REQUESTS)]
+        before = [started(face, release_alone) for _ in range(REQUESTS)]
         await until(lambda: len(node.requests) == REQUESTS)
         face.client._requester.settings = type(face.client.settings)(deadline_s=0.2)
 
