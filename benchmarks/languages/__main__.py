@@ -52,6 +52,7 @@ class Bench:
     runs: list[Run] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     versions: dict[str, str] = field(default_factory=dict)
+    verdict: str = "The benchmark did not finish: it has failed, or was interrupted."
 
     def measure(self, directory: Path) -> None:
         arguments = self.arguments
@@ -75,6 +76,8 @@ class Bench:
             for name, service in shared.items():
                 assert service.history is not None
                 self.notes.append(f"{TITLES[name]}: {service.history.summary()}.")
+        holds = sum(len(run.printed.cycles) for run in self.runs if run.load.kind == "one-lock")
+        self.verdict = f"Overlaps among the {holds:,} holds of one lock: none."
 
     @property
     def trees(self) -> dict[str, Path]:
@@ -152,7 +155,7 @@ class Bench:
     def publish(self) -> None:
         versions = ", ".join(map(" ".join, self.versions.items()))
         notes = [*self.notes, f"Versions: {versions}."] if versions else self.notes
-        print(markdown(self.runs, notes), flush=True)
+        print(markdown(self.runs, [self.verdict, *notes]), flush=True)
 
 
 def observe(

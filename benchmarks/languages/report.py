@@ -123,14 +123,10 @@ def summaries(runs: Sequence[Run]) -> list[str]:
     ]
     others = [run.other_cores for run in runs]
     busy = " (busy: the figures say less)" if statistics.median(others) > BUSY_CORES else ""
-    lines = [
+    return [
         f"Failed cycles: {'; '.join(failures) or 'none'}.",
         (
             f"During a run, everything else took {cell_text(others, '.2f')} of the "
             f"{os.cpu_count()} cores, including the idle contenders{busy}."
         ),
     ]
-    if holds := sum(len(run.printed.cycles) for run in runs if run.load.kind == "one-lock"):
-        overlaps = sum(run.printed.overlaps for run in runs)
-        lines.insert(1, f"Overlaps among the {holds:,} holds of one lock: {overlaps or 'none'}.")
-    return lines

@@ -101,6 +101,19 @@ def test_an_overlap_ends_the_benchmark_even_during_the_warm_up():
         Bench(None).record(make_run("etcd", 5, overlaps=2), is_warm_up=True)
 
 
+def test_the_report_of_a_failed_benchmark_says_so_and_does_not_deny_the_overlap(capsys):
+    bench = Bench(None)
+    bench.record(make_run("etcd", 5), is_warm_up=False)
+    with pytest.raises(SystemExit):
+        bench.record(make_run("gorilla", 5, overlaps=2), is_warm_up=False)
+
+    bench.publish()
+
+    report = capsys.readouterr().out
+    assert "did not finish" in report
+    assert "overlap" not in report.lower()
+
+
 def test_a_missing_program_is_named_with_the_remedy(tmp_path, monkeypatch):
     monkeypatch.setattr("tools.programs.search_path", lambda: str(tmp_path))
 

@@ -76,6 +76,7 @@ def test_programs_benchmark_compares_each_language_with_etcd_and_another_tree():
     assert [row["program"] for row in rates[::2]] == [*LANGUAGES.values()]
     assert [row["callers"] for row in rates] == ["2", "2 on one lock"] * len(LANGUAGES)
     assert all(float(row[f"÷ {name}"]) > 0 for row in p99s + costs for name in ("etcd", "before"))
+    assert any(line.endswith("holds of one lock: none.") for line in lines)
     assert "- Failed cycles: none." in lines
 
 
