@@ -1,6 +1,8 @@
 """Waiting acquires on virtual time: turns, disconnects, deadlines, drains and snapshots."""
 
 import asyncio
+import gc
+import weakref
 
 import pytest
 
@@ -461,3 +463,19 @@ async def test_wait_for_a_free_lock_is_granted_by_the_next_leader():
     node.consensus.elect()
 
     assert isinstance(await call, Granted)
+
+
+@on_virtual_time
+async def test_neither_its_connection_nor_its_deadline_keeps_a_finished_wait_in_memory():
+    node = Node()
+    held = await acquired(node, "ann")
+    hung_up = node.loop.create_future()  # it lasts for all requests of a connection
+    call = await waiting(node, "bob", hung_up=hung_up)
+    [result] = [weakref.ref(one.future) for one in node.locks.waits._calls.values()]
+
+    await node.locks.release("db", held.lease.secret)
+    await call
+    await turns(8)
+    gc.collect()
+
+    assert result() is None
