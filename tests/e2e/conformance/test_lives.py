@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.conformance.clients import CLIENTS
 from tests.support.conformance.lives.runner import run
+from tests.support.conformance.oracle import BATCHED_PHASES
 from tools.programs import find
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]  # the first test waits for all
@@ -33,3 +34,5 @@ def test_client_upholds_the_guarantees_in_random_lives(client, results):
     counts = sum((one.count() for one in lives), Counter())
     assert counts["worked: no error"] > len(lives), "only the last block of each life has worked"
     assert any(name.startswith("struck: ") for name in counts)
+    if client.batches:
+        assert all(counts[f"batches of {phase}s"] for phase in BATCHED_PHASES), counts

@@ -9,6 +9,7 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
@@ -16,11 +17,21 @@ from tests.support.conformance import calendars, proxy
 from tests.support.conformance.clients import Driver
 from tests.support.conformance.clusters import Cluster, UndecidedError
 from tests.support.conformance.history import Block, Call, Exchange, Grant, History, Schedule
-from tests.support.conformance.play import QUIET_S, START_S_MAX, STEP_S_MAX, Play, given, path_of
+from tests.support.conformance.play import (
+    QUIET_S,
+    START_S_MAX,
+    STEP_S_MAX,
+    Play,
+    command,
+    given,
+    path_of,
+)
 from tests.support.conformance.proxy import Fault
 from tests.support.conformance.table import AMPLE_S, KINDS, Leases, Scenario
 
 POLL_S = 0.5
+COMPANIONS = 5
+"""A client may send the first two calls of a turn alone."""
 
 
 class Cell(Play):
@@ -56,6 +67,7 @@ class Cell(Play):
         self._won: list[tuple[Grant, str]] = []
         self._session = self._policy = ""
         self._keepalives = 0
+        self._companions: dict[str, Block] = {}
 
     async def play(self) -> None:
         """Fill the history.
@@ -95,6 +107,7 @@ class Cell(Play):
         second: bool = False,
         other_job: bool = False,
         with_token: bool = False,
+        in_company: bool = False,
         **more: Any,
     ) -> None:
         options = self._hold_options(more)
@@ -109,11 +122,13 @@ class Cell(Play):
         async with contextlib.nullcontext() if is_urgent else self._cluster.starting:
             if not self._program:
                 await self._open_program()
+            others = await self._open_companions() if in_company else []
             wanted = () if options["take"] == "any" else resources
             block = Block(time.monotonic(), options.get("label"), wanted, schedule, started_at)
             self.history.blocks.append(block)
             seen = len(self.history.exchanges)
-            self._send("hold", resources=resources, **given(options))
+            hold = command("hold", self._program, resources=resources, **given(options))
+            self._driver.send({"together": [*others, hold]} if others else hold)
             await self._within(
                 START_S_MAX if self._is_plugged and self._scheme == "http" else POLL_S,
                 lambda: self.history.exchanges[seen:] or self._block.ended,
@@ -152,7 +167,7 @@ class Cell(Play):
 
     async def extended(self) -> None:
         """Wait until an extension that is sent from now on has been confirmed."""
-        since, exchanges = time.monotonic(), self.history.exchanges
+        since = time.monotonic()
         await self._until(
             lambda: (
                 self._has_stopped()
@@ -161,7 +176,7 @@ class Cell(Play):
                     and one.at > since
                     and one.took_effect
                     and one.delivered
-                    for one in exchanges
+                    for one in self.history.exchanges_of(self._block)
                 )
             ),
             "an extension",
@@ -226,6 +241,18 @@ class Cell(Play):
         await self.ended()
         await self.quiet()
 
+    async def cancel(self) -> None:
+        """Interrupt the acquire while the fault goes on."""
+        self._send("interrupt")
+        await self.ended()
+
+    async def freed(self) -> None:
+        """Give the client time to release whatever the node has granted for its lock."""
+        for _ in range(int(10 * self._scale / POLL_S)):
+            if not (await self._cluster.must("GET", path_of(self._locks[0])))["holders"]:
+                return
+            await asyncio.sleep(POLL_S)
+
     async def quiet(self) -> None:
         """Wait until the client sends no more requests."""
         seen = -1
@@ -254,6 +281,55 @@ class Cell(Play):
     async def wait(self, seconds: float = 0, leases: float = 0) -> None:
         """Sleep, for scenarios in which the passing of time is the fault."""
         await asyncio.sleep(seconds + leases * self._lease_s)
+
+    # -- other users of the client, whose calls share its batches
+
+    async def company(self) -> None:
+        """Have companions acquire in one turn."""
+        self._driver.send({"together": await self._open_companions()})
+
+    async def extend_in_company(self) -> None:
+        """Have more companions acquire in the same turn as an extension of the hold."""
+        others, since = await self._open_companions(), time.monotonic()
+        extend = command("extend", self._program, due_in=self._lease_s / 3)
+        self._driver.send({"together": [*others, extend]})
+
+        def have_arrived() -> bool:
+            phases = {one.phase for one in self.history.exchanges if one.at > since}
+            return phases >= {"acquire", "extension"}
+
+        await self._until(lambda: have_arrived() or self._block.ended, "both kinds of request")
+
+    async def end_in_company(self) -> None:
+        """End the work of the companions and of the block in one turn."""
+        blocks = self._companions | {self._program: self._block}
+        await self._until(
+            lambda: all(one.started or one.ended for one in blocks.values()), "all work to start"
+        )
+        working = [program for program, block in blocks.items() if not block.ended]
+        self._driver.send(
+            {"together": [command("end", one, fail=False, block=0) for one in working]}
+        )
+        await self._until(lambda: all(one.ended for one in blocks.values()), "all blocks to end")
+
+    async def _open_companions(self) -> list[dict[str, Any]]:
+        """Return the commands for their holds."""
+        holds, opened = [], set()
+
+        def observe(program: str, seen: dict[str, Any]) -> None:
+            opened.add(program)
+            self._companions[program].observe(seen)
+            self._changed.set()
+
+        for program in (f"p{secrets.token_hex(4)}" for _ in range(COMPANIONS)):
+            self._companions[program] = Block(time.monotonic(), wanted=(program,))
+            self.history.companions.append(self._companions[program])
+            self._driver.listeners[program] = partial(observe, program)
+            self._send_open(program, shares=self._program)
+            options = {"take": "one", "timeout": self._lease_s, "wait": 0}
+            holds.append(command("hold", program, resources=[program], **options))
+        await self._until(lambda: len(opened) == COMPANIONS, "the companions")
+        return holds
 
     # -- faults
 
@@ -294,8 +370,8 @@ class Cell(Play):
             await self._proxy.listen(self._tls)
 
     async def deliver_swallowed(self) -> None:
-        for exchange in list(self._proxy.swallowed):
-            await self._proxy.deliver_swallowed(exchange)
+        for calls in list(self._proxy.swallowed):
+            await self._proxy.deliver_swallowed(calls)
 
     async def fill_pool(self, connections: int) -> None:
         """Have other users of the client take other locks at once, each on its own connection."""
@@ -604,6 +680,11 @@ class Cell(Play):
         )
 
     async def _close_program(self) -> None:
+        while self._companions:
+            program, _ = self._companions.popitem()
+            self._send("end", program, fail=True, block=0)
+            self._send("close", program)
+            del self._driver.listeners[program]
         if self._twin:
             self._send("close", self._twin)
             del self._driver.listeners[self._twin]
@@ -618,7 +699,7 @@ class Cell(Play):
             self._program = ""
 
     def _send(self, verb: str, program: str = "", **fields: Any) -> None:
-        self._driver.send({"do": verb, "program": program or self._program, **fields})
+        self._driver.send(command(verb, program or self._program, **fields))
 
     def _observe(self, seen: dict[str, Any]) -> None:
         match seen["event"]:

@@ -41,12 +41,18 @@ class Client:
     def reason_to_skip(self, scenario: Scenario) -> str | None:
         return next((why for what, why in self.lacks.items() if what in scenario.features), None)
 
+    @property
+    def batches(self) -> bool:
+        """Whether it sends the calls of one turn of its event loop as a batch."""
+        return "batches" not in self.lacks
+
     def built_driver(self, directory: Path) -> Path:
         return directory / f"driver of {self.name}"
 
 
 _PYTHON_DRIVER = ("{python}", "{drivers}/python_client.py")
 _PYTHON = {"date": "Python has no invalid date"}
+_UNBATCHED = {"batches": "only an event loop's calls are combined"}
 _ONLY_TEXT = "the command line takes only text"
 _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | {
     "client object": "each run is a process",
@@ -71,16 +77,18 @@ def _build_go_driver(tree: Path, program: Path) -> None:
 
 
 CLIENTS = (
-    Client("Client", _PYTHON_DRIVER, _PYTHON, turn=0, can_be_cloned=True),
+    Client("Client", _PYTHON_DRIVER, _PYTHON | _UNBATCHED, turn=0, can_be_cloned=True),
     Client("AsyncClient", (*_PYTHON_DRIVER, "async"), _PYTHON, turn=1, can_be_cloned=True),
-    Client("gorilla run", ("{python}", "{drivers}/gorilla_run.py"), _RUN, isolates=True),
+    Client(
+        "gorilla run", ("{python}", "{drivers}/gorilla_run.py"), _RUN | _UNBATCHED, isolates=True
+    ),
     Client(
         "JavaScript",
         ("node", "{drivers}/javascript.mjs", "{tree}/clients/javascript/gorilla.mjs"),
         _JAVASCRIPT,
         programs=("node",),
     ),
-    Client("Go", ("{built}",), _GO, programs=("go",), build=_build_go_driver),
+    Client("Go", ("{built}",), _GO | _UNBATCHED, programs=("go",), build=_build_go_driver),
 )
 
 

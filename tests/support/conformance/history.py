@@ -6,6 +6,7 @@ Times are of the monotonic clock, except due times and ``started_at``, which are
 import re
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
+from urllib.parse import unquote
 
 NUMBERED_KEY = re.compile(r".*;slot=([A-Za-z0-9_-]{16,64});seq=([0-9]{1,15})")
 
@@ -114,7 +115,7 @@ class NumberedCall(NamedTuple):
 
 @dataclass(eq=False)
 class Exchange:
-    """A request of the client, as the proxy saw it."""
+    """A request of the client, or one operation of a batch, as the proxy saw it."""
 
     at: float
     phase: str
@@ -130,35 +131,30 @@ class Exchange:
     is_on_used_connection: bool = False
     key: str | None = None
     responded: float | None = None
+    batch: "tuple[Exchange, ...]" = field(default=(), repr=False)
+    """All operations of its batch, which share their times and their fault."""
 
     @property
     def took_effect(self) -> bool:
         return self.status is not None and self.status < 300
 
     @property
-    def numbered_calls(self) -> list[NumberedCall]:
-        """The request, or each operation of a batch, if its key has a slot and a number."""
-        requests = [(self.key, self.method, self.path, self.body)] + [
-            (one.get("idempotencyKey"), one["method"], one["path"], one.get("body"))
-            for one in (self.body or {}).get("operations", ())
-        ]
-        return [
-            # A wait may be shortened for an attempt that follows a definite failure.
-            NumberedCall(found[1], int(found[2]), (key, method, path, (body or {}) | {"wait": 0}))
-            for key, method, path, body in requests
-            if (found := NUMBERED_KEY.fullmatch(key or ""))
-        ]
+    def resource(self) -> str | None:
+        """The lock that its path names."""
+        found = re.match(r"/api/v1/locks/([^/?]+)", self.path)
+        return found and unquote(found[1])
 
     @property
-    def response_bodies(self) -> list[dict]:
-        """The body of the response, and of each result if it is a batch."""
-        whole = self.response or {}
-        return [whole, *(one.get("body") or {} for one in whole.get("results", ()))]
+    def numbered_call(self) -> NumberedCall | None:
+        """The call, if its key has a slot and a number."""
+        found = NUMBERED_KEY.fullmatch(self.key or "")
+        # A wait may be shortened for an attempt that follows a definite failure.
+        request = (self.key, self.method, self.path, (self.body or {}) | {"wait": 0})
+        return found and NumberedCall(found[1], int(found[2]), request)
 
     @property
     def found_key_table_full(self) -> bool:
-        bounds = (one.get("bound") or "" for one in self.response_bodies)
-        return any(bound.startswith("idempotency_keys") for bound in bounds)
+        return ((self.response or {}).get("bound") or "").startswith("idempotency_keys")
 
     @property
     def grants(self) -> dict[str, int]:
@@ -192,6 +188,8 @@ class History:
     rivals: list[Grant] = field(default_factory=list)
     twin: Block | None = None
     """The block of a second copy of the client, whose grants are among the rivals'."""
+    companions: list[Block] = field(default_factory=list)
+    """The blocks of other users of the client object, with a lock each. They fill its batches."""
     forced: dict[tuple[str, int], float] = field(default_factory=dict)
     """By when the release of a grant, a lock and its fencing token, was forced."""
     forces_sent: dict[tuple[str, int], float] = field(default_factory=dict)
@@ -215,8 +213,15 @@ class History:
     checkpoint: Any = None
 
     def exchanges_of(self, block: Block) -> list[Exchange]:
-        """Return the requests that may be a block's: all from its beginning on."""
-        return [one for one in self.exchanges if one.at >= block.began]
+        """Return the requests that may be a block's: all since its beginning but a companion's."""
+        others = {one.wanted[0] for one in self.companions}
+        return [
+            one for one in self.exchanges if one.at >= block.began and one.resource not in others
+        ]
+
+    def batches(self) -> list[tuple[Exchange, ...]]:
+        """Return the batches that have several operations."""
+        return list(dict.fromkeys(one.batch for one in self.exchanges if len(one.batch) > 1))
 
     def acquires_of(self, block: Block) -> list[Exchange]:
         return [one for one in self.exchanges_of(block) if one.phase == "acquire"]

@@ -16,6 +16,8 @@ RECOVERY_S_MAX = 20
 SAMPLE_DELAY_S_MAX = 0.5
 """How long a driver may take between reading the clock and reading ``remaining()``."""
 
+BATCHED_PHASES = ("acquire", "extension", "release")
+
 
 class Violation(NamedTuple):
     rule: str
@@ -205,19 +207,32 @@ def _no_redirect_is_followed(history: History) -> Iterator[str]:
 
 
 def _numbers_rise(history: History) -> Iterator[str]:
-    first_requests, highest = {}, {}
-    for exchange in history.exchanges:
-        for slot, number, request in exchange.numbered_calls:
-            if (first := first_requests.setdefault((slot, number), request)) != request:
-                yield f"two calls have one slot and the number {number}: {first} and {request}"
-            highest[slot] = max(number, highest.get(slot, 0))
-            # An attempt that the client has abandoned may be overtaken on its way.
-            if number < highest[slot] and exchange.delivered:
-                yield f"the {exchange.phase} has the number {number}, after {highest[slot]}"
+    first_requests, highest, overtaken = {}, {}, {}
+    for one in history.exchanges:
         # The cells of one process may share slots, and only the node sees all their calls.
-        codes = [one.get("code") for one in exchange.response_bodies]
-        if exchange.delivered and "request_superseded" in codes:
-            yield f"another call had taken the slot of the {exchange.phase}"
+        if (one.response or {}).get("code") == "request_superseded":
+            overtaken[one] = f"another call had taken the slot of the {one.phase}"
+        if not one.numbered_call:
+            continue
+        slot, number, request = one.numbered_call
+        if (first := first_requests.setdefault((slot, number), request)) != request:
+            yield f"two calls have one slot and the number {number}: {first} and {request}"
+        highest[slot] = max(number, highest.get(slot, 0))
+        if number < highest[slot]:
+            overtaken[one] = f"the {one.phase} has the number {number}, after {highest[slot]}"
+    # An attempt that the client has abandoned may be overtaken on its way. A delivered batch shows
+    # only that one of its calls was not abandoned.
+    for one, how in overtaken.items():
+        if one.delivered and all(other in overtaken for other in one.batch):
+            yield how
+
+
+def _batches_hold_up_nothing(history: History) -> Iterator[str]:
+    for batch in history.batches():
+        if {"acquire", "extension"} <= {one.phase for one in batch}:
+            yield "an extension shared a batch with an acquire"
+        if any((one.body or {}).get("wait") for one in batch):
+            yield "a call that may wait was in a batch"
 
 
 SAFETY: dict[str, Check] = {
@@ -231,6 +246,7 @@ SAFETY: dict[str, Check] = {
     "8 undo": _others_keep_their_grants,
     "9 redirect": _no_redirect_is_followed,
     "10 numbering": _numbers_rise,
+    "11 batch": _batches_hold_up_nothing,
 }
 
 
@@ -348,7 +364,7 @@ def _keeps_its_slots(history: History) -> Iterator[str]:
     yield from _runs(history)
     struck = {one.phase for one in history.exchanges if one.fault}
     for one in history.exchanges:
-        if one.phase in struck and (one.found_key_table_full or not one.numbered_calls):
+        if one.phase in struck and (one.found_key_table_full or not one.numbered_call):
             yield f"the {one.phase} was not in a slot that the node knew: {one.key}, {one.status}"
 
 
@@ -370,6 +386,61 @@ def _leaves_a_dead_pool(history: History) -> Iterator[str]:
             in_a_row[call] = in_a_row[call] + 1 if one.fault == "forgotten" else 0
             if in_a_row[call] > 2 and one.phase != "other":
                 yield f"{block.name} tried three forgotten connections in a row for its {one.phase}"
+
+
+def _is_batched(phase: str, history: History) -> Iterator[str]:
+    if not any(one.phase == phase for batch in history.batches() for one in batch):
+        yield f"no {phase} was in a batch with others"
+
+
+def _is_struck_in_a_batch(history: History) -> Iterator[str]:
+    if not any(one.fault and one.batch for one in history.acquires_of(history.blocks[-1])):
+        yield "the fault struck no batch with the block's acquire"
+
+
+def _overtakes_a_batch(phase: str, history: History) -> Iterator[str]:
+    """The order counts, not the time: the client must still have waited for the delayed batch."""
+    delayed = [first for first, *_ in history.batches() if first.fault and first.delivered]
+    own = [one for one in history.exchanges_of(history.blocks[-1]) if one.phase == phase]
+    times = [one.delivered for one in own if one.took_effect and one.delivered]
+    if not any(batch.at < at < batch.delivered for batch in delayed for at in times):
+        yield f"no {phase} succeeded while a batch was delayed"
+
+
+def _companions_succeed(history: History) -> Iterator[str]:
+    if not history.companions:
+        yield "there were no companions"
+    for block in history.companions:
+        if not (block.started and block.is_success) or history.holders.get(block.wanted[0]):
+            yield f"a companion did not work and release: {_ending(block)}"
+
+
+def _keeps_the_batch(history: History) -> Iterator[str]:
+    if not any(first.fault and first.delivered for first, *_ in history.batches()):
+        yield "the client hung up on the other calls of the batch"
+
+
+def _leaves_the_lock_free(history: History) -> Iterator[str]:
+    """A late request may get another grant than the last one that the block requested."""
+    yield from (f"{one} is still held" for one in history.resources if history.holders.get(one))
+
+
+def _repeats_its_keys(history: History) -> Iterator[str]:
+    struck = [one for one in history.exchanges if one.fault and one.batch]
+    if not struck:
+        yield "the fault struck no batch"
+    for lost in struck:
+        later = (one for one in history.exchanges if one.at > lost.at)
+        keys = [one.key for one in later if (one.method, one.path) == (lost.method, lost.path)]
+        if not lost.key or keys[:1] != [lost.key]:
+            yield f"the {lost.phase} had the key {lost.key} in its batch, and then {keys}"
+
+
+def _stops_batching(history: History) -> Iterator[str]:
+    """Python's background extensions find out for themselves that batches are refused."""
+    phases = [first.phase for first, *_ in history.batches()]
+    if "acquire" not in phases or "release" in phases:
+        yield f"the batches were {phases}, not only the refused acquires"
 
 
 def _twin_succeeds(history: History) -> Iterator[str]:
@@ -425,6 +496,15 @@ EXPECTATIONS: dict[str, Check] = {
     "keeps its slots": _keeps_its_slots,
     "keeps its promise": _keeps_its_promise,
     "leaves a dead pool": _leaves_a_dead_pool,
+    **{f"batches {phase}s": partial(_is_batched, phase) for phase in BATCHED_PHASES},
+    "is struck in a batch": _is_struck_in_a_batch,
+    "acquires past a batch": partial(_overtakes_a_batch, "acquire"),
+    "extends past a batch": partial(_overtakes_a_batch, "extension"),
+    "the companions succeed": _companions_succeed,
+    "keeps the batch": _keeps_the_batch,
+    "leaves the lock free": _leaves_the_lock_free,
+    "repeats its keys": _repeats_its_keys,
+    "stops batching": _stops_batching,
     "the twin succeeds": _twin_succeeds,
     "the twin is skipped": _twin_is_skipped,
     "resumes": _resumes,

@@ -9,6 +9,12 @@ from tests.support.conformance.table import TABLE, Scenario
 from tests.support.tree import ROOT
 
 JAVASCRIPT = "clients/javascript/gorilla.mjs"
+BATCHING = "gorilla/client/transports/batching.py"
+BATCH = "gorilla/client/core/batch.py"
+ACQUIRE = "gorilla/client/core/acquire.py"
+
+_Edit = tuple[str, str]
+"""The correct text, and the faulty text that replaces it."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +46,139 @@ class PlantedFault:
         return replace(self.client, name=self.name, source=directory)
 
 
+def _in_both(
+    name: str, row: str, rule: str, path: str, python: _Edit, javascript: _Edit
+) -> tuple[PlantedFault, ...]:
+    """Return the same fault for each of the two clients that batch their calls."""
+    return (
+        PlantedFault(f"{name} in AsyncClient", "AsyncClient", row, rule, path, *python),
+        PlantedFault(f"{name} in JavaScript", "JavaScript", row, rule, JAVASCRIPT, *javascript),
+    )
+
+
+def _before(correct: str, added: str) -> _Edit:
+    return correct, added + correct
+
+
+BATCH_FAULTS = (
+    *_in_both(
+        "extensions have no batches of their own",
+        "an extension shares no batch with acquires",
+        "11 batch",
+        "gorilla/client/calls/call.py",
+        ('EXTENSIONS_LANE: Final = "extensions"', "EXTENSIONS_LANE: Final = HOLDS_LANE"),
+        ('method === "PUT" ? EXTENSIONS : OTHER_WRITES', "OTHER_WRITES"),
+    ),
+    *_in_both(
+        "an extension waits for the batches in flight",
+        "an extension does not wait for a batch",
+        "extends past a batch",
+        BATCHING,
+        _before(
+            "others = counts[lane]", "while self._batches: await asyncio.sleep(0.01)\n        "
+        ),
+        _before(
+            "if (!this.#gathered.length) this.#flushAfterTurn();",
+            "while (request.call.lane === EXTENSIONS && this.#calls) await pause(10);",
+        ),
+    ),
+    *_in_both(
+        "a waiter joins a batch",
+        "a waiter does not wait for a batch",
+        "11 batch",
+        "gorilla/client/calls/locks.py",
+        ("type(body) is AcquireBody and not body.wait", "type(body) is AcquireBody"),
+        ("lane: queues || ", "lane: "),
+    ),
+    *_in_both(
+        "a cancelled call in a batch is not undone",
+        "a cancelled call is undone, and its batch goes on",
+        "leaves the lock free",
+        ACQUIRE,
+        _before(
+            "is_undone = await undo_interrupted_call(requester, calls, release, pause_s)",
+            "if batch_end: return\n        ",
+        ),
+        _before("if (isPrivate) this.#undoInBackground(", "if (acquisition.batchEnded) return;"),
+    ),
+    *_in_both(
+        "a cancelled call hangs up its batch",
+        "a cancelled call is undone, and its batch goes on",
+        "keeps the batch",
+        BATCHING,
+        ("if all(member.outcome.done()", "if any(member.outcome.done()"),
+        ("if (!this.#waiting.size) this.#stop.abort();", "this.#stop.abort();"),
+    ),
+    *_in_both(
+        "an undo assumes that the batch has arrived",
+        "a cancelled call's batch arrives after its undo",
+        "leaves the lock free",
+        ACQUIRE,
+        ("calls.insert(0, call)", "pass"),
+        _before(
+            "if (isPrivate) this.#undoInBackground(",
+            "if (acquisition.batchEnded) return void this.#undo(acquisition);",
+        ),
+    ),
+    PlantedFault(
+        "an undo that failed is not repeated after the batch",
+        "AsyncClient",
+        "a cancelled call's batch arrives after its undo has failed",
+        "leaves the lock free",
+        ACQUIRE,
+        "if not is_undone and batch_end is not None:",
+        "if False:",
+    ),
+    *_in_both(
+        "an operation has no key",
+        "each call repeats its key after a lost response to a batch of acquires",
+        "repeats its keys",
+        BATCH,
+        ("UNSET if call.key is None else call.key", "UNSET"),
+        (',"idempotencyKey":${JSON.stringify(key)}', ""),
+    ),
+    *_in_both(
+        "a lost batch has done nothing",
+        "a lost batch, then an outage",
+        "6 error",
+        BATCHING,
+        ("return [error] * count", "return [NotSent(str(error))] * count"),
+        ("this.#members.map(() => failureOf(error))", 'this.#members.map(() => ({ why: "lost" }))'),
+    ),
+    *_in_both(
+        "a lease counts from the response to its batch",
+        "a lease counts from the request of its slow batch",
+        "1 overlap",
+        "gorilla/client/core/retry.py",
+        (
+            "value=value, sent_s=sent_s,",
+            "value=value, sent_s=self._io.now_s() if self._call.batch_lane else sent_s,",
+        ),
+        (
+            "text: result.text, sent }",
+            "text: result.text, sent: result.text ? sent : new Moment() }",
+        ),
+    ),
+    *_in_both(
+        "a proxy's refusal of a batch is not remembered",
+        "a proxy that refuses batches gets single calls",
+        "stops batching",
+        BATCHING,
+        ("self.now_s() + BATCHING_SUSPENSION_S", "-inf"),
+        ("onRefusal(endpoint);", ";"),
+    ),
+    *_in_both(
+        "a node's 404 for a batch is the response to each call",
+        "a node without batches gets single calls",
+        "succeeds",
+        BATCH,
+        ("return is_refusal and ", "return is_refusal and status != 404 and "),
+        ("![401, 408, 429]", "![401, 404, 408, 429]"),
+    ),
+)
+
 FAULTS = (
+    *BATCH_FAULTS,
     PlantedFault(
         "an extension counts from its response",
         "JavaScript",

@@ -25,6 +25,10 @@ def given(fields: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value is not None}
 
 
+def command(verb: str, program: str, **fields: Any) -> dict[str, Any]:
+    return {"do": verb, "program": program, **fields}
+
+
 class Play:
     """Fills one history, with lock names and a proxy of its own."""
 

@@ -17,15 +17,19 @@ from gorilla.wire.problems import ProblemCode, ProblemError
 from tests.support.conformance.history import Exchange
 
 MOVED = "/moved"
+BATCH = "/api/v1/batch"
 PHASES = (
     ("acquire", r"POST /api/v1/(any-lock|locks|locks/[^/]+)"),
     ("save", r"PUT /api/v1/locks/[^/]+/[^/]+/checkpoint"),
-    ("extension", r"PUT /api/v1/(locks/[^/]+|groups|sessions)/[^/]+|POST /api/v1/batch"),
+    ("extension", r"PUT /api/v1/(locks/[^/]+|groups|sessions)/[^/]+"),
     ("release", r"DELETE /api/v1/(locks/[^/]+|groups)/[^/]+"),
 )
 ON_RESPONSE = {"delay response", "slow response", "lose response", "504"}
 """Faults that start at a successful response. All others start at a request."""
 BROKEN = (OSError, asyncio.IncompleteReadError)
+
+Calls = tuple[Exchange, ...]
+"""What one request carries: a single call, or the operations of a batch."""
 
 
 @dataclass
@@ -40,19 +44,24 @@ class Fault:
     body: str = ""
     delay_s: float = 0
     """How long a slow response takes. A delayed one waits until the proxy is healed."""
+    only_batches: bool = False
     hits: int = 0
 
-    def strikes(self, exchange: Exchange) -> bool:
-        if self.hits and not self.is_selective:
-            is_due = True
-        else:
-            is_due = self.phase in (None, exchange.phase)
-            is_due &= self.action not in ON_RESPONSE or exchange.took_effect
+    def strikes(self, calls: Calls) -> bool:
+        """Return whether it hits a request. One fitting operation brings it on a whole batch."""
+        if self.only_batches and not calls[0].batch:
+            return False
+        is_due = (self.hits and not self.is_selective) or any(map(self._fits, calls))
         if is_due and self.hits < self.count:
             self.hits += 1
-            exchange.fault = self.action
+            for one in calls:
+                one.fault = self.action
             return True
         return False
+
+    def _fits(self, call: Exchange) -> bool:
+        is_in_time = self.action not in ON_RESPONSE or call.took_effect
+        return is_in_time and self.phase in (None, call.phase)
 
 
 @dataclass
@@ -98,7 +107,7 @@ class Proxy:
     ) -> None:
         """Forward to the node at ``port``; the node at ``stranded`` has no quorum."""
         self.faults: list[Fault] = []
-        self.swallowed: dict[Exchange, bytes] = {}
+        self.swallowed: dict[Calls, bytes] = {}
         self._port, self._stranded = port, stranded
         self._exchanges, self._notify = exchanges, notify
         self._healed = asyncio.Event()
@@ -123,9 +132,9 @@ class Proxy:
         """Drop all further requests on the open connections, as a firewall does; new ones work."""
         self._forgotten_at = time.monotonic()
 
-    async def deliver_swallowed(self, exchange: Exchange) -> None:
+    async def deliver_swallowed(self, calls: Calls) -> None:
         """Let a swallowed request reach the node, long after its client has given it up."""
-        _record_response(exchange, await send(self._port, self.swallowed.pop(exchange)))
+        _record_response(calls, await send(self._port, self.swallowed.pop(calls)))
 
     async def close(self) -> None:
         (self._server or self._socket).close()
@@ -143,60 +152,73 @@ class Proxy:
         with contextlib.suppress(*BROKEN):
             while True:
                 request = await Message.read(reader)
-                exchange = self._record(request)
-                exchange.is_on_used_connection, is_used = is_used, True
-                if opened < self._forgotten_at:
-                    exchange.fault = "forgotten"
-                fault = None if exchange.fault else self._strike(exchange, on_response=False)
+                calls = self._record(request, is_used, is_forgotten=opened < self._forgotten_at)
+                fault = None if calls[0].fault else self._strike(calls, on_response=False)
+                is_used = True
                 self._notify()
-                match exchange.fault:
-                    case "forgotten":
-                        await reader.read()
-                        return
-                    case "redirect":
-                        location = f"Location: {self.location}{exchange.path}"
-                        writer.write(_response("301 Moved Permanently", location, ""))
-                        continue
-                    case "foreign 200":
-                        header = "Content-Type: application/json"
-                        writer.write(_response("200 OK", header, fault.body))
-                        continue
-                    case "swallow request":
-                        self.swallowed[exchange] = bytes(request)
-                        return
-                    case "swallow in silence":
-                        self.swallowed[exchange] = bytes(request)
-                        await reader.read()
-                        return
-                    case "delay request":
-                        await self._healed.wait()
-                    case "strand connection":  # as a balancer does that chooses per connection
-                        port = self._stranded
-                target = self._stranded if exchange.fault == "no quorum" else port
-                if not await self._forward(target, request, exchange, reader, writer):
+                if response := self._respond_instead(fault, request):
+                    writer.write(response)
+                    continue
+                if not await self._lets_through(request, calls, reader):
+                    return
+                if calls[0].fault == "strand connection":  # as a balancer that chooses once does
+                    port = self._stranded
+                target = self._stranded if calls[0].fault == "no quorum" else port
+                if not await self._forward(target, request, calls, reader, writer):
                     return
 
-    def _strike(self, exchange: Exchange, *, on_response: bool) -> Fault | None:
-        fitting = (one for one in self.faults if (one.action in ON_RESPONSE) == on_response)
-        return next((one for one in fitting if one.strikes(exchange)), None)
+    def _respond_instead(self, fault: Fault | None, request: Message) -> bytes | None:
+        match fault and fault.action:
+            case "redirect":
+                location = f"Location: {self.location}{request.words[1]}"
+                return _response("301 Moved Permanently", location, "")
+            case "foreign 200":
+                return _response("200 OK", "Content-Type: application/json", fault.body)
+            case "refuse":
+                return _response("403 Forbidden", "Content-Type: text/plain", "Forbidden")
+        return None
 
-    def _record(self, request: Message) -> Exchange:
-        method, path = request.words
-        line = f"{method} {path.partition('?')[0]}"
-        phase = next((name for name, form in PHASES if re.fullmatch(form, line)), "other")
-        exchange = Exchange(time.monotonic(), phase, method, path, request.json)
-        exchange.key = request.header("idempotency-key")
-        if path.startswith(MOVED):
-            exchange.fault = "followed"
+    async def _lets_through(
+        self, request: Message, calls: Calls, client: asyncio.StreamReader
+    ) -> bool:
+        """Apply the fault of a request; return whether a node is to get it now."""
+        match calls[0].fault:
+            case "forgotten":
+                await client.read()
+            case "swallow request":
+                self.swallowed[calls] = bytes(request)
+            case "swallow in silence":
+                self.swallowed[calls] = bytes(request)
+                await client.read()
+            case "delay request":
+                await self._healed.wait()
+                return True
+            case "no route":
+                request.head = request.head.replace(b"/api/v1/", b"/api/v1/unknown-", 1)
+                return True
+            case _:
+                return True
+        return False
+
+    def _strike(self, calls: Calls, *, on_response: bool) -> Fault | None:
+        fitting = (one for one in self.faults if (one.action in ON_RESPONSE) == on_response)
+        return next((one for one in fitting if one.strikes(calls)), None)
+
+    def _record(self, request: Message, is_used: bool, *, is_forgotten: bool) -> Calls:
+        calls, fault = read_calls(request), None
+        if request.words[1].startswith(MOVED):
+            fault = "followed"
             request.head = request.head.replace(MOVED.encode(), b"", 1)
-        self._exchanges.append(exchange)
-        return exchange
+        for one in calls:
+            one.is_on_used_connection, one.fault = is_used, "forgotten" if is_forgotten else fault
+        self._exchanges.extend(calls)
+        return calls
 
     async def _forward(
         self,
         port: int,
         request: Message,
-        exchange: Exchange,
+        calls: Calls,
         client: asyncio.StreamReader,
         to_client: asyncio.StreamWriter,
     ) -> bool:
@@ -207,8 +229,8 @@ class Proxy:
         try:
             to_node.write(bytes(request))
             response = await Message.read(node)
-            _record_response(exchange, response)
-            if fault := self._strike(exchange, on_response=True):
+            _record_response(calls, response)
+            if fault := self._strike(calls, on_response=True):
                 self._notify()
                 match fault.action:
                     case "504":
@@ -223,9 +245,9 @@ class Proxy:
             if hang_up.done():
                 return False
             to_client.write(bytes(response))
-            exchange.delivered = time.monotonic()
+            _record_delivery(calls)
             self._notify()
-            if response.header("content-length") is None and exchange.status != 204:
+            if response.header("content-length") is None and response.words[1] != "204":
                 while chunk := await node.read(65536):
                     to_client.write(chunk)
                 return False
@@ -236,9 +258,38 @@ class Proxy:
             await asyncio.wait([hang_up])
 
 
-def _record_response(exchange: Exchange, response: Message) -> None:
-    exchange.status, exchange.response = int(response.words[1]), response.json
-    exchange.responded = time.monotonic()
+def read_calls(request: Message) -> Calls:
+    """Return the call of a request, or each operation of a batch as if it were sent alone."""
+    (method, path), now = request.words, time.monotonic()
+    if path != BATCH:
+        return (_call(now, method, path, request.json, request.header("idempotency-key")),)
+    calls = tuple(
+        _call(now, one["method"], one["path"], one.get("body", {}), one.get("idempotencyKey"))
+        for one in request.json["operations"]
+    )
+    for one in calls:
+        one.batch = calls
+    return calls
+
+
+def _call(at: float, method: str, path: str, body: Any, key: str | None) -> Exchange:
+    line = f"{method} {path.partition('?')[0]}"
+    phase = next((name for name, form in PHASES if re.fullmatch(form, line)), "other")
+    return Exchange(at, phase, method, path, body, key=key)
+
+
+def _record_response(calls: Calls, response: Message) -> None:
+    whole, now = {"status": int(response.words[1]), "body": response.json}, time.monotonic()
+    has_results = calls[0].batch and whole["status"] == 200
+    results = whole["body"]["results"] if has_results else [whole] * len(calls)
+    for one, result in zip(calls, results, strict=True):
+        one.status, one.response, one.responded = result["status"], result.get("body", {}), now
+
+
+def _record_delivery(calls: Calls) -> None:
+    now = time.monotonic()
+    for one in calls:
+        one.delivered = now
 
 
 async def _close_after(client: asyncio.StreamReader, to_node: asyncio.StreamWriter) -> None:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from itertools import product
+from math import inf
 from typing import Any, NamedTuple
 
 from tests.support.conformance.calendars import DAY_S, HOUR_S
@@ -84,7 +85,8 @@ class Scenario:
     def depends_on_scheduling(self) -> bool:
         """Whether threads and tasks, or their transports, may behave differently in it."""
         differing = {"interrupt", "block", "stop", "reused", "forget_connections"}
-        return bool(self.verbs & differing) or self.verbs >= {"fill_keys", "arm"}
+        is_batched = self.needs == "batches"
+        return bool(self.verbs & differing) or self.verbs >= {"fill_keys", "arm"} or is_batched
 
     @property
     def needs_stranded_node(self) -> bool:
@@ -99,7 +101,7 @@ class Scenario:
         """
         has_label = bool({"label", "schedule"} & {*KINDS[self.kind], *self.options})
         return (
-            bool(self.verbs & {"pause", "interrupt", "block", "stop"})
+            bool(self.verbs & {"pause", "interrupt", "block", "stop", "extend_in_company"})
             or bool({"warns", "is quiet"} & set(self.expects))
             or bool({"goes without keys", "keeps its slots"} & set(self.expects))
             or self.needs == "lock token"
@@ -352,6 +354,17 @@ def _with_twin(**arguments: Any) -> tuple[Step, ...]:
     return (*WORKING, do("twin", **arguments), END, ENDED, do("twin_ended"))
 
 
+def _batched(name: str, *steps: Step, lease_s: float = AMPLE_S, **more: Any) -> Scenario:
+    return _row(name, "single", *steps, lease_s=lease_s, needs="batches", **more)
+
+
+def _strike_batch(action: str, phase: str = "acquire", count: float = 1) -> Step:
+    return arm(action, phase, count=count, only_batches=True)
+
+
+_IN_COMPANY, _ALL_END = do("hold", in_company=True), do("end_in_company")
+_ALL_SUCCEED = "succeeds, the companions succeed"
+_UNDONE = "is struck in a batch, is refused, leaves the lock free, the companions succeed"
 _OUTAGE = (do("wait", seconds=PAST_DEADLINE_S), HEAL, STARTED, END)
 _UNHEARD = (arm("lose response", "acquire"), HOLD, STRUCK, ENDED)
 _BESIDE = (arm("delay request", "acquire", count=1), HOLD, STRUCK, do("neighbour"))
@@ -654,6 +667,62 @@ DIRECTED = (
     _long("an expired holder extends after a restore", "single",
           do("occupy_until_snapshot"), do("hold", wait=AMPLE_S), STARTED, RESTORE,
           do("extend_occupied"), END, expects="runs", fault="restore"),
+
+    # Batches. Companions use the same client object, and begin their calls in the same turn.
+    _batched("the calls of one turn share a batch",
+             _IN_COMPANY, STARTED, EXTENDED, EXTENDED, _ALL_END,
+             expects=f"{_ALL_SUCCEED}, batches acquires, batches extensions, batches releases",
+             lease_s=LONG_S, is_in_subset=False),
+    _batched("an extension shares no batch with acquires",  # a busy client gathers for longer
+             *WORKING, _strike_batch("delay response"), do("company"), STRUCK,
+             do("extend_in_company"), HEAL, _ALL_END, expects="succeeds", lease_s=9),
+    _batched("an extension does not wait for a batch",  # it is due within an attempt's timeout
+             do("hold", timeout=7), STARTED, _strike_batch("delay response"), do("company"), STRUCK,
+             EXTENDED, HEAL, _ALL_END, expects=f"{_ALL_SUCCEED}, extends past a batch"),
+    _batched("a waiter does not wait for a batch",
+             do("occupy"), _strike_batch("delay response"),
+             do("hold", in_company=True, wait=AMPLE_S), STRUCK, do("vacate"), STARTED, HEAL,
+             _ALL_END, expects=f"{_ALL_SUCCEED}, acquires past a batch"),
+    _batched("a cancelled call is undone, and its batch goes on",
+             _strike_batch("delay response"), _IN_COMPANY, STRUCK, do("cancel"), HEAL, _ALL_END,
+             do("freed"), expects=f"{_UNDONE}, keeps the batch"),
+    _batched("a cancelled call's batch arrives after its undo",
+             _strike_batch("delay request"), _IN_COMPANY, STRUCK, do("cancel"),
+             do("wait", seconds=1), HEAL, _ALL_END, do("freed"), expects=_UNDONE),
+    _batched("a cancelled call's batch arrives after its undo has failed",
+             _strike_batch("delay request"), _IN_COMPANY, STRUCK, arm("swallow request"),
+             do("cancel"), STRUCK, do("wait", seconds=2), HEAL, _ALL_END, do("freed"),
+             expects=_UNDONE),
+    _batched("a cancelled call's batch arrives after a silent start of its undo",
+             _strike_batch("delay request"), _IN_COMPANY, STRUCK,
+             arm("swallow in silence", "acquire", count=1), do("cancel"), do("wait", seconds=2),
+             HEAL, _ALL_END, do("freed"), expects=_UNDONE, is_in_subset=False),
+    *(_batched(f"each call repeats its key after {what} to a batch of {phase}s",
+               _strike_batch(action, phase), _IN_COMPANY, STARTED,
+               *((STRUCK, EXTENDED) if phase == "extension" else ()), _ALL_END, STRUCK,
+               expects=f"{_ALL_SUCCEED}, repeats its keys",
+               lease_s=LONG_S if phase == "extension" else AMPLE_S,
+               is_in_subset=(action, phase) == ("lose response", "acquire"))
+      for what, action in (("a lost response", "lose response"), ("a 504", "504"))
+      for phase in ("acquire", "extension", "release")),
+    *(_batched(f"{what}, then an outage",
+               _strike_batch(action), _IN_COMPANY, STRUCK, arm("no quorum"), STARTED, END,
+               expects="is struck in a batch, is refused", is_in_subset=action != "504")
+      for what, action in (("a lost batch", "lose response"), ("a 504 to a batch", "504"))),
+    _batched("a lease counts from the request of its slow batch",
+             _strike_batch("delay response"), _IN_COMPANY, STRUCK, do("wait", seconds=3.3), HEAL,
+             arm("no quorum"), do("received"), STARTED, OVERTAKEN, END,
+             expects="is struck in a batch", lease_s=2 * SHORT_S),
+    _batched("a lease counts from the request of its lost batch",
+             _strike_batch("lose response"), _IN_COMPANY, STRUCK, arm("delay request"),
+             do("wait", seconds=3.3), HEAL, arm("no quorum"), STARTED, OVERTAKEN, END,
+             expects="is struck in a batch", lease_s=2 * SHORT_S, is_in_subset=False),
+    *(_batched(f"{who} gets single calls",
+               _strike_batch(action, count=inf), _IN_COMPANY, STRUCK, STARTED, _ALL_END,
+               expects=f"{_ALL_SUCCEED}, stops batching", is_in_subset=action != "foreign 200")
+      for who, action in (("a proxy that refuses batches", "refuse"),
+                          ("a proxy with a default page for batches", "foreign 200"),
+                          ("a node without batches", "no route"))),
 )
 # fmt: on
 

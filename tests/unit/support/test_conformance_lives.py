@@ -1,5 +1,6 @@
 """The oracle of the random lives tells their blocks apart, and the seeds draw everything."""
 
+import json
 from dataclasses import replace
 from random import Random
 
@@ -9,6 +10,7 @@ from tests.support.conformance.history import Call, Exchange, Grant
 from tests.support.conformance.lives import oracle, styles
 from tests.support.conformance.lives.history import LifeBlock, LifeHistory
 from tests.support.conformance.lives.life import Life
+from tests.support.conformance.proxy import Fault, Message, read_calls
 
 NAMED, SHARED = {"owner": "worker"}, {"mode": "shared"}
 SAVE = Call("save", 3, 7, ended=4)
@@ -57,6 +59,14 @@ def forced_success(*warnings):
     return life(hold(0, 5), hold(20, 9, lock="b"), forced={("a", 5): 2}, warnings=warnings)
 
 
+def read_batch(*operations):
+    body = json.dumps({"operations": operations}).encode()
+    return read_calls(Message(b"POST /api/v1/batch HTTP/1.1\r\n\r\n", body))
+
+
+ACQUIRE = {"method": "POST", "path": "/api/v1/locks/c", "body": {"owner": "o"}}
+EXTENSION = {"method": "PUT", "path": "/api/v1/locks/c/secret", "idempotencyKey": "key"}
+RELEASE = {"method": "DELETE", "path": "/api/v1/locks/c/secret?failed=true"}
 FORGOTTEN = save_of(0, fault="forgotten")
 LOST = {"error": "LockLost"}
 
@@ -106,6 +116,7 @@ BAD = [
     ("5 checkpoint", life(hold(0, 5, calls=[SAVE]), hold(10, 6))),
     ("5 checkpoint", life(hold(0, 5, calls=[SAVE]), checkpoints={"a": 7, "b": 7})),
     ("6 error", unavailable_save(done_for=0)),
+    ("11 batch", life(hold(0, 5), sent=read_batch(ACQUIRE, EXTENSION))),
     ("leaves a dead pool", life(hold(0, 5), sent=[FORGOTTEN] * 3)),
 ]
 
@@ -125,16 +136,24 @@ def test_every_rule_of_a_life_has_a_violating_history():
 
 
 def test_each_operation_of_a_batch_belongs_only_to_its_own_block():
-    operations = [{"method": "PUT", "path": f"/locks/x/secret-{began}"} for began in (0, 1)]
-    results = [{"body": {"token": f"next-{began}"}} for began in (0, 1)]
-    batch = Exchange(2, "extension", "POST", "/batch", {"operations": operations}, 200)
-    batch.response = {"results": results}
+    batch = read_batch(*({"method": "PUT", "path": f"/locks/x/secret-{began}"} for began in (0, 1)))
+    for began, one in enumerate(batch):
+        one.at, one.phase, one.response = 2, "extension", {"token": f"next-{began}"}
     release = Exchange(3, "release", "DELETE", "/locks/b/next-1", {})
-    history = life(hold(0, 5), hold(1, 6, lock="b"), sent=[batch, release])
+    history = life(hold(0, 5), hold(1, 6, lock="b"), sent=[*batch, release])
 
     found = [history.exchanges_of(block)[1:] for block in history.blocks]
 
-    assert found == [[batch], [batch, release]]
+    assert found == [[batch[0]], [batch[1], release]]
+
+
+@pytest.mark.parametrize(("phase", "action"), [("release", "no quorum"), ("extension", None)])
+def test_a_fault_strikes_a_whole_batch_if_one_operation_has_its_phase(phase, action):
+    batch = read_batch(ACQUIRE, RELEASE)
+
+    Fault("no quorum", phase).strikes(batch)
+
+    assert [(one.phase, one.fault) for one in batch] == [("acquire", action), ("release", action)]
 
 
 def test_every_public_method_of_a_life_is_a_step_that_seeds_draw():

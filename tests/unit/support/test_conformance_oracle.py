@@ -52,12 +52,11 @@ def numbered(number, call="x", *, slot="s" * 16, body=None, **more):
     return Exchange(3, "extension", "PUT", "/a", body, key=key, **{"delivered": 4} | more)
 
 
-def batch(*calls):
-    operations = [
-        {"method": one.method, "path": one.path, "body": one.body, "idempotencyKey": one.key}
-        for one in calls
-    ]
-    return Exchange(3, "extension", "POST", "/batch", {"operations": operations}, delivered=4)
+def batch(*calls, **shared):
+    operations = tuple(replace(one, **shared) for one in calls)
+    for one in operations:
+        one.batch = operations
+    return operations
 
 
 def sent(*exchanges):
@@ -91,7 +90,11 @@ GOOD = {
     "an unknown outcome after a request": history(REFUSED, error="OutcomeUnknown"),
     "the release after work under a neighbour's grant": history(facts=NEIGHBOUR),
     "a repeated number, and one that skips": sent(numbered(9), numbered(9), numbered(11, "y")),
-    "a call that is repeated in a batch": sent(numbered(1), batch(numbered(1))),
+    "a call that is repeated in a batch": sent(numbered(1), *batch(numbered(1))),
+    "an abandoned call that is overtaken in a batch": sent(
+        numbered(2), *batch(numbered(1, response=SUPERSEDED), numbered(1, slot="t" * 16))
+    ),
+    "acquires and releases in one batch": sent(*batch(GRANT, replace(GRANT, phase="release"))),
     "a lower number in another slot": sent(numbered(2), numbered(1, slot="t" * 16)),
     "an abandoned attempt that was overtaken": sent(
         numbered(2), numbered(1, delivered=None, response=SUPERSEDED)
@@ -147,11 +150,13 @@ BAD = [
     ("10 numbering", sent(numbered(1), numbered(1, "y"))),
     ("10 numbering", sent(numbered(1), numbered(1, body={"timeout": 5}))),
     ("10 numbering", sent(numbered(1), replace(numbered(1), method="DELETE"))),
-    ("10 numbering", sent(batch(numbered(1), numbered(1, "y")))),
+    ("10 numbering", sent(*batch(numbered(1), numbered(1, "y")))),
     ("10 numbering", sent(numbered(9), numbered(10, "y"), numbered(9))),
-    ("10 numbering", sent(numbered(2), batch(numbered(1)))),
+    ("10 numbering", sent(numbered(2), *batch(numbered(1)))),
     ("10 numbering", sent(numbered(1, response=SUPERSEDED))),
-    ("10 numbering", sent(replace(batch(), response={"results": [{"body": SUPERSEDED}]}))),
+    ("10 numbering", sent(*batch(numbered(1, response=SUPERSEDED)))),
+    ("11 batch", sent(*batch(GRANT, numbered(1)))),
+    ("11 batch", sent(*batch(GRANT, replace(GRANT, body={"wait": 1})))),
 ]
 
 
@@ -182,6 +187,26 @@ def test_a_swallowed_grant_must_be_collected_soon_after_the_first_response(start
     found = history(started=started, finished=50, ended=51, facts={"exchanges": exchanges})
 
     assert broken(found, ["recovers soon"]) == missed
+
+
+@pytest.mark.parametrize(("batch_delivered", "is_met"), [(5, True), (3.5, False), (None, False)])
+def test_an_extension_must_succeed_while_the_client_still_waits_for_the_batch(
+    batch_delivered, is_met
+):
+    delayed = batch(GRANT, GRANT, fault="delay response", delivered=batch_delivered)
+
+    missed = broken(sent(*delayed, numbered(1, status=200)), ["extends past a batch"])
+
+    assert missed == (set() if is_met else {"extends past a batch"})
+
+
+def test_a_companions_grant_is_not_the_blocks():
+    other = replace(
+        GRANT, path="/api/v1/locks/b%2F1", response={"resource": "b/1", "fencingToken": 6}
+    )
+    facts = {"exchanges": [other], "companions": [Block(0, wanted=("b/1",))]}
+
+    assert broken(history(REFUSED, facts=facts, error="Unavailable")) == set()
 
 
 def test_successful_work_does_not_satisfy_an_expected_refusal():

@@ -22,6 +22,7 @@ class AlreadyDone extends Error {
 }
 
 const now = () => Number(process.hrtime.bigint()) / 1e9;
+const block = (seconds) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, seconds * 1000);
 const defined = (object) =>
   Object.fromEntries(Object.entries(object).filter(([, value]) => value != null));
 
@@ -147,7 +148,7 @@ class Program {
         this.report("stopping");
       }
       if (command.do === "end") {
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.block * 1000);
+        block(command.block);
         this.sample(lock);
         this.report("finished", { failed: command.fail });
         if (command.fail) throw new WorkError();
@@ -159,9 +160,22 @@ class Program {
 }
 
 const programs = new Map();
-for await (const line of createInterface({ input: process.stdin })) {
-  const command = JSON.parse(line);
+
+function dispatch(command) {
   if (command.do === "open") programs.set(command.program, new Program(command));
   else programs.get(command.program).handle(command);
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const parsed = JSON.parse(line);
+  const commands = parsed.together ?? [parsed];
+  const extension = commands.find((command) => command.do === "extend");
+  if (extension) {
+    // The client has no call to extend, so the other commands run in one turn with its timer.
+    const turn = new Promise((resolve) => setTimeout(resolve));
+    block(extension.due_in);
+    await turn;
+  }
+  commands.forEach(dispatch);
 }
 process.exit(0);

@@ -266,6 +266,8 @@ class Asynchronous(Program):
                     self.report("releasing")
                     with self.reporting("released"):
                         await held.release(outcome="succeeded")
+                case "extend":
+                    await held.extend()
                 case "stop":
                     await self.stop(held)
                 case "end":
@@ -294,7 +296,11 @@ def dispatcher(open_program, programs):
                 command["pipe"] = pipes[command["copy"]] = os.pipe()
             programs[name].commands.put_nowait(command)
 
-    return dispatch
+    def dispatch_line(line):
+        for command in line.get("together", [line]):
+            dispatch(command)
+
+    return dispatch_line
 
 
 def serve_blocking():

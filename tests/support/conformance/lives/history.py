@@ -4,7 +4,6 @@ import json
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import zip_longest
 from typing import Any
 
 from tests.support.conformance.history import Block, Exchange, Grant, History
@@ -44,9 +43,10 @@ class LifeHistory(History):
         """Return the requests with a block's reason or secrets, and those that no block marks."""
         marks, found = {json.dumps(block.name)}, []
         for one in super().exchanges_of(block):
-            responses = _marked_responses(one, marks)
-            marks.update(secret for response in responses for secret in _secrets_in(response))
-            if responses or one.phase == "other":
+            request = f"{one.path} {json.dumps(one.body)}"
+            if is_marked := any(mark in request for mark in marks):
+                marks.update(_secrets_in(one.response or {}))
+            if is_marked or one.phase == "other":
                 found.append(one)
         return found
 
@@ -88,16 +88,6 @@ class LifeHistory(History):
         yield from (f"warning: {one.rstrip()}" for one in self.warnings)
 
 
-def _marked_responses(exchange: Exchange, marks: set[str]) -> list[dict]:
-    """Return the response to the request, or to each operation of a batch, that has a mark."""
-    whole, *results = exchange.response_bodies
-    if operations := exchange.body.get("operations"):
-        pairs = zip_longest(map(json.dumps, operations), results, fillvalue={})
-    else:
-        pairs = [(f"{exchange.path} {json.dumps(exchange.body)}", whole)]
-    return [response for request, response in pairs if any(mark in request for mark in marks)]
-
-
 def _secrets_in(response: dict) -> Iterator[str]:
     for one in (response, *response.get("locks", ())):
         yield from (one[name] for name in ("token", "group") if isinstance(one.get(name), str))
@@ -111,6 +101,7 @@ def _describe(one: Exchange) -> str:
         one.path.removeprefix("/api/v1/"),
         json.dumps(one.body) if one.body else "",
     ]
+    words += [f"({one.batch.index(one) + 1} of {len(one.batch)} in a batch)" if one.batch else ""]
     words += [f"[{one.fault}]" if one.fault else "", "->", str(one.status or "nothing")]
     words += [f"after {one.responded - one.at:.2f} s" if one.responded else ""]
     shown = ("code", "fencingToken", "repeated", "token", "group")

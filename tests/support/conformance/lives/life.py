@@ -8,7 +8,7 @@ import contextlib
 import itertools
 import secrets
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -19,7 +19,9 @@ from tests.support.conformance.clusters import Cluster, UndecidedError
 from tests.support.conformance.history import Call, Grant
 from tests.support.conformance.lives.history import LifeBlock, LifeHistory
 from tests.support.conformance.lives.styles import Style
-from tests.support.conformance.play import START_S_MAX, STEP_S_MAX, Play, given, path_of
+from tests.support.conformance.oracle import BATCHED_PHASES
+from tests.support.conformance.play import START_S_MAX, STEP_S_MAX, Play, command, given, path_of
+from tests.support.conformance.proxy import Calls
 from tests.support.conformance.table import AMPLE_S
 
 T = TypeVar("T")
@@ -30,6 +32,8 @@ REACTION_S = 0.3
 SETTLE_S_MAX = 8
 CLONES_MAX = 2
 REPEAT_RATE = 0.6
+OPENINGS_MAX = 5
+OPENING_LEASE_S = 6
 RIVAL_S = 600
 """A rival's lease, which outlasts a life."""
 
@@ -82,7 +86,7 @@ class Life(Play):
         stranded: int,
     ) -> None:
         name = f"l{secrets.token_hex(3)}"
-        self._locks = [f"{name}/{letter}" for letter in "abc"[: style.locks]]
+        self._locks = [f"{name}/{letter}" for letter in "abcdef"[: style.locks]]
         self._last_lock = f"{name}/z"
         history = LifeHistory((*self._locks, self._last_lock), style.lease_s)
         super().__init__(history, cluster, stranded)
@@ -95,6 +99,7 @@ class Life(Play):
         self._closed: list[Program] = []
         self._occupied: list[tuple[Grant, str]] = []
         self._numbers = itertools.count(1)
+        self._turn: list[dict[str, Any]] | None = None
 
     async def play(self) -> None:
         """Fill the history.
@@ -108,6 +113,8 @@ class Life(Play):
             client = await self._make_client()
             for seat in range(self._style.programs):
                 self._programs.append(await self._open(client, f"worker-{seat}", seat == 0))
+            if self._style.is_busy:
+                await self._open_with_batches()
             await self.disturb()
             for number in range(STEPS_PER_LIFE):
                 # A step that timing has changed does not shift the draws of the later ones.
@@ -117,6 +124,27 @@ class Life(Play):
             await self._wind_down()
         finally:
             await self._proxy.close()
+
+    async def _open_with_batches(self) -> None:
+        """Hold a lock with each program at once, until every kind of batch has occurred.
+
+        Later batches are up to chance, so a client that sent none would go unnoticed.
+        """
+        programs, options = self._programs, {"take": "one", "timeout": OPENING_LEASE_S, "wait": 0}
+
+        def batched() -> set[str]:
+            return {one.phase for batch in self.history.batches() for one in batch}
+
+        for _ in range(OPENINGS_MAX):
+            with self._in_one_turn():
+                for program, lock in zip(programs, self._locks, strict=True):
+                    self._begin(program, {"resources": [lock], **options})
+            await self.settle()
+            await self._within(OPENING_LEASE_S, lambda: "extension" in batched())
+            await self.end_at_once()
+            await self._until(self._have_ended, "the first blocks to end")
+            if batched() >= set(BATCHED_PHASES):
+                return
 
     async def _take_a_step(self) -> None:
         steps, weights = zip(*self._style.weights.items(), strict=True)
@@ -140,8 +168,9 @@ class Life(Play):
 
     async def _hold(self, programs: list[Program]) -> None:
         programs = [await self._prepare(one) for one in programs]
-        for program in programs:
-            self._begin(program, self._draw_hold(program.own_name))
+        with self._in_one_turn():
+            for program in programs:
+                self._begin(program, self._draw_hold(program.own_name))
         blocks = [one.block for one in programs]
         # Starting a process takes long on a busy machine.
         await self._within(
@@ -171,6 +200,15 @@ class Life(Play):
             await self._within(REACTION_S, lambda: program.is_idle)
         return bool(program)
 
+    async def end_at_once(self) -> bool:
+        if len(working := self._working()) < 2:
+            return False
+        with self._in_one_turn():
+            for program in working:
+                self._end(program, fail=self._random.random() < 0.2)
+        await self._within(REACTION_S, lambda: all(one.is_idle for one in working))
+        return True
+
     def _end(self, program: Program, *, fail: bool) -> None:
         program.is_ending = True
         self._send(program, "end", fail=fail, block=0)
@@ -195,9 +233,17 @@ class Life(Play):
     async def interrupt(self) -> bool:
         """Cancel a block, whether it acquires, works or releases."""
         if program := self._choose(one for one in self._programs if not one.is_idle):
+            self._count_open_batches("interrupted", program.block)
             self._send(program, "interrupt")
             await self._within(REACTION_S, lambda: program.is_idle)
         return bool(program)
+
+    def _count_open_batches(self, how: str, *blocks: LifeBlock) -> None:
+        """Count the blocks whose latest request is in a batch without a response."""
+        for block in blocks:
+            last = self.history.exchanges_of(block)[-1:]
+            is_open = any(len(one.batch) > 1 and not one.delivered for one in last)
+            self.history.counts[f"batched calls {how}"] += is_open
 
     # -- time
 
@@ -221,6 +267,8 @@ class Life(Play):
         """Close a client, whatever its users are doing. Their next holds use a new one."""
         maker = not self._client.isolates and self._choose(self._makers.values())
         if maker:
+            users = [one for one in self._programs if one.client == maker.name and not one.is_idle]
+            self._count_open_batches("at a close", *(one.block for one in users))
             await self._close(self._makers.pop(maker.name))
         return bool(maker)
 
@@ -308,16 +356,23 @@ class Life(Play):
         if late and self._random.random() < 0.95:
             used = {one for each in self._working() for one in self.history.grants_of(each.block)}
             harmful = self.history.exchanges_for(used)
-            late = [one for one in late if one in harmful]
+            late = [calls for calls in late if harmful.intersection(calls)]
         self._random.shuffle(late)
-        for exchange in late[: self._random.choice((1, None, None))]:
-            self._note(f"a swallowed request arrives: {exchange.method} {exchange.path}")
-            # A wait may last; hanging up ends it.
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(REACTION_S if exchange.body.get("wait") else STEP_S_MAX):
-                    await self._proxy.deliver_swallowed(exchange)
-            self.history.counts["late requests that took effect"] += exchange.took_effect
+        for calls in late[: self._random.choice((1, None, None))]:
+            await self._deliver(calls)
         return bool(late)
+
+    async def _deliver(self, calls: Calls) -> None:
+        for one in calls:
+            self._note(f"a swallowed request arrives: {one.method} {one.path}")
+        # A wait may last; hanging up ends it.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(REACTION_S if calls[0].body.get("wait") else STEP_S_MAX):
+                await self._proxy.deliver_swallowed(calls)
+        kind = "batches" if len(calls) > 1 else "requests"
+        self.history.counts[f"late {kind} that took effect"] += any(
+            one.took_effect for one in calls
+        )
 
     async def forget_connections(self) -> bool:
         self._note("the open connections are forgotten")
@@ -377,20 +432,20 @@ class Life(Play):
         """End all blocks, show that the client still works, and read the final state."""
         await self.heal()
         await self.vacate()
-
-        def have_ended() -> bool:
-            for program in self._working():
-                self._end(program, fail=False)
-            return all(one.is_idle or one.is_copy for one in self._programs)
-
-        await self._until(have_ended, "the blocks to end")
+        await self._until(self._have_ended, "the blocks to end")
         last = await self._with_open_client(self._programs[0])
         options = {"take": "one", "timeout": AMPLE_S, "wait": AMPLE_S}
         self._begin(last, {"resources": [self._last_lock], **options})
-        await self._until(have_ended, "the last block")
+        await self._until(self._have_ended, "the last block")
         for resource in self._locks:
             await self._read_labels(resource)
             self.history.checkpoints[resource] = await self._read_checkpoint(resource)
+
+    def _have_ended(self) -> bool:
+        """End all work that has started, and return whether no block is left."""
+        for program in self._working():
+            self._end(program, fail=False)
+        return all(one.is_idle or one.is_copy for one in self._programs)
 
     # -- the driver
 
@@ -410,7 +465,17 @@ class Life(Play):
     def _send(self, program: Program, verb: str, **fields: Any) -> None:
         shown = {name: value for name, value in fields.items() if name != "token"}
         self._note(f"{program.name} <- {verb} {shown or ''}")
-        self._driver.send({"do": verb, "program": program.name, **fields})
+        send = self._driver.send if self._turn is None else self._turn.append
+        send(command(verb, program.name, **fields))
+
+    @contextlib.contextmanager
+    def _in_one_turn(self) -> Iterator[None]:
+        """Have a driver with an event loop begin the commands of this block together."""
+        self._turn = [] if self._client.batches else None
+        yield
+        commands, self._turn = self._turn, None
+        if commands:
+            self._driver.send({"together": commands})
 
     def _observe(self, program: Program, seen: dict[str, Any]) -> None:
         match seen["event"]:

@@ -29,7 +29,7 @@ def _possible_values(saves: list[Call], at: float) -> list[int | None]:
 RULES = {
     **{
         name: oracle.SAFETY[name]
-        for name in ("1 overlap", "3 success after loss", "4 label", "6 error")
+        for name in ("1 overlap", "3 success after loss", "4 label", "6 error", "11 batch")
     },
     "5 checkpoint": _checkpoint_stays,
 }

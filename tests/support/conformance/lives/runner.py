@@ -37,7 +37,8 @@ class Result:
 
     @property
     def style(self) -> Style:
-        return Style.draw(Random(self.seed))
+        style = Style.draw(Random(self.seed))
+        return style.busy() if self.client.batches and self.seed % 2 else style
 
     @property
     def command(self) -> str:
@@ -52,6 +53,9 @@ class Result:
             counts["grants"] += bool(one.grants)
             counts["grants that were repeated"] += bool(one.grants and one.response.get("repeated"))
             counts[f"struck: {one.fault}"] += bool(one.fault)
+        for batch in history.batches():
+            counts.update({f"batches of {one.phase}s" for one in batch})
+            counts[f"batches struck: {batch[0].fault}"] += bool(batch[0].fault)
         for block in history.blocks:
             stage = "worked" if block.started else "refused"
             counts[f"{stage}: {block.error or 'no error' if block.ended else 'no end'}"] += 1

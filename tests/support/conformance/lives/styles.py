@@ -1,13 +1,12 @@
 """What a seed draws from. Each life uses only a part of it, so that rare combinations recur."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 from random import Random
 from typing import Any, TypeVar
 
-from tests.support.conformance.history import Exchange
-from tests.support.conformance.proxy import Fault
+from tests.support.conformance.proxy import Calls, Fault
 from tests.support.conformance.table import KINDS
 
 T = TypeVar("T")
@@ -16,6 +15,7 @@ STEPS = {
     "hold": 8,
     "hold_at_once": 1,
     "end": 6,
+    "end_at_once": 1,
     "settle": 3,
     "wait": 1,
     "save": 2,
@@ -34,6 +34,16 @@ STEPS = {
 }
 """The usual weight of each step, which is a method of ``life.Life``."""
 ESSENTIAL_STEPS = {"hold", "end", "settle", "deliver_late", "vacate"}
+BUSY_STEPS = {
+    "hold": 2,
+    "hold_at_once": 8,
+    "end": 2,
+    "end_at_once": 5,
+    "interrupt": 3,
+    "new_client": 0,
+}
+"""The weights in a busy life, whose programs share one client and mostly act in the same turn."""
+BUSY_PROGRAMS = 6
 
 HOLDS = ("single", "shared", "counted", "group", "any")
 OWNERS = ("default", "default", "named", "named", "named without reuse")
@@ -65,11 +75,11 @@ class Lossy(Fault):
     random: Random = field(default_factory=Random, repr=False)
     fates: dict[str, bool] = field(default_factory=dict, repr=False)
 
-    def strikes(self, exchange: Exchange) -> bool:
+    def strikes(self, calls: Calls) -> bool:
         is_unlucky = self.random.random() < self.rate
-        if exchange.key:
-            is_unlucky = self.fates.setdefault(exchange.key, is_unlucky)
-        return is_unlucky and super().strikes(exchange)
+        if key := calls[0].key:  # a batch has the luck of its first call
+            is_unlucky = self.fates.setdefault(key, is_unlucky)
+        return is_unlucky and super().strikes(calls)
 
 
 @dataclass(frozen=True)
@@ -91,6 +101,7 @@ class Style:
     """Whether the network loses requests and delays responses by chance, instead of by phase."""
     actions: dict[str, str]
     """The usual fault of each phase."""
+    is_busy: bool = False
 
     @classmethod
     def draw(cls, random: Random) -> "Style":
@@ -111,6 +122,20 @@ class Style:
             restart_rate=random.choice((0, 0.3, 0.8)),
             is_lossy=random.random() < 0.5,
             actions={phase: _draw_action(random) for phase in PHASES},
+        )
+
+    def busy(self) -> "Style":
+        """Return the style with many concurrent calls, most of which fit into a batch."""
+        return replace(
+            self,
+            is_busy=True,
+            programs=BUSY_PROGRAMS,
+            locks=BUSY_PROGRAMS,
+            weights=self.weights | BUSY_STEPS,
+            holds=[*self.holds, *["single"] * len(self.holds)],
+            owners=[*self.owners, *["default"] * len(self.owners)],
+            waits_s=[*self.waits_s, *[0] * 4 * len(self.waits_s)],
+            restart_rate=0,
         )
 
     def draw_hold(self, random: Random, locks: Sequence[str], own_name: str) -> dict[str, Any]:
