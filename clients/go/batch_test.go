@@ -164,6 +164,18 @@ func TestExtensionsOfAFailedBatchAreRepeatedAloneWithTheirKeys(t *testing.T) {
 	}
 }
 
+func TestExtensionDoesNotWaitForItsBatchBeyondItsOwnDeadline(t *testing.T) {
+	f := newBatchFixture(t, 2, nil)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	extend(ctx, f.locks[0])
+	f.awaitOperations(1)
+
+	f.locks[1].extend(ctx, time.Second, true) // on a busy machine, its retry may fail too
+
+	wantError(t, ctx.Err(), nil)
+}
+
 func TestCloseEndsABatchInFlight(t *testing.T) {
 	f := newBatchFixture(t, 2, func(_ http.ResponseWriter, r *http.Request) bool {
 		bodyOf(r)
