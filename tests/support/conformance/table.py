@@ -474,9 +474,9 @@ DIRECTED = (
          lease_s=AMPLE_S, options={"owner": "worker"}),
     _row("an interrupted acquire spares its session's grant", "session", *_INTERRUPTED,
          lease_s=AMPLE_S, needs="shared session"),
-    _long("an interruption spares a repeated grant", "session",
-          *_BESIDE, do("wait", leases=0.12), HEAL, arm("delay response", "other", count=1),
-          do("interrupt"), expects="is refused", needs="shared session"),
+    _long("an interruption spares a repeated grant", "session",  # while it replaces the secret
+          *_BESIDE, HEAL, arm("delay response", "extension", count=1), do("interrupt"),
+          expects="is refused", lease_s=AMPLE_S, needs="shared session"),
     _row("a late grant spares its session's other program", "session",
          arm("delay response", "acquire", count=1), HOLD, STRUCK, do("neighbour"),
          do("wait", seconds=2), HEAL, arm("redirect", "other", is_selective=True), STRUCK,
