@@ -144,7 +144,9 @@ class Life(Play):
             await self.end_at_once()
             await self._until(self._have_ended, "the first blocks to end")
             if batched() >= set(BATCHED_PHASES):
-                return
+                break
+        if self._style.weights["clone"]:  # later, a busy process hardly ever holds nothing
+            self.history.counts["clone"] += await self.clone()
 
     async def _take_a_step(self) -> None:
         steps, weights = zip(*self._style.weights.items(), strict=True)
