@@ -525,7 +525,7 @@ class LockAcquirer:
         # Older nodes don't report whether a grant is new.
         is_new = body.repeated is False
         if not is_new and self._is_leftover(body):
-            await self._release_unwanted_grant(body, RELEASE_TIMEOUT_S)
+            await self._release_leftover(body)
             return None
         extension = self._make_extender(result)
         try:
@@ -557,6 +557,14 @@ class LockAcquirer:
         if may_inherit_label and self._remote_holds.has_unresolved_label(self._acquisition.keys):
             return True
         return self._find_earlier_hold(make_hold_call_builder(body)) is not None
+
+    async def _release_leftover(self, body: GroupBody | LockBody) -> None:
+        try:
+            await self._release_unwanted_grant(body, RELEASE_TIMEOUT_S)
+        except Unavailable as error:
+            # The request has renewed the leftover's lease, so something was done.
+            detail = f"an earlier hold was granted again, and could not be released: {error}"
+            raise OutcomeUnknown(detail, error.refusal) from error
 
     def _make_extender(self, result: CallResult[Any]) -> HoldExtender:
         """Return the object that extends a grant, and record how to undo the grant."""

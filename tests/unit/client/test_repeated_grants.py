@@ -167,6 +167,22 @@ async def test_no_work_starts_until_the_new_secret_is_confirmed(fate):
 
 
 @on_virtual_time
+async def test_acquire_that_renewed_a_leftover_and_cannot_release_it_has_an_unknown_outcome():
+    one = client()
+    held = await one.lock("db", timeout=600).acquire()
+    one.io.fate = lambda call: Fate.NOT_SENT if call.method == "DELETE" else Fate.SERVED
+    with pytest.raises(Unavailable):
+        await held.release()
+
+    with pytest.raises(OutcomeUnknown, match="could not be released"):
+        await one.lock("db", timeout=600).acquire()
+
+    one.io.fate = lambda _call: Fate.SERVED
+    async with one.lock("db", timeout=600) as again:
+        assert again.fencing_token > 1
+
+
+@on_virtual_time
 async def test_program_that_shares_a_hold_on_purpose_takes_over_its_secret():
     one = client()
     other = MemoryClient(one.io.node)
