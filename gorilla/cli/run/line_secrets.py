@@ -42,7 +42,8 @@ _KEY_NAME_PATTERN: Final = r"_(?:key|auth|creds|credentials?)_|pwd_"
 _HARMLESS_NAME_PATTERN: Final = (
     r"^_(?:no|ask|skip)_|_fencing_|(?<!secret)_id_$"
     r"|_(?:file|path|dir|sock|jar|name|user|type|url|command|cmd|stdin|env|ttl)_$"
-    r"|_(?:port|mode|method|timeout)_$|^(?!.*pass).*_(?:host|server)_$"
+    r"|_(?:port|mode|method|timeout)_$"
+    r"|^(?!.*(?:pass|pwd?_|secret|token|api_?key)).*_(?:host|server)_$"
 )
 _PATH_PATTERN: Final = r"(?:\.{0,2}|~|\$\{?\w+\}?)/[\w./-]*"
 _SWITCH_PATTERN: Final = r"(?i)true|false|none|null"
