@@ -16,6 +16,7 @@ from gorilla.client.core import acquire
 from gorilla.client.core.batch import BATCH_PATH, BATCHING_SUSPENSION_S
 from gorilla.client.core.ports import HttpResponse, NotSent, ResponseLost, WrongEventLoop
 from gorilla.client.core.wait import unmark_wait
+from gorilla.client.recurrence import pop_and_parse_recurrence
 from gorilla.client.transports import aiohttp as transport
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
 from gorilla.wire.problems import ProblemCode
@@ -179,12 +180,13 @@ async def test_extensions_have_batches_of_their_own():
         lambda: locks.acquire("x", replace(BODY, wait=1)).shortened(0),
         lambda: unmark_wait(locks.acquire("x", replace(BODY, wait=0.001))),
         lambda: groups.acquire(AcquireAllBody(resources=("x",), owner="me", timeout=60)),
+        lambda: locks.acquire("x", BODY, start=pop_and_parse_recurrence({"once_for": "night"})),
         lambda: locks.release("x", "t", outcome={"failure": "why"}),
         lambda: locks.release("x", "t", "the caller's key"),
         lambda: locks.release("x", "t").without_key(),
         lambda: locks.force_release("x", "why"),
     ],
-    ids=["wait", "poll", "probe", "group", "header", "own key", "no key", "force"],
+    ids=["wait", "poll", "probe", "group", "job", "header", "own key", "no key", "force"],
 )
 async def test_call_that_a_batch_cannot_carry_goes_alone(build):
     async with busy_client() as rig:
