@@ -348,8 +348,10 @@ test("a grant in a batch has its checkpoint's large integers exactly", async (t)
 });
 
 test("a wrapper of fetch, a dispatcher and a tracer see each call, in its own context", async () => {
-  const [trace, { fetch }, key] = [new AsyncLocalStorage(), globalThis, Symbol.for("undici.globalDispatcher.1")];
+  const [trace, { fetch }] = [new AsyncLocalStorage(), globalThis];
   await holdersOf("load");
+  // Newer releases of Node.js have both, and use the second.
+  const key = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`)).find((x) => x in globalThis);
   const agent = globalThis[key];
   let seen;
   const note = () => void seen.push(trace.getStore());
