@@ -247,7 +247,8 @@ async def test_each_finding_is_shown_in_the_words_of_the_node():
             assert await page.text("#view .description") == DESCRIPTION
             # A job of gorilla cron is repeated with its own line.
             commands = await page.texts("#view .command code")
-            assert commands == ([finding["command"]] if name in {"edited", "standby"} else [])
+            has_command = name in {"edited", "standby", "stopped"}
+            assert commands == ([finding["command"]] if has_command else [])
 
 
 async def test_a_run_that_hangs_or_has_lost_contact_is_never_called_missed_or_slow():
