@@ -239,11 +239,11 @@ async def test_lock_view_shows_runs_checkpoint_lock_delay_and_any_lock_waiters(u
     waiting = asyncio.create_task(ask(url, "POST", "any-lock", **pool))
     async with browser_page() as page:
         await page.open(f"{url}/")
-        await page.until("The run on cron-1 was ended by SIGKILL.", "#view .look")
+        await page.until("The run for <b>26</b> on cron-1 was ended by SIGKILL", "#view .look")
         await page.until("Not done for <b>26</b>", "#view .look")
         await page.until("Failed: backup for <b>26</b>, run by cron-1 (SIGKILL).", ".timeline")
         await page.go("#/lock/backup")
-        await page.until("The run on cron-1 was ended by SIGKILL.", "#view .concern")
+        await page.until("The run for <b>26</b> on cron-1 was ended by SIGKILL", "#view .concern")
         await page.until(f'"<i>": {LARGE_INTEGER}', "#view pre")
         await page.until("gorilla run backup '--once-for=<b>26</b>' -- COMMAND", "#view .command")
         await page.go("#/lock/gpu0")
