@@ -88,10 +88,18 @@ class Site:
     def kinds(self, name):
         return [change["kind"] for change in self.changes() if change["job"] == f"db/{name}"]
 
+    def causes(self, name):
+        return [change["cause"] for change in self.changes() if change["job"] == f"db/{name}"]
+
     def kinds_without_retry(self, name):
-        """A look between a failure and a new standby's failed retry repeats the report once."""
+        """Return the kinds without the two repetitions that are allowed.
+
+        A look between a failure and a new standby's failed retry repeats the report once. An
+        overrun that had no known cause at first is reported again with its cause.
+        """
         kinds = self.kinds(name)
-        return kinds[1:] if kinds[:2] == ["failed", "failed"] else kinds
+        has_found_cause = self.causes(name)[:2] == ["unfinished", "hanging"]
+        return kinds[1:] if has_found_cause or kinds[:2] == ["failed", "failed"] else kinds
 
     def events(self, event):
         return sorted(one["topic"] for one in self.receiver.accepted if one["event"] == event)
@@ -128,6 +136,7 @@ def test_each_broken_job_is_reported_once_and_recovers_once(site):
     first = {change["job"]: change for change in reversed(site.changes())}
     assert first["db/fails"]["failure"] == "password authentication failed"
     assert "wrok: not found" in first["db/typos"]["failure"]
+    assert "hanging" in site.causes("hangs")
     assert site.kinds("healthy") == []
     # The standby repairs these two; a look may fall between the lease's end and the repair.
     assert site.kinds("dies") in (["repaired"], ["failed", "recovered"])
