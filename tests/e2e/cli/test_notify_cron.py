@@ -124,6 +124,7 @@ def test_each_broken_job_is_reported_once_and_recovers_once(site):
         (site.shared / f"{name}.{name}").touch()
     site.until(lambda: all(map(site.kinds, problems)))
     site.until_successes(["healthy"], 1)
+    site.until(lambda: "hanging" in site.causes("hangs"))
     site.install(jobs, jobs)
     for name in ("fails", "hangs"):
         (site.shared / f"{name}.{name}").unlink()
@@ -136,7 +137,6 @@ def test_each_broken_job_is_reported_once_and_recovers_once(site):
     first = {change["job"]: change for change in reversed(site.changes())}
     assert first["db/fails"]["failure"] == "password authentication failed"
     assert "wrok: not found" in first["db/typos"]["failure"]
-    assert "hanging" in site.causes("hangs")
     assert site.kinds("healthy") == []
     # The standby repairs these two; a look may fall between the lease's end and the repair.
     assert site.kinds("dies") in (["repaired"], ["failed", "recovered"])
