@@ -44,7 +44,8 @@ async def balanced(nodes):
     finally:
         balancer.close()
     assert clients.check() == []
-    assert set(clients.statuses) <= {200, 204, 409}, clients.statuses
+    # A stall can outlast a lease of one second; the check above rejects any earlier 404.
+    assert set(clients.statuses) <= {200, 204, 404, 409}, clients.statuses
 
 
 class RollingRestarter:
