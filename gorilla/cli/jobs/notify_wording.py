@@ -175,6 +175,9 @@ def _describe_change(body: JobChangeBody, scope: Scope, outages: Sequence[Outage
     subject = run or schedule
     due_at = _to_time(subject.due_at_ms, zone) if subject else None
     outage = _describe_outage(outages, due_at) if body.kind in _MISS_KINDS else ""
+    remedy = _adapt_remedy(finding) if outage else unset_to_none(finding.remedy)
+    machine, failure = (name_machine(run), run.failure) if run else ("", "")
+    success_at = _to_time(job.last_success.at_ms, zone) if job.last_success else None
     change = Change(
         job=job.resource,
         description=unset_to_none(job.description),
@@ -182,12 +185,12 @@ def _describe_change(body: JobChangeBody, scope: Scope, outages: Sequence[Outage
         cause=finding.cause or None,
         schedule=expression,
         due_at=due_at,
-        machine=(name_machine(run) or None) if run else None,
+        machine=machine or None,
         why=f"{finding.why} {outage}".strip() or None,
-        remedy=_adapt_remedy(finding) if outage else unset_to_none(finding.remedy),
+        remedy=remedy,
         command=unset_to_none(finding.command),
-        failure=(run.failure or None) if run else None,
-        last_success_at=_to_time(job.last_success.at_ms, zone) if job.last_success else None,
+        failure=failure or None,
+        last_success_at=success_at,
         url=scope.link_job(job.resource),
     )
     return _Item(job, finding, change)
