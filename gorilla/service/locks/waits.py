@@ -235,6 +235,15 @@ class Waits:
         """Return the number of callers waiting at this node."""
         return len(self._calls)
 
+    @property
+    def place_count(self) -> int:
+        """Number of callers that wait at this node, or whose places it keeps between requests."""
+        return len(self._calls) + len(self._kept)
+
+    def keeps_place(self, secret: str) -> bool:
+        """Return whether this node keeps the place of the wait with this secret."""
+        return secret in self._kept
+
     async def acquire(
         self,
         command: AcquireCommand,
