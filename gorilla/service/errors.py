@@ -48,6 +48,7 @@ class ChangeRefusalReason(StrEnum):
     REMOVED = "removed"
     NEWCOMER_NOT_UP = "newcomer_not_up"
     NEWCOMER_DECLINED = "newcomer_declined"
+    NEWCOMER_TOO_OLD = "newcomer_too_old"
     NOT_CAUGHT_UP = "not_caught_up"
     NO_QUORUM = "no_quorum"
     UNREACHABLE = "unreachable"

@@ -258,6 +258,8 @@ class ConsensusView(msgspec.Struct, frozen=True, kw_only=True):
     """Number of times that this node's disk lost confirmed data."""
     relearning: bool = False
     """Whether this node is recovering data that its disk lost; it does not vote meanwhile."""
+    has_learner: bool = False
+    """Whether this node leads, and sends its log to a node that is being added."""
     read_percent: int | None = None
     """Percentage of its data that this node has loaded from disk; None once loading is complete.
     The node takes no part in consensus until then."""
@@ -373,6 +375,11 @@ class UpgradePort(Protocol):
 
     @property
     def cluster_version(self) -> int: ...
+
+    @property
+    def required_level(self) -> int:
+        """The cluster version, or the higher one to which this leader has begun to raise it."""
+        ...
 
     def finalise(self, target: int, *, dry_run: bool = False) -> str | None:
         """Raise the cluster version, or return why not; call this on the active leader only."""

@@ -30,13 +30,16 @@ from gorilla.consensus.membership.plan import (
     ProposeChange,
     SetDraining,
     Step,
+    check_newcomer_level,
     is_change_in_effect,
     plan,
     split_off_completed_steps,
 )
+from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.peers.network import InviteError, NewMemberConnector
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.membership import MembershipChangeRefusedError
+from gorilla.domain.versions import FIRST_LEVEL
 from gorilla.service.errors import (
     ChangeRefusalReason as Why,
     ChangeRefusedError,
@@ -190,7 +193,10 @@ class ChangeExecutor:
 
     @contextmanager
     def _keep_dialing_new_node(self, change: Change) -> Iterator[None]:
-        """Keep dialing the node that ``change`` adds, if any, until the block exits."""
+        """Keep dialing the node that ``change`` adds, if any, until the block exits.
+
+        The node is then a learner no longer, whether or not it has become a member.
+        """
         if not isinstance(change, AddMember):
             yield
             return
@@ -200,8 +206,11 @@ class ChangeExecutor:
             yield
         finally:
             self._access.dial(())
+            for learner in list(self._engine.membership.learners):
+                self._engine.membership.drop_learner(learner)
+            self._driver.wake()
 
-    async def _wait_for_new_node(self, change: Change, deadline_s: float) -> str | None:
+    async def _wait_for_new_node(self, change: Change, deadline_s: float) -> PeerInfo | None:
         if not isinstance(change, AddMember):
             return None
         limit_s = min(deadline_s, self._loop.time() + NEW_NODE_WAIT_S_MAX)
@@ -209,10 +218,9 @@ class ChangeExecutor:
         await self._driver.wait_until(
             lambda: self._access.find_non_member(name) is not None, limit_s
         )
-        info = self._access.find_non_member(name)
-        return None if info is None else info.id
+        return self._access.find_non_member(name)
 
-    def _leader_view(self, newcomer: str | None) -> LeaderView:
+    def _leader_view(self, newcomer: PeerInfo | None) -> LeaderView:
         view, membership = self._driver.view(), self._engine.membership
         others = (
             MemberState(
@@ -232,7 +240,9 @@ class ChangeExecutor:
             members=(me, *others),
             removed=membership.removed_ids,
             has_pending_change=membership.is_changing,
-            newcomer=newcomer,
+            newcomer=None if newcomer is None else newcomer.id,
+            newcomer_level=FIRST_LEVEL if newcomer is None else newcomer.level,
+            required_level=self._upgrade.required_level,
         )
 
     # -- executing a plan
@@ -281,35 +291,50 @@ class ChangeExecutor:
 
     async def _add_learner(self, member: Member, deadline_s: float) -> bool:
         """Add a node as a learner and wait until it has nearly caught up with the log."""
-        membership, learned = self._engine.membership, False
+        membership = self._engine.membership
         membership.add_learner(member)
         self._driver.wake()
-        try:
-            learned = await self._invite_and_catch_up(member, deadline_s)
-        finally:
-            if not learned:
-                membership.drop_learner(member.id)
-        return learned
-
-    async def _invite_and_catch_up(self, member: Member, deadline_s: float) -> bool:
-        membership = self._engine.membership
         try:
             await self._access.invite(member, membership.members, deadline_s)
         except InviteError as error:
             raise ChangeRefusedError(Why.NEWCOMER_DECLINED, str(error)) from error
-        has_learned = await self._wait_while_leader(
-            lambda: membership.has_caught_up(member.id, LAG_ENTRIES_MAX), deadline_s
-        )
-        if membership.is_serving_leader and not has_learned:
+        return await self._wait_until_fit_to_vote(member, deadline_s)
+
+    async def _wait_until_fit_to_vote(self, learner: Member, deadline_s: float) -> bool:
+        """Wait until a learner is linked and has nearly caught up; False if leadership is lost.
+
+        Raises:
+            ChangeRefusedError: The learner is too slow, or was restarted with an older release.
+
+        """
+        membership, required_level = self._engine.membership, self._upgrade.required_level
+
+        def has_caught_up() -> bool:
+            return membership.has_caught_up(learner.id, LAG_ENTRIES_MAX)
+
+        def is_too_old() -> bool:
+            level = membership.reported_level(learner.id)
+            return level is not None and level < required_level
+
+        await self._wait_while_leader(lambda: has_caught_up() or is_too_old(), deadline_s)
+        if not membership.is_serving_leader:
+            return False
+        # A node that has caught up is linked, so its level is known.
+        if (level := membership.reported_level(learner.id)) is not None:
+            check_newcomer_level(learner.name, level, required_level)
+        if not has_caught_up():
             raise ChangeRefusedError(
                 Why.NOT_CAUGHT_UP,
-                f"{member.name} did not get the data in time: try again with a longer timeout; it "
+                f"{learner.name} did not get the data in time: try again with a longer timeout; it "
                 "continues from where it is",
             )
-        return has_learned
+        return True
 
     async def _propose(self, kind: str, member: Member, deadline_s: float) -> bool:
         membership = self._engine.membership
+        # The learner may have been restarted while the member that it replaces was removed.
+        if kind == "add" and not await self._wait_until_fit_to_vote(member, deadline_s):
+            return False
         membership.change(kind, member)
         self._driver.wake()
         return await self._wait_while_leader(

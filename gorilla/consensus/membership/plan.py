@@ -6,6 +6,7 @@ from typing import Final, NoReturn
 import msgspec
 from typing_extensions import override
 
+from gorilla.domain.versions import FIRST_LEVEL
 from gorilla.service.errors import (
     ChangeRefusalReason as Why,
     ChangeRefusedError,
@@ -52,6 +53,10 @@ class LeaderView(msgspec.Struct, frozen=True):
     """Whether another change is uncommitted."""
     newcomer: str | None = None
     """Id of the connected node that is waiting to be added under the requested name, or None."""
+    newcomer_level: int = FIRST_LEVEL
+    """The highest feature level that the newcomer is known to support."""
+    required_level: int = FIRST_LEVEL
+    """The feature level that every member must support."""
 
 
 class AddLearner(msgspec.Struct, frozen=True):
@@ -257,6 +262,7 @@ def _plan_add(cluster: LeaderView, change: AddMember, *, force: bool) -> Plan:
         )
     if any(state.member.id == cluster.newcomer for state in cluster.members):
         _refuse(Why.EXISTS, f"{change.name} is already a member")
+    check_newcomer_level(change.name, cluster.newcomer_level, cluster.required_level)
     new = Member(id=cluster.newcomer, name=change.name, peer=change.peer, http=change.http)
     steps: list[Step] = []
     if leaving is not None:
@@ -270,6 +276,22 @@ def _plan_add(cluster: LeaderView, change: AddMember, *, force: bool) -> Plan:
     steps.append(ProposeChange("add", new))
     _check_quorum((*staying, MemberState(new)), force=force)
     return Plan(tuple(steps), (*(state.member for state in staying), new))
+
+
+def check_newcomer_level(name: str, level: int, required_level: int) -> None:
+    """Refuse a new node that can't apply the log: as a member, it would exit and never vote.
+
+    Raises:
+        ChangeRefusedError: The node's feature level is too low.
+
+    """
+    if level < required_level:
+        _refuse(
+            Why.NEWCOMER_TOO_OLD,
+            f"{name} runs an older release, which supports feature level {level}, but the cluster "
+            f"version is {required_level}: install the members' release on {name}, restart it, "
+            "and try again. It can keep its data directory",
+        )
 
 
 def _plan_remove(cluster: LeaderView, leaving: MemberState, *, force: bool) -> Plan:

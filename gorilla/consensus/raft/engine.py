@@ -524,6 +524,7 @@ class Engine:
             progress=tuple(map(self._build_member_progress, self._voters.members.values())),
             disk_losses=frames.losses.count,
             relearning=frames.is_missing_data,
+            has_learner=bool(self.membership.learners),
         )
 
     def _build_member_progress(self, member: Member) -> MemberProgress:

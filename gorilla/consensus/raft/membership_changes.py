@@ -136,6 +136,10 @@ class MembershipManager:
     def is_linked(self, peer: str) -> bool:
         return peer in self._links
 
+    def reported_level(self, peer: str) -> int | None:
+        """Return the feature level that a node reported on its last link; None if it had none."""
+        return self._links.levels.get(peer)
+
     def is_change_in_effect(self, kind: str, member: Member) -> bool:
         """Return whether the committed membership reflects this change."""
         members = self._membership.as_of(self._core.raftCommitIndex).members

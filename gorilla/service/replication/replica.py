@@ -64,6 +64,8 @@ class LockReplica:
         applied_index: Log index of the last entry applied or loaded; 0 before the first.
         first_version: The cluster version of a new cluster, as determined at formation.
         supported: The highest cluster version that this replica supports; only tests change it.
+        proposed_version: The highest cluster version that this node has proposed since it last
+            became the leader, whether or not that is committed; 0 if none.
         has_tokens: Whether callers can have credentials, so that holders may have identities.
         last_entry_woke_remote_waiter: Whether the last applied entry ended a wait at another node,
             or gave it its turn.
@@ -103,6 +105,7 @@ class LockReplica:
         self.batches_refused = 0
         self.first_version = FIRST_LEVEL
         self.supported = FEATURE_LEVEL
+        self.proposed_version = 0
         self._clock = clock
         self._resolve = resolve
         self._refused = refused
@@ -131,7 +134,7 @@ class LockReplica:
         self._term = term
         self._early = EarlyBatchDetector(self.table)
         self._composed_ms = None
-        self._raises_to = self._rests_until_ms = 0
+        self._raises_to = self.proposed_version = self._rests_until_ms = 0
         self._cluster_clock.start(self.table.now_ms)
         if self.awaits_first_entry:
             # If this entry is lost, all later ones are too, and the next leader does the same.
@@ -196,6 +199,7 @@ class LockReplica:
         assert self.is_leading
         assert self.table.cluster_version < cluster_version <= self.supported
         self._raises_to = max(self._raises_to, cluster_version)
+        self.proposed_version = max(self.proposed_version, cluster_version)
 
     def has_unapplied_expiry(self) -> bool:
         """Return whether something has expired by the leader's clock but not yet in the state.

@@ -58,6 +58,10 @@ class UpgradeFinaliser:
     def cluster_version(self) -> int:
         return self._replica.table.cluster_version
 
+    @property
+    def required_level(self) -> int:
+        return max(self.cluster_version, self._replica.proposed_version)
+
     def finalise_if_possible(self) -> None:
         """Raise the cluster version as far as the setting allows, if all members support it."""
         target = min(self._allowed, self._replica.supported)
@@ -84,9 +88,11 @@ class UpgradeFinaliser:
 
 
 def _find_upgrade_blocker(view: ConsensusView, supported: int, target: int) -> str | None:
-    """Describe the member that prevents raising the cluster version to ``target``, or None."""
+    """Describe the node that prevents raising the cluster version to ``target``, or None."""
     if supported < target:
         return f"{view.me.name} supports feature level {supported}"
+    if view.has_learner:
+        return "a new node is being added"
     for other in view.progress:
         if not other.connected or other.level is None:
             return f"{other.member.name} is not connected"

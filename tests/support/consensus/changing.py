@@ -77,9 +77,9 @@ class ChangingNode:
             on_failure=self.failures.append,
         )
         self.engine = self.driver.engine
-        upgrade = UpgradeFinaliser(self.driver, self.replica, allowed=1)
+        self.upgrade = UpgradeFinaliser(self.driver, self.replica, allowed=FEATURE_LEVEL)
         self.changes = ClusterChangeService(
-            self.driver, self, random.Random(name), upgrade, on_drain=self.drains.append
+            self.driver, self, random.Random(name), self.upgrade, on_drain=self.drains.append
         )
         self.driver.start()
 
@@ -126,6 +126,8 @@ class InProcessCluster:
         self.nodes = {}
         self.waiting = {}
         self.declining = set()
+        self.levels = {}
+        """The feature level that a node reports on new links, if not that of this release."""
         self.linked = set()
         members = [member(name) for name in names]
         for name in names:
@@ -142,8 +144,11 @@ class InProcessCluster:
 
     def link(self, one, two):
         self.linked |= {(one.member.id, two.member.id), (two.member.id, one.member.id)}
-        one.driver.connected(two.member.id, info(two.name))
-        two.driver.connected(one.member.id, info(one.name))
+        one.driver.connected(two.member.id, self._describe(two.name))
+        two.driver.connected(one.member.id, self._describe(one.name))
+
+    def _describe(self, name, **more):
+        return info(name, level=self.levels.get(name, FEATURE_LEVEL), **more)
 
     def unlink(self, one, two):
         self.linked -= {(one.member.id, two.member.id), (two.member.id, one.member.id)}
@@ -183,7 +188,7 @@ class InProcessCluster:
 
     def newcomer(self, name, its_id=None):
         """Register a node that waits to be added; any member that dials it finds it."""
-        self.waiting[name] = info(name, cluster_id=None, its_id=its_id)
+        self.waiting[name] = self._describe(name, cluster_id=None, its_id=its_id)
 
     def close(self):
         for node in self.nodes.values():
@@ -235,10 +240,10 @@ class InProcessCluster:
         return await self.until(lambda: node.outcomes.get(number))
 
 
-def info(name, cluster_id="c", its_id=None):
+def info(name, cluster_id="c", its_id=None, level=FEATURE_LEVEL):
     its_id = its_id or f"id-{name}"
     return PeerInfo(
-        name=name, id=its_id, version="1", cluster_id=cluster_id, protocol=1, level=FEATURE_LEVEL
+        name=name, id=its_id, version="1", cluster_id=cluster_id, protocol=1, level=level
     )
 
 
