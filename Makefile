@@ -228,7 +228,7 @@ test-chaos-five:
 	@$(MAKE) test-chaos NODES=5 REPORT=chaos-report/five
 
 test-chaos-mixed:
-	@$(MAKE) test-chaos MIXED=0.5.0 REPORT=chaos-report/mixed
+	@$(MAKE) test-chaos MIXED=0.6.0 REPORT=chaos-report/mixed
 
 test-lives-long:
 	@$(MAKE) test-lives SEEDS=$$((10 * $(or $(SEEDS),4)))

@@ -347,6 +347,8 @@ def check_mixed_cluster(nodes: Nodes, level: int, kept: dict) -> None:
         use_level_5_features(nodes)
     if 4 <= level < 6:
         assert_drops_level_6(nodes)
+    if level >= 6:
+        use_level_6_features(nodes)
     complete_failed_run(first, "by-new")
     complete_failed_run(third, "by-old")
     assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
@@ -494,9 +496,27 @@ async def test_cluster_of_an_earlier_release_is_upgraded_and_rolled_back_under_l
         assert_retains_level_3_state(nodes.url("n2"))
         assert_retains_level_4_state(nodes.url("n2"))
         assert_retains_level_5_state(nodes.url("n2"))
+        assert_retains_level_6_state(nodes.url("n2"))
         assert acquire(nodes.url("n2"), "nightly")["checkpoint"] == 7
         if level >= 3:
             await asyncio.to_thread(run_released_client, nodes.url("n2"), old)
 
     assert load.check() == []
     end_jobs(jobs)
+
+
+async def test_cluster_of_the_previous_feature_level_is_finalised_under_load(
+    nodes, jobs, tmp_path_factory
+):
+    """The upgrade from the newest release finalises only if this build has a higher level."""
+    version = "0.5.0"
+    old, level = released_build(version, tmp_path_factory), RELEASES[version].level
+    await start_release(nodes, old, version)
+    kept = acquire(nodes.url("n1"), "kept")
+    use_level_5_features(nodes)
+
+    async with Load(nodes) as load:
+        await finalise(load, jobs, old, level)
+        assert_still_held(nodes, kept)
+
+    assert load.check() == []

@@ -76,6 +76,8 @@ def test_every_log_entry_has_the_same_effects_as_in_each_published_version(
         wanted |= {"AcquireV4", "RetireJob", "EndHoldOff"}
     if level > 4:
         wanted |= {"AcquireV5", "Superseded", "RenewedAll", "Paused", "ReleasedWithFailure"}
+    if level > 5:
+        wanted |= {"AcquireV6", "RegisterJobV6", "Departed"}
     assert wanted <= set(+seen)
 
 

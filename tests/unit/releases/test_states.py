@@ -102,8 +102,14 @@ def test_the_newest_release_fixture_covers_every_section_of_its_snapshot_format(
     jobs = [job for table in tables for job in table.runs]
     assert any(job.pauses for job in jobs)
     assert any(run.failure for job in jobs for run in job.undone)
-    for field in ("starters", "attempts", "off_starts_wall_ms"):
-        assert any(getattr(one, field) for job in jobs for one in job.schedules), field
+    assert any(job.description for job in jobs)
+    schedules = [schedule for job in jobs for schedule in (*job.schedules, *job.ended)]
+    for field in ("starters", "attempts", "off_starts_wall_ms", "registered_wall_ms"):
+        assert any(getattr(schedule, field) for schedule in schedules), field
+    assert any(job.ended for job in jobs)
+    starters = [starter for schedule in schedules for starter in schedule.starters]
+    for field in ("users", "sharing", "left_wall_ms"):
+        assert any(getattr(starter, field) for starter in starters), field
 
 
 def test_release_0_1_0_refuses_a_newer_snapshot_with_a_cluster_version_error(monkeypatch):
