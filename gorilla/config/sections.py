@@ -185,7 +185,9 @@ class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     """Limits of the HTTP server, and options of its web page."""
 
     max_connections: Annotated[int, Meta(ge=10, le=100_000)] = 4_096
-    """Maximum number of connections; further ones get a 503."""
+    """Maximum number of waiting requests and event streams; further ones get a 503. A node takes
+    three quarters as many connections on top, for other requests and for the waiters of a failed
+    node. It needs a limit of twice as many open files, plus 256."""
     max_watchers: Annotated[int, Meta(ge=0, le=100_000)] = 2_000
     """Maximum number of connections that watch events; further ones get a 503."""
     slow_client_s: Annotated[float, Meta(gt=0, le=300)] = 10.0

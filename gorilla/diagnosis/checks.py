@@ -131,6 +131,7 @@ def check_node_resources(report: NodeReport) -> Iterator[Finding]:
     yield from _check_disk(report.about, report.figures)
     yield from _check_data_owner(report.about, report.figures)
     yield from _check_open_files(report.about, report.figures)
+    yield from _check_file_limit(report.about, report.figures)
     if report.figures.get("gorilla_background_failing"):
         yield bad_finding(
             CheckCategory.BACKGROUND,
@@ -244,6 +245,21 @@ def _check_open_files(subject: str, metrics: Mapping[str, float]) -> Iterator[Fi
             subject,
             f"It has {used:.0f} of at most {most:.0f} files and connections open.",
             "Raise LimitNOFILE of its service, or find out who opens so many connections.",
+        )
+
+
+def _check_file_limit(subject: str, metrics: Mapping[str, float]) -> Iterator[Finding]:
+    lowered = metrics.get("gorilla_http_max_connections", math.inf)
+    configured = metrics.get("gorilla_http_max_connections_configured", 0)
+    if lowered < configured:
+        needed = metrics.get("gorilla_http_files_needed", 0)
+        yield warning_finding(
+            CheckCategory.RESOURCES,
+            subject,
+            f"Its limit of open files lowers http.max_connections from {configured:,.0f} to "
+            f"{lowered:,.0f}, so further waiters are refused.",
+            f"Raise its hard limit to {needed:.0f} (LimitNOFILE in systemd, --ulimit nofile in "
+            "Docker, or ulimit -Hn) and restart it, or lower http.max_connections.",
         )
 
 

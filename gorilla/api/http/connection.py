@@ -1,10 +1,15 @@
 """HTTP connections, and the limit on their number. Each serves its requests sequentially.
 
 An idle connection has no task and no timer. A sweep checks all deadlines once a second.
+
+Near the limit, the server is *crowded*, and closes the connections that matter least. Beyond the
+limit, it still serves one request on a connection if a holder or a monitor may have sent it.
 """
 
 import asyncio
 from collections.abc import Callable
+from enum import IntEnum
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, cast
 
 from typing_extensions import override
@@ -41,6 +46,35 @@ BODY_WAIT_S_MAX: Final = 0.5
 """Maximum time for which starting a fast-path request's handler is postponed until the body
 arrives. Many clients send the body separately, and waiting inside the handler costs more."""
 
+MAKE_ROOM_INTERVAL_S: Final = 0.05
+"""Minimum time between two searches for connections to close."""
+
+CLOSABLE_AFTER_IDLE_S: Final = 1.0
+"""Idle time after which a connection may be closed to make room. Before that, the client's next
+request is likely to be on its way, and would get no response."""
+
+_ESSENTIAL_REQUEST_PREFIXES: Final = (
+    b"PUT /api/",
+    b"DELETE /api/",
+    b"POST /api/v1/batch ",
+    b"GET /_ready",
+    b"GET /metrics",
+)
+"""How extensions, releases and the requests of monitors begin."""
+
+_FIRST_ERROR_STATUS: Final = 400
+_READS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
+
+
+class _Importance(IntEnum):
+    """The order in which connections are closed to make room."""
+
+    PROBE = 0
+    """Its latest request was for ``/_health``; a client that waits long has such a connection."""
+    OTHER = 1
+    HOLDER = 2
+    """It has carried a successful write, such as an acquire or an extension."""
+
 
 class ConnectionRegistry:
     """All connections of a server, and their shared state."""
@@ -68,6 +102,9 @@ class ConnectionRegistry:
         They count towards the connection limit."""
         self.refused: dict[RefusedConnection, float] = {}
         """Connections that are being refused, with the time at which each was opened."""
+        # Of the room that waits and streams can't take, idle connections may use half.
+        self._idle_max = max(0, limits.connections_max - limits.priority_waits_max) // 2
+        self._made_room_s = float("-inf")
         self._loop = asyncio.get_running_loop()
         self._sweeping = RecurringTimer(
             self._loop, "sweep of connections", self._check_deadlines, limits.sweep_s
@@ -77,16 +114,22 @@ class ConnectionRegistry:
     def count(self) -> int:
         return len(self.open) + len(self.unopened)
 
+    @property
+    def is_crowded(self) -> bool:
+        return self.count >= self.limits.connections_max - self._idle_max
+
     def new_protocol(self, *, is_reserved: bool = False) -> asyncio.Protocol:
         """Create the protocol of a new connection, which is counted until ``connection_lost``.
 
         With ``is_reserved``, the connection owns a reservation made by
         :meth:`LoadShedder.reserve_capacity`.
         """
-        if self.count >= self.limits.connections_max:
-            if is_reserved:
-                self.shedding.release_capacity()
-            return RefusedConnection(self, self._respond_over_limit)
+        if self.is_crowded:
+            self._make_room()
+            if self.count >= self.limits.connections_max:
+                if is_reserved:
+                    self.shedding.release_capacity()
+                return _ExcessConnection(self, self._respond_over_limit)
         connection = Connection(self, is_reserved=is_reserved)
         self.open.add(connection)
         return connection
@@ -109,6 +152,23 @@ class ConnectionRegistry:
                 task.cancel()
                 serving[task].close()
 
+    def _make_room(self) -> None:
+        """Close the least important connections, until the server is no longer crowded."""
+        now_s = self._loop.time()
+        if not self._idle_max or now_s - self._made_room_s < MAKE_ROOM_INTERVAL_S:
+            return
+        self._made_room_s = now_s
+        closable = [connection for connection in self.open if connection.is_closable]
+        closable.sort(key=attrgetter("importance", "read_s"))
+        # A burst of clients that will be refused must not cost the holders their connections.
+        holders = sum(connection.importance is _Importance.HOLDER for connection in closable)
+        del closable[len(closable) - min(holders, self._idle_max) :]
+        # Closing a few more than needed leaves room for the arrivals until the next search.
+        wanted_count = self.limits.connections_max - self._idle_max - self._idle_max // 4
+        closing = sum(connection.is_closed for connection in self.open)
+        for connection in closable[: max(0, self.count - closing + 1 - wanted_count)]:
+            connection.close_to_make_room(now_s)
+
     def _respond_over_limit(self, request: bytes) -> bytes:
         if request.startswith(b"GET /_health "):
             return self.shedding.encode_health_response(CLOSE_HEADER)
@@ -122,15 +182,19 @@ class ConnectionRegistry:
         for refused, since_s in list(self.refused.items()):
             if now_s - since_s > self.limits.linger_s:
                 refused.abort()
+        if self.is_crowded:
+            self._make_room()
 
 
 class Connection(ByteChannel):
     """One client's connection. A task serves one request; later bytes wait in the buffer."""
 
     __slots__ = (
+        "_has_written",
         "_head",
         "_is_last",
         "_is_new",
+        "_is_probe",
         "_is_reserved",
         "_is_waiting_for_body",
         "_parser",
@@ -146,6 +210,7 @@ class Connection(ByteChannel):
         self.deadline_s = self.loop.time() + self.limits.head_s_max
         """When the connection's idle timeout expires (loop time); a serving task has its own
         timeouts."""
+        self.read_s = self.loop.time()
         self.delayed: bytes | None = None
         self.refused_s = float("-inf")
         self._shared = connections
@@ -155,7 +220,7 @@ class Connection(ByteChannel):
         connecting."""
         self._is_last = self.limits.keep_alive_s <= 0
         """Whether the connection is closed after the next response."""
-        self._is_waiting_for_body = False
+        self._is_waiting_for_body = self._is_probe = self._has_written = False
         self._task: asyncio.Task[None] | None = None
         self._head: RequestHead | None = None
         """The head of the request in flight."""
@@ -187,6 +252,33 @@ class Connection(ByteChannel):
         self.read_s = self.loop.time()
         self.buffer += data
         self._start_next_request()
+
+    @property
+    def importance(self) -> _Importance:
+        if self._has_written:
+            return _Importance.HOLDER
+        return _Importance.PROBE if self._is_probe else _Importance.OTHER
+
+    @property
+    def is_closable(self) -> bool:
+        """Whether closing could make room soon. Only waits and streams watch for a disconnect."""
+        return self._hung_up is None and not self.is_closed
+
+    def close_to_make_room(self, now_s: float) -> None:
+        """Close now if no request is to be expected, and otherwise after the next response."""
+        self._is_last = True
+        is_idle = self._task is None and not self.buffer and self.delayed is None
+        is_quiet = now_s - self.read_s >= CLOSABLE_AFTER_IDLE_S
+        if is_idle and (is_quiet or self.importance is _Importance.PROBE):
+            self.close()
+
+    def serve_only_request(self, transport: asyncio.Transport, data: bytes) -> None:
+        """Take over a transport to serve the request that begins with ``data``, and then close."""
+        self._is_last = True
+        self._shared.open.add(self)
+        transport.set_protocol(self)
+        self.connection_made(transport)
+        self.data_received(data)
 
     def handle_deadline(self) -> None:
         """Handle the deadline: close an idle connection, or start a request whose body is late."""
@@ -235,7 +327,7 @@ class Connection(ByteChannel):
 
     def _shed_if_overloaded(self) -> bool:
         """At capacity, refuse an acquire without parsing it; return True if it was refused."""
-        if self._is_reserved or self.is_full:
+        if self._is_reserved or self.is_full or self._is_last:
             return False
         shedding = self._shared.shedding
         # Reserving for a request that is not an acquire is harmless: the reservation ends when the
@@ -285,7 +377,7 @@ class Connection(ByteChannel):
                 response = problem_response(BrokenRequestError(head.error), request_id)
                 shared.metrics.observe(UNKNOWN_ROUTE, head.method, response.status, 0.0)
             common = shared.headers.format_lines(request_id)
-            if isinstance(response, StreamResponse):
+            if type(response) is StreamResponse:
                 await response.run(self, head, common)
             elif (rest := self._send_response(response, head, common)) or self.is_full:
                 await self.drain(rest)
@@ -308,6 +400,8 @@ class Connection(ByteChannel):
         self, response: Response, head: RequestHead, common_header_lines: str
     ) -> bytes:
         """Write a response. A long body is returned instead, to be sent with flow control."""
+        self._is_probe = head.target == "/_health"
+        self._has_written |= response.status < _FIRST_ERROR_STATUS and head.method not in _READS
         if self._is_last or response.is_last or not head.keep_alive:
             data = response.encode_head(common_header_lines, CLOSE_HEADER)
         else:
@@ -383,3 +477,23 @@ class RefusedConnection(asyncio.Protocol):
     def abort(self) -> None:
         if self._transport is not None:
             self._transport.abort()
+
+
+class _ExcessConnection(RefusedConnection):
+    """A connection beyond the limit: it is refused, unless its first request is essential."""
+
+    def __init__(self, connections: ConnectionRegistry, respond: Callable[[bytes], bytes]) -> None:
+        super().__init__(connections, respond)
+        self._connections = connections
+
+    @override
+    def data_received(self, data: bytes) -> None:
+        connections, transport = self._connections, self._transport
+        is_first = not self._has_responded and transport is not None and not transport.is_closing()
+        has_room = connections.count < connections.limits.connections_max + REFUSED_CONNECTIONS_MAX
+        if is_first and has_room and data.startswith(_ESSENTIAL_REQUEST_PREFIXES):
+            assert transport is not None
+            del self._refused[self]
+            Connection(connections, is_reserved=False).serve_only_request(transport, data)
+        else:
+            super().data_received(data)

@@ -21,7 +21,7 @@ SEND_BUFFER_BYTES_MAX: Final = 64 * 1024
 """Amount of unsent data above which a client counts as a slow reader."""
 
 REFUSED_CONNECTIONS_MAX: Final = 1_024
-"""Maximum number of excess connections that are sent an error response; further ones are just
+"""Maximum number of excess connections that are sent a response; further ones are just
 closed. It equals the number of connections that can be accepted in one event loop iteration."""
 
 
@@ -30,6 +30,12 @@ class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
 
     connections_max: int = 10_000
     """Maximum number of simultaneous connections; further ones get a 503."""
+    waits_max: int = 10_000
+    """Number of waits and event streams from which new ones get a 503."""
+    priority_waits_max: int = 10_000
+    """The same for waits that have priority, such as those that resume from another node."""
+    descriptors_max: int = 2**31
+    """The sockets of clients get only file descriptors below this number."""
     head_s_max: float = 10.0
     """Timeout for receiving a request's headers, counted from connecting or from their first
     byte."""

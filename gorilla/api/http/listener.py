@@ -13,6 +13,7 @@ of clients.
 
 import asyncio
 import contextlib
+import errno
 import logging
 import os
 import socket
@@ -46,8 +47,12 @@ DISCONNECT_CHECK_ABOVE_PENDING_SOCKETS: Final = 8
 """Number of pending connections above which each is checked for a client disconnect before it is
 opened."""
 
-ACCEPT_PAUSE_S: Final = 0.1
-"""Pause in accepting when the process lacks the resources for another connection."""
+ACCEPT_PAUSE_S: Final = 0.01
+"""Pause in accepting when the process lacks the resources for another connection. It is short,
+because a holder may be waiting in the backlog behind thousands of clients that will be refused."""
+
+PAUSE_LOG_INTERVAL_S: Final = 60.0
+"""Interval between two log lines about such pauses."""
 
 PARKED_SOCKET_IDLE_S_MAX: Final = 5.0
 """Idle time after which a parked socket (accepted under overload, but not yet served) is turned
@@ -73,6 +78,7 @@ class SocketListener:
         self._tls = (
             None if tls is None else TlsAcceptor(connections, tls, self._open_or_defer_connection)
         )
+        self._pause_logged_s = float("-inf")
         self._accepted: deque[socket.socket] = deque()
         self._parked: set[_ParkedSocket] = set()
         self._opening: set[asyncio.Task[None]] = set()
@@ -120,6 +126,7 @@ class SocketListener:
         """Move the kernel's backlog into our own queue, so that the newest can be served first."""
         for _ in range(ACCEPTS_PER_ITERATION_MAX):
             try:
+                self._require_unreserved_descriptor(server_socket)
                 client_socket, _address = server_socket.accept()
             except (BlockingIOError, InterruptedError, ConnectionError):
                 break
@@ -130,9 +137,22 @@ class SocketListener:
             self._accepted.append(client_socket)
         self._dispatching.start_now()
 
+    def _require_unreserved_descriptor(self, server_socket: socket.socket) -> None:
+        """Raise ``OSError`` if the next socket would take a file that the node needs itself.
+
+        The kernel hands out the lowest free descriptor. So this one rule keeps the highest ones
+        free, in whatever state the clients' sockets are.
+        """
+        lowest_free = os.dup(server_socket.fileno())
+        os.close(lowest_free)
+        if lowest_free >= self._connections.limits.descriptors_max:
+            raise OSError(errno.EMFILE, "the remaining open files are reserved for the node")
+
     def _pause_accepting(self, server_socket: socket.socket, error: OSError) -> None:
         """Stop accepting for a moment: trying again at once would keep the node busy."""
-        log.warning("can't accept more connections at the moment: %s", error.strerror or error)
+        if self._loop.time() - self._pause_logged_s >= PAUSE_LOG_INTERVAL_S:
+            self._pause_logged_s = self._loop.time()
+            log.warning("can't accept more connections at the moment: %s", error.strerror or error)
         self._loop.remove_reader(server_socket)
         self._loop.call_later(ACCEPT_PAUSE_S, self._resume_accepting, server_socket)
 
@@ -166,8 +186,8 @@ class SocketListener:
     def _open_or_defer_connection(self, client_socket: socket.socket) -> bool:
         """Open a non-TLS socket and return True; under overload, defer opening (park it)."""
         connections = self._connections
-        has_room = connections.count < connections.limits.connections_max
-        if not (has_room and self._shedding.admission.is_limiting):
+        # A parked socket is never closed to make room.
+        if connections.is_crowded or not self._shedding.admission.is_limiting:
             self._open_connection(client_socket)
             return True
         parked = _ParkedSocket(client_socket, self._loop.time(), self._close_parked_socket)

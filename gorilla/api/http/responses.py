@@ -47,6 +47,13 @@ class BrokenRequestError(ProblemError):
         super().__init__(code, detail)
 
 
+class NoRoomError(ProblemError):
+    """A wait or a stream is refused for lack of connections, so its connection is closed."""
+
+    def __init__(self, detail: str, retry_after_s: float | None) -> None:
+        super().__init__(ProblemCode.OVERLOADED, detail, retry_after_s=retry_after_s)
+
+
 class Response:
     """An HTTP response whose body is fully in memory."""
 
@@ -112,7 +119,7 @@ def problem_response(problem: ProblemError, request_id: str) -> Response:
         retry_after_s = problem.retry_after_s or RETRY_AFTER_S_DEFAULT
         headers = (("Retry-After", str(max(1, math.ceil(retry_after_s)))), *headers)
     is_last = problem.code in _CONNECTION_CLOSING_PROBLEMS or isinstance(
-        problem, BrokenRequestError
+        problem, (BrokenRequestError, NoRoomError)
     )
     return Response(
         kind.status, encode_json(body), PROBLEM_MEDIA_TYPE, headers=headers, close=is_last

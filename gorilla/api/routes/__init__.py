@@ -25,6 +25,7 @@ from gorilla.api.routes.repairs import RepairRoutes
 from gorilla.api.routes.results import ResultRoutes
 from gorilla.api.routes.sessions import SessionRoutes
 from gorilla.api.routes.tokens import TokenRoutes
+from gorilla.api.waiting_room import WaitingRoom
 
 
 def all_routes(
@@ -44,7 +45,7 @@ def all_routes(
         JobPauseRoutes(deps),
         SessionRoutes(deps),
         PolicyRoutes(deps),
-        None if feed is None else EventRoutes(feed),
+        None if feed is None else EventRoutes(feed, WaitingRoom(deps)),
         HistoryRoutes(deps),
         None if audit is None else IncidentRoutes(audit),
         ClusterRoutes(deps),

@@ -19,6 +19,7 @@ from gorilla.api.parameters import (
     RequestParameter,
     name_parameter,
 )
+from gorilla.api.waiting_room import WaitingRoom
 from gorilla.wire.events import (
     EVENT_BODIES,
     EVENT_NUMBER_MAX,
@@ -50,8 +51,9 @@ async def _parse_last_event_id(call: ApiCall) -> int | None:
 class EventRoutes(RouteGroup):
     tag = "events"
 
-    def __init__(self, feed: EventFeed) -> None:
+    def __init__(self, feed: EventFeed, room: WaitingRoom) -> None:
         self._feed = feed
+        self._room = room
 
     @route(
         "GET",
@@ -113,8 +115,9 @@ class EventRoutes(RouteGroup):
             types=types,
             visible_prefixes=call.caller.visible_prefixes,
         )
-        self._feed.require_capacity()
+        self._room.admit_stream()
         start = await self._feed.events.start(after)
+        self._room.admit_stream()  # other streams may have opened meanwhile
         cancel: list[Callable[[], None]] = []
 
         def opened(stream: StreamResponse) -> None:

@@ -58,6 +58,7 @@ from gorilla.api.run_outcomes import (
     WorkReport,
     parse_outcome_leniently,
 )
+from gorilla.api.waiting_room import WaitingRoom
 from gorilla.domain import holders
 from gorilla.domain.access import Right
 from gorilla.domain.commands import SHARED
@@ -149,6 +150,7 @@ class LockRoutes(RouteGroup):
     def __init__(self, deps: ApiDependencies) -> None:
         self._locks = deps.locks
         self._reader = AcquireRequestParser(deps.locks, HeavyRequestThrottle(deps.commands))
+        self._room = WaitingRoom(deps)
         self._concerns = deps.overviews.concerns
         self._spellings = deps.overviews.spellings
         self._incidents = None if deps.audit is None else deps.audit.trail.incidents
@@ -504,7 +506,10 @@ class LockRoutes(RouteGroup):
         caller, request = call.caller, call.request
         if caller is not UNRESTRICTED_CALLER:
             await self._authorise_acquire(caller, parsed)
-        call.admit_acquire(may_wait=bool(parsed.wait_ms))
+        if parsed.wait_ms:
+            self._room.admit_wait(call, parsed)
+        else:
+            call.admit_acquire(may_wait=False)
         acquiring = self._locks.acquire(
             lock=parsed.locks if parsed.is_group or parsed.is_any else parsed.locks[0],
             holder=parsed.holder,
@@ -537,8 +542,7 @@ class LockRoutes(RouteGroup):
             if caller.is_invalidated:
                 await self._locks.undo_undelivered_grant(outcome, parsed.key)
                 caller.check_valid()
-        outcome = call.unwrap_replayed(outcome)
-        if isinstance(outcome, kind):
+        if isinstance(outcome, kind) or isinstance(outcome := call.unwrap_replayed(outcome), kind):
             return outcome
         raise self._acquire_problem(call, parsed, outcome)
 

@@ -20,6 +20,7 @@ from prometheus_client import CollectorRegistry, Metric, ProcessCollector
 from prometheus_client.registry import Collector
 from typing_extensions import override
 
+from gorilla.api.http.capacity import count_files_needed
 from gorilla.api.http.streams import StreamEndReason
 from gorilla.api.http.tls import TlsCounts
 from gorilla.api.key_shares import find_fullest_shares, name_identity
@@ -236,6 +237,26 @@ def _fullest_key_shares(node: MetricSources) -> MetricValue:
 METRICS: Final = (
     MetricDeclaration(
         "gauge", "http_connections", "Open connections of clients.", lambda node: node.connections()
+    ),
+    MetricDeclaration(
+        "gauge",
+        "http_max_connections",
+        "How many waits and event streams this node takes: the setting http.max_connections, or "
+        "less if the limit of open files lowers it.",
+        lambda node: node.services.http_limits.waits_max,
+    ),
+    MetricDeclaration(
+        "gauge",
+        "http_files_needed",
+        "The limit of open files that the setting http.max_connections needs, with all the room "
+        "that the node keeps on top of it.",
+        lambda node: count_files_needed(node.services.max_connections),
+    ),
+    MetricDeclaration(
+        "gauge",
+        "http_max_connections_configured",
+        "The setting http.max_connections.",
+        lambda node: node.services.max_connections,
     ),
     MetricDeclaration(
         "gauge",

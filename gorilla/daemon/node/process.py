@@ -17,6 +17,12 @@ from prometheus_client import CollectorRegistry
 
 from gorilla.api.app import Api
 from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.http.capacity import (
+    count_files_needed,
+    plan_capacity,
+    raise_file_limit,
+    read_file_limit,
+)
 from gorilla.api.http.server import HttpServer, ListenError
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
@@ -50,7 +56,7 @@ from gorilla.daemon.node.metrics import (
     RaftMetrics,
     register_metrics,
 )
-from gorilla.daemon.node.services import NodeServices, http_limits
+from gorilla.daemon.node.services import NodeServices
 from gorilla.daemon.node.startup import (
     StartupAbortedError,
     StartupReadProgress,
@@ -114,6 +120,8 @@ def run_node(config: ClusterConfig, node_name: str, notes: Sequence[str] = ()) -
     node_log = set_up_logging(config.log.level, config.log.format, node_name)
     for note in notes:
         log.warning("%s", note)
+    raise_file_limit()
+    _warn_if_files_lower_connections(config.http.max_connections)
     try:
         check_library()
         return uvloop.run(
@@ -123,6 +131,20 @@ def run_node(config: ClusterConfig, node_name: str, notes: Sequence[str] = ()) -
         raise CommandError(str(error), ExitCode.REMOVED) from error
     except STARTUP_FAILURES as error:
         raise CommandError(_describe_startup_failure(error, config.data_dir(node_name))) from error
+
+
+def _warn_if_files_lower_connections(max_connections: int) -> None:
+    files = read_file_limit()
+    lowered = plan_capacity(max_connections, files).waits_max
+    if lowered < max_connections:
+        log.warning(
+            "the limit of %d open files lowers http.max_connections from %d to %d: raise the hard "
+            "limit to %d (LimitNOFILE in systemd, --ulimit nofile in Docker, or ulimit -Hn)",
+            files,
+            max_connections,
+            lowered,
+            count_files_needed(max_connections),
+        )
 
 
 def _describe_startup_failure(error: Exception, directory: Path) -> str:
@@ -364,7 +386,7 @@ class NodeProcess:
                 snapshots=services.snapshots,
                 membership=membership,
                 feed=services.feed,
-                limits=http_limits(self._config),
+                limits=services.http_limits,
             )
         )
         bind = self._member.http_bind

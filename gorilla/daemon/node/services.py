@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
 from gorilla.api.events.feed import EventFeed
+from gorilla.api.http.capacity import plan_capacity, read_file_limit
 from gorilla.api.http.limits import HttpLimits
 from gorilla.config import ClusterConfig
 from gorilla.daemon.node.access import build_access_control, build_trusted_issuers
@@ -156,9 +157,9 @@ class NodeServices:
         self.overviews = OverviewService(self.locks, reads, self.events, loop, concerns)
         self.sessions = SessionService(commands, reads)
         self.tokens = TokenService(commands, reads)
-        self.feed = EventFeed(
-            EventService(self.events, consensus, self.cluster), http_limits(config)
-        )
+        self.max_connections = config.http.max_connections
+        self.http_limits = http_limits(config)
+        self.feed = EventFeed(EventService(self.events, consensus, self.cluster), self.http_limits)
 
         # Watchers of the cluster's state.
         self._members = MembershipRecorder(consensus, replica, proposals)
@@ -264,7 +265,7 @@ def _lock_concern_settings(config: ClusterConfig) -> ConcernSettings:
 def http_limits(config: ClusterConfig) -> HttpLimits:
     http = config.http
     return HttpLimits(
-        connections_max=http.max_connections,
+        **plan_capacity(http.max_connections, read_file_limit())._asdict(),
         head_s_max=http.slow_client_s,
         body_s_max=http.slow_client_s,
         reader_s_max=http.slow_client_s,

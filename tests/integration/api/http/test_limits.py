@@ -146,7 +146,7 @@ async def test_connections_beyond_the_limit_get_503_until_others_close() -> None
                 writer.write(HEALTH)
                 assert (await read_raw(reader)).status == 200
             async with raw_connection(api.port) as (third, ask_third):
-                ask_third.write(READY)
+                ask_third.write(b"GET /api/v1/locks HTTP/1.1\r\nHost: gorilla\r\n\r\n")
                 refused = await read_raw(third)
             async with raw_connection(api.port) as (probe, ask_probe):
                 ask_probe.write(HEALTH)

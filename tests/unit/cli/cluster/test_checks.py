@@ -554,6 +554,20 @@ def test_slow_disk_and_nearly_exhausted_file_descriptors_are_reported():
     assert "900 of at most 1024" in found(check_machines(seen), CheckCategory.RESOURCES)[0][2]
 
 
+@pytest.mark.parametrize(("taken", "grades"), [(756.0, ["warning"]), (4096.0, [])])
+def test_a_file_limit_that_lowers_max_connections_is_reported(taken, grades):
+    figures = {
+        "gorilla_http_max_connections": taken,
+        "gorilla_http_max_connections_configured": 4096.0,
+        "gorilla_http_files_needed": 8448.0,
+    }
+    seen = evidence(AddressProbeResult(**struct_fields(node("n1"), metrics=figures)))
+
+    told = found(check_machines(seen), CheckCategory.RESOURCES)
+    assert [grade for grade, _, _ in told] == grades
+    assert all("from 4,096 to 756" in text for _, _, text in told)
+
+
 def test_two_urls_of_one_node_count_as_a_single_endpoint():
     respelled = msgspec.structs.replace(node("n1"), url="http://localhost:4000")
 
