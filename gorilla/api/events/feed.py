@@ -99,6 +99,8 @@ class EventFeed:
     def __init__(self, events: EventService, limits: HttpLimits) -> None:
         self.events = events
         self.counts = EventStreamCounters()
+        self.watcher_count = 0
+        """The number of open event streams; every wait reads it."""
         self._source = events.source
         self._limits = limits
         self._loop = asyncio.get_running_loop()
@@ -122,11 +124,6 @@ class EventFeed:
             limits.sweep_s,
             lambda: self._watchers,
         )
-
-    @property
-    def watcher_count(self) -> int:
-        """The number of open event streams."""
-        return len(self._watchers)
 
     def require_capacity(self) -> None:
         """Refuse a new watcher if the node has reached its limit.
@@ -168,6 +165,7 @@ class EventFeed:
 
         """
         watcher = self._watchers[stream] = Watcher(stream, event_filter, position)
+        self.watcher_count = len(self._watchers)
         self.counts.opened += 1
         retry_ms = (
             RECONNECT_DELAY_MS_MIN
@@ -181,6 +179,7 @@ class EventFeed:
     def remove(self, stream: StreamResponse, reason: StreamEndReason) -> None:
         """Remove a stream that has ended."""
         del self._watchers[stream]
+        self.watcher_count = len(self._watchers)
         self.counts.ended[reason] += 1
         if not self._watchers:
             self._sweeping.stop()

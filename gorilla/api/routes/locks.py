@@ -506,8 +506,12 @@ class LockRoutes(RouteGroup):
         caller, request = call.caller, call.request
         if caller is not UNRESTRICTED_CALLER:
             await self._authorise_acquire(caller, parsed)
+        hung_up = None  # only waiting requests are watched for a disconnect
         if parsed.wait_ms:
             self._room.admit_wait(call, parsed)
+            hung_up = request.disconnect_future()
+            if caller is not UNRESTRICTED_CALLER:
+                hung_up = caller.resolve_on_invalidation(hung_up)
         else:
             call.admit_acquire(may_wait=False)
         acquiring = self._locks.acquire(
@@ -528,10 +532,7 @@ class LockRoutes(RouteGroup):
             origin=parsed.origin,
             outer=parsed.outer,
             key=parsed.key,
-            # Only waiting requests are watched for a disconnect.
-            hung_up=caller.resolve_on_invalidation(request.disconnect_future())
-            if parsed.wait_ms
-            else None,
+            hung_up=hung_up,
             is_gone=request.is_disconnected,
         )
         if caller is UNRESTRICTED_CALLER:
