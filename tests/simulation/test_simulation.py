@@ -31,6 +31,8 @@ SEEDS = {
     "partition5": 2,
     "links": 3,
     "links5": 2,
+    "limping": 4,
+    "limping5": 2,
     "power": 4,
     "snapshots": 4,
     "snapshots5": 1,

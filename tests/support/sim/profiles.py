@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field, replace
 
+from gorilla.consensus.peers.network import PeerOptions
 from gorilla.domain.limits import (
     EVENTS_REMEMBERED_MAX,
     IDEMPOTENCY_KEY_RETENTION_MS,
@@ -44,6 +45,8 @@ class Profile:
     slow_s: float = 0.6
     append_bytes: int = 2_500
     """Size of one append between peers; an entry is at most half as large."""
+    unsent_bytes_max: int = PeerOptions.unsent_bytes_max
+    """The backlog of a slow link at which the sender aborts its connection."""
     resends: bool = False
     """Whether leaders resend entries in flight, as those of release 0.2.0 do (H51)."""
     patience_s: tuple[float, float] = (0.6, 2.5)
@@ -222,6 +225,22 @@ _VOUCHING = replace(
     retain=3,
     chunk_bytes=512,
     rotate_bytes=1_200,
+)
+
+_LIMPING = Profile(
+    name="limping",  # slow disks and links, beside other faults and each other
+    faults={"limp_disk": 8, "limp_link": 8, "transfer": 1, "compact": 1, "member_replace": 0.5}
+    | {"crash": 1, "crash_leader": 1, "power": 1, "partition": 1, "reset": 1, "pause": 1},
+    fault_gap_s=4.0,
+    duration_s=30.0,
+    think_s=0.15,
+    waits_s=(0.2, 6.0),
+    calm_s=3.0,
+    compact_after=60,
+    retain=20,
+    chunk_bytes=512,
+    unsent_bytes_max=30_000,
+    is_searched=False,
 )
 
 _BASE = (
@@ -471,6 +490,7 @@ _BASE = (
         compact_after=40,
         retain=10,
     ),
+    _LIMPING,
     _VERSIONS,
     replace(
         _VERSIONS,

@@ -1,10 +1,13 @@
 """One simulation run: builds the cluster, injects faults, heals it, and checks the result."""
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any
 
 from gorilla.api.events import feed as event_feed
+from gorilla.consensus.journal import segments
 from gorilla.consensus.raft import library, offers
 from gorilla.consensus.raft.membership import RemovedError
 from gorilla.consensus.snapshots import shipping
@@ -79,7 +82,7 @@ class World(RequestCarrier):
         super().__init__(Scheduler(seed, is_tracing=is_tracing))
         self.history.key_kept_ms = profile.key_kept_ms
         weather = LatencyModel(*profile.peer_way_s, profile.slow, profile.slow_s)
-        self.network = Network(self.scheduler, weather)
+        self.network = Network(self.scheduler, weather, profile.unsent_bytes_max)
         self.resources = [f"lock-{number}" for number in range(profile.resources)]
         self.recording = Recording(self)
         for machine in make_machines(self):
@@ -138,6 +141,7 @@ class World(RequestCarrier):
             ),
             upgrades.patch_command_levels(is_upgraded=self.profile.is_upgraded),
             self.recording.shortened_intervals(),
+            replaced(segments, time=SimpleNamespace(perf_counter=self._read_process_time)),
             replaced(event_feed, CHUNK_EVENTS_MAX=PIECE_EVENTS),
             without_collector(),
         ):
@@ -154,6 +158,11 @@ class World(RequestCarrier):
             self._counts(),
             list(self.scheduler.trace),
         )
+
+    def _read_process_time(self) -> float:
+        """Return the true time that the running process has reached, without any cost."""
+        loop = asyncio.get_running_loop()
+        return next(node.machine.clock.true_s for node in self.nodes.values() if node.runs(loop))
 
     def _run(self) -> None:
         for node in self.nodes.values():
@@ -220,7 +229,7 @@ class World(RequestCarrier):
     def _is_healthy(self) -> bool:
         return (
             len(self.leaders()) == 1
-            and all(node.is_up for node in self.nodes.values())
+            and all(node.is_up and not node.machine.clock.ahead_s for node in self.nodes.values())
             and not any(operator.is_busy for operator in self.operators)
             and not any(one in self.nodes for one in self.removed())
         )
@@ -344,7 +353,7 @@ class World(RequestCarrier):
     def sends(self, node: str, peer: str, message: dict[str, Any]) -> None:
         """Put a node's message on the network."""
         self.says(node, peer, message)
-        self.network.send(node, peer, message)
+        self.network.send(node, peer, message, self.nodes[node].machine.clock.true_s)
 
     def level_of(self, peer: str) -> int:
         """Return the feature level of the process on a node."""

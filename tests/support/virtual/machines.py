@@ -31,34 +31,50 @@ class Machine:
         """The transports of the process's open connections."""
         self.is_up = True
         self.loop = SocketLoop(self, net)
-        self._scheduler = scheduler
+        self.scheduler = scheduler
         self._busy_until = 0.0
         self._held: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
 
     @property
     def now(self) -> float:
-        """True simulated time (seconds)."""
-        return self._scheduler.now
+        """The true simulated time that the process has reached (seconds)."""
+        return self.clock.true_s
 
     def post(self, delay_s: float, call: Callable[..., object], *args: Any) -> object:
         """Schedule a call in the machine's process after a delay."""
-        return self._scheduler.after(delay_s, self._enter, call, args)
+        return self.post_at(self.now + max(delay_s, 0.0), call, *args)
+
+    def post_at(self, true_s: float, call: Callable[..., object], *args: Any) -> object:
+        """Schedule a call in the machine's process at a true time."""
+        return self.scheduler.at(true_s, self._enter, call, args)
 
     def begin(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a coroutine as a task in the machine's process."""
         return self.loop.create_task(work)
 
+    def supervise(self, work: Coroutine[Any, Any, object]) -> None:
+        """Start a task that nobody awaits; an exception in it fails the test."""
+        self.begin(work).add_done_callback(lambda task: task.cancelled() or task.result())
+
     def block(self, seconds: float) -> None:
         """Block the process for some seconds; its events are queued meanwhile, in order."""
-        now = self._scheduler.now
+        now = self.scheduler.now
         if not self._busy_until:
-            self._scheduler.after(seconds, self._unblock)
+            self.scheduler.after(seconds, self._unblock)
         self._busy_until = max(self._busy_until, now) + seconds
 
+    def stall(self, seconds: float) -> None:
+        """Block the running thread as a system call does: it goes on at a later time."""
+        if self.loop.thread_stalled_s is not None:
+            self.loop.thread_stalled_s += seconds
+        else:
+            self.clock.stall(seconds)
+            self.block(seconds)
+
     def _unblock(self) -> None:
-        left_s = self._busy_until - self._scheduler.now
+        left_s = self._busy_until - self.scheduler.now
         if left_s > 0:
-            self._scheduler.after(left_s, self._unblock)
+            self.scheduler.after(left_s, self._unblock)
             return
         self._busy_until = 0.0
         while self._held and not self._busy_until:

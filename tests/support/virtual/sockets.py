@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from typing_extensions import override
 
+from tests.support.sim.machine.bottleneck import Bottleneck
+
 if TYPE_CHECKING:
     from tests.support.virtual.machines import Machine
 
@@ -27,6 +29,8 @@ class Net:
     """Partitioned machines; everything sent to or from them is lost."""
     written: dict[Direction, list[bytes]] = field(default_factory=lambda: defaultdict(list))
     """Every write to a socket, by direction."""
+    bottlenecks: dict[Direction, Bottleneck] = field(default_factory=dict)
+    """The slow links; several directions may share one."""
 
     def carry(
         self,
@@ -37,9 +41,9 @@ class Net:
         not_before: float = 0.0,
     ) -> float:
         """Schedule a call on ``far`` after the latency, unless it is cut off; return its time."""
-        there_at = max(near.now + self.one_way_s(near.name, far.name), not_before)
+        there_at = max(near.scheduler.now + self.one_way_s(near.name, far.name), not_before)
         if not self.cut_off & {near.name, far.name}:
-            far.post(there_at - near.now, call, *args)
+            far.post_at(there_at, call, *args)
         return there_at
 
 
@@ -52,6 +56,8 @@ class Transport(asyncio.Transport):
         self._protocol: asyncio.Protocol | None = None
         self._there_at = 0.0
         """When the last write arrives."""
+        self._deferred = 0
+        """How many writes wait for the end of a stall."""
         self._is_closed = False
         self.other: Transport
 
@@ -64,13 +70,36 @@ class Transport(asyncio.Transport):
 
     @override
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if not self._is_closed:
+        if data and not self._is_closed:
             piece = bytes(data)
             self._net.written[self._near.name, self._far.name].append(piece)
-            self._send(self.other.arrived, piece)
+            self._send(piece)
 
-    def _send(self, call: Callable[..., object], *args: Any) -> None:
-        """Call something at the other end, after all that was sent before."""
+    @property
+    def _bottleneck(self) -> Bottleneck | None:
+        return self._net.bottlenecks.get((self._near.name, self._far.name))
+
+    def _send(self, data: bytes) -> None:
+        """Send data, or the end of the stream if it is empty, once the process has got this far."""
+        if self._near.clock.ahead_s or self._deferred:
+            self._deferred += 1
+            self._near.scheduler.at(self._near.now, self._send_deferred, data)
+        else:
+            self._transmit(data)
+
+    def _send_deferred(self, data: bytes) -> None:
+        self._deferred -= 1
+        self._transmit(data)
+
+    def _transmit(self, data: bytes) -> None:
+        if (bottleneck := self._bottleneck) is None:
+            self._carry(data)
+        else:
+            bottleneck.send(self, data, lambda packet, _is_last: self._carry(packet))
+
+    def _carry(self, data: bytes) -> None:
+        """Deliver data or the end of the stream, after all that was sent before."""
+        call, args = (self.other.arrived, (data,)) if data else (self.other.lost, ())
         self._there_at = self._net.carry(
             self._near, self._far, call, *args, not_before=self._there_at
         )
@@ -83,10 +112,16 @@ class Transport(asyncio.Transport):
     @override
     def close(self) -> None:
         if not self._is_closed:
-            self._send(self.other.lost)
+            self._send(b"")
             self._near.loop.call_soon(self.lost)
 
-    abort = write_eof = close
+    write_eof = close
+
+    @override
+    def abort(self) -> None:
+        if not self._is_closed and (bottleneck := self._bottleneck) is not None:
+            bottleneck.discard(self)
+        self.close()
 
     def lost(self) -> None:
         """Mark the connection as closed, and notify the protocol."""
@@ -102,11 +137,12 @@ class Transport(asyncio.Transport):
 
     @override
     def get_write_buffer_size(self) -> int:
-        return 0
+        bottleneck = self._bottleneck
+        return 0 if bottleneck is None else bottleneck.unsent_bytes(self)
 
     @override
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """Nothing to do: what is written has left."""
+        """Nothing to do: writing is never paused."""
 
     @override
     def pause_reading(self) -> None:

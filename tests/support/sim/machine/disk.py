@@ -22,8 +22,10 @@ class KilledError(BaseException):
 class MachineDisk:
     """Injects faults into one node's :class:`SimDisk`, across restarts of its process."""
 
-    def __init__(self, rng: random.Random, spend: Callable[[float], None]) -> None:
-        """Use ``rng`` for randomness, and call ``spend`` with the seconds that a sync blocks."""
+    def __init__(
+        self, rng: random.Random, spend: Callable[[float], None], stall: Callable[[float], None]
+    ) -> None:
+        """Use ``rng`` for randomness; ``spend`` and ``stall`` get the seconds that a sync takes."""
         self.files = SimDisk()
         self.files.page_bytes = PAGE_BYTES
         self.marks = SimDisk()
@@ -31,12 +33,16 @@ class MachineDisk:
         self.failed = {"disk full": 0, "disk failed": 0}
         """How many operations failed, by kind of fault."""
         self.slow_s = 0.0
+        """How long each sync delays the process's later events."""
+        self.stall_s = 0.0
+        """How long each sync stalls its thread, which also delays the rest of the current event."""
         self.is_dead = False
         self.dies_of_power_loss = False
         self.is_faulty = False
         """An operation was made to fail, so its process may stop by itself."""
         self._rng = rng
         self._spend = spend
+        self._stall = stall
         self._dies_in: int | None = None
         self._is_full = False
 
@@ -64,7 +70,7 @@ class MachineDisk:
 
     def mend(self) -> None:
         """Clear all injected faults."""
-        self.slow_s = 0.0
+        self.slow_s = self.stall_s = 0.0
         self._is_full = False
         self._dies_in = None
         self.files._faults.clear()
@@ -94,6 +100,8 @@ class MachineDisk:
             self.failed["disk full"] += 1
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         if operation.startswith("sync") and operation.endswith("after"):
+            if self.stall_s:
+                self._stall(self.stall_s)
             self._spend(self._rng.uniform(*SYNC_S) + self.slow_s)
         if self._dies_in is not None:
             self._dies_in -= 1

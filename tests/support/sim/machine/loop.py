@@ -43,6 +43,8 @@ class NodeLoop(asyncio.AbstractEventLoop):
         self._draining = False
         self._closed = False
         self._tasks: dict[asyncio.Task[Any], None] = {}
+        self.thread_stalled_s: float | None = None
+        """How long the job that runs in an executor has waited for a disk; None outside a job."""
 
     # Time and callbacks
 
@@ -138,11 +140,14 @@ class NodeLoop(asyncio.AbstractEventLoop):
         self, future: asyncio.Future[Any], func: Callable[..., Any], args: tuple[Any, ...]
     ) -> None:
         tell: Callable[[Any], None] = future.set_result
+        self.thread_stalled_s = 0.0
         try:
             result: Any = func(*args)
         except Exception as error:
             tell, result = future.set_exception, error
-        self._post(self._rng.uniform(0.0, WORK_S_MAX), tell, result)
+        finally:
+            stalled_s, self.thread_stalled_s = self.thread_stalled_s, None
+        self._post(stalled_s + self._rng.uniform(0.0, WORK_S_MAX), tell, result)
 
     @override
     def call_exception_handler(self, context: dict[str, Any]) -> None:

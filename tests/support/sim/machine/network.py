@@ -8,14 +8,19 @@ is reset first.
 
 import random
 from collections import deque
+from functools import partial
 from typing import Any, Protocol
 
 import msgspec
 
+from tests.support.sim.machine.bottleneck import Bottleneck, Direction
 from tests.support.sim.machine.scheduler import Scheduler
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
+
+Connection = tuple[str, str, int]
+"""One direction of a connection: its sender, its receiver and its number."""
 
 
 class Endpoint(Protocol):
@@ -79,18 +84,21 @@ class LatencyModel:
 class Network:
     """All connections of the cluster."""
 
-    def __init__(self, scheduler: Scheduler, weather: LatencyModel) -> None:
+    def __init__(self, scheduler: Scheduler, weather: LatencyModel, unsent_bytes_max: int) -> None:
         self._scheduler = scheduler
         self._rng = scheduler.random("network")
         self.weather = self.usual_weather = weather
         self._nodes: dict[str, Endpoint] = {}
         self._blocked: dict[tuple[str, str], None] = {}
         self._side: dict[tuple[str, str], int] = {}
-        self._queues: dict[tuple[str, str, int], deque[tuple[float, bytes]]] = {}
+        self._queues: dict[Connection, deque[tuple[float, bytes]]] = {}
+        self._bottlenecks: dict[tuple[str, str], Bottleneck] = {}
+        self._unsent_bytes_max = unsent_bytes_max
         self._epoch = 0
         self.doubles_until = 0.0
         """Until when offers arrive twice (true seconds)."""
         self.counts = dict.fromkeys(("connections", "messages", "messages held", "doubled"), 0)
+        self.counts["slow links aborted"] = 0
 
     def join(self, node: Endpoint) -> None:
         """Add a node; from now on it is dialled by, and dials, those that want it."""
@@ -152,43 +160,77 @@ class Network:
 
     def _close(self, a: str, b: str, epoch: int) -> None:
         if self._side.get((a, b)) == epoch:
-            del self._side[a, b]
-            self._queues.pop((b, a, epoch), None)
+            self._drop_side(a, b, epoch)
             self._scheduler.note("disconnect", a, b, epoch)
             if a in self._nodes:
                 self._nodes[a].link_down(b)
+
+    def _drop_side(self, a: str, b: str, epoch: int) -> None:
+        del self._side[a, b]
+        self._queues.pop((b, a, epoch), None)
+        if (a, b) in self._bottlenecks:
+            self._bottlenecks[a, b].discard((a, b, epoch))
 
     def lost(self, node: str) -> None:
         """Break the connections of a node whose process ended; each peer notices after a delay."""
         for (a, b), epoch in list(self._side.items()):
             if a == node:
-                del self._side[a, b]
-                self._queues.pop((b, a, epoch), None)
+                self._drop_side(a, b, epoch)
             elif b == node:
                 self._scheduler.after(self._rng.uniform(0, 0.8), self._close, a, b, epoch)
 
     # Messages
 
-    def send(self, sender: str, receiver: str, message: dict[str, Any]) -> None:
-        """Put a message on the current connection, or drop it when there is none."""
+    def send(
+        self, sender: str, receiver: str, message: dict[str, Any], leaves_at: float = 0.0
+    ) -> None:
+        """Put a message on the current connection, or drop it when there is none.
+
+        ``leaves_at`` is the true time that the sender has reached, if it has stalled.
+        """
         epoch = self._side.get((sender, receiver))
         if epoch is None:
             return
-        key = (sender, receiver, epoch)
+        sending = ((sender, receiver, epoch), _encode(message), message.get("type") == "offer")
+        if leaves_at > self._scheduler.now:
+            self._scheduler.at(leaves_at, self._transmit, *sending)
+        else:
+            self._transmit(*sending)
+
+    def _transmit(self, key: Connection, data: bytes, is_offer: bool) -> None:
+        sender, receiver, epoch = key
+        if self._side.get((sender, receiver)) != epoch:
+            return
+        bottleneck = self._bottlenecks.get((sender, receiver))
+        if bottleneck is None:
+            self._carry(key, data, is_offer)
+        elif bottleneck.unsent_bytes(key) + len(data) > self._unsent_bytes_max:
+            self.counts["slow links aborted"] += 1
+            self.reset(sender, receiver)
+        else:
+            bottleneck.send(key, data, partial(self._passed, key, data, is_offer))
+
+    def _passed(
+        self, key: Connection, data: bytes, is_offer: bool, _packet: bytes, is_last: bool
+    ) -> None:
+        if is_last:
+            self._carry(key, data, is_offer)
+
+    def _carry(self, key: Connection, data: bytes, is_offer: bool) -> None:
         queue = self._queues.setdefault(key, deque())
         ready = self._scheduler.now + self.weather.latency(self._rng)
         if queue:
             ready = max(ready, queue[-1][0])
         was_empty = not queue
         self.counts["messages"] += 1
-        queue.append((ready, _encode(message)))
-        if message.get("type") == "offer" and self._scheduler.now < self.doubles_until:
+        queue.append((ready, data))
+        if is_offer and self._scheduler.now < self.doubles_until:
             self.counts["doubled"] += 1
             queue.append(queue[-1])
         if was_empty:
             self._scheduler.after(ready - self._scheduler.now, self._arrive, key)
 
-    def _arrive(self, key: tuple[str, str, int]) -> None:
+    def _arrive(self, key: Connection) -> None:
         queue = self._queues.get(key)
         if not queue:
             return
@@ -208,6 +250,22 @@ class Network:
             self._scheduler.note(sender, "->", receiver, brief(message))
         self._nodes[receiver].deliver(sender, message)
 
+    # Slow links
+
+    def throttle(self, node: str, direction: Direction, bytes_per_s: float) -> Bottleneck:
+        """Limit what a node receives or sends, except on links that are slow already."""
+        bottleneck = Bottleneck(self._scheduler, bytes_per_s)
+        for peer in self._nodes:
+            ends = (peer, node) if direction == "in" else (node, peer)
+            self._bottlenecks.setdefault(ends, bottleneck)
+        return bottleneck
+
+    def unthrottle(self, repaired: Bottleneck) -> None:
+        """Remove a limit of :meth:`throttle`; its backlog is sent at once."""
+        links = self._bottlenecks.items()
+        self._bottlenecks = {ends: link for ends, link in links if link is not repaired}
+        repaired.open_up()
+
     # Partitions
 
     def block(self, sender: str, receiver: str) -> None:
@@ -226,6 +284,8 @@ class Network:
     def calm_down(self) -> None:
         """Stop delaying messages, since lasting slowness would be a lasting fault."""
         self.weather = self.usual_weather = LatencyModel(slow=0.0)
+        for bottleneck in list(self._bottlenecks.values()):
+            self.unthrottle(bottleneck)
 
     def reset_blocked(self) -> None:
         """Break the connections that are blocked, as a timeout of TCP would."""

@@ -57,9 +57,13 @@ class Scheduler:
 
     def after(self, delay_s: float, call: Callable[..., object], *args: Any) -> Event:
         """Run ``call`` when ``delay_s`` seconds have passed."""
+        return self.at(self.now + max(delay_s, 0.0), call, *args)
+
+    def at(self, true_s: float, call: Callable[..., object], *args: Any) -> Event:
+        """Run ``call`` at a true time, after the calls that were scheduled for that time before."""
         event = Event(call, args)
         self._count += 1
-        heapq.heappush(self._heap, (self.now + max(delay_s, 0.0), self._count, event))
+        heapq.heappush(self._heap, (true_s, self._count, event))
         return event
 
     def run(self, until: float, stop: Callable[[], bool] | None = None) -> None:
@@ -88,7 +92,12 @@ class Scheduler:
 
 
 class NodeClock:
-    """A machine's monotonic and wall clocks, with their own drift and offset."""
+    """A machine's monotonic and wall clocks, with their own drift and offset.
+
+    An event can't be suspended while its process waits for a slow disk. Instead, the machine runs
+    ahead of the simulation: the rest of the event sees the time at which the stall ends, and
+    whatever it sends leaves then.
+    """
 
     def __init__(
         self,
@@ -104,12 +113,28 @@ class NodeClock:
         self.rate = rate
         self.offset_s = offset_s
         self._wall_ms = wall_ms
+        self.stalled_until = 0.0
+        """The true time at which the last stall ends."""
+
+    @property
+    def true_s(self) -> float:
+        """The true time that the machine's process has reached."""
+        return max(self._scheduler.now, self.stalled_until)
+
+    @property
+    def ahead_s(self) -> float:
+        """How far a stall has taken the machine's process ahead of the simulation."""
+        return self.true_s - self._scheduler.now
+
+    def stall(self, seconds: float) -> None:
+        """Let time pass for this machine within the current event."""
+        self.stalled_until = self.true_s + seconds
 
     def monotonic(self) -> float:
         """Return this machine's monotonic time in seconds, which NTP does not slew."""
         scheduler = self._scheduler
         scheduler.now += LOOK_COST_S
-        return self.offset_s + scheduler.now * self.rate
+        return self.offset_s + max(scheduler.now, self.stalled_until) * self.rate
 
     def slewed(self) -> float:
         """Return the monotonic time that NTP slews, which is the one an event loop uses."""
@@ -122,7 +147,8 @@ class NodeClock:
 
     def wall_ms(self) -> int:
         """Return this machine's idea of the milliseconds since 1970."""
-        return self._wall_ms + int(self._scheduler.look() * self.rate * 1_000)
+        true_s = max(self._scheduler.look(), self.stalled_until)
+        return self._wall_ms + int(true_s * self.rate * 1_000)
 
     def step_wall(self, by_ms: int) -> None:
         """Set the wall clock forward or back, as an operator or NTP may."""

@@ -44,6 +44,7 @@ class Surroundings(Protocol):
     """What a node sees of the simulated world."""
 
     scheduler: Scheduler
+    nodes: dict[str, "SimNode"]
     newest_applied: int
 
     def sends(self, node: str, peer: str, message: dict[str, Any]) -> None:
@@ -117,11 +118,18 @@ class SimNode:
         assert self._loop is not None
         return self._loop
 
+    def runs(self, loop: asyncio.AbstractEventLoop) -> bool:
+        """Return whether ``loop`` belongs to this node's process."""
+        return loop is self._loop
+
     # Lifecycle
 
     def start(self) -> None:
         """Start a process on what the disk holds."""
         if self._loop is not None or self.machine.is_waiting:
+            return
+        if self.machine.clock.ahead_s:  # a killed process exits only when its sync returns
+            self.scheduler.at(self.machine.clock.true_s, self._start_unless_retired)
             return
         self.life += 1
         self._dying = self._error = None
@@ -129,13 +137,17 @@ class SimNode:
         self.machine.disk.restart()
         clock, rate = self.machine.clock, self.machine.clock.rate
         self._loop = NodeLoop(  # type: ignore[abstract]  # the rest of a loop is never called
-            self.post,
+            lambda delay_s, *call: self.post(clock.ahead_s + delay_s, *call),
             clock.slewed,
             lambda: rate + clock.slewed_share(),
             self.rng,
             self._loop_error,
         )
         self._enter(self.life, self._boot, ())
+
+    def _start_unless_retired(self) -> None:
+        if self.id in self.world.nodes:
+            self.start()
 
     def _boot(self) -> None:
         self.process = process = Process(self)

@@ -1,5 +1,6 @@
 """Assembles a simulated node from the real components; only this module constructs them."""
 
+import asyncio
 import contextvars
 import hashlib
 from collections.abc import Callable, Sequence
@@ -36,6 +37,7 @@ from gorilla.service.settings import LockSettings
 from tests.support.sim.checkers.raft.logs import checksum
 from tests.support.sim.faults.forgetting import ObservedFrames
 from tests.support.sim.machine.disk import MachineDisk
+from tests.support.sim.machine.loop import NodeLoop
 from tests.support.sim.nodes import observed_table
 from tests.support.sim.nodes.history_writers import record
 from tests.support.sim.nodes.streaming import EventEndpoint
@@ -95,8 +97,7 @@ class Machine:
         """Whether a process has opened a journal here, which must exist from then on."""
         self.has_forgotten = False
         """Whether its disk lost synced data that the node has not yet received again."""
-        self._scheduler = world.scheduler
-        self.disk = MachineDisk(world.scheduler.random(f"disk {number}"), self._spend)
+        self.disk = MachineDisk(world.scheduler.random(f"disk {number}"), self._spend, self._stall)
         self.secrets = world.scheduler.random(f"secrets {number}")
         self.events_kept = world.scheduler.random(f"events {number}").choice(
             world.profile.events_kept
@@ -107,7 +108,15 @@ class Machine:
         return f"{self.secrets.getrandbits(128):032x}"
 
     def _spend(self, seconds: float) -> None:
-        self.busy_until = max(self.busy_until, self._scheduler.now) + seconds
+        self.busy_until = max(self.busy_until, self.clock.true_s) + seconds
+
+    def _stall(self, seconds: float) -> None:
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, NodeLoop)
+        if loop.thread_stalled_s is None:
+            self.clock.stall(seconds)
+        else:
+            loop.thread_stalled_s += seconds
 
 
 def make_machines(world: "World") -> list[Machine]:

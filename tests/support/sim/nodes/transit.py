@@ -76,8 +76,10 @@ class RequestCarrier(Observer):
 
     def reply(self, request: Request | Call, answer: Answer | QueueResponse) -> None:
         """Send a response to the client."""
-        answer.sent_at = self.scheduler.now
-        self.scheduler.after(self.client_latency(), request.client.answered, request, answer)
+        node = self.nodes.get(request.operation.node)
+        answer.sent_at = node.machine.clock.true_s if node and node.is_up else self.scheduler.now
+        arrives_at = answer.sent_at + self.client_latency()
+        self.scheduler.at(arrives_at, request.client.answered, request, answer)
 
 
 def empty_response(request: Request | Call, result: Result) -> Answer | QueueResponse:

@@ -1,0 +1,91 @@
+"""Programs that use the shipped client: holders that must keep their locks, and other load."""
+
+import asyncio
+import contextlib
+import itertools
+import math
+from dataclasses import dataclass
+
+from gorilla.client import AsyncClient, GorillaError
+from tests.support.virtual.clients import BALANCER
+from tests.support.virtual.limping import LimpingCluster
+
+LOOK_INTERVAL_S = 0.1
+"""How often a holder checks its lock."""
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """A lock that its holder's client reported as lost."""
+
+    at: float
+    holder: str
+    reason: str
+
+
+class Holders:
+    """Clients that each hold a lock for good; every second client uses the balancer.
+
+    Attributes:
+        losses: The locks that were lost. Their holders acquire them again.
+        margin_s: The shortest time for which a lock was still guaranteed.
+
+    """
+
+    def __init__(self, cluster: LimpingCluster, count: int = 8, timeout_s: float = 10.0) -> None:
+        """Start the holders, and advance time until all have their locks."""
+        self.losses: list[Loss] = []
+        self.margin_s = math.inf
+        self._cluster, self._timeout_s = cluster, timeout_s
+        self._holding: set[str] = set()
+        for number in range(count):
+            is_balanced = number % 2
+            name = f"{'balanced' if is_balanced else 'direct'}-{number}"
+            client = cluster.client(name, [BALANCER] if is_balanced else [])
+            cluster.outside.supervise(self._hold(client, name))
+        assert cluster.wait(30, lambda: len(self._holding) == count)
+
+    async def _hold(self, client: AsyncClient, name: str) -> None:
+        for number in itertools.count():
+            try:
+                held = await client.lock(f"{name}-{number}", timeout=self._timeout_s).acquire()
+            except GorillaError:
+                continue
+            self._holding.add(name)
+            while held.lost is None:
+                self.margin_s = min(self.margin_s, held.remaining())
+                await asyncio.sleep(LOOK_INTERVAL_S)
+            self.losses.append(Loss(self._cluster.now, name, str(held.lost)))
+
+
+class Writers:
+    """Clients of the balancer that acquire and release locks of their own.
+
+    Attributes:
+        grants: The true time of each grant, and how long its acquire took.
+
+    """
+
+    def __init__(self, cluster: LimpingCluster, count: int = 4, pause_s: float = 0.2) -> None:
+        """Start writers that each pause for ``pause_s`` on average between two locks."""
+        self.grants: list[tuple[float, float]] = []
+        self._cluster, self._pause_s = cluster, pause_s
+        self._is_stopped = False
+        for number in range(count):
+            cluster.outside.supervise(self._write(f"writer-{cluster.now:.0f}-{number}"))
+
+    def stop(self) -> None:
+        """Let each writer finish after its current lock."""
+        self._is_stopped = True
+
+    async def _write(self, name: str) -> None:
+        cluster = self._cluster
+        client, rng = cluster.client(name, [BALANCER]), cluster.scheduler.random(name)
+        for number in itertools.count():
+            await asyncio.sleep(rng.uniform(0, 2 * self._pause_s))
+            if self._is_stopped:
+                return
+            began = cluster.now
+            with contextlib.suppress(GorillaError):
+                async with client.lock(f"{name}-{number}", timeout=30):
+                    self.grants.append((cluster.now, cluster.now - began))

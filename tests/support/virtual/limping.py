@@ -1,0 +1,215 @@
+"""Whole nodes whose disks or links are slow, and a record of their readiness and leadership."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Final, Self
+
+from typing_extensions import override
+
+from gorilla.api import app
+from gorilla.api.http import responses, shedding
+from gorilla.api.routes import batch
+from gorilla.client import AsyncClient
+from gorilla.consensus.journal import segments
+from tests.support.sim.machine.bottleneck import Bottleneck, Direction
+from tests.support.sim.patching import replaced
+from tests.support.virtual.balancer import Balancer
+from tests.support.virtual.clients import make_client, simulated_clients
+from tests.support.virtual.nodes import VirtualCluster, VirtualNode
+
+if TYPE_CHECKING:
+    from gorilla.service.cluster import Readiness
+
+HEALTHY_SYNC_S: Final = 0.001
+SAMPLE_INTERVAL_S: Final = 0.1
+CLIENTS: Final = "clients"
+"""The machine of all clients and of the balancer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """The state of the cluster from a true time on."""
+
+    at: float
+    leader: str | None
+    """The node that serves as the leader of the highest term."""
+    unready: dict[str, tuple[str, ...]]
+    """The names of the failed checks, for each running node that is not ready."""
+
+
+class LimpingCluster(VirtualCluster):
+    """A cluster with faults that a test switches on and off, a balancer, and real clients.
+
+    Attributes:
+        timeline: Every change of the leader or of a node's readiness.
+        outside: The machine of the clients and the balancer.
+
+    """
+
+    def __init__(
+        self, size: int = 3, *, seed: int = 1, one_way_s: float = 0.0005, **sections: Any
+    ) -> None:
+        """Prepare ``size`` nodes that are ``one_way_s`` apart; clients are near all of them."""
+        super().__init__(
+            [f"n{number + 1}" for number in range(size)],
+            lambda near, far: 0.0005 if CLIENTS in (near, far) else one_way_s,
+            seed=seed,
+            **sections,
+        )
+        self.timeline: list[Status] = []
+        self.outside = self.machine(CLIENTS)
+        self._syncs_s: dict[str, float] = {}
+        self._slow_links: dict[str, Bottleneck] = {}
+        self._samples: dict[str, tuple[Readiness, int]] = {}
+        """The last readiness and term of each running node."""
+
+    @override
+    def __enter__(self) -> Self:
+        super().__enter__()
+        # These modules read the system's clock, which must advance during a stall too.
+        time = SimpleNamespace(monotonic=_read_loop_time, perf_counter=_read_loop_time)
+        for module in (responses, app, shedding, batch, segments):
+            self._patches.enter_context(replaced(module, time=time))
+        self._patches.enter_context(simulated_clients(self.scheduler))
+        self._patches.callback(self.outside.kill)
+        for name in self.nodes:
+            self._instrument_node(name)
+        self._balancer = Balancer(self.outside, self._names)
+        self.scheduler.run(self.now + SAMPLE_INTERVAL_S)
+        del self.timeline[:-1]  # not all nodes had been sampled
+        return self
+
+    @property
+    def now(self) -> float:
+        """True simulated time (seconds)."""
+        return self.scheduler.now
+
+    def wait(self, seconds: float, until: Callable[[], object] = bool) -> bool:
+        """Advance time, at most until a condition holds; return whether it does."""
+        end = self.now + seconds
+        while not until() and self.now < end:
+            self.scheduler.run(min(end, self.now + SAMPLE_INTERVAL_S))
+        return bool(until())
+
+    def client(self, name: str, hosts: Sequence[str] = ()) -> AsyncClient:
+        """Return a client that knows these hosts, or all nodes; it runs on :attr:`outside`."""
+        return make_client(name, hosts or self._names, self._balancer)
+
+    # Faults
+
+    def slow_disk(self, name: str, sync_s: float) -> None:
+        """Make each sync of a node take this long."""
+        self._syncs_s[name] = sync_s
+
+    def slow_link(
+        self, name: str, direction: Direction, bytes_per_s: float, *, with_clients: bool = False
+    ) -> None:
+        """Limit what a node receives from or sends to its peers, and optionally its clients."""
+        assert name not in self._slow_links
+        bottleneck = self._slow_links[name] = Bottleneck(self.scheduler, bytes_per_s)
+        for other in (*self._names, *([CLIENTS] if with_clients else [])):
+            if other != name:
+                ends = (other, name) if direction == "in" else (name, other)
+                assert ends not in self.net.bottlenecks
+                self.net.bottlenecks[ends] = bottleneck
+
+    def repair(self, name: str) -> None:
+        """Give a node's disk and link their usual speed."""
+        self._syncs_s.pop(name, None)
+        if (repaired := self._slow_links.pop(name, None)) is not None:
+            links = self.net.bottlenecks.items()
+            self.net.bottlenecks = {ends: link for ends, link in links if link is not repaired}
+            repaired.open_up()
+
+    def crash(self, name: str) -> None:
+        """Kill a node's process."""
+        node = self.nodes[name]
+        node.machine.kill()
+        node.disk.crash(self.scheduler.random("crashes"), power=False)
+        self._samples.pop(name, None)
+        self._update_timeline()
+
+    def restart(self, name: str) -> None:
+        """Start a crashed node again, once the sync in which it was killed has returned."""
+        crashed = self.nodes[name]
+        self.wait(crashed.machine.clock.ahead_s)
+        node = VirtualNode(crashed._config, crashed._member, self.machine(name), 0)
+        node.disk = crashed.disk
+        self.nodes[name] = node
+        self._instrument_node(name)
+        node.machine.supervise(node.run())
+
+    def _instrument_node(self, name: str) -> None:
+        node = self.nodes[name]
+
+        def stall(operation: str) -> None:
+            if operation.startswith("sync") and operation.endswith("after"):
+                node.machine.stall(self._syncs_s.get(name, HEALTHY_SYNC_S))
+
+        node.disk.on_op = stall
+        node.machine.supervise(self._keep_sampling(name))
+
+    # Observations
+
+    @property
+    def leader(self) -> str | None:
+        """The leader, as last sampled."""
+        return self.timeline[-1].leader
+
+    @property
+    def followers(self) -> list[str]:
+        """The running nodes other than the leader."""
+        return [name for name in sorted(self._samples) if name != self.leader]
+
+    @property
+    def unready(self) -> dict[str, tuple[str, ...]]:
+        """The failed checks of each unready node, as last sampled."""
+        return self.timeline[-1].unready
+
+    def leader_changes(self) -> list[Status]:
+        """Return the first status of each leader that has replaced another node."""
+        led = [status for status in self.timeline if status.leader is not None]
+        return [status for before, status in pairwise(led) if status.leader != before.leader]
+
+    def bytes_per_s(self, name: str, direction: Direction, seconds: float = 2.0) -> float:
+        """Advance time, and return how much a node received from or sent to its peers."""
+        self.net.written.clear()
+        self.wait(seconds)
+        end = 1 if direction == "in" else 0
+        return (
+            sum(
+                sum(map(len, writes))
+                for ends, writes in self.net.written.items()
+                if ends[end] == name and CLIENTS not in ends
+            )
+            / seconds
+        )
+
+    async def _keep_sampling(self, name: str) -> None:
+        """Sample what ``/_ready`` would respond; the last sample stands while a node is stalled."""
+        node = self.nodes[name]
+        while True:
+            if hasattr(node, "services"):
+                service = node.services.cluster
+                self._samples[name] = (service.readiness(), service._consensus.view().term)
+                self._update_timeline()
+            await asyncio.sleep(SAMPLE_INTERVAL_S)
+
+    def _update_timeline(self) -> None:
+        samples = self._samples.items()
+        terms = {name: term for name, (readiness, term) in samples if readiness.is_leader}
+        unready = {
+            name: tuple(check.name for check in readiness.checks if not check.ok)
+            for name, (readiness, _) in samples
+            if not readiness.ready
+        }
+        leader = max(terms, key=terms.__getitem__, default=None)
+        if not self.timeline or (leader, unready) != (self.leader, self.unready):
+            self.timeline.append(Status(self.now, leader, unready))
+
+
+def _read_loop_time() -> float:
+    return asyncio.get_running_loop().time()
