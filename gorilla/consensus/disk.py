@@ -239,17 +239,24 @@ class DirectoryDisk:
         self.on_read: Callable[[int], None] = lambda _size: None
         """Called in the reading thread with the size of each chunk read (bytes)."""
         _create_directory(directory)
-        if beside_node:
-            self._lock_fd = _lock_against_other_commands(directory)
-            return
-        self._lock_fd = _lock_directory(directory)
-        self._drop_page_cache()
+        lock = _lock_against_other_commands if beside_node else _lock_directory
+        self._lock_fd, self._directory_fd = lock(directory), -1
+        try:
+            # It stays open, so that a lack of files can't prevent the sync that follows a rename.
+            self._directory_fd = _open_directory(directory)
+            if not beside_node:
+                self._drop_page_cache()
+        except OSError:
+            self.close()
+            raise
 
     def close(self) -> None:
         """Unlock the directory; a second call does nothing."""
-        fd, self._lock_fd = self._lock_fd, -1
-        if fd >= 0:
-            os.close(fd)
+        descriptors = (self._directory_fd, self._lock_fd)
+        self._directory_fd = self._lock_fd = -1
+        for fd in descriptors:
+            if fd >= 0:
+                os.close(fd)
 
     def __enter__(self) -> Self:
         return self
@@ -300,7 +307,10 @@ class DirectoryDisk:
         self._path(name).unlink()
 
     def sync_directory(self) -> None:
-        _sync_directory(self.directory)
+        with _errors_with_context(self.directory, "syncing the directory"):
+            if self._directory_fd < 0:
+                raise _bad_descriptor_error()
+            _sync(self._directory_fd)
 
     def free_bytes(self) -> int:
         """Return the free disk space available to this process."""
@@ -396,7 +406,7 @@ def _lock_directory(directory: Path) -> int:
 
 
 def _lock_against_other_commands(directory: Path) -> int:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = _open_directory(directory)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
@@ -405,8 +415,12 @@ def _lock_against_other_commands(directory: Path) -> int:
     return fd
 
 
+def _open_directory(directory: Path) -> int:
+    return os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+
+
 def _sync_directory(directory: Path) -> None:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = _open_directory(directory)
     try:
         with _errors_with_context(directory, "syncing the directory"):
             _sync(fd)

@@ -43,6 +43,7 @@ from gorilla.consensus.remedies import (
     REPLACE_MEMBER_ADVICE,
     SET_ASIDE_ADVICE,
     disk_error_advice,
+    is_out_of_files,
 )
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, Reader, SnapshotMeta
 from gorilla.consensus.snapshots.store import read_state_chunks, undecodable_snapshot_error
@@ -327,6 +328,8 @@ class DirectoryExamination:
         try:
             found = self._digest_file(GENESIS_FILE)
         except OSError as error:
+            if is_out_of_files(error):
+                raise  # it says nothing about this file
             return f"can't be read: {error.strerror or error}"
         if found != (ref.size, ref.sha256):
             return "is damaged: its checksum differs from the one that the cluster started with"

@@ -67,7 +67,7 @@ class Disk(ReadableDisk, Protocol):
         ...
 
     def sync_directory(self) -> None:
-        """Make creations, renames and removals durable."""
+        """Make creations, renames and removals durable. This needs no further open file."""
         ...
 
 

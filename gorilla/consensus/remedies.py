@@ -25,7 +25,17 @@ CHECK_DISK_ADVICE: Final = (
 """Advice for a disk that lost synced data."""
 
 _DISK_FULL_ERRNOS: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+_OUT_OF_FILES_ERRNOS: Final = frozenset({errno.EMFILE, errno.ENFILE})
 
+_PROCESS_FILE_LIMIT_ADVICE: Final = (
+    "The process has reached its limit of open files; the disk and its data are intact. Raise the "
+    "limit (LimitNOFILE of its service, or ulimit -n), and restart the node"
+)
+_MACHINE_FILE_LIMIT_ADVICE: Final = (
+    "The machine has reached its limit of open files; the disk and its data are intact. Stop the "
+    "program that uses them up, or raise the limit (sysctl fs.file-max, on macOS kern.maxfiles), "
+    "and start the node if it has stopped"
+)
 _FREE_SPACE_ADVICE: Final = (
     "Free some space on its file system, outside the data directory, and start the node"
 )
@@ -51,12 +61,19 @@ def is_disk_full(error: OSError) -> bool:
     return error.errno in _DISK_FULL_ERRNOS
 
 
+def is_out_of_files(error: BaseException | None) -> bool:
+    """Return whether a file was not opened for a limit of open files, so that a retry is safe."""
+    return isinstance(error, OSError) and error.errno in _OUT_OF_FILES_ERRNOS
+
+
 def disk_error_advice(error: OSError) -> str:
     """Return advice for the operator about an operating system error in the data directory."""
     if is_disk_full(error):
         return _FREE_SPACE_ADVICE
     known = {
         errno.EFBIG: _FILE_SIZE_LIMIT_ADVICE,
+        errno.EMFILE: _PROCESS_FILE_LIMIT_ADVICE,
+        errno.ENFILE: _MACHINE_FILE_LIMIT_ADVICE,
         errno.EROFS: _READ_ONLY_ADVICE,
         errno.EACCES: _PERMISSION_ADVICE,
         errno.EPERM: _PERMISSION_ADVICE,

@@ -43,10 +43,6 @@ def _utc_now() -> datetime:
     return datetime.now(UTC)  # noqa: TID251 - certificates are valid by the calendar
 
 
-class ValidityPeriodError(CertificateError):
-    """A certificate has expired, or is not valid yet."""
-
-
 class CertificateFiles:
     """A node's certificate, key and trusted CAs, with the SSL contexts built from them.
 
@@ -88,9 +84,6 @@ class CertificateFiles:
         self._now = now
         self._is_quiet = is_quiet
         self.fault: str | None = None
-        self._is_outside_validity = False
-        """Whether the files on disk were rejected only for their validity period, which may yet
-        begin."""
         self._state = self._stat_files()
         self._used = self._read()
         self.server = self._context(ssl.PROTOCOL_TLS_SERVER)
@@ -106,7 +99,8 @@ class CertificateFiles:
     def refresh(self) -> bool:
         """Reload the files if they have changed; return whether new certificates are in use."""
         state = self._stat_files()
-        if state == self._state and not self._is_outside_validity:
+        # Rejected files may become usable unchanged: their validity begins, or they can be opened.
+        if state == self._state and self.fault is None:
             return False
         self._state = state
         try:
@@ -115,13 +109,12 @@ class CertificateFiles:
             server = self._context(ssl.PROTOCOL_TLS_SERVER)
             client = self._context(ssl.PROTOCOL_TLS_CLIENT)
         except CertificateError as error:
-            self._is_outside_validity = isinstance(error, ValidityPeriodError)
             if self.fault != str(error) and not self._is_quiet:
                 log.warning("the new certificate is not used, the earlier one is: %s", error)
             self.fault = str(error)
             return False
         self._used, self.server, self.client = found, server, client
-        self.fault, self._is_outside_validity = None, False
+        self.fault = None
         if not self._is_quiet:
             ends = self.ends_at.date()
             log.info("the certificate in %s is in use; it ends on %s", self._cert_file, ends)
@@ -145,7 +138,7 @@ class CertificateFiles:
         for name, new, used in zip(names, certificates, self._used, strict=True):
             fault = find_validity_error(name, new, now)
             if fault is not None and find_validity_error(name, used, now) is None:
-                raise ValidityPeriodError(fault)
+                raise CertificateError(fault)
 
     def _context(self, protocol: int) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)

@@ -20,6 +20,7 @@ from typing import Final
 import msgspec
 
 from gorilla.consensus.disk import write_atomically
+from gorilla.consensus.file_shortage import FileShortage
 from gorilla.consensus.journal.errors import CorruptJournalError
 from gorilla.consensus.ports import AppendFile, Disk, ReadableDisk
 from gorilla.consensus.remedies import NEWER_RELEASE_ADVICE
@@ -124,6 +125,7 @@ class DataLossDetector:
         self._next_marked = 1
         """The lowest frame number for which a mark is written."""
         self._has_mark_failed = False
+        self._shortage = FileShortage(log, "voting again after the loss of data")
         self._others: dict[str, int] = {}
         self.losses = DataLossRecord() if disk is None else load_losses(disk)
         self.frame = 0
@@ -215,9 +217,17 @@ class DataLossDetector:
         for member in self._others.keys() - set(members):
             del self._others[member]
 
-    def mark_recovered(self) -> None:
-        """Durably record that this member has recovered the data that its disk lost."""
-        self._save(msgspec.structs.replace(self.losses, life=self.losses.life + 1))
+    def mark_recovered(self) -> bool:
+        """Durably record that this member has recovered the data that its disk lost.
+
+        Returns False if no file could be opened. The member then still counts as missing data.
+        """
+        try:
+            self._save(msgspec.structs.replace(self.losses, life=self.losses.life + 1))
+        except OSError as error:
+            self._shortage.tolerate(error)
+            return False
+        return True
 
     # -- internals
 
@@ -237,12 +247,10 @@ class DataLossDetector:
         )
 
     def _save(self, losses: DataLossRecord) -> None:
+        if self._disk is not None:
+            write_atomically(self._disk, LOSSES_FILE, [msgspec.json.encode(losses) + b"\n"])
         self.losses = losses
         self.record_synced(self.frame)
-        disk = self._disk
-        if disk is None:
-            return
-        write_atomically(disk, LOSSES_FILE, [msgspec.json.encode(losses) + b"\n"])
 
     def _start_marks_file(self, disk: Disk) -> AppendFile:
         self._close_marks_file()

@@ -19,11 +19,13 @@ releases that don't pad, cuts the zeros like a torn frame. It would refuse them 
 """
 
 import contextlib
+import logging
 import re
 import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from gorilla.consensus.file_shortage import FileShortage
 from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.journal.records import (
     FORMAT_VERSION,
@@ -38,6 +40,8 @@ from gorilla.consensus.journal.records import (
     frame_checksum_seed,
 )
 from gorilla.consensus.ports import AppendFile, Disk, ReadableDisk
+
+_log = logging.getLogger(__name__)
 
 _FILE_NAME_PATTERN: Final = re.compile(r"journal-(\d{16})\.log")
 
@@ -101,10 +105,11 @@ class SegmentWriter:
         self._number = 0
         self._sequence = 0
         self._active: AppendFile | None = None
+        self._shortage = FileShortage(_log, "starting the journal's next file")
 
     def create(self) -> None:
         """Create the first segment of a new journal."""
-        self._start_segment(1, 1, LogState(0, 0, 0, None, 0))
+        self._start_segment(self._disk.append(segment_name(1)), 1, 1, LogState(0, 0, 0, None, 0))
         self.frames.record_opened(self._sequence)
 
     def resume(
@@ -163,9 +168,17 @@ class SegmentWriter:
             self._on_sync(time.perf_counter() - started_s)
 
     def rotate(self, log_state: LogState) -> None:
-        """Close the active segment and start the next from the durable state ``log_state``."""
+        """Close the active segment and start the next from the durable state ``log_state``.
+
+        If no file can be opened, the active segment grows beyond its limit, and stays full.
+        """
         old, old_number, sequence = self._file, self._number, self._sequence + 1
-        self._start_segment(old_number + 1, sequence, log_state)
+        try:
+            new = self._disk.append(segment_name(old_number + 1))
+        except OSError as error:
+            self._shortage.tolerate(error)
+            return
+        self._start_segment(new, old_number + 1, sequence, log_state)
         size = self._write_closing_frame(old, sequence)
         self.closed.append(ClosedSegment(old_number, log_state.last, size))
 
@@ -193,9 +206,10 @@ class SegmentWriter:
             self._active = None
             self.frames.close()
 
-    def _start_segment(self, number: int, sequence: int, log_state: LogState) -> None:
+    def _start_segment(
+        self, active: AppendFile, number: int, sequence: int, log_state: LogState
+    ) -> None:
         header = Header(FORMAT_VERSION, number, log_state, self._node)
-        active = self._disk.append(segment_name(number))
         active.write(encode_frame(HEADER_MAGIC, sequence, encode_header(header)))
         active.sync()
         self._disk.sync_directory()

@@ -24,7 +24,7 @@ from gorilla.consensus.raft.membership import (
     encode_membership,
 )
 from gorilla.consensus.raft.settings import EngineSettings
-from gorilla.consensus.remedies import describe_disk_error, is_disk_full
+from gorilla.consensus.remedies import describe_disk_error, is_disk_full, is_out_of_files
 from gorilla.consensus.snapshots.format import SnapshotMeta
 from gorilla.consensus.snapshots.store import (
     SnapshotFailedError,
@@ -44,7 +44,7 @@ sync of a whole large snapshot would delay the journal's syncs, and so all reque
 second."""
 
 DISK_FULL_RETRY_DELAY_S: Final = 10.0
-"""Delay before retrying a snapshot that failed because the disk was full (seconds)."""
+"""Delay before retrying a snapshot that failed for lack of space or of files (seconds)."""
 
 
 class SnapshotPosition(msgspec.Struct, frozen=True):
@@ -236,8 +236,11 @@ class Compactor:
             raise error
         try:
             job.writer.publish()
-        except OSError as failure:  # the rename may or may not be durable
-            raise _snapshot_failed_error(job.index, failure) from failure
+        except OSError as failure:
+            if not is_out_of_files(failure):  # the rename may or may not be durable
+                raise _snapshot_failed_error(job.index, failure) from failure
+            self._fail(job, failure)
+            return
         self.snapshot_index = job.index
         self.commands -= job.commands
         job.outcome = SERIALIZER_STATE.SUCCESS
@@ -248,12 +251,12 @@ class Compactor:
         job.outcome = SERIALIZER_STATE.FAILED
 
     def _postpone(self, index: int, error: OSError) -> None:
-        """Retry the snapshot later if the disk is full; raise any other disk error.
+        """Retry the snapshot later if space or files are lacking; raise any other disk error.
 
         Nothing is lost: the journal still has every entry, and stops the node if it runs out of
         space too.
         """
-        if not is_disk_full(error):
+        if not (is_disk_full(error) or is_out_of_files(error)):
             raise _snapshot_failed_error(index, error) from error
         log.warning("no snapshot could be taken of entry %d: %s", index, describe_disk_error(error))
         self.failures += 1

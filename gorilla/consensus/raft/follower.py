@@ -179,7 +179,8 @@ class FollowerRole:
             receiver.abort()
         else:
             self._compactor.cancel()
-            receiver.publish()
+            if not self._installer.publish(receiver):
+                return  # the leader sends it again
             free_old = self._replica.install_state(meta.index, state)
             if free_old is not None:
                 self._offload(free_old, _raise_if_failed)

@@ -135,8 +135,8 @@ class Inbox:
 
     def _on_loss_recovery_finished(self, _peer: MemberNode, message: Message) -> None:
         is_now = message["term"] == self._core.raftCurrentTerm
-        if is_now and self._frames.is_missing_data and message["life"] == self._frames.losses.life:
-            self._frames.mark_recovered()
+        is_this_loss = self._frames.is_missing_data and message["life"] == self._frames.losses.life
+        if is_now and is_this_loss and self._frames.mark_recovered():
             log.info("this node has recovered everything that its disk had lost: it votes again")
 
     def _on_removed(self, peer: MemberNode, message: Message) -> None:

@@ -3,14 +3,16 @@
 The transfer bypasses PySyncObj, which would send a whole snapshot in one tick, acknowledge a
 snapshot that it failed to load, and replace newer state with older (H1, H10, H11, H36). During a
 transfer, PySyncObj sees the follower as disconnected. Both sides count the transfer's messages as
-heartbeats.
+heartbeats. If either side has run out of open files, only heartbeats flow until that is over.
 """
 
 import logging
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from gorilla.consensus.file_shortage import FileShortage
 from gorilla.consensus.ports import BlockingWorkRunner, Message, SendMessage
+from gorilla.consensus.remedies import is_out_of_files
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotMeta
 from gorilla.consensus.snapshots.store import (
     Snapshot,
@@ -52,6 +54,7 @@ class SnapshotSender:
         self._heartbeat_s = heartbeat_s
         self._offload = offload
         self._is_reverifying = False
+        self._shortage = FileShortage(log, "sending a snapshot")
         self._transfers: dict[str, _Transfer] = {}
 
     def start_transfer(self, peer: str) -> bool:
@@ -89,14 +92,20 @@ class SnapshotSender:
                 self.start_transfer(peer)
 
     def _advance(self, peer: str, transfer: _Transfer, now: float, term: int) -> None:
+        try:
+            self._fill_window(peer, transfer, now, term)
+        except OSError as error:
+            self._shortage.tolerate(error)
+        if now - transfer.last_sent_at >= self._heartbeat_s:
+            self._send_chunk(peer, transfer, term, b"")
+            transfer.last_sent_at = now
+
+    def _fill_window(self, peer: str, transfer: _Transfer, now: float, term: int) -> None:
         limit = min(transfer.snapshot.size, transfer.acked + WINDOW_BYTES)
         while transfer.sent < limit:
             size = min(CHUNK_BYTES, limit - transfer.sent)
             self._send_chunk(peer, transfer, term, transfer.snapshot.read(transfer.sent, size))
             transfer.sent += size
-            transfer.last_sent_at = now
-        if now - transfer.last_sent_at >= self._heartbeat_s:
-            self._send_chunk(peer, transfer, term, b"")
             transfer.last_sent_at = now
 
     def _send_chunk(self, peer: str, transfer: _Transfer, term: int, data: bytes) -> None:
@@ -139,7 +148,8 @@ class SnapshotSender:
 
         def done(error: BaseException | None) -> None:
             self._is_reverifying = False
-            if error is not None and not isinstance(error, FileNotFoundError):  # it was replaced
+            was_replaced = isinstance(error, FileNotFoundError)
+            if error is not None and not (was_replaced or is_out_of_files(error)):
                 raise error
 
         self._offload(verify, done)
@@ -181,6 +191,7 @@ class SnapshotInstaller:
         transfer."""
         self._offset = 0
         self._is_finishing = False
+        self._shortage = FileShortage(log, "receiving a snapshot")
 
     def receive(self, peer: str, message: Message) -> None:
         """Store one snapshot chunk, and acknowledge how many bytes have arrived."""
@@ -190,8 +201,12 @@ class SnapshotInstaller:
             return
         if self._receiver is None or source != self._source:
             self._begin(source)
+        if self._receiver is None:
+            # Asking for the chunks again would make the leader resend them without a pause.
+            self._acknowledge(peer, message, needs_resend=False)
+            return
         data, needs_resend = message["data"], False
-        if data and message["offset"] == self._offset and self._receiver is not None:
+        if data and message["offset"] == self._offset:
             self._receiver.write(message["offset"], data)
             self._offset += len(data)
         elif message["offset"] > self._offset:
@@ -203,8 +218,11 @@ class SnapshotInstaller:
     def _begin(self, source: tuple[str, int, int]) -> None:
         self.abort()
         _, _, total = self._source = source
-        self._receiver = self._store.receive(total)
         self._offset = 0
+        try:
+            self._receiver = self._store.receive(total)
+        except OSError as error:
+            self._shortage.tolerate(error)
 
     def _acknowledge(self, peer: str, message: Message, *, needs_resend: bool) -> None:
         is_this = (peer, message["index"], message["total"]) == self._source
@@ -243,9 +261,19 @@ class SnapshotInstaller:
                     error.problem,
                 )
             else:
-                raise error
+                self._shortage.tolerate(error)
+                receiver.abort()
 
         self._offload(prepare, done)
+
+    def publish(self, receiver: SnapshotReceiver) -> bool:
+        """Publish a verified snapshot; return False if it was discarded for a lack of files."""
+        try:
+            receiver.publish()
+        except OSError as error:
+            self._shortage.tolerate(error)
+            return False
+        return True
 
     def abort(self) -> None:
         """Discard the partly received snapshot."""

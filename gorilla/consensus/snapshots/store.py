@@ -60,7 +60,7 @@ class SnapshotTooLargeError(SnapshotError):
 
 
 class SnapshotFailedError(SnapshotError):
-    """A disk error other than lack of space prevented a snapshot; the process must stop."""
+    """A disk error, not a lack of space or files, prevented a snapshot; the process must stop."""
 
 
 class SnapshotGoneError(SnapshotError):
@@ -169,6 +169,8 @@ class SnapshotStore:
 
     def publish(self, part: str, meta: SnapshotMeta, size: int) -> Snapshot:
         """Durably make a complete, synced file the newest snapshot, and remove the older ones.
+
+        Only the first step opens a file, so a lack of files changes nothing.
 
         Raises:
             StaleSnapshotError: A newer snapshot exists.

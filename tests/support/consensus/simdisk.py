@@ -1,6 +1,7 @@
 """An in-memory disk that loses unsynced data in the ways that a real disk can."""
 
 import errno
+import math
 import os
 import random
 from dataclasses import dataclass, field
@@ -130,6 +131,8 @@ class SimDisk:
         self.on_op: Callable[[str], None] | None = None
         self.life = 0
         self.syncs = 0
+        self.opens_left = math.inf
+        """How many more times a file or the directory can be opened before files run out."""
         self.page_bytes = 0
         """Size of the pages in which unsynced data may be lost independently. With 0, only a suffix
         is lost."""
@@ -218,14 +221,17 @@ class SimDisk:
     # -- the port
 
     def names(self) -> list[str]:
+        self._open(".")
         return sorted(self._names)
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
+        self._open(name)
         data = self._find(name).data
         return bytes(data[offset:] if size < 0 else data[offset : offset + size])
 
     def append(self, name: str) -> SimFile:
         validate_file_name(name)
+        self._open(name)
         if name not in self._names:
             self._step("create", name, "before")
             inode = self._names[name] = _Inode()
@@ -234,6 +240,7 @@ class SimDisk:
         return SimFile(self, name, self._names[name])
 
     def truncate(self, name: str, size: int) -> None:
+        self._open(name)
         inode = self._find(name)
         self._step("truncate", name, "before")
         del inode.data[size:]
@@ -265,6 +272,11 @@ class SimDisk:
         self._step("sync_directory", ".", "after")
 
     # -- internals
+
+    def _open(self, name: str) -> None:
+        if self.opens_left <= 0:
+            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE), name)
+        self.opens_left -= 1
 
     def _find(self, name: str) -> _Inode:
         validate_file_name(name)

@@ -192,7 +192,7 @@ def test_descriptors_are_not_inherited(tmp_path):
             if fd.exists() and str(fd.readlink()).startswith(str(tmp_path))
         }
 
-        assert len(inside) == 2
+        assert len(inside) == 3  # the lock, the directory and the file
         assert not any(os.get_inheritable(fd) for fd in inside)
         file.close()
 

@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from gorilla.tls.files import CertificateError, CertificateFiles
+from tests.support.machine.open_files import out_of_files
 from tests.support.security.certificates import Certificates
 
 
@@ -47,6 +48,19 @@ def test_a_renewed_certificate_is_used_for_new_connections(tmp_path):
     assert files.refresh()
     assert files.ends_at > first_end
     assert handshake(files.server, files.client) == "n1"
+
+
+def test_certificate_renewed_during_a_lack_of_open_files_is_loaded_afterwards(tmp_path):
+    made = Certificates(tmp_path)
+    cert, key = made.issue("n1", days=10)
+    files = CertificateFiles(str(cert), str(key), str(made.ca))
+    made.issue("n1", days=20)
+
+    with out_of_files():
+        assert not files.refresh()
+
+    assert "Too many open files" in files.fault
+    assert files.refresh()
 
 
 def test_a_broken_certificate_never_replaces_one_in_use(tmp_path):

@@ -36,9 +36,11 @@ class ObservedFrames(DataLossDetector):
             )
 
     @override
-    def mark_recovered(self) -> None:
-        super().mark_recovered()
-        self._machine.has_forgotten = False
+    def mark_recovered(self) -> bool:
+        is_recorded = super().mark_recovered()
+        if is_recorded:
+            self._machine.has_forgotten = False
+        return is_recorded
 
 
 def truncate_journal(machine: "Machine", rng: random.Random) -> bool:

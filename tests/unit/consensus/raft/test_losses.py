@@ -1,6 +1,7 @@
 """A member whose disk lost synced data does not vote until it has recovered."""
 
 import errno
+import math
 import random
 
 import pytest
@@ -156,6 +157,25 @@ def test_partly_written_sync_records_and_those_of_another_member_do_not_indicate
     other = DataLossDetector(disk, "b")
     other.record_opened(1)
     assert not other.is_missing_data
+
+
+def test_member_without_open_files_votes_only_once_it_has_recorded_its_recovery():
+    cluster = Cluster()
+    leader = cluster.elect()
+    victim = cluster.followers()[0]
+    cluster.fill(leader, range(1, 12))
+    stop(cluster, victim.name)
+    cut(victim)
+    start(cluster, victim.name)
+    victim.disk.opens_left = 0
+
+    cluster.run(1)
+
+    assert victim.applied == leader.applied
+    assert victim.engine.view().relearning
+    victim.disk.opens_left = math.inf
+    cluster.run(0.5)
+    assert not victim.engine.view().relearning
 
 
 def test_data_loss_is_remembered_across_restarts_until_recovered():
