@@ -5,7 +5,8 @@
 #   outcome and cuts event streams.
 # - stream_idle_timeout is 5 min, which races the longest wait (300 s of silence).
 # - Idle connections to a node stay open for an hour, so a request races the node's close.
-# - Circuit breakers allow 1,024 connections and requests in all; waits and streams use them up.
+# - Circuit breakers allow 1,024 connections and requests, and 3 retries, for all nodes together.
+#   Waiters would use them up, and holders be refused. The nodes limit the waiters.
 # - Nothing is retried. Retry only connect-failure: 5xx, gateway-error and reset repeat writes.
 # - Until a cluster has had traffic, health checks run every 60 s (no_traffic_interval).
 #
@@ -38,7 +39,9 @@ static_resources:
   clusters:
     - name: gorilla
       connect_timeout: 0.5s
-      circuit_breakers: {thresholds: [{max_connections: 3072, max_requests: 3072}]}
+      circuit_breakers:
+        thresholds:
+          - {max_connections: 65536, max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}
       typed_extension_protocol_options:
         envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
           "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions

@@ -34,4 +34,8 @@ spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: gorilla}]
   timeout: {tcp: {connectTimeout: 500ms}, http: {connectionIdleTimeout: 60s}}
   retry: {numRetries: 2, retryOn: {triggers: [connect-failure]}}
-  circuitBreaker: {maxConnections: 3072, maxParallelRequests: 3072}
+  circuitBreaker:
+    maxConnections: 65536
+    maxParallelRequests: 65536
+    maxPendingRequests: 65536
+    maxParallelRetries: 65536

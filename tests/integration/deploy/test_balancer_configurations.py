@@ -10,12 +10,14 @@ import aiohttp
 import pytest
 
 from gorilla.api.declaration import RouteGroup
+from gorilla.api.http.capacity import FILES_MAX, plan_capacity
 from gorilla.api.routes.cluster import TAKE_SNAPSHOT_S_MAX
 from gorilla.client.core.retry import AUTH_FAILURE_COUNT_HEADER
 from gorilla.client.settings import ATTEMPT_TIMEOUT_S_DEFAULT, LONG_POLL_S_DEFAULT
 from gorilla.config import load_config
 from gorilla.wire.membership import CHANGE_S_MAX
 from tests.support import needs
+from tests.support.api.server import send_raw
 from tests.support.network.balanced import DEADLINE_S, FLOOD_BYTES, HEARTBEAT_S, balancing, silent
 from tests.support.network.balancers import HAPROXY, NGINX
 from tests.support.tree import ROOT
@@ -32,16 +34,16 @@ SETTINGS = {
         r"timeout server (\d+)s",
         r"set-timeout server (\d+)s",
         r"timeout http-keep-alive (\d+)s",
-        r"default-server check[^\n]* maxconn (\d+)\n",
+        r"fd-hard-limit (\d+)",
     ),
     NGINX: (
         r"proxy_read_timeout (\d+)s",
         r"@patient \{\s+proxy_read_timeout (\d+)s",
         r"upstream gorilla \{.*?keepalive_timeout (\d+)s",
-        r"max_conns=(\d+)",
+        r"worker_connections (\d+)",
     ),
 }
-"""Patterns for the response timeout, long response timeout, idle timeout and connection limit."""
+"""Patterns for the response timeout, long response timeout, idle timeout and limit of sockets."""
 
 DISCONNECT_S_MAX = 4
 """Less than HAProxy's ``timeout client-fin``, which would also close the connection."""
@@ -371,9 +373,44 @@ def test_reload_grace_period_exceeds_the_longest_waiting_request(shipped):
     assert int(limit) > locks.max_wait_s + locks.request_deadline_s + locks.leader_grace_s
 
 
+def count_connections_of_full_nodes() -> int:
+    example = load_config(ROOT / "cluster.example.toml", {})
+    capacity = plan_capacity(example.http.max_connections, FILES_MAX)
+    return len(example.members) * capacity.connections_max
+
+
+@pytest.mark.parametrize("file", ["envoy.yaml", "gateway.yaml"])
+def test_the_circuit_breakers_of_envoy_do_not_fill_before_the_nodes(file):
+    text = (ROOT / "deploy" / "envoy" / file).read_text()
+    limits = re.findall(r"(?i)\bmax\w*(?:connections|requests|retries): (\d+)", text)
+
+    assert len(limits) == 4
+    assert min(map(int, limits)) > count_connections_of_full_nodes()
+
+
+@pytest.mark.parametrize("shipped", [HAPROXY], ids=["haproxy"])
+async def test_a_crowded_haproxy_keeps_no_connection_for_a_probe_or_after_a_refusal(
+    shipped, tmp_path
+):
+    text = shipped.text().replace("fe_conn gt 8192", "fe_conn gt 0")
+    async with balancing(shipped, text, tmp_path) as balanced:
+
+        async def ask(method: str, path: str) -> tuple[int, bool]:
+            request = f"{method} {path} HTTP/1.1\r\nHost: x\r\n\r\n"
+            response = await send_raw(balanced.port, request.encode(), DEADLINE_S)
+            return response.status, response.closed
+
+        await balanced.until(503)
+        assert await ask("POST", "/api/v1/locks/a") == (503, True)
+        assert await ask("GET", "/_health") == (200, True)
+        await balanced.start_nodes(3)
+
+        assert await ask("PUT", "/api/v1/locks/a/token") == (200, False)
+
+
 def test_balancer_timeouts_and_connection_limits_fit_those_of_the_nodes(shipped):
     text, example = shipped.text(), load_config(ROOT / "cluster.example.toml", {})
-    answer_s, long_s, idle_s, connections = (
+    answer_s, long_s, idle_s, sockets = (
         int(re.search(pattern, text, re.DOTALL).group(1)) for pattern in SETTINGS[shipped]
     )
 
@@ -381,11 +418,8 @@ def test_balancer_timeouts_and_connection_limits_fit_those_of_the_nodes(shipped)
     assert answer_s > node_s
     assert long_s > max(example.locks.max_wait_s, CHANGE_S_MAX, TAKE_SNAPSHOT_S_MAX) + node_s
     assert idle_s < example.http.keepalive_s
-    assert connections < example.http.max_connections
-    assert (
-        sum(map(int, re.findall(r"default-server .*maxconn (\d+)", text)))
-        < example.http.max_connections
-    )
+    assert sockets > 2 * count_connections_of_full_nodes()
+    assert not re.search("maxconn|max_conns", re.sub(r"#.*", "", text))
     assert re.findall(r"(?m)^ +server (?:n\d )?([\d.:]+)", text) == [
         member.http for member in example.members
     ]
