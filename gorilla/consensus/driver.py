@@ -54,7 +54,8 @@ class EngineDriver:
 
         Args:
             build: Creates the engine, given the function that offloads its blocking work.
-            on_change: Called after an iteration in which the leader, the term or a link changed.
+            on_change: Called after an iteration in which the leader, the term or a link changed,
+                or in which this node began or ceased to lag.
             on_failure: Called once when the engine fails; the process must then exit.
             heard_s: Returns the time since a peer was last heard, pings included (seconds); by
                 default only messages count.
@@ -71,6 +72,7 @@ class EngineDriver:
         self._is_behind = False
         self._has_changed = False
         self._reported_leadership: tuple[int, str | None] = (-1, None)
+        self._reported_lagging = False
         self._leaderless: asyncio.TimerHandle | None = None
         self._view: ConsensusView | None = None
         self._is_stopped = False
@@ -130,6 +132,8 @@ class EngineDriver:
         try:
             more = engine.run_iteration()
             self._view = None
+            if engine.pace.status.is_lagging != self._reported_lagging:
+                self._reported_lagging, self._has_changed = not self._reported_lagging, True
             if (
                 self._conditions
                 or self._has_changed

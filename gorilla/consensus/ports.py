@@ -82,6 +82,10 @@ class PeerTransport(Protocol):
         """Write the queued messages to the sockets."""
         ...
 
+    def reset(self, peer: str) -> None:
+        """Break the connection to a member at once, and discard what has not been delivered."""
+        ...
+
 
 class BlockingWorkRunner(Protocol):
     """Runs blocking work off the event loop; the simulation runs it in a later iteration."""

@@ -146,6 +146,8 @@ class ClusterService:
             _NO_FIRST_ENTRY_CHECK if self._replica.awaits_first_entry else _check_caught_up(view)
         )
         checks = (_check_leader_known(view), caught_up, self._check_not_draining(), *relearning)
+        if view.pace.is_lagging:
+            checks += (_LAGGING_CHECK,)
         ready = all(check.ok for check in checks)
         is_leader = view.role is Role.LEADER and view.leader is not None
         return Readiness(ready, is_leader, checks)
@@ -225,6 +227,10 @@ class ClusterService:
 
 _NO_FIRST_ENTRY_CHECK: Final = CheckBody(
     name="caught_up", ok=False, detail="the new cluster has no first entry yet"
+)
+
+_LAGGING_CHECK: Final = CheckBody(
+    name="keeps_up", ok=False, detail="this node lags far behind the majority"
 )
 
 _DISK_RECOVERY_CHECK: Final = CheckBody(

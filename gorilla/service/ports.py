@@ -1,7 +1,7 @@
 """The interfaces (ports) that the services depend on; ``daemon`` supplies the implementations."""
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum, StrEnum, auto
 from typing import Final, Protocol
 
@@ -228,6 +228,38 @@ class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
     """How many times the member's disk is known to have lost acknowledged data."""
     relearning: bool = False
     """Whether the member is recovering data that its disk lost; it does not vote meanwhile."""
+    is_slow: bool = False
+    """Whether the member lags, or syncs far more slowly than the leader; known on the leader."""
+
+
+class LeaderSlowness(StrEnum):
+    """Why a leader counts as far slower than the majority; the values are part of the API."""
+
+    SLOW_DISK = "slow_disk"
+    LATE_MESSAGES = "late_messages"
+
+
+class Handover(msgspec.Struct, frozen=True):
+    """A leader's decision to hand over because it was slow."""
+
+    slowness: LeaderSlowness
+    at_s: float
+    """The time on this node's monotonic clock (seconds)."""
+
+
+class Pace(msgspec.Struct, frozen=True, kw_only=True):
+    """How fast this node is, and whether it has stepped aside for being slow."""
+
+    sync_s: float | None = None
+    """The mean duration of recent syncs of the journal; None if there were none."""
+    lag_s: float | None = None
+    """How far the applied state is behind the leader's; None if that is unknown."""
+    is_lagging: bool = False
+    """Whether this follower lags far more than the majority, and so turns clients away."""
+    slowness: LeaderSlowness | None = None
+    """Why this leader is slow, if it is. It hands over unless the last handover was too recent."""
+    last_handover: Handover | None = None
+    handover_counts: Mapping[LeaderSlowness, int] = {}
 
 
 class UnformedReason(StrEnum):
@@ -260,6 +292,7 @@ class ConsensusView(msgspec.Struct, frozen=True, kw_only=True):
     """Whether this node is recovering data that its disk lost; it does not vote meanwhile."""
     has_learner: bool = False
     """Whether this node leads, and sends its log to a node that is being added."""
+    pace: Pace = Pace()
     read_percent: int | None = None
     """Percentage of its data that this node has loaded from disk; None once loading is complete.
     The node takes no part in consensus until then."""

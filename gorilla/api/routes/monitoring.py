@@ -61,9 +61,9 @@ class MonitoringRoutes(RouteGroup):
     ) -> ReadyBody:
         """Check whether the node is ready for requests.
 
-        200 if the node knows a leader, has caught up and is not stopping. If a node without a
-        cluster needs the operator, the 503 has the `reason` `waiting_to_be_added` or
-        `restore_needed`.
+        200 if the node knows a leader, has caught up, does not lag far behind the majority and is
+        not stopping. If a node without a cluster needs the operator, the 503 has the `reason`
+        `waiting_to_be_added` or `restore_needed`.
 
         Returns:
             The node is ready.
@@ -105,7 +105,7 @@ class MonitoringRoutes(RouteGroup):
 
 def _not_ready_problem(failed_checks: list[CheckBody], extra: dict[str, object]) -> ProblemError:
     names = {check.name for check in failed_checks}
-    if "not_draining" in names:
+    if "not_draining" in names or "keeps_up" in names:
         code = Code.DRAINING
     elif "leader_known" in names:
         code = Code.NO_QUORUM

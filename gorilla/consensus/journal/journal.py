@@ -313,6 +313,10 @@ class Journal(LibraryJournal):
                 f"the journal can't be written: {describe_disk_error(error)}"
             ) from error
 
+    def sync_totals(self) -> tuple[int, float]:
+        """Return the number of syncs since the journal was opened, and their duration (seconds)."""
+        return self._segments.sync_count, self._segments.sync_time_s
+
     def align_with_snapshot(self, prev: JournalEntry, last: JournalEntry) -> None:
         """At start-up, make the log begin exactly with the snapshot's last two entries.
 

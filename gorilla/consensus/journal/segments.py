@@ -102,6 +102,9 @@ class SegmentWriter:
         """The segments before the active one, oldest first."""
         self.is_full = False
         """Whether the active segment has reached its size limit and should be rotated."""
+        self.sync_count = 0
+        self.sync_time_s = 0.0
+        """The total duration of the syncs that ``sync_count`` counts."""
         self._number = 0
         self._sequence = 0
         self._active: AppendFile | None = None
@@ -164,8 +167,11 @@ class SegmentWriter:
         self._sequence += 1
         self.frames.record_synced(self._sequence)
         self.is_full = size > self._segment_bytes
+        took_s = time.perf_counter() - started_s
+        self.sync_count += 1
+        self.sync_time_s += took_s
         if self._on_sync is not None:
-            self._on_sync(time.perf_counter() - started_s)
+            self._on_sync(took_s)
 
     def rotate(self, log_state: LogState) -> None:
         """Close the active segment and start the next from the durable state ``log_state``.

@@ -34,6 +34,9 @@ FRAME_BYTES_MAX: Final = 16 * 1024 * 1024
 
 _FRAME_HEADER_STRUCT: Final = struct.Struct(">II")
 
+_NO_LINGER: Final = struct.pack("ii", 1, 0)
+"""The value of ``SO_LINGER`` with which closing a socket resets its connection."""
+
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(dict[str, Any])
 
@@ -196,7 +199,7 @@ class Link(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
         self.remote = _format_remote_address(self._transport)
         self.heard_at = self._loop.time()
-        _disable_nagle(self._transport)
+        _set_socket_option(self._transport, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._deadline = self._loop.call_later(self._handshake_s, self._time_out)
         self._owner.opened(self)
         if not self.is_closed and isinstance(self._handshake, DialerHandshake):
@@ -294,6 +297,12 @@ class Link(asyncio.Protocol):
             self._owner.closed(self, why)
         _resolve_future(self.settled)
 
+    def reset(self, why: str) -> None:
+        """Abort the link, and have the kernel discard its backlog instead of sending it first."""
+        if self._transport is not None:
+            _set_socket_option(self._transport, socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+        self.close(why, abort=True)
+
     # Internals.
 
     def _advance_handshake(self, message: Message) -> None:
@@ -337,11 +346,13 @@ def _close_transport(transport: asyncio.Transport, *, abort: bool) -> None:
     asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, transport.abort)
 
 
-def _disable_nagle(transport: asyncio.Transport) -> None:
+def _set_socket_option(
+    transport: asyncio.Transport, level: int, option: int, value: int | bytes
+) -> None:
     sock = transport.get_extra_info("socket")
     if sock is not None and sock.family in (socket.AF_INET, socket.AF_INET6):
         with contextlib.suppress(OSError):  # the connection may already be closed
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            sock.setsockopt(level, option, value)
 
 
 def _format_remote_address(transport: asyncio.Transport) -> str:

@@ -364,6 +364,12 @@ class PeerNetwork:
         if link is not None:
             link.close(DROPPED_LINK_REASON)
 
+    def reset(self, peer: str) -> None:
+        """Break the link to this peer, if any, and discard the data that it has not delivered."""
+        link = self._current.get(peer)
+        if link is not None:
+            link.reset("this node has resigned as the leader")
+
     # Status of the others.
 
     def connected_member_ids(self) -> tuple[str, ...]:

@@ -6,8 +6,9 @@ entries, sync them. The driver, or the simulation, runs an iteration when input 
 is due.
 
 That is all that replicating entries needs. Everything else is *housekeeping*: elections,
-heartbeats, reads, membership, compaction, snapshots for followers and leadership transfer. An
-iteration includes housekeeping only when it is due, or while the node is not in its *steady* state.
+heartbeats, reads, membership, compaction, snapshots for followers, leadership transfer and the
+comparison of speeds. An iteration includes housekeeping only when it is due, or while the node is
+not in its *steady* state.
 """
 
 import math
@@ -18,6 +19,7 @@ from typing import Final
 from gorilla.consensus.codec import PAYLOAD_PREFIX, MemberNode, MembershipChange
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import is_missing_data
+from gorilla.consensus.pace.signals import FIELD as PACE_FIELD
 from gorilla.consensus.ports import BlockingWorkRunner, Message, PeerTransport
 from gorilla.consensus.raft.clock import PauseExcludingClock
 from gorilla.consensus.raft.compaction import (
@@ -37,6 +39,7 @@ from gorilla.consensus.raft.membership import Membership, MembershipLog, Voters
 from gorilla.consensus.raft.membership_changes import MembershipManager
 from gorilla.consensus.raft.offers import SubmittedBatch
 from gorilla.consensus.raft.outbox import Outbox
+from gorilla.consensus.raft.pace import PaceMonitor
 from gorilla.consensus.raft.reads import OnReadPoint, PendingReads
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.snapshots.shipping import SnapshotSender
@@ -191,6 +194,16 @@ class Engine:
             self._links,
             send=self._send,
         )
+        self.pace = PaceMonitor(
+            core,
+            self.now,
+            self.journal,
+            self._voters,
+            self._links,
+            self._leading,
+            send=send,
+            reset_link=self._wire.reset,
+        )
         self._inbox = Inbox(
             self._core,
             self._election,
@@ -227,6 +240,7 @@ class Engine:
         self.request_housekeeping()
         self._links.remove_connection(peer)
         self._leading.handle_disconnect(peer)
+        self.pace.handle_disconnect(peer)
         self._transport.unlinked(self._voters.get_node(peer))
         if peer == self._core.leader_id:
             self._following.abort_install()
@@ -248,6 +262,8 @@ class Engine:
         is_heartbeat = kind == "append_entries" and not (message["entries"] or "quiet" in message)
         if self._handle_state_change() or is_heartbeat or kind not in _ROUTINE_MESSAGE_TYPES:
             self.request_housekeeping()
+        if PACE_FIELD in message or self.pace.suspicion.is_counting:
+            self.pace.receive(peer, message)
         if not self._is_steady or self._outbox.messages or not core.leads:
             return True
         if kind == "offer":
@@ -388,6 +404,7 @@ class Engine:
         seen = (term, core.leader_id)
         if seen != self._seen:
             self._seen = seen
+            self.pace.forget_leader()
             self._reads.requeue(self._now(), everything=True)
             if seen[1] is None or is_leader:
                 self._following.forget_leader()
@@ -400,6 +417,9 @@ class Engine:
     def _begin_housekeeping(self, now: float) -> None:
         """Before PySyncObj's tick, start any election, read round or compaction that is due."""
         core = self._core
+        if now + self.now.missed >= self.pace.due_s:
+            self._handle_state_change()
+            self.pace.sample()
         self._handle_state_change()
         if self._voters.is_voter:
             self._election.run_pre_vote_phase(now, self._voters.ids)
@@ -468,6 +488,8 @@ class Engine:
         else:
             return  # PySyncObj's own forwarding is not used (H17, H28)
         if stamped is not None:
+            if peer.id in self.pace.outgoing and kind in _ROUTINE_MESSAGE_TYPES:
+                stamped[PACE_FIELD] = self.pace.outgoing.pop(peer.id)
             self._send(peer.id, stamped)
 
     def _apply(self, index: int, payload: bytes) -> int:
@@ -524,6 +546,7 @@ class Engine:
             progress=tuple(map(self._build_member_progress, self._voters.members.values())),
             disk_losses=frames.losses.count,
             relearning=frames.is_missing_data,
+            pace=self.pace.status,
             has_learner=bool(self.membership.learners),
         )
 
@@ -542,4 +565,5 @@ class Engine:
             draining=member.id in self._links.drained,
             disk_losses=frames.count_losses(member.id),
             relearning=is_missing_data(frames.known_incarnation(member.id)),
+            is_slow=member.id in self.pace.slow_followers,
         )

@@ -203,7 +203,7 @@ class LeaderRole:
         """The target of a leadership transfer, if any. A stopping node without a target picks a
         member that is fully caught up."""
         self._campaigning_member: str | None = None
-        """The member that was told to campaign. The log must not grow beyond that member's log."""
+        """The member that was told to campaign."""
 
     @property
     def _is_handing_over(self) -> bool:
@@ -553,7 +553,8 @@ class LeaderRole:
         return min(self.notifier.due_s, due_s, self._held[0].until_s if self._held else NEVER)
 
     def _propose(self, now: float) -> None:
-        if self._campaigning_member is not None and self._is_handing_over and not self.offers:
+        # No pulse during a handover: on a slow disk, each would outlast the wait for the next.
+        if self._is_handing_over and not self.offers and self._core.otherNodes:
             self._pulse_s = NEVER
             return
         self._campaigning_member = None

@@ -35,6 +35,7 @@ from gorilla.consensus.ports import Message
 from gorilla.service.ports import Member
 
 NEVER: Final = 1 << 60
+_FOLLOWER_STATE: Final = 0
 _CANDIDATE_STATE: Final = 1
 _LEADER_STATE: Final = 2
 
@@ -313,6 +314,12 @@ class RaftCore(SyncObj):
     def hand_over(self, to: MemberNode) -> None:
         """Transfer leadership to a member that has the whole log, by telling it to campaign."""
         self.transferLeadership(to)
+
+    def resign(self, *, campaign_delay_s: float) -> None:
+        """Stop leading, in the same way as PySyncObj does when a leader has lost its majority."""
+        self._SyncObj__setState(_FOLLOWER_STATE)
+        self._SyncObj__raftLeader = None
+        self.election_deadline = self.now + campaign_delay_s
 
     def add_learner(self, member: Member, *, is_linked: bool) -> None:
         """Start replicating to a non-voting node, which counts towards no quorum."""

@@ -69,6 +69,7 @@ class NodeServices:
         ones.
         """
         loop = asyncio.get_running_loop()
+        self._consensus = consensus
         self.spans = start_tracing(node, version, lambda: consensus.view().term)
 
         # The lock table, with its write and read paths.
@@ -184,8 +185,9 @@ class NodeServices:
         await asyncio.gather(self.history_writer.run(stop), self.audit.run(stop))
 
     def on_cluster_change(self) -> None:
-        """Handle a change of the leader, the term or a peer connection."""
+        """Handle a change of the leader, the term, a peer connection or this node's lagging."""
         self.proposals.retry_now()
+        self.locks.waits.set_lagging(is_lagging=self._consensus.view().pace.is_lagging)
         self._incidents.check_for_changes()
 
     async def close(self) -> None:

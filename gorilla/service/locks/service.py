@@ -58,7 +58,12 @@ from gorilla.domain.versions import (
     WORK_RESULTS_LEVEL,
 )
 from gorilla.service.access.rights import resolve_holder_name
-from gorilla.service.errors import GorillaError, NotServedError, UpgradeUnfinishedError
+from gorilla.service.errors import (
+    DrainingError,
+    GorillaError,
+    NotServedError,
+    UpgradeUnfinishedError,
+)
 from gorilla.service.jobs.clock import LeaderClock
 from gorilla.service.locks.names import (
     PROBE_LEASE_PREFIX,
@@ -244,6 +249,8 @@ class LockService(LockReader):
             UpgradeUnfinishedError: The cluster version does not support ``is_any`` or ``once_for``.
 
         """
+        if self.waits.refusal is not None:
+            raise DrainingError(self.waits.refusal)
         terms = (
             holder,
             min(ttl_ms, self._settings.max_timeout_ms),

@@ -73,6 +73,9 @@ EARLY_CLAIM_EVENTS_MAX: Final = 8
 """Only log entries with at most this many events trigger an early claim (one sent before the
 holder's release). A busier cluster already batches many callers into each entry."""
 
+_STOPPING_MESSAGE: Final = "this node is stopping; nothing was done: try another node"
+_LAGGING_MESSAGE: Final = "this node lags far behind the others; nothing was done: try another node"
+
 _MAYBE_ALREADY_DONE_REASONS: Final = (WaitEndReason.ALREADY_DONE, WaitEndReason.REFUSED)
 
 
@@ -226,7 +229,9 @@ class Waits:
             HEARTBEAT_INTERVAL_S,
             self._has_queued_calls,
         )
-        self._is_closed = False
+        self._is_stopping = False
+        self.refusal: str | None = None
+        """Why this node accepts no acquires and sends its waiters elsewhere, if it does."""
         replica.subscribe_to_waiter_updates(
             self._on_waiter_turns, self._on_snapshot_installed, self._on_release, self._on_events
         )
@@ -264,8 +269,8 @@ class Waits:
             OutcomeUnknownError: The lock may have been granted.
 
         """
-        if self._is_closed:
-            raise DrainingError("this node is stopping: try another node")
+        if self.refusal is not None:
+            raise DrainingError(self.refusal)
         future: asyncio.Future[Outcome | WaitEnded] = asyncio.get_running_loop().create_future()
         now_s, has_key = self._loop.time(), key is not None
         call = WaitingAcquire(command, future, now_s, keep_ms=keep_ms, has_key=has_key)
@@ -323,21 +328,32 @@ class Waits:
         A call whose first command has no outcome yet is in an unknown state, so it waits for that
         outcome.
         """
-        self._is_closed = True
+        self._is_stopping = True
         self._leaving.flush()
         self._heavy.flush()
+        self._send_callers_away(_STOPPING_MESSAGE)
+
+    def set_lagging(self, *, is_lagging: bool) -> None:
+        """Act as in a drain while this node lags, because it would learn of each turn too late."""
+        if self._is_stopping:
+            return
+        if is_lagging:
+            self._send_callers_away(_LAGGING_MESSAGE)
+        else:
+            self.refusal = None
+
+    def _send_callers_away(self, refusal: str) -> None:
+        self.refusal = refusal
         for call in list(self._calls.values()):
             if not (call.ticket is None or call.is_claiming or call.future.done()):
-                self._end_for_drain(call)
+                self._end_for_drain(call, refusal)
 
-    def _end_for_drain(self, call: WaitingAcquire) -> None:
+    def _end_for_drain(self, call: WaitingAcquire, refusal: str) -> None:
         if call.keep_ms:
             self._reserve_queue_position(call, call.keep_ms)
         else:
             self._leave_queue(call)
-        self._set_result(
-            call, DrainingError("this node is stopping; nothing was done: try another node")
-        )
+        self._set_result(call, DrainingError(refusal))
 
     # Outcomes and turns from the table
 
@@ -357,8 +373,8 @@ class Waits:
             self._call_deadline_s(call), partial(self._on_call_deadline, call)
         )
         self._read_queue_times(call)
-        if self._is_closed:
-            self._end_for_drain(call)
+        if self.refusal is not None:
+            self._end_for_drain(call, self.refusal)
             return
         self._heartbeat.start()
         self._replica.wants_uncommitted_entries = True
@@ -492,7 +508,7 @@ class Waits:
         """Retry a claim that no leader accepted, for as long as the caller waits."""
         call.is_claiming = False
         again_s = self._loop.time() + CLAIM_RETRY_DELAY_S
-        if call.is_left or self._is_closed or again_s > self._call_deadline_s(call):
+        if call.is_left or self.refusal is not None or again_s > self._call_deadline_s(call):
             self._propose_best_effort(LeaveQueue(call.ticket or 0, call.secret))
             self._set_result(call, error)
             return
@@ -509,8 +525,8 @@ class Waits:
                 call.ticket, call.has_turn = outcome.ticket, False
             if call.is_left:
                 self._propose_best_effort(LeaveQueue(outcome.ticket, call.secret))
-            elif self._is_closed:
-                self._end_for_drain(call)  # ``drain`` has left it to its claim
+            elif self.refusal is not None:
+                self._end_for_drain(call, self.refusal)  # the drain has left it to its claim
             else:
                 # A snapshot installed in the meantime may have given the call another turn.
                 self._loop.call_soon(partial(self._sync_call_with_table, call))

@@ -91,6 +91,9 @@ class ChangingNode:
     def flush(self):
         pass
 
+    def reset(self, peer):
+        raise AssertionError(f"no leader is slow here, but the link to {peer} was reset")
+
     # -- consensus.peers.network.NewMemberConnector
 
     def dial(self, nodes):

@@ -38,12 +38,16 @@ class FakeWire:
 
     def __init__(self):
         self.sent = []
+        self.reset_peers = []
 
     def send(self, peer, message):
         self.sent.append((peer, msgspec.msgpack.decode(msgspec.msgpack.encode(message))))
 
     def flush(self):
         pass
+
+    def reset(self, peer):
+        self.reset_peers.append(peer)
 
 
 class Node:

@@ -148,6 +148,11 @@ class _Wire(PeerTransport):
     def flush(self) -> None:
         pass
 
+    @override
+    def reset(self, peer: str) -> None:
+        node = self._node
+        node.scheduler.after(0.0, node.world.network.reset, node.id, peer)
+
 
 current_operation: contextvars.ContextVar[Operation | QueueOperation | None] = (
     contextvars.ContextVar("operation")
@@ -334,6 +339,7 @@ class Process:
 
     def _poke(self) -> None:
         self.proposals.retry_now()
+        self.locks.waits.set_lagging(is_lagging=self.driver.view().pace.is_lagging)
 
     def _offload(
         self, work: Callable[[], None], done: Callable[[BaseException | None], None]
