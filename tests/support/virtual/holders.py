@@ -89,3 +89,27 @@ class Writers:
             with contextlib.suppress(GorillaError):
                 async with client.lock(f"{name}-{number}", timeout=30):
                     self.grants.append((cluster.now, cluster.now - began))
+
+
+class Contenders:
+    """Clients that wait for one lock and hold it briefly; every second client uses the balancer.
+
+    Attributes:
+        holds: The fencing token of each hold, its start, and until when its holder relied on it.
+
+    """
+
+    def __init__(self, cluster: LimpingCluster, count: int = 3, hold_s: float = 0.3) -> None:
+        self.holds: list[tuple[int, float, float]] = []
+        self._cluster, self._hold_s = cluster, hold_s
+        for number in range(count):
+            client = cluster.client(f"contender-{number}", [BALANCER] if number % 2 else [])
+            cluster.outside.supervise(self._contend(client))
+
+    async def _contend(self, client: AsyncClient) -> None:
+        while True:
+            with contextlib.suppress(GorillaError):
+                async with client.lock("contended", timeout=10, wait=60) as held:
+                    began = self._cluster.now
+                    await asyncio.sleep(min(self._hold_s, held.remaining()))
+                    self.holds.append((held.fencing_token, began, self._cluster.now))

@@ -39,6 +39,10 @@ class Status:
     unready: dict[str, tuple[str, ...]]
     """The names of the failed checks, for each running node that is not ready."""
 
+    def failing(self, check: str) -> set[str]:
+        """Return the nodes at which a check fails."""
+        return {name for name, checks in self.unready.items() if check in checks}
+
 
 class LimpingCluster(VirtualCluster):
     """A cluster with faults that a test switches on and off, a balancer, and real clients.
@@ -169,6 +173,11 @@ class LimpingCluster(VirtualCluster):
         """The failed checks of each unready node, as last sampled."""
         return self.timeline[-1].unready
 
+    @property
+    def is_healthy(self) -> bool:
+        """Whether all nodes are running and ready."""
+        return len(self._samples) == len(self.nodes) and not self.unready
+
     def leader_changes(self) -> list[Status]:
         """Return the first status of each leader that has replaced another node."""
         led = [status for status in self.timeline if status.leader is not None]
@@ -208,7 +217,7 @@ class LimpingCluster(VirtualCluster):
         }
         leader = max(terms, key=terms.__getitem__, default=None)
         if not self.timeline or (leader, unready) != (self.leader, self.unready):
-            self.timeline.append(Status(self.now, leader, unready))
+            self.timeline.append(Status(round(self.now, 3), leader, unready))
 
 
 def _read_loop_time() -> float:

@@ -20,7 +20,7 @@ def limp_disk(world: "World", rng: random.Random) -> Iterator[float]:
     """Stall a node at each of its syncs."""
     if (node := _choose_victim(world, rng)) is not None:
         disk = node.machine.disk
-        disk.stall_s = _draw_by_magnitude(rng, *SYNC_S)
+        disk.stall_s = draw_by_magnitude(rng, *SYNC_S)
         world.scheduler.note("SLOW DISK", node.id, f"{disk.stall_s:.2f} s")
         yield rng.uniform(*LIMP_S)
         world.scheduler.note("REPAIRED DISK", node.id)
@@ -31,7 +31,7 @@ def limp_link(world: "World", rng: random.Random) -> Iterator[float]:
     """Limit the bytes per second that a node receives or sends."""
     if (node := _choose_victim(world, rng)) is not None:
         direction: Direction = "in" if rng.random() < 0.5 else "out"
-        bytes_per_s = _draw_by_magnitude(rng, *BYTES_PER_S)
+        bytes_per_s = draw_by_magnitude(rng, *BYTES_PER_S)
         bottleneck = world.network.throttle(node.id, direction, bytes_per_s)
         world.scheduler.note("SLOW LINK", node.id, direction, f"{bytes_per_s:.0f} bytes/s")
         yield rng.uniform(*LIMP_S)
@@ -47,5 +47,6 @@ def _choose_victim(world: "World", rng: random.Random) -> "SimNode | None":
     return rng.choice(candidates) if candidates else None
 
 
-def _draw_by_magnitude(rng: random.Random, low: float, high: float) -> float:
+def draw_by_magnitude(rng: random.Random, low: float, high: float) -> float:
+    """Return a random number whose order of magnitude is evenly distributed."""
     return math.exp(rng.uniform(math.log(low), math.log(high)))
