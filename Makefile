@@ -201,11 +201,12 @@ ci-long: programs ## All tests and stress tests; RESUME=1 skips what has passed;
 		MINUTES=$(or $(MINUTES),2) ROUNDS=$(or $(ROUNDS),10) SECONDS=$(or $(SECONDS),30) \
 		CYCLES=$(or $(CYCLES),2000) \
 		lint lint-scripts test-fast-long sim-long sim-mutants test-chaos test-chaos-five \
-		test-chaos-mixed $(SLOW_PARTS) test-lowest fuzz test-kill-all test-run-safety \
+		test-chaos-mixed test-chaos-limping $(SLOW_PARTS) test-lowest fuzz test-kill-all test-run-safety \
 		test-lives-long test-client-stress test-client-interrupts test-client-soak
 
 # Parts of ci-long. test-slow-long is the same as the four after it.
-.PHONY: test-fast-long test-slow-long $(SLOW_PARTS) test-chaos-five test-chaos-mixed test-lives-long
+.PHONY: test-fast-long test-slow-long $(SLOW_PARTS) test-lives-long
+.PHONY: test-chaos-five test-chaos-mixed test-chaos-limping
 test-fast-long: deps
 	GORILLA_TEST_YEARS=$(or $(SEEDS),4) $(PYTEST) --long $(FAST_TESTS)
 
@@ -227,6 +228,9 @@ test-other-e2e-long: programs
 test-chaos-five:
 	@$(MAKE) test-chaos NODES=5 REPORT=chaos-report/five
 
+test-chaos-limping:
+	@$(MAKE) test-chaos NEMESES="full or limping" ONCE=1 REPORT=chaos-report/limping
+
 test-chaos-mixed:
 	@$(MAKE) test-chaos MIXED=0.6.0 REPORT=chaos-report/mixed
 
@@ -246,11 +250,11 @@ test-run-safety: programs ## Check that a command exits before its lock is grant
 	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),100) $(PYTEST) --long -s tests/e2e/cli/test_run_safety.py
 
 .PHONY: test-chaos
-test-chaos: programs ## Faults on real processes, with a report: make test-chaos MINUTES=10 NODES=3
+test-chaos: programs ## Faults on real processes, with a report: make test-chaos MINUTES=10 NODES=3 ONCE=1 TREE=another-tree
 	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.chaos --minutes $(or $(MINUTES),10) \
 		--nodes $(or $(NODES),3) --nemeses "$(or $(NEMESES),all)" \
 		--report $(or $(REPORT),chaos-report) $(if $(SEED),--seed $(SEED)) \
-		$(if $(MIXED),--mixed $(MIXED))
+		$(if $(MIXED),--mixed $(MIXED)) $(if $(ONCE),--once) $(if $(TREE),--tree $(TREE))
 
 .PHONY: test-lives
 test-lives: programs ## Random life cycles of every client under faults: SEEDS=100 SEED=1 CLIENT=java TREE=another-tree

@@ -6,8 +6,11 @@ that no process or mount is left behind, however it ends.
 
 import argparse
 import asyncio
+import logging
+import math
 import os
 import random
+import resource
 import secrets
 import shutil
 import signal
@@ -15,16 +18,21 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.support.chaos.catalogue import chosen
 from tests.support.chaos.environment import Environment
+from tests.support.chaos.nemesis import Nemesis
 from tests.support.chaos.planted import BUGS
 from tests.support.chaos.report import Report, format_verdict
 from tests.support.chaos.round import Round
 from tests.support.releases.builds import RELEASES, unpacked
+from tests.support.tree import ROOT
 
 INSIDE = "GORILLA_CHAOS_INSIDE"
+THREADS_MAX = 32
 
 
 def main() -> int:
@@ -33,6 +41,9 @@ def main() -> int:
     if INSIDE not in os.environ:
         _enter_namespaces()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    logging.getLogger("gorilla").setLevel(logging.CRITICAL)  # the report has the holders' losses
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # for the crowds
     directory = Path(tempfile.mkdtemp(prefix="gorilla-chaos-"))
     try:
         return asyncio.run(_run(arguments, directory))
@@ -55,23 +66,52 @@ def _enter_namespaces() -> None:
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="chaos", description=__doc__)
     parser.add_argument("--minutes", type=float, default=10.0, help="in total, over all faults")
+    parser.add_argument(
+        "--once", action="store_true", help="each fault once, however long it takes"
+    )
     parser.add_argument("--nodes", type=int, default=3, choices=[3, 5])
-    parser.add_argument("--nemeses", default="all", help="comma-separated fault names, or all")
+    parser.add_argument("--nemeses", default="all", help="comma-separated fault names, or a group")
     parser.add_argument("--seed", default=secrets.token_hex(4), help="chooses faults and victims")
     parser.add_argument("--report", type=Path, default=Path("chaos-report"), help="a directory")
     parser.add_argument("--plant", choices=BUGS, help="switch one safeguard of the nodes off")
     parser.add_argument("--mixed", choices=RELEASES, help="let n2 run this release")
+    parser.add_argument("--tree", type=_checkout, default=ROOT, help="run another checkout's nodes")
     return parser.parse_args()
 
 
+def _checkout(text: str) -> Path:
+    tree = Path(text).resolve()
+    if not (tree / "gorilla" / "daemon").is_dir():
+        raise argparse.ArgumentTypeError(f"{text} is not a checkout of Gorilla")
+    return tree
+
+
+def _schedule_faults(
+    kinds: list[type[Nemesis]], arguments: argparse.Namespace, rng: random.Random
+) -> Iterator[type[Nemesis]]:
+    """Yield all faults in a random order, once or until the time is up."""
+    deadline = math.inf if arguments.once else time.monotonic() + 60 * arguments.minutes
+    while True:
+        for kind in reversed(rng.sample(kinds, len(kinds))):
+            if time.monotonic() >= deadline:
+                return
+            yield kind
+        if arguments.once:
+            return
+
+
 async def _run(arguments: argparse.Namespace, directory: Path) -> int:
+    # Blocked holders must not delay the faults, which also use threads.
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
     kinds = chosen(arguments.nemeses, arguments.nodes)
     about = {"seed": arguments.seed, "nodes": arguments.nodes, "load": os.getloadavg()[0]}
     arguments.report.mkdir(parents=True, exist_ok=True)
     report = Report(arguments.report, about)
     rng = random.Random(arguments.seed)
     with_database = any(kind.needs_database for kind in kinds)
-    environment = Environment(directory, arguments.nodes, with_database=with_database)
+    environment = Environment(
+        directory, arguments.nodes, with_database=with_database, tree=arguments.tree
+    )
     if arguments.plant:
         environment.nodes.program = ["tests.support.chaos.planted", arguments.plant]
     if arguments.mixed:
@@ -79,17 +119,17 @@ async def _run(arguments: argparse.Namespace, directory: Path) -> int:
     kinds = [kind for kind in kinds if environment.has_database or not kind.needs_database]
     try:
         await environment.start()
-        deadline = time.monotonic() + 60 * arguments.minutes
-        order: list[int] = []
-        while time.monotonic() < deadline and not report.is_unsafe:
-            order = order or rng.sample(range(len(kinds)), len(kinds))
-            number = len(report.verdicts) + 1
-            nemesis = kinds[order.pop()](environment, rng)
+        for number, kind in enumerate(_schedule_faults(kinds, arguments, rng), start=1):
+            nemesis = kind(environment, rng)
+            await nemesis.prepare()
             verdict = await Round(environment, nemesis, number, f"{arguments.seed}-{number}").run()
             report.add(verdict)
             print(format_verdict(verdict), flush=True)
             if verdict.violations:
                 _keep_logs(directory, arguments.report / f"round-{number}")
+            if report.is_unsafe:
+                break
+            await nemesis.restore()
         if report.is_unsafe:
             environment.nodes.close()
             shutil.copytree(directory / "data", arguments.report / "data", dirs_exist_ok=True)

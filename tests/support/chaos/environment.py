@@ -48,6 +48,8 @@ class ChaosNodes(Nodes):
         super().__init__(directory, len(names), **SETTINGS)
         self.network = network
         self.program = ["gorilla.daemon"]
+        self.file_limits: tuple[int, int] | None = None
+        """The soft and the hard limit of open files for the nodes that start from now on."""
         places = {
             name: f"{name}={network.address(name)}:{HTTP}/{network.address(name)}:{PEER}"
             for name in network.places
@@ -74,12 +76,15 @@ class ChaosNodes(Nodes):
             space = f"--net={self.network.spaces[name]}"
             node = [sys.executable, "-m", *self.program, "run", "--node", name]
             environment = {**self.environment, "CHAOS_SHIM": str(self.shims[name].path)}
+            environment |= self.own.get(name, {})
+            if self.file_limits is not None:
+                node = ["prlimit", "--nofile={}:{}".format(*self.file_limits), "--", *node]
             if name == self.spare:
                 environment["GORILLA_MEMBERS"] = self.spare_members
             with (self.directory / f"{name}.log").open("ab") as log:
                 self.processes[name] = subprocess.Popen(
                     ["nsenter", space, "--", *node],
-                    cwd=self.builds.get(name, ROOT),
+                    cwd=self.builds[name],
                     env=environment,
                     stdout=log,
                     stderr=log,
@@ -95,6 +100,12 @@ class ChaosNodes(Nodes):
     @override
     def url(self, name: str) -> str:
         return f"http://{self.network.address(name)}:{HTTP}"
+
+    async def restart(self) -> None:
+        """Kill and start all nodes, and wait until they are ready."""
+        await asyncio.to_thread(self.kill, *self.names)
+        self.start()
+        await self.until_ready()
 
     def empty(self, name: str) -> None:
         """Delete everything on the disk of a node that is down."""
@@ -112,9 +123,9 @@ class ChaosNodes(Nodes):
 class ChaosBalancer(Balancer):
     """HAProxy with ``deploy/haproxy.cfg``, as many servers as there are nodes."""
 
-    def __init__(self, nodes: ChaosNodes) -> None:
-        """Write the configuration."""
-        text = HAPROXY.text()
+    def __init__(self, nodes: ChaosNodes, tree: Path) -> None:
+        """Write the configuration, from the file in ``tree``."""
+        text = (tree / "deploy" / HAPROXY.file).read_text()
         for ending in ("", "-unchecked"):
             backup = " backup" if ending else ""
             servers = "".join(
@@ -128,22 +139,45 @@ class ChaosBalancer(Balancer):
         self.path.write_text(text)
         self.shipped = HAPROXY
         self.process = None
+        self._text = text
+
+    async def restart(self, *, scale: float = 1.0) -> None:
+        """Restart with each of the file's limits of connections multiplied by ``scale``."""
+
+        def scale_limit(limit: re.Match[str]) -> str:
+            return f"{limit[1]} {int(int(limit[2]) * scale)}"
+
+        self.close()
+        self.path.write_text(re.sub(r"(maxconn|fe_conn gt) (\d+)", scale_limit, self._text))
+        self.start()
+        await self.until_ready()
 
 
 class Environment:
     """The network, nodes, balancer and database of one run; ``close`` stops them."""
 
-    def __init__(self, directory: Path, count: int, *, with_database: bool) -> None:
-        """Build the environment in ``directory``, and enter the clients' network namespace."""
+    def __init__(
+        self, directory: Path, count: int, *, with_database: bool, tree: Path = ROOT
+    ) -> None:
+        """Build the environment in ``directory``, and enter the clients' network namespace.
+
+        The nodes' code and the balancer's file come from ``tree``.
+        """
         self.directory = directory
         self.network = Network(directory, [f"n{number + 1}" for number in range(count + 1)])
         self.network.enter_clients()
         self.machine = Machine(directory)
         self.nodes = ChaosNodes(directory, self.network)
-        self.balancer = ChaosBalancer(self.nodes)
+        self.nodes.builds = dict.fromkeys(self.nodes.shims, tree)
+        self.balancer = ChaosBalancer(self.nodes, tree)
         # Its server is reached by a socket file, which no network namespace hides.
         self.database = EmbeddedPostgres(directory / "postgres", settings=FAST)
         self.has_database = with_database and self._start_database()
+
+    @property
+    def is_mixed(self) -> bool:
+        """Whether the nodes run different releases."""
+        return len(set(self.nodes.builds.values())) > 1
 
     def _start_database(self) -> bool:
         """Start the database and configure the nodes; return False if it can't run here."""

@@ -166,7 +166,7 @@ class SlowDisk(Nemesis):
         self.role = "leader" if self.victim == leader else "follower"
         self.before = self.nodes.shims[self.victim].refused
         self.mark_injected()
-        self.nodes.shims[self.victim].refuse(DiskFault.HASTE)
+        self.nodes.shims[self.victim].slow_down(0.3)
 
     @override
     async def proof(self) -> str | None:
@@ -191,6 +191,8 @@ def fill(path: Path) -> None:
 
 class DamagedJournal(KillFollower):
     """The newest journal file of a node is damaged while the node is down."""
+
+    hold_s = 4.0
 
     @override
     async def start(self) -> None:
@@ -240,6 +242,7 @@ class ForgetfulDisk(Kill):
     """
 
     name = "disk forgets"
+    spares_majority = False
     foreign_max = FOREIGN_AT_START_MAX
     first_s_max = RESTART_S_MAX
     counts_from_heal = True

@@ -6,6 +6,7 @@ import itertools
 
 from typing_extensions import override
 
+from tests.support.chaos.holders import OUTLASTS_TIMEOUT_S
 from tests.support.chaos.nemesis import FOLLOWER_GAP_S_MAX, LEADER_S_MAX, Nemesis
 
 Pairs = list[tuple[str, str]]
@@ -22,7 +23,7 @@ def between(ones: list[str], twos: list[str]) -> Pairs:
 class Cut(Nemesis):
     """Nothing passes between some ordered pairs of nodes."""
 
-    hold_s = 7.0
+    hold_s = OUTLASTS_TIMEOUT_S
     pairs: Pairs
 
     async def choose(self) -> Pairs:
@@ -168,10 +169,10 @@ class Star(Cut):
     """One follower reaches all nodes, and the others reach only that follower."""
 
     name = "star"
+    spares_majority = False
     nodes_min = 5
     gap_s_max = 8.0
     """It usually leads within 3 s, but a lagging log may cost it another election."""
-    hold_s = 10.0
 
     @override
     async def choose(self) -> Pairs:
@@ -183,6 +184,7 @@ class Ring(Cut):
     """Each node reaches only its two neighbours, which gives it a majority."""
 
     name = "ring"
+    spares_majority = False
     nodes_min = 5
     gap_s_max = LEADER_S_MAX
 
@@ -197,8 +199,6 @@ class Ring(Cut):
 
 class Flapping(Cut):
     """One node's links go down and up, faster than elections or about as fast."""
-
-    hold_s = 8.0
 
     @override
     async def start(self) -> None:
@@ -253,6 +253,7 @@ class DelayAndLoss(Cut):
     """Packets are lost, and delayed with enough jitter to reorder them."""
 
     name = "delay and loss"
+    spares_majority = False
 
     @override
     async def start(self) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from typing_extensions import override
 
+from tests.support.chaos.holders import OUTLASTS_TIMEOUT_S
 from tests.support.chaos.machine import FOREIGN_AT_START_MAX
 from tests.support.chaos.nemesis import (
     FOLLOWER_GAP_S_MAX,
@@ -55,6 +56,7 @@ class Kill(Nemesis):
 
 class KillLeader(Kill):
     name = "kill leader"
+    hold_s = OUTLASTS_TIMEOUT_S
     gap_s_max = LEADER_S_MAX
     first_s_max = LEADER_S_MAX
 
@@ -65,6 +67,7 @@ class KillLeader(Kill):
 
 class KillFollower(Kill):
     name = "kill follower"
+    hold_s = OUTLASTS_TIMEOUT_S
     gap_s_max = FOLLOWER_GAP_S_MAX
 
     @override
@@ -74,6 +77,7 @@ class KillFollower(Kill):
 
 class KillMajority(Kill):
     name = "kill majority"
+    spares_majority = False
     foreign_max = FOREIGN_AT_START_MAX
     first_s_max = RESTART_S_MAX
     counts_from_heal = True
@@ -86,6 +90,7 @@ class KillMajority(Kill):
 
 class KillAll(Kill):
     name = "kill all"
+    spares_majority = False
     foreign_max = FOREIGN_AT_START_MAX
     counts_from_heal = True
     hold_s = 1.0
@@ -138,6 +143,7 @@ class Pause(Nemesis):
 
 class PauseLeader(Pause):
     name = "pause leader"
+    hold_s = OUTLASTS_TIMEOUT_S
     gap_s_max = LEADER_S_MAX
     first_s_max = LEADER_S_MAX
 
@@ -155,6 +161,7 @@ class PauseLeaderBriefly(PauseLeader):
 
 class PauseFollower(Pause):
     name = "pause follower"
+    hold_s = OUTLASTS_TIMEOUT_S
     gap_s_max = FOLLOWER_GAP_S_MAX
 
     @override
@@ -164,6 +171,7 @@ class PauseFollower(Pause):
 
 class PauseMajority(Pause):
     name = "pause majority"
+    spares_majority = False
     first_s_max = RESTART_S_MAX
     counts_from_heal = True
 
@@ -176,6 +184,7 @@ class PauseAll(Pause):
     """Pauses all nodes together, as if they shared one stalled machine."""
 
     name = "pause all"
+    spares_majority = False
     first_s_max = RESTART_S_MAX
     counts_from_heal = True
     hold_s = 1.2

@@ -15,6 +15,8 @@ from typing import Self
 from tests.support.chaos.native import SharedFile
 
 LATE_S_MAX = 0.1
+STALL_S_MAX = 1.0
+"""The same for the holders, which have several seconds to spare."""
 FOREIGN_MAX = 0.75
 """The largest share of all processors that foreign processes may use."""
 FOREIGN_AT_START_MAX = 0.4
@@ -46,6 +48,10 @@ class MachineLoad:
 
     def is_overload(self, foreign_max: float = FOREIGN_MAX) -> bool:
         return self.late_s > LATE_S_MAX or self.foreign > foreign_max
+
+    def is_stall(self) -> bool:
+        """Whether the machine itself may have cost a holder its lock."""
+        return self.late_s > STALL_S_MAX or self.foreign > FOREIGN_MAX
 
 
 class Machine:

@@ -48,7 +48,7 @@ class DiskFault(enum.IntEnum):
     WRITES_BROKEN = 3
     """Writes fail as on a broken disk."""
     HASTE = 4
-    """Syncs are slow: each takes 0.3 s."""
+    """Syncs are slow; :meth:`Shim.slow_down` says how slow."""
 
 
 class Shim:
@@ -56,7 +56,7 @@ class Shim:
 
     def __init__(self, path: Path) -> None:
         """Create the shared file, with no clock offset and no fault."""
-        self._file = SharedFile(path, 40)
+        self._file = SharedFile(path, 48)
         self.path = path
 
     def move(self, seconds: float) -> None:
@@ -74,6 +74,11 @@ class Shim:
 
     def refuse(self, what: DiskFault) -> None:
         self._file.put("q", 24, what)
+
+    def slow_down(self, sync_s: float) -> None:
+        """Let every sync take this much longer."""
+        self._file.put("q", 40, int(sync_s * 1e6))
+        self.refuse(DiskFault.HASTE)
 
     @property
     def refused(self) -> int:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from tests.support.chaos.environment import Environment
 from tests.support.chaos.machine import FOREIGN_MAX
+from tests.support.chaos.readiness import Expected
 
 LEADER_S_MAX = 3.0
 FOLLOWER_GAP_S_MAX = 0.5
@@ -37,6 +38,8 @@ class Nemesis:
     faults = 1
     """How many individual faults were injected."""
     needs_database = False
+    spares_majority = True
+    """Whether a majority stays healthy and connected, so that every holder must keep its lock."""
 
     def __init__(self, environment: Environment, rng: random.Random) -> None:
         """Prepare the fault; every round creates a new instance."""
@@ -51,6 +54,15 @@ class Nemesis:
         """Nodes that may answer nothing but 503 and 504 while it lasts."""
         self.is_cut_off = False
         """Whether they neither hear nor reach a majority, and so soon know that they have none."""
+        self.expected = Expected()
+        self.broken_promises: list[str] = []
+        """What the fault's own requests found wrong, other than a lost lock."""
+
+    async def prepare(self) -> None:
+        """Bring the cluster into the state that the fault needs, before the load begins."""
+
+    async def restore(self) -> None:
+        """Undo :meth:`prepare`, after the round was judged."""
 
     async def start(self) -> None:
         raise AssertionError(f"{type(self).__name__} does not start")

@@ -61,11 +61,15 @@ class Network:
         drop: float = 0.0,
         delay_s: float = 0.0,
         jitter_s: float = 0.0,
+        bytes_per_s: int = 0,
     ) -> None:
-        """Set the loss, delay and jitter for each (sender, receiver) pair; jitter reorders."""
+        """Set the rule of each (sender, receiver) pair.
+
+        Jitter reorders packets. ``bytes_per_s`` limits the bandwidth, unless it is 0.
+        """
         for one, two in pairs:
-            values = (int(drop * 1e6), int(delay_s * 1e6), int(jitter_s * 1e6))
-            self._rules.put("III", self._at(one, two), *values)
+            values = (int(drop * 1e6), int(delay_s * 1e6), int(jitter_s * 1e6), bytes_per_s)
+            self._rules.put("IIII", self._at(one, two), *values)
 
     def heal(self) -> None:
         self.set(itertools.permutations(self.places, 2))

@@ -7,11 +7,13 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from tests.support.chaos.readiness import format_reaction
 from tests.support.chaos.round import Verdict
 
 HEAD = (
     "fault", "rounds", "undecided", "faults", "operations",
-    "longest gap (s)", "first success (s)", "overloaded", "violations",
+    "longest gap (s)", "first success (s)", "holders kept", "locks lost",
+    "overloaded", "violations",
 )  # fmt: skip
 
 
@@ -49,7 +51,7 @@ class Report:
     def is_unsafe(self) -> bool:
         """Whether a safety property was violated, after which later rounds would mean nothing."""
         texts = [text for one in self.verdicts for text in one.violations]
-        return any(not text.startswith("bound: ") for text in texts)
+        return any(not text.startswith(("bound: ", "promise: ")) for text in texts)
 
     def table(self) -> str:
         """Return a text table with a row for each fault, followed by the summary."""
@@ -84,9 +86,27 @@ def _row(name: str, rounds: list[dict[str, Any]]) -> list[str]:
         str(sum(one["operations"] for one in rounds)),
         _spread([one["gap_s"] for one in acted]),
         _spread(firsts),
+        str(sum(verdict.get("holders_kept", 0) for verdict in rounds)),
+        _format_losses(rounds),
         str(sum(one["is_overloaded"] for one in rounds)),
         str(sum(len(one["violations"]) for one in rounds)),
     ]
+
+
+def _format_losses(rounds: list[dict[str, Any]]) -> str:
+    """Count the lost locks; those of rounds without the promise are in parentheses."""
+    lost = {True: 0, False: 0}
+    for verdict in rounds:
+        lost[verdict.get("is_promised", False)] += len(verdict.get("locks_lost", ()))
+    return f"{lost[True]} ({lost[False]})" if lost[False] else str(lost[True])
+
+
+def _format_reactions(rounds: list[dict[str, Any]]) -> str:
+    times: dict[str, list[float]] = {}
+    for verdict in rounds:
+        for what, took_s in verdict.get("reactions", {}).items():
+            times.setdefault(what, []).extend([] if took_s is None else [took_s])
+    return "; ".join(f"{what} {_spread(values)}" for what, values in times.items()) or "none"
 
 
 def _spread(values: list[float]) -> str:
@@ -107,6 +127,7 @@ def summary(rounds: list[dict[str, Any]]) -> str:
         f" {sum(statuses.values())} operations by status: {_format_statuses(statuses)};"
         f" {sum(one.get('waited', 0) for one in rounds)} grants were queued for",
         f"nodes without a majority answered: {_format_statuses(minority)}",
+        f"reactions to slow nodes (s): {_format_reactions(rounds)}",
         f"those who queued: {_queued(rounds)}",
         f"share of the processors that others had: {_spread(foreign)};"
         f" longest wait for one (s): {_spread(lates)}",
@@ -147,9 +168,13 @@ def format_verdict(verdict: Verdict) -> str:
     business = verdict.business
     load = f", others had {business.foreign:.0%}, waited {business.late_s} s" if business else ""
     overload = " OVERLOADED" if verdict.is_overloaded else ""
+    reactions = "".join(f", {format_reaction(*item)}" for item in verdict.reactions.items())
+    promise = "" if verdict.is_promised else " (no promise)"
+    holders = f"{verdict.holders_kept} holders kept their locks, {len(verdict.locks_lost)} lost"
     lines = [
         f"{verdict.number:4} {verdict.nemesis}: {verdict.proof or 'no proof'};"
-        f" {verdict.operations} operations, gap {verdict.gap_s:.2f} s{first}{minority},"
+        f" {verdict.operations} operations, gap {verdict.gap_s:.2f} s{first}{minority}"
+        f"{reactions}, {holders}{promise},"
         f" took {verdict.took_s:.0f} s{load}{overload}"
     ]
     lines += [f"     UNDECIDED {text}" for text in verdict.undecided]

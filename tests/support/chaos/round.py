@@ -2,16 +2,19 @@
 
 import asyncio
 import time
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from tests.support.chaos.availability import Minority, first_success, longest_gap
 from tests.support.chaos.environment import Environment, NoLeaderError
+from tests.support.chaos.holders import Holders
 from tests.support.chaos.judge import fencing_range, judge
 from tests.support.chaos.machine import MachineLoad
 from tests.support.chaos.nemesis import Nemesis
 from tests.support.chaos.queue_judge import figures, grants, judge_queues
 from tests.support.chaos.queueing import QueueingClients
+from tests.support.chaos.readiness import Reaction, ReadinessWatch
 from tests.support.chaos.workload import BALANCED, CALL_S_MAX, Workload
 from tests.support.cluster.real_cluster import call, until_states_equal
 
@@ -54,6 +57,25 @@ class Verdict:
     fencing: tuple[int, int] | None = None
     queue: dict[str, int] = field(default_factory=dict)
     """The counters of the queueing clients."""
+    is_promised: bool = False
+    """Whether every holder had to keep its lock."""
+    holders_kept: int = 0
+    locks_lost: list[str] = field(default_factory=list)
+    reactions: dict[str, float | None] = field(default_factory=dict)
+    """The seconds until a slow node was unready, handed over, or was ready again; None: never."""
+
+    def judge_promise(self, broken: Sequence[str] = ()) -> None:
+        """Judge the lost locks, and the other ``broken`` promises, if the promise applied."""
+        if not self.is_promised:
+            return
+        found = [f"promise: {text}" for text in (*self.locks_lost, *broken)]
+        is_excused = self.business is not None and self.business.is_stall()
+        (self.late if is_excused else self.violations).extend(found)
+
+    def add_exceeded_bounds(self, texts: Iterable[str]) -> None:
+        """Record them as violations, unless the machine was overloaded."""
+        found = [f"bound: {text}" for text in texts]
+        (self.late if self.is_overloaded else self.violations).extend(found)
 
     def judge_bounds(self) -> None:
         """Compare the measured times with their bounds, if the fault took effect."""
@@ -61,11 +83,11 @@ class Verdict:
             return
         found = []
         if self.gap_s_max is not None and self.gap_s > self.gap_s_max:
-            found.append(f"bound: no response for {self.gap_s:.2f} s (bound {self.gap_s_max} s)")
+            found.append(f"no response for {self.gap_s:.2f} s (bound {self.gap_s_max} s)")
         if self.first_s_max is not None and (self.first_s or 1e9) > self.first_s_max:
             told = "never" if self.first_s is None else f"after {self.first_s:.2f} s"
-            found.append(f"bound: first success {told} (bound {self.first_s_max:.1f} s)")
-        (self.late if self.is_overloaded else self.violations).extend(found)
+            found.append(f"first success {told} (bound {self.first_s_max:.1f} s)")
+        self.add_exceeded_bounds(found)
 
 
 class Round:
@@ -78,7 +100,10 @@ class Round:
         self.nemesis = nemesis
         self.verdict = Verdict(nemesis.name, number)
         self._begun = 0.0
-        places = {BALANCED: environment.balancer.url} | {n: nodes.url(n) for n in nodes.names}
+        urls = {name: nodes.url(name) for name in nodes.names}
+        places = {BALANCED: environment.balancer.url} | urls
+        self.holders = Holders(places[BALANCED], list(urls.values()), prefix=f"round-{number}")
+        self.watch = ReadinessWatch(urls)
         self.workload = Workload(places, prefix=f"round-{number}", seed=seed, balanced=16)
         self.queuers = QueueingClients(places, prefix=f"round-{number}", seed=seed, balanced=6)
 
@@ -88,7 +113,7 @@ class Round:
         measured = self.environment.machine.begin()
         locks = await asyncio.to_thread(self._long_locks)
         before = self._processes()
-        async with self.queuers, self.workload:
+        async with self.holders, self.queuers, self.workload, self.watch:
             await asyncio.sleep(SETTLED_S)
             since = time.monotonic()
             await self._inject_fault()
@@ -98,6 +123,8 @@ class Round:
         verdict.business = measured.measure_load()
         verdict.is_overloaded = verdict.business.is_overload(self.nemesis.foreign_max)
         self._measure(since, until)
+        self._judge_holders()
+        self._judge_reaction()
         self._look_at_minority()
         verdict.violations += await asyncio.to_thread(self._check_long_locks, locks)
         after = self._processes()
@@ -153,6 +180,28 @@ class Round:
         verdict.first_s = first_success(operations, acted_at)
         verdict.first_s_max = nemesis.first_s_max
         verdict.judge_bounds()
+
+    def _judge_holders(self) -> None:
+        verdict, nemesis = self.verdict, self.nemesis
+        verdict.is_promised = nemesis.spares_majority and not self.environment.is_mixed
+        verdict.holders_kept = self.holders.kept
+        verdict.locks_lost = [
+            f"a lock was lost after {at - nemesis.acted_at:.1f} s, {text}"
+            for at, text in self.holders.losses
+        ]
+        verdict.judge_promise(nemesis.broken_promises)
+
+    def _judge_reaction(self) -> None:
+        """Judge readiness and leadership; beside an older release, only that no harm was done."""
+        verdict, nemesis = self.verdict, self.nemesis
+        if verdict.proof is None:
+            return
+        reaction = Reaction(self.watch.probes, nemesis.acted_at, nemesis.healed_at)
+        verdict.reactions = reaction.measure(nemesis.expected)
+        node_count = len(self.environment.nodes.names)
+        verdict.add_exceeded_bounds(reaction.find_harm(nemesis.expected, node_count))
+        if not self.environment.is_mixed:
+            verdict.add_exceeded_bounds(reaction.find_delays(nemesis.expected))
 
     def _look_at_minority(self) -> None:
         nemesis = self.nemesis

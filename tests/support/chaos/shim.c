@@ -20,10 +20,8 @@
 
 enum { SYNCS_FAIL = 1, WRITES_FAIL = 2, WRITES_BREAK = 3, SYNCS_ARE_SLOW = 4 };
 
-#define SLOW_US 300000
-
 struct shared {
-    volatile int64_t offset_ns, seen_ns, reads, failing, failed;
+    volatile int64_t offset_ns, seen_ns, reads, failing, failed, slow_us;
 };
 
 static struct shared nowhere, *shared = &nowhere;
@@ -82,16 +80,21 @@ static int is_refused(int what, int file, int error) {
     return 1;
 }
 
+static void delay_sync(int file) {
+    if (is_meant(SYNCS_ARE_SLOW, file)) usleep(shared->slow_us);
+}
+
 int fdatasync(int file) {
     static int (*real)(int);
     if (!real) real = dlsym(RTLD_NEXT, "fdatasync");
-    if (is_meant(SYNCS_ARE_SLOW, file)) usleep(SLOW_US);
+    delay_sync(file);
     return is_refused(SYNCS_FAIL, file, EIO) ? -1 : real(file);
 }
 
 int fsync(int file) {
     static int (*real)(int);
     if (!real) real = dlsym(RTLD_NEXT, "fsync");
+    delay_sync(file);
     return is_refused(SYNCS_FAIL, file, EIO) ? -1 : real(file);
 }
 

@@ -30,6 +30,7 @@ class CombinedFault(Nemesis):
     async def start(self) -> None:
         self.parts: list[Nemesis] = []
         first, second = (kind(self.environment, self.rng) for kind in self.kinds)
+        self.spares_majority = first.spares_majority and second.spares_majority
         self.parts.append(first)
         await first.start()
         self.first_proof = await self._proof_of(first)

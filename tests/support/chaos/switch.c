@@ -2,7 +2,8 @@
  *
  * Makes COUNT network namespaces, each with one tun device (10.99.0.1, 10.99.0.2, ... of a /24), and
  * carries packets between them by the rules in the mapped file RULES: one rule for every ordered
- * pair, which may drop, delay and so reorder. The counters beside the rules prove what was done.
+ * pair, which may drop, delay and so reorder, or limit the bandwidth. The counters beside the rules
+ * prove what was done.
  * VERSIONS are those of IP: 4, 6 (fd99::1, fd99::2, ... of a /64) or both.
  * Prints "ready", its process id and the file descriptor of each namespace; everything is gone when
  * it ends. It needs neither a bridge nor packet filters nor queue disciplines of the kernel.
@@ -31,9 +32,10 @@
 #define PACKET_MAX 65536
 #define QUEUE_MAX 8192
 #define TURN_MAX 64
+#define BACKLOG_US_MAX 8000000 /* a slow link buffers this much, and drops the rest */
 
 struct rule {
-    uint32_t drop_ppm, delay_us, jitter_us, unused;
+    uint32_t drop_ppm, delay_us, jitter_us, bytes_per_s;
     uint64_t passed, dropped, delayed, overtaken;
 };
 
@@ -50,6 +52,7 @@ static struct waiting queue[QUEUE_MAX];
 static int queued;
 static uint64_t numbers;
 static uint64_t last_number[PLACES][PLACES];
+static uint64_t busy_until_us[PLACES][PLACES];
 
 static void die(const char *what) { perror(what); exit(1); }
 
@@ -154,14 +157,27 @@ static void deliver_due(void) {
     }
 }
 
+/* Queue a packet on a slow link; returns the time until it has passed, or -1 if the buffer is full. */
+static int64_t occupy_link(uint64_t *busy_until, int size, uint32_t bytes_per_s) {
+    uint64_t now = now_us(), begins = *busy_until > now ? *busy_until : now;
+    if (begins - now > BACKLOG_US_MAX) return -1;
+    *busy_until = begins + (uint64_t)size * 1000000 / bytes_per_s;
+    return *busy_until - now;
+}
+
 static void take(const unsigned char *bytes, int size, int count) {
     int is_ipv6 = size >= 40 && bytes[0] >> 4 == 6 && bytes[8] == 0xfd && bytes[24] == 0xfd;
     if (!is_ipv6 && (size < 20 || bytes[0] >> 4 != 4)) return;
     int from = bytes[is_ipv6 ? 23 : 15] - 1, to = bytes[is_ipv6 ? 39 : 19] - 1;
     if (from < 0 || from >= count || to < 0 || to >= count) return;
     struct rule *rule = &rules[from * PLACES + to];
-    uint32_t delay = rule->delay_us, jitter = rule->jitter_us;
+    uint32_t delay = rule->delay_us, jitter = rule->jitter_us, bytes_per_s = rule->bytes_per_s;
     if (rule->drop_ppm && (uint32_t)(random() % 1000000) < rule->drop_ppm) { rule->dropped++; return; }
+    if (bytes_per_s) {
+        int64_t passage_us = occupy_link(&busy_until_us[from][to], size, bytes_per_s);
+        if (passage_us < 0) { rule->dropped++; return; }
+        delay += passage_us;
+    }
     if (!delay && !jitter) { deliver(to, rule, bytes, size); return; }
     if (queued == QUEUE_MAX) { rule->dropped++; return; }
     struct waiting item = {.rule = rule, .to = to, .size = size, .number = ++numbers};
