@@ -88,10 +88,11 @@ groups:
         expr: |
           gorilla_raft_applied_index
           < on (job) group_left () max by (job) (gorilla_raft_commit_index offset 2m)
+          or max_over_time(gorilla_raft_is_lagging[1m]) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is more than two minutes behind the cluster."
+          summary: "{{ $labels.instance }} is far behind the cluster."
           runbook_url: docs/operations/alerts.md#gorillamemberbehind
 
       - alert: GorillaLeaderChanges

@@ -112,6 +112,7 @@ class AcquireRequestParser:
     async def _resolve_start(
         self, parsed: ParsedAcquire, start: ScheduledJobStart, identity: str
     ) -> None:
+        self._locks.waits.require_accepting()  # a lagging node would first wait for the leader
         now_ms = await self._locks.job_clock.now_ms()
         for has_caught_up in (False, True):
             # Evaluating a new schedule takes a millisecond or more, so a batch of them must not

@@ -10,7 +10,7 @@ const GRADES = new Map([
 
 /** @type {(member: MemberBody, cluster: ClusterBody) => Row} */
 function memberRow(member, cluster) {
-  const { name, role, connected, draining, http, version, lag } = member;
+  const { name, role, connected, draining, lagging, http, version, lag } = member;
   const isThis = name === cluster.node;
   const state = isThis
     ? "this node"
@@ -23,7 +23,7 @@ function memberRow(member, cluster) {
     cells: [
       isThis ? bold(name) : pageOf(member),
       role,
-      [state, draining && element("span", "warn", ", drained")],
+      [state, draining && element("span", "warn", ", drained"), lagging && element("span", "warn", ", lagging")],
       http,
       version,
       behind,

@@ -9,6 +9,7 @@ const HEARD_S_MAX = 2;
 const FINDINGS_TOLD = new Map([
   ["tls", ["note", "warning", "bad"]],
   ["access", ["note", "warning", "bad"]],
+  ["lag", ["bad"]],
   ["disk", ["bad"]],
   ["limits", ["bad"]],
   ["names", ["warning"]],
@@ -129,6 +130,15 @@ function memberAlarm(cluster) {
     : null;
 }
 
+/** Only the leader knows which of the other members lag.
+ * @type {(cluster: ClusterBody) => Alarm | null} */
+function lagAlarm(cluster) {
+  const lagging = cluster.members.filter((member) => member.lagging);
+  return lagging.length
+    ? ["warn", bold("Lagging far behind, and not ready: ", listed(lagging.map(pageOf)), "."), " Locks still work."]
+    : null;
+}
+
 /** @type {(holdOff: HoldOffBody) => Alarm} */
 const holdOffAlarm = ({ endsAtMs, remaining }) => [
   "bad",
@@ -145,9 +155,13 @@ const hasResults = (cluster) => (cluster.clusterVersion ?? 1) >= 3;
  * @param {ClusterBody} cluster */
 const isServing = (cluster) => Boolean(cluster.leader) && !cluster.starting;
 
+/** Whether this node lags far behind the majority.
+ * @param {ClusterBody} cluster */
+const isLagging = (cluster) => cluster.members.some(({ name, lagging }) => name === cluster.node && lagging);
+
 /** Whether this node would know if something had happened to a lock.
  * @param {ClusterBody} cluster */
-const isUpToDate = (cluster) => isServing(cluster) && cluster.caughtUp;
+const isUpToDate = (cluster) => isServing(cluster) && cluster.caughtUp && !isLagging(cluster);
 
 /** @type {(cluster: ClusterBody, findings: FindingBody[], failure?: Failure) => Alarm[]} `failure`: why there are no findings. */
 function alarms(cluster, findings, failure) {
@@ -161,9 +175,11 @@ function alarms(cluster, findings, failure) {
     ];
   if (!cluster.leader) return [leaderAlarm(cluster)];
   if (!cluster.caughtUp) return [["warn", bold("This node is catching up:"), " what it shows may be out of date."]];
+  if (isLagging(cluster))
+    return [["warn", bold("This node lags far behind:"), " it refuses acquires, and what it shows is out of date."]];
   if (cluster.draining)
     return [["warn", bold("This node is not accepting new requests:"), " it is drained, or stopping."]];
-  const told = [memberAlarm(cluster), databaseAlarm(cluster)].filter((alarm) => alarm !== null);
+  const told = [memberAlarm(cluster), lagAlarm(cluster), databaseAlarm(cluster)].filter((alarm) => alarm !== null);
   for (const { check, grade, about, text, remedy } of findings) {
     if (FINDINGS_TOLD.get(check)?.includes(grade)) told.push(["warn", `${about}: `, withClocks(text), ` ${remedy}`]);
   }

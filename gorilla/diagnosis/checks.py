@@ -31,6 +31,25 @@ FREE_DISK_WARNING_BYTES: Final = 1024 * 1024 * 1024
 FSYNC_MEAN_S_MAX: Final = 0.05
 """Average time of a durable write above which a disk is reported as slow (seconds)."""
 
+HANDOVER_REPORTED_S: Final = 600
+"""How long the doctor reports that a slow leader has handed over (seconds)."""
+
+_SLOW_LEADER_EXPLANATIONS: Final = {
+    "slow_disk": (
+        "its disk is far slower than the majority's",
+        "Look for other programs that write to its disk, for throttling, and for a failing drive.",
+    ),
+    "late_messages": (
+        "most followers get its messages late",
+        "Check its network link, and whether its process gets enough processor time.",
+    ),
+}
+
+_LAGGING_REMEDY: Final = (
+    "Check its disk, its network link and its processor. It is ready again five seconds after it "
+    "has caught up."
+)
+
 OPEN_FILES_FRACTION_MAX: Final = 0.8
 """Fraction of its open-file limit that a process may use without a warning."""
 
@@ -129,6 +148,8 @@ def check_node_ready(report: NodeReport) -> Iterator[Finding]:
 def check_node_resources(report: NodeReport) -> Iterator[Finding]:
     """Yield findings on a node's disk, open files and background tasks."""
     yield from _check_disk(report.about, report.figures)
+    yield from _check_syncs(report)
+    yield from _check_slow_leadership(report)
     yield from _check_data_owner(report.about, report.figures)
     yield from _check_open_files(report.about, report.figures)
     yield from _check_file_limit(report.about, report.figures)
@@ -197,6 +218,8 @@ def _not_ready_remedy(view: ClusterBody) -> str:
         return f"Add it: gorilla cluster replace {view.node} (or add, if it was never a member)."
     if any(member.relearning for member in view.members if member.name == view.node):
         return "Keep a majority of the other members up: it needs them."
+    if any(member.lagging for member in view.members if member.name == view.node):
+        return _LAGGING_REMEDY
     if view.leader is None:
         return "It needs a leader: see what is wrong with the other members, or with the network."
     return "Wait for it to catch up. If it does not, check its log."
@@ -213,15 +236,45 @@ def _check_disk(subject: str, metrics: Mapping[str, float]) -> Iterator[Finding]
             yield warning_finding(CheckCategory.DISK, subject, text, remedy)
         else:
             yield ok_finding(CheckCategory.DISK, subject, text)
-    count = metrics.get("gorilla_journal_sync_seconds_count", 0)
-    mean_s = metrics.get("gorilla_journal_sync_seconds_sum", 0) / count if count else 0.0
+
+
+def _check_syncs(report: NodeReport) -> Iterator[Finding]:
+    if report.view.pace is not msgspec.UNSET:
+        mean_s, took = report.view.pace.sync or 0.0, "recently took"
+    else:  # releases up to 0.6.0 only count the syncs since their start
+        count = report.figures.get("gorilla_journal_sync_seconds_count") or math.inf
+        mean_s, took = report.figures.get("gorilla_journal_sync_seconds_sum", 0) / count, "takes"
     if mean_s > FSYNC_MEAN_S_MAX:
         yield warning_finding(
             CheckCategory.DISK,
-            subject,
-            f"Its disk takes {mean_s * 1e3:.0f} ms on average to make a write durable.",
+            report.about,
+            f"Its disk {took} {mean_s * 1e3:.0f} ms on average to make a write durable.",
             "Every change of a lock waits for that: use a faster disk, or one for Gorilla alone.",
         )
+
+
+def _check_slow_leadership(report: NodeReport) -> Iterator[Finding]:
+    """Yield a finding if the node is a slow leader, or has recently stepped aside as one."""
+    pace = report.view.pace
+    if pace is msgspec.UNSET:
+        return
+    if pace.slow_leader is not None:
+        cause, remedy = _explain_slow_leader(pace.slow_leader)
+        text = (
+            f"It leads, but {cause}. It hands over once the pause after the last handover has "
+            "ended; holders may lose their locks until then."
+        )
+        remedy = f"To hand over now: gorilla cluster transfer. {remedy}"
+        yield bad_finding(CheckCategory.LAG, report.about, text, remedy)
+    elif pace.last_handover is not None and pace.last_handover.ago < HANDOVER_REPORTED_S:
+        cause, remedy = _explain_slow_leader(pace.last_handover.reason)
+        text = f"It gave up its leadership {pace.last_handover.ago:.0f} s ago. The reason: {cause}."
+        yield warning_finding(CheckCategory.LAG, report.about, text, remedy)
+
+
+def _explain_slow_leader(reason: str) -> tuple[str, str]:
+    """Return the cause and the remedy; a later release may report an unknown reason."""
+    return _SLOW_LEADER_EXPLANATIONS.get(reason, (f"it is slow ({reason})", "Check its log."))
 
 
 def _check_data_owner(subject: str, metrics: Mapping[str, float]) -> Iterator[Finding]:

@@ -128,7 +128,14 @@ def describe_node_starting(progress: str) -> str:
     return f"is starting: {progress}"
 
 
+def gets_requests(member: MemberBody) -> bool:
+    """Return whether load balancers send requests to a member."""
+    return is_up(member) and not (member.draining or member.lagging)
+
+
 def describe_lag(member: MemberBody) -> str:
+    if member.lagging:
+        return "is not ready, because it lags far behind"
     return f"is {member.lag} entries behind" if (member.lag or 0) > LAG_ENTRIES_MAX else ""
 
 

@@ -14,6 +14,7 @@ from gorilla.service.ports import (
     Consensus,
     ConsensusView,
     MemberProgress,
+    Pace,
     Role,
     UnformedReason,
 )
@@ -23,9 +24,11 @@ from gorilla.wire.cluster import (
     CertificateHealthBody,
     CheckBody,
     ClusterBody,
+    HandoverBody,
     HistoryHealthBody,
     LeaderBody,
     MemberBody,
+    PaceBody,
     SnapshotHealthBody,
 )
 from gorilla.wire.times import datetime_to_ms, datetime_to_timestamp
@@ -118,6 +121,7 @@ class ClusterService:
             snapshots=_snapshots_body(self._snapshots()),
             history=_history_body(self._history()),
             certificate=None if certificate is None else _certificate_body(certificate),
+            pace=_pace_body(view.pace, self._clock.monotonic()),
             members=tuple(sorted(members, key=lambda member: member.name)),
         )
 
@@ -208,6 +212,7 @@ class ClusterService:
             draining=self._stopping or self._drained,
             disk_losses=view.disk_losses,
             relearning=view.relearning,
+            lagging=view.pace.is_lagging,
         )
 
     def _describe_startup_delay(self) -> str | None:
@@ -271,6 +276,21 @@ def _peer_member_body(view: ConsensusView, progress: MemberProgress) -> MemberBo
         draining=progress.draining,
         disk_losses=progress.disk_losses,
         relearning=progress.relearning,
+        lagging=progress.is_lagging,
+        slow_disk=progress.has_slow_disk,
+    )
+
+
+def _pace_body(pace: Pace, now_s: float) -> PaceBody:
+    last_handover = None
+    if (handover := pace.last_handover) is not None:
+        ago_s = max(0.0, round(now_s - handover.at_s, 3))
+        last_handover = HandoverBody(reason=handover.slowness.value, ago=ago_s)
+    return PaceBody(
+        sync=None if pace.sync_s is None else round(pace.sync_s, 6),
+        lag=None if pace.lag_s is None else round(pace.lag_s, 3),
+        slow_leader=None if pace.slowness is None else pace.slowness.value,
+        last_handover=last_handover,
     )
 
 

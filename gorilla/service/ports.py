@@ -228,8 +228,10 @@ class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
     """How many times the member's disk is known to have lost acknowledged data."""
     relearning: bool = False
     """Whether the member is recovering data that its disk lost; it does not vote meanwhile."""
-    is_slow: bool = False
-    """Whether the member lags, or syncs far more slowly than the leader; known on the leader."""
+    is_lagging: bool = False
+    """Whether the member has stepped aside because of its lag; known on the leader only."""
+    has_slow_disk: bool = False
+    """Whether the member's syncs are far slower than the leader's; known on the leader only."""
 
 
 class LeaderSlowness(StrEnum):
@@ -251,7 +253,7 @@ class Pace(msgspec.Struct, frozen=True, kw_only=True):
     """How fast this node is, and whether it has stepped aside for being slow."""
 
     sync_s: float | None = None
-    """The mean duration of recent syncs of the journal; None if there were none."""
+    """The mean duration of the journal's latest syncs; None before the first."""
     lag_s: float | None = None
     """How far the applied state is behind the leader's; None if that is unknown."""
     is_lagging: bool = False

@@ -50,6 +50,12 @@ class MemberBody(WireBody, frozen=True, kw_only=True):
     relearning: bool = False
     """Whether the member is still recovering data that its disk lost; meanwhile, it does not
     vote."""
+    lagging: bool = False
+    """Whether the member lags far behind the majority, and so is not ready and refuses acquires.
+    Known on the leader and on the member itself."""
+    slow_disk: bool = False
+    """Whether the member's recent syncs were far slower than the leader's. Known on the leader
+    only."""
 
 
 class LeaderBody(WireBody, frozen=True, kw_only=True):
@@ -98,6 +104,32 @@ class CertificateHealthBody(WireBody, frozen=True, kw_only=True):
     """When the renewed certificate files became unusable; null while they are usable. The previous
     certificate is still served meanwhile, and an operator should act."""
     refused_since_ms: Milliseconds | None
+
+
+class HandoverBody(WireBody, frozen=True, kw_only=True):
+    """The last time that the responding node gave up its leadership because it was slow."""
+
+    reason: str
+    """slow_disk if its syncs were far slower than the majority's. late_messages if most followers
+    got its messages late, as with a slow uplink or a starved processor. Later releases may add
+    reasons."""
+    ago: Annotated[float, Meta(ge=0)]
+    """Seconds since then."""
+
+
+class PaceBody(WireBody, frozen=True, kw_only=True):
+    """How fast the responding node is, and whether it has stepped aside for being slow."""
+
+    sync: float | None
+    """The mean duration in seconds of the node's latest syncs to disk, over about ten seconds; null
+    before the first."""
+    lag: float | None
+    """Seconds by which the node's state is behind the leader's; null if unknown."""
+    slow_leader: str | None
+    """Why the node is a slow leader, as in lastHandover; otherwise null. A slow leader hands over,
+    unless another did so a short while ago."""
+    last_handover: HandoverBody | None
+    """null if the node has not given up its leadership for slowness since it started."""
 
 
 class ClusterBody(WireBody, frozen=True, kw_only=True):
@@ -154,6 +186,7 @@ class ClusterBody(WireBody, frozen=True, kw_only=True):
     certificate: CertificateHealthBody | None = None
     """The node's TLS certificate, or null if the node does not use TLS."""
     access: AccessHealthBody | UnsetType = UNSET
+    pace: PaceBody | UnsetType = UNSET
     members: tuple[MemberBody, ...]
 
 

@@ -43,7 +43,12 @@ from gorilla.diagnosis.findings import (
     ok_finding,
     warning_finding,
 )
-from gorilla.diagnosis.problems import describe_node_starting, find_access_health, is_up
+from gorilla.diagnosis.problems import (
+    describe_node_starting,
+    find_access_health,
+    gets_requests,
+    is_up,
+)
 from gorilla.text.quantities import format_count, format_duration
 from gorilla.text.shell import format_command, shell_join, shell_quote
 from gorilla.wire.access import EXPIRY_WARNING_S, is_expiring
@@ -159,7 +164,7 @@ def _check_balancer(evidence: DoctorEvidence, address: AddressProbeResult) -> It
     nodes = sorted(set(address.nodes))
     others = {other.node_name for other in evidence.responding_addresses if other.given}
     others.discard(address.node_name)
-    serving = [member.name for member in evidence.members if is_up(member) and not member.draining]
+    serving = [member.name for member in evidence.members if gets_requests(member)]
     about, asked = address.host, len(address.nodes)
     if address.ready is False:
         yield bad_finding(

@@ -251,7 +251,7 @@ def transfer(cli: CliState, /, member: str | None, **options: Any) -> None:
     """Transfer leadership to another member.
 
     MEMBER is the name or id of the new leader. The default is the member whose log is closest to
-    the leader's.
+    the leader's, among those that are neither drained nor slow.
     """
     request = partial(cli.client().cluster.transfer, member)
     apply_cluster_change(

@@ -6,8 +6,8 @@ from typing import Final, Literal
 import msgspec
 
 from gorilla.cli.terminal.tables import Cell, Column, StyledText, Table, View
-from gorilla.diagnosis.problems import QuorumStatus, is_up
-from gorilla.wire.cluster import ClusterBody
+from gorilla.diagnosis.problems import QuorumStatus, gets_requests, is_up
+from gorilla.wire.cluster import ClusterBody, MemberBody
 from gorilla.wire.membership import ChangeReportBody
 
 ID_CHARS_SHOWN: Final = 8
@@ -151,15 +151,23 @@ def _member_warnings(view: ClusterBody, change: RequestedClusterChange) -> Itera
             f"{name} is up, but the others will look for it at its new address. Stop it first, "
             "and start it with that address."
         )
+    if change.kind == "transfer":
+        yield from _slow_target_warnings(about)
     if change.kind == "drain":
         yield from _drain_warnings(view, name)
 
 
+def _slow_target_warnings(target: MemberBody) -> Iterator[str]:
+    effect = "as the leader, it would slow every request, and holders may lose their locks."
+    if target.lagging:
+        yield f"{target.name} lags far behind the majority: {effect}"
+    elif target.slow_disk:
+        yield f"{target.name} has a far slower disk than the leader: {effect}"
+
+
 def _drain_warnings(view: ClusterBody, name: str) -> Iterator[str]:
     serving = [
-        member.name
-        for member in view.members
-        if is_up(member) and not member.draining and member.name != name
+        member.name for member in view.members if gets_requests(member) and member.name != name
     ]
     if len(serving) == 1:
         yield f"After this, only {serving[0]} gets new requests."

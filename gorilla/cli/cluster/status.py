@@ -270,6 +270,8 @@ def _format_member_state(member: MemberBody) -> StyledText:
         return StyledText("silent" if member.connected else "down", "bad")
     if member.relearning:
         return StyledText("no vote", "bad")
+    if member.lagging:
+        return StyledText("lagging", "warn")
     return StyledText("drained", "warn") if member.draining else StyledText("up", "good")
 
 

@@ -118,7 +118,7 @@ class ChangeExecutor:
         able = [one for one in others if one.reachable and one.has_vote and not one.draining]
         fit = [one for one in able if one.behind <= LAG_ENTRIES_MAX]
         if fit:
-            best = min(fit, key=lambda one: (one.behind, one.member.name))
+            best = min(fit, key=lambda one: (one.is_slow, one.behind, one.member.name))
             change = TransferLeadership(to=best.member.id)
             response = await self.execute(
                 ChangeRequest(
@@ -231,6 +231,7 @@ class ChangeExecutor:
                 behind=view.last_index - (one.match_index or 0),
                 draining=one.member.id in self._draining.others,
                 has_vote=not one.relearning,
+                is_slow=one.is_lagging or one.has_slow_disk,
             )
             for one in view.progress
         )

@@ -40,6 +40,8 @@ class MemberState(msgspec.Struct, frozen=True):
     """Whether an operator has told the member to stop serving requests and avoid leadership."""
     has_vote: bool = True
     """Whether the member counts towards a quorum; False while it recovers from data loss."""
+    is_slow: bool = False
+    """Whether the member lags far behind the majority, or has a far slower disk than the leader."""
 
 
 class LeaderView(msgspec.Struct, frozen=True):
@@ -341,7 +343,13 @@ def _choose_successor(cluster: LeaderView, target: MemberState | None, *, force:
             _refuse(Why.UNREACHABLE, "no other member is reachable, so none could lead: start one")
         target = min(
             reachable,
-            key=lambda state: (not state.has_vote, state.draining, state.behind, state.member.name),
+            key=lambda state: (
+                not state.has_vote,
+                state.draining,
+                state.is_slow,
+                state.behind,
+                state.member.name,
+            ),
         )
     name = target.member.name
     if not target.reachable:

@@ -35,11 +35,11 @@ def find_faster_followers(sync_s: float, reports: Mapping[str, Report]) -> list[
 
 
 def find_slower_followers(sync_s: float | None, reports: Mapping[str, Report]) -> list[str]:
-    """Return the followers that lag, or whose syncs are far slower than ``sync_s``."""
+    """Return the followers whose syncs are far slower than ``sync_s``."""
     return [
         follower
         for follower, report in reports.items()
-        if _is_far_slower(report.sync_s or 0.0, sync_s) or report.is_lagging
+        if _is_far_slower(report.sync_s or 0.0, sync_s)
     ]
 
 

@@ -565,5 +565,6 @@ class Engine:
             draining=member.id in self._links.drained,
             disk_losses=frames.count_losses(member.id),
             relearning=is_missing_data(frames.known_incarnation(member.id)),
-            is_slow=member.id in self.pace.slow_followers,
+            is_lagging=member.id in self.pace.lagging_followers,
+            has_slow_disk=member.id in self.pace.slow_disk_followers,
         )

@@ -24,7 +24,7 @@ from gorilla.consensus.pace.lag import (
     PeerLag,
     find_majority_lag_s,
 )
-from gorilla.consensus.pace.samples import SAMPLE_AGE_S_MAX, SAMPLE_INTERVAL_S, RecentSamples
+from gorilla.consensus.pace.samples import SAMPLE_INTERVAL_S, RecentSamples
 from gorilla.consensus.pace.signals import (
     SIGNAL_AGE_S_MAX,
     Echo,
@@ -49,6 +49,9 @@ log = logging.getLogger(__name__)
 TRANSFER_TIMEOUT_S: Final = 2.0
 """Time after which a slow leader resigns if its successor has not taken over (seconds)."""
 
+SHOWN_SYNCS_S: Final = 10.0
+"""The period of the syncs whose mean the doctor and the metrics show (seconds)."""
+
 RESIGNED_ELECTION_DELAY_S: Final = 3.0
 """How long a leader that has resigned lets the others campaign first (seconds)."""
 
@@ -63,7 +66,8 @@ class PaceMonitor:
         due_s: When the next sample is due (real time, seconds).
         outgoing: The signal for the next append or acknowledgement to each peer.
         status: The measurements and verdicts as of the last sample.
-        slow_followers: The followers that lag, or whose disks are far slower than this leader's.
+        lagging_followers: On the leader, the followers that have stepped aside.
+        slow_disk_followers: On the leader, the followers whose syncs are far slower than its own.
 
     """
 
@@ -85,11 +89,12 @@ class PaceMonitor:
         self.due_s = -math.inf
         self.outgoing: dict[str, object] = {}
         self.status = Pace()
-        self.slow_followers: list[str] = []
+        self.lagging_followers: list[str] = []
+        self.slow_disk_followers: list[str] = []
         self.suspicion = LeaderSuspicion()
         self._sync_totals = journal.sync_totals()
         self._syncs = RecentSamples(count=3, span_s=2.0)
-        self._shown_syncs = RecentSamples(count=1, span_s=SAMPLE_AGE_S_MAX)
+        self._shown_syncs = RecentSamples(count=1, span_s=SHOWN_SYNCS_S)
         self._meter = LagMeter()
         self._judge = LagJudge()
         self._peer_lags: dict[str, PeerLag] = {}
@@ -113,7 +118,7 @@ class PaceMonitor:
         """Begin to measure anew, because the leader or the connection to it has changed."""
         self._meter, self.suspicion = LagMeter(), LeaderSuspicion()
         self._reports.clear()
-        self.slow_followers = []
+        self.lagging_followers, self.slow_disk_followers = [], []
         self.outgoing.clear()
         self._resigns_s = math.inf
 
@@ -179,10 +184,12 @@ class PaceMonitor:
     def _sample_syncs(self, now_s: float) -> None:
         count_before, time_before_s = self._sync_totals
         count, time_s = self._sync_totals = self._journal.sync_totals()
-        for samples in (self._syncs, self._shown_syncs):
-            if count > count_before:
-                samples.add(now_s, (time_s - time_before_s) / (count - count_before))
-            samples.drop_outdated(now_s)
+        if count > count_before:
+            mean_s = (time_s - time_before_s) / (count - count_before)
+            self._syncs.add(now_s, mean_s)
+            self._shown_syncs.add(now_s, mean_s)
+            self._shown_syncs.drop_outdated(now_s)  # only here, so an idle node shows its last ones
+        self._syncs.drop_outdated(now_s)
 
     # -- as a follower
 
@@ -250,7 +257,8 @@ class PaceMonitor:
     def _watch_leadership(self, now_s: float) -> LeaderSlowness | None:
         """Hand over if a majority without this leader is far faster; return why it is slow."""
         term, reports = self._core.raftCurrentTerm, self._recent_reports()
-        self.slow_followers = find_slower_followers(self._syncs.highest, reports)
+        self.lagging_followers = [peer for peer, report in reports.items() if report.is_lagging]
+        self.slow_disk_followers = find_slower_followers(self._syncs.highest, reports)
         faster = find_faster_followers(self._syncs.lasting, reports)
         slowness = None
         if len(faster) >= self._quorum:

@@ -31,7 +31,7 @@ from gorilla.service.cluster import CertificateHealth
 from gorilla.service.history.writer import HistoryHealth
 from gorilla.service.hold_off import describe_hold_off
 from gorilla.service.jobs.states import JobState, JobStatus
-from gorilla.service.ports import Clock, Consensus, ConsensusView, Role
+from gorilla.service.ports import Clock, Consensus, ConsensusView, LeaderSlowness, Role
 from gorilla.service.snapshots.writer import SnapshotHealth
 from gorilla.wire.access import is_expiring
 
@@ -345,6 +345,36 @@ METRICS: Final = (
         "raft_elections",
         "Elections in which this node was a candidate.",
         lambda node: node.raft.elections,
+    ),
+    MetricDeclaration(
+        "gauge",
+        "raft_lag_seconds",
+        "How far this node's state is behind the leader's. 0 on the leader; NaN while it is "
+        "unknown, as under a leader of release 0.6.0 or earlier.",
+        lambda node: node.view.pace.lag_s,
+    ),
+    MetricDeclaration(
+        "gauge",
+        "raft_is_lagging",
+        "1 while this node lags far behind the majority, and so is not ready; otherwise 0.",
+        lambda node: node.view.pace.is_lagging,
+    ),
+    MetricDeclaration(
+        "counter",
+        "raft_slow_leader_handovers",
+        "How often this node gave up its leadership because it was far slower than the majority. "
+        "The reason is slow_disk, or late_messages for a slow uplink or a starved processor.",
+        lambda node: {
+            (slowness.value,): node.view.pace.handover_counts.get(slowness, 0)
+            for slowness in LeaderSlowness
+        },
+        ("reason",),
+    ),
+    MetricDeclaration(
+        "gauge",
+        "journal_recent_sync_seconds",
+        "Mean duration of the latest syncs, over about ten seconds; NaN before the first.",
+        lambda node: node.view.pace.sync_s,
     ),
     MetricDeclaration(
         "counter",

@@ -322,6 +322,11 @@ class Waits:
         """Return the loop time at which this node times out a call if the table has not done so."""
         return call.wait_deadline_s + self._deadline_s
 
+    def require_accepting(self) -> None:
+        """Raise ``DrainingError`` if this node accepts no acquires."""
+        if self.refusal is not None:
+            raise DrainingError(self.refusal)
+
     def drain(self) -> None:
         """Refuse new calls and fail the waiting ones, which callers may retry at another node.
 

@@ -187,6 +187,7 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
     ),
     ("GorillaHoldOff", metric_change("gorilla_hold_off_remaining_seconds", "86400-60"), set()),
     ("GorillaMemberBehind", metric_change("gorilla_raft_applied_index", "7", "follower"), set()),
+    ("GorillaMemberBehind", metric_change("gorilla_raft_is_lagging", "1", "follower"), set()),
     ("GorillaLeaderChanges", metric_change("gorilla_raft_term", "10+1"), set()),
     ("GorillaRequestsFail", metric_change(ANSWERS_503, "0+6000"), set()),
     (

@@ -16,7 +16,7 @@ from gorilla.client.core.ports import NotSent
 from gorilla.client.errors import ChangeRefused, OutcomeUnknown, Refusal, Unavailable
 from gorilla.diagnosis.problems import QuorumStatus
 from gorilla.wire.problem_body import ProblemBody
-from tests.support.cli.cluster_views import FakeProbe, report, view
+from tests.support.cli.cluster_views import FakeProbe, report, view, with_member
 
 
 class FakeCli:
@@ -371,6 +371,18 @@ def test_removing_or_draining_the_leader_warns_of_the_leadership_transfer():
         )
 
         assert "n1 leads: it hands over leadership first" in " ".join(found.warnings)
+
+
+@pytest.mark.parametrize(
+    ("field", "words"), [("lagging", "n2 lags far behind"), ("slow_disk", "n2 has a far slower")]
+)
+def test_transfer_warns_of_a_slow_target(field, words):
+    seen = with_member(view(3), "n2", **{field: True})
+
+    [warning] = compute_impact(seen, make_change_spec("transfer", "n2"), None).warnings
+
+    assert warning.startswith(words)
+    assert compute_impact(seen, make_change_spec("transfer", "n3"), None).warnings == ()
 
 
 def test_move_transfer_and_drain_show_a_single_quorum_stage():

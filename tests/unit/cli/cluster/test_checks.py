@@ -28,8 +28,8 @@ from gorilla.diagnosis.findings import (
     build_diagnosis,
 )
 from gorilla.domain import limits
-from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody
-from tests.support.cli.cluster_views import certificate
+from gorilla.wire.cluster import HandoverBody, HistoryHealthBody, PaceBody, SnapshotHealthBody
+from tests.support.cli.cluster_views import certificate, with_member
 from tests.support.cli.doctor_cases import (
     NOW,
     WALL_S,
@@ -552,6 +552,54 @@ def test_slow_disk_and_nearly_exhausted_file_descriptors_are_reported():
 
     assert "60 ms on average" in found(check_machines(seen), CheckCategory.DISK)[0][2]
     assert "900 of at most 1024" in found(check_machines(seen), CheckCategory.RESOURCES)[0][2]
+
+
+def node_with_pace(figures=None, **fields):
+    pace = {"sync": 0.001, "lag": 0.0, "slow_leader": None, "last_handover": None} | fields
+    address = node("n1", pace=PaceBody(**pace))
+    return AddressProbeResult(**struct_fields(address, metrics=figures or {}))
+
+
+@pytest.mark.parametrize(("recent_s", "total_s", "count"), [(0.6, 0.1, 1), (0.001, 60.0, 0)])
+def test_a_disk_is_judged_by_its_recent_syncs(recent_s, total_s, count):
+    figures = {
+        "gorilla_journal_sync_seconds_sum": total_s,
+        "gorilla_journal_sync_seconds_count": 100.0,
+    }
+    seen = evidence(node_with_pace(figures, sync=recent_s))
+
+    told = found(check_machines(seen), CheckCategory.DISK)
+
+    assert ["recently took 600 ms" in text for _, _, text in told] == [True] * count
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({"slow_leader": "slow_disk"}, [("bad", "its disk is far slower")]),
+        ({"slow_leader": "a_later_reason"}, [("bad", "a_later_reason")]),
+        (
+            {"last_handover": HandoverBody(reason="late_messages", ago=42.0)},
+            [("warning", "42 s ago. The reason: most followers get its messages late")],
+        ),
+        ({"last_handover": HandoverBody(reason="slow_disk", ago=601.0)}, []),
+    ],
+)
+def test_the_doctor_says_why_a_leader_is_slow_or_has_stepped_aside(fields, expected):
+    told = found(check_machines(evidence(node_with_pace(**fields))), CheckCategory.LAG)
+
+    for (grade, _, text), (expected_grade, words) in zip(told, expected, strict=True):
+        assert (grade, words in text) == (expected_grade, True)
+
+
+def test_the_doctor_names_a_lagging_member_from_the_leaders_view():
+    leader, *others = three()
+    seen = with_member(leader.view, "n2", lagging=True)
+    leader = node("n1", members=seen.members)
+
+    assert found(run_checks(evidence(leader, *others)), CheckCategory.LAG) == [
+        ("warning", "n2", "It is not ready, because it lags far behind the leader.")
+    ]
 
 
 @pytest.mark.parametrize(("taken", "grades"), [(756.0, ["warning"]), (4096.0, [])])

@@ -160,6 +160,14 @@ def test_leadership_transfer_avoids_a_member_recovering_from_data_loss():
     assert steps(made) == [("HandOverLeadership", None, "c")]
 
 
+def test_leadership_transfer_avoids_a_slow_member():
+    seen = cluster(behind={"c": 3})
+    leader, slow, fast = seen.members
+    members = (leader, msgspec.structs.replace(slow, is_slow=True), fast)
+    made = plan(msgspec.structs.replace(seen, members=members), TransferLeadership(), force=False)
+    assert steps(made) == [("HandOverLeadership", None, "c")]
+
+
 def test_member_recovering_from_data_loss_can_be_replaced():
     made = plan(cluster(lossy="b", newcomer="id-n"), add("n", replaces="b"), force=False)
     assert steps(made) == [
