@@ -63,9 +63,12 @@ class HandoverPauses:
         if self.handovers.count and now_s - max(self._changed_s, self._slow_s) >= QUIET_S:
             self.adopt(HandoverCount(term, 0), now_s)
 
-    def start_handover_if_due(self, term: int, now_s: float) -> bool:
-        """Record that this leader is slow; return whether it hands over now."""
-        self._slow_s, count = now_s, self.handovers.count
+    def record_slow_leader(self, now_s: float) -> None:
+        self._slow_s = now_s
+
+    def start_if_due(self, term: int, now_s: float) -> bool:
+        """Count a handover by the leader of ``term`` and return True, unless a pause forbids it."""
+        count = self.handovers.count
         doublings = min(count - 1, _DOUBLINGS_MAX)
         if count > 0 and now_s - self._changed_s < min(PAUSE_S_MAX, PAUSE_S_MIN * 2**doublings):
             return False

@@ -8,12 +8,13 @@ from typing import Final, NamedTuple
 from gorilla.consensus.pace.samples import SAMPLE_INTERVAL_S, SLOWER_FACTOR, RecentSamples
 from gorilla.consensus.pace.signals import Echo
 
-LAG_S_MAX: Final = 1.5
+LAG_S_MAX: Final = 1.25
 """Lag up to which a follower never steps aside (seconds). A client gives each attempt to extend a
 lock of 10 s about 2 s."""
 
 NOTABLE_LAG_S: Final = 0.5
-"""Lag from which a follower queries the other followers (seconds)."""
+"""Lag from which a follower queries the other followers, and may suspect the leader (seconds). If
+most followers lag, a request waits for up to three of the leader's messages, at every node."""
 
 ASIDE_S_MIN: Final = 5.0
 """How long a follower stays aside after it has last lagged (seconds). Without its clients, an
@@ -33,7 +34,9 @@ class LagMeter:
     follower has applied that index, it has everything that was committed at the time of the stamp.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, heartbeat_s: float) -> None:
+        self._waiting_s = 2 * heartbeat_s
+        """How long a stamp and its echo may wait for messages that carry them."""
         self._stamps: deque[float] = deque(maxlen=_PENDING_STAMPS_MAX)
         self._echoes: deque[Echo] = deque(maxlen=_PENDING_STAMPS_MAX)
         self._has_echo = False
@@ -46,14 +49,14 @@ class LagMeter:
         self._has_echo = True
 
     def measure(self, now_s: float, applied_index: int) -> float | None:
-        """Return the age of the oldest unconfirmed stamp; None if the leader has returned none."""
+        """Return how overdue the oldest stamp is; None if the leader has returned no stamp."""
         while self._echoes and self._echoes[0].commit_index <= applied_index:
             confirmed_s = self._echoes.popleft().stamp
             while self._stamps and self._stamps[0] <= confirmed_s:
                 self._stamps.popleft()
         if not self._has_echo:
             return None
-        return now_s - self._stamps[0] if self._stamps else 0.0
+        return max(0.0, now_s - self._stamps[0] - self._waiting_s) if self._stamps else 0.0
 
 
 class PeerLag(NamedTuple):
@@ -61,6 +64,8 @@ class PeerLag(NamedTuple):
 
     queried_s: float
     lag_s: float
+    suspects_leader: bool = False
+    round_trip_s: float = 0.0
 
     def upper_bound_s(self, now_s: float) -> float:
         """Return the lag that the follower may have reached since its reply."""

@@ -62,10 +62,17 @@ class Reply(_Signal, frozen=True, tag="reply"):
     stamp: float
     lag_s: float | None
     """The follower's lag; None if that is unknown, or if the follower has stepped aside."""
+    suspects_leader: bool
     was_padded: bool
 
 
-Signal = Report | Echo | Query | Reply
+class Dismissal(_Signal, frozen=True, tag="dismissal"):
+    """From a follower to all others: a majority suspects the leader of ``handovers.term``."""
+
+    handovers: HandoverCount
+
+
+Signal = Report | Echo | Query | Reply | Dismissal
 
 
 def encode_signal(signal: Signal) -> object:
@@ -84,7 +91,7 @@ def decode_signal(message: Message) -> Signal | None:
 
 
 def build_signal_message(signal: Signal) -> Message:
-    """Build a message for a signal between followers, which exchange no regular messages.
+    """Build a message for a signal that can't wait for a regular message, or has none to wait for.
 
     Earlier releases log a warning for each message of an unknown type. A notice of term 0 has no
     effect in any release.

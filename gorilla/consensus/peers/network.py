@@ -368,7 +368,7 @@ class PeerNetwork:
         """Break the link to this peer, if any, and discard the data that it has not delivered."""
         link = self._current.get(peer)
         if link is not None:
-            link.reset("this node has resigned as the leader")
+            link.reset("this node reset it to replace a slow leader")
 
     # Status of the others.
 

@@ -201,6 +201,7 @@ class Engine:
             self._voters,
             self._links,
             self._leading,
+            heartbeat_s=settings.heartbeat_s,
             send=send,
             reset_link=self._wire.reset,
         )
@@ -234,6 +235,7 @@ class Engine:
         self._links.add_connection(peer, version, level)
         self._outbox.resend_sync_positions(peer)
         self._leading.handle_reconnect(peer)
+        self.pace.handle_reconnect(peer)
         self._transport.linked(self._voters.get_node(peer))
 
     def disconnected(self, peer: str) -> None:

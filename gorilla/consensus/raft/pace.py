@@ -27,6 +27,7 @@ from gorilla.consensus.pace.lag import (
 from gorilla.consensus.pace.samples import SAMPLE_INTERVAL_S, RecentSamples
 from gorilla.consensus.pace.signals import (
     SIGNAL_AGE_S_MAX,
+    Dismissal,
     Echo,
     Query,
     Reply,
@@ -80,12 +81,14 @@ class PaceMonitor:
         links: ConnectedPeers,
         leading: LeaderRole,
         *,
+        heartbeat_s: float,
         send: SendMessage,
         reset_link: Callable[[str], None],
     ) -> None:
         self._core, self._clock, self._journal = core, clock, journal
         self._voters, self._links, self._leading = voters, links, leading
         self._send, self._reset_link = send, reset_link
+        self._heartbeat_s = heartbeat_s
         self.due_s = -math.inf
         self.outgoing: dict[str, object] = {}
         self.status = Pace()
@@ -95,12 +98,16 @@ class PaceMonitor:
         self._sync_totals = journal.sync_totals()
         self._syncs = RecentSamples(count=3, span_s=2.0)
         self._shown_syncs = RecentSamples(count=1, span_s=SHOWN_SYNCS_S)
-        self._meter = LagMeter()
+        self._meter = LagMeter(heartbeat_s)
         self._judge = LagJudge()
         self._peer_lags: dict[str, PeerLag] = {}
         self._reports: dict[str, tuple[float, Report]] = {}
         self._pauses = HandoverPauses()
         self._resigns_s = math.inf
+        self._dismissals: dict[str, Dismissal] = {}
+        """What each dismissed leader is told when it has connected again."""
+        self._undismissed_term: int | None = None
+        """The last term that this node led, until it has handed over for slowness."""
         self._last_handover: Handover | None = None
         self._handover_counts = Counter[LeaderSlowness]()
 
@@ -116,7 +123,7 @@ class PaceMonitor:
 
     def forget_leader(self) -> None:
         """Begin to measure anew, because the leader or the connection to it has changed."""
-        self._meter, self.suspicion = LagMeter(), LeaderSuspicion()
+        self._meter, self.suspicion = LagMeter(self._heartbeat_s), LeaderSuspicion()
         self._reports.clear()
         self.lagging_followers, self.slow_disk_followers = [], []
         self.outgoing.clear()
@@ -125,8 +132,13 @@ class PaceMonitor:
     def handle_disconnect(self, peer: str) -> None:
         if peer == self._core.leader_id:
             self.forget_leader()
+        self.suspicion.abandon_test()
         for signals in (self._reports, self._peer_lags, self.outgoing):
             signals.pop(peer, None)
+
+    def handle_reconnect(self, peer: str) -> None:
+        if (dismissal := self._dismissals.pop(peer, None)) is not None:
+            self._send(peer, build_signal_message(dismissal))
 
     def receive(self, peer: str, message: Message) -> None:
         """Handle a message that has a signal, or whose size the suspicion counts."""
@@ -144,13 +156,16 @@ class PaceMonitor:
                 handovers.adopt(echo.handovers, self._real_s)
                 self._meter.record_echo(echo)
             case Query() as query:
-                lag_s = None if self._judge.is_lagging else self._measure_lag()
-                reply = Reply(query.stamp, lag_s, was_padded=bool(query.padding))
-                self._send(peer, build_signal_message(reply))
-            case Reply(was_padded=True):
-                self.suspicion.finish_test(self._real_s)
-            case Reply(stamp=stamp, lag_s=lag_s):
-                self._peer_lags[peer] = PeerLag(stamp, math.inf if lag_s is None else lag_s)
+                self._send(peer, build_signal_message(self._build_reply(query)))
+            case Reply(was_padded=True) as reply:
+                self.suspicion.finish_test(self._real_s, self._real_s - reply.stamp)
+            case Reply() as reply:
+                lag_s = math.inf if reply.lag_s is None else reply.lag_s
+                took_s = core.now - reply.stamp
+                self._peer_lags[peer] = PeerLag(reply.stamp, lag_s, reply.suspects_leader, took_s)
+            case Dismissal() as dismissal:
+                handovers.adopt(dismissal.handovers, self._real_s)
+                self._follow_dismissal(dismissal)
             case _:
                 pass
 
@@ -198,23 +213,28 @@ class PaceMonitor:
             return None
         return self._meter.measure(self._real_s, self._core.raftLastApplied)
 
+    def _suspects_leader(self) -> bool:
+        lag_s, sync_s = self._judge.samples.lasting, self._syncs.highest or 0.0
+        return self.suspicion.suspects_leader(self._real_s, lag_s, sync_s)
+
+    def _build_reply(self, query: Query) -> Reply:
+        lag_s = None if self._judge.is_lagging else self._measure_lag()
+        return Reply(query.stamp, lag_s, self._suspects_leader(), was_padded=bool(query.padding))
+
     def _other_followers(self) -> list[str]:
         leader = self._core.leader_id
         return [peer for peer in self._voters.ids if peer != leader and peer in self._links]
 
-    def _known_follower_lags_s(self) -> dict[str, float]:
-        return {
-            peer: self._peer_lags[peer].upper_bound_s(self._core.now)
-            for peer in self._other_followers()
-            if peer in self._peer_lags
-        }
+    def _follower_replies(self) -> dict[str, PeerLag]:
+        replies = self._peer_lags
+        return {peer: replies[peer] for peer in self._other_followers() if peer in replies}
 
     def _find_majority_lag_s(self) -> float:
         if not self._peer_lags or self._core.leader_id not in self._links:
             return math.inf
-        leader_lag_s = 0.0
-        lags_s = [leader_lag_s, *self._known_follower_lags_s().values()]
-        return find_majority_lag_s(lags_s, self._quorum)
+        now_s, leader_lag_s = self._core.now, 0.0
+        lags_s = [reply.upper_bound_s(now_s) for reply in self._follower_replies().values()]
+        return find_majority_lag_s([leader_lag_s, *lags_s], self._quorum)
 
     def _send_signals(self, now_s: float, leader: str, lag_s: float) -> None:
         self.suspicion.record_sample(now_s, lag_s)
@@ -223,7 +243,7 @@ class PaceMonitor:
             stamp=now_s,
             sync_s=self._syncs.highest,
             is_lagging=self._judge.is_lagging,
-            suspects_leader=self.suspicion.suspects_leader(now_s, self._judge.samples.lasting),
+            suspects_leader=self._suspects_leader(),
             handovers=self._pauses.handovers,
         )
         self.outgoing[leader] = encode_signal(report)
@@ -232,18 +252,52 @@ class PaceMonitor:
             return
         for peer in self._other_followers():
             self._send(peer, build_signal_message(Query(self._core.now)))
-        if lag_s > NOTABLE_LAG_S and not self._core.has_unapplied_entries:
+        if self._judge.samples.lasting > NOTABLE_LAG_S and not self._core.has_unapplied_entries:
             self._test_link(now_s)
+        if report.suspects_leader:
+            self._dismiss_if_majority_agrees(now_s)
 
     def _test_link(self, now_s: float) -> None:
         """If most followers lag, test whether the link to one of them is faster than the leader."""
-        lags_s = self._known_follower_lags_s()
-        lagging = [peer for peer, lag_s in lags_s.items() if NOTABLE_LAG_S < lag_s < math.inf]
+        replies = self._follower_replies()
+        lagging = [peer for peer in replies if NOTABLE_LAG_S < replies[peer].lag_s < math.inf]
         if len(lagging) + 1 < self._quorum or not lagging:
             return
-        if size := self.suspicion.start_test_if_due(now_s, len(self._voters.ids)):
-            most_prompt = max(lagging, key=lambda peer: self._peer_lags[peer].queried_s)
-            self._send(most_prompt, build_signal_message(Query(self._core.now, bytes(size))))
+        most_prompt = max(lagging, key=lambda peer: replies[peer].queried_s)
+        round_trip_s = replies[most_prompt].round_trip_s
+        if size := self.suspicion.start_test_if_due(now_s, len(self._voters.ids), round_trip_s):
+            self._send(most_prompt, build_signal_message(Query(now_s, bytes(size))))
+
+    def _dismiss_if_majority_agrees(self, now_s: float) -> None:
+        """Dismiss a leader that a majority suspects. It can't: its backlog hides the reports."""
+        agreeing = [
+            reply
+            for reply in self._follower_replies().values()
+            if reply.suspects_leader and self._core.now - reply.queried_s < SIGNAL_AGE_S_MAX
+        ]
+        if len(agreeing) + 1 < self._quorum:
+            return
+        if self._pauses.start_if_due(self._core.raftCurrentTerm, now_s):
+            dismissal = Dismissal(self._pauses.handovers)
+            for peer in self._other_followers():
+                self._send(peer, build_signal_message(dismissal))
+            self._follow_dismissal(dismissal)
+
+    def _follow_dismissal(self, dismissal: Dismissal) -> None:
+        """Break the link to a dismissed leader, which starts an election. That leader resigns.
+
+        The leader may connect again before the election ends, so it is then told to resign.
+        """
+        term, leader = dismissal.handovers.term, self._core.leader_id
+        is_current = term == self._core.raftCurrentTerm
+        if term == self._undismissed_term:
+            self._record_handover(LeaderSlowness.LATE_MESSAGES)
+            log.warning("most followers got this leader's messages late: another node takes over")
+            if is_current and self._core.leads:
+                self._resigns_s = self.due_s = -math.inf
+        elif is_current and not self._core.leads and leader is not None and leader in self._links:
+            self._dismissals[leader] = dismissal
+            self._reset_link(leader)
 
     # -- as the leader
 
@@ -269,17 +323,22 @@ class PaceMonitor:
             self._resign()
         elif slowness is None:
             self._pauses.record_fast_leader(term, now_s)
-        elif self._pauses.start_handover_if_due(term, now_s):
-            self._hand_over(now_s, slowness, faster)
+        else:
+            self._pauses.record_slow_leader(now_s)
+        is_handing_over = self._resigns_s < math.inf
+        if not is_handing_over:
+            self._undismissed_term = term
+            if slowness is LeaderSlowness.SLOW_DISK and self._pauses.start_if_due(term, now_s):
+                self._transfer_leadership(now_s, faster)
         return slowness
 
-    def _hand_over(self, now_s: float, slowness: LeaderSlowness, faster: list[str]) -> None:
-        self._last_handover = Handover(slowness, now_s)
+    def _record_handover(self, slowness: LeaderSlowness) -> None:
+        self._undismissed_term = None
+        self._last_handover = Handover(slowness, self._real_s)
         self._handover_counts = self._handover_counts + Counter([slowness])
-        if slowness is LeaderSlowness.LATE_MESSAGES:
-            log.warning("most followers get this leader's messages late: it resigns")
-            self._resign()  # a request to take over would wait behind those messages
-            return
+
+    def _transfer_leadership(self, now_s: float, faster: list[str]) -> None:
+        self._record_handover(LeaderSlowness.SLOW_DISK)
         successor = min(faster, key=lambda peer: peer in self._links.drained)
         log.warning(
             "this leader's syncs take %.0f ms, far longer than the majority's: it hands over to %s",

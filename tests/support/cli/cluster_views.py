@@ -3,8 +3,6 @@
 import threading
 from typing import Any
 
-import msgspec
-
 from gorilla.cli.cluster.evidence import ClusterViewSample
 from gorilla.client.core.ports import AttemptFailed, NotSent
 from gorilla.wire.cluster import (
@@ -167,12 +165,3 @@ class FakeProbe:
 
     def close(self) -> None:
         self._is_over.set()
-
-
-def with_member(cluster, name, **changes):
-    """Return a view in which the member ``name`` has these fields changed."""
-    members = tuple(
-        msgspec.structs.replace(member, **changes) if member.name == name else member
-        for member in cluster.members
-    )
-    return msgspec.structs.replace(cluster, members=members)

@@ -16,7 +16,7 @@ from gorilla.client.core.ports import NotSent
 from gorilla.client.errors import ChangeRefused, OutcomeUnknown, Refusal, Unavailable
 from gorilla.diagnosis.problems import QuorumStatus
 from gorilla.wire.problem_body import ProblemBody
-from tests.support.cli.cluster_views import FakeProbe, report, view, with_member
+from tests.support.cli.cluster_views import FakeProbe, report, view
 
 
 class FakeCli:
@@ -377,7 +377,7 @@ def test_removing_or_draining_the_leader_warns_of_the_leadership_transfer():
     ("field", "words"), [("lagging", "n2 lags far behind"), ("slow_disk", "n2 has a far slower")]
 )
 def test_transfer_warns_of_a_slow_target(field, words):
-    seen = with_member(view(3), "n2", **{field: True})
+    seen = view(3, members={"n2": {field: True}})
 
     [warning] = compute_impact(seen, make_change_spec("transfer", "n2"), None).warnings
 

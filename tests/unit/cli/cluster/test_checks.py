@@ -29,7 +29,7 @@ from gorilla.diagnosis.findings import (
 )
 from gorilla.domain import limits
 from gorilla.wire.cluster import HandoverBody, HistoryHealthBody, PaceBody, SnapshotHealthBody
-from tests.support.cli.cluster_views import certificate, with_member
+from tests.support.cli.cluster_views import certificate
 from tests.support.cli.doctor_cases import (
     NOW,
     WALL_S,
@@ -593,9 +593,8 @@ def test_the_doctor_says_why_a_leader_is_slow_or_has_stepped_aside(fields, expec
 
 
 def test_the_doctor_names_a_lagging_member_from_the_leaders_view():
-    leader, *others = three()
-    seen = with_member(leader.view, "n2", lagging=True)
-    leader = node("n1", members=seen.members)
+    _, *others = three()
+    leader = node("n1", members={"n2": {"lagging": True}})
 
     assert found(run_checks(evidence(leader, *others)), CheckCategory.LAG) == [
         ("warning", "n2", "It is not ready, because it lags far behind the leader.")

@@ -52,14 +52,14 @@ def test_a_value_lasts_only_when_enough_samples_over_enough_time_reach_it():
 
 
 def test_lag_is_the_age_of_the_oldest_stamp_whose_commit_index_is_not_applied():
-    meter = LagMeter()
+    meter = LagMeter(heartbeat_s=0.125)
     meter.record_stamp(1.0)
     meter.record_stamp(2.0)
     assert meter.measure(3.0, applied_index=9) is None  # as under a leader of an earlier release
 
     meter.record_echo(Echo(1.0, 10, HandoverCount()))
-    assert meter.measure(3.0, applied_index=9) == 2.0
-    assert meter.measure(3.0, applied_index=10) == 1.0
+    assert meter.measure(3.0, applied_index=9) == 1.75
+    assert meter.measure(3.0, applied_index=10) == 0.75
     meter.record_echo(Echo(2.0, 10, HandoverCount()))
     assert meter.measure(3.0, applied_index=10) == 0.0
 
@@ -79,7 +79,7 @@ def test_the_majority_lag_is_unknown_without_a_quorum_of_peers():
     [
         (1.0, 2.0, 0.0, True),
         (0.75, 9.0, 0.0, False),
-        (9.0, 1.4, 0.0, False),
+        (9.0, 1.2, 0.0, False),
         (9.0, 7.0, 2.0, False),
         (9.0, 9.0, 2.0, True),
         (9.0, 99.0, math.inf, False),
@@ -121,7 +121,7 @@ def test_only_followers_with_known_and_far_shorter_syncs_are_faster():
 
 def test_pauses_between_handovers_double_up_to_a_bound():
     pauses = HandoverPauses()
-    times = [now_s for now_s in range(2_000) if pauses.start_handover_if_due(now_s, now_s)]
+    times = [now_s for now_s in range(2_000) if pauses.start_if_due(now_s, now_s)]
     assert times == [0, 15, 45, 105, 225, 465, 945, 945 + PAUSE_S_MAX, 945 + 2 * PAUSE_S_MAX]
 
 
@@ -129,35 +129,47 @@ def test_the_next_leader_keeps_the_pause_and_resets_it_after_a_quiet_period():
     old_leader, new_leader = HandoverPauses(), HandoverPauses()
     new_leader.adopt(HandoverCount(term=7, count=5), now_s=0)
     old_leader.adopt(new_leader.handovers, now_s=0)
-    assert not new_leader.start_handover_if_due(8, now_s=50)
+    new_leader.record_slow_leader(now_s=50)
+    assert not new_leader.start_if_due(8, now_s=50)
 
     new_leader.record_fast_leader(8, now_s=49 + QUIET_S)
     assert new_leader.handovers.count == 5
     new_leader.record_fast_leader(8, now_s=50 + QUIET_S)
     new_leader.adopt(old_leader.handovers, now_s=111)  # an outdated count does not come back
-    assert new_leader.start_handover_if_due(8, now_s=112)
+    assert new_leader.start_if_due(8, now_s=112)
     assert new_leader.handovers == HandoverCount(8, 1)
 
 
-def suspicion_after_test(round_trip_s, step_s=0.25):
+def suspicion_after_test(round_trip_s, step_s=0.25, plain_round_trip_s=0.0):
     suspicion = LeaderSuspicion()
     for now_s in sample_times(0, 2, step_s):
         suspicion.record_sample(now_s, lag_s=1.0)
-    assert suspicion.start_test_if_due(2.0, follower_count=2) == TEST_BYTES_MIN
-    suspicion.finish_test(2.0 + round_trip_s)
+    assert suspicion.start_test_if_due(2.0, 2, plain_round_trip_s) == TEST_BYTES_MIN
+    suspicion.finish_test(2.0 + round_trip_s, round_trip_s)
     return suspicion
 
 
 def test_a_prompt_follower_with_a_fast_link_suspects_the_leader_for_a_while():
     suspicion = suspicion_after_test(0.01)
-    assert suspicion.suspects_leader(2.5, lasting_lag_s=1.2)
-    assert not suspicion.suspects_leader(2.5, lasting_lag_s=0.9)
-    assert not suspicion.suspects_leader(7.0, lasting_lag_s=1.2)
+    assert suspicion.suspects_leader(2.5, lasting_lag_s=0.7, sync_s=0.001)
+    assert not suspicion.suspects_leader(2.5, lasting_lag_s=0.4, sync_s=0.001)
+    assert not suspicion.suspects_leader(7.0, lasting_lag_s=0.7, sync_s=0.001)
 
 
-def test_a_follower_that_is_slow_itself_does_not_suspect_the_leader():
-    assert not suspicion_after_test(0.3).suspects_leader(2.5, lasting_lag_s=3.0)
-    assert not suspicion_after_test(0.01, step_s=1.0).suspects_leader(2.5, lasting_lag_s=3.0)
+@pytest.mark.parametrize(
+    ("round_trip_s", "step_s", "sync_s"),
+    [(0.3, 0.25, 0.001), (0.01, 0.5, 0.001), (0.01, 0.25, 0.15)],
+    ids=["link", "processor", "disk"],
+)
+def test_a_follower_that_is_slow_itself_does_not_suspect_the_leader(round_trip_s, step_s, sync_s):
+    suspicion = suspicion_after_test(round_trip_s, step_s)
+    assert not suspicion.suspects_leader(2.5, lasting_lag_s=3.0, sync_s=sync_s)
+
+
+def test_a_lag_that_the_distance_between_the_followers_explains_is_not_the_leaders_fault():
+    suspicion = suspicion_after_test(0.31, plain_round_trip_s=0.3)
+    assert not suspicion.suspects_leader(2.5, lasting_lag_s=1.0, sync_s=0.001)
+    assert suspicion.suspects_leader(2.5, lasting_lag_s=1.5, sync_s=0.001)
 
 
 def test_link_tests_are_rare_and_sized_by_the_leaders_traffic():
@@ -167,7 +179,21 @@ def test_link_tests_are_rare_and_sized_by_the_leaders_traffic():
     for now_s, received in ((1, 10_000), (2, 10_000), (3, 10_000), (5, 10_000_000)):
         suspicion.count_bytes(received)
         sizes.append(suspicion.start_test_if_due(now_s, follower_count=2))
-    assert sizes == [8_000, 0, 8_000, 0]
+        suspicion.finish_test(now_s, round_trip_s=0.01)
+    assert sizes == [4_000, 0, 4_000, 0]
+
+
+def test_link_tests_do_not_pile_up_on_a_slow_link():
+    suspicion = LeaderSuspicion()
+    suspicion.record_sample(0.0, lag_s=1.0)
+    assert suspicion.start_test_if_due(1.0, follower_count=2)
+    assert not suspicion.start_test_if_due(9.0, follower_count=2)
+
+    suspicion.finish_test(9.0, round_trip_s=8.0)
+    assert suspicion.start_test_if_due(9.0, follower_count=2)
+    suspicion.finish_test(10.0, round_trip_s=1.0)
+    assert not suspicion.start_test_if_due(18.0, follower_count=2)
+    assert suspicion.start_test_if_due(19.0, follower_count=2)
 
 
 def test_signals_survive_the_wire_and_those_of_later_releases_do_no_harm():
