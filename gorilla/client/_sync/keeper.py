@@ -6,12 +6,12 @@ keep a program from exiting while a request or a callback hangs.
 
 import contextlib
 import os
+import queue  # gevent may replace its classes after this import, as with gunicorn --preload
 import threading
 from collections.abc import Callable, Sequence
 from contextvars import Context
 from functools import partial
 from math import inf
-from queue import Empty, SimpleQueue
 from typing import Final
 from weakref import ref
 
@@ -47,7 +47,7 @@ class ThreadLeaseKeeper(LeaseKeeper):
         super().__init__(requester)
         self._pid = os.getpid()
         # Unlike the events and conditions of ``threading``, a queue can't be left locked by Ctrl-C.
-        self._wakeups: SimpleQueue[None] = SimpleQueue()
+        self._wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._is_running = threading.Lock()
         """Held by the timer thread. If two timer threads start at once, the second exits."""
         self._thread: threading.Thread | None = None
@@ -98,7 +98,7 @@ class ThreadLeaseKeeper(LeaseKeeper):
                 pause_s = MODULE_PRELOAD_DELAY_S
             elif self._is_closed and not self._timers:
                 continue
-            with contextlib.suppress(Empty):
+            with contextlib.suppress(queue.Empty):
                 self._wakeups.get(timeout=min(pause_s, self._preload_modules_when_due()))
 
     def _preload_modules_when_due(self) -> float:
@@ -183,7 +183,7 @@ class _ThreadPool:
     """A thread pool that has one thread while jobs are quick, and grows when they block."""
 
     def __init__(self, name: str) -> None:
-        self.jobs: SimpleQueue[_ThreadJob | None] = SimpleQueue()
+        self.jobs: queue.SimpleQueue[_ThreadJob | None] = queue.SimpleQueue()
         self._name = name
         self._threads: set[threading.Thread] = set()
         self._busy: set[threading.Thread] = set()
@@ -239,7 +239,7 @@ class _ThreadPool:
     def _run_next(self, timeout_s: float) -> bool:
         try:
             job = self.jobs.get(timeout=timeout_s)
-        except Empty:
+        except queue.Empty:
             return False
         if job is None:
             return False

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.support.client.stub_server import OK, is_silent, sends, stub
+from tests.support.client.stub_server import OK, answers, is_silent, sends, stub
 from tests.support.network.tls import make_certificate
 
 PATCHES = {
@@ -59,3 +59,38 @@ async def test_a_hung_attempt_is_repeated_and_a_stream_can_be_closed(library, ha
 
     assert (process.returncode, out) == (0, b"the reader has ended\n"), err.decode()
     assert b"Traceback" not in err, err.decode()
+
+
+PRELOADED = """
+import os, signal, sys, time
+from gorilla.client import Client
+
+client = Client(sys.argv[1])
+if child := os.fork():
+    sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+signal.alarm(60)  # ends a frozen worker
+{patch}
+with client.lock("a", owner="worker", timeout=3600):
+    time.sleep(0.01)  # lets the keeper start its own wait
+print("released")
+"""
+GRANT = (
+    b'{"id":7,"owner":"worker","resource":"a","token":"t","timeout":3600,"metadata":[],"createdAt":'
+    b'"2025-05-04T10:11:12","updatedAt":"2025-05-04T10:11:12","expireAt":"2025-05-04T11:11:12",'
+    b'"fencingToken":7,"repeated":false}'
+)
+
+
+@pytest.mark.parametrize("library", PATCHES)
+async def test_a_worker_that_patches_after_the_fork_can_use_a_preloaded_client(library):
+    """This is the order of ``gunicorn --preload``."""
+    async with stub(answers(200, GRANT, X_Gorilla_Node="n1"), sends(OK)) as node:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-c", PRELOADED.format(patch=PATCHES[library]), node.url),
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+        )
+        out, err = await process.communicate()
+
+    assert (process.returncode, out) == (0, b"released\n"), err.decode()
+    assert [request.method for request in node.requests] == ["POST", "DELETE"]
