@@ -66,7 +66,9 @@ class AccessCheck:
             quotas.require_within_rate(identity.name)
         record = partial(self._record_refusal, call, is_enforced=is_enforced, why=why)
         limits = quotas if is_enforced and quotas.has_usage_limits else None
-        call.caller = Caller(identity, record, is_enforced=is_enforced, quotas=limits)
+        call.caller = Caller(
+            identity, call.route.operation_id, record, is_enforced=is_enforced, quotas=limits
+        )
         _require_access_right(call)
         if is_enforced and permission.stores_identity:
             control.require_identity_support()
@@ -76,6 +78,7 @@ class AccessCheck:
         permission = call.route.permission
         if not self.is_on or permission.right is None or permission.in_every_mode:
             return
+        call.caller = call.caller.for_operation(call.route.operation_id)
         if not permission.in_grace:
             call.caller.check_valid()
         identity = call.caller.holder_identity
@@ -104,9 +107,8 @@ class AccessCheck:
             if credential is None and not self._is_enforced:
                 return
         identity, _ = await self._authenticate(call, credential, is_enforced=True)
-        call.caller = Caller(
-            identity, partial(self._record_refusal, call, is_enforced=True), is_enforced=True
-        )
+        record = partial(self._record_refusal, call, is_enforced=True)
+        call.caller = Caller(identity, call.route.operation_id, record, is_enforced=True)
         _require_access_right(call)
 
     async def _authenticate(
@@ -128,7 +130,7 @@ class AccessCheck:
             if not is_enforced:
                 # The audit record then also names the missing right.
                 return Identity(error.identity, NO_PERMISSIONS), str(error)
-            self._record_refusal(call, error.identity, error, is_enforced=True)
+            self._record_refusal(call, route.operation_id, error.identity, error, is_enforced=True)
             if credential is not None:
                 await self._slowdown.delay_after_failure(call.request.address())
             raise
@@ -138,14 +140,21 @@ class AccessCheck:
             return ANONYMOUS_IDENTITY, ""  # in warn mode, an issuer outage refuses no request
 
     def _record_refusal(
-        self, call: ApiCall, identity: str, error: AccessError, *, is_enforced: bool, why: str = ""
+        self,
+        call: ApiCall,
+        operation: str,
+        identity: str,
+        error: AccessError,
+        *,
+        is_enforced: bool,
+        why: str = "",
     ) -> None:
         self._control.refusals.add(
             error,
             why=why or str(error),
             identity=identity,
             address=call.request.address(),
-            operation=call.route.operation_id,
+            operation=operation,
             request_id=call.request.request_id,
             is_enforced=is_enforced,
         )

@@ -246,12 +246,13 @@ class Identity:
 class Caller:
     """The sender of one request, with the checks of its permissions and quotas."""
 
-    __slots__ = ("_is_enforced", "_quotas", "_record", "_refused", "identity")
+    __slots__ = ("_is_enforced", "_operation", "_quotas", "_record", "_refused", "identity")
 
     def __init__(
         self,
         identity: Identity,
-        record: Callable[[str, AccessError], None],
+        operation: str,
+        record: Callable[[str, str, AccessError], None],
         *,
         is_enforced: bool,
         quotas: Quotas | None = None,
@@ -259,16 +260,25 @@ class Caller:
         """Wrap ``identity`` for one request.
 
         Args:
-            record: Called with the name of the identity and the error of every refusal.
+            operation: The name of the API call.
+            record: Called with the operation, the identity's name and the error of every refusal.
             is_enforced: Whether refusals are enforced; otherwise they are only recorded.
             quotas: The per-identity quotas; None if there are none.
 
         """
         self.identity = identity
+        self._operation = operation
         self._record = record
         self._refused: set[str] | None = None
         self._is_enforced = is_enforced
         self._quotas = quotas
+
+    def for_operation(self, operation: str) -> "Caller":
+        """Return the caller of one operation of a batch, whose refusals name that operation."""
+        is_enforced, quotas = self._is_enforced, self._quotas
+        return Caller(
+            self.identity, operation, self._record, is_enforced=is_enforced, quotas=quotas
+        )
 
     @property
     def holder_identity(self) -> str:
@@ -468,19 +478,19 @@ class Caller:
         if may_see is None or not error.lock or may_see(error.lock):
             self._refuse(error)
             return
-        self._record(self.identity.name, error)
+        self._record(self._operation, self.identity.name, error)
         raise ForbiddenError(self.identity.name, right, where="locks that it may not see")
 
     def _refuse(self, error: AccessError) -> None:
         if self._is_enforced:
-            self._record(self.identity.name, error)
+            self._record(self._operation, self.identity.name, error)
             raise error
         # The request continues and may fail the same check again; record each failure once.
         self._refused = self._refused or set()
         lacks = f"{error.right} {error.lock}"
         if lacks not in self._refused:
             self._refused.add(lacks)
-            self._record(self.identity.name, error)
+            self._record(self._operation, self.identity.name, error)
 
 
 ALL_PERMISSIONS: Final = Permissions([AccessGrant(ALL_RIGHTS, ("",))])
@@ -490,7 +500,7 @@ ANONYMOUS_IDENTITY: Final = Identity("", NO_PERMISSIONS)
 """The identity of a request without a credential."""
 
 UNRESTRICTED_CALLER: Final = Caller(
-    Identity("", ALL_PERMISSIONS), lambda _name, _error: None, is_enforced=False
+    Identity("", ALL_PERMISSIONS), "", lambda *_refusal: None, is_enforced=False
 )
 """The caller of every request while the access mode is ``open``."""
 

@@ -151,6 +151,27 @@ async def test_an_unauthorized_batch_in_warn_mode_is_audited_once_per_lock():
     assert {(one["target"], one["count"]) for one in found} == {("one", 1), ("two", 1)}
 
 
+@pytest.mark.parametrize("mode", [AccessMode.WARN, AccessMode.ENFORCE])
+async def test_a_refused_operation_of_a_batch_is_recorded_under_its_own_name(mode, caplog):
+    async with guarded_api(mode) as api:
+        await api.allow("shop", grant(Right.LOCK, prefixes=("shop/",)))
+        operations = [
+            {"method": "POST", "path": "/api/v1/locks/a", "body": {"owner": "w", "timeout": 9}},
+            {"method": "DELETE", "path": f"/api/v1/locks/b/{'t' * 24}"},
+        ]
+        with caplog.at_level("INFO"):
+            await api.ask("shop", "POST", "/api/v1/batch", json={"operations": operations})
+        found = await fetch_audit_records(api)
+
+    assert {(record["target"], record["operation"]) for record in found} == {
+        ("a", "acquireLock"),
+        ("b", "releaseLock"),
+    }
+    logged = str([vars(record) for record in caplog.records])
+    assert "acquireLock" in logged
+    assert "runBatch" not in logged
+
+
 @pytest.mark.parametrize("mode", list(AccessMode))
 async def test_reading_the_audit_trail_needs_operate_on_all_locks(mode):
     async with guarded_api(mode) as api:
