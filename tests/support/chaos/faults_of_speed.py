@@ -123,7 +123,7 @@ class StallingFollowerDisk(SlowSyncs):
     """The follower's syncs are so slow that its acquires miss their deadline."""
 
     name = "stalling disk at follower"
-    sync_s = 3.0
+    sync_s = 1.5
 
 
 class AllDisksSlow(SlowSyncs):

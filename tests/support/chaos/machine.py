@@ -50,8 +50,8 @@ class MachineLoad:
         return self.late_s > LATE_S_MAX or self.foreign > foreign_max
 
     def is_stall(self) -> bool:
-        """Whether the machine itself may have cost a holder its lock."""
-        return self.late_s > STALL_S_MAX or self.foreign > FOREIGN_MAX
+        """Whether the machine itself may have cost a holder its lock; being busy is not enough."""
+        return self.late_s > (LATE_S_MAX if self.foreign > FOREIGN_MAX else STALL_S_MAX)
 
 
 class Machine:

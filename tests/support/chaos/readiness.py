@@ -126,9 +126,18 @@ class Reaction:
         if expected.no_change and len(leaders) > 1:
             yield f"leadership moved between {' and '.join(leaders)}"
 
+    def list_changes(self) -> list[str]:
+        """Return each change of a node's state, with the seconds since the fault."""
+        states: dict[str, str] = {}
+        changes = []
+        for probe in self._probes:
+            if states.get(probe.node) != probe.state:
+                changes.append(f"{probe.at - self._since:.1f} {probe.node} {probe.state}")
+            states[probe.node] = probe.state
+        return changes
+
     def _time_to_unready(self, name: str) -> float | None:
-        # A node that merely responds late has not said that it is unready.
-        own = [probe for probe in self._during if probe.node == name and probe.state != SILENT]
+        own = [probe for probe in self._during if probe.node == name]
         return _time_until_lasting(own, lambda probe: probe.state not in READY, self._since)
 
     def _time_to_handover(self, name: str) -> float | None:

@@ -63,6 +63,8 @@ class Verdict:
     locks_lost: list[str] = field(default_factory=list)
     reactions: dict[str, float | None] = field(default_factory=dict)
     """The seconds until a slow node was unready, handed over, or was ready again; None: never."""
+    readiness: list[str] = field(default_factory=list)
+    """Each change in a node's response to ``/_ready``, to explain a violation."""
 
     def judge_promise(self, broken: Sequence[str] = ()) -> None:
         """Judge the lost locks, and the other ``broken`` promises, if the promise applied."""
@@ -198,6 +200,7 @@ class Round:
             return
         reaction = Reaction(self.watch.probes, nemesis.acted_at, nemesis.healed_at)
         verdict.reactions = reaction.measure(nemesis.expected)
+        verdict.readiness = reaction.list_changes()
         node_count = len(self.environment.nodes.names)
         verdict.add_exceeded_bounds(reaction.find_harm(nemesis.expected, node_count))
         if not self.environment.is_mixed:
