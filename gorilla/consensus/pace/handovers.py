@@ -15,7 +15,7 @@ PAUSE_S_MAX: Final = 480.0
 """The pause after a handover doubles with each handover in a row, within these bounds (seconds)."""
 
 QUIET_S: Final = 60.0
-"""Time without a slow leader after which the pauses begin again at their minimum (seconds)."""
+"""Time for which a leader must be fast before the pauses begin again at their minimum (seconds)."""
 
 _DOUBLINGS_MAX: Final = 16
 
@@ -51,7 +51,10 @@ class HandoverPauses:
 
     def __init__(self) -> None:
         self.handovers = HandoverCount()
-        self._changed_s = self._slow_s = -math.inf
+        self._changed_s = -math.inf
+        self._fast_since: tuple[int, float] | None = None
+        """The term in which this node has been a fast leader without interruption, and since when.
+        As a follower, it does not know whether the leader is slow."""
 
     def adopt(self, handovers: HandoverCount, now_s: float) -> None:
         """Take over a peer's count if it is newer."""
@@ -60,11 +63,13 @@ class HandoverPauses:
 
     def record_fast_leader(self, term: int, now_s: float) -> None:
         """Record that this leader is not slow, and reset the count after a quiet period."""
-        if self.handovers.count and now_s - max(self._changed_s, self._slow_s) >= QUIET_S:
+        if self._fast_since is None or self._fast_since[0] != term:
+            self._fast_since = (term, now_s)
+        if self.handovers.count and now_s - self._fast_since[1] >= QUIET_S:
             self.adopt(HandoverCount(term, 0), now_s)
 
-    def record_slow_leader(self, now_s: float) -> None:
-        self._slow_s = now_s
+    def record_slow_leader(self) -> None:
+        self._fast_since = None
 
     def start_if_due(self, term: int, now_s: float) -> bool:
         """Count a handover by the leader of ``term`` and return True, unless a pause forbids it."""

@@ -324,7 +324,7 @@ class PaceMonitor:
         elif slowness is None:
             self._pauses.record_fast_leader(term, now_s)
         else:
-            self._pauses.record_slow_leader(now_s)
+            self._pauses.record_slow_leader()
         is_handing_over = self._resigns_s < math.inf
         if not is_handing_over:
             self._undismissed_term = term

@@ -58,7 +58,8 @@ def test_lock_lost_without_the_promise_is_only_counted(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("foreign", "late_s", "is_judged"), [(0.7, 0.5, True), (0.9, 0.02, True), (0.9, 0.2, False), (0.0, 2.0, False)]
+    ("foreign", "late_s", "is_judged"),
+    [(0.7, 0.5, True), (0.9, 0.02, True), (0.9, 0.2, False), (0.0, 2.0, False)],
 )
 def test_only_a_stalled_machine_excuses_a_lost_lock(foreign, late_s, is_judged):
     verdict = judge_loss(is_promised=True, foreign=foreign, late_s=late_s)

@@ -129,8 +129,10 @@ def test_the_next_leader_keeps_the_pause_and_resets_it_after_a_quiet_period():
     old_leader, new_leader = HandoverPauses(), HandoverPauses()
     new_leader.adopt(HandoverCount(term=7, count=5), now_s=0)
     old_leader.adopt(new_leader.handovers, now_s=0)
-    new_leader.record_slow_leader(now_s=50)
-    assert not new_leader.start_if_due(8, now_s=50)
+    new_leader.record_fast_leader(8, now_s=40)
+    new_leader.record_slow_leader()
+    assert not new_leader.start_if_due(8, now_s=49)
+    new_leader.record_fast_leader(8, now_s=50)
 
     new_leader.record_fast_leader(8, now_s=49 + QUIET_S)
     assert new_leader.handovers.count == 5
@@ -138,6 +140,14 @@ def test_the_next_leader_keeps_the_pause_and_resets_it_after_a_quiet_period():
     new_leader.adopt(old_leader.handovers, now_s=111)  # an outdated count does not come back
     assert new_leader.start_if_due(8, now_s=112)
     assert new_leader.handovers == HandoverCount(8, 1)
+
+
+def test_the_time_as_a_follower_is_no_quiet_period():
+    pauses = HandoverPauses()
+    pauses.record_fast_leader(6, now_s=0)
+    pauses.adopt(HandoverCount(term=7, count=4), now_s=1)
+    pauses.record_fast_leader(9, now_s=120)
+    assert pauses.handovers.count == 4
 
 
 def suspicion_after_test(round_trip_s, step_s=0.25, plain_round_trip_s=0.0):
