@@ -13,6 +13,7 @@ from gorilla.client.core.retry import LOCK_WAIT_S_MIN
 from tests.support.cluster.nodes import Nodes
 
 OPENED_A_SECOND: Final = 2_000
+CROWD_WAIT_S: Final = 240
 
 Address = tuple[str, int]
 
@@ -23,19 +24,28 @@ def addresses(nodes: Nodes) -> list[Address]:
 
 
 @asynccontextmanager
-async def connected(nodes: Nodes, count: int) -> AsyncIterator[None]:
-    """Hold ``count`` connections open across the nodes; each is used once, or it would be cut."""
-    askers: list[HttpConnection] = []
+async def crowded(nodes: Nodes, count: int) -> AsyncIterator[None]:
+    """Let ``count`` clients wait across the nodes, for one held lock at each."""
     places = addresses(nodes)
+    askers = [await connect_to(place) for place in places]
+    waits = []
     try:
+        for asker, place in zip(askers, places, strict=True):
+            await _wait(asker, f"locks/{crowded_lock(place)}", 0, owner="holder", timeout=600)
         async for number in paced(count, count / OPENED_A_SECOND):
-            asker = await connect_to(places[number % len(places)])
-            askers.append(asker)
-            await asker.ask(b"GET /_health HTTP/1.1\r\nHost: x\r\n\r\n")
+            place = places[number % len(places)]
+            askers.append(await connect_to(place))
+            wait = acquire(askers[-1], crowded_lock(place), f"waiter-{number}", CROWD_WAIT_S)
+            waits.append(asyncio.create_task(wait))
         yield
     finally:
         for asker in askers:
             asker.transport.close()
+        await asyncio.gather(*waits, return_exceptions=True)
+
+
+def crowded_lock(address: Address) -> str:
+    return f"crowded-{address[1]}"
 
 
 async def connect_to(address: Address) -> HttpConnection:

@@ -16,7 +16,8 @@ from benchmarks.calm.callers import (
     acquire_several,
     addresses,
     connect_to,
-    connected,
+    crowded,
+    crowded_lock,
     delete,
     format_counts,
     paced,
@@ -39,8 +40,6 @@ RETRIED: Final = ("overloaded", "no_quorum", "outcome_unknown")
 WAITERS: Final = 10_000
 CONNECTIONS_MAX: Final = 4_096
 """The default of ``http.max_connections``."""
-SPARE: Final = 20
-"""Connections of each node that are left to the witness."""
 TOO_MANY: Final = 1_000
 RETRY_AFTER_S: Final = 1.0
 """The ``Retry-After`` of an overloaded node's refusal."""
@@ -135,7 +134,7 @@ def impatient(nodes: Nodes, watch: Watch) -> str:
 
 
 def connections(nodes: Nodes, watch: Watch) -> str:
-    """Fill the nodes' connection limits, while more clients retry as ``Retry-After`` says."""
+    """Fill the nodes with waiters, while more of them retry each second."""
     counts: Counter[str] = Counter()
 
     async def insist(address: Address, number: int) -> None:
@@ -144,8 +143,8 @@ def connections(nodes: Nodes, watch: Watch) -> str:
         while time.monotonic() < until_s:
             try:
                 asker = await connect_to(address)
-                status, _ = await asker.ask(b"GET /api/v1/cluster HTTP/1.1\r\nHost: x\r\n\r\n")
-                counts[f"answered {status}"] += 1
+                code, _ = await acquire(asker, crowded_lock(address), f"excess-{number}", 1)
+                counts[code] += 1
                 asker.transport.close()
             except OSError:
                 counts["reset"] += 1
@@ -153,7 +152,7 @@ def connections(nodes: Nodes, watch: Watch) -> str:
 
     async def go() -> None:
         places = addresses(nodes)
-        async with connected(nodes, len(places) * (CONNECTIONS_MAX - SPARE)):
+        async with crowded(nodes, len(places) * CONNECTIONS_MAX):
             watch.begin()
             insisting = [insist(place, n) for place in places for n in range(TOO_MANY)]
             await asyncio.gather(*insisting)
