@@ -4,18 +4,25 @@ They share one limit, below that of all connections. So a crowd of them leaves r
 extensions, and for the release that the crowd waits for.
 """
 
+import asyncio
 from typing import Final
 
 from gorilla.api.acquires import ParsedAcquire
 from gorilla.api.calls import ApiCall
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.http.responses import NoRoomError
+from gorilla.domain.events import WaitEndReason
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.errors import OverloadedError
 from gorilla.service.locks.names import stored_name
+from gorilla.service.locks.waits import WaitEnded
+from gorilla.service.pacing import ThrottledQueue
 
 NEW_WAIT_RETRY_AFTER_S: Final = 3.0
 """When a refused newcomer should try again. Each try costs the node a new connection."""
+
+TIMEOUTS_PER_CHUNK: Final = 100
+"""How many waits that timed out get their responses between two pauses of 20 ms."""
 
 
 class WaitingRoom:
@@ -29,11 +36,16 @@ class WaitingRoom:
         self._waits = deps.locks.waits
         self._feed = deps.feed
         self._limits = deps.limits
+        self._proposals = deps.commands.proposals
+        self._timeouts = ThrottledQueue(
+            deps.commands.loop, "responses to timeouts", _resolve, lambda: TIMEOUTS_PER_CHUNK
+        )
 
     def admit_wait(self, call: ApiCall, parsed: ParsedAcquire) -> None:
         """Admit an acquire that may wait.
 
-        A waiter whose place this node keeps is always admitted: nobody else may use its turn.
+        Refusing a waiter that has a place stalls its lock, because nobody else may use its turn. So
+        such a waiter is not shed under overload, and needs no room if this node keeps its place.
 
         Raises:
             OverloadedError: The node can't serve another acquire in time.
@@ -43,7 +55,8 @@ class WaitingRoom:
         try:
             call.admit_acquire(may_wait=True)
         except OverloadedError:
-            if not self._keeps_place(parsed):
+            would_take_room_of_holders = self._proposals.pending >= self._proposals.admission.most
+            if would_take_room_of_holders or not self._find_own_waits(parsed):
                 raise
         taken = self._waits.place_count + (0 if self._feed is None else self._feed.watcher_count)
         if taken < self._limits.waits_max or self._keeps_place(parsed):
@@ -65,6 +78,17 @@ class WaitingRoom:
         self._feed.require_capacity()
         if self._waits.place_count + self._feed.watcher_count >= self._limits.waits_max:
             raise self._refusal("event stream", NEW_WAIT_RETRY_AFTER_S)
+
+    async def pace_refusal(self, outcome: object) -> None:
+        """Delay the response to a wait that timed out, if very many do so at once.
+
+        The waiters of a failed node all resume together, so their long polls also end together.
+        Handling them and their next requests in one iteration could cost the cluster its leader.
+        """
+        if isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.TIMEOUT:
+            due: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._timeouts.add(due)
+            await due
 
     def _keeps_place(self, parsed: ParsedAcquire) -> bool:
         return any(self._waits.keeps_place(wait.secret) for wait in self._find_own_waits(parsed))
@@ -99,3 +123,8 @@ class WaitingRoom:
             "waits and event streams (http.max_connections); nothing was done"
         )
         return NoRoomError(detail, retry_after_s)
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

@@ -545,6 +545,7 @@ class LockRoutes(RouteGroup):
                 caller.check_valid()
         if isinstance(outcome, kind) or isinstance(outcome := call.unwrap_replayed(outcome), kind):
             return outcome
+        await self._room.pace_refusal(outcome)
         raise self._acquire_problem(call, parsed, outcome)
 
     async def _authorise_acquire(self, caller: Caller, parsed: ParsedAcquire) -> None:

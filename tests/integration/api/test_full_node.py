@@ -3,18 +3,29 @@
 import asyncio
 import contextlib
 import json
+from collections import Counter
 
 import pytest
 import uvloop
 
+from gorilla.api.app import Api
 from gorilla.api.http import connection
 from gorilla.api.http.limits import HttpLimits
+from gorilla.api.waiting_room import TIMEOUTS_PER_CHUNK
 from gorilla.domain.commands import Acquire, Batch
 from gorilla.service.replication.admission import ADMISSION_LIMIT_MIN
+from tests.support.api.direct import make_request
 from tests.support.api.secured import TlsFixture
-from tests.support.api.server import raw_connection, read_raw, running_api, send_raw, until
+from tests.support.api.server import (
+    dependencies,
+    raw_connection,
+    read_raw,
+    running_api,
+    send_raw,
+    until,
+)
 from tests.support.api.streams import watching
-from tests.support.service.node import Fate, Node, acquired
+from tests.support.service.node import Fate, Node, acquired, on_virtual_time
 from tests.support.service.stalls import ignore_stalls
 
 LIMITS = HttpLimits(waits_max=2, priority_waits_max=3, connections_max=11, head_s_max=60)
@@ -75,6 +86,14 @@ async def full_node(limits: HttpLimits = LIMITS, **options):
         yield FullNode(api, stack, token)
 
 
+def queue_at_another_node(node: Node, *owners: str) -> None:
+    commands = tuple(
+        (number, Acquire("db", owner, 600_000, f"secret-of-{owner}", b"[]", 1, 60_000))
+        for number, owner in enumerate(owners, start=1)
+    )
+    node.consensus.write(Batch("gorilla-2/a", 0, opens=True, commands=commands))
+
+
 def assert_no_room(response, retry_after: str = "3") -> None:
     assert (response.status, response.json["code"], response.closed) == (503, "overloaded", True)
     assert "http.max_connections" in response.json["detail"]
@@ -110,14 +129,21 @@ async def test_a_crowd_at_one_lock_leaves_room_for_requests_that_need_not_queue_
     assert [free.status, pool.status, repeated.status] == [200, 200, 200]
 
 
-async def test_a_waiter_whose_place_the_node_keeps_is_admitted_whatever_the_load():
-    limits = HttpLimits(waits_max=2, priority_waits_max=2)
-    async with full_node(limits) as full:
+async def test_a_waiter_whose_place_the_node_keeps_is_always_admitted():
+    async with full_node(HttpLimits(waits_max=2, priority_waits_max=2)) as full:
         await full.queue(wait("first"))
         assert (await full.ask(wait("second", wait=0.01, keepPlace=5))).status == 409
         assert_no_room(await full.ask(wait("third")))
 
+        await full.queue(wait("second"))
+
+        assert full.waits.place_count == len(full.waits) == 2
+
+
+async def test_overload_sheds_newcomers_but_not_a_waiter_that_has_a_place():
+    async with full_node(HttpLimits()) as full:
         node = full.api.node
+        queue_at_another_node(node, "moved")
         node.consensus.fate = Fate.DELAY
         for number in range(ADMISSION_LIMIT_MIN):
             await full.send(request("PUT", f"{LOCK}{number}/{full.token}", {"timeout": 9}))
@@ -125,22 +151,36 @@ async def test_a_waiter_whose_place_the_node_keeps_is_admitted_whatever_the_load
         node.proposals.admission.limit = 0
         assert "can't respond in time" in (await full.ask(wait("third"))).json["detail"]
 
-        await full.send(wait("second"))
+        await full.send(wait("moved"))
+        await until(lambda: len(full.waits) == 1)
 
-        await until(lambda: len(full.waits) == 2)
+        node.proposals.admission.most = node.proposals.pending
+        assert (await full.ask(wait("moved"))).status == 503
         node.consensus.deliver_delayed()
-        await until(lambda: full.waits.place_count == 2)
+
+
+@on_virtual_time
+async def test_waits_that_time_out_together_get_their_responses_in_chunks():
+    node = Node()
+    await acquired(node, "holder")
+    api, ends = Api(dependencies(node)), Counter()
+
+    async def poll(owner: str) -> None:
+        body = {"owner": owner, "timeout": 9, "wait": 2, "keepPlace": 5}
+        assert (await api.handle(make_request("POST", LOCK, body))).status == 409
+        ends[round(node.loop.time(), 2)] += 1
+
+    await asyncio.gather(*(poll(f"waiter-{number}") for number in range(3 * TIMEOUTS_PER_CHUNK)))
+
+    assert max(ends.values()) <= TIMEOUTS_PER_CHUNK
+    assert max(ends) - min(ends) < 0.1
 
 
 async def test_waiters_from_another_node_resume_in_room_that_newcomers_cannot_take():
     async with full_node() as full:
         await full.queue(wait("first"))
         await full.queue(wait("second"))
-        commands = tuple(
-            (number, Acquire("db", owner, 600_000, f"secret-of-{owner}", b"[]", 1, 60_000))
-            for number, owner in enumerate(("moved", "late"), start=1)
-        )
-        full.api.node.consensus.write(Batch("gorilla-2/a", 0, opens=True, commands=commands))
+        queue_at_another_node(full.api.node, "moved", "late")
 
         assert_no_room(await full.ask(wait("newcomer")))
         await full.queue(wait("moved"))
