@@ -68,8 +68,15 @@ class PeerLag(NamedTuple):
     round_trip_s: float = 0.0
 
     def upper_bound_s(self, now_s: float) -> float:
-        """Return the lag that the follower may have reached since its reply."""
-        return self.lag_s + max(0.0, now_s - self.queried_s - QUERY_CYCLE_S)
+        """Return the lag that the follower may have reached since its reply.
+
+        If the follower did not lag when this node already did, it can't step aside because of this
+        node's replies. So such a reply is new when it arrives, however long this node's own slow
+        link has delayed it.
+        """
+        is_fast = self.lag_s <= NOTABLE_LAG_S
+        known_s = self.queried_s + self.round_trip_s if is_fast else self.queried_s
+        return self.lag_s + max(0.0, now_s - known_s - QUERY_CYCLE_S)
 
 
 def find_majority_lag_s(peer_lags_s: Sequence[float], quorum: int) -> float:

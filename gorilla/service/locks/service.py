@@ -249,7 +249,7 @@ class LockService(LockReader):
             UpgradeUnfinishedError: The cluster version does not support ``is_any`` or ``once_for``.
 
         """
-        if self.waits.refusal is not None:
+        if self.waits.refusal is not None:  # not ``require_accepting``: this is the hot path
             raise DrainingError(self.waits.refusal)
         terms = (
             holder,

@@ -269,7 +269,7 @@ class Waits:
             OutcomeUnknownError: The lock may have been granted.
 
         """
-        if self.refusal is not None:
+        if self.refusal is not None:  # not ``require_accepting``: this is the hot path
             raise DrainingError(self.refusal)
         future: asyncio.Future[Outcome | WaitEnded] = asyncio.get_running_loop().create_future()
         now_s, has_key = self._loop.time(), key is not None
@@ -513,11 +513,13 @@ class Waits:
         """Retry a claim that no leader accepted, for as long as the caller waits."""
         call.is_claiming = False
         again_s = self._loop.time() + CLAIM_RETRY_DELAY_S
-        if call.is_left or self.refusal is not None or again_s > self._call_deadline_s(call):
+        if call.is_left or again_s > self._call_deadline_s(call):
             self._propose_best_effort(LeaveQueue(call.ticket or 0, call.secret))
             self._set_result(call, error)
-            return
-        self._loop.call_at(again_s, partial(self._sync_call_with_table, call))
+        elif self.refusal is not None:
+            self._end_for_drain(call, self.refusal)
+        else:
+            self._loop.call_at(again_s, partial(self._sync_call_with_table, call))
 
     def _on_claim(self, call: WaitingAcquire, outcome: Outcome | GorillaError) -> None:
         if isinstance(outcome, Granted | GrantedAll):

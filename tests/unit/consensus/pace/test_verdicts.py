@@ -69,6 +69,11 @@ def test_an_old_reply_does_not_prove_that_a_follower_is_still_fast():
     assert (reply.upper_bound_s(10.3), reply.upper_bound_s(13.5)) == (0.0, 3.0)
 
 
+def test_a_late_reply_counts_from_its_arrival_only_if_its_sender_did_not_lag():
+    fast, lagging = (PeerLag(10.0, lag_s, round_trip_s=3.0) for lag_s in (0.0, 1.0))
+    assert (fast.upper_bound_s(13.25), lagging.upper_bound_s(13.25)) == (0.0, 3.75)
+
+
 def test_the_majority_lag_is_unknown_without_a_quorum_of_peers():
     assert find_majority_lag_s([0.0, 9.0, 0.2, 0.1], quorum=3) == 0.2
     assert find_majority_lag_s([0.0], quorum=2) == math.inf
