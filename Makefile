@@ -326,6 +326,10 @@ bench-failover: deps ## Duration of the outage when the leader fails: FAULT=kill
 	@$(BIN)/python -m benchmarks.failover --rounds $(or $(ROUNDS),20) --fault $(or $(FAULT),kill) \
 		$(if $(BESIDE),--beside $(BESIDE))
 
+.PHONY: bench-limping
+bench-limping: deps ## What a slow disk or link at one node costs the clients of the others, beside etcd: ARGS=--help
+	@$(BIN)/python -m benchmarks.limping $(ARGS)
+
 .PHONY: bench-overviews
 bench-overviews: deps ## Cost of an overview and a search with many locks: LOCKS=1000000
 	@$(BIN)/python -m benchmarks.overviews --locks $(or $(LOCKS),1000000)

@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 
 import aiohttp
 
-from benchmarks.peers.clusters import etcd_commands
+from benchmarks.peers.clusters import Routes, etcd_commands
 from benchmarks.sending import send
 from benchmarks.started import defer_interrupts, started_nodes
 from tests.support.cluster.nodes import Nodes
@@ -83,9 +83,9 @@ class Gorilla:
 class Etcd:
     """Nodes of etcd with default settings; its JSON gateway is fast enough to time an outage."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, relay: Routes | None = None) -> None:
         self.directory = directory
-        commands, ports = etcd_commands(directory)
+        commands, ports = etcd_commands(directory, relay)
         self.names = [f"e{n}" for n in range(len(ports))]
         self.commands = dict(zip(self.names, commands, strict=True))
         self.ports = dict(zip(self.names, ports, strict=True))

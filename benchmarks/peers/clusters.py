@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Protocol
 
 from benchmarks.access import operator_token
 from benchmarks.history import History, default_cluster
@@ -31,6 +32,13 @@ REST_S = 0.2
 REST_CPU_PART = 0.15
 REST_S_MAX = 5.0
 ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
+
+
+class Routes(Protocol):
+    """Peers reach node n at ``ports[n]``, and it listens at ``targets[n]``."""
+
+    ports: list[int]
+    targets: list[int]
 
 
 @dataclass(frozen=True)
@@ -97,9 +105,7 @@ def gorilla(
     """
     settings = secured(directory) if is_secured else {}
     if relay:
-        for n in range(NODES):
-            settings[f"GORILLA_MEMBER_N{n + 1}_PEER"] = f"127.0.0.1:{relay.ports[n]}"
-            settings[f"GORILLA_MEMBER_N{n + 1}_BIND_PEER"] = f"127.0.0.1:{relay.targets[n]}"
+        settings |= relayed_settings(relay)
     with default_cluster(directory, tree, **settings) as (nodes, database):
         # The nodes would report the installed package's version, not the tree's.
         project = tomllib.loads(((tree or ROOT) / "pyproject.toml").read_text(encoding="utf-8"))
@@ -118,6 +124,15 @@ def gorilla(
             token=token,
             keys=keys,
         )
+
+
+def relayed_settings(relay: Routes) -> dict[str, str]:
+    """Return the settings with which Gorilla's nodes reach each other through a relay."""
+    settings = {}
+    for n in range(NODES):
+        settings[f"GORILLA_MEMBER_N{n + 1}_PEER"] = f"127.0.0.1:{relay.ports[n]}"
+        settings[f"GORILLA_MEMBER_N{n + 1}_BIND_PEER"] = f"127.0.0.1:{relay.targets[n]}"
+    return settings
 
 
 def commit_index(ports: list[int], token: str) -> int:
@@ -179,7 +194,9 @@ def find_etcd() -> str:
     )
 
 
-def etcd_commands(directory: Path, relay: Relay | None = None) -> tuple[list[list[str]], list[int]]:
+def etcd_commands(
+    directory: Path, relay: Routes | None = None
+) -> tuple[list[list[str]], list[int]]:
     """Return the command of each etcd node, and the nodes' client ports."""
     program = find_etcd()
     clients = free_ports(NODES)
@@ -242,7 +259,7 @@ def zookeeper_role(port: int) -> str:
     return found[1] if found else "unknown"
 
 
-def peer_ports(relay: Relay | None) -> tuple[list[int], list[int]]:
+def peer_ports(relay: Routes | None) -> tuple[list[int], list[int]]:
     """Return the ports at which the nodes reach each other, and those at which they listen."""
     if relay:
         return relay.ports, relay.targets
