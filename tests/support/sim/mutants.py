@@ -23,6 +23,7 @@ from tests.support.sim.planted import (
     history,
     locks,
     members,
+    pace,
     policies,
     queues,
     results,
@@ -74,6 +75,7 @@ _CONSENSUS = (
     Mutant(consensus.stale_reads, ("calm", "partition")),
     Mutant(consensus.spared_for_good, ("calm", "links")),
     Mutant(consensus.reset_ignored, ("crash", "links")),
+    Mutant(pace.lag_judged_alone, ("limping",), by=("stepping aside",)),
 )
 _LOCKS = (
     Mutant(locks.double_apply, ("handover",)),

@@ -491,6 +491,12 @@ _BASE = (
         retain=10,
     ),
     _LIMPING,
+    replace(
+        _LIMPING,
+        name="lying",  # the same, while the nodes' signals about their speed are forged
+        faults=_LIMPING.faults | {"lie": 40},
+        fault_gap_s=2.0,
+    ),
     _VERSIONS,
     replace(
         _VERSIONS,

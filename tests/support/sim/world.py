@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from types import SimpleNamespace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gorilla.api.events import feed as event_feed
 from gorilla.consensus.journal import segments
@@ -38,6 +38,9 @@ from tests.support.sim.nodes.transit import RequestCarrier, empty_response
 from tests.support.sim.patching import replaced, without_collector
 from tests.support.sim.profiles import Profile
 from tests.support.sim.record.history import FinalNodeState, Kind, LogSample, Result, Violation
+
+if TYPE_CHECKING:
+    from tests.support.sim.faults.lying import Forger
 
 WALL_MS = 1_700_000_000_000
 LOG_SAMPLE_INTERVAL_S = 0.5
@@ -83,6 +86,8 @@ class World(RequestCarrier):
         self.history.key_kept_ms = profile.key_kept_ms
         weather = LatencyModel(*profile.peer_way_s, profile.slow, profile.slow_s)
         self.network = Network(self.scheduler, weather, profile.unsent_bytes_max)
+        self.forger: Forger | None = None
+        """Forges the signals about the nodes' speed, while that fault lasts."""
         self.resources = [f"lock-{number}" for number in range(profile.resources)]
         self.recording = Recording(self)
         for machine in make_machines(self):
@@ -230,6 +235,7 @@ class World(RequestCarrier):
         return (
             len(self.leaders()) == 1
             and all(node.is_up and not node.machine.clock.ahead_s for node in self.nodes.values())
+            and not any(node.is_lagging for node in self.nodes.values())
             and not any(operator.is_busy for operator in self.operators)
             and not any(one in self.nodes for one in self.removed())
         )
@@ -325,6 +331,7 @@ class World(RequestCarrier):
         faults = {f"fault: {kind}": number for kind, number in self.nemesis.counts.items()}
         counts = faults | self.happened
         counts |= {f"network: {kind}": number for kind, number in self.network.counts.items()}
+        counts["steps aside"] = sum(verdict.is_lagging for verdict in self.history.lag_verdicts)
         counts["leaderships"] = len(self.history.led)
         loaded_in = {(one.node, one.life) for one in self.history.loaded}
         counts["restarts"] = sum(max(0, node.life - 1) for node in everybody)
@@ -353,7 +360,14 @@ class World(RequestCarrier):
     def sends(self, node: str, peer: str, message: dict[str, Any]) -> None:
         """Put a node's message on the network."""
         self.says(node, peer, message)
+        if self.forger is not None:
+            message = self.forger.forge(message)
         self.network.send(node, peer, message, self.nodes[node].machine.clock.true_s)
+
+    def resets(self, node: str, peer: str) -> None:
+        """Break the connection of a leader that resigns, once its process has got this far."""
+        self.happens("links reset by a resigning leader")
+        self.scheduler.at(self.nodes[node].machine.clock.true_s, self.network.reset, node, peer)
 
     def level_of(self, peer: str) -> int:
         """Return the feature level of the process on a node."""

@@ -12,7 +12,7 @@ from typing_extensions import override
 from gorilla.client import AsyncClient
 from gorilla.client._async import client as async_client
 from gorilla.client.calls import Call, call as calls
-from gorilla.client.core import clock
+from gorilla.client.core import clock, hold
 from gorilla.client.core.ports import CONNECT_TIMEOUT_S, HttpResponse
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports import http1
@@ -82,6 +82,8 @@ def simulated_clients(scheduler: Scheduler) -> Iterator[None]:
     try:
         with (
             replaced(clock._clock, _read=lambda _clock_id: scheduler.now, _seen=(0.0, 0.0, 0.0)),
+            # The clients' machine is killed in the end, so they leave holds behind.
+            replaced(hold, _abandon_collected_hold=lambda *_: None),
             replaced(os, urandom=scheduler.random("clients").randbytes),
         ):
             yield

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
 from types import SimpleNamespace
@@ -14,6 +15,9 @@ from gorilla.api.http import responses, shedding
 from gorilla.api.routes import batch
 from gorilla.client import AsyncClient
 from gorilla.consensus.journal import segments
+from gorilla.consensus.pace.signals import SIGNAL_AGE_S_MAX
+from gorilla.consensus.raft.engine import Engine
+from gorilla.daemon.node import process
 from tests.support.sim.machine.bottleneck import Bottleneck, Direction
 from tests.support.sim.patching import replaced
 from tests.support.virtual.balancer import Balancer
@@ -72,6 +76,8 @@ class LimpingCluster(VirtualCluster):
 
     @override
     def __enter__(self) -> Self:
+        # A starting node would exempt the large remains of earlier runs from garbage collection.
+        self._patches.enter_context(replaced(process, gc_paused_then_frozen=nullcontext))
         super().__enter__()
         # These modules read the system's clock, which must advance during a stall too.
         time = SimpleNamespace(monotonic=_read_loop_time, perf_counter=_read_loop_time)
@@ -108,6 +114,10 @@ class LimpingCluster(VirtualCluster):
         """Make each sync of a node take this long."""
         self._syncs_s[name] = sync_s
 
+    def slow_processor(self, name: str, event_s: float) -> None:
+        """Make each read, timer and iteration of a node's event loop take this long."""
+        self.nodes[name].machine.event_s = event_s
+
     def slow_link(
         self, name: str, direction: Direction, bytes_per_s: float, *, with_clients: bool = False
     ) -> None:
@@ -120,8 +130,17 @@ class LimpingCluster(VirtualCluster):
                 assert ends not in self.net.bottlenecks
                 self.net.bottlenecks[ends] = bottleneck
 
+    def silence_signals(self, name: str) -> None:
+        """Make a node neither send nor read signals about speed, like release 0.6.0."""
+        monitor = self.engine(name).pace
+        self._patches.enter_context(replaced(monitor, sample=lambda: None, receive=lambda *_: None))
+        self.wait(SIGNAL_AGE_S_MAX)
+        for node in self.nodes:  # as if they had never had a signal from this node
+            self.engine(node).pace.forget_leader()
+
     def repair(self, name: str) -> None:
-        """Give a node's disk and link their usual speed."""
+        """Give a node's disk, processor and link their usual speed."""
+        self.slow_processor(name, 0.0)
         self._syncs_s.pop(name, None)
         if (repaired := self._slow_links.pop(name, None)) is not None:
             links = self.net.bottlenecks.items()
@@ -177,6 +196,11 @@ class LimpingCluster(VirtualCluster):
     def is_healthy(self) -> bool:
         """Whether all nodes are running and ready."""
         return len(self._samples) == len(self.nodes) and not self.unready
+
+    def engine(self, name: str) -> Engine:
+        """Return the Raft engine of a node that has started."""
+        engine: Engine = self.nodes[name].services.cluster._consensus._inner.engine
+        return engine
 
     def leader_changes(self) -> list[Status]:
         """Return the first status of each leader that has replaced another node."""

@@ -30,6 +30,8 @@ class Machine:
         self.ends: dict[Transport, None] = {}
         """The transports of the process's open connections."""
         self.is_up = True
+        self.event_s = 0.0
+        """How long the processor takes for each event."""
         self.loop = SocketLoop(self, net)
         self.scheduler = scheduler
         self._busy_until = 0.0
@@ -95,6 +97,8 @@ class Machine:
             call(*args)
         finally:
             asyncio._set_running_loop(before)
+        if self.event_s:
+            self.stall(self.event_s)
 
     def kill(self) -> None:
         """Kill the process (kill -9); its peers see their connections close."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from tests.support.sim.checkers import mishaps, progress
+from tests.support.sim.checkers import mishaps, progress, stepping_aside
 from tests.support.sim.checkers.events import (
     event_effects,
     event_logs,
@@ -86,6 +86,7 @@ ALL: dict[str, Callable[[History], Iterator[str]]] = {
     "event streams": event_streams.check,
     "event readers": event_readers.check,
     "linearizable": linearizable.check,
+    "stepping aside": stepping_aside.check,
     "progress": progress.check,
     "mishaps": mishaps.check,
 }

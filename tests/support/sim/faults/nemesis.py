@@ -91,6 +91,7 @@ class Nemesis:
     def end(self) -> None:
         """Stop injecting faults, and heal the network, the disks and the nodes."""
         self._stopped = True
+        self._world.forger = None
         self._world.network.heal()
         self._world.network.calm_down()
         newest = max(node.machine.level for node in self._world.nodes.values())

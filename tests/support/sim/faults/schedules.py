@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from tests.support.sim.faults import churn, draining, limping, links, upgrades
+from tests.support.sim.faults import churn, draining, limping, links, lying, upgrades
 from tests.support.sim.nodes import database
 
 if TYPE_CHECKING:
@@ -89,6 +89,7 @@ SCHEDULES: dict[str, Schedule] = {
     "storm": links.storm,
     "limp_disk": limping.limp_disk,
     "limp_link": limping.limp_link,
+    "lie": lying.lie,
     "member_add": churn.grow,
     "member_remove": churn.shrink,
     "member_resize": churn.resize,

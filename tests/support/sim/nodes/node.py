@@ -17,6 +17,7 @@ from tests.support.sim.machine.scheduler import Event, Scheduler
 from tests.support.sim.nodes.parts import Machine, Process, peer_info
 from tests.support.sim.record.history import (
     JournalOpened,
+    LagVerdict,
     LeaderElected,
     MembershipChanged,
     ReadConfirmed,
@@ -49,6 +50,10 @@ class Surroundings(Protocol):
 
     def sends(self, node: str, peer: str, message: dict[str, Any]) -> None:
         """Send a node's message over the network."""
+        ...
+
+    def resets(self, node: str, peer: str) -> None:
+        """Break a node's connection to a peer."""
         ...
 
     def counts(self, node: "SimNode", peer: str, claim: "MatchPoint") -> None:
@@ -95,6 +100,8 @@ class SimNode:
         self.rng = world.scheduler.random(f"node {self.id}")
         self.life = 0
         self.is_paused = False
+        self.is_lagging = False
+        """Whether the process has stepped aside because it lags."""
         self.process: Process | None = None
         self.voters: tuple[str, ...] = ()
         """The voters of the newest membership in its log, as last sampled."""
@@ -165,6 +172,7 @@ class SimNode:
         """End the process at this instant: kill -9."""
         self.scheduler.note("KILL", self.id, why, self._state())
         self.look_at_membership()
+        self.record_lagging(is_lagging=False)
         self.process = None
         self.is_paused = False
         self._held.clear()
@@ -374,6 +382,14 @@ class SimNode:
         if role == "leader":
             lacks = self.world.missing_committed_entries(self, term)
             self.machine.history.led.append(LeaderElected(self.scheduler.now, self.id, term, lacks))
+
+    def record_lagging(self, *, is_lagging: bool) -> None:
+        """Record whether the node has stepped aside, if that has changed."""
+        if is_lagging != self.is_lagging:
+            self.is_lagging = is_lagging
+            self.scheduler.note("lagging", self.id, is_lagging)
+            verdict = LagVerdict(self.scheduler.now, self.id, is_lagging, self.voters_now())
+            self.machine.history.lag_verdicts.append(verdict)
 
     def record_read(self, done: OnReadPoint) -> OnReadPoint:
         """Wrap the callback of a read that is requested now, so that its index is recorded."""

@@ -151,7 +151,7 @@ class _Wire(PeerTransport):
     @override
     def reset(self, peer: str) -> None:
         node = self._node
-        node.scheduler.after(0.0, node.world.network.reset, node.id, peer)
+        node.world.resets(node.id, peer)
 
 
 current_operation: contextvars.ContextVar[Operation | QueueOperation | None] = (
@@ -339,7 +339,9 @@ class Process:
 
     def _poke(self) -> None:
         self.proposals.retry_now()
-        self.locks.waits.set_lagging(is_lagging=self.driver.view().pace.is_lagging)
+        is_lagging = self.driver.view().pace.is_lagging
+        self.locks.waits.set_lagging(is_lagging=is_lagging)
+        self._node.record_lagging(is_lagging=is_lagging)
 
     def _offload(
         self, work: Callable[[], None], done: Callable[[BaseException | None], None]

@@ -394,6 +394,16 @@ class FinalNodeState:
     """The voters according to its log; empty if the node is down."""
 
 
+@dataclass(slots=True, frozen=True)
+class LagVerdict:
+    """A node steps aside because it lags, or that ends: by its verdict, or with its process."""
+
+    at: float
+    node: str
+    is_lagging: bool
+    voters: tuple[str, ...] = ()
+
+
 @dataclass(slots=True)
 class History:
     """The record of a run that the checkers examine."""
@@ -415,6 +425,9 @@ class History:
     calm_from: float = math.inf
     """Start (true seconds) of the fault-free period in which clients still send requests."""
     led: list[LeaderElected] = field(default_factory=list)
+    lag_verdicts: list[LagVerdict] = field(default_factory=list)
+    has_forged_signals: bool = False
+    """Whether nodes were told lies about the speed of their peers."""
     votes: list[VoteCast] = field(default_factory=list)
     opened: list[JournalOpened] = field(default_factory=list)
     counted: list[AckCounted] = field(default_factory=list)

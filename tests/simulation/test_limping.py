@@ -1,0 +1,345 @@
+"""A node that is far slower than the majority steps aside, and holders keep their locks.
+
+Whole nodes run in virtual time, with default timing. The holders are the shipped client with locks
+of 10 s; half of them know all nodes, and the others use a balancer.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from itertools import pairwise
+
+import pytest
+
+from gorilla.config.sections import JournalSection
+from gorilla.consensus.pace import handovers
+from tests.support.selection import long, sized
+from tests.support.sim.patching import replaced
+from tests.support.sim.planted import pace as planted
+from tests.support.virtual.callers import Caller
+from tests.support.virtual.holders import Contenders, Holders, Writers
+from tests.support.virtual.limping import LimpingCluster
+from tests.support.virtual.promise import LAG_CHECK, PromiseRun
+
+
+@contextmanager
+def busy_cluster(size: int = 3, **options) -> Iterator[tuple[LimpingCluster, Holders]]:
+    with LimpingCluster(size, **options) as cluster:
+        holders = Holders(cluster)
+        Writers(cluster, 6)
+        Contenders(cluster)
+        cluster.wait(1)
+        yield cluster, holders
+
+
+def limp(cluster: LimpingCluster, nodes: list[str], part: str, severity: float) -> None:
+    """Slow down a part: to some seconds per sync or event, or to a share of a link's traffic."""
+    if part in ("in", "out"):
+        bytes_per_s = severity * cluster.bytes_per_s(nodes[0], part)
+        for node in nodes:
+            cluster.slow_link(node, part, bytes_per_s)
+        return
+    slow_down = {"disk": cluster.slow_disk, "processor": cluster.slow_processor}[part]
+    for node in nodes:
+        slow_down(node, severity)
+
+
+def ever_lagging(cluster: LimpingCluster) -> set[str]:
+    return {node for status in cluster.timeline for node in status.failing(LAG_CHECK)}
+
+
+def assert_nobody_stepped_aside(cluster: LimpingCluster) -> None:
+    assert not ever_lagging(cluster), "a node turned unready"
+    assert not cluster.leader_changes(), "the leadership moved"
+
+
+def connect(cluster: LimpingCluster, owner: str, node: str) -> Caller:
+    caller = Caller(cluster.outside, owner)
+    cluster.result(cluster.outside, caller.connect(node))
+    return caller
+
+
+# A slow follower
+
+
+@pytest.mark.parametrize(
+    ("size", "part", "severity"),
+    [
+        (3, "in", 0.2),
+        (3, "out", 0.3),
+        long(3, "in", 0.1),
+        long(5, "in", 0.2),
+        long(5, "out", 0.2),
+    ],
+)
+def test_a_lagging_follower_is_unready_within_5_s_and_ready_within_10_s_of_its_repair(
+    size, part, severity
+):
+    with busy_cluster(size) as (cluster, holders):
+        follower = cluster.followers[0]
+
+        limp(cluster, [follower], part, severity)
+        assert cluster.wait(5, lambda: follower in cluster.unready), "the follower stays ready"
+        cluster.wait(sized(4, 12))
+        assert list(cluster.unready) == [follower]
+        cluster.repair(follower)
+
+        assert cluster.wait(10, lambda: cluster.is_healthy), "the follower stays unready"
+        assert ever_lagging(cluster) == {follower}
+        assert (holders.losses, cluster.leader_changes()) == ([], [])
+
+
+def test_a_lagging_follower_refuses_acquires_and_moves_its_waiters_but_serves_holders():
+    with LimpingCluster() as cluster:
+        do = partial(cluster.result, cluster.outside)
+        leader, follower = cluster.leader, cluster.followers[0]
+        Writers(cluster)
+        holder, first = connect(cluster, "holder", follower), connect(cluster, "first", follower)
+        second = connect(cluster, "second", leader)
+        token = do(holder.acquire("door", timeout=60))[1]["token"]
+        first_wait = cluster.outside.begin(first.acquire("door", wait=60, keepPlace=5))
+        cluster.wait(0.1)
+        second_wait = cluster.outside.begin(second.acquire("door", wait=60))
+
+        cluster.slow_disk(follower, 1.0)
+        assert cluster.wait(15, first_wait.done), "the waiter is not sent away"
+        assert (first_wait.result()[0], first_wait.result()[1]["code"]) == (503, "draining")
+        first = connect(cluster, "first", leader)
+        first_wait = cluster.outside.begin(first.acquire("door", wait=60, keepPlace=5))
+
+        newcomer = connect(cluster, "newcomer", follower)
+        assert do(newcomer.acquire("window"))[0] == 503
+        assert cluster.wait(3, lambda: not newcomer.is_connected)
+        assert do(connect(cluster, "balancer", follower).ask("GET", "/_ready"))[0] == 503
+        status, lease = do(holder.ask("PUT", f"/api/v1/locks/door/{token}", {"timeout": 90}))
+        assert status == 200
+        assert do(holder.release("door", lease["token"]))[0] == 204
+        assert cluster.unready == {follower: (LAG_CHECK,)}
+        assert (first_wait.done(), second_wait.done()) == (True, False), "the place was not kept"
+        assert first_wait.result()[0] == 200
+
+
+def test_a_follower_with_slow_syncs_but_little_lag_stays_ready():
+    with busy_cluster() as (cluster, holders):
+        cluster.slow_disk(cluster.followers[0], 0.3)
+        cluster.wait(sized(6, 20))
+
+        assert_nobody_stepped_aside(cluster)
+        assert not holders.losses
+
+
+# A slow leader
+
+
+@pytest.mark.parametrize(
+    ("size", "part", "severity"),
+    [
+        (3, "disk", 0.6),
+        (3, "out", 0.1),
+        (3, "in", 0.1),
+        long(5, "out", 0.1),
+        long(3, "disk", 0.15),
+        long(5, "disk", 0.6),
+        long(5, "in", 0.1),
+    ],
+)
+def test_a_slow_leader_hands_over_within_10_s_and_no_lock_is_lost(size, part, severity):
+    with busy_cluster(size) as (cluster, holders):
+        leader = cluster.leader
+
+        limp(cluster, [leader], part, severity)
+        assert cluster.wait(10, cluster.leader_changes), "the leader stays"
+        cluster.wait(sized(6, 12))
+
+        assert not holders.losses
+        assert len(cluster.leader_changes()) == 1
+        assert ever_lagging(cluster) <= {leader}
+
+
+def chase_leadership(cluster: LimpingCluster, count: int) -> list[float]:
+    """Slow down the disk of each leader in turn, and return the times between their handovers."""
+    times = []
+    for _ in range(count):
+        leader = cluster.leader
+        cluster.slow_disk(leader, 0.2)
+        cluster.wait(500, lambda slow=leader: cluster.leader not in (slow, None))
+        cluster.repair(leader)
+        times.append(cluster.now)
+    return [later - earlier for earlier, later in pairwise(times)]
+
+
+@pytest.mark.parametrize("scale", [1 / 3, long(1)])
+def test_pauses_between_handovers_grow_to_a_bound_and_are_reset_after_a_quiet_period(scale):
+    # The short form has a third of each duration, and a bound of twice the quiet period.
+    shortened = {name: scale * getattr(handovers, name) for name in ("PAUSE_S_MIN", "QUIET_S")}
+    shortened["PAUSE_S_MAX"] = handovers.PAUSE_S_MAX / 12
+    expected_s = [15, 30, 60, 120, 240, 480, 480] if scale == 1 else [5, 10, 20, 40, 40]
+    with replaced(handovers, **({} if scale == 1 else shortened)), LimpingCluster() as cluster:
+        holders = Holders(cluster, 2)
+
+        pauses_s = chase_leadership(cluster, len(expected_s) + 1)
+        assert pauses_s == pytest.approx(expected_s, abs=2), "the pauses do not grow to their bound"
+        cluster.wait(60 * scale + 5)
+
+        pauses_s = chase_leadership(cluster, 2)
+        assert pauses_s == pytest.approx(expected_s[:1], abs=2), "the pause is not reset"
+        assert not holders.losses
+
+
+# Do no harm
+
+
+@pytest.mark.parametrize(
+    ("size", "part", "severity"),
+    [
+        (3, "disk", 0.6),
+        (3, "out", 0.15),
+        long(3, "processor", 0.03),
+        long(3, "disk", 0.15),
+        long(3, "in", 0.2),
+        long(5, "disk", 0.6),
+        long(5, "out", 0.15),
+        long(5, "in", 0.2),
+        long(5, "processor", 0.015),
+    ],
+)
+def test_no_node_steps_aside_if_all_are_equally_slow(size, part, severity):
+    with busy_cluster(size) as (cluster, _):
+        nodes = [cluster.leader, *cluster.followers]
+
+        limp(cluster, nodes, part, severity)
+        cluster.wait(sized(15, 30))
+        for node in nodes:
+            cluster.repair(node)
+        cluster.wait(3)
+
+        assert_nobody_stepped_aside(cluster)
+
+
+def test_a_single_node_with_a_slow_disk_stays_ready():
+    with busy_cluster(1) as (cluster, holders):
+        cluster.slow_disk("n1", 0.6)
+        cluster.wait(15)
+
+        assert [(status.leader, status.unready) for status in cluster.timeline] == [("n1", {})]
+        assert not holders.losses
+
+
+@pytest.mark.parametrize(
+    ("role", "part", "severity"), [("leader", "disk", 0.3), ("follower", "in", 0.2)]
+)
+def test_neither_of_the_last_two_of_three_nodes_steps_aside(role, part, severity):
+    with busy_cluster() as (cluster, _):
+        cluster.crash(cluster.followers[0])
+
+        limp(cluster, [cluster.leader] if role == "leader" else cluster.followers, part, severity)
+        cluster.wait(sized(12, 25))
+
+        assert_nobody_stepped_aside(cluster)
+
+
+@pytest.mark.parametrize("size", [3, long(5)])
+def test_bursts_between_regions_100_ms_apart_make_no_node_step_aside(size):
+    with busy_cluster(size, one_way_s=0.1) as (cluster, holders):
+        for _ in range(sized(1, 3)):
+            burst = Writers(cluster, sized(100, 300), pause_s=0.01)
+            cluster.wait(2)
+            burst.stop()
+            cluster.wait(4)
+            assert len(burst.grants) > 100
+
+        assert len(cluster.timeline) == 1
+        assert not holders.losses
+
+
+def test_a_follower_that_gets_a_snapshot_over_a_slow_link_affects_no_other_node():
+    compacting = JournalSection(compact_entries=100, retain_entries=10)
+    with busy_cluster(journal=compacting) as (cluster, holders):
+        follower = cluster.followers[0]
+        limp(cluster, [follower], "in", 0.5)
+        last_index = cluster.engine(follower).journal.last_index
+        cluster.crash(follower)
+        leader_journal = cluster.engine(cluster.leader).journal
+        assert cluster.wait(30, lambda: leader_journal.first_index > last_index + 1)
+
+        cluster.restart(follower)
+        cluster.wait(sized(4, 12))
+        cluster.repair(follower)
+
+        assert cluster.wait(10, lambda: cluster.is_healthy)
+        assert {node for status in cluster.timeline for node in status.unready} == {follower}
+        assert (holders.losses, cluster.leader_changes()) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("role", "part", "severity"), [("leader", "disk", 0.6), ("follower", "in", 0.2)]
+)
+@pytest.mark.parametrize("silent", ["the others", long("the slow node")])
+def test_no_node_steps_aside_if_signals_are_missing_as_with_release_0_6_0(
+    role, part, severity, silent
+):
+    with LimpingCluster() as cluster:
+        slow = cluster.leader if role == "leader" else cluster.followers[0]
+        for node in cluster.nodes:
+            if (node == slow) == (silent == "the slow node"):
+                cluster.silence_signals(node)
+        holders = Holders(cluster)
+        Writers(cluster, 6)
+
+        limp(cluster, [slow], part, severity)
+        cluster.wait(sized(8, 15))
+
+        assert_nobody_stepped_aside(cluster)
+        assert not holders.losses
+
+
+# Random faults
+
+
+@pytest.mark.parametrize(
+    ("size", "seed"), [(3, 1), *(long(size, seed) for size in (3, 5) for seed in range(2, 5))]
+)
+def test_holders_keep_their_locks_while_one_node_after_another_limps_or_crashes(size, seed):
+    count = sized(2, 4)
+    with LimpingCluster(size, seed=seed) as cluster:
+        run = PromiseRun(cluster)
+        run.inject_faults(count)
+
+    replay = (
+        f"python -m tests.support.virtual.promise --nodes {size} --seed {seed} --faults {count}"
+    )
+    assert not run.violations(), replay
+
+
+# The tests above notice missing rules
+
+FOLLOWER = test_a_lagging_follower_is_unready_within_5_s_and_ready_within_10_s_of_its_repair
+WAITERS = test_a_lagging_follower_refuses_acquires_and_moves_its_waiters_but_serves_holders
+SLOW_SYNCS = test_a_follower_with_slow_syncs_but_little_lag_stays_ready
+LEADER = test_a_slow_leader_hands_over_within_10_s_and_no_lock_is_lost
+PAUSES = test_pauses_between_handovers_grow_to_a_bound_and_are_reset_after_a_quiet_period
+ALL_SLOW = test_no_node_steps_aside_if_all_are_equally_slow
+
+
+@pytest.mark.parametrize(
+    ("bug", "scenario", "arguments", "complaint"),
+    [
+        (planted.no_pace_rules, FOLLOWER, (3, "in", 0.2), "follower stays ready"),
+        (planted.no_pace_rules, LEADER, (3, "disk", 0.6), "leader stays"),
+        long(planted.aside_for_good, FOLLOWER, (3, "in", 0.2), "follower stays unready"),
+        long(planted.lagging_node_takes_acquires, WAITERS, (), "not sent away"),
+        long(planted.places_not_kept, WAITERS, (), "place was not kept"),
+        long(planted.slow_syncs_count_as_lag, SLOW_SYNCS, (), "turned unready"),
+        long(planted.leader_never_suspected, LEADER, (3, "out", 0.1), "leader stays"),
+        long(planted.pauses_not_passed_on, PAUSES, (1 / 3,), "do not grow"),
+        long(planted.pauses_unbounded, PAUSES, (1 / 3,), "do not grow"),
+        long(planted.pauses_never_reset, PAUSES, (1 / 3,), "not reset"),
+        long(planted.lag_judged_alone, ALL_SLOW, (3, "out", 0.15), "turned unready"),
+        long(planted.syncs_judged_alone, ALL_SLOW, (3, "disk", 0.15), "leadership moved"),
+        long(planted.leader_always_blamed, ALL_SLOW, (3, "out", 0.15), "leadership moved"),
+    ],
+    ids=lambda value: value.__name__[:30] if callable(value) else "",
+)
+def test_a_planted_bug_is_noticed(bug, scenario, arguments, complaint):
+    with bug(), pytest.raises(AssertionError, match=complaint):
+        scenario(*arguments)
