@@ -125,7 +125,7 @@ async def _run(arguments: argparse.Namespace, directory: Path) -> int:
             verdict = await Round(environment, nemesis, number, f"{arguments.seed}-{number}").run()
             report.add(verdict)
             print(format_verdict(verdict), flush=True)
-            if verdict.violations or verdict.late:
+            if verdict.violations or verdict.late or verdict.undecided:
                 _keep_logs(directory, arguments.report / f"round-{number}")
             if report.is_unsafe:
                 break

@@ -78,6 +78,7 @@ class Crowd(Nemesis):
         self.mark_injected()
         self._counting = asyncio.create_task(self._record_peaks())
         self.has_arrived = await until(self._has_crowd_arrived, ARRIVED_S_MAX)
+        self.arrival_s = time.monotonic() - self.acted_at
 
     async def _record_peaks(self) -> None:
         while True:
@@ -101,7 +102,10 @@ class Crowd(Nemesis):
                 line = self.nodes.log(name).splitlines()[-1]
                 self.broken_promises.append(f"{name} exited: {line[:300]}")
         is_full = self.has_arrived and min(self.peaks.values()) > FULL_SHARE * self.limit
-        return f"{self.count} waiters, connections {self.peaks}" if is_full else None
+        effect = f"{self.count} waiters in {self.arrival_s:.0f} s, connections {self.peaks}"
+        if not is_full:
+            print(f"chaos: the crowd did not fill the nodes: {effect}", file=sys.stderr)
+        return effect if is_full else None
 
     def _check_room(self, name: str) -> None:
         """Check that new connections get through, for the metrics and for the gate's holder."""
