@@ -33,7 +33,6 @@ class WaitingRoom:
 
     def __init__(self, deps: ApiDependencies) -> None:
         self._locks = deps.locks
-        self._waits = deps.locks.waits
         self._feed = deps.feed
         self._limits = deps.limits
         self._proposals = deps.commands.proposals
@@ -58,7 +57,9 @@ class WaitingRoom:
             would_take_room_of_holders = self._proposals.pending >= self._proposals.admission.most
             if would_take_room_of_holders or not self._find_own_waits(parsed):
                 raise
-        taken = self._waits.place_count + (0 if self._feed is None else self._feed.watcher_count)
+        taken = self._locks.waits.place_count + (
+            0 if self._feed is None else self._feed.watcher_count
+        )
         if taken < self._limits.waits_max or self._keeps_place(parsed):
             return
         if not self._has_priority(parsed):
@@ -76,7 +77,7 @@ class WaitingRoom:
         """
         assert self._feed is not None
         self._feed.require_capacity()
-        if self._waits.place_count + self._feed.watcher_count >= self._limits.waits_max:
+        if self._locks.waits.place_count + self._feed.watcher_count >= self._limits.waits_max:
             raise self._refusal("event stream", NEW_WAIT_RETRY_AFTER_S)
 
     async def pace_refusal(self, outcome: object) -> None:
@@ -91,7 +92,9 @@ class WaitingRoom:
             await due
 
     def _keeps_place(self, parsed: ParsedAcquire) -> bool:
-        return any(self._waits.keeps_place(wait.secret) for wait in self._find_own_waits(parsed))
+        return any(
+            self._locks.waits.keeps_place(wait.secret) for wait in self._find_own_waits(parsed)
+        )
 
     def _has_priority(self, parsed: ParsedAcquire) -> bool:
         """Return whether the request would not just join the end of a queue.
