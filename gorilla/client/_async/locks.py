@@ -13,7 +13,7 @@ from typing_extensions import Unpack, override
 from gorilla.client._async.bases import AsyncExitBase, CancellingHold, TaskLockBase, check_decorated
 from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import PendingAcquisition
-from gorilla.client.core.blocks import AcquiredVia, find_entering_block
+from gorilla.client.core.blocks import AcquiredVia, find_entering_block, refuse_unstarted_work
 from gorilla.client.core.hold import HeldGroupView, HeldLockView, HoldBase
 from gorilla.client.core.holder import RuntimeBinding
 from gorilla.client.core.lock import raise_not_acquired_error
@@ -232,6 +232,9 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
     def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R]]:
         """Return a coroutine function that holds the lock during each call of ``function``.
 
+        If ``function`` wraps a coroutine or generator function and returns its work unstarted, as
+        ``contextmanager`` does, the call raises ``TypeError`` and counts as failed.
+
         Raises:
             TypeError: ``function`` is not a coroutine function; use a lock of a ``Client``.
 
@@ -241,7 +244,7 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
         @functools.wraps(function)
         async def holding(*args: P.args, **kwargs: P.kwargs) -> R:
             async with self:
-                return await function(*args, **kwargs)
+                return refuse_unstarted_work(function, await function(*args, **kwargs))
 
         return holding
 
@@ -263,7 +266,7 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
             try:
                 async with self:
                     is_granted = True
-                    return await function(*args, **kwargs)
+                    return refuse_unstarted_work(function, await function(*args, **kwargs))
             except AlreadyDone as done:
                 if is_granted:  # the function itself raised it, about another lock
                     raise

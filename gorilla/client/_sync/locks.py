@@ -14,7 +14,7 @@ from typing_extensions import Unpack, override
 from gorilla.client._sync.bases import ExitBase, check_decorated
 from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import PendingAcquisition
-from gorilla.client.core.blocks import AcquiredVia, find_entering_block
+from gorilla.client.core.blocks import AcquiredVia, find_entering_block, refuse_unstarted_work
 from gorilla.client.core.hold import HeldGroupView, HeldLockView, HoldBase
 from gorilla.client.core.holder import RuntimeBinding
 from gorilla.client.core.lock import LockBase, raise_not_acquired_error
@@ -230,6 +230,9 @@ class Lock(LockBase[L], HoldContextManager[L]):
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Return a function that holds the lock during each call of ``function``.
 
+        If ``function`` wraps a coroutine or generator function and returns its work unstarted, as
+        ``contextmanager`` does, the call raises ``TypeError`` and counts as failed.
+
         Raises:
             TypeError: ``function`` is a coroutine function, which needs an asynchronous lock; or a
                 generator function, whose body would run after the release.
@@ -240,7 +243,7 @@ class Lock(LockBase[L], HoldContextManager[L]):
         @functools.wraps(function)
         def holding(*args: P.args, **kwargs: P.kwargs) -> R:
             with self:
-                return function(*args, **kwargs)
+                return refuse_unstarted_work(function, function(*args, **kwargs))
 
         return holding
 
@@ -260,7 +263,7 @@ class Lock(LockBase[L], HoldContextManager[L]):
             try:
                 with self:
                     is_granted = True
-                    return function(*args, **kwargs)
+                    return refuse_unstarted_work(function, function(*args, **kwargs))
             except AlreadyDone as done:
                 if is_granted:  # the function itself raised it, about another lock
                     raise

@@ -11,10 +11,11 @@ the block's hold.
 """
 
 import enum
+import inspect
 import threading
 from collections.abc import Callable
 from functools import partial, update_wrapper
-from types import TracebackType
+from types import AsyncGeneratorType, CoroutineType, GeneratorType, TracebackType
 from typing import Any, Final, Generic, TypeVar, cast
 from weakref import ref
 
@@ -30,6 +31,9 @@ R = TypeVar("R")
 HOLD_TABLE_PRUNE_THRESHOLD: Final = 64
 """Number of rows in a hold table above which lost holds are pruned for all threads and tasks, not
 just for the caller."""
+
+_WRAPPERS_MAX: Final = 100
+"""Maximum number of wrappers that are searched, because ``__wrapped__`` may form a cycle."""
 
 
 class AcquiredVia(enum.Enum):
@@ -256,6 +260,50 @@ def find_entering_block(target: object) -> tuple[WithBlock[Any] | None, bool]:
     if block.held is not None or (block.target is not None and block.target is not target):
         return None, False
     return block, block.target is target
+
+
+def refuse_unstarted_work(function: object, result: R) -> R:
+    """Return the result of a decorated function, unless it is the function's unstarted work.
+
+    A wrapper may hide a coroutine or generator function, and only its result shows whether it has
+    run that function's body.
+
+    Raises:
+        TypeError: The work would begin only after the release.
+
+    """
+    # The context managers of ``contextlib`` run the generator that they have in ``gen``.
+    work: Any = getattr(result, "gen", None) if type(result).__module__ == "contextlib" else result
+    kind = type(work)  # ``isinstance`` would evaluate a lazy object
+    remedy = "hold the lock in its body"
+    if kind is CoroutineType and inspect.getcoroutinestate(work) == inspect.CORO_CREATED:
+        is_kind: Callable[[Any], bool] = inspect.iscoroutinefunction
+        remedy = "put a lock of an AsyncClient directly above its 'async def'"
+    elif kind is GeneratorType and inspect.getgeneratorstate(work) == inspect.GEN_CREATED:
+        is_kind = inspect.isgeneratorfunction
+    elif kind is AsyncGeneratorType and work.ag_frame and not getattr(work, "ag_suspended", False):
+        is_kind = inspect.isasyncgenfunction
+    else:
+        return result
+    if not any(map(is_kind, _list_wrapped_functions(function))):
+        return result
+    if kind is CoroutineType:
+        work.close()  # or Python would also warn that it was never awaited
+    raise TypeError(f"the work of {function!r} would begin only after the release: {remedy}")
+
+
+def _list_wrapped_functions(function: object) -> list[object]:
+    """Return the functions that decorators, ``partial`` or an object hide in ``function``."""
+    wrapped: list[object] = []
+    while len(wrapped) < _WRAPPERS_MAX:
+        method = type(function).__call__ if callable(function) else None
+        inner = method if inspect.isfunction(method) else None
+        inner = function.func if isinstance(function, partial) else inner
+        function = getattr(function, "__wrapped__", inner)
+        if function is None:
+            break
+        wrapped.append(function)
+    return wrapped
 
 
 keep_old_names(__name__)
