@@ -443,6 +443,8 @@ class AlreadyHeld(GorillaError):
     the existing hold.
     """
 
+    _remedy = "use that hold, or name another owner"
+
     def __init__(self, resource: str, owner: str) -> None:
         super().__init__(resource, owner)
         self.resource = resource
@@ -450,10 +452,7 @@ class AlreadyHeld(GorillaError):
 
     @override
     def __str__(self) -> str:
-        return (
-            f"{self.owner!r} already holds {self.resource!r}, or is acquiring it: use that hold, "
-            "or name another owner"
-        )
+        return f"{self.owner!r} already holds {self.resource!r}, or is acquiring it: {self._remedy}"
 
 
 class ForkedError(GorillaError):

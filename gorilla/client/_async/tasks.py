@@ -34,6 +34,10 @@ class TaskOwnerNameGenerator(OwnerNameGenerator):
             caller = self._tasks[task] = Caller(next(self._numbers))
         return caller
 
+    @override
+    def would_block_event_loop(self) -> bool:
+        return False
+
 
 class TaskCleanupRunner(CleanupRunner):
     """Runs cleanups in background tasks, so that a cancelled task finishes without delay."""

@@ -204,6 +204,7 @@ class PendingAcquisition:
 
     Attributes:
         identity: The generated owner name of ``caller``, the acquiring thread or task.
+        earlier_identity: The caller's identity before this acquisition began.
         keys: The locks that the acquisition has reserved in the registry.
         undo: Creates the cleanup for the steps so far; None if there is nothing to undo.
         held: The hold that the program is about to get.
@@ -213,6 +214,7 @@ class PendingAcquisition:
     __slots__ = (
         "_is_for_block",
         "caller",
+        "earlier_identity",
         "held",
         "identity",
         "keys",
@@ -227,6 +229,7 @@ class PendingAcquisition:
         self.requester = requester
         self.registry = registry
         self.caller = registry.owners.caller()
+        self.earlier_identity = self.caller.identity
         self.identity = registry.owners.choose_identity(self.caller, requester.now_s())
         self._is_for_block = is_for_block
         self.keys: LockKeys = frozenset()
@@ -243,7 +246,7 @@ class PendingAcquisition:
         self.held = held
         if self._is_for_block and self.registry.is_closing:
             raise ClosedError  # the block would begin with a lost hold
-        held._has_open_block = self._is_for_block
+        held._has_open_block, held._caller = self._is_for_block, self.caller.number
         await held._register_and_schedule()
 
     def abort(self, error: BaseException) -> None:
@@ -277,6 +280,8 @@ class LockAcquirer:
         self._remote_holds = acquisition.registry.remote_holds
         self._spec = spec
         self._owner = owner
+        is_owner_generated = not spec.body.owner and spec.session is None
+        self._is_owner_new = is_owner_generated and owner != acquisition.earlier_identity
         self._instance = instance
         self._reserve_more = reserve_more
         self._accepts_reuse = spec.accepts_reuse
@@ -523,7 +528,7 @@ class LockAcquirer:
         """Make a grant ready for work; return None if the lock must be requested again."""
         body: GroupBody | LockBody = result.value
         # Older nodes don't report whether a grant is new.
-        is_new = body.repeated is False
+        is_new = self._is_owner_new if body.repeated is UNSET else not body.repeated
         if not is_new and self._is_leftover(body):
             await self._release_leftover(body)
             return None

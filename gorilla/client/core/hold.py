@@ -360,6 +360,7 @@ class HoldBase(HoldView):
     Attributes:
         _frame: The ``id`` of the frame with the hold's ``with`` statement; 0 if there is none.
         _has_open_block: Whether the hold is for a block or decorator that has not released it yet.
+        _caller: The number of the thread or task that acquired the hold.
 
     """
 
@@ -383,6 +384,7 @@ class HoldBase(HoldView):
         self._sequence = 0
         self._frame = 0
         self._has_open_block = False
+        self._caller = 0
         self._is_releasing = False
         self._first_loss: dict[None, object] = {}
         self._finalizer: finalize[..., HoldBase] | None = None
@@ -410,6 +412,10 @@ class HoldBase(HoldView):
     def _is_kept_alive_by_session(self) -> bool:
         """Whether the hold has no timeout of its own, and is kept alive by session heartbeats."""
         return self._hold.timeout_s == inf
+
+    @property
+    def _is_exclusive(self) -> bool:
+        return all(lock.mode is UNSET and lock.limit is UNSET for lock in self._granted)
 
     # Starting the hold
 

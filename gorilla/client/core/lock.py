@@ -361,12 +361,28 @@ class LockBase(HoldContextManagerBase[H]):
             acquisition.keys, acquisition, is_any=is_any
         )
 
-    def _is_inside_block(self, acquisition: PendingAcquisition) -> bool:
-        """Return whether a wait would never end: the lock's block can't exit before this call."""
-        is_inside = acquisition.registry.is_inside_block
-        if self._spec.is_any:
-            return all(is_inside(frozenset({key})) for key in acquisition.keys)
-        return is_inside(acquisition.keys)
+    def _refuse_wait_for_own_hold(
+        self, acquisition: PendingAcquisition, error: AlreadyHeld, *, can_share: bool
+    ) -> None:
+        """Raise ``error`` if the hold that is in the way can't end before this call does.
+
+        ``can_share`` says that the request needn't wait for a hold that admits other holders.
+        """
+        registry, keys = acquisition.registry, acquisition.keys
+        choices = [frozenset({key}) for key in keys] if self._spec.is_any else [keys]
+        if all(map(registry.is_inside_block, choices)):
+            raise error
+
+        def is_own_obstacle(held: HoldBase) -> bool:
+            is_own = held._caller == acquisition.caller.number and not held._is_lost_or_released
+            return is_own and (held._is_exclusive or not can_share)
+
+        stops_loop = self._spec.wait_s is None and registry.owners.would_block_event_loop()
+        if stops_loop and all(
+            any(map(is_own_obstacle, registry.find_holds(choice))) for choice in choices
+        ):
+            error._remedy = "a wait would block this thread's event loop for ever; use AsyncClient"
+            raise error
 
     async def _reserve_for_generated_owner(self, acquisition: PendingAcquisition) -> str:
         """Reserve the locks, and return the owner name; a new name queues behind the caller.
@@ -377,9 +393,10 @@ class LockBase(HoldContextManagerBase[H]):
         try:
             await self._reserve_in_registry(acquisition, owner)
         except AlreadyHeld as error:
-            is_hopeless = self._spec.is_exclusive and self._spec.wait_s == 0
-            if is_hopeless or self._is_inside_block(acquisition):
+            if self._spec.is_exclusive and self._spec.wait_s == 0:
                 raise
+            can_share = not self._spec.is_exclusive
+            self._refuse_wait_for_own_hold(acquisition, error, can_share=can_share)
             owner = acquisition.registry.owners.new_name()
             log.debug("%s; it is now requested as %r", error, owner)
             await self._reserve_in_registry(acquisition, owner)
@@ -392,8 +409,7 @@ class LockBase(HoldContextManagerBase[H]):
         try:
             await self._reserve_in_registry(acquisition, holder)
         except AlreadyHeld as error:
-            if self._is_inside_block(acquisition):
-                raise
+            self._refuse_wait_for_own_hold(acquisition, error, can_share=False)
             wait_s = await self._reserve_after_local_hold(acquisition, holder, error)
             return replace(spec, wait_s=wait_s)
         return spec

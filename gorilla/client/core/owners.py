@@ -9,6 +9,7 @@ copies of a process, and late requests of earlier holds, never share that name.
 
 import itertools
 import os
+import sys
 import threading
 from inspect import currentframe
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
@@ -84,6 +85,11 @@ class OwnerNameGenerator:
         if caller is None:
             caller = self._thread.caller = Caller(next(self._numbers))
         return caller
+
+    def would_block_event_loop(self) -> bool:
+        """Return whether a wait of the caller would stop an event loop in its thread."""
+        asyncio = sys.modules.get("asyncio")
+        return asyncio is not None and asyncio._get_running_loop() is not None
 
     def choose_identity(self, caller: Caller, now_s: float) -> str:
         """Return the owner name for an acquire that ``caller`` begins now."""
@@ -226,11 +232,13 @@ class ActiveHoldRegistry(Generic[H]):
             if not keys:
                 self._sessions.discard(held)
 
+    def find_holds(self, keys: LockKeys) -> list[H]:
+        with self._guard:
+            return [held for key in keys if (held := self._locks.get(key)) is not None]
+
     def is_inside_block(self, keys: LockKeys) -> bool:
         """Return whether the caller runs inside a ``with`` block that holds one of these locks."""
-        with self._guard:
-            held = [self._locks.get(key) for key in keys]
-        frames = {one._frame for one in held if one is not None and one._frame}
+        frames = {held._frame for held in self.find_holds(keys) if held._frame}
         frame = currentframe() if frames else None
         while frame is not None and id(frame) not in frames:
             frame = frame.f_back

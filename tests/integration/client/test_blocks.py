@@ -264,3 +264,46 @@ async def test_task_that_closes_its_client_inside_a_block_is_cancelled_only_afte
         assert steps == [([2], [])]
         assert other.lost is None
         assert holders(api) == []
+
+
+@pytest.mark.parametrize(
+    ("held", "wanted"),
+    [
+        ({}, {}),
+        ({}, {"mode": "shared"}),
+        ({"mode": "shared"}, {}),
+        ({"owner": "job", "mode": "shared"}, {"owner": "job", "mode": "shared"}),
+        ({"owner": "job", "reuse": False}, {"owner": "job", "reuse": False}),
+    ],
+)
+async def test_thread_with_an_event_loop_refuses_an_endless_wait_for_its_own_hold(held, wanted):
+    async def handle_second_request(client: Client) -> None:
+        first = client.lock("db", timeout=600, **held).acquire()
+        for lock in (
+            client.lock("db", timeout=600, wait=None, **wanted),
+            client.locks(["log", "db"], timeout=600, wait=None, **wanted),
+            client.lock_any(["db"], timeout=600, wait=None, **wanted),
+        ):
+            with pytest.raises(AlreadyHeld, match="AsyncClient"):
+                lock.acquire()
+        first.release()
+
+    async with running_api() as api, blocking(api) as client, asyncio.timeout(20):
+        await asyncio.to_thread(asyncio.run, handle_second_request(client))
+
+
+async def test_thread_with_an_event_loop_still_waits_where_the_wait_can_end():
+    async def handle_requests(client: Client) -> None:
+        shared = client.lock("log", timeout=600, mode="shared", wait=None)
+        for held in [shared.acquire(), shared.acquire()]:
+            held.release()
+        held = client.lock("own", timeout=600).acquire()
+        with pytest.raises(WaitTimeout):
+            client.lock("own", timeout=600, wait=0.01).acquire()
+        held.release()
+        client.lock("db", timeout=600, owner="job", wait=None).acquire().release()
+
+    async with running_api() as api, threads(1) as (other_thread,), blocking(api) as client:
+        lock = client.lock("db", timeout=2, owner="job", extend=False)
+        await other_thread(lock.acquire)
+        await asyncio.to_thread(asyncio.run, handle_requests(client))

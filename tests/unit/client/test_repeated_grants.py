@@ -211,3 +211,15 @@ async def test_ended_hold_gets_a_new_fencing_token_after_many_other_holds(monkey
 
     async with one.lock("db", **JOB) as again:
         assert again.fencing_token > 1
+
+
+@pytest.mark.parametrize("names", ["db", "log+db", "log|db"])
+@on_virtual_time
+async def test_grant_without_the_repeated_field_is_new_only_for_a_name_that_was_just_drawn(names):
+    program = client()
+    omit_repeated(program)
+
+    async with make_lock(program, names, timeout=30):
+        assert [call.method for call in program.io.sent] == ["POST"]
+        async with program.lock("inner", timeout=30):
+            assert [call.method for call in program.io.sent] == ["POST", "POST", "PUT"]
