@@ -108,6 +108,9 @@ class AsyncHeldSession(AsyncLockFactory, SessionBase):
     async def end(self) -> None:
         """End the session, and release all of its locks.
 
+        A lock whose ``async with`` block is still running is not released yet. It is marked as lost
+        instead, and that block releases it at its end.
+
         Raises:
             SessionLost: The session was already lost.
             GorillaError: The cluster did not confirm the end of the session. Call ``end`` again, or

@@ -2,13 +2,13 @@
 
 import asyncio
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextvars import Context, copy_context
 from typing import Final
 
 from typing_extensions import override
 
-from gorilla.client.core.cleanup import JobCoroutine
+from gorilla.client.core.cleanup import JobCoroutine, RemoveLeftover
 from gorilla.client.core.keeper import KeeperJob, LeaseKeeper, ScheduledHold, preload_lazy_modules
 from gorilla.client.core.retry import Requester
 
@@ -33,6 +33,13 @@ class TaskLeaseKeeper(LeaseKeeper):
         self._loop = self._loop or asyncio.get_running_loop()
         scheduled_hold.context = copy_context()
         super().add(scheduled_hold)
+
+    @override
+    def add_leftover(self, key: Hashable, remove: RemoveLeftover) -> None:
+        loop = asyncio._get_running_loop()  # None if the garbage collector is closing a coroutine
+        self._loop = self._loop or loop
+        if loop is self._loop and os.getpid() == self._pid:
+            super().add_leftover(key, remove)
 
     @override
     def _wake_timer(self) -> None:

@@ -109,9 +109,10 @@ class HeldLock(HoldBase, HeldLockView):
 
         Raises:
             ValueError: An argument is invalid; the lock is still held.
-            LockLost: The lock was already lost.
-            GorillaError: The cluster did not confirm the release. Call ``release`` again, or let
-                the lock expire.
+            LockLost: The lock was already lost. Or the end of its session or client has released
+                it, so that the outcome or checkpoint can't be saved.
+            GorillaError: The cluster did not confirm the release. You can call ``release`` again.
+                The client repeats it too, unless other programs may share the hold.
 
         """
         try:

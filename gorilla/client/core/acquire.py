@@ -8,7 +8,7 @@ then. So at every moment, an acquisition records how to undo the requests that i
 from contextlib import suppress
 from functools import partial
 from math import inf, isfinite
-from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, cast
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import asdict, replace
@@ -17,6 +17,7 @@ from gorilla import keep_old_names
 from gorilla.client.calls import Call, groups, locks
 from gorilla.client.core.cleanup import (
     CLEANUP_TIMEOUT_S,
+    LEFTOVER_DELAY_S,
     UNRESOLVED_ACQUIRE_S,
     JobCoroutine,
     LockKeys,
@@ -37,7 +38,7 @@ from gorilla.client.core.grant_warnings import (
     warn_if_start_is_doubtful,
 )
 from gorilla.client.core.hold import EndReason, HoldBase, HoldRegistry
-from gorilla.client.core.lease import Hold, RemoteHold
+from gorilla.client.core.lease import Hold, LeaseState, RemoteHold
 from gorilla.client.core.retry import CallResult, Requester
 from gorilla.client.core.wait import (
     LEAVE_QUEUE,
@@ -64,6 +65,7 @@ from gorilla.client.errors import (
     LockLost,
     LossReason,
     ModeConflict,
+    NotFound,
     OutcomeUnknown,
     RequestRefused,
     SessionNotFound,
@@ -72,7 +74,7 @@ from gorilla.client.errors import (
     WaitTimeout,
 )
 from gorilla.client.outer_holds import may_be_held_by_enclosing_process
-from gorilla.wire.bodies import LockBody
+from gorilla.wire.bodies import HeldLockBody, LockBody, WaiterBody
 from gorilla.wire.fields import validate_name_text
 from gorilla.wire.lock_requests import (
     EXCLUSIVE,
@@ -91,6 +93,8 @@ if TYPE_CHECKING:
 
     from gorilla.client.recurrence import Recurrence
 
+T = TypeVar("T")
+
 SLOW_GRANT_LEASE_FRACTION: Final = 0.1
 """If acquiring took longer than this fraction of the lease, the client asks the cluster again how
 much of the lease remains."""
@@ -105,6 +109,10 @@ ASSUME_QUEUED_AFTER_S: Final = 1.0
 GRANT_PROBE_INTERVAL_S: Final = 0.5
 """Seconds between the two requests that check whether an interrupted acquire was granted. The delay
 gives an acquire that is still in flight time to take effect."""
+
+PROBED_LEASE_S_MIN: Final = 1.0
+"""A lease with fewer seconds left gets no probe in the background: the probe could arrive after its
+end, and acquire the lock."""
 
 GRANT_RESTARTS_MAX: Final = 8
 GRANT_RESTART_DELAY_S: Final = 0.05
@@ -207,6 +215,7 @@ class PendingAcquisition:
         earlier_identity: The caller's identity before this acquisition began.
         keys: The locks that the acquisition has reserved in the registry.
         undo: Creates the cleanup for the steps so far; None if there is nothing to undo.
+        leave_to_keeper: Has the keeper look for a grant; None if every request got its response.
         held: The hold that the program is about to get.
 
     """
@@ -218,6 +227,7 @@ class PendingAcquisition:
         "held",
         "identity",
         "keys",
+        "leave_to_keeper",
         "registry",
         "requester",
         "undo",
@@ -234,6 +244,7 @@ class PendingAcquisition:
         self._is_for_block = is_for_block
         self.keys: LockKeys = frozenset()
         self.undo: Callable[[], JobCoroutine] | None = None
+        self.leave_to_keeper: Callable[[], None] | None = None
         self.held: HoldBase | None = None
 
     async def register(self, held: HoldBase) -> None:
@@ -241,26 +252,45 @@ class PendingAcquisition:
 
         Raises:
             ClosedError: The client is being closed.
+            LockLost: The lock's session has just ended.
 
         """
         self.held = held
         if self._is_for_block and self.registry.is_closing:
             raise ClosedError  # the block would begin with a lost hold
         held._has_open_block, held._caller = self._is_for_block, self.caller.number
+        # In this order, so that a session ending in another thread sees the block or prevents it.
+        if held._hold.session is not None and not held._hold.session.is_held:
+            held._check()
         await held._register_and_schedule()
 
     def abort(self, error: BaseException) -> None:
-        """Abandon the acquisition; after an interruption, also undo its effects."""
+        """Abandon the acquisition, and undo its effects: at once after an interruption."""
         if self.held is not None:
             self.held._stop_and_unregister(EndReason.RELEASED)
         try:
             if self.undo is not None and is_interruption(error):
-                self.registry.cleanup.start(self.undo(), self.keys)
+                self.registry.cleanup.start(self._undo_now(self.undo), self.keys)
+            else:
+                self._undo_in_background()
         finally:
             # ``close()`` waits for this reservation to end, so that the locks it releases are not
             # granted to this acquisition.
             self.registry.unreserve(self.keys, self)
             self.undo = None  # a reference cycle, which would keep the call's slot in use
+
+    async def _undo_now(self, undo: "Callable[[], JobCoroutine]") -> None:
+        try:
+            await undo()
+        finally:
+            # Only now: a probe of either could acquire the lock that the other has just released.
+            self._undo_in_background()
+
+    def _undo_in_background(self) -> None:
+        leave_to_keeper, self.leave_to_keeper = self.leave_to_keeper, None
+        # A caller with a fixed identity retries, or looks for its grant itself.
+        if leave_to_keeper is not None and not self.caller.is_identity_fixed:
+            leave_to_keeper()
 
 
 class LockAcquirer:
@@ -387,11 +417,32 @@ class LockAcquirer:
         )
         acquisition.caller.add_remote_hold(remote, acquisition.identity, now_s)
         self._remote_holds.add_unresolved(acquisition.keys, remote, now_s)
+        acquisition.leave_to_keeper = self._add_leftovers
+
+    def _add_leftovers(self) -> None:
+        """Have the keeper release each lock that the requests may have got, or may still get."""
+        registry, spec = self._acquisition.registry, self._spec
+        if not spec.is_private or registry.is_forked:
+            return
+        for key in self._acquisition.keys:
+            undo = _BackgroundUndo(
+                self._requester,
+                registry,
+                key,
+                self._single_lock_spec(key[0], spec.body.mode, spec.body.limit),
+                self._owner,
+                self._build_grant_probe_call,
+                has_label=bool(spec.label) or self._remote_holds.has_unresolved_label([key]),
+            )
+            registry.keeper.add_leftover(key, undo)
 
     def _on_send(self, call: Call[Any]) -> None:
         """Record how to undo the request that is about to be sent."""
         if self._acquisition.registry.is_closing:
             raise ClosedError
+        session = self._spec.session
+        if session and session.standing is LeaseState.RELEASED and not session.remote.is_settled:
+            session.check(self._requester.now_s())  # the cluster does not know of the end yet
         self._acquisition.undo = partial(self._undo_acquire, call, self._requester.now_s())
 
     async def _undo_acquire(self, call: Call[Any], sent_s: float) -> None:
@@ -401,6 +452,7 @@ class LockAcquirer:
             if poll is LEAVE_QUEUE:
                 await leave_queue(self._requester, self._build_grant_probe_call(self._spec, poll))
             return
+        self._acquisition.leave_to_keeper = self._add_leftovers  # a probe may get no response too
         calls, pause_s = [self._build_grant_probe_call(self._spec, poll)], 0.0
         if not call.wait_s:
             calls.insert(0, call)
@@ -549,6 +601,12 @@ class LockAcquirer:
             keys = frozenset(key for key in keys if key[0] == to_nfc(extension.hold.resource))
         acquisition.caller.add_remote_hold(remote, acquisition.identity, sent_s)
         self._remote_holds.add_grant(keys, remote, sent_s)
+        # From now on, the hold's own release is responsible for these locks.
+        keeper, spec = acquisition.registry.keeper, self._spec
+        extension.on_failed_release = partial(keeper.repeat_release, lambda: spec.is_private)
+        acquisition.leave_to_keeper = None
+        if keeper.leftovers.by_key:
+            keeper.leftovers.discard(keys)
         return extension
 
     def _is_leftover(self, body: GroupBody | LockBody) -> bool:
@@ -585,7 +643,7 @@ class LockAcquirer:
             session=spec.session,
         )
         extension = HoldExtender(self._requester, hold, kind)
-        if spec.is_private or result.value.repeated is False:
+        if result.value.repeated is False or spec.is_private:
             if spec.label is not None:
                 extension.outcome = {"started": False}  # until the program receives the hold
             # Not a method: the reference cycle would keep a forgotten hold alive.
@@ -646,6 +704,112 @@ class LockAcquirer:
             warn_if_already_held(body)
         if spec.recurrence is not None and not spec.recurrence.is_plain_label:
             warn_if_earlier_period_failed(body)
+
+
+class _UndoSuspendedError(Exception):
+    """The program is requesting the lock as the same holder, or has got it."""
+
+
+class _BackgroundUndo:
+    """Releases the grant of one lock that an acquire without a response may have got.
+
+    A probe is a real acquire, which could start a policy's gap. So the lock is read first, and
+    probed only if its owner is listed. The request may also arrive late, so the reads go on, ever
+    more rarely. A retry by the program has the same identity, and takes the grant over.
+    """
+
+    def __init__(
+        self,
+        requester: Requester,
+        registry: HoldRegistry,
+        key: tuple[str, str],
+        spec: LockSpec,
+        owner: str,
+        build_probe: "Callable[[LockSpec], Call[LockBody]]",
+        *,
+        has_label: bool,
+    ) -> None:
+        self._requester = requester
+        self._registry = registry
+        self._key = key
+        self._spec = spec
+        self._owner = to_nfc(owner)
+        self._build_probe = build_probe
+        self._has_label = has_label
+        self._last_arrival_s = requester.now_s() + UNRESOLVED_ACQUIRE_S
+        self._pause_s = LEFTOVER_DELAY_S
+        self._probe: Call[LockBody] | None = None
+        """Resent under its key until the release, so that a late copy acquires nothing."""
+        self._probed_token = 0
+
+    async def __call__(self) -> float | None:
+        """Make one attempt; return the seconds until the next, or None if this is the last."""
+        spec, now_s = self._spec, self._requester.now_s()
+        has_expired = now_s >= self._last_arrival_s + (spec.timeout_s or inf)
+        if has_expired or (spec.session is not None and not spec.session.remote.is_open(now_s)):
+            return None
+        pause_s, self._pause_s = self._pause_s, LEFTOVER_DELAY_S  # a failure restarts the pauses
+        try:
+            is_queued = await self._release_if_granted()
+        except _UndoSuspendedError:
+            return LEFTOVER_DELAY_S if spec.is_private else None  # the retry may fail too
+        if now_s >= self._last_arrival_s:
+            return None
+        self._pause_s = LEFTOVER_DELAY_S if is_queued else 2 * pause_s
+        return min(pause_s, self._last_arrival_s - now_s)
+
+    async def _release_if_granted(self) -> bool:
+        """Read the lock, and release the owner's grant; return whether the owner is a waiter."""
+        resource, attempt_s = self._key[0], self._requester.settings.attempt_s
+        state = await self._request(locks.show(resource), attempt_s)
+        own = [holder for holder in state.value.holders if self._is_new_grant(holder)]
+        if own:
+            newest = max(own, key=lambda holder: holder.fencing_token)
+            left_s = state.sent_s + newest.timeout - self._requester.now_s()
+            if self._spec.timeout_s is None:  # heartbeats extend it
+                left_s = inf
+            if left_s >= PROBED_LEASE_S_MIN:
+                await self._probe_and_release(min(attempt_s, left_s / 2))
+                self._probed_token = newest.fencing_token
+        self._probe = None
+        return any(map(self._is_of_owner, state.value.waiters))
+
+    def _is_of_owner(self, party: HeldLockBody | WaiterBody) -> bool:
+        is_in_session = self._spec.session is not None
+        return to_nfc(party.owner) == self._owner and (party.session is not UNSET) == is_in_session
+
+    def _is_new_grant(self, holder: HeldLockBody) -> bool:
+        """Return whether a hold may be the grant; one that the program had has its own release."""
+        token = holder.fencing_token
+        was_delivered = self._registry.remote_holds.find_grant(self._key, token) is not None
+        return self._is_of_owner(holder) and token > self._probed_token and not was_delivered
+
+    async def _probe_and_release(self, deadline_s: float) -> None:
+        self._probe = self._probe or self._build_probe(self._spec)
+        # With reuse off, the listed owner may be another program; then the probe is refused.
+        with suppress(Conflict, NotFound):
+            grant = await self._request(self._probe, deadline_s)
+            outcome = {"started": False} if self._has_label else None
+            release = make_hold_call_builder(grant.value).release(outcome)
+            await self._request(release, self._requester.settings.attempt_s)
+
+    async def _request(self, call: Call[T], deadline_s: float) -> CallResult[T]:
+        return await self._requester.request(
+            call.alone(), deadline_s=deadline_s, on_send=self._yield_to_program
+        )
+
+    def _yield_to_program(self, _call: Call[Any]) -> None:
+        """Prevent a request once a retry has begun, or another program may share the grant.
+
+        A request that has just passed can't end the retry's hold, which gets a new secret.
+        """
+        registry = self._registry
+        # In this order, because a retry discards the leftover before its reservation ends.
+        is_taken = registry.is_in_use(self._key) or not registry.keeper.leftovers.has(
+            self._key, self
+        )
+        if is_taken or not self._spec.is_private:
+            raise _UndoSuspendedError
 
 
 async def _undo_grant(extension: HoldExtender, remote_holds: RemoteHolds, keys: LockKeys) -> None:

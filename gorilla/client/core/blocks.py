@@ -101,7 +101,8 @@ class HoldTable(Generic[H]):
         """Return the latest unreleased hold that a thread or task got from ``acquire()``."""
         own = reversed(self.holds(AcquiredVia.ACQUIRE, actor=actor))
         return next(
-            (held for held in own if held.lost is not None or not held._needs_no_release), None
+            (held for held in own if held.lost or held._released_by or not held._needs_no_release),
+            None,
         )
 
     def find_own(self, actor: int) -> H | None:
@@ -297,7 +298,7 @@ def _list_wrapped_functions(function: object) -> list[object]:
     wrapped: list[object] = []
     while len(wrapped) < _WRAPPERS_MAX:
         method = type(function).__call__ if callable(function) else None
-        inner = method if inspect.isfunction(method) else None
+        inner: object = method if inspect.isfunction(method) else None
         inner = function.func if isinstance(function, partial) else inner
         function = getattr(function, "__wrapped__", inner)
         if function is None:

@@ -2,13 +2,19 @@
 
 A cancelled request may still take effect, and its unread response may grant a lock. So an
 interrupted call is cleaned up: the client finds out whether a lock was granted, and releases it.
+That cleanup is brief. Whatever may remain after it, after an unknown outcome or after a failed
+release is a *leftover*, which the keeper goes on removing in the background.
 """
 
 import _thread
 import contextlib
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterable, Sequence
+from math import inf
+from operator import attrgetter
 from typing import Any, Final, TypeVar
+
+from msgspec import Struct
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
@@ -21,8 +27,12 @@ from gorilla.client.errors import (
     GorillaError,
     LockHeld,
     OutcomeUnknown,
+    RateLimited,
     RequestRefused,
+    ServerError,
+    Unauthenticated,
     Unavailable,
+    UnexpectedAnswer,
     WaitTimeout,
 )
 from gorilla.client.log import log
@@ -40,6 +50,23 @@ ENDED_HOLDS_MAX: Final = 4096
 UNRESOLVED_ACQUIRE_S: Final = 660.0
 """Seconds, on top of the lock's timeout, for which an acquire without a response counts as
 unresolved: as long as the cluster retains its idempotency key."""
+
+LEFTOVERS_MAX: Final = 4096
+"""Number of leftovers that a client works on; beyond it, the oldest is left to expire."""
+
+LEFTOVER_DELAY_S: Final = 1.0
+"""Seconds before the first attempt on a leftover, which lets the program retry first. After a
+failed attempt, all leftovers pause for this long."""
+
+LEFTOVER_INTERVAL_S_MIN: Final = 0.01
+"""Seconds between any other two attempts on leftovers."""
+
+TEMPORARY_ERRORS: Final = (
+    Unavailable, OutcomeUnknown, RateLimited, ServerError, Unauthenticated, UnexpectedAnswer,
+)  # fmt: skip
+
+RemoveLeftover = Callable[[], Awaitable[float | None]]
+"""One attempt on a leftover; it returns the seconds until the next, or None if it is the last."""
 
 JobCoroutine = Coroutine[Any, Any, None]
 LockKeys = frozenset[tuple[str, str]]
@@ -115,13 +142,84 @@ class RemoteHolds:
     def is_unresolved(self, key: tuple[str, str]) -> bool:
         return key in self._unresolved.by_key
 
-    def has_unresolved_label(self, keys: LockKeys) -> bool:
+    def has_unresolved_label(self, keys: Iterable[tuple[str, str]]) -> bool:
         return any(remote and remote.has_label for remote in map(self._unresolved.by_key.get, keys))
 
     def find_grant(self, key: tuple[str, str], fencing_token: int) -> RemoteHold | None:
         """Return the remote hold if the program has had this grant of a lock, or a later grant."""
         remote = self._granted.by_key.get(key)
         return remote if remote is not None and fencing_token <= remote.fencing_token else None
+
+
+class _Leftover(Struct, eq=False):
+    key: Hashable
+    remove: RemoveLeftover
+    due_s: float
+
+
+class Leftovers:
+    """The grants of a client that nobody uses, and when to try to remove each.
+
+    Only one attempt runs at a time, so an outage costs one call in flight however many there are.
+    Each step is atomic, because any thread may add a leftover at any moment.
+    """
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        self.by_key: dict[Hashable, _Leftover] = {}
+        self.next_look_s = 0.0
+        """When to look for a due leftover; ``inf`` during an attempt."""
+        self._now_s = now_s
+        self._pause_s = LEFTOVER_DELAY_S
+        self._is_closed = False
+
+    def add(self, key: Hashable, remove: RemoveLeftover) -> None:
+        """Add a leftover, in place of any with the same key."""
+        self.by_key.pop(key, None)
+        self.by_key[key] = _Leftover(key, remove, self._now_s() + LEFTOVER_DELAY_S)
+        if self._is_closed:
+            self.by_key.clear()
+        elif len(self.by_key) > LEFTOVERS_MAX:
+            self.discard(list(self.by_key)[:-LEFTOVERS_MAX])
+
+    def has(self, key: Hashable, remove: RemoveLeftover) -> bool:
+        leftover = self.by_key.get(key)
+        return leftover is not None and leftover.remove is remove
+
+    def discard(self, keys: Iterable[Hashable]) -> None:
+        for key in keys:
+            self.by_key.pop(key, None)
+
+    def close(self) -> None:
+        """Let all leftovers expire, including later ones."""
+        self._is_closed = True
+        self.by_key.clear()
+
+    def take_due(self, now_s: float) -> _Leftover | None:
+        """Return the leftover whose attempt begins now, if any."""
+        if now_s < self.next_look_s:
+            return None
+        first = min(list(self.by_key.values()), key=attrgetter("due_s"), default=None)
+        if first is None or first.due_s > now_s:
+            # A leftover that is added from now on is not due any earlier.
+            self.next_look_s = min(first.due_s if first else inf, now_s + LEFTOVER_DELAY_S)
+            return None
+        self.next_look_s, self._pause_s = inf, LEFTOVER_DELAY_S
+        return first
+
+    async def attempt(self, leftover: _Leftover) -> None:
+        again_s: float | None = None
+        try:
+            again_s, self._pause_s = await leftover.remove(), LEFTOVER_INTERVAL_S_MIN
+        except TEMPORARY_ERRORS:
+            again_s = LEFTOVER_DELAY_S
+        finally:
+            if again_s is not None:
+                leftover.due_s = self._now_s() + again_s
+            elif self.has(leftover.key, leftover.remove):
+                self.discard([leftover.key])
+
+    def end_attempt(self) -> None:
+        self.next_look_s = self._now_s() + self._pause_s
 
 
 class CleanupRunner:

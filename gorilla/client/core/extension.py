@@ -4,7 +4,7 @@ An extension replaces the secret of a lock. So these requests are serialised by 
 extension without a response is retried before any other request.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -16,6 +16,7 @@ from typing_extensions import override
 from gorilla.client.calls import Call, groups, locks, sessions
 from gorilla.client.calls.call import Query, reject_mismatched_responses
 from gorilla.client.calls.options import FAILED, SUCCEEDED
+from gorilla.client.core.cleanup import TEMPORARY_ERRORS
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import (
     LAST_ATTEMPT_RESERVE_S_MAX,
@@ -253,6 +254,7 @@ class HoldExtender:
         has_failed_release: Whether a release was attempted, and the cluster has not confirmed it.
         is_gone: Whether the cluster has responded to a release, so that nothing of the hold is
             left.
+        on_failed_release: Has a release repeated in the background.
 
     """
 
@@ -267,6 +269,7 @@ class HoldExtender:
         self.group_timeout_s_min = 0.0
         self.has_failed_release = False
         self.is_gone = False
+        self.on_failed_release: Callable[[HoldExtender], None] | None = None
         self._size = len(self.granted)
         self._is_group_checked = False
         self._release: Call[Any] | None = None
@@ -498,12 +501,27 @@ class HoldExtender:
         return self.outcome is not None and self.outcome.get("outcome") == SUCCEEDED
 
     def release_call(self) -> Call[Any]:
+        """Return the release; a repetition has the same key, to get the first release's result."""
+        call: Call[Any]
         if self.checkpoint is None:
-            return self.kind.release(self.outcome)
-        from gorilla.client.calls import results  # noqa: PLC0415  few programs use checkpoints
+            call = self.kind.release(self.outcome)
+        else:
+            from gorilla.client.calls import results  # noqa: PLC0415  few programs use checkpoints
 
-        [lock] = self.kind.locks
-        return results.save_and_release(lock.resource, lock.token, self.checkpoint, self.outcome)
+            [lock] = self.kind.locks
+            call = results.save_and_release(
+                lock.resource, lock.token, self.checkpoint, self.outcome
+            )
+        earlier = self._release
+        if earlier is not None and (earlier.path, earlier.body) == (call.path, call.body):
+            return earlier
+        call = self._release = replace(call, retries_until_deadline=True)
+        return call
+
+    def record_release(self) -> None:
+        """Record that the cluster has responded to a release."""
+        self.is_gone = self.hold.remote.is_settled = True
+        self._release = None  # frees its slot, even if the program keeps the hold
 
     async def release(self, deadline_s: float = RELEASE_TIMEOUT_S, *, checks: bool = False) -> None:
         """Release whatever remains of the hold, and stop extending it.
@@ -537,7 +555,39 @@ class HoldExtender:
             raise self._record_already_lost() from error
         except BaseException:
             self.has_failed_release = hold.error is None and not self.is_gone
+            self.report_failed_release()
             raise
+
+    def report_failed_release(self) -> None:
+        if self.on_failed_release is not None and not self.is_gone:
+            self.on_failed_release(self)
+
+    async def repeat_release(self) -> None:
+        """Send a failed release again, unless the lease has ended.
+
+        To the program, this is as if its own request had arrived late: a repetition of its own gets
+        the cluster's response to that key, and one with another outcome finds the hold gone.
+        """
+        remote, requester = self.hold.remote, self.requester
+        if not remote.is_open(requester.now_s()):
+            return
+        request = partial(requester.request, deadline_s=requester.settings.attempt_s)
+        with suppress(NotFound, LockLost):
+            await self.resend_unconfirmed(requester.settings.attempt_s)
+            if self._size > 1 and (self.hold.error is None or self.has_succeeded):
+                await self._verify_group_is_intact(requester.now_s() + RELEASE_TIMEOUT_S)
+            try:
+                await request(self.release_call())
+            except RequestRefused as error:
+                if self.checkpoint is None or isinstance(error, (NotFound, *TEMPORARY_ERRORS)):
+                    raise
+                await request(self.kind.release(self._outcome_without_checkpoint))
+        remote.is_settled = True
+
+    @property
+    def _outcome_without_checkpoint(self) -> Query | None:
+        """Without its checkpoint the work is not complete, but the lock must not stay held."""
+        return {"outcome": FAILED, "failed": True} if self.has_succeeded else self.outcome
 
     async def _verify_group_is_intact(self, until_s: float) -> None:
         """Extend a group once more to detect a lost lock, which a release would not report."""
@@ -556,25 +606,18 @@ class HoldExtender:
         return hold.error
 
     async def _send_release(self, until_s: float) -> None:
-        call, earlier = replace(self.release_call(), retries_until_deadline=True), self._release
         if self.is_gone:
             return  # only an interruption repeats a release that has got its response
-        if earlier is not None and (earlier.path, earlier.body) == (call.path, call.body):
-            call = earlier  # reuse the idempotency key, to get the first release's result
-        self._release = call
+        call = self.release_call()
         left_s = max(LAST_ATTEMPT_RESERVE_S_MAX, until_s - self.requester.now_s())
         attempt_s = min(self.requester.settings.attempt_s, _RELEASE_ATTEMPT_FRACTION * left_s)
         try:
             await self.requester.request(call, deadline_s=left_s, attempt_s=attempt_s)
-            self.is_gone = self.hold.remote.is_settled = True
-            self._release = None  # frees its slot, even if the program keeps the hold
+            self.record_release()
         except RequestRefused as error:
             if self.checkpoint is None or isinstance(error, NotFound):
                 raise
-            # Without its checkpoint the work is not complete, but the lock must not stay held.
-            self.checkpoint = None
-            if self.has_succeeded:
-                self.outcome = {"outcome": FAILED, "failed": True}
+            self.checkpoint, self.outcome = None, self._outcome_without_checkpoint
             with suppress(GorillaError):  # raise the original refusal instead
                 await self._send_release(
                     max(until_s, self.requester.now_s() + PENDING_EXTENSION_WAIT_S)

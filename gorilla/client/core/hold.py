@@ -6,7 +6,7 @@ import os
 import time
 import warnings
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import partial
 from math import inf
@@ -20,7 +20,7 @@ from typing_extensions import override
 from gorilla import keep_old_names
 from gorilla.client.calls.call import FAILURE_PARAMETER
 from gorilla.client.calls.options import SUCCEEDED, ReleaseOptions, build_release_query
-from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, LockKeys
+from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, JobCoroutine, LockKeys
 from gorilla.client.core.exits import describe_exception, find_exit_code
 from gorilla.client.core.extension import (
     RELEASE_TIMEOUT_S,
@@ -32,7 +32,14 @@ from gorilla.client.core.keeper import LeaseKeeper, ScheduledHold
 from gorilla.client.core.lease import Hold, LeaseState
 from gorilla.client.core.owners import ActiveHoldRegistry
 from gorilla.client.core.ports import WrongEventLoop
-from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, Unavailable
+from gorilla.client.errors import (
+    ClosedError,
+    ForkedError,
+    GorillaError,
+    LockLost,
+    LossReason,
+    Unavailable,
+)
 from gorilla.client.log import log
 from gorilla.text.quantities import convert_timedelta, format_duration
 from gorilla.wire.bodies import LockBody, ReleaseRequestBody
@@ -361,6 +368,8 @@ class HoldBase(HoldView):
         _frame: The ``id`` of the frame with the hold's ``with`` statement; 0 if there is none.
         _has_open_block: Whether the hold is for a block or decorator that has not released it yet.
         _caller: The number of the thread or task that acquired the hold.
+        _released_by: Set if the end of its session or client released the hold for the program.
+        _after_release: Set if the end of its session waits for the hold's block.
 
     """
 
@@ -385,6 +394,8 @@ class HoldBase(HoldView):
         self._frame = 0
         self._has_open_block = False
         self._caller = 0
+        self._released_by: LossReason | None = None
+        self._after_release: Callable[[], JobCoroutine] | None = None
         self._is_releasing = False
         self._first_loss: dict[None, object] = {}
         self._finalizer: finalize[..., HoldBase] | None = None
@@ -600,16 +611,17 @@ class HoldBase(HoldView):
             return self._extension
         if self._finalizer is not None:
             self._finalizer.detach()
-        self._drop_table_reference()
+        if self._pinned_in is not None:
+            self._drop_table_reference()
         self._keeper.cancel_jobs(self._kept)
         self._registry.remove(self._keys, self)
         if end_reason is EndReason.INTERRUPTED:
             self._registry.cleanup.start(self._release_with_short_deadline(), self._keys)
         return self._extension
 
-    async def _abandon_at_close(self) -> None:
+    async def _abandon(self, reason: LossReason) -> None:
         """Mark the hold as lost and notify the program, but let it stay held in the cluster."""
-        error = self._hold.lose(LossReason.CLOSED)
+        error = self._hold.lose(reason)
         if error is None:
             return  # its block has just ended
         try:
@@ -624,10 +636,24 @@ class HoldBase(HoldView):
         return None
 
     async def _release_with_short_deadline(self) -> None:
-        extension, reconnect = self._extension, self._registry.reconnect
-        async with nullcontext(self._requester) if reconnect is None else reconnect() as requester:
-            extension.requester = requester
-            await extension.release(CLEANUP_TIMEOUT_S)
+        try:
+            await self._release_in_cluster(CLEANUP_TIMEOUT_S)
+        except GorillaError:
+            if self._after_release is None:
+                raise
+        if self._after_release is not None:
+            await self._after_release()
+
+    async def _release_in_cluster(self, deadline_s: float, *, checks: bool = False) -> None:
+        """Send the release; over a new connection if the client is closed before or meanwhile."""
+        extension = self._extension
+        try:
+            await extension.release(deadline_s, checks=checks)
+        except ClosedError:
+            if self._registry.reconnect is None:
+                raise
+            async with self._registry.reconnect() as extension.requester:
+                await extension.release(deadline_s, checks=checks)
 
     def _set_outcome(self, options: ReleaseOptions, checkpoint: object = UNSET) -> Exception | None:
         """Store the outcome and checkpoint for the release to send, unless the hold has ended.
@@ -635,8 +661,8 @@ class HoldBase(HoldView):
         The retry of a failed release sends the same values, unless new values are given.
 
         Returns:
-            The error for an invalid argument, if any. If raised here, it would count as an
-            interruption.
+            The error for an argument that is invalid or comes too late, if any. If raised here, it
+            would count as an interruption.
 
         """
         try:
@@ -651,6 +677,8 @@ class HoldBase(HoldView):
                 raw = results.encode_checkpoint(checkpoint)
         except (TypeError, ValueError) as invalid:
             return invalid
+        if self._released_by is not None and (outcome or raw is not None):
+            return LockLost(self.resource, self._hold.fencing_token, self._released_by)
         is_corrected = self._extension.has_failed_release and (options or raw is not None)
         if is_corrected or not self._is_lost_or_released:
             self._extension.outcome, self._extension.checkpoint = outcome, raw
@@ -677,7 +705,7 @@ class HoldBase(HoldView):
                 self._is_releasing = True
             self._stop_and_unregister(EndReason.RELEASED)
             if was_held or extension.has_failed_release:
-                await extension.release(deadline_s, checks=True)
+                await self._release_in_cluster(deadline_s, checks=True)
             elif self._may_remain_in_cluster():
                 await self._release_with_short_deadline()
         except GorillaError:
@@ -688,7 +716,7 @@ class HoldBase(HoldView):
                 self._is_releasing = False
                 self._registry.remove(self._keys, self)
             await self._keeper.join_callbacks(self._kept)
-        if self._hold.error is not None:
+        if self._hold.error is not None and self._hold.error.reason is not self._released_by:
             raise self._hold.error
 
     def _may_remain_in_cluster(self) -> bool:
@@ -696,9 +724,8 @@ class HoldBase(HoldView):
         lost, session = self._hold.error, self._hold.session
         if lost is None or self._extension.is_gone:
             return False
-        return lost.reason in _LOSS_REASONS_NEEDING_RELEASE or (
-            session is not None and session.is_held
-        )
+        is_session_open = session is not None and (session.is_held or self._after_release)
+        return lost.reason in _LOSS_REASONS_NEEDING_RELEASE or bool(is_session_open)
 
     def _release_deadline_s(self) -> float:
         """Return the release's time limit; longer if a failed release means redoing the work."""

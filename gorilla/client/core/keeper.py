@@ -3,7 +3,8 @@
 The keeper is one timer over a heap. At each tick it reviews the holds that are due, and starts
 jobs: requests, with up to a batch of extensions each, and the program's callbacks. It never waits
 for a job, so neither a hanging request nor a blocking callback delays another hold. Subclasses
-provide the timer and run the jobs: with threads, or with the event loop and its tasks.
+provide the timer and run the jobs: with threads, or with the event loop and its tasks. The same
+timer starts the attempts on leftovers (``cleanup.py``).
 
 Only the tick touches the heap and the queues. All other code appends to an inbox and takes no
 mutex, so signal handlers and the garbage collector may run at any moment.
@@ -17,7 +18,7 @@ import os
 import threading
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextvars import Context
 from functools import partial
 from math import floor, frexp, inf
@@ -27,7 +28,7 @@ from weakref import ref
 from msgspec import Struct, field
 
 from gorilla.client.calls import Call
-from gorilla.client.core.cleanup import JobCoroutine
+from gorilla.client.core.cleanup import JobCoroutine, Leftovers, RemoveLeftover, run_and_log_errors
 from gorilla.client.core.clock import compensate_sleep_s
 from gorilla.client.core.extension import HoldExtender
 from gorilla.client.core.retry import INTERNAL_ERRORS_MAX, Requester
@@ -188,6 +189,8 @@ class LeaseKeeper(ABC):
         self._numbers = itertools.count()
         self._lanes: dict[tuple[int, bool], _ExtensionQueue] = {}
         self._next_tick_s = inf
+        self.leftovers = Leftovers(requester.now_s)
+        self._leftover_job: KeeperJob | None = None
         # Random, so that programs that were started together don't all send at the same time.
         self._phase = int.from_bytes(os.urandom(4)) % BATCH_JITTER_STEPS / BATCH_JITTER_STEPS
 
@@ -285,6 +288,44 @@ class LeaseKeeper(ABC):
                 work, done, scheduled_hold.context, is_callback=True
             )
 
+    # Leftovers
+
+    def add_leftover(self, key: Hashable, remove: RemoveLeftover) -> None:
+        """Remove a grant that nobody uses in the background."""
+        self.leftovers.add(key, remove)
+        if self.leftovers.by_key:
+            with contextlib.suppress(RuntimeError):  # no thread can be started at exit
+                self._wake_timer()
+
+    def repeat_release(self, is_private: Callable[[], bool], extension: HoldExtender) -> None:
+        """Repeat a failed release in the background, while no other program can share the hold."""
+
+        async def release_again() -> None:
+            if is_private():
+                await extension.repeat_release()
+
+        if is_private():
+            self.add_leftover(extension, release_again)
+
+    def abandon_leftovers(self) -> None:
+        self.leftovers.close()
+        if (job := self._leftover_job) is not None:
+            job.cancel()
+
+    def _start_leftover_attempt(self, now_s: float) -> None:
+        def done() -> None:
+            self._leftover_job = None
+            self.leftovers.end_attempt()
+            self._wake_timer()
+
+        if (leftover := self.leftovers.take_due(now_s)) is not None:
+            self._leftover_job = self._start_job(
+                lambda: run_and_log_errors(self.leftovers.attempt(leftover)),
+                done,
+                None,
+                is_callback=False,
+            )
+
     # The timer tick
 
     def _tick(self) -> float | None:
@@ -301,10 +342,14 @@ class LeaseKeeper(ABC):
         self._start_requests()
         if len(heap) > 2 * len(self._timers):
             heap[:] = sorted(self._timers.values())
+        due_s = heap[0][0] if heap else inf
+        if self.leftovers.by_key:
+            self._start_leftover_attempt(now_s)
+            due_s = min(due_s, self.leftovers.next_look_s)
         # Run one more tick, so that a series of short holds does not restart the timer each time.
-        if not heap and not had_news:
+        elif not heap and not had_news:
             return None
-        self._next_tick_s = min(heap[0][0] if heap else inf, now_s + TICK_INTERVAL_S_MAX)
+        self._next_tick_s = min(due_s, now_s + TICK_INTERVAL_S_MAX)
         return max(
             TICK_INTERVAL_S_MIN, compensate_sleep_s(self._next_tick_s - self._requester.now_s())
         )

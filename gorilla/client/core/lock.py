@@ -322,6 +322,8 @@ class LockBase(HoldContextManagerBase[H]):
             spec = replace(spec, recurrence=start, body=replace(spec.body, **start.build_fields()))
         # All locks of a session use its owner, whichever thread or task acquires them.
         named = spec.body.owner or (None if session is None else session.owner)
+        if session is not None and session._registry is not registry:
+            session._hold.is_disclosed = True  # its own client does not know of this hold
         instance = extract_instance_id(acquisition.identity)
         if named is None:
             owner = await self._reserve_for_generated_owner(acquisition)

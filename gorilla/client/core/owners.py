@@ -194,6 +194,11 @@ class ActiveHoldRegistry(Generic[H]):
             self._reserved.update(dict.fromkeys(keys, acquisition))
         return keys
 
+    def is_in_use(self, key: tuple[str, str]) -> bool:
+        """Return whether the owner holds or requests a lock."""
+        with self._guard:
+            return key in self._reserved or self._is_held(key)
+
     def _is_held(self, key: tuple[str, str]) -> bool:
         held = self._locks.get(key)
         # In this order, because a release in another thread sets the second flag first.

@@ -7,6 +7,7 @@ parent's locks.
 
 import os
 import random
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from typing import Generic, NoReturn, Protocol, TypeVar
@@ -62,6 +63,10 @@ class ClientRuntime(Generic[T]):
         )
         self.successors: dict[int, ClientRuntime[T]] = {}
         """The runtime that replaces this one, by process id."""
+        self.late: ClientRuntime[T] | None = None
+        """The runtime that releases share after this one was closed, while any is in flight."""
+        self.late_users: set[object] = set()
+        self.late_guard = threading.Lock()
 
 
 RuntimeFactory = Callable[[ClientSettings, str, CallWrapper], ClientRuntime[T]]
@@ -96,15 +101,26 @@ class RuntimeProvider(Generic[T]):
 
     @asynccontextmanager
     async def reconnect(self) -> AsyncIterator[Requester]:
-        """Provide a requester with connections of its own, which works after ``close()`` too."""
+        """Provide a requester that works after ``close()``.
+
+        Concurrent users share it: loading the certificates for each would outlast their deadlines.
+        """
+        closed, user = self._last, object()
         try:
-            runtime = self._make()
-        except ValueError as error:  # a file of the settings is gone
-            raise ClosedError from error
-        try:
-            yield runtime.requester
+            with closed.late_guard:
+                closed.late_users.add(user)
+                try:
+                    late = closed.late = closed.late or self._make()
+                except ValueError as error:  # a file of the settings is gone
+                    raise ClosedError from error
+            yield late.requester
         finally:
-            if (closing := runtime.transport.close()) is not None:
+            with closed.late_guard:
+                closed.late_users.discard(user)
+                unused = None if closed.late_users else closed.late
+                if unused is not None:
+                    closed.late = None
+            if unused is not None and (closing := unused.transport.close()) is not None:
                 await closing
 
     async def value(self, call: Call[V], endpoint: str | None = None) -> V:

@@ -2,9 +2,10 @@
 
 import threading
 from abc import abstractmethod
+from contextlib import nullcontext
 from functools import partial
 from math import isfinite
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from weakref import WeakSet
 
 from msgspec import UNSET, Struct
@@ -28,10 +29,13 @@ from gorilla.client.core.lease import Hold
 from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
-from gorilla.client.errors import GorillaError, LockLost, make_type_error
+from gorilla.client.core.shutdown import release_locks_of_session
+from gorilla.client.errors import GorillaError, LockLost, LossReason, make_type_error
 
 if TYPE_CHECKING:
     from gorilla.wire.sessions import SessionBody
+
+_LOCKS_BEFORE_SWEEP_MIN: Final = 16
 
 
 class SessionSpec(Struct, frozen=True, kw_only=True):
@@ -84,6 +88,8 @@ async def open_session(
         is_session=True,
     )
     extension = HoldExtender(requester, hold, SessionCallBuilder(body))
+    keeper = acquisition.registry.keeper
+    extension.on_failed_release = partial(keeper.repeat_release, lambda: not hold.is_disclosed)
     acquisition.undo = partial(extension.release, CLEANUP_TIMEOUT_S)
     acquisition.caller.add_remote_hold(hold.remote, acquisition.identity, requester.now_s())
     acquisition.registry.short_grants.check("session", spec.ttl_s, body.ttl)
@@ -105,6 +111,9 @@ class SessionBase(HoldBase):
         super().__init__(extension, wanted, owner, keeper, registered, wishes)
         self._guard = threading.Lock()
         self._locks: WeakSet[HoldBase] = WeakSet()
+        self._extenders: list[HoldExtender] = []
+        """These can release its locks, even those that the program has no reference to."""
+        self._sweep_at = _LOCKS_BEFORE_SWEEP_MIN
 
     @property
     def id(self) -> str:
@@ -134,6 +143,19 @@ class SessionBase(HoldBase):
         """Register ``held`` as a lock of this session."""
         with self._guard:
             self._locks.add(held)
+            self._extenders.append(held._extension)
+            if len(self._extenders) > self._sweep_at:
+                self._extenders = self._list_unreleased_locks()
+                self._sweep_at = max(_LOCKS_BEFORE_SWEEP_MIN, 2 * len(self._extenders))
+
+    def _list_unreleased_locks(self) -> list[HoldExtender]:
+        now_s = self._requester.now_s()
+        return [lock for lock in self._extenders if lock.hold.remote.is_open(now_s)]
+
+    @property
+    def _has_lock_in_block(self) -> bool:
+        with self._guard:
+            return any(held._has_open_block for held in self._locks)
 
     def _held_locks(self) -> list[HoldBase]:
         # Return a copy, because other threads may be adding locks.
@@ -167,12 +189,43 @@ class SessionBase(HoldBase):
 
     @override
     def _stop_and_unregister(self, end_reason: EndReason) -> HoldExtender:
-        if self.lost is None:
+        if not self._is_lost_or_released:
             # These locks end with the session, as the program intends, so no loss is reported.
             for hold in self._held_locks():
-                if hold._is_kept_alive_by_session:
+                if not (hold._has_open_block or hold._is_lost_or_released):
+                    hold._released_by = LossReason.SESSION
                     self._keeper.remove(hold._kept)
         return super()._stop_and_unregister(end_reason)
+
+    @override
+    async def _release_in_cluster(self, deadline_s: float, *, checks: bool = False) -> None:
+        """End the session, but not under an open block, whose work may still be running.
+
+        Such a block loses its lock instead, and the last of them ends the session.
+        """
+        if await self._leave_end_to_open_blocks():
+            in_use = {
+                held._extension
+                for held in self._held_locks()
+                if held._has_open_block or held._is_releasing
+            }
+            unused = [lock for lock in self._list_unreleased_locks() if lock not in in_use]
+            reconnect = self._registry.reconnect
+            async with reconnect() if reconnect else nullcontext(self._requester) as requester:
+                await release_locks_of_session(requester, self._registry, unused, deadline_s)
+        await self._end_unless_in_use(deadline_s)
+
+    async def _leave_end_to_open_blocks(self) -> bool:
+        """Make the open blocks of its locks lose them; return whether there are any."""
+        blocks = [held for held in self._held_locks() if held._has_open_block]
+        for held in blocks:
+            held._after_release = self._end_unless_in_use
+            await held._abandon(LossReason.SESSION)
+        return bool(blocks)
+
+    async def _end_unless_in_use(self, deadline_s: float = CLEANUP_TIMEOUT_S) -> None:
+        if not self._has_lock_in_block:
+            await super()._release_in_cluster(deadline_s)
 
     @override
     async def _propagate_loss(self, error: LockLost) -> None:

@@ -1,7 +1,7 @@
 """Releases a client's locks and sessions when it is closed, in batches where possible.
 
 A lock whose block is still open is not released, because its work may still be running. It is lost
-instead, and the block releases it at its end.
+instead, and the block releases it at its end. The end of a session follows the same rule.
 """
 
 from collections import deque
@@ -25,6 +25,7 @@ from gorilla.client.errors import (
     ClosedError,
     GorillaError,
     LockLost,
+    LossReason,
     NotFound,
     OutcomeUnknown,
     Unavailable,
@@ -32,7 +33,6 @@ from gorilla.client.errors import (
 from gorilla.client.log import log
 
 if TYPE_CHECKING:
-    from gorilla.client.calls import Call
     from gorilla.client.core.session import SessionBase
 
 PENDING_ACQUIRES_TIMEOUT_S: Final = CLEANUP_TIMEOUT_S + 0.5
@@ -56,20 +56,33 @@ async def release_all(
     if registry.is_forked:
         return
     registry.is_closing = True
+    registry.keeper.abandon_leftovers()
     await _wait_for_acquires(requester, registry)
-    registry.is_closed = True
+    registry.is_closed, registry.reconnect = True, reconnect
     sessions = cast("list[SessionBase]", registry.sessions())
     for held in _find_holds_of_open_blocks(registry.locks(), sessions):
-        registry.reconnect = reconnect
-        await held._abandon_at_close()
-    releases = _BulkRelease(requester, registry)
+        await held._abandon(LossReason.CLOSED)
+    releases = _BulkRelease(requester, registry, "its client was closed")
     await releases.run(registry.locks())
     # Ending a session releases its locks, so sessions come last, and never under an open block.
     for session in sessions:
-        if any(held._has_open_block for held in session._held_locks()):
-            await session._abandon_at_close()
+        if session._has_lock_in_block:
+            await session._abandon(LossReason.CLOSED)
     await releases.run(registry.sessions())
     await registry.cleanup.wait()  # these release locks that were granted during shutdown
+
+
+async def release_locks_of_session(
+    requester: Requester,
+    registry: HoldRegistry,
+    locks: Sequence[HoldExtender],
+    silence_s_max: float,
+) -> None:
+    """Release locks of a session that can't end yet."""
+    for extension in locks:
+        extension.requester = requester
+    releases = _BulkRelease(requester, registry, "its session ended", silence_s_max)
+    await releases.release_locks(locks)
 
 
 def _find_holds_of_open_blocks(
@@ -109,15 +122,21 @@ async def _wait_for_acquires(requester: Requester, registry: HoldRegistry) -> No
 class _BulkRelease:
     """Releases many holds, until the time limit passes or no node responds any more."""
 
-    def __init__(self, requester: Requester, registry: HoldRegistry) -> None:
+    def __init__(
+        self,
+        requester: Requester,
+        registry: HoldRegistry,
+        occasion: str,
+        silence_s_max: float = RELEASE_TIMEOUT_S,
+    ) -> None:
         self._requester = requester
         self._registry = registry
-        self._silence_s_max = RELEASE_TIMEOUT_S
+        self._occasion = occasion
+        self._silence_s_max = silence_s_max
         self._answered_s = requester.now_s()
         self._until_s = self._answered_s + RELEASE_ALL_TIMEOUT_S
-        self._pending: dict[HoldExtender, Call[None] | None] = {}
-        """The unreleased holds, each with its release call, or None if no batch has included that
-        call yet."""
+        self._pending: dict[HoldExtender, None] = {}
+        """The unreleased holds, in order."""
 
     @property
     def _left_s(self) -> float:
@@ -137,6 +156,7 @@ class _BulkRelease:
                     )
                     held._stop_and_unregister(EndReason.CLOSED)
                 elif not held._is_lost_or_released:
+                    held._released_by = LossReason.CLOSED
                     self._pending[held._stop_and_unregister(EndReason.RELEASED)] = None
             # That takes seconds for very many holds, and is no silence of the cluster.
             self._answered_s += self._requester.now_s() - started_s
@@ -147,6 +167,11 @@ class _BulkRelease:
                 self._silence_s_max, self._answered_s = CLEANUP_TIMEOUT_S, self._requester.now_s()
                 self._registry.cleanup.start(self._release_pending(), frozenset())
             raise
+
+    async def release_locks(self, locks: Sequence[HoldExtender]) -> None:
+        self._until_s += RELEASE_TIMEOUT_PER_HOLD_S * len(locks)
+        self._pending = dict.fromkeys(locks)
+        await self._release_pending()
 
     async def _release_pending(self) -> None:
         with suppress(ClosedError):  # the single calls report the error
@@ -185,9 +210,7 @@ class _BulkRelease:
         requester, batches = self._requester, self._registry.keeper.batches
         some = [queue.popleft() for _ in range(min(batches.SIZE, len(queue)))]
         extensions = [one.unanswered for one in some]
-        calls = [
-            call or self._release_call(one) for one, call in zip(some, extensions, strict=True)
-        ]
+        calls = [call or one.release_call() for one, call in zip(some, extensions, strict=True)]
         timeout_s = min(requester.settings.attempt_s, self._silence_s_max / 2, self._left_s)
         outcomes = await batches.send(calls, max(MUTEX_POLL_INTERVAL_S, timeout_s))
         queue.extend(some[len(outcomes) :])
@@ -201,17 +224,12 @@ class _BulkRelease:
                 continue
             self._answered_s = requester.now_s()
             if extension is None or isinstance(outcome, NotFound):
+                one.record_release()
                 del self._pending[one]
             else:
                 one.apply_outcome(outcome)  # records the extension's new token
                 queue.append(one)
         return failure
-
-    def _release_call(self, extension: HoldExtender) -> "Call[None]":
-        call = self._pending[extension]
-        if call is None:
-            call = self._pending[extension] = extension.release_call()
-        return call
 
     async def _send_single_call(self, extension: HoldExtender) -> None:
         name = extension.hold.resource
@@ -221,7 +239,7 @@ class _BulkRelease:
                 await extension.release(self._left_s)
                 why = None
         except LockLost as error:
-            log.debug("%s was lost before its client was closed: %s", name, error)
+            log.debug("%s was lost before %s: %s", name, self._occasion, error)
             why = None
         except GorillaError as error:
             why = error
@@ -229,7 +247,8 @@ class _BulkRelease:
         if why is None:
             self._answered_s = self._requester.now_s()
         else:
-            log.warning("%s could not be released when its client was closed: %s", name, why)
+            extension.report_failed_release()
+            log.warning("%s could not be released when %s: %s", name, self._occasion, why)
 
 
 keep_old_names(__name__)

@@ -178,3 +178,40 @@ async def test_a_release_that_comes_late_does_not_end_a_later_hold(face: str, pl
         assert await place.owners(lock) == [again.owner]
         await program.do(again.extend)
         await program.do(again.release)
+
+
+async def test_unused_grants_are_released_when_the_cluster_is_back(face: str, place: Place):
+    unreleased, unreceived = new_name(), new_name()
+    async with running_program(face, place, deadline_s=3.0, attempt_s=3.0) as program:
+        held = await program.do(program.client.lock(unreleased, timeout=600).acquire)
+        place.lines.set(State.MUTE)
+        with pytest.raises(OutcomeUnknown):
+            await program.do(program.client.lock(unreceived, timeout=600).acquire)
+        place.lines.set(State.DEAD)
+        with pytest.raises((Unavailable, OutcomeUnknown)):
+            await program.do(held.release)
+        await place.until_held(unreleased)
+        await place.until_held(unreceived)
+
+        place.lines.set(State.OPEN)
+
+        await place.until_free(unreleased)
+        await place.until_free(unreceived)
+
+
+async def test_session_that_ends_under_a_block_frees_that_lock_only_with_the_block(
+    program: Program, place: Place
+):
+    in_block, others, losses = new_name(), [new_name(), new_name()], []
+    session = await program.do(program.client.session(ttl=600).open)
+    for name in others:
+        await program.do(session.lock(name).acquire)
+
+    with pytest.raises(LockLost, match="session has ended"):
+        async with program.block(session.lock(in_block, on_lost=losses.append)):
+            await program.do(session.end)
+            await eventually(lambda: losses)
+            owners = [await place.owners(name) for name in (in_block, *others)]
+
+    assert owners == [[session.owner], [], []]
+    assert await place.owners(in_block) == []

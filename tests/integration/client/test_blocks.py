@@ -6,6 +6,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -307,3 +308,29 @@ async def test_thread_with_an_event_loop_still_waits_where_the_wait_can_end():
         lock = client.lock("db", timeout=2, owner="job", extend=False)
         await other_thread(lock.acquire)
         await asyncio.to_thread(asyncio.run, handle_requests(client))
+
+
+@pytest.mark.parametrize("in_session", [False, True])
+async def test_blocks_that_end_together_after_close_share_one_runtime(in_session, monkeypatch):
+    async def work(factory: Any, name: str) -> None:
+        async with factory.lock(name, timeout=600):
+            entered.append(name)
+            await may_end.wait()
+
+    names, entered, may_end = [f"shard/{number}" for number in range(20)], [], asyncio.Event()
+    monkeypatch.setattr("gorilla.client.core.hold.CLEANUP_TIMEOUT_S", 60)
+    async with running_api() as api:
+        async with AsyncClient(api.base_url) as client, contextlib.AsyncExitStack() as stack:
+            factory = await stack.enter_async_context(client.session(600)) if in_session else client
+            blocks = [asyncio.ensure_future(work(factory, name)) for name in names]
+            await until(lambda: len(entered) == len(names))
+        assert all(holders(api, name) for name in names)
+        make_runtime = Mock(wraps=client._runtimes._make)
+        monkeypatch.setattr(client._runtimes, "_make", make_runtime)
+
+        may_end.set()
+        errors = await asyncio.gather(*blocks, return_exceptions=True)
+
+        assert {type(error) for error in errors} == {LockLost}
+        assert not any(holders(api, name) for name in names)
+        assert make_runtime.call_count <= 1 + in_session

@@ -182,3 +182,103 @@ async def test_close_that_is_interrupted_before_any_loss_does_not_cancel_its_own
         steps.append("work")
 
     assert steps == ["work"]
+
+
+@pytest.mark.parametrize("form", ["with", "decorator", "stack", "explicit"])
+@pytest.mark.parametrize("timeout_s", [None, 20])
+@on_virtual_time
+async def test_end_of_a_session_fails_its_open_blocks_and_leaves_only_their_locks(form, timeout_s):
+    program, losses = client(), []
+    options = {"timeout": timeout_s, "on_lost": losses.append}
+    async with program.session(ttl=30) as session:
+        first = await start_block(session.lock("db", once_for="today", **options), form)
+        second = await start_block(session.locks(["a", "b"], **options), form)
+        retained = await session.lock("retained", **options).acquire()
+        await session.lock("forgotten").acquire()
+    await asyncio.sleep(1)
+
+    assert sorted((loss.resource, loss.reason) for loss in losses) == [
+        ("a, b", LossReason.SESSION),
+        ("db", LossReason.SESSION),
+    ]
+    assert holders(program, retained.resource) == holders(program, "forgotten") == []
+    with pytest.raises(SessionLost):
+        await session.lock("late").acquire()
+    for name, (block, may_end) in (("db", first), ("a", second)):
+        assert len(holders(program, name)) == 1
+        may_end.set()
+        with pytest.raises(LockLost, match="session has ended"):
+            await block
+        assert holders(program, name) == []
+    assert not (await request_json(program.io.node, "GET", "runs/db"))["done"]
+    assert not (await request_json(program.io.node, "GET", "sessions"))["sessions"]
+    assert tasks() == set()
+
+
+@pytest.mark.parametrize("is_own_task", [False, True])
+@on_virtual_time
+async def test_end_of_a_session_cancels_a_block_before_its_lock_is_free(is_own_task):
+    program, holders_at_cancellation = client(), []
+    session = await program.session(ttl=30).open()
+    await session.lock("other").acquire()
+
+    async def work() -> None:
+        async with session.lock("db", cancel_on_lost=True):
+            try:
+                if is_own_task:
+                    await session.end()
+                await asyncio.sleep(20)
+            finally:
+                holders_at_cancellation.extend(holders(program))
+
+    block = asyncio.ensure_future(work())
+    await asyncio.sleep(1)
+    await session.end()
+
+    with pytest.raises(LockLost):
+        await asyncio.wait_for(block, 1)
+    assert holders_at_cancellation == [session.owner]
+    assert holders(program) == holders(program, "other") == []
+
+
+@on_virtual_time
+async def test_session_of_a_closed_client_does_not_end_under_another_block():
+    program = client()
+    with pytest.raises(SessionLost):
+        async with program.session(ttl=30) as session:
+            block, may_end = await start_block(session.lock("db"))
+            await session.lock("other").acquire()
+            await program.close()
+
+    assert (holders(program), holders(program, "other")) == ([session.owner], [])
+    may_end.set()
+    with pytest.raises(LockLost):
+        await block
+    assert holders(program) == []
+
+
+@pytest.mark.parametrize("ending", ["session", "session with a block", "close"])
+@on_virtual_time
+async def test_hold_without_a_block_ends_in_silence_but_saves_nothing_afterwards(ending, caplog):
+    program, losses = client(), []
+    session = await program.session(ttl=30).open()
+    lock = session.lock("db", timeout=20, once_for="today", on_lost=losses.append)
+    held = await lock.acquire()
+    if ending == "session with a block":
+        block, may_end = await start_block(session.lock("other"))
+
+    await (program.close() if ending == "close" else session.end())
+    await asyncio.sleep(10)
+
+    assert (holders(program), losses) == ([], [])
+    assert "'db'" not in caplog.text
+    for values in ({"checkpoint": 1}, {"outcome": "succeeded"}, {"failed": True}):
+        with pytest.raises(LockLost, match="closed" if ending == "close" else "session"):
+            await held.release(**values)
+    with pytest.raises(LockLost):
+        await held.save_checkpoint(1)
+    await held.release()
+    await lock.release()
+    if ending == "session with a block":
+        may_end.set()
+        await asyncio.gather(block, return_exceptions=True)

@@ -97,7 +97,9 @@ async def test_retry_after_an_unknown_outcome_gets_its_grant_after_other_holds(o
     await lose_the_grant(one, timeout=600, **options)
     [holder] = holders(one)
     await next_owner(one)
+    one.io.fate = lambda _call: Fate.NOT_SENT  # or the grant would be released meanwhile
     await asyncio.sleep(500)
+    one.io.fate = lambda _call: Fate.SERVED
 
     async with one.lock("db", timeout=600, **options) as held:
         assert (holders(one), held.fencing_token) == ([holder], 1)

@@ -45,7 +45,7 @@ async def test_grant_to_a_cancelled_acquire_is_released(wait: float, after_s: fl
     one.io.fate = lambda _call: Fate.SERVED
     await cancel_and_wait(task)
 
-    await asyncio.sleep(CLEANUP_TIMEOUT_S)
+    await one._registry.cleanup.wait()
     assert holders(one) == []
     assert tasks() == set()
     assert len({call.key for call in one.io.sent if call.method == "POST"}) == keys

@@ -108,6 +108,8 @@ async def test_two_programs_never_believe_that_they_hold_the_lock_at_once(
         await watching
     assert holders.numbers == sorted(holders.numbers)
     # Late requests and the cleanups of abandoned calls finish in bounded time.
+    for one in clients:
+        one._registry.keeper.abandon_leftovers()
     await asyncio.sleep(5)
     assert asyncio.all_tasks() == {asyncio.current_task()}
     if share == 0:
