@@ -165,6 +165,8 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
             attempt gets only half of an attempt's timeout on top of the wait.
         batch_lane: The kind of concurrent calls with which ``AsyncClient`` may send this call in
             one batch; None if it is always sent alone.
+        is_for_hold: Whether the call only extends or releases an existing hold, by a secret that no
+            other cluster knows. Only such a call may go to a host's last address in a DNS outage.
 
     """
 
@@ -186,6 +188,7 @@ class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     feature: str | None = None
     is_punctual: bool = False
     batch_lane: str | None = None
+    is_for_hold: bool = False
 
     def alone(self) -> "Call[T]":
         """Return the same call, to be sent in a request of its own."""
@@ -288,6 +291,7 @@ def build_write_call(
     key: str | None = None,
     query: Query | None = None,
     batch_lane: str | None = None,
+    is_for_hold: bool = False,
 ) -> "Call[T]":
     """Return a write with an idempotency key: it takes effect once, however often it is sent.
 
@@ -311,6 +315,7 @@ def build_write_call(
         headers=headers,
         writes=True,
         batch_lane=batch_lane,
+        is_for_hold=is_for_hold,
     )
 
 

@@ -49,12 +49,16 @@ def extend(
 ) -> Call[GroupBody]:
     """Extend a group's remaining locks to ``timeout_s`` from now; all get new tokens."""
     body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
-    return build_write_call("PUT", _group_path(group), decoder(GroupBody), body, key=key)
+    return build_write_call(
+        "PUT", _group_path(group), decoder(GroupBody), body, key=key, is_for_hold=True
+    )
 
 
 def release(group: str, key: str | None = None, *, outcome: Query | None = None) -> Call[None]:
     """Release a group's remaining locks."""
-    return build_write_call("DELETE", _group_path(group), decode_empty, key=key, query=outcome)
+    return build_write_call(
+        "DELETE", _group_path(group), decode_empty, key=key, query=outcome, is_for_hold=True
+    )
 
 
 def _group_path(group: str) -> str:

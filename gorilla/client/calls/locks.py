@@ -174,6 +174,7 @@ def release(
         key=key,
         query=outcome,
         batch_lane=HOLDS_LANE,
+        is_for_hold=True,
     )
 
 
@@ -193,6 +194,7 @@ def extend(
         body,
         key=key,
         batch_lane=EXTENSIONS_LANE,
+        is_for_hold=True,
     )
 
 

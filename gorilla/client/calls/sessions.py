@@ -43,7 +43,7 @@ def send_heartbeat(session: str, key: str | None = None) -> Call["SessionBody"]:
 
     decode = reject_mismatched_responses(decoder(SessionBody), lambda kept: kept.id == session)
     return build_write_call(
-        "PUT", _session_path(session), decode, key=key, batch_lane=EXTENSIONS_LANE
+        "PUT", _session_path(session), decode, key=key, batch_lane=EXTENSIONS_LANE, is_for_hold=True
     )
 
 
@@ -66,7 +66,9 @@ def list_sessions(limit: int | None = None) -> Call["SessionListBody"]:
 
 def end(session: str, key: str | None = None) -> Call[None]:
     """End a session, and release all of its locks."""
-    return build_write_call("DELETE", _session_path(session), decode_empty, key=key)
+    return build_write_call(
+        "DELETE", _session_path(session), decode_empty, key=key, is_for_hold=True
+    )
 
 
 def _session_path(session: str) -> str:

@@ -83,7 +83,13 @@ class BatchBuilder:
     def call(self, headers: Mapping[str, str] | None = None) -> Call[ResultsBody]:
         body = b'{"operations":[%b]}' % b",".join(self._operations)
         return Call(
-            method="POST", path=BATCH_PATH, decode=_decode, body=body, writes=True, headers=headers
+            method="POST",
+            path=BATCH_PATH,
+            decode=_decode,
+            body=body,
+            writes=True,
+            headers=headers,
+            is_for_hold=all(call.is_for_hold for call in self.calls),
         )
 
 

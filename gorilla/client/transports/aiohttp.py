@@ -3,13 +3,13 @@
 import asyncio
 import contextlib
 import os
-import socket
 import ssl
 from collections.abc import AsyncGenerator, Callable
+from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from types import SimpleNamespace
 from typing import Any, Final, TypeVar, cast
-from weakref import WeakKeyDictionary, WeakSet, finalize
+from weakref import WeakSet, finalize
 
 from aiohttp import (
     ClientError,
@@ -17,11 +17,9 @@ from aiohttp import (
     ClientSession,
     ClientTimeout,
     DummyCookieJar,
-    TCPConnector,
     TraceConfig,
     TraceRequestHeadersSentParams,
 )
-from aiohttp.connector import Connection
 from typing_extensions import override
 from yarl import URL
 
@@ -44,8 +42,8 @@ from gorilla.client.errors import ClosedError, ForkedError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import (
     CLIENT_CLOSED_MESSAGE,
+    HTTP_UNAVAILABLE,
     HUNG_UP,
-    IDLE_TIMEOUT_S,
     NODE_DEAD_MESSAGE,
     READ_CHUNK_BYTES,
     RESPONSE_TOO_LARGE_MESSAGE,
@@ -53,14 +51,18 @@ from gorilla.client.transports.common import (
     describe_failure,
     first_probe_delay_s,
     probe_until_dead,
-    socket_options,
 )
+from gorilla.client.transports.connector import Connector, Route, following
+from gorilla.client.transports.dns import Resolver
 from gorilla.client.transports.tls import TlsFiles
 
 T = TypeVar("T")
 
 _TRANSPORT_ERRORS: Final = (ClientError, OSError, TimeoutError, ValueError, ResponseLost)
 """``ResponseLost`` comes from :meth:`InFlightRequest.mark_sent`."""
+
+_BLOCKING_THREADS_MAX: Final = 4
+"""Threads that replace access tokens; concurrent calls wait for the same token anyway."""
 
 
 class InFlightRequest:
@@ -69,10 +71,12 @@ class InFlightRequest:
     Attributes:
         is_sent: Whether the node may have received any part of the request.
         aborted: Why another task aborted the request; None if it was not aborted.
+        route: Where the request may go, and where it went.
 
     """
 
     def __init__(self, timeout_s: float) -> None:
+        self.route = Route(timeout_s)
         self.timeout = asyncio.timeout(timeout_s)
         self.is_sent = False
         self.aborted: str | None = None
@@ -115,6 +119,9 @@ class AsyncIo(Io):
         self._sessions: dict[ssl.SSLContext | None, ClientSession] = {}
         """One aiohttp session per TLS context; a session with outdated certificates may still have
         requests in flight."""
+        self._resolver = Resolver()
+        # Not the loop's default executor: the program's work may occupy all its threads.
+        self._executor = ThreadPoolExecutor(_BLOCKING_THREADS_MAX, "gorilla-token")
         self._in_flight = 0
         self._loop_end: AsyncGenerator[None, None] | None = None
         self._is_loop_ending = False
@@ -135,7 +142,8 @@ class AsyncIo(Io):
 
     @override
     async def run_blocking(self, work: Callable[[], T]) -> T:
-        return await asyncio.to_thread(work)
+        self.check()
+        return await asyncio.get_running_loop().run_in_executor(self._executor, work)
 
     @override
     async def send(self, endpoint: str, call: Call[Any], timeout_s: float) -> HttpResponse:
@@ -203,6 +211,7 @@ class AsyncIo(Io):
         if os.getpid() != self._pid:
             return
         self._closing.set()
+        self._executor.shutdown(wait=False)
         for stream in list(self._streams):
             await stream.close()
         await self._close_sessions()
@@ -215,12 +224,17 @@ class AsyncIo(Io):
         if self._closing.is_set() or attempt.aborted == CLIENT_CLOSED_MESSAGE:
             return ClosedError()
         self._tls.reload()
+        self._demote_address(attempt)
         if attempt.is_sent and attempt.aborted is None:
             # A firewall that has forgotten this connection has forgotten those to other nodes too.
             for session in self._sessions.values():
-                cast("_Connector", session.connector).retire_connections()
+                cast("Connector", session.connector).retire_connections()
         why = attempt.aborted or describe_failure(error, is_sent=attempt.is_sent)
         return ResponseLost(why) if attempt.is_sent else NotSent(why)
+
+    def _demote_address(self, attempt: InFlightRequest) -> None:
+        if attempt.route.address is not None:
+            self._resolver.demote(attempt.route.address)
 
     async def _exchange(
         self, endpoint: str, call: Call[Any], attempt: InFlightRequest, *, is_stream: bool
@@ -255,6 +269,8 @@ class AsyncIo(Io):
                 await self._stop_probing_for(endpoint, attempt)
             if self._is_loop_ending and not self._in_flight:
                 await self._close_sessions()
+        if answer.status == HTTP_UNAVAILABLE and headers.get("connection") == "close":
+            self._demote_address(attempt)
         self._tls.check(answer, tls)
         return OpenedStream(answer, None)
 
@@ -266,15 +282,17 @@ class AsyncIo(Io):
             await anext(self._loop_end)
         session = self._sessions.get(tls)
         if session is None:
-            session = self._sessions[tls] = _make_session(tls)
-        return await session.request(
-            call.method,
-            URL(endpoint + call.path, encoded=True),
-            data=call.body,
-            headers=build_headers(self._settings, call),
-            allow_redirects=False,
-            trace_request_ctx=attempt,
-        )
+            session = self._sessions[tls] = _make_session(Connector(tls, self._resolver))
+        attempt.route.is_for_hold = call.is_for_hold
+        with following(attempt.route):
+            return await session.request(
+                call.method,
+                URL(endpoint + call.path, encoded=True),
+                data=call.body,
+                headers=build_headers(self._settings, call),
+                allow_redirects=False,
+                trace_request_ctx=attempt,
+            )
 
     def _start_probing(self, endpoint: str, attempt: InFlightRequest) -> None:
         prober = self._probers.get(endpoint)
@@ -371,40 +389,11 @@ def _close_later(loop: asyncio.AbstractEventLoop, response: ClientResponse) -> N
         loop.call_soon_threadsafe(response.close)
 
 
-class _Connector(TCPConnector):
-    """A pool whose connections can be retired; closing it would also end the requests in flight."""
-
-    def __init__(self, tls: ssl.SSLContext | None) -> None:
-        # Set no connection limit, because extensions would then queue behind waits for locks.
-        # gorilla.client.core.limits limits the requests instead.
-        super().__init__(
-            limit=0, keepalive_timeout=IDLE_TIMEOUT_S, ssl=tls or True, socket_factory=_make_socket
-        )
-        self._generation = 0
-        self._generations: WeakKeyDictionary[object, int] = WeakKeyDictionary()
-        """For each connection's protocol, the generation in which it was opened."""
-
-    def retire_connections(self) -> None:
-        """Send no further request on any connection that is open now."""
-        self._generation += 1
-
-    @override
-    async def connect(self, *args: Any, **kwargs: Any) -> Connection:
-        while True:
-            connection = await super().connect(*args, **kwargs)
-            opened_in = self._generations.setdefault(connection.protocol, self._generation)
-            if opened_in == self._generation:
-                return connection
-            if connection.transport is not None:
-                connection.transport.abort()  # closing TLS would wait for the peer
-            connection.close()
-
-
-def _make_session(tls: ssl.SSLContext | None) -> ClientSession:
+def _make_session(connector: Connector) -> ClientSession:
     tracing = TraceConfig()
     tracing.on_request_headers_sent.append(_on_sending)
     return ClientSession(
-        connector=_Connector(tls),
+        connector=connector,
         cookie_jar=DummyCookieJar(),
         auto_decompress=False,
         timeout=ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S),
@@ -417,16 +406,6 @@ async def _on_sending(
 ) -> None:
     attempt: InFlightRequest = context.trace_request_ctx
     attempt.mark_sent()
-
-
-def _make_socket(
-    address: tuple[int | socket.AddressFamily, int | socket.SocketKind, int, str, tuple[Any, ...]],
-) -> socket.socket:
-    family, kind, protocol, _, _ = address
-    made = socket.socket(family, kind, protocol)
-    for option in socket_options():
-        made.setsockopt(*option)
-    return made
 
 
 async def _read_body(response: ClientResponse) -> bytes:

@@ -26,6 +26,7 @@ from gorilla.client.core.ports import AttemptFailed, HttpResponse, NotSent, Resp
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.aiohttp import AsyncIo, InFlightRequest, TaskWakeup
 from gorilla.client.transports.common import add_trace_headers, describe_failure
+from gorilla.client.transports.connector import BatchWithdrawnError
 
 _CALLS_MAX: Final = 32
 """Maximum number of calls in a batch. With several batches in flight, the program works on one
@@ -56,10 +57,6 @@ class _Member:
             self.outcome.set_result(outcome)
 
 
-class _WithdrawnError(Exception):
-    """A batch was not sent, because the caller of one of its calls had stopped waiting."""
-
-
 class _Batch(InFlightRequest):
     """A batch in flight. It refers to its calls, so that their numbered slots stay in use."""
 
@@ -69,6 +66,7 @@ class _Batch(InFlightRequest):
         deadlines_s = [member.until_s for member in members]
         super().__init__(max(deadlines_s) - loop.time())
         self.members = members
+        self.route.has_call_for_hold = any(member.call.is_for_hold for member in members)
         self.ended = TaskWakeup()
         self._loop = loop
         self._timer = loop.call_at(min(deadlines_s), self._expire_calls)
@@ -86,7 +84,7 @@ class _Batch(InFlightRequest):
     def mark_sent(self) -> None:
         # Connecting may have taken long. A call that has ended meanwhile counts as not sent.
         if not self.is_sent and any(member.outcome.done() for member in self.members):
-            raise _WithdrawnError
+            raise BatchWithdrawnError
         super().mark_sent()
 
     def hang_up_if_abandoned(self) -> None:

@@ -230,7 +230,8 @@ class BlockingIo(Io):
     def _send(
         self, pool: ConnectionPool, call: Call[Any], attempt: InFlightRequest, until_s: float
     ) -> Connection:
-        connection = pool.take(self._tls.context() if pool.url.is_tls else None, until_s)
+        tls = self._tls.context() if pool.url.is_tls else None
+        connection = pool.take(tls, until_s, is_for_hold=call.is_for_hold)
         attempt.attach(connection)
         connection.set_deadline(until_s)
         headers = build_headers(self._settings, call)

@@ -18,7 +18,7 @@ from gorilla.client.transports.common import (
     EndpointUrl,
     socket_options,
 )
-from gorilla.client.transports.dns import Resolver, connect
+from gorilla.client.transports.dns import Fallback, Resolver, connect
 from gorilla.client.transports.http1 import Response, encode_request, format_host_header
 
 if TYPE_CHECKING:
@@ -33,10 +33,8 @@ class Connection:
 
     def __init__(self, raw: socket.socket, url: EndpointUrl, tls: "SSLContext | None") -> None:
         self.tls = tls
-        self.address: object = None
-        """The peer's IP address and port; None if the peer has already disconnected."""
-        with contextlib.suppress(OSError):
-            self.address = raw.getpeername()[:2]
+        self.address = _peer_address(raw)
+        self.is_reusable = True
         self._socket = raw
         self._host = format_host_header(url)
         self._pid = os.getpid()
@@ -136,8 +134,12 @@ class ConnectionPool:
         self._is_closed = False
         finalize(self, _close_all, self._idle)  # also when the program ends
 
-    def take(self, tls: "SSLContext | None", until_s: float) -> Connection:
+    def take(
+        self, tls: "SSLContext | None", until_s: float, *, is_for_hold: bool = False
+    ) -> Connection:
         """Return an idle connection that uses ``tls``, or else open a new connection.
+
+        With ``is_for_hold``, a new connection may go to the host's last address in a DNS outage.
 
         Raises:
             OSError: Connecting failed or timed out.
@@ -147,12 +149,12 @@ class ConnectionPool:
             if connection.tls is tls and not connection.is_stale():
                 return connection
             connection.close()
-        return self._connect(tls, until_s)
+        return self._connect(tls, until_s, Fallback() if is_for_hold else None)
 
     def put(self, connection: Connection) -> None:
         """Return a connection to the pool, after its response was read completely."""
         connection.mark_idle()
-        if len(self._idle) >= IDLE_CONNECTIONS_MAX:
+        if not connection.is_reusable or len(self._idle) >= IDLE_CONNECTIONS_MAX:
             connection.close()
             return
         self._idle.append(connection)
@@ -172,20 +174,33 @@ class ConnectionPool:
         self._is_closed = True
         _close_all(self._idle)
 
-    def _connect(self, tls: "SSLContext | None", until_s: float) -> Connection:
+    def _connect(
+        self, tls: "SSLContext | None", until_s: float, fallback: Fallback | None
+    ) -> Connection:
         url = self.url
         timeout_s = min(CONNECT_TIMEOUT_S, _time_until_deadline_s(until_s))
-        raw = connect(self._resolver, url.host, url.port, socket_options(), timeout_s)
+        raw = connect(self._resolver, url.host, url.port, socket_options(), timeout_s, fallback)
+        address = _peer_address(raw)
         try:
             if tls is not None:
                 raw.settimeout(min(CONNECT_TIMEOUT_S, _time_until_deadline_s(until_s)))
                 name = url.host.rstrip(".").partition("%")[0]  # the form that certificates use
                 raw = tls.wrap_socket(raw, server_hostname=name, do_handshake_on_connect=False)
                 raw.do_handshake()
-            return Connection(raw, url, tls)
+            connection = Connection(raw, url, tls)
+            connection.is_reusable = fallback is None or not fallback.is_used
         except BaseException:
             raw.close()
+            self._resolver.demote(address)  # a frozen node accepts connections, but no handshake
             raise
+        return connection
+
+
+def _peer_address(raw: socket.socket) -> object:
+    """Return the peer's IP address and port; None if the peer has already disconnected."""
+    with contextlib.suppress(OSError):
+        return raw.getpeername()[:2]
+    return None
 
 
 def _is_ssl_want_read(error: OSError) -> bool:

@@ -373,14 +373,14 @@ async def test_call_that_is_cancelled_in_its_turn_is_left_out():
 
 @pytest.mark.parametrize("is_cancelled", [True, False], ids=["cancelled", "expired"])
 async def test_call_that_ends_while_its_batch_connects_is_not_sent(is_cancelled, monkeypatch):
-    connect, network = transport._Connector.connect, asyncio.Event()
+    connect, network = transport.Connector.connect, asyncio.Event()
 
     async def connect_slowly(*args: Any, **kwargs: Any) -> Any:
         await network.wait()
         return await connect(*args, **kwargs)
 
     async with busy_client() as rig:
-        monkeypatch.setattr(transport._Connector, "connect", connect_slowly)
+        monkeypatch.setattr(transport.Connector, "connect", connect_slowly)
         first = rig.attempt(locks.release("a", "t"), LONG_S if is_cancelled else 0.01)
         others = rig.attempts("bc")
         await turns()

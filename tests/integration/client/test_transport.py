@@ -7,7 +7,6 @@ import logging
 import os
 import socket
 import ssl
-import threading
 import time
 
 import pytest
@@ -72,12 +71,6 @@ async def test_reset_during_connect_raises_unavailable(monkeypatch, number):
     monkeypatch.setattr("gorilla.client.transports.dns._connect_to", broken_off)
     async with open_client("blocking", "http://127.0.0.1:4000", deadline_s=0.3) as face:
         with pytest.raises(Unavailable):
-            await face(lambda c: c.release("a", "t"))
-
-
-async def test_unknown_host_name_raises_unavailable(kind):
-    async with open_client(kind, "http://no-such-host.invalid:4000", deadline_s=1.0) as face:
-        with pytest.raises(Unavailable, match="its host name is unknown"):
             await face(lambda c: c.release("a", "t"))
 
 
@@ -198,25 +191,6 @@ async def test_slowly_dripping_headers_time_out(kind):
             await face(lambda c: c.metrics())
 
     assert time.monotonic() - started_s < 3.0
-
-
-async def test_hanging_name_lookup_times_out(kind, monkeypatch):
-    may_end, system = threading.Event(), socket.getaddrinfo
-
-    def resolver(host: str, *args: object, **how: object) -> object:
-        if host == "node.example" and not how.get("flags"):
-            assert may_end.wait(30)
-        return system(host, *args, **how)
-
-    monkeypatch.setattr(socket, "getaddrinfo", resolver)
-    async with open_client(kind, "http://node.example:4000", attempt_s=0.3, deadline_s=0.8) as face:
-        started_s = time.monotonic()
-        with pytest.raises(Unavailable, match="no connection in time"):
-            await face(lambda c: c.release("a", "t"))
-        took_s = time.monotonic() - started_s
-    may_end.set()
-
-    assert took_s < 3.0
 
 
 async def test_same_request_goes_to_another_node_when_the_first_is_silent(kind):

@@ -40,5 +40,6 @@ async def serving(
         # A handler that is cancelled before it began can't close its connection itself.
         for task, writer in writers.items():
             task.cancel()
-            writer.transport.abort()
+            with contextlib.suppress(AttributeError):  # Python 3.11, if TLS has just ended
+                writer.transport.abort()
         await asyncio.gather(*writers, return_exceptions=True)

@@ -24,8 +24,10 @@ backend nodes
 """
 
 
-def make_certificate(directory: Path, name: str, days: int, *more: str) -> Path:
-    """Write a self-signed PEM certificate for 127.0.0.1, with its key beside it (``.key``)."""
+def make_certificate(
+    directory: Path, name: str, days: int, *more: str, names: str = "IP:127.0.0.1"
+) -> Path:
+    """Write a self-signed PEM certificate for ``names``, with its key beside it (``.key``)."""
     path = directory / f"{name}.pem"
     subprocess.run(
         [
@@ -33,7 +35,7 @@ def make_certificate(directory: Path, name: str, days: int, *more: str) -> Path:
             "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1",
             "-nodes", "-keyout", str(directory / f"{name}.key"), "-out", str(path),
             "-days", str(days), "-subj", f"/OU={name}/CN=gorilla",  # a subject of its own
-            "-addext", "subjectAltName=IP:127.0.0.1", *more,
+            "-addext", f"subjectAltName={names}", *more,
         ],
         check=True,
         capture_output=True,
