@@ -16,7 +16,8 @@ from gorilla.cli.crontab.shell_words import (
 )
 
 FLAG_PATTERN: Final = (
-    r"-[qh]|--(?:no-.*|help|quiet|shared|session|pass-token|wait-all|skip-overdue|failure-text)"
+    r"-[qh]|--(?:no-.*|help|quiet|shared|session|pass-token|wait-all|skip-overdue|failure-text"
+    r"|signal-command-only)"
 )
 """Matches the options of ``gorilla cron`` and ``gorilla run`` that take no value."""
 

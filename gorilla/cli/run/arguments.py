@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 END_OF_OPTIONS: Final = "--"
-GORILLA_ONLY_OPTIONS: Final = frozenset({"--no-wait", "--pass-token", "--wait-all"})
+GORILLA_ONLY_OPTIONS: Final = frozenset(
+    {"--no-wait", "--pass-token", "--signal-command-only", "--wait-all"}
+)
 """Options that are distinctive of ``gorilla``. If one of them follows the wrapped command, and all
 other options there are valid for ``gorilla`` too, the user probably misplaced them."""
 

@@ -80,6 +80,11 @@ _NO_REUSE_OPTION: Final = flag(
     "Has no effect, because two runs with the same --owner always exclude each other.",
     expose_value=False,
 )
+_SIGNAL_COMMAND_ONLY_OPTION: Final = flag(
+    "--signal-command-only",
+    "Forward signals such as SIGTERM only to the command's own process, for a server that stops "
+    "its workers itself. If the lock is lost, all processes are still terminated.",
+)
 _kill_after_option: Final = partial(
     option,
     "--kill-after SECONDS",
@@ -98,6 +103,7 @@ _RUN_OPTIONS_BY_SECTION: Final[dict[str, dict[str, CommandDecorator]]] = {
         ),
         "max_runtime": _MAX_RUNTIME_OPTION,
         "kill_after": _kill_after_option(WAIT_TYPE),
+        "signal_command_only": _SIGNAL_COMMAND_ONLY_OPTION,
         "wait_all": flag(
             "--wait-all", "Hold the lock until all the command's descendants have exited too."
         ),
@@ -205,6 +211,7 @@ class RunArguments(msgspec.Struct, frozen=True, kw_only=True):
     line: str | None
     max_runtime: float | None
     kill_after: float | None
+    signal_command_only: bool
     wait_all: bool
     log: str | None
     schedule: str | None
@@ -349,6 +356,7 @@ def build_run_job(cli: CliState, arguments: RunArguments) -> JobDefinition:
         is_line=arguments.line is not None,
         kill_after=arguments.kill_after,
         max_runtime=arguments.max_runtime,
+        signal_command_only=arguments.signal_command_only,
         wait_all=arguments.wait_all,
         log=arguments.log,
         failure_text=arguments.failure_text,
@@ -522,6 +530,7 @@ def _report_done_work(cli: CliState, options: JobOptions, error: AlreadyDone) ->
 @option("--reason TEXT", "Why you want to lead; shown to other candidates.")
 @flag("--once", "Exit when leadership is lost, instead of becoming a candidate again.")
 @flag("--restart", "When the command exits by itself, become a candidate again instead of exiting.")
+@_SIGNAL_COMMAND_ONLY_OPTION
 @flag("--wait-all", "Remain the leader until all the command's descendants have exited too.")
 @flag("-q, --quiet", "Don't report who leads while waiting.")
 @click.pass_obj

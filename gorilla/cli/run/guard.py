@@ -70,6 +70,8 @@ UNKILLABLE_REPORT_DELAY_S: Final = 0.5
 STDERR_TIMEOUT_S: Final = 0.1
 """Timeout in seconds of a write to stderr, which may be a full pipe or a terminal stopped by
 Ctrl-S."""
+JOB_CONTROL_SIGNALS: Final = frozenset({signal.SIGTSTP, signal.SIGCONT})
+"""Signals that always go to the whole process group, since a stopped command can't pass them on."""
 
 
 class GuardHandle(msgspec.Struct, frozen=True):
@@ -151,6 +153,9 @@ class _GuardLoop:
         self._tree: ProcessTree | None = None
         self._plan: TerminationPlan | None = None
         self._leftovers = LeftoverProcessTracker(waits_for_all=False)
+        self._signals_command_only = False
+        self._withheld_signals: set[int] = set()
+        """Termination signals that the command got, and the rest of its process group did not."""
         self._is_termination_reported = False
         self._killing_since_s: float | None = None
         self._is_stuck_reported = False
@@ -216,9 +221,23 @@ class _GuardLoop:
         if tree.code is not None and message.to_group:
             (tree.signal_outside_group if message.has_group else tree.signal_all)(message.number)
         elif not message.has_group:
-            (tree.signal_group if message.to_group else tree.signal_command)(message.number)
+            self._signal_running_command(message, tree)
         if message.number in TERMINATION_SIGNALS:
             tree.resume_stopped_processes()
+
+    def _signal_running_command(self, message: Forward, tree: ProcessTree) -> None:
+        spares_group = self._signals_command_only and message.number not in JOB_CONTROL_SIGNALS
+        if message.to_group and not spares_group:
+            tree.signal_group(message.number)
+            return
+        tree.signal_command(message.number)
+        if message.number in TERMINATION_SIGNALS:
+            self._withheld_signals.add(message.number)
+
+    def _send_withheld_signals(self, tree: ProcessTree) -> None:
+        """Signal the workers that an exited command has left; they would keep the lock for ever."""
+        while tree.code is not None and self._withheld_signals:
+            tree.signal_group(self._withheld_signals.pop())
 
     def _start_command(self, message: Start) -> None:
         overdue_s = inf if message.max_runtime_s is None else now_s() + message.max_runtime_s
@@ -239,6 +258,7 @@ class _GuardLoop:
         self._plan = plan
         self._tree = ProcessTree(pid, self._command.group)
         self._leftovers = LeftoverProcessTracker(waits_for_all=message.waits_for_all)
+        self._signals_command_only, self._withheld_signals = message.signals_command_only, set()
         self._killing_since_s = None
         self._is_termination_reported = self._is_stuck_reported = False
         self._link.send(Started(pid))
@@ -248,6 +268,7 @@ class _GuardLoop:
     def _supervise_process_tree(self, tree: ProcessTree) -> None:
         assert self._plan is not None
         tree.poll_exits()
+        self._send_withheld_signals(tree)
         if self._finish_if_all_exited(tree):
             return
         step = self._plan.due_signal(now_s())

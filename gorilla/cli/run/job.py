@@ -219,6 +219,7 @@ class LockedJob:
                     lock.environment(self._options) | variable,
                     waits_for_all=self._options.wait_all,
                     max_runtime_s=self._options.max_runtime,
+                    signals_command_only=self._options.signal_command_only,
                 )
         except LockLost as lost:
             self.say(f"{lost}; the command was not started")

@@ -106,6 +106,7 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     kill_after: float | None = None
     max_runtime: float | None = None
     wait_all: bool = False
+    signal_command_only: bool = False
     log: str | None = None
     """The file to which the command's output and errors are appended."""
     failure_text: bool = False

@@ -30,6 +30,8 @@ class Start(Message, frozen=True):
     """Whether the run lasts until all the command's descendants have exited."""
     max_runtime_s: float | None = None
     """The longest runtime of the command, or None for no limit."""
+    signals_command_only: bool = False
+    """Whether forwarded signals spare the command's descendants while the command runs."""
 
 
 class Extend(Message, frozen=True):

@@ -208,6 +208,7 @@ class WrapperLoop:
         *,
         waits_for_all: bool = False,
         max_runtime_s: float | None = None,
+        signals_command_only: bool = False,
     ) -> Ended | NotStarted:
         """Run the command while the lock is held.
 
@@ -219,6 +220,8 @@ class WrapperLoop:
             added: Variables that are added to the command's environment.
             waits_for_all: Whether the run lasts until all the command's descendants have exited.
             max_runtime_s: The longest runtime of the command, or None for no limit.
+            signals_command_only: Whether forwarded signals spare the command's descendants while
+                the command runs.
 
         Raises:
             LockLost: The lock was lost before the command could be started.
@@ -227,9 +230,8 @@ class WrapperLoop:
         self._timing = timing
         self._end, self._is_loss_reported, self._command = None, False, 0
         self.deadline_s = now_s() + lease_remaining()
-        start = Start(
-            to_cross_process_time(self.deadline_s), timing, added, waits_for_all, max_runtime_s
-        )
+        deadline = to_cross_process_time(self.deadline_s)
+        start = Start(deadline, timing, added, waits_for_all, max_runtime_s, signals_command_only)
         self._guard.link.send(start)
         self._overdue_s = inf if max_runtime_s is None else now_s() + max_runtime_s
         while (

@@ -13,7 +13,7 @@ from gorilla.cli.run.processes import iter_descendants
 from tests.support.cli.guarded import beating, beats, is_alive
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cli.terminals import Terminal
-from tests.support.cluster.real_cluster import running_nodes
+from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.network.lines import Lines, State
 from tests.support.stress.run_safety import running_safety
 from tests.support.waiting import until
@@ -151,6 +151,60 @@ def test_elect_with_wait_all_leads_until_all_descendants_have_exited(gorilla):
 
     assert (done.returncode, done.stderr) == (5, "")
     assert (gorilla.directory / "late").exists()
+
+
+SERVER_SCRIPT = """
+import signal, subprocess, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+unblock = lambda: signal.pthread_sigmask(signal.SIG_SETMASK, ())
+task = "echo $$ > worker; read line; exit 0"
+worker = subprocess.Popen(["sh", "-c", task], stdin=subprocess.PIPE, preexec_fn=unblock)
+signal.sigwait({signal.SIGTERM})
+if sys.argv[1] == "warm":
+    worker.stdin.close()
+print("the worker ended with", worker.wait())
+"""
+
+
+def start_with_worker(gorilla, *words):
+    """Start ``gorilla``; return it and the id of the process that writes the file ``worker``."""
+    (gorilla.directory / "server.py").write_text(SERVER_SCRIPT)
+    run, path = gorilla.start(*words), gorilla.directory / "worker"
+    until(lambda: path.exists() and path.read_text().endswith("\n"), "the worker runs")
+    return run, int(path.read_text())
+
+
+@pytest.mark.parametrize("verb", ["run", "elect"])
+def test_signal_command_only_lets_a_server_finish_its_workers_task(verb, gorilla):
+    server = (sys.executable, "-S", "server.py", "warm")
+    run, _ = start_with_worker(gorilla, verb, "warm", "--signal-command-only", "--", *server)
+
+    run.terminate()
+
+    done = ended(run)
+    assert (done.returncode, done.stdout) == (0, "the worker ended with 0\n")
+
+
+def test_signal_command_only_passes_the_signal_to_workers_that_the_command_leaves(gorilla):
+    script = "sleep 600 & echo $! > worker; wait"
+    run, worker = start_with_worker(gorilla, "run", "left", "--signal-command-only", "-c", script)
+
+    run.terminate()
+
+    assert ended(run).returncode == 143
+    assert not is_alive(worker)
+    assert gorilla.show("left")["held"] is False
+
+
+def test_signal_command_only_still_stops_every_process_when_the_lock_is_lost(gorilla):
+    options = ("--signal-command-only", "--timeout", "600", "--kill-after", "60")
+    server = (sys.executable, "-S", "server.py", "stubborn")
+    run, _ = start_with_worker(gorilla, "run", "lost", *options, "--", *server)
+
+    assert call(gorilla.urls[0], "DELETE", "/api/v1/locks/lost?reason=test").status == 200
+
+    done = ended(run)
+    assert (done.returncode, done.stdout) == (79, f"the worker ended with {-signal.SIGTERM}\n")
 
 
 def test_elect_stops_leading_when_its_terminal_is_closed(gorilla):
