@@ -12,10 +12,12 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import pytest
+from sqlalchemy import make_url
 
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.docs.pages import blocks_of
 from tests.support.selection import sized
+from tests.support.storage.postgres import execute
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
@@ -257,6 +259,77 @@ assert [asyncio.run(pay()), asyncio.run(pay())] == [200, 200]
 """
 
     subprocess.run([sys.executable, "-c", program], check=True, timeout=WITHIN_S)
+
+
+DJANGO_SETTINGS = """
+SECRET_KEY, ALLOWED_HOSTS, ROOT_URLCONF, INSTALLED_APPS = "test", ["*"], "urls", ["shop"]
+DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+DATABASES = {{"default": dict(
+    ENGINE="django.db.backends.postgresql", ATOMIC_REQUESTS=True, NAME={url.database!r},
+    USER={url.username!r}, PASSWORD={url.password!r}, HOST={host!r}, PORT={url.port!r},
+)}}
+"""
+DJANGO_URLS = """
+from django.urls import path
+from shop.views import add_point
+urlpatterns = [path("<int:account_id>", add_point)]
+"""
+DJANGO_MODELS = """
+from django.db import models
+class Account(models.Model):
+    points = models.IntegerField()
+"""
+# Commits are slow, so that the next holder would certainly read before a commit after the release.
+DJANGO_SCHEMA = """
+CREATE TABLE shop_account (id integer PRIMARY KEY, points integer NOT NULL);
+INSERT INTO shop_account VALUES (1, 0), (7, 0);
+CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN PERFORM pg_sleep(0.05); RETURN NULL; END';
+CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON shop_account
+    INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION delay();
+"""
+
+
+def test_django_view_and_command_lose_no_update_under_atomic_requests(
+    project, empty_database, monkeypatch
+):
+    view, command = blocks_of("recipes/django", "python")
+    url = make_url(empty_database)
+    Path("shop/management/commands").mkdir(parents=True)
+    for name, code in {
+        "settings.py": DJANGO_SETTINGS.format(url=url, host=url.host or url.query["host"]),
+        "urls.py": DJANGO_URLS,
+        "shop/__init__.py": "",
+        "shop/models.py": DJANGO_MODELS,
+        f"shop/{view.file}": view.code,
+        f"shop/management/commands/{command.file}": command.code,
+    }.items():
+        Path(name).write_text(code)
+    execute(empty_database, DJANGO_SCHEMA)
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
+    django, (port,) = [sys.executable, "-m", "django"], free_ports(1)
+
+    def add_point(account: int) -> bool:
+        with contextlib.suppress(OSError):  # a busy machine may cause a 409
+            urllib.request.urlopen(f"http://127.0.0.1:{port}/{account}", b"", WITHIN_S).close()
+            return True
+        return False
+
+    def add_points_during(process: subprocess.Popen) -> int:
+        results = []
+        while process.poll() is None or len(results) < 5:
+            results.append(add_point(7))
+        return sum(results)
+
+    serve = [*django, "runserver", "--noreload", f"127.0.0.1:{port}"]
+    with ThreadPoolExecutor(4) as pool, running(serve) as server:
+        until_while_running(server, lambda: add_point(1), "that it serves")
+        with running([*django, "add_bonus"]) as [bonus]:
+            added = sum(pool.map(add_points_during, [bonus] * 4))
+
+    assert (bonus.returncode, added > 0) == (0, True)
+    rows = execute(empty_database, "SELECT points FROM shop_account ORDER BY id")
+    assert rows == [(101,), (100 + added,)]
 
 
 def test_the_pytest_examples_pass_and_ignore_the_configured_cluster(tmp_path, monkeypatch):
