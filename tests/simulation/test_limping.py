@@ -66,6 +66,7 @@ def connect(cluster: LimpingCluster, owner: str, node: str) -> Caller:
     ("size", "part", "severity"),
     [
         (3, "in", 0.2),
+        (3, "out", 0.1),
         (3, "out", 0.3),
         long(3, "in", 0.1),
         long(5, "in", 0.2),
@@ -117,6 +118,21 @@ def test_a_lagging_follower_refuses_acquires_and_moves_its_waiters_but_serves_ho
         assert cluster.unready == {follower: (LAG_CHECK,)}
         assert (first_wait.done(), second_wait.done()) == (True, False), "the place was not kept"
         assert first_wait.result()[0] == 200
+
+
+def test_a_follower_whose_links_all_delay_their_messages_steps_aside():
+    with busy_cluster() as (cluster, holders):
+        follower, usual_s = cluster.followers[0], cluster.net.one_way_s
+        peers = set(cluster.nodes) - {follower}
+        for delay_s in (0.3, 0.6, 0.9, 1.2):  # as a queue fills; a jump would look like silence
+            cluster.net.one_way_s = lambda *ends, delay_s=delay_s: (
+                delay_s if follower in ends and peers & set(ends) else usual_s(*ends)
+            )
+            cluster.wait(0.5)
+
+        assert cluster.wait(5, lambda: ever_lagging(cluster))
+        assert list(cluster.unready) == [follower]
+        assert (holders.losses, cluster.leader_changes()) == ([], [])
 
 
 def test_a_follower_with_slow_syncs_but_little_lag_stays_ready():

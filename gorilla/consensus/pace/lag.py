@@ -110,4 +110,6 @@ class LagJudge:
             self._aside_until_s = now_s + ASIDE_S_MIN
             self.is_lagging = True
         else:
-            self.is_lagging = now_s < self._aside_until_s and majority_lag_s <= LAG_S_MAX
+            # Staying aside takes less evidence, or each late reply would make the node ready.
+            is_majority_faster = majority_lag_s <= max(LAG_S_MAX, lag_s / 2)
+            self.is_lagging = now_s < self._aside_until_s and is_majority_faster

@@ -110,6 +110,12 @@ def test_a_follower_returns_at_once_when_the_majority_is_no_longer_fast(majority
     assert not judge_for(judge, 2.25, 2.25, 3.0, majority_lag_s)
 
 
+def test_a_follower_stays_aside_while_the_majority_is_twice_as_fast():
+    judge = LagJudge()
+    judge_for(judge, 0, 2, 5.0, 0.0)
+    assert judge_for(judge, 2.25, 3, 5.0, 2.0)
+
+
 def test_only_followers_with_known_and_far_shorter_syncs_are_faster():
     reports = {
         "fast": report(0.002),
