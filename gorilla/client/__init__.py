@@ -51,8 +51,9 @@ _NAMES_BY_MODULE = {
         "ReleaseRequestBody RunBody WaiterBody"
     ),
     "wire.cluster": (
-        "AccessHealthBody CertificateHealthBody CheckBody ClusterBody HealthBody HistoryHealthBody "
-        "LeaderBody MemberBody ReadyBody SnapshotBody SnapshotHealthBody SnapshotListBody"
+        "AccessHealthBody CertificateHealthBody CheckBody ClusterBody HandoverBody HealthBody "
+        "HistoryHealthBody LeaderBody MemberBody PaceBody ReadyBody SnapshotBody "
+        "SnapshotHealthBody SnapshotListBody"
     ),
     "wire.events": (
         "AcquiredEventBody CheckpointDeletedEventBody CheckpointSavedEventBody EventBody "
