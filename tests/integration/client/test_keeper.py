@@ -13,6 +13,7 @@ from gorilla.api.router import Router
 from gorilla.client import Client
 from tests.support.api.server import running_api, until
 from tests.support.client.faces import FACES, open_client
+from tests.support.client.stub_server import is_silent, stub
 
 HOLDS = 60
 
@@ -195,3 +196,50 @@ async def test_holds_are_extended_and_released_at_exit_when_no_more_threads_can_
 
         assert (done.stdout, done.stderr) == ("True\n", "")
         assert not (await api.ask("GET", "/api/v1/locks")).json["locks"]
+
+
+SCRIPT_WITH_A_LEFTOVER = """
+import asyncio, contextlib, sys
+from gorilla.client import AsyncClient, Client, OutcomeUnknown
+from gorilla.client._sync import keeper
+keeper.JOIN_TIMEOUT_S = 3_600
+url, kind, ending = sys.argv[1:]
+settings = {"deadline_s": 2, "attempt_s": 3_600}
+
+async def main():
+    client = AsyncClient(url, **settings)
+    with contextlib.suppress(OutcomeUnknown):
+        await client.lock("db", timeout=600).acquire()
+    await asyncio.to_thread(input)
+    if ending == "close":
+        await client.close()
+
+if kind == "async":
+    asyncio.run(main())
+else:
+    client = Client(url, **settings)
+    with contextlib.suppress(OutcomeUnknown):
+        client.lock("db", timeout=600).acquire()
+    input()
+    if ending == "close":
+        client.close()
+"""
+
+
+@pytest.mark.parametrize("kind", FACES)
+@pytest.mark.parametrize("ending", ["exit", "close"])
+async def test_background_undo_that_hangs_delays_neither_the_exit_nor_close(kind, ending):
+    async with stub(is_silent) as node:
+        command = [sys.executable, "-c", SCRIPT_WITH_A_LEFTOVER, node.url, kind, ending]
+        program = await asyncio.create_subprocess_exec(
+            *command, stdin=subprocess.PIPE, stderr=subprocess.PIPE
+        )
+        try:
+            await until(lambda: any(request.method == "GET" for request in node.requests), 60.0)
+            _, errors = await asyncio.wait_for(program.communicate(b"\n"), 60)
+        finally:
+            if program.returncode is None:
+                program.kill()
+                await program.wait()
+
+    assert (program.returncode, errors) == (0, b"")

@@ -322,3 +322,29 @@ async def test_close_stops_the_background_at_once():
     program.io.sent.clear()
     await asyncio.sleep(100)
     assert program.io.sent == []
+
+
+@on_virtual_time
+async def test_undo_spares_a_hold_of_another_client_in_the_same_session():
+    program = client()
+    async with program.session(ttl=900) as session:
+        await abandon_acquire(program, session.lock("db"), Fate.LOST)
+        set_fate(program, Fate.SERVED)
+
+        async with MemoryClient(program.io.node).lock("db", timeout=600, session=session):
+            await asyncio.sleep(100)
+            assert holders(program) == [session.owner]
+
+
+@on_virtual_time
+async def test_caller_with_a_fixed_identity_finds_its_grant_after_a_pause():
+    """``gorilla run`` pauses between its tries, and a new grant would be refused during a gap."""
+    program = client()
+    program._registry.owners.current()
+    lock = make_lock(program, "lock")
+    await abandon_acquire(program, lock)
+    set_fate(program, Fate.SERVED)
+    await asyncio.sleep(RECOVERY_S)
+
+    async with lock as held:
+        assert held.fencing_token == 1

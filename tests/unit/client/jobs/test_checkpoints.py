@@ -175,6 +175,28 @@ async def test_release_over_the_checkpoint_quota_frees_the_lock_but_does_not_com
 
 
 @on_virtual_time
+async def test_repeated_release_whose_checkpoint_is_refused_frees_the_lock_without_a_success():
+    table = LockTable(raised().freeze(), bounds=Bounds(checkpoints=1))
+    one = MemoryClient(Node(table=table))
+    async with one.lock("first", timeout=30) as held:
+        await held.save_checkpoint(1)
+    lock = one.lock("db", timeout=600, once_for="night")
+    held = await lock.acquire()
+    one.io.fate = lambda _call: Fate.LOST
+    with pytest.raises(OutcomeUnknown):
+        await held.release(checkpoint=1, outcome="succeeded")
+
+    one.io.fate = lambda _call: Fate.SERVED
+    await asyncio.sleep(10)
+
+    assert holders(one) == []
+    with pytest.raises((QuotaExceeded, LockLost)):
+        await held.release()
+    async with lock as held:
+        assert held.checkpoint is None
+
+
+@on_virtual_time
 async def test_each_lock_of_a_group_in_a_session_has_its_checkpoint():
     one = client()
     async with one.session(30) as session, session.locks(["a", "b"]) as held:
