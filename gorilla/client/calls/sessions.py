@@ -54,7 +54,8 @@ def show(session: str) -> Call["SessionStateBody"]:
     decode = reject_mismatched_responses(
         decoder(SessionStateBody), lambda state: state.id == session
     )
-    return Call(method="GET", path=_session_path(session), decode=decode)
+    # A session's locks count as extended only after this read.
+    return Call(method="GET", path=_session_path(session), decode=decode, is_for_hold=True)
 
 
 def list_sessions(limit: int | None = None) -> Call["SessionListBody"]:

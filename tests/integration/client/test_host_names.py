@@ -161,6 +161,7 @@ async def test_only_extensions_and_releases_use_the_last_address_in_an_outage(ki
     extend = locks.extend("a", "t", 60)
     allowed = [
         *(extend, groups.extend("g", 60), sessions.send_heartbeat("s")),
+        sessions.show("s"),  # confirms the leases of the session's locks after a heartbeat
         *(locks.release("a", "t"), groups.release("g"), sessions.end("s")),
         build_batch(extend, sessions.send_heartbeat("s"), locks.release("b", "t")),
     ]
