@@ -2,6 +2,10 @@
 
 They share one limit, below that of all connections. So a crowd of them leaves room for the holders'
 extensions, and for the release that the crowd waits for.
+
+A crowd must not take all of the node's time either. An extension needs several iterations of the
+event loop, so each iteration starts and ends only a chunk of the waits. This matters most after a
+node has failed: its waiters all resume together, and their long polls then end together.
 """
 
 import asyncio
@@ -21,12 +25,20 @@ from gorilla.service.pacing import ThrottledQueue
 NEW_WAIT_RETRY_AFTER_S: Final = 3.0
 """When a refused newcomer should try again. Each try costs the node a new connection."""
 
-TIMEOUTS_PER_CHUNK: Final = 100
-"""How many waits that timed out get their responses between two pauses of 20 ms."""
+CROWD_WAITS_MIN: Final = 256
+"""Number of waits and streams at a node from which it paces further waits."""
+
+WAITS_PER_CHUNK: Final = 32
+"""How many waits of one kind start, or time out, between two pauses."""
+
+CHUNK_PAUSE_S: Final = 0.005
+
+PACING_S_MAX: Final = 2.0
+"""Longest delay of a wait. Clients allow 3 s beyond a poll, and a place is kept for 5 s."""
 
 
 class WaitingRoom:
-    """Counts this node's waits and streams, and refuses those that don't fit.
+    """Counts this node's waits and streams, paces the waits, and refuses what doesn't fit.
 
     A place that the node keeps between two requests counts as a wait.
     """
@@ -36,12 +48,15 @@ class WaitingRoom:
         self._feed = deps.feed
         self._limits = deps.limits
         self._proposals = deps.commands.proposals
-        self._timeouts = ThrottledQueue(
-            deps.commands.loop, "responses to timeouts", _resolve, lambda: TIMEOUTS_PER_CHUNK
-        )
+        self._loop = deps.commands.loop
+        self._new_waits = self._create_queue("new waits")
+        self._resumed_waits = self._create_queue("resumed waits")
+        self._timeouts = self._create_queue("responses to timeouts")
+        self._delayed_count = 0
+        """Admitted waits that have not started yet."""
 
-    def admit_wait(self, call: ApiCall, parsed: ParsedAcquire) -> None:
-        """Admit an acquire that may wait.
+    def admit_wait(self, call: ApiCall, parsed: ParsedAcquire) -> bool:
+        """Admit an acquire that may wait; return whether it must pass :meth:`pace_wait`.
 
         Refusing a waiter that has a place stalls its lock, because nobody else may use its turn. So
         such a waiter is not shed under overload, and needs no room if this node keeps its place.
@@ -57,15 +72,14 @@ class WaitingRoom:
             would_take_room_of_holders = self._proposals.pending >= self._proposals.admission.most
             if would_take_room_of_holders or not self._find_own_waits(parsed):
                 raise
-        taken = self._locks.waits.place_count + (
-            0 if self._feed is None else self._feed.watcher_count
-        )
-        if taken < self._limits.waits_max or self._keeps_place(parsed):
-            return
-        if not self._has_priority(parsed):
-            raise self._refusal("wait", NEW_WAIT_RETRY_AFTER_S)
-        if taken >= self._limits.priority_waits_max:
-            raise self._refusal("wait")
+        streams = 0 if self._feed is None else self._feed.watcher_count
+        taken = self._locks.waits.place_count + self._delayed_count + streams
+        if taken >= self._limits.waits_max and not self._keeps_place(parsed):
+            if not self._has_priority(parsed):
+                raise self._refusal("wait", NEW_WAIT_RETRY_AFTER_S)
+            if taken >= self._limits.priority_waits_max:
+                raise self._refusal("wait")
+        return taken >= CROWD_WAITS_MIN
 
     def admit_stream(self) -> None:
         """Admit an event stream.
@@ -77,19 +91,35 @@ class WaitingRoom:
         """
         assert self._feed is not None
         self._feed.require_capacity()
-        if self._locks.waits.place_count + self._feed.watcher_count >= self._limits.waits_max:
+        taken = self._locks.waits.place_count + self._delayed_count + self._feed.watcher_count
+        if taken >= self._limits.waits_max:
             raise self._refusal("event stream", NEW_WAIT_RETRY_AFTER_S)
 
-    async def pace_refusal(self, outcome: object) -> None:
-        """Delay the response to a wait that timed out, if very many do so at once.
+    async def pace_wait(self, parsed: ParsedAcquire) -> None:
+        """Delay a wait while very many arrive at once, and deduct the delay from its time.
 
-        The waiters of a failed node all resume together, so their long polls also end together.
-        Handling them and their next requests in one iteration could cost the cluster its leader.
+        Raises:
+            OverloadedError: A new wait did not get to start in time; nothing was done.
+
         """
+        has_place = bool(self._find_own_waits(parsed))
+        began_s = self._loop.time()
+        self._delayed_count += 1
+        try:
+            is_due = await _pass_queue(self._resumed_waits if has_place else self._new_waits)
+        finally:
+            self._delayed_count -= 1
+        if not (is_due or has_place):
+            raise OverloadedError("too many waits arrive at this node at once; nothing was done")
+        parsed.wait_ms = max(1, parsed.wait_ms - int((self._loop.time() - began_s) * 1_000))
+
+    async def pace_refusal(self, outcome: object) -> None:
+        """Delay the response to a wait that timed out, while very many do so at once."""
         if isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.TIMEOUT:
-            due: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._timeouts.add(due)
-            await due
+            await _pass_queue(self._timeouts)
+
+    def _create_queue(self, name: str) -> ThrottledQueue[asyncio.Future[None]]:
+        return ThrottledQueue(self._loop, name, _resolve, lambda: WAITS_PER_CHUNK, CHUNK_PAUSE_S)
 
     def _keeps_place(self, parsed: ParsedAcquire) -> bool:
         return any(
@@ -128,6 +158,17 @@ class WaitingRoom:
         return NoRoomError(detail, retry_after_s)
 
 
+async def _pass_queue(queue: ThrottledQueue[asyncio.Future[None]]) -> bool:
+    """Wait for a place in a chunk; return False if that takes longer than ``PACING_S_MAX``."""
+    due: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    handle = queue.add(due)
+    try:
+        if not due.done():
+            await asyncio.wait([due], timeout=PACING_S_MAX)
+    finally:
+        queue.discard(handle)
+    return due.done()
+
+
 def _resolve(future: asyncio.Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
+    future.set_result(None)

@@ -506,14 +506,14 @@ class LockRoutes(RouteGroup):
         caller, request = call.caller, call.request
         if caller is not UNRESTRICTED_CALLER:
             await self._authorise_acquire(caller, parsed)
-        hung_up = None  # only waiting requests are watched for a disconnect
-        if parsed.wait_ms:
-            self._room.admit_wait(call, parsed)
-            hung_up = request.disconnect_future()
-            if caller is not UNRESTRICTED_CALLER:
-                hung_up = caller.resolve_on_invalidation(hung_up)
-        else:
+        if not parsed.wait_ms:
             call.admit_acquire(may_wait=False)
+        elif self._room.admit_wait(call, parsed):
+            await self._room.pace_wait(parsed)
+        # Only waiting requests are watched for a disconnect.
+        hung_up = request.disconnect_future() if parsed.wait_ms else None
+        if hung_up is not None and caller is not UNRESTRICTED_CALLER:
+            hung_up = caller.resolve_on_invalidation(hung_up)
         acquiring = self._locks.acquire(
             lock=parsed.locks if parsed.is_group or parsed.is_any else parsed.locks[0],
             holder=parsed.holder,
@@ -538,15 +538,22 @@ class LockRoutes(RouteGroup):
         if caller is UNRESTRICTED_CALLER:
             outcome: object = await acquiring
         else:
-            run = self._start_job_within_quota if parsed.once_for else self._run_within_quota
-            outcome = await run(caller, parsed, acquiring)
-            if caller.is_invalidated:
-                await self._locks.undo_undelivered_grant(outcome, parsed.key)
-                caller.check_valid()
+            outcome = await self._acquire_as_caller(caller, parsed, acquiring)
         if isinstance(outcome, kind) or isinstance(outcome := call.unwrap_replayed(outcome), kind):
             return outcome
         await self._room.pace_refusal(outcome)
         raise self._acquire_problem(call, parsed, outcome)
+
+    async def _acquire_as_caller(
+        self, caller: Caller, parsed: ParsedAcquire, acquiring: Coroutine[Any, Any, object]
+    ) -> object:
+        """Run an acquire within the caller's quotas; undo it if the credential ended meanwhile."""
+        run = self._start_job_within_quota if parsed.once_for else self._run_within_quota
+        outcome = await run(caller, parsed, acquiring)
+        if caller.is_invalidated:
+            await self._locks.undo_undelivered_grant(outcome, parsed.key)
+            caller.check_valid()
+        return outcome
 
     async def _authorise_acquire(self, caller: Caller, parsed: ParsedAcquire) -> None:
         for lock in parsed.locks:

@@ -8,10 +8,11 @@ from collections import Counter
 import pytest
 import uvloop
 
+from gorilla.api import waiting_room
 from gorilla.api.app import Api
 from gorilla.api.http import connection
 from gorilla.api.http.limits import HttpLimits
-from gorilla.api.waiting_room import TIMEOUTS_PER_CHUNK
+from gorilla.api.waiting_room import CROWD_WAITS_MIN, WAITS_PER_CHUNK
 from gorilla.domain.commands import Acquire, Batch
 from gorilla.service.replication.admission import ADMISSION_LIMIT_MIN
 from tests.support.api.direct import make_request
@@ -25,7 +26,7 @@ from tests.support.api.server import (
     until,
 )
 from tests.support.api.streams import watching
-from tests.support.service.node import Fate, Node, acquired, on_virtual_time
+from tests.support.service.node import Fate, Node, acquired, on_virtual_time, turns
 from tests.support.service.stalls import ignore_stalls
 
 LIMITS = HttpLimits(waits_max=2, priority_waits_max=3, connections_max=11, head_s_max=60)
@@ -159,21 +160,49 @@ async def test_overload_sheds_newcomers_but_not_a_waiter_that_has_a_place():
         node.consensus.deliver_delayed()
 
 
+async def poll_together(api: Api, owners: list[str]) -> list[tuple[float, int]]:
+    """Send a long poll of 3 s for each owner at once; return the end and status of each."""
+    loop = asyncio.get_running_loop()
+    began_s = loop.time()
+
+    async def poll(owner: str) -> tuple[float, int]:
+        body = {"owner": owner, "timeout": 9, "wait": 3, "keepPlace": 5}
+        response = await api.handle(make_request("POST", LOCK, body))
+        return round(loop.time() - began_s, 3), response.status
+
+    return await asyncio.gather(*map(poll, owners))
+
+
 @on_virtual_time
-async def test_waits_that_time_out_together_get_their_responses_in_chunks():
+async def test_the_waits_of_a_crowd_start_in_order_and_end_in_chunks():
     node = Node()
     await acquired(node, "holder")
-    api, ends = Api(dependencies(node)), Counter()
+    owners = [f"waiter-{number}" for number in range(CROWD_WAITS_MIN + 4 * WAITS_PER_CHUNK)]
 
-    async def poll(owner: str) -> None:
-        body = {"owner": owner, "timeout": 9, "wait": 2, "keepPlace": 5}
-        assert (await api.handle(make_request("POST", LOCK, body))).status == 409
-        ends[round(node.loop.time(), 2)] += 1
+    polls = asyncio.ensure_future(poll_together(Api(dependencies(node)), owners))
+    await turns(20)
+    assert len(node.locks.waits) == CROWD_WAITS_MIN + WAITS_PER_CHUNK
+    ends = Counter(await polls)
 
-    await asyncio.gather(*(poll(f"waiter-{number}") for number in range(3 * TIMEOUTS_PER_CHUNK)))
+    assert [waiter.holder for waiter in node.replica.table.waiters.copy_waiters()] == owners
+    assert max(ends.values()) <= WAITS_PER_CHUNK
+    assert all(2.99 < end_s < 3.1 and status == 409 for end_s, status in ends)
 
-    assert max(ends.values()) <= TIMEOUTS_PER_CHUNK
-    assert max(ends) - min(ends) < 0.1
+
+@on_virtual_time
+async def test_a_newcomer_that_is_delayed_too_long_is_refused_but_a_waiter_with_a_place_is_not(
+    monkeypatch,
+):
+    monkeypatch.setattr(waiting_room, "CROWD_WAITS_MIN", 0)
+    monkeypatch.setattr(waiting_room, "WAITS_PER_CHUNK", 1)
+    monkeypatch.setattr(waiting_room, "CHUNK_PAUSE_S", 60.0)
+    node = Node()
+    await acquired(node, "holder")
+    queue_at_another_node(node, "moved", "also-moved")
+
+    ends = await poll_together(Api(dependencies(node)), ["new", "also-new", "moved", "also-moved"])
+
+    assert [status for _, status in ends] == [409, 503, 409, 409]
 
 
 async def test_waiters_from_another_node_resume_in_room_that_newcomers_cannot_take():
