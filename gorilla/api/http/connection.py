@@ -31,6 +31,7 @@ from gorilla.api.http.responses import (
     BrokenRequestError,
     CommonHeaders,
     Response,
+    format_idle_timeout_header,
     problem_response,
 )
 from gorilla.api.http.shedding import LoadShedder
@@ -91,6 +92,7 @@ class ConnectionRegistry:
         self.limits = limits
         self.metrics = metrics
         self.headers = CommonHeaders(node)
+        self.idle_timeout_header = format_idle_timeout_header(limits.keep_alive_s)
         self.shedding = LoadShedder(proposals, metrics, self.headers)
         self.new_parser = parser_factory()
         self.requests = 0
@@ -403,11 +405,12 @@ class Connection(ByteChannel):
         self._is_probe = head.target == "/_health"
         self._has_written |= response.status < _FIRST_ERROR_STATUS and head.method not in _READS
         if self._is_last or response.is_last or not head.keep_alive:
-            data = response.encode_head(common_header_lines, CLOSE_HEADER)
+            connection = CLOSE_HEADER
+        elif head.is_http_1_0:
+            connection = KEEP_ALIVE_HEADER + self._shared.idle_timeout_header
         else:
-            data = response.encode_head(
-                common_header_lines, KEEP_ALIVE_HEADER if head.is_http_1_0 else ""
-            )
+            connection = self._shared.idle_timeout_header
+        data = response.encode_head(common_header_lines, connection)
         content = b"" if head.method == "HEAD" else response.content
         if content and len(content) > WRITE_CHUNK_BYTES:
             self.write(data)

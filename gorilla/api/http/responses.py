@@ -89,7 +89,7 @@ class Response:
 
         Args:
             common_header_lines: The result of :meth:`CommonHeaders.format_lines`.
-            connection: The line of the Connection header, if there is one.
+            connection: The lines of the Connection and Keep-Alive headers, if there are any.
 
         """
         own = ""
@@ -98,6 +98,15 @@ class Response:
         for name, value in self.more_headers:
             own += f"{name}: {value}\r\n"
         return f"{_STATUS_LINES[self.status]}{common_header_lines}{own}{connection}\r\n".encode()
+
+
+def format_idle_timeout_header(idle_timeout_s: float) -> str:
+    """Return the header line that says how long an idle connection stays open.
+
+    Without it, Node.js closes a connection after 4 s. Each extension then needs a name lookup,
+    which waits in a thread pool that the program's work can fill.
+    """
+    return f"Keep-Alive: timeout={math.floor(idle_timeout_s)}\r\n"
 
 
 def problem_response(problem: ProblemError, request_id: str) -> Response:

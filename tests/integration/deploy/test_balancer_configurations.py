@@ -192,6 +192,14 @@ async def test_unreachable_machine_delays_a_request_only_briefly(shipped, tmp_pa
     assert 0.4 < took_s < 5
 
 
+async def test_balancer_announces_its_own_idle_timeout_to_clients(balanced, shipped):
+    await balanced.start_nodes(1)
+    idle_s = re.findall(r"(?:timeout http-keep-alive|keepalive_timeout) (\d+)s", shipped.text())[-1]
+
+    async with aiohttp.ClientSession() as session, session.get(f"{balanced.url}/a") as response:
+        assert response.headers.getall("Keep-Alive", []) == [f"timeout={idle_s}"]
+
+
 async def test_encoded_slash_is_forwarded_unchanged_with_a_request_id(balanced):
     await balanced.start_nodes(1)
 

@@ -306,6 +306,17 @@ async def test_a_connection_is_not_idle_while_the_body_of_a_request_is_on_its_wa
         assert (await read_raw(reader)).status == 200
 
 
+async def test_a_response_announces_the_idle_timeout_unless_it_is_the_last() -> None:
+    limits = HttpLimits(keep_alive_s=42.9)
+    async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
+        announced = []
+        for line in ("X-A: b", "Connection: keep-alive, x", "Connection: close"):
+            writer.write(acquire("a", line))
+            announced.append((await read_raw(reader)).headers.get("keep-alive"))
+
+    assert announced == ["timeout=42", "timeout=42", None]
+
+
 async def test_without_keep_alive_each_connection_closes_after_its_response() -> None:
     limits = HttpLimits(keep_alive_s=0.0)
     async with running_api(limits=limits) as api:
