@@ -27,6 +27,7 @@ type batch struct {
 	size       int
 	timeout    time.Duration // the longest of its attempts
 	done       chan struct{}
+	trace      connectionTrace
 
 	failure   *failure // of the whole batch
 	uncertain bool
@@ -76,6 +77,7 @@ func (c *Client) attemptInBatch(ctx, limited context.Context, endpoint string, r
 	case <-limited.Done():
 		r.markUncertain()
 		if ctx.Err() == nil { // the retry must not wait for the batch to do this
+			b.trace.route.Load().report(false)
 			c.discardConnections(ctx, timeout)
 		}
 		return judgeError(limited.Err(), timeout), true
@@ -122,6 +124,7 @@ func (c *Client) sendBatch(endpoint string, b *batch) {
 		return
 	}
 	r := newBatchRequest(operations)
+	r.trace = &b.trace
 	f := c.attempt(c.open, endpoint, r, b.timeout, 0)
 	b.uncertain = r.uncertain
 	if f != nil && (f.permanent || f.problem.Status/100 == 4) { // such as a proxy that forwards only known paths
@@ -140,7 +143,7 @@ func newBatchRequest(operations []*operation) *request {
 		encoded = append(encoded, one.encoded)
 	}
 	return &request{
-		method: http.MethodPost, path: "batch",
+		method: http.MethodPost, path: "batch", isForHold: true,
 		key:  &requestKey{omitted: true}, // a write, whose keys are in its operations
 		body: slices.Concat([]byte(`{"operations":[`), bytes.Join(encoded, []byte(",")), []byte("]}")),
 		accept: func(body []byte) bool {

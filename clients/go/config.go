@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -139,22 +138,22 @@ func validateDuration(field string, value time.Duration) error {
 	return nil
 }
 
-// newHTTPClient returns a client that follows no redirect: that could turn a POST into a GET, and
-// return somebody else's hold.
-func (c *Config) newHTTPClient() (*http.Client, error) {
+// newHTTPClients returns clients that follow no redirect: that could turn a POST into a GET, and
+// return somebody else's hold. The second goes to a name's last address, and pools no connection.
+func (c *Config) newHTTPClients(addresses *addressBook) (usual, lastAddress *http.Client, err error) {
 	client := *cmp.Or(c.HTTPClient, &http.Client{})
 	client.Timeout = 0
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	if client.Transport != nil {
-		return &client, nil
+		return &client, nil, nil
 	}
 	tlsConfig, err := c.newTLSConfig()
 	// No HTTP/2: one silent connection would hold up all calls.
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
-	client.Transport = &http.Transport{
+	transport := &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         (&net.Dialer{Timeout: c.AttemptTimeout}).DialContext,
+		DialContext:         addresses.dial,
 		TLSClientConfig:     tlsConfig,
 		TLSHandshakeTimeout: c.AttemptTimeout,
 		Protocols:           protocols,
@@ -162,7 +161,10 @@ func (c *Config) newHTTPClient() (*http.Client, error) {
 		MaxIdleConnsPerHost: idleConnectionsMax,
 		IdleConnTimeout:     30 * time.Second,
 	}
-	return &client, err
+	fallback, unpooled := client, transport.Clone()
+	unpooled.DialContext, unpooled.DisableKeepAlives = addresses.dialLastAddress, true
+	client.Transport, fallback.Transport = transport, unpooled
+	return &client, &fallback, err
 }
 
 func (c *Config) newTLSConfig() (*tls.Config, error) {

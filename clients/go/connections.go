@@ -2,7 +2,9 @@ package gorilla
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -15,15 +17,73 @@ const idleConnectionsMax = 256 // for each endpoint
 
 // A connectionTrace learns how far a transport has got with a request.
 type connectionTrace struct {
-	isTraced    atomic.Bool // a supplied transport may ignore the trace
-	connections atomic.Int32
+	isTraced        atomic.Bool // a supplied transport may ignore the trace
+	connections     atomic.Int32
+	needsConnection atomic.Bool
+	route           atomic.Pointer[route] // if the client's own transport has connected to a host name
+
+	// divert, if set, sends the request to the last address instead, after a lookup of lookupWait.
+	divert     func()
+	lookupWait time.Duration
+}
+
+type traceKey struct{}
+
+func traceOf(ctx context.Context) *connectionTrace {
+	if trace, ok := ctx.Value(traceKey{}).(*connectionTrace); ok {
+		return trace
+	}
+	return new(connectionTrace)
 }
 
 func (t *connectionTrace) attach(ctx context.Context) context.Context {
-	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { t.isTraced.Store(true) },
-		GotConn: func(httptrace.GotConnInfo) { t.connections.Add(1) },
+	return httptrace.WithClientTrace(context.WithValue(ctx, traceKey{}, t), &httptrace.ClientTrace{
+		GetConn: func(string) {
+			t.isTraced.Store(true)
+			t.needsConnection.Store(true)
+		},
+		GotConn: func(info httptrace.GotConnInfo) {
+			t.connections.Add(1)
+			t.needsConnection.Store(false)
+			conn := info.Conn
+			if secured, ok := conn.(*tls.Conn); ok {
+				conn = secured.NetConn()
+			}
+			if routed, ok := conn.(*routedConn); ok {
+				t.route.Store(routed.route)
+			}
+		},
 	})
+}
+
+// exchangeWith sends a request, and reads its response.
+func exchangeWith(client *http.Client, request *http.Request) (*http.Response, []byte, error) {
+	response, err := client.Do(request)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, responseSizeMax))
+	return response, body, err
+}
+
+// exchangeForHold is for an extension or a release, which must not depend on the resolver.
+func (c *Client) exchangeForHold(request *http.Request, trace *connectionTrace) (*http.Response, []byte, error) {
+	ctx, cancel := context.WithCancel(request.Context())
+	defer cancel()
+	trace.lookupWait = min(lookupWait, timeLeft(ctx)/2)
+	trace.divert = func() {
+		if trace.needsConnection.Load() { // otherwise the pool had one meanwhile
+			cancel()
+		}
+	}
+	response, body, err := exchangeWith(c.http, request.WithContext(ctx))
+	if isDiverted := err != nil && ctx.Err() != nil && request.Context().Err() == nil; !isDiverted {
+		return response, body, err
+	}
+	request = request.Clone(request.Context())
+	request.Body, _ = request.GetBody()
+	return exchangeWith(c.lastAddressHTTP, request)
 }
 
 // hasUnansweredCopy reports whether a node may have got the request without its response arriving.

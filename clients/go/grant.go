@@ -51,10 +51,12 @@ func (g *grant) isPartOf(whole *grant) bool {
 
 // newRequest returns a write to the whole hold. Extensions keep its secret, so the path never changes.
 func (g *grant) newRequest(method string, key *requestKey) *request {
+	r := g.lease.newRequest(method, key)
 	if g.Group != "" {
-		return &request{method: method, path: "groups/" + url.PathEscape(g.Group), secret: g.Group, key: key}
+		r.path, r.secret = "groups/"+url.PathEscape(g.Group), g.Group
 	}
-	return g.lease.newRequest(method, key)
+	r.isForHold = true
+	return r
 }
 
 func (l *lease) newRequest(method string, key *requestKey) *request {

@@ -4,6 +4,7 @@ package gorilla
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -216,6 +217,55 @@ func TestUndoneGrantUsesNoAttempt(t *testing.T) {
 	eventually(t, "the grant is undone", f.isFree)
 
 	wantError(t, f.Hold(t.Context(), f.name, job, succeed), nil)
+}
+
+func TestUndoOutlastsAnOutageAndNeverAcquiresAFreeLock(t *testing.T) {
+	t.Parallel()
+	for _, isGranted := range []bool{true, false} {
+		f := newFixture(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		var undos, probes counter
+		f.inject(func(w http.ResponseWriter, r *http.Request) bool {
+			if ctx.Err() != nil {
+				probes.countIf(r.Method == "POST")
+				return undos.countIf(true) <= 3 && notFound(w, r)
+			}
+			if r.Method != "POST" {
+				return false
+			}
+			if isGranted {
+				wantText(t, exchange(forwarded(r)), "fencingToken")
+			}
+			cancel()
+			return true
+		})
+
+		wantError(t, f.Hold(ctx, f.name, Options{Lease: time.Hour}, succeed), context.Canceled)
+
+		f.awaitCleanups(t.Context(), time.Minute, nil)
+		if !f.isFree() || (probes.Load() > 0) != isGranted {
+			t.Errorf("granted: %v, free: %v, probes: %d", isGranted, f.isFree(), probes.Load())
+		}
+	}
+}
+
+func TestGrantWithoutTheFieldRepeatedIsNotExtended(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.inject(func(w http.ResponseWriter, r *http.Request) bool {
+		switch r.Method {
+		case "PUT":
+			t.Error("the grant was extended")
+		case "POST":
+			var granted grant // it has no such field
+			json.Unmarshal([]byte(exchange(forwarded(r))), &granted)
+			w.Write(mustEncode(granted))
+			return true
+		}
+		return false
+	})
+
+	wantError(t, f.Hold(t.Context(), f.name, Options{Lease: time.Hour}, succeed), nil)
 }
 
 func TestUnconfirmedSuccessIsAnErrorAndIsRepeatedInTheBackground(t *testing.T) {

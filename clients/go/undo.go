@@ -26,7 +26,9 @@ func (a *acquisition) releaseUnused(ctx context.Context) error {
 	if known == nil {
 		known = &grant{lease: lease{Resource: a.resources[0], Token: "no-token-undoing-acquire"}}
 	}
-	if err := send(known.newRelease(&a.key, a.unusedQuery())); err != nil && problemIn(err).Code != codeLockNotFound {
+	release := known.newRelease(&a.key, a.unusedQuery())
+	release.isForHold = a.unused != nil
+	if err := send(release); err != nil && problemIn(err).Code != codeLockNotFound {
 		return err
 	}
 	// Look first, because a needless grant would start a policy's gap.
