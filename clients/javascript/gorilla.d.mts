@@ -228,7 +228,7 @@ export class Lock<Checkpoint = unknown> {
   finish(options?: { checkpoint?: Checkpoint | null }): Promise<void>;
 
   /**
-   * Release it. True if this call surely did; after false, call it again or let the lock expire.
+   * Release it. True if the cluster has confirmed that; after false, call it again or leave it to the client.
    * `failure` says why the work for a schedule or label failed, and implies `failed`.
    */
   release(options?: { failed?: boolean; failure?: string }): Promise<boolean>;

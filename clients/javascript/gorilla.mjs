@@ -26,6 +26,11 @@ const ABANDONED_MAX = 256; // abandoned acquires that a client remembers
 const UNDOS_MAX = 8; // of those, how many one refusal looks into
 const UNDO_WAIT_MS = 3_000; // how long it waits for their undos; less than a place in the queue stays
 const UNDO_STALL_MS = 1_000; // an undo that takes longer is started again by the next call that needs it
+const UNDO_PAUSE_MS = 500; // between background undos that fail; after one that succeeds, the pause grows
+const UNDO_PAUSE_MS_MAX = 5_000;
+const ROUND_OPEN_MS = 2 * UNDO_PAUSE_MS; // long enough for every pending undo to join a round
+const LOOKUP_MS = 500; // after this, an extension or a release goes to the name's last address
+const HOST_NAMES_MAX = 256; // last addresses that a process remembers
 const UNRELEASED_MAX = 1_024; // ended leases without a confirmed release that a client remembers
 const NEWER_STARTS_MAX = 8; // in an outage, so many newer calls for a job end a wait with skipOverdue in any case
 const ATTEMPTS_MAX = 10;
@@ -44,6 +49,7 @@ const FAILURE_BYTES_MAX = 1_024;
 const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
 
 const UNREACHABLE = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|ConnectionRefused)$/;
+const TEMPORARY_LOOKUP_FAILURE = /^(EAI_AGAIN|ETIMEOUT|ESERVFAIL|EREFUSED|ECONNREFUSED)$/;
 const UNTRUSTED = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|CERT_UNTRUSTED|CERT_SIGNATURE_FAILURE/;
 const NO_HANDSHAKE =
   /CERT|CRL|(INVALID|UNKNOWN)_(CA|PURPOSE)|HANDSHAKE_FAILURE|PROTOCOL_VERSION|WRONG_VERSION|PACKET_LENGTH/;
@@ -205,6 +211,26 @@ async function waitAtMost(ms, promise, signal) {
 /** A pause that does not keep the process alive. */
 const idle = (ms) => new Promise((resolve) => setTimeout(resolve, ms).unref?.());
 
+/** The background tries of all clients that began at about the same time. */
+let round = { began: new Moment(), tries: 0 };
+
+/**
+ * Run `action` in a round, which begins only when the last has ended. A request keeps the process
+ * alive, so tries that overlap for ever would keep it from exiting.
+ */
+async function tryInBackground(action) {
+  const isRunning = () => round.tries > 0 && round.began.ago < ROUND_OPEN_MS + DEADLINE_MS; // or it was dropped
+  while (isRunning() && round.began.ago > ROUND_OPEN_MS) await idle(UNDO_PAUSE_MS);
+  if (!isRunning()) round = { began: new Moment(), tries: 0 };
+  const joined = round;
+  joined.tries++;
+  try {
+    return await action();
+  } finally {
+    joined.tries--;
+  }
+}
+
 /** Return a function that gives the milliseconds that are left of `ms`, but always enough for an attempt. */
 function countdown(ms) {
   const began = new Moment();
@@ -344,7 +370,13 @@ function optionsOf(options, rules) {
 /** Return the options and the work from the last arguments of a call; the options may be left out. */
 function optionsAndWork(rest) {
   const [options, work] = isFunction(rest[0]) && rest[1] === undefined ? [undefined, rest[0]] : rest;
-  return [options, check("work", work, [isFunction, "a function, and the last argument"])];
+  check("work", work, [isFunction, "a function, and the last argument"]);
+  if (/GeneratorFunction$/.test(work[Symbol.toStringTag])) {
+    throw new TypeError(
+      "work: a generator function would run only after the release; pass a function that iterates over the generator",
+    );
+  }
+  return [options, work];
 }
 
 function resourceOf(value) {
@@ -675,10 +707,17 @@ function outerHoldsHeader() {
 /** Where the fetch of Node.js finds its dispatcher, by release. */
 const GLOBAL_DISPATCHERS = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
 
+const globalDispatcher = () => globalThis[GLOBAL_DISPATCHERS[1]] ?? globalThis[GLOBAL_DISPATCHERS[0]];
+
+/** A private field of a plain Agent. Other dispatchers may do anything with theirs. */
+function fieldOfAgent(agent, name) {
+  if (agent?.constructor?.name !== "Agent") return undefined;
+  return agent[Object.getOwnPropertySymbols(agent).find((key) => key.description === name)];
+}
+
 /** The dispatcher's pools of connections, by origin. Only a plain Agent is sure to replace one that is missing. */
 function poolsOf(agent) {
-  if (agent?.constructor?.name !== "Agent") return undefined;
-  const pools = agent[Object.getOwnPropertySymbols(agent).find((key) => key.description === "clients")];
+  const pools = fieldOfAgent(agent, "clients");
   return pools instanceof Map ? pools : undefined;
 }
 
@@ -695,6 +734,80 @@ function dropPools(endpoints) {
       pools.delete(key);
       pool?.dispatcher?.removeAllListeners?.("disconnect"); // undici 7 would count them against the next pool
     }
+  }
+}
+
+/** The options of the global dispatcher, if a copy with them would connect just as `fetch` does. */
+function copyableAgentOptions() {
+  const agent = globalDispatcher();
+  const options = fieldOfAgent(agent, "options");
+  const connectsItself = fieldOfAgent(agent, "factory")?.name === "defaultFactory" && !isFunction(options?.connect);
+  return connectsItself && !isFetchWrapped() ? options : undefined;
+}
+
+/** The host names of all clients, by origin. */
+const hostNames = new Map();
+
+/** The host name of an endpoint, and the address of the latest connection that Node.js has made to it. */
+class HostName {
+  #name;
+  #address;
+  #isInDoubt = false; // an attempt got no response, and no lookup has succeeded since
+  #lookup; // the only one in flight: when it `began`, and the promise `isUnanswered`
+
+  constructor(name) {
+    this.#name = name;
+  }
+
+  /** Return undefined for an IP address. */
+  static of(endpoint) {
+    const { origin, hostname } = new URL(endpoint);
+    if (/^[\d.]+$|^\[/.test(hostname)) return undefined;
+    if (!hostNames.has(origin)) hostNames.set(origin, new HostName(hostname));
+    if (hostNames.size > HOST_NAMES_MAX) hostNames.delete(hostNames.keys().next().value);
+    return hostNames.get(origin);
+  }
+
+  static noteConnection({ connectParams, socket }) {
+    const hostName = hostNames.get(`${connectParams?.protocol}//${connectParams?.host}`);
+    if (hostName) hostName.#address = socket?.remoteAddress;
+  }
+
+  noteFailure(cause) {
+    this.#isInDoubt = true;
+    if (cause?.code === "ENOTFOUND") this.#address = undefined;
+  }
+
+  get mayNeedLastAddress() {
+    return this.#isInDoubt && this.#address !== undefined;
+  }
+
+  /**
+   * If a lookup fails temporarily, or takes longer than `ms`, return a dispatcher for one request to
+   * the last address. It pools nothing, because another cluster may have that address now.
+   */
+  async fallbackDispatcher(ms, signal) {
+    const options = copyableAgentOptions();
+    if (!options) return undefined;
+    this.#lookup ??= { began: new Moment(), isUnanswered: this.#lookUp(options.connect?.lookup) };
+    const { began, isUnanswered } = this.#lookup;
+    const isInTime = await waitAtMost(ms - began.ago, isUnanswered, signal);
+    if ((isInTime && !(await isUnanswered)) || !this.mayNeedLastAddress) return undefined;
+    const [address, family] = [this.#address, this.#address.includes(":") ? 6 : 4];
+    const lookup = (_name, { all }, respond) =>
+      queueMicrotask(() => (all ? respond(null, [{ address, family }]) : respond(null, address, family)));
+    return new (globalDispatcher().constructor)({ ...options, pipelining: 0, connect: { ...options.connect, lookup } });
+  }
+
+  /** Resolve to whether the resolver has failed temporarily. */
+  async #lookUp(ownLookup) {
+    const error = await nodeModule("node:dns")
+      .then((dns) => new Promise((resolve) => (ownLookup ?? dns.lookup)(this.#name, { all: true }, resolve)))
+      .catch((thrown) => thrown);
+    this.#lookup = undefined;
+    if (error) this.noteFailure(error);
+    else this.#isInDoubt = false;
+    return TEMPORARY_LOOKUP_FAILURE.test(error?.code);
   }
 }
 
@@ -862,7 +975,8 @@ function failureOf(error) {
   if (NO_HANDSHAKE.test(code)) return { isPermanent: true, why: `the TLS handshake failed: ${why}` };
   if (why === "bad port") return { isPermanent: true, why: "fetch blocks this port: use another one" };
   const isUnreachable = UNREACHABLE.test(code) || ["connect", "getaddrinfo"].includes(cause.syscall);
-  return { isUncertain: !isUnreachable && !why.includes("before secure TLS connection"), why };
+  const isUncertain = !isUnreachable && !why.includes("before secure TLS connection");
+  return { isUncertain, why, hasNoResponse: true, cause };
 }
 
 const noResponse = (ms) => `no response within ${(ms / 1000).toFixed(1)} s`;
@@ -883,23 +997,27 @@ let ownFetch;
 /** Where tracers subscribe to the requests of Node.js. */
 let requestChannel;
 
-async function findRequestChannel() {
+async function findChannels() {
   const channels = await nodeModule("node:diagnostics_channel").catch(() => undefined);
-  requestChannel ??= channels?.channel?.("undici:request:create") ?? { hasSubscribers: false };
+  if (requestChannel) return;
+  requestChannel = channels?.channel?.("undici:request:create") ?? { hasSubscribers: false };
+  channels?.subscribe?.("undici:client:connected", HostName.noteConnection);
+}
+
+/** Whether the program has replaced `fetch`, or has given it a dispatcher that is not plain. */
+function isFetchWrapped() {
+  if ("mock" in fetch) return true; // a mock of Bun has the source text of native code
+  if (fetch !== ownFetch && !OWN_FETCH.test(Function.prototype.toString.call(fetch))) return true;
+  ownFetch = fetch;
+  const dispatcher = globalDispatcher();
+  return Boolean(dispatcher) && !isPlainDispatcher(dispatcher);
 }
 
 /**
  * Whether a tracer, a mock or another wrapper may see the requests. It expects one for each call, in
  * the caller's context, from which it may add a trace or credentials.
  */
-function isFetchObserved() {
-  if ("mock" in fetch) return true; // a mock of Bun has the source text of native code
-  if (fetch !== ownFetch && !OWN_FETCH.test(Function.prototype.toString.call(fetch))) return true;
-  ownFetch = fetch;
-  const dispatcher = globalThis[GLOBAL_DISPATCHERS[1]] ?? globalThis[GLOBAL_DISPATCHERS[0]];
-  if (dispatcher && !isPlainDispatcher(dispatcher)) return true;
-  return requestChannel?.hasSubscribers ?? true;
-}
+const isFetchObserved = () => isFetchWrapped() || (requestChannel?.hasSubscribers ?? true);
 
 /** Call `action` after the events that are ready now. Unlike a timer, a message is neither slowed down nor mocked. */
 function afterReadyEvents(action) {
@@ -974,7 +1092,7 @@ class Batch {
   /** Stop waiting for one member, which may still take effect. Only the last one hangs up. */
   #leave(member) {
     member.request.call.attempts.batchEnded = this.#ended;
-    this.#settle(member, { isUncertain: true, why: noResponse(member.request.ms) });
+    this.#settle(member, { isUncertain: true, why: noResponse(member.request.ms), hasNoResponse: true });
     if (!this.#waiting.size) this.#stop.abort();
   }
 
@@ -1026,7 +1144,6 @@ class Batcher {
 
   constructor(onTimeout) {
     this.#events = { onTimeout, onRefusal: (endpoint) => this.#refusals.set(endpoint, new Moment()) };
-    if (!requestChannel) findRequestChannel();
   }
 
   accepts({ endpoint, call, key }) {
@@ -1098,6 +1215,9 @@ class Acquisition {
   batchEnded;
   /** The undo that is in flight: when it `began`, and the promise `done`. */
   undoing;
+  isUndoneInBackground = false;
+  /** If the caller has tried to release its lock: repeats that release, and resolves to whether it was confirmed. */
+  repeatRelease;
   /** The fencing token of the lock that the caller received. No work has begun under any other. */
   deliveredToken;
   #hasWarned = false;
@@ -1143,6 +1263,11 @@ class Acquisition {
   /** Whether the cluster may hold the lock for it, now or later. */
   get mayBeGranted() {
     return this.isUncertain || this.isGranted;
+  }
+
+  /** Whether a lease may remain that began before it was abandoned, or with a late request. */
+  get mayOutlast() {
+    return this.abandoned.ago < ABANDONED_MS + 1000 * this.timeout;
   }
 
   /** Whether no other call can have had a grant's secret. Nodes before 0.3, and responses without a key, don't say. */
@@ -1283,6 +1408,7 @@ let hasSecret;
 
 export class Gorilla {
   #endpoints;
+  #hostNames; // by endpoint
   #good = 0; // the endpoint that answered last
   #name;
   #slice;
@@ -1306,6 +1432,8 @@ export class Gorilla {
     if (isObject(endpoints) && options === undefined) [endpoints, options] = [undefined, endpoints];
     const { name, slice, ...tokens } = optionsOf(options, CLIENT_OPTIONS);
     this.#endpoints = endpointsOf(endpoints);
+    this.#hostNames = new Map(this.#endpoints.map((endpoint) => [endpoint, HostName.of(endpoint)]));
+    if (!requestChannel) findChannels();
     this.#name = name ?? variable("GORILLA_CLIENT_NAME");
     this.#slice = Number(slice ?? (variableMs("GORILLA_WAIT_SLICE") ?? SLICE_S * 1000) / 1000);
     this.#token = tokenSource(tokens);
@@ -1551,7 +1679,7 @@ export class Gorilla {
     // Only the grant has the label and the checkpoint.
     const [granted] = holdOf(body).leases;
     const [{ checkpoint }] = holdOf(/\d{16}/.test(text) ? parseExactly(text) : body).leases;
-    const abandon = () => this.#abandon(acquisition);
+    const abandon = (repeatRelease) => this.#abandon(Object.assign(acquisition, { repeatRelease }));
     const noteEnd = (releasing) => acquisition.isPrivate || this.#reusable.noteEnd(leases, releasing);
     const grant = { first: granted, leases, group, leaseMs, sent, checkpoint };
     return new Lock(this, grant, acquisition, { abandon, noteEnd }, this.#deadlineMs);
@@ -1612,17 +1740,17 @@ export class Gorilla {
       return;
     }
     this.#abandon(acquisition);
-    if (isPrivate) this.#undoInBackground(acquisition);
-    else if (hasPlace) this.#undo(acquisition);
+    if (isPrivate || hasPlace) this.#undo(acquisition);
     if (acquisition.batchEnded) this.#undoAfterBatch(acquisition);
   }
 
-  /** Remember that an acquisition may have a grant that nobody uses, so that it blocks no later one. */
+  /** An acquisition may have a grant that nobody uses. Free it in the background, or for a call that it blocks. */
   #abandon(acquisition) {
     acquisition.abandoned = new Moment();
     this.#abandoned.add(acquisition);
     const [oldest] = this.#abandoned;
     if (this.#abandoned.size > ABANDONED_MAX) this.#abandoned.delete(oldest);
+    if (acquisition.isPrivate && !acquisition.isUndoneInBackground) this.#undoInBackground(acquisition);
   }
 
   #abandonedAt(acquisition) {
@@ -1637,8 +1765,7 @@ export class Gorilla {
     if (acquisition.isPrivate) return;
     const isSame = (other) => !other.isPrivate && other.owner === acquisition.owner && other.overlaps(acquisition);
     // An instance that outlived its grant would only make copies of this process one holder.
-    const isUnresolved = ({ deliveredToken, abandoned, timeout }) =>
-      deliveredToken === undefined && abandoned.ago < ABANDONED_MS + 1000 * timeout;
+    const isUnresolved = ({ deliveredToken, mayOutlast }) => deliveredToken === undefined && mayOutlast;
     const predecessor = [...this.#abandoned].find((other) => isSame(other) && isUnresolved(other));
     if (!predecessor) return;
     this.#abandoned.delete(predecessor);
@@ -1660,38 +1787,53 @@ export class Gorilla {
     await this.#undo(acquisition);
   }
 
-  /** Undo at once, and again after longer and longer pauses: a request may arrive late, or an outage last. */
+  /** Undo until the cluster responds, and then after longer pauses, because a request may arrive late. */
   async #undoInBackground(acquisition) {
-    for (let ms = 500; acquisition.isPrivate && this.#abandoned.has(acquisition); ms *= 3) {
-      await this.#undo(acquisition);
-      if (ms > 2 * ABANDONED_MS) return;
+    acquisition.isUndoneInBackground = true;
+    for (let ms = UNDO_PAUSE_MS; acquisition.mayOutlast; ) {
       await idle(ms);
+      if (!this.#abandoned.has(acquisition)) break;
+      const hasResponse = await tryInBackground(() => this.#undo(acquisition));
+      ms = hasResponse ? Math.min(UNDO_PAUSE_MS_MAX, 2 * ms) : UNDO_PAUSE_MS;
     }
+    acquisition.isUndoneInBackground = false;
   }
 
   /**
    * Undo, or join the undo in flight unless it has stalled. A stalled one may go on at any time: it
    * acts as the abandoned holder, so it never gets the secret of a later call's lock.
+   * Return whether the cluster has responded.
    */
   async #undo(acquisition) {
     const earlier = acquisition.undoing;
-    if (earlier && (await waitAtMost(UNDO_STALL_MS - earlier.began.ago, earlier.done))) return;
+    if (earlier && (await waitAtMost(UNDO_STALL_MS - earlier.began.ago, earlier.done))) return earlier.done;
     if (acquisition.undoing === earlier) {
       const isFinal = () => !acquisition.mayBeGranted || acquisition.abandoned.ago > ABANDONED_MS;
       const done = this.#releaseUnused(acquisition)
-        .then(() => isFinal() && this.#abandoned.delete(acquisition))
-        .catch(() => undefined) // it stays abandoned, for the next undo
+        .catch((error) => error instanceof Refused || Promise.reject(error))
+        .then(() => {
+          if (isFinal()) this.#abandoned.delete(acquisition);
+          return true;
+        })
+        .catch(() => false) // it stays abandoned, for the next undo
         .finally(() => {
           if (acquisition.undoing?.done === done) acquisition.undoing = undefined;
         });
       acquisition.undoing = { began: new Moment(), done };
     }
-    await waitAtMost(DEADLINE_MS, acquisition.undoing?.done);
+    const done = acquisition.undoing?.done;
+    return (await waitAtMost(DEADLINE_MS, done)) && done;
   }
 
   /** Leave the queue, and release a grant that nobody else can be using: the same request returns its secret. */
   async #releaseUnused(acquisition) {
     const { kind, names, owner, path, instance, isGrant, isPrivate, headers } = acquisition;
+    if (acquisition.repeatRelease) {
+      // That release has the outcome of the work. If it is not confirmed, the hold may have an unknown secret.
+      const isConfirmed = await acquisition.repeatRelease();
+      acquisition.isGranted = false;
+      if (isConfirmed && !acquisition.isUncertain) return;
+    }
     const read = (name) => this.ask("GET", pathOf(name), { deadline: RELEASE_MS });
     const states = await Promise.all((kind === "any" ? names : [names[0]]).map(read));
     const isAmong = (list) => states.some(({ body }) => body[list].some((one) => isSameName(one.owner, owner)));
@@ -1701,15 +1843,11 @@ export class Gorilla {
     const timeout = Math.min(acquisition.timeout, 5);
     const body = () => ({ ...acquisition.body, timeout, wait, keepPlace: undefined });
     const internal = { numbered: new NumberedKey(instance), isExpected: isGrant, mayDropKey: () => true, headers };
-    try {
-      const { body: grant } = await this.ask("POST", path, { body, deadline: RELEASE_MS, [INTERNAL]: internal });
-      if (!isPrivate && !acquisition.isNew(grant)) return;
-      acquisition.isUndone = true;
-      const isUnused = holdOf(grant).leases[0].fencingToken !== acquisition.deliveredToken;
-      await this.#releaseGrant(grant, acquisition.hasLabel && isUnused ? NOT_STARTED : "");
-    } catch (error) {
-      if (!(error instanceof Refused)) throw error;
-    }
+    const { body: grant } = await this.ask("POST", path, { body, deadline: RELEASE_MS, [INTERNAL]: internal });
+    if (!isPrivate && !acquisition.isNew(grant)) return;
+    acquisition.isUndone = true;
+    const isUnused = holdOf(grant).leases[0].fencingToken !== acquisition.deliveredToken;
+    await this.#releaseGrant(grant, acquisition.hasLabel && isUnused ? NOT_STARTED : "");
   }
 
   /**
@@ -1831,14 +1969,19 @@ export class Gorilla {
     } catch (error) {
       return { why: `there is no access token: ${error?.message}` };
     }
-    const sendAlone = (leftMs) => this.#sendAlone(request, leftMs);
-    const verdict = await (this.#batcher.accepts(request) ? this.#batcher.send(request, sendAlone) : sendAlone(ms));
+    const hostName = this.#hostNames.get(endpoint);
+    const fallback = call.mayUseLastAddress && hostName?.mayNeedLastAddress ? hostName : undefined;
+    const sendAlone = (leftMs) => this.#sendAlone(request, leftMs, fallback);
+    const isBatched = !fallback && this.#batcher.accepts(request);
+    const verdict = await (isBatched ? this.#batcher.send(request, sendAlone) : sendAlone(ms));
+    if (verdict.hasNoResponse) hostName?.noteFailure(verdict.cause);
     // The Location of a redirect repeats the path, and so the lock's secret.
     const why = call.secret ? verdict.why?.replaceAll(call.secret, "…") : verdict.why;
     return { ...verdict, token: request.token, why };
   }
 
-  async #sendAlone(request, ms) {
+  /** `fallback` is the endpoint's HostName, if the request may go to its last address. */
+  async #sendAlone(request, ms, fallback) {
     const { endpoint, call, body } = request;
     const { method, signal, attempts } = call;
     const headers = headersOf(request, call.headers);
@@ -1850,6 +1993,8 @@ export class Gorilla {
     signal?.addEventListener("abort", abort);
     try {
       const options = { method, headers, body, redirect: "manual", signal: stop.signal };
+      const dispatcher = fallback && (await fallback.fallbackDispatcher(Math.min(LOOKUP_MS, ms / 2), stop.signal));
+      if (dispatcher) options.dispatcher = dispatcher;
       const response = await fetch(endpoint + call.path, options);
       const text = await response.text();
       return { ...verdictOf(response, text, method, call.isExpected), text };
@@ -1878,7 +2023,8 @@ function askAbout(gorilla, { leases: [lease], group }, method, query, options, i
   const path = (group ? groupPath(group) : leasePath(lease)) + query;
   const secret = group ?? lease.token;
   const lane = method === "PUT" ? EXTENSIONS : OTHER_WRITES;
-  const more = { secret, mayDropKey: () => true, lane: group ? undefined : lane }; // a batch has no groups
+  // A batch has no groups.
+  const more = { secret, mayDropKey: () => true, mayUseLastAddress: true, lane: group ? undefined : lane };
   return gorilla.ask(method, path, { ...options, [INTERNAL]: { ...internal, ...more } });
 }
 
@@ -1917,6 +2063,9 @@ const SUCCEEDED = "?outcome=succeeded";
 const NOT_STARTED = "?started=false"; // the hold doesn't count as an attempt
 const FAILED = "?failed=true"; // nodes of 0.2 know no other outcome, and those of 0.1 ignore it
 
+const isSameEnding = (first, second) =>
+  first.query === second.query && JSON.stringify(first.checkpoint) === JSON.stringify(second.checkpoint);
+
 export class Lock {
   #gorilla;
   #acquisition;
@@ -1945,6 +2094,8 @@ export class Lock {
   #mayBeReleased = false; // an earlier, different release request has an unknown outcome
   #isGone = false; // the cluster has said that the secret holds nothing
   #isReleased = false;
+  #isUnattended = false; // the program has had the result of its release, which the client now repeats
+  #unreported; // the ending that such a repetition has confirmed, until the program calls for it again
   #sequence = 0; // of the latest save that was begun
   #savedSequence = 0;
 
@@ -2007,7 +2158,7 @@ export class Lock {
     return this.#isReleased;
   }
 
-  /** Release the lock. Whether this call surely did; after false, call it again or let the lock expire. */
+  /** Release the lock. Whether that is sure; after false, the client goes on trying in the background. */
   async release(options) {
     const { failure, failed = failure !== undefined } = optionsOf(options, { failed: ANYTHING, failure: STRING });
     if (!this.#loss) this.#failure = failure ?? this.#failure;
@@ -2016,7 +2167,6 @@ export class Lock {
       return true;
     } catch (error) {
       if (!(error instanceof GorillaError)) throw error;
-      if (!this.#isReleased) this.#abandon();
       return false;
     }
   }
@@ -2077,9 +2227,10 @@ export class Lock {
       await this.#end(ending);
     } catch (error) {
       if (this.#isReleased && error instanceof LockLost) return value;
-      this.#abandon();
       if (error instanceof LockLost || ending.query === SUCCEEDED) throw error;
-      warn(`${this.resources.join(", ")} could not be released, and will expire: ${error.message}`);
+      warn(
+        `${this.resources.join(", ")} could not be released, and may stay held until its lease ends: ${error.message}`,
+      );
     }
     return value;
   }
@@ -2089,6 +2240,24 @@ export class Lock {
     this.remaining();
     this.#stop();
     this.#ending = ending;
+    return this.#queueEnd(ending).catch((error) => {
+      if (!this.#isReleased) this.#abandon(() => this.#repeatRelease());
+      throw error;
+    });
+  }
+
+  /** Resolve to whether the release is confirmed. Reject if it is worth another try. */
+  async #repeatRelease() {
+    this.#isUnattended = true;
+    try {
+      await this.#queueEnd({ ...this.#ending, isRepetition: true });
+    } catch (error) {
+      if (!this.#isGone && !refusalIn(error)) throw error;
+    }
+    return this.#isReleased;
+  }
+
+  #queueEnd(ending) {
     const released = this.#endInTurn(ending, this.#releasing);
     this.#releasing = Promise.allSettled([this.#releasing, released]);
     if (!this.#isGone) this.#noteEnd(this.#releasing.then(() => this.#isReleased));
@@ -2096,16 +2265,17 @@ export class Lock {
   }
 
   async #endInTurn(ending, earlier) {
-    const left = countdown(ending.query === SUCCEEDED ? this.#deadlineMs : RELEASE_MS);
+    const left = countdown(ending.query === SUCCEEDED && !ending.isRepetition ? this.#deadlineMs : RELEASE_MS);
     if (!(await waitAtMost(left(), earlier))) {
       throw this.#loss ?? new OutcomeUnknown("an earlier release has no response yet");
     }
-    if (this.#isReleased) throw new LockLost(this, "it was released");
+    if (this.#isReleased) return this.#reportRepetition(ending);
     if (!this.#loss) {
       try {
         await this.#sendRelease(ending, left);
         this.#isReleased = true;
-        if (this.#acquisition.isUncertain) this.#abandon(); // a late copy of its request may still be granted
+        if (ending.isRepetition) this.#unreported = ending;
+        else if (this.#acquisition.isUncertain) this.#abandon(); // a late copy of its request may still be granted
         return;
       } catch (error) {
         if (!this.#loss) throw error;
@@ -2116,10 +2286,18 @@ export class Lock {
     throw this.#loss;
   }
 
+  /** A program that repeats its release succeeds once, even if the background was faster. */
+  #reportRepetition(ending) {
+    const done = this.#unreported;
+    const isDone = done && (ending.query !== SUCCEEDED || isSameEnding(done, ending));
+    if (!isDone || ending.isRepetition) throw new LockLost(this, "it was released");
+    this.#unreported = undefined;
+  }
+
   async #sendRelease({ query, checkpoint, needsAll }, left = countdown(RELEASE_MS)) {
     await this.#settleExtension(left);
     const earlier = this.#release;
-    if (earlier?.query !== query || JSON.stringify(earlier.checkpoint) !== JSON.stringify(checkpoint)) {
+    if (!earlier || !isSameEnding(earlier, { query, checkpoint })) {
       this.#mayBeReleased ||= earlier?.request.attempts.isUncertain ?? false;
       const body = checkpoint === undefined ? undefined : { ...this.#numbered(checkpoint), release: true };
       earlier?.request.numbered.freeSlot();
@@ -2179,7 +2357,8 @@ export class Lock {
     const [lease] = this.#leases;
     const isExpected = (saved) =>
       isSameName(saved.resource, lease.resource) && saved.fencingToken === lease.fencingToken && "savedAt" in saved;
-    const internal = { ...request, isExpected, mayDropKey: () => true, secret: lease.token };
+    const mayUseLastAddress = body.release === true;
+    const internal = { ...request, isExpected, mayDropKey: () => true, mayUseLastAddress, secret: lease.token };
     const path = `${leasePath(lease)}/checkpoint${query}`;
     const { body: saved } = await this.#gorilla.ask("PUT", path, { body: () => body, ...limits, [INTERNAL]: internal });
     if (body.sequence < this.#savedSequence) return;
@@ -2245,8 +2424,10 @@ export class Lock {
       this.#loss = error;
       this.#stop();
       this.#cancelling.abort();
-      this.#aborting.abort(error);
-      this.#reject(error);
+      if (!this.#isUnattended) {
+        this.#aborting.abort(error);
+        this.#reject(error);
+      }
       if (!this.#isGone) this.#noteEnd();
       // The other locks of a group may last much longer.
       if (this.#group && !keepsGroup) this.release();

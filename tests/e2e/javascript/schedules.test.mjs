@@ -178,7 +178,7 @@ test("a grant that the caller never received is no attempt", async (t) => {
   }
 });
 
-test("a run whose release has failed is an attempt, although a cleanup releases it", async (t) => {
+test("the next call for a job first repeats the release that records a success", async (t) => {
   process.env.GORILLA_DEADLINE = "300ms";
   const [[proxy, client], resource] = [await proxied(t), fresh("used")];
   delete process.env.GORILLA_DEADLINE;
@@ -186,7 +186,7 @@ test("a run whose release has failed is an attempt, although a cleanup releases 
   assert.equal(await outcomeOf(client.runOnce(resource, options, () => (proxy.isDown = true))), "Unavailable");
   proxy.isDown = false;
 
-  assert.equal(await outcomeOf(client.runOnce(resource, options, never)), "attempts_exhausted");
+  assert.equal((await client.runOnce(resource, options, never)).ran, false);
 });
 
 test("in an outage, only the newest start of a job waits on, and then runs", { timeout: 60_000 }, async (t) => {

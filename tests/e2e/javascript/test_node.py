@@ -140,6 +140,20 @@ def test_javascript_tests_of_batches_pass(project, environment):
     assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
 
 
+def test_javascript_tests_of_kept_and_unused_locks_pass(project, environment, tmp_path):
+    certificates = Certificates(tmp_path)
+    cert, key = certificates.issue("node", "localhost")
+    other_cert, other_key = certificates.issue("other", "127.0.0.1", "other.invalid")
+    paths = {"CERT": cert, "KEY": key, "OTHER_CERT": other_cert, "OTHER_KEY": other_key}
+    variables = {**environment, **paths, "NODE_EXTRA_CA_CERTS": certificates.ca}
+    cases = project / "liveness.test.mjs"
+
+    printed = run(needs.program("node"), "--test-force-exit", cases, env=variables)
+
+    count = len(re.findall(r"(?m)^test\(", cases.read_text(encoding="utf-8")))
+    assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
+
+
 def test_the_package_has_a_readme(project):
     assert (project / "node_modules" / "gorilla-lock" / "README.md").is_file()
 
