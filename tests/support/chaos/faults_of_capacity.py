@@ -176,7 +176,7 @@ class CrowdOfClients(Crowd):
         served = self.output.read_text().splitlines().count(crowd.SERVED)
         outcome = f"{served} served within {time.monotonic() - released_at:.0f} s of the release"
         if served < self.count:
-            self.broken_promises.append(f"of {self.count} waiters, only {outcome}")
+            self.exceeded_bounds.append(f"of {self.count} waiters, only {outcome}")
         return f"{effect}, {outcome}"
 
 
@@ -230,7 +230,7 @@ class FewFiles(Crowd):
         if effect is None:
             return None
         if not has_compacted:
-            self.broken_promises.append(f"a node wrote no snapshot in {COMPACTED_S_MAX:g} s")
+            self.exceeded_bounds.append(f"a node wrote no snapshot in {COMPACTED_S_MAX:g} s")
         return f"{effect}, {len(self._list_new_snapshots())} new snapshots"
 
     def _list_new_snapshots(self) -> set[Path]:

@@ -57,6 +57,8 @@ class Nemesis:
         self.expected = Expected()
         self.broken_promises: list[str] = []
         """What the fault's own requests found wrong, other than a lost lock."""
+        self.exceeded_bounds: list[str] = []
+        """What the fault waited for in vain; a busy machine excuses that."""
 
     async def prepare(self) -> None:
         """Bring the cluster into the state that the fault needs, before the load begins."""

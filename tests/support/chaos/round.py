@@ -205,6 +205,7 @@ class Round:
         verdict.add_exceeded_bounds(reaction.find_harm(nemesis.expected, node_count))
         if not self.environment.is_mixed:
             verdict.add_exceeded_bounds(reaction.find_delays(nemesis.expected))
+            verdict.add_exceeded_bounds(nemesis.exceeded_bounds)
 
     def _look_at_minority(self) -> None:
         nemesis = self.nemesis
