@@ -83,7 +83,7 @@ SEEDS = {
     "everything5": 2,
 }
 # Seeds that once failed: a checker was too strict, or the network stayed slow after the faults.
-ONCE_BROKEN = [("everything", 100_019), ("backlog5", 100_040), ("backlog", 100_530)]
+ONCE_BROKEN = [("everything", 100_019), ("backlog5", 100_040), ("backlog", 100_530), ("lying", 11)]
 RUNS = [(profile, seed) for profile, count in SEEDS.items() for seed in range(1, count + 1)]
 RUNS += ONCE_BROKEN
 

@@ -235,7 +235,6 @@ class World(RequestCarrier):
         return (
             len(self.leaders()) == 1
             and all(node.is_up and not node.machine.clock.ahead_s for node in self.nodes.values())
-            and not any(node.is_lagging for node in self.nodes.values())
             and not any(operator.is_busy for operator in self.operators)
             and not any(one in self.nodes for one in self.removed())
         )
@@ -248,6 +247,10 @@ class World(RequestCarrier):
         while self.scheduler.now < end and not self._is_healthy():
             self.scheduler.run(self.scheduler.now + SETTLE_STEP_S, self._has_failed)
         self.scheduler.run(self.scheduler.now + RECOVERY_S, self._has_failed)
+        # A follower stays aside for some seconds after it has last lagged.
+        end = self.scheduler.now + self.profile.settle_s_max
+        while self.scheduler.now < end and not all(node.keeps_up for node in self.nodes.values()):
+            self.scheduler.run(self.scheduler.now + SETTLE_STEP_S, self._has_failed)
         self._drop_policies()
         self.history.calm_from = self.scheduler.now
         self.recording.hang(self.profile.calm_s)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
+from gorilla.consensus.pace.lag import NOTABLE_LAG_S
 from gorilla.consensus.peers.handshake import RefusalReason
 from gorilla.consensus.raft.membership import MembershipChangeRefusedError
 from gorilla.consensus.raft.reads import OnReadPoint
@@ -118,6 +119,12 @@ class SimNode:
     def is_up(self) -> bool:
         """Whether a process runs (paused or not)."""
         return self.process is not None
+
+    @property
+    def keeps_up(self) -> bool:
+        """Whether the node has neither stepped aside, nor a lag for which it soon may."""
+        lag_s = self.process.engine.pace.status.lag_s if self.process else None
+        return not self.is_lagging and (lag_s or 0.0) <= NOTABLE_LAG_S
 
     @property
     def loop(self) -> NodeLoop:
