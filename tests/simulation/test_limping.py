@@ -67,7 +67,7 @@ def connect(cluster: LimpingCluster, owner: str, node: str) -> Caller:
     [
         (3, "in", 0.2),
         (3, "out", 0.1),
-        (3, "out", 0.3),
+        long(3, "out", 0.3),
         long(3, "in", 0.1),
         long(5, "in", 0.2),
         long(5, "out", 0.2),
