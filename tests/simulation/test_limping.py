@@ -11,7 +11,7 @@ from itertools import pairwise
 
 import pytest
 
-from gorilla.config.sections import JournalSection
+from gorilla.config.sections import ConsensusSection, JournalSection
 from gorilla.consensus.pace import handovers
 from tests.support.selection import long, sized
 from tests.support.sim.patching import replaced
@@ -145,6 +145,17 @@ def test_a_follower_with_slow_syncs_but_little_lag_stays_ready():
 
 
 # A slow leader
+
+
+def test_a_pause_that_the_configured_timeouts_tolerate_moves_no_leadership():
+    timing = ConsensusSection(
+        election_timeout_ms_min=4_000, election_timeout_ms_max=5_000, leader_fallback_ms=4_500
+    )
+    with busy_cluster(consensus=timing) as (cluster, _holders):
+        cluster.nodes[cluster.leader].machine.block(2.9)
+        cluster.wait(6)
+
+        assert_nobody_stepped_aside(cluster)
 
 
 @pytest.mark.parametrize(

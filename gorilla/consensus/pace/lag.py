@@ -95,7 +95,7 @@ class LagJudge:
     """
 
     def __init__(self) -> None:
-        self.samples = RecentSamples(count=2, span_s=1.0)
+        self._samples = RecentSamples(count=2, span_s=1.0)
         self.is_lagging = False
         self._aside_until_s = -math.inf
 
@@ -105,8 +105,8 @@ class LagJudge:
 
     def judge(self, now_s: float, lag_s: float, majority_lag_s: float) -> None:
         """Take a sample of this node's lag, and update :attr:`is_lagging`."""
-        self.samples.add(now_s, lag_s)
-        if self.samples.lasting > max(LAG_S_MAX, SLOWER_FACTOR * majority_lag_s):
+        self._samples.add(now_s, lag_s)
+        if self._samples.lasting > max(LAG_S_MAX, SLOWER_FACTOR * majority_lag_s):
             self._aside_until_s = now_s + ASIDE_S_MIN
             self.is_lagging = True
         else:

@@ -10,6 +10,10 @@ from gorilla.consensus.pace.samples import SAMPLE_INTERVAL_S, SLOWER_FACTOR, Rec
 SAMPLE_GAP_S_MAX: Final = SAMPLE_INTERVAL_S + 0.15
 """A longer time between two samples shows that this node is slow or busy itself (seconds)."""
 
+SILENCE_S_MAX: Final = 1.2
+"""A leader that has been silent for longer is paused rather than slow (seconds). The election
+timeouts decide about it, and an operator may have raised them to tolerate its pauses."""
+
 TEST_INTERVAL_S: Final = 2.0
 """Minimum time between two tests of the link to another follower (seconds)."""
 
@@ -46,16 +50,23 @@ class LeaderSuspicion:
         self._failed_tests = 0
         self._plain_round_trip_s = 0.0
         self._sample_gaps = RecentSamples(count=2, span_s=1.0)
+        self._delays = RecentSamples(count=2, span_s=1.0)
         self._sampled_s: float | None = None
 
-    def record_sample(self, now_s: float, lag_s: float) -> None:
-        """Record that this node ran at this time, and count the leader's bytes while it lags."""
+    def record_sample(self, now_s: float, lag_s: float, silence_s: float) -> None:
+        """Record this node's lag and the leader's silence, and count bytes during a lag."""
+        self._delays.add(now_s, lag_s if silence_s <= SILENCE_S_MAX else 0.0)
         if self._sampled_s is not None:
             self._sample_gaps.add(now_s, now_s - self._sampled_s)
         self._sampled_s = now_s
         if not self.is_counting:
             self._received_bytes, self._counting_since_s = 0, now_s
         self.is_counting = lag_s > 0
+
+    @property
+    def is_leader_late(self) -> bool:
+        """Whether the leader's messages keep arriving, but have been late for a while."""
+        return self._delays.lasting > NOTABLE_LAG_S
 
     def count_bytes(self, size: int) -> None:
         self._received_bytes += size
@@ -86,10 +97,10 @@ class LeaderSuspicion:
         """Stop waiting for the reply to a test, because its connection may have broken."""
         self._is_testing = False
 
-    def suspects_leader(self, now_s: float, lasting_lag_s: float, sync_s: float) -> bool:
+    def suspects_leader(self, now_s: float, sync_s: float) -> bool:
         """Return whether the lag is explained neither by this node nor by the whole network."""
         has_faster_link = now_s - self._passed_s < 2 * TEST_INTERVAL_S
         longest_gap_s = self._sample_gaps.highest or math.inf
         is_prompt = longest_gap_s <= SAMPLE_GAP_S_MAX and sync_s <= SYNC_S_MAX
-        is_late = lasting_lag_s > max(NOTABLE_LAG_S, SLOWER_FACTOR * self._plain_round_trip_s)
-        return has_faster_link and is_prompt and is_late
+        exceeds_distance = self._delays.lasting > SLOWER_FACTOR * self._plain_round_trip_s
+        return self.is_leader_late and exceeds_distance and has_faster_link and is_prompt

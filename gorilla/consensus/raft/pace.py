@@ -214,8 +214,7 @@ class PaceMonitor:
         return self._meter.measure(self._real_s, self._core.raftLastApplied)
 
     def _suspects_leader(self) -> bool:
-        lag_s, sync_s = self._judge.samples.lasting, self._syncs.highest or 0.0
-        return self.suspicion.suspects_leader(self._real_s, lag_s, sync_s)
+        return self.suspicion.suspects_leader(self._real_s, self._syncs.highest or 0.0)
 
     def _build_reply(self, query: Query) -> Reply:
         lag_s = None if self._judge.is_lagging else self._measure_lag()
@@ -237,7 +236,8 @@ class PaceMonitor:
         return find_majority_lag_s([leader_lag_s, *lags_s], self._quorum)
 
     def _send_signals(self, now_s: float, leader: str, lag_s: float) -> None:
-        self.suspicion.record_sample(now_s, lag_s)
+        silence_s = self._links.seconds_since_contact(leader)
+        self.suspicion.record_sample(now_s, lag_s, math.inf if silence_s is None else silence_s)
         self._meter.record_stamp(now_s)
         report = Report(
             stamp=now_s,
@@ -252,7 +252,7 @@ class PaceMonitor:
             return
         for peer in self._other_followers():
             self._send(peer, build_signal_message(Query(self._core.now)))
-        if self._judge.samples.lasting > NOTABLE_LAG_S and not self._core.has_unapplied_entries:
+        if self.suspicion.is_leader_late and not self._core.has_unapplied_entries:
             self._test_link(now_s)
         if report.suspects_leader:
             self._dismiss_if_majority_agrees(now_s)

@@ -63,7 +63,7 @@ def leader_never_suspected() -> AbstractContextManager[None]:
 def leader_always_blamed() -> AbstractContextManager[None]:
     """Suspect the leader for any lag, without a test of the follower's own link."""
     return replaced(
-        LeaderSuspicion, suspects_leader=lambda _self, _now_s, lag_s, _sync_s: lag_s > 1
+        LeaderSuspicion, suspects_leader=lambda self, _now_s, _sync_s: self._delays.lasting > 1
     )
 
 

@@ -161,41 +161,41 @@ def test_the_time_as_a_follower_is_no_quiet_period():
     assert pauses.handovers.count == 4
 
 
-def suspicion_after_test(round_trip_s, step_s=0.25, plain_round_trip_s=0.0):
+def suspects_leader(
+    *, lag_s=0.7, silence_s=0.1, step_s=0.25, plain_s=0.0, padded_s=0.01, sync_s=0.001, now_s=2.5
+):
     suspicion = LeaderSuspicion()
-    for now_s in sample_times(0, 2, step_s):
-        suspicion.record_sample(now_s, lag_s=1.0)
-    assert suspicion.start_test_if_due(2.0, 2, plain_round_trip_s) == TEST_BYTES_MIN
-    suspicion.finish_test(2.0 + round_trip_s, round_trip_s)
-    return suspicion
+    for sampled_s in sample_times(0, 2, step_s):
+        suspicion.record_sample(sampled_s, lag_s, silence_s)
+    assert suspicion.start_test_if_due(2.0, 2, plain_s) == TEST_BYTES_MIN
+    suspicion.finish_test(2.0 + padded_s, padded_s)
+    return suspicion.suspects_leader(now_s, sync_s)
 
 
-def test_a_prompt_follower_with_a_fast_link_suspects_the_leader_for_a_while():
-    suspicion = suspicion_after_test(0.01)
-    assert suspicion.suspects_leader(2.5, lasting_lag_s=0.7, sync_s=0.001)
-    assert not suspicion.suspects_leader(2.5, lasting_lag_s=0.4, sync_s=0.001)
-    assert not suspicion.suspects_leader(7.0, lasting_lag_s=0.7, sync_s=0.001)
+def test_a_prompt_follower_with_a_fast_link_suspects_a_late_leader():
+    assert suspects_leader()
+    assert suspects_leader(lag_s=1.5, plain_s=0.3, padded_s=0.31)
 
 
-@pytest.mark.parametrize(
-    ("round_trip_s", "step_s", "sync_s"),
-    [(0.3, 0.25, 0.001), (0.01, 0.5, 0.001), (0.01, 0.25, 0.15)],
-    ids=["link", "processor", "disk"],
-)
-def test_a_follower_that_is_slow_itself_does_not_suspect_the_leader(round_trip_s, step_s, sync_s):
-    suspicion = suspicion_after_test(round_trip_s, step_s)
-    assert not suspicion.suspects_leader(2.5, lasting_lag_s=3.0, sync_s=sync_s)
+OTHER_EXPLANATIONS = {
+    "little lag": {"lag_s": 0.4},
+    "a paused leader": {"lag_s": 3.0, "silence_s": 3.0},
+    "an old test": {"now_s": 7.0},
+    "a slow link": {"padded_s": 0.3},
+    "a slow processor": {"step_s": 0.5},
+    "a slow disk": {"sync_s": 0.15},
+    "distance": {"lag_s": 1.0, "plain_s": 0.3, "padded_s": 0.31},
+}
 
 
-def test_a_lag_that_the_distance_between_the_followers_explains_is_not_the_leaders_fault():
-    suspicion = suspicion_after_test(0.31, plain_round_trip_s=0.3)
-    assert not suspicion.suspects_leader(2.5, lasting_lag_s=1.0, sync_s=0.001)
-    assert suspicion.suspects_leader(2.5, lasting_lag_s=1.5, sync_s=0.001)
+@pytest.mark.parametrize("explanation", OTHER_EXPLANATIONS)
+def test_a_follower_does_not_suspect_the_leader_without_all_the_evidence(explanation):
+    assert not suspects_leader(**OTHER_EXPLANATIONS[explanation])
 
 
 def test_link_tests_are_rare_and_sized_by_the_leaders_traffic():
     suspicion = LeaderSuspicion()
-    suspicion.record_sample(0.0, lag_s=1.0)
+    suspicion.record_sample(0.0, lag_s=1.0, silence_s=0.0)
     sizes = []
     for now_s, received in ((1, 10_000), (2, 10_000), (3, 10_000), (5, 10_000_000)):
         suspicion.count_bytes(received)
@@ -206,7 +206,7 @@ def test_link_tests_are_rare_and_sized_by_the_leaders_traffic():
 
 def test_link_tests_do_not_pile_up_on_a_slow_link():
     suspicion = LeaderSuspicion()
-    suspicion.record_sample(0.0, lag_s=1.0)
+    suspicion.record_sample(0.0, lag_s=1.0, silence_s=0.0)
     assert suspicion.start_test_if_due(1.0, follower_count=2)
     assert not suspicion.start_test_if_due(9.0, follower_count=2)
 
