@@ -12,7 +12,7 @@ from benchmarks.calm.asker import HttpConnection
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN
 from tests.support.cluster.nodes import Nodes
 
-OPENED_A_SECOND: Final = 2_000
+OPENED_A_SECOND: Final = 500
 CROWD_WAIT_S: Final = 240
 
 Address = tuple[str, int]

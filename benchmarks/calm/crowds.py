@@ -143,7 +143,8 @@ def connections(nodes: Nodes, watch: Watch) -> str:
         while time.monotonic() < until_s:
             try:
                 asker = await connect_to(address)
-                code, _ = await acquire(asker, crowded_lock(address), f"excess-{number}", 1)
+                lock = crowded_lock(address)
+                code, _ = await acquire(asker, lock, f"excess-{number}-at-{lock}", 1)
                 counts[code] += 1
                 asker.transport.close()
             except OSError:
@@ -153,6 +154,7 @@ def connections(nodes: Nodes, watch: Watch) -> str:
     async def go() -> None:
         places = addresses(nodes)
         async with crowded(nodes, len(places) * CONNECTIONS_MAX):
+            await asyncio.sleep(SECONDS)  # until the first, short polls are over
             watch.begin()
             insisting = [insist(place, n) for place in places for n in range(TOO_MANY)]
             await asyncio.gather(*insisting)
