@@ -543,6 +543,14 @@ class HoldBase(HoldView):
 
     # Notifications to the program
 
+    def _held_locks(self) -> "list[HoldBase]":
+        """Return the locks that are held in this hold; only a session has any."""
+        return []
+
+    @property
+    def _has_lock_in_block(self) -> bool:
+        return any(held._has_open_block for held in self._held_locks())
+
     def _report_loss_or_reschedule(self) -> None:
         """Report the hold's loss if it is lost; otherwise have the keeper re-check it at once."""
         if (lost := self.lost) is not None:

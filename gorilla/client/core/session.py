@@ -152,11 +152,7 @@ class SessionBase(HoldBase):
         now_s = self._requester.now_s()
         return [lock for lock in self._extenders if lock.hold.remote.is_open(now_s)]
 
-    @property
-    def _has_lock_in_block(self) -> bool:
-        with self._guard:
-            return any(held._has_open_block for held in self._locks)
-
+    @override
     def _held_locks(self) -> list[HoldBase]:
         # Return a copy, because other threads may be adding locks.
         with self._guard:

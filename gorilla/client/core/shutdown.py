@@ -7,7 +7,7 @@ instead, and the block releases it at its end. The end of a session follows the 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final
 
 from gorilla import keep_old_names
 from gorilla.client.core.cleanup import CLEANUP_TIMEOUT_S, is_interruption
@@ -31,9 +31,6 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.client.log import log
-
-if TYPE_CHECKING:
-    from gorilla.client.core.session import SessionBase
 
 PENDING_ACQUIRES_TIMEOUT_S: Final = CLEANUP_TIMEOUT_S + 0.5
 """Maximum wait for acquire calls that are in flight (seconds)."""
@@ -59,7 +56,7 @@ async def release_all(
     registry.keeper.abandon_leftovers()
     await _wait_for_acquires(requester, registry)
     registry.is_closed, registry.reconnect = True, reconnect
-    sessions = cast("list[SessionBase]", registry.sessions())
+    sessions = registry.sessions()
     for held in _find_holds_of_open_blocks(registry.locks(), sessions):
         await held._abandon(LossReason.CLOSED)
     releases = _BulkRelease(requester, registry, "its client was closed")
@@ -86,7 +83,7 @@ async def release_locks_of_session(
 
 
 def _find_holds_of_open_blocks(
-    locks: Sequence[HoldBase], sessions: Sequence["SessionBase"]
+    locks: Sequence[HoldBase], sessions: Sequence[HoldBase]
 ) -> list[HoldBase]:
     """Return the holds that open blocks rely on; a session's block relies on all its locks."""
     found = [held for held in locks if held._has_open_block]
