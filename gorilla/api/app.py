@@ -42,6 +42,7 @@ class Api:
             limits=self._deps.limits,
             metrics=self._metrics,
             proposals=self._deps.commands.proposals,
+            keeps_places=lambda: self._deps.locks.waits.keeps_any_place,
         )
 
     async def handle(self, request: Request) -> Response:

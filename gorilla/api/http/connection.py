@@ -3,7 +3,7 @@
 An idle connection has no task and no timer. A sweep checks all deadlines once a second.
 
 Near the limit, the server is *crowded*, and closes the connections that matter least. Beyond the
-limit, it still serves one request on a connection if a holder or a monitor may have sent it.
+limit, it still serves one request on a connection if a holder, waiter or monitor may have sent it.
 """
 
 import asyncio
@@ -63,6 +63,8 @@ _ESSENTIAL_REQUEST_PREFIXES: Final = (
 )
 """How extensions, releases and the requests of monitors begin."""
 
+_ACQUIRE_PREFIXES: Final = (b"POST /api/v1/locks", b"POST /api/v1/any-lock")
+
 _FIRST_ERROR_STATUS: Final = 400
 _READS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
 
@@ -87,8 +89,10 @@ class ConnectionRegistry:
         limits: HttpLimits,
         metrics: RequestMetrics,
         proposals: Proposals,
+        keeps_places: Callable[[], bool],
     ) -> None:
         self.handler = handler
+        self.keeps_places = keeps_places
         self.limits = limits
         self.metrics = metrics
         self.headers = CommonHeaders(node)
@@ -329,7 +333,9 @@ class Connection(ByteChannel):
 
     def _shed_if_overloaded(self) -> bool:
         """At capacity, refuse an acquire without parsing it; return True if it was refused."""
-        if self._is_reserved or self.is_full or self._is_last:
+        if self._is_reserved or self.is_full:
+            return False
+        if self._is_last and self.limits.keep_alive_s > 0:  # it is being closed to make room
             return False
         shedding = self._shared.shedding
         # Reserving for a request that is not an acquire is harmless: the reservation ends when the
@@ -494,7 +500,9 @@ class _ExcessConnection(RefusedConnection):
         connections, transport = self._connections, self._transport
         is_first = not self._has_responded and transport is not None and not transport.is_closing()
         has_room = connections.count < connections.limits.connections_max + REFUSED_CONNECTIONS_MAX
-        if is_first and has_room and data.startswith(_ESSENTIAL_REQUEST_PREFIXES):
+        may_resume_wait = data.startswith(_ACQUIRE_PREFIXES) and connections.keeps_places()
+        is_essential = may_resume_wait or data.startswith(_ESSENTIAL_REQUEST_PREFIXES)
+        if is_first and has_room and is_essential:
             assert transport is not None
             del self._refused[self]
             Connection(connections, is_reserved=False).serve_only_request(transport, data)

@@ -1,6 +1,7 @@
 """The public interface of a node's HTTP server: listen, drain and close."""
 
 import asyncio
+from collections.abc import Callable
 
 from gorilla.api.http.connection import ConnectionRegistry
 from gorilla.api.http.limits import HttpLimits
@@ -27,6 +28,7 @@ class HttpServer:
         limits: HttpLimits,
         metrics: RequestMetrics,
         proposals: Proposals,
+        keeps_places: Callable[[], bool],
     ) -> None:
         """Create the server without opening a socket.
 
@@ -36,11 +38,15 @@ class HttpServer:
             limits: The limits for clients.
             metrics: Counts the requests that never reach the handler.
             proposals: The pending Raft proposals, whose queue determines when acquires are shed.
+            keeps_places: Returns whether a waiter is expected back; acquires are then handled even
+                beyond the limit of connections.
 
         """
         self.port = 0
         """The actual listening port, also if port 0 was requested."""
-        self._connections = ConnectionRegistry(handler, node, limits, metrics, proposals)
+        self._connections = ConnectionRegistry(
+            handler, node, limits, metrics, proposals, keeps_places
+        )
         self._listener: SocketListener | None = None
 
     @property

@@ -245,6 +245,10 @@ class Waits:
         """Number of callers that wait at this node, or whose places it keeps between requests."""
         return len(self._calls) + len(self._kept)
 
+    @property
+    def keeps_any_place(self) -> bool:
+        return bool(self._kept)
+
     def keeps_place(self, secret: str) -> bool:
         """Return whether this node keeps the place of the wait with this secret."""
         return secret in self._kept

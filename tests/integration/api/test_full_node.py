@@ -141,6 +141,22 @@ async def test_a_waiter_whose_place_the_node_keeps_is_always_admitted():
         assert full.waits.place_count == len(full.waits) == 2
 
 
+async def test_a_waiter_whose_place_is_kept_is_admitted_beyond_the_limit_of_connections():
+    async with full_node() as full:
+        for _ in range(LIMITS.connections_max - 1):
+            await full.send(b"GET")
+        await until(lambda: len(full.api.connections.open) == LIMITS.connections_max - 1)
+        assert (await full.ask(wait("second", wait=0.01, keepPlace=5))).status == 409
+        await until(lambda: full.api.server.connection_count < LIMITS.connections_max)
+        await full.send(b"GET")
+        await until(lambda: len(full.api.connections.open) == LIMITS.connections_max)
+        assert (await full.ask(request("GET", LOCK))).status == 503
+
+        await full.queue(wait("second"))
+
+        assert full.waits.place_count == len(full.waits) == 1
+
+
 async def test_overload_sheds_newcomers_but_not_a_waiter_that_has_a_place():
     async with full_node(HttpLimits()) as full:
         node = full.api.node
