@@ -113,6 +113,10 @@ class StorageUnavailableError(ArchiveError):
     """The database is unreachable, refused the connection or timed out; the message says which."""
 
 
+class StatementTimeoutError(StorageUnavailableError):
+    """The database cancelled a statement that took too long."""
+
+
 class SchemaOutdatedError(ArchiveError, SharedCauseError):
     """The database schema is older or newer than the one that this release needs."""
 

@@ -24,7 +24,7 @@ from gorilla.storage.rows import (
     records_to_json,
     row_to_record,
 )
-from gorilla.storage.tables import history_audit as audit
+from gorilla.storage.tables import history_audit as audit, is_of_cluster
 from gorilla.wire.names import unicode_spellings
 
 _AUDIT_ROW_SOURCE: Final = JsonRowSource(audit.c)
@@ -68,7 +68,7 @@ class PostgresAudit:
             )
             rows: list[Row[Any]] = []
             for one in lineage:  # only within one cluster does the index give the order
-                rows += await connection.execute(wanted.where(audit.c.cluster_id == one))
+                rows += await connection.execute(wanted.where(is_of_cluster(audit, one)))
             since_ms = await history_search.read_complete_since_ms(
                 connection, parts, self._history.keep_rows, query.kinds
             )

@@ -1,6 +1,7 @@
 """PostgreSQL connections: URL parsing, timeouts, and error messages with advice."""
 
 import asyncio
+import re
 import ssl
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -30,6 +31,7 @@ from gorilla.service.errors import (
     ArchiveError,
     ForeignDatabaseError,
     SchemaOutdatedError,
+    StatementTimeoutError,
     StorageUnavailableError,
 )
 
@@ -41,6 +43,10 @@ CA_BUNDLE_PATHS: Final = (
 )
 """Locations of the system's CA bundle on common platforms."""
 
+_READ_ONLY_REASON: Final = "is read-only: it is a standby, or default_transaction_read_only is on"
+_STANDBY_REASON: Final = "is a standby: promote it, or wait for the failover"
+_UNRESOLVED_REASON: Final = "has a host name that can't be resolved"
+
 # Connection failures have no SQLSTATE, only libpq's message. The server's language is C or English
 # in every deployment we ship; for any other message, the driver's own text is shown.
 _REASONS_BY_MESSAGE: Final = (
@@ -48,14 +54,22 @@ _REASONS_BY_MESSAGE: Final = (
     ("no password supplied", "requires a password: set it in GORILLA_DATABASE_URL"),
     ("no pg_hba.conf entry", "does not accept this host: check pg_hba.conf on the server"),
     ("too many clients", "has no free connection: raise max_connections or close some"),
+    ("server is in hot standby mode", _STANDBY_REASON),
+    ("hot standby mode is disabled", _STANDBY_REASON),
+    ("session is read-only", _READ_ONLY_REASON),
     ("the database system is", "is starting or stopping; another attempt follows"),
     ("connection refused", "refuses the connection: is PostgreSQL running there?"),
     ("no such file", "has no socket at this path: is PostgreSQL running?"),
     ("timeout", "does not respond in time: can it be reached from here?"),
-    ("could not translate host name", "has a host name that can't be resolved"),
-    ("failed to resolve host", "has a host name that can't be resolved"),
-    ("name or service not known", "has a host name that can't be resolved"),
+    ("could not translate host name", _UNRESOLVED_REASON),
+    ("failed to resolve host", _UNRESOLVED_REASON),
+    ("name or service not known", _UNRESOLVED_REASON),
 )
+
+_FAILED_ATTEMPT: Final = re.compile(
+    r"^- host: '?(.*?)'?, port: '?(.*?)'?, hostaddr: '?(.*?)'?: ", re.MULTILINE
+)
+"""How psycopg introduces the error of each address that it tried, if it tried several."""
 
 _MISSING_SCHEMA_SQLSTATES: Final = frozenset({"42P01", "42703", "3F000"})
 
@@ -75,6 +89,9 @@ waited for a lock sees the previous holder's writes."""
 
 READ_ONLY_SQLSTATE: Final = "25006"
 """SQLSTATE of a write that a standby, or a server in read-only mode, refuses."""
+
+LOCK_TIMEOUT_SQLSTATE: Final = "55P03"
+_STATEMENT_TIMEOUT_SQLSTATE: Final = "57014"
 
 DEDICATED_DATABASE_HINT: Final = (
     "create a database or a schema for Gorilla alone, and set it in GORILLA_DATABASE_URL "
@@ -239,7 +256,7 @@ def _find_ca_bundle() -> str:
 
 
 _REASONS_BY_SQLSTATE: Final = {
-    READ_ONLY_SQLSTATE: "is read-only: it is a standby, or default_transaction_read_only is on",
+    READ_ONLY_SQLSTATE: _READ_ONLY_REASON,
     "28P01": "refuses the user or password: check GORILLA_DATABASE_URL",
     "3D000": "does not exist on the server: create it first",
     "42501": "does not give this user the required rights on the tables",
@@ -247,8 +264,7 @@ _REASONS_BY_SQLSTATE: Final = {
         f"has another program's table with the name of one of Gorilla's: {DEDICATED_DATABASE_HINT}"
     ),
     "53100": "has no disk space left",
-    "57014": "took longer than the statement timeout",
-    "55P03": "is waiting for a lock that another connection holds",
+    LOCK_TIMEOUT_SQLSTATE: "is waiting for a lock that another connection holds",
 }
 
 
@@ -278,12 +294,53 @@ def to_archive_error(error: Exception, url: URL) -> ArchiveError:
         return SchemaOutdatedError(
             f"{where} lacks this release's tables: run `make migrate` (or `gorillad migrate`)"
         )
-    text = str(cause)
-    reason = _REASONS_BY_SQLSTATE.get(state or "") or _reason_from_message(text)
-    if reason is not None:
-        return StorageUnavailableError(f"{where} {reason}")
-    first = next((line.strip() for line in text.splitlines() if line.strip()), "")
-    return StorageUnavailableError(f"{where}: {mask_secrets(first, url) or type(cause).__name__}")
+    if state == _STATEMENT_TIMEOUT_SQLSTATE:
+        return StatementTimeoutError(f"{where} took longer than the statement timeout")
+    if state in _REASONS_BY_SQLSTATE:
+        return StorageUnavailableError(f"{where} {_REASONS_BY_SQLSTATE[state]}")
+    failures = _explain_failed_attempts(cause, url)
+    if len({reason for _, reason in failures}) > 1:
+        of_each = "; ".join(dict.fromkeys(place + reason for place, reason in failures))
+        return StorageUnavailableError(f"{where}: {of_each}")
+    return StorageUnavailableError(
+        where + _explain(str(cause).strip() or type(cause).__name__, url)
+    )
+
+
+def _explain_failed_attempts(error: BaseException, url: URL) -> list[tuple[str, str]]:
+    """Return the place and the reason of each failed attempt to connect, if the error has any."""
+    attempts = _split_attempts(error)
+    hosts = str(url.query.get("host") or "").split(",")
+    tried = {host for host, *_ in attempts}
+    # psycopg silently leaves out a name that it can't resolve.
+    failures = [
+        (host, f" {_UNRESOLVED_REASON}")
+        for host in hosts
+        if attempts and host and host not in tried
+    ]
+    for host, port, address, message in attempts:
+        place = host if port in {"", "None"} else f"{host}:{port}"
+        has_other_addresses = sum(other[:2] == [host, port] for other in attempts) > 1
+        failures.append(
+            (f"{place} ({address})" if has_other_addresses else place, _explain(message, url))
+        )
+    return failures
+
+
+def _split_attempts(error: BaseException) -> list[list[str]]:
+    """Return the host, port, address and error message of each attempt to connect."""
+    _, *fields = _FAILED_ATTEMPT.split(str(error))
+    if fields:
+        return [fields[start : start + 4] for start in range(0, len(fields), 4)]
+    if isinstance(error, psycopg.Error) and error.pgconn is not None and error.pgconn.host:
+        return [[error.pgconn.host.decode(), error.pgconn.port.decode(), "", str(error)]]
+    return []
+
+
+def _explain(message: str, url: URL) -> str:
+    """Return what follows a server's name: the known reason, or else the driver's first line."""
+    reason = _reason_from_message(message)
+    return f" {reason}" if reason else ": " + mask_secrets(message.partition("\n")[0].strip(), url)
 
 
 def _reason_from_message(text: str) -> str | None:

@@ -9,6 +9,7 @@ from typing import Any, Final
 import msgspec
 from sqlalchemy import Select, TextClause, bindparam, func, insert, select, text, update
 from sqlalchemy.dialects import postgresql
+from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.errors import ArchiveError
@@ -24,7 +25,14 @@ from gorilla.service.history.records import (
     WriterTerm,
 )
 from gorilla.storage import history_pruning, history_search
-from gorilla.storage.database import LOCK_TIMEOUT_MS, Database, transaction_settings
+from gorilla.storage._history_clusters import classify_other_clusters
+from gorilla.storage._history_counts import RowCount
+from gorilla.storage.database import (
+    LOCK_TIMEOUT_MS,
+    LOCK_TIMEOUT_SQLSTATE,
+    Database,
+    transaction_settings,
+)
 from gorilla.storage.history_horizon import DEFAULT_KEEP_ROWS
 from gorilla.storage.history_search import read_state
 from gorilla.storage.revisions import (
@@ -47,6 +55,7 @@ from gorilla.storage.tables import (
     history_gaps,
     history_holds,
     history_waits,
+    is_of_cluster,
 )
 
 log = logging.getLogger("gorilla.storage.history")
@@ -59,9 +68,16 @@ IDLE_TIMEOUT_MS: Final = 10_000
 """How long a node that hangs in a transaction may block other writers before the server aborts the
 transaction."""
 
+_PRUNING_LOCK_TIMEOUT_MS: Final = 100
+"""How long pruning waits for an operator's ``DELETE``, which in turn waits for the horizon's row.
+This is far below PostgreSQL's ``deadlock_timeout``, so that the pruning gives way."""
+
 _CALL_TIMEOUT_S: Final = 30.0
 _ENCODING_INFO_KEY: Final = "gorilla_encoding"
 
+
+_CLUSTER_SQL: Final = "(SELECT CAST(:cluster AS text))"
+"""The cluster's id, hidden from the planner; ``tables.is_of_cluster`` says why."""
 
 _GRANTED_AT_SQL: Final = (
     "CASE WHEN h.is_grant_known THEN h.granted_at"
@@ -69,9 +85,9 @@ _GRANTED_AT_SQL: Final = (
 )
 
 _CLOSE_LOST_HOLDS_SQL: Final = text(
-    "UPDATE history_holds SET ended_at = GREATEST(granted_at, :now, :since), ended_by = 'unknown',"
+    "UPDATE history_holds SET ended_at = GREATEST(granted_at, :now, :since), ended_by = 'unknown',"  # noqa: S608
     " last_seen_at = GREATEST(granted_at, :since), extensions = NULL"
-    " WHERE cluster_id = :cluster AND fencing_token = ANY(CAST(:tokens AS bigint[]))"
+    f" WHERE cluster_id = {_CLUSTER_SQL} AND fencing_token = ANY(CAST(:tokens AS bigint[]))"
     " AND ended_at IS NULL"
 )
 """The statement that closes holds which ended during a gap in the history, with the end reason
@@ -154,7 +170,8 @@ class _HoldStatements:
             " forced_by = COALESCE(r.forced_by, h.forced_by),"
             " held_ms = COALESCE(r.held_ms, h.held_ms),"
             " last_seen_at = CASE WHEN r.ended_ms IS NULL THEN h.last_seen_at END"
-            " FROM sent AS r WHERE h.cluster_id = :cluster AND h.fencing_token = r.fencing_token"
+            f" FROM sent AS r WHERE h.cluster_id = {_CLUSTER_SQL}"
+            " AND h.fencing_token = r.fencing_token"
             " RETURNING h.fencing_token),"
             f" added AS (INSERT INTO history_holds {uncounted} FROM sent AS r WHERE NOT EXISTS"
             " (SELECT FROM changed WHERE changed.fencing_token = r.fencing_token)"
@@ -180,6 +197,7 @@ class PostgresHistory(Database):
         super().__init__(url)
         self.keep_rows = keep_rows
         self._has_warned = False
+        self._row_counts: dict[str, RowCount] = {}
 
     async def state(self, cluster_id: str) -> HistoryState | None:
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
@@ -261,7 +279,7 @@ class PostgresHistory(Database):
         wanted = (
             select(history_holds.c.fencing_token, history_holds.c.resource)
             .where(
-                history_holds.c.cluster_id == cluster_id,
+                is_of_cluster(history_holds, cluster_id),
                 history_holds.c.ended_at.is_(None),
                 history_holds.c.fencing_token > after,
             )
@@ -310,23 +328,20 @@ class PostgresHistory(Database):
             if not self._has_warned and (missing := missing_migration(schema_revision(connection))):
                 log.warning("%s: run `gorillad migrate`", missing)
                 self._has_warned = True
-            holds, waits = await history_pruning.prune(
-                connection, writer.cluster_id, state, keep, rows_max
-            )
             # Use the last writer's term, because pruning writes no events.
-            await _move_cursor(
-                connection,
-                WriterTerm(writer.cluster_id, state.term),
-                holds=-holds,
-                waits=-waits,
-            )
-            left = rows_max - holds - waits
-            left -= await history_pruning.prune_inactive_clusters(
-                connection, writer.cluster_id, keep, left
-            )
-            if left and schema_revision(connection) >= AUDIT_REVISION:
-                left -= await history_pruning.prune_audit(connection, writer.cluster_id, keep, left)
-            return rows_max - left
+            writer = WriterTerm(writer.cluster_id, state.term)
+            count = self._row_counts.get(writer.cluster_id, RowCount())
+            try:
+                async with connection.begin_nested():
+                    pruned, count = await _prune(connection, writer, state, count, keep, rows_max)
+            except DBAPIError as error:
+                if getattr(error.orig, "sqlstate", None) != LOCK_TIMEOUT_SQLSTATE:
+                    raise
+                log.warning("pruning is postponed: another connection has locked history rows")
+                await _move_cursor(connection, writer)
+                return 0
+        self._row_counts[writer.cluster_id] = count  # only now, after the commit
+        return pruned
 
     async def find(self, cluster_id: str, query: HistoryQuery) -> HistoryPage:
         async with self.transaction(FIND_TIMEOUT_MS) as connection:
@@ -381,6 +396,46 @@ async def _move_cursor(
     """Update the history's cursor row; ``holds`` and ``waits`` are added to its row counts."""
     given = {"cluster": writer.cluster_id, "term": writer.term, "holds": 0, "waits": 0, **values}
     return row_to_record(HistoryState, (await connection.execute(_UPDATE_CURSOR_SQL, given)).one())
+
+
+async def _prune(
+    connection: AsyncConnection,
+    writer: WriterTerm,
+    stored: HistoryState,
+    count: RowCount,
+    keep: Retention,
+    rows_max: int,
+) -> tuple[int, RowCount]:
+    """Run a step of pruning; return the result of ``HistoryStore.prune``, and the new count."""
+    cluster_id, state = writer.cluster_id, stored
+    await connection.execute(transaction_settings(lock_timeout=_PRUNING_LOCK_TIMEOUT_MS))
+    count = await count.validate(connection, cluster_id, stored)
+    # Deletions by others leave the stored counts too high, which matters only at the row limit.
+    if stored.hold_count + stored.wait_count > keep.rows and not count.is_complete:
+        count = await count.count_next_rows(connection, cluster_id)
+        if not count.is_complete:
+            await _move_cursor(connection, writer)
+            return rows_max, count
+        state = msgspec.structs.replace(
+            stored, hold_count=count.holds.rows, wait_count=count.waits.rows
+        )
+    holds, waits = await history_pruning.prune(connection, cluster_id, state, keep, rows_max)
+    count = await count.accept_own_deletions(connection, cluster_id, stored)
+    await _move_cursor(
+        connection,
+        writer,
+        holds=state.hold_count - holds - stored.hold_count,
+        waits=state.wait_count - waits - stored.wait_count,
+    )
+    left = rows_max - holds - waits
+    others = await classify_other_clusters(connection, cluster_id, keep)
+    left -= await history_pruning.prune_predecessors(connection, others, keep, left)
+    left -= await history_pruning.prune_inactive_clusters(
+        connection, cluster_id, others, keep, left
+    )
+    if left and schema_revision(connection) >= AUDIT_REVISION:
+        left -= await history_pruning.prune_audit(connection, cluster_id, others, keep, left)
+    return rows_max - left, count
 
 
 async def _write_hold_changes(

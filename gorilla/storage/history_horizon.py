@@ -20,6 +20,7 @@ from gorilla.storage.tables import (
     history_audit as audit,
     history_holds as holds,
     history_horizons as horizons,
+    is_of_cluster,
 )
 
 DEFAULT_KEEP_ROWS: Final = HistorySection().keep_rows
@@ -66,7 +67,7 @@ async def read_pruning_horizon_ms(
     # Rows that were deleted for their age ended before every hold that remains.
     oldest = (
         select(holds.c.ended_at)
-        .where(holds.c.cluster_id == cluster_id, holds.c.ended_at.is_not(None))
+        .where(is_of_cluster(holds, cluster_id), holds.c.ended_at.is_not(None))
         .order_by(pruning_order_column(connection, holds))
         .limit(_OLDEST_HOLDS_SAMPLE_SIZE)
     )

@@ -68,6 +68,7 @@ from gorilla.storage.tables import (
     history_gaps,
     history_holds as holds,
     history_waits as waits,
+    is_of_cluster,
     restores,
 )
 from gorilla.wire.names import unicode_spellings
@@ -258,14 +259,14 @@ async def _read_rows(
     began, number = _sort_key(table)
     prefixes = _indexed_prefixes(connection, query, encoding)
     rows: list[Row[Any]] = []
-    for at, cluster in enumerate(lineage):
+    # Whatever was open in a lost cluster has ended with it.
+    searched = lineage[:1] if query.is_ended is False else lineage
+    for at, cluster in enumerate(searched):
         wanted = select(*columns).where(
             *_cluster_conditions(table, cluster, lineage[:at]),
             *_time_conditions(table, cluster, query),
+            *_page_conditions(table, query, rows),
         )
-        if query.before is not None:
-            at_ms, last = query.before
-            wanted = wanted.where(tuple_(began, number) < tuple_(ms_to_datetime(at_ms), last))
         few = None
         if prefixes:
             few = await _find_by_name_index(connection, table, cluster.cluster_id, prefixes)
@@ -275,7 +276,7 @@ async def _read_rows(
         else:
             wanted = wanted.where(number == any_(literal(few, ARRAY(BigInteger))))
             order = began + timedelta()  # keeps PostgreSQL off the index of time
-        wanted = wanted.where(*_field_conditions(table, query, encoding))
+        wanted = wanted.where(*_field_conditions(table, cluster, query, encoding))
         ordered = wanted.order_by(order.desc(), number.desc()).limit(query.limit + 1)
         from_ms = query.from_ms if query.at_ms is None else query.at_ms
         if from_ms is None or few is not None or schema_revision(connection) < HORIZONS_REVISION:
@@ -290,6 +291,22 @@ async def _read_rows(
             rows += await connection.execute(long_rows.limit(query.limit + 1))
     rows.sort(key=attrgetter(began.name, number.name), reverse=True)
     return rows[: query.limit + 1]
+
+
+def _page_conditions(
+    table: Table, query: HistoryQuery, found: "Sequence[Row[Any]]"
+) -> "list[ColumnElement[bool]]":
+    """Return conditions for rows that can be on the page, given the rows of later clusters."""
+    began, number = _sort_key(table)
+    conditions: list[ColumnElement[bool]] = []
+    if query.before is not None:
+        at_ms, last = query.before
+        conditions.append(tuple_(began, number) < tuple_(ms_to_datetime(at_ms), last))
+    if len(found) > query.limit:
+        # Otherwise a predecessor's search would skip over every hold that the restore brought back.
+        newest_first = sorted(map(attrgetter(began.name), found), reverse=True)
+        conditions.append(began >= newest_first[query.limit])
+    return conditions
 
 
 def _select_long_lasting_rows(base_query: "Select[Any]", table: Table, at_ms: int) -> "Select[Any]":
@@ -319,18 +336,19 @@ def _cluster_conditions(
     table: Table, cluster: _ClusterInRestoreChain, later_clusters: Sequence[_ClusterInRestoreChain]
 ) -> "list[ColumnElement[bool]]":
     """Return SQL conditions for a cluster's rows, excluding rows continued after a restore."""
-    conditions = [table.c.cluster_id == cluster.cluster_id]
+    conditions = [is_of_cluster(table, cluster.cluster_id)]
     if later_clusters:
         conditions.append(_sort_key(table)[0] < ms_to_datetime(cluster.until_ms))
     if later_clusters and table is holds:
         # The restore brought the hold back, and its row continues in the later cluster.
         later = holds.alias("later")
-        conditions.append(
-            ~exists().where(
-                later.c.cluster_id.in_([one.cluster_id for one in later_clusters]),
+        for successor in later_clusters:
+            continued = select(later.c.fencing_token).where(
+                is_of_cluster(later, successor.cluster_id),
                 later.c.fencing_token == holds.c.fencing_token,
             )
-        )
+            # The offset makes this a lookup per row; a join may read all of the successor's rows.
+            conditions.append(~continued.offset(0).exists())
     return conditions
 
 
@@ -359,7 +377,7 @@ def _time_conditions(
 
 
 def _field_conditions(
-    table: Table, query: HistoryQuery, encoding: str
+    table: Table, cluster: _ClusterInRestoreChain, query: HistoryQuery, encoding: str
 ) -> "list[ColumnElement[bool]]":
     """Return conditions for the query's lock, owner, end reason and outcome."""
     conditions: list[ColumnElement[bool]] = []
@@ -369,7 +387,10 @@ def _field_conditions(
     if query.owner is not None:
         conditions.append(table.c.owner == escape_for_encoding(query.owner, encoding))
     if query.ended_by is not None and table is holds:
-        conditions.append(holds.c.ended_by == query.ended_by.value)
+        has_ended_so = holds.c.ended_by == query.ended_by.value
+        if cluster.until_ms and query.ended_by is EndedBy.UNKNOWN:
+            has_ended_so |= holds.c.ended_at.is_(None)  # see _end_hold_if_cluster_lost
+        conditions.append(has_ended_so)
     if query.outcome is not None:
         conditions.append(holds.c.outcome == query.outcome)
     return conditions
@@ -466,7 +487,8 @@ async def _find_by_name_index(
     wanted = text(
         "SELECT array_agg(number) FROM (SELECT found.number"  # noqa: S608
         " FROM unnest(CAST(:lows AS text[]), CAST(:highs AS text[])) AS prefix(low, high),"
-        f" LATERAL (SELECT {number} AS number FROM {table.name} WHERE cluster_id = :cluster"
+        f" LATERAL (SELECT {number} AS number FROM {table.name}"
+        " WHERE cluster_id = (SELECT CAST(:cluster AS text))"  # see is_of_cluster
         " AND resource ~>=~ low AND resource ~<~ high ORDER BY resource USING ~<~"
         " LIMIT (SELECT :few)) AS found LIMIT :few) AS first"
     )

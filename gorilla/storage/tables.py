@@ -5,8 +5,10 @@ from sqlalchemy import (
     Boolean,
     CheckConstraint,
     Column,
+    ColumnElement,
     DateTime,
     ForeignKey,
+    FromClause,
     Identity,
     Index,
     Integer,
@@ -16,6 +18,8 @@ from sqlalchemy import (
     Text,
     UniqueConstraint,
     func,
+    literal,
+    select,
     text,
 )
 
@@ -43,6 +47,16 @@ def duration_bucket_sql(start_column: str) -> str:
     lengths = f"'{{{','.join(map(str, DURATION_BUCKET_BOUNDS_S))}}}'::double precision[]"
     length = f"date_part('epoch', ended_at - {start_column})"
     return f"COALESCE(width_bucket({length}, {lengths}), {len(DURATION_BUCKET_BOUNDS_S)})"
+
+
+def is_of_cluster(table: FromClause, cluster_id: str) -> "ColumnElement[bool]":
+    """Return the condition for a cluster's rows, in a subquery that hides the id from the planner.
+
+    PostgreSQL's statistics lack the id of a restored cluster for days. Given that id, the planner
+    expects a single row, and takes any index that begins with it, reading all the cluster's rows.
+    Without the id, it plans for a cluster of average size. This needs no right to ``ANALYZE``.
+    """
+    return table.c.cluster_id == select(literal(cluster_id, Text)).scalar_subquery()
 
 
 def _partial_index(name: str, where: str, *columns: str) -> Index:

@@ -9,6 +9,7 @@ from gorilla.service.errors import (
     ArchiveNotConfiguredError,
     OverloadedError,
     StartingError,
+    StatementTimeoutError,
     StorageUnavailableError,
 )
 from gorilla.service.history.records import HistoryPage, HistoryQuery, HistoryStore
@@ -23,6 +24,10 @@ CONCURRENT_QUERIES_MAX: Final = 2
 
 PENDING_QUERIES_MAX: Final = 64
 """Maximum number of queries that are queued or running."""
+
+_SLOW_QUERY_ADVICE: Final = (
+    "a query is faster if you ask for one resource or owner, or for a shorter time"
+)
 
 NOT_CONFIGURED_MESSAGE: Final = (
     "no database is configured, so there is no history: set database.url (GORILLA_DATABASE_URL)"
@@ -91,9 +96,10 @@ class HistoryService:
                 found = await self._history.find(cluster_id, query)
         except TimeoutError as error:
             raise StorageUnavailableError(
-                f"the database did not respond within {QUERY_TIMEOUT_S:.0f} s; a query is faster "
-                "if you ask for one resource or owner, or for a shorter time"
+                f"the database did not respond within {QUERY_TIMEOUT_S:.0f} s; {_SLOW_QUERY_ADVICE}"
             ) from error
+        except StatementTimeoutError as error:
+            raise StatementTimeoutError(f"{error}; {_SLOW_QUERY_ADVICE}") from error
         finally:
             self._waiting -= 1
         return HistoryResult(found=found, complete=_compute_completeness(found, number, at_ms))

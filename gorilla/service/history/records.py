@@ -332,10 +332,12 @@ class HistoryStore(Protocol):
     async def prune(self, writer: WriterTerm, keep: Retention, rows_max: int) -> int:
         """Delete up to ``rows_max`` of the oldest rows that exceed the retention limits ``keep``.
 
-        Rows of clusters that have written nothing during the retention period are deleted as well.
+        Expired rows of the cluster's lost predecessors are deleted as well, and so are the rows of
+        clusters that have written nothing during the retention period.
 
         Returns:
             The number of deleted rows; less than ``rows_max`` means that pruning is complete.
+            A step that only counted rows, and has more to count, also returns ``rows_max``.
 
         """
         ...

@@ -6,13 +6,18 @@ import socket
 import time
 from urllib.parse import quote
 
+import psycopg
 import pytest
 
 from gorilla.service.errors import SchemaOutdatedError, StorageUnavailableError
+from gorilla.service.history.queries import HistoryService
+from gorilla.service.history.records import HistoryQuery
 from gorilla.storage import migrating
-from gorilla.storage.database import format_url, mask_secrets, parse_url
+from gorilla.storage.database import format_url, mask_secrets, parse_url, to_archive_error
 from gorilla.storage.embedded import EmbeddedPostgres
+from gorilla.storage.history import PostgresHistory
 from gorilla.storage.snapshots import PostgresSnapshots
+from tests.support.service.history_events import EventMaker, HistoryNode
 from tests.support.storage.postgres import FAST, execute, reachable_directory, with_parts
 
 pytestmark = pytest.mark.integration
@@ -71,6 +76,91 @@ async def test_refused_connection_is_reported_with_a_remedy():
     assert said == (
         f"database me@127.0.0.1:{port}/locks refuses the connection: is PostgreSQL running there?"
     )
+
+
+@pytest.mark.parametrize(
+    ("option", "reason"),
+    [
+        ("dbname=nowhere", "does not exist on the server: create it first"),
+        ("target_session_attrs=standby", "server is not in hot standby mode"),
+    ],
+)
+async def test_each_host_is_reported_with_its_own_reason(database, option, reason):
+    with socket.socket() as taken:
+        taken.bind(("127.0.0.1", 0))
+        port = taken.getsockname()[1]
+
+        said = await refusal(f"{behind_dead_host(database, port)}&{option}")
+
+    first, second = said.split("; ")
+    assert first.endswith(
+        f": 127.0.0.1:{port} refuses the connection: is PostgreSQL running there?"
+    )
+    assert second.startswith(parse_url(database).query["host"])
+    assert second.endswith(reason)
+
+
+def behind_dead_host(url: str, dead_port: int) -> str:
+    """Return a URL that lists a host on which nothing listens, and then the server of ``url``."""
+    server = parse_url(url)
+    return (
+        f"postgresql://{server.username}@/?dbname={server.database}"
+        f"&host=127.0.0.1,{server.query['host']}&port={dead_port},{server.query.get('port', 5432)}"
+    )
+
+
+async def test_standby_behind_a_dead_primary_is_reported_as_a_standby():
+    with reachable_directory() as directory, socket.socket() as taken:
+        taken.bind(("127.0.0.1", 0))
+        server = EmbeddedPostgres(directory / "postgres", settings=FAST)
+        url = behind_dead_host(server.start(), taken.getsockname()[1])
+        try:
+            (server.data / "standby.signal").touch()
+            server.stop()
+            server.start()
+
+            read_write = await refusal(f"{url}&target_session_attrs=read-write")
+            primary = await refusal(f"{url}&target_session_attrs=primary")
+        finally:
+            server.stop()
+
+    assert "refuses the connection" in read_write
+    assert "is read-only: it is a standby" in read_write
+    assert primary.endswith("is a standby: promote it, or wait for the failover")
+
+
+def test_unresolved_host_and_each_address_of_a_host_are_reported():
+    # Written as psycopg does, because a real attempt would send the name to a name server.
+    error = psycopg.OperationalError(
+        "connection timeout expired\nMultiple connection attempts failed. All failures were:\n"
+        "- host: 'b', port: None, hostaddr: '::1': connection failed: Connection refused\n"
+        "\tIs the server running on that host?\n"
+        "- host: 'b', port: None, hostaddr: '127.0.0.1': connection timeout expired"
+    )
+
+    said = str(to_archive_error(error, parse_url("postgresql://me@a,b/locks")))
+
+    assert said == (
+        "database me@a,b/locks: a has a host name that can't be resolved; "
+        "b (::1) refuses the connection: is PostgreSQL running there?; "
+        "b (127.0.0.1) does not respond in time: can it be reached from here?"
+    )
+
+
+async def test_search_that_meets_the_statement_timeout_gets_advice(database, monkeypatch):
+    monkeypatch.setattr("gorilla.storage.history.FIND_TIMEOUT_MS", 200)
+    monkeypatch.setattr("gorilla.service.history.queries.QUERY_TIMEOUT_S", 120)
+    execute(
+        database,
+        "ALTER TABLE history_cursors RENAME TO fast;"
+        " CREATE VIEW history_cursors AS SELECT * FROM fast WHERE (SELECT pg_sleep(60)) IS NULL",
+    )
+    history, node = PostgresHistory(database), HistoryNode(EventMaker())
+
+    with pytest.raises(StorageUnavailableError, match="statement timeout; a query is faster if"):
+        await HistoryService(history, node, node).run_query(HistoryQuery())
+
+    await history.close()
 
 
 async def test_unresponsive_host_times_out():

@@ -150,6 +150,8 @@ async def test_restored_cluster_continues_the_history_of_the_lost_one(history, d
     assert [hold.owner for hold in now.entries] == ["dora"]
     assert [hold.fencing_token for hold in then.entries] == [gone]
     assert [hold.owner for hold in open_now.entries] == ["dora"]
+    unknown = await history.find("new", HistoryQuery(is_ended=True, ended_by=EndedBy.UNKNOWN))
+    assert unknown.entries == (lost,)
     alone = await history.find("old", HistoryQuery(is_ended=False))
     assert [hold.fencing_token for hold in alone.entries] == [gone, kept]
 

@@ -1,20 +1,18 @@
 """A page of the history or the audit trail does not read the whole table."""
 
 import time
-from contextlib import asynccontextmanager
 
 import pytest
 from msgspec.structs import replace
-from sqlalchemy import text
 
 from gorilla.domain.limits import FENCING_EPOCH_SIZE
 from gorilla.service.audit.records import AuditQuery
 from gorilla.service.history.records import HistoryEntryKind, HistoryQuery, Retention, WriterTerm
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
-from gorilla.storage.history import PostgresHistory
 from gorilla.storage.history_search import NAME_INDEX_ROWS_MAX
 from tests.support.storage import large_history
+from tests.support.storage.counting_history import CountingHistory
 from tests.support.storage.large_history import CLUSTER, what_happened
 from tests.support.storage.postgres import execute
 
@@ -22,22 +20,6 @@ pytestmark = pytest.mark.integration
 
 ROWS = 4 * NAME_INDEX_ROWS_MAX
 """Number of rows of each of the two clusters."""
-
-_READ = text(
-    "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relname LIKE 'history%'"
-)
-
-
-class CountingHistory(PostgresHistory):
-    """A history that counts the rows and index entries that its last transaction read."""
-
-    @asynccontextmanager
-    async def transaction(self, statement_ms):
-        async with super().transaction(60_000) as connection:
-            await connection.execute(text("SET LOCAL max_parallel_workers_per_gather = 0"))
-            before = await connection.scalar(_READ)
-            yield connection
-            self.read = await connection.scalar(_READ) - before
 
 
 @pytest.fixture
@@ -137,6 +119,8 @@ async def test_time_queries_and_pruning_scan_a_number_of_rows_proportional_to_th
         for query in (*what_happened(None, prefix), *what_happened(night_ms, prefix)):
             await history.find(CLUSTER, query)
             assert history.read <= under_it + 450, query
+    # The first pruning for the row limit counts the rows.
+    assert await history.prune(WriterTerm(CLUSTER, 1), Retention(days=30, rows=9_000), 1) == 1
     for keep, deleted in (((30, 20_000), 0), ((30, 9_000), 100), ((20, 20_000), 100)):
         retention = Retention(days=keep[0], rows=keep[1])
         assert await history.prune(WriterTerm(CLUSTER, 1), retention, 100) == deleted

@@ -1,0 +1,98 @@
+"""Decides which rows of the other clusters in a database a cluster may prune."""
+
+from collections.abc import Mapping
+from datetime import timedelta
+from typing import Final
+
+import msgspec
+from sqlalchemy import func, null, select, union_all
+from sqlalchemy.ext.asyncio import AsyncConnection
+
+from gorilla.service.history.records import Retention
+from gorilla.storage.tables import history_cursors as cursors, snapshots
+
+SILENCE_OF_LOST_CLUSTER: Final = timedelta(hours=1)
+"""A cluster that has written nothing since it was restored counts as running for this long after
+its last write. Even an idle cluster writes every five minutes, when it prunes."""
+
+_SILENCE_OF_STOPPED_CLUSTER: Final = timedelta(days=1)
+"""Any other cluster counts as running for this long, because it may only be cut off from the
+database."""
+
+
+class OtherClusters(msgspec.Struct, frozen=True, kw_only=True):
+    """The ids of the other clusters. The rows of a cluster in neither list have all expired."""
+
+    predecessors: list[str]
+    """Lost clusters whose history only this cluster continues; their rows are pruned by age."""
+    spared: list[str]
+    """Clusters whose rows this cluster must not prune."""
+
+
+class _Cluster(msgspec.Struct, frozen=True):
+    predecessor: str
+    """Empty if the cluster was not restored."""
+    age: timedelta | None
+    silence: timedelta
+    """The time since the cluster last wrote its history or stored a snapshot."""
+
+
+async def classify_other_clusters(
+    connection: AsyncConnection, cluster_id: str, keep: Retention
+) -> OtherClusters:
+    clusters = await _read_clusters(connection)
+    running = _find_running_clusters(clusters) | {cluster_id}
+    inherited = _find_lost_predecessors(clusters, cluster_id, running)
+    inherited_by_others = {
+        lost
+        for other in running - {cluster_id}
+        for lost in _find_lost_predecessors(clusters, other, running)
+    }
+    retention = timedelta(days=keep.days)
+    unexpired = {other for other, cluster in clusters.items() if cluster.silence <= retention}
+    predecessors = (inherited - inherited_by_others) & unexpired
+    spared = (unexpired | (inherited_by_others - inherited)) - predecessors - {cluster_id}
+    return OtherClusters(predecessors=sorted(predecessors), spared=sorted(spared))
+
+
+async def _read_clusters(connection: AsyncConnection) -> dict[str, _Cluster]:
+    writes = union_all(
+        select(
+            cursors.c.cluster_id, cursors.c.predecessor, cursors.c.began_at, cursors.c.written_at
+        ),
+        select(snapshots.c.cluster_id, null(), null(), snapshots.c.stored_at),
+    ).subquery()
+    wanted = select(
+        writes.c.cluster_id,
+        func.coalesce(func.max(writes.c.predecessor), ""),
+        func.now() - func.max(writes.c.began_at),
+        func.now() - func.max(writes.c.written_at),
+    ).group_by(writes.c.cluster_id)
+    return {row[0]: _Cluster(*row[1:]) for row in await connection.execute(wanted)}
+
+
+def _find_running_clusters(clusters: Mapping[str, _Cluster]) -> set[str]:
+    lost = {
+        successor.predecessor
+        for successor in clusters.values()
+        if successor.predecessor in clusters
+        and successor.age is not None
+        and clusters[successor.predecessor].silence >= max(successor.age, SILENCE_OF_LOST_CLUSTER)
+    }
+    return {
+        cluster_id
+        for cluster_id, cluster in clusters.items()
+        if cluster.silence < _SILENCE_OF_STOPPED_CLUSTER and cluster_id not in lost
+    }
+
+
+def _find_lost_predecessors(
+    clusters: Mapping[str, _Cluster], cluster_id: str, running: set[str]
+) -> set[str]:
+    """Return the predecessors of a cluster, up to the first that still runs."""
+    lost: set[str] = set()
+    earlier = clusters[cluster_id].predecessor
+    while earlier in clusters and earlier not in running and earlier not in lost:
+        lost.add(earlier)
+        earlier = clusters[earlier].predecessor
+    return lost
