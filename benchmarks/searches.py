@@ -5,6 +5,8 @@ The same rows are measured on the tables of 0.3.0 (0004), and again after the mi
 
 ``ms``       processor time of PostgreSQL, the least of three runs.
 ``buffers``  pages of 8 kB that it accessed in the history's tables and indexes.
+
+``--disk`` instead measures the size of the holds table at its row limit, under steady pruning.
 """
 
 import argparse
@@ -12,6 +14,7 @@ import asyncio
 import shutil
 import sys
 import time
+import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
@@ -27,6 +30,7 @@ from gorilla.service.history.records import (
     EndedBy,
     HistoryChanges,
     HistoryQuery,
+    HistoryStart,
     Hold,
     Retention,
     WriterTerm,
@@ -39,6 +43,10 @@ from tests.support.storage.large_history import CLUSTER, fill, what_happened
 from tests.support.storage.postgres import FAST, execute
 
 RUNS: Final = 3
+TURNOVERS: Final = 4
+HOLDS_PER_LOCK: Final = 2_000
+VACUUMS_PER_TURNOVER: Final = 5
+"""By default, autovacuum starts when a fifth of a table's rows are dead."""
 WRITER: Final = WriterTerm(CLUSTER, 1)
 
 _BUFFERS: Final = text(
@@ -147,6 +155,76 @@ def measure(server: EmbeddedPostgres, rows: int) -> None:
     print(f"migration: {migration_s:.1f} s; holds: {before_mib} MiB, then {after_mib} MiB")
 
 
+def make_holds(first_token: int, locks: int, *, is_grant: bool, is_end: bool) -> tuple[Hold, ...]:
+    """Return the grants, the ends or both of a batch of holds."""
+    now_ms = time.time_ns() // 1_000_000
+    held_ms = 5 if is_grant else 5_000
+    end = {"ended_ms": now_ms + held_ms, "ended_by": EndedBy.RELEASED, "held_ms": held_ms}
+    return tuple(
+        Hold(
+            fencing_token=token,
+            resource=f"team-{token % locks % 10}/lock-{token % locks}",
+            owner=f"worker-{token % 50}",
+            granted_ms=now_ms,
+            is_grant_known=is_grant,
+            slots=1,
+            session=0,
+            waited_ms=0,
+            until_ms=now_ms + 60_000,
+            extensions=0,
+            timeout_ms=60_000,
+            **(end if is_end else {}),
+        )
+        for token in range(first_token, first_token + EVENTS_PER_BATCH_MAX)
+    )
+
+
+async def measure_disk(url: str, rows: int, *, is_long: bool) -> list[int]:
+    """Return the MiB per million holds when the row limit is reached, and after each turnover."""
+    history, writer = PostgresHistory(url), WriterTerm(uuid.uuid4().hex, 1)
+    steps = [(True, False), (False, True)] if is_long else [(True, True)]
+    batches = max(VACUUMS_PER_TURNOVER * 2, rows // EVENTS_PER_BATCH_MAX)
+    keep = Retention(days=30, rows=batches * EVENTS_PER_BATCH_MAX)
+    # The end of a long hold leaves a dead row too.
+    batches_per_vacuum = batches // (VACUUMS_PER_TURNOVER * len(steps))
+    sizes_mib = []
+    try:
+        start = HistoryStart(number=0, at_ms=0, is_whole=True, fencing_floor=0)
+        state = await history.begin(writer, start)
+        for batch in range(1, batches * (1 + TURNOVERS) + 1):
+            for is_grant, is_end in steps:
+                first_token, locks = batch * EVENTS_PER_BATCH_MAX, keep.rows // HOLDS_PER_LOCK
+                holds = make_holds(first_token, locks, is_grant=is_grant, is_end=is_end)
+                changes = HistoryChanges(
+                    last_number=state.number + 1, last_ms=0, holds=holds, waits=()
+                )
+                state = await history.append(writer, state.number, changes)
+            while (
+                await history.prune(writer, keep, PRUNED_ROWS_PER_STEP_MAX)
+                == PRUNED_ROWS_PER_STEP_MAX
+            ):
+                continue
+            if batch % batches_per_vacuum == 0:
+                execute(url, "VACUUM history_holds")
+            if batch % batches == 0:
+                [(size,)] = execute(url, "SELECT pg_total_relation_size('history_holds')")
+                sizes_mib.append(int(str(size)) * 1_000_000 // keep.rows >> 20)
+    finally:
+        await history.close()
+    return sizes_mib
+
+
+def print_disk_sizes(server: EmbeddedPostgres, rows: int) -> None:
+    for kind in ("short", "long"):
+        execute(server.url(), f"CREATE DATABASE {kind}_{rows}")
+        url = server.url(f"{kind}_{rows}")
+        migrating.upgrade(url)
+        sizes_mib = asyncio.run(measure_disk(url, rows, is_long=kind == "long"))
+        print(
+            f"{rows:,} {kind} holds, MiB per million after each turnover: {sizes_mib}", flush=True
+        )
+
+
 def main() -> int:
     """Measure and print; returns the exit code."""
     parser = argparse.ArgumentParser(
@@ -155,6 +233,7 @@ def main() -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--rows", type=int, nargs="+", default=[100_000, 1_000_000])
+    parser.add_argument("--disk", action="store_true")
     chosen = parser.parse_args()
     print(description(), flush=True)
 
@@ -163,7 +242,7 @@ def main() -> int:
         try:
             server.start()
             for rows in chosen.rows:
-                measure(server, rows)
+                (print_disk_sizes if chosen.disk else measure)(server, rows)
         finally:
             server.stop()
             # It is elsewhere if the server's account can't enter the tree.

@@ -350,7 +350,7 @@ class HistorySection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw
     keep_days: Annotated[int, Meta(ge=1, le=36_500)] = 30
     """Holds and waits are deleted from the history this many days after they ended."""
     keep_rows: Annotated[int, Meta(ge=1_000, le=10_000_000_000)] = 1_000_000
-    """Maximum number of holds and waits kept per cluster; a million take about 700 MiB. Locks that
+    """Maximum number of holds and waits kept per cluster; a million take about 1.0 GiB. Locks that
     are still held always stay in the history."""
 
 
