@@ -29,6 +29,8 @@ ALGORITHMS: Final = frozenset({
 })  # fmt: skip
 """Accepted algorithms. All are asymmetric: with a symmetric one, any verifier could also sign."""
 
+_RSA_ALGORITHMS: Final = sorted(name for name in ALGORITHMS if name.startswith(("RS", "PS")))
+
 KEYS_PER_ISSUER_MAX: Final = 100
 """Maximum number of keys loaded per issuer."""
 
@@ -66,10 +68,10 @@ class IssuerKeys:
 
 
 def parse_key_set(content: bytes) -> IssuerKeys:
-    """Read a JWK set. Keys that can't verify signatures are left out.
+    """Read a JWK set. Keys that can't verify signatures are left out, so none may remain.
 
     Raises:
-        ValueError: The content is not a JWK set, or has no usable key.
+        ValueError: The content is not a JWK set.
 
     """
     try:
@@ -79,10 +81,15 @@ def parse_key_set(content: bytes) -> IssuerKeys:
     listed = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(listed, list):
         raise ValueError('it is not a JWK set: {"keys": […]}')  # noqa: TRY004  a fault in a document
-    keys = IssuerKeys(filter(None, map(_parse_key, listed[:KEYS_PER_ISSUER_MAX])))
-    if not keys:
-        raise ValueError("it has no public key that verifies signatures")
-    return keys
+    jwks = [each for jwk in listed[:KEYS_PER_ISSUER_MAX] for each in _split_by_algorithm(jwk)]
+    return IssuerKeys(filter(None, map(_parse_key, jwks)))
+
+
+def _split_by_algorithm(jwk: object) -> list[object]:
+    """Return a JWK for each algorithm of a key. Only an RSA key's type leaves that open."""
+    if isinstance(jwk, dict) and jwk.get("kty") == "RSA" and "alg" not in jwk:
+        return [{**jwk, "alg": algorithm} for algorithm in _RSA_ALGORITHMS]
+    return [jwk]
 
 
 def _parse_key(jwk: object) -> PyJWK | None:
@@ -288,15 +295,20 @@ class KeyCache:
         return self._keys
 
     @property
+    def is_loaded(self) -> bool:
+        """Whether a key set has ever been read, even an empty one."""
+        return self._read_s > float("-inf")
+
+    @property
     def is_up_to_date(self) -> bool:
         """Whether the cached keys are current, so a token with an unknown key can be rejected."""
-        return bool(self._keys) and self.fault is None and self._reading is None
+        return self.is_loaded and self.fault is None and self._reading is None
 
     @property
     def seconds_until_refresh(self) -> float:
         """Time until the next scheduled refresh (seconds)."""
         now_s = self._clock.monotonic()
-        due_s = self._read_s + self._source.refresh_s
+        due_s = self._read_s + (self._source.refresh_s if self._keys else 0)
         return max(due_s, self._tried_s + REFRESH_RETRY_S) - now_s
 
     def retry_after_for_token(self, issued_s: object) -> float:
@@ -339,8 +351,7 @@ class KeyCache:
         except (KeysUnavailableError, ValueError) as error:
             self._record_load_failure(str(error))
         else:
-            if self.fault is not None or not self._keys:
-                log.info("the keys of issuer %s are here: %d", self.name, len(keys))
+            self._log_loaded_keys(keys)
             earlier, self._keys, self.fault = (
                 self._keys,
                 keys.reuse_unchanged_keys(self._keys),
@@ -352,6 +363,16 @@ class KeyCache:
                 self.on_retired(retired)
         finally:
             self._reading = None
+
+    def _log_loaded_keys(self, keys: IssuerKeys) -> None:
+        if keys and (self.fault is not None or not self._keys):
+            count = len({key.key_id or key for key in keys})
+            log.info("the keys of issuer %s are here: %d", self.name, count)
+        elif not keys and (self._keys or not self.is_loaded):
+            log.warning(
+                "issuer %s has no public key that verifies signatures; its tokens are refused",
+                self.name,
+            )
 
     def _record_load_failure(self, reason: str) -> None:
         self.fault = reason
