@@ -133,6 +133,7 @@ MAY_SCHEDULE = {
     },
     "once, for one connection, request or event": {
         "api/http/tls.py": "accept_socket",
+        "service/access/tokens.py": "_start_cleanup",
         "api/events/feed.py": "_schedule_send_round _on_event",
         "api/http/listener.py": "_open_connection _pause_accepting",
         "api/http/connection.py": "_start_next_request handle_deadline",

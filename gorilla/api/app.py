@@ -6,6 +6,7 @@ from typing import NoReturn
 
 from gorilla.api.access.audited_actions import run_audited
 from gorilla.api.access.check import AccessCheck
+from gorilla.api.access.other_origins import reject_write_from_other_origin
 from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import Route
 from gorilla.api.dependencies import ApiDependencies
@@ -29,7 +30,8 @@ class Api:
         self._deps = deps
         self._metrics = RequestMetrics()
         deps.registry.register(self._metrics)
-        self._access = None if deps.access is None else AccessCheck(deps.access)
+        proposals = deps.commands.proposals
+        self._access = None if deps.access is None else AccessCheck(deps.access, proposals)
         self._trail = None if deps.audit is None else deps.audit.trail
         self._may_be_starting = True
         self.router = Router(all_routes(deps, self._metrics, self._access))
@@ -55,6 +57,8 @@ class Api:
             template = route.template
             if self._may_be_starting and not route.while_starting:
                 self._may_be_starting = self._deps.cluster.require_started()
+            if route.writes and "Origin" in request.headers:
+                reject_write_from_other_origin(request)
             if route.writes and not route.takes_key and IDEMPOTENCY_KEY_HEADER in request.headers:
                 _reject_idempotency_key(route)
             call = ApiCall(request, route, path, segments, query)
@@ -64,8 +68,6 @@ class Api:
                 response = await run_audited(call, self._trail)
             else:
                 response = await call.respond()
-            if access is not None and access.is_on and not route.writes:
-                access.recheck_token_after_read(call)
         except Exception as error:
             response = problem_response(
                 problem_for_error(error, request.request_id), request.request_id

@@ -1,7 +1,7 @@
 """One API call: extracts the handler's arguments from the request, and builds the response."""
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
@@ -27,6 +27,8 @@ from gorilla.wire.problems import InvalidFieldsError, ProblemError
 
 T = TypeVar("T")
 
+HandlerResult = Response | msgspec.Struct | None
+
 _REPLAYED_HEADERS: Final = ((REPLAYED_HEADER, "true"),)
 _NO_CONTENT_RESPONSE: Final = Response(204)
 
@@ -34,6 +36,14 @@ _NO_CONTENT_RESPONSE: Final = Response(204)
 _SOURCE_PATH: Final = ArgumentSource.PATH
 _SOURCE_QUERY: Final = ArgumentSource.QUERY
 _SOURCE_IDEMPOTENCY_KEY: Final = ArgumentSource.KEY
+
+
+class HandlerGuard(Protocol):
+    """Runs a call's handler only while the caller's credential is valid."""
+
+    def is_valid(self, route: Route) -> bool: ...
+
+    async def run_handler(self, call: "ApiCall", arguments: list[object]) -> HandlerResult: ...
 
 
 class ApiCall:
@@ -47,6 +57,7 @@ class ApiCall:
         query_text: The query string, still percent-encoded.
         headers: The request headers; an operation of a batch has none.
         caller: The authenticated caller; ``UNRESTRICTED_CALLER`` while access is open.
+        guard: Runs the handler if access is enforced for this call; otherwise None.
         buffered_body: The body if it has arrived in full, or else None.
         content: The body, once it has been read.
         replayed: Whether the outcome is that of an earlier request with the same key.
@@ -67,6 +78,7 @@ class ApiCall:
         "closes_connection",
         "content",
         "errors",
+        "guard",
         "headers",
         "query_text",
         "replayed",
@@ -89,6 +101,7 @@ class ApiCall:
         self.query_text = query
         self.errors = ValidationErrors()
         self.caller = UNRESTRICTED_CALLER
+        self.guard: HandlerGuard | None = None
         self.buffered_body = request.body
         self.content = b""
         self.replayed = self.closes_connection = False
@@ -105,8 +118,11 @@ class ApiCall:
         """
         route = self.route
         try:
-            result: Response | msgspec.Struct | None = await route.handler(
-                self, *await self._parse_arguments()
+            arguments = await self._parse_arguments()
+            result: HandlerResult = await (
+                route.handler(self, *arguments)
+                if self.guard is None
+                else self.guard.run_handler(self, arguments)
             )
         except ProblemError as problem:
             if self.replayed:
@@ -270,6 +286,10 @@ class ApiCall:
 
         """
         self.request.admit_acquire(may_wait=may_wait)
+
+    def has_lost_credential(self) -> bool:
+        """Return whether access is enforced, and the caller's credential is no longer valid."""
+        return self.guard is not None and not self.guard.is_valid(self.route)
 
     def unwrap_replayed(self, outcome: object) -> object:
         """Strip the ``Replayed`` wrapper from an outcome, and mark the response as replayed."""

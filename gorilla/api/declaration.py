@@ -91,6 +91,9 @@ class RequiredPermission(msgspec.Struct, frozen=True):
     that also require the secret of a held lock."""
     stores_identity: bool = False
     """Whether the route writes the caller's identity into the replicated state."""
+    undoes_grant: bool = False
+    """Whether the handler undoes a grant for a credential that has ended. It needs the outcome for
+    that, so a command in flight is resent even then."""
     skips_revocation_check: bool = False
     """Whether a node may run this audited action without first confirming that the caller's token
     has not been revoked."""

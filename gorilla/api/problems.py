@@ -38,6 +38,7 @@ from gorilla.domain.outcomes import (
 from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.service.access.quotas import QuotaExceededError, RateExceededError
 from gorilla.service.access.rights import ForbiddenError
+from gorilla.service.access.tokens import SenderRevokedError
 from gorilla.service.errors import (
     AccessError,
     ArchiveError,
@@ -155,7 +156,7 @@ def problem_for_error(error: Exception, request_id: str) -> ProblemError:
                 code for kind, code in _CODES_BY_NOT_SERVED_ERROR if isinstance(error, kind)
             )
             return ProblemError(code, str(error), retry_after_s=error.retry_after_s)
-        case AccessError() | QuotaExceededError():
+        case AccessError() | QuotaExceededError() | SenderRevokedError():
             return _access_problem(error)
         case MemberNotFoundError() | ChangeRefusedError() | UpgradeUnfinishedError():
             return _cluster_change_problem(error)
@@ -167,7 +168,7 @@ def problem_for_error(error: Exception, request_id: str) -> ProblemError:
             return ProblemError(ProblemCode.INTERNAL)
 
 
-def _access_problem(error: AccessError | QuotaExceededError) -> ProblemError:
+def _access_problem(error: AccessError | QuotaExceededError | SenderRevokedError) -> ProblemError:
     if isinstance(error, QuotaExceededError):
         is_rate = isinstance(error, RateExceededError)
         code = ProblemCode.RATE_LIMITED if is_rate else ProblemCode.QUOTA_EXCEEDED

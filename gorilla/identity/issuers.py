@@ -85,11 +85,19 @@ class TrustedIssuer:
             )
         permissions = Permissions(grants)
         ends_ms = (int(claims["exp"]) + int(self._leeway_s)) * 1_000
+
+        def is_withdrawn() -> bool:
+            return key not in self.keys.keys
+
         if is_expired:
-            message = f"The token of {identity!r} has expired."
-            raise TokenNoLongerValidError(message, Identity(identity, permissions, ends_ms))
+            expired = Identity(identity, permissions, ends_ms, is_withdrawn=is_withdrawn)
+            raise TokenNoLongerValidError(f"The token of {identity!r} has expired.", expired)
         return VerifiedCredential(
-            identity=identity, permissions=permissions, ends_wall_ms=ends_ms, key=key
+            identity=identity,
+            permissions=permissions,
+            ends_wall_ms=ends_ms,
+            key=key,
+            is_withdrawn=is_withdrawn,
         )
 
     async def _find_key(self, header: dict[str, Any], issued_s: object) -> PyJWK:

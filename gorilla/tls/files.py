@@ -1,17 +1,19 @@
 """A node's certificate files, which are reloaded when they change.
 
-New connections use the current files; existing connections keep their certificates. If the new
-files are unusable, expired or not valid yet, the previous certificates stay in use, and
-:attr:`CertificateFiles.fault` says why.
+New connections use the current files; existing connections keep their certificates, but a client is
+trusted only as long as its CA is. If the new files are unusable, expired or not valid yet, the
+previous certificates stay in use, and :attr:`CertificateFiles.fault` says why.
 """
 
 import logging
 import ssl
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias, cast
+from weakref import WeakKeyDictionary, WeakSet
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from gorilla.values.files import FileError, file_change_signature
 from gorilla.values.pem import (
@@ -43,11 +45,21 @@ def _utc_now() -> datetime:
     return datetime.now(UTC)  # noqa: TID251 - certificates are valid by the calendar
 
 
+class _Context(ssl.SSLContext):
+    """An SSL context that knows which of its CAs have since been removed from their file."""
+
+    cas: Certificates
+    removed_cas: Certificates
+    verdicts: "WeakKeyDictionary[ssl.SSLObject, bool]"
+    """Whether each connection is trusted without ``removed_cas``."""
+
+
 class CertificateFiles:
     """A node's certificate, key and trusted CAs, with the SSL contexts built from them.
 
     Attributes:
         fault: Why the files now on disk are not in use; None if they are.
+        on_ca_removed: Called when new files are in use that lack one of the previous CAs.
 
     """
 
@@ -84,11 +96,13 @@ class CertificateFiles:
         self._now = now
         self._is_quiet = is_quiet
         self.fault: str | None = None
+        self.on_ca_removed: Callable[[], None] = lambda: None
+        self._contexts: WeakSet[_Context] = WeakSet()
         self._state = self._stat_files()
         self._used = self._read()
-        self.server = self._context(ssl.PROTOCOL_TLS_SERVER)
+        self.server = self._context(ssl.PROTOCOL_TLS_SERVER, self._used[1])
         """The context for accepted connections; replaced when the files change."""
-        self.client = self._context(ssl.PROTOCOL_TLS_CLIENT)
+        self.client = self._context(ssl.PROTOCOL_TLS_CLIENT, self._used[1])
         """The context for connections to other nodes."""
 
     @property
@@ -106,8 +120,8 @@ class CertificateFiles:
         try:
             found = self._read()
             self._check_validity_period(found)
-            server = self._context(ssl.PROTOCOL_TLS_SERVER)
-            client = self._context(ssl.PROTOCOL_TLS_CLIENT)
+            server = self._context(ssl.PROTOCOL_TLS_SERVER, found[1])
+            client = self._context(ssl.PROTOCOL_TLS_CLIENT, found[1])
         except CertificateError as error:
             if self.fault != str(error) and not self._is_quiet:
                 log.warning("the new certificate is not used, the earlier one is: %s", error)
@@ -115,12 +129,23 @@ class CertificateFiles:
             return False
         self._used, self.server, self.client = found, server, client
         self.fault = None
+        self._distrust_removed_cas()
         if not self._is_quiet:
             ends = self.ends_at.date()
             log.info("the certificate in %s is in use; it ends on %s", self._cert_file, ends)
             for note in describe_skipped_certificates(self._cert_file, self._ca_file):
                 log.warning("%s", note)
         return True
+
+    def _distrust_removed_cas(self) -> None:
+        """Update the earlier contexts, which live as long as their connections."""
+        for context in self._contexts:
+            context.removed_cas = [
+                ca for ca in context.cas if not any(_is_same_ca(ca, kept) for kept in self._used[1])
+            ]
+            context.verdicts.clear()
+        if any(context.removed_cas for context in self._contexts):
+            self.on_ca_removed()
 
     def _stat_files(self) -> tuple[object, ...]:
         return file_change_signature(self._cert_file, self._key_file, self._ca_file)
@@ -140,8 +165,10 @@ class CertificateFiles:
             if fault is not None and find_validity_error(name, used, now) is None:
                 raise CertificateError(fault)
 
-    def _context(self, protocol: int) -> ssl.SSLContext:
-        context = ssl.SSLContext(protocol)
+    def _context(self, protocol: int, cas: Certificates) -> ssl.SSLContext:
+        context = _Context(protocol)
+        context.cas, context.removed_cas, context.verdicts = cas, [], WeakKeyDictionary()
+        self._contexts.add(context)
         context.minimum_version = TLS_VERSION_MIN
         context.check_hostname = False  # Gorilla checks certificate names itself
         try:
@@ -157,6 +184,52 @@ class CertificateFiles:
         else:
             context.verify_mode = ssl.CERT_NONE
         return context
+
+
+def is_client_still_trusted(connection: ssl.SSLObject) -> bool:
+    """Return whether the CAs that verified a connection's client certificate are still trusted."""
+    context = connection.context
+    if not isinstance(context, _Context) or not context.removed_cas:
+        return True
+    if connection not in context.verdicts:
+        context.verdicts[connection] = _is_trusted_without_removed_cas(connection, context)
+    return context.verdicts[connection]
+
+
+def _is_trusted_without_removed_cas(connection: ssl.SSLObject, context: _Context) -> bool:
+    der = connection.getpeercert(binary_form=True)
+    if der is None:
+        return True
+    try:
+        # The method is public only from Python 3.13 on.
+        if chain := cast("Any", connection)._sslobj.get_verified_chain():  # noqa: SLF001
+            used = [x509.load_pem_x509_certificate(link.public_bytes().encode()) for link in chain]
+            return not any(link in context.removed_cas for link in used)
+        # A resumed session has no chain, so only a root that signed the certificate itself counts.
+        certificate = x509.load_der_x509_certificate(der)
+        roots = [ca for ca in context.cas if ca.subject == ca.issuer]
+        return any(_has_issued(ca, certificate) for ca in roots if ca not in context.removed_cas)
+    except (ValueError, x509.InvalidVersion):
+        return False
+
+
+def _has_issued(ca: x509.Certificate, certificate: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(ca)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
+
+
+def _is_same_ca(first: x509.Certificate, second: x509.Certificate) -> bool:
+    """Return whether two certificates are equal, or are reissues with the same key."""
+    try:
+        return first == second or (
+            (first.subject, first.issuer, first.public_key())
+            == (second.subject, second.issuer, second.public_key())
+        )
+    except (ValueError, UnsupportedAlgorithm):
+        return False
 
 
 def read_certificates(name: str) -> Certificates:

@@ -4,13 +4,15 @@ A call about one lock is fully checked here. For other calls, this checks only t
 the right on some lock; the handler checks the rest.
 """
 
+import ssl
 from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Final
 
+from gorilla.api.access.credential_guard import CredentialGuard
 from gorilla.api.access.slowdown import FailedAuthSlowdown
 from gorilla.api.calls import ApiCall
-from gorilla.api.declaration import PermissionScope
+from gorilla.api.declaration import PermissionScope, Route
 from gorilla.api.router import decode_percent
 from gorilla.service.access.authentication import AccessControl, AccessMode, Credential
 from gorilla.service.access.rights import (
@@ -22,6 +24,8 @@ from gorilla.service.access.rights import (
     UnauthenticatedError,
 )
 from gorilla.service.errors import AccessError, NotServedError
+from gorilla.service.replication.proposals import Proposals
+from gorilla.tls.files import is_client_still_trusted
 from gorilla.tls.names import ClientCertificate, parse_client_certificate
 from gorilla.wire.fields import FieldRuleError, ValidationErrors, validate_name_text
 
@@ -38,8 +42,9 @@ class AccessCheck:
 
     """
 
-    def __init__(self, control: AccessControl) -> None:
+    def __init__(self, control: AccessControl, proposals: Proposals) -> None:
         self._control = control
+        self._proposals = proposals
         self._slowdown = FailedAuthSlowdown()
         self.is_on = control.mode is not AccessMode.OPEN
         self._is_enforced = control.mode is AccessMode.ENFORCE
@@ -88,16 +93,6 @@ class AccessCheck:
         if identity and permission.stores_identity:
             self._control.require_identity_support()
 
-    def recheck_token_after_read(self, call: ApiCall) -> None:
-        """Check the caller's token again after a read, since it may have been revoked.
-
-        Raises:
-            UnauthenticatedError: The caller's token has expired or was revoked.
-
-        """
-        if not call.route.permission.in_grace:
-            call.caller.check_valid()
-
     async def _authorise_in_every_access_mode(self, call: ApiCall) -> None:
         credential = read_unique_credential(call)
         if call.route.permission.right is None:
@@ -114,12 +109,24 @@ class AccessCheck:
     async def _authenticate(
         self, call: ApiCall, credential: Credential | None, *, is_enforced: bool
     ) -> tuple[Identity, str]:
+        """Like :meth:`_identify`, and guard the call's handler if access is enforced."""
+        # Read before any wait: the connection may be gone afterwards.
+        tls = _tls_connection(call) if isinstance(credential, ClientCertificate) else None
+        identity, why = await self._identify(call, credential, is_enforced=is_enforced)
+        if is_enforced:
+            needs_read_barrier = call.buffered_body is None and _is_irreversible(call.route)
+            call.guard = CredentialGuard(
+                self._control, self._proposals, identity, tls, needs_read_barrier
+            )
+        return identity, why
+
+    async def _identify(
+        self, call: ApiCall, credential: Credential | None, *, is_enforced: bool
+    ) -> tuple[Identity, str]:
         """Return the caller's identity, and the error message if warn mode ignored a failure."""
         route, control = call.route, self._control
         try:
-            if is_enforced and route.is_audited and not route.permission.skips_revocation_check:
-                # The action can't be undone if this node learns too late that the token was
-                # revoked.
+            if is_enforced and _is_irreversible(route):
                 return await control.identify_linearizably(credential), ""
             return await control.identify(credential), ""
         except UnauthenticatedError as error:
@@ -158,6 +165,11 @@ class AccessCheck:
             request_id=call.request.request_id,
             is_enforced=is_enforced,
         )
+
+
+def _is_irreversible(route: Route) -> bool:
+    """Return whether an action can't be undone if the node learns of a revocation too late."""
+    return route.is_audited and not route.permission.skips_revocation_check
 
 
 def _require_access_right(call: ApiCall) -> None:
@@ -209,9 +221,15 @@ def _read_client_certificate(
     origin = get_header("Origin")
     if origin is not None and origin != f"https://{get_header('Host')}":
         return None
-    return parse_client_certificate(
-        transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
-    )
+    tls = transport.get_extra_info("ssl_object")
+    if not is_client_still_trusted(tls):
+        return None
+    return parse_client_certificate(tls.getpeercert(binary_form=True))
+
+
+def _tls_connection(call: ApiCall) -> ssl.SSLObject | None:
+    transport = call.request.transport
+    return None if transport is None else transport.get_extra_info("ssl_object")
 
 
 @lru_cache(maxsize=256)

@@ -24,7 +24,7 @@ from gorilla.api.http.limits import REFUSED_CONNECTIONS_MAX, SEND_BUFFER_BYTES_M
 from gorilla.api.http.responses import BrokenRequestError
 from gorilla.api.http.shedding import has_hung_up
 from gorilla.service.background import RecurringTimer
-from gorilla.tls.files import TLS_FIRST_BYTE, CertificateFiles
+from gorilla.tls.files import TLS_FIRST_BYTE, CertificateFiles, is_client_still_trusted
 
 log = logging.getLogger("gorilla.api.entrance")
 
@@ -84,6 +84,7 @@ class TlsAcceptor:
         )
         self._logged_count = 0
         self._logged_s = float("-inf")
+        tls.files.on_ca_removed = self._close_distrusted_connections
 
     def accept_socket(self, client_socket: socket.socket) -> None:
         connections = self._connections
@@ -99,6 +100,14 @@ class TlsAcceptor:
         """Close the sockets that are still in protocol detection or in their handshake."""
         for task in self._tasks:
             task.cancel()
+
+    def _close_distrusted_connections(self) -> None:
+        """Close the connections of clients whose CA was removed, with their waits and streams."""
+        for connection in list(self._connections.open):
+            transport = connection.transport
+            tls = None if transport is None else transport.get_extra_info("ssl_object")
+            if tls is not None and not is_client_still_trusted(tls):
+                connection.abort()
 
     async def _detect_protocol(self, client_socket: socket.socket) -> None:
         """Route a socket to TLS or plain HTTP by its first byte; close it if none arrives."""

@@ -187,7 +187,9 @@ class LockRoutes(RouteGroup):
         "POST",
         _LOCK_PATH,
         "acquireLock",
-        RequiredPermission(Right.LOCK, PermissionScope.LOCK, stores_identity=True),
+        RequiredPermission(
+            Right.LOCK, PermissionScope.LOCK, stores_identity=True, undoes_grant=True
+        ),
         headers=_JOB_ACQUIRE_HEADERS,
         body=AcquireBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
@@ -271,7 +273,7 @@ class LockRoutes(RouteGroup):
         "POST",
         _LOCKS_PATH,
         "acquireLocks",
-        RequiredPermission(Right.LOCK, stores_identity=True),
+        RequiredPermission(Right.LOCK, stores_identity=True, undoes_grant=True),
         headers=_JOB_ACQUIRE_HEADERS,
         body=AcquireAllBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
@@ -314,7 +316,7 @@ class LockRoutes(RouteGroup):
         "POST",
         "/api/v1/any-lock",
         "acquireAnyLock",
-        RequiredPermission(Right.LOCK, stores_identity=True),
+        RequiredPermission(Right.LOCK, stores_identity=True, undoes_grant=True),
         headers=(OUTER_HOLDS_HEADER_PARAMETER,),
         body=AcquireAnyBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
@@ -538,21 +540,22 @@ class LockRoutes(RouteGroup):
         if caller is UNRESTRICTED_CALLER:
             outcome: object = await acquiring
         else:
-            outcome = await self._acquire_as_caller(caller, parsed, acquiring)
+            outcome = await self._acquire_as_caller(call, parsed, acquiring)
         if isinstance(outcome, kind) or isinstance(outcome := call.unwrap_replayed(outcome), kind):
             return outcome
         await self._room.pace_refusal(outcome)
         raise self._acquire_problem(call, parsed, outcome)
 
     async def _acquire_as_caller(
-        self, caller: Caller, parsed: ParsedAcquire, acquiring: Coroutine[Any, Any, object]
+        self, call: ApiCall, parsed: ParsedAcquire, acquiring: Coroutine[Any, Any, object]
     ) -> object:
         """Run an acquire within the caller's quotas; undo it if the credential ended meanwhile."""
+        caller = call.caller
         run = self._start_job_within_quota if parsed.once_for else self._run_within_quota
         outcome = await run(caller, parsed, acquiring)
-        if caller.is_invalidated:
+        if call.has_lost_credential():
             await self._locks.undo_undelivered_grant(outcome, parsed.key)
-            caller.check_valid()
+            caller.refuse_ended_credential()
         return outcome
 
     async def _authorise_acquire(self, caller: Caller, parsed: ParsedAcquire) -> None:

@@ -90,6 +90,7 @@ class TokenRoutes(RouteGroup):
 
     async def _read_rotatable_token(self, call: ApiCall) -> AccessToken:
         """Return the token that the path names, if the caller has all of its rights."""
+        await call.body()  # while it arrives, the name may pass to a token with more rights
         token = await self._read_manageable_token(call)
         call.caller.require_grants(token.grants, are_stored=True)
         return token
@@ -212,7 +213,12 @@ class TokenRoutes(RouteGroup):
             )
             raise ProblemError(Code.TOKEN_EXISTS, detail)
         outcome = await self._tokens.create(
-            name, given, by=caller.identity.name, ttl_ms=ttl_ms, digest=digest
+            name,
+            given,
+            by=caller.identity.name,
+            ttl_ms=ttl_ms,
+            digest=digest,
+            sender_digest=caller.identity.token_digest,
         )
         if isinstance(outcome, Done):
             detail = (
@@ -254,7 +260,7 @@ class TokenRoutes(RouteGroup):
     )
     async def rotate(
         self,
-        _call: ApiCall,
+        call: ApiCall,
         token: Annotated[AccessToken, ArgumentReader(_read_rotatable_token)],
         overlap_ms: int = OVERLAP_MS_DEFAULT,
         digest: bytes | None = None,
@@ -268,7 +274,12 @@ class TokenRoutes(RouteGroup):
         Returns:
             The new token.
         """
-        outcome = await self._tokens.rotate(token.name, overlap_ms=overlap_ms, digest=digest)
+        outcome = await self._tokens.rotate(
+            token.name,
+            overlap_ms=overlap_ms,
+            digest=digest,
+            sender_digest=call.caller.identity.token_digest,
+        )
         if isinstance(outcome, NotFound) and await self._tokens.find(token.name) is not None:
             detail = (
                 f"The token {token.name!r} has expired, and can be rotated only from cluster "

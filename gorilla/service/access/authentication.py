@@ -113,6 +113,8 @@ class VerifiedCredential(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the credential is valid for one request only."""
     key: object = None
     """The key that verified the credential; distrusting the key invalidates the credential."""
+    is_withdrawn: Callable[[], bool] | None = None
+    """Returns whether that key is no longer trusted."""
 
 
 class CredentialVerifier(Protocol):
@@ -338,6 +340,32 @@ class AccessControl:
         await self._wait_until_up_to_date()
         return await self.identify(credential)
 
+    async def learn_of_revocations(self, identity: Identity) -> None:
+        """Wait until this node knows whether the token of ``identity`` has been revoked by now."""
+        if identity.token_digest:
+            await self._wait_until_up_to_date()
+
+    def is_still_valid(self, identity: Identity, *, has_grace: bool) -> bool:
+        """Return whether the credential that authenticated ``identity`` is valid at this moment.
+
+        ``Identity.is_invalidated`` is not enough: it follows an expiry only at the next sweep, is
+        not maintained outside the cache, and does not tell a revocation from a grace period.
+        """
+        ends_ms, is_replaced = identity.ends_wall_ms, identity.is_invalidated
+        if digest := identity.token_digest:
+            token = self._replica.table.access.find(digest)
+            if token is None:
+                return False
+            if digest in {token.digest, token.old_digest}:
+                ends_ms = _secret_expiry_ms(token, digest)
+            else:
+                ends_ms, is_replaced = dict(token.former)[digest], True
+        elif identity.is_withdrawn is not None and identity.is_withdrawn():
+            return False
+        if is_replaced and not has_grace:
+            return False
+        return not ends_ms or self._clock.wall_ms() < ends_ms + (TOKEN_GRACE_MS if has_grace else 0)
+
     def expires_in_ms(self, identity: Identity) -> int:
         """Return the time until an expiring credential expires; negative if it already has."""
         return identity.ends_wall_ms - self._clock.wall_ms()
@@ -458,7 +486,12 @@ class AccessControl:
 
 
 def _make_cache_entry(verified: VerifiedCredential) -> _CachedIdentity:
-    identity = Identity(verified.identity, verified.permissions, verified.ends_wall_ms)
+    identity = Identity(
+        verified.identity,
+        verified.permissions,
+        verified.ends_wall_ms,
+        is_withdrawn=verified.is_withdrawn,
+    )
     return _CachedIdentity(identity, None, verified.is_single_use, verified.key)
 
 
@@ -477,8 +510,9 @@ def _make_token_identity(token: AccessToken, digest: bytes) -> Identity:
     permissions, ended_ms = Permissions(token.grants), dict(token.former).get(digest)
     if ended_ms is not None:
         message = f"The token of {token.name!r} was replaced by a new one."
-        raise TokenNoLongerValidError(message, Identity(token.name, permissions, ended_ms))
-    return Identity(token.name, permissions, _secret_expiry_ms(token, digest))
+        replaced = Identity(token.name, permissions, ended_ms, token_digest=digest)
+        raise TokenNoLongerValidError(message, replaced)
+    return Identity(token.name, permissions, _secret_expiry_ms(token, digest), token_digest=digest)
 
 
 def _secret_expiry_ms(token: AccessToken, digest: bytes) -> int:

@@ -205,15 +205,36 @@ class Identity:
         permissions: The identity's rights.
         ends_wall_ms: The wall time at which the credential expires, or 0 if it never expires.
         is_invalidated: Whether the credential has expired or was revoked, so no new work may start.
+        token_digest: The digest of the caller's secret, if that is a token in the replicated state.
+        is_withdrawn: Returns whether the issuer has withdrawn the key that signed the credential;
+            None if the credential has no issuer.
 
     """
 
-    __slots__ = ("_on_end", "ends_wall_ms", "is_invalidated", "name", "permissions")
+    __slots__ = (
+        "_on_end",
+        "ends_wall_ms",
+        "is_invalidated",
+        "is_withdrawn",
+        "name",
+        "permissions",
+        "token_digest",
+    )
 
-    def __init__(self, name: str, permissions: Permissions, ends_wall_ms: int = 0) -> None:
+    def __init__(
+        self,
+        name: str,
+        permissions: Permissions,
+        ends_wall_ms: int = 0,
+        *,
+        token_digest: bytes = b"",
+        is_withdrawn: Callable[[], bool] | None = None,
+    ) -> None:
         self.name = name
         self.permissions = permissions
         self.ends_wall_ms = ends_wall_ms
+        self.token_digest = token_digest
+        self.is_withdrawn = is_withdrawn
         self.is_invalidated = False
         self._on_end: dict[int, Callable[[], None]] = {}
 
@@ -470,7 +491,11 @@ class Caller:
 
         """
         if self.is_invalidated:
-            self._refuse(UnauthenticatedError("The token was revoked, or has expired."))
+            self.refuse_ended_credential()
+
+    def refuse_ended_credential(self) -> None:
+        """Refuse a request whose credential has ended since the request was authenticated."""
+        self._refuse(UnauthenticatedError("The token was revoked, or has expired."))
 
     def _refuse_hiding_lock_name(self, error: ForbiddenError, right: Right) -> None:
         """Refuse the request, without naming a lock that the caller may not see."""

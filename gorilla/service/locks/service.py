@@ -407,7 +407,8 @@ class LockService(LockReader):
     async def undo_undelivered_grant(self, outcome: object, key: IdempotencyKey | None) -> None:
         """Undo a grant whose response was not delivered, unless the lease may be in use."""
         if (command := make_undo_command(outcome, has_key=key is not None)) is not None:
-            with contextlib.suppress(GorillaError):  # the lease then expires by itself
+            # After an error, the lease expires by itself.
+            with contextlib.suppress(GorillaError), self.proposals.permitted_while(None):
                 await self._commands.submit(command, None)
 
     async def release(

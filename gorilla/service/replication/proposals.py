@@ -25,7 +25,8 @@ command whose caller never got a response.
 
 import asyncio
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from hashlib import blake2b
 from itertools import islice
@@ -60,6 +61,9 @@ OnOutcome = Callable[[Outcome | GorillaError], None]
 
 IsCallerGone = Callable[[], bool]
 """Callback that returns whether the caller of a command has disconnected."""
+
+IsPermitted = Callable[["Proposal"], bool]
+"""Callback that returns whether the caller's credential still allows sending a command."""
 
 LeaderKey = tuple[int, str]
 """Identifies a leader by its term and its member id."""
@@ -129,6 +133,7 @@ class Proposal(msgspec.Struct, eq=False):
     """The numbers of the offers (batches sent to the leader) that carried the command and were not
     refused. Unless this is empty, the command may still be applied."""
     sent_to: LeaderKey | None = None
+    is_permitted: IsPermitted | None = None
 
     def forget_batch(self, batch_number: int) -> None:
         self.offers = tuple(other for other in self.offers if other != batch_number)
@@ -189,6 +194,7 @@ class Proposals:
         self._resolved_s = loop.time()
         self._draining = False
         self._drained: asyncio.Future[None] | None = None
+        self._permits: dict[object, IsPermitted | None] = {}
 
     @property
     def pending(self) -> int:
@@ -202,6 +208,24 @@ class Proposals:
     def is_draining(self) -> bool:
         """Whether new commands are refused because the node is stopping."""
         return self._draining
+
+    @contextmanager
+    def permitted_while(self, is_permitted: IsPermitted | None) -> Iterator[None]:
+        """Send and resend what the current task submits in this block only while it is permitted.
+
+        Otherwise a command fails: definitely, unless a copy is in flight. None lifts the condition
+        of an outer block, for the commands with which the node cleans up after a caller.
+        """
+        task = asyncio.current_task()
+        outer = self._permits.get(task)
+        self._permits[task] = is_permitted
+        try:
+            yield
+        finally:
+            if outer is None:
+                self._permits.pop(task, None)
+            else:
+                self._permits[task] = outer
 
     async def submit(
         self, command: Command, deadline_s: float, is_gone: IsCallerGone | None = None
@@ -224,6 +248,8 @@ class Proposals:
         """
         future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         pending = self.propose(command, deadline_s, partial(_set_future, future), is_gone)
+        if self._permits:
+            pending.is_permitted = self._permits.get(asyncio.current_task())
         try:
             return await future
         except BaseException:
@@ -244,6 +270,8 @@ class Proposals:
         grace_ends_s = now_s + self._bounds.leader_grace_s
         due_s = min(grace_ends_s, deadline_s)
         pending = Proposal(number, command, now_s, deadline_s, grace_ends_s, due_s, done, is_gone)
+        if self._permits and is_gone is not None:  # others are the node's own, such as claims
+            pending.is_permitted = self._permits.get(asyncio.current_task())
         self._pending[number] = self._queue[number] = pending
         if pending.due_s < self._timer_s:
             self._set_timer(pending.due_s)
@@ -367,11 +395,13 @@ class Proposals:
         self._blocked = self._forgotten
         while self._queue and not self._blocked:
             commands = list(islice(self._queue.values(), limits.COMMANDS_PER_BATCH_MAX))
-            # Drop the commands whose callers disconnected before any copy was sent.
+            # Drop the commands whose callers disconnected before any copy was sent, or have
+            # lost their credential.
             unwanted = [
                 proposal
                 for proposal in commands
-                if proposal.is_gone and not proposal.offers and proposal.is_gone()
+                if (proposal.is_gone and not proposal.offers and proposal.is_gone())
+                or (proposal.is_permitted and not proposal.is_permitted(proposal))
             ]
             for pending in unwanted:
                 self._fail_command(pending)

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import socket
+import ssl
 
 import pytest
 
@@ -10,7 +11,7 @@ from gorilla.domain.access import AccessGrant, Right
 from gorilla.service.access.authentication import AccessMode, CertificateRule, CertificateRules
 from tests.support.api.access import ALL, grant, guarded_api
 from tests.support.api.secured import TlsFixture
-from tests.support.api.server import RawResponse, raw_connection, read_raw
+from tests.support.api.server import RawResponse, raw_connection, read_raw, until
 from tests.support.security.certificates import Certificates
 from tests.support.service.node import Node
 
@@ -99,7 +100,7 @@ async def test_other_websites_can_not_use_the_certificate_of_a_browser(secured):
         token = api.tokens["root"]
 
         async def status(origin, path="/api/v1/locks/a", body=BODY, **options):
-            more = f"Origin: {origin}\r\n"
+            more = f"Origin: {origin}\r\nContent-Type: application/json\r\n"
             asked = await ask(secured, api, "boss", "POST", path, body=body, more=more, **options)
             return asked.status
 
@@ -129,3 +130,97 @@ async def test_forwarded_certificate_headers_do_not_authenticate(secured):
         claims = b"X-SSL-Client-CN: boss\r\nX-Forwarded-Client-Cert: Subject=boss\r\n"
         writer.write(b"GET /api/v1/locks HTTP/1.1\r\nHost: x\r\n%b\r\n" % claims)
         assert (await read_raw(reader)).status == 401
+
+
+def trust(secured, *authorities: Certificates) -> None:
+    """Replace the server's file of client CAs, which is also the file that the clients trust."""
+    secured.made.ca.write_bytes(b"".join(each.ca.read_bytes() for each in authorities))
+    assert secured.files.refresh()
+
+
+@pytest.fixture
+def two_cas(secured, tmp_path):
+    """Return the CAs ``old`` and ``new``, each with the TLS context of a client."""
+    found = []
+    for name in ("old", "new"):
+        authority, context = Certificates(tmp_path / name, name), secured.client()
+        context.load_cert_chain(*authority.issue("boss"))
+        found.append((authority, context))
+    trust(secured, *(authority for authority, _ in found))
+    return found
+
+
+WHOAMI = b"GET /api/v1/access HTTP/1.1\r\nHost: x\r\n\r\n"
+
+
+async def test_removing_a_ca_ends_the_connections_and_waits_of_its_clients_only(secured, two_cas):
+    (_, old_client), (new, new_client) = two_cas
+    body = b'{"owner":"anna","timeout":30,"wait":60}'
+    head = f"POST /api/v1/locks/db HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
+    async with (
+        api_for(secured) as api,
+        secured.connection(api.api.port, old_client) as (old_reader, old_writer),
+        secured.connection(api.api.port, new_client) as (new_reader, new_writer),
+    ):
+        table = api.node.replica.table
+        await api.acquire("root", "db")
+        old_writer.write(head.encode() + body)
+        await until(lambda: bool(table.waiters))
+
+        trust(secured, new)
+        new_writer.write(WHOAMI)
+
+        assert (await read_raw(new_reader)).json["identity"] == "cert:boss"
+        await until(lambda: not table.waiters)
+        with pytest.raises((asyncio.IncompleteReadError, ConnectionError)):
+            await read_raw(old_reader)
+
+
+async def test_a_handshake_that_began_before_its_ca_was_removed_gives_no_rights(secured, two_cas):
+    (_, old_client), (new, _) = two_cas
+    received, to_send = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = old_client.wrap_bio(received, to_send, server_hostname="127.0.0.1")
+    async with api_for(secured) as api, raw_connection(api.api.port) as (reader, writer):
+
+        async def complete(step):
+            while True:
+                with contextlib.suppress(ssl.SSLWantReadError):
+                    return step()
+                writer.write(to_send.read())
+                received.write(await asyncio.wait_for(reader.read(65_536), 5))
+
+        await complete(client.do_handshake)  # the client's certificate is not sent yet
+        trust(secured, new)
+        client.write(WHOAMI)
+
+        assert (await complete(client.read)).startswith(b"HTTP/1.1 401")
+
+
+async def test_a_resumed_session_is_trusted_as_long_as_its_ca_is(secured, two_cas):
+    def resume(port: int, context: ssl.SSLContext) -> ssl.SSLSocket:
+        def connect(session):
+            plain = socket.create_connection(("127.0.0.1", port), 5)
+            return context.wrap_socket(plain, server_hostname="127.0.0.1", session=session)
+
+        with connect(None) as first:
+            assert is_served(first)
+            second = connect(first.session)
+        assert second.session_reused
+        return second
+
+    def is_served(connection: ssl.SSLSocket) -> bool:
+        with contextlib.suppress(OSError):
+            connection.sendall(WHOAMI)
+            return connection.recv(65_536).startswith(b"HTTP/1.1 200")
+        return False
+
+    (_, old_client), (new, new_client) = two_cas
+    async with api_for(secured) as api:
+        with (
+            await asyncio.to_thread(resume, api.api.port, old_client) as removed,
+            await asyncio.to_thread(resume, api.api.port, new_client) as kept,
+        ):
+            trust(secured, new)
+
+            assert not await asyncio.to_thread(is_served, removed)
+            assert await asyncio.to_thread(is_served, kept)

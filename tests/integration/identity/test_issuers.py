@@ -359,7 +359,6 @@ async def test_concurrent_requests_with_a_new_token_share_one_identity():
     [
         (b"<html>", "not JSON"),
         (b"[]", "not a JWK set"),
-        (b'{"keys": []}', "no public key"),
         (b" " * (issuer_keys.FETCHED_DOCUMENT_BYTES_MAX + 1), "more than"),
     ],
 )
@@ -428,3 +427,39 @@ async def test_job_gets_the_rights_of_every_matching_rule():
         assert await rights(environment="test") == [1]
         assert await rights(admin="true") == [2, 1, 8]
         assert await rights(groups=["dev", "ops"], environment=None) == [1, 4]
+
+
+@pytest.mark.parametrize("listed", [[], [{"kty": "oct", "k": "AAAA"}]], ids=["empty", "unusable"])
+async def test_an_issuer_can_withdraw_its_last_key_and_publish_another(listed):
+    async with running_issuer() as issuer:
+        clock, node = OffsetClock(), Node()
+        issuers = trusting(issuer, clock=clock)
+        control = node.access(AccessMode.ENFORCE, verifiers=[issuers])
+        issuers.set_key_retired_callback(control.invalidate_identities_for_key)
+        token = issuer.token()
+        identity = await control.identify(token)
+
+        issuer.key_set = json.dumps({"keys": listed}).encode()
+        clock.ahead_s += 60
+        await refused(issuers, issuer.token(SigningKey("unknown")))  # makes the node read the keys
+
+        with pytest.raises(UnauthenticatedError, match="has no key"):
+            await control.identify(token)
+        assert not control.is_still_valid(identity, has_grace=True)
+        issuer.key_set = None
+        clock.ahead_s += 60
+        assert (await control.identify(token)).name == identity.name
+
+
+async def test_an_rsa_key_without_alg_verifies_every_rsa_algorithm_and_a_key_with_alg_only_that():
+    async with running_issuer() as issuer:
+        issuer.keys = [SigningKey("any", name="one"), SigningKey("one")]
+        del issuer.keys[0].public["alg"]
+        issuers = trusting(issuer)
+
+        for algorithm in ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"):
+            key = SigningKey("any", name="one")
+            key.algorithm = algorithm
+            assert (await issuers.verify(issuer.token(key))).identity.startswith("ci:")
+        key.id = "one"
+        assert "has no key" in await refused(issuers, issuer.token(key))
