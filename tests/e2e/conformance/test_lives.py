@@ -34,5 +34,7 @@ def test_client_upholds_the_guarantees_in_random_lives(client, results):
     counts = sum((one.count() for one in lives), Counter())
     assert counts["worked: no error"] > len(lives), "only the last block of each life has worked"
     assert any(name.startswith("struck: ") for name in counts)
+    trials = {name.removeprefix("trials: ") for name in counts if name.startswith("trials: ")}
+    assert trials == set(client.trials) - {"hanging DNS"}  # that is the next seed's
     if client.batches:
         assert all(counts[f"batches of {phase}s"] for phase in BATCHED_PHASES), counts

@@ -35,7 +35,7 @@ from tests.support.tree import ROOT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("go")]
 
-DRIVER = ROOT / "tests/support/conformance/drivers/go_client.go"
+DRIVER_SOURCES = sorted(ROOT.glob("tests/support/conformance/drivers/*.go"))
 BENCHMARK = ROOT / "benchmarks/languages"
 SHIPPED = "shipping with fencing token"
 
@@ -74,14 +74,14 @@ def started(nodes: Nodes) -> Iterator[None]:
 def test_go_sources_are_formatted():
     gofmt = Path(go.run("env", "GOROOT").strip(), "bin", "gofmt")
 
-    assert run(gofmt, "-d", go.CLIENT, DRIVER, BENCHMARK) == ""
+    assert run(gofmt, "-d", go.CLIENT, *DRIVER_SOURCES, BENCHMARK) == ""
 
 
 def test_go_vet_accepts_the_client_and_the_programs():
     go.compile_standard_library()
 
     go.run("vet", ".")
-    go.run("vet", DRIVER)
+    go.run("vet", *DRIVER_SOURCES)
     go.run("vet", BENCHMARK / "load.go", BENCHMARK / "on_gorilla.go")
 
 

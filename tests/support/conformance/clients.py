@@ -35,6 +35,8 @@ class Client:
     """0 or 1 for the two clients that share a core, and alternate in ``make ci``'s scenarios."""
     can_be_cloned: bool = False
     """Whether the driver can copy its process. Node.js and Go don't survive a fork."""
+    trials: tuple[str, ...] = ()
+    """Those of ``lives/trials.py`` that apply to it."""
     source: Path | None = None
     """A directory whose ``gorilla`` and ``clients`` replace the tree's, for this client only."""
 
@@ -70,15 +72,31 @@ _GO = {
     "bytes": "encoding/json restores bytes from their base64",
     "shared session": "reuse is always off, so programs in one session share no grant",
 }
+_COMMON_TRIALS = ("stall", "failing DNS", "hanging DNS")
+_PYTHON_TRIALS = (*_COMMON_TRIALS, "hanging address", "ending session")
 
 
 def _build_go_driver(tree: Path, program: Path) -> None:
-    go.build(DRIVERS / "go_client.go", program, tree)
+    go.build(DRIVERS / "go_client.go", program, tree, others=[DRIVERS / "surroundings.go"])
 
 
 CLIENTS = (
-    Client("Client", _PYTHON_DRIVER, _PYTHON | _UNBATCHED, turn=0, can_be_cloned=True),
-    Client("AsyncClient", (*_PYTHON_DRIVER, "async"), _PYTHON, turn=1, can_be_cloned=True),
+    Client(
+        "Client",
+        _PYTHON_DRIVER,
+        _PYTHON | _UNBATCHED,
+        turn=0,
+        can_be_cloned=True,
+        trials=_PYTHON_TRIALS,
+    ),
+    Client(
+        "AsyncClient",
+        (*_PYTHON_DRIVER, "async"),
+        _PYTHON,
+        turn=1,
+        can_be_cloned=True,
+        trials=(*_PYTHON_TRIALS, "busy pool"),
+    ),
     Client(
         "gorilla run", ("{python}", "{drivers}/gorilla_run.py"), _RUN | _UNBATCHED, isolates=True
     ),
@@ -87,8 +105,16 @@ CLIENTS = (
         ("node", "{drivers}/javascript.mjs", "{tree}/clients/javascript/gorilla.mjs"),
         _JAVASCRIPT,
         programs=("node",),
+        trials=(*_COMMON_TRIALS, "busy pool"),  # fetch chooses among a name's addresses itself
     ),
-    Client("Go", ("{built}",), _GO | _UNBATCHED, programs=("go",), build=_build_go_driver),
+    Client(
+        "Go",
+        ("{built}",),
+        _GO | _UNBATCHED,
+        programs=("go",),
+        build=_build_go_driver,
+        trials=(*_COMMON_TRIALS, "hanging address"),
+    ),
 )
 
 
@@ -126,7 +152,7 @@ class Driver:
         places["built"] = client.built_driver(directory)
         environment = {k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")}
         environment |= {"PYTHONPATH": str(client.source)} if client.source else {}
-        environment |= variables or {}
+        environment |= {"NO_PROXY": "*", **(variables or {})}  # Go would use one for a host name
         process = await asyncio.create_subprocess_exec(
             *(word.format(**places) for word in client.command),
             cwd=directory,

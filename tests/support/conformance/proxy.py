@@ -26,6 +26,8 @@ PHASES = (
 )
 ON_RESPONSE = {"delay response", "slow response", "lose response", "504"}
 """Faults that start at a successful response. All others start at a request."""
+HANGING = "hanging address"
+HOSTS = ("127.0.0.1", "127.0.0.2")
 BROKEN = (OSError, asyncio.IncompleteReadError)
 
 Calls = tuple[Exchange, ...]
@@ -113,18 +115,24 @@ class Proxy:
         self._healed = asyncio.Event()
         self._tasks: set[asyncio.Task] = set()
         self._forgotten_at = -inf
-        self._server: asyncio.Server | None = None
+        self._idle: set[asyncio.StreamWriter] = set()
+        self._latest_host = self._hanging_host = ""
+        self._servers: list[asyncio.Server] = []
         self._socket = socket.socket()  # refuses connections until it listens
-        self._socket.bind(("127.0.0.1", 0))
-        self.address = f"127.0.0.1:{self._socket.getsockname()[1]}"
+        self._socket.bind((HOSTS[0], 0))
+        self.port = self._socket.getsockname()[1]
+        self.address = f"{HOSTS[0]}:{self.port}"
         self.location = f"http://{self.address}{MOVED}"
 
     async def listen(self, tls: ssl.SSLContext | None = None) -> None:
-        self._server = await asyncio.start_server(self._accept, sock=self._socket, ssl=tls)
+        self._servers.append(await asyncio.start_server(self._accept, sock=self._socket, ssl=tls))
+
+    async def listen_at_second_host(self) -> None:
+        self._servers.append(await asyncio.start_server(self._accept, HOSTS[1], self.port))
 
     def heal(self) -> None:
         """End the faults, and deliver what they have delayed."""
-        self.faults = []
+        self.faults, self._hanging_host = [], ""
         self._healed.set()
         self._healed = asyncio.Event()
 
@@ -132,12 +140,22 @@ class Proxy:
         """Drop all further requests on the open connections, as a firewall does; new ones work."""
         self._forgotten_at = time.monotonic()
 
+    def close_idle_connections(self) -> None:
+        """Do as a balancer does, so that the client's next request needs a lookup."""
+        for writer in self._idle:
+            writer.close()
+
+    def hang_latest_host(self) -> None:
+        """Let the address of the latest request accept connections, but respond to nothing."""
+        self._hanging_host = self._latest_host
+
     async def deliver_swallowed(self, calls: Calls) -> None:
         """Let a swallowed request reach the node, long after its client has given it up."""
         _record_response(calls, await send(self._port, self.swallowed.pop(calls)))
 
     async def close(self) -> None:
-        (self._server or self._socket).close()
+        for listener in self._servers or [self._socket]:
+            listener.close()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -151,8 +169,8 @@ class Proxy:
         port, is_used, opened = self._port, False, time.monotonic()
         with contextlib.suppress(*BROKEN):
             while True:
-                request = await Message.read(reader)
-                calls = self._record(request, is_used, is_forgotten=opened < self._forgotten_at)
+                request = await self._read_request(reader, writer, is_used)
+                calls = self._record(request, is_used, self._connection_fault(opened))
                 fault = None if calls[0].fault else self._strike(calls, on_response=False)
                 is_used = True
                 self._notify()
@@ -166,6 +184,24 @@ class Proxy:
                 target = self._stranded if calls[0].fault == "no quorum" else port
                 if not await self._forward(target, request, calls, reader, writer):
                     return
+
+    async def _read_request(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, is_used: bool
+    ) -> Message:
+        if is_used:
+            self._idle.add(writer)
+        try:
+            request = await Message.read(reader)
+        finally:
+            self._idle.discard(writer)
+        self._latest_host = writer.get_extra_info("sockname")[0]
+        return request
+
+    def _connection_fault(self, opened: float) -> str | None:
+        """Return the fault of the connection that has carried the latest request."""
+        if opened < self._forgotten_at:
+            return "forgotten"
+        return HANGING if self._latest_host == self._hanging_host else None
 
     def _respond_instead(self, fault: Fault | None, request: Message) -> bytes | None:
         match fault and fault.action:
@@ -183,7 +219,7 @@ class Proxy:
     ) -> bool:
         """Apply the fault of a request; return whether a node is to get it now."""
         match calls[0].fault:
-            case "forgotten":
+            case "forgotten" | "hanging address":
                 await client.read()
             case "swallow request":
                 self.swallowed[calls] = bytes(request)
@@ -204,13 +240,13 @@ class Proxy:
         fitting = (one for one in self.faults if (one.action in ON_RESPONSE) == on_response)
         return next((one for one in fitting if one.strikes(calls)), None)
 
-    def _record(self, request: Message, is_used: bool, *, is_forgotten: bool) -> Calls:
+    def _record(self, request: Message, is_used: bool, connection_fault: str | None) -> Calls:
         calls, fault = read_calls(request), None
         if request.words[1].startswith(MOVED):
             fault = "followed"
             request.head = request.head.replace(MOVED.encode(), b"", 1)
         for one in calls:
-            one.is_on_used_connection, one.fault = is_used, "forgotten" if is_forgotten else fault
+            one.is_on_used_connection, one.fault = is_used, connection_fault or fault
         self._exchanges.extend(calls)
         return calls
 

@@ -64,6 +64,17 @@ def read_batch(*operations):
     return read_calls(Message(b"POST /api/v1/batch HTTP/1.1\r\n\r\n", body))
 
 
+def loser(*, sampled=range(1, 11), lease_s=10, **more):
+    """Return a block whose lease runs out at 11, while its driver reports at the sampled times."""
+    samples = [*((at, 11 - at) for at in sampled), (11, 0)]
+    return hold(0, 5, finished=12, samples=samples, fields={"timeout": lease_s}, **LOST | more)
+
+
+def ended_session(*rivals, is_told=True):
+    block = hold(0, 5, samples=[(1, 1), (2.5, 0)], session_ended=2, is_told=is_told, **LOST)
+    return life(block, rivals=list(rivals))
+
+
 ACQUIRE = {"method": "POST", "path": "/api/v1/locks/c", "body": {"owner": "o"}}
 EXTENSION = {"method": "PUT", "path": "/api/v1/locks/c/secret", "idempotencyKey": "key"}
 RELEASE = {"method": "DELETE", "path": "/api/v1/locks/c/secret?failed=true"}
@@ -99,6 +110,15 @@ GOOD = {
     ),
     "another block's save": unavailable_save(done_for=1),
     "two forgotten connections": life(hold(0, 5), sent=[FORGOTTEN] * 2 + [save_of(0), FORGOTTEN]),
+    "a loss after a fault": life(loser(), sent=[save_of(0, fault="no quorum")]),
+    "a loss after a forced release": life(loser(), forced={("a", 5): 2}),
+    "a loss after a close": life(loser(client="p1"), closed={"p1": 3}),
+    "a loss after an interruption": life(loser(interrupted=3)),
+    "a loss of a very short lease": life(loser(lease_s=3)),
+    "a loss in a slow driver": life(loser(sampled=(1, 2, 9, 10))),
+    "a loss behind a slow proxy": life(loser(), delays=[(6, 0.5), (8, 0.5)]),
+    "a loss at a slow node": life(loser(), sent=[save_of(0, responded=6)]),
+    "a rival after the block of an ended session": ended_session(Grant("a", 6, 6, 7)),
 }
 
 BAD = [
@@ -117,6 +137,12 @@ BAD = [
     ("5 checkpoint", life(hold(0, 5, calls=[SAVE]), checkpoints={"a": 7, "b": 7})),
     ("6 error", unavailable_save(done_for=0)),
     ("11 batch", life(hold(0, 5), sent=read_batch(ACQUIRE, EXTENSION))),
+    ("12 healthy holder", life(loser())),
+    ("12 healthy holder", life(loser(), sent=[save_of(0, fault="hanging address")])),
+    ("12 healthy holder", life(loser(client="p1"), closed={"p1": 11.5}, delays=[(6, 0.1)])),
+    ("13 unused grant", life(hold(0, 5, has_left_a_grant=True))),
+    ("14 session", ended_session(Grant("a", 6, 3, 4))),
+    ("14 session", ended_session(is_told=False)),
     ("leaves a dead pool", life(hold(0, 5), sent=[FORGOTTEN] * 3)),
 ]
 

@@ -25,9 +25,9 @@ type fields = map[string]any
 type command struct {
 	Do, Program, Endpoint, Token, Shares string
 	Take, Mode, Owner, Label, Schedule   string
-	Reason                               string
+	Reason, Trouble                      string
 	KeepSession                          bool `json:"keep_session"`
-	Resources                            []string
+	Resources, Addresses                 []string
 	Slice, Timeout, Session, Block       float64
 	Wait                                 *float64
 	Limit, Attempts                      int
@@ -269,6 +269,9 @@ func main() {
 			go func() { p.reportResult("ended", p.hold(ctx, c, commands)) }()
 		case "interrupt":
 			p.interrupt()
+		case "surround":
+			surround(c)
+			p.report("surrounded", fields{})
 		case "stop":
 			p.interrupt()
 			p.commands <- c

@@ -2,6 +2,7 @@
 import { writeSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
+import { surround } from "./surroundings.mjs";
 
 const { Gorilla } = await import(pathToFileURL(process.argv[2]));
 
@@ -60,6 +61,7 @@ class Program {
     if (command.do === "hold") this.reporting("ended", () => this.hold(command));
     else if (command.do === "interrupt") this.aborting.abort();
     else if (command.do === "close") this.close();
+    else if (command.do === "surround") this.reporting("surrounded", () => surround(command));
     else this.#commands.push(command);
     this.#wake();
   }

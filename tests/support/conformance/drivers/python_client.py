@@ -15,6 +15,7 @@ from datetime import datetime
 from functools import partial
 
 import cloning
+import surroundings
 
 from gorilla import client as gorilla
 
@@ -26,6 +27,11 @@ NOT_JSON = {"nan": math.nan, "infinity": {"best": [math.inf]}, "set": {1, 2}, "b
 
 class WorkError(Exception):
     pass
+
+
+def report(program, event, at=None, **fields):
+    line = {"program": program, "event": event, "at": at or time.monotonic(), **fields}
+    os.write(1, json.dumps(line).encode() + b"\n")
 
 
 class Program:
@@ -41,8 +47,7 @@ class Program:
         self.report("opened", pid=os.getpid())
 
     def report(self, event, at=None, **fields):
-        line = {"program": self.name, "event": event, "at": at or time.monotonic(), **fields}
-        os.write(1, json.dumps(line).encode() + b"\n")
+        report(self.name, event, at, **fields)
 
     def sample(self, held, event="sample", **fields):
         at = time.monotonic()
@@ -115,6 +120,8 @@ class Program:
             options["started_at"] = datetime.fromisoformat(command["started_at"])
         if "label" in command:
             options["once_for"] = command["label"]
+        if "session_of" in command:
+            options["on_lost"] = lambda _: self.report("told")
         if "session" not in command:
             options.setdefault("timeout", 30)
         if command["take"] == "one":
@@ -291,7 +298,12 @@ def dispatcher(open_program, programs):
             programs[name] = open_program(command, programs.get(command["shares"]))
         elif command["do"] == "interrupt":
             programs[name].interrupt()
+        elif command["do"] == "surround":
+            surroundings.change(command)
+            report(name, "surrounded")
         else:
+            if "session_of" in command:
+                programs[name].sessions = programs[command["session_of"]].sessions
             if command["do"] == "clone":
                 command["pipe"] = pipes[command["copy"]] = os.pipe()
             programs[name].commands.put_nowait(command)

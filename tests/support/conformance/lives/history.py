@@ -4,6 +4,7 @@ import json
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from math import inf
 from typing import Any
 
 from tests.support.conformance.history import Block, Exchange, Grant, History
@@ -14,6 +15,31 @@ class LifeBlock(Block):
     fields: dict[str, Any] = field(default_factory=dict)
     """Those of its ``hold`` command. Its name is the ``reason``, and so marks its acquires."""
     client: str = ""
+    trial: str = ""
+    """What the block has to withstand, if it belongs to a trial."""
+    interrupted: float | None = None
+    session_ended: float | None = None
+    """When another program was told to end the session under it."""
+    is_told: bool = False
+    """Whether its ``on_lost`` was called."""
+    has_left_a_grant: bool = False
+    """Whether its lock stayed held long after its end, although the node could be reached."""
+
+    @property
+    def lease_s(self) -> float:
+        return self.fields.get("timeout") or self.fields.get("session", 0)
+
+    @property
+    def lost(self) -> float | None:
+        """When it first showed a loss, unless the program had given up the lock by then."""
+        signs = [at for at, remaining in self.samples if remaining == 0]
+        signs += [self.ended] if self.started and self.error in {"LockLost", "SessionLost"} else []
+        given_up = min(filter(None, [*self.releasing, self.interrupted, self.session_ended, inf]))
+        return next((at for at in signs if at < given_up), None)
+
+    def observe(self, seen: dict[str, Any]) -> None:
+        self.is_told |= seen["event"] == "told"
+        super().observe(seen)
 
     @property
     def room(self) -> str | int | None:
@@ -35,6 +61,11 @@ class LifeHistory(History):
     """The steps and observations, for people."""
     counts: Counter[str] = field(default_factory=Counter)
     """How often each step had its effect."""
+    closed: dict[str, float] = field(default_factory=dict)
+    """When each program was told to close."""
+    clones: set[str] = field(default_factory=set)
+    delays: list[tuple[float, float]] = field(default_factory=list)
+    """When a timer of the proxy's process fired late, and by how much."""
 
     def acquires_of(self, block: LifeBlock) -> list[Exchange]:
         return [one for one in self.exchanges if one.body.get("reason") == block.name]

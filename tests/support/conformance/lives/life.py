@@ -34,6 +34,7 @@ CLONES_MAX = 2
 REPEAT_RATE = 0.6
 OPENINGS_MAX = 5
 OPENING_LEASE_S = 6
+TICK_S = 0.25
 RIVAL_S = 600
 """A rival's lease, which outlasts a life."""
 
@@ -51,6 +52,7 @@ class Program:
     is_open: bool = False
     is_closed: bool = False
     is_ending: bool = False
+    is_surrounded: bool = False
 
     @property
     def is_copy(self) -> bool:
@@ -100,6 +102,7 @@ class Life(Play):
         self._occupied: list[tuple[Grant, str]] = []
         self._numbers = itertools.count(1)
         self._turn: list[dict[str, Any]] | None = None
+        self._endpoint = f"http://{self._proxy.address}"
 
     async def play(self) -> None:
         """Fill the history.
@@ -108,6 +111,7 @@ class Life(Play):
             UndecidedError: Something took too long. The history is still true.
 
         """
+        measuring = asyncio.create_task(self._measure_delays())
         try:
             await self._proxy.listen()
             client = await self._make_client()
@@ -123,7 +127,14 @@ class Life(Play):
                 await self._probe()
             await self._wind_down()
         finally:
+            measuring.cancel()
             await self._proxy.close()
+
+    async def _measure_delays(self) -> None:
+        while True:
+            due = time.monotonic() + TICK_S
+            await asyncio.sleep(TICK_S)
+            self.history.delays.append((now := time.monotonic(), now - due))
 
     async def _open_with_batches(self) -> None:
         """Hold a lock with each program at once, until every kind of batch has occurred.
@@ -235,10 +246,14 @@ class Life(Play):
     async def interrupt(self) -> bool:
         """Cancel a block, whether it acquires, works or releases."""
         if program := self._choose(one for one in self._programs if not one.is_idle):
-            self._count_open_batches("interrupted", program.block)
-            self._send(program, "interrupt")
+            self._interrupt(program)
             await self._within(REACTION_S, lambda: program.is_idle)
         return bool(program)
+
+    def _interrupt(self, program: Program) -> None:
+        self._count_open_batches("interrupted", program.block)
+        program.block.interrupted = program.block.interrupted or time.monotonic()
+        self._send(program, "interrupt")
 
     def _count_open_batches(self, how: str, *blocks: LifeBlock) -> None:
         """Count the blocks whose latest request is in a batch without a response."""
@@ -307,6 +322,7 @@ class Life(Play):
             return False
         original, name = await self._with_open_client(self._choose(originals)), self._new_name()
         copy = self._listen(Program(name, name, f"worker-{name}"))
+        self.history.clones.add(name)
         self._send(original, "clone", copy=name)
         # A copy hangs if one of the threads that it lacks had a mutex.
         if await self._within(START_S_MAX, lambda: copy.is_open):
@@ -327,14 +343,14 @@ class Life(Play):
 
     async def _open(self, client: str | None, own_name: str = "", is_main: bool = False) -> Program:
         program = self._listen(Program(self._new_name(), client or "", own_name))
-        endpoint = f"http://{self._proxy.address}"
-        settings = {"endpoint": endpoint, "token": self._cluster.token, "slice": None}
+        settings = {"endpoint": self._endpoint, "token": self._cluster.token, "slice": None}
         self._send(program, "open", **settings, alone=is_main, shares=client)
         await self._until(lambda: program.is_open, "the driver")
         return program
 
     async def _close(self, program: Program) -> None:
         self._closed.append(program)
+        self.history.closed[program.name] = time.monotonic()
         self._send(program, "close")
         await self._within(REACTION_S, lambda: program.is_closed)
 
@@ -432,9 +448,7 @@ class Life(Play):
 
     async def _wind_down(self) -> None:
         """End all blocks, show that the client still works, and read the final state."""
-        await self.heal()
-        await self.vacate()
-        await self._until(self._have_ended, "the blocks to end")
+        await self._end_blocks()
         last = await self._with_open_client(self._programs[0])
         options = {"take": "one", "timeout": AMPLE_S, "wait": AMPLE_S}
         self._begin(last, {"resources": [self._last_lock], **options})
@@ -442,6 +456,11 @@ class Life(Play):
         for resource in self._locks:
             await self._read_labels(resource)
             self.history.checkpoints[resource] = await self._read_checkpoint(resource)
+
+    async def _end_blocks(self) -> None:
+        await self.heal()
+        await self.vacate()
+        await self._until(self._have_ended, "the blocks to end")
 
     def _have_ended(self) -> bool:
         """End all work that has started, and return whether no block is left."""
@@ -485,6 +504,8 @@ class Life(Play):
                 program.is_open = True
             case "closed":
                 program.is_closed = True
+            case "surrounded":
+                program.is_surrounded = True
             case "warning":
                 self.history.warnings.append(seen["message"])
             case _:

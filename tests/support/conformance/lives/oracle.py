@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from tests.support.conformance import oracle
 from tests.support.conformance.history import Call
+from tests.support.conformance.lives import promises
 from tests.support.conformance.lives.history import LifeHistory
 
 
@@ -32,6 +33,9 @@ RULES = {
         for name in ("1 overlap", "3 success after loss", "4 label", "6 error", "11 batch")
     },
     "5 checkpoint": _checkpoint_stays,
+    "12 healthy holder": promises.healthy_holders_keep_their_locks,
+    "13 unused grant": promises.unused_grants_are_released,
+    "14 session": promises.sessions_end_after_their_blocks,
 }
 EXPECTED = ("leaves a dead pool",)
 """Of a life that was played to its end. It implies that the last block has worked."""

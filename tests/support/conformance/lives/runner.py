@@ -15,10 +15,10 @@ from tests.support.conformance.clusters import (
     running_cluster,
     stranded_node,
 )
-from tests.support.conformance.lives import oracle
+from tests.support.conformance.lives import oracle, promises
 from tests.support.conformance.lives.history import LifeHistory
-from tests.support.conformance.lives.life import Life
 from tests.support.conformance.lives.styles import Style
+from tests.support.conformance.lives.trials import LifeWithTrials
 from tests.support.conformance.oracle import Violation
 from tests.support.conformance.runner import UNDECIDED
 from tests.support.storage.postgres import reachable_directory
@@ -62,6 +62,9 @@ class Result:
             counts["saves acknowledged"] += sum(
                 one.phase == "save" and one.is_acknowledged for one in block.calls
             )
+        counts["losses that slowness explains"] = sum(
+            promises.was_slowed_down(history, block) for block in promises.healthy_losers(history)
+        )
         counts["labels done"] = len(history.labels_done)
         return +counts
 
@@ -113,7 +116,7 @@ async def _play(
 ) -> None:
     undecided = []
     driver = await Driver.start(result.client, result.tree, directory, variables)
-    life = Life(result.seed, result.client, result.style, driver, cluster, stranded)
+    life = LifeWithTrials(result.seed, result.client, result.style, driver, cluster, stranded)
     try:
         await life.play()
     except (UndecidedError, *proxy.BROKEN) as error:
