@@ -169,8 +169,18 @@ def _errors_are_true(history: History) -> Iterator[str]:
             sent = [one for one in history.exchanges_of(block) if one.at >= call.began]
             if call.error == "OutcomeUnknown" and not sent:
                 yield f"OutcomeUnknown from the {call.phase} of {block.name}, but nothing was sent"
-            if call.error == "Unavailable" and _was_done(call, sent):
+            own = [one for one in sent if not _is_earlier_save(one, call, block)]
+            if call.error == "Unavailable" and _was_done(call, own):
                 yield f"Unavailable from the {call.phase} of {block.name}, but a node did it"
+
+
+def _is_earlier_save(request: Exchange, call: Call, block: Block) -> bool:
+    """A save may be commanded while the driver still waits for the retries of the one before."""
+    if call.phase != "save" or request.phase != "save":
+        return False
+    earlier = [one.value for one in _calls(block, "save") if one.began < call.began]
+    value = (request.body or {}).get("checkpoint")
+    return value != call.value and value in earlier
 
 
 def _was_done(call: Call, sent: list[Exchange]) -> bool:

@@ -109,6 +109,10 @@ GOOD = {
         hold(0, 5, calls=[SAVE]), hold(10, 6, checkpoint=7), checkpoints={"a": 7, "b": None}
     ),
     "another block's save": unavailable_save(done_for=1),
+    "a retry of the save before": life(
+        hold(0, 5, calls=[SAVE, Call("save", 3.2, 8, ended=4.5, error="Unavailable")]),
+        sent=[replace(save_of(0, status=200, response={}), body={"checkpoint": 7})],
+    ),
     "two forgotten connections": life(hold(0, 5), sent=[FORGOTTEN] * 2 + [save_of(0), FORGOTTEN]),
     "a loss after a fault": life(loser(), sent=[save_of(0, fault="no quorum")]),
     "a loss after a forced release": life(loser(), forced={("a", 5): 2}),
