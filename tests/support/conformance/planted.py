@@ -99,7 +99,7 @@ BATCH_FAULTS = (
             "is_undone = await undo_interrupted_call(requester, calls, release, pause_s)",
             "if batch_end: return\n        ",
         ),
-        _before("if (isPrivate) this.#undoInBackground(", "if (acquisition.batchEnded) return;"),
+        _before("this.#abandon(acquisition);", "if (acquisition.batchEnded) return;"),
     ),
     *_in_both(
         "a cancelled call hangs up its batch",
@@ -116,7 +116,7 @@ BATCH_FAULTS = (
         ACQUIRE,
         ("calls.insert(0, call)", "pass"),
         _before(
-            "if (isPrivate) this.#undoInBackground(",
+            "this.#abandon(acquisition);",
             "if (acquisition.batchEnded) return void this.#undo(acquisition);",
         ),
     ),
