@@ -8,7 +8,7 @@ from typing import Final
 
 from typing_extensions import override
 
-from gorilla.client.core.cleanup import JobCoroutine, RemoveLeftover
+from gorilla.client.core.cleanup import JobCoroutine, RemoveLeftover, Urgency
 from gorilla.client.core.keeper import KeeperJob, LeaseKeeper, ScheduledHold, preload_lazy_modules
 from gorilla.client.core.retry import Requester
 
@@ -35,11 +35,11 @@ class TaskLeaseKeeper(LeaseKeeper):
         super().add(scheduled_hold)
 
     @override
-    def add_leftover(self, key: Hashable, remove: RemoveLeftover) -> None:
+    def add_leftover(self, key: Hashable, remove: RemoveLeftover, urgency: Urgency) -> None:
         loop = asyncio._get_running_loop()  # None if the garbage collector is closing a coroutine
         self._loop = self._loop or loop
         if loop is self._loop and os.getpid() == self._pid:
-            super().add_leftover(key, remove)
+            super().add_leftover(key, remove, urgency)
 
     @override
     def _wake_timer(self) -> None:

@@ -100,12 +100,13 @@ class HeldSession(LockFactory, SessionBase):
         """End the session, and release all of its locks.
 
         A lock whose ``with`` block is still running is not released yet. It is marked as lost
-        instead, and that block releases it at its end.
+        instead, and that block releases it at its end. The session then ends in the cluster only
+        with the last such block, and so do the locks that other clients took in it.
 
         Raises:
             SessionLost: The session was already lost.
-            GorillaError: The cluster did not confirm the end of the session. Call ``end`` again, or
-                let the session expire.
+            GorillaError: The cluster did not confirm the end of the session or, under a running
+                block, the release of another lock. Call ``end`` again, or let the session expire.
 
         """
         try:

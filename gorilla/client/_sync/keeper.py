@@ -140,7 +140,11 @@ class ThreadLeaseKeeper(LeaseKeeper):
         self._wakeups.put(None)
         until_s = now_s() + JOIN_TIMEOUT_S
         _join_threads([] if self._thread is None else [self._thread], until_s)
-        _join_threads([*self._requests.stop(), *self._callbacks.stop()], until_s)
+        # An attempt on a leftover may be connecting, which can't be aborted; it sends nothing more.
+        job = self._leftover_job
+        abandoned = job.thread if isinstance(job, _ThreadJob) else None
+        threads = [*self._requests.stop(), *self._callbacks.stop()]
+        _join_threads([thread for thread in threads if thread is not abandoned], until_s)
         if self._is_running.locked():  # the last requests may have restarted the timer
             _join_threads([] if self._thread is None else [self._thread], until_s)
 
@@ -154,11 +158,11 @@ class _ThreadJob(KeeperJob):
     def __init__(self, work: Callable[[], JobCoroutine], done: Callable[[], None]) -> None:
         self._work = work
         self._done = done
-        self._thread: threading.Thread | None = None
+        self.thread: threading.Thread | None = None
         self._has_ended = Latch()
 
     def run(self) -> None:
-        self._thread = threading.current_thread()
+        self.thread = threading.current_thread()
         try:
             Context().run(run_now, self._work())  # isolated from the thread's previous job
         except Exception:
@@ -175,7 +179,7 @@ class _ThreadJob(KeeperJob):
 
     @override
     async def join(self) -> None:
-        if self._thread is not threading.current_thread():
+        if self.thread is not threading.current_thread():
             self._has_ended.wait(JOIN_TIMEOUT_S)
 
 

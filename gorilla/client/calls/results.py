@@ -72,7 +72,7 @@ def save_and_release(
 ) -> Call[CheckpointBody]:
     """Atomically save the checkpoint of a lock and release the lock."""
     body = SaveCheckpointBody(checkpoint=checkpoint, sequence=sequence or UNSET, release=True)
-    return _build_save_call(resource, token, body, key, outcome)
+    return replace(_build_save_call(resource, token, body, key, outcome), is_for_hold=True)
 
 
 def _build_save_call(

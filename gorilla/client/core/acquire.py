@@ -22,6 +22,7 @@ from gorilla.client.core.cleanup import (
     JobCoroutine,
     LockKeys,
     RemoteHolds,
+    Urgency,
     is_interruption,
     lock_keys,
     undo_interrupted_call,
@@ -317,6 +318,7 @@ class LockAcquirer:
         self._accepts_reuse = spec.accepts_reuse
         self._removed_leftovers = 0
         self._replaced_waits = 0
+        self._unanswered_calls = 0
         self._slices = LongPolls(self._requester, spec.wait_s, is_polling=reserve_more is not None)
 
     async def acquire(self) -> HoldExtender:
@@ -404,8 +406,13 @@ class LockAcquirer:
             is_refused = isinstance(error, RequestRefused) and not error.refusal.lost
             was_sent = self._acquisition.undo is not None
             if was_sent and not (is_refused or isinstance(error, Unavailable)):
+                if not is_interruption(error):
+                    self._count_unanswered_call()
                 self._record_unresolved_acquire()
             raise
+
+    def _count_unanswered_call(self) -> None:
+        self._unanswered_calls += 1
 
     def _record_unresolved_acquire(self) -> None:
         acquisition, spec, now_s = self._acquisition, self._spec, self._requester.now_s()
@@ -419,7 +426,7 @@ class LockAcquirer:
         self._remote_holds.add_unresolved(acquisition.keys, remote, now_s)
         acquisition.leave_to_keeper = self._add_leftovers
 
-    def _add_leftovers(self) -> None:
+    def _add_leftovers(self, urgency: Urgency = Urgency.URGENT) -> None:
         """Have the keeper release each lock that the requests may have got, or may still get."""
         registry, spec = self._acquisition.registry, self._spec
         if not spec.is_private or registry.is_forked:
@@ -433,8 +440,9 @@ class LockAcquirer:
                 self._owner,
                 self._build_grant_probe_call,
                 has_label=bool(spec.label) or self._remote_holds.has_unresolved_label([key]),
+                urgency=urgency,
             )
-            registry.keeper.add_leftover(key, undo)
+            registry.keeper.add_leftover(key, undo, urgency)
 
     def _on_send(self, call: Call[Any]) -> None:
         """Record how to undo the request that is about to be sent."""
@@ -460,16 +468,23 @@ class LockAcquirer:
             calls.append(self._build_grant_probe_call(self._spec))
             pause_s = GRANT_PROBE_INTERVAL_S
         requester, release = self._requester, self._release_unwanted_grant
+        undo = partial(undo_interrupted_call, on_no_response=self._count_unanswered_call)
         batch_end = requester.io.find_batch_end(call)
         if batch_end is not None:
             del calls[1:]  # the probe has another key, so the batch could get the lock after it
-        is_undone = await undo_interrupted_call(requester, calls, release, pause_s)
+        is_undone = await undo(requester, calls, release, pause_s)
         if not is_undone and batch_end is not None:
             # The node has not seen the caller leave, so it may grant the lock after an outage.
             await batch_end.wait(requester.settings.attempt_s)
-            is_undone = await undo_interrupted_call(requester, calls, release)
-        if is_undone:
-            self._remote_holds.resolve(self._acquisition.keys)
+            is_undone = await undo(requester, calls, release)
+        if not is_undone:
+            return
+        self._remote_holds.resolve(self._acquisition.keys)
+        if not self._unanswered_calls:
+            # After a response to the call's own key, a late copy only gets that response again.
+            is_final = calls[0] is call and call.key is not None
+            add_routine = partial(self._add_leftovers, Urgency.ROUTINE)
+            self._acquisition.leave_to_keeper = None if is_final else add_routine
 
     def _build_grant_probe_call(self, spec: LockSpec, poll: LongPoll = NO_WAIT) -> Call[Any]:
         """Return a call that gets the owner's existing grant, or the lock if it is free.
@@ -728,6 +743,7 @@ class _BackgroundUndo:
         build_probe: "Callable[[LockSpec], Call[LockBody]]",
         *,
         has_label: bool,
+        urgency: Urgency,
     ) -> None:
         self._requester = requester
         self._registry = registry
@@ -736,6 +752,7 @@ class _BackgroundUndo:
         self._owner = to_nfc(owner)
         self._build_probe = build_probe
         self._has_label = has_label
+        self._urgency_without_grant = min(urgency, Urgency.RECHECK)
         self._last_arrival_s = requester.now_s() + UNRESOLVED_ACQUIRE_S
         self._pause_s = LEFTOVER_DELAY_S
         self._probe: Call[LockBody] | None = None
@@ -763,7 +780,9 @@ class _BackgroundUndo:
         resource, attempt_s = self._key[0], self._requester.settings.attempt_s
         state = await self._request(locks.show(resource), attempt_s)
         own = [holder for holder in state.value.holders if self._is_new_grant(holder)]
+        leftovers = self._registry.keeper.leftovers
         if own:
+            leftovers.set_urgency(self._key, Urgency.URGENT)
             newest = max(own, key=lambda holder: holder.fencing_token)
             left_s = state.sent_s + newest.timeout - self._requester.now_s()
             if self._spec.timeout_s is None:  # heartbeats extend it
@@ -772,17 +791,27 @@ class _BackgroundUndo:
                 await self._probe_and_release(min(attempt_s, left_s / 2))
                 self._probed_token = newest.fencing_token
         self._probe = None
+        if leftovers.has(self._key, self):
+            leftovers.set_urgency(self._key, self._urgency_without_grant)
         return any(map(self._is_of_owner, state.value.waiters))
 
     def _is_of_owner(self, party: HeldLockBody | WaiterBody) -> bool:
-        is_in_session = self._spec.session is not None
-        return to_nfc(party.owner) == self._owner and (party.session is not UNSET) == is_in_session
+        number = UNSET if self._spec.session is None else self._spec.session.session_number
+        return to_nfc(party.owner) == self._owner and party.session == number
+
+    def _is_safe_to_probe(self, holder: HeldLockBody) -> bool:
+        """Return whether a probe can only get this hold or be refused, but not take a free slot."""
+        spec = self._spec
+        may_be_foreign = spec.body.reuse is False and bool(spec.body.owner or spec.session)
+        is_exclusive = holder.mode is UNSET and holder.limit is UNSET
+        return (holder.mode or EXCLUSIVE) == spec.mode and (is_exclusive or not may_be_foreign)
 
     def _is_new_grant(self, holder: HeldLockBody) -> bool:
         """Return whether a hold may be the grant; one that the program had has its own release."""
         token = holder.fencing_token
         was_delivered = self._registry.remote_holds.find_grant(self._key, token) is not None
-        return self._is_of_owner(holder) and token > self._probed_token and not was_delivered
+        is_new = token > self._probed_token and not was_delivered
+        return is_new and self._is_of_owner(holder) and self._is_safe_to_probe(holder)
 
     async def _probe_and_release(self, deadline_s: float) -> None:
         self._probe = self._probe or self._build_probe(self._spec)

@@ -8,6 +8,7 @@ release is a *leftover*, which the keeper goes on removing in the background.
 
 import _thread
 import contextlib
+import enum
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterable, Sequence
 from math import inf
@@ -52,11 +53,12 @@ UNRESOLVED_ACQUIRE_S: Final = 660.0
 unresolved: as long as the cluster retains its idempotency key."""
 
 LEFTOVERS_MAX: Final = 4096
-"""Number of leftovers that a client works on; beyond it, the oldest is left to expire."""
+"""Number of leftovers that a client works on; beyond it, the oldest of the least urgent is left to
+expire."""
 
 LEFTOVER_DELAY_S: Final = 1.0
 """Seconds before the first attempt on a leftover, which lets the program retry first. After a
-failed attempt, all leftovers pause for this long."""
+failed or routine attempt, all leftovers pause for this long."""
 
 LEFTOVER_INTERVAL_S_MIN: Final = 0.01
 """Seconds between any other two attempts on leftovers."""
@@ -151,10 +153,22 @@ class RemoteHolds:
         return remote if remote is not None and fencing_token <= remote.fencing_token else None
 
 
+class Urgency(enum.IntEnum):
+    """How likely a leftover is to block others; the more urgent are served first, and retained."""
+
+    ROUTINE = enum.auto()
+    """The undo got all its responses, but can't prevent a late arrival of the request."""
+    RECHECK = enum.auto()
+    """A request got no response, and the latest read has shown no grant."""
+    URGENT = enum.auto()
+    """A failed release, or a grant that no read has ruled out."""
+
+
 class _Leftover(Struct, eq=False):
     key: Hashable
     remove: RemoveLeftover
     due_s: float
+    urgency: Urgency
 
 
 class Leftovers:
@@ -172,14 +186,20 @@ class Leftovers:
         self._pause_s = LEFTOVER_DELAY_S
         self._is_closed = False
 
-    def add(self, key: Hashable, remove: RemoveLeftover) -> None:
+    def add(self, key: Hashable, remove: RemoveLeftover, urgency: Urgency) -> None:
         """Add a leftover, in place of any with the same key."""
-        self.by_key.pop(key, None)
-        self.by_key[key] = _Leftover(key, remove, self._now_s() + LEFTOVER_DELAY_S)
+        if (earlier := self.by_key.pop(key, None)) is not None:
+            urgency = max(urgency, earlier.urgency)
+        self.by_key[key] = _Leftover(key, remove, self._now_s() + LEFTOVER_DELAY_S, urgency)
         if self._is_closed:
             self.by_key.clear()
         elif len(self.by_key) > LEFTOVERS_MAX:
-            self.discard(list(self.by_key)[:-LEFTOVERS_MAX])
+            by_urgency = sorted(self.by_key.copy().values(), key=attrgetter("urgency"))
+            self.discard(leftover.key for leftover in by_urgency[:-LEFTOVERS_MAX])
+
+    def set_urgency(self, key: Hashable, urgency: Urgency) -> None:
+        if (leftover := self.by_key.get(key)) is not None:
+            leftover.urgency = urgency
 
     def has(self, key: Hashable, remove: RemoveLeftover) -> bool:
         leftover = self.by_key.get(key)
@@ -198,18 +218,22 @@ class Leftovers:
         """Return the leftover whose attempt begins now, if any."""
         if now_s < self.next_look_s:
             return None
-        first = min(list(self.by_key.values()), key=attrgetter("due_s"), default=None)
-        if first is None or first.due_s > now_s:
+        by_due_time = sorted(self.by_key.copy().values(), key=attrgetter("due_s"))
+        due = [leftover for leftover in by_due_time if leftover.due_s <= now_s]
+        if not due:
             # A leftover that is added from now on is not due any earlier.
-            self.next_look_s = min(first.due_s if first else inf, now_s + LEFTOVER_DELAY_S)
+            first_due_s = by_due_time[0].due_s if by_due_time else inf
+            self.next_look_s = min(first_due_s, now_s + LEFTOVER_DELAY_S)
             return None
         self.next_look_s, self._pause_s = inf, LEFTOVER_DELAY_S
-        return first
+        return max(due, key=attrgetter("urgency"))
 
     async def attempt(self, leftover: _Leftover) -> None:
         again_s: float | None = None
         try:
-            again_s, self._pause_s = await leftover.remove(), LEFTOVER_INTERVAL_S_MIN
+            again_s = await leftover.remove()
+            if leftover.urgency is not Urgency.ROUTINE:
+                self._pause_s = LEFTOVER_INTERVAL_S_MIN
         except TEMPORARY_ERRORS:
             again_s = LEFTOVER_DELAY_S
         finally:
@@ -262,6 +286,7 @@ async def undo_interrupted_call(
     calls: Sequence[Call[T]],
     release: Callable[[T], JobCoroutine],
     pause_s: float = 0.0,
+    on_no_response: Callable[[], None] | None = None,
 ) -> bool:
     """Send ``calls`` to find out which grant an interrupted call received, and release it.
 
@@ -284,6 +309,8 @@ async def undo_interrupted_call(
         except (Unavailable, OutcomeUnknown) as error:
             log.debug("an interrupted request got no response, and is checked again: %s", error)
             is_undone = False
+            if on_no_response is not None:
+                on_no_response()
             continue
         except RequestRefused as error:
             is_undone = isinstance(error, LockHeld | WaitTimeout | CoolingDown)

@@ -28,7 +28,13 @@ from weakref import ref
 from msgspec import Struct, field
 
 from gorilla.client.calls import Call
-from gorilla.client.core.cleanup import JobCoroutine, Leftovers, RemoveLeftover, run_and_log_errors
+from gorilla.client.core.cleanup import (
+    JobCoroutine,
+    Leftovers,
+    RemoveLeftover,
+    Urgency,
+    run_and_log_errors,
+)
 from gorilla.client.core.clock import compensate_sleep_s
 from gorilla.client.core.extension import HoldExtender
 from gorilla.client.core.retry import INTERNAL_ERRORS_MAX, Requester
@@ -290,9 +296,9 @@ class LeaseKeeper(ABC):
 
     # Leftovers
 
-    def add_leftover(self, key: Hashable, remove: RemoveLeftover) -> None:
+    def add_leftover(self, key: Hashable, remove: RemoveLeftover, urgency: Urgency) -> None:
         """Remove a grant that nobody uses in the background."""
-        self.leftovers.add(key, remove)
+        self.leftovers.add(key, remove, urgency)
         if self.leftovers.by_key:
             with contextlib.suppress(RuntimeError):  # no thread can be started at exit
                 self._wake_timer()
@@ -305,7 +311,7 @@ class LeaseKeeper(ABC):
                 await extension.repeat_release()
 
         if is_private():
-            self.add_leftover(extension, release_again)
+            self.add_leftover(extension, release_again, Urgency.URGENT)
 
     def abandon_leftovers(self) -> None:
         self.leftovers.close()

@@ -82,6 +82,7 @@ class Hold(Struct):
         session: The lease state of the session that the lock is held in.
         is_disclosed: Whether the program has read this session's id, and may have passed it on.
         remote: Outlives this object, because the cluster may still have a hold that has ended here.
+        session_number: This session's public number; 0 for a lock or group.
 
     """
 
@@ -100,6 +101,7 @@ class Hold(Struct):
     """Why the last extension failed; it becomes the cause of the error if the lease expires."""
     is_disclosed: bool = False
     remote: RemoteHold = field(default_factory=RemoteHold)
+    session_number: int = 0
     _ends: list[LockLost | None] = field(default_factory=list)
     """The losses and releases (None) that threads have reported; the first counts."""
 

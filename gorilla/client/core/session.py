@@ -30,7 +30,13 @@ from gorilla.client.core.owners import OwnerNameGenerator
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import RuntimeProvider
 from gorilla.client.core.shutdown import release_locks_of_session
-from gorilla.client.errors import GorillaError, LockLost, LossReason, make_type_error
+from gorilla.client.errors import (
+    GorillaError,
+    LockLost,
+    LossReason,
+    OutcomeUnknown,
+    make_type_error,
+)
 
 if TYPE_CHECKING:
     from gorilla.wire.sessions import SessionBody
@@ -86,6 +92,7 @@ async def open_session(
         sent_s=result.sent_s,
         expires_s=result.sent_s + body.remaining,
         is_session=True,
+        session_number=body.number,
     )
     extension = HoldExtender(requester, hold, SessionCallBuilder(body))
     keeper = acquisition.registry.keeper
@@ -198,7 +205,12 @@ class SessionBase(HoldBase):
         """End the session, but not under an open block, whose work may still be running.
 
         Such a block loses its lock instead, and the last of them ends the session.
+
+        Raises:
+            GorillaError: The cluster did not confirm the end, or the release of another lock.
+
         """
+        unused: list[HoldExtender] = []
         if await self._leave_end_to_open_blocks():
             in_use = {
                 held._extension
@@ -210,6 +222,11 @@ class SessionBase(HoldBase):
             async with reconnect() if reconnect else nullcontext(self._requester) as requester:
                 await release_locks_of_session(requester, self._registry, unused, deadline_s)
         await self._end_unless_in_use(deadline_s)
+        now_s = self._requester.now_s()
+        unconfirmed = [lock.hold for lock in unused if lock.hold.remote.is_open(now_s)]
+        if unconfirmed:
+            self._extension.has_failed_release = self._hold.error is None
+            raise OutcomeUnknown(f"no node confirmed the release of {unconfirmed[0].resource!r}")
 
     async def _leave_end_to_open_blocks(self) -> bool:
         """Make the open blocks of its locks lose them; return whether there are any."""

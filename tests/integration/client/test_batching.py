@@ -479,8 +479,8 @@ async def test_cancelled_acquire_leaves_nothing_held_although_its_batch_arrives_
             raise Unavailable("the batch's node is cut off", None, 1)
         return await request(one, **options)
 
-    async def observed_undo(*args: Any) -> bool:
-        results.append(await undo(*args))
+    async def observed_undo(*args: Any, **options: Any) -> bool:
+        results.append(await undo(*args, **options))
         return results[-1]
 
     monkeypatch.setattr(transport.AsyncIo, "_request", delay_batches)

@@ -56,6 +56,7 @@ DEFERRED = [
     wrap(wrap(functools.partial(coroutine))),
     functools.partial(wrap(coroutine)),
     wrap(generator),
+    wrap(generator, lambda rows: (row.upper() for row in rows)),
     wrap(async_generator),
     contextlib.contextmanager(generator),
     contextlib.asynccontextmanager(async_generator),
@@ -64,6 +65,7 @@ DEFERRED = [
 FINISHED = [
     wrap(coroutine, asyncio.run),
     wrap(generator, list),
+    wrap(generator, lambda rows: iter(list(rows))),
     wrap(generator, start),
     wrap(generator, lambda rows: io.StringIO("".join(rows))),
     wrap(lambda: (row for row in "ab")),

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from gorilla.client import AsyncClient, Unavailable
-from gorilla.client.calls import groups, locks, sessions
+from gorilla.client.calls import groups, locks, results, sessions
 from gorilla.client.core.batch import BATCH_PATH, BatchBuilder
 from gorilla.client.core.ports import NotSent
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
@@ -158,17 +158,19 @@ def build_batch(*calls):
 
 @OUTAGES
 async def test_only_extensions_and_releases_use_the_last_address_in_an_outage(kind, outage, dns):
-    extend = locks.extend("a", "t", 60)
+    extend, checkpoint = locks.extend("a", "t", 60), results.encode_checkpoint(1)
     allowed = [
         *(extend, groups.extend("g", 60), sessions.send_heartbeat("s")),
         sessions.show("s"),  # confirms the leases of the session's locks after a heartbeat
         *(locks.release("a", "t"), groups.release("g"), sessions.end("s")),
+        results.save_and_release("a", "t", checkpoint, None),
         build_batch(extend, sessions.send_heartbeat("s"), locks.release("b", "t")),
     ]
     refused = [
         ACQUIRE,
         groups.acquire(AcquireAllBody(owner="me", timeout=60, resources=("a", "b"))),
         *(sessions.open("me", 60), locks.force_release("a", "why"), locks.show("a")),
+        results.save_checkpoint("a", "t", checkpoint),
         build_batch(extend, ACQUIRE),
     ]
     # Only the first connection is closed; the node would keep the later ones open.
@@ -203,11 +205,11 @@ async def test_releases_leave_a_batch_with_acquires_behind_in_an_outage(outage, 
 
 
 async def test_concurrent_extensions_stay_a_batch_in_an_outage(dns):
-    results = answers(200, json.dumps({"results": [{"status": 204}] * 2}).encode())
+    batch_response = answers(200, json.dumps({"results": [{"status": 204}] * 2}).encode())
 
     async def respond(writer: asyncio.StreamWriter) -> bool:
         is_batch = node.requests[-1].target == BATCH_PATH
-        return await (results if is_batch else DONE_AND_CLOSED)(writer)
+        return await (batch_response if is_batch else DONE_AND_CLOSED)(writer)
 
     async with stub(respond) as node, open_client("async", dns.name_url(node.url)) as face:
         await send_once(face, ACQUIRE)

@@ -243,3 +243,71 @@ async def test_background_undo_that_hangs_delays_neither_the_exit_nor_close(kind
                 await program.wait()
 
     assert (program.returncode, errors) == (0, b"")
+
+
+SCRIPT_WITH_A_BLACK_HOLE = """
+import contextlib, socket, sys, threading
+from gorilla.client import Client, OutcomeUnknown
+from gorilla.client._sync import keeper
+keeper.JOIN_TIMEOUT_S = 3_600
+is_connecting = threading.Event()
+
+def hang_in_background(event, _arguments):
+    if event == "socket.connect" and threading.current_thread().name == "gorilla-keeper-request":
+        is_connecting.set()
+        threading.Event().wait()
+
+sys.addaudithook(hang_in_background)
+with Client(sys.argv[1], deadline_s=2) as client:
+    with contextlib.suppress(OutcomeUnknown):
+        client.lock("db", timeout=600).acquire()
+    is_connecting.wait()
+"""
+
+
+async def test_close_does_not_wait_for_a_background_undo_that_is_still_connecting():
+    async with stub(is_silent) as node:
+        command = [sys.executable, "-c", SCRIPT_WITH_A_BLACK_HOLE, node.url]
+        done = await asyncio.to_thread(subprocess.run, command, capture_output=True, timeout=30)
+
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
+SCRIPT_THAT_FORKS_WITH_A_LEFTOVER = """
+import asyncio, contextlib, inspect, os, sys
+from gorilla.client import AsyncClient, Client, OutcomeUnknown
+url, kind = sys.argv[1:]
+client = (AsyncClient if kind == "async" else Client)(url, deadline_s=2, attempt_s=3_600)
+
+async def main(name):
+    with contextlib.suppress(OutcomeUnknown):
+        if inspect.isawaitable(acquiring := client.lock(name, timeout=600).acquire()):
+            await acquiring
+    if name == "parent" and os.fork() == 0:
+        asyncio.run(main("child"))
+    await asyncio.get_running_loop().run_in_executor(None, os.read, 0, 1)
+    os._exit(0)
+
+asyncio.run(main("parent"))
+"""
+
+
+@pytest.mark.parametrize("kind", FACES)
+async def test_forked_child_works_only_on_its_own_leftovers(kind):
+    """A read never ends, so each process reads only the first lock that it works on."""
+
+    def list_read_locks() -> list[str]:
+        reads = [request.target for request in node.requests if request.method == "GET"]
+        return sorted(target.partition("?")[0].rpartition("/")[2] for target in reads)
+
+    async with stub(is_silent) as node:
+        command = [sys.executable, "-c", SCRIPT_THAT_FORKS_WITH_A_LEFTOVER, node.url, kind]
+        program = await asyncio.create_subprocess_exec(
+            *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
+        try:
+            await until(lambda: len(list_read_locks()) >= 2, 60.0)
+        finally:
+            await asyncio.wait_for(program.communicate(b".."), 60)  # a byte ends each process
+
+    assert list_read_locks() == ["child", "parent"]

@@ -96,7 +96,7 @@ BATCH_FAULTS = (
         "leaves the lock free",
         ACQUIRE,
         _before(
-            "is_undone = await undo_interrupted_call(requester, calls, release, pause_s)",
+            "is_undone = await undo(requester, calls, release, pause_s)",
             "if batch_end: return\n        ",
         ),
         _before("this.#abandon(acquisition);", "if (acquisition.batchEnded) return;"),

@@ -58,6 +58,7 @@ def sent_methods(program: MemoryClient) -> list[str]:
         ("group", {}),
         ("any", {}),
         ("session", {"timeout": None}),
+        ("session", {"mode": "shared"}),
     ],
 )
 @on_virtual_time
@@ -348,3 +349,115 @@ async def test_caller_with_a_fixed_identity_finds_its_grant_after_a_pause():
 
     async with lock as held:
         assert held.fencing_token == 1
+
+
+@pytest.mark.parametrize("options", [{"mode": "shared"}, {"limit": 3}])
+@pytest.mark.parametrize("in_session", [False, True])
+@on_virtual_time
+async def test_undo_takes_no_slot_beside_another_program_with_the_same_name(in_session, options):
+    async def make_billing_lock(factory: MemoryClient) -> Any:
+        if in_session:
+            opened.append(await factory.session(900, owner="billing").open())
+            return make_lock(opened[-1], "lock", **options)
+        return make_lock(factory, "lock", owner="billing", reuse=False, **options)
+
+    program, opened = client(), []
+    other = MemoryClient(program.io.node)
+    async with await make_billing_lock(other):
+        await abandon_acquire(program, await make_billing_lock(program), Fate.LOST)
+        set_fate(program, Fate.SERVED)
+        program.io.sent.clear()
+        await asyncio.sleep(100)
+
+    assert "POST" not in sent_methods(program)
+    await program.close()
+    await other.close()
+
+
+async def cancel_acquire(lock: Any) -> None:
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0.1):
+            await lock.acquire()
+
+
+async def cancel_delayed_acquire(program: MemoryClient, lock: Any) -> Any:
+    """Cancel an acquire whose undo gets its responses; return the request that has not arrived."""
+    fates, sent_before = iter([Fate.SILENT]), len(program.io.sent)
+    program.io.fate = lambda _call: next(fates, Fate.SERVED)
+    await cancel_acquire(lock)
+    await asyncio.sleep(0.9)
+    return program.io.sent[sent_before]
+
+
+@pytest.mark.parametrize("wait_s", [0, 5])
+@pytest.mark.parametrize("is_held", [False, True])
+@on_virtual_time
+async def test_answered_undo_is_followed_by_reads_only_if_the_request_can_still_act(
+    is_held, wait_s
+):
+    program = client()
+    rival = await make_lock(program, "lock", owner="rival").acquire() if is_held else None
+    late = await cancel_delayed_acquire(program, make_lock(program, "lock", wait=wait_s))
+    if rival is not None:
+        await rival.release()
+    await asyncio.sleep(20)
+
+    await program.io._serve(late)
+    await asyncio.sleep(20)
+
+    assert holders(program) == []
+    assert ("GET" in sent_methods(program)) == bool(wait_s)
+
+
+@on_virtual_time
+async def test_cancelled_waits_cost_few_reads_and_displace_no_other_leftover(monkeypatch):
+    monkeypatch.setattr(cleanup, "LEFTOVERS_MAX", 20)
+    program = client(deadline_s=0.2)
+    busy = await program.lock("busy", timeout=600, owner="rival").acquire()
+    held = await program.lock("log", timeout=600).acquire()
+    await abandon_acquire(program, make_lock(program, "lock"), Fate.LOST)
+    late = program.io.sent[-1]
+    set_fate(program, Fate.SERVED)
+    await asyncio.sleep(5)
+    is_release_lost = True
+    program.io.fate = lambda call: (
+        Fate.NOT_SENT if is_release_lost and "/log/" in call.path else Fate.SERVED
+    )
+    with pytest.raises(Unavailable):
+        await held.release()
+
+    waits = [program.lock("busy", timeout=30, wait=60) for _ in range(40)]
+    await asyncio.gather(*map(cancel_acquire, waits))
+    await asyncio.sleep(2)
+    is_release_lost = False
+    await program.io._serve(late)
+    program.io.sent.clear()
+    await asyncio.sleep(30)
+
+    assert holders(program) == holders(program, "log") == []
+    assert 0 < sum("/busy" in call.path for call in program.io.sent) <= 30
+    await busy.release()
+
+
+@pytest.mark.parametrize("fate", [Fate.NOT_SENT, Fate.SILENT])
+@pytest.mark.parametrize("names", [["log"], ["log", "mail"]], ids=["single", "batch"])
+@on_virtual_time
+async def test_end_of_a_session_under_a_block_reports_unconfirmed_releases(names, fate):
+    program = client()
+    session = await program.session(ttl=900).open()
+    assert session.id  # so that the background repeats nothing
+    for name in names:
+        await session.lock(name).acquire()
+
+    with pytest.raises(LockLost):
+        async with session.lock("db"):
+            set_fate(program, fate)
+            for _ in range(2):
+                with pytest.raises(OutcomeUnknown, match="log"):
+                    await session.end()
+            set_fate(program, Fate.SERVED)
+            await session.end()
+            assert (holders(program), holders(program, "log")) == ([session.owner], [])
+
+    await session.end()
+    assert not (await request_json(program.io.node, "GET", "sessions"))["sessions"]
