@@ -89,6 +89,16 @@ func (r *route) report(hasWorked bool) {
 	}
 }
 
+// hasAlternative reports whether the host has another address. Without a route, it has none.
+func (r *route) hasAlternative() bool {
+	if r == nil {
+		return false
+	}
+	r.host.mu.Lock()
+	defer r.host.mu.Unlock()
+	return slices.ContainsFunc(r.host.addresses, func(address netip.Addr) bool { return address != r.address })
+}
+
 // A routedConn is a connection to a host name.
 type routedConn struct {
 	net.Conn

@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -232,6 +233,45 @@ func TestAttemptAfterAFailureUsesAnotherAddressOfTheName(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRetryAfterNoQuorumSkipsThePooledConnectionsToThatAddress(t *testing.T) {
+	t.Parallel()
+	faulty, healthy, port := listenOnTwoAddresses(t)
+	var filling, calls sync.WaitGroup
+	filling.Add(poolSize)
+	go http.Serve(healthy, http.HandlerFunc(respondAsNode))
+	go http.Serve(faulty, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != apiPath+"fill" {
+			w.Header().Set("Connection", "close")
+			refuseAll(w, r)
+			return
+		}
+		filling.Done()
+		filling.Wait()
+		w.Header().Set("X-Gorilla-Node", "n1")
+		w.WriteHeader(http.StatusNoContent)
+	}))
+	endpoint := fmt.Sprint("http://gorilla.test:", port)
+	client := must(New(Config{Endpoints: []string{endpoint}, AttemptTimeout: time.Minute}))
+	newNameServer(t, "127.0.0.1", "127.0.0.2").serve(client)
+	// On a busy machine, a slow connection must not fill the pool from the other address.
+	var isFull atomic.Bool
+	client.addresses.connect = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if !isFull.Load() && !strings.HasPrefix(address, "127.0.0.1:") {
+			return nil, net.ErrClosed
+		}
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	for range poolSize {
+		calls.Go(func() { wantSuccess(t, get(t, client, endpoint, "fill", time.Minute)) })
+	}
+	calls.Wait()
+	isFull.Store(true)
+
+	wantFailure(t, get(t, client, endpoint, "a", time.Minute), "No leader")
+
+	wantSuccess(t, get(t, client, endpoint, "a", time.Minute))
 }
 
 func TestConnectionDoesNotWaitForAnAddressThatDropsPackets(t *testing.T) {

@@ -29,6 +29,7 @@ const UNDO_STALL_MS = 1_000; // an undo that takes longer is started again by th
 const UNDO_PAUSE_MS = 500; // between background undos that fail; after one that succeeds, the pause grows
 const UNDO_PAUSE_MS_MAX = 5_000;
 const ROUND_OPEN_MS = 2 * UNDO_PAUSE_MS; // long enough for every pending undo to join a round
+const CONNECT_MS_MAX = 12_000; // Node.js goes on connecting for 10 s or a little more, even for an aborted request
 const LOOKUP_MS = 500; // after this, an extension or a release goes to the name's last address
 const HOST_NAMES_MAX = 256; // last addresses that a process remembers
 const UNRELEASED_MAX = 1_024; // ended leases without a confirmed release that a client remembers
@@ -211,24 +212,61 @@ async function waitAtMost(ms, promise, signal) {
 /** A pause that does not keep the process alive. */
 const idle = (ms) => new Promise((resolve) => setTimeout(resolve, ms).unref?.());
 
+/** The connections that Node.js is still making, oldest first: their `origin`, and when they `began`. */
+const connecting = [];
+
+const originOf = (connectParams) => `${connectParams?.protocol}//${connectParams?.host}`;
+
+function noteConnectStart({ connectParams }) {
+  while (connecting[0]?.began.ago > CONNECT_MS_MAX) connecting.shift();
+  connecting.push({ origin: originOf(connectParams), began: new Moment() });
+}
+
+function noteConnectEnd({ connectParams }) {
+  const at = connecting.findIndex(({ origin }) => origin === originOf(connectParams));
+  if (at >= 0) connecting.splice(at, 1);
+}
+
 /** The background tries of all clients that began at about the same time. */
-let round = { began: new Moment(), tries: 0 };
+class Round {
+  began = new Moment();
+  #tries = 0;
+  #origins = new Set();
+  #latestEnd = this.began;
+
+  get isRunning() {
+    return this.#tries > 0 && this.began.ago < ROUND_OPEN_MS + DEADLINE_MS; // or it was dropped
+  }
+
+  /** Whether a connection that it may have begun is pending. Node.js also connects again just after an abort. */
+  get isConnecting() {
+    const isItsOwn = ({ origin, began }) =>
+      this.#origins.has(origin) && began.ago > this.#latestEnd.ago - UNDO_PAUSE_MS;
+    return connecting.some((connection) => isItsOwn(connection) && connection.began.ago < CONNECT_MS_MAX);
+  }
+
+  async run(endpoints, action) {
+    for (const endpoint of endpoints) this.#origins.add(new URL(endpoint).origin);
+    this.#tries++;
+    try {
+      return await action();
+    } finally {
+      this.#tries--;
+      this.#latestEnd = new Moment();
+    }
+  }
+}
+
+let round = new Round();
 
 /**
- * Run `action` in a round, which begins only when the last has ended. A request keeps the process
- * alive, so tries that overlap for ever would keep it from exiting.
+ * Run `action` in a round, which begins only when the last has ended. A request or a pending
+ * connection keeps the process alive, so tries that overlap for ever would keep it from exiting.
  */
-async function tryInBackground(action) {
-  const isRunning = () => round.tries > 0 && round.began.ago < ROUND_OPEN_MS + DEADLINE_MS; // or it was dropped
-  while (isRunning() && round.began.ago > ROUND_OPEN_MS) await idle(UNDO_PAUSE_MS);
-  if (!isRunning()) round = { began: new Moment(), tries: 0 };
-  const joined = round;
-  joined.tries++;
-  try {
-    return await action();
-  } finally {
-    joined.tries--;
-  }
+async function tryInBackground(endpoints, action) {
+  while (round.isRunning ? round.began.ago > ROUND_OPEN_MS : round.isConnecting) await idle(UNDO_PAUSE_MS);
+  if (!round.isRunning) round = new Round();
+  return await round.run(endpoints, action);
 }
 
 /** Return a function that gives the milliseconds that are left of `ms`, but always enough for an attempt. */
@@ -769,7 +807,7 @@ class HostName {
   }
 
   static noteConnection({ connectParams, socket }) {
-    const hostName = hostNames.get(`${connectParams?.protocol}//${connectParams?.host}`);
+    const hostName = hostNames.get(originOf(connectParams));
     if (hostName) hostName.#address = socket?.remoteAddress;
   }
 
@@ -1002,6 +1040,9 @@ async function findChannels() {
   if (requestChannel) return;
   requestChannel = channels?.channel?.("undici:request:create") ?? { hasSubscribers: false };
   channels?.subscribe?.("undici:client:connected", HostName.noteConnection);
+  channels?.subscribe?.("undici:client:beforeConnect", noteConnectStart);
+  channels?.subscribe?.("undici:client:connected", noteConnectEnd);
+  channels?.subscribe?.("undici:client:connectError", noteConnectEnd);
 }
 
 /** Whether the program has replaced `fetch`, or has given it a dispatcher that is not plain. */
@@ -1218,6 +1259,8 @@ class Acquisition {
   isUndoneInBackground = false;
   /** If the caller has tried to release its lock: repeats that release, and resolves to whether it was confirmed. */
   repeatRelease;
+  /** The release of its lock is confirmed. Only a call that it may block still looks for a late grant. */
+  isReleased = false;
   /** The fencing token of the lock that the caller received. No work has begun under any other. */
   deliveredToken;
   #hasWarned = false;
@@ -1419,6 +1462,7 @@ export class Gorilla {
   #hasWarnedOfOutage = false;
   #waits = 0; // requests in flight that queue for a lock
   #abandoned = new Set(); // acquisitions that may have a grant which nobody uses
+  #liveLocks = new Set(); // those that are not lost, and whose release has not begun
   #starts = new Map(); // by job: the acquisitions with skipOverdue that have no result yet, in order of their calls
   #reusable = new ReusableLeases();
   #batcher = new Batcher(() => dropPools(this.#endpoints));
@@ -1682,7 +1726,7 @@ export class Gorilla {
     const abandon = (repeatRelease) => this.#abandon(Object.assign(acquisition, { repeatRelease }));
     const noteEnd = (releasing) => acquisition.isPrivate || this.#reusable.noteEnd(leases, releasing);
     const grant = { first: granted, leases, group, leaseMs, sent, checkpoint };
-    return new Lock(this, grant, acquisition, { abandon, noteEnd }, this.#deadlineMs);
+    return new Lock(this, grant, acquisition, { abandon, noteEnd, liveLocks: this.#liveLocks }, this.#deadlineMs);
   }
 
   /** Find out how long leases surely last. After a wait, they began long after their request was sent. */
@@ -1789,11 +1833,12 @@ export class Gorilla {
 
   /** Undo until the cluster responds, and then after longer pauses, because a request may arrive late. */
   async #undoInBackground(acquisition) {
+    const isDue = () => this.#abandoned.has(acquisition) && acquisition.mayOutlast && !acquisition.isReleased;
     acquisition.isUndoneInBackground = true;
-    for (let ms = UNDO_PAUSE_MS; acquisition.mayOutlast; ) {
+    for (let ms = UNDO_PAUSE_MS; isDue(); ) {
       await idle(ms);
-      if (!this.#abandoned.has(acquisition)) break;
-      const hasResponse = await tryInBackground(() => this.#undo(acquisition));
+      if (!isDue()) break;
+      const hasResponse = await tryInBackground(this.#endpoints, () => isDue() && this.#undo(acquisition));
       ms = hasResponse ? Math.min(UNDO_PAUSE_MS_MAX, 2 * ms) : UNDO_PAUSE_MS;
     }
     acquisition.isUndoneInBackground = false;
@@ -1828,15 +1873,18 @@ export class Gorilla {
   /** Leave the queue, and release a grant that nobody else can be using: the same request returns its secret. */
   async #releaseUnused(acquisition) {
     const { kind, names, owner, path, instance, isGrant, isPrivate, headers } = acquisition;
-    if (acquisition.repeatRelease) {
+    if (acquisition.repeatRelease && !acquisition.isReleased) {
       // That release has the outcome of the work. If it is not confirmed, the hold may have an unknown secret.
       const isConfirmed = await acquisition.repeatRelease();
       acquisition.isGranted = false;
-      if (isConfirmed && !acquisition.isUncertain) return;
+      if (isConfirmed) return;
     }
     const read = (name) => this.ask("GET", pathOf(name), { deadline: RELEASE_MS });
     const states = await Promise.all((kind === "any" ? names : [names[0]]).map(read));
-    const isAmong = (list) => states.some(({ body }) => body[list].some((one) => isSameName(one.owner, owner)));
+    // A later lock of this client may have the same owner.
+    const isSuspect = (entry, resource) =>
+      isSameName(entry.owner, owner) && !(isPrivate && this.#isLive(entry, resource));
+    const isAmong = (list) => states.some(({ body }, at) => body[list].some((entry) => isSuspect(entry, names[at])));
     if (isAmong("holders") ? !isPrivate : !isAmong("waiters")) return;
     // The shortest wait, with no place kept, takes a waiter out of the queue.
     const wait = isAmong("holders") ? undefined : 0.001;
@@ -1848,6 +1896,11 @@ export class Gorilla {
     acquisition.isUndone = true;
     const isUnused = holdOf(grant).leases[0].fencingToken !== acquisition.deliveredToken;
     await this.#releaseGrant(grant, acquisition.hasLabel && isUnused ? NOT_STARTED : "");
+  }
+
+  #isLive({ fencingToken }, resource) {
+    const isThatHold = ([name, token]) => token === fencingToken && isSameName(name, resource);
+    return [...this.#liveLocks].some((lock) => Object.entries(lock.fencingTokens).some(isThatHold));
   }
 
   /**
@@ -2071,6 +2124,7 @@ export class Lock {
   #acquisition;
   #abandon;
   #noteEnd;
+  #liveLocks; // of its client
   #deadlineMs;
   #leases; // the locks with their secrets, as of the last extension
   #group; // the secret of a group
@@ -2107,12 +2161,13 @@ export class Lock {
     };
   }
 
-  constructor(gorilla, grant, acquisition, { abandon, noteEnd }, deadlineMs) {
+  constructor(gorilla, grant, acquisition, { abandon, noteEnd, liveLocks }, deadlineMs) {
     const { first, leases, group, leaseMs, sent, checkpoint } = grant;
     this.#gorilla = gorilla;
     this.#acquisition = acquisition;
     this.#abandon = abandon;
     this.#noteEnd = noteEnd;
+    this.#liveLocks = liveLocks.add(this);
     this.#deadlineMs = deadlineMs;
     this.resource = first.resource;
     this.resources = Object.freeze(leases.map((lease) => lease.resource));
@@ -2274,6 +2329,7 @@ export class Lock {
       try {
         await this.#sendRelease(ending, left);
         this.#isReleased = true;
+        this.#acquisition.isReleased = true;
         if (ending.isRepetition) this.#unreported = ending;
         else if (this.#acquisition.isUncertain) this.#abandon(); // a late copy of its request may still be granted
         return;
@@ -2399,6 +2455,7 @@ export class Lock {
   #stop() {
     clearTimeout(this.#expiry);
     this.#isOver = true;
+    this.#liveLocks.delete(this);
     this.#wake?.();
   }
 

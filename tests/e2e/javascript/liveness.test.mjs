@@ -234,6 +234,49 @@ test("a repeated release spares a later hold and a shared owner, and aborts no s
   assert.equal(await second.release(), true);
 });
 
+/** Acquire with a retry, after which a late copy of the first request might still be granted. */
+async function acquireWithRetry(proxy, client, resource, options) {
+  const failures = [{ status: 502, body: "bad gateway" }];
+  proxy.answers = () => failures.pop();
+  return await client.acquire(resource, options);
+}
+
+test("after a confirmed release, the background doesn't look for a grant", LIMIT, async (t) => {
+  const [proxy, other] = [await proxied(t), await proxied(t)];
+  const [client, own] = [new Gorilla(proxy.url), { ...LONG, owner: "worker", reuse: false }];
+  const prompt = await acquireWithRetry(proxy, client, fresh("prompt"), own);
+  const repeated = await acquireWithRetry(proxy, client, fresh("repeated"), own);
+  const witness = await new Gorilla(other.url).acquire(fresh("witness"), LONG);
+  assert.equal(await prompt.release(), true);
+  proxy.answers = other.answers = () => REJECTION;
+  assert.deepEqual([await repeated.release(), await witness.release()], [false, false]);
+
+  proxy.answers = () => false;
+
+  await until(t, () => repeated.isReleased);
+  const tries = other.requests.length;
+  await until(t, () => other.requests.length > tries + 1); // the background has had further rounds
+  assert.equal(countOf(proxy, "GET"), 0);
+  other.answers = () => false;
+  await until(t, () => witness.isReleased);
+});
+
+test("an undo doesn't probe a later lock of its client that has the same owner", LIMIT, async (t) => {
+  const [proxy, resource, stop] = [await proxied(t), fresh("live"), new AbortController()];
+  const [client, own] = [new Gorilla(proxy.url), { ...LONG, owner: "worker", reuse: false }];
+  proxy.answers = () => stop.abort() ?? REJECTION;
+  await assert.rejects(client.acquire(resource, { ...own, signal: stop.signal }));
+  proxy.answers = ({ method }) => method === "GET" && REJECTION;
+  const lock = await client.acquire(resource, own);
+  proxy.requests.length = 0;
+
+  proxy.answers = () => false;
+
+  await until(t, () => countOf(proxy, "GET") >= 2);
+  assert.equal(countOf(proxy, "POST"), 0);
+  assert.equal(await lock.release(), true);
+});
+
 /** Run a module in a process of its own, and return what it prints. */
 async function runProgram(t, source, variables) {
   const options = { cwd: new URL(".", import.meta.url), env: { ...process.env, ...variables }, signal: t.signal };
@@ -253,6 +296,22 @@ test("a program exits although the repetitions of its unconfirmed releases overl
     await Promise.all(locks.map((lock, at) => sleep(500 * at).then(() => lock.release())));
     while (requests <= locks.length) await sleep(20);
     console.log("done");`,
+  );
+
+  assert.equal(printed, "done\n");
+});
+
+test("a program exits although the connections of its undo hang in their TLS handshakes", LIMIT, async (t) => {
+  const silent = net.createServer((socket) => socket.resume().on("error", () => undefined));
+  await once(silent.listen(0, "127.0.0.1"), "listening");
+  t.after(() => silent.close());
+
+  const printed = await runProgram(
+    t,
+    `
+    import { Gorilla } from "gorilla-lock";
+    const client = new Gorilla("https://127.0.0.1:${silent.address().port}");
+    await client.acquire("a", { timeout: 600, signal: AbortSignal.timeout(1_000) }).catch(() => console.log("done"));`,
   );
 
   assert.equal(printed, "done\n");

@@ -30,9 +30,9 @@ NAMES = re.findall(r'(?m)^test\("([^"]+)"', (HERE / "gorilla.test.mjs").read_tex
 DEADLINE_S = 120
 
 
-def run(*command: str | Path, **options) -> str:
+def run(*command: str | Path, timeout: float = DEADLINE_S, **options) -> str:
     ran = subprocess.run(
-        command, capture_output=True, text=True, timeout=DEADLINE_S, check=False, **options
+        command, capture_output=True, text=True, timeout=timeout, check=False, **options
     )
     assert ran.returncode == 0, ran.stdout + ran.stderr
     return ran.stdout
@@ -148,7 +148,8 @@ def test_javascript_tests_of_kept_and_unused_locks_pass(project, environment, tm
     variables = {**environment, **paths, "NODE_EXTRA_CA_CERTS": certificates.ca}
     cases = project / "liveness.test.mjs"
 
-    printed = run(needs.program("node"), "--test-force-exit", cases, env=variables)
+    command = (needs.program("node"), "--test-force-exit", cases)
+    printed = run(*command, env=variables, timeout=3 * DEADLINE_S)  # the cases wait for 100 s
 
     count = len(re.findall(r"(?m)^test\(", cases.read_text(encoding="utf-8")))
     assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
