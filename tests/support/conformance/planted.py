@@ -15,6 +15,7 @@ ACQUIRE = "gorilla/client/core/acquire.py"
 
 _Edit = tuple[str, str]
 """The correct text, and the faulty text that replaces it."""
+_NO_BACKGROUND_UNDO = ("if not spec.is_private or registry.is_forked:", "if True:")
 
 
 @dataclass(frozen=True)
@@ -29,6 +30,12 @@ class PlantedFault:
     faulty: str
 
     @property
+    def edits(self) -> list[_Edit]:
+        """The fault, and the removal of a second defence that would hide it."""
+        is_hidden = (self.path, self.rule) == (ACQUIRE, "leaves the lock free")
+        return [(self.correct, self.faulty), *[_NO_BACKGROUND_UNDO] * is_hidden]
+
+    @property
     def client(self) -> Client:
         return next(one for one in CLIENTS if one.name == self.client_name)
 
@@ -41,8 +48,10 @@ class PlantedFault:
         for top in ("gorilla", "clients"):
             shutil.copytree(ROOT / top, directory / top)
         source = (directory / self.path).read_text()
-        assert source.count(self.correct) == 1, f"{self.name} no longer fits {self.path}"
-        (directory / self.path).write_text(source.replace(self.correct, self.faulty))
+        for correct, faulty in self.edits:
+            assert source.count(correct) == 1, f"{self.name} no longer fits {self.path}"
+            source = source.replace(correct, faulty)
+        (directory / self.path).write_text(source)
         return replace(self.client, name=self.name, source=directory)
 
 

@@ -109,7 +109,9 @@ def test_scenario_subset_includes_every_scenario_that_found_a_bug():
 
 @pytest.mark.parametrize("fault", planted.FAULTS, ids=lambda fault: fault.name)
 def test_each_planted_fault_fits_the_source_and_has_a_cell_in_the_subset(fault):
-    assert (ROOT / fault.path).read_text().count(fault.correct) == 1
+    source = (ROOT / fault.path).read_text()
+
+    assert all(source.count(correct) == 1 for correct, _ in fault.edits)
     assert is_in_subset(fault.scenario, fault.client)
 
 
