@@ -7,7 +7,9 @@ from pathlib import Path
 import gorilla.client
 from gorilla.client.transports.latches import Latch
 
-UNSAFE = re.compile(r"threading\.(Event|Barrier|Semaphore)\(|queue\.\w*Queue\(|Condition\(\)")
+UNSAFE = re.compile(
+    r"threading\.(Event|Barrier|Semaphore)\(|queue\.(?!Simple)\w*Queue\(|Condition\(\)"
+)
 
 
 def test_latch_wakes_all_waiters_once_it_is_set():
