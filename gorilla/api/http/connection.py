@@ -499,10 +499,12 @@ class _ExcessConnection(RefusedConnection):
     def data_received(self, data: bytes) -> None:
         connections, transport = self._connections, self._transport
         is_first = not self._has_responded and transport is not None and not transport.is_closing()
-        has_room = connections.count < connections.limits.connections_max + REFUSED_CONNECTIONS_MAX
-        may_resume_wait = data.startswith(_ACQUIRE_PREFIXES) and connections.keeps_places()
-        is_essential = may_resume_wait or data.startswith(_ESSENTIAL_REQUEST_PREFIXES)
-        if is_first and has_room and is_essential:
+        room = 0
+        if data.startswith(_ESSENTIAL_REQUEST_PREFIXES):
+            room = REFUSED_CONNECTIONS_MAX
+        elif data.startswith(_ACQUIRE_PREFIXES) and connections.keeps_places():
+            room = REFUSED_CONNECTIONS_MAX // 2  # it may resume a wait, or be one of a crowd
+        if is_first and room and connections.count < connections.limits.connections_max + room:
             assert transport is not None
             del self._refused[self]
             Connection(connections, is_reserved=False).serve_only_request(transport, data)

@@ -802,7 +802,8 @@ class _BackgroundUndo:
     def _is_safe_to_probe(self, holder: HeldLockBody) -> bool:
         """Return whether a probe can only get this hold or be refused, but not take a free slot."""
         spec = self._spec
-        may_be_foreign = spec.body.reuse is False and bool(spec.body.owner or spec.session)
+        is_name_shared = spec.session.is_disclosed if spec.session else bool(spec.body.owner)
+        may_be_foreign = spec.body.reuse is False and is_name_shared
         is_exclusive = holder.mode is UNSET and holder.limit is UNSET
         return (holder.mode or EXCLUSIVE) == spec.mode and (is_exclusive or not may_be_foreign)
 
