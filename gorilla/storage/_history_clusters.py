@@ -9,7 +9,8 @@ from sqlalchemy import func, null, select, union_all
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.history.records import Retention
-from gorilla.storage.tables import history_cursors as cursors, snapshots
+from gorilla.storage.revisions import OUTCOMES_REVISION, schema_revision
+from gorilla.storage.tables import clusters as cluster_names, history_cursors as cursors, snapshots
 
 SILENCE_OF_LOST_CLUSTER: Final = timedelta(hours=1)
 """A cluster that has written nothing since it was restored counts as running for this long after
@@ -35,6 +36,7 @@ class _Cluster(msgspec.Struct, frozen=True):
     age: timedelta | None
     silence: timedelta
     """The time since the cluster last wrote its history or stored a snapshot."""
+    name: str | None
 
 
 async def classify_other_clusters(
@@ -68,7 +70,15 @@ async def _read_clusters(connection: AsyncConnection) -> dict[str, _Cluster]:
         func.now() - func.max(writes.c.began_at),
         func.now() - func.max(writes.c.written_at),
     ).group_by(writes.c.cluster_id)
-    return {row[0]: _Cluster(*row[1:]) for row in await connection.execute(wanted)}
+    names: dict[str, str] = {}
+    if schema_revision(connection) >= OUTCOMES_REVISION:
+        names = {
+            row.cluster_id: row.name for row in await connection.execute(select(cluster_names))
+        }
+    return {
+        cluster_id: _Cluster(predecessor, age, silence, names.get(cluster_id))
+        for cluster_id, predecessor, age, silence in await connection.execute(wanted)
+    }
 
 
 def _find_running_clusters(clusters: Mapping[str, _Cluster]) -> set[str]:
@@ -89,10 +99,16 @@ def _find_running_clusters(clusters: Mapping[str, _Cluster]) -> set[str]:
 def _find_lost_predecessors(
     clusters: Mapping[str, _Cluster], cluster_id: str, running: set[str]
 ) -> set[str]:
-    """Return the predecessors of a cluster, up to the first that still runs."""
+    """Return the predecessors of a cluster, up to the first that still runs or has another name.
+
+    Silence alone does not prove a loss: the original of a copy may only be cut off from the
+    database. A cluster that replaces a lost cluster takes over its name, and a copy does not.
+    """
+    name = clusters[cluster_id].name
+    namesakes = {other for other, cluster in clusters.items() if name and cluster.name == name}
     lost: set[str] = set()
     earlier = clusters[cluster_id].predecessor
-    while earlier in clusters and earlier not in running and earlier not in lost:
+    while earlier in namesakes and earlier not in running and earlier not in lost:
         lost.add(earlier)
         earlier = clusters[earlier].predecessor
     return lost

@@ -46,12 +46,17 @@ class RowCount(msgspec.Struct, frozen=True, kw_only=True):
     def is_complete(self) -> bool:
         return self.holds.is_complete and self.waits.is_complete
 
+    @property
+    def is_in_progress(self) -> bool:
+        return self.holds.rows + self.waits.rows > 0 and not self.is_complete
+
     async def validate(
         self, connection: AsyncConnection, cluster_id: str, state: HistoryState
     ) -> "RowCount":
         """Return this count if it is still valid, else an empty count.
 
-        No other deletion can commit from now until the transaction ends.
+        No other deletion can commit from now until the transaction ends, unless it is the
+        cluster's first deletion: before that, there is no horizon to lock.
         """
         last_deletion = await _lock_last_deletion(connection, cluster_id, state)
         file_nodes = select(*(func.pg_relation_filenode(table.name) for table in (holds, waits)))
@@ -70,7 +75,8 @@ class RowCount(msgspec.Struct, frozen=True, kw_only=True):
         self, connection: AsyncConnection, cluster_id: str, state: HistoryState
     ) -> Self:
         """Keep a complete count valid after deletions that the stored counts reflect."""
-        if not self.is_complete:
+        # Without a horizon to lock, somebody else may have deleted rows since ``validate``.
+        if not self.is_complete or self.last_deletion is None:
             return self
         return replace(self, last_deletion=await _lock_last_deletion(connection, cluster_id, state))
 

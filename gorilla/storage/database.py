@@ -45,6 +45,7 @@ CA_BUNDLE_PATHS: Final = (
 
 _READ_ONLY_REASON: Final = "is read-only: it is a standby, or default_transaction_read_only is on"
 _STANDBY_REASON: Final = "is a standby: promote it, or wait for the failover"
+_TIMEOUT_REASON: Final = "does not respond in time: can it be reached from here?"
 _UNRESOLVED_REASON: Final = "has a host name that can't be resolved"
 
 # Connection failures have no SQLSTATE, only libpq's message. The server's language is C or English
@@ -60,7 +61,7 @@ _REASONS_BY_MESSAGE: Final = (
     ("the database system is", "is starting or stopping; another attempt follows"),
     ("connection refused", "refuses the connection: is PostgreSQL running there?"),
     ("no such file", "has no socket at this path: is PostgreSQL running?"),
-    ("timeout", "does not respond in time: can it be reached from here?"),
+    ("timeout", _TIMEOUT_REASON),
     ("could not translate host name", _UNRESOLVED_REASON),
     ("failed to resolve host", _UNRESOLVED_REASON),
     ("name or service not known", _UNRESOLVED_REASON),
@@ -302,6 +303,12 @@ def to_archive_error(error: Exception, url: URL) -> ArchiveError:
     if len({reason for _, reason in failures}) > 1:
         of_each = "; ".join(dict.fromkeys(place + reason for place, reason in failures))
         return StorageUnavailableError(f"{where}: {of_each}")
+    has_several_hosts = "," in str(url.query.get("host"))
+    if isinstance(cause, psycopg.errors.ConnectionTimeout) and has_several_hosts and not failures:
+        # psycopg tried a single address, and does not say which.
+        return StorageUnavailableError(
+            f"{where}: only one host name can be resolved, and that host {_TIMEOUT_REASON}"
+        )
     return StorageUnavailableError(
         where + _explain(str(cause).strip() or type(cause).__name__, url)
     )

@@ -407,11 +407,16 @@ async def _prune(
     rows_max: int,
 ) -> tuple[int, RowCount]:
     """Run a step of pruning; return the result of ``HistoryStore.prune``, and the new count."""
-    cluster_id, state = writer.cluster_id, stored
+    cluster_id, state, own_keep = writer.cluster_id, stored, keep
     await connection.execute(transaction_settings(lock_timeout=_PRUNING_LOCK_TIMEOUT_MS))
+    was_counting = count.is_in_progress
     count = await count.validate(connection, cluster_id, stored)
+    stored_rows = stored.hold_count + stored.wait_count
+    if was_counting and not count.is_in_progress:
+        # Somebody is deleting rows, and would void a new count too: skip the row limit this time.
+        own_keep = msgspec.structs.replace(keep, rows=stored_rows)
     # Deletions by others leave the stored counts too high, which matters only at the row limit.
-    if stored.hold_count + stored.wait_count > keep.rows and not count.is_complete:
+    if stored_rows > own_keep.rows and not count.is_complete:
         count = await count.count_next_rows(connection, cluster_id)
         if not count.is_complete:
             await _move_cursor(connection, writer)
@@ -419,7 +424,7 @@ async def _prune(
         state = msgspec.structs.replace(
             stored, hold_count=count.holds.rows, wait_count=count.waits.rows
         )
-    holds, waits = await history_pruning.prune(connection, cluster_id, state, keep, rows_max)
+    holds, waits = await history_pruning.prune(connection, cluster_id, state, own_keep, rows_max)
     count = await count.accept_own_deletions(connection, cluster_id, stored)
     await _move_cursor(
         connection,

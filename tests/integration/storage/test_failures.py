@@ -147,6 +147,17 @@ def test_unresolved_host_and_each_address_of_a_host_are_reported():
     )
 
 
+def test_timeout_of_the_only_resolved_host_also_reports_the_unresolved_names():
+    error = psycopg.errors.ConnectionTimeout("connection timeout expired")
+
+    said = str(to_archive_error(error, parse_url("postgresql://me@a,b/locks")))
+
+    assert said == (
+        "database me@a,b/locks: only one host name can be resolved, "
+        "and that host does not respond in time: can it be reached from here?"
+    )
+
+
 async def test_search_that_meets_the_statement_timeout_gets_advice(database, monkeypatch):
     monkeypatch.setattr("gorilla.storage.history.FIND_TIMEOUT_MS", 200)
     monkeypatch.setattr("gorilla.service.history.queries.QUERY_TIMEOUT_S", 120)

@@ -136,7 +136,8 @@ async def test_writes_and_pruning_read_few_rows_after_a_restore(history, databas
     )
     changes = HistoryChanges(last_number=3, last_ms=2, holds=(end,), waits=())
     keep = Retention(days=30, rows=NEW_ROWS)
-    await history.prune(WRITER, keep, 10)  # counts the rows
+    for _ in range(2):  # the rows are counted before and after the first deletion
+        await history.prune(WRITER, keep, 10)
     steps = {
         "append": lambda: history.append(WRITER, 2, changes),
         "open holds": lambda: history.open_holds("new", 0, 10),

@@ -4,6 +4,7 @@ import pytest
 
 from gorilla.service.history.records import HistoryQuery, Retention, WriterTerm
 from gorilla.storage import migrating
+from gorilla.storage._history_counts import RowCount
 from tests.support.storage.counting_history import CountingHistory
 from tests.support.storage.postgres import connect, execute
 
@@ -20,7 +21,9 @@ async def history(database):
     await opened.close()
 
 
-def add_cluster(database, cluster, predecessor=None, silent="0", age="3 days"):
+def add_cluster(database, cluster, predecessor=None, silent="0", age="3 days", name="production"):
+    if name:
+        execute(database, f"INSERT INTO clusters (cluster_id, name) VALUES ('{cluster}', '{name}')")
     execute(
         database,
         f"""INSERT INTO history_cursors (cluster_id, number, at, term, began_number, began_at,
@@ -62,6 +65,8 @@ async def prune_to(history, rows):
 
 async def reach_row_limit(history, database, rows=20):
     add_cluster(database, "mine")
+    add_rows(database, 0, 0, age="40 days")
+    assert await prune_to(history, rows) == 2  # a count outlasts only later deletions
     add_rows(database, 0, rows // 2)
     assert await prune_to(history, rows) == 2
 
@@ -110,6 +115,35 @@ async def test_large_history_is_counted_in_steps_while_it_is_written(
 
     assert await prune_to(history, 10) == 3
     assert count_rows(database) == await read_stored_counts(history) == (7, 3)
+
+
+async def test_deletion_during_a_count_postpones_only_the_row_limit(history, database, monkeypatch):
+    monkeypatch.setattr("gorilla.storage._history_counts.COUNTED_ROWS_PER_STEP_MAX", 4)
+    add_cluster(database, "mine")
+    add_rows(database, 0, 0, age="40 days")
+    add_rows(database, 1, 9)
+    assert await prune_to(history, 10) == 100
+
+    execute(database, "DELETE FROM history_waits WHERE number = 1")
+
+    assert await prune_to(history, 10) == 2
+    assert count_rows(database) == (9, 8)
+    assert [await prune_to(history, 10) for _ in range(3)] == [100, 100, 7]
+
+
+async def test_first_deletion_during_a_pruning_is_not_taken_for_its_own(history, database):
+    add_cluster(database, "mine")
+    add_rows(database, 1, 3)
+    state = await history.state("mine")
+
+    async with history.transaction(60_000) as connection:
+        count = await RowCount().validate(connection, "mine", state)
+        count = await count.count_next_rows(connection, "mine")
+        assert count.is_complete
+        execute(database, "DELETE FROM history_holds")
+        count = await count.accept_own_deletions(connection, "mine", state)
+
+        assert not (await count.validate(connection, "mine", state)).is_complete
 
 
 async def test_deletion_from_unmigrated_tables_is_noticed_after_an_hour(history, database):
@@ -172,6 +206,13 @@ LOST = {"silent": "4 days"}
         pytest.param({"old": {"predecessor": "older"}, "older": LOST}, set(), id="still runs"),
         pytest.param({"old": {"silent": "5 hours"}}, set(), id="outlived the restore, in outage"),
         pytest.param({"old": {"silent": "2 days"}}, {"old"}, id="outlived the restore, stopped"),
+        pytest.param({"old": {**LOST, "name": "original"}}, set(), id="mine is a copy"),
+        pytest.param({"old": {**LOST, "name": None}}, set(), id="unknown name"),
+        pytest.param(
+            {"old": LOST, "copy": {"predecessor": "old", "name": "staging"}},
+            {"old"},
+            id="copy with its own name",
+        ),
         pytest.param({"old": LOST, "copy": {"predecessor": "old"}}, set(), id="shared with a copy"),
         pytest.param({"old": LOST, "copy": {"predecessor": "mine"}}, {"old"}, id="copy of mine"),
         pytest.param(

@@ -119,8 +119,8 @@ async def test_time_queries_and_pruning_scan_a_number_of_rows_proportional_to_th
         for query in (*what_happened(None, prefix), *what_happened(night_ms, prefix)):
             await history.find(CLUSTER, query)
             assert history.read <= under_it + 450, query
-    # The first pruning for the row limit counts the rows.
-    assert await history.prune(WriterTerm(CLUSTER, 1), Retention(days=30, rows=9_000), 1) == 1
+    for _ in range(2):  # the rows are counted before and after the first deletion
+        assert await history.prune(WriterTerm(CLUSTER, 1), Retention(days=30, rows=9_000), 1) == 1
     for keep, deleted in (((30, 20_000), 0), ((30, 9_000), 100), ((20, 20_000), 100)):
         retention = Retention(days=keep[0], rows=keep[1])
         assert await history.prune(WriterTerm(CLUSTER, 1), retention, 100) == deleted
