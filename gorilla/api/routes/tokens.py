@@ -280,6 +280,9 @@ class TokenRoutes(RouteGroup):
             digest=digest,
             sender_digest=call.caller.identity.token_digest,
         )
+        if isinstance(outcome, Done):
+            call.errors.add("digest", "belongs to another token: make a new secret")
+            call.errors.raise_if_any()
         if isinstance(outcome, NotFound) and await self._tokens.find(token.name) is not None:
             detail = (
                 f"The token {token.name!r} has expired, and can be rotated only from cluster "

@@ -354,7 +354,7 @@ class AccessControl:
         ends_ms, is_replaced = identity.ends_wall_ms, identity.is_invalidated
         if digest := identity.token_digest:
             token = self._replica.table.access.find(digest)
-            if token is None:
+            if token is None or token.name != identity.name:
                 return False
             if digest in {token.digest, token.old_digest}:
                 ends_ms = _secret_expiry_ms(token, digest)

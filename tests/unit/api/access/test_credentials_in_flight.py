@@ -5,11 +5,13 @@ import contextlib
 import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
+from types import UnionType
 
 import pytest
+from msgspec.structs import replace
 
 from gorilla.api.declaration import PUBLIC_PERMISSION, Route
-from gorilla.domain.access import RevokeAccessToken, Right
+from gorilla.domain.access import CreateAccessToken, RevokeAccessToken, Right, RotateAccessToken
 from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.service.access import authentication
 from gorilla.service.access.authentication import AccessMode, hash_token
@@ -257,14 +259,140 @@ async def test_a_creation_with_a_chosen_secret_is_completed_by_a_retry(lost_comm
     assert caller.json["identity"] == "child"
 
 
-async def test_a_repeated_creation_that_follows_the_revocation_leaves_the_earlier_token():
+@pytest.mark.parametrize(
+    ("path", "name", "status"),
+    [
+        (TOKENS, "child", 409),
+        (TOKENS, "leaked", 201),
+        (f"{TOKENS}/job/rotate", None, 400),
+        (f"{TOKENS}/leaked/rotate", None, 200),
+    ],
+)
+async def test_a_digest_in_use_is_not_submitted_so_no_token_revives_itself(path, name, status):
     async with guarded_api() as api:
-        assert (await api.ask("root", "POST", TOKENS, json=CHILD | DIGEST)).status == 201
-        request = await overtaken_by_revocation(api, TOKENS, CHILD | DIGEST)
+        await api.allow("job", grant(Right.LOCK))
+        body = {"digest": hash_token(await api.allow("leaked", grant(ALL))).hex()}
+        if name:
+            body |= {"name": name, "grants": [{"may": ["look", "lock", "break", "operate"]}]}
+        response = await api.ask("leaked", "POST", path, json=body)
+
+        assert count_offered(api, CreateAccessToken | RotateAccessToken) == 3  # the setup
+        assert response.status == status
+
+
+def count_offered(api: GuardedApi, kind: type | UnionType) -> int:
+    offered = api.node.consensus.offered
+    return sum(isinstance(command, kind) for sent in offered for _, command in sent.commands)
+
+
+async def test_an_expired_token_is_created_again_with_its_own_secret():
+    async with guarded_api() as api:
+        for _ in range(2):
+            api.node.clock.wall_step_ms += HOUR_MS
+            created = await api.ask("root", "POST", TOKENS, json=CHILD | DIGEST | {"ttl": 600})
+
+            assert created.status == 201
+            assert (await api.ask(CHOSEN, "GET", "/api/v1/access")).status == 200
+
+
+@pytest.mark.parametrize("name", ["leaked", "heir"])
+async def test_a_sender_stays_revoked_although_its_secret_is_given_to_a_new_token(name):
+    async with guarded_api() as api:
+        request = await overtaken_by_revocation(api, TOKENS, CHILD)
+        digest = hash_token(api.tokens["leaked"])
+        await api.node.tokens.create(name, (grant(Right.LOOK),), by="root", digest=digest)
         api.node.consensus.deliver_delayed()
 
         assert (await request).status == 401
+        assert api.node.replica.table.access.get("child") is None
+
+
+async def test_a_revoked_token_has_no_grace_although_its_secret_is_given_to_another_token():
+    async with guarded_api() as api:
+        digest = hash_token(await api.allow("leaked", grant(ALL)))
+        held = (await api.acquire("leaked", "db")).json["token"]
+        async with late_body(api, "leaked", "DELETE", f"/api/v1/locks/db/{held}", {}) as finish:
+            await api.node.tokens.revoke("leaked")
+            await api.node.tokens.create("heir", (grant(Right.LOOK),), by="root", digest=digest)
+
+            assert (await finish()).status == 401
+
+
+async def start_chosen_secret(api: GuardedApi, is_new: bool, fate: Fate) -> asyncio.Future:
+    """Let ``admin`` give ``child`` the chosen secret; ``fate`` meets the command that does it."""
+    await api.allow("admin", grant(ALL))
+    if not is_new:
+        await api.allow("child", grant(Right.LOCK))
+    sender = hash_token(api.tokens["admin"])
+    chosen = {"digest": hash_token(CHOSEN), "sender_digest": sender}
+    api.node.consensus.fates.extend([Fate.DELIVER] * is_new + [fate])
+    request = asyncio.ensure_future(
+        api.node.tokens.create("child", (grant(Right.LOCK),), by="admin", **chosen)
+        if is_new
+        else api.node.tokens.rotate("child", overlap_ms=0, **chosen)
+    )
+    await until(lambda: not api.node.consensus.fates)
+    return request
+
+
+async def finish_cleanup(api: GuardedApi, request: asyncio.Future) -> None:
+    await asyncio.gather(request, return_exceptions=True)
+    await until(lambda: not api.node.tokens._cleanups)
+
+
+@pytest.mark.parametrize("is_new", [False, True], ids=["rotation", "creation"])
+@pytest.mark.parametrize("by_snapshot", [False, True], ids=["entries", "snapshot"])
+async def test_a_secret_from_before_the_revocation_of_its_sender_stays(is_new, by_snapshot, caplog):
+    async with guarded_api(node=Node(settings=LockSettings(request_deadline_s=0.5))) as api:
+        consensus, replica = api.node.consensus, api.node.replica
+        request = await start_chosen_secret(api, is_new, Fate.DROP)
+        repeat = batch((1, RotateAccessToken("child", hash_token(CHOSEN), 0)), origin="second")
+        if by_snapshot:
+            table = raised()
+            for applied in consensus.entries:
+                table.apply(applied)
+            table.access.set(replace(table.access.get("child"), digest=hash_token(CHOSEN)))
+            table.access.drop("admin")
+            consensus.lose_leader()
+            replica.install_state(consensus.index, table)
+            consensus.elect()
+        else:
+            consensus.write(repeat)
+            revoke_at_another_node(api, "admin")
+        await finish_cleanup(api, request)
+
         assert (await api.ask(CHOSEN, "GET", "/api/v1/access")).status == 200
+        assert ("a snapshot hides" in caplog.text) == by_snapshot
+
+
+@pytest.mark.parametrize("fate", [Fate.DROP, Fate.REFUSE])
+async def test_the_secret_of_a_new_token_is_not_resent_after_the_revocation(fate):
+    async with guarded_api() as api:
+        request = await start_chosen_secret(api, True, fate)
+        revoke_at_another_node(api, "admin")
+        rotations = count_offered(api, RotateAccessToken)
+        api.node.consensus.elect()
+        await finish_cleanup(api, request)
+
+        assert count_offered(api, RotateAccessToken) == rotations
+        assert api.node.replica.table.access.get("child") is None
+
+
+@pytest.mark.parametrize("evasion", ["cancels", "rotates again"])
+async def test_a_revoked_sender_does_not_evade_the_removal(evasion):
+    async with guarded_api() as api:
+        consensus = api.node.consensus
+        request = await start_chosen_secret(api, False, Fate.DELAY)
+        revoke_at_another_node(api, "admin")
+        if evasion == "cancels":
+            request.cancel()
+        consensus.write(consensus.offered[-1])
+        if evasion == "rotates again":
+            again = RotateAccessToken("child", hash_token("another"), 0)
+            consensus.write(batch((1, again), origin="second"))
+        await finish_cleanup(api, request)
+
+        assert api.node.replica.table.access.get("child") is None
 
 
 @pytest.mark.parametrize("secret", [{}, DIGEST], ids=["generated", "chosen"])
