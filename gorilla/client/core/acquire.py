@@ -115,6 +115,9 @@ PROBED_LEASE_S_MIN: Final = 1.0
 """A lease with fewer seconds left gets no probe in the background: the probe could arrive after its
 end, and acquire the lock."""
 
+HOLD_AGE_TOLERANCE_S: Final = 1.0
+"""By how much the age of a hold, which comes from the cluster's wall times, may be too high."""
+
 GRANT_RESTARTS_MAX: Final = 8
 GRANT_RESTART_DELAY_S: Final = 0.05
 """How often an acquire requests its lock again after an unusable grant, and how many seconds longer
@@ -319,6 +322,7 @@ class LockAcquirer:
         self._removed_leftovers = 0
         self._replaced_waits = 0
         self._unanswered_calls = 0
+        self._first_sent_s = inf
         self._slices = LongPolls(self._requester, spec.wait_s, is_polling=reserve_more is not None)
 
     async def acquire(self) -> HoldExtender:
@@ -441,6 +445,7 @@ class LockAcquirer:
                 self._build_grant_probe_call,
                 has_label=bool(spec.label) or self._remote_holds.has_unresolved_label([key]),
                 urgency=urgency,
+                first_sent_s=self._first_sent_s,
             )
             registry.keeper.add_leftover(key, undo, urgency)
 
@@ -451,7 +456,10 @@ class LockAcquirer:
         session = self._spec.session
         if session and session.standing is LeaseState.RELEASED and not session.remote.is_settled:
             session.check(self._requester.now_s())  # the cluster does not know of the end yet
-        self._acquisition.undo = partial(self._undo_acquire, call, self._requester.now_s())
+        now_s = self._requester.now_s()
+        if now_s < self._first_sent_s:  # noqa: PLR1730  ``min`` would add a call to every acquire
+            self._first_sent_s = now_s
+        self._acquisition.undo = partial(self._undo_acquire, call, now_s)
 
     async def _undo_acquire(self, call: Call[Any], sent_s: float) -> None:
         """Leave the queue, and release any grant of ``call`` that no other program may be using."""
@@ -744,8 +752,10 @@ class _BackgroundUndo:
         *,
         has_label: bool,
         urgency: Urgency,
+        first_sent_s: float,
     ) -> None:
         self._requester = requester
+        self._first_sent_s = first_sent_s
         self._registry = registry
         self._key = key
         self._spec = spec
@@ -800,12 +810,27 @@ class _BackgroundUndo:
         return to_nfc(party.owner) == self._owner and party.session == number
 
     def _is_safe_to_probe(self, holder: HeldLockBody) -> bool:
-        """Return whether a probe can only get this hold or be refused, but not take a free slot."""
+        """Return whether a hold justifies a probe.
+
+        If the hold is another program's with the same owner name, and is not exclusive, the probe
+        takes a free slot for a moment. So such a hold must be newer than the request, and causes
+        only one probe.
+        """
         spec = self._spec
         is_name_shared = spec.session.is_disclosed if spec.session else bool(spec.body.owner)
         may_be_foreign = spec.body.reuse is False and is_name_shared
         is_exclusive = holder.mode is UNSET and holder.limit is UNSET
-        return (holder.mode or EXCLUSIVE) == spec.mode and (is_exclusive or not may_be_foreign)
+        if (holder.mode or EXCLUSIVE) != spec.mode:
+            return False
+        if is_exclusive or not may_be_foreign:
+            return True
+        return not self._probed_token and not self._predates_request(holder)
+
+    def _predates_request(self, holder: HeldLockBody) -> bool:
+        if holder.created_at_ms is UNSET or holder.expire_at_ms is UNSET:
+            return False
+        held_s = (holder.expire_at_ms - holder.created_at_ms) / 1_000 - holder.timeout
+        return held_s > self._requester.now_s() - self._first_sent_s + HOLD_AGE_TOLERANCE_S
 
     def _is_new_grant(self, holder: HeldLockBody) -> bool:
         """Return whether a hold may be the grant; one that the program had has its own release."""

@@ -364,12 +364,32 @@ async def test_undo_takes_no_slot_beside_another_program_with_the_same_name(in_s
     program, opened = client(), []
     other = MemoryClient(program.io.node)
     async with await make_billing_lock(other):
+        await asyncio.sleep(2)
         await abandon_acquire(program, await make_billing_lock(program), Fate.LOST)
         set_fate(program, Fate.SERVED)
         program.io.sent.clear()
         await asyncio.sleep(100)
 
     assert "POST" not in sent_methods(program)
+    await program.close()
+    await other.close()
+
+
+@pytest.mark.parametrize("options", [{"mode": "shared"}, {"limit": 3}])
+@on_virtual_time
+async def test_undo_releases_its_own_slot_beside_another_program_with_the_same_name(options):
+    program = client()
+    other = MemoryClient(program.io.node)
+    options = {**options, "owner": "billing", "reuse": False}
+    async with make_lock(other, "lock", **options) as held:
+        await abandon_acquire(program, make_lock(program, "lock", **options))
+        table = program.io.node.replica.table
+        assert table.lease_count == 2
+        set_fate(program, Fate.SERVED)
+        await asyncio.sleep(10)
+
+        assert table.lease_count == 1
+        held.check()
     await program.close()
     await other.close()
 
