@@ -98,7 +98,13 @@ JOB_ORIGINS_LEVEL: Final = 6
 """From this level on, a job records the machines, users and description that its clients state, a
 machine can leave a schedule, and no rule takes a registration for a start."""
 
-FEATURE_LEVEL: Final = 6
+POLICY_LIMITS_LEVEL: Final = 7
+"""From this level on, a policy can set the limit of counted locks."""
+
+LEAVE_GROUP_LEVEL: Final = 7
+"""From this level on, an extension can take a lock out of its group."""
+
+FEATURE_LEVEL: Final = 7
 """The highest level that this software supports."""
 
 COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {
