@@ -8,6 +8,7 @@ from gorilla.cli.crontab.converted_lines import JobLine
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, explain_malformed_line
 from gorilla.cli.crontab.doubts import Doubt, DoubtKind, judge_jobs, parse_job_lines
 from gorilla.cli.crontab.invocations import find_notifier, is_notifier
+from gorilla.cli.crontab.log_redirections import may_switch_user
 from gorilla.cli.crontab.marks import (
     ACCEPT_MARK,
     LOCAL_MARK,
@@ -236,7 +237,8 @@ def _point_out(job: JobLine) -> Iterator[str]:
         yield "what follows % stays the command's input; if % was meant as text, write \\%"
     commands = (command for inner in job.list_inner_jobs() for command in inner.work.commands)
     operators = (operator for command in commands for operator, _ in command.redirections)
-    if any(re.match(r"2>|&>", operator) for operator in operators):
+    redirects_errors = any(re.match(r"2>|&>", operator) for operator in operators)
+    if redirects_errors and not may_switch_user(job.work.text):
         yield (
             "it redirects its own errors, so gorilla job show will have no cause for its failures; "
             "--log FILE before -c keeps both the log and the cause"

@@ -6,7 +6,6 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.crontab_lines import (
-    COMMAND_BYTES_MAX,
     DEFAULT_SHELL,
     Cron,
     CronLine,
@@ -166,7 +165,7 @@ class JobLine(NamedTuple):
         size = count_bytes(line.command)
         found = find_invocations(line, self._reader)
         is_refused = not found or found[0].outside
-        return "" if is_refused or (self._reader.has_input and size > COMMAND_BYTES_MAX) else whole
+        return "" if is_refused or size > self._reader.command_bytes_max else whole
 
 
 def parse_job_line(

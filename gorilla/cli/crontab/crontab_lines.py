@@ -9,9 +9,6 @@ CRONTAB_BYTES_MAX: Final = 1 << 20
 CRONTAB_LINES_MAX: Final = 10_000
 """The most lines of a crontab, as in Debian's cron."""
 
-COMMAND_BYTES_MAX: Final = 998
-"""The longest command, with its input, that Debian's cron accepts."""
-
 DEFAULT_PATH: Final = "/usr/bin:/bin"
 DEFAULT_SHELL: Final = "/bin/sh"
 
@@ -36,6 +33,11 @@ class Cron(StrEnum):
     def has_input(self) -> bool:
         """Whether ``%`` ends the command and begins its input."""
         return self in {Cron.DEBIAN, Cron.CRONIE}
+
+    @property
+    def command_bytes_max(self) -> int:
+        """The length of the longest command, with its input, that the daemon reads."""
+        return {Cron.DEBIAN: 998, Cron.CRONIE: 131_071}.get(self, CRONTAB_BYTES_MAX)
 
 
 class CronLine(NamedTuple):

@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -13,6 +14,7 @@ CHECKER_TIMEOUT_S: Final = 10.0
 
 _PROGRAM_BYTES_MAX: Final = 1 << 20
 _REASON_CHARS_MAX: Final = 200
+_TRIVIAL_CRONTAB: Final = b"0 0 * * * true\n"
 
 _CRONTAB_CHECKERS: Final = {
     Cron.DEBIAN: ("-n", b"\t-n\t(dry run: checks the syntax, then bails out)"),
@@ -41,17 +43,29 @@ def ask_daemon_checker(cron: Cron, content: bytes) -> Verdict | None:
     words = _find_checker(cron)
     if words is None:
         return None
+    verdict = _run_checker(words, content)
+    if verdict.is_accepted is False and not _run_checker(words, _TRIVIAL_CRONTAB).is_accepted:
+        reason = f"it does not even accept a trivial crontab ({verdict.reason})"
+        return Verdict(verdict.checker, None, reason)
+    return verdict
+
+
+def _run_checker(words: list[str], content: bytes) -> Verdict:
     checker = f"{Path(words[0]).name} {words[1]}"
     try:
-        ended = subprocess.run(  # noqa: S603 - fixed arguments
-            words,
-            input=content,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            env={"LC_ALL": "C"},
-            timeout=CHECKER_TIMEOUT_S,
-            check=False,
-        )
+        # Cronie seeks in its input, so a pipe won't do.
+        with tempfile.TemporaryFile() as file:
+            file.write(content)
+            file.seek(0)
+            ended = subprocess.run(  # noqa: S603 - fixed arguments
+                words,
+                stdin=file,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                env={"LC_ALL": "C"},
+                timeout=CHECKER_TIMEOUT_S,
+                check=False,
+            )
     except subprocess.TimeoutExpired:
         return Verdict(checker, None, f"it did not end within {CHECKER_TIMEOUT_S:g} s")
     except OSError as error:

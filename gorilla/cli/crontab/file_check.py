@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.cli.crontab.crontab_lines import (
-    COMMAND_BYTES_MAX,
     Cron,
     CronLine,
     Crontab,
@@ -103,8 +102,8 @@ def _find_job_error(line: CronLine, cron: Cron) -> str:
     if line.user and find_user(line.user) is None:
         return f"this machine has no user {line.user}"
     size = count_bytes(line.command)
-    if cron.has_input and size > COMMAND_BYTES_MAX:
-        return f"its command has {size} bytes, and cron accepts {COMMAND_BYTES_MAX}"
+    if size > cron.command_bytes_max:
+        return f"its command has {size} bytes, and cron accepts {cron.command_bytes_max}"
     return ""
 
 

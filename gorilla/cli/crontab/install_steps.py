@@ -15,7 +15,7 @@ from gorilla.cli.crontab.install_plan import Plan
 from gorilla.cli.crontab.install_review import describe_finding
 from gorilla.cli.crontab.install_signals import defer_signals
 from gorilla.cli.crontab.proof import Proof, remove_proof_lines, strip_proof_lines
-from gorilla.cli.crontab.user_crontab import UserCrontab
+from gorilla.cli.crontab.user_crontab import CutCrontabError, UserCrontab
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import current_user
 from gorilla.cli.terminal.output import Output
@@ -64,6 +64,8 @@ class Installation:
             for name, step in list(steps.items()):
                 step()
                 del steps[name]
+        except CutCrontabError:
+            raise  # the crontab is no longer installed, and a repeat would not repair it
         except BaseException:
             if self._is_installed and steps:
                 self._out.say(

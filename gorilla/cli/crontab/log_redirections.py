@@ -17,6 +17,9 @@ _PATH_PATTERN: Final = r"(?!-)(?:~(?=/|$))?(?:[\w./@+:,=-]|\$\w++|\$\{\w+\})*"
 _STREAM_PATTERN: Final = r"/dev/(?!null$).*|/proc/.*"
 _SPELLINGS: Final = frozenset({">> F 2>& 1", ">> F 2>> F", "2>> F >> F", "2>> F >& 2"})
 _BASH_SPELLINGS: Final = frozenset({"&>> F"})
+_USER_SWITCH_PATTERN: Final = (
+    r"(?<![\w.-])(?:su|sudo|runuser|doas|gosu|su-exec|setpriv|setuidgid|chpst)(?![\w./-])"
+)
 
 
 class Log(NamedTuple):
@@ -24,6 +27,14 @@ class Log(NamedTuple):
 
     redirection: str
     file: str
+
+
+def may_switch_user(text: str) -> bool:
+    """Return whether a job may run as another user, who can't open the pipe of ``--log``.
+
+    Such a job would fail when it writes to ``/dev/stderr``.
+    """
+    return re.search(_USER_SWITCH_PATTERN, text) is not None
 
 
 def find_log(line: CronLine, crons: Collection[Cron]) -> Log | None:
@@ -35,6 +46,9 @@ def find_log(line: CronLine, crons: Collection[Cron]) -> Log | None:
     try:
         parsed = parse_shell_line(text, variables)
     except ShellSyntaxError:
+        return None
+    words = (word.text for command in parsed.commands for word in command.words)
+    if any(map(may_switch_user, words)):
         return None
     *earlier, last = parsed.commands
     outputs = [one for one in last.redirections if one[0] != "<"]

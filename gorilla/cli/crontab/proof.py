@@ -16,7 +16,7 @@ from gorilla.cli.crontab.install_signals import defer_signals
 from gorilla.cli.crontab.line_jobs import Job
 from gorilla.cli.crontab.probe import Observation, name_cron_zone
 from gorilla.cli.crontab.surroundings import find_surroundings
-from gorilla.cli.crontab.user_crontab import UserCrontab
+from gorilla.cli.crontab.user_crontab import CutCrontabError, UserCrontab
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import PROGRAM
 from gorilla.cli.terminal.output import Output
@@ -189,6 +189,8 @@ class Proof:
         shutil.rmtree(self._directory, ignore_errors=True)
         try:
             remove_proof_lines(installed)
+        except CutCrontabError:
+            raise
         except (CommandError, OSError) as error:
             out.warn(
                 "the temporary line is still in the crontab. It does nothing any more, and the "

@@ -76,6 +76,8 @@ def find_possible_path(cron: Cron) -> PossiblePath | None:
         return PossiblePath(folders, "the PATH with which busybox's crond was started")
     if folders := read_pam_variables(cron).get("PATH", ""):
         return PossiblePath(folders, f"the PATH of {PAM_ENVIRONMENT_FILE}")
+    if cron is Cron.CRONIE:
+        return PossiblePath("/usr/sbin:/sbin", "the longer PATH of cronie 1.7 and later")
     return None
 
 

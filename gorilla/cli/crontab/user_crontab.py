@@ -11,6 +11,7 @@ from gorilla.cli.crontab.daemon import find_program
 from gorilla.cli.crontab.own_line import LISTING_TIMEOUT_S, read_user_crontab
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.terminal.times import wall_clock_now
+from gorilla.text.shell import shell_quote
 from gorilla.values.files import FileError
 
 _ABSENCE_PATTERN: Final = (
@@ -19,6 +20,11 @@ _ABSENCE_PATTERN: Final = (
 """The whole response of ``crontab -l`` for a user without a crontab; the second is busybox's."""
 
 _REASON_CHARS_MAX: Final = 300
+_ADVICE: Final = "Look at crontab -l."
+
+
+class CutCrontabError(CommandError):
+    """Only the beginning of a crontab is installed, and the previous one could not be put back."""
 
 
 class UserCrontab:
@@ -48,27 +54,70 @@ class UserCrontab:
         """Install other ``content``, and read it back. Defer signals around this call.
 
         Raises:
-            CommandError: With the code UNKNOWN if the crontab may have been replaced.
+            CommandError: With the code UNKNOWN if the crontab may differ from the previous one.
 
         """
+        before = self.content
+        reason = self._write(content)
+        if self.content == before:
+            raise CommandError(f"crontab did not install the new lines: {reason}.", ExitCode.IO)
+        if self._has_content(content):
+            return
+        # Anything but a beginning of the new lines may be somebody's edit, which must stay.
+        if self.content is None or not content.startswith(self.content):
+            text = f"The crontab is now neither the old nor the new one. {_ADVICE}"
+            raise CommandError(text, ExitCode.UNKNOWN)
+        # Busybox installs as much as the disk has room for.
+        failure = f"crontab installed only a part of the new lines: {reason}."
+        self._put_back(before, failure)
+        outcome = "That part was removed" if before is None else "The old crontab was put back"
+        raise CommandError(f"{failure} {outcome}. Is the disk full?", ExitCode.IO)
+
+    def _put_back(self, before: bytes | None, failure: str) -> None:
+        try:
+            reason = self._write(before)
+        except CommandError as error:
+            text = f"{failure} Putting the old crontab back may have failed too: {error}"
+        else:
+            if self._has_content(before):
+                return
+            text = (
+                f"{failure} Putting the old crontab back failed too: {reason}. Jobs are now "
+                "missing from the crontab, and cron may run a last line that is cut short."
+            )
+        raise CutCrontabError(f"{text} {_advise_repair(before)}", ExitCode.UNKNOWN)
+
+    def _write(self, content: bytes | None) -> str:
+        """Install ``content``, read the result, and return what the program ``crontab`` said."""
         # Cron notices a change by the file's time, in whole seconds.
         if int(now_s := wall_clock_now().timestamp()) == self._written_at_s:
             time.sleep(1 - now_s % 1)
         self.require_unchanged()
-        before, reason = self.content, _run_crontab(content)
+        reason = _run_crontab(content)
         self._written_at_s = int(wall_clock_now().timestamp())
-        advice = "Look at crontab -l."
         try:
             self.reload()
         except CommandError as error:
-            text = f"It is unknown whether the crontab was replaced: {error} {advice}"
+            text = f"It is unknown whether the crontab was replaced: {error} {_ADVICE}"
             raise CommandError(text, ExitCode.UNKNOWN) from error
-        if self.content == before:
-            raise CommandError(f"crontab did not install the new lines: {reason}.", ExitCode.IO)
-        # Some programs add a header of their own.
-        if self.content is None or not self.content.endswith(content):
-            text = f"The crontab is now neither the old nor the new one. {advice}"
-            raise CommandError(text, ExitCode.UNKNOWN)
+        return reason
+
+    def _has_content(self, content: bytes | None) -> bool:
+        if not content or self.content is None:
+            return not (content or self.content)
+        return self.content.endswith(content)  # some programs add a header of their own
+
+
+def _advise_repair(before: bytes | None) -> str:
+    """Save the old crontab for the repair, because not every change is preceded by a backup."""
+    if not before:
+        return "There were no lines before, so run: crontab -r"
+    try:
+        with tempfile.NamedTemporaryFile(prefix="crontab-", delete=False) as file:
+            file.write(before)
+    except OSError:
+        return "Free some disk space, and install a backup of the crontab."
+    return f"Free some disk space, and run: crontab - < {shell_quote(file.name)}"
 
 
 def _read_listing() -> bytes | None:
@@ -80,15 +129,15 @@ def _read_listing() -> bytes | None:
         raise CommandError(f"{error}.", ExitCode.IO) from error
 
 
-def _run_crontab(content: bytes) -> str:
-    """Give ``content`` to the program ``crontab``, and return what the program said."""
-    # From a pipe, the program would install a part if this process were killed.
-    with tempfile.TemporaryFile() as file:
-        file.write(content)
-        file.seek(0)
-        try:
+def _run_crontab(content: bytes | None) -> str:
+    """Install ``content``, or remove the crontab for None, and return what ``crontab`` said."""
+    try:
+        # From a pipe, the program would install a part if this process were killed.
+        with tempfile.TemporaryFile() as file:
+            file.write(content or b"")
+            file.seek(0)
             ended = subprocess.run(  # noqa: S603 - fixed arguments
-                [find_program("crontab") or "crontab", "-"],
+                [find_program("crontab") or "crontab", "-r" if content is None else "-"],
                 stdin=file,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -96,7 +145,9 @@ def _run_crontab(content: bytes) -> str:
                 start_new_session=True,  # out of the reach of Ctrl-C
                 check=False,
             )
-        except subprocess.TimeoutExpired:
-            return f"it did not end within {LISTING_TIMEOUT_S:g} s"
+    except subprocess.TimeoutExpired:
+        return f"it did not end within {LISTING_TIMEOUT_S:g} s"
+    except OSError as error:
+        return f"it could not be given the lines: {error.strerror}"
     said = " ".join(os.fsdecode(ended.stdout).split())[:_REASON_CHARS_MAX].rstrip(".")
     return said or "it gave no reason"

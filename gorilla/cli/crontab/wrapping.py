@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.crontab_lines import (
-    COMMAND_BYTES_MAX,
     DEFAULT_SHELL,
     Cron,
     CronLine,
@@ -83,12 +82,13 @@ class LineWrapper:
             options += map(shell_quote, self._choose_options(NewJob(line, name, has_guard)))
         start = " ".join([self._find_gorilla(line), "cron", name, *options])
         command = f"{start} -c {quote_line(job)}{rest}"
+        bytes_max = min(cron.command_bytes_max for cron in self._crons)
         if log := find_log(line, self._crons):
             work = quote_line(job.removesuffix(log.redirection))
             logging = f"{start} --log {log.file} -c {work}{rest}"
             # The log's path can repeat the directory of a `cd`.
-            command = logging if count_bytes(logging) <= COMMAND_BYTES_MAX else command
-        _require_length(command, self._crons)
+            command = logging if count_bytes(logging) <= bytes_max else command
+        _require_length(command, bytes_max)
         self._taken.add(name)
         return line._replace(command=command)
 
@@ -163,12 +163,12 @@ def _find_cut(line: CronLine, cron: Cron) -> int | str:
     return comment_at - len(text[end:].partition("#")[0])
 
 
-def _require_length(command: str, crons: Collection[Cron]) -> None:
+def _require_length(command: str, bytes_max: int) -> None:
     size = count_bytes(command)
-    if size > COMMAND_BYTES_MAX and any(cron.has_input for cron in crons):
+    if size > bytes_max:
         raise UnconvertibleError(
-            f"its command would have {size} bytes, and cron accepts {COMMAND_BYTES_MAX}; move it "
-            "into a script"
+            f"its command would have {size} bytes, and cron accepts {bytes_max}; move it into a "
+            "script"
         )
 
 

@@ -26,6 +26,13 @@ def compile_shim(directory: Path) -> Path:
     return target
 
 
+def compile_cronie_checker(target: Path, refused: str) -> None:
+    """Build a ``crontab -T`` that refuses the lines that begin with ``refused``."""
+    source = Path(__file__).with_name("cronie_checker.c")
+    command = [needs.program("cc"), f'-DREFUSED="{refused}"', "-o", str(target), str(source)]
+    subprocess.run(command, check=True, timeout=RUN_S_MAX)
+
+
 class CronMachine:
     """A machine in ``ZONE`` whose only user is root. ``gorilla`` appends its stderr to a file."""
 

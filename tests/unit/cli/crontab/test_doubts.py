@@ -503,3 +503,24 @@ def test_a_terminal_shows_a_better_line_in_one_piece():
 )
 def test_bashs_own_syntax_is_not_taken_for_commands(text, programs):
     assert [command.program for command in parse_shell_line(text, {}).commands] == programs
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "su - app -c dump > /dev/null 2>&1",
+        "cd /a && sudo -u app dump >> log 2>&1",
+        "flock /a -c '/usr/sbin/runuser -u app dump' >> log 2>&1",
+    ],
+)
+def test_a_line_that_changes_the_user_keeps_its_redirections_without_advice(command):
+    result = convert(DAILY + command)
+
+    assert (result.converted, result.logging, result.notes) == (1, 0, [])
+    assert result.text.endswith(" 2>&1'\n")
+
+
+def test_a_long_line_is_converted_unless_debians_cron_may_read_it():
+    line = f"{DAILY}dump {'a' * 1000}"
+
+    assert [convert(line, cron).converted for cron in (Cron.CRONIE, Cron.DEBIAN, None)] == [1, 0, 0]

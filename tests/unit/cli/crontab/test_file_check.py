@@ -11,6 +11,7 @@ from gorilla.cli.crontab.crontab_lines import Cron, parse_crontab
 from gorilla.cli.crontab.daemon import Daemon
 from gorilla.cli.crontab.daemon_checker import ask_daemon_checker
 from gorilla.cli.crontab.file_check import check_syntax, check_system_file, describe_limits
+from tests.support.machine.cron_daemon import compile_cronie_checker
 
 DEBIAN, CRONIE, BUSYBOX, SUPERCRONIC = Cron
 
@@ -170,3 +171,26 @@ def test_a_checker_that_fails_without_a_verdict_is_no_problem(programs):
 
     assert found.grade == "note"
     assert "crontab -n could not check the syntax" in found.text
+
+
+def test_cronies_checker_can_seek_in_its_input_and_its_refusal_counts(programs):
+    compile_cronie_checker(programs / "crontab", refused="7 ")
+
+    [refusal] = check("7 3 * * * x\n", CRONIE)
+
+    assert check("5 3 * * * x\n", CRONIE) == []
+    assert refusal.grade == "problem"
+    assert "crontab -T refuses the crontab: bad minute" in refusal.text
+
+
+def test_a_checker_that_refuses_even_a_trivial_crontab_is_not_trusted(programs):
+    compile_cronie_checker(programs / "crontab", refused="")
+
+    [found] = check("5 3 * * * x\n", CRONIE)
+
+    assert found.grade == "note"
+    assert "does not even accept a trivial crontab" in found.text
+
+
+def test_only_debians_cron_refuses_a_command_of_a_thousand_bytes():
+    assert [cron for cron in Cron if check(f"@daily {'x' * 1000}\n", cron)] == [DEBIAN]
