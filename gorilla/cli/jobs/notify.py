@@ -267,7 +267,7 @@ def _send_samples(cli: CliState, notifier: "Notifier", heartbeat: "Heartbeat | N
         notifier.destination.deliver(message)
     cli.out.say(f"Sent a sample failure and its recovery. The notifier sees {jobs}.")
     if heartbeat:
-        heartbeat.send()
+        heartbeat.send(is_test=True)
         cli.out.say("Requested the heartbeat.")
     if obstacle:
         why = explain_obstacle(obstacle, notifier.scope.prefix)

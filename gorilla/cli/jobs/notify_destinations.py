@@ -13,7 +13,7 @@ import urllib.request
 from concurrent.futures import Future
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 from urllib.parse import SplitResult, unquote, urlsplit
 
 import msgspec
@@ -28,6 +28,11 @@ WEBHOOK_TIMEOUT_S: Final = 10.0
 WEBHOOK_ATTEMPTS_MAX: Final = 3
 RETRY_AFTER_S_MAX: Final = 10
 COMMAND_TIMEOUT_S: Final = 30.0
+
+_RESPONSE_BYTES_MAX: Final = 64
+# Healthchecks.io sends these with status 200 when it ignores a request.
+_UNKNOWN_CHECK_BODY: Final = b"OK (not found)"
+_RATE_LIMITED_BODIES: Final = (b"OK (rate limited)", b"OK (rate-limited)")
 
 
 class Destination(Protocol):
@@ -100,12 +105,30 @@ class Heartbeat:
     def __init__(self, url: str) -> None:
         self._url = _SecretUrl(url, "heartbeat")
 
-    def send(self) -> None:
+    def send(self, *, is_test: bool = False) -> None:
+        """Raise unless the monitor has counted the request or, outside a test, enough others."""
         try:
-            self._url.request(None, 1)  # the next look is the next attempt
+            body = self._url.request(None, 1)  # the next look is the next attempt
         except _RequestError as error:
-            text = f"The monitor was not told: {error}."
-            raise CommandError(text, ExitCode.IO) from None
+            raise _untold(str(error)) from None
+        if body == _UNKNOWN_CHECK_BODY:
+            raise _untold(
+                'it responded "OK (not found)", so it has no check with this URL. Copy the '
+                "check's URL again"
+            )
+        if is_test and body in _RATE_LIMITED_BODIES:
+            raise _untold('it responded "OK (rate limited)". Repeat the test in a minute')
+
+
+def _untold(cause: str) -> CommandError:
+    return CommandError(f"The monitor was not told: {cause}.", ExitCode.IO)
+
+
+class _Response(NamedTuple):
+    status: int
+    retry_after: str
+    body: bytes
+    """The start of the body, for a GET only."""
 
 
 class _RequestError(Exception):
@@ -126,24 +149,25 @@ class _SecretUrl:
             pair = f"{unquote(parts.username or '')}:{unquote(parts.password or '')}"
             self._headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
 
-    def request(self, body: bytes | None, attempts: int) -> None:
-        """Post JSON, or send a GET without a body; raise ``_RequestError`` unless it succeeds."""
-        status, retry_after = self._send_within_timeout(body)
+    def request(self, body: bytes | None, attempts: int) -> bytes:
+        """Post JSON, or send a GET and return its response's start; raise ``_RequestError``."""
+        status, retry_after, received = self._send_within_timeout(body)
         for _ in range(attempts - 1):
             is_busy = status in {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}
             is_seconds = re.fullmatch(r"[0-9]{1,9}", retry_after)
             if not (is_busy and is_seconds) or int(retry_after) > RETRY_AFTER_S_MAX:
                 break
             time.sleep(int(retry_after))
-            status, retry_after = self._send_within_timeout(body)
+            status, retry_after, received = self._send_within_timeout(body)
         if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
             is_redirect = HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST
             advice = ", and redirects are not followed" if is_redirect else ""
             raise _RequestError(f"the {self._noun} responded with status {status}{advice}")
+        return received
 
-    def _send_within_timeout(self, body: bytes | None) -> tuple[int, str]:
+    def _send_within_timeout(self, body: bytes | None) -> _Response:
         """A socket's timeout covers neither a name lookup nor a response that trickles in."""
-        response: Future[tuple[int, str]] = Future()
+        response: Future[_Response] = Future()
 
         def send() -> None:
             try:
@@ -157,7 +181,7 @@ class _SecretUrl:
         except Exception as error:  # any library's message may contain the URL
             raise _explain_request_error(error, self._noun) from None
 
-    def _send(self, body: bytes | None) -> tuple[int, str]:
+    def _send(self, body: bytes | None) -> _Response:
         # Without further handlers, every status is returned, and no redirect is followed.
         opener = urllib.request.OpenerDirector()
         opener.add_handler(urllib.request.ProxyHandler())
@@ -167,7 +191,11 @@ class _SecretUrl:
         headers = self._headers | ({"Content-Type": "application/json"} if body else {})
         request = urllib.request.Request(self._url, body, headers)  # noqa: S310 - validated
         with opener.open(request, timeout=WEBHOOK_TIMEOUT_S) as response:
-            return response.status, response.headers.get("Retry-After", "").strip()
+            # A webhook's status is final: waiting for its body could only repeat a message.
+            is_read = body is None and response.status == HTTPStatus.OK
+            received = response.read(_RESPONSE_BYTES_MAX).strip() if is_read else b""
+            retry_after = response.headers.get("Retry-After", "").strip()
+            return _Response(response.status, retry_after, received)
 
 
 def _parse_url(url: str, noun: str) -> SplitResult:

@@ -98,17 +98,18 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
     def look(self, outage: RecentOutage | None = None) -> Look:
         """Deliver what is new, unless the checkpoint shows that another machine has.
 
-        While all is well, most looks only read: a hold each minute would flood the history.
+        Without news, most looks only read: a hold for each would flood the history.
 
         Raises:
             CommandError: A delivery failed.
             GorillaError: The cluster is away, or refuses the notifier.
 
         """
-        deadline_s, checkpoint = self.monotonic() + WAIT_S_MAX, None
-        with suppress(NotFound):
-            checkpoint = self.client.checkpoints.get(self.lock).value
+        deadline_s, checkpoint = self.monotonic() + WAIT_S_MAX, self._fetch_checkpoint()
         plan = self._plan(checkpoint, outage)
+        # Cron starts all notifiers at once, so another may have saved while this one planned.
+        if plan.progress is not None and (latest := self._fetch_checkpoint()) != checkpoint:
+            checkpoint, plan = latest, self._plan(latest, outage)
         while plan.progress is not None:
             held = self._try_lock()
             if isinstance(held, HeldLock):
@@ -201,6 +202,12 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
             remind_s=self.remind_s,
         )
         return planner.plan_look(checkpoint, self.unsaved.value, outage)
+
+    def _fetch_checkpoint(self) -> object:
+        try:
+            return self.client.checkpoints.get(self.lock).value
+        except NotFound:
+            return None
 
     def _fetch_changes(self, since_ms: int | None) -> JobChangesBody:
         query = {"since": since_ms, "prefix": self.scope.prefix or None, "limit": CHANGES_MAX}

@@ -27,6 +27,10 @@ SAVE_INTERVAL_S: Final = 600
 
 CRON_INTERVAL_S: Final = 60
 
+_RECENT_SAVE_FRACTION: Final = 0.75
+"""A checkpoint younger than this part of an interval needs no renewal. The rest allows for jitter,
+so that a notifier's own save is never recent at its next look."""
+
 _CLOCK_SKEW_MS_MAX: Final = 2_000
 _OUTAGES_MAX: Final = 6
 _MACHINE_CHARS_MAX: Final = 100
@@ -121,6 +125,8 @@ class Planner(msgspec.Struct, frozen=True, kw_only=True):
             messages += self._describe_present(new)
         # The machine that reports a miss may be another than the one that saw the outage.
         has_news = bool(messages) or new.outages != old.outages
+        if not has_news and old is saved and self._is_saved_recently(saved, new):
+            return Plan()
         is_urgent = has_news or self._is_stale(saved, body.until_ms)
         # The node retains few failures: from an older time, a frequent job's would seem new.
         is_due = is_urgent or body.problems or old is not saved
@@ -176,6 +182,13 @@ class Planner(msgspec.Struct, frozen=True, kw_only=True):
         title = f"Reminder: {message.title}"
         incidents = list_reminded_incidents(message.topic, progress.alarms)
         return [replace(message, event="reminder", title=title, incidents=incidents)]
+
+    def _is_saved_recently(self, saved: Progress, new: Progress) -> bool:
+        """Return whether another notifier has saved the same state within this interval."""
+        if saved.since is None or replace(new, since=saved.since) != saved:
+            return False
+        age_s = ((new.since or 0) - saved.since) / 1_000
+        return age_s < _RECENT_SAVE_FRACTION * min(self.interval_s, SAVE_INTERVAL_S)
 
     def _is_stale(self, progress: Progress, now_ms: int) -> bool:
         next_look_ms = now_ms + self.interval_s * 1_000

@@ -224,6 +224,40 @@ def test_a_healthy_hour_gives_no_message_and_a_hold_only_every_ten_minutes(site)
     assert 6 <= len(holds) <= 7
 
 
+def test_a_lasting_problem_takes_one_hold_a_minute_and_delays_no_other_message(failed):
+    assert failed.titles("02 21:01") == ["db/backup failed"]
+    holds = set()
+    for minute in range(2, 6):
+        for second in (0, 1, 20):
+            assert failed.look(f"02 21:{minute:02}:{second:02}") == []
+            holds |= {one.fencing_token for one in failed.table.results.checkpoints.items.values()}
+    failed.run("02 21:05:21", "db/vacuum", failure="no space")
+
+    assert len(holds) == 4
+    assert failed.titles("02 21:05:30") == ["db/vacuum failed"]
+    assert failed.titles("02 21:05:31") == failed.titles("02 21:07") == []
+
+
+def test_a_notifier_takes_no_hold_if_another_has_saved_during_its_look(failed, monkeypatch):
+    class Overtaken(Notifier):
+        def _plan(self, checkpoint, outage):
+            plan = super()._plan(checkpoint, outage)
+            if not tokens:
+                with failed.start() as other:
+                    assert other.wait(RUN_S_MAX) == ExitCode.OK
+                [saved] = failed.table.results.checkpoints.items.values()
+                tokens.append(saved.fencing_token)
+            return plan
+
+    tokens = []
+    failed.look("02 21:01")
+    monkeypatch.setattr(notify_looks, "Notifier", Overtaken)
+
+    assert failed.look("02 21:02") == []
+    probe = failed.shell.json("lock", "acquire", "probe", "--timeout", "5")
+    assert probe["fencingToken"] == tokens[0] + 1
+
+
 def test_retiring_the_last_broken_job_ends_the_problems_once(failed):
     [problem] = failed.look("02 21:01")
     failed.shell.done("job", "retire", "db/backup", "--yes", "--reason", "gone")
@@ -505,6 +539,22 @@ def test_a_failing_heartbeat_is_printed_once_and_affects_no_message(failed, opti
     assert test.code != ExitCode.OK
     assert SECRET not in first.err + test.err
     assert [one["event"] for one in failed.receiver.accepted].count("changes") == 1
+
+
+@pytest.mark.parametrize(
+    ("body", "code", "test_code"),
+    [("OK", 0, 0), ("OK (not found)", 74, 74), ("OK (rate limited)", 0, 74)],
+)
+def test_a_heartbeat_that_the_monitor_ignores_is_no_success(failed, body, code, test_code):
+    failed.receiver.response_body = b"OK (not found)"  # means nothing from a webhook
+    with receiving() as monitor:
+        monitor.response_body = f"{body}\n".encode()
+        look = failed.notify("--heartbeat", monitor.url)
+        test = failed.notify("--heartbeat", monitor.url, "--test")
+
+    assert (look.code, body in look.err) == (code, bool(code))
+    assert (test.code, body in test.err) == (test_code, bool(test_code))
+    assert SECRET not in look.err + test.err
 
 
 def test_a_miss_names_the_outage_that_another_machine_has_seen(site, monkeypatch):

@@ -23,6 +23,7 @@ class Receiver(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}/hooks/{SECRET}"
         self.script: deque[tuple[int, dict[str, str]]] = deque()
         self.late_status = 200
+        self.response_body = b""
         self.requests: list[BaseHTTPRequestHandler] = []
         self.accepted: list[Any] = []
         self.is_hanging, self.may_respond = threading.Event(), threading.Event()
@@ -59,6 +60,7 @@ class _Handler(BaseHTTPRequestHandler):
         for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()
+        self.wfile.write(self.server.response_body)
 
     @override
     def log_message(self, format: str, *args: Any) -> None:
